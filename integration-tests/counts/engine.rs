@@ -8,7 +8,7 @@ use broker::{
     Broker, BrokerOptions, Channel, Consume, DeclareQueue, Outbox, Outgoing, Publish, Session,
     SessionOptions,
 };
-use broker_core::metadata::beginning;
+use broker_core::metadata::initial_changes;
 use broker_core::{ConsumerTag, QueueName, UserName, VhostName};
 use parking_lot::{Condvar, Mutex};
 use tempfile::TempDir;
@@ -302,7 +302,7 @@ impl Node {
         let row = if self.in_rows { TURN } else { 1 };
         for _ in 0..TURN / row {
             let mut more = (1..row).map(|_| content);
-            let taken = self.channel.publish_row(publish, || more.next());
+            let taken = self.channel.publish_run(publish, || more.next());
             taken.expect("nothing to refuse");
         }
         self.channel.end_turn();
@@ -348,7 +348,7 @@ async fn open(dir: &std::path::Path) -> Broker {
         .await
         .expect("an empty directory");
     let (vhost, user) = (VhostName::new("/"), UserName::new("guest"));
-    let changes = beginning(&vhost, &user, "".into(), "".into());
+    let changes = initial_changes(&vhost, &user, "".into(), "".into());
     for change in changes {
         broker.apply(&change).await.expect("the rules allow it");
     }

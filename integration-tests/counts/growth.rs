@@ -2,7 +2,7 @@
 //! instructions.
 
 use broker_core::queue::{
-    Consumer, ConsumerId, EntryId, HolderId, QueueMachine, ReturnCause, Settlement,
+    ChannelId, Consumer, ConsumerId, EntryId, QueueMachine, ReturnCause, Settlement,
 };
 use broker_core::settings::{QueueKind, QueueSettings, QuorumDefaults};
 use broker_core::{ConsumerTag, Timestamp};
@@ -111,7 +111,7 @@ fn come_and_go(consumers: u64, single_active_consumer: bool) {
         single_active_consumer,
         ..settings(QueueKind::Quorum)
     };
-    let (now, holder, mut out) = (Timestamp(1), HolderId(1), Vec::new());
+    let (now, holder, mut out) = (Timestamp(1), ChannelId(1), Vec::new());
     let mut queue = QueueMachine::<u64>::new(QueueKind::Quorum, &settings, now);
     counted(&mut || {
         for number in 0..consumers {
@@ -130,7 +130,7 @@ fn come_and_go(consumers: u64, single_active_consumer: bool) {
 
 /// Acks what is held at the moment; each ack is a call of its own, with a dispatch behind it.
 fn ack_one_by_one(line: &mut Line) {
-    let held: Vec<(HolderId, EntryId)> = std::mem::take(&mut line.held);
+    let held: Vec<(ChannelId, EntryId)> = std::mem::take(&mut line.held);
     for (holder, entry) in held {
         line.settle(holder, &[entry], Settlement::Ack);
         line.dispatch();

@@ -1,9 +1,9 @@
 //! The cost of policies grows linearly with their number and with the length of names.
 
 use broker_core::QueueName;
-use broker_core::metadata::{Defaults, FilePolicy, Metadata, MetadataChange, VhostRecord};
+use broker_core::metadata::{ClusterDefaults, FilePolicy, Metadata, MetadataChange, VhostRecord};
 use broker_core::policy::{ApplyTo, PolicyForm, PolicyScope};
-use broker_core::term::Term;
+use broker_core::term::PolicyValue;
 
 use crate::case::Case;
 use crate::counting::counted;
@@ -24,7 +24,7 @@ pub(crate) fn cases() -> Vec<Case> {
 }
 
 fn with_queues(names: impl Iterator<Item = String>) -> Metadata {
-    let mut metadata = Metadata::new(Defaults::default());
+    let mut metadata = Metadata::new(ClusterDefaults::default());
     let put = MetadataChange::PutVhost {
         vhost: vhost(),
         record: VhostRecord::default(),
@@ -38,7 +38,7 @@ fn with_queues(names: impl Iterator<Item = String>) -> Metadata {
 }
 
 fn policy(number: u64, pattern: &str) -> PolicyForm {
-    let definition = Term::Map(vec![("max-length".into(), Term::Integer(1))]);
+    let definition = PolicyValue::Map(vec![("max-length".into(), PolicyValue::Integer(1))]);
     PolicyForm::new(
         &format!("p{number}"),
         pattern,

@@ -3,10 +3,10 @@
 
 use std::hint::black_box;
 
-use broker_core::channel::{Confirms, Resolved, Unacked, Verdict};
+use broker_core::channel::{Confirms, PublishOutcome, SettledTags, Unacked};
 use broker_core::names::ConsumerTag;
 use broker_core::queue::{
-    Consumer, ConsumerId, DispatchBudget, Effect, Effects, Entry, EntryId, HolderId, QueueMachine,
+    ChannelId, Consumer, ConsumerId, DispatchBudget, Effect, Effects, Entry, EntryId, QueueMachine,
     Settlement,
 };
 use broker_core::settings::{QueueKind, QueueSettings, QuorumDefaults};
@@ -54,7 +54,7 @@ pub(crate) fn cases() -> Vec<Case> {
 /// A queue with whoever drives it. Content is a number, which shows the machine alone.
 pub(crate) struct Line {
     pub(crate) queue: QueueMachine<u64>,
-    pub(crate) held: Vec<(HolderId, EntryId)>,
+    pub(crate) held: Vec<(ChannelId, EntryId)>,
     out: Effects<u64>,
     next_id: u64,
     now: Timestamp,
@@ -73,7 +73,7 @@ impl Line {
     }
 
     pub(crate) fn add_consumer(&mut self, number: u64, prefetch: u16, no_ack: bool) {
-        let (id, holder) = (ConsumerId(number), HolderId(number));
+        let (id, holder) = (ConsumerId(number), ChannelId(number));
         let mut consumer = Consumer::new(id, holder, ConsumerTag::new("c"));
         (consumer.no_ack, consumer.prefetch) = (no_ack, prefetch);
         self.queue
@@ -111,14 +111,14 @@ impl Line {
         for effect in self.out.drain(..) {
             match effect {
                 Effect::Deliver(delivery) if !delivery.no_ack => {
-                    self.held.push((delivery.holder, delivery.entry));
+                    self.held.push((delivery.channel, delivery.entry));
                 }
                 effect => drop(black_box(effect)),
             }
         }
     }
 
-    pub(crate) fn settle(&mut self, holder: HolderId, entries: &[EntryId], how: Settlement) {
+    pub(crate) fn settle(&mut self, holder: ChannelId, entries: &[EntryId], how: Settlement) {
         self.queue
             .settle(self.now, holder, entries, how, &mut self.out);
         self.perform();
@@ -126,7 +126,7 @@ impl Line {
 
     fn settle_held(&mut self) {
         let held: Vec<EntryId> = self.held.drain(..).map(|(_, entry)| entry).collect();
-        self.settle(HolderId(1), &held, Settlement::Ack);
+        self.settle(ChannelId(1), &held, Settlement::Ack);
     }
 }
 
@@ -161,7 +161,7 @@ fn confirm(rounds: u64) {
         for _ in 0..rounds {
             let first = confirms.publish(1);
             let last = (1..BATCH).map(|_| confirms.publish(1)).last();
-            confirms.settled_range(first..=last.unwrap_or(first), Verdict::Stored);
+            confirms.settled_range(first..=last.unwrap_or(first), PublishOutcome::Stored);
             runs.clear();
             confirms.take(&mut runs);
             black_box(&runs);
@@ -179,7 +179,7 @@ fn unacked() -> Unacked<u64> {
 }
 
 fn ack_multiple(rounds: u64) {
-    let mut resolved = Resolved::new();
+    let mut resolved = SettledTags::new();
     for _ in 0..rounds {
         let mut unacked = unacked();
         counted(&mut || {
@@ -191,7 +191,7 @@ fn ack_multiple(rounds: u64) {
 }
 
 fn ack_single(rounds: u64) {
-    let mut resolved = Resolved::new();
+    let mut resolved = SettledTags::new();
     for _ in 0..rounds {
         let mut unacked = unacked();
         counted(&mut || {

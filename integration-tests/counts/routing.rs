@@ -4,9 +4,9 @@ use std::hint::black_box;
 
 use amqp::Table;
 use broker_core::metadata::{
-    Defaults, Destination, Metadata, MetadataChange, NodeId, QueueDeclaration, VhostRecord,
+    ClusterDefaults, Destination, Metadata, MetadataChange, NodeId, QueueDeclaration, VhostRecord,
 };
-use broker_core::router::{NoMessage, RouteRequest, Routed};
+use broker_core::router::{NoMessage, RouteRequest, RouteResult};
 use broker_core::{ExchangeName, QueueName, VhostName};
 
 use crate::case::Case;
@@ -37,7 +37,7 @@ fn route(rounds: u64, exchange: &str, key: &str, queues: usize) {
     let metadata = topology(exchange);
     let found = metadata.vhost(&vhost()).expect("declared below");
     let request = RouteRequest::publish(exchange, key.as_bytes(), &NoMessage);
-    let mut routed = Routed::default();
+    let mut routed = RouteResult::default();
     counted(&mut || {
         for _ in 0..rounds {
             let outcome = found.route(black_box(&request), &mut routed);
@@ -48,7 +48,7 @@ fn route(rounds: u64, exchange: &str, key: &str, queues: usize) {
 }
 
 fn topology(exchange: &str) -> Metadata {
-    let mut metadata = Metadata::new(Defaults::default());
+    let mut metadata = Metadata::new(ClusterDefaults::default());
     let mut apply = |change| {
         metadata.apply(&change).expect("the rules allow it");
     };

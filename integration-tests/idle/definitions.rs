@@ -3,13 +3,13 @@
 
 use amqp::{Table, Value};
 use broker_core::metadata::{
-    Defaults, Metadata, MetadataChange, NodeId, QueueDeclaration, VhostRecord,
+    ClusterDefaults, Metadata, MetadataChange, NodeId, QueueDeclaration, VhostRecord,
 };
 use broker_core::{QueueName, VhostName};
 
 /// Of durable queues of this type and with these names.
 pub(crate) fn bytes(kind: &str, names: impl Iterator<Item = String>) -> u64 {
-    let mut metadata = Metadata::new(Defaults::default());
+    let mut metadata = Metadata::new(ClusterDefaults::default());
     let mut apply = |change| {
         metadata.apply(&change).expect("The rules allow it.");
     };

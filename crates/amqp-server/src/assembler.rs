@@ -7,11 +7,11 @@
 //! bytes have arrived.
 
 use amqp::{
-    BASIC_CLASS_ID, BasicPublish, ContentHeader, FrameDecoder, FrameKind, Properties, Spelling,
+    BASIC_CLASS_ID, BasicPublish, ContentHeader, FrameDecoder, FrameKind, Properties, TableEncoding,
 };
 
 use crate::options::MESSAGE_SIZE_CEILING;
-use crate::protocol_error::ProtocolFault;
+use crate::protocol_error::ProtocolError;
 
 /// Parses a content header and its body at the start of `bytes`, and returns them with the
 /// remaining bytes.
@@ -21,50 +21,53 @@ use crate::protocol_error::ProtocolFault;
 /// [`Assembly`]. `known` is a property block that was validated earlier: an identical block is not
 /// validated again.
 #[inline(always)]
-pub(crate) fn whole_content<'a>(
+pub(crate) fn parse_complete_content<'a>(
     decoder: &FrameDecoder,
     bytes: &'a [u8],
     channel: u16,
     size_max: u64,
     known: Option<Properties<'a>>,
 ) -> Option<(amqp::Content<'a>, &'a [u8])> {
-    let (header, behind) = decoder.expected(bytes, FrameKind::Header, channel)?;
+    let (header, behind) = decoder.next_matching(bytes, FrameKind::Header, channel)?;
     let (body_size, properties) = match known {
-        Some(known) if let Some(size) = ContentHeader::body_size_with(header, known) => {
+        Some(known)
+            if let Some(size) = ContentHeader::body_size_if_same_properties(header, known) =>
+        {
             (size, known)
         }
-        _ => plain_header(header)?,
+        _ => canonical_header(header)?,
     };
     let (body, behind) = match body_size {
         0 => (&[][..], behind),
         _ if body_size > size_max.min(MESSAGE_SIZE_CEILING) => return None,
-        _ => decoder.expected(behind, FrameKind::Body, channel)?,
+        _ => decoder.next_matching(behind, FrameKind::Body, channel)?,
     };
     (body.len() as u64 == body_size).then_some((amqp::Content { properties, body }, behind))
 }
 
 /// Returns the body size and properties of a valid header that needs no re-encoding.
 #[inline(always)]
-fn plain_header(payload: &[u8]) -> Option<(u64, Properties<'_>)> {
+fn canonical_header(payload: &[u8]) -> Option<(u64, Properties<'_>)> {
     let header = read_header(payload).ok()?;
-    (header.scan.spelling != Spelling::Rare).then_some((header.body_size, header.properties))
+    (header.scan.header_encoding != TableEncoding::NonCanonical)
+        .then_some((header.body_size, header.properties))
 }
 
 /// Decodes a content header and checks that it is valid for a publish.
 #[inline(always)]
-fn read_header(payload: &[u8]) -> Result<ContentHeader<'_>, ProtocolFault> {
-    let header = ContentHeader::decode(payload).map_err(ProtocolFault::of_header)?;
+fn read_header(payload: &[u8]) -> Result<ContentHeader<'_>, ProtocolError> {
+    let header = ContentHeader::decode(payload).map_err(ProtocolError::of_header)?;
     // rabbitmq: checks the weight first.
     if header.weight != 0 {
-        return Err(ProtocolFault::HeaderExpected);
+        return Err(ProtocolError::HeaderExpected);
     }
     if header.class_id != BASIC_CLASS_ID {
-        return Err(ProtocolFault::HeaderOfOtherClass {
+        return Err(ProtocolError::HeaderOfOtherClass {
             class: header.class_id,
         });
     }
     if header.body_size > MESSAGE_SIZE_CEILING {
-        return Err(ProtocolFault::BodyAnnouncedTooLarge {
+        return Err(ProtocolError::BodyAnnouncedTooLarge {
             size: header.body_size,
             max: MESSAGE_SIZE_CEILING,
         });
@@ -74,14 +77,14 @@ fn read_header(payload: &[u8]) -> Result<ContentHeader<'_>, ProtocolFault> {
 
 /// The arguments of a `basic.publish` whose content has not fully arrived.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct PublishCall {
+pub(crate) struct PublishMethod {
     pub(crate) exchange: Box<str>,
     pub(crate) routing_key: Box<[u8]>,
     pub(crate) mandatory: bool,
     pub(crate) immediate: bool,
 }
 
-impl PublishCall {
+impl PublishMethod {
     /// `exchange` is `call.exchange`, validated as UTF-8.
     pub(crate) fn new(exchange: &str, call: &BasicPublish<&[u8]>) -> Self {
         Self {
@@ -95,8 +98,8 @@ impl PublishCall {
 
 /// A published message that was copied together from several frames.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Content {
-    pub(crate) call: PublishCall,
+pub(crate) struct AssembledMessage {
+    pub(crate) method: PublishMethod,
     /// The encoded property block.
     pub(crate) properties: Vec<u8>,
     pub(crate) body: Vec<u8>,
@@ -109,11 +112,11 @@ pub(crate) struct Content {
 #[derive(Debug)]
 pub(crate) enum Assembly {
     /// The method has arrived, and the content header is expected next.
-    AwaitHeader(PublishCall),
+    AwaitHeader(PublishMethod),
     /// The header has arrived, and body frames are expected next.
     AwaitBody {
         /// The parts received so far.
-        content: Content,
+        content: AssembledMessage,
         /// The number of body bytes still expected.
         remaining: u64,
     },
@@ -121,19 +124,19 @@ pub(crate) enum Assembly {
 
 /// The result of adding a frame to an [`Assembly`].
 #[derive(Debug)]
-pub(crate) enum Step {
+pub(crate) enum AssemblyStep {
     /// More frames are expected.
     More(Assembly),
     /// The message is complete.
-    Complete(Content),
+    Complete(AssembledMessage),
 }
 
 impl Assembly {
     /// Returns the error for a frame, such as a method, that arrives instead of the expected one.
-    pub(crate) fn out_of_turn(&self) -> ProtocolFault {
+    pub(crate) fn unexpected_frame_error(&self) -> ProtocolError {
         match self {
-            Self::AwaitHeader(_) => ProtocolFault::HeaderExpected,
-            Self::AwaitBody { .. } => ProtocolFault::BodyExpected,
+            Self::AwaitHeader(_) => ProtocolError::HeaderExpected,
+            Self::AwaitBody { .. } => ProtocolError::BodyExpected,
         }
     }
 
@@ -142,23 +145,23 @@ impl Assembly {
     /// # Errors
     /// The header is unexpected, of another class or malformed, or it declares a body larger than
     /// [`MESSAGE_SIZE_CEILING`].
-    pub(crate) fn header(self, payload: &[u8]) -> Result<Step, ProtocolFault> {
+    pub(crate) fn add_header(self, payload: &[u8]) -> Result<AssemblyStep, ProtocolError> {
         let Self::AwaitHeader(call) = self else {
-            return Err(ProtocolFault::BodyExpected);
+            return Err(ProtocolError::BodyExpected);
         };
         let header = read_header(payload)?;
-        let content = Content {
-            call,
-            properties: match header.scan.spelling {
-                Spelling::Common => header.properties.raw().to_vec(),
-                Spelling::Rare => header.properties.spelt_commonly(),
+        let content = AssembledMessage {
+            method: call,
+            properties: match header.scan.header_encoding {
+                TableEncoding::Canonical => header.properties.raw().to_vec(),
+                TableEncoding::NonCanonical => header.properties.with_canonical_headers(),
             },
             body: Vec::new(),
             body_size: header.body_size,
         };
         Ok(match header.body_size {
-            0 => Step::Complete(content),
-            remaining => Step::More(Self::AwaitBody { content, remaining }),
+            0 => AssemblyStep::Complete(content),
+            remaining => AssemblyStep::More(Self::AwaitBody { content, remaining }),
         })
     }
 
@@ -167,23 +170,27 @@ impl Assembly {
     ///
     /// # Errors
     /// The frame is unexpected, or the body is longer than declared.
-    pub(crate) fn body(self, payload: &[u8], size_max: u64) -> Result<Step, ProtocolFault> {
+    pub(crate) fn add_body(
+        self,
+        payload: &[u8],
+        size_max: u64,
+    ) -> Result<AssemblyStep, ProtocolError> {
         let Self::AwaitBody {
             mut content,
             remaining,
         } = self
         else {
-            return Err(ProtocolFault::HeaderExpected);
+            return Err(ProtocolError::HeaderExpected);
         };
         let remaining = remaining
             .checked_sub(payload.len() as u64)
-            .ok_or(ProtocolFault::BodyTooLong)?;
+            .ok_or(ProtocolError::BodyTooLong)?;
         if content.body_size <= size_max {
             content.body.extend_from_slice(payload);
         }
         Ok(match remaining {
-            0 => Step::Complete(content),
-            remaining => Step::More(Self::AwaitBody { content, remaining }),
+            0 => AssemblyStep::Complete(content),
+            remaining => AssemblyStep::More(Self::AwaitBody { content, remaining }),
         })
     }
 }

@@ -21,132 +21,139 @@ use tokio::time::Instant;
 const WINDOW_MIN: u64 = 512;
 /// The size of a batch as a percentage of the window. One batch can accumulate while another is
 /// being stored, and the window is still not exhausted.
-const PORTION_PERCENT: u64 = 40;
-const PORTION_PUBLISHES_MAX: u64 = 512;
+const BATCH_WINDOW_PERCENT: u64 = 40;
+const BATCH_PUBLISHES_MAX: u64 = 512;
 /// The size limit of a batch. It is below the limit of one read.
-const PORTION_BYTES_MAX: usize = 96 << 10;
+const BATCH_BYTES_MAX: usize = 96 << 10;
 /// Clients that take longer than this to fill a batch are read normally.
-const PORTION_TIME_MAX: Duration = Duration::from_millis(5);
+const BATCH_TIME_MAX: Duration = Duration::from_millis(5);
 /// After this time an incomplete batch is read anyway, because the sender's TCP stack may be
 /// waiting for a read.
-pub(crate) const PORTION_WAIT: Duration = Duration::from_millis(2);
+pub(crate) const BATCH_TIMEOUT: Duration = Duration::from_millis(2);
 /// A read of less than a batch divided by this was not worth waiting for.
-const TRICKLE_PART: usize = 8;
+const SMALL_READ_DIVISOR: usize = 8;
 /// Bulk mode ends after this many wasted waits.
-const IN_VAIN_MAX: u32 = 4;
+const WASTED_WAITS_MAX: u32 = 4;
 /// On average, a client may leave bulk mode at most once per this interval.
-const ENDS_EVERY: Duration = Duration::from_millis(250);
+const EXIT_INTERVAL: Duration = Duration::from_millis(250);
 /// How many exits from bulk mode may exceed that average rate in a burst.
-const ENDS_IN_A_ROW: u32 = 4;
+const EXIT_BURST: u32 = 4;
 
 /// Describes a read that contained publishes and nothing that the client is waiting on.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Poured {
+pub(crate) struct PublishRead {
     pub(crate) bytes: usize,
     pub(crate) publishes: u32,
     /// The number of unconfirmed publishes, including those of this read.
     pub(crate) unconfirmed: u64,
     /// Whether the client sends its publishes in small writes, as detected by `read_delay`. A
     /// client that uses large writes gains nothing from bulk mode.
-    pub(crate) is_hasty: bool,
+    pub(crate) is_streaming: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
-enum Flow {
+enum ReadMode {
     #[default]
-    Unknown,
+    Normal,
     /// The client's rate is being measured: `bytes` have arrived since `since`.
-    Measured {
-        since: Instant,
-        bytes: usize,
-    },
-    Torrent {
-        portion_bytes: usize,
-        in_vain: u32,
+    Measuring { since: Instant, bytes: usize },
+    Bulk {
+        batch_bytes: usize,
+        wasted_waits: u32,
     },
 }
 
 /// Decides whether one connection is read in batches.
 #[derive(Debug, Default)]
-pub(crate) struct Torrent {
-    flow: Flow,
+pub(crate) struct BulkReader {
+    mode: ReadMode,
     /// The highest number of unconfirmed publishes seen so far.
     window: u64,
     /// When past exits from bulk mode stop counting. Each exit adds [`EXIT_INTERVAL`].
-    forgiven_at: Option<Instant>,
+    exits_expire_at: Option<Instant>,
 }
 
-impl Torrent {
+impl BulkReader {
     /// Updates the state after a read was handled. `goes_on` returns whether more bytes have
     /// arrived since that read.
-    pub(crate) fn poured(&mut self, now: Instant, read: Poured, goes_on: impl FnOnce() -> bool) {
+    pub(crate) fn record_read(
+        &mut self,
+        now: Instant,
+        read: PublishRead,
+        goes_on: impl FnOnce() -> bool,
+    ) {
         self.window = self.window.max(read.unconfirmed);
-        if self.window < WINDOW_MIN || self.is_wary(now) {
+        if self.window < WINDOW_MIN || self.is_backing_off(now) {
             return;
         }
-        let wanted = self.portion_of(read);
-        self.flow = match self.flow {
-            Flow::Torrent {
-                portion_bytes,
-                in_vain,
+        let wanted = self.batch_bytes_for(read);
+        self.mode = match self.mode {
+            ReadMode::Bulk {
+                batch_bytes: portion_bytes,
+                wasted_waits: in_vain,
             } => {
                 let in_vain = match read.bytes {
                     bytes if bytes >= portion_bytes => in_vain,
-                    bytes if bytes >= portion_bytes / TRICKLE_PART && goes_on() => 0,
+                    bytes if bytes >= portion_bytes / SMALL_READ_DIVISOR && goes_on() => 0,
                     _ => in_vain + 1,
                 };
-                if in_vain >= IN_VAIN_MAX {
-                    return self.ebbed(now);
+                if in_vain >= WASTED_WAITS_MAX {
+                    return self.leave_bulk_mode(now);
                 }
                 // Ignore small changes of the batch size, because each change costs system calls.
-                let is_near = portion_bytes.abs_diff(wanted) < portion_bytes / TRICKLE_PART;
+                let is_near = portion_bytes.abs_diff(wanted) < portion_bytes / SMALL_READ_DIVISOR;
                 let portion_bytes = if is_near { portion_bytes } else { wanted };
-                Flow::Torrent {
-                    portion_bytes,
-                    in_vain,
+                ReadMode::Bulk {
+                    batch_bytes: portion_bytes,
+                    wasted_waits: in_vain,
                 }
             }
-            Flow::Measured { since, bytes } if now - since <= PORTION_TIME_MAX => {
+            ReadMode::Measuring { since, bytes } if now - since <= BATCH_TIME_MAX => {
                 match bytes + read.bytes {
-                    bytes if bytes < wanted => Flow::Measured { since, bytes },
-                    _ => Flow::Torrent {
-                        portion_bytes: wanted,
-                        in_vain: 0,
+                    bytes if bytes < wanted => ReadMode::Measuring { since, bytes },
+                    _ => ReadMode::Bulk {
+                        batch_bytes: wanted,
+                        wasted_waits: 0,
                     },
                 }
             }
-            _ if read.is_hasty => Flow::Measured {
+            _ if read.is_streaming => ReadMode::Measuring {
                 since: now,
                 bytes: 0,
             },
-            _ => Flow::Unknown,
+            _ => ReadMode::Normal,
         };
     }
 
-    fn is_wary(&self, now: Instant) -> bool {
-        self.forgiven_at
-            .is_some_and(|at| at > now + ENDS_EVERY * (ENDS_IN_A_ROW - 1))
+    fn is_backing_off(&self, now: Instant) -> bool {
+        self.exits_expire_at
+            .is_some_and(|at| at > now + EXIT_INTERVAL * (EXIT_BURST - 1))
     }
 
     /// Returns the batch size in bytes for publishes of the average size in this read.
-    fn portion_of(&self, read: Poured) -> usize {
-        let publishes = (self.window * PORTION_PERCENT / 100).min(PORTION_PUBLISHES_MAX) as usize;
-        (publishes * read.bytes / read.publishes.max(1) as usize).min(PORTION_BYTES_MAX)
+    fn batch_bytes_for(&self, read: PublishRead) -> usize {
+        let publishes =
+            (self.window * BATCH_WINDOW_PERCENT / 100).min(BATCH_PUBLISHES_MAX) as usize;
+        (publishes * read.bytes / read.publishes.max(1) as usize).min(BATCH_BYTES_MAX)
     }
 
     /// Leaves bulk mode because the client has stopped, is waiting for something, or is not being
     /// read.
-    pub(crate) fn ebbed(&mut self, now: Instant) {
-        if let Flow::Torrent { .. } = std::mem::take(&mut self.flow) {
-            self.forgiven_at = Some(self.forgiven_at.map_or(now, |at| at.max(now)) + ENDS_EVERY);
+    pub(crate) fn leave_bulk_mode(&mut self, now: Instant) {
+        if let ReadMode::Bulk { .. } = std::mem::take(&mut self.mode) {
+            self.exits_expire_at =
+                Some(self.exits_expire_at.map_or(now, |at| at.max(now)) + EXIT_INTERVAL);
         }
     }
 
     /// Returns how many bytes the next read should wait for, or `None` outside bulk mode.
-    pub(crate) fn portion_bytes(&self) -> Option<usize> {
-        match self.flow {
-            Flow::Torrent { portion_bytes, .. } => Some(portion_bytes),
-            Flow::Unknown | Flow::Measured { .. } => None,
+    pub(crate) fn batch_bytes(&self) -> Option<usize> {
+        match self.mode {
+            ReadMode::Bulk {
+                batch_bytes: portion_bytes,
+                ..
+            } => Some(portion_bytes),
+            ReadMode::Normal | ReadMode::Measuring { .. } => None,
         }
     }
 }
@@ -157,40 +164,40 @@ mod tests {
 
     /// Simulates a client that sends 100-byte publishes at a fixed interval.
     struct Client {
-        torrent: Torrent,
+        bulk_reader: BulkReader,
         now: Instant,
-        apart: Duration,
+        interval: Duration,
         window: u64,
     }
 
     impl Client {
         fn new(apart_us: u64, window: u64) -> Self {
             Self {
-                torrent: Torrent::default(),
+                bulk_reader: BulkReader::default(),
                 now: Instant::now(),
-                apart: Duration::from_micros(apart_us),
+                interval: Duration::from_micros(apart_us),
                 window,
             }
         }
 
         /// Sends a thousand publishes. Returns whether the last ones waited in an incomplete batch.
-        fn pour(&mut self, goes_on: bool) -> bool {
+        fn publish_burst(&mut self, goes_on: bool) -> bool {
             let (mut left, mut waited) = (1_000, false);
             while left > 0 {
                 let wanted = self
-                    .torrent
-                    .portion_bytes()
+                    .bulk_reader
+                    .batch_bytes()
                     .map_or(1, |bytes| bytes as u32 / 100);
                 let publishes = wanted.min(left);
                 (left, waited) = (left - publishes, publishes < wanted);
-                self.now += self.apart * publishes;
-                let read = Poured {
+                self.now += self.interval * publishes;
+                let read = PublishRead {
                     bytes: 100 * publishes as usize,
                     publishes,
                     unconfirmed: self.window,
-                    is_hasty: true,
+                    is_streaming: true,
                 };
-                self.torrent.poured(self.now, read, || goes_on);
+                self.bulk_reader.record_read(self.now, read, || goes_on);
             }
             waited
         }
@@ -203,8 +210,8 @@ mod tests {
         {
             let mut client = Client::new(apart_us, window);
             for _ in 0..100 {
-                client.pour(true);
-                assert_eq!(client.torrent.portion_bytes(), portion_bytes);
+                client.publish_burst(true);
+                assert_eq!(client.bulk_reader.batch_bytes(), portion_bytes);
             }
         }
     }
@@ -212,7 +219,7 @@ mod tests {
     #[test]
     fn who_waits_for_all_its_confirms_again_and_again_is_seldom_kept_waiting() {
         let mut client = Client::new(5, 1_000);
-        let waits = (0..1_000).filter(|_| client.pour(false)).count();
+        let waits = (0..1_000).filter(|_| client.publish_burst(false)).count();
         assert!((1..100).contains(&waits), "{waits}");
     }
 }

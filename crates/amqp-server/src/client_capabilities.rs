@@ -7,7 +7,7 @@ use amqp::Table;
 
 /// The capabilities, quirks and names of a client.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct ClientTraits {
+pub(crate) struct ClientCapabilities {
     /// Whether the client understands a `connection.close` that refuses its login.
     pub(crate) authentication_failure_close: bool,
     /// Whether the client accepts `connection.blocked` and `connection.unblocked`. Other clients
@@ -21,7 +21,7 @@ pub(crate) struct ClientTraits {
     pub(crate) name: Option<Box<str>>,
 }
 
-impl ClientTraits {
+impl ClientCapabilities {
     /// Reads the client properties. A capability counts only if its value is the boolean `true`.
     pub(crate) fn of(client_properties: &Table) -> Self {
         let capabilities = client_properties
@@ -71,15 +71,15 @@ mod tests {
 
     #[test]
     fn a_capability_must_be_boolean_true() {
-        assert!(ClientTraits::of(&properties(Value::Bool(true))).connection_blocked);
-        assert!(!ClientTraits::of(&properties(Value::Bool(false))).connection_blocked);
-        assert!(!ClientTraits::of(&properties(Value::I32(1))).connection_blocked);
-        assert!(!ClientTraits::of(&Table::new()).connection_blocked);
+        assert!(ClientCapabilities::of(&properties(Value::Bool(true))).connection_blocked);
+        assert!(!ClientCapabilities::of(&properties(Value::Bool(false))).connection_blocked);
+        assert!(!ClientCapabilities::of(&properties(Value::I32(1))).connection_blocked);
+        assert!(!ClientCapabilities::of(&Table::new()).connection_blocked);
     }
 
     #[test]
     fn php_amqplib_is_known_for_its_echo() {
-        assert!(ClientTraits::of(&properties(Value::Bool(true))).echoes_flow);
-        assert!(!ClientTraits::of(&Table::new()).echoes_flow);
+        assert!(ClientCapabilities::of(&properties(Value::Bool(true))).echoes_flow);
+        assert!(!ClientCapabilities::of(&Table::new()).echoes_flow);
     }
 }

@@ -42,19 +42,19 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, Interval, MissedTickBehavior};
 use tokio_util::sync::CancellationToken;
 
-use crate::bulk_read::{PORTION_WAIT, Poured, Torrent};
-use crate::close_reason::End;
-use crate::context::{Context, Endpoint};
-use crate::frame_handler::Serving;
-use crate::handshake::{self, Opened};
-use crate::heartbeat::{HeartbeatWatch, Pulse};
-use crate::linger::{self, LastWord};
-use crate::low_water::LowWater;
+use crate::bulk_read::{BATCH_TIMEOUT, BulkReader, PublishRead};
+use crate::close_reason::CloseReason;
+use crate::context::{ConnectionContext, SocketAddresses};
+use crate::frame_handler::FrameHandler;
+use crate::handshake::{self, HandshakeResult};
+use crate::heartbeat::{HeartbeatMonitor, PeerLiveness};
+use crate::linger::{self, CloseReply};
+use crate::low_water::LowWaterGuard;
 use crate::options::AmqpServerOptions;
 use crate::outbox::FrameOutbox;
 use crate::protocol_error::MethodId;
-use crate::read_buffer::Input;
-use crate::read_delay::{Pace, REST_MAX};
+use crate::read_buffer::ReadBuffer;
+use crate::read_delay::{READ_DELAY_MAX, ReadDelay};
 use crate::reply::{self, Close};
 use crate::stalled_bodies::StallTimer;
 use crate::writer;
@@ -64,13 +64,13 @@ const WRITE_STALL_MAX: Duration = Duration::from_secs(120);
 
 /// The tick interval of a connection without heartbeats. On each tick, an idle connection releases
 /// its spare memory.
-const QUIET: Duration = Duration::from_secs(30);
+const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The time between two reads from a client whose publishes are parked.
-const HELD_PEEK: Duration = Duration::from_secs(1);
+const PARKED_READ_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The size limit of such a read: one frame of the size that clients usually negotiate.
-const HELD_PEEK_BYTES: usize = 128 << 10;
+const PARKED_READ_BYTES_MAX: usize = 128 << 10;
 
 /// How long the writer task may take to flush the outbox when the connection ends.
 const FLUSH_MAX: Duration = Duration::from_secs(10);
@@ -80,8 +80,8 @@ const FLUSH_MAX: Duration = Duration::from_secs(10);
 pub(crate) async fn serve_connection<R, W>(
     reader: R,
     writer: W,
-    endpoint: Endpoint,
-    context: Arc<Context>,
+    endpoint: SocketAddresses,
+    context: Arc<ConnectionContext>,
     shutdown: CancellationToken,
 ) where
     R: AsyncRead + Unpin,
@@ -96,16 +96,16 @@ pub(crate) async fn serve_connection<R, W>(
     match opening.await {
         Err(fault) => tracing::info!(%peer, reason = %fault, "connection handshake failed"),
         Ok(opened) => {
-            let traits = &opened.traits;
+            let traits = &opened.capabilities;
             tracing::info!(
                 %peer, user = %opened.user, vhost = %opened.vhost,
                 product = traits.product.as_deref(), name = traits.name.as_deref(),
                 "connection opened",
             );
             if context.socket.strong_count() > 0 {
-                opened.outbox.write_directly(context.socket.clone());
+                opened.outbox.enable_direct_writes(context.socket.clone());
             }
-            let end = Running::start(opened, &context.options)
+            let end = OpenConnection::start(opened, &context.options)
                 .run(&shutdown)
                 .await;
             tracing::info!(%peer, reason = %end, "connection closed");
@@ -114,151 +114,164 @@ pub(crate) async fn serve_connection<R, W>(
 }
 
 /// The reader task's state for an open connection.
-struct Running<R> {
+struct OpenConnection<R> {
     reader: R,
-    input: Input,
-    serving: Serving,
+    input: ReadBuffer,
+    handler: FrameHandler,
     session: Arc<Session>,
     outbox: Arc<FrameOutbox>,
-    watch: HeartbeatWatch,
+    heartbeat_monitor: HeartbeatMonitor,
     heartbeat_s: u16,
     refusal_delay: Duration,
     writer: JoinHandle<()>,
     session_closed: bool,
-    pace: Pace,
-    torrent: Torrent,
+    read_delay: ReadDelay,
+    bulk_reader: BulkReader,
     stall_timer: StallTimer,
     /// The socket's raised low-water mark, while the connection is in bulk mode.
-    low_water: Option<LowWater>,
+    low_water: Option<LowWaterGuard>,
     /// While a full outbox pauses reading: when writes last made progress, and the total bytes
     /// written at that time.
-    stalled: Option<(Instant, u64)>,
+    write_stall: Option<(Instant, u64)>,
 }
 
 /// Whether the socket is read and, if not, why.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Gate {
+enum ReadState {
     /// The socket is read normally.
-    Open,
+    Reading,
     /// Too many bytes are waiting for the broker to store them.
-    Pressure,
+    WriteBacklog,
     /// Too many bytes are waiting to be written to this client.
-    Outbox,
+    OutboxFull,
     /// The client's publishes are waiting for a queue, and the client does not consume.
-    Held,
+    PublishesParked,
     /// The client's user or vhost has reached a publish rate limit. The value is the remaining
     /// pause.
-    Paced(Duration),
+    RateLimited(Duration),
 }
 
-impl Gate {
-    fn lets_read(self) -> bool {
-        matches!(self, Gate::Open | Gate::Held)
+impl ReadState {
+    fn allows_read(self) -> bool {
+        matches!(self, ReadState::Reading | ReadState::PublishesParked)
     }
 }
 
 /// The event that woke the reader task.
-enum Event {
+enum ConnectionEvent {
     Shutdown,
-    Lost,
+    OutboxFailed,
     Signal(Signal),
     Tick,
     /// It is time to check partial messages. The value says whether a frame was still arriving.
     StallCheck(bool),
     Read(io::Result<usize>),
-    GateOpened,
+    ReadResumed,
     PauseEnded,
-    Stalled,
+    WriteStalled,
 }
 
-impl<R: AsyncRead + Unpin> Running<R> {
-    fn start<W>(opened: Opened<R, W>, options: &AmqpServerOptions) -> Self
+impl<R: AsyncRead + Unpin> OpenConnection<R> {
+    fn start<W>(opened: HandshakeResult<R, W>, options: &AmqpServerOptions) -> Self
     where
         W: AsyncWrite + Send + Unpin + 'static,
     {
-        let Opened {
+        let HandshakeResult {
             reader,
             writer,
             mut input,
             session,
             outbox,
             tuned,
-            traits,
+            capabilities: traits,
             ..
         } = opened;
         // Free the handshake's read buffer: later traffic rarely needs it.
-        input.rest();
+        input.release_memory();
         let session = Arc::new(session);
         let drained = session.clone();
         let writer = tokio::spawn(writer::run(
             writer,
             outbox.clone(),
             tuned.heartbeat_s,
-            move || drained.drained(),
+            move || drained.on_outbox_drained(),
         ));
-        let serving = Serving::new(session.clone(), outbox.clone(), tuned, traits, options);
+        let serving = FrameHandler::new(session.clone(), outbox.clone(), tuned, traits, options);
         Self {
             reader,
             input,
-            serving,
+            handler: serving,
             session,
             outbox,
-            watch: HeartbeatWatch::new(tuned.heartbeat_s),
+            heartbeat_monitor: HeartbeatMonitor::new(tuned.heartbeat_s),
             heartbeat_s: tuned.heartbeat_s,
             refusal_delay: options.refusal_delay,
             writer,
             session_closed: false,
-            pace: Pace::default(),
-            torrent: Torrent::default(),
+            read_delay: ReadDelay::default(),
+            bulk_reader: BulkReader::default(),
             stall_timer: StallTimer::default(),
             low_water: None,
-            stalled: None,
+            write_stall: None,
         }
     }
 
     /// Serves the connection until it ends, then runs the close sequence and releases its
     /// resources.
-    async fn run(mut self, shutdown: &CancellationToken) -> End {
+    async fn run(mut self, shutdown: &CancellationToken) -> CloseReason {
         let end = self.serve(shutdown).await;
         self.low_water = None;
         Box::pin(self.finish(&end, shutdown)).await;
         end
     }
 
-    async fn serve(&mut self, shutdown: &CancellationToken) -> End {
-        let mut ticks = ticks(self.watch.interval().unwrap_or(QUIET));
+    async fn serve(&mut self, shutdown: &CancellationToken) -> CloseReason {
+        let mut ticks = ticks(
+            self.heartbeat_monitor
+                .interval()
+                .unwrap_or(IDLE_CHECK_INTERVAL),
+        );
         // Further methods may have arrived in the same read as `connection.open`.
         let mut outcome = self.turn().await;
         loop {
             if let Err(end) = outcome {
                 return end;
             }
-            let gate = self.gate();
-            if gate != Gate::Open {
-                self.watch_torrent(None);
+            let gate = self.read_state();
+            if gate != ReadState::Reading {
+                self.update_bulk_mode(None);
             }
             outcome = match self.wait(gate, &mut ticks, shutdown).await {
-                Event::Shutdown => Err(closed(&Refusal::Shutdown)),
-                Event::Lost => Err(End::Dropped(self.outbox.loss().to_string())),
-                Event::Signal(signal) => Box::pin(self.serving.signal(signal)).await,
-                Event::Tick => self.tick(gate),
-                Event::StallCheck(is_within_frame) => {
-                    self.stall_timer.restart(self.serving.has_partial_message());
-                    let is_blocked = gate != Gate::Open || self.serving.is_blocked();
-                    self.serving.check_progress(is_within_frame || is_blocked)
+                ConnectionEvent::Shutdown => Err(close_for_refusal(&Refusal::Shutdown)),
+                ConnectionEvent::OutboxFailed => {
+                    Err(CloseReason::Dropped(self.outbox.take_error().to_string()))
                 }
-                Event::Read(Ok(0)) => Err(End::Dropped("client closed the socket".into())),
-                Event::Read(Err(error)) => Err(End::Dropped(format!("socket error: {error}"))),
-                Event::Read(Ok(count)) => {
-                    self.session.received(count);
-                    self.watch.heard();
+                ConnectionEvent::Signal(signal) => {
+                    Box::pin(self.handler.handle_signal(signal)).await
+                }
+                ConnectionEvent::Tick => self.tick(gate),
+                ConnectionEvent::StallCheck(is_within_frame) => {
+                    self.stall_timer
+                        .start_if_needed(self.handler.has_partial_message());
+                    let is_blocked = gate != ReadState::Reading || self.handler.is_blocked();
+                    self.handler.check_progress(is_within_frame || is_blocked)
+                }
+                ConnectionEvent::Read(Ok(0)) => {
+                    Err(CloseReason::Dropped("client closed the socket".into()))
+                }
+                ConnectionEvent::Read(Err(error)) => {
+                    Err(CloseReason::Dropped(format!("socket error: {error}")))
+                }
+                ConnectionEvent::Read(Ok(count)) => {
+                    self.session.record_read(count);
+                    self.heartbeat_monitor.record_input();
                     self.raise_low_water();
                     self.turn().await
                 }
-                Event::GateOpened => Ok(()),
+                ConnectionEvent::ReadResumed => Ok(()),
                 // Handle the frames that were read before the pause first.
-                Event::PauseEnded => self.turn().await,
-                Event::Stalled => Err(End::Dropped(format!(
+                ConnectionEvent::PauseEnded => self.turn().await,
+                ConnectionEvent::WriteStalled => Err(CloseReason::Dropped(format!(
                     "client is not reading from its socket: nothing could be written for {} s",
                     WRITE_STALL_MAX.as_secs()
                 ))),
@@ -268,37 +281,44 @@ impl<R: AsyncRead + Unpin> Running<R> {
 
     /// Runs one turn: handles every complete frame in the read buffer, then lets the touched
     /// channels do their end-of-turn work.
-    async fn turn(&mut self) -> Result<(), End> {
-        let said = self.outbox.said();
-        let (used, outcome) = self.serving.frames(self.input.bytes()).await;
+    async fn turn(&mut self) -> Result<(), CloseReason> {
+        let said = self.outbox.append_count();
+        let (used, outcome) = self.handler.handle_frames(self.input.bytes()).await;
         self.input.consume(used);
         let has_partial_frame = !self.input.bytes().is_empty();
         self.stall_timer
-            .read(self.serving.has_partial_message(), has_partial_frame);
-        let pays = self.pace.read(used, self.serving.publishes(), said);
-        let can_wait = self.serving.can_wait();
-        let poured = (can_wait && !self.session.consumes()).then(|| Poured {
+            .record_read(self.handler.has_partial_message(), has_partial_frame);
+        let pays = self
+            .read_delay
+            .record_read(used, self.handler.publishes(), said);
+        let can_wait = self.handler.can_delay_read();
+        let poured = (can_wait && !self.session.has_consumed()).then(|| PublishRead {
             bytes: used,
-            is_hasty: pays,
-            publishes: self.serving.publishes(),
-            unconfirmed: self.serving.unconfirmed(),
+            is_streaming: pays,
+            publishes: self.handler.publishes(),
+            unconfirmed: self.handler.unconfirmed(),
         });
-        broker::turn(|| self.serving.end_turn());
-        self.pace.turned(pays && can_wait, self.outbox.said());
-        self.watch_torrent(poured);
+        broker::turn(|| self.handler.end_turn());
+        self.read_delay
+            .end_turn(pays && can_wait, self.outbox.append_count());
+        self.update_bulk_mode(poured);
         outcome
     }
 
     /// Updates bulk mode and the low-water mark. `poured` describes a read of publishes, and is
     /// `None` if the client did anything else or is not being read.
-    fn watch_torrent(&mut self, poured: Option<Poured>) {
-        let before = self.torrent.portion_bytes();
-        let goes_on = || self.low_water.as_ref().is_some_and(LowWater::has_unread);
+    fn update_bulk_mode(&mut self, poured: Option<PublishRead>) {
+        let before = self.bulk_reader.batch_bytes();
+        let goes_on = || {
+            self.low_water
+                .as_ref()
+                .is_some_and(LowWaterGuard::has_unread)
+        };
         match poured {
-            Some(read) => self.torrent.poured(Instant::now(), read, goes_on),
-            None => self.torrent.ebbed(Instant::now()),
+            Some(read) => self.bulk_reader.record_read(Instant::now(), read, goes_on),
+            None => self.bulk_reader.leave_bulk_mode(Instant::now()),
         }
-        if self.torrent.portion_bytes() != before {
+        if self.bulk_reader.batch_bytes() != before {
             self.low_water = None;
             self.raise_low_water();
         }
@@ -306,80 +326,80 @@ impl<R: AsyncRead + Unpin> Running<R> {
 
     /// In bulk mode, sets the socket to wake the reader only when a full batch has arrived.
     fn raise_low_water(&mut self) {
-        if let (None, Some(bytes)) = (&self.low_water, self.torrent.portion_bytes()) {
+        if let (None, Some(bytes)) = (&self.low_water, self.bulk_reader.batch_bytes()) {
             self.low_water = self.outbox.low_water(bytes);
         }
     }
 
-    fn gate(&mut self) -> Gate {
+    fn read_state(&mut self) -> ReadState {
         if self.outbox.must_pause() {
             let written = self.outbox.written_total();
-            match self.stalled {
+            match self.write_stall {
                 Some((_, before)) if before == written => {}
-                _ => self.stalled = Some((Instant::now(), written)),
+                _ => self.write_stall = Some((Instant::now(), written)),
             }
-            return Gate::Outbox;
+            return ReadState::OutboxFull;
         }
-        self.stalled = None;
-        if self.serving.is_paused() {
-            return Gate::Paced(self.session.pause().unwrap_or_default());
+        self.write_stall = None;
+        if self.handler.is_rate_limited() {
+            return ReadState::RateLimited(self.session.rate_limit_delay().unwrap_or_default());
         }
-        if self.session.is_held() {
-            return Gate::Held;
+        if self.session.is_blocked() {
+            return ReadState::PublishesParked;
         }
         // Only publishers add to the write backlog. A client that only consumes is still read,
         // because its acks free memory.
-        if self.serving.publishes() > 0 && self.session.must_wait() {
-            return Gate::Pressure;
+        if self.handler.publishes() > 0 && self.session.is_backlog_high() {
+            return ReadState::WriteBacklog;
         }
-        Gate::Open
+        ReadState::Reading
     }
 
     async fn wait(
         &mut self,
-        gate: Gate,
+        gate: ReadState,
         ticks: &mut Interval,
         shutdown: &CancellationToken,
-    ) -> Event {
+    ) -> ConnectionEvent {
         let Self {
             reader,
             input,
             session,
             outbox,
-            pace,
+            read_delay: pace,
             low_water,
-            stalled,
+            write_stall: stalled,
             stall_timer,
             ..
         } = self;
         let pause = match gate {
-            Gate::Paced(pause) => pause,
+            ReadState::RateLimited(pause) => pause,
             _ => Duration::ZERO,
         };
         let stall_end = stalled.map_or_else(Instant::now, |(since, _)| since) + WRITE_STALL_MAX;
         tokio::select! {
             biased;
-            () = shutdown.cancelled() => Event::Shutdown,
-            () = outbox.lost() => Event::Lost,
-            signal = session.signal() => Event::Signal(signal),
-            _ = ticks.tick() => Event::Tick,
-            is_within_frame = stall_timer.due() => Event::StallCheck(is_within_frame),
+            () = shutdown.cancelled() => ConnectionEvent::Shutdown,
+            () = outbox.wait_for_failure() => ConnectionEvent::OutboxFailed,
+            signal = session.next_signal() => ConnectionEvent::Signal(signal),
+            _ = ticks.tick() => ConnectionEvent::Tick,
+            is_within_frame = stall_timer.due() => ConnectionEvent::StallCheck(is_within_frame),
             count = async {
                 if low_water.is_some() {
-                    match tokio::time::timeout(PORTION_WAIT, input.fill(reader)).await {
+                    match tokio::time::timeout(BATCH_TIMEOUT, input.fill(reader)).await {
                         Ok(count) => return count,
                         Err(_) => *low_water = None,
                     }
-                } else if let Some(said) = pace.rest() {
+                } else if let Some(said) = pace.delay_until() {
                     // The socket is read whether or not this times out.
-                    let _ = tokio::time::timeout(REST_MAX, outbox.says_more(said)).await;
+                    let _ = tokio::time::timeout(READ_DELAY_MAX, outbox.wait_for_append(said)).await;
                 }
                 read(input, reader, gate).await
-            }, if gate.lets_read() => Event::Read(count),
-            () = session.room(), if gate == Gate::Pressure => Event::GateOpened,
-            () = session.released(), if gate == Gate::Held => Event::GateOpened,
-            () = tokio::time::sleep(pause), if matches!(gate, Gate::Paced(_)) => Event::PauseEnded,
-            eased = tokio::time::timeout_at(stall_end, outbox.eased()), if gate == Gate::Outbox => {
+            }, if gate.allows_read() => ConnectionEvent::Read(count),
+            () = session.wait_for_backlog(), if gate == ReadState::WriteBacklog => ConnectionEvent::ReadResumed,
+            () = session.wait_until_unblocked(), if gate == ReadState::PublishesParked => ConnectionEvent::ReadResumed,
+            () = tokio::time::sleep(pause), if matches!(gate, ReadState::RateLimited(_)) => ConnectionEvent::PauseEnded,
+            eased = tokio::time::timeout_at(stall_end, outbox.wait_until_drained()), if gate == ReadState::OutboxFull => {
                 self.after_stall(eased.is_ok())
             }
         }
@@ -387,56 +407,56 @@ impl<R: AsyncRead + Unpin> Running<R> {
 
     /// Chooses the event after the outbox has drained or the stall timeout has expired. A timeout
     /// is not a stall if any bytes were written in the meantime.
-    fn after_stall(&self, eased: bool) -> Event {
+    fn after_stall(&self, eased: bool) -> ConnectionEvent {
         let progress = self
-            .stalled
+            .write_stall
             .is_none_or(|(_, before)| before != self.outbox.written_total());
         if eased || progress {
-            Event::GateOpened
+            ConnectionEvent::ReadResumed
         } else {
-            Event::Stalled
+            ConnectionEvent::WriteStalled
         }
     }
 
-    fn tick(&mut self, gate: Gate) -> Result<(), End> {
+    fn tick(&mut self, gate: ReadState) -> Result<(), CloseReason> {
         // A client that was told to stop publishing may stop its heartbeats as well.
-        let reading = gate == Gate::Open && !self.serving.is_blocked();
-        if self.input.rest_if_quiet() {
-            self.serving.rest();
+        let reading = gate == ReadState::Reading && !self.handler.is_blocked();
+        if self.input.release_if_idle() {
+            self.handler.release_memory();
         }
-        match self.watch.check(reading) {
-            Pulse::Dead => Err(End::Dropped("missed heartbeats from client".into())),
-            Pulse::Alive => Ok(()),
+        match self.heartbeat_monitor.check(reading) {
+            PeerLiveness::Dead => Err(CloseReason::Dropped("missed heartbeats from client".into())),
+            PeerLiveness::Alive => Ok(()),
         }
     }
 
     /// Sends the final frames, closes the session and shuts down the socket.
-    async fn finish(&mut self, end: &End, shutdown: &CancellationToken) {
+    async fn finish(&mut self, end: &CloseReason, shutdown: &CancellationToken) {
         match end {
-            End::ClosedByClient => {
+            CloseReason::ClosedByClient => {
                 // Exclusive queues must be deleted before the client receives `close-ok`.
                 self.close_session().await;
-                self.outbox.last_words(&reply::connection_close_ok());
+                self.outbox.send_close(&reply::connection_close_ok());
                 tokio::select! {
-                    () = self.leave_to_client() => {}
+                    () = self.await_client_disconnect() => {}
                     () = shutdown.cancelled() => {}
                 }
-                self.flush(linger::AFTER_END).await;
+                self.flush(linger::EOF_TIMEOUT).await;
             }
-            End::Closed(close) => {
-                self.outbox.last_words(&close.of_connection());
+            CloseReason::ClosedByServer(close) => {
+                self.outbox.send_close(&close.to_connection_close());
                 self.close_session().await;
                 self.await_close_ok().await;
-                self.flush(linger::AFTER_END).await;
+                self.flush(linger::EOF_TIMEOUT).await;
             }
-            End::Fatal(close) => {
-                self.outbox.last_words(&close.of_connection());
+            CloseReason::Fatal(close) => {
+                self.outbox.send_close(&close.to_connection_close());
                 self.close_session().await;
                 // The next frame boundary is unknown, so further input is discarded without
                 // decoding.
                 self.flush(self.refusal_delay).await;
             }
-            End::Dropped(_) => {
+            CloseReason::Dropped(_) => {
                 self.writer.abort();
                 self.close_session().await;
             }
@@ -444,7 +464,7 @@ impl<R: AsyncRead + Unpin> Running<R> {
     }
 
     async fn close_session(&mut self) {
-        self.serving.close_channels().await;
+        self.handler.close_channels().await;
         self.session.close().await;
         self.session_closed = true;
     }
@@ -453,25 +473,25 @@ impl<R: AsyncRead + Unpin> Running<R> {
     /// report an error if the broker closes it first. Every further `connection.close` gets a
     /// reply, because several parts of a program may close the same connection.
     // rabbitmq: uses the same timeout as for `close-ok`
-    async fn leave_to_client(&mut self) {
-        let end = Instant::now() + linger::close_ok_limit(self.heartbeat_s);
-        let decoder = self.serving.decoder();
+    async fn await_client_disconnect(&mut self) {
+        let end = Instant::now() + linger::close_ok_timeout(self.heartbeat_s);
+        let decoder = self.handler.decoder();
         loop {
             let left = end - Instant::now();
             let (reader, input) = (&mut self.reader, &mut self.input);
             match linger::until_close_ok(reader, input, &decoder, left).await {
-                LastWord::Close => self.outbox.reply(0, &reply::connection_close_ok()),
-                LastWord::CloseOk => {}
-                LastWord::Nothing => return,
+                CloseReply::Close => self.outbox.reply(0, &reply::connection_close_ok()),
+                CloseReply::CloseOk => {}
+                CloseReply::Nothing => return,
             }
         }
     }
 
     async fn await_close_ok(&mut self) {
-        let limit = linger::close_ok_limit(self.heartbeat_s);
-        let decoder = self.serving.decoder();
+        let limit = linger::close_ok_timeout(self.heartbeat_s);
+        let decoder = self.handler.decoder();
         let word = linger::until_close_ok(&mut self.reader, &mut self.input, &decoder, limit).await;
-        if word == LastWord::Close {
+        if word == CloseReply::Close {
             self.outbox.reply(0, &reply::connection_close_ok());
         }
     }
@@ -493,7 +513,7 @@ impl<R: AsyncRead + Unpin> Running<R> {
 
 /// Stops the writer task and closes the session however the reader task ends, including by a panic.
 /// Otherwise the client's resources would never be released.
-impl<R> Drop for Running<R> {
+impl<R> Drop for OpenConnection<R> {
     fn drop(&mut self) {
         self.writer.abort();
         if !self.session_closed
@@ -508,19 +528,19 @@ impl<R> Drop for Running<R> {
 /// Reads from the socket. If the client's publishes are parked, reads only a little and after a
 /// delay: the client may close, or start consuming, which ends that state.
 async fn read<R: AsyncRead + Unpin>(
-    input: &mut Input,
+    input: &mut ReadBuffer,
     reader: &mut R,
-    gate: Gate,
+    gate: ReadState,
 ) -> io::Result<usize> {
-    if gate != Gate::Open {
-        tokio::time::sleep(HELD_PEEK).await;
-        return input.fill_at_most(reader, HELD_PEEK_BYTES).await;
+    if gate != ReadState::Reading {
+        tokio::time::sleep(PARKED_READ_INTERVAL).await;
+        return input.fill_at_most(reader, PARKED_READ_BYTES_MAX).await;
     }
     input.fill(reader).await
 }
 
-fn closed(refusal: &Refusal) -> End {
-    End::Closed(Close::refusal(refusal, MethodId::NONE))
+fn close_for_refusal(refusal: &Refusal) -> CloseReason {
+    CloseReason::ClosedByServer(Close::refusal(refusal, MethodId::NONE))
 }
 
 fn ticks(interval: Duration) -> Interval {

@@ -11,7 +11,7 @@ use tokio::net::tcp::OwnedWriteHalf;
 use crate::options::AmqpServerOptions;
 
 /// The dependencies and settings of one connection.
-pub(crate) struct Context {
+pub(crate) struct ConnectionContext {
     pub(crate) broker: Broker,
     pub(crate) authenticator: Authenticator,
     pub(crate) options: Arc<AmqpServerOptions>,
@@ -33,7 +33,7 @@ pub(crate) struct ClientTls {
     pub(crate) legacy_certificate_name: Option<String>,
 }
 
-impl Context {
+impl ConnectionContext {
     #[cfg(test)]
     pub(crate) fn new(
         broker: Broker,
@@ -50,9 +50,9 @@ impl Context {
     }
 
     /// Returns the client's address and certificate names for authentication.
-    pub(crate) fn client(&self, endpoint: Endpoint) -> auth::Client {
+    pub(crate) fn login_client(&self, endpoint: SocketAddresses) -> auth::LoginClient {
         let named = self.tls.as_ref();
-        auth::Client {
+        auth::LoginClient {
             address: endpoint.peer.ip(),
             certificate_name: named.and_then(|tls| tls.certificate_name.clone()),
             legacy_certificate_name: named.and_then(|tls| tls.legacy_certificate_name.clone()),
@@ -62,7 +62,7 @@ impl Context {
 
 /// The remote and local addresses of a socket.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Endpoint {
+pub(crate) struct SocketAddresses {
     pub(crate) peer: SocketAddr,
     pub(crate) local: SocketAddr,
 }

@@ -19,23 +19,23 @@ use amqp::{Frame, Method, OtherMethod};
 use broker_core::{ExchangeName, QueueName};
 
 use crate::channel_table::OpenChannel;
-use crate::close_reason::{Cause, Failure};
-use crate::frame_handler::Serving;
+use crate::close_reason::{FailureCause, FrameFailure};
+use crate::frame_handler::FrameHandler;
 use crate::outbox::FrameOutbox;
-use crate::protocol_error::{MethodId, ProtocolFault};
+use crate::protocol_error::{MethodId, ProtocolError};
 use crate::reply;
 
 /// The result of handling one method.
-type Outcome = Result<(), Cause>;
+type MethodResult = Result<(), FailureCause>;
 
 /// The channel and outbox that a method handler works with.
-struct Call<'a> {
+struct MethodContext<'a> {
     number: u16,
     open: &'a mut OpenChannel,
     outbox: &'a FrameOutbox,
 }
 
-impl Call<'_> {
+impl MethodContext<'_> {
     fn reply(&self, method: &AMQPClass) {
         self.outbox.reply(self.number, method);
     }
@@ -48,49 +48,51 @@ impl Call<'_> {
     }
 }
 
-impl Serving {
+impl FrameHandler {
     /// Executes a method that is not on the fast path of `handle_frame`.
     pub(crate) async fn dispatch(
         &mut self,
         frame: Frame<'_>,
         method: Method<'_>,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), FrameFailure> {
         let number = frame.channel;
         let at = MethodId::of(frame.payload);
         // Submit the earlier publishes of all channels of this connection before this method
         // accesses a queue.
         self.end_turn();
         // Clients take any reply as proof that everything they sent before has been processed.
-        self.session.settled().await;
+        self.session.wait_for_publishes().await;
         let outcome = match method {
-            Method::Other(method) => self.other(frame, *method).await,
+            Method::Other(method) => self.dispatch_by_class(frame, *method).await,
             // Methods that only servers send, and fast-path methods on a channel that is not open.
-            _ => Err(self.misplaced(number).into()),
+            _ => Err(self.unexpected_method_error(number).into()),
         };
         outcome.map_err(|cause| match &cause {
             // A channel limit is not attributed to a method.
             // rabbitmq: reports class 0, method 0
-            Cause::Refused(_) if at == channel::OPEN => cause.at(MethodId::NONE),
-            _ => cause.at(at),
+            FailureCause::Refused(_) if at == channel::OPEN => cause.in_method(MethodId::NONE),
+            _ => cause.in_method(at),
         })
     }
 
-    async fn other(&mut self, frame: Frame<'_>, method: OtherMethod) -> Outcome {
+    async fn dispatch_by_class(&mut self, frame: Frame<'_>, method: OtherMethod) -> MethodResult {
         let number = frame.channel;
         match method.call {
-            AMQPClass::Connection(call) if number == 0 => self.connection(call).await,
-            AMQPClass::Channel(call) if number != 0 => self.channel(number, call).await,
+            AMQPClass::Connection(call) if number == 0 => self.handle_connection_method(call).await,
+            AMQPClass::Channel(call) if number != 0 => {
+                self.handle_channel_method(number, call).await
+            }
             _ => self.on_open_channel(frame, method).await,
         }
     }
 
-    async fn on_open_channel(&mut self, frame: Frame<'_>, method: OtherMethod) -> Outcome {
+    async fn on_open_channel(&mut self, frame: Frame<'_>, method: OtherMethod) -> MethodResult {
         let number = frame.channel;
-        let misplaced = self.misplaced(number);
+        let misplaced = self.unexpected_method_error(number);
         let Some(open) = self.channels.touch(number) else {
             return Err(misplaced.into());
         };
-        let mut on = Call {
+        let mut on = MethodContext {
             number,
             open,
             outbox: &self.outbox,
@@ -108,32 +110,32 @@ impl Serving {
     }
 
     /// Returns the error for a method that is not allowed on this channel in its current state.
-    fn misplaced(&mut self, number: u16) -> ProtocolFault {
+    fn unexpected_method_error(&mut self, number: u16) -> ProtocolError {
         if number == 0 {
-            return ProtocolFault::UnexpectedInRunning;
+            return ProtocolError::UnexpectedInRunning;
         }
-        match self.channels.open(number) {
-            Some(_) => ProtocolFault::UnimplementedMethod,
-            None => ProtocolFault::ChannelNotOpen,
+        match self.channels.get_open(number) {
+            Some(_) => ProtocolError::UnimplementedMethod,
+            None => ProtocolError::ChannelNotOpen,
         }
     }
 }
 
 /// Handles the obsolete class `access`. Every request is granted, and tickets are never checked.
-fn access(on: &Call<'_>, method: &amqp::protocol::access::AMQPMethod) -> Outcome {
+fn access(on: &MethodContext<'_>, method: &amqp::protocol::access::AMQPMethod) -> MethodResult {
     use amqp::protocol::access::AMQPMethod as Access;
     match method {
         Access::Request(_) => {
             on.reply(&reply::access_ok());
             Ok(())
         }
-        Access::RequestOk(_) => Err(ProtocolFault::UnimplementedMethod.into()),
+        Access::RequestOk(_) => Err(ProtocolError::UnimplementedMethod.into()),
     }
 }
 
 /// Removes line breaks from a name.
 // rabbitmq: CR and LF are removed from exchange and queue names
-fn clean(name: &str) -> Cow<'_, str> {
+fn strip_line_breaks(name: &str) -> Cow<'_, str> {
     if !name.contains(['\r', '\n']) {
         return Cow::Borrowed(name);
     }
@@ -141,11 +143,11 @@ fn clean(name: &str) -> Cow<'_, str> {
 }
 
 fn exchange_name(name: &ShortString) -> ExchangeName {
-    ExchangeName::new(clean(name.as_str()))
+    ExchangeName::new(strip_line_breaks(name.as_str()))
 }
 
 fn queue_name(name: &ShortString) -> QueueName {
-    QueueName::new(clean(name.as_str()))
+    QueueName::new(strip_line_breaks(name.as_str()))
 }
 
 #[cfg(test)]
@@ -154,7 +156,7 @@ mod tests {
 
     #[test]
     fn line_ends_are_taken_out_of_names() {
-        assert_eq!(clean("cr\r\nlf"), "crlf");
-        assert!(matches!(clean("plain"), Cow::Borrowed("plain")));
+        assert_eq!(strip_line_breaks("cr\r\nlf"), "crlf");
+        assert!(matches!(strip_line_breaks("plain"), Cow::Borrowed("plain")));
     }
 }

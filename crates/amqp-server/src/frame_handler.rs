@@ -12,38 +12,38 @@ mod publish;
 use std::iter;
 use std::sync::Arc;
 
-use amqp::{BasicPublish, Frame, FrameDecoder, FrameFault, FrameKind, Method, MethodFault};
+use amqp::{BasicPublish, Frame, FrameDecoder, FrameError, FrameKind, Method, MethodError};
 use broker::Session;
 
 use crate::assembler::{self, Assembly};
-use crate::channel_table::{ChannelTable, Slot};
-use crate::client_capabilities::ClientTraits;
-use crate::close_reason::{Cause, End, Failure};
-use crate::frame_run::Sequel;
-use crate::handshake::Tuned;
+use crate::channel_table::{ChannelSlot, ChannelTable};
+use crate::client_capabilities::ClientCapabilities;
+use crate::close_reason::{CloseReason, FailureCause, FrameFailure};
+use crate::frame_run::FrameRun;
+use crate::handshake::TuneParameters;
 use crate::options::AmqpServerOptions;
 use crate::outbox::FrameOutbox;
 use crate::partial_messages::PartialMessages;
-use crate::protocol_error::{MethodId, ProtocolFault};
+use crate::protocol_error::{MethodId, ProtocolError};
 
 /// The result of handling a frame on the fast path.
-enum Accepted<'a> {
+enum FrameOutcome<'a> {
     /// The frame was handled, together with the `taken` bytes of frames that follow it.
     Done { taken: usize },
     /// The frame is a method that may have to wait and must be dispatched.
-    Cold(Method<'a>),
+    SlowPath(Method<'a>),
     /// The frame completed a large message, which may have to wait for memory.
-    Large(Box<assembler::Content>),
+    LargeMessage(Box<assembler::AssembledMessage>),
 }
 
-const DONE: Accepted<'static> = Accepted::Done { taken: 0 };
+const DONE: FrameOutcome<'static> = FrameOutcome::Done { taken: 0 };
 
 /// The protocol state of an open connection, without its socket.
-pub(crate) struct Serving {
+pub(crate) struct FrameHandler {
     pub(crate) session: Arc<Session>,
     pub(crate) outbox: Arc<FrameOutbox>,
     pub(crate) channels: ChannelTable,
-    pub(crate) traits: ClientTraits,
+    pub(crate) capabilities: ClientCapabilities,
     pub(crate) obeys_client_flow: bool,
     decoder: FrameDecoder,
     message_size_max: u64,
@@ -54,17 +54,17 @@ pub(crate) struct Serving {
     /// The number of messages published in the last turn.
     publishes: u32,
     /// Whether the last turn ended early because of a publish rate limit.
-    paused: bool,
+    rate_limited: bool,
     /// Whether the last turn contained a method other than publishes and settlements.
-    called: bool,
+    used_slow_path: bool,
 }
 
-impl Serving {
+impl FrameHandler {
     pub(crate) fn new(
         session: Arc<Session>,
         outbox: Arc<FrameOutbox>,
-        tuned: Tuned,
-        traits: ClientTraits,
+        tuned: TuneParameters,
+        traits: ClientCapabilities,
         options: &AmqpServerOptions,
     ) -> Self {
         let message_size_max = options.max_message_size;
@@ -72,15 +72,15 @@ impl Serving {
             session,
             outbox,
             channels: ChannelTable::new(tuned.channel_max),
-            traits,
+            capabilities: traits,
             obeys_client_flow: options.obeys_client_flow,
             decoder: FrameDecoder::new(tuned.frame_max),
             message_size_max,
             partial: None,
             blocked: false,
             publishes: 0,
-            paused: false,
-            called: false,
+            rate_limited: false,
+            used_slow_path: false,
         }
     }
 
@@ -99,8 +99,8 @@ impl Serving {
     }
 
     /// Returns whether the last turn ended early because of a publish rate limit.
-    pub(crate) fn is_paused(&self) -> bool {
-        self.paused
+    pub(crate) fn is_rate_limited(&self) -> bool {
+        self.rate_limited
     }
 
     /// Handles all complete frames in `bytes` and returns the number of bytes consumed. Stops early
@@ -108,24 +108,25 @@ impl Serving {
     ///
     /// Rarely awaited futures are boxed. Otherwise their state would enlarge every connection's
     /// task for its whole lifetime.
-    pub(crate) async fn frames(&mut self, bytes: &[u8]) -> (usize, Result<(), End>) {
+    pub(crate) async fn handle_frames(&mut self, bytes: &[u8]) -> (usize, Result<(), CloseReason>) {
         self.publishes = 0;
-        self.paused = false;
-        self.called = false;
+        self.rate_limited = false;
+        self.used_slow_path = false;
         self.channels.begin_turn();
         let mut is_catching_up = self.session.is_catching_up();
         let mut at = 0;
         loop {
-            if self.publishes > 0 && self.session.pause().is_some() {
-                self.paused = true;
+            if self.publishes > 0 && self.session.rate_limit_delay().is_some() {
+                self.rate_limited = true;
                 return (at, Ok(()));
             }
             let (frame, used) = match self.decoder.next(&bytes[at..]) {
                 Ok(Some(cut)) => cut,
                 Ok(None) => return (at, Ok(())),
                 Err(fault) => {
-                    let failure = Cause::from(ProtocolFault::Frame(fault)).at(MethodId::NONE);
-                    return (at, Box::pin(self.fail(0, failure)).await);
+                    let failure =
+                        FailureCause::from(ProtocolError::Frame(fault)).in_method(MethodId::NONE);
+                    return (at, Box::pin(self.handle_failure(0, failure)).await);
                 }
             };
             at += used;
@@ -134,22 +135,22 @@ impl Serving {
                 Box::pin(self.session.caught_up()).await;
                 is_catching_up = false;
             }
-            let handled = match self.accept(frame, &bytes[at..]) {
-                Ok(Accepted::Done { taken }) => {
+            let handled = match self.handle_frame(frame, &bytes[at..]) {
+                Ok(FrameOutcome::Done { taken }) => {
                     at += taken;
                     continue;
                 }
-                Ok(Accepted::Cold(method)) => {
-                    self.called = true;
+                Ok(FrameOutcome::SlowPath(method)) => {
+                    self.used_slow_path = true;
                     Box::pin(self.dispatch(frame, method)).await
                 }
-                Ok(Accepted::Large(content)) => {
+                Ok(FrameOutcome::LargeMessage(content)) => {
                     Box::pin(self.publish_large(frame.channel, *content)).await
                 }
                 Err(failure) => Err(failure),
             };
             if let Err(failure) = handled
-                && let Err(end) = Box::pin(self.fail(frame.channel, failure)).await
+                && let Err(end) = Box::pin(self.handle_failure(frame.channel, failure)).await
             {
                 return (at, Err(end));
             }
@@ -158,10 +159,13 @@ impl Serving {
 
     /// Returns whether the next read may be delayed: the turn contained publishes, and the client
     /// is waiting for nothing from it except storage. Call this before the turn ends.
-    pub(crate) fn can_wait(&self) -> bool {
+    pub(crate) fn can_delay_read(&self) -> bool {
         self.publishes > 0
-            && !self.called
-            && self.channels.touched().all(|open| open.channel.can_wait())
+            && !self.used_slow_path
+            && self
+                .channels
+                .touched()
+                .all(|open| open.channel.tolerates_delay())
     }
 
     /// Returns the highest number of unconfirmed publishes among the channels touched in this turn.
@@ -179,55 +183,70 @@ impl Serving {
     }
 
     /// Lets the channels of an idle connection release their spare memory.
-    pub(crate) fn rest(&mut self) {
-        self.channels.rest();
+    pub(crate) fn release_memory(&mut self) {
+        self.channels.release_memory();
     }
 
-    fn accept<'a>(&mut self, frame: Frame<'a>, rest: &'a [u8]) -> Result<Accepted<'a>, Failure> {
+    fn handle_frame<'a>(
+        &mut self,
+        frame: Frame<'a>,
+        rest: &'a [u8],
+    ) -> Result<FrameOutcome<'a>, FrameFailure> {
         match frame.kind {
-            FrameKind::Method => self.method(frame, rest),
+            FrameKind::Method => self.handle_method(frame, rest),
             FrameKind::Header | FrameKind::Body if frame.channel == 0 => {
-                let fault = ProtocolFault::Frame(FrameFault::unexpected(&frame));
-                Err(Cause::from(fault).at(MethodId::NONE))
+                let fault = ProtocolError::Frame(FrameError::unexpected(&frame));
+                Err(FailureCause::from(fault).in_method(MethodId::NONE))
             }
-            FrameKind::Header | FrameKind::Body => self.content(frame),
+            FrameKind::Header | FrameKind::Body => self.handle_content(frame),
             FrameKind::Heartbeat => Ok(DONE),
         }
     }
 
-    fn method<'a>(&mut self, frame: Frame<'a>, rest: &'a [u8]) -> Result<Accepted<'a>, Failure> {
+    fn handle_method<'a>(
+        &mut self,
+        frame: Frame<'a>,
+        rest: &'a [u8],
+    ) -> Result<FrameOutcome<'a>, FrameFailure> {
         match self.channels.slot(frame.channel) {
-            Some(Slot::Open(open)) => {
-                let out_of_turn = open.assembly.as_ref().map(Assembly::out_of_turn);
+            Some(ChannelSlot::Open(open)) => {
+                let out_of_turn = open.assembly.as_ref().map(Assembly::unexpected_frame_error);
                 match out_of_turn {
                     None => {}
                     // amqp: a peer may close a channel at any time.
                     // rabbitmq: closes the connection instead, which is a known bug.
                     Some(_) if MethodId::of(frame.payload) == MethodId::CHANNEL_CLOSE => {
-                        self.forget_assembly(frame.channel);
+                        self.discard_assembly(frame.channel);
                     }
-                    Some(fault) => return Err(Cause::from(fault).at(MethodId::BASIC_PUBLISH)),
+                    Some(fault) => {
+                        return Err(FailureCause::from(fault).in_method(MethodId::BASIC_PUBLISH));
+                    }
                 }
             }
-            Some(Slot::Closing | Slot::Crossed | Slot::Ended) if !ends_a_close(frame.payload) => {
+            Some(
+                ChannelSlot::Closing | ChannelSlot::CloseCrossed | ChannelSlot::ClosedByClient,
+            ) if !is_allowed_while_closing(frame.payload) => {
                 return Ok(DONE);
             }
-            Some(Slot::Closing | Slot::Crossed | Slot::Ended) | None => {}
+            Some(
+                ChannelSlot::Closing | ChannelSlot::CloseCrossed | ChannelSlot::ClosedByClient,
+            )
+            | None => {}
         }
         let number = frame.channel;
         let method = match Method::decode(frame.payload) {
             Ok(method) => method,
-            Err(MethodFault::NotUtf8 { .. }) if self.channels.open(number).is_some() => {
+            Err(MethodError::NotUtf8 { .. }) if self.channels.get_open(number).is_some() => {
                 return self.raw_publish(&frame, rest);
             }
-            Err(fault) => return Err(undecodable(fault, &frame)),
+            Err(fault) => return Err(decode_failure(fault, &frame)),
         };
         // The fast path needs an open channel. `dispatch` handles everything else.
         let Some(open) = self.channels.touch(number) else {
-            return Ok(Accepted::Cold(method));
+            return Ok(FrameOutcome::SlowPath(method));
         };
         let at = MethodId::of(frame.payload);
-        let mut sequel = Sequel::new(self.decoder, number, rest);
+        let mut sequel = FrameRun::new(self.decoder, number, rest);
         let settled = match method {
             Method::BasicPublish(publish) => {
                 let call = BasicPublish {
@@ -241,18 +260,18 @@ impl Serving {
             Method::BasicAck(ack) => {
                 let first = iter::once((ack.delivery_tag, ack.multiple));
                 open.channel
-                    .ack_each(first.chain(iter::from_fn(|| sequel.ack())))
+                    .ack_each(first.chain(iter::from_fn(|| sequel.next_ack())))
             }
             Method::BasicNack(nack) => {
                 open.channel
                     .nack(nack.delivery_tag, nack.multiple, nack.requeue)
             }
             Method::BasicReject(reject) => open.channel.reject(reject.delivery_tag, reject.requeue),
-            method => return Ok(Accepted::Cold(method)),
+            method => return Ok(FrameOutcome::SlowPath(method)),
         };
-        settled.map_err(|refusal| Cause::from(refusal).at(at))?;
-        Ok(Accepted::Done {
-            taken: sequel.taken,
+        settled.map_err(|refusal| FailureCause::from(refusal).in_method(at))?;
+        Ok(FrameOutcome::Done {
+            taken: sequel.consumed,
         })
     }
 }
@@ -268,7 +287,7 @@ fn depends_on_metadata(frame: &Frame<'_>) -> bool {
 
 /// Returns whether the payload is a method that a closing channel still handles: `close`,
 /// `close-ok`, or `open`, which may directly follow a crossed close.
-fn ends_a_close(payload: &[u8]) -> bool {
+fn is_allowed_while_closing(payload: &[u8]) -> bool {
     matches!(
         MethodId::of(payload),
         MethodId {
@@ -278,14 +297,14 @@ fn ends_a_close(payload: &[u8]) -> bool {
     )
 }
 
-fn undecodable(fault: MethodFault, frame: &Frame<'_>) -> Failure {
+fn decode_failure(fault: MethodError, frame: &Frame<'_>) -> FrameFailure {
     let (class, method) = fault.ids(frame.channel);
     let at = MethodId { class, method };
     match fault.reply_code(frame.channel) {
-        None => Cause::UnknownClass(MethodId::of(frame.payload).class).at(at),
+        None => FailureCause::UnknownClass(MethodId::of(frame.payload).class).in_method(at),
         Some(code) => {
             let text = fault.explanation(frame.channel, frame.payload);
-            Cause::from(ProtocolFault::Method { code, text }).at(at)
+            FailureCause::from(ProtocolError::Method { code, text }).in_method(at)
         }
     }
 }

@@ -9,41 +9,41 @@ use amqp::{Content, FrameDecoder, FrameKind, Method, Properties};
 use crate::assembler;
 
 /// A cursor over the frames that follow the first method frame of a run.
-pub(crate) struct Sequel<'a> {
+pub(crate) struct FrameRun<'a> {
     decoder: FrameDecoder,
     channel: u16,
     bytes: &'a [u8],
     /// The number of bytes consumed so far.
-    pub(crate) taken: usize,
+    pub(crate) consumed: usize,
     /// The properties of the previous message.
     properties: Option<Properties<'a>>,
 }
 
-impl<'a> Sequel<'a> {
+impl<'a> FrameRun<'a> {
     pub(crate) fn new(decoder: FrameDecoder, channel: u16, bytes: &'a [u8]) -> Self {
         Self {
             decoder,
             channel,
             bytes,
-            taken: 0,
+            consumed: 0,
             properties: None,
         }
     }
 
     /// Returns the payload of the next method frame and the bytes after it, without consuming it.
     #[inline(always)]
-    fn method(&self) -> Option<(&'a [u8], &'a [u8])> {
-        let bytes = self.bytes.get(self.taken..)?;
+    fn peek_method(&self) -> Option<(&'a [u8], &'a [u8])> {
+        let bytes = self.bytes.get(self.consumed..)?;
         self.decoder
-            .expected(bytes, FrameKind::Method, self.channel)
+            .next_matching(bytes, FrameKind::Method, self.channel)
     }
 
     /// Consumes the next frame if it is an ack, and returns its delivery tag and `multiple` flag.
     #[inline]
-    pub(crate) fn ack(&mut self) -> Option<(u64, bool)> {
-        let (payload, behind) = self.method()?;
-        let ack = Method::ack(payload)?;
-        self.taken = self.bytes.len() - behind.len();
+    pub(crate) fn next_ack(&mut self) -> Option<(u64, bool)> {
+        let (payload, behind) = self.peek_method()?;
+        let ack = Method::decode_ack(payload)?;
+        self.consumed = self.bytes.len() - behind.len();
         Some((ack.delivery_tag, ack.multiple))
     }
 
@@ -57,20 +57,22 @@ impl<'a> Sequel<'a> {
     /// Properties that equal the previous message's are returned as the same slice.
     #[inline(always)]
     pub(crate) fn next_content(&mut self, method: &[u8], size_max: u64) -> Option<Content<'a>> {
-        let (_, behind) = self.method().filter(|(payload, _)| *payload == method)?;
+        let (_, behind) = self
+            .peek_method()
+            .filter(|(payload, _)| *payload == method)?;
         self.content(behind, size_max)
     }
 
     #[inline(always)]
     fn content(&mut self, bytes: &'a [u8], size_max: u64) -> Option<Content<'a>> {
-        let (content, behind) = assembler::whole_content(
+        let (content, behind) = assembler::parse_complete_content(
             &self.decoder,
             bytes,
             self.channel,
             size_max,
             self.properties,
         )?;
-        self.taken = self.bytes.len() - behind.len();
+        self.consumed = self.bytes.len() - behind.len();
         self.properties = Some(content.properties);
         Some(content)
     }

@@ -18,55 +18,55 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use amqp::protocol::{AMQPClass, connection};
-use amqp::{FrameDecoder, FrameFault, ProtocolHeader, Table, encode_method};
+use amqp::{FrameDecoder, FrameError, ProtocolHeader, Table, encode_method};
 use broker::{Session, SessionOptions};
 use broker_core::{Refusal, UserName, VhostName};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_util::sync::CancellationToken;
 
-use crate::client_capabilities::ClientTraits;
-use crate::context::{Context, Endpoint};
+use crate::client_capabilities::ClientCapabilities;
+use crate::context::{ConnectionContext, SocketAddresses};
 use crate::linger;
 use crate::outbox::FrameOutbox;
-use crate::protocol_error::{MethodId, ProtocolFault};
-use crate::read_buffer::Input;
+use crate::protocol_error::{MethodId, ProtocolError};
+use crate::read_buffer::ReadBuffer;
 use crate::reply::{self, Close};
 
-use transport::Wire;
-pub(crate) use tune::Tuned;
+use transport::HandshakeTransport;
+pub(crate) use tune::TuneParameters;
 
 /// The frame size limit before `tune-ok`.
 // rabbitmq: frames over 8192 bytes before tuning end the connection
 const FRAME_SIZE_UNTUNED: u32 = 8192;
 
 /// The result of a successful handshake: the initial state of an open connection.
-pub(crate) struct Opened<R, W> {
+pub(crate) struct HandshakeResult<R, W> {
     pub(crate) reader: R,
     pub(crate) writer: W,
-    pub(crate) input: Input,
+    pub(crate) input: ReadBuffer,
     pub(crate) session: Session,
     pub(crate) outbox: Arc<FrameOutbox>,
-    pub(crate) tuned: Tuned,
-    pub(crate) traits: ClientTraits,
+    pub(crate) tuned: TuneParameters,
+    pub(crate) capabilities: ClientCapabilities,
     pub(crate) user: UserName,
     pub(crate) vhost: VhostName,
 }
 
 /// Why a handshake failed.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum HandshakeFault {
+pub(crate) enum HandshakeError {
     /// The protocol header requests an unsupported protocol.
     #[error("unsupported protocol header (expected AMQP 0-9-1): {0:?}")]
-    OtherProtocol(ProtocolHeader),
+    UnsupportedProtocol(ProtocolHeader),
     /// The client violated the protocol. It gets no reply.
     #[error("{0}")]
     Protocol(String),
     /// A frame is not a method on channel 0. The client gets a close only if tuning is complete.
     #[error("{}", .0.explanation())]
-    OtherFrame(FrameFault),
+    UnexpectedFrame(FrameError),
     /// A method arrived out of order. The client gets a close only if tuning is complete.
     #[error("unexpected method {}/{} in connection state {state}", at.class, at.method)]
-    OtherMethod { at: MethodId, state: &'static str },
+    UnexpectedMethod { at: MethodId, state: &'static str },
     /// The login was refused. The client gets a close only if it has the capability for that.
     #[error("login refused: {reason}")]
     Login {
@@ -99,15 +99,15 @@ pub(crate) enum HandshakeFault {
 pub(crate) async fn open<R, W>(
     reader: R,
     writer: W,
-    endpoint: Endpoint,
-    context: &Context,
+    endpoint: SocketAddresses,
+    context: &ConnectionContext,
     shutdown: &CancellationToken,
-) -> Result<Opened<R, W>, HandshakeFault>
+) -> Result<HandshakeResult<R, W>, HandshakeError>
 where
     R: AsyncRead + Unpin,
     W: AsyncWrite + Unpin,
 {
-    let mut wire = Wire::new(reader, writer, FrameDecoder::new(FRAME_SIZE_UNTUNED));
+    let mut wire = HandshakeTransport::new(reader, writer, FrameDecoder::new(FRAME_SIZE_UNTUNED));
     let talk = async {
         let greeted = AwaitHeader.header(&mut wire, context).await?;
         let known = greeted.start_ok(&mut wire, endpoint, context).await?;
@@ -116,16 +116,16 @@ where
     };
     let talk = tokio::time::timeout(context.options.handshake_timeout, talk);
     let outcome = tokio::select! {
-        () = shutdown.cancelled() => Err(HandshakeFault::Shutdown),
-        outcome = talk => outcome.unwrap_or(Err(HandshakeFault::TimedOut)),
+        () = shutdown.cancelled() => Err(HandshakeError::Shutdown),
+        outcome = talk => outcome.unwrap_or(Err(HandshakeError::TimedOut)),
     };
     match outcome {
-        Ok(ready) => Ok(ready.opened(wire)),
+        Ok(ready) => Ok(ready.into_result(wire)),
         Err(fault) => {
             let delay = context.options.refusal_delay;
             tokio::select! {
                 () = shutdown.cancelled() => {}
-                () = part(&mut wire, &fault, delay) => {}
+                () = close_after_failure(&mut wire, &fault, delay) => {}
             }
             Err(fault)
         }
@@ -134,53 +134,53 @@ where
 
 /// Sends the final frames, if any, to a client whose handshake failed, and waits for it to
 /// disconnect.
-async fn part(
-    wire: &mut Wire<impl AsyncRead + Unpin, impl AsyncWrite + Unpin>,
-    fault: &HandshakeFault,
+async fn close_after_failure(
+    wire: &mut HandshakeTransport<impl AsyncRead + Unpin, impl AsyncWrite + Unpin>,
+    fault: &HandshakeError,
     delay: Duration,
 ) {
     // Write errors are ignored, because the socket is dropped next.
     match fault {
-        HandshakeFault::OtherProtocol(_) => {
+        HandshakeError::UnsupportedProtocol(_) => {
             let _ = wire.send(&amqp::PROTOCOL_HEADER).await;
-            wire.end().await;
-            linger::until_eof(&mut wire.reader, linger::AFTER_END).await;
+            wire.shutdown().await;
+            linger::until_eof(&mut wire.reader, linger::EOF_TIMEOUT).await;
         }
-        HandshakeFault::Protocol(_)
-        | HandshakeFault::OtherFrame(_)
-        | HandshakeFault::OtherMethod { .. }
-        | HandshakeFault::Login { close: None, .. } => {
+        HandshakeError::Protocol(_)
+        | HandshakeError::UnexpectedFrame(_)
+        | HandshakeError::UnexpectedMethod { .. }
+        | HandshakeError::Login { close: None, .. } => {
             linger::until_eof(&mut wire.reader, delay).await;
         }
-        HandshakeFault::Login {
+        HandshakeError::Login {
             close: Some(close), ..
         }
-        | HandshakeFault::Tune(close) => {
-            let _ = wire.say(&close.of_connection()).await;
+        | HandshakeError::Tune(close) => {
+            let _ = wire.send_method(&close.to_connection_close()).await;
             linger::until_eof(&mut wire.reader, delay).await;
         }
-        HandshakeFault::Open { close, heartbeat_s } => {
-            let _ = wire.say(&close.of_connection()).await;
-            let limit = linger::close_ok_limit(*heartbeat_s);
-            let Wire {
+        HandshakeError::Open { close, heartbeat_s } => {
+            let _ = wire.send_method(&close.to_connection_close()).await;
+            let limit = linger::close_ok_timeout(*heartbeat_s);
+            let HandshakeTransport {
                 reader,
                 writer: _,
                 input,
                 decoder,
             } = wire;
             if linger::until_close_ok(reader, input, decoder, limit).await
-                == linger::LastWord::Close
+                == linger::CloseReply::Close
             {
-                let _ = wire.say(&reply::connection_close_ok()).await;
+                let _ = wire.send_method(&reply::connection_close_ok()).await;
             }
-            wire.end().await;
+            wire.shutdown().await;
         }
-        HandshakeFault::ClosedByClient => {
-            let _ = wire.say(&reply::connection_close_ok()).await;
-            linger::until_eof(&mut wire.reader, linger::LEFT_TO_CLIENT).await;
-            wire.end().await;
+        HandshakeError::ClosedByClient => {
+            let _ = wire.send_method(&reply::connection_close_ok()).await;
+            linger::until_eof(&mut wire.reader, linger::CLIENT_DISCONNECT_TIMEOUT).await;
+            wire.shutdown().await;
         }
-        HandshakeFault::Socket(_) | HandshakeFault::TimedOut | HandshakeFault::Shutdown => {}
+        HandshakeError::Socket(_) | HandshakeError::TimedOut | HandshakeError::Shutdown => {}
     }
 }
 
@@ -190,17 +190,17 @@ struct AwaitHeader;
 impl AwaitHeader {
     async fn header(
         self,
-        wire: &mut Wire<impl AsyncRead + Unpin, impl AsyncWrite + Unpin>,
-        context: &Context,
-    ) -> Result<AwaitStartOk, HandshakeFault> {
-        let header = wire.protocol_header().await?;
-        if !header.is_served() {
-            return Err(HandshakeFault::OtherProtocol(header));
+        wire: &mut HandshakeTransport<impl AsyncRead + Unpin, impl AsyncWrite + Unpin>,
+        context: &ConnectionContext,
+    ) -> Result<AwaitStartOk, HandshakeError> {
+        let header = wire.read_protocol_header().await?;
+        if !header.is_supported() {
+            return Err(HandshakeError::UnsupportedProtocol(header));
         }
         let has_certificate = context.tls.as_ref().is_some_and(|tls| tls.has_certificate);
         wire.send(&server_properties::start(
             &context.options.identity,
-            &context.authenticator.offer(has_certificate),
+            &context.authenticator.offered_mechanisms(has_certificate),
         ))
         .await?;
         Ok(AwaitStartOk)
@@ -213,29 +213,29 @@ struct AwaitStartOk;
 impl AwaitStartOk {
     async fn start_ok(
         self,
-        wire: &mut Wire<impl AsyncRead + Unpin, impl AsyncWrite + Unpin>,
-        endpoint: Endpoint,
-        context: &Context,
-    ) -> Result<AwaitTuneOk, HandshakeFault> {
-        let (method, client_properties) = wire.method().await?;
+        wire: &mut HandshakeTransport<impl AsyncRead + Unpin, impl AsyncWrite + Unpin>,
+        endpoint: SocketAddresses,
+        context: &ConnectionContext,
+    ) -> Result<AwaitTuneOk, HandshakeError> {
+        let (method, client_properties) = wire.read_method().await?;
         let connection::AMQPMethod::StartOk(start_ok) = method else {
             return Err(unexpected(&method, "starting"));
         };
-        let traits = ClientTraits::of(&client_properties);
+        let traits = ClientCapabilities::of(&client_properties);
         let mechanism = start_ok.mechanism.as_str();
         let response = start_ok.response.as_bytes();
         context.broker.caught_up().await;
         // A SASL challenge (`connection.secure`) would need another state here, but no supported
         // mechanism uses one.
         let user = login::login(context, mechanism, response, endpoint, &traits)?;
-        let offer = tune::Offer::of(&context.options);
-        wire.say(&offer.as_method()).await?;
+        let offer = tune::TuneOffer::of(&context.options);
+        wire.send_method(&offer.as_method()).await?;
         let mechanism = mechanism.to_owned();
         Ok(AwaitTuneOk {
             user,
             mechanism,
             client_properties,
-            traits,
+            capabilities: traits,
             offer,
         })
     }
@@ -246,54 +246,60 @@ struct AwaitTuneOk {
     user: UserName,
     mechanism: String,
     client_properties: Table,
-    traits: ClientTraits,
-    offer: tune::Offer,
+    capabilities: ClientCapabilities,
+    offer: tune::TuneOffer,
 }
 
 impl AwaitTuneOk {
     async fn tune_ok(
         self,
-        wire: &mut Wire<impl AsyncRead + Unpin, impl AsyncWrite + Unpin>,
-    ) -> Result<AwaitOpen, HandshakeFault> {
-        let (method, _) = wire.method().await?;
+        wire: &mut HandshakeTransport<impl AsyncRead + Unpin, impl AsyncWrite + Unpin>,
+    ) -> Result<AwaitOpen, HandshakeError> {
+        let (method, _) = wire.read_method().await?;
         let connection::AMQPMethod::TuneOk(answer) = method else {
             return Err(unexpected(&method, "tuning"));
         };
         let tuned = self
             .offer
-            .settle(&answer)
-            .map_err(|fault| HandshakeFault::Tune(Close::tune(&fault)))?;
+            .negotiate(&answer)
+            .map_err(|fault| HandshakeError::Tune(Close::tune(&fault)))?;
         wire.decoder = FrameDecoder::new(tuned.frame_max);
-        Ok(AwaitOpen { known: self, tuned })
+        Ok(AwaitOpen {
+            authenticated: self,
+            tuned,
+        })
     }
 }
 
 /// Tuning is complete, and `connection.open` with the vhost is expected.
 struct AwaitOpen {
-    known: AwaitTuneOk,
-    tuned: Tuned,
+    authenticated: AwaitTuneOk,
+    tuned: TuneParameters,
 }
 
 impl AwaitOpen {
     async fn open(
         self,
-        wire: &mut Wire<impl AsyncRead + Unpin, impl AsyncWrite + Unpin>,
-        endpoint: Endpoint,
-        context: &Context,
-    ) -> Result<Ready, HandshakeFault> {
+        wire: &mut HandshakeTransport<impl AsyncRead + Unpin, impl AsyncWrite + Unpin>,
+        endpoint: SocketAddresses,
+        context: &ConnectionContext,
+    ) -> Result<Ready, HandshakeError> {
         let tuned = self.tuned;
-        let open = wire.method().await.and_then(|(method, _)| match method {
-            connection::AMQPMethod::Open(open) => Ok(open),
-            method => Err(unexpected(&method, "opening")),
-        });
-        let open = open.map_err(|fault| fault.told(tuned.heartbeat_s))?;
+        let open = wire
+            .read_method()
+            .await
+            .and_then(|(method, _)| match method {
+                connection::AMQPMethod::Open(open) => Ok(open),
+                method => Err(unexpected(&method, "opening")),
+            });
+        let open = open.map_err(|fault| fault.into_close_error(tuned.heartbeat_s))?;
         let AwaitTuneOk {
             user,
             mechanism,
             client_properties,
-            traits,
+            capabilities: traits,
             ..
-        } = self.known;
+        } = self.authenticated;
         let vhost = VhostName::new(open.virtual_host.as_str());
         let delay = context
             .broker
@@ -326,7 +332,7 @@ impl AwaitOpen {
             session,
             outbox,
             tuned,
-            traits,
+            capabilities: traits,
             user,
             vhost,
         })
@@ -337,15 +343,15 @@ impl AwaitOpen {
 struct Ready {
     session: Session,
     outbox: Arc<FrameOutbox>,
-    tuned: Tuned,
-    traits: ClientTraits,
+    tuned: TuneParameters,
+    capabilities: ClientCapabilities,
     user: UserName,
     vhost: VhostName,
 }
 
 impl Ready {
-    fn opened<R, W>(self, wire: Wire<R, W>) -> Opened<R, W> {
-        let Wire {
+    fn into_result<R, W>(self, wire: HandshakeTransport<R, W>) -> HandshakeResult<R, W> {
+        let HandshakeTransport {
             reader,
             writer,
             input,
@@ -355,54 +361,58 @@ impl Ready {
             session,
             outbox,
             tuned,
-            traits,
+            capabilities: traits,
             user,
             vhost,
         } = self;
-        Opened {
+        HandshakeResult {
             reader,
             writer,
             input,
             session,
             outbox,
             tuned,
-            traits,
+            capabilities: traits,
             user,
             vhost,
         }
     }
 }
 
-fn refused(refusal: &Refusal, heartbeat_s: u16) -> HandshakeFault {
+fn refused(refusal: &Refusal, heartbeat_s: u16) -> HandshakeError {
     const OPEN: MethodId = MethodId {
         class: 10,
         method: 40,
     };
-    HandshakeFault::Open {
+    HandshakeError::Open {
         close: Close::refusal(refusal, OPEN),
         heartbeat_s,
     }
 }
 
-fn unexpected(method: &connection::AMQPMethod, state: &'static str) -> HandshakeFault {
+fn unexpected(method: &connection::AMQPMethod, state: &'static str) -> HandshakeError {
     if matches!(method, connection::AMQPMethod::Close(_)) {
-        return HandshakeFault::ClosedByClient;
+        return HandshakeError::ClosedByClient;
     }
     let method = AMQPClass::Connection(method.clone());
     let at = MethodId {
         class: method.get_amqp_class_id(),
         method: method.get_amqp_method_id(),
     };
-    HandshakeFault::OtherMethod { at, state }
+    HandshakeError::UnexpectedMethod { at, state }
 }
 
-impl HandshakeFault {
+impl HandshakeError {
     /// Converts an unexpected frame or method into an error that is reported with
     /// `connection.close`. This applies once tuning is complete.
-    fn told(self, heartbeat_s: u16) -> Self {
+    fn into_close_error(self, heartbeat_s: u16) -> Self {
         let close = match self {
-            Self::OtherFrame(fault) => Close::fault(&ProtocolFault::Frame(fault), MethodId::NONE),
-            Self::OtherMethod { at, .. } => Close::fault(&ProtocolFault::UnexpectedInOpening, at),
+            Self::UnexpectedFrame(fault) => {
+                Close::protocol_error(&ProtocolError::Frame(fault), MethodId::NONE)
+            }
+            Self::UnexpectedMethod { at, .. } => {
+                Close::protocol_error(&ProtocolError::UnexpectedInOpening, at)
+            }
             other => return other,
         };
         Self::Open { close, heartbeat_s }

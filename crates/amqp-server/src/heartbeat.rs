@@ -19,29 +19,29 @@ pub(crate) fn send_after(heartbeat_s: u16) -> Option<Duration> {
 
 /// Detects a peer that has stopped sending.
 #[derive(Debug)]
-pub(crate) struct HeartbeatWatch {
+pub(crate) struct HeartbeatMonitor {
     interval: Option<Duration>,
-    heard: bool,
+    has_input: bool,
     silent_checks: u8,
 }
 
 /// The result of a heartbeat check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Pulse {
+pub(crate) enum PeerLiveness {
     /// Bytes have arrived, or the peer has not been silent for long enough.
     Alive,
     /// Nothing arrived for two intervals.
     Dead,
 }
 
-impl HeartbeatWatch {
+impl HeartbeatMonitor {
     /// An interval of 0 disables the monitor.
     pub(crate) fn new(heartbeat_s: u16) -> Self {
         let interval = (heartbeat_s > 0).then(|| Duration::from_secs(u64::from(heartbeat_s)));
         // The handshake counts as input for the first interval.
         Self {
             interval,
-            heard: true,
+            has_input: true,
             silent_checks: 0,
         }
     }
@@ -52,23 +52,23 @@ impl HeartbeatWatch {
     }
 
     /// Records input from the peer. Any bytes count, not only heartbeat frames.
-    pub(crate) fn heard(&mut self) {
-        self.heard = true;
+    pub(crate) fn record_input(&mut self) {
+        self.has_input = true;
     }
 
     /// Checks the peer at the end of an interval. If `reading` is false, the peer's heartbeats may
     /// be waiting unread in the socket, so the count is reset.
-    pub(crate) fn check(&mut self, reading: bool) -> Pulse {
-        if self.heard || !reading || self.interval.is_none() {
-            self.heard = false;
+    pub(crate) fn check(&mut self, reading: bool) -> PeerLiveness {
+        if self.has_input || !reading || self.interval.is_none() {
+            self.has_input = false;
             self.silent_checks = 0;
-            return Pulse::Alive;
+            return PeerLiveness::Alive;
         }
         self.silent_checks += 1;
         if self.silent_checks >= SILENT_CHECKS_MAX {
-            Pulse::Dead
+            PeerLiveness::Dead
         } else {
-            Pulse::Alive
+            PeerLiveness::Alive
         }
     }
 }
@@ -79,40 +79,40 @@ mod tests {
 
     #[test]
     fn a_peer_is_dead_after_two_silent_intervals() {
-        let mut watch = HeartbeatWatch::new(1);
+        let mut watch = HeartbeatMonitor::new(1);
         // As in RabbitMQ, the first check still counts the handshake, so a 1 s heartbeat times out
         // after 3 s.
-        assert_eq!(watch.check(true), Pulse::Alive);
-        assert_eq!(watch.check(true), Pulse::Alive);
-        assert_eq!(watch.check(true), Pulse::Dead);
+        assert_eq!(watch.check(true), PeerLiveness::Alive);
+        assert_eq!(watch.check(true), PeerLiveness::Alive);
+        assert_eq!(watch.check(true), PeerLiveness::Dead);
     }
 
     #[test]
     fn any_bytes_start_the_count_afresh() {
-        let mut watch = HeartbeatWatch::new(1);
+        let mut watch = HeartbeatMonitor::new(1);
         for _ in 0..10 {
-            assert_eq!(watch.check(true), Pulse::Alive);
-            assert_eq!(watch.check(true), Pulse::Alive);
-            watch.heard();
+            assert_eq!(watch.check(true), PeerLiveness::Alive);
+            assert_eq!(watch.check(true), PeerLiveness::Alive);
+            watch.record_input();
         }
     }
 
     #[test]
     fn a_peer_that_is_not_read_is_not_judged() {
-        let mut watch = HeartbeatWatch::new(1);
+        let mut watch = HeartbeatMonitor::new(1);
         for _ in 0..10 {
-            assert_eq!(watch.check(false), Pulse::Alive);
+            assert_eq!(watch.check(false), PeerLiveness::Alive);
         }
-        assert_eq!(watch.check(true), Pulse::Alive);
-        assert_eq!(watch.check(true), Pulse::Dead);
+        assert_eq!(watch.check(true), PeerLiveness::Alive);
+        assert_eq!(watch.check(true), PeerLiveness::Dead);
     }
 
     #[test]
     fn zero_turns_heartbeats_off_both_ways() {
-        let mut watch = HeartbeatWatch::new(0);
+        let mut watch = HeartbeatMonitor::new(0);
         assert_eq!(watch.interval(), None);
         for _ in 0..10 {
-            assert_eq!(watch.check(true), Pulse::Alive);
+            assert_eq!(watch.check(true), PeerLiveness::Alive);
         }
         assert_eq!(send_after(0), None);
         assert_eq!(send_after(1), Some(Duration::from_millis(500)));

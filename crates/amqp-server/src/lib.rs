@@ -47,7 +47,7 @@ mod writer;
 #[cfg(test)]
 mod tests;
 
-pub use listener::{AmqpServer, TlsDoor};
+pub use listener::{AmqpServer, ListenerTls};
 pub use options::{
     AmqpServerOptions, FRAME_SIZE_CEILING, FRAME_SIZE_MIN, LiveOptions, MESSAGE_SIZE_CEILING,
     ServerIdentity,

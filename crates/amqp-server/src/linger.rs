@@ -10,14 +10,14 @@ use amqp::{FrameDecoder, FrameKind};
 use tokio::io::{AsyncRead, AsyncReadExt};
 
 use crate::protocol_error::MethodId;
-use crate::read_buffer::Input;
+use crate::read_buffer::ReadBuffer;
 
 /// How long to wait for the peer to close its side after the server has closed its own.
-pub(crate) const AFTER_END: Duration = Duration::from_secs(1);
+pub(crate) const EOF_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long a client that sends `connection.close` during the handshake may take to close the
 /// socket.
-pub(crate) const LEFT_TO_CLIENT: Duration = Duration::from_secs(5);
+pub(crate) const CLIENT_DISCONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The longest wait for `close-ok`, regardless of the heartbeat interval.
 const CLOSE_OK_SECONDS_MAX: u16 = 30;
@@ -33,7 +33,7 @@ const CONNECTION_CLOSE_OK: MethodId = MethodId {
 
 /// What the peer sent while the connection was closing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum LastWord {
+pub(crate) enum CloseReply {
     /// The peer sent `connection.close-ok`.
     CloseOk,
     /// The peer sent its own `connection.close` and expects `close-ok`.
@@ -44,7 +44,7 @@ pub(crate) enum LastWord {
 
 /// Returns how long a peer may take to reply to `connection.close`.
 // rabbitmq: the smaller of heartbeat and 30 s
-pub(crate) fn close_ok_limit(heartbeat_s: u16) -> Duration {
+pub(crate) fn close_ok_timeout(heartbeat_s: u16) -> Duration {
     let seconds = match heartbeat_s {
         0 => CLOSE_OK_SECONDS_MAX,
         heartbeat_s => heartbeat_s.min(CLOSE_OK_SECONDS_MAX),
@@ -55,10 +55,10 @@ pub(crate) fn close_ok_limit(heartbeat_s: u16) -> Duration {
 /// Discards frames until the peer sends `connection.close` or `close-ok`, or `limit` expires.
 pub(crate) async fn until_close_ok<R: AsyncRead + Unpin>(
     reader: &mut R,
-    input: &mut Input,
+    input: &mut ReadBuffer,
     decoder: &FrameDecoder,
     limit: Duration,
-) -> LastWord {
+) -> CloseReply {
     let listen = async {
         loop {
             while let Ok(Some((frame, used))) = decoder.next(input.bytes()) {
@@ -66,23 +66,23 @@ pub(crate) async fn until_close_ok<R: AsyncRead + Unpin>(
                 let said = is_method.then(|| MethodId::of(frame.payload));
                 input.consume(used);
                 match said {
-                    Some(CONNECTION_CLOSE_OK) => return LastWord::CloseOk,
-                    Some(CONNECTION_CLOSE) => return LastWord::Close,
+                    Some(CONNECTION_CLOSE_OK) => return CloseReply::CloseOk,
+                    Some(CONNECTION_CLOSE) => return CloseReply::Close,
                     _ => {}
                 }
             }
             if decoder.next(input.bytes()).is_err() {
-                return LastWord::Nothing;
+                return CloseReply::Nothing;
             }
             match input.fill(reader).await {
-                Ok(0) | Err(_) => return LastWord::Nothing,
+                Ok(0) | Err(_) => return CloseReply::Nothing,
                 Ok(_) => {}
             }
         }
     };
     tokio::time::timeout(limit, listen)
         .await
-        .unwrap_or(LastWord::Nothing)
+        .unwrap_or(CloseReply::Nothing)
 }
 
 /// Discards input until the peer closes its side or `limit` expires.

@@ -14,20 +14,20 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use tls::{Accepted, CertificateName, TlsAcceptor};
+use tls::{CertificateName, TlsAcceptor, TlsConnection};
 
 use crate::connection::serve_connection;
-use crate::context::{ClientTls, Context, Endpoint};
+use crate::context::{ClientTls, ConnectionContext, SocketAddresses};
 use crate::options::LiveOptions;
 use crate::socket::{self, SharedWriter};
 
 /// The pause after `accept` has failed for lack of file descriptors or memory. Retrying at once
 /// would only waste CPU time.
-const SHORTAGE_PAUSE: Duration = Duration::from_millis(200);
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(200);
 
 /// The TLS configuration of an AMQP listener.
 #[derive(Clone)]
-pub struct TlsDoor {
+pub struct ListenerTls {
     /// Performs the TLS handshakes.
     pub acceptor: TlsAcceptor,
     /// Selects the name in a client's certificate that is used as the user name.
@@ -37,21 +37,21 @@ pub struct TlsDoor {
 /// A listening AMQP 0-9-1 server.
 pub struct AmqpServer {
     listener: std::net::TcpListener,
-    host: Arc<Host>,
+    shared: Arc<ListenerShared>,
 }
 
 /// The state that all connections of a listener share.
-struct Host {
+struct ListenerShared {
     broker: Broker,
     authenticator: Authenticator,
     options: LiveOptions,
-    tls: Option<TlsDoor>,
+    tls: Option<ListenerTls>,
 }
 
-impl Host {
+impl ListenerShared {
     /// Reopens the listening socket when the node accepts clients again.
     fn listen_again(&self, address: SocketAddr) -> Option<TcpListener> {
-        let listener = platform::listen(address, self.options.now().backlog);
+        let listener = platform::listen(address, self.options.current().backlog);
         let opened = listener.and_then(TcpListener::from_std);
         opened
             .inspect_err(|error| {
@@ -61,11 +61,15 @@ impl Host {
             .ok()
     }
 
-    fn context(&self, tls: Option<ClientTls>, socket: Weak<OwnedWriteHalf>) -> Arc<Context> {
-        Arc::new(Context {
+    fn context(
+        &self,
+        tls: Option<ClientTls>,
+        socket: Weak<OwnedWriteHalf>,
+    ) -> Arc<ConnectionContext> {
+        Arc::new(ConnectionContext {
             broker: self.broker.clone(),
             authenticator: self.authenticator.clone(),
-            options: self.options.now(),
+            options: self.options.current(),
             tls,
             socket,
         })
@@ -85,10 +89,10 @@ impl AmqpServer {
         options: impl Into<LiveOptions>,
     ) -> io::Result<Self> {
         let options = options.into();
-        let listener = platform::listen(address, options.now().backlog)?;
+        let listener = platform::listen(address, options.current().backlog)?;
         Ok(Self {
             listener,
-            host: Arc::new(Host {
+            shared: Arc::new(ListenerShared {
                 broker,
                 authenticator,
                 options,
@@ -106,13 +110,13 @@ impl AmqpServer {
         broker: Broker,
         authenticator: Authenticator,
         options: impl Into<LiveOptions>,
-        door: TlsDoor,
+        door: ListenerTls,
     ) -> io::Result<Self> {
         let options = options.into();
-        let listener = platform::listen(address, options.now().backlog)?;
+        let listener = platform::listen(address, options.current().backlog)?;
         Ok(Self {
             listener,
-            host: Arc::new(Host {
+            shared: Arc::new(ListenerShared {
                 broker,
                 authenticator,
                 options,
@@ -138,7 +142,7 @@ impl AmqpServer {
     pub async fn serve(self, shutdown: CancellationToken) -> io::Result<()> {
         let address = self.local_addr()?;
         let mut listener = Some(TcpListener::from_std(self.listener)?);
-        let mut admission = self.host.broker.admission();
+        let mut admission = self.shared.broker.watch_accepting();
         let mut connections = JoinSet::new();
         loop {
             tokio::select! {
@@ -147,24 +151,24 @@ impl AmqpServer {
                 // ignored.
                 Ok(()) = admission.changed() => {
                     let admits = *admission.borrow_and_update();
-                    listener = if admits { self.host.listen_again(address) } else { None };
+                    listener = if admits { self.shared.listen_again(address) } else { None };
                 }
                 accepted = accept(listener.as_ref()) => match accepted {
                     Ok((stream, peer)) => {
-                        admit(&mut connections, &self.host, stream, peer, &shutdown);
+                        spawn_connection(&mut connections, &self.shared, stream, peer, &shutdown);
                     }
                     Err(error) => {
                         tracing::warn!(%error, "failed to accept a connection");
-                        if socket::is_shortage(&error) {
-                            tokio::time::sleep(SHORTAGE_PAUSE).await;
+                        if socket::is_resource_exhausted(&error) {
+                            tokio::time::sleep(ACCEPT_BACKOFF).await;
                         }
                     }
                 },
-                Some(ended) = connections.join_next(), if !connections.is_empty() => report(ended),
+                Some(ended) = connections.join_next(), if !connections.is_empty() => log_panic(ended),
             }
         }
         drop(listener);
-        end_all(connections, self.host.options.now().shutdown_grace).await;
+        join_connections(connections, self.shared.options.current().shutdown_grace).await;
         Ok(())
     }
 }
@@ -177,14 +181,14 @@ async fn accept(listener: Option<&TcpListener>) -> io::Result<(TcpStream, Socket
     }
 }
 
-fn admit(
+fn spawn_connection(
     connections: &mut JoinSet<()>,
-    host: &Arc<Host>,
+    host: &Arc<ListenerShared>,
     stream: TcpStream,
     peer: SocketAddr,
     shutdown: &CancellationToken,
 ) {
-    let connections_max = host.options.now().connections_max;
+    let connections_max = host.options.current().connections_max;
     let Some(permit) = host.options.connections.acquire(connections_max) else {
         tracing::warn!(
             %peer,
@@ -201,7 +205,7 @@ fn admit(
             return;
         }
     };
-    let endpoint = Endpoint { peer, local };
+    let endpoint = SocketAddresses { peer, local };
     let (host, shutdown) = (Arc::clone(host), shutdown.clone());
     match host.tls.clone() {
         Some(door) => {
@@ -223,12 +227,12 @@ fn admit(
 /// connection.
 async fn serve_encrypted(
     stream: TcpStream,
-    door: TlsDoor,
-    endpoint: Endpoint,
-    host: Arc<Host>,
+    door: ListenerTls,
+    endpoint: SocketAddresses,
+    host: Arc<ListenerShared>,
     shutdown: CancellationToken,
 ) {
-    let patience = host.options.now().handshake_timeout;
+    let patience = host.options.current().handshake_timeout;
     let accepted = tokio::select! {
         () = shutdown.cancelled() => return,
         accepted = tokio::time::timeout(patience, door.acceptor.accept(stream)) => accepted,
@@ -253,7 +257,7 @@ async fn serve_encrypted(
     serve_connection(reader, writer, endpoint, context, shutdown).await;
 }
 
-fn client_tls(accepted: &Accepted, login_from: CertificateName) -> ClientTls {
+fn client_tls(accepted: &TlsConnection, login_from: CertificateName) -> ClientTls {
     let shown = accepted.certificate.as_ref();
     ClientTls {
         details: TlsDetails {
@@ -270,10 +274,10 @@ fn client_tls(accepted: &Accepted, login_from: CertificateName) -> ClientTls {
     }
 }
 
-async fn end_all(mut connections: JoinSet<()>, grace: Duration) {
+async fn join_connections(mut connections: JoinSet<()>, grace: Duration) {
     let all_ended = async {
         while let Some(ended) = connections.join_next().await {
-            report(ended);
+            log_panic(ended);
         }
     };
     if tokio::time::timeout(grace, all_ended).await.is_err() {
@@ -281,7 +285,7 @@ async fn end_all(mut connections: JoinSet<()>, grace: Duration) {
     }
 }
 
-fn report(ended: Result<(), tokio::task::JoinError>) {
+fn log_panic(ended: Result<(), tokio::task::JoinError>) {
     if let Err(error) = ended
         && error.is_panic()
     {

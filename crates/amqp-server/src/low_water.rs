@@ -10,12 +10,12 @@ use std::sync::Arc;
 use tokio::net::tcp::OwnedWriteHalf;
 
 /// The low-water mark during a read delay. This much input wakes the reader anyway.
-pub(crate) const MUCH_BYTES: usize = 64 << 10;
+pub(crate) const READ_DELAY_LOW_WATER_BYTES: usize = 64 << 10;
 
 /// A guard that keeps a socket's low-water mark raised until it is dropped.
-pub(crate) struct LowWater(Arc<OwnedWriteHalf>);
+pub(crate) struct LowWaterGuard(Arc<OwnedWriteHalf>);
 
-impl LowWater {
+impl LowWaterGuard {
     pub(crate) fn raised(socket: Arc<OwnedWriteHalf>, bytes: usize) -> Self {
         let bytes = libc::c_int::try_from(bytes).unwrap_or(1);
         set(socket.as_ref().as_ref().as_raw_fd(), bytes);
@@ -30,7 +30,7 @@ impl LowWater {
 }
 
 /// Restores the default mark. The kernel then checks at once whether the socket is readable.
-impl Drop for LowWater {
+impl Drop for LowWaterGuard {
     fn drop(&mut self) {
         set(self.0.as_ref().as_ref().as_raw_fd(), 1);
     }

@@ -96,7 +96,7 @@ impl LiveOptions {
         self.options.store(Arc::new(options.bounded()));
     }
 
-    pub(crate) fn now(&self) -> Arc<AmqpServerOptions> {
+    pub(crate) fn current(&self) -> Arc<AmqpServerOptions> {
         self.options.load_full()
     }
 }

@@ -12,7 +12,7 @@
 //!
 //! Because appending never waits, three thresholds on the unwritten bytes bound the buffer:
 //!
-//! 1. At [`OUTBOX_MARK`], the broker stops dispatching deliveries to the connection. It is notified
+//! 1. At [`OUTBOX_HIGH_WATER`], the broker stops dispatching deliveries to the connection. It is notified
 //!    when the outbox has drained to half of that.
 //! 2. At [`OUTBOX_PAUSE_BYTES`], the reader task stops reading, so the client cannot cause further
 //!    replies. It resumes at half of that.
@@ -24,16 +24,16 @@ use std::sync::{Arc, OnceLock, Weak};
 
 use amqp::protocol::AMQPClass;
 use amqp::{BasicGetOk, FrameEncoder, HEARTBEAT_FRAME, encode_method};
-use broker::{Fillable, MessageView, OUTBOX_MARK, Outbox, Outgoing, Sent};
+use broker::{InlineFlush, MessageView, OUTBOX_HIGH_WATER, Outbox, OutboxStats, Outgoing};
 use bytes::Buf;
 use parking_lot::Mutex;
 use tokio::net::tcp::OwnedWriteHalf;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
-use crate::low_water::{LowWater, MUCH_BYTES};
+use crate::low_water::{LowWaterGuard, READ_DELAY_LOW_WATER_BYTES};
 use crate::outgoing;
-use crate::write_buffer::OutBuffer;
+use crate::write_buffer::WriteBuffer;
 
 /// The number of unwritten bytes at which the connection is no longer read. The broker stops
 /// deliveries far below this, so the excess consists of replies to a client that sends but does not
@@ -46,7 +46,7 @@ pub(crate) const OUTBOX_BYTES_MAX: usize = 128 << 20;
 
 /// The most bytes that the thread ending a turn writes directly. More are worth waking the writer
 /// task for.
-const WRITTEN_AT_ONCE_BYTES_MAX: usize = 128 << 10;
+const DIRECT_WRITE_BYTES_MAX: usize = 128 << 10;
 
 /// An outbox with more bytes than this is written after the other outboxes of the turn.
 const BULKY_BYTES: usize = 4 << 10;
@@ -56,7 +56,7 @@ const SLICES_MAX: usize = 16;
 
 /// The handles for writing to the socket without the writer task.
 #[derive(Debug)]
-struct Direct {
+struct DirectWrite {
     this: Weak<FrameOutbox>,
     /// The writer task owns the socket, so this reference is dead once that task has ended.
     socket: Weak<OwnedWriteHalf>,
@@ -64,13 +64,13 @@ struct Direct {
 
 /// The state behind the outbox's lock.
 #[derive(Debug, Default)]
-struct State {
-    waiting: OutBuffer,
+struct OutboxState {
+    buffer: WriteBuffer,
     /// The bytes that the writer task has taken but not yet written.
     in_flight: usize,
     written_total: u64,
     writes: u64,
-    /// Whether the outbox has reached `OUTBOX_MARK`, so the broker must be notified when it drains.
+    /// Whether the outbox has reached `OUTBOX_HIGH_WATER`, so the broker must be notified when it drains.
     over_mark: bool,
     /// Whether a final close frame was appended. Later pushes from the broker are dropped.
     sealed: bool,
@@ -79,12 +79,12 @@ struct State {
     error: Option<io::Error>,
     overfull: bool,
     /// Whether the reader task is delaying its next read until something is appended.
-    is_awaited: bool,
+    is_reader_waiting: bool,
 }
 
-impl State {
-    fn bytes(&self) -> usize {
-        self.waiting.remaining() + self.in_flight
+impl OutboxState {
+    fn unwritten_bytes(&self) -> usize {
+        self.buffer.remaining() + self.in_flight
     }
 }
 
@@ -92,20 +92,20 @@ impl State {
 #[derive(Debug)]
 pub(crate) struct FrameOutbox {
     encoder: FrameEncoder,
-    state: Mutex<State>,
+    state: Mutex<OutboxState>,
     filled: Notify,
-    eased: Notify,
+    below_pause_limit: Notify,
     /// The number of appends so far. It is only written under the lock.
-    said: AtomicU64,
-    spoke: Notify,
-    lost: CancellationToken,
+    append_count: AtomicU64,
+    appended: Notify,
+    failed: CancellationToken,
     /// Set only for connections without TLS.
-    direct: OnceLock<Direct>,
+    direct: OnceLock<DirectWrite>,
 }
 
 /// Why an outbox can no longer be written.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Loss {
+pub(crate) enum OutboxError {
     /// The socket failed.
     #[error("socket error: {0}")]
     Socket(io::Error),
@@ -123,69 +123,70 @@ impl FrameOutbox {
             encoder: FrameEncoder::new(frame_max),
             state: Mutex::default(),
             filled: Notify::new(),
-            eased: Notify::new(),
-            said: AtomicU64::new(0),
-            spoke: Notify::new(),
-            lost: CancellationToken::new(),
+            below_pause_limit: Notify::new(),
+            append_count: AtomicU64::new(0),
+            appended: Notify::new(),
+            failed: CancellationToken::new(),
             direct: OnceLock::new(),
         }
     }
 
     /// Allows the threads that append small output to write it directly to `socket`.
-    pub(crate) fn write_directly(self: &Arc<Self>, socket: Weak<OwnedWriteHalf>) {
+    pub(crate) fn enable_direct_writes(self: &Arc<Self>, socket: Weak<OwnedWriteHalf>) {
         let this = Arc::downgrade(self);
         // Set once, when the connection opens.
-        let _ = self.direct.set(Direct { this, socket });
+        let _ = self.direct.set(DirectWrite { this, socket });
     }
 
     /// Calls `write` to append frames, and returns the number of unwritten bytes. Does nothing and
     /// returns 0 if the outbox has ended or failed.
-    fn append(&self, write: impl FnOnce(&mut State)) -> usize {
+    fn append(&self, write: impl FnOnce(&mut OutboxState)) -> usize {
         let mut state = self.state.lock();
         if state.ended || state.overfull || state.error.is_some() {
             return 0;
         }
-        if state.bytes() > OUTBOX_BYTES_MAX {
+        if state.unwritten_bytes() > OUTBOX_BYTES_MAX {
             state.overfull = true;
-            state.waiting.release();
-            self.lost.cancel();
+            state.buffer.release();
+            self.failed.cancel();
             return 0;
         }
-        let before = state.waiting.remaining();
+        let before = state.buffer.remaining();
         write(&mut state);
-        self.said.store(self.said() + 1, Ordering::Release);
-        let is_awaited = std::mem::take(&mut state.is_awaited);
-        let bytes = state.bytes();
-        state.over_mark |= bytes >= OUTBOX_MARK;
-        let waiting = state.waiting.remaining();
+        self.append_count
+            .store(self.append_count() + 1, Ordering::Release);
+        let is_awaited = std::mem::take(&mut state.is_reader_waiting);
+        let bytes = state.unwritten_bytes();
+        state.over_mark |= bytes >= OUTBOX_HIGH_WATER;
+        let waiting = state.buffer.remaining();
         drop(state);
         if is_awaited {
-            self.spoke.notify_one();
+            self.appended.notify_one();
         }
-        let is_small = waiting <= WRITTEN_AT_ONCE_BYTES_MAX;
-        let has_grown = before <= WRITTEN_AT_ONCE_BYTES_MAX && !is_small;
-        if has_grown || before == 0 && waiting > 0 && !self.is_left_to_turn() {
+        let is_small = waiting <= DIRECT_WRITE_BYTES_MAX;
+        let has_grown = before <= DIRECT_WRITE_BYTES_MAX && !is_small;
+        if has_grown || before == 0 && waiting > 0 && !self.defer_write_to_end_of_turn() {
             self.filled.notify_one();
         }
         bytes
     }
 
-    fn is_left_to_turn(&self) -> bool {
+    fn defer_write_to_end_of_turn(&self) -> bool {
         self.direct.get().is_some_and(|direct| {
-            let this = || -> Option<Arc<dyn Fillable>> { Some(direct.this.upgrade()?) };
-            broker::is_left_to_turn(this)
+            let this = || -> Option<Arc<dyn InlineFlush>> { Some(direct.this.upgrade()?) };
+            broker::defer_flush(this)
         })
     }
 
     /// Appends a method frame.
     pub(crate) fn reply(&self, channel: u16, method: &AMQPClass) {
-        self.append(|state| encode_method(state.waiting.small(), channel, method));
+        self.append(|state| encode_method(state.buffer.inline(), channel, method));
     }
 
     /// Appends `connection.close` or `close-ok`, and drops all later pushes from the broker.
-    pub(crate) fn last_words(&self, method: &AMQPClass) {
+    pub(crate) fn send_close(&self, method: &AMQPClass) {
         self.append(|state| {
-            encode_method(state.waiting.small(), 0, method);
+            encode_method(state.buffer.inline(), 0, method);
             state.sealed = true;
         });
     }
@@ -198,13 +199,13 @@ impl FrameOutbox {
         message: &MessageView<'_>,
     ) {
         self.append(|state| {
-            outgoing::encode_get_ok(&self.encoder, &mut state.waiting, channel, get_ok, message);
+            outgoing::encode_get_ok(&self.encoder, &mut state.buffer, channel, get_ok, message);
         });
     }
 
     /// Appends a heartbeat.
     pub(crate) fn push_heartbeat(&self) {
-        self.append(|state| state.waiting.small().extend_from_slice(&HEARTBEAT_FRAME));
+        self.append(|state| state.buffer.inline().extend_from_slice(&HEARTBEAT_FRAME));
     }
 
     /// Ends the outbox. The writer task exits once the remaining bytes are written.
@@ -217,11 +218,11 @@ impl FrameOutbox {
 
     /// Waits until there is something to write. Returns `false` if the outbox is empty and has
     /// ended or overflowed. This method is cancel safe.
-    pub(crate) async fn filled(&self) -> bool {
+    pub(crate) async fn wait_for_output(&self) -> bool {
         loop {
             {
                 let state = self.state.lock();
-                if state.waiting.has_remaining() {
+                if state.buffer.has_remaining() {
                     return true;
                 }
                 if state.ended || state.overfull {
@@ -233,35 +234,35 @@ impl FrameOutbox {
     }
 
     /// Frees the buffer if it is empty.
-    pub(crate) fn rest(&self) {
+    pub(crate) fn release_memory(&self) {
         let mut state = self.state.lock();
-        if !state.waiting.has_remaining() {
-            state.waiting.release();
+        if !state.buffer.has_remaining() {
+            state.buffer.release();
         }
     }
 
     /// Exchanges the filled buffer for an empty one.
-    pub(crate) fn swap(&self, empty: &mut OutBuffer) {
+    pub(crate) fn swap(&self, empty: &mut WriteBuffer) {
         let mut state = self.state.lock();
-        std::mem::swap(&mut state.waiting, empty);
+        std::mem::swap(&mut state.buffer, empty);
         state.in_flight = empty.remaining();
     }
 
     /// Records that `count` bytes were written. Returns `true` if the broker must be notified that
     /// the outbox has drained.
-    pub(crate) fn wrote(&self, count: usize) -> bool {
+    pub(crate) fn record_write(&self, count: usize) -> bool {
         let mut state = self.state.lock();
         state.in_flight = state.in_flight.saturating_sub(count);
         state.written_total += count as u64;
         state.writes += 1;
-        let bytes = state.bytes();
-        let drained = state.over_mark && bytes < OUTBOX_MARK / 2;
+        let bytes = state.unwritten_bytes();
+        let drained = state.over_mark && bytes < OUTBOX_HIGH_WATER / 2;
         if drained {
             state.over_mark = false;
         }
         drop(state);
         if bytes < OUTBOX_PAUSE_BYTES / 2 {
-            self.eased.notify_one();
+            self.below_pause_limit.notify_one();
         }
         drained
     }
@@ -270,38 +271,38 @@ impl FrameOutbox {
     pub(crate) fn fail(&self, error: io::Error) {
         let mut state = self.state.lock();
         state.error.get_or_insert(error);
-        state.waiting.release();
+        state.buffer.release();
         state.in_flight = 0;
         drop(state);
-        self.lost.cancel();
+        self.failed.cancel();
     }
 
     // --- Called by the reader task. ---
 
     /// Returns whether so many bytes are unwritten that the client must not be read.
     pub(crate) fn must_pause(&self) -> bool {
-        self.state.lock().bytes() >= OUTBOX_PAUSE_BYTES
+        self.state.lock().unwritten_bytes() >= OUTBOX_PAUSE_BYTES
     }
 
     /// Waits until the unwritten bytes are below half of [`OUTBOX_PAUSE_BYTES`].
-    pub(crate) async fn eased(&self) {
+    pub(crate) async fn wait_until_drained(&self) {
         loop {
-            if self.state.lock().bytes() < OUTBOX_PAUSE_BYTES / 2 {
+            if self.state.lock().unwritten_bytes() < OUTBOX_PAUSE_BYTES / 2 {
                 return;
             }
-            self.eased.notified().await;
+            self.below_pause_limit.notified().await;
         }
     }
 
     /// Returns the number of appends so far.
-    pub(crate) fn said(&self) -> u64 {
-        self.said.load(Ordering::Acquire)
+    pub(crate) fn append_count(&self) -> u64 {
+        self.append_count.load(Ordering::Acquire)
     }
 
     /// Raises the socket's low-water mark to `bytes` until the guard is dropped. Returns `None` for
     /// TLS connections.
-    pub(crate) fn low_water(&self, bytes: usize) -> Option<LowWater> {
-        Some(LowWater::raised(
+    pub(crate) fn low_water(&self, bytes: usize) -> Option<LowWaterGuard> {
+        Some(LowWaterGuard::raised(
             self.direct.get()?.socket.upgrade()?,
             bytes,
         ))
@@ -309,16 +310,16 @@ impl FrameOutbox {
 
     /// Waits until the number of appends exceeds `than`. The socket's low-water mark is raised
     /// meanwhile, so that small input causes no wake-ups.
-    pub(crate) async fn says_more(&self, than: u64) {
-        let _low_water = self.low_water(MUCH_BYTES);
+    pub(crate) async fn wait_for_append(&self, than: u64) {
+        let _low_water = self.low_water(READ_DELAY_LOW_WATER_BYTES);
         loop {
-            let spoke = self.spoke.notified();
+            let spoke = self.appended.notified();
             {
                 let mut state = self.state.lock();
-                if self.said() != than {
+                if self.append_count() != than {
                     return;
                 }
-                state.is_awaited = true;
+                state.is_reader_waiting = true;
             }
             spoke.await;
         }
@@ -330,22 +331,22 @@ impl FrameOutbox {
     }
 
     /// Waits until the outbox can no longer be written.
-    pub(crate) async fn lost(&self) {
-        self.lost.cancelled().await;
+    pub(crate) async fn wait_for_failure(&self) {
+        self.failed.cancelled().await;
     }
 
     /// Returns why the outbox can no longer be written.
-    pub(crate) fn loss(&self) -> Loss {
+    pub(crate) fn take_error(&self) -> OutboxError {
         match self.state.lock().error.take() {
-            Some(error) => Loss::Socket(error),
-            None => Loss::Overfull,
+            Some(error) => OutboxError::Socket(error),
+            None => OutboxError::Overfull,
         }
     }
 }
 
-impl Fillable for FrameOutbox {
+impl InlineFlush for FrameOutbox {
     /// Writes while holding the lock. The write is non-blocking, so the lock is not held for long.
-    fn write_now(&self) {
+    fn flush_now(&self) {
         let socket = self.direct.get().and_then(|direct| direct.socket.upgrade());
         let mut state = self.state.lock();
         // Bytes that the writer task has taken must go first. It checks the outbox again
@@ -353,23 +354,23 @@ impl Fillable for FrameOutbox {
         let may_write = state.in_flight == 0 && !state.over_mark;
         if let Some(socket) = socket.filter(|_| may_write) {
             let mut slices = [IoSlice::new(&[]); SLICES_MAX];
-            let count = state.waiting.chunks_vectored(&mut slices);
+            let count = state.buffer.chunks_vectored(&mut slices);
             // Errors are ignored here. The writer task will retry the write and report them.
             let written = socket.try_write_vectored(&slices[..count]).unwrap_or(0);
-            state.waiting.advance(written);
+            state.buffer.advance(written);
             state.written_total += written as u64;
             state.writes += u64::from(written > 0);
         }
-        if state.waiting.has_remaining() {
+        if state.buffer.has_remaining() {
             drop(state);
             self.wake_writer();
             return;
         }
-        state.waiting.clear();
+        state.buffer.clear();
     }
 
-    fn is_bulky(&self) -> bool {
-        self.state.lock().waiting.remaining() > BULKY_BYTES
+    fn is_large(&self) -> bool {
+        self.state.lock().buffer.remaining() > BULKY_BYTES
     }
 
     fn wake_writer(&self) {
@@ -378,19 +379,19 @@ impl Fillable for FrameOutbox {
 }
 
 impl Outbox for FrameOutbox {
-    fn sent(&self) -> Sent {
+    fn sent(&self) -> OutboxStats {
         let state = self.state.lock();
-        Sent {
-            octets: state.written_total,
+        OutboxStats {
+            bytes: state.written_total,
             writes: state.writes,
-            pending_octets: state.bytes() as u64,
+            pending_bytes: state.unwritten_bytes() as u64,
         }
     }
 
     fn push(&self, channel: u16, out: &[Outgoing<'_>]) -> usize {
         self.append(|state| {
             if !state.sealed {
-                outgoing::encode_all(&self.encoder, &mut state.waiting, channel, out);
+                outgoing::encode_all(&self.encoder, &mut state.buffer, channel, out);
             }
         })
     }

@@ -11,7 +11,7 @@ use broker::{MessageView, Outgoing};
 use bytes::Bytes;
 
 use crate::reply;
-use crate::write_buffer::OutBuffer;
+use crate::write_buffer::WriteBuffer;
 
 /// Bodies of at least this size are referenced instead of copied.
 pub(crate) const SHARED_BODY_BYTES_MIN: usize = 8 << 10;
@@ -19,7 +19,7 @@ pub(crate) const SHARED_BODY_BYTES_MIN: usize = 8 << 10;
 /// Appends all items in order.
 pub(crate) fn encode_all(
     encoder: &FrameEncoder,
-    buffer: &mut OutBuffer,
+    buffer: &mut WriteBuffer,
     channel: u16,
     mut out: &[Outgoing<'_>],
 ) {
@@ -31,13 +31,13 @@ pub(crate) fn encode_all(
 /// Appends `basic.get-ok` and its content.
 pub(crate) fn encode_get_ok(
     encoder: &FrameEncoder,
-    buffer: &mut OutBuffer,
+    buffer: &mut WriteBuffer,
     channel: u16,
     get_ok: &BasicGetOk<&[u8]>,
     message: &MessageView<'_>,
 ) {
     if !is_shared(message) {
-        return encoder.get_ok(buffer.small(), channel, get_ok, content(message));
+        return encoder.get_ok(buffer.inline(), channel, get_ok, content(message));
     }
     let (small, place) = buffer.splicing(message.owner, message.body);
     encoder.get_ok_spliced(small, channel, get_ok, by_reference(message), place);
@@ -47,7 +47,7 @@ pub(crate) fn encode_get_ok(
 /// share its method frame.
 fn encode(
     encoder: &FrameEncoder,
-    buffer: &mut OutBuffer,
+    buffer: &mut WriteBuffer,
     channel: u16,
     item: &Outgoing<'_>,
     rest: &mut &[Outgoing<'_>],
@@ -76,7 +76,7 @@ fn encode(
                 delivery_tag: *delivery_tag,
                 multiple: *multiple,
             };
-            encode_ack(buffer.small(), channel, ack);
+            encode_ack(buffer.inline(), channel, ack);
         }
         Outgoing::Nack {
             delivery_tag,
@@ -88,7 +88,7 @@ fn encode(
                 multiple: *multiple,
                 requeue: true,
             };
-            encode_nack(buffer.small(), channel, nack);
+            encode_nack(buffer.inline(), channel, nack);
         }
         // rabbitmq: the reply text of a return is only the name of the code.
         Outgoing::Return { message } => {
@@ -100,9 +100,9 @@ fn encode(
             let why = (ReplyCode::ContentTooLarge.number(), text.as_str());
             encode_return(encoder, buffer, channel, why, message);
         }
-        Outgoing::CommitOk => encode_method(buffer.small(), channel, &reply::tx_commit_ok()),
+        Outgoing::CommitOk => encode_method(buffer.inline(), channel, &reply::tx_commit_ok()),
         Outgoing::CancelConsumer { consumer_tag } => {
-            encode_method(buffer.small(), channel, &reply::cancel(consumer_tag));
+            encode_method(buffer.inline(), channel, &reply::cancel(consumer_tag));
         }
     }
 }
@@ -110,7 +110,7 @@ fn encode(
 #[inline]
 fn encode_deliver(
     encoder: &FrameEncoder,
-    buffer: &mut OutBuffer,
+    buffer: &mut WriteBuffer,
     channel: u16,
     deliver: &BasicDeliver<&[u8]>,
     first: &MessageView<'_>,
@@ -120,7 +120,7 @@ fn encode_deliver(
         let (small, place) = buffer.splicing(first.owner, first.body);
         return encoder.deliver_spliced(small, channel, deliver, by_reference(first), place);
     }
-    let row = encoder.deliver_first(buffer.small(), channel, deliver, content(first));
+    let row = encoder.deliver_first(buffer.inline(), channel, deliver, content(first));
     // The broker passes equal names as the same slice, so comparing pointers is enough. A false
     // mismatch only starts a new run.
     while let [
@@ -138,14 +138,14 @@ fn encode_deliver(
         && *redelivered == deliver.redelivered
         && !is_shared(message)
     {
-        encoder.deliver_next(buffer.small(), &row, *delivery_tag, content(message));
+        encoder.deliver_next(buffer.inline(), &row, *delivery_tag, content(message));
         *rest = behind;
     }
 }
 
 fn encode_return(
     encoder: &FrameEncoder,
-    buffer: &mut OutBuffer,
+    buffer: &mut WriteBuffer,
     channel: u16,
     why: (u16, &str),
     message: &MessageView<'_>,
@@ -157,7 +157,7 @@ fn encode_return(
         routing_key: &message.routing_key.bytes(),
     };
     if !is_shared(message) {
-        encoder.return_(buffer.small(), channel, &returned, content(message));
+        encoder.return_(buffer.inline(), channel, &returned, content(message));
         return;
     }
     let (small, place) = buffer.splicing(message.owner, message.body);

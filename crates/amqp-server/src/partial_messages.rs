@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 use broker::{IncomingBodies, RoutedBody};
 use broker_core::Refusal;
 
-use crate::assembler::Content;
-use crate::close_reason::Cause;
-use crate::protocol_error::ProtocolFault;
+use crate::assembler::AssembledMessage;
+use crate::close_reason::FailureCause;
+use crate::protocol_error::ProtocolError;
 use crate::stalled_bodies::IDLE_CHECKS_MAX;
 
 /// A connection's partial bodies may total four times the maximum message size, or this many bytes
@@ -23,14 +23,14 @@ const PROPERTY_BYTES_MAX: u64 = 1 << 20;
 pub(crate) struct PartialMessages {
     bodies: IncomingBodies,
     message_size_max: u64,
-    messages: BTreeMap<u16, Partial>,
+    messages: BTreeMap<u16, PartialMessage>,
     /// This and `body_bytes` are totals over all messages.
     property_bytes: u64,
     body_bytes: u64,
 }
 
 /// The memory use and progress of one partial message.
-struct Partial {
+struct PartialMessage {
     property_bytes: u64,
     body_bytes: u64,
     idle_checks: u8,
@@ -53,29 +53,33 @@ impl PartialMessages {
 
     /// Records that the channel's message has started or grown. May move the body received so far
     /// from `content` to disk.
-    pub(crate) fn advance(&mut self, channel: u16, content: &mut Content) -> Result<(), Cause> {
+    pub(crate) fn advance(
+        &mut self,
+        channel: u16,
+        content: &mut AssembledMessage,
+    ) -> Result<(), FailureCause> {
         if !self.messages.contains_key(&channel) {
             if self.property_bytes > PROPERTY_BYTES_MAX {
                 let max = PROPERTY_BYTES_MAX;
-                return Err(ProtocolFault::AssemblyHeadersFull { max }.into());
+                return Err(ProtocolError::PartialPropertiesTooLarge { max }.into());
             }
-            self.bodies.announced(content.body_size);
+            self.bodies.on_content_header(content.body_size);
         }
-        self.count(channel, Some(content));
+        self.update_accounting(channel, Some(content));
         if !content.body.is_empty() && self.bodies.must_spill(channel) {
             let part = std::mem::take(&mut content.body);
             self.bodies.spill(channel, content.body_size, &part)?;
-            self.count(channel, Some(content));
+            self.update_accounting(channel, Some(content));
         }
         let max = BYTES_MIN.max(4 * self.message_size_max);
         match self.body_bytes + self.bodies.spilled_bytes() > max {
-            true => Err(ProtocolFault::AssemblyFull { max }.into()),
+            true => Err(ProtocolError::PartialBodiesTooLarge { max }.into()),
             false => Ok(()),
         }
     }
 
     /// See [`IncomingBodies::begin_routing`].
-    pub(crate) async fn begin_routing(&self, content: &Content) -> RoutedBody {
+    pub(crate) async fn begin_routing(&self, content: &AssembledMessage) -> RoutedBody {
         // A body over the size limit was discarded as it arrived.
         let size = content.body_size.min(self.message_size_max);
         self.bodies.begin_routing(size).await
@@ -83,14 +87,18 @@ impl PartialMessages {
 
     /// Finishes the channel's message after its last frame. Restores any spilled parts, so that
     /// `content` has the whole body.
-    pub(crate) fn complete(&mut self, channel: u16, content: &mut Content) -> Result<(), Refusal> {
-        self.count(channel, None);
+    pub(crate) fn complete(
+        &mut self,
+        channel: u16,
+        content: &mut AssembledMessage,
+    ) -> Result<(), Refusal> {
+        self.update_accounting(channel, None);
         self.bodies.complete(channel, &mut content.body)
     }
 
     /// Discards the partial message of a channel that was closed.
-    pub(crate) fn forget(&mut self, channel: u16) {
-        self.count(channel, None);
+    pub(crate) fn discard(&mut self, channel: u16) {
+        self.update_accounting(channel, None);
         self.bodies.discard(channel);
     }
 
@@ -106,11 +114,11 @@ impl PartialMessages {
         })
     }
 
-    fn count(&mut self, channel: u16, content: Option<&Content>) {
+    fn update_accounting(&mut self, channel: u16, content: Option<&AssembledMessage>) {
         let before = match content {
             None => self.messages.remove(&channel),
             Some(content) => {
-                let message = Partial {
+                let message = PartialMessage {
                     property_bytes: content.properties.len() as u64,
                     body_bytes: content.body.len() as u64,
                     idle_checks: 0,

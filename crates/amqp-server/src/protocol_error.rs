@@ -2,7 +2,7 @@
 //!
 //! The broker's refusals, such as for a missing permission or queue, are in `broker_core`.
 
-use amqp::{ContentHeaderFault, FrameFault, PropertyError, ReplyCode, TableError};
+use amqp::{ContentHeaderError, FrameError, PropertyError, ReplyCode, TableError};
 
 /// A class id and method id. A close uses it to report the failing method, or 0/0 if there is none.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -50,7 +50,7 @@ impl MethodId {
 
 /// A protocol violation by the client. Each of these ends the connection.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum ProtocolFault {
+pub(crate) enum ProtocolError {
     /// A content header or body frame arrived without a preceding `basic.publish`.
     #[error("expected method frame, got non method frame instead")]
     ContentWithoutPublish,
@@ -71,13 +71,13 @@ pub(crate) enum ProtocolFault {
     BodyAnnouncedTooLarge { size: u64, max: u64 },
     /// The frame is malformed or on the wrong channel.
     #[error("{}", .0.explanation())]
-    Frame(FrameFault),
+    Frame(FrameError),
     /// A method cannot be decoded. The text shows its arguments in Erlang notation.
     #[error("{text}")]
     Method { code: ReplyCode, text: String },
     /// A property block is malformed. RabbitMQ replies with only the name of the code.
     #[error("")]
-    Internal,
+    MalformedProperties,
     /// The message headers exceed the nesting limit.
     #[error("message headers: {}", TableError::TooDeep)]
     HeadersTooDeep,
@@ -102,25 +102,25 @@ pub(crate) enum ProtocolFault {
     FlowNotImplemented,
     /// The partial bodies of the connection exceed their size limit.
     #[error("incomplete messages of this connection exceed {max} bytes")]
-    AssemblyFull { max: u64 },
+    PartialBodiesTooLarge { max: u64 },
     /// The properties of the connection's partial messages, which stay in memory, exceed their
     /// limit.
     #[error("the properties of this connection's incomplete messages exceed {max} bytes")]
-    AssemblyHeadersFull { max: u64 },
+    PartialPropertiesTooLarge { max: u64 },
     /// The client stopped sending in the middle of a body.
     #[error("the message body on channel {channel} made no progress for {seconds} s")]
     BodyStalled { channel: u16, seconds: u64 },
 }
 
-impl ProtocolFault {
+impl ProtocolError {
     /// Converts the error for a content header that cannot be decoded.
     #[cold]
-    pub(crate) fn of_header(fault: ContentHeaderFault) -> Self {
+    pub(crate) fn of_header(fault: ContentHeaderError) -> Self {
         match fault {
-            ContentHeaderFault::Properties(PropertyError::Headers(TableError::TooDeep)) => {
+            ContentHeaderError::Properties(PropertyError::Headers(TableError::TooDeep)) => {
                 Self::HeadersTooDeep
             }
-            _ => Self::Internal,
+            _ => Self::MalformedProperties,
         }
     }
 
@@ -135,15 +135,15 @@ impl ProtocolFault {
             }
             Self::Method { code, .. } => *code,
             Self::Frame(fault) => fault.reply_code(),
-            Self::Internal => ReplyCode::InternalError,
+            Self::MalformedProperties => ReplyCode::InternalError,
             Self::ChannelNotOpen
             | Self::ChannelOpenTwice
             | Self::UnexpectedInRunning
             | Self::UnexpectedInOpening => ReplyCode::ChannelError,
             Self::UnimplementedMethod => ReplyCode::CommandInvalid,
             Self::FlowNotImplemented => ReplyCode::NotImplemented,
-            Self::AssemblyFull { .. }
-            | Self::AssemblyHeadersFull { .. }
+            Self::PartialBodiesTooLarge { .. }
+            | Self::PartialPropertiesTooLarge { .. }
             | Self::BodyStalled { .. } => ReplyCode::ResourceError,
         }
     }
@@ -152,7 +152,7 @@ impl ProtocolFault {
     // rabbitmq: reports no method for a malformed property block
     pub(crate) fn method_of_content(&self) -> MethodId {
         match self {
-            Self::Internal => MethodId::NONE,
+            Self::MalformedProperties => MethodId::NONE,
             _ => MethodId::BASIC_PUBLISH,
         }
     }
@@ -166,7 +166,7 @@ impl ProtocolFault {
 
 /// A value in `connection.tune-ok` that is outside the offered range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum TuneFault {
+pub(crate) enum TuneError {
     /// The value is 0 (unlimited), but the server has a limit.
     #[error("negotiated {term} = 0 (no limit) is higher than the maximum allowed value ({max})")]
     NoLimit { term: &'static str, max: u32 },

@@ -22,25 +22,25 @@ pub(crate) const READ_BYTES_MAX: usize = 128 << 10;
 const READ_BYTES_MIN: usize = 512;
 
 /// The size limit of the first read after the buffer was freed. That read uses a stack buffer.
-const FIRST_BYTES_MAX: usize = 4 << 10;
+const FIRST_READ_BYTES_MAX: usize = 4 << 10;
 
 /// A peer that sends at most this many bytes between two checks is idle. These are mostly
 /// heartbeats.
-const QUIET_BYTES: usize = 64;
+const IDLE_BYTES_MAX: usize = 64;
 
 /// Received bytes that have not been handled yet. They are bounded by one incomplete frame plus one
 /// read.
 #[derive(Debug, Default)]
-pub(crate) struct Input {
+pub(crate) struct ReadBuffer {
     bytes: BytesMut,
     /// The capacity to reserve before the next read. It doubles whenever a read fills it. It is 0
     /// while the buffer is freed, so no memory is held during a wait that may last for days.
-    want: usize,
+    reserve_bytes: usize,
     /// The bytes read since the last idle check.
     recent_bytes: usize,
 }
 
-impl Input {
+impl ReadBuffer {
     /// Returns the unhandled bytes.
     pub(crate) fn bytes(&self) -> &[u8] {
         &self.bytes
@@ -72,57 +72,57 @@ impl Input {
         reader: &mut (impl AsyncRead + Unpin),
         bytes_max: usize,
     ) -> io::Result<usize> {
-        let want = self.want;
+        let want = self.reserve_bytes;
         if want == 0 {
-            return self.wake(reader, bytes_max).await;
+            return self.first_read(reader, bytes_max).await;
         }
         self.bytes.reserve(want);
         // `take` bounds the read even if the buffer has more capacity than was reserved.
         let mut bounded = reader.take(bytes_max as u64);
         let count = bounded.read_buf(&mut self.bytes).await?;
         if count >= want {
-            self.want = (want * 2).min(READ_BYTES_MAX);
+            self.reserve_bytes = (want * 2).min(READ_BYTES_MAX);
         }
         self.recent_bytes += count;
         Ok(count)
     }
 
     /// Performs the first read after the buffer was freed. Allocates only once bytes have arrived.
-    async fn wake(
+    async fn first_read(
         &mut self,
         reader: &mut (impl AsyncRead + Unpin),
         bytes_max: usize,
     ) -> io::Result<usize> {
         let count = poll_fn(|context| {
-            let mut memory = [MaybeUninit::uninit(); FIRST_BYTES_MAX];
-            let memory = &mut memory[..bytes_max.min(FIRST_BYTES_MAX)];
+            let mut memory = [MaybeUninit::uninit(); FIRST_READ_BYTES_MAX];
+            let memory = &mut memory[..bytes_max.min(FIRST_READ_BYTES_MAX)];
             let mut first = ReadBuf::uninit(memory);
             ready!(Pin::new(&mut *reader).poll_read(context, &mut first))?;
             self.bytes.extend_from_slice(first.filled());
             Poll::Ready(io::Result::Ok(first.filled().len()))
         })
         .await?;
-        self.want = READ_BYTES_MIN;
+        self.reserve_bytes = READ_BYTES_MIN;
         self.recent_bytes += count;
         Ok(count)
     }
 
     /// Frees the buffer if the peer has sent almost nothing since the last call. Returns whether
     /// the peer is idle. Call this periodically.
-    pub(crate) fn rest_if_quiet(&mut self) -> bool {
-        let is_quiet = std::mem::take(&mut self.recent_bytes) <= QUIET_BYTES;
+    pub(crate) fn release_if_idle(&mut self) -> bool {
+        let is_quiet = std::mem::take(&mut self.recent_bytes) <= IDLE_BYTES_MAX;
         if is_quiet {
-            self.rest();
+            self.release_memory();
         }
         is_quiet
     }
 
     /// Frees the buffer unless it has unhandled bytes.
-    pub(crate) fn rest(&mut self) {
+    pub(crate) fn release_memory(&mut self) {
         self.recent_bytes = 0;
         if self.bytes.is_empty() {
             self.bytes = BytesMut::new();
-            self.want = 0;
+            self.reserve_bytes = 0;
         }
     }
 }
@@ -139,7 +139,7 @@ mod tests {
     async fn reads_grow_with_what_comes_and_stay_bounded() {
         let source = vec![7_u8; 3 << 20];
         let mut reader = &source[..];
-        let mut input = Input::default();
+        let mut input = ReadBuffer::default();
         let mut total = 0;
         let mut largest = 0;
         loop {
@@ -160,26 +160,26 @@ mod tests {
     #[tokio::test]
     async fn a_rest_keeps_unhandled_bytes() {
         let mut reader = &b"abc"[..];
-        let mut input = Input::default();
+        let mut input = ReadBuffer::default();
         input.fill(&mut reader).await.unwrap();
         input.consume(1);
-        input.rest();
+        input.release_memory();
         assert_eq!(input.bytes(), b"bc");
         input.consume(2);
-        input.rest();
+        input.release_memory();
         assert_eq!(input.bytes(), b"");
     }
 
     #[tokio::test]
     async fn a_quiet_input_waits_without_memory_and_goes_on_where_it_was() {
         let (mut reader, mut writer) = tokio::io::duplex(64);
-        let mut input = Input::default();
+        let mut input = ReadBuffer::default();
         for word in [&b"first"[..], b"second"] {
-            input.rest_if_quiet();
+            input.release_if_idle();
             let waited = tokio::time::timeout(Duration::ZERO, input.fill(&mut reader)).await;
             assert!(waited.is_err(), "nothing is there");
             assert_eq!(input.bytes.capacity(), 0);
-            assert!(word.len() <= QUIET_BYTES);
+            assert!(word.len() <= IDLE_BYTES_MAX);
             writer.write_all(word).await.unwrap();
             assert_eq!(input.fill(&mut reader).await.unwrap(), word.len());
             assert_eq!(input.bytes(), word);

@@ -12,53 +12,53 @@ use std::time::Duration;
 
 /// A client is streaming if it sends this many publishes between two appends to its outbox. Fewer
 /// are read as they arrive, so that none of them misses the next journal write.
-const PUBLISHES_OF_HASTE: u32 = 16;
+const STREAMING_PUBLISHES_MIN: u32 = 16;
 /// This many small reads between two appends show that the client really uses small writes.
-const PIECES_OF_HASTE: u32 = 3;
+const STREAMING_SMALL_READS_MIN: u32 = 3;
 /// A read of this size is already cheap per byte, and more data is likely to be waiting.
-const LARGE_BYTES: usize = 16 << 10;
+const LARGE_READ_BYTES: usize = 16 << 10;
 /// The longest delay. It is needed because the broker may have nothing to send.
-pub(crate) const REST_MAX: Duration = Duration::from_millis(1);
+pub(crate) const READ_DELAY_MAX: Duration = Duration::from_millis(1);
 
 /// Tracks whether a client is streaming.
 #[derive(Debug, Default)]
-pub(crate) struct Pace {
+pub(crate) struct ReadDelay {
     /// The outbox's append count after the last turn.
-    said: u64,
+    append_count: u64,
     /// The publishes since the outbox was last appended to.
     publishes: u32,
     /// The reads with few publishes since the outbox was last appended to.
-    pieces: u32,
-    rests: bool,
+    small_reads: u32,
+    is_delaying: bool,
 }
 
-impl Pace {
+impl ReadDelay {
     /// Records a read of `bytes` bytes that contained `publishes` publishes. `said` is the outbox's
     /// append count before the turn. Returns whether delaying the next read would pay off.
-    pub(crate) fn read(&mut self, bytes: usize, publishes: u32, said: u64) -> bool {
-        if said != self.said {
-            (self.publishes, self.pieces) = (0, 0);
+    pub(crate) fn record_read(&mut self, bytes: usize, publishes: u32, said: u64) -> bool {
+        if said != self.append_count {
+            (self.publishes, self.small_reads) = (0, 0);
         }
         self.publishes = self.publishes.saturating_add(publishes);
-        self.pieces = self
-            .pieces
-            .saturating_add((publishes < PUBLISHES_OF_HASTE).into());
+        self.small_reads = self
+            .small_reads
+            .saturating_add((publishes < STREAMING_PUBLISHES_MIN).into());
         // After a delay, a read is large only because of the delay, so it counts as small writes.
-        let in_pieces = self.rests || self.pieces >= PIECES_OF_HASTE;
-        self.publishes >= PUBLISHES_OF_HASTE && in_pieces && bytes < LARGE_BYTES
+        let in_pieces = self.is_delaying || self.small_reads >= STREAMING_SMALL_READS_MIN;
+        self.publishes >= STREAMING_PUBLISHES_MIN && in_pieces && bytes < LARGE_READ_BYTES
     }
 
     /// Records whether to delay the next read, and the outbox's append count at the end of the
     /// turn.
-    pub(crate) fn turned(&mut self, rests: bool, said: u64) {
-        self.rests = rests;
-        self.said = said;
+    pub(crate) fn end_turn(&mut self, rests: bool, said: u64) {
+        self.is_delaying = rests;
+        self.append_count = said;
     }
 
     /// If the next read is to be delayed, returns the append count that the outbox must exceed to
     /// end the delay.
-    pub(crate) fn rest(&self) -> Option<u64> {
-        self.rests.then_some(self.said)
+    pub(crate) fn delay_until(&self) -> Option<u64> {
+        self.is_delaying.then_some(self.append_count)
     }
 }
 
@@ -67,15 +67,15 @@ mod tests {
     use super::*;
 
     /// Simulates a read of 100-byte publishes. Returns whether the next read is delayed.
-    fn read(pace: &mut Pace, publishes: u32, said: u64) -> bool {
-        let rests = pace.read(publishes as usize * 100, publishes, said);
-        pace.turned(rests, said);
+    fn read(pace: &mut ReadDelay, publishes: u32, said: u64) -> bool {
+        let rests = pace.record_read(publishes as usize * 100, publishes, said);
+        pace.end_turn(rests, said);
         rests
     }
 
     #[test]
     fn many_small_reads_without_an_answer_are_haste_and_heaps_after_a_rest_go_on_being_it() {
-        let mut pace = Pace::default();
+        let mut pace = ReadDelay::default();
         assert!((0..15).all(|_| !read(&mut pace, 1, 0)));
         assert!(read(&mut pace, 1, 0));
         // The read was delayed until the broker sent something, and many publishes had accumulated.
@@ -88,9 +88,9 @@ mod tests {
 
     #[test]
     fn who_is_answered_often_or_says_much_at_once_is_never_kept_waiting() {
-        let mut pace = Pace::default();
+        let mut pace = ReadDelay::default();
         assert!((1..50).all(|said| !read(&mut pace, 5, said)));
         assert!((0..50).all(|_| !read(&mut pace, 100, 50)));
-        assert!((0..50).all(|_| !pace.read(LARGE_BYTES, 1, 50)));
+        assert!((0..50).all(|_| !pace.record_read(LARGE_READ_BYTES, 1, 50)));
     }
 }

@@ -7,9 +7,9 @@
 use amqp::protocol::{AMQPClass, access, basic, channel, confirm, connection, exchange, queue, tx};
 use amqp::{ReplyCode, protocol_types::ShortString, reply_text};
 use broker_core::Refusal;
-use broker_core::refusal::Scope;
+use broker_core::refusal::CloseScope;
 
-use crate::protocol_error::{MethodId, ProtocolFault, TuneFault};
+use crate::protocol_error::{MethodId, ProtocolError, TuneError};
 
 /// The arguments of `connection.close` or `channel.close`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -17,14 +17,18 @@ pub(crate) struct Close {
     pub(crate) code: ReplyCode,
     /// `NAME - explanation`, at most 255 bytes.
     pub(crate) text: String,
-    pub(crate) at: MethodId,
+    pub(crate) method_id: MethodId,
 }
 
 impl Close {
     fn new(code: ReplyCode, explanation: &str, at: MethodId) -> Self {
         let text = reply_text(code, explanation);
         let text = String::from_utf8_lossy(text.as_bytes()).into_owned();
-        Self { code, text, at }
+        Self {
+            code,
+            text,
+            method_id: at,
+        }
     }
 
     /// Creates the close for a refusal by the broker.
@@ -38,13 +42,13 @@ impl Close {
     }
 
     /// Creates the close for a protocol error.
-    pub(crate) fn fault(fault: &ProtocolFault, at: MethodId) -> Self {
+    pub(crate) fn protocol_error(fault: &ProtocolError, at: MethodId) -> Self {
         Self::new(fault.code(), &fault.to_string(), at)
     }
 
     /// Creates the close for an invalid `tune-ok`. RabbitMQ drops the socket without a close, so
     /// its clients never learn the reason. Sending one harms no client.
-    pub(crate) fn tune(fault: &TuneFault) -> Self {
+    pub(crate) fn tune(fault: &TuneError) -> Self {
         const TUNE_OK: MethodId = MethodId {
             class: 10,
             method: 31,
@@ -53,31 +57,31 @@ impl Close {
     }
 
     /// Returns this close as `connection.close`.
-    pub(crate) fn of_connection(&self) -> AMQPClass {
+    pub(crate) fn to_connection_close(&self) -> AMQPClass {
         AMQPClass::Connection(connection::AMQPMethod::Close(connection::Close {
             reply_code: self.code.number(),
-            reply_text: short(&self.text),
-            class_id: self.at.class,
-            method_id: self.at.method,
+            reply_text: short_string(&self.text),
+            class_id: self.method_id.class,
+            method_id: self.method_id.method,
         }))
     }
 
     /// Returns this close as `channel.close`.
-    pub(crate) fn of_channel(&self) -> AMQPClass {
+    pub(crate) fn to_channel_close(&self) -> AMQPClass {
         AMQPClass::Channel(channel::AMQPMethod::Close(channel::Close {
             reply_code: self.code.number(),
-            reply_text: short(&self.text),
-            class_id: self.at.class,
-            method_id: self.at.method,
+            reply_text: short_string(&self.text),
+            class_id: self.method_id.class,
+            method_id: self.method_id.method,
         }))
     }
 }
 
 /// Returns whether a refusal on this channel closes the channel or the connection. On channel 0 it
 /// is always the connection.
-pub(crate) fn scope(refusal: &Refusal, channel: u16) -> Scope {
+pub(crate) fn scope(refusal: &Refusal, channel: u16) -> CloseScope {
     if channel == 0 {
-        Scope::Connection
+        CloseScope::Connection
     } else {
         refusal.scope()
     }
@@ -85,7 +89,7 @@ pub(crate) fn scope(refusal: &Refusal, channel: u16) -> Scope {
 
 /// Converts text to a short string, truncating it to 255 bytes at a character boundary. Names
 /// always fit, because they come from the wire or are generated.
-pub(crate) fn short(text: &str) -> ShortString {
+pub(crate) fn short_string(text: &str) -> ShortString {
     let end = text.floor_char_boundary(amqp::SHORT_STRING_BYTES_MAX);
     ShortString::try_new(&text[..end]).unwrap_or_default()
 }
@@ -125,7 +129,7 @@ answers! {
 
 /// Returns the server's `basic.cancel`. It has `no-wait` set, so the client must not reply.
 pub(crate) fn cancel(consumer_tag: &str) -> AMQPClass {
-    let consumer_tag = short(consumer_tag);
+    let consumer_tag = short_string(consumer_tag);
     AMQPClass::Basic(basic::AMQPMethod::Cancel(basic::Cancel {
         consumer_tag,
         nowait: true,
@@ -133,14 +137,14 @@ pub(crate) fn cancel(consumer_tag: &str) -> AMQPClass {
 }
 
 pub(crate) fn cancel_ok(consumer_tag: &str) -> AMQPClass {
-    let consumer_tag = short(consumer_tag);
+    let consumer_tag = short_string(consumer_tag);
     AMQPClass::Basic(basic::AMQPMethod::CancelOk(basic::CancelOk {
         consumer_tag,
     }))
 }
 
 pub(crate) fn consume_ok(consumer_tag: &str) -> AMQPClass {
-    let consumer_tag = short(consumer_tag);
+    let consumer_tag = short_string(consumer_tag);
     AMQPClass::Basic(basic::AMQPMethod::ConsumeOk(basic::ConsumeOk {
         consumer_tag,
     }))
@@ -148,7 +152,7 @@ pub(crate) fn consume_ok(consumer_tag: &str) -> AMQPClass {
 
 /// Returns `connection.blocked`. The reason names the alarm.
 pub(crate) fn blocked(reason: &str) -> AMQPClass {
-    let reason = short(reason);
+    let reason = short_string(reason);
     AMQPClass::Connection(connection::AMQPMethod::Blocked(connection::Blocked {
         reason,
     }))
@@ -164,7 +168,7 @@ pub(crate) fn flow_ok(active: bool) -> AMQPClass {
 }
 
 pub(crate) fn declare_queue_ok(name: &str, message_count: u32, consumer_count: u32) -> AMQPClass {
-    let queue = short(name);
+    let queue = short_string(name);
     let declared = queue::DeclareOk {
         queue,
         message_count,
@@ -206,7 +210,7 @@ mod tests {
         let close = Close::refusal(&missing("q"), DECLARE);
         assert_eq!(close.code, ReplyCode::NotFound);
         assert_eq!(close.text, "NOT_FOUND - no queue 'q' in vhost '/'");
-        let AMQPClass::Channel(channel::AMQPMethod::Close(wire)) = close.of_channel() else {
+        let AMQPClass::Channel(channel::AMQPMethod::Close(wire)) = close.to_channel_close() else {
             panic!("a channel.close");
         };
         assert_eq!(
@@ -220,7 +224,8 @@ mod tests {
         let close = Close::refusal(&missing(&"ü".repeat(200)), DECLARE);
         assert!(close.text.len() <= 255);
         assert!(close.text.ends_with("..."));
-        let AMQPClass::Connection(connection::AMQPMethod::Close(wire)) = close.of_connection()
+        let AMQPClass::Connection(connection::AMQPMethod::Close(wire)) =
+            close.to_connection_close()
         else {
             panic!("a connection.close");
         };
@@ -241,62 +246,65 @@ mod tests {
 
     #[test]
     fn soft_refusals_on_channel_0_end_the_connection() {
-        assert_eq!(scope(&missing("q"), 1), Scope::Channel);
-        assert_eq!(scope(&missing("q"), 0), Scope::Connection);
-        assert_eq!(scope(&Refusal::ImmediateNotSupported, 1), Scope::Connection);
+        assert_eq!(scope(&missing("q"), 1), CloseScope::Channel);
+        assert_eq!(scope(&missing("q"), 0), CloseScope::Connection);
+        assert_eq!(
+            scope(&Refusal::ImmediateNotSupported, 1),
+            CloseScope::Connection
+        );
     }
 
     #[test]
     fn faults_of_the_protocol_have_their_codes_and_words() {
-        let cases: [(ProtocolFault, u16, &str); 9] = [
+        let cases: [(ProtocolError, u16, &str); 9] = [
             (
-                ProtocolFault::ContentWithoutPublish,
+                ProtocolError::ContentWithoutPublish,
                 505,
                 "UNEXPECTED_FRAME - expected method frame, got non method frame instead",
             ),
             (
-                ProtocolFault::HeaderOfOtherClass { class: 50 },
+                ProtocolError::HeaderOfOtherClass { class: 50 },
                 505,
                 "UNEXPECTED_FRAME - expected content header for class 60, \
                  got one for class 50 instead",
             ),
             (
-                ProtocolFault::BodyTooLong,
+                ProtocolError::BodyTooLong,
                 501,
                 "FRAME_ERROR - content body frame exceeds remaining content size",
             ),
             (
-                ProtocolFault::BodyAnnouncedTooLarge {
+                ProtocolError::BodyAnnouncedTooLarge {
                     size: 536_870_913,
                     max: 536_870_912,
                 },
                 501,
                 "FRAME_ERROR - content body size 536870913 exceeds maximum allowed size 536870912",
             ),
-            (ProtocolFault::Internal, 541, "INTERNAL_ERROR"),
+            (ProtocolError::MalformedProperties, 541, "INTERNAL_ERROR"),
             (
-                ProtocolFault::ChannelNotOpen,
+                ProtocolError::ChannelNotOpen,
                 504,
                 "CHANNEL_ERROR - expected 'channel.open'",
             ),
             (
-                ProtocolFault::ChannelOpenTwice,
+                ProtocolError::ChannelOpenTwice,
                 504,
                 "CHANNEL_ERROR - second 'channel.open' seen",
             ),
             (
-                ProtocolFault::UnexpectedInRunning,
+                ProtocolError::UnexpectedInRunning,
                 504,
                 "CHANNEL_ERROR - unexpected method in connection state running",
             ),
             (
-                ProtocolFault::UnimplementedMethod,
+                ProtocolError::UnimplementedMethod,
                 503,
                 "COMMAND_INVALID - unimplemented method",
             ),
         ];
         for (fault, code, text) in cases {
-            let close = Close::fault(&fault, MethodId::NONE);
+            let close = Close::protocol_error(&fault, MethodId::NONE);
             assert_eq!((close.code.number(), close.text.as_str()), (code, text));
         }
     }

@@ -73,7 +73,7 @@ impl AsyncWrite for SharedWriter {
 
 /// Returns whether `accept` failed because the process or the system is out of a resource, in which
 /// case waiting helps.
-pub(crate) fn is_shortage(error: &io::Error) -> bool {
+pub(crate) fn is_resource_exhausted(error: &io::Error) -> bool {
     !matches!(
         error.kind(),
         io::ErrorKind::ConnectionAborted

@@ -7,11 +7,11 @@ use std::time::Duration;
 use tokio::time::{Sleep, sleep};
 
 /// How often the partial messages of a connection are checked.
-const CHECK_EVERY: Duration = Duration::from_secs(10);
+const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// A message counts as stalled after it has made no progress for this many checks.
 pub(crate) const IDLE_CHECKS_MAX: u8 = 3;
 /// The shortest time without progress after which a message counts as stalled.
-pub(crate) const STALL_TIME: Duration = CHECK_EVERY.saturating_mul(IDLE_CHECKS_MAX as u32);
+pub(crate) const STALL_TIME: Duration = CHECK_INTERVAL.saturating_mul(IDLE_CHECKS_MAX as u32);
 
 /// A timer that runs only while a connection has a partial message.
 #[derive(Default)]
@@ -24,15 +24,15 @@ pub(crate) struct StallTimer {
 
 impl StallTimer {
     /// Records the state of the connection after a read.
-    pub(crate) fn read(&mut self, has_partial_message: bool, has_partial_frame: bool) {
+    pub(crate) fn record_read(&mut self, has_partial_message: bool, has_partial_frame: bool) {
         self.is_within_frame |= has_partial_frame;
-        self.restart(has_partial_message);
+        self.start_if_needed(has_partial_message);
     }
 
     /// Starts the timer if there is a partial message and it is not already running.
-    pub(crate) fn restart(&mut self, has_partial_message: bool) {
+    pub(crate) fn start_if_needed(&mut self, has_partial_message: bool) {
         if has_partial_message && self.next_check.is_none() {
-            self.next_check = Some(Box::pin(sleep(CHECK_EVERY)));
+            self.next_check = Some(Box::pin(sleep(CHECK_INTERVAL)));
         }
     }
 

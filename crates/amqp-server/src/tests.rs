@@ -18,7 +18,7 @@ use auth::{
     AuthPolicy, Authenticator, HashedPassword, HashingAlgorithm, UserDirectory, UserRecord,
 };
 use broker::{Broker, BrokerOptions, StorageOptions};
-use broker_core::metadata::beginning;
+use broker_core::metadata::initial_changes;
 use broker_core::{UserName, VhostName};
 use tempfile::TempDir;
 use tokio::task::JoinHandle;
@@ -26,7 +26,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::AmqpServerOptions;
 use crate::connection::serve_connection;
-use crate::context::{Context, Endpoint};
+use crate::context::{ConnectionContext, SocketAddresses};
 use client::Client;
 
 /// A user directory with only the user `guest`, whose password is `guest`.
@@ -45,15 +45,15 @@ impl UserDirectory for OnlyGuest {
 }
 
 /// A broker with the vhost `/` and the user `guest`, and the context for serving connections.
-struct World {
-    context: Arc<Context>,
+struct TestBroker {
+    context: Arc<ConnectionContext>,
     shutdown: CancellationToken,
     _data: TempDir,
 }
 
-impl World {
+impl TestBroker {
     async fn new() -> Self {
-        Self::with(quick()).await
+        Self::with(test_options()).await
     }
 
     async fn with(options: AmqpServerOptions) -> Self {
@@ -66,14 +66,14 @@ impl World {
         };
         let broker = Broker::open(broker_options).await.expect("a broker");
         let (user, vhost) = (UserName::new("guest"), VhostName::new("/"));
-        for change in beginning(&vhost, &user, "".into(), "".into()) {
+        for change in initial_changes(&vhost, &user, "".into(), "".into()) {
             broker
                 .apply(&change)
                 .await
                 .expect("a fresh broker takes it");
         }
         let authenticator = Authenticator::new(AuthPolicy::default(), Arc::new(OnlyGuest));
-        let context = Arc::new(Context::new(broker, authenticator, options));
+        let context = Arc::new(ConnectionContext::new(broker, authenticator, options));
         Self {
             context,
             shutdown: CancellationToken::new(),
@@ -86,7 +86,7 @@ impl World {
         let (ours, theirs) = tokio::io::duplex(1 << 20);
         let (reader, writer) = tokio::io::split(theirs);
         let address = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 5672);
-        let endpoint = Endpoint {
+        let endpoint = SocketAddresses {
             peer: address,
             local: address,
         };
@@ -111,7 +111,7 @@ impl World {
 }
 
 /// Returns options with short delays and without heartbeats.
-fn quick() -> AmqpServerOptions {
+fn test_options() -> AmqpServerOptions {
     AmqpServerOptions {
         refusal_delay: Duration::from_millis(20),
         heartbeat_s: 0,

@@ -15,19 +15,19 @@ const KEPT_BYTES_MAX: usize = 2 << 20;
 
 /// An ordered sequence of bytes whose large parts are referenced instead of copied.
 #[derive(Debug, Default)]
-pub(crate) struct OutBuffer {
-    small: Vec<u8>,
-    small_at: usize,
+pub(crate) struct WriteBuffer {
+    inline: Vec<u8>,
+    inline_offset: usize,
     /// The referenced parts in order, each with the offset in `inline` before which it is sent.
-    large: Vec<(usize, Bytes)>,
-    large_at: usize,
-    large_bytes: usize,
+    shared: Vec<(usize, Bytes)>,
+    shared_index: usize,
+    shared_bytes: usize,
 }
 
-impl OutBuffer {
+impl WriteBuffer {
     /// Returns the contiguous buffer, for appending output that is copied.
-    pub(crate) fn small(&mut self) -> &mut Vec<u8> {
-        &mut self.small
+    pub(crate) fn inline(&mut self) -> &mut Vec<u8> {
+        &mut self.inline
     }
 
     /// Returns the buffer for the bytes around a referenced body, and a callback that records each
@@ -38,9 +38,9 @@ impl OutBuffer {
         body: &'a [u8],
     ) -> (&'a mut Vec<u8>, impl FnMut(Splice) + 'a) {
         let Self {
-            small,
-            large,
-            large_bytes,
+            inline: small,
+            shared: large,
+            shared_bytes: large_bytes,
             ..
         } = self;
         let place = move |splice: Splice| {
@@ -53,12 +53,12 @@ impl OutBuffer {
 
     /// Empties the buffer and keeps a bounded capacity.
     pub(crate) fn clear(&mut self) {
-        self.small.clear();
-        self.small.shrink_to(KEPT_BYTES_MAX);
-        self.small_at = 0;
-        self.large.clear();
-        self.large_at = 0;
-        self.large_bytes = 0;
+        self.inline.clear();
+        self.inline.shrink_to(KEPT_BYTES_MAX);
+        self.inline_offset = 0;
+        self.shared.clear();
+        self.shared_index = 0;
+        self.shared_bytes = 0;
     }
 
     /// Empties the buffer and frees all its memory, as for an idle connection.
@@ -67,22 +67,24 @@ impl OutBuffer {
     }
 }
 
-impl Buf for OutBuffer {
+impl Buf for WriteBuffer {
     fn remaining(&self) -> usize {
-        self.small.len() - self.small_at + self.large_bytes
+        self.inline.len() - self.inline_offset + self.shared_bytes
     }
 
     fn chunk(&self) -> &[u8] {
-        match self.large.get(self.large_at) {
-            Some((before, _)) if self.small_at < *before => &self.small[self.small_at..*before],
+        match self.shared.get(self.shared_index) {
+            Some((before, _)) if self.inline_offset < *before => {
+                &self.inline[self.inline_offset..*before]
+            }
             Some((_, bytes)) => bytes,
-            None => &self.small[self.small_at..],
+            None => &self.inline[self.inline_offset..],
         }
     }
 
     fn chunks_vectored<'a>(&'a self, slices: &mut [IoSlice<'a>]) -> usize {
         let mut count = 0;
-        let mut at = self.small_at;
+        let mut at = self.inline_offset;
         let mut put = |slice: &'a [u8]| {
             if slice.is_empty() {
                 return true;
@@ -94,35 +96,35 @@ impl Buf for OutBuffer {
             count += 1;
             true
         };
-        for (before, bytes) in &self.large[self.large_at..] {
-            if !put(&self.small[at..*before]) || !put(bytes) {
+        for (before, bytes) in &self.shared[self.shared_index..] {
+            if !put(&self.inline[at..*before]) || !put(bytes) {
                 return count;
             }
             at = *before;
         }
-        put(&self.small[at..]);
+        put(&self.inline[at..]);
         count
     }
 
     fn advance(&mut self, mut count: usize) {
         while count > 0 {
-            match self.large.get_mut(self.large_at) {
-                Some((before, _)) if self.small_at < *before => {
-                    let step = count.min(*before - self.small_at);
-                    self.small_at += step;
+            match self.shared.get_mut(self.shared_index) {
+                Some((before, _)) if self.inline_offset < *before => {
+                    let step = count.min(*before - self.inline_offset);
+                    self.inline_offset += step;
                     count -= step;
                 }
                 Some((_, bytes)) => {
                     let step = count.min(bytes.len());
                     bytes.advance(step);
-                    self.large_bytes -= step;
+                    self.shared_bytes -= step;
                     count -= step;
                     if bytes.is_empty() {
-                        self.large_at += 1;
+                        self.shared_index += 1;
                     }
                 }
                 None => {
-                    self.small_at = (self.small_at + count).min(self.small.len());
+                    self.inline_offset = (self.inline_offset + count).min(self.inline.len());
                     return;
                 }
             }
@@ -134,7 +136,7 @@ impl Buf for OutBuffer {
 mod tests {
     use super::*;
 
-    fn share(buffer: &mut OutBuffer, body: &'static [u8]) {
+    fn share(buffer: &mut WriteBuffer, body: &'static [u8]) {
         let owner = Bytes::from_static(body);
         let (small, mut place) = buffer.splicing(&owner, &owner);
         place(Splice {
@@ -143,13 +145,13 @@ mod tests {
         });
     }
 
-    fn filled() -> (OutBuffer, Vec<u8>) {
-        let mut buffer = OutBuffer::default();
+    fn filled() -> (WriteBuffer, Vec<u8>) {
+        let mut buffer = WriteBuffer::default();
         share(&mut buffer, b"first");
-        buffer.small().extend_from_slice(b"-small-");
+        buffer.inline().extend_from_slice(b"-small-");
         share(&mut buffer, b"large");
         share(&mut buffer, b"larger");
-        buffer.small().extend_from_slice(b"-end");
+        buffer.inline().extend_from_slice(b"-end");
         (buffer, b"first-small-largelarger-end".to_vec())
     }
 
@@ -197,9 +199,9 @@ mod tests {
     #[test]
     fn a_cleared_buffer_is_empty_and_bounded() {
         let (mut buffer, _) = filled();
-        buffer.small().resize(KEPT_BYTES_MAX * 4, 0);
+        buffer.inline().resize(KEPT_BYTES_MAX * 4, 0);
         buffer.clear();
         assert!(!buffer.has_remaining());
-        assert!(buffer.small().capacity() <= KEPT_BYTES_MAX * 2);
+        assert!(buffer.inline().capacity() <= KEPT_BYTES_MAX * 2);
     }
 }

@@ -13,13 +13,13 @@ use tokio::time::Instant;
 
 use crate::heartbeat;
 use crate::outbox::FrameOutbox;
-use crate::write_buffer::OutBuffer;
+use crate::write_buffer::WriteBuffer;
 
 /// The idle time after which buffers are freed if heartbeats are off.
-const QUIET: Duration = Duration::from_secs(30);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Writes until the outbox has ended and is empty, or the socket fails. Calls `on_drained` when a
-/// full outbox has dropped below half of `OUTBOX_MARK`, so that deliveries resume.
+/// full outbox has dropped below half of `OUTBOX_HIGH_WATER`, so that deliveries resume.
 pub(crate) async fn run<W, F>(
     mut socket: W,
     outbox: Arc<FrameOutbox>,
@@ -48,14 +48,16 @@ where
     W: AsyncWrite + Unpin,
     F: Fn(),
 {
-    let silence = silence_max.unwrap_or(QUIET);
-    let mut turn = OutBuffer::default();
+    let silence = silence_max.unwrap_or(IDLE_TIMEOUT);
+    let mut turn = WriteBuffer::default();
     let mut last_write = Instant::now();
     loop {
-        let Ok(more) = tokio::time::timeout_at(last_write + silence, outbox.filled()).await else {
+        let Ok(more) =
+            tokio::time::timeout_at(last_write + silence, outbox.wait_for_output()).await
+        else {
             // Idle connections hold no buffers.
             turn.release();
-            outbox.rest();
+            outbox.release_memory();
             if silence_max.is_some() {
                 outbox.push_heartbeat();
             }
@@ -71,7 +73,7 @@ where
             if count == 0 {
                 return Err(io::ErrorKind::WriteZero.into());
             }
-            if outbox.wrote(count) {
+            if outbox.record_write(count) {
                 on_drained();
             }
         }

@@ -4,7 +4,7 @@
 
 use amqp::{
     Content, FRAME_ENVELOPE_BYTES, Frame, FrameDecoder, FrameEncoder, Method, Properties,
-    PropertiesBuilder, PropertyScan, Spelling, Table, encode_ack, encode_method_with_table,
+    PropertiesBuilder, PropertyScan, Table, TableEncoding, encode_ack, encode_method_with_table,
     encode_nack, encode_reject,
 };
 
@@ -92,10 +92,10 @@ pub(crate) fn properties(raw: &[u8]) {
         return;
     };
     // Checking alone tells how the headers are spelt.
-    let spelling = scan.spelling;
+    let spelling = scan.header_encoding;
     assert_eq!(
         PropertyScan {
-            spelling,
+            header_encoding: spelling,
             ..properties.scan()
         },
         scan
@@ -160,7 +160,7 @@ pub(crate) fn table(block: &[u8]) {
     table.encode(&mut encoded);
     assert_eq!(encoded.len(), block.len());
     assert_eq!(Table::decode(&encoded).as_ref(), Ok(&table));
-    assert_eq!(Table::check(&encoded), Ok(Spelling::Common));
+    assert_eq!(Table::check(&encoded), Ok(TableEncoding::Canonical));
     for (key, _) in &table {
         assert_eq!(
             Table::find(block, key).expect("checked").as_ref(),

@@ -114,7 +114,7 @@ impl<'a> BasicPublish<&'a [u8]> {
     }
 
     #[inline]
-    pub(crate) fn checked(self) -> Option<BasicPublish<&'a str>> {
+    pub(crate) fn validate_utf8(self) -> Option<BasicPublish<&'a str>> {
         Some(BasicPublish {
             exchange: text(self.exchange)?,
             routing_key: text(self.routing_key)?,
@@ -137,7 +137,7 @@ impl<'a> BasicDeliver<&'a [u8]> {
     }
 
     #[inline]
-    pub(crate) fn checked(self) -> Option<BasicDeliver<&'a str>> {
+    pub(crate) fn validate_utf8(self) -> Option<BasicDeliver<&'a str>> {
         Some(BasicDeliver {
             consumer_tag: text(self.consumer_tag)?,
             delivery_tag: self.delivery_tag,
@@ -161,7 +161,7 @@ impl<'a> BasicGetOk<&'a [u8]> {
     }
 
     #[inline]
-    pub(crate) fn checked(self) -> Option<BasicGetOk<&'a str>> {
+    pub(crate) fn validate_utf8(self) -> Option<BasicGetOk<&'a str>> {
         Some(BasicGetOk {
             delivery_tag: self.delivery_tag,
             redelivered: self.redelivered,
@@ -184,7 +184,7 @@ impl<'a> BasicReturn<&'a [u8]> {
     }
 
     #[inline]
-    pub(crate) fn checked(self) -> Option<BasicReturn<&'a str>> {
+    pub(crate) fn validate_utf8(self) -> Option<BasicReturn<&'a str>> {
         Some(BasicReturn {
             reply_code: self.reply_code,
             reply_text: text(self.reply_text)?,

@@ -11,7 +11,7 @@ pub const BASIC_CLASS_ID: u16 = 60;
 
 /// Why a payload is not a valid content header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum ContentHeaderFault {
+pub enum ContentHeaderError {
     /// The payload is shorter than the fixed fields. `FrameDecoder` rejects such frames earlier.
     #[error("the content header is truncated")]
     Truncated,
@@ -43,11 +43,11 @@ impl<'a> ContentHeader<'a> {
     /// # Errors
     /// Any [`ContentHeaderError`].
     #[inline(always)]
-    pub fn decode(payload: &'a [u8]) -> Result<Self, ContentHeaderFault> {
+    pub fn decode(payload: &'a [u8]) -> Result<Self, ContentHeaderError> {
         let mut reader = Reader::new(payload);
         let fixed = |reader: &mut Reader<'a>| Some((reader.u16()?, reader.u16()?, reader.u64()?));
         let (class_id, weight, body_size) =
-            fixed(&mut reader).ok_or(ContentHeaderFault::Truncated)?;
+            fixed(&mut reader).ok_or(ContentHeaderError::Truncated)?;
         let (properties, scan) = if class_id == BASIC_CLASS_ID && weight == 0 {
             Properties::parse_and_scan(reader.rest())?
         } else {
@@ -66,7 +66,7 @@ impl<'a> ContentHeader<'a> {
     /// block is byte for byte equal to `properties`. This avoids validating a repeated block again.
     #[inline(always)]
     #[must_use]
-    pub fn body_size_with(payload: &[u8], properties: Properties<'_>) -> Option<u64> {
+    pub fn body_size_if_same_properties(payload: &[u8], properties: Properties<'_>) -> Option<u64> {
         let mut reader = Reader::new(payload);
         let (class_id, weight, body_size) = (reader.u16()?, reader.u16()?, reader.u64()?);
         let is_it = class_id == BASIC_CLASS_ID && weight == 0 && reader.rest() == properties.raw();

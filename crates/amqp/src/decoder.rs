@@ -6,7 +6,7 @@
 
 use crate::content_header::CONTENT_HEADER_BYTES_MIN;
 use crate::frame::{
-    FRAME_END, FRAME_ENVELOPE_BYTES, FRAME_HEADER_BYTES, Frame, FrameFault, FrameKind, Snippet,
+    FRAME_END, FRAME_ENVELOPE_BYTES, FRAME_HEADER_BYTES, Frame, FrameError, FrameKind, Snippet,
 };
 use crate::method::METHOD_IDS_BYTES;
 
@@ -37,8 +37,8 @@ impl FrameDecoder {
     ///
     /// # Errors
     /// [`FrameError::TooLarge`].
-    pub fn frame_bytes(&self, buffer: &[u8]) -> Result<Option<usize>, FrameFault> {
-        let Some((head, _)) = Head::read(buffer) else {
+    pub fn frame_bytes(&self, buffer: &[u8]) -> Result<Option<usize>, FrameError> {
+        let Some((head, _)) = RawFrameHeader::read(buffer) else {
             return Ok(None);
         };
         self.payload_bytes(head)
@@ -55,8 +55,8 @@ impl FrameDecoder {
     // Always inlined: a call would return the result through memory, which is a large part of the
     // cost of decoding.
     #[inline(always)]
-    pub fn next<'a>(&self, buffer: &'a [u8]) -> Result<Option<(Frame<'a>, usize)>, FrameFault> {
-        let Some((head, rest)) = Head::read(buffer) else {
+    pub fn next<'a>(&self, buffer: &'a [u8]) -> Result<Option<(Frame<'a>, usize)>, FrameError> {
+        let Some((head, rest)) = RawFrameHeader::read(buffer) else {
             return Ok(None);
         };
         let payload_bytes = self.payload_bytes(head)?;
@@ -81,13 +81,13 @@ impl FrameDecoder {
     /// returns `None`, and [`FrameDecoder::next`] reports what the frame is.
     #[inline(always)]
     #[must_use]
-    pub fn expected<'a>(
+    pub fn next_matching<'a>(
         &self,
         buffer: &'a [u8],
         kind: FrameKind,
         channel: u16,
     ) -> Option<(&'a [u8], &'a [u8])> {
-        let (head, rest) = Head::read(buffer)?;
+        let (head, rest) = RawFrameHeader::read(buffer)?;
         let is_it = head.type_octet == kind as u8 && head.channel == channel;
         if !is_it || kind == FrameKind::Heartbeat || head.size > self.payload_bytes_max() {
             return None;
@@ -98,7 +98,7 @@ impl FrameDecoder {
     }
 
     #[inline]
-    fn payload_bytes(&self, head: Head) -> Result<usize, FrameFault> {
+    fn payload_bytes(&self, head: RawFrameHeader) -> Result<usize, FrameError> {
         if head.size > self.payload_bytes_max() {
             return Err(self.too_large(head));
         }
@@ -117,9 +117,9 @@ impl FrameDecoder {
     }
 
     #[cold]
-    fn too_large(&self, head: Head) -> FrameFault {
+    fn too_large(&self, head: RawFrameHeader) -> FrameError {
         const ENVELOPE: u32 = FRAME_ENVELOPE_BYTES as u32;
-        FrameFault::TooLarge {
+        FrameError::TooLarge {
             type_octet: head.type_octet,
             channel: head.channel,
             size: head.size,
@@ -130,13 +130,13 @@ impl FrameDecoder {
 
 /// The seven octets that precede a payload, not yet validated.
 #[derive(Clone, Copy)]
-struct Head {
+struct RawFrameHeader {
     type_octet: u8,
     channel: u16,
     size: u32,
 }
 
-impl Head {
+impl RawFrameHeader {
     #[inline]
     fn read(buffer: &[u8]) -> Option<(Self, &[u8])> {
         let (head, rest) = buffer.split_first_chunk::<FRAME_HEADER_BYTES>()?;
@@ -155,7 +155,7 @@ impl Head {
 }
 
 #[inline(always)]
-fn classify<'a>(head: Head, payload: &'a [u8]) -> Result<Frame<'a>, FrameFault> {
+fn classify<'a>(head: RawFrameHeader, payload: &'a [u8]) -> Result<Frame<'a>, FrameError> {
     let kind = match FrameKind::from_octet(head.type_octet) {
         Some(kind) if payload.len() >= payload_bytes_min(kind) => kind,
         _ => return Err(unknown(head, payload)),
@@ -183,28 +183,28 @@ const fn payload_bytes_min(kind: FrameKind) -> usize {
 }
 
 #[cold]
-fn check_heartbeat(head: Head, frame: &Frame<'_>) -> Result<(), FrameFault> {
+fn check_heartbeat(head: RawFrameHeader, frame: &Frame<'_>) -> Result<(), FrameError> {
     if !frame.payload.is_empty() {
         return Err(unknown(head, frame.payload));
     }
     if frame.channel != 0 {
-        return Err(FrameFault::unexpected(frame));
+        return Err(FrameError::unexpected(frame));
     }
     Ok(())
 }
 
 #[cold]
-fn unknown(head: Head, payload: &[u8]) -> FrameFault {
-    FrameFault::Unknown {
+fn unknown(head: RawFrameHeader, payload: &[u8]) -> FrameError {
+    FrameError::Unknown {
         type_octet: head.type_octet,
         snippet: Snippet::of(payload),
     }
 }
 
 #[cold]
-fn invalid_end(head: Head, end_octet: u8, payload: &[u8]) -> FrameFault {
+fn invalid_end(head: RawFrameHeader, end_octet: u8, payload: &[u8]) -> FrameError {
     let snippet = Snippet::of(payload);
-    FrameFault::InvalidEnd {
+    FrameError::InvalidEnd {
         type_octet: head.type_octet,
         end_octet,
         snippet,

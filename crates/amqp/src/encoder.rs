@@ -67,11 +67,11 @@ pub struct Splice {
 /// The position of an encoded `basic.deliver` frame in the output buffer.
 /// [`FrameEncoder::deliver_next`] copies that frame for the deliveries that follow it.
 #[derive(Clone, Debug)]
-pub struct FirstDelivery {
+pub struct DeliveryTemplate {
     channel: u16,
     method: Range<usize>,
     /// The offset of the delivery tag from the start of the frame.
-    tag_at: usize,
+    tag_offset: usize,
 }
 
 impl FrameEncoder {
@@ -114,13 +114,13 @@ impl FrameEncoder {
         channel: u16,
         deliver: &BasicDeliver<S>,
         content: Content<'_>,
-    ) -> FirstDelivery {
+    ) -> DeliveryTemplate {
         let at = out.len();
         self.deliver(out, channel, deliver, content);
-        FirstDelivery {
+        DeliveryTemplate {
             channel,
             method: at..at + deliver.frame_bytes(),
-            tag_at: method_frame_bytes(0, &[deliver.consumer_tag.as_ref()]) - 1,
+            tag_offset: method_frame_bytes(0, &[deliver.consumer_tag.as_ref()]) - 1,
         }
     }
 
@@ -133,11 +133,11 @@ impl FrameEncoder {
     pub fn deliver_next(
         &self,
         out: &mut Vec<u8>,
-        first: &FirstDelivery,
+        first: &DeliveryTemplate,
         delivery_tag: u64,
         content: Content<'_>,
     ) {
-        let tag_at = out.len() + first.tag_at;
+        let tag_at = out.len() + first.tag_offset;
         out.extend_from_within(first.method.clone());
         if let Some(tag) = out.get_mut(tag_at..).and_then(<[u8]>::first_chunk_mut) {
             *tag = delivery_tag.to_be_bytes();
@@ -305,14 +305,14 @@ pub fn encode_reject(out: &mut Vec<u8>, channel: u16, reject: BasicReject) {
 /// Appends any method. Its table field, if it has one, is encoded by `amq-protocol`. To send a
 /// [`Table`], use [`encode_method_with_table`].
 pub fn encode_method(out: &mut Vec<u8>, channel: u16, call: &AMQPClass) {
-    put_method_frame(out, channel, &payload_of(call));
+    put_method_frame(out, channel, &encode_payload(call));
 }
 
 /// Appends a method with `table` in place of its own table field, which must be empty. If the
 /// method has no table field, `table` is ignored.
 pub fn encode_method_with_table(out: &mut Vec<u8>, channel: u16, call: &AMQPClass, table: &Table) {
-    let bare = payload_of(call);
-    match table_place(&bare) {
+    let bare = encode_payload(call);
+    match table_range(&bare) {
         Some(place) => {
             let (before, rest) = bare.split_at(METHOD_IDS_BYTES + place.start);
             let behind = rest.get(place.len()..).unwrap_or_default();
@@ -325,19 +325,19 @@ pub fn encode_method_with_table(out: &mut Vec<u8>, channel: u16, call: &AMQPClas
     }
 }
 
-fn payload_of(call: &AMQPClass) -> Vec<u8> {
+fn encode_payload(call: &AMQPClass) -> Vec<u8> {
     gen_class(call)(Vec::new().into())
         .expect("writing to memory cannot fail")
         .into_inner()
         .0
 }
 
-fn table_place(payload: &[u8]) -> Option<Range<usize>> {
+fn table_range(payload: &[u8]) -> Option<Range<usize>> {
     let (class, method) = crate::method::Method::ids(payload)?;
     let Layout::Known(slots) = Layout::of(class, method) else {
         return None;
     };
-    Layout::walk(slots, payload.get(METHOD_IDS_BYTES..)?).ok()?
+    Layout::validate(slots, payload.get(METHOD_IDS_BYTES..)?).ok()?
 }
 
 fn put_method_frame(out: &mut Vec<u8>, channel: u16, payload: &[u8]) {

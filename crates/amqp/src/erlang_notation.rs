@@ -24,7 +24,7 @@ const OCTETS_SHOWN_MAX: usize = 128;
 /// Appends a binary as numbers on one line, even if it is printable. Octets that cannot fit in a
 /// reply text are omitted.
 // erlang: ~w of a binary
-pub(crate) fn push_octets(text: &mut String, octets: &[u8]) {
+pub(crate) fn push_binary_as_numbers(text: &mut String, octets: &[u8]) {
     text.push_str("<<");
     for (at, octet) in octets.iter().take(OCTETS_SHOWN_MAX).enumerate() {
         let comma = if at == 0 { "" } else { "," };
@@ -116,8 +116,8 @@ mod tests {
     #[test]
     fn octets_can_be_shown_as_numbers_whatever_they_are() {
         let mut text = String::new();
-        push_octets(&mut text, b"x\0");
-        push_octets(&mut text, b"");
+        push_binary_as_numbers(&mut text, b"x\0");
+        push_binary_as_numbers(&mut text, b"");
         assert_eq!(text, "<<120,0>><<>>");
     }
 

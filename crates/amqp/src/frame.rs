@@ -68,8 +68,8 @@ pub struct Frame<'a> {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct Snippet {
     octets: [u8; SNIPPET_BYTES_MAX],
-    shown: usize,
-    cut: bool,
+    length: usize,
+    is_truncated: bool,
 }
 
 impl Snippet {
@@ -81,28 +81,32 @@ impl Snippet {
         }
         Self {
             octets,
-            shown,
-            cut: payload.len() > SNIPPET_BYTES_MAX,
+            length: shown,
+            is_truncated: payload.len() > SNIPPET_BYTES_MAX,
         }
     }
 
     /// Returns the octets that were kept.
     #[must_use]
     pub fn octets(&self) -> &[u8] {
-        self.octets.get(..self.shown).unwrap_or(&self.octets)
+        self.octets.get(..self.length).unwrap_or(&self.octets)
     }
 }
 
 impl fmt::Debug for Snippet {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let more = if self.cut { " and more" } else { "" };
+        let more = if self.is_truncated { " and more" } else { "" };
         write!(f, "{:?}{more}", self.octets())
     }
 }
 
 /// Formats `type 1, all octets = <<…>>` or `type 1, first 16 octets = <<…>>`.
 fn shown(type_octet: &u8, snippet: &Snippet) -> String {
-    let how_many = if snippet.cut { "first 16" } else { "all" };
+    let how_many = if snippet.is_truncated {
+        "first 16"
+    } else {
+        "all"
+    };
     let mut text = format!("type {type_octet}, {how_many} octets = ");
     push_binary(&mut text, snippet.octets());
     text
@@ -111,7 +115,7 @@ fn shown(type_octet: &u8, snippet: &Snippet) -> String {
 /// The peer sent a malformed or misplaced frame. This ends the connection, and the bytes after the
 /// frame are not processed. The `Display` text is RabbitMQ's explanation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum FrameFault {
+pub enum FrameError {
     /// The declared payload size exceeds the negotiated frame size.
     #[error("type {type_octet}, all octets = <<>>: {{frame_too_large,{size},{max}}}")]
     TooLarge {
@@ -154,7 +158,7 @@ pub enum FrameFault {
     },
 }
 
-impl FrameFault {
+impl FrameError {
     /// Creates the error for a well-formed frame that is not allowed where it arrived.
     #[must_use]
     pub fn unexpected(frame: &Frame<'_>) -> Self {
@@ -221,7 +225,7 @@ impl ProtocolHeader {
 
     /// Returns whether the server accepts this protocol and continues with `connection.start`.
     #[must_use]
-    pub const fn is_served(&self) -> bool {
+    pub const fn is_supported(&self) -> bool {
         matches!(self, Self::Amqp091 | Self::Amqp09)
     }
 }

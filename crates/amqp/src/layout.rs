@@ -12,7 +12,7 @@ use crate::wire::Reader;
 
 /// The type of one field. Consecutive bit fields are packed together and count as one `Octet`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Slot {
+pub(crate) enum FieldType {
     Octet,
     Short,
     Long,
@@ -24,7 +24,7 @@ pub(crate) enum Slot {
 
 /// Why arguments do not match their layout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Misfit {
+pub(crate) enum LayoutError {
     /// The arguments are too short or too long.
     Length,
     /// A short string is not UTF-8.
@@ -36,17 +36,17 @@ pub(crate) enum Misfit {
 pub(crate) enum Layout {
     UnknownClass,
     UnknownMethod,
-    Known(&'static [Slot]),
+    Known(&'static [FieldType]),
 }
 
 impl Layout {
     /// Looks up the fields of a method. Covers methods of both the client and the server.
     // amqp 1.3 to 1.9, with RabbitMQ's extensions
     pub(crate) const fn of(class: u16, method: u16) -> Self {
-        use Slot::{LongString, Octet, ShortString, Table};
-        const SHORT: Slot = Slot::Short;
-        const LONG: Slot = Slot::Long;
-        const TAG: Slot = Slot::LongLong;
+        use FieldType::{LongString, Octet, ShortString, Table};
+        const SHORT: FieldType = FieldType::Short;
+        const LONG: FieldType = FieldType::Long;
+        const TAG: FieldType = FieldType::LongLong;
         Self::Known(match (class, method) {
             // connection
             (10, 10) => &[Octet, Octet, Table, LongString, LongString],
@@ -104,31 +104,34 @@ impl Layout {
 
     /// Validates arguments against a method's fields. Returns the range of the table in the
     /// arguments, including its four length octets, if the method has one.
-    pub(crate) fn walk(slots: &[Slot], arguments: &[u8]) -> Result<Option<Range<usize>>, Misfit> {
+    pub(crate) fn validate(
+        slots: &[FieldType],
+        arguments: &[u8],
+    ) -> Result<Option<Range<usize>>, LayoutError> {
         let mut reader = Reader::new(arguments);
         let mut table = None;
         let mut all_text = true;
         for slot in slots {
             let start = arguments.len().saturating_sub(reader.rest().len());
-            let bytes = slot.read(&mut reader).ok_or(Misfit::Length)?;
+            let bytes = slot.read(&mut reader).ok_or(LayoutError::Length)?;
             match slot {
-                Slot::ShortString => all_text &= std::str::from_utf8(bytes).is_ok(),
-                Slot::Table => table = Some(start..start.saturating_add(4 + bytes.len())),
+                FieldType::ShortString => all_text &= std::str::from_utf8(bytes).is_ok(),
+                FieldType::Table => table = Some(start..start.saturating_add(4 + bytes.len())),
                 _ => {}
             }
         }
         if !reader.is_empty() {
-            return Err(Misfit::Length);
+            return Err(LayoutError::Length);
         }
         if all_text {
             Ok(table)
         } else {
-            Err(Misfit::NotUtf8)
+            Err(LayoutError::NotUtf8)
         }
     }
 }
 
-impl Slot {
+impl FieldType {
     fn read<'a>(self, reader: &mut Reader<'a>) -> Option<&'a [u8]> {
         match self {
             Self::Octet => reader.take(1),
@@ -148,15 +151,15 @@ mod tests {
     use super::*;
 
     /// Returns arguments with a non-empty value in every field.
-    fn filled(slots: &[Slot]) -> Vec<u8> {
-        let fill = |slot: &Slot| match slot {
-            Slot::Octet => vec![1],
-            Slot::Short => vec![0, 2],
-            Slot::Long => vec![0, 0, 0, 3],
-            Slot::LongLong => vec![0, 0, 0, 0, 0, 0, 0, 4],
-            Slot::ShortString => vec![2, b'a', b'b'],
-            Slot::LongString => vec![0, 0, 0, 5, b'a', b'b', b'c', b'd', b'e'],
-            Slot::Table => vec![0, 0, 0, 3, 1, b'k', b'V'],
+    fn filled(slots: &[FieldType]) -> Vec<u8> {
+        let fill = |slot: &FieldType| match slot {
+            FieldType::Octet => vec![1],
+            FieldType::Short => vec![0, 2],
+            FieldType::Long => vec![0, 0, 0, 3],
+            FieldType::LongLong => vec![0, 0, 0, 0, 0, 0, 0, 4],
+            FieldType::ShortString => vec![2, b'a', b'b'],
+            FieldType::LongString => vec![0, 0, 0, 5, b'a', b'b', b'c', b'd', b'e'],
+            FieldType::Table => vec![0, 0, 0, 3, 1, b'k', b'V'],
         };
         slots.iter().flat_map(fill).collect()
     }
@@ -190,10 +193,10 @@ mod tests {
         let Layout::Known(slots) = Layout::of(10, 11) else {
             panic!("start-ok is known")
         };
-        assert_eq!(Layout::walk(slots, &filled(slots)), Ok(Some(0..7)));
+        assert_eq!(Layout::validate(slots, &filled(slots)), Ok(Some(0..7)));
         let Layout::Known(slots) = Layout::of(60, 20) else {
             panic!("consume is known")
         };
-        assert_eq!(Layout::walk(slots, &filled(slots)), Ok(Some(9..16)));
+        assert_eq!(Layout::validate(slots, &filled(slots)), Ok(Some(9..16)));
     }
 }

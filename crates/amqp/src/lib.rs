@@ -32,7 +32,7 @@ mod value;
 mod wire;
 
 pub use strings::{ByteString, SHORT_STRING_BYTES_MAX, ShortString, ShortStringTooLong};
-pub use table_codec::{Spelling, TABLE_DEPTH_MAX, TableError};
+pub use table_codec::{TABLE_DEPTH_MAX, TableEncoding, TableError};
 pub use value::{Table, Value};
 
 pub use properties::{Properties, PropertiesBuilder, PropertyError, PropertyScan};
@@ -40,17 +40,17 @@ pub use properties::{Properties, PropertiesBuilder, PropertyError, PropertyScan}
 pub use basic::{
     BasicAck, BasicDeliver, BasicGetOk, BasicNack, BasicPublish, BasicReject, BasicReturn,
 };
-pub use content_header::{BASIC_CLASS_ID, ContentHeader, ContentHeaderFault};
+pub use content_header::{BASIC_CLASS_ID, ContentHeader, ContentHeaderError};
 pub use decoder::FrameDecoder;
 pub use encoder::{
-    Content, ContentByReference, FirstDelivery, FrameEncoder, HEARTBEAT_FRAME, Splice, encode_ack,
-    encode_method, encode_method_with_table, encode_nack, encode_reject,
+    Content, ContentByReference, DeliveryTemplate, FrameEncoder, HEARTBEAT_FRAME, Splice,
+    encode_ack, encode_method, encode_method_with_table, encode_nack, encode_reject,
 };
 pub use frame::{
-    FRAME_END, FRAME_ENVELOPE_BYTES, Frame, FrameFault, FrameKind, PROTOCOL_HEADER, ProtocolHeader,
+    FRAME_END, FRAME_ENVELOPE_BYTES, Frame, FrameError, FrameKind, PROTOCOL_HEADER, ProtocolHeader,
     Snippet,
 };
-pub use method::{Method, MethodFault, OtherMethod};
+pub use method::{Method, MethodError, OtherMethod};
 pub use reply_code::{ReplyCode, ReplyScope, reply_text};
 
 /// The types of all other methods, as `amq-protocol` defines them.

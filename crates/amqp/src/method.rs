@@ -14,8 +14,8 @@ use crate::basic::{
     BasicAck, BasicDeliver, BasicGetOk, BasicNack, BasicPublish, BasicReject, BasicReturn,
 };
 use crate::content_header::BASIC_CLASS_ID;
-use crate::erlang_notation::push_octets;
-use crate::layout::{Layout, Misfit};
+use crate::erlang_notation::push_binary_as_numbers;
+use crate::layout::{Layout, LayoutError};
 use crate::reply_code::ReplyCode;
 use crate::table_codec::TableError;
 use crate::value::Table;
@@ -57,7 +57,7 @@ pub struct OtherMethod {
 
 /// Why a payload is not a valid method. Each of these errors ends the connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum MethodFault {
+pub enum MethodError {
     /// The class does not exist. RabbitMQ drops the socket without sending `connection.close`.
     #[error("unknown class {class}")]
     UnknownClass {
@@ -90,7 +90,7 @@ pub enum MethodFault {
     },
 }
 
-impl MethodFault {
+impl MethodError {
     /// Returns the reply code to close the connection with. `None` means that the socket is dropped
     /// without `connection.close`.
     // rabbitmq: on channel 0, arguments that cannot be decoded crash its reader process
@@ -116,7 +116,7 @@ impl MethodFault {
             Self::Malformed { .. } if channel == 0 => String::new(),
             Self::UnknownMethod { .. } | Self::Malformed { .. } => {
                 let mut text = "cannot decode ".to_owned();
-                push_octets(&mut text, arguments);
+                push_binary_as_numbers(&mut text, arguments);
                 text
             }
             Self::NotUtf8 { .. } => "Malformed UTF-8 in shortstr".to_owned(),
@@ -144,10 +144,10 @@ impl<'a> Method<'a> {
     /// # Errors
     /// Any [`MethodError`].
     #[inline]
-    pub fn decode(payload: &'a [u8]) -> Result<Self, MethodFault> {
+    pub fn decode(payload: &'a [u8]) -> Result<Self, MethodError> {
         let mut reader = Reader::new(payload);
         let (Some(class), Some(method)) = (reader.u16(), reader.u16()) else {
-            return Err(MethodFault::Malformed {
+            return Err(MethodError::Malformed {
                 class: 0,
                 method: 0,
             });
@@ -155,33 +155,46 @@ impl<'a> Method<'a> {
         if class != BASIC_CLASS_ID {
             return decode_other(class, method, payload);
         }
-        let malformed = MethodFault::Malformed { class, method };
-        let not_utf8 = MethodFault::NotUtf8 { class, method };
+        let malformed = MethodError::Malformed { class, method };
+        let not_utf8 = MethodError::NotUtf8 { class, method };
         match method {
             40 => {
-                let publish = whole(BasicPublish::read(&mut reader), &reader).ok_or(malformed)?;
-                publish.checked().map(Self::BasicPublish).ok_or(not_utf8)
+                let publish =
+                    if_fully_read(BasicPublish::read(&mut reader), &reader).ok_or(malformed)?;
+                publish
+                    .validate_utf8()
+                    .map(Self::BasicPublish)
+                    .ok_or(not_utf8)
             }
-            80 => whole(BasicAck::read(&mut reader), &reader)
+            80 => if_fully_read(BasicAck::read(&mut reader), &reader)
                 .map(Self::BasicAck)
                 .ok_or(malformed),
             60 => {
-                let deliver = whole(BasicDeliver::read(&mut reader), &reader).ok_or(malformed)?;
-                deliver.checked().map(Self::BasicDeliver).ok_or(not_utf8)
+                let deliver =
+                    if_fully_read(BasicDeliver::read(&mut reader), &reader).ok_or(malformed)?;
+                deliver
+                    .validate_utf8()
+                    .map(Self::BasicDeliver)
+                    .ok_or(not_utf8)
             }
-            120 => whole(BasicNack::read(&mut reader), &reader)
+            120 => if_fully_read(BasicNack::read(&mut reader), &reader)
                 .map(Self::BasicNack)
                 .ok_or(malformed),
-            90 => whole(BasicReject::read(&mut reader), &reader)
+            90 => if_fully_read(BasicReject::read(&mut reader), &reader)
                 .map(Self::BasicReject)
                 .ok_or(malformed),
             71 => {
-                let get_ok = whole(BasicGetOk::read(&mut reader), &reader).ok_or(malformed)?;
-                get_ok.checked().map(Self::BasicGetOk).ok_or(not_utf8)
+                let get_ok =
+                    if_fully_read(BasicGetOk::read(&mut reader), &reader).ok_or(malformed)?;
+                get_ok.validate_utf8().map(Self::BasicGetOk).ok_or(not_utf8)
             }
             50 => {
-                let returned = whole(BasicReturn::read(&mut reader), &reader).ok_or(malformed)?;
-                returned.checked().map(Self::BasicReturn).ok_or(not_utf8)
+                let returned =
+                    if_fully_read(BasicReturn::read(&mut reader), &reader).ok_or(malformed)?;
+                returned
+                    .validate_utf8()
+                    .map(Self::BasicReturn)
+                    .ok_or(not_utf8)
             }
             _ => decode_other(class, method, payload),
         }
@@ -194,7 +207,7 @@ impl<'a> Method<'a> {
         let mut reader = Reader::new(payload);
         let ids = (reader.u16()?, reader.u16()?);
         let publish = BasicPublish::read(&mut reader).filter(|_| ids == (BASIC_CLASS_ID, 40));
-        whole(publish, &reader)
+        if_fully_read(publish, &reader)
     }
 
     /// Decodes `basic.deliver` without validating its names. Returns `None` for any other payload.
@@ -204,18 +217,18 @@ impl<'a> Method<'a> {
         let mut reader = Reader::new(payload);
         let ids = (reader.u16()?, reader.u16()?);
         let deliver = BasicDeliver::read(&mut reader).filter(|_| ids == (BASIC_CLASS_ID, 60));
-        whole(deliver, &reader)
+        if_fully_read(deliver, &reader)
     }
 
     /// Decodes a well-formed `basic.ack`. Returns `None` for any other payload, without decoding
     /// it.
     #[inline]
     #[must_use]
-    pub fn ack(payload: &[u8]) -> Option<BasicAck> {
+    pub fn decode_ack(payload: &[u8]) -> Option<BasicAck> {
         let mut reader = Reader::new(payload);
         let ids = (reader.u16()?, reader.u16()?);
         let ack = BasicAck::read(&mut reader).filter(|_| ids == (BASIC_CLASS_ID, 80));
-        whole(ack, &reader)
+        if_fully_read(ack, &reader)
     }
 
     /// Returns the class id and method id of a payload, even if its arguments are invalid.
@@ -229,23 +242,23 @@ impl<'a> Method<'a> {
 /// Returns the decoded value only if the reader is empty, because trailing bytes also make
 /// arguments malformed.
 #[inline]
-fn whole<T>(read: Option<T>, reader: &Reader<'_>) -> Option<T> {
+fn if_fully_read<T>(read: Option<T>, reader: &Reader<'_>) -> Option<T> {
     read.filter(|_| reader.is_empty())
 }
 
 #[cold]
 #[inline(never)]
-fn decode_other<'a>(class: u16, method: u16, payload: &[u8]) -> Result<Method<'a>, MethodFault> {
+fn decode_other<'a>(class: u16, method: u16, payload: &[u8]) -> Result<Method<'a>, MethodError> {
     let slots = match Layout::of(class, method) {
         Layout::Known(slots) => slots,
-        Layout::UnknownMethod => return Err(MethodFault::UnknownMethod { class, method }),
-        Layout::UnknownClass => return Err(MethodFault::UnknownClass { class }),
+        Layout::UnknownMethod => return Err(MethodError::UnknownMethod { class, method }),
+        Layout::UnknownClass => return Err(MethodError::UnknownClass { class }),
     };
-    let malformed = MethodFault::Malformed { class, method };
+    let malformed = MethodError::Malformed { class, method };
     let arguments = payload.get(METHOD_IDS_BYTES..).unwrap_or_default();
-    let place = Layout::walk(slots, arguments).map_err(|misfit| match misfit {
-        Misfit::Length => malformed,
-        Misfit::NotUtf8 => MethodFault::NotUtf8 { class, method },
+    let place = Layout::validate(slots, arguments).map_err(|misfit| match misfit {
+        LayoutError::Length => malformed,
+        LayoutError::NotUtf8 => MethodError::NotUtf8 { class, method },
     })?;
     let (table, bare) = match place {
         Some(place) => take_table(payload, place).ok_or(malformed)?,
@@ -262,7 +275,7 @@ fn has_too_deep_table(class: u16, method: u16, arguments: &[u8]) -> bool {
     let Layout::Known(slots) = Layout::of(class, method) else {
         return false;
     };
-    let Ok(Some(place)) = Layout::walk(slots, arguments) else {
+    let Ok(Some(place)) = Layout::validate(slots, arguments) else {
         return false;
     };
     let table = arguments.get(place).unwrap_or_default();

@@ -9,7 +9,7 @@ mod builder;
 
 pub use builder::PropertiesBuilder;
 
-use crate::table_codec::{Spelling, TableError};
+use crate::table_codec::{TableEncoding, TableError};
 use crate::value::{Table, Value};
 use crate::wire::Reader;
 
@@ -18,13 +18,13 @@ use crate::wire::Reader;
 pub enum PropertyError {
     /// Flag bit 0 is set. It means that a second flag word follows, which no property needs.
     #[error("the property flags have the continuation bit set, which is not supported")]
-    Continued,
+    ContinuationFlag,
     /// A field extends past the end of the block.
     #[error("the property block is truncated")]
     Truncated,
     /// Bytes are left after the last field.
     #[error("unexpected data after the last property (length {bytes})")]
-    Overlong {
+    TrailingBytes {
         /// The number of extra bytes.
         bytes: usize,
     },
@@ -114,7 +114,7 @@ pub struct PropertyScan<'a> {
     /// Whether there is a headers table, even an empty one.
     pub has_headers: bool,
     /// Whether the header values are encoded canonically. [`Properties::scan`] does not set this.
-    pub spelling: Spelling,
+    pub header_encoding: TableEncoding,
     /// The user name that the publisher claims.
     pub user_id: Option<&'a [u8]>,
     /// The address for replies.
@@ -147,18 +147,18 @@ impl<'a> Properties<'a> {
         let mut reader = Reader::new(raw);
         let flags = reader.u16().ok_or(PropertyError::Truncated)?;
         if flags & CONTINUATION_FLAG != 0 {
-            return Err(PropertyError::Continued);
+            return Err(PropertyError::ContinuationFlag);
         }
         for field in Fields::of(flags) {
             let bytes = field.read(&mut reader).ok_or(PropertyError::Truncated)?;
             if field == Field::Headers {
-                scan.spelling = Table::check(bytes)?;
+                scan.header_encoding = Table::check(bytes)?;
             }
-            scan.note(field, bytes);
+            scan.record(field, bytes);
         }
         match reader.rest().len() {
             0 => Ok((Self { raw }, scan)),
-            bytes => Err(PropertyError::Overlong { bytes }),
+            bytes => Err(PropertyError::TrailingBytes { bytes }),
         }
     }
 
@@ -179,7 +179,7 @@ impl<'a> Properties<'a> {
     /// client can read.
     // rabbitmq: re-encodes the types of header values.
     #[must_use]
-    pub fn spelt_commonly(self) -> Vec<u8> {
+    pub fn with_canonical_headers(self) -> Vec<u8> {
         match self.headers() {
             Ok(Some(headers)) => PropertiesBuilder::from(self).headers(&headers).build(),
             _ => self.raw.to_vec(),
@@ -195,7 +195,7 @@ impl<'a> Properties<'a> {
             let Some(bytes) = field.read(&mut reader) else {
                 break;
             };
-            scan.note(field, bytes);
+            scan.record(field, bytes);
         }
         scan
     }
@@ -340,7 +340,7 @@ impl<'a> Properties<'a> {
 
 impl<'a> PropertyScan<'a> {
     #[inline]
-    fn note(&mut self, field: Field, bytes: &'a [u8]) {
+    fn record(&mut self, field: Field, bytes: &'a [u8]) {
         match field {
             Field::Headers => self.has_headers = true,
             Field::DeliveryMode => self.delivery_mode = bytes.first().copied(),

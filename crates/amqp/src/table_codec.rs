@@ -41,13 +41,13 @@ pub enum TableError {
 
 /// Whether a table's values are encoded in the form that every client can read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Spelling {
+pub enum TableEncoding {
     /// Every client can read all values. Encoding a [`Table`] always produces this form.
     #[default]
-    Common,
+    Canonical,
     /// A value has a form that only some clients can read: `L` for a 64-bit integer, as Python
     /// clients write it, or a boolean greater than 1.
-    Rare,
+    NonCanonical,
 }
 
 impl Table {
@@ -80,14 +80,14 @@ impl Table {
     ///
     /// # Errors
     /// Any [`TableError`].
-    pub fn check(block: &[u8]) -> Result<Spelling, TableError> {
+    pub fn check(block: &[u8]) -> Result<TableEncoding, TableError> {
         skip_table(block, TABLE_DEPTH_MAX)
     }
 
     /// Returns the encoded size in bytes of the entries whose keys satisfy `wanted`. The table must
     /// have been validated.
     #[must_use]
-    pub fn octets_of(block: &[u8], wanted: impl Fn(&[u8]) -> bool) -> usize {
+    pub fn encoded_size_of(block: &[u8], wanted: impl Fn(&[u8]) -> bool) -> usize {
         let mut reader = Reader::new(block);
         let mut octets = 0;
         while !reader.is_empty() {
@@ -205,10 +205,10 @@ fn decode_decimal(reader: &mut Reader<'_>) -> Option<Value> {
     })
 }
 
-fn skip_table(block: &[u8], levels: usize) -> Result<Spelling, TableError> {
+fn skip_table(block: &[u8], levels: usize) -> Result<TableEncoding, TableError> {
     let levels = levels.checked_sub(1).ok_or(TableError::TooDeep)?;
     let mut reader = Reader::new(block);
-    let mut spelling = Spelling::Common;
+    let mut spelling = TableEncoding::Canonical;
     while !reader.is_empty() {
         reader.short_string().ok_or(TableError::Truncated)?;
         spelling = spelling.max(skip_value(&mut reader, levels)?);
@@ -216,17 +216,17 @@ fn skip_table(block: &[u8], levels: usize) -> Result<Spelling, TableError> {
     Ok(spelling)
 }
 
-fn skip_array(block: &[u8], levels: usize) -> Result<Spelling, TableError> {
+fn skip_array(block: &[u8], levels: usize) -> Result<TableEncoding, TableError> {
     let levels = levels.checked_sub(1).ok_or(TableError::TooDeep)?;
     let mut reader = Reader::new(block);
-    let mut spelling = Spelling::Common;
+    let mut spelling = TableEncoding::Canonical;
     while !reader.is_empty() {
         spelling = spelling.max(skip_value(&mut reader, levels)?);
     }
     Ok(spelling)
 }
 
-fn skip_value(reader: &mut Reader<'_>, levels: usize) -> Result<Spelling, TableError> {
+fn skip_value(reader: &mut Reader<'_>, levels: usize) -> Result<TableEncoding, TableError> {
     let type_octet = reader.u8().ok_or(TableError::Truncated)?;
     let fixed_bytes = match type_octet {
         b'V' => 0,
@@ -240,15 +240,15 @@ fn skip_value(reader: &mut Reader<'_>, levels: usize) -> Result<Spelling, TableE
             return match type_octet {
                 b'A' => skip_array(block, levels),
                 b'F' => skip_table(block, levels),
-                _ => Ok(Spelling::Common),
+                _ => Ok(TableEncoding::Canonical),
             };
         }
         _ => return Err(TableError::UnknownType { type_octet }),
     };
     let octets = reader.take(fixed_bytes).ok_or(TableError::Truncated)?;
     Ok(match (type_octet, octets) {
-        (b'L', _) | (b't', [2..=u8::MAX]) => Spelling::Rare,
-        _ => Spelling::Common,
+        (b'L', _) | (b't', [2..=u8::MAX]) => TableEncoding::NonCanonical,
+        _ => TableEncoding::Canonical,
     })
 }
 

@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 
-use crate::mechanism::{Claim, Malformed, Mechanism};
-use crate::password::{HashedPassword, HashingAlgorithm, UnknownAlgorithm, UnreadableHash};
+use crate::mechanism::{Credentials, MalformedResponse, Mechanism};
+use crate::password::{HashedPassword, HashingAlgorithm, InvalidHash, UnknownAlgorithm};
 
 /// The store of users. It is queried on each login and returns a copy, so that no lock is held
 /// while a password is hashed.
@@ -89,7 +89,7 @@ pub enum AuthRefusal {
     NoCertificateName,
     /// The SASL response is not in the mechanism's format.
     #[error(transparent)]
-    Malformed(#[from] Malformed),
+    Malformed(#[from] MalformedResponse),
     /// There is no such user.
     #[error("user {user:?} does not exist")]
     UnknownUser {
@@ -136,7 +136,7 @@ pub enum DamagedHash {
     Algorithm(#[from] UnknownAlgorithm),
     /// The hash cannot be decoded.
     #[error(transparent)]
-    Hash(#[from] UnreadableHash),
+    Hash(#[from] InvalidHash),
 }
 
 impl AuthRefusal {
@@ -150,7 +150,7 @@ impl AuthRefusal {
 
 /// The address of a client that logs in, and the name in its certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Client {
+pub struct LoginClient {
     /// The client's address.
     pub address: IpAddr,
     /// The name in the client's TLS certificate, if it presented one.
@@ -159,7 +159,7 @@ pub struct Client {
     pub legacy_certificate_name: Option<String>,
 }
 
-impl From<IpAddr> for Client {
+impl From<IpAddr> for LoginClient {
     fn from(address: IpAddr) -> Self {
         Self {
             address,
@@ -176,7 +176,7 @@ pub struct Authenticator {
     directory: Arc<dyn UserDirectory>,
     /// A dummy hash that is checked when there is no stored hash, so that the response time does
     /// not reveal which users exist.
-    decoy: HashedPassword,
+    dummy_hash: HashedPassword,
 }
 
 impl Authenticator {
@@ -184,15 +184,15 @@ impl Authenticator {
     pub fn new(policy: AuthPolicy, directory: Arc<dyn UserDirectory>) -> Self {
         let decoy = HashedPassword::new(HashingAlgorithm::Sha256, b"");
         Self {
-            policy: Arc::new(ArcSwap::from_pointee(settled(policy))),
+            policy: Arc::new(ArcSwap::from_pointee(normalize(policy))),
             directory,
-            decoy,
+            dummy_hash: decoy,
         }
     }
 
     /// Replaces the policy for all later logins.
     pub fn set_policy(&self, policy: AuthPolicy) {
-        self.policy.store(Arc::new(settled(policy)));
+        self.policy.store(Arc::new(normalize(policy)));
     }
 
     /// Returns the mechanisms to offer to a client, in the order of [`Mechanism::ALL`]. EXTERNAL is
@@ -208,7 +208,7 @@ impl Authenticator {
     }
 
     /// Returns the offered mechanisms separated by spaces, as `connection.start` carries them.
-    pub fn offer(&self, has_certificate: bool) -> String {
+    pub fn offered_mechanisms(&self, has_certificate: bool) -> String {
         self.mechanism_names(has_certificate).join(" ")
     }
 
@@ -217,9 +217,9 @@ impl Authenticator {
         &self,
         mechanism: &str,
         response: &[u8],
-        client: impl Into<Client>,
+        client: impl Into<LoginClient>,
     ) -> AuthOutcome {
-        self.decide(mechanism, response, &client.into())
+        self.authenticate_sasl(mechanism, response, &client.into())
             .unwrap_or_else(AuthOutcome::Refused)
     }
 
@@ -229,11 +229,11 @@ impl Authenticator {
             .unwrap_or_else(AuthOutcome::Refused)
     }
 
-    fn decide(
+    fn authenticate_sasl(
         &self,
         name: &str,
         response: &[u8],
-        client: &Client,
+        client: &LoginClient,
     ) -> Result<AuthOutcome, AuthRefusal> {
         let policy = self.policy.load();
         let not_offered = || AuthRefusal::MechanismNotOffered {
@@ -242,37 +242,43 @@ impl Authenticator {
         let mechanism = Mechanism::by_name(name)
             .filter(|mechanism| policy.mechanisms.contains(mechanism))
             .ok_or_else(not_offered)?;
-        match mechanism.read(response)? {
-            Claim::Password { user, password } => self.log_in(&user, &password, client.address),
-            Claim::Nobody => {
+        match mechanism.parse_response(response)? {
+            Credentials::Password { user, password } => {
+                self.log_in(&user, &password, client.address)
+            }
+            Credentials::Anonymous => {
                 let (user, password) = policy.anonymous.as_ref().ok_or_else(not_offered)?;
                 self.log_in(user.as_bytes(), password.as_bytes(), client.address)
             }
-            Claim::Certificate => {
+            Credentials::Certificate => {
                 let name = client.certificate_name.as_deref();
                 let exists = |user: &str| self.directory.user(user).is_some();
                 let legacy = client.legacy_certificate_name.as_deref();
                 let legacy = legacy.filter(|legacy| !name.is_some_and(exists) && exists(legacy));
                 let name = legacy.or(name).ok_or(AuthRefusal::NoCertificateName)?;
-                self.admit(name, client.address)
+                self.log_in_without_password(name, client.address)
             }
         }
     }
 
     /// Logs in a user whose identity was proven without a password.
-    fn admit(&self, user: &str, peer: IpAddr) -> Result<AuthOutcome, AuthRefusal> {
+    fn log_in_without_password(
+        &self,
+        user: &str,
+        peer: IpAddr,
+    ) -> Result<AuthOutcome, AuthRefusal> {
         let user = user.to_owned();
         let Some(record) = self.directory.user(&user) else {
             return Err(AuthRefusal::UnknownUser { user });
         };
-        self.check_place(&user, peer)?;
+        self.check_loopback(&user, peer)?;
         Ok(AuthOutcome::Authenticated {
             user,
             tags: record.tags,
         })
     }
 
-    fn check_place(&self, user: &str, peer: IpAddr) -> Result<(), AuthRefusal> {
+    fn check_loopback(&self, user: &str, peer: IpAddr) -> Result<(), AuthRefusal> {
         let bound = self.policy.load();
         if bound.loopback_users.iter().any(|bound| bound == user) && !is_loopback(peer) {
             let user = user.to_owned();
@@ -292,27 +298,32 @@ impl Authenticator {
             .and_then(|user| self.directory.user(user));
         let user = String::from_utf8_lossy(user).into_owned();
         let Some(record) = found else {
-            self.decoy.matches(password);
+            self.dummy_hash.matches(password);
             return Err(AuthRefusal::UnknownUser { user });
         };
-        self.check(&user, &record, password)?;
+        self.verify_password(&user, &record, password)?;
         // Checked after the password, so the log reveals the loopback restriction only for attempts
         // with the correct password.
-        self.check_place(&user, peer)?;
+        self.check_loopback(&user, peer)?;
         Ok(AuthOutcome::Authenticated {
             user,
             tags: record.tags,
         })
     }
 
-    fn check(&self, user: &str, record: &UserRecord, password: &[u8]) -> Result<(), AuthRefusal> {
+    fn verify_password(
+        &self,
+        user: &str,
+        record: &UserRecord,
+        password: &[u8],
+    ) -> Result<(), AuthRefusal> {
         let user = || user.to_owned();
         if record.password_hash.is_empty() {
-            self.decoy.matches(password);
+            self.dummy_hash.matches(password);
             return Err(AuthRefusal::NoPasswordLogin { user: user() });
         }
-        let stored =
-            stored(record).map_err(|hash| AuthRefusal::DamagedHash { user: user(), hash })?;
+        let stored = parse_stored_hash(record)
+            .map_err(|hash| AuthRefusal::DamagedHash { user: user(), hash })?;
         // rabbitmq: an empty password never logs in, whatever its hash
         if !stored.matches(password) || password.is_empty() {
             return Err(AuthRefusal::WrongPassword { user: user() });
@@ -322,7 +333,7 @@ impl Authenticator {
 }
 
 /// Sorts and deduplicates the mechanisms, and removes ANONYMOUS if it has no credentials.
-fn settled(mut policy: AuthPolicy) -> AuthPolicy {
+fn normalize(mut policy: AuthPolicy) -> AuthPolicy {
     if policy.anonymous.is_none() {
         policy
             .mechanisms
@@ -333,9 +344,9 @@ fn settled(mut policy: AuthPolicy) -> AuthPolicy {
     policy
 }
 
-fn stored(record: &UserRecord) -> Result<HashedPassword, DamagedHash> {
+fn parse_stored_hash(record: &UserRecord) -> Result<HashedPassword, DamagedHash> {
     let algorithm: HashingAlgorithm = record.hashing_algorithm.parse()?;
-    Ok(HashedPassword::read(algorithm, &record.password_hash)?)
+    Ok(HashedPassword::parse(algorithm, &record.password_hash)?)
 }
 
 /// Also recognizes IPv4-mapped IPv6 addresses, which IPv4 clients have on a dual-stack socket.

@@ -43,7 +43,7 @@ impl std::fmt::Debug for FirstUser {
 pub enum FirstUserError {
     /// A variable and its `_FILE` variant are both set.
     #[error("environment variables {variable} and {variable}_FILE are both set; unset one of them")]
-    Twice {
+    BothSet {
         /// The variable without `_FILE`.
         variable: &'static str,
     },
@@ -65,7 +65,7 @@ pub enum FirstUserError {
         "environment variable {variable}_FILE: {} is empty or larger than \
          {FIRST_USER_FILE_BYTES_MAX} bytes; it must contain only the value", path.display()
     )]
-    NotAValue {
+    EmptyOrTooLarge {
         /// The variable without `_FILE`.
         variable: &'static str,
         /// The file.
@@ -89,13 +89,13 @@ impl FirstUser {
     /// # Errors
     /// [`FirstUserError`] if a variable and its `_FILE` variant are both set, or a file does not
     /// contain a value.
-    pub fn or_environment(
+    pub fn with_environment_overrides(
         self,
         variable: impl Fn(&str) -> Option<String>,
     ) -> Result<Self, FirstUserError> {
         let set = |name: &str| variable(name).filter(|value| !value.is_empty());
         let value = |name| match (set(name), set(&format!("{name}_FILE"))) {
-            (Some(_), Some(_)) => Err(FirstUserError::Twice { variable: name }),
+            (Some(_), Some(_)) => Err(FirstUserError::BothSet { variable: name }),
             (Some(value), None) => Ok(Some(value)),
             (None, Some(path)) => from_file(name, path.into()).map(Some),
             (None, None) => Ok(None),
@@ -127,7 +127,7 @@ fn from_file(variable: &'static str, path: PathBuf) -> Result<String, FirstUserE
     let value = text.strip_suffix('\n').unwrap_or(&text);
     let value = value.strip_suffix('\r').unwrap_or(value);
     if value.is_empty() || text.len() as u64 > FIRST_USER_FILE_BYTES_MAX {
-        return Err(FirstUserError::NotAValue { variable, path });
+        return Err(FirstUserError::EmptyOrTooLarge { variable, path });
     }
     Ok(value.to_owned())
 }
@@ -148,7 +148,8 @@ mod tests {
 
     fn with(variables: &[(&str, &str)]) -> Result<FirstUser, FirstUserError> {
         let find = |name: &str| variables.iter().find(|(n, _)| *n == name);
-        settings().or_environment(|name| find(name).map(|(_, value)| (*value).to_owned()))
+        settings()
+            .with_environment_overrides(|name| find(name).map(|(_, value)| (*value).to_owned()))
     }
 
     #[test]

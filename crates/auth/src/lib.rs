@@ -14,10 +14,10 @@ mod mechanism;
 mod password;
 
 pub use authenticator::{
-    AuthOutcome, AuthPolicy, AuthRefusal, Authenticator, Client, DamagedHash, UserDirectory,
+    AuthOutcome, AuthPolicy, AuthRefusal, Authenticator, DamagedHash, LoginClient, UserDirectory,
     UserRecord,
 };
 pub use first_user::{FIRST_USER_FILE_BYTES_MAX, FirstUser, FirstUserError};
-pub use login_throttle::FailureBrake;
-pub use mechanism::{Claim, Malformed, Mechanism};
-pub use password::{HashedPassword, HashingAlgorithm, UnknownAlgorithm, UnreadableHash};
+pub use login_throttle::LoginThrottle;
+pub use mechanism::{Credentials, MalformedResponse, Mechanism};
+pub use password::{HashedPassword, HashingAlgorithm, InvalidHash, UnknownAlgorithm};

@@ -6,10 +6,10 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 /// The number of failures per address that are not delayed.
-const FREE_FAILURES: u32 = 5;
+const UNDELAYED_FAILURES: u32 = 5;
 
 /// An address's failures are forgotten after this long without a new one.
-const MEMORY_MS: u64 = 60_000;
+const FAILURE_EXPIRY_MS: u64 = 60_000;
 
 /// The most addresses to track. When the table is full, expired entries are removed. If it is still
 /// full, new addresses are not tracked and all their failures are delayed. An entry is an address
@@ -24,13 +24,13 @@ struct Failures {
 
 /// Counts failed logins per client address.
 #[derive(Debug, Default)]
-pub struct FailureBrake {
+pub struct LoginThrottle {
     by_address: HashMap<IpAddr, Failures>,
 }
 
-impl FailureBrake {
+impl LoginThrottle {
     /// Records a failed login and returns how long to delay the response: zero or `delay`.
-    pub fn failed(&mut self, address: IpAddr, now_ms: u64, delay: Duration) -> Duration {
+    pub fn record_failure(&mut self, address: IpAddr, now_ms: u64, delay: Duration) -> Duration {
         let address = address.to_canonical();
         // A local attacker has better options than guessing, and local tools often fail by mistake.
         if address.is_loopback() {
@@ -38,18 +38,18 @@ impl FailureBrake {
         }
         if self.by_address.len() >= ADDRESSES_MAX {
             self.by_address
-                .retain(|_, failures| failures.last_ms + MEMORY_MS > now_ms);
+                .retain(|_, failures| failures.last_ms + FAILURE_EXPIRY_MS > now_ms);
         }
         if self.by_address.len() >= ADDRESSES_MAX && !self.by_address.contains_key(&address) {
             return delay;
         }
         let failures = self.by_address.entry(address).or_default();
-        if failures.last_ms + MEMORY_MS <= now_ms {
+        if failures.last_ms + FAILURE_EXPIRY_MS <= now_ms {
             failures.count = 0;
         }
         failures.count = failures.count.saturating_add(1);
         failures.last_ms = now_ms;
-        if failures.count > FREE_FAILURES {
+        if failures.count > UNDELAYED_FAILURES {
             delay
         } else {
             Duration::ZERO
@@ -64,17 +64,19 @@ mod tests {
     use super::*;
 
     const DELAY: Duration = Duration::from_secs(3);
-    const AWAY: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 0, 2, 7));
+    const REMOTE: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 0, 2, 7));
     const NOW_MS: u64 = 1_000_000;
 
     #[test]
     fn the_first_failures_are_answered_at_once_and_further_ones_wait() {
-        let mut brake = FailureBrake::default();
-        let waits: Vec<_> = (0..7).map(|_| brake.failed(AWAY, NOW_MS, DELAY)).collect();
+        let mut brake = LoginThrottle::default();
+        let waits: Vec<_> = (0..7)
+            .map(|_| brake.record_failure(REMOTE, NOW_MS, DELAY))
+            .collect();
         let zero = Duration::ZERO;
         assert_eq!(waits, [zero, zero, zero, zero, zero, DELAY, DELAY]);
         assert_eq!(
-            brake.failed(AWAY, NOW_MS + MEMORY_MS, DELAY),
+            brake.record_failure(REMOTE, NOW_MS + FAILURE_EXPIRY_MS, DELAY),
             zero,
             "it was quiet"
         );
@@ -82,35 +84,35 @@ mod tests {
 
     #[test]
     fn one_address_does_not_slow_another_down_and_this_machine_never_waits() {
-        let mut brake = FailureBrake::default();
+        let mut brake = LoginThrottle::default();
         for _ in 0..100 {
-            brake.failed(AWAY, NOW_MS, DELAY);
+            brake.record_failure(REMOTE, NOW_MS, DELAY);
         }
         for other in [
             IpAddr::V4(Ipv4Addr::new(192, 0, 2, 8)),
             Ipv4Addr::LOCALHOST.into(),
         ] {
-            assert_eq!(brake.failed(other, NOW_MS, DELAY), Duration::ZERO);
+            assert_eq!(brake.record_failure(other, NOW_MS, DELAY), Duration::ZERO);
         }
         for _ in 0..100 {
-            let wait = brake.failed(Ipv4Addr::LOCALHOST.into(), NOW_MS, DELAY);
+            let wait = brake.record_failure(Ipv4Addr::LOCALHOST.into(), NOW_MS, DELAY);
             assert_eq!(wait, Duration::ZERO);
         }
     }
 
     #[test]
     fn what_is_remembered_is_bounded() {
-        let mut brake = FailureBrake::default();
+        let mut brake = LoginThrottle::default();
         for n in 0..20_000_u32 {
-            brake.failed(IpAddr::V4((0x0a00_0000 + n).into()), NOW_MS, DELAY);
+            brake.record_failure(IpAddr::V4((0x0a00_0000 + n).into()), NOW_MS, DELAY);
         }
         assert_eq!(brake.by_address.len(), ADDRESSES_MAX);
         assert_eq!(
-            brake.failed(AWAY, NOW_MS, DELAY),
+            brake.record_failure(REMOTE, NOW_MS, DELAY),
             DELAY,
             "a flood does not open the door"
         );
-        brake.failed(AWAY, NOW_MS + MEMORY_MS, DELAY);
+        brake.record_failure(REMOTE, NOW_MS + FAILURE_EXPIRY_MS, DELAY);
         assert_eq!(brake.by_address.len(), 1);
     }
 }

@@ -21,7 +21,7 @@ pub enum Mechanism {
 
 /// The identity that a client claims, not yet verified.
 #[derive(Clone, PartialEq, Eq)]
-pub enum Claim {
+pub enum Credentials {
     /// A user name and password. Either may be empty or invalid UTF-8.
     Password {
         /// The user name.
@@ -30,12 +30,12 @@ pub enum Claim {
         password: Vec<u8>,
     },
     /// No identity.
-    Nobody,
+    Anonymous,
     /// The user named by the client's certificate.
     Certificate,
 }
 
-impl std::fmt::Debug for Claim {
+impl std::fmt::Debug for Credentials {
     fn fmt(&self, f: &mut std::fmt::Formatter) -> std::fmt::Result {
         match self {
             Self::Password { user, .. } => {
@@ -44,7 +44,7 @@ impl std::fmt::Debug for Claim {
                     .field("user", &user)
                     .finish_non_exhaustive()
             }
-            Self::Nobody => f.write_str("Nobody"),
+            Self::Anonymous => f.write_str("Nobody"),
             Self::Certificate => f.write_str("Certificate"),
         }
     }
@@ -52,7 +52,7 @@ impl std::fmt::Debug for Claim {
 
 /// A SASL response that is not in the mechanism's format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Malformed {
+pub enum MalformedResponse {
     /// A PLAIN response is not a zero byte, a user name, a zero byte and a password.
     #[error(
         "malformed PLAIN response: expected a zero byte, the user name, a zero byte and the password"
@@ -60,10 +60,10 @@ pub enum Malformed {
     Plain,
     /// An AMQPLAIN response is not the entries of a field table.
     #[error("malformed AMQPLAIN response: expected a field table without its length prefix")]
-    NoTable,
+    InvalidTable,
     /// An AMQPLAIN response lacks `LOGIN` or `PASSWORD`, or one of them is not a string.
     #[error("malformed AMQPLAIN response: expected the string fields LOGIN and PASSWORD")]
-    NoField,
+    MissingField,
 }
 
 impl Mechanism {
@@ -91,12 +91,12 @@ impl Mechanism {
     ///
     /// # Errors
     /// [`MalformedResponse`] if the response is not in the mechanism's format.
-    pub fn read(self, response: &[u8]) -> Result<Claim, Malformed> {
+    pub fn parse_response(self, response: &[u8]) -> Result<Credentials, MalformedResponse> {
         match self {
             // rabbitmq: ignores the response of ANONYMOUS
-            Self::Anonymous => Ok(Claim::Nobody),
+            Self::Anonymous => Ok(Credentials::Anonymous),
             // rabbitmq: ignores the response of EXTERNAL
-            Self::External => Ok(Claim::Certificate),
+            Self::External => Ok(Credentials::Certificate),
             Self::AmqPlain => read_amqplain(response),
             Self::Plain => read_plain(response),
         }
@@ -105,26 +105,26 @@ impl Mechanism {
 
 /// rabbitmq: an authorization identity before the first zero byte is an error, although the RFC
 /// allows one. A third zero byte is also an error.
-fn read_plain(response: &[u8]) -> Result<Claim, Malformed> {
+fn read_plain(response: &[u8]) -> Result<Credentials, MalformedResponse> {
     let mut parts = response.split(|octet| *octet == 0);
     match (parts.next(), parts.next(), parts.next(), parts.next()) {
-        (Some([]), Some(user), Some(password), None) => Ok(Claim::Password {
+        (Some([]), Some(user), Some(password), None) => Ok(Credentials::Password {
             user: user.to_vec(),
             password: password.to_vec(),
         }),
-        _ => Err(Malformed::Plain),
+        _ => Err(MalformedResponse::Plain),
     }
 }
 
-fn read_amqplain(response: &[u8]) -> Result<Claim, Malformed> {
-    let table = Table::decode(response).map_err(|_| Malformed::NoTable)?;
+fn read_amqplain(response: &[u8]) -> Result<Credentials, MalformedResponse> {
+    let table = Table::decode(response).map_err(|_| MalformedResponse::InvalidTable)?;
     let field = |name: &str| match table.get(name) {
         Some(Value::LongString(octets) | Value::ByteArray(octets)) => {
             Ok(octets.as_bytes().to_vec())
         }
-        _ => Err(Malformed::NoField),
+        _ => Err(MalformedResponse::MissingField),
     };
-    Ok(Claim::Password {
+    Ok(Credentials::Password {
         user: field("LOGIN")?,
         password: field("PASSWORD")?,
     })
@@ -134,8 +134,8 @@ fn read_amqplain(response: &[u8]) -> Result<Claim, Malformed> {
 mod tests {
     use super::*;
 
-    fn claim(user: &[u8], password: &[u8]) -> Result<Claim, Malformed> {
-        Ok(Claim::Password {
+    fn claim(user: &[u8], password: &[u8]) -> Result<Credentials, MalformedResponse> {
+        Ok(Credentials::Password {
             user: user.to_vec(),
             password: password.to_vec(),
         })
@@ -143,7 +143,7 @@ mod tests {
 
     #[test]
     fn plain_is_two_texts_behind_zero_octets() {
-        let read = |response: &[u8]| Mechanism::Plain.read(response);
+        let read = |response: &[u8]| Mechanism::Plain.parse_response(response);
         assert_eq!(read(b"\0guest\0secret"), claim(b"guest", b"secret"));
         assert_eq!(read(b"\0guest\0"), claim(b"guest", b""));
         assert_eq!(read(b"\0\0secret"), claim(b"", b"secret"));
@@ -164,8 +164,8 @@ mod tests {
         ];
         for response in responses {
             assert_eq!(
-                Mechanism::Plain.read(response),
-                Err(Malformed::Plain),
+                Mechanism::Plain.parse_response(response),
+                Err(MalformedResponse::Plain),
                 "{response:?}"
             );
         }
@@ -187,7 +187,7 @@ mod tests {
             ]
             .concat();
             assert_eq!(
-                Mechanism::AmqPlain.read(&response),
+                Mechanism::AmqPlain.parse_response(&response),
                 claim(b"guest", b"s\0t")
             );
         }
@@ -201,7 +201,7 @@ mod tests {
             entry("LOGIN", b'S', b"u"),
         ];
         assert_eq!(
-            Mechanism::AmqPlain.read(&response.concat()),
+            Mechanism::AmqPlain.parse_response(&response.concat()),
             claim(b"u", b"")
         );
     }
@@ -212,7 +212,10 @@ mod tests {
         let lower = [login.clone(), entry("password", b'S', b"x")].concat();
         let number = [login.clone(), b"\x08PASSWORDI\0\0\0\x07".to_vec()].concat();
         for response in [Vec::new(), login, lower, number] {
-            assert_eq!(Mechanism::AmqPlain.read(&response), Err(Malformed::NoField));
+            assert_eq!(
+                Mechanism::AmqPlain.parse_response(&response),
+                Err(MalformedResponse::MissingField)
+            );
         }
     }
 
@@ -227,14 +230,20 @@ mod tests {
         let cut = good[..good.len() - 1].to_vec();
         let huge = b"\x05LOGINS\xff\xff\xff\xffguest".to_vec();
         for response in [with_length, cut, huge, b"\0guest\0guest".to_vec()] {
-            assert_eq!(Mechanism::AmqPlain.read(&response), Err(Malformed::NoTable));
+            assert_eq!(
+                Mechanism::AmqPlain.parse_response(&response),
+                Err(MalformedResponse::InvalidTable)
+            );
         }
     }
 
     #[test]
     fn anonymous_does_not_look_at_the_response() {
         for response in [&b""[..], b"\0guest\0guest", b"\xff"] {
-            assert_eq!(Mechanism::Anonymous.read(response), Ok(Claim::Nobody));
+            assert_eq!(
+                Mechanism::Anonymous.parse_response(response),
+                Ok(Credentials::Anonymous)
+            );
         }
     }
 
@@ -251,7 +260,7 @@ mod tests {
     #[test]
     fn a_password_does_not_print_in_a_dump() {
         let claim = Mechanism::Plain
-            .read(b"\0guest\0hunter2")
+            .parse_response(b"\0guest\0hunter2")
             .expect("well formed");
         assert_eq!(format!("{claim:?}"), "Password { user: \"guest\", .. }");
     }

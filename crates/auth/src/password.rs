@@ -92,12 +92,12 @@ const SALT_BYTES: usize = 4;
     "the stored password hash is invalid: expected the base64 encoding of a 4-byte salt and a hash \
     of the user's hashing algorithm; set the password again"
 )]
-pub struct UnreadableHash;
+pub struct InvalidHash;
 
 impl HashedPassword {
     /// Hashes a password with the default algorithm. Returns the hash and the algorithm's name, as
     /// definitions store them.
-    pub fn stored(password: &str) -> (Box<str>, Box<str>) {
+    pub fn hash_for_storage(password: &str) -> (Box<str>, Box<str>) {
         let algorithm = HashingAlgorithm::default();
         let hash = Self::new(algorithm, password.as_bytes()).to_string();
         (hash.into(), algorithm.name().into())
@@ -121,14 +121,14 @@ impl HashedPassword {
     ///
     /// # Errors
     /// [`InvalidHash`] if it is not a valid hash for this algorithm.
-    pub fn read(algorithm: HashingAlgorithm, stored: &str) -> Result<Self, UnreadableHash> {
+    pub fn parse(algorithm: HashingAlgorithm, stored: &str) -> Result<Self, InvalidHash> {
         // rabbitmq: ignores whitespace in the stored form
         let stored: String = stored.split_ascii_whitespace().collect();
-        let bytes = BASE64.decode(stored).map_err(|_| UnreadableHash)?;
-        let (salt, digest) = bytes.split_first_chunk().ok_or(UnreadableHash)?;
+        let bytes = BASE64.decode(stored).map_err(|_| InvalidHash)?;
+        let (salt, digest) = bytes.split_first_chunk().ok_or(InvalidHash)?;
         let hash_bytes = algorithm.digest(salt, b"").len();
         if digest.len() != hash_bytes {
-            return Err(UnreadableHash);
+            return Err(InvalidHash);
         }
         Ok(Self {
             algorithm,
@@ -182,7 +182,7 @@ mod tests {
 
     #[test]
     fn the_documented_hash_takes_its_password_and_no_other() {
-        let stored = HashedPassword::read(HashingAlgorithm::Sha256, DOCUMENTED).expect("a hash");
+        let stored = HashedPassword::parse(HashingAlgorithm::Sha256, DOCUMENTED).expect("a hash");
         assert!(stored.matches(b"test12"));
         for wrong in ["", "test1", "test123", "Test12", "test12\0"] {
             assert!(!stored.matches(wrong.as_bytes()), "{wrong:?}");
@@ -221,7 +221,7 @@ mod tests {
             {
                 let ours = HashedPassword::with_salt(algorithm, salt, password.as_bytes());
                 assert_eq!(ours.to_string(), stored, "{algorithm:?}");
-                let theirs = HashedPassword::read(algorithm, stored).expect("a hash");
+                let theirs = HashedPassword::parse(algorithm, stored).expect("a hash");
                 assert!(theirs.matches(password.as_bytes()), "{algorithm:?}");
                 assert!(!theirs.matches(b"test13"), "{algorithm:?}");
             }
@@ -237,7 +237,7 @@ mod tests {
         ];
         for algorithm in algorithms {
             let stored = HashedPassword::new(algorithm, "pässword".as_bytes()).to_string();
-            let read = HashedPassword::read(algorithm, &stored).expect("its own form");
+            let read = HashedPassword::parse(algorithm, &stored).expect("its own form");
             assert!(read.matches("pässword".as_bytes()), "{algorithm:?}");
             assert!(!read.matches(b"password"), "{algorithm:?}");
             assert_eq!(algorithm.name().parse(), Ok(algorithm));
@@ -248,8 +248,8 @@ mod tests {
     fn a_hash_of_another_algorithm_is_unreadable() {
         let long = HashedPassword::new(HashingAlgorithm::Sha512, b"x").to_string();
         for stored in [long.as_str(), "", "kI3G", "not base64!", "kI3GCqW5"] {
-            let read = HashedPassword::read(HashingAlgorithm::Sha256, stored);
-            assert_eq!(read, Err(UnreadableHash), "{stored:?}");
+            let read = HashedPassword::parse(HashingAlgorithm::Sha256, stored);
+            assert_eq!(read, Err(InvalidHash), "{stored:?}");
         }
     }
 
@@ -275,7 +275,7 @@ mod tests {
 
     #[test]
     fn a_hash_does_not_print_in_a_dump() {
-        let stored = HashedPassword::read(HashingAlgorithm::Sha256, DOCUMENTED).expect("a hash");
+        let stored = HashedPassword::parse(HashingAlgorithm::Sha256, DOCUMENTED).expect("a hash");
         assert_eq!(
             format!("{stored:?}"),
             "HashedPassword { algorithm: Sha256, .. }"

@@ -9,8 +9,8 @@ use std::sync::Arc;
 
 use broker_core::names::ConsumerTag;
 use broker_core::queue::{
-    Consumer, ConsumerId, DispatchBudget, Effect, Effects, Entry, EntryId, Handle, HolderId,
-    QueueMachine, ReturnCause, Settlement,
+    ChannelId, Consumer, ConsumerId, ContentHandle, DispatchBudget, Effect, Effects, Entry,
+    EntryId, QueueMachine, ReturnCause, Settlement,
 };
 use broker_core::settings::{QueueKind, QueueSettings, QuorumDefaults};
 use broker_core::time::Timestamp;
@@ -25,14 +25,14 @@ struct Shared {
     _at: u32,
 }
 
-impl Handle for Shared {
-    type AtRest = u32;
+impl ContentHandle for Shared {
+    type Packed = u32;
 
-    fn at_rest(&self) -> Option<u32> {
+    fn pack(&self) -> Option<u32> {
         None
     }
 
-    fn taken_up(at: u32) -> Self {
+    fn unpack(at: u32) -> Self {
         Self {
             _bytes: Arc::default(),
             _at: at,
@@ -40,7 +40,7 @@ impl Handle for Shared {
     }
 }
 
-struct Load<C: Handle> {
+struct Load<C: ContentHandle> {
     queue: QueueMachine<C>,
     content: C,
     out: Effects<C>,
@@ -49,7 +49,7 @@ struct Load<C: Handle> {
     now: Timestamp,
 }
 
-impl<C: Handle> Load<C> {
+impl<C: ContentHandle> Load<C> {
     fn new(content: C, kind: QueueKind, no_ack: bool, prefetch: u16, depth: u64) -> Self {
         let settings = QueueSettings::of_kind(kind, &QuorumDefaults::default());
         let now = Timestamp(1);
@@ -61,7 +61,7 @@ impl<C: Handle> Load<C> {
             next_id: 1,
             now,
         };
-        let mut consumer = Consumer::new(ConsumerId(1), HolderId(1), ConsumerTag::new("c"));
+        let mut consumer = Consumer::new(ConsumerId(1), ChannelId(1), ConsumerTag::new("c"));
         (consumer.no_ack, consumer.prefetch) = (no_ack, prefetch);
         for _ in 0..depth / BATCH {
             load.enqueue();
@@ -102,7 +102,7 @@ impl<C: Handle> Load<C> {
     }
 
     fn settle(&mut self, how: Settlement) {
-        let (holder, now) = (HolderId(1), self.now);
+        let (holder, now) = (ChannelId(1), self.now);
         self.queue
             .settle(now, holder, &self.held, how, &mut self.out);
         self.held.clear();
@@ -122,8 +122,13 @@ impl<C: Handle> Load<C> {
         self.dispatch();
         self.perform();
         for id in std::mem::take(&mut self.held) {
-            self.queue
-                .settle(self.now, HolderId(1), &[id], Settlement::Ack, &mut self.out);
+            self.queue.settle(
+                self.now,
+                ChannelId(1),
+                &[id],
+                Settlement::Ack,
+                &mut self.out,
+            );
         }
         self.perform();
     }

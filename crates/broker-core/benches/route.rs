@@ -3,10 +3,10 @@
 
 use amqp::Table;
 use broker_core::metadata::{
-    Defaults, Destination, Metadata, MetadataChange, NodeId, QueueDeclaration, QueueDeletion,
-    VhostRecord,
+    ClusterDefaults, Destination, Metadata, MetadataChange, NodeId, QueueDeclaration,
+    QueueDeletion, VhostRecord,
 };
-use broker_core::router::{NoMessage, RouteRequest, Routed};
+use broker_core::router::{NoMessage, RouteRequest, RouteResult};
 use broker_core::{ExchangeName, QueueName, VhostName};
 use criterion::{Criterion, criterion_group, criterion_main};
 use std::hint::black_box;
@@ -89,7 +89,7 @@ fn topic_key(number: usize) -> String {
 }
 
 fn topology() -> Metadata {
-    let mut metadata = Metadata::new(Defaults::default());
+    let mut metadata = Metadata::new(ClusterDefaults::default());
     apply(
         &mut metadata,
         MetadataChange::PutVhost {
@@ -117,7 +117,7 @@ fn topology() -> Metadata {
 
 fn route(c: &mut Criterion) {
     let mut metadata = topology();
-    let mut routed = Routed::default();
+    let mut routed = RouteResult::default();
     let cases = [
         ("default", "", "q5000", 1),
         ("direct_of_10000", "d", "key.5000", 1),
@@ -168,7 +168,7 @@ fn route(c: &mut Criterion) {
 
 /// One more queue in a topology of 100,000: declared, bound and deleted.
 fn declare(c: &mut Criterion) {
-    let mut metadata = Metadata::new(Defaults::default());
+    let mut metadata = Metadata::new(ClusterDefaults::default());
     let put = MetadataChange::PutVhost {
         vhost: vhost(),
         record: VhostRecord::default(),

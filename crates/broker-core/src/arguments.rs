@@ -13,12 +13,12 @@ pub(crate) use equivalence::{compare_flag, compare_text, compare_value, is_same_
 
 use crate::names::{QueueName, VhostName};
 use crate::policy::{is_max_age, retry_multiplier};
-use crate::refusal::{ArgumentFault, Refusal, Resource, Result};
+use crate::refusal::{ArgumentError, Refusal, Resource, Result};
 use crate::settings::{
     ConsumerTimeoutAction, DeadLetterStrategy, DeliveryLimitCounts, LeaderLocator, Overflow,
     QueueKind, RETRY_MULTIPLIER_MAX, TIME_MS_MAX,
 };
-use crate::term::{Binary, Term};
+use crate::term::{ErlangBinary, PolicyValue};
 
 /// The argument that selects the queue type.
 pub const QUEUE_TYPE: &str = "x-queue-type";
@@ -40,7 +40,7 @@ const STREAM_OFFSET: &str = "x-stream-offset";
 const CONSUMER_TIMEOUT: &str = "x-consumer-timeout";
 
 /// The values that an argument accepts.
-enum Check {
+enum ArgumentCheck {
     /// Any value.
     Anything,
     /// A boolean.
@@ -49,7 +49,7 @@ enum Check {
     /// `x-dead-letter-exchange`.
     DeadLetterRoutingKey,
     /// An integer of at least 0.
-    Count,
+    NonNegative,
     /// The name of a leader locator.
     Locator,
     /// An integer from 0 to 255.
@@ -67,16 +67,16 @@ enum Check {
     /// An integer from 0 to 100.
     Percent,
     /// A string that the function accepts. For arguments that RabbitMQ does not have.
-    OwnWord(fn(&str) -> bool),
+    ExtensionKeyword(fn(&str) -> bool),
     /// A string that the function accepts. Any other string causes the given error.
-    Word(fn(&str) -> bool, ArgumentFault),
+    Keyword(fn(&str) -> bool, ArgumentError),
 }
 
 /// A queue argument, the queue types that support it, and its check.
-struct Argument {
+struct ArgumentSpec {
     key: &'static str,
     kinds: &'static [QueueKind],
-    check: Check,
+    check: ArgumentCheck,
 }
 
 const BOTH: &[QueueKind] = &[QueueKind::Classic, QueueKind::Quorum];
@@ -84,8 +84,12 @@ const CLASSIC: &[QueueKind] = &[QueueKind::Classic];
 const QUORUM: &[QueueKind] = &[QueueKind::Quorum];
 const NEITHER: &[QueueKind] = &[];
 
-const fn argument(key: &'static str, kinds: &'static [QueueKind], check: Check) -> Argument {
-    Argument { key, kinds, check }
+const fn argument(
+    key: &'static str,
+    kinds: &'static [QueueKind],
+    check: ArgumentCheck,
+) -> ArgumentSpec {
+    ArgumentSpec { key, kinds, check }
 }
 
 fn is_overflow(word: &str) -> bool {
@@ -106,73 +110,101 @@ fn is_timeout_action(word: &str) -> bool {
 
 /// The known queue arguments, in the order in which RabbitMQ checks and compares them.
 // rabbitmq docs: queues, optional arguments
-const ARGUMENTS: &[Argument] = &[
-    argument("x-expires", BOTH, Check::TimeNotZero),
-    argument(MESSAGE_TTL, BOTH, Check::Time),
+const ARGUMENTS: &[ArgumentSpec] = &[
+    argument("x-expires", BOTH, ArgumentCheck::TimeNotZero),
+    argument(MESSAGE_TTL, BOTH, ArgumentCheck::Time),
     // See `check_dead_letter_exchange`.
-    argument(DEAD_LETTER_EXCHANGE, BOTH, Check::Anything),
-    argument(DEAD_LETTER_ROUTING_KEY, BOTH, Check::DeadLetterRoutingKey),
+    argument(DEAD_LETTER_EXCHANGE, BOTH, ArgumentCheck::Anything),
+    argument(
+        DEAD_LETTER_ROUTING_KEY,
+        BOTH,
+        ArgumentCheck::DeadLetterRoutingKey,
+    ),
     argument(
         "x-dead-letter-strategy",
         QUORUM,
-        Check::Word(is_strategy, ArgumentFault::DeadLetterStrategy),
+        ArgumentCheck::Keyword(is_strategy, ArgumentError::DeadLetterStrategy),
     ),
-    argument("x-max-length", BOTH, Check::Count),
-    argument("x-max-length-bytes", BOTH, Check::Count),
-    argument("x-max-in-memory-length", QUORUM, Check::Count),
-    argument("x-max-in-memory-bytes", QUORUM, Check::Count),
-    argument("x-max-priority", CLASSIC, Check::Priority),
+    argument("x-max-length", BOTH, ArgumentCheck::NonNegative),
+    argument("x-max-length-bytes", BOTH, ArgumentCheck::NonNegative),
+    argument("x-max-in-memory-length", QUORUM, ArgumentCheck::NonNegative),
+    argument("x-max-in-memory-bytes", QUORUM, ArgumentCheck::NonNegative),
+    argument("x-max-priority", CLASSIC, ArgumentCheck::Priority),
     argument(
         "x-overflow",
         BOTH,
-        Check::Word(is_overflow, ArgumentFault::Overflow),
+        ArgumentCheck::Keyword(is_overflow, ArgumentError::Overflow),
     ),
-    argument("x-queue-mode", CLASSIC, Check::Anything),
-    argument("x-queue-version", CLASSIC, Check::Version),
-    argument("x-single-active-consumer", BOTH, Check::Bool),
+    argument("x-queue-mode", CLASSIC, ArgumentCheck::Anything),
+    argument("x-queue-version", CLASSIC, ArgumentCheck::Version),
+    argument("x-single-active-consumer", BOTH, ArgumentCheck::Bool),
     // See `queue_kind`.
-    argument(QUEUE_TYPE, BOTH, Check::Anything),
-    argument("x-delivery-limit", QUORUM, Check::Anything),
-    argument(CONSUMER_TIMEOUT, QUORUM, Check::Count),
-    argument("x-consumer-disconnected-timeout", QUORUM, Check::Count),
+    argument(QUEUE_TYPE, BOTH, ArgumentCheck::Anything),
+    argument("x-delivery-limit", QUORUM, ArgumentCheck::Anything),
+    argument(CONSUMER_TIMEOUT, QUORUM, ArgumentCheck::NonNegative),
+    argument(
+        "x-consumer-disconnected-timeout",
+        QUORUM,
+        ArgumentCheck::NonNegative,
+    ),
     // RabbitMQ supports the delayed retry arguments on quorum queues only.
-    argument("x-delayed-retry-type", BOTH, Check::Anything),
-    argument("x-delayed-retry-min", BOTH, Check::Anything),
-    argument("x-delayed-retry-max", BOTH, Check::Anything),
-    argument("x-quorum-initial-group-size", QUORUM, Check::Positive),
-    argument(QUEUE_LEADER_LOCATOR, BOTH, Check::Locator),
-    argument(QUEUE_MASTER_LOCATOR, CLASSIC, Check::Locator),
-    argument("x-initial-cluster-size", NEITHER, Check::Positive),
+    argument("x-delayed-retry-type", BOTH, ArgumentCheck::Anything),
+    argument("x-delayed-retry-min", BOTH, ArgumentCheck::Anything),
+    argument("x-delayed-retry-max", BOTH, ArgumentCheck::Anything),
+    argument(
+        "x-quorum-initial-group-size",
+        QUORUM,
+        ArgumentCheck::Positive,
+    ),
+    argument(QUEUE_LEADER_LOCATOR, BOTH, ArgumentCheck::Locator),
+    argument(QUEUE_MASTER_LOCATOR, CLASSIC, ArgumentCheck::Locator),
+    argument("x-initial-cluster-size", NEITHER, ArgumentCheck::Positive),
     argument(
         "x-max-age",
         NEITHER,
-        Check::Word(is_max_age, ArgumentFault::MaxAge),
+        ArgumentCheck::Keyword(is_max_age, ArgumentError::MaxAge),
     ),
-    argument("x-stream-max-segment-size-bytes", NEITHER, Check::Count),
-    argument("x-stream-filter-size-bytes", NEITHER, Check::Count),
+    argument(
+        "x-stream-max-segment-size-bytes",
+        NEITHER,
+        ArgumentCheck::NonNegative,
+    ),
+    argument(
+        "x-stream-filter-size-bytes",
+        NEITHER,
+        ArgumentCheck::NonNegative,
+    ),
     // SluiceMQ extensions.
-    argument("x-capacity", BOTH, Check::Count),
-    argument("x-flow-resume-capacity", BOTH, Check::Count),
-    argument("x-qpid-capacity", BOTH, Check::Count),
-    argument("x-qpid-flow-resume-capacity", BOTH, Check::Count),
-    argument("x-capacity-messages", BOTH, Check::Count),
-    argument("x-flow-resume-messages", BOTH, Check::Count),
-    argument("x-hold-timeout", BOTH, Check::Time),
-    argument("x-memory-limit", BOTH, Check::Count),
-    argument("x-memory-high-water", BOTH, Check::Percent),
-    argument("x-delayed-retry-multiplier", BOTH, Check::Multiplier),
-    argument("x-delayed-retry-jitter", BOTH, Check::Percent),
-    argument("x-expire-anywhere", BOTH, Check::Bool),
-    argument("x-poison-loop-returns", BOTH, Check::Count),
+    argument("x-capacity", BOTH, ArgumentCheck::NonNegative),
+    argument("x-flow-resume-capacity", BOTH, ArgumentCheck::NonNegative),
+    argument("x-qpid-capacity", BOTH, ArgumentCheck::NonNegative),
+    argument(
+        "x-qpid-flow-resume-capacity",
+        BOTH,
+        ArgumentCheck::NonNegative,
+    ),
+    argument("x-capacity-messages", BOTH, ArgumentCheck::NonNegative),
+    argument("x-flow-resume-messages", BOTH, ArgumentCheck::NonNegative),
+    argument("x-hold-timeout", BOTH, ArgumentCheck::Time),
+    argument("x-memory-limit", BOTH, ArgumentCheck::NonNegative),
+    argument("x-memory-high-water", BOTH, ArgumentCheck::Percent),
+    argument(
+        "x-delayed-retry-multiplier",
+        BOTH,
+        ArgumentCheck::Multiplier,
+    ),
+    argument("x-delayed-retry-jitter", BOTH, ArgumentCheck::Percent),
+    argument("x-expire-anywhere", BOTH, ArgumentCheck::Bool),
+    argument("x-poison-loop-returns", BOTH, ArgumentCheck::NonNegative),
     argument(
         "x-delivery-limit-counts",
         QUORUM,
-        Check::OwnWord(is_delivery_limit_counts),
+        ArgumentCheck::ExtensionKeyword(is_delivery_limit_counts),
     ),
     argument(
         "x-consumer-timeout-action",
         QUORUM,
-        Check::OwnWord(is_timeout_action),
+        ArgumentCheck::ExtensionKeyword(is_timeout_action),
     ),
 ];
 
@@ -186,12 +218,12 @@ pub(crate) fn queue_kind(
     queue: &QueueName,
     vhost: &VhostName,
 ) -> Result<QueueKind> {
-    let fault = |why| invalid(QUEUE_TYPE, why, queue, vhost);
+    let fault = |why| invalid_argument(QUEUE_TYPE, why, queue, vhost);
     let Some(value) = arguments.get(QUEUE_TYPE) else {
         return Ok(default);
     };
     let Some(word) = value.as_str() else {
-        return Err(fault(ArgumentFault::UnacceptableType(
+        return Err(fault(ArgumentError::UnacceptableType(
             value.type_name().into(),
         )));
     };
@@ -204,7 +236,7 @@ pub(crate) fn queue_kind(
             queue: queue.clone(),
             vhost: vhost.clone(),
         }),
-        other => Err(fault(ArgumentFault::UnsupportedQueueType(other.into()))),
+        other => Err(fault(ArgumentError::UnsupportedQueueType(other.into()))),
     }
 }
 
@@ -246,14 +278,14 @@ pub(crate) fn check_queue_arguments(
     {
         if let Some(value) = arguments.get(argument.key) {
             check_value(&argument.check, value, arguments)
-                .map_err(|why| invalid(argument.key, why, queue, vhost))?;
+                .map_err(|why| invalid_argument(argument.key, why, queue, vhost))?;
         }
     }
     let of_others = ARGUMENTS
         .iter()
         .find(|argument| !argument.kinds.contains(&kind) && arguments.contains_key(argument.key));
     match of_others {
-        Some(argument) => Err(foreign(argument.key, kind, queue, vhost)),
+        Some(argument) => Err(unsupported_argument(argument.key, kind, queue, vhost)),
         None => Ok(()),
     }
 }
@@ -285,102 +317,111 @@ pub fn refused_by_first_release(arguments: &Table) -> Option<&'static str> {
 }
 
 /// Returns the leader locator argument. The newer name takes precedence.
-pub(crate) fn locator(arguments: &Table) -> Option<&Value> {
+pub(crate) fn leader_locator(arguments: &Table) -> Option<&Value> {
     arguments
         .get(QUEUE_LEADER_LOCATOR)
         .or_else(|| arguments.get(QUEUE_MASTER_LOCATOR))
 }
 
-fn check_value(check: &Check, value: &Value, arguments: &Table) -> Result<(), ArgumentFault> {
+fn check_value(
+    check: &ArgumentCheck,
+    value: &Value,
+    arguments: &Table,
+) -> Result<(), ArgumentError> {
     match check {
-        Check::Anything => Ok(()),
-        Check::Bool => value
+        ArgumentCheck::Anything => Ok(()),
+        ArgumentCheck::Bool => value
             .as_bool()
             .map(|_| ())
-            .ok_or_else(|| unacceptable(value)),
-        Check::Count => at_least_zero(value).map(|_| ()),
-        Check::Positive => at_least_one(value).map(|_| ()),
-        Check::Time => at_least_zero(value).and_then(within_time),
-        Check::TimeNotZero => at_least_one(value).and_then(within_time),
-        Check::Priority => match at_least_zero(value)? {
-            number if number > i64::from(u8::MAX) => Err(ArgumentFault::PriorityTooHigh(number)),
+            .ok_or_else(|| unacceptable_type(value)),
+        ArgumentCheck::NonNegative => at_least_zero(value).map(|_| ()),
+        ArgumentCheck::Positive => at_least_one(value).map(|_| ()),
+        ArgumentCheck::Time => at_least_zero(value).and_then(check_time_max),
+        ArgumentCheck::TimeNotZero => at_least_one(value).and_then(check_time_max),
+        ArgumentCheck::Priority => match at_least_zero(value)? {
+            number if number > i64::from(u8::MAX) => Err(ArgumentError::PriorityTooHigh(number)),
             _ => Ok(()),
         },
-        Check::Version => match at_least_zero(value)? {
+        ArgumentCheck::Version => match at_least_zero(value)? {
             2 => Ok(()),
-            other => Err(ArgumentFault::UnsupportedQueueVersion(other)),
+            other => Err(ArgumentError::UnsupportedQueueVersion(other)),
         },
-        Check::Locator => match LeaderLocator::parse(text(value)?) {
+        ArgumentCheck::Locator => match LeaderLocator::parse(text(value)?) {
             Some(_) => Ok(()),
-            None => Err(ArgumentFault::LeaderLocator),
+            None => Err(ArgumentError::LeaderLocator),
         },
-        Check::Multiplier => match retry_multiplier(&Term::from(value)) {
+        ArgumentCheck::Multiplier => match retry_multiplier(&PolicyValue::from(value)) {
             Some(_) => Ok(()),
-            None => Err(ArgumentFault::Multiplier(RETRY_MULTIPLIER_MAX)),
+            None => Err(ArgumentError::Multiplier(RETRY_MULTIPLIER_MAX)),
         },
-        Check::Percent => match at_least_zero(value)? {
-            number if number > 100 => Err(ArgumentFault::TooLarge(number)),
+        ArgumentCheck::Percent => match at_least_zero(value)? {
+            number if number > 100 => Err(ArgumentError::TooLarge(number)),
             _ => Ok(()),
         },
-        Check::OwnWord(accepts) => match text(value)? {
+        ArgumentCheck::ExtensionKeyword(accepts) => match text(value)? {
             word if accepts(word) => Ok(()),
-            word => Err(ArgumentFault::UnknownWord(word.into())),
+            word => Err(ArgumentError::UnknownWord(word.into())),
         },
-        Check::Word(accepts, fault) => {
+        ArgumentCheck::Keyword(accepts, fault) => {
             if accepts(text(value)?) {
                 Ok(())
             } else {
                 Err(fault.clone())
             }
         }
-        Check::DeadLetterRoutingKey => {
+        ArgumentCheck::DeadLetterRoutingKey => {
             if !matches!(value, Value::LongString(_)) {
-                return Err(unacceptable(value));
+                return Err(unacceptable_type(value));
             }
             match arguments.get(DEAD_LETTER_EXCHANGE) {
                 Some(_) => Ok(()),
-                None => Err(ArgumentFault::DeadLetterKeyAlone),
+                None => Err(ArgumentError::DeadLetterKeyAlone),
             }
         }
     }
 }
 
-fn integer(value: &Value) -> Result<i64, ArgumentFault> {
+fn integer(value: &Value) -> Result<i64, ArgumentError> {
     value
         .as_i64()
-        .ok_or_else(|| ArgumentFault::NotInteger(value.type_name().into()))
+        .ok_or_else(|| ArgumentError::NotInteger(value.type_name().into()))
 }
 
-fn at_least_zero(value: &Value) -> Result<i64, ArgumentFault> {
+fn at_least_zero(value: &Value) -> Result<i64, ArgumentError> {
     match integer(value)? {
-        number if number < 0 => Err(ArgumentFault::Negative(number)),
+        number if number < 0 => Err(ArgumentError::Negative(number)),
         number => Ok(number),
     }
 }
 
-fn at_least_one(value: &Value) -> Result<i64, ArgumentFault> {
+fn at_least_one(value: &Value) -> Result<i64, ArgumentError> {
     match at_least_zero(value)? {
-        0 => Err(ArgumentFault::Zero),
+        0 => Err(ArgumentError::Zero),
         number => Ok(number),
     }
 }
 
-fn within_time(ms: i64) -> Result<(), ArgumentFault> {
+fn check_time_max(ms: i64) -> Result<(), ArgumentError> {
     if u64::try_from(ms).is_ok_and(|ms| ms > TIME_MS_MAX) {
-        return Err(ArgumentFault::TooLarge(ms));
+        return Err(ArgumentError::TooLarge(ms));
     }
     Ok(())
 }
 
-fn text(value: &Value) -> Result<&str, ArgumentFault> {
-    value.as_str().ok_or_else(|| unacceptable(value))
+fn text(value: &Value) -> Result<&str, ArgumentError> {
+    value.as_str().ok_or_else(|| unacceptable_type(value))
 }
 
-fn unacceptable(value: &Value) -> ArgumentFault {
-    ArgumentFault::UnacceptableType(value.type_name().into())
+fn unacceptable_type(value: &Value) -> ArgumentError {
+    ArgumentError::UnacceptableType(value.type_name().into())
 }
 
-fn invalid(key: &str, why: ArgumentFault, queue: &QueueName, vhost: &VhostName) -> Refusal {
+fn invalid_argument(
+    key: &str,
+    why: ArgumentError,
+    queue: &QueueName,
+    vhost: &VhostName,
+) -> Refusal {
     Refusal::InvalidArgument {
         key: key.into(),
         queue: queue.clone(),
@@ -389,7 +430,12 @@ fn invalid(key: &str, why: ArgumentFault, queue: &QueueName, vhost: &VhostName) 
     }
 }
 
-fn foreign(key: &str, kind: QueueKind, queue: &QueueName, vhost: &VhostName) -> Refusal {
+fn unsupported_argument(
+    key: &str,
+    kind: QueueKind,
+    queue: &QueueName,
+    vhost: &VhostName,
+) -> Refusal {
     Refusal::UnsupportedArgument {
         key: key.into(),
         queue: queue.clone(),
@@ -421,9 +467,9 @@ impl ConsumerArguments {
         queue: &QueueName,
         vhost: &VhostName,
     ) -> Result<Self> {
-        let fault = |key, why| invalid(key, why, queue, vhost);
+        let fault = |key, why| invalid_argument(key, why, queue, vhost);
         if arguments.contains_key(STREAM_OFFSET) {
-            return Err(foreign(STREAM_OFFSET, kind, queue, vhost));
+            return Err(unsupported_argument(STREAM_OFFSET, kind, queue, vhost));
         }
         let priority = match arguments.get(PRIORITY) {
             Some(value) => integer(value).map_err(|why| fault(PRIORITY, why))?,
@@ -431,7 +477,7 @@ impl ConsumerArguments {
         };
         let timeout_ms = match arguments.get(CONSUMER_TIMEOUT) {
             Some(_) if kind == QueueKind::Classic => {
-                return Err(foreign(CONSUMER_TIMEOUT, kind, queue, vhost));
+                return Err(unsupported_argument(CONSUMER_TIMEOUT, kind, queue, vhost));
             }
             Some(value) => {
                 let ms = at_least_zero(value).map_err(|why| fault(CONSUMER_TIMEOUT, why))?;
@@ -447,7 +493,7 @@ impl ConsumerArguments {
 }
 
 /// Formats a value for an error text. Strings, numbers and booleans appear without quotes or type.
-pub(crate) fn show_value(value: &Value) -> String {
+pub(crate) fn render_value(value: &Value) -> String {
     if let Some(bytes) = value.as_bytes() {
         return String::from_utf8_lossy(bytes).into_owned();
     }
@@ -459,15 +505,15 @@ pub(crate) fn show_value(value: &Value) -> String {
         Value::Void => "undefined".to_owned(),
         other => match other.as_i64() {
             Some(number) => number.to_string(),
-            None => with_types(other),
+            None => render_with_types(other),
         },
     }
 }
 
 /// Formats arrays and tables with the type of each value: `[{signedint,1}]`,
 /// `[{<<"key">>,bool,true}]`.
-fn with_types(value: &Value) -> String {
-    let entry = |value: &Value| format!("{},{}", value.type_name(), with_types(value));
+fn render_with_types(value: &Value) -> String {
+    let entry = |value: &Value| format!("{},{}", value.type_name(), render_with_types(value));
     match value {
         Value::Array(values) => {
             let values: Vec<_> = values.iter().map(|v| format!("{{{}}}", entry(v))).collect();
@@ -476,13 +522,13 @@ fn with_types(value: &Value) -> String {
         Value::Table(table) => {
             let shown = |(key, value): &(amqp::ShortString, Value)| {
                 let key = String::from_utf8_lossy(key.as_bytes());
-                format!("{{{},{}}}", Binary(&key), entry(value))
+                format!("{{{},{}}}", ErlangBinary(&key), entry(value))
             };
             let entries: Vec<_> = table.iter().map(shown).collect();
             format!("[{}]", entries.join(","))
         }
         Value::Void => "undefined".to_owned(),
-        other => Term::from(other).to_string(),
+        other => PolicyValue::from(other).to_string(),
     }
 }
 

@@ -14,10 +14,10 @@ mod confirms_tests;
 #[cfg(test)]
 mod unacked_tests;
 
-pub use confirms::{Confirm, ConfirmRun, Confirms, Verdict};
+pub use confirms::{Confirm, ConfirmRun, Confirms, PublishOutcome};
 pub use mode::{ChannelMode, Prefetch};
 pub use transaction::{Transaction, TransactionParts};
-pub use unacked::{DeliveryTag, Resolved, Unacked, Unsettled};
+pub use unacked::{DeliveryTag, SettledTags, Unacked, Unsettled};
 
 /// Maximum number of unsettled delivery tags of one channel. At this number, [`Unacked::is_full`]
 /// tells the caller to stop delivering to it.

@@ -8,8 +8,8 @@ mod history;
 
 use serde::{Deserialize, Serialize};
 
-pub use attempts::{ATTEMPTS_KEPT_MAX, Attempt, AttemptEnd, Past, REASON_BYTES_MAX};
-pub use history::{Death, bury, history_bytes, is_cycle};
+pub use attempts::{ATTEMPTS_KEPT_MAX, Attempt, AttemptOutcome, DeliveryHistory, REASON_BYTES_MAX};
+pub use history::{Death, history_bytes, is_cycle, record_death};
 
 /// Why a message was dead-lettered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]

@@ -17,12 +17,14 @@ use serde::{Deserialize, Serialize};
 pub use import::{ImportPlan, parse_default_queue_type, parse_tags};
 pub use progress::{ImportProgress, PendingChange};
 pub use report::{ImportError, ImportNote, ImportReport, ImportedObject};
-pub use unsupported::{SKIPPED_STREAMS_PARAMETER, idle_parameter_warning, record_skipped_streams};
+pub use unsupported::{
+    SKIPPED_STREAMS_PARAMETER, inactive_parameter_warning, record_skipped_streams,
+};
 
 use crate::names::{ExchangeName, QueueName, UserName, VhostName};
 use crate::policy::PolicyForm;
 use crate::refusal::ResourceKind;
-use crate::term::Term;
+use crate::term::PolicyValue;
 
 /// The definitions of a cluster or of one vhost. Sections that are `None` are not serialized.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -60,7 +62,7 @@ pub struct Definitions {
     pub metadata: Option<VhostMetadata>,
     /// The vhost's limits, in a single-vhost export.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub limits: Option<Term>,
+    pub limits: Option<PolicyValue>,
     /// The permissions of users in vhosts.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub permissions: Option<Vec<PermissionDefinition>>,
@@ -95,7 +97,7 @@ pub struct Definitions {
 
 /// Identifies the exporting broker in the header fields of an export.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Exporter {
+pub struct ExporterInfo {
     /// The RabbitMQ version that the broker is compatible with.
     pub rabbitmq_version: String,
     /// The name of the program.
@@ -121,9 +123,9 @@ pub struct UserDefinition {
     #[serde(skip_serializing)]
     pub password: Option<Box<str>>,
     /// The user's tags: a list, or in older files a comma-separated string.
-    pub tags: Option<Term>,
+    pub tags: Option<PolicyValue>,
     /// The user's limits.
-    pub limits: Option<Term>,
+    pub limits: Option<PolicyValue>,
 }
 
 /// A vhost. Older files have the fields of `metadata` at the top level.
@@ -133,7 +135,7 @@ pub struct VhostDefinition {
     /// The vhost name.
     pub name: Box<str>,
     /// The vhost's limits: a map, or in older files an empty list.
-    pub limits: Option<Term>,
+    pub limits: Option<PolicyValue>,
     /// The description, tags and settings of the vhost.
     pub metadata: VhostMetadata,
     /// The description, where older files have it.
@@ -141,7 +143,7 @@ pub struct VhostDefinition {
     pub description: Option<Box<str>>,
     /// The tags, where older files have them.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub tags: Option<Term>,
+    pub tags: Option<PolicyValue>,
     /// The default queue type, where older files have it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub default_queue_type: Option<Box<str>>,
@@ -162,7 +164,7 @@ pub struct VhostMetadata {
     /// A free-form description.
     pub description: Option<Box<str>>,
     /// Free-form tags.
-    pub tags: Option<Term>,
+    pub tags: Option<PolicyValue>,
     /// The type of queues that are declared without one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub default_queue_type: Option<Box<str>>,
@@ -205,7 +207,7 @@ pub struct TopicPermissionDefinition {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct ParameterDefinition {
     /// The value.
-    pub value: Term,
+    pub value: PolicyValue,
     /// The vhost. A single-vhost export omits it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub vhost: Option<VhostName>,
@@ -221,7 +223,7 @@ pub struct GlobalParameterDefinition {
     /// The parameter name.
     pub name: Box<str>,
     /// The value.
-    pub value: Term,
+    pub value: PolicyValue,
 }
 
 /// A policy.
@@ -254,7 +256,7 @@ pub struct QueueDefinition {
     pub auto_delete: bool,
     /// The arguments, as a map.
     #[serde(default = "empty_map")]
-    pub arguments: Term,
+    pub arguments: PolicyValue,
 }
 
 /// An exchange.
@@ -279,7 +281,7 @@ pub struct ExchangeDefinition {
     pub internal: bool,
     /// The arguments, as a map.
     #[serde(default = "empty_map")]
-    pub arguments: Term,
+    pub arguments: PolicyValue,
 }
 
 /// A binding.
@@ -299,7 +301,7 @@ pub struct BindingDefinition {
     pub routing_key: Box<str>,
     /// The arguments, as a map.
     #[serde(default = "empty_map")]
-    pub arguments: Term,
+    pub arguments: PolicyValue,
 }
 
 /// The default of `durable`: definitions describe objects that survive a restart.
@@ -308,8 +310,8 @@ fn durable() -> bool {
     true
 }
 
-fn empty_map() -> Term {
-    Term::Map(Vec::new())
+fn empty_map() -> PolicyValue {
+    PolicyValue::Map(Vec::new())
 }
 
 #[cfg(test)]

@@ -12,8 +12,8 @@ pub(crate) mod topic;
 use amqp::{Table, Value};
 use serde::{Deserialize, Serialize};
 
-use crate::arguments::show_value;
-use crate::refusal::{BindingFault, ExchangeArgumentFault, Refusal};
+use crate::arguments::render_value;
+use crate::refusal::{BindingError, ExchangeArgumentError, Refusal};
 use crate::settings::QueueKind;
 
 /// The default number of messages that a recent-history exchange keeps.
@@ -65,7 +65,7 @@ pub enum ExchangeKind {
 /// The names that RabbitMQ reports as an "invalid" exchange type rather than an "unknown" one,
 /// because its code uses them for something else. Clients distinguish the two texts, and these are
 /// the names that they try.
-const WORDS_OF_OTHERS: &[&str] = &[
+const INVALID_TYPE_NAMES: &[&str] = &[
     "",
     "a",
     "b",
@@ -144,7 +144,7 @@ impl ExchangeKind {
             return Ok(kind);
         }
         let exchange_type = name.into();
-        Err(match WORDS_OF_OTHERS.contains(&name) {
+        Err(match INVALID_TYPE_NAMES.contains(&name) {
             true => Refusal::InvalidExchangeType { exchange_type },
             false => Refusal::UnknownExchangeType { exchange_type },
         })
@@ -165,24 +165,24 @@ impl ExchangeKind {
 }
 
 /// Why the arguments of an exchange are refused.
-pub(crate) enum ArgumentProblem {
+pub(crate) enum ExchangeCheckError {
     /// A complete refusal.
     Refused(Refusal),
     /// An invalid argument. The caller adds the exchange and vhost to build the refusal.
-    Fault(ExchangeArgumentFault),
+    InvalidArgument(ExchangeArgumentError),
 }
 
 /// Checks the arguments of a new exchange of this type.
 pub(crate) fn check_arguments(
     kind: ExchangeKind,
     arguments: &Table,
-) -> Result<(), ArgumentProblem> {
+) -> Result<(), ExchangeCheckError> {
     match kind {
         ExchangeKind::ConsistentHash => {
-            HashSource::parse(arguments).map_err(ArgumentProblem::Fault)?;
+            HashSource::parse(arguments).map_err(ExchangeCheckError::InvalidArgument)?;
         }
         ExchangeKind::RecentHistory => {
-            recent_history_length(arguments).map_err(ArgumentProblem::Fault)?;
+            recent_history_length(arguments).map_err(ExchangeCheckError::InvalidArgument)?;
         }
         ExchangeKind::DelayedMessage => {
             let delayed = delayed_type(arguments)?;
@@ -193,17 +193,13 @@ pub(crate) fn check_arguments(
     Ok(())
 }
 
-fn delayed_type(arguments: &Table) -> Result<ExchangeKind, ArgumentProblem> {
-    let name =
-        arguments
-            .get(DELAYED_TYPE)
-            .and_then(Value::as_str)
-            .ok_or(ArgumentProblem::Fault(
-                ExchangeArgumentFault::DelayedTypeMissing,
-            ))?;
-    match ExchangeKind::parse(name).map_err(ArgumentProblem::Refused)? {
-        ExchangeKind::DelayedMessage => Err(ArgumentProblem::Fault(
-            ExchangeArgumentFault::DelayedByItself,
+fn delayed_type(arguments: &Table) -> Result<ExchangeKind, ExchangeCheckError> {
+    let name = arguments.get(DELAYED_TYPE).and_then(Value::as_str).ok_or(
+        ExchangeCheckError::InvalidArgument(ExchangeArgumentError::DelayedTypeMissing),
+    )?;
+    match ExchangeKind::parse(name).map_err(ExchangeCheckError::Refused)? {
+        ExchangeKind::DelayedMessage => Err(ExchangeCheckError::InvalidArgument(
+            ExchangeArgumentError::DelayedByItself,
         )),
         kind => Ok(kind),
     }
@@ -213,19 +209,19 @@ fn delayed_type(arguments: &Table) -> Result<ExchangeKind, ArgumentProblem> {
 ///
 /// # Errors
 /// The length is not a positive integer, or exceeds [`RECENT_HISTORY_LENGTH_MAX`].
-pub fn recent_history_length(arguments: &Table) -> Result<u32, ExchangeArgumentFault> {
+pub fn recent_history_length(arguments: &Table) -> Result<u32, ExchangeArgumentError> {
     let Some(value) = arguments.get(RECENT_HISTORY_LENGTH) else {
         return Ok(RECENT_HISTORY_LENGTH_DEFAULT);
     };
     match value.as_i64() {
         Some(length) if length > i64::from(RECENT_HISTORY_LENGTH_MAX) => {
-            Err(ExchangeArgumentFault::HistoryTooLong {
+            Err(ExchangeArgumentError::HistoryTooLong {
                 max: RECENT_HISTORY_LENGTH_MAX,
             })
         }
         Some(length) if length > 0 => Ok(u32::try_from(length).unwrap_or(u32::MAX)),
-        _ => Err(ExchangeArgumentFault::HistoryLength(
-            show_value(value).into(),
+        _ => Err(ExchangeArgumentError::HistoryLength(
+            render_value(value).into(),
         )),
     }
 }
@@ -247,23 +243,23 @@ pub enum HashSource {
 }
 
 impl HashSource {
-    pub(crate) fn parse(arguments: &Table) -> Result<Self, ExchangeArgumentFault> {
+    pub(crate) fn parse(arguments: &Table) -> Result<Self, ExchangeArgumentError> {
         let (header, property) = (arguments.get(HASH_HEADER), arguments.get(HASH_PROPERTY));
         let text = |key: &str, value: &Value| {
             value
                 .as_str()
                 .map(Box::<str>::from)
-                .ok_or_else(|| ExchangeArgumentFault::HashSourceType(key.into()))
+                .ok_or_else(|| ExchangeArgumentError::HashSourceType(key.into()))
         };
         match (header, property) {
             (None, None) => Ok(HashSource::RoutingKey),
-            (Some(_), Some(_)) => Err(ExchangeArgumentFault::HashSourcesExclusive),
+            (Some(_), Some(_)) => Err(ExchangeArgumentError::HashSourcesExclusive),
             (Some(header), None) => Ok(HashSource::Header(text(HASH_HEADER, header)?)),
             (None, Some(property)) => match &*text(HASH_PROPERTY, property)? {
                 "message_id" => Ok(HashSource::MessageId),
                 "correlation_id" => Ok(HashSource::CorrelationId),
                 "timestamp" => Ok(HashSource::Timestamp),
-                other => Err(ExchangeArgumentFault::UnsupportedHashProperty(other.into())),
+                other => Err(ExchangeArgumentError::UnsupportedHashProperty(other.into())),
             },
         }
     }
@@ -276,7 +272,7 @@ pub(crate) fn check_binding(
     key: &str,
     arguments: &Table,
     queue: Option<QueueKind>,
-) -> Result<(), BindingFault> {
+) -> Result<(), BindingError> {
     match kind {
         ExchangeKind::Topic => topic::check_key(key),
         ExchangeKind::Headers => headers::HeadersMatch::parse(arguments).map(|_| ()),
@@ -286,13 +282,13 @@ pub(crate) fn check_binding(
     }
 }
 
-fn check_local_binding(key: &str, queue: Option<QueueKind>) -> Result<(), BindingFault> {
+fn check_local_binding(key: &str, queue: Option<QueueKind>) -> Result<(), BindingError> {
     if !key.is_empty() {
-        return Err(BindingFault::KeyNotEmpty(key.into()));
+        return Err(BindingError::KeyNotEmpty(key.into()));
     }
     match queue {
         Some(QueueKind::Classic) => Ok(()),
-        Some(kind) => Err(BindingFault::QueueKindNotValid(kind)),
-        None => Err(BindingFault::DestinationNotFound),
+        Some(kind) => Err(BindingError::QueueKindNotValid(kind)),
+        None => Err(BindingError::DestinationNotFound),
     }
 }

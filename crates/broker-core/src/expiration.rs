@@ -1,6 +1,6 @@
 //! Parses the `expiration` property, which is a number of milliseconds as decimal text.
 
-use crate::refusal::{ExpirationFault, Refusal, Result};
+use crate::refusal::{ExpirationError, Refusal, Result};
 use crate::settings::TIME_MS_MAX;
 use crate::time::Millis;
 
@@ -17,17 +17,17 @@ pub fn parse(text: &[u8]) -> Result<Millis> {
     })
 }
 
-fn parse_text(text: &str) -> Result<Millis, ExpirationFault> {
+fn parse_text(text: &str) -> Result<Millis, ExpirationError> {
     let unsigned = text.strip_prefix(['+', '-']).unwrap_or(text);
     let digits_end = unsigned
         .find(|letter: char| !letter.is_ascii_digit())
         .unwrap_or(unsigned.len());
     let (digits, rest) = unsigned.split_at(digits_end);
     if digits.is_empty() {
-        return Err(ExpirationFault::NoInteger);
+        return Err(ExpirationError::NoInteger);
     }
     if !rest.is_empty() {
-        return Err(ExpirationFault::Leftover(rest.into()));
+        return Err(ExpirationError::Leftover(rest.into()));
     }
     let value = digits
         .parse::<u64>()
@@ -35,14 +35,14 @@ fn parse_text(text: &str) -> Result<Millis, ExpirationFault> {
         .filter(|ms| *ms <= i64::MAX as u64);
     match (value, text.starts_with('-')) {
         (Some(0), _) => Ok(Millis(0)),
-        (Some(ms), true) => Err(ExpirationFault::Negative(
+        (Some(ms), true) => Err(ExpirationError::Negative(
             -i64::try_from(ms).unwrap_or(i64::MAX),
         )),
-        (None, true) => Err(ExpirationFault::Negative(i64::MIN)),
+        (None, true) => Err(ExpirationError::Negative(i64::MIN)),
         (Some(ms), false) if ms <= TIME_MS_MAX => Ok(Millis(ms)),
         (_, false) => {
             let shown = digits.trim_start_matches('0');
-            Err(ExpirationFault::TooLarge(shown.into()))
+            Err(ExpirationError::TooLarge(shown.into()))
         }
     }
 }

@@ -51,18 +51,21 @@ mod policy;
 #[cfg(test)]
 mod example_tests;
 
-pub use admission::{Admit, allowance, guilty};
-pub use capacity::{CapacityLimits, Fullness, Turn};
-pub use channel_block::{ChannelHold, HoldBounds, HoldEffect, HoldEffects, Place, Stage};
-pub use client::{ClientFlow, When};
+pub use admission::{AdmissionRequest, can_admit, fair_share};
+pub use capacity::{CapacityLimits, Fullness, FullnessChange};
+pub use channel_block::{
+    ChannelHold, HoldBounds, HoldEffect, HoldEffects, HoldState, ParkLocation,
+};
+pub use client::{ClientFlow, SignalMode};
 pub use log_messages::{
-    ChannelSubject, Delayed, Enforced, Ignored, Overfull, QueueSubject, Removed, Underfull,
+    ChannelSubject, FlowEnforcedLine, FlowIgnoredLine, FlowRemovedLine, OverfullLine, QueueSubject,
+    SendDelayedLine, UnderfullLine,
 };
 #[cfg(debug_assertions)]
-pub use meter::WrongSum;
+pub use meter::SumMismatch;
 pub use meter::{Meter, Threshold};
-pub use paging::{Paging, handed_out_part};
-pub use policy::{Levers, LibraryWord, UserWord};
+pub use paging::{Paging, unacked_resident_bytes};
+pub use policy::{ClientOverride, FlowPolicy, UserOverride};
 
 /// Default for the longest time that a message waits for an overfull queue, in milliseconds.
 // Qpid JMS: qpid.flow_control_wait_failure

@@ -36,7 +36,7 @@ pub mod time;
 #[cfg(test)]
 mod tests;
 
-pub use metadata::{Metadata, MetadataChange, MetadataEvent, Outcome};
+pub use metadata::{Metadata, MetadataChange, MetadataEvent, MetadataOutcome};
 pub use names::{ConsumerTag, ExchangeName, QueueName, UserName, VhostName};
 pub use refusal::Refusal;
 pub use time::{Millis, Timestamp};

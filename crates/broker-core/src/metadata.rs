@@ -45,15 +45,15 @@ use rustc_hash::FxHashMap;
 use serde::{Deserialize, Serialize};
 
 pub use change::{
-    FileDefaults, FilePolicy, MetadataChange, QueueDeclaration, QueueDeletion, QueueGone,
+    FileDefaults, FilePolicy, MetadataChange, QueueDeclaration, QueueDeleteReason, QueueDeletion,
 };
-pub use event::{MetadataEvent, Outcome};
-pub use exchange::BUILT_IN_DOORS;
+pub use event::{MetadataEvent, MetadataOutcome};
+pub use exchange::CONTROL_EXCHANGE_NAMES;
 pub use exchange_bindings::Exchange;
 pub use file_policies::{ObjectPlan, PolicyDifference, PolicyPlan, ValuePlan};
-pub use initial::beginning;
+pub use initial::initial_changes;
 pub use limits::TenantCounts;
-pub use nodes::Roster;
+pub use nodes::ClusterMembership;
 pub use pattern_cost::{NewPatterns, SLOW_NAMES_MAX};
 pub use record::{
     Binding, Destination, ExchangeRecord, Limits, Parameter, PermissionRecord, QueueRecord,
@@ -71,14 +71,14 @@ pub use crate::ids::{ConnectionId, NodeId, QueueId};
 use crate::names::{ExchangeName, NAME_BYTES_MAX, UserName, VhostName};
 use crate::refusal::{Refusal, Result};
 use crate::settings::{QueueKind, QueueSettings, QuorumDefaults};
-use crate::term::Term;
+use crate::term::PolicyValue;
 
 /// Cluster-wide defaults and limits, which apply unless a more specific setting overrides them. The
 /// server reads them from its configuration and proposes them as a change, so that all nodes use
 /// the same values.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Defaults {
+pub struct ClusterDefaults {
     /// The default settings of quorum queues.
     pub quorum: QuorumDefaults,
     /// The type of queues that are declared without one.
@@ -98,36 +98,36 @@ pub struct Defaults {
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(try_from = "MetadataSnapshot")]
 pub struct Metadata {
-    defaults: Defaults,
+    defaults: ClusterDefaults,
     vhosts: BTreeMap<VhostName, Vhost>,
-    users: BTreeMap<UserName, User>,
+    users: BTreeMap<UserName, UserEntry>,
     /// Indexed by user, then by vhost.
     permissions: BTreeMap<UserName, BTreeMap<VhostName, UserPermissions>>,
-    global_parameters: BTreeMap<Box<str>, Term>,
-    roster: Roster,
+    global_parameters: BTreeMap<Box<str>, PolicyValue>,
+    membership: ClusterMembership,
     /// The queues of all vhosts, by id.
     queues: FxHashMap<QueueId, Arc<QueueRecord>>,
     /// The exclusive queues of each connection.
-    owned: FxHashMap<ConnectionId, BTreeSet<QueueId>>,
+    exclusive_queues: FxHashMap<ConnectionId, BTreeSet<QueueId>>,
     /// The number of existing queues that each user has declared. Users with none have no entry.
-    declared: FxHashMap<UserName, u64>,
+    queue_counts_by_user: FxHashMap<UserName, u64>,
     /// The number of exchanges in all vhosts.
     exchange_count: usize,
     /// The number of bindings in all vhosts.
     binding_count: usize,
     /// The id of the next queue or delay store.
-    next_queue: u64,
+    next_queue_id: u64,
     /// The sequence number of the next binding.
-    next_binding: u64,
+    next_binding_sequence: u64,
     version: u64,
     permission_version: u64,
     /// The settings of queues without arguments and policies, by queue type.
-    plain_settings: PlainSettings,
+    default_settings: DefaultQueueSettings,
 }
 
 /// A user's record and limits.
 #[derive(Clone, Debug, Default)]
-struct User {
+struct UserEntry {
     record: UserRecord,
     limits: Limits,
 }
@@ -142,13 +142,13 @@ struct UserPermissions {
 
 /// The settings that all queues without arguments, policies and vhost defaults share.
 #[derive(Clone, Debug, Default)]
-struct PlainSettings {
+struct DefaultQueueSettings {
     classic: Arc<QueueSettings>,
     quorum: Arc<QueueSettings>,
 }
 
-impl PlainSettings {
-    fn of(defaults: &Defaults) -> Self {
+impl DefaultQueueSettings {
+    fn of(defaults: &ClusterDefaults) -> Self {
         let of_kind = |kind| Arc::new(QueueSettings::of_kind(kind, &defaults.quorum));
         Self {
             classic: of_kind(QueueKind::Classic),
@@ -159,10 +159,10 @@ impl PlainSettings {
 
 impl Metadata {
     /// Creates metadata without vhosts and users.
-    pub fn new(defaults: Defaults) -> Self {
+    pub fn new(defaults: ClusterDefaults) -> Self {
         Self {
             defaults,
-            plain_settings: PlainSettings::of(&defaults),
+            default_settings: DefaultQueueSettings::of(&defaults),
             ..Self::default()
         }
     }
@@ -179,7 +179,7 @@ impl Metadata {
     }
 
     /// Returns the cluster-wide defaults and limits.
-    pub fn defaults(&self) -> &Defaults {
+    pub fn defaults(&self) -> &ClusterDefaults {
         &self.defaults
     }
 
@@ -242,7 +242,7 @@ fn check_name_length(what: &str, name: &str) -> Result<()> {
 }
 
 /// Refuses to add an object of which there are already `max`.
-fn check_room(what: &str, count: usize, max: usize) -> Result<()> {
+fn check_capacity(what: &str, count: usize, max: usize) -> Result<()> {
     if count >= max {
         return Err(Refusal::TableFull {
             what: what.into(),

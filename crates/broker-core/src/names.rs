@@ -66,7 +66,7 @@ pub const NAME_BYTES_MAX: usize = 255;
 impl ExchangeName {
     /// Creates a name from client input, removing CR and LF characters.
     // rabbitmq: CR and LF are removed from exchange and queue names
-    pub fn cleaned(text: &str) -> Self {
+    pub fn sanitized(text: &str) -> Self {
         Self::new(without_line_ends(text))
     }
 }
@@ -74,7 +74,7 @@ impl ExchangeName {
 impl QueueName {
     /// Creates a name from client input, removing CR and LF characters.
     // rabbitmq: CR and LF are removed from exchange and queue names
-    pub fn cleaned(text: &str) -> Self {
+    pub fn sanitized(text: &str) -> Self {
         Self::new(without_line_ends(text))
     }
 }
@@ -113,8 +113,8 @@ mod tests {
 
     #[test]
     fn line_ends_are_no_part_of_a_name() {
-        assert_eq!(QueueName::cleaned("cr\r\nlf").as_str(), "crlf");
-        assert_eq!(ExchangeName::cleaned("\n").as_str(), "");
-        assert_eq!(ExchangeName::cleaned("plain").as_str(), "plain");
+        assert_eq!(QueueName::sanitized("cr\r\nlf").as_str(), "crlf");
+        assert_eq!(ExchangeName::sanitized("\n").as_str(), "");
+        assert_eq!(ExchangeName::sanitized("plain").as_str(), "plain");
     }
 }

@@ -11,7 +11,7 @@ use std::borrow::Cow;
 use std::fmt;
 use std::sync::Arc;
 
-use program::Program;
+use program::CompiledRegex;
 pub use program::{BACKTRACK_STEPS_MAX, SLOW_MATCH_STEPS, WHOLE_PATTERN_BYTES_MAX, on_step_limit};
 pub(crate) use program::{backtracks, check_size, is_slow_on};
 
@@ -30,13 +30,13 @@ pub struct Pattern {
 enum Matcher {
     Everything,
     Nothing,
-    Regex(Arc<Program>),
+    Regex(Arc<CompiledRegex>),
 }
 
 /// The reason why a pattern is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{problem}")]
-pub struct PatternFault {
+pub struct PatternError {
     /// A human-readable description of the problem.
     pub problem: Box<str>,
     /// The byte offset of the problem, or 0 if it is unknown.
@@ -45,10 +45,10 @@ pub struct PatternFault {
 
 impl Pattern {
     /// Compiles a pattern. The empty pattern matches everything, as in policies.
-    pub fn compile(text: &str) -> Result<Self, PatternFault> {
+    pub fn compile(text: &str) -> Result<Self, PatternError> {
         let matcher = match text {
             "" | ".*" | "^.*" | "^.*$" | ".*$" => Matcher::Everything,
-            _ => Matcher::Regex(Arc::new(Program::compile(text)?)),
+            _ => Matcher::Regex(Arc::new(CompiledRegex::compile(text)?)),
         };
         Ok(Self {
             text: text.into(),
@@ -61,14 +61,14 @@ impl Pattern {
     ///
     /// # Errors
     /// The pattern is invalid or too large.
-    pub fn compile_bounded(text: &str) -> Result<Self, PatternFault> {
+    pub fn compile_bounded(text: &str) -> Result<Self, PatternError> {
         check_size(text)?;
         Self::compile(text)
     }
 
     /// Compiles a permission pattern. The empty pattern matches nothing.
     // rabbitmq docs: access control, how permissions are evaluated
-    pub fn compile_permission(text: &str) -> Result<Self, PatternFault> {
+    pub fn compile_permission(text: &str) -> Result<Self, PatternError> {
         match text {
             "" | "^$" => Ok(Self {
                 text: text.into(),
@@ -84,7 +84,7 @@ impl Pattern {
     }
 
     /// Returns a pattern that matches like `expanded` but keeps this pattern's text.
-    pub(crate) fn with_program_of(&self, expanded: &str) -> Result<Self, PatternFault> {
+    pub(crate) fn with_expanded(&self, expanded: &str) -> Result<Self, PatternError> {
         let program = Self::compile_permission(expanded)?;
         Ok(Self {
             text: self.text.clone(),
@@ -116,7 +116,7 @@ impl Pattern {
 /// Returns the engine's equivalent of a PCRE class escape such as `\w`, if the engine would
 /// interpret the escape differently. The result is also valid inside a character class. Letters and
 /// digits are ASCII only, because a permission would otherwise allow more than it does in RabbitMQ.
-fn class_of(letter: u8) -> Option<&'static str> {
+fn translate_class_escape(letter: u8) -> Option<&'static str> {
     Some(match letter {
         b'h' => r"[\t\p{Zs}]",
         b'H' => r"[^\t\p{Zs}]",
@@ -132,7 +132,7 @@ fn class_of(letter: u8) -> Option<&'static str> {
 /// `\Q` and `\E` is escaped, and classes that the engine interprets differently are spelled out. A
 /// `\Q` without `\E` quotes the rest of the pattern.
 // pcre2pattern: backslash
-pub fn translated(text: &str) -> Cow<'_, str> {
+pub fn translate_pcre(text: &str) -> Cow<'_, str> {
     if !text.contains(['\\', '[']) {
         return text.into();
     }
@@ -143,7 +143,7 @@ pub fn translated(text: &str) -> Cow<'_, str> {
         let (taken, after) = rest.split_at(letter.len_utf8());
         rest = after;
         match letter {
-            '\\' => rest = escaped(after, &mut plain),
+            '\\' => rest = translate_escape(after, &mut plain),
             '[' if !is_in_class => {
                 is_in_class = true;
                 let negation = if after.starts_with('^') { "^" } else { "" };
@@ -182,13 +182,13 @@ fn named_class(behind_bracket: &str) -> Option<(&str, &str)> {
 
 /// Translates the escape sequence that follows a backslash and appends it to `plain`. Returns the
 /// remaining text.
-fn escaped<'a>(behind: &'a str, plain: &mut String) -> &'a str {
+fn translate_escape<'a>(behind: &'a str, plain: &mut String) -> &'a str {
     let Some(letter) = behind.chars().next() else {
         plain.push('\\');
         return behind;
     };
     let (taken, after) = behind.split_at(letter.len_utf8());
-    let class = u8::try_from(letter).ok().and_then(class_of);
+    let class = u8::try_from(letter).ok().and_then(translate_class_escape);
     match (letter, class) {
         (_, Some(class)) => plain.push_str(class),
         ('Q', _) => {

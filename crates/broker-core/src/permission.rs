@@ -54,7 +54,7 @@ pub enum Operation<'a> {
 
 /// One permission that an operation requires on one resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Need<'a> {
+pub struct RequiredPermission<'a> {
     /// The required permission.
     pub permission: Permission,
     /// Whether the resource is an exchange or a queue.
@@ -63,12 +63,12 @@ pub struct Need<'a> {
     pub name: &'a str,
 }
 
-fn need(permission: Permission, kind: ResourceKind, name: &str) -> Need<'_> {
+fn required(permission: Permission, kind: ResourceKind, name: &str) -> RequiredPermission<'_> {
     let name = match (kind, name) {
         (ResourceKind::Exchange, "") => DEFAULT_EXCHANGE,
         _ => name,
     };
-    Need {
+    RequiredPermission {
         permission,
         kind,
         name,
@@ -80,7 +80,7 @@ impl<'a> Operation<'a> {
     /// A passive declaration lists the configure permission, but `check_access` accepts any
     /// permission for it.
     // rabbitmq docs: access control, table of operations
-    pub fn needs(&self) -> SmallVec<[Need<'a>; 3]> {
+    pub fn required_permissions(&self) -> SmallVec<[RequiredPermission<'a>; 3]> {
         use Permission::{Configure, Read, Write};
         use ResourceKind::{Exchange, Queue};
         match *self {
@@ -91,10 +91,10 @@ impl<'a> Operation<'a> {
                 let alternate = arguments
                     .get(ALTERNATE_EXCHANGE)
                     .and_then(amqp::Value::as_str);
-                let mut needs = smallvec![need(Configure, Exchange, exchange)];
+                let mut needs = smallvec![required(Configure, Exchange, exchange)];
                 if let Some(alternate) = alternate {
-                    needs.push(need(Read, Exchange, exchange));
-                    needs.push(need(Write, Exchange, alternate));
+                    needs.push(required(Read, Exchange, exchange));
+                    needs.push(required(Write, Exchange, alternate));
                 }
                 needs
             }
@@ -102,29 +102,29 @@ impl<'a> Operation<'a> {
                 let dead_letters = arguments
                     .get(DEAD_LETTER_EXCHANGE)
                     .and_then(amqp::Value::as_str);
-                let mut needs = smallvec![need(Configure, Queue, queue)];
+                let mut needs = smallvec![required(Configure, Queue, queue)];
                 if let Some(exchange) = dead_letters {
-                    needs.push(need(Read, Queue, queue));
-                    needs.push(need(Write, Exchange, exchange));
+                    needs.push(required(Read, Queue, queue));
+                    needs.push(required(Write, Exchange, exchange));
                 }
                 needs
             }
             Operation::ExchangeDelete { exchange }
             | Operation::ExchangeDeclarePassive { exchange } => {
-                smallvec![need(Configure, Exchange, exchange)]
+                smallvec![required(Configure, Exchange, exchange)]
             }
             Operation::QueueDelete { queue } | Operation::QueueDeclarePassive { queue } => {
-                smallvec![need(Configure, Queue, queue)]
+                smallvec![required(Configure, Queue, queue)]
             }
             Operation::Bind {
                 source,
                 destination,
             } => smallvec![
-                need(Write, destination.kind(), destination.name()),
-                need(Read, Exchange, source),
+                required(Write, destination.kind(), destination.name()),
+                required(Read, Exchange, source),
             ],
-            Operation::QueueRead { queue } => smallvec![need(Read, Queue, queue)],
-            Operation::Publish { exchange } => smallvec![need(Write, Exchange, exchange)],
+            Operation::QueueRead { queue } => smallvec![required(Read, Queue, queue)],
+            Operation::Publish { exchange } => smallvec![required(Write, Exchange, exchange)],
         }
     }
 
@@ -147,7 +147,7 @@ impl Metadata {
         vhost: &VhostName,
         operation: &Operation<'_>,
     ) -> Result<()> {
-        let needs = operation.needs();
+        let needs = operation.required_permissions();
         // rabbitmq: permissions for the dead-letter or alternate exchange are checked only when the
         // queue or exchange is created.
         let needed = match self.exists_already(vhost, operation) {
@@ -155,10 +155,10 @@ impl Metadata {
             false => needs.len(),
         };
         for need in needs.into_iter().take(needed) {
-            if operation.is_passive() && self.has_any(user, vhost, need.name) {
+            if operation.is_passive() && self.has_any_permission(user, vhost, need.name) {
                 continue;
             }
-            if !self.has(user, vhost, need) {
+            if !self.has_permission(user, vhost, need) {
                 return Err(Refusal::AccessRefused {
                     permission: need.permission,
                     resource: Resource {
@@ -185,7 +185,12 @@ impl Metadata {
         }
     }
 
-    fn has(&self, user: &UserName, vhost: &VhostName, need: Need<'_>) -> bool {
+    fn has_permission(
+        &self,
+        user: &UserName,
+        vhost: &VhostName,
+        need: RequiredPermission<'_>,
+    ) -> bool {
         self.permission(user, vhost).is_some_and(|record| {
             let pattern = match need.permission {
                 Permission::Configure => &record.configure,
@@ -196,7 +201,7 @@ impl Metadata {
         })
     }
 
-    fn has_any(&self, user: &UserName, vhost: &VhostName, name: &str) -> bool {
+    fn has_any_permission(&self, user: &UserName, vhost: &VhostName, name: &str) -> bool {
         self.permission(user, vhost).is_some_and(|record| {
             [&record.configure, &record.write, &record.read]
                 .into_iter()

@@ -22,17 +22,17 @@ pub(crate) use keys::is_max_age;
 pub use keys::{PolicyKeyUnit, policy_key_names, policy_key_unit};
 pub(crate) use merge::retry_multiplier;
 pub use merge::{EffectiveDefinition, EffectiveSettings, SettingSource};
-pub(crate) use merge::{Say, effective_settings, merge_definitions};
+pub(crate) use merge::{SettingsInputs, effective_settings, merge_definitions};
 pub(crate) use reselection::{PolicyNames, Reselection};
 
 use crate::names::VhostName;
 use crate::pattern::Pattern;
-use crate::refusal::{PolicyFault, Refusal, Result};
+use crate::refusal::{PolicyError, Refusal, Result};
 use crate::settings::QueueKind;
-use crate::term::Term;
+use crate::term::PolicyValue;
 
 /// The keys and values of a policy, sorted by key.
-pub type Definition = BTreeMap<Box<str>, Term>;
+pub type Definition = BTreeMap<Box<str>, PolicyValue>;
 
 /// The maximum number of policies of one scope in one vhost.
 pub const POLICIES_PER_VHOST_MAX: usize = 10_000;
@@ -128,16 +128,16 @@ pub struct PolicyForm {
     pub name: Box<str>,
     /// A regular expression that may match anywhere in an object's name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub pattern: Option<Term>,
+    pub pattern: Option<PolicyValue>,
     /// The kinds of object that the policy applies to. The default is `all`.
     #[serde(default, rename = "apply-to", skip_serializing_if = "Option::is_none")]
-    pub apply_to: Option<Term>,
+    pub apply_to: Option<PolicyValue>,
     /// The keys and values, as a non-empty map.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub definition: Option<Term>,
+    pub definition: Option<PolicyValue>,
     /// The priority. The default is 0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub priority: Option<Term>,
+    pub priority: Option<PolicyValue>,
 }
 
 impl PolicyForm {
@@ -147,14 +147,14 @@ impl PolicyForm {
         pattern: &str,
         apply_to: ApplyTo,
         priority: i64,
-        definition: Term,
+        definition: PolicyValue,
     ) -> Self {
         Self {
             name: name.into(),
-            pattern: Some(Term::text(pattern)),
-            apply_to: Some(Term::text(apply_to.name())),
+            pattern: Some(PolicyValue::text(pattern)),
+            apply_to: Some(PolicyValue::text(apply_to.name())),
             definition: Some(definition),
-            priority: Some(Term::Integer(priority)),
+            priority: Some(PolicyValue::Integer(priority)),
         }
     }
 }
@@ -169,7 +169,7 @@ pub struct Policy {
     /// The kinds of object that the policy applies to.
     pub apply_to: ApplyTo,
     /// Of the matching policies, the one with the highest priority applies.
-    pub priority: Priority,
+    pub priority: PolicyPriority,
     /// The keys and values.
     pub definition: Definition,
     /// Where the policy was defined, which determines how it may be changed.
@@ -178,29 +178,29 @@ pub struct Policy {
 
 /// The priority of a policy. It is usually an integer, but may have a fraction.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Priority(f64);
+pub struct PolicyPriority(f64);
 
-impl Priority {
-    fn parse(term: &Term) -> Option<Self> {
+impl PolicyPriority {
+    fn parse(term: &PolicyValue) -> Option<Self> {
         match term {
-            Term::Integer(number) => Some(Self(*number as f64)),
+            PolicyValue::Integer(number) => Some(Self(*number as f64)),
             // Also matches -0.0, which is stored as 0 and must rank as 0 before a restart too.
-            Term::Float(0.0) => Some(Self(0.0)),
-            Term::Float(number) if number.is_finite() => Some(Self(*number)),
+            PolicyValue::Float(0.0) => Some(Self(0.0)),
+            PolicyValue::Float(number) if number.is_finite() => Some(Self(*number)),
             _ => None,
         }
     }
 
     /// Returns the priority as an integer if it is a whole number, otherwise as a float.
-    pub fn term(self) -> Term {
+    pub fn to_policy_value(self) -> PolicyValue {
         if self.0.fract() == 0.0 && self.0.abs() < 9e15 {
-            return Term::Integer(self.0 as i64);
+            return PolicyValue::Integer(self.0 as i64);
         }
-        Term::Float(self.0)
+        PolicyValue::Float(self.0)
     }
 }
 
-impl fmt::Display for Priority {
+impl fmt::Display for PolicyPriority {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.fmt(f)
     }
@@ -228,9 +228,9 @@ impl Policy {
         form: &PolicyForm,
         scope: PolicyScope,
         origin: PolicyOrigin,
-    ) -> Result<Self, PolicyFault> {
+    ) -> Result<Self, PolicyError> {
         let (Some(pattern), Some(definition)) = (&form.pattern, &form.definition) else {
-            return Err(PolicyFault::FieldsMissing(missing_fields(form)));
+            return Err(PolicyError::FieldsMissing(missing_fields(form)));
         };
         Ok(Self {
             name: form.name.as_ref().into(),
@@ -246,16 +246,16 @@ impl Policy {
     pub fn form(&self) -> PolicyForm {
         PolicyForm {
             name: self.name.as_ref().into(),
-            pattern: Some(Term::text(self.pattern.as_str())),
-            apply_to: Some(Term::text(self.apply_to.name())),
-            definition: Some(self.definition_term()),
-            priority: Some(self.priority.term()),
+            pattern: Some(PolicyValue::text(self.pattern.as_str())),
+            apply_to: Some(PolicyValue::text(self.apply_to.name())),
+            definition: Some(self.definition_value()),
+            priority: Some(self.priority.to_policy_value()),
         }
     }
 
     /// Returns the definition as one map value.
-    pub fn definition_term(&self) -> Term {
-        Term::Map(
+    pub fn definition_value(&self) -> PolicyValue {
+        PolicyValue::Map(
             self.definition
                 .iter()
                 .map(|(k, v)| (k.clone(), v.clone()))
@@ -286,8 +286,11 @@ pub(crate) const VHOST_DEFAULTS: &str = "vhost defaults";
 
 /// Parses vhost defaults: a definition with the keys of a policy, but without a pattern. It may be
 /// empty.
-pub(crate) fn parse_vhost_defaults(definition: &Term, vhost: &VhostName) -> Result<Definition> {
-    if matches!(definition, Term::Map(entries) if entries.is_empty()) {
+pub(crate) fn parse_vhost_defaults(
+    definition: &PolicyValue,
+    vhost: &VhostName,
+) -> Result<Definition> {
+    if matches!(definition, PolicyValue::Map(entries) if entries.is_empty()) {
         return Ok(Definition::new());
     }
     keys::parse_definition(definition, PolicyScope::User).map_err(|why| Refusal::InvalidPolicy {
@@ -303,7 +306,7 @@ pub struct PolicyList {
     /// Ordered by descending priority, then by name.
     ranked: Vec<Policy>,
     /// The priority of each policy by name, for a binary search in `ranked`.
-    priorities: FxHashMap<Arc<str>, Priority>,
+    priorities: FxHashMap<Arc<str>, PolicyPriority>,
 }
 
 impl PolicyList {
@@ -332,7 +335,7 @@ impl PolicyList {
     }
 
     /// Returns how many policies are tried before one with this priority and name.
-    fn count_before(&self, priority: Priority, name: &str) -> usize {
+    fn count_before(&self, priority: PolicyPriority, name: &str) -> usize {
         self.ranked.partition_point(|other| {
             let by_priority = priority.0.total_cmp(&other.priority.0);
             by_priority.then_with(|| (*other.name).cmp(name)).is_lt()
@@ -380,29 +383,31 @@ fn missing_fields(form: &PolicyForm) -> Vec<Box<str>> {
     .collect()
 }
 
-fn parse_pattern(pattern: &Term) -> Result<Pattern, PolicyFault> {
+fn parse_pattern(pattern: &PolicyValue) -> Result<Pattern, PolicyError> {
     let Some(text) = pattern.as_text() else {
-        return Err(PolicyFault::PatternNotString(pattern.clone()));
+        return Err(PolicyError::PatternNotString(pattern.clone()));
     };
-    Pattern::compile(text).map_err(|fault| PolicyFault::Pattern {
+    Pattern::compile(text).map_err(|fault| PolicyError::Pattern {
         problem: fault.problem,
         position: fault.position,
     })
 }
 
-fn parse_apply_to(apply_to: Option<&Term>) -> Result<ApplyTo, PolicyFault> {
+fn parse_apply_to(apply_to: Option<&PolicyValue>) -> Result<ApplyTo, PolicyError> {
     let Some(term) = apply_to else {
         return Ok(ApplyTo::All);
     };
     let word = term
         .as_text()
         .map_or_else(|| term.to_string(), str::to_owned);
-    ApplyTo::parse(&word).ok_or_else(|| PolicyFault::ApplyTo(word.into()))
+    ApplyTo::parse(&word).ok_or_else(|| PolicyError::ApplyTo(word.into()))
 }
 
-fn parse_priority(priority: Option<&Term>) -> Result<Priority, PolicyFault> {
+fn parse_priority(priority: Option<&PolicyValue>) -> Result<PolicyPriority, PolicyError> {
     match priority {
-        None => Ok(Priority(0.0)),
-        Some(term) => Priority::parse(term).ok_or_else(|| PolicyFault::Priority(term.clone())),
+        None => Ok(PolicyPriority(0.0)),
+        Some(term) => {
+            PolicyPriority::parse(term).ok_or_else(|| PolicyError::Priority(term.clone()))
+        }
     }
 }

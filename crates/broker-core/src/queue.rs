@@ -65,17 +65,19 @@ mod script;
 
 pub use consumer::{Consumer, ConsumerState, ConsumerView, Pause};
 pub use counts::QueueCounts;
-pub use delivery_history::PASTS_KEPT_MAX;
+pub use delivery_history::HISTORIES_KEPT_MAX;
 pub use dispatch::{DispatchBudget, DispatchEnd};
 pub use effect::{
-    CancelCause, Delivery, Effect, Effects, Gone, Got, QueueFault, RefusedBecause, TimedOut,
-    TimeoutAction,
+    CancelCause, Delivery, Effect, Effects, EnqueueRefusal, FetchedMessage, QueueError,
+    RemovalReason, TimedOut, TimeoutAction,
 };
-pub use entry::{ConsumerId, Entry, EntryId, EntryState, EntryView, HolderId, Row};
-pub use handle::Handle;
+pub use entry::{ChannelId, ConsumerId, EnqueueRun, Entry, EntryId, EntryState, EntryView};
+pub use handle::ContentHandle;
 pub use machine::QueueMachine;
 
-pub use crate::dead_letter::{ATTEMPTS_KEPT_MAX, Attempt, AttemptEnd, Past, REASON_BYTES_MAX};
+pub use crate::dead_letter::{
+    ATTEMPTS_KEPT_MAX, Attempt, AttemptOutcome, DeliveryHistory, REASON_BYTES_MAX,
+};
 pub use crate::settlement::{DiscardCause, ReturnCause, Settlement};
 
 /// The highest priority level of a quorum queue. Levels are 0 to 31, and higher priorities count as

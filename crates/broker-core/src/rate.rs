@@ -7,15 +7,20 @@ const SECOND_US: u64 = 1_000_000;
 
 /// Limits events to a rate per second, and allows a burst of one second's worth.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct RateGate {
+pub struct RateLimiter {
     /// The start of the next free slot, in microseconds.
     next_us: u64,
 }
 
-impl RateGate {
+impl RateLimiter {
     /// Reserves the next slot and returns the wait until it starts, in microseconds. Returns
     /// `None`, and reserves nothing, if the wait would exceed `wait_us_max`.
-    pub fn enter(&mut self, now_us: u64, per_second: NonZeroU64, wait_us_max: u64) -> Option<u64> {
+    pub fn reserve(
+        &mut self,
+        now_us: u64,
+        per_second: NonZeroU64,
+        wait_us_max: u64,
+    ) -> Option<u64> {
         // Idle time accumulates at most one second's worth of burst.
         let begin_us = self.next_us.max(now_us.saturating_sub(SECOND_US));
         let wait_us = begin_us.saturating_sub(now_us);
@@ -49,7 +54,7 @@ impl RateGate {
 
     /// Returns whether nothing is waiting and a full burst is available. An idle limiter is
     /// equivalent to a new one and can be dropped.
-    pub fn is_at_rest(&self, now_us: u64) -> bool {
+    pub fn is_idle(&self, now_us: u64) -> bool {
         self.next_us.saturating_add(SECOND_US) <= now_us
     }
 }
@@ -63,9 +68,9 @@ mod tests {
 
     #[test]
     fn a_seconds_worth_enters_at_once_and_the_rest_is_spread() {
-        let mut gate = RateGate::default();
+        let mut gate = RateLimiter::default();
         let waits: Vec<_> = (0..9)
-            .map(|_| gate.enter(NOW_US, FIVE, SECOND_US))
+            .map(|_| gate.reserve(NOW_US, FIVE, SECOND_US))
             .collect();
         let spread = [0, 0, 0, 0, 0, 0, 200_000, 400_000, 600_000];
         assert_eq!(waits, spread.map(Some));
@@ -73,20 +78,20 @@ mod tests {
 
     #[test]
     fn who_would_wait_for_too_long_takes_no_place() {
-        let mut gate = RateGate::default();
-        let entered = (0..100).filter_map(|_| gate.enter(NOW_US, FIVE, SECOND_US));
+        let mut gate = RateLimiter::default();
+        let entered = (0..100).filter_map(|_| gate.reserve(NOW_US, FIVE, SECOND_US));
         assert_eq!(
             entered.count(),
             11,
             "a second's worth, and another that waits, and one now"
         );
-        assert_eq!(gate.enter(NOW_US, FIVE, SECOND_US), None);
-        assert!(gate.enter(NOW_US + SECOND_US, FIVE, SECOND_US).is_some());
+        assert_eq!(gate.reserve(NOW_US, FIVE, SECOND_US), None);
+        assert!(gate.reserve(NOW_US + SECOND_US, FIVE, SECOND_US).is_some());
     }
 
     #[test]
     fn a_seconds_worth_is_free_and_what_goes_beyond_is_paid_with_time() {
-        let mut gate = RateGate::default();
+        let mut gate = RateLimiter::default();
         assert_eq!(gate.charge(NOW_US, FIVE, 5, 60 * SECOND_US), 0);
         assert_eq!(gate.charge(NOW_US, FIVE, 1, 60 * SECOND_US), 200_000);
         assert_eq!(gate.charge(NOW_US, FIVE, 10, 60 * SECOND_US), 2_200_000);
@@ -98,10 +103,10 @@ mod tests {
 
     #[test]
     fn a_gate_comes_to_rest() {
-        let mut gate = RateGate::default();
-        assert!(gate.is_at_rest(NOW_US));
-        gate.enter(NOW_US, FIVE, SECOND_US);
-        assert!(!gate.is_at_rest(NOW_US));
-        assert!(gate.is_at_rest(NOW_US + SECOND_US));
+        let mut gate = RateLimiter::default();
+        assert!(gate.is_idle(NOW_US));
+        gate.reserve(NOW_US, FIVE, SECOND_US);
+        assert!(!gate.is_idle(NOW_US));
+        assert!(gate.is_idle(NOW_US + SECOND_US));
     }
 }

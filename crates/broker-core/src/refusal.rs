@@ -10,11 +10,11 @@ mod details;
 
 use serde::{Deserialize, Serialize};
 
-pub use code::{Fault, RefusalCode, Scope};
+pub use code::{CloseScope, RefusalCategory, RefusalCode};
 pub use details::{
-    ArgumentFault, BindingFault, DeclareDifference, DeleteCondition, ExchangeArgumentFault,
-    ExpirationFault, LimitFault, Permission, PolicyFault, Resource, ResourceKind, TOPIC_HASHES_MAX,
-    Tenant, TenantThing,
+    ArgumentError, BindingError, DeclareDifference, DeleteCondition, ExchangeArgumentError,
+    ExpirationError, LimitError, Permission, PolicyError, Resource, ResourceKind, TOPIC_HASHES_MAX,
+    Tenant, TenantLimitKind,
 };
 
 use crate::ids::NodeId;
@@ -45,7 +45,7 @@ pub enum Refusal {
     #[error("invalid expiration '{text}': {why}")]
     InvalidExpiration {
         text: Box<str>,
-        why: ExpirationFault,
+        why: ExpirationError,
     },
     /// `tx.commit` or `tx.rollback` without `tx.select`.
     #[error("channel is not transactional")]
@@ -185,7 +185,7 @@ pub enum Refusal {
     ExchangeArgument {
         exchange: ExchangeName,
         vhost: VhostName,
-        why: ExchangeArgumentFault,
+        why: ExchangeArgumentError,
     },
     /// `exchange.delete` with if-unused, on an exchange that is the source of bindings.
     #[error("exchange '{exchange}' in vhost '{vhost}' in use")]
@@ -204,7 +204,7 @@ pub enum Refusal {
     InvalidBinding {
         source_exchange: ExchangeName,
         vhost: VhostName,
-        why: BindingFault,
+        why: BindingError,
     },
     /// An argument of `queue.declare` or `basic.consume` has an invalid value.
     #[error("invalid arg '{key}' for queue '{queue}' in vhost '{vhost}': {why}")]
@@ -212,7 +212,7 @@ pub enum Refusal {
         key: Box<str>,
         queue: QueueName,
         vhost: VhostName,
-        why: ArgumentFault,
+        why: ArgumentError,
     },
     /// An argument that must be a string has another type.
     #[error("invalid type '{type_name}' for arg '{key}' in {resource}")]
@@ -226,13 +226,13 @@ pub enum Refusal {
     InvalidExchangeType { exchange_type: Box<str> },
     /// A vhost or user limit has an unknown name or an invalid value.
     #[error("Validation failed\n\n{why}\n")]
-    InvalidLimit { why: LimitFault },
+    InvalidLimit { why: LimitError },
     /// The policy is invalid.
     #[error("{why}")]
     InvalidPolicy {
         policy: Box<str>,
         vhost: VhostName,
-        why: PolicyFault,
+        why: PolicyError,
     },
     /// A permission pattern is not a valid regular expression.
     #[error("invalid regular expression '{pattern}': {problem}")]
@@ -417,7 +417,7 @@ pub enum Refusal {
     /// A limit of a user or a vhost is reached.
     #[error("{what} limit of {holder} ({limit}) is reached")]
     TenantLimit {
-        what: TenantThing,
+        what: TenantLimitKind,
         holder: Tenant,
         limit: u64,
     },

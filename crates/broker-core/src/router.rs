@@ -12,12 +12,12 @@ mod request;
 use rustc_hash::FxHashSet;
 use smallvec::SmallVec;
 
-pub use explain::{RouteStep, Via};
+pub use explain::{RouteStep, RouteVia};
 pub use request::{RouteRequest, bcc_keys, carbon_copy_keys, has_carbon_copies};
 
 pub use crate::message_view::{LazyMessage, MessageView, NoMessage};
 
-use crate::exchange::table::{ExchangeSlot, Probe, Target, Targets};
+use crate::exchange::table::{BindingTarget, BindingTargets, ExchangeSlot, RouteInput};
 use crate::ids::QueueId;
 use crate::metadata::{Exchange, Vhost};
 use crate::names::{ExchangeName, NAME_BYTES_MAX, QueueName};
@@ -42,7 +42,7 @@ const QUEUES_SCANNED_MAX: usize = 16;
 
 /// The destinations of a message. It can be reused, because `route` clears it first.
 #[derive(Clone, Debug, Default)]
-pub struct Routed {
+pub struct RouteResult {
     /// The destination queues, without duplicates.
     pub queues: SmallVec<[QueueId; 4]>,
     /// The direct reply-to addresses, without duplicates. The router does not check that they have
@@ -62,7 +62,7 @@ pub struct Routed {
     visited: SmallVec<[ExchangeSlot; 4]>,
 }
 
-impl Routed {
+impl RouteResult {
     fn clear(&mut self) {
         self.queues.clear();
         if !self.replies.is_empty() {
@@ -113,7 +113,7 @@ impl Vhost {
     /// # Errors
     /// `ExchangeNotFound`, or `InternalExchange` if a client publishes to an internal exchange.
     // rabbitmq docs: exchanges; amqp 3.1.3
-    pub fn route(&self, request: &RouteRequest<'_>, out: &mut Routed) -> Result<()> {
+    pub fn route(&self, request: &RouteRequest<'_>, out: &mut RouteResult) -> Result<()> {
         out.clear();
         self.walk(request, out)
     }
@@ -127,7 +127,7 @@ impl Vhost {
         &self,
         source: &str,
         request: &RouteRequest<'_>,
-        out: &mut Routed,
+        out: &mut RouteResult,
     ) -> Result<()> {
         out.clear();
         out.visited.extend(self.exchange_slot(source));
@@ -137,10 +137,10 @@ impl Vhost {
     /// Follows the bindings from the request's exchange, skipping the exchanges that `out` has
     /// visited.
     #[inline(always)]
-    fn walk(&self, request: &RouteRequest<'_>, out: &mut Routed) -> Result<()> {
+    fn walk(&self, request: &RouteRequest<'_>, out: &mut RouteResult) -> Result<()> {
         let first = self
             .exchange_slot(request.exchange)
-            .ok_or_else(|| self.no_exchange(request))?;
+            .ok_or_else(|| self.exchange_not_found(request))?;
         let exchange = self.exchange_at(first);
         if exchange.record().internal && request.from_publisher {
             return Err(Refusal::InternalExchange {
@@ -150,22 +150,22 @@ impl Vhost {
         }
         let mut next = out.visited.len();
         out.visit(first);
-        let mut targets = Targets::new();
+        let mut targets = BindingTargets::new();
         while let Some(slot) = out.visited.get(next).copied() {
             next += 1;
             targets.clear();
             self.route_at(self.exchange_at(slot), request, &mut targets, out);
             for target in &targets {
                 match target {
-                    Target::Queue(queue) => out.add_queue(*queue),
-                    Target::Exchange(exchange) => out.visit(*exchange),
+                    BindingTarget::Queue(queue) => out.add_queue(*queue),
+                    BindingTarget::Exchange(exchange) => out.visit(*exchange),
                 }
             }
         }
         Ok(())
     }
 
-    fn no_exchange(&self, request: &RouteRequest<'_>) -> Refusal {
+    fn exchange_not_found(&self, request: &RouteRequest<'_>) -> Refusal {
         Refusal::ExchangeNotFound {
             exchange: ExchangeName::new(request.exchange),
             vhost: self.name().clone(),
@@ -179,10 +179,10 @@ impl Vhost {
         &self,
         exchange: &Exchange,
         request: &RouteRequest<'_>,
-        targets: &mut Targets,
-        out: &mut Routed,
+        targets: &mut BindingTargets,
+        out: &mut RouteResult,
     ) {
-        if exchange.delays() {
+        if exchange.is_delayed() {
             out.cacheable = false;
             if let Some(delay_ms) = delay_ms(request) {
                 out.delays.push((exchange.record().name.clone(), delay_ms));
@@ -208,13 +208,13 @@ impl Vhost {
         &self,
         exchange: &Exchange,
         request: &RouteRequest<'_>,
-        targets: &mut Targets,
-        out: &mut Routed,
+        targets: &mut BindingTargets,
+        out: &mut RouteResult,
     ) {
         if exchange.is_default() {
             for key in request.keys() {
                 match self.queue_of_key(key) {
-                    Some(queue) => targets.push(Target::Queue(queue)),
+                    Some(queue) => targets.push(BindingTarget::Queue(queue)),
                     None => out.add_reply(key),
                 }
             }
@@ -228,7 +228,7 @@ impl Vhost {
         out.cacheable &= table.depends_on_key_only();
         let keys = if table.ignores_keys() { 1 } else { usize::MAX };
         for key in request.keys().take(keys) {
-            let probe = Probe {
+            let probe = RouteInput {
                 key,
                 message: request.message,
                 seed: request.seed,

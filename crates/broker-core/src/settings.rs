@@ -430,7 +430,7 @@ impl QueueSettings {
 /// Where an effective value comes from.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Origin {
+pub enum SettingOrigin {
     /// The queue's own arguments.
     Argument,
     /// The broker's configuration, or a built-in default.

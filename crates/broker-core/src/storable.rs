@@ -10,7 +10,7 @@ use amqp::{SHORT_STRING_BYTES_MAX, TABLE_DEPTH_MAX, Table};
 use crate::metadata::MetadataChange;
 use crate::policy::PolicyForm;
 use crate::refusal::{Refusal, Result};
-use crate::term::Term;
+use crate::term::PolicyValue;
 
 /// Checks every field table and `PolicyValue` in a change.
 ///
@@ -41,22 +41,22 @@ pub fn check_change(change: &MetadataChange) -> Result<()> {
             format_args!("the argument table of a binding of exchange '{source}'"),
         ),
         C::SetParameter { name, value, .. } | C::SetGlobalParameter { name, value } => {
-            check_term(value, format_args!("parameter '{name}'"))
+            check_policy_value(value, format_args!("parameter '{name}'"))
         }
         C::SetVhostLimit { name, value, .. } | C::SetUserLimit { name, value, .. } => {
-            check_term(value, format_args!("limit '{name}'"))
+            check_policy_value(value, format_args!("limit '{name}'"))
         }
         C::SetVhostLimits { limits, .. } | C::SetUserLimits { limits, .. } => {
-            check_term(limits, "the map of limits")
+            check_policy_value(limits, "the map of limits")
         }
-        C::SetVhostDefaults { definition, .. } => check_term(definition, VHOST_DEFAULTS),
+        C::SetVhostDefaults { definition, .. } => check_policy_value(definition, VHOST_DEFAULTS),
         C::SetPolicy { policy, .. } => check_policy(policy),
         C::ReplaceFilePolicies { policies, defaults } => {
             for file in policies {
                 check_policy(&file.policy)?;
             }
             for file in defaults {
-                check_term(&file.definition, VHOST_DEFAULTS)?;
+                check_policy_value(&file.definition, VHOST_DEFAULTS)?;
             }
             Ok(())
         }
@@ -88,7 +88,7 @@ pub fn too_deep(what: impl Display) -> Refusal {
 ///
 /// # Errors
 /// `NestedTooDeep`, and `NameTooLong` for a key that a field table cannot hold.
-pub fn table_of(term: &Term, what: impl Display) -> Result<Table> {
+pub fn table_of(term: &PolicyValue, what: impl Display) -> Result<Table> {
     check_depth(term.depth(), &what)?;
     if contains(term, has_long_key) {
         return Err(Refusal::NameTooLong {
@@ -106,14 +106,14 @@ fn check_policy(policy: &PolicyForm) -> Result<()> {
         &policy.priority,
     ];
     for field in fields.into_iter().flatten() {
-        check_term(field, format_args!("policy '{}'", policy.name))?;
+        check_policy_value(field, format_args!("policy '{}'", policy.name))?;
     }
     Ok(())
 }
 
 /// Checks the depth of a value and that its numbers are finite. Values are stored as JSON, which
 /// would turn NaN and the infinities into `null`.
-fn check_term(term: &Term, what: impl Display) -> Result<()> {
+fn check_policy_value(term: &PolicyValue, what: impl Display) -> Result<()> {
     check_depth(term.depth(), &what)?;
     if contains(term, is_not_finite) {
         return Err(Refusal::NumberNotFinite {
@@ -123,12 +123,12 @@ fn check_term(term: &Term, what: impl Display) -> Result<()> {
     Ok(())
 }
 
-fn is_not_finite(term: &Term) -> bool {
-    matches!(term, Term::Float(number) if !number.is_finite())
+fn is_not_finite(term: &PolicyValue) -> bool {
+    matches!(term, PolicyValue::Float(number) if !number.is_finite())
 }
 
-fn has_long_key(term: &Term) -> bool {
-    let Term::Map(entries) = term else {
+fn has_long_key(term: &PolicyValue) -> bool {
+    let PolicyValue::Map(entries) = term else {
         return false;
     };
     entries
@@ -137,11 +137,11 @@ fn has_long_key(term: &Term) -> bool {
 }
 
 /// Returns whether `test` holds for the value itself or for any value inside it.
-fn contains(term: &Term, test: fn(&Term) -> bool) -> bool {
+fn contains(term: &PolicyValue, test: fn(&PolicyValue) -> bool) -> bool {
     test(term)
         || match term {
-            Term::List(elements) => elements.iter().any(|element| contains(element, test)),
-            Term::Map(entries) => entries.iter().any(|(_, value)| contains(value, test)),
+            PolicyValue::List(elements) => elements.iter().any(|element| contains(element, test)),
+            PolicyValue::Map(entries) => entries.iter().any(|(_, value)| contains(value, test)),
             _ => false,
         }
 }

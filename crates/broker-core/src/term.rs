@@ -12,7 +12,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 /// A JSON-like value. Unlike an AMQP value, its numbers have no declared width.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Term {
+pub enum PolicyValue {
     /// No value.
     Null,
     /// A boolean.
@@ -24,12 +24,12 @@ pub enum Term {
     /// A string.
     Text(Box<str>),
     /// A list.
-    List(Vec<Term>),
+    List(Vec<PolicyValue>),
     /// A map that preserves the order of its keys.
-    Map(Vec<(Box<str>, Term)>),
+    Map(Vec<(Box<str>, PolicyValue)>),
 }
 
-impl Term {
+impl PolicyValue {
     /// Creates a string value.
     pub fn text(text: impl AsRef<str>) -> Self {
         Self::Text(text.as_ref().into())
@@ -60,7 +60,7 @@ impl Term {
     }
 
     /// Returns the value of a key, if this is a map that has it.
-    pub fn get(&self, key: &str) -> Option<&Term> {
+    pub fn get(&self, key: &str) -> Option<&PolicyValue> {
         match self {
             Self::Map(entries) => entries
                 .iter()
@@ -73,7 +73,7 @@ impl Term {
     /// Returns the number of nested levels of maps and lists, or 0 for any other value.
     pub fn depth(&self) -> usize {
         let below = match self {
-            Self::List(elements) => elements.iter().map(Term::depth).max(),
+            Self::List(elements) => elements.iter().map(PolicyValue::depth).max(),
             Self::Map(entries) => entries.iter().map(|(_, value)| value.depth()).max(),
             _ => return 0,
         };
@@ -81,10 +81,10 @@ impl Term {
     }
 
     /// Formats entries as `[{<<"key">>,value},…]`, which is how error texts list settings.
-    pub(crate) fn pairs(entries: &[(Box<str>, Term)]) -> String {
+    pub(crate) fn render_pairs(entries: &[(Box<str>, PolicyValue)]) -> String {
         let shown: Vec<String> = entries
             .iter()
-            .map(|(key, value)| format!("{{{},{value}}}", Binary(key)))
+            .map(|(key, value)| format!("{{{},{value}}}", ErlangBinary(key)))
             .collect();
         format!("[{}]", shown.join(","))
     }
@@ -114,7 +114,9 @@ impl Term {
             Self::Integer(number) => Value::I64(*number),
             Self::Float(number) => Value::F64(*number),
             Self::Text(text) => Value::from(&**text),
-            Self::List(elements) => Value::Array(elements.iter().map(Term::to_value).collect()),
+            Self::List(elements) => {
+                Value::Array(elements.iter().map(PolicyValue::to_value).collect())
+            }
             Self::Map(_) => Value::Table(self.to_table()),
         }
     }
@@ -122,7 +124,7 @@ impl Term {
 
 /// The conversion is lossy, like any JSON form of arguments: widths are dropped and invalid UTF-8
 /// is replaced.
-impl From<&Value> for Term {
+impl From<&Value> for PolicyValue {
     fn from(value: &Value) -> Self {
         match value {
             Value::Bool(truth) => Self::Bool(*truth),
@@ -134,7 +136,7 @@ impl From<&Value> for Term {
             Value::Timestamp(seconds) => {
                 i64::try_from(*seconds).map_or(Self::Float(*seconds as f64), Self::Integer)
             }
-            Value::Array(elements) => Self::List(elements.iter().map(Term::from).collect()),
+            Value::Array(elements) => Self::List(elements.iter().map(PolicyValue::from).collect()),
             Value::Table(table) => Self::from(table),
             Value::Void => Self::Null,
             other => match (other.as_i64(), other.as_bytes()) {
@@ -146,7 +148,7 @@ impl From<&Value> for Term {
     }
 }
 
-impl From<&Table> for Term {
+impl From<&Table> for PolicyValue {
     fn from(table: &Table) -> Self {
         Self::Map(
             table
@@ -155,39 +157,39 @@ impl From<&Table> for Term {
                     // Replacement characters can make a key too long to be imported again.
                     let mut key = String::from_utf8_lossy(key.as_bytes()).into_owned();
                     key.truncate(key.floor_char_boundary(amqp::SHORT_STRING_BYTES_MAX));
-                    (key.into_boxed_str(), Term::from(value))
+                    (key.into_boxed_str(), PolicyValue::from(value))
                 })
                 .collect(),
         )
     }
 }
 
-impl From<i64> for Term {
+impl From<i64> for PolicyValue {
     fn from(number: i64) -> Self {
         Self::Integer(number)
     }
 }
 
-impl From<&str> for Term {
+impl From<&str> for PolicyValue {
     fn from(text: &str) -> Self {
         Self::text(text)
     }
 }
 
-impl From<bool> for Term {
+impl From<bool> for PolicyValue {
     fn from(truth: bool) -> Self {
         Self::Bool(truth)
     }
 }
 
-impl fmt::Display for Term {
+impl fmt::Display for PolicyValue {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Null => f.write_str("null"),
             Self::Bool(truth) => truth.fmt(f),
             Self::Integer(number) => number.fmt(f),
             Self::Float(number) => write!(f, "{number:?}"),
-            Self::Text(text) => Binary(text).fmt(f),
+            Self::Text(text) => ErlangBinary(text).fmt(f),
             Self::List(elements) => {
                 f.write_str("[")?;
                 for (at, element) in elements.iter().enumerate() {
@@ -202,7 +204,7 @@ impl fmt::Display for Term {
                         f,
                         "{}{} => {value}",
                         if at == 0 { "" } else { "," },
-                        Binary(key)
+                        ErlangBinary(key)
                     )?;
                 }
                 f.write_str("}")
@@ -212,9 +214,9 @@ impl fmt::Display for Term {
 }
 
 /// Displays text as an Erlang binary, `<<"abc">>`, with the suffix `/utf8` if it is not ASCII.
-pub(crate) struct Binary<'a>(pub(crate) &'a str);
+pub(crate) struct ErlangBinary<'a>(pub(crate) &'a str);
 
-impl fmt::Display for Binary<'_> {
+impl fmt::Display for ErlangBinary<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.0.is_empty() {
             return f.write_str("<<>>");
@@ -225,7 +227,7 @@ impl fmt::Display for Binary<'_> {
     }
 }
 
-impl Serialize for Term {
+impl Serialize for PolicyValue {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         match self {
             Self::Null => serializer.serialize_unit(),
@@ -245,67 +247,67 @@ impl Serialize for Term {
     }
 }
 
-impl<'de> Deserialize<'de> for Term {
+impl<'de> Deserialize<'de> for PolicyValue {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_any(TermVisitor)
+        deserializer.deserialize_any(PolicyValueVisitor)
     }
 }
 
-struct TermVisitor;
+struct PolicyValueVisitor;
 
-impl<'de> Visitor<'de> for TermVisitor {
-    type Value = Term;
+impl<'de> Visitor<'de> for PolicyValueVisitor {
+    type Value = PolicyValue;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("a JSON value")
     }
 
-    fn visit_unit<E>(self) -> Result<Term, E> {
-        Ok(Term::Null)
+    fn visit_unit<E>(self) -> Result<PolicyValue, E> {
+        Ok(PolicyValue::Null)
     }
 
-    fn visit_none<E>(self) -> Result<Term, E> {
-        Ok(Term::Null)
+    fn visit_none<E>(self) -> Result<PolicyValue, E> {
+        Ok(PolicyValue::Null)
     }
 
-    fn visit_some<D: Deserializer<'de>>(self, deserializer: D) -> Result<Term, D::Error> {
-        deserializer.deserialize_any(TermVisitor)
+    fn visit_some<D: Deserializer<'de>>(self, deserializer: D) -> Result<PolicyValue, D::Error> {
+        deserializer.deserialize_any(PolicyValueVisitor)
     }
 
-    fn visit_bool<E>(self, truth: bool) -> Result<Term, E> {
-        Ok(Term::Bool(truth))
+    fn visit_bool<E>(self, truth: bool) -> Result<PolicyValue, E> {
+        Ok(PolicyValue::Bool(truth))
     }
 
-    fn visit_i64<E>(self, number: i64) -> Result<Term, E> {
-        Ok(Term::Integer(number))
+    fn visit_i64<E>(self, number: i64) -> Result<PolicyValue, E> {
+        Ok(PolicyValue::Integer(number))
     }
 
-    fn visit_u64<E>(self, number: u64) -> Result<Term, E> {
-        Ok(i64::try_from(number).map_or(Term::Float(number as f64), Term::Integer))
+    fn visit_u64<E>(self, number: u64) -> Result<PolicyValue, E> {
+        Ok(i64::try_from(number).map_or(PolicyValue::Float(number as f64), PolicyValue::Integer))
     }
 
-    fn visit_f64<E>(self, number: f64) -> Result<Term, E> {
-        Ok(Term::Float(number))
+    fn visit_f64<E>(self, number: f64) -> Result<PolicyValue, E> {
+        Ok(PolicyValue::Float(number))
     }
 
-    fn visit_str<E>(self, text: &str) -> Result<Term, E> {
-        Ok(Term::text(text))
+    fn visit_str<E>(self, text: &str) -> Result<PolicyValue, E> {
+        Ok(PolicyValue::text(text))
     }
 
-    fn visit_seq<A: SeqAccess<'de>>(self, mut elements: A) -> Result<Term, A::Error> {
+    fn visit_seq<A: SeqAccess<'de>>(self, mut elements: A) -> Result<PolicyValue, A::Error> {
         let mut list = Vec::new();
         while let Some(element) = elements.next_element()? {
             list.push(element);
         }
-        Ok(Term::List(list))
+        Ok(PolicyValue::List(list))
     }
 
-    fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<Term, A::Error> {
+    fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<PolicyValue, A::Error> {
         let mut map = Vec::new();
-        while let Some((key, value)) = entries.next_entry::<String, Term>()? {
+        while let Some((key, value)) = entries.next_entry::<String, PolicyValue>()? {
             map.push((key.into_boxed_str(), value));
         }
-        Ok(Term::Map(map))
+        Ok(PolicyValue::Map(map))
     }
 }
 
@@ -315,7 +317,7 @@ mod tests {
 
     use super::*;
 
-    fn read(json: &str) -> Term {
+    fn read(json: &str) -> PolicyValue {
         serde_json::from_str(json).unwrap()
     }
 
@@ -329,7 +331,7 @@ mod tests {
             "#{<<\"a\">> => 1,<<\"b\">> => #{}}"
         );
         assert_eq!(
-            Term::pairs(&[("bogus".into(), Term::Integer(11))]),
+            PolicyValue::render_pairs(&[("bogus".into(), PolicyValue::Integer(11))]),
             "[{<<\"bogus\">>,11}]"
         );
     }
@@ -340,7 +342,7 @@ mod tests {
         assert_eq!(serde_json::to_string(&read(json)).unwrap(), json);
         assert_eq!(
             read("18446744073709551615"),
-            Term::Float(18_446_744_073_709_551_615.0)
+            PolicyValue::Float(18_446_744_073_709_551_615.0)
         );
     }
 
@@ -351,15 +353,18 @@ mod tests {
         assert_eq!(table.get("i"), Some(&Value::I64(5)));
         assert_eq!(table.get("f"), Some(&Value::F64(1.5)));
         assert_eq!(table.get("a"), Some(&Value::Array(vec![Value::I64(1)])));
-        assert_eq!(Term::from(&table), term);
-        assert_eq!(Term::from(&Value::U8(5)), Term::Integer(5));
+        assert_eq!(PolicyValue::from(&table), term);
+        assert_eq!(PolicyValue::from(&Value::U8(5)), PolicyValue::Integer(5));
         assert_eq!(
-            Term::from(&Value::Decimal {
+            PolicyValue::from(&Value::Decimal {
                 scale: 2,
                 value: 150
             }),
-            Term::Float(1.5)
+            PolicyValue::Float(1.5)
         );
-        assert_eq!(Term::from(&Value::Timestamp(5)), Term::Integer(5));
+        assert_eq!(
+            PolicyValue::from(&Value::Timestamp(5)),
+            PolicyValue::Integer(5)
+        );
     }
 }

@@ -10,15 +10,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use broker_core::flow::ClientFlow;
-use broker_core::metadata::{ConnectionId, Metadata, MetadataChange, Outcome, QueueGone};
+use broker_core::metadata::{
+    ConnectionId, Metadata, MetadataChange, MetadataOutcome, QueueDeleteReason,
+};
 use broker_core::{Refusal, UserName, VhostName};
 use cluster::{CommitShards, NodeId, ReplicaGroup, RunTurn, SoloGroup, Staging};
 
 use crate::base::clock;
 use crate::base::error::OpenError;
-use crate::client::connection_state::{SessionOptions, SessionShared};
+use crate::client::connection_state::{ConnectionState, SessionOptions};
 use crate::client::outbox;
-use crate::engine::apply::QueueGroup;
+use crate::engine::apply::QueueGroupMachine;
 use crate::engine::metadata_machine::MetadataMachine;
 use crate::engine::{deadlines, flow_monitor};
 use crate::format::ids::{METADATA_STREAM, stream_of};
@@ -26,17 +28,17 @@ use crate::lifecycle::flush::StoreOwner;
 use crate::lifecycle::preload::Preloader;
 use crate::lifecycle::startup::Startup;
 use crate::lifecycle::{data_loss, recovery};
-use crate::log::completion::Origin;
-use crate::metadata::Waiting;
+use crate::log::completion::Completion;
+use crate::metadata::ProposalWaiter;
 use crate::options::BrokerOptions;
 use crate::session::Session;
 use crate::session::node::{Node, WeakNode};
 use crate::stats::counters::MessageCounts;
 
 /// The length of a tick. Each tick writes the message removals that no publish batch has carried.
-const SETTLE_TICK: Duration = Duration::from_millis(10);
+const TICK: Duration = Duration::from_millis(10);
 /// The number of ticks between two checks of the free disk space.
-const LOOK_TICKS: u32 = 10;
+const DISK_CHECK_TICKS: u32 = 10;
 
 /// The number of ticks in a second.
 const SECOND_TICKS: u32 = 100;
@@ -47,13 +49,13 @@ const LINKS_TICKS: u32 = 5;
 /// After this many ticks (one second) with nothing to write, the task wakes only every
 /// [`LINKS_TICKS`] ticks. The next message removal then reaches the log that much later, but no
 /// client waits for it.
-const STILL_TICKS: u32 = 100;
+const IDLE_TICKS: u32 = 100;
 
 /// How long a starting node waits before it tries again to reach a majority of its cluster.
-const MAJORITY_LOOK: Duration = Duration::from_millis(500);
+const MAJORITY_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The node id used in single-member groups.
-const NODE: NodeId = NodeId(1);
+const SOLO_NODE: NodeId = NodeId(1);
 
 /// A running node. Cheap to clone.
 #[derive(Clone)]
@@ -82,7 +84,7 @@ impl Broker {
         startup: &Startup,
     ) -> Result<Self, OpenError> {
         let broker = Self::open_without_timers(options).await?;
-        startup.recovered(&broker.node);
+        startup.mark_recovered(&broker.node);
         // Transient state is deleted by a logged change, so that a replay applies later changes to
         // the same state.
         tokio::select! {
@@ -95,8 +97,8 @@ impl Broker {
             // This must happen before the first confirm, so that the log of another cluster can
             // never replace this one afterwards.
             replication.agree_on_cluster_id().await;
-            replication.await_groups().await;
-            replication.has_started();
+            replication.wait_for_group_init().await;
+            replication.mark_started();
         }
         broker.preloader.start(node).map_err(OpenError::Thread)?;
         tokio::spawn(deadlines::run(
@@ -118,7 +120,7 @@ impl Broker {
     /// Deletes the transient state of the previous run. In a cluster this waits for a majority,
     /// because until then the node's metadata may be out of date.
     async fn drop_transient(&self) {
-        let node = self.node.replication.as_ref().map(|own| own.core_node());
+        let node = self.node.replication.as_ref().map(|own| own.node_id());
         let is_clean = || {
             self.node
                 .metadata
@@ -140,7 +142,7 @@ impl Broker {
                 return;
             }
             tracing::warn!(%refusal, "waiting for a majority of the cluster before accepting clients");
-            tokio::time::sleep(MAJORITY_LOOK).await;
+            tokio::time::sleep(MAJORITY_RETRY_INTERVAL).await;
         }
     }
 
@@ -173,32 +175,35 @@ impl Broker {
         if let Some(replication) = &node.replication {
             replication.open(&journal, &commits)?;
         }
-        let metadata: Arc<dyn ReplicaGroup<Waiting>> =
-            match node.replication.as_ref().and_then(|own| own.metadata()) {
-                Some(replicated) => replicated.clone(),
-                None => SoloGroup::open(
-                    NODE,
-                    METADATA_STREAM,
-                    Arc::new(MetadataMachine::new(&node)),
-                    journal.clone(),
-                    &commits,
-                ),
-            };
+        let metadata: Arc<dyn ReplicaGroup<ProposalWaiter>> = match node
+            .replication
+            .as_ref()
+            .and_then(|own| own.metadata_group())
+        {
+            Some(replicated) => replicated.clone(),
+            None => SoloGroup::open(
+                SOLO_NODE,
+                METADATA_STREAM,
+                Arc::new(MetadataMachine::new(&node)),
+                journal.clone(),
+                &commits,
+            ),
+        };
         node.metadata
             .open(Staging::new(metadata, move |batch, why| {
                 refused(batch.contexts.len(), why);
             }));
         let stagings = (0..=node.group_count).map(|number| {
             let replicated = node.replication.as_ref().and_then(|own| own.group(number));
-            let group: Arc<dyn ReplicaGroup<Origin>> = match replicated {
+            let group: Arc<dyn ReplicaGroup<Completion>> = match replicated {
                 Some(replicated) => replicated.clone(),
                 None => {
                     let stream = stream_of(number);
-                    let machine = Arc::new(QueueGroup::new(&node, stream));
-                    SoloGroup::open(NODE, stream, machine, journal.clone(), &commits)
+                    let machine = Arc::new(QueueGroupMachine::new(&node, stream));
+                    SoloGroup::open(SOLO_NODE, stream, machine, journal.clone(), &commits)
                 }
             };
-            node.staging_of(number, group)
+            node.new_staging(number, group)
         });
         node.groups
             .open(stagings.collect(), |group| node.replicates(group));
@@ -220,7 +225,7 @@ impl Broker {
     ///
     /// # Errors
     /// The rules refuse the change, or the node has failed.
-    pub async fn apply(&self, change: &MetadataChange) -> Result<Outcome, Refusal> {
+    pub async fn apply(&self, change: &MetadataChange) -> Result<MetadataOutcome, Refusal> {
         self.node.apply(change).await
     }
 
@@ -233,7 +238,7 @@ impl Broker {
         &self,
         change: &MetadataChange,
         author: Option<&UserName>,
-    ) -> Result<Outcome, Refusal> {
+    ) -> Result<MetadataOutcome, Refusal> {
         self.node.apply_as(change, author).await
     }
 
@@ -248,7 +253,7 @@ impl Broker {
     /// The vhost does not exist or the user has no access to it, a connection limit is reached, or
     /// memory is exhausted.
     pub fn open_session(&self, options: SessionOptions) -> Result<Session, Refusal> {
-        if let Some(limit_bytes) = self.node.flow.memory.exhausted() {
+        if let Some(limit_bytes) = self.node.flow.memory.exhausted_limit() {
             return Err(Refusal::MemoryExhausted { limit_bytes });
         }
         let open = self.node.connection_counts(&options);
@@ -261,21 +266,21 @@ impl Broker {
         let id = ConnectionId(self.node.next_id());
         let client = ClientFlow::of(
             &options.client_properties,
-            &self.node.flow.levers.read(),
+            &self.node.flow.policy.read(),
             &options.user,
             &options.vhost,
         );
         let memory = self.node.flow.memory.connection();
         let opened = clock::now().0;
-        let shared = Arc::new(SessionShared::new(id, options, opened, client, memory));
-        self.node.sessions.insert(id, shared.clone());
+        let shared = Arc::new(ConnectionState::new(id, options, opened, client, memory));
+        self.node.connections.insert(id, shared.clone());
         shared.record_open(&self.node.stats);
         Ok(Session::new(self.node.clone(), shared))
     }
 
     /// Asks every connection to close with this reason.
     pub fn close_connections(&self, refusal: Refusal) {
-        self.node.close_sessions(refusal, |_| true);
+        self.node.close_connections(refusal, |_| true);
     }
 
     /// Waits until the node's storage fails, and returns the reason. A failed node accepts no more
@@ -299,15 +304,15 @@ impl Broker {
     }
 
     /// Stops deliveries to all clients. Call this before closing all connections.
-    pub fn silence(&self) {
+    pub fn stop_deliveries(&self) {
         let node = self.node();
         let sessions: Vec<_> = node
-            .sessions
+            .connections
             .iter()
             .map(|own| own.value().clone())
             .collect();
         for session in sessions {
-            node.silence(&session);
+            node.stop_deliveries(&session);
         }
     }
 
@@ -317,12 +322,13 @@ impl Broker {
     /// The last write or sync failed.
     pub async fn shutdown(&self) -> Result<(), OpenError> {
         if let Some(replication) = &self.node.replication {
-            replication.hand_over().await;
+            replication.transfer_all_groups().await;
             // Wait for the pending removals to commit, or the messages acknowledged last would be
             // redelivered. A panic in this task has already been reported.
             let node = self.node.clone();
-            let commit =
-                move || (1..=node.group_count).for_each(|group| node.groups.await_ends(group));
+            let commit = move || {
+                (1..=node.group_count).for_each(|group| node.groups.wait_for_removals(group))
+            };
             let _ = tokio::task::spawn_blocking(commit).await;
             replication.shutdown().await;
         }
@@ -330,10 +336,10 @@ impl Broker {
         let stopping = tokio::task::spawn_blocking(move || {
             broker.preloader.stop();
             for queue in broker.node.all_queues() {
-                queue.take_mark_back(&broker.node);
+                queue.clear_watermark(&broker.node);
             }
-            broker.node.groups.flush();
-            broker.node.stats.death_log.tell();
+            broker.node.groups.flush_all();
+            broker.node.stats.death_log.flush();
             let stopped = broker.node.storage.shutdown();
             broker.commits.shutdown();
             stopped
@@ -351,8 +357,8 @@ impl Broker {
     pub async fn remove_queue(
         &self,
         queue: broker_core::metadata::QueueId,
-        why: QueueGone,
-    ) -> Result<Outcome, Refusal> {
+        why: QueueDeleteReason,
+    ) -> Result<MetadataOutcome, Refusal> {
         self.apply(&MetadataChange::RemoveQueue { queue, why })
             .await
     }
@@ -372,7 +378,7 @@ impl Broker {
         rates
             .iter()
             .try_fold(Duration::ZERO, |longest, (tenant, per_second)| {
-                Ok(longest.max(node.connection_rates.enter(tenant, *per_second)?))
+                Ok(longest.max(node.connection_rates.reserve(tenant, *per_second)?))
             })
     }
 }
@@ -384,30 +390,30 @@ async fn tick(node: WeakNode) {
     let mut still: u32 = 0;
     loop {
         // A node with nothing to write wakes only as often as its links need.
-        let sleeps_long = still >= STILL_TICKS && turn.is_multiple_of(LINKS_TICKS);
+        let sleeps_long = still >= IDLE_TICKS && turn.is_multiple_of(LINKS_TICKS);
         let ticks = if sleeps_long { LINKS_TICKS } else { 1 };
-        tokio::time::sleep(SETTLE_TICK * ticks).await;
+        tokio::time::sleep(TICK * ticks).await;
         let Some(node) = node.upgrade() else { return };
-        still = match node.groups.flush() {
+        still = match node.groups.flush_all() {
             true => 0,
             false => still.saturating_add(ticks),
         };
         turn = turn.wrapping_add(ticks);
         if turn.is_multiple_of(SECOND_TICKS) {
             if let Some(replication) = &node.replication {
-                replication.tend_aftermath();
+                replication.tick_failover_cleanup();
             }
-            node.stats.death_log.tell();
+            node.stats.death_log.flush();
         }
         let now = clock::now();
-        if turn.is_multiple_of(LOOK_TICKS) {
+        if turn.is_multiple_of(DISK_CHECK_TICKS) {
             node.check_disk_space(now);
         }
-        node.leftovers.sweep(&node, now);
+        node.unpinner.sweep(&node, now);
         if turn.is_multiple_of(LINKS_TICKS)
             && let Some(replication) = &node.replication
         {
-            replication.tend_links();
+            replication.tick_cluster();
         }
     }
 }

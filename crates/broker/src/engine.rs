@@ -53,24 +53,24 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
-use broker_core::flow::Levers;
-use broker_core::metadata::{Defaults, Metadata, NodeId};
+use broker_core::flow::FlowPolicy;
+use broker_core::metadata::{ClusterDefaults, Metadata, NodeId};
 use storage::Storage;
 
 use self::backup_source::BackupSource;
-use self::direct_reply::Replies;
-use self::hooks::{ClusterHooks, ClusterLink};
+use self::direct_reply::DirectReplies;
+use self::hooks::{ClusterHandles, ClusterHooks};
 use self::maintenance::Maintenance;
-use self::recent_history::Histories;
-use self::tombstones::EndedEmpty;
-use self::unpin::Leftovers;
-use crate::client::flow::{Flow, FlowOptions};
+use self::recent_history::RecentHistories;
+use self::tombstones::Tombstones;
+use self::unpin::Unpinner;
+use crate::client::flow::{FlowControl, FlowOptions};
 use crate::client::rate_limit::{ConnectionRates, PublishRates};
 use crate::client::trace::Firehose;
-use crate::format::age_index::Ages;
-use crate::format::journal_index::Files;
-use crate::log::LOCAL_LANE;
-use crate::metadata::{Answered, MetadataStore};
+use crate::format::age_index::AgeIndex;
+use crate::format::journal_index::JournalIndex;
+use crate::log::LOCAL_GROUP;
+use crate::metadata::{MetadataStore, ProposalResult};
 use crate::queue::context::QueueContext;
 use crate::resources::disk_space::DiskSpace;
 
@@ -80,9 +80,9 @@ pub(crate) struct EngineOptions {
     pub(crate) name: String,
     pub(crate) data_dir: PathBuf,
     pub(crate) group_count: u32,
-    pub(crate) defaults: Defaults,
+    pub(crate) defaults: ClusterDefaults,
     pub(crate) flow: FlowOptions,
-    pub(crate) levers: Levers,
+    pub(crate) flow_policy: FlowPolicy,
 }
 
 /// The queues of a node and the metadata that describes them.
@@ -97,20 +97,20 @@ pub(crate) struct Engine {
     pub(crate) connection_rates: ConnectionRates,
     pub(crate) publish_rates: PublishRates,
     pub(crate) maintenance: Maintenance,
-    pub(crate) ended_empty: EndedEmpty,
-    pub(crate) files: Files,
-    pub(crate) replies: Replies,
-    pub(crate) histories: Histories,
+    pub(crate) tombstones: Tombstones,
+    pub(crate) journal_index: JournalIndex,
+    pub(crate) direct_replies: DirectReplies,
+    pub(crate) recent_histories: RecentHistories,
     pub(crate) backup: BackupSource,
     pub(crate) disk_space: DiskSpace,
-    pub(crate) ages: Ages,
-    pub(crate) leftovers: Leftovers,
+    pub(crate) age_index: AgeIndex,
+    pub(crate) unpinner: Unpinner,
     pub(crate) weak_engine: Weak<Self>,
     /// This node has applied the declaration of every queue with a lower id. Such a queue is either
     /// live or deleted.
-    queues_heard_of: AtomicU64,
-    ids: AtomicU64,
-    number: NodeId,
+    known_queues_below: AtomicU64,
+    id_counter: AtomicU64,
+    node_id: NodeId,
     /// `None` on a standalone node. Weak, because the implementation owns this engine.
     hooks: Option<Weak<dyn ClusterHooks>>,
 }
@@ -128,13 +128,13 @@ impl Engine {
     pub(crate) fn new(
         options: EngineOptions,
         storage: Storage,
-        cluster: Option<ClusterLink>,
+        cluster: Option<ClusterHandles>,
     ) -> Arc<Self> {
         let number = cluster.as_ref().map(|cluster| cluster.node);
         let (hooks, peers) = cluster
             .map(|cluster| (cluster.hooks, cluster.peers))
             .unzip();
-        let flow = Flow::new(options.flow, options.levers);
+        let flow = FlowControl::new(options.flow, options.flow_policy);
         let firehose = Firehose::new(options.name);
         // The upper bits hold the node id, which makes ids unique in the cluster.
         let first_id = number.unwrap_or(0) << 48 | 1;
@@ -145,18 +145,18 @@ impl Engine {
             connection_rates: ConnectionRates::default(),
             publish_rates: PublishRates::default(),
             maintenance: Maintenance::default(),
-            ended_empty: EndedEmpty::default(),
-            files: Files::default(),
-            replies: Replies::default(),
-            histories: Histories::default(),
+            tombstones: Tombstones::default(),
+            journal_index: JournalIndex::default(),
+            direct_replies: DirectReplies::default(),
+            recent_histories: RecentHistories::default(),
             backup: BackupSource::default(),
             disk_space: DiskSpace::default(),
-            ages: Ages::default(),
-            leftovers: Leftovers::default(),
+            age_index: AgeIndex::default(),
+            unpinner: Unpinner::default(),
             weak_engine: weak_engine.clone(),
-            queues_heard_of: AtomicU64::new(0),
-            ids: AtomicU64::new(first_id),
-            number: NodeId(number.unwrap_or(0)),
+            known_queues_below: AtomicU64::new(0),
+            id_counter: AtomicU64::new(first_id),
+            node_id: NodeId(number.unwrap_or(0)),
             hooks,
         })
     }
@@ -168,20 +168,20 @@ impl Engine {
     }
 
     /// Returns this node's id as `broker-core` uses it. It is 0 on a standalone node.
-    pub(crate) fn core_node(&self) -> NodeId {
-        self.number
+    pub(crate) fn node_id(&self) -> NodeId {
+        self.node_id
     }
 
     /// Returns whether this group has members on other nodes.
     pub(crate) fn replicates(&self, group: u32) -> bool {
-        self.is_clustered() && group != LOCAL_LANE
+        self.is_clustered() && group != LOCAL_GROUP
     }
 
     /// Returns an id that has not been used since the node started.
     pub(crate) fn next_id(&self) -> u64 {
-        self.ids.fetch_add(1, Ordering::Relaxed)
+        self.id_counter.fetch_add(1, Ordering::Relaxed)
     }
 }
 
 /// Receives the result of a queue deletion that has been proposed.
-pub(crate) type Deletion = tokio::sync::oneshot::Receiver<Answered>;
+pub(crate) type PendingDeletion = tokio::sync::oneshot::Receiver<ProposalResult>;

@@ -62,13 +62,15 @@ pub use base::error::OpenError;
 pub use broker::Broker;
 pub use client::connection_state::{SessionOptions, TlsDetails};
 pub use client::flow::FlowOptions;
-pub use client::outbox::{Fillable, OUTBOX_MARK, Outbox, Outgoing, Sent, is_left_to_turn, turn};
+pub use client::outbox::{
+    InlineFlush, OUTBOX_HIGH_WATER, Outbox, OutboxStats, Outgoing, defer_flush, turn,
+};
 pub use client::signals::Signal;
 pub use cluster::{DIVERGED, LinkSecurity, LinkStream, Secret as ClusterSecret, Securing};
 pub use format::message_view::MessageView;
 pub use format::routing_key::RoutingKey;
-pub use lifecycle::check::{CheckError, DataReport, QueueFound, check_data};
-pub use lifecycle::data_loss::{AcceptError, AcceptedLoss, accept_loss};
+pub use lifecycle::check::{CheckError, DataReport, QueueReport, check_data};
+pub use lifecycle::data_loss::{AcceptLossError, AcceptedLoss, accept_loss};
 pub use lifecycle::restore::{RestoreAs, RestoreError, restore};
 pub use lifecycle::startup::Startup;
 pub use options::BrokerOptions;
@@ -76,7 +78,7 @@ pub use platform::memory_limit_bytes;
 pub use replication::{ClusterMember, ClusterOptions, NODES_MAX};
 pub use session::Session;
 pub use session::channel::{
-    BindExchange, BindQueue, Channel, Consume, DeclareExchange, DeclareQueue, GotMessage,
+    BindExchange, BindQueue, Channel, Consume, DeclareExchange, DeclareQueue, GetResponse,
     PlannedMove, Publish, QueueDeclared,
 };
 pub use session::incoming_body::{IncomingBodies, RoutedBody};

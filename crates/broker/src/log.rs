@@ -24,70 +24,72 @@ use std::time::{Duration, Instant};
 
 use broker_core::metadata::QueueId;
 use broker_core::queue::EntryId;
-use cluster::{BATCH_LARGE_BYTES, GroupStatus, Staged, Staging};
+use cluster::{BATCH_LARGE_BYTES, GroupStatus, Staging, StagingGuard};
 use dashmap::DashMap;
 use parking_lot::Mutex;
 
-use self::completion::Origin;
-use self::pending_removals::OpenEnds;
-use crate::client::channel_state::Holder;
-use crate::format::batch::{self, BATCH_VERSION, Command, Commands, EntryMeta, NewMessage};
-use crate::format::delivery_state::Counted;
-use crate::resources::write_backlog::Pressure;
+use self::completion::Completion;
+use self::pending_removals::PendingRemovals;
+use crate::client::channel_state::ChannelState;
+use crate::format::batch::{
+    self, BATCH_VERSION, BatchCommand, BatchCommands, EntryMeta, NewMessage,
+};
+use crate::format::delivery_state::DeliveryState;
+use crate::resources::write_backlog::WriteBacklog;
 
-pub(crate) use self::pending_removals::{Commitment, Ended, Lot};
+pub(crate) use self::pending_removals::{CommitStatus, RemovalBatchId, RemovedMessages};
 
 /// The number of buffered commands, or of ids in one removal, at which a group's buffer is flushed
 /// without waiting for a publish. A journal record with this many ids is 8 KiB.
-const SETTLES_MAX: usize = 1_024;
+const BUFFERED_COMMANDS_MAX: usize = 1_024;
 
 /// How often a caller that waits for removals checks whether they are committed.
-pub(crate) const ENDS_LOOK: Duration = Duration::from_millis(1);
+pub(crate) const COMMIT_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// The group of this node's durable classic queues.
-pub(crate) const LOCAL_LANE: u32 = 0;
+pub(crate) const LOCAL_GROUP: u32 = 0;
 
 #[derive(Default)]
-pub(crate) struct Groups {
-    groups: OnceLock<Vec<Group>>,
+pub(crate) struct GroupLogs {
+    groups: OnceLock<Vec<GroupLog>>,
     /// The groups that forward to other nodes, by group number. Bounded by the number of nodes that
     /// the cluster has ever had.
-    away: DashMap<u32, Group>,
+    remote: DashMap<u32, GroupLog>,
 }
 
-struct Group {
-    staging: Arc<Staging<Origin>>,
-    settles: Mutex<Settles>,
+struct GroupLog {
+    staging: Arc<Staging<Completion>>,
+    buffer: Mutex<CommandBuffer>,
 }
 
 /// Buffered commands about messages that are already in the log.
 #[derive(Default)]
-struct Settles {
-    commands: Vec<Settle>,
+struct CommandBuffer {
+    commands: Vec<BufferedCommand>,
     /// The uncommitted removals. `None` if the group is not replicated.
-    open_ends: Option<OpenEnds>,
+    pending_removals: Option<PendingRemovals>,
 }
 
-enum Settle {
-    Forget {
+enum BufferedCommand {
+    Remove {
         queue: QueueId,
         entries: Vec<u64>,
     },
-    Returned {
+    Requeued {
         queue: QueueId,
         entry: u64,
-        counted: Counted,
+        delivery_state: DeliveryState,
     },
-    HandedOut {
+    DeliveryWatermark {
         queue: QueueId,
         up_to_index: u64,
     },
 }
 
-impl Settles {
-    fn forget(&mut self, queue: QueueId, gone: &[EntryId]) -> usize {
+impl CommandBuffer {
+    fn push_removal(&mut self, queue: QueueId, gone: &[EntryId]) -> usize {
         let gone = gone.iter().map(|entry| entry.0);
-        if let Some(Settle::Forget {
+        if let Some(BufferedCommand::Remove {
             queue: last,
             entries,
         }) = self.commands.last_mut()
@@ -96,7 +98,7 @@ impl Settles {
             entries.extend(gone);
             return entries.len();
         }
-        self.commands.push(Settle::Forget {
+        self.commands.push(BufferedCommand::Remove {
             queue,
             entries: gone.collect(),
         });
@@ -105,28 +107,32 @@ impl Settles {
 
     /// Ties the buffered removals to this batch, so that they are committed or abandoned with it.
     /// Call just before the commands are written into the batch.
-    fn depart(&mut self, staged: &mut Staged<'_, Origin>) {
-        if let Some(lot) = self.open_ends.as_mut().and_then(OpenEnds::depart) {
-            staged.commands(0, true, Some(Origin::Ends(lot)), |_| {});
+    fn submit_removals(&mut self, staged: &mut StagingGuard<'_, Completion>) {
+        if let Some(lot) = self
+            .pending_removals
+            .as_mut()
+            .and_then(PendingRemovals::submit)
+        {
+            staged.commands(0, true, Some(Completion::Removals(lot)), |_| {});
         }
     }
 
     /// Moves all buffered commands to the end of `batch`.
-    fn put(&mut self, batch: &mut Vec<u8>) {
+    fn drain_into(&mut self, batch: &mut Vec<u8>) {
         for command in self.commands.drain(..) {
             match command {
-                Settle::Forget { queue, entries } => {
-                    batch::put_forget(batch, queue.0, &entries);
+                BufferedCommand::Remove { queue, entries } => {
+                    batch::put_remove(batch, queue.0, &entries);
                 }
-                Settle::Returned {
+                BufferedCommand::Requeued {
                     queue,
                     entry,
-                    counted,
+                    delivery_state: counted,
                 } => {
                     batch::put_returned(batch, queue.0, entry, &counted);
                 }
-                Settle::HandedOut { queue, up_to_index } => {
-                    batch::put_handed_out(batch, queue.0, up_to_index);
+                BufferedCommand::DeliveryWatermark { queue, up_to_index } => {
+                    batch::put_watermark(batch, queue.0, up_to_index);
                 }
             }
         }
@@ -134,14 +140,14 @@ impl Settles {
 }
 
 /// Writes the version byte if the batch is still empty.
-fn begin(batch: &mut Vec<u8>) {
+fn begin_batch(batch: &mut Vec<u8>) {
     if batch.is_empty() {
         batch.push(BATCH_VERSION);
     }
 }
 
 /// One message for queues of one group.
-pub(crate) struct Publication<'a> {
+pub(crate) struct PublishCommand<'a> {
     /// The ids of the target queues.
     pub(crate) queues: &'a [u64],
     pub(crate) meta: &'a EntryMeta,
@@ -152,7 +158,7 @@ pub(crate) struct Publication<'a> {
 
 /// Messages for queues of one group, already encoded as commands.
 #[derive(Default)]
-pub(crate) struct Publications {
+pub(crate) struct EncodedPublishes {
     pub(crate) group: u32,
     /// A complete batch, including its version byte. If it is large and nothing else is staged, it
     /// becomes the log entry without being copied.
@@ -167,23 +173,23 @@ pub(crate) struct Publications {
 /// Returns whether a message must be written to disk. Durable classic queues store only persistent
 /// messages. Their transient messages still pass through the group, to keep the order.
 pub(crate) fn is_logged(group: u32, meta: &EntryMeta) -> bool {
-    group != LOCAL_LANE || meta.persistent
+    group != LOCAL_GROUP || meta.persistent
 }
 
-impl Groups {
+impl GroupLogs {
     /// Installs the staging buffers. Call once, after the journal has started.
     pub(crate) fn open(
         &self,
-        stagings: Vec<Arc<Staging<Origin>>>,
+        stagings: Vec<Arc<Staging<Completion>>>,
         is_replicated: impl Fn(u32) -> bool,
     ) {
         let groups = (0..)
             .zip(stagings)
-            .map(|(number, staging)| Group {
+            .map(|(number, staging)| GroupLog {
                 staging,
-                settles: Mutex::new(Settles {
+                buffer: Mutex::new(CommandBuffer {
                     commands: Vec::new(),
-                    open_ends: is_replicated(number).then(OpenEnds::default),
+                    pending_removals: is_replicated(number).then(PendingRemovals::default),
                 }),
             })
             .collect();
@@ -192,28 +198,32 @@ impl Groups {
     }
 
     /// Opens the group that forwards to another node, unless it is already open.
-    pub(crate) fn open_away(&self, lane: u32, staging: impl FnOnce() -> Arc<Staging<Origin>>) {
-        self.away.entry(lane).or_insert_with(|| Group {
+    pub(crate) fn open_remote(
+        &self,
+        lane: u32,
+        staging: impl FnOnce() -> Arc<Staging<Completion>>,
+    ) {
+        self.remote.entry(lane).or_insert_with(|| GroupLog {
             staging: staging(),
-            settles: Mutex::default(),
+            buffer: Mutex::default(),
         });
     }
 
     /// Returns the status of a group's log, or `None` before [`Self::open`].
     pub(crate) fn status(&self, group: u32) -> Option<GroupStatus> {
-        self.with(group, |group| group.staging.group().status())
+        self.with_group(group, |group| group.staging.group().status())
     }
 
     /// Returns the index of the group's last entry that this node knows to be committed.
     pub(crate) fn commit_index(&self, group: u32) -> Option<u64> {
-        self.with(group, |group| group.staging.group().commit_index())
+        self.with_group(group, |group| group.staging.group().commit_index())
     }
 
-    fn with<T>(&self, group: u32, then: impl FnOnce(&Group) -> T) -> Option<T> {
+    fn with_group<T>(&self, group: u32, then: impl FnOnce(&GroupLog) -> T) -> Option<T> {
         if let Some(group) = self.groups.get()?.get(group as usize) {
             return Some(then(group));
         }
-        let away = self.away.get(&group)?;
+        let away = self.remote.get(&group)?;
         Some(then(&away))
     }
 
@@ -222,20 +232,20 @@ impl Groups {
     pub(crate) fn publish(
         &self,
         group: u32,
-        pressure: &Pressure,
-        publication: &Publication<'_>,
-        origin: Origin,
+        pressure: &WriteBacklog,
+        publication: &PublishCommand<'_>,
+        origin: Completion,
     ) {
-        let Publication {
+        let PublishCommand {
             queues,
             meta,
             message,
             logged,
         } = publication;
-        self.with(group, |group| {
+        self.with_group(group, |group| {
             pressure.add(message.blob_len());
             group.staging.stage(*logged, Some(origin), |batch| {
-                begin(batch);
+                begin_batch(batch);
                 batch::put_publish(batch, meta, queues.iter().copied(), message);
             });
         });
@@ -243,24 +253,29 @@ impl Groups {
 
     /// Stages the publishes that a channel has collected. If they need a disk write anyway, the
     /// buffered commands are added to the same batch.
-    pub(crate) fn publish_run(&self, pressure: &Pressure, run: Publications, origin: Origin) {
-        self.with(run.group, |group| {
+    pub(crate) fn publish_batch(
+        &self,
+        pressure: &WriteBacklog,
+        run: EncodedPublishes,
+        origin: Completion,
+    ) {
+        self.with_group(run.group, |group| {
             pressure.add(run.blob_bytes);
-            let mut settles = run.logged.then(|| group.settles.lock());
+            let mut settles = run.logged.then(|| group.buffer.lock());
             let mut staged = group.staging.begin();
-            staged.make_way(run.batch.len());
+            staged.prepare_for(run.batch.len());
             if let Some(settles) = &mut settles {
-                settles.depart(&mut staged);
+                settles.submit_removals(&mut staged);
             }
             staged.commands(run.count as usize, run.logged, Some(origin), |batch| {
                 if batch.is_empty() && run.batch.len() >= BATCH_LARGE_BYTES {
                     *batch = run.batch;
                 } else {
-                    begin(batch);
+                    begin_batch(batch);
                     batch.extend_from_slice(&run.batch[size_of_val(&BATCH_VERSION)..]);
                 }
                 if let Some(mut settles) = settles {
-                    settles.put(batch);
+                    settles.drain_into(batch);
                 }
             });
         });
@@ -268,19 +283,19 @@ impl Groups {
 
     /// Buffers a command that removes these messages permanently. In a replicated group, `ended`
     /// describes them, and is kept until the removal is committed.
-    pub(crate) fn forget(
+    pub(crate) fn log_removal(
         &self,
         group: u32,
         queue: QueueId,
         entries: &[EntryId],
-        ended: Option<&mut Ended>,
+        ended: Option<&mut RemovedMessages>,
     ) {
-        self.with(group, |group| {
-            let mut settles = group.settles.lock();
-            if let (Some(open_ends), Some(ended)) = (&mut settles.open_ends, ended) {
-                open_ends.gather(queue, std::mem::take(ended));
+        self.with_group(group, |group| {
+            let mut settles = group.buffer.lock();
+            if let (Some(open_ends), Some(ended)) = (&mut settles.pending_removals, ended) {
+                open_ends.add(queue, std::mem::take(ended));
             }
-            let full = settles.forget(queue, entries) >= SETTLES_MAX;
+            let full = settles.push_removal(queue, entries) >= BUFFERED_COMMANDS_MAX;
             drop(settles);
             if full {
                 group.flush();
@@ -292,107 +307,129 @@ impl Groups {
     /// already been removed on this node, so every member must still learn of it.
     ///
     /// The commands are staged by the next tick and not here, because the caller may hold locks.
-    pub(crate) fn forget_again(&self, group: u32, payload: &[u8], origins: &[Origin]) {
-        self.with(group, |group| {
-            let mut settles = group.settles.lock();
-            let Some(open_ends) = &mut settles.open_ends else {
+    pub(crate) fn retry_abandoned(&self, group: u32, payload: &[u8], origins: &[Completion]) {
+        self.with_group(group, |group| {
+            let mut settles = group.buffer.lock();
+            let Some(open_ends) = &mut settles.pending_removals else {
                 return;
             };
-            completion::lots(origins).for_each(|lot| open_ends.come_back(lot));
-            for command in Commands::of(payload).into_iter().flatten().flatten() {
+            completion::removal_batches(origins).for_each(|lot| open_ends.reopen(lot));
+            for command in BatchCommands::of(payload).into_iter().flatten().flatten() {
                 match command {
-                    Command::Forget { queue, entries } => {
-                        settles
-                            .forget(QueueId(queue), &Vec::from_iter(entries.iter().map(EntryId)));
+                    BatchCommand::Remove { queue, entries } => {
+                        settles.push_removal(
+                            QueueId(queue),
+                            &Vec::from_iter(entries.iter().map(EntryId)),
+                        );
                     }
                     // Deliveries may be waiting for this watermark.
-                    Command::HandedOut { queue, up_to_index } => {
-                        settles.commands.push(Settle::HandedOut {
+                    BatchCommand::Watermark { queue, up_to_index } => {
+                        settles.commands.push(BufferedCommand::DeliveryWatermark {
                             queue: QueueId(queue),
                             up_to_index,
                         })
                     }
-                    Command::Publish { .. } | Command::Returned { .. } => {}
+                    BatchCommand::Publish { .. } | BatchCommand::Returned { .. } => {}
                 }
             }
         });
     }
 
     /// Marks the removals of a committed batch as committed.
-    pub(crate) fn committed(&self, group: u32, origins: &[Origin]) {
-        for lot in completion::lots(origins) {
-            self.with_open_ends(group, |ends| ends.committed(lot));
+    pub(crate) fn on_committed(&self, group: u32, origins: &[Completion]) {
+        for lot in completion::removal_batches(origins) {
+            self.with_pending_removals(group, |ends| ends.on_committed(lot));
         }
     }
 
     /// Flushes the buffered commands and returns the id of the latest removal batch, or `None` if
     /// all removals are committed.
-    pub(crate) fn open_ends(&self, group: u32) -> Option<Lot> {
-        let last = self.with_open_ends(group, |ends| ends.last())??;
-        self.hurry(group);
+    pub(crate) fn flush_removals(&self, group: u32) -> Option<RemovalBatchId> {
+        let last = self.with_pending_removals(group, |ends| ends.last_pending())??;
+        self.flush_group(group);
         Some(last)
     }
 
     /// Returns the commit status of this removal batch and all earlier ones.
-    pub(crate) fn commitment(&self, group: u32, lot: Lot) -> Commitment {
-        self.with_open_ends(group, |ends| ends.commitment(lot, Instant::now()))
-            .unwrap_or(Commitment::Committed)
+    pub(crate) fn commit_status(&self, group: u32, lot: RemovalBatchId) -> CommitStatus {
+        self.with_pending_removals(group, |ends| ends.commit_status(lot, Instant::now()))
+            .unwrap_or(CommitStatus::Committed)
     }
 
     /// Calls `look` with each uncommitted removal of a queue. Call under the queue's lock.
-    pub(crate) fn each_open_end(&self, group: u32, queue: QueueId, look: impl FnMut(&Ended)) {
-        self.with_open_ends(group, |ends| ends.of(queue).for_each(look));
+    pub(crate) fn for_each_pending_removal(
+        &self,
+        group: u32,
+        queue: QueueId,
+        look: impl FnMut(&RemovedMessages),
+    ) {
+        self.with_pending_removals(group, |ends| ends.of_queue(queue).for_each(look));
     }
 
     /// Blocks until all removals so far are committed or overdue.
-    pub(crate) fn await_ends(&self, group: u32) {
-        let Some(lot) = self.open_ends(group) else {
+    pub(crate) fn wait_for_removals(&self, group: u32) {
+        let Some(lot) = self.flush_removals(group) else {
             return;
         };
-        while self.commitment(group, lot) == Commitment::Pending {
-            std::thread::sleep(ENDS_LOOK);
+        while self.commit_status(group, lot) == CommitStatus::Pending {
+            std::thread::sleep(COMMIT_POLL_INTERVAL);
         }
     }
 
-    fn with_open_ends<T>(&self, group: u32, then: impl FnOnce(&mut OpenEnds) -> T) -> Option<T> {
-        self.with(group, |group| {
-            group.settles.lock().open_ends.as_mut().map(then)
+    fn with_pending_removals<T>(
+        &self,
+        group: u32,
+        then: impl FnOnce(&mut PendingRemovals) -> T,
+    ) -> Option<T> {
+        self.with_group(group, |group| {
+            group.buffer.lock().pending_removals.as_mut().map(then)
         })?
     }
 
     /// Buffers the changed delivery state of a message that was requeued, or that stays in its
     /// queue while it is being dead-lettered.
-    pub(crate) fn returned(&self, group: u32, queue: QueueId, entry: EntryId, counted: Counted) {
+    pub(crate) fn log_requeue(
+        &self,
+        group: u32,
+        queue: QueueId,
+        entry: EntryId,
+        counted: DeliveryState,
+    ) {
         let entry = entry.0;
-        let command = Settle::Returned {
+        let command = BufferedCommand::Requeued {
             queue,
             entry,
-            counted,
+            delivery_state: counted,
         };
-        self.with(group, |group| group.add(command));
+        self.with_group(group, |group| group.push(command));
     }
 
     /// Buffers a delivery watermark: the queue's messages up to this log index may have been
     /// delivered.
-    pub(crate) fn handed_out(&self, group: u32, queue: QueueId, up_to_index: u64) {
-        self.with(group, |group| {
-            group.add(Settle::HandedOut { queue, up_to_index });
+    pub(crate) fn log_delivery_watermark(&self, group: u32, queue: QueueId, up_to_index: u64) {
+        self.with_group(group, |group| {
+            group.push(BufferedCommand::DeliveryWatermark { queue, up_to_index });
         });
     }
 
     /// Stages the buffered commands, followed by a barrier that counts as a publish of the channel.
     /// When the barrier completes, all of those commands are durable.
-    pub(crate) fn barrier(&self, group: u32, pressure: &Pressure, holder: &Arc<Holder>) {
-        holder.session.departed(1);
-        self.mark(group, pressure, Origin::publish(holder, None, None));
+    pub(crate) fn channel_barrier(
+        &self,
+        group: u32,
+        pressure: &WriteBacklog,
+        holder: &Arc<ChannelState>,
+    ) {
+        holder.connection.submit(1);
+        self.stage_barrier(group, pressure, Completion::publish(holder, None, None));
     }
 
     /// Stages the buffered commands, followed by a barrier whose outcome is reported to `origin`.
-    pub(crate) fn mark(&self, group: u32, pressure: &Pressure, origin: Origin) {
-        if self.with(group, Group::flush).is_none() {
+    pub(crate) fn stage_barrier(&self, group: u32, pressure: &WriteBacklog, origin: Completion) {
+        if self.with_group(group, GroupLog::flush).is_none() {
             return;
         }
-        let publication = Publication {
+        let publication = PublishCommand {
             queues: &[],
             meta: &EntryMeta::default(),
             message: &NewMessage::EMPTY,
@@ -402,28 +439,28 @@ impl Groups {
     }
 
     /// Stages the buffered commands of one group.
-    pub(crate) fn hurry(&self, group: u32) {
-        self.with(group, Group::flush);
+    pub(crate) fn flush_group(&self, group: u32) {
+        self.with_group(group, GroupLog::flush);
     }
 
     /// Stages the buffered commands of all groups. Returns whether there were any.
-    pub(crate) fn flush(&self) -> bool {
+    pub(crate) fn flush_all(&self) -> bool {
         let mut waited = false;
         for group in self.groups.get().into_iter().flatten() {
             waited |= group.flush();
         }
-        for lane in &self.away {
+        for lane in &self.remote {
             waited |= lane.flush();
         }
         waited
     }
 }
 
-impl Group {
-    fn add(&self, settle: Settle) {
-        let mut settles = self.settles.lock();
+impl GroupLog {
+    fn push(&self, settle: BufferedCommand) {
+        let mut settles = self.buffer.lock();
         settles.commands.push(settle);
-        let full = settles.commands.len() >= SETTLES_MAX;
+        let full = settles.commands.len() >= BUFFERED_COMMANDS_MAX;
         drop(settles);
         if full {
             self.flush();
@@ -431,16 +468,16 @@ impl Group {
     }
 
     fn flush(&self) -> bool {
-        let mut settles = self.settles.lock();
+        let mut settles = self.buffer.lock();
         let waited = !settles.commands.is_empty();
         if waited {
             let mut staged = self.staging.begin();
-            settles.depart(&mut staged);
+            settles.submit_removals(&mut staged);
             // The closure consumes the guard, so the lock is released before the batch can be
             // rejected.
             staged.commands(settles.commands.len(), true, None, move |batch| {
-                begin(batch);
-                settles.put(batch);
+                begin_batch(batch);
+                settles.drain_into(batch);
             });
         }
         waited

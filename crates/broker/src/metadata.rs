@@ -14,27 +14,27 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use broker_core::metadata::{Metadata, MetadataChange, Outcome};
+use broker_core::metadata::{Metadata, MetadataChange, MetadataOutcome};
 use broker_core::{Refusal, UserName, pattern, storable};
 use cluster::Staging;
 use parking_lot::{MappedRwLockReadGuard, Mutex, RwLock, RwLockReadGuard};
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 
-use self::proposal::{Asking, Fate};
+use self::proposal::{AttemptEvent, MetadataProposer};
 use crate::base::error::OpenError;
 
 /// The log index at which a change was applied (0 if it was not applied), and its outcome.
-pub(crate) type Answered = (u64, Result<Outcome, Refusal>);
+pub(crate) type ProposalResult = (u64, Result<MetadataOutcome, Refusal>);
 
 /// Sends the result of a change to the caller that proposed it.
-type Answer = oneshot::Sender<Answered>;
+type ResultSender = oneshot::Sender<ProposalResult>;
 
 /// Identifies who waits for a proposed change.
-pub(crate) enum Waiting {
+pub(crate) enum ProposalWaiter {
     /// A caller on a standalone node. It is notified when the entry that was staged for it is
     /// applied.
-    Here(Answer),
+    Local(ResultSender),
     /// A proposal of a cluster member. It is notified when this node applies the change with this
     /// ticket, no matter which node appended the entry.
     Ticket(u64),
@@ -47,21 +47,21 @@ pub(crate) enum Waiting {
 /// change = length u32 · JSON
 ///        | length u32 with the highest bit · node u64 · ticket u64 · JSON
 /// ```
-const ASKED: u32 = 1 << 31;
+const HAS_TICKET: u32 = 1 << 31;
 
 pub(crate) struct MetadataStore {
-    state: RwLock<State>,
+    state: RwLock<AppliedMetadata>,
     /// Held while an entry is applied. An entry may contain several changes, and a checkpoint must
     /// never include only some of them.
     applying: Mutex<()>,
     /// Copy of `Metadata::version`, so that caches can be checked without the lock.
     version: AtomicU64,
-    staging: OnceLock<Arc<Staging<Waiting>>>,
+    staging: OnceLock<Arc<Staging<ProposalWaiter>>>,
     /// `None` on a standalone node.
-    pub(crate) asking: Option<Arc<Asking>>,
+    pub(crate) proposer: Option<Arc<MetadataProposer>>,
 }
 
-struct State {
+struct AppliedMetadata {
     metadata: Metadata,
     /// The index of the last log entry that has been applied to `metadata`.
     applied: u64,
@@ -89,14 +89,14 @@ impl MetadataStore {
         pattern::on_step_limit(log_step_limit);
         let version = AtomicU64::new(metadata.version());
         Self {
-            state: RwLock::new(State {
+            state: RwLock::new(AppliedMetadata {
                 metadata,
                 applied: 0,
             }),
             applying: Mutex::default(),
             version,
             staging: OnceLock::new(),
-            asking: asker.map(|node| Arc::new(Asking::new(node))),
+            proposer: asker.map(|node| Arc::new(MetadataProposer::new(node))),
         }
     }
 
@@ -116,7 +116,7 @@ impl MetadataStore {
         Ok(())
     }
 
-    pub(crate) fn open(&self, staging: Arc<Staging<Waiting>>) {
+    pub(crate) fn open(&self, staging: Arc<Staging<ProposalWaiter>>) {
         let opened = self.staging.set(staging);
         debug_assert!(opened.is_ok(), "the metadata group is opened once");
     }
@@ -155,7 +155,7 @@ impl MetadataStore {
         author: Option<&UserName>,
         is_upgraded: impl FnOnce() -> bool,
         is_up_to_date: impl FnOnce() -> bool,
-    ) -> oneshot::Receiver<Answered> {
+    ) -> oneshot::Receiver<ProposalResult> {
         let (answer, receiver) = oneshot::channel();
         if let Err(refusal) = storable::check_change(change) {
             // The receiver is still alive, so this cannot fail.
@@ -166,12 +166,12 @@ impl MetadataStore {
             return receiver;
         };
 
-        let revision = revision::of(change, is_upgraded);
+        let revision = revision::for_change(change, is_upgraded);
         match json::write_change(change, author, revision) {
-            Ok(bytes) if let Some(asking) = &self.asking => {
-                asking.ask(staging, (change, bytes), is_up_to_date(), answer);
+            Ok(bytes) if let Some(asking) = &self.proposer => {
+                asking.propose(staging, (change, bytes), is_up_to_date(), answer);
             }
-            Ok(bytes) => staging.stage(true, Some(Waiting::Here(answer)), |batch| {
+            Ok(bytes) => staging.stage(true, Some(ProposalWaiter::Local(answer)), |batch| {
                 batch.extend_from_slice(&(bytes.len() as u32).to_le_bytes());
                 batch.extend_from_slice(&bytes);
             }),
@@ -182,14 +182,16 @@ impl MetadataStore {
 
     /// Notifies the pending proposals that a snapshot from another member was installed. The
     /// snapshot may contain their changes, whose entries this node will then never apply.
-    pub(crate) fn ask_again(&self) {
-        self.asking.iter().for_each(|asking| asking.skipped());
+    pub(crate) fn on_snapshot_installed(&self) {
+        self.proposer
+            .iter()
+            .for_each(|asking| asking.on_snapshot_installed());
     }
 
     /// Sends the result of an applied change to its waiting proposal, if this node proposed it.
-    pub(crate) fn tell(&self, (node, ticket): Asker, answered: Answered) {
-        if let Some(asking) = self.asking.as_ref().filter(|asking| asking.node == node) {
-            asking.tell(ticket, Fate::Applied(answered));
+    pub(crate) fn complete_proposal(&self, (node, ticket): ChangeTicket, answered: ProposalResult) {
+        if let Some(asking) = self.proposer.as_ref().filter(|asking| asking.node == node) {
+            asking.notify(ticket, AttemptEvent::Applied(answered));
         }
     }
 
@@ -198,7 +200,7 @@ impl MetadataStore {
         &self,
         index: u64,
         payload: &[u8],
-        mut each: impl FnMut(&MetadataChange, Result<Outcome, Refusal>, Option<Asker>),
+        mut each: impl FnMut(&MetadataChange, Result<MetadataOutcome, Refusal>, Option<ChangeTicket>),
     ) {
         let _whole = self.applying.lock();
         let mut rest = payload;
@@ -233,7 +235,7 @@ impl MetadataStore {
         index: u64,
         change: &MetadataChange,
         json: &[u8],
-    ) -> Result<Outcome, Refusal> {
+    ) -> Result<MetadataOutcome, Refusal> {
         let author = json::read_author(json, change);
         let mut state = self.state.write();
         let outcome = revision::check(&state.metadata, change, json)
@@ -269,13 +271,13 @@ impl MetadataStore {
 
     /// Reports that the group did not confirm the commit of these changes. In a cluster, their
     /// proposals go on to find out whether they were applied, and retry them if not.
-    pub(crate) fn give_up(&self, waiting: &[Waiting]) {
-        let Some(asking) = &self.asking else {
+    pub(crate) fn on_abandoned(&self, waiting: &[ProposalWaiter]) {
+        let Some(asking) = &self.proposer else {
             return;
         };
         for waiting in waiting {
-            if let Waiting::Ticket(ticket) = waiting {
-                asking.tell(*ticket, Fate::GivenUp);
+            if let ProposalWaiter::Ticket(ticket) = waiting {
+                asking.notify(*ticket, AttemptEvent::Abandoned);
             }
         }
     }
@@ -292,26 +294,26 @@ fn log_step_limit(text: &str, name: &str) {
 }
 
 /// The node that proposed a change, and the ticket of the attempt.
-type Asker = (u64, u64);
+type ChangeTicket = (u64, u64);
 
 /// Splits the next change off an entry. Returns its ticket, its JSON and the rest of the
 /// entry.
-fn next_change(entry: &[u8]) -> Option<(Option<Asker>, &[u8], &[u8])> {
+fn next_change(entry: &[u8]) -> Option<(Option<ChangeTicket>, &[u8], &[u8])> {
     let (len, mut rest) = entry.split_first_chunk::<4>()?;
     let len = u32::from_le_bytes(*len);
     let mut asker = None;
-    if len & ASKED != 0 {
+    if len & HAS_TICKET != 0 {
         let (node, after) = rest.split_first_chunk::<8>()?;
         let (ticket, after) = after.split_first_chunk::<8>()?;
         asker = Some((u64::from_le_bytes(*node), u64::from_le_bytes(*ticket)));
         rest = after;
     }
-    let (bytes, rest) = rest.split_at_checked((len & !ASKED) as usize)?;
+    let (bytes, rest) = rest.split_at_checked((len & !HAS_TICKET) as usize)?;
     Some((asker, bytes, rest))
 }
 
 /// Returns the nodes that proposed the changes of an entry.
-pub(crate) fn askers(entry: &[u8]) -> BTreeSet<u64> {
+pub(crate) fn proposing_nodes(entry: &[u8]) -> BTreeSet<u64> {
     let mut askers = BTreeSet::new();
     let mut rest = entry;
     while let Some((written, _, after)) = next_change(rest) {
@@ -321,9 +323,9 @@ pub(crate) fn askers(entry: &[u8]) -> BTreeSet<u64> {
     askers
 }
 
-fn stage_asked(staging: &Staging<Waiting>, node: u64, ticket: u64, change: &[u8]) {
-    staging.stage(true, Some(Waiting::Ticket(ticket)), |batch| {
-        batch.extend_from_slice(&(change.len() as u32 | ASKED).to_le_bytes());
+fn stage_with_ticket(staging: &Staging<ProposalWaiter>, node: u64, ticket: u64, change: &[u8]) {
+    staging.stage(true, Some(ProposalWaiter::Ticket(ticket)), |batch| {
+        batch.extend_from_slice(&(change.len() as u32 | HAS_TICKET).to_le_bytes());
         batch.extend_from_slice(&node.to_le_bytes());
         batch.extend_from_slice(&ticket.to_le_bytes());
         batch.extend_from_slice(change);

@@ -2,8 +2,8 @@
 
 use std::path::PathBuf;
 
-use broker_core::flow::Levers;
-use broker_core::metadata::{Defaults, Metadata};
+use broker_core::flow::FlowPolicy;
+use broker_core::metadata::{ClusterDefaults, Metadata};
 
 use crate::client::flow::FlowOptions;
 use crate::engine::EngineOptions;
@@ -24,11 +24,11 @@ pub struct BrokerOptions {
     /// The number of threads that apply committed entries; at least 1.
     pub commit_threads: usize,
     /// The queue settings that apply when neither an argument nor a policy sets them.
-    pub defaults: Defaults,
+    pub defaults: ClusterDefaults,
     /// The limits and timeouts for blocking publishers.
     pub flow: FlowOptions,
     /// The initial policy for which flow signals each client gets. It can be replaced at run time.
-    pub levers: Levers,
+    pub flow_policy: FlowPolicy,
     /// The cluster that the node belongs to, if any.
     pub cluster: Option<ClusterOptions>,
 }
@@ -42,9 +42,9 @@ impl BrokerOptions {
             storage: storage::Options::default(),
             groups: 8,
             commit_threads: 1,
-            defaults: Defaults::default(),
+            defaults: ClusterDefaults::default(),
             flow: FlowOptions::default(),
-            levers: Levers::default(),
+            flow_policy: FlowPolicy::default(),
             cluster: None,
         }
     }
@@ -60,7 +60,7 @@ impl BrokerOptions {
             group_count: self.groups,
             defaults: self.defaults,
             flow: self.flow,
-            levers: self.levers.clone(),
+            flow_policy: self.flow_policy.clone(),
         }
     }
 }

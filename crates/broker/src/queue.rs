@@ -48,58 +48,58 @@ mod wait_list;
 
 use std::sync::Arc;
 
-use broker_core::metadata::{QueueGone, QueueId, QueueRecord};
+use broker_core::metadata::{QueueDeleteReason, QueueId, QueueRecord};
 use broker_core::queue::{
-    DispatchBudget, DispatchEnd, Effects, EntryId, HolderId, QueueCounts, QueueMachine, Settlement,
-    TimedOut,
+    ChannelId, DispatchBudget, DispatchEnd, Effects, EntryId, QueueCounts, QueueMachine,
+    Settlement, TimedOut,
 };
 use broker_core::settings::{QueueKind, QueueSettings};
 use broker_core::{ExchangeName, Millis, QueueName, Timestamp, VhostName};
-use storage::{Location, Run, StoreId, Tier};
+use storage::{Location, SegmentBuffer, StoreId, Tier};
 
-use self::admission::{Gate, Load, QueueSize};
+use self::admission::{AdmissionControl, Load, QueueSize};
 use self::consumers::LazyClients;
 use self::context::QueueContext;
-use self::dead_letter::Departing;
-use self::delivery_watermark::Uncommitted;
-use self::lazy_load::{Cold, StateLock};
-use self::log_throttle::Storms;
-use self::scratch::Scratch;
+use self::dead_letter::OutgoingDeadLetters;
+use self::delivery_watermark::UncommittedState;
+use self::lazy_load::{StateLock, Unloaded};
+use self::log_throttle::LogThrottles;
+use self::scratch::ScratchLists;
 use crate::base::clock;
 use crate::base::limits::{DISPATCH_SLICE, DISPATCH_SLICE_BYTES, METADATA_MS_MAX};
-use crate::client::channel_state::Holder;
+use crate::client::channel_state::ChannelState;
 use crate::client::trace::TraceCopy;
-use crate::client::unacked_quota::Counts;
-use crate::format::batch::Lengths;
-use crate::format::checkpoint::Ledger;
-use crate::format::message_ref::{Batch, Content};
+use crate::client::unacked_quota::Quotas;
+use crate::format::batch::MessageLengths;
+use crate::format::checkpoint::CheckpointState;
+use crate::format::message_ref::{MessageRef, ResidentBatch};
 use crate::resources::memory::QueueMemory;
 use crate::stats::deaths::QueueDeaths;
 use crate::stats::incidents::IncidentKind;
 
-pub(crate) use self::enqueue::Arrivals;
-pub(crate) use self::unreadable::Unreadable;
+pub(crate) use self::enqueue::IncomingRun;
+pub(crate) use self::unreadable::UnreadableDelivery;
 
 /// How commands reach a queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Lane {
+pub(crate) enum QueueDriver {
     /// Commands take effect at once, and nothing is logged.
-    Inline,
+    Transient,
     /// The queue is durable on this node only. Commands are first logged in this group.
-    Group(u32),
+    Logged(u32),
     /// The queue is replicated. Commands are first committed by this replica group.
     Replicated(u32),
     /// The queue lives on another node, to which commands are forwarded.
-    Away(u32),
+    Remote(u32),
 }
 
-impl Lane {
+impl QueueDriver {
     /// Returns the group whose log holds the queue's commands, whether or not it is replicated.
     #[inline]
     pub(crate) fn group(self) -> Option<u32> {
         match self {
-            Self::Group(group) | Self::Replicated(group) => Some(group),
-            Self::Inline | Self::Away(_) => None,
+            Self::Logged(group) | Self::Replicated(group) => Some(group),
+            Self::Transient | Self::Remote(_) => None,
         }
     }
 
@@ -115,35 +115,35 @@ pub(crate) struct Queue {
     pub(crate) vhost: VhostName,
     pub(crate) name: QueueName,
     pub(crate) kind: QueueKind,
-    pub(crate) lane: Lane,
+    pub(crate) driver: QueueDriver,
     /// The home node of a classic queue.
     pub(crate) home: broker_core::metadata::NodeId,
     pub(crate) auto_delete: bool,
     /// Decides whether a publish is enqueued or parked.
-    pub(crate) gate: Gate,
+    pub(crate) admission: AdmissionControl,
     /// Set if this is the store of a delayed exchange. Clients cannot see such a queue.
-    pub(crate) holds_for: Option<ExchangeName>,
+    pub(crate) delayed_exchange: Option<ExchangeName>,
     state: StateLock,
 }
 
 /// The state that the queue's lock guards.
 pub(crate) struct QueueState {
-    pub(crate) machine: QueueMachine<Content>,
+    pub(crate) machine: QueueMachine<MessageRef>,
     pub(crate) clients: LazyClients,
     /// The data for the next checkpoint: removed entries in segments, and the state of requeued
     /// ones.
-    pub(crate) ledger: Ledger,
+    pub(crate) checkpoint: CheckpointState,
     /// The data that follows the last messages read from segments. Kept only while the queue has
     /// both messages and consumers.
     pub(crate) read_ahead: Option<Box<ReadAhead>>,
     /// Boxed, like the other state that most queues never need.
     pub(crate) deaths: Option<Box<QueueDeaths>>,
-    pub(crate) storms: Option<Box<Storms>>,
+    pub(crate) throttles: Option<Box<LogThrottles>>,
     /// Dead letters that wait to be published.
-    pub(crate) letters: Option<Box<Departing>>,
-    scratch: Scratch,
-    uncommitted: Option<Box<Uncommitted>>,
-    next_inline_id: u64,
+    pub(crate) dead_letters: Option<Box<OutgoingDeadLetters>>,
+    scratch: ScratchLists,
+    uncommitted: Option<Box<UncommittedState>>,
+    next_transient_id: u64,
     deadline: Option<Timestamp>,
     /// The messages that were enqueued since the last report to admission control.
     pub(crate) arrived: Load,
@@ -151,25 +151,25 @@ pub(crate) struct QueueState {
     pub(crate) memory: QueueMemory,
     deleted: bool,
     /// When the queue's deletion was decided. From then on it accepts no new consumers.
-    ending_since: Option<Timestamp>,
+    deleting_since: Option<Timestamp>,
     /// Whether the deletion has the `if-empty` condition. Publishes are then refused, because they
     /// would be lost.
-    ends_empty: bool,
+    is_deleting_if_empty: bool,
     /// Whether the queue is already marked as having statistics that other nodes have not received.
-    pub(crate) has_news: bool,
+    pub(crate) stats_dirty: bool,
     /// The segments that have not been loaded since the start.
-    cold: Option<Box<Cold>>,
+    unloaded: Option<Box<Unloaded>>,
 }
 
 /// The read-ahead buffer of each storage tier.
 #[derive(Debug, Default)]
 pub(crate) struct ReadAhead {
-    stored: Option<Run>,
-    paged: Option<Run>,
+    stored: Option<SegmentBuffer>,
+    paged: Option<SegmentBuffer>,
 }
 
 impl ReadAhead {
-    pub(crate) fn of(&mut self, tier: Tier) -> &mut Option<Run> {
+    pub(crate) fn of(&mut self, tier: Tier) -> &mut Option<SegmentBuffer> {
         match tier {
             Tier::Durable => &mut self.stored,
             Tier::Paged => &mut self.paged,
@@ -179,60 +179,60 @@ impl ReadAhead {
 
 /// Work that must run after the queue's lock is released.
 #[derive(Default)]
-pub(crate) struct After {
+pub(crate) struct Deferred {
     /// Whether dead letters wait to be published.
-    pub(crate) has_letters: bool,
+    pub(crate) has_dead_letters: bool,
     /// The firehose's copies of deliveries.
     pub(crate) trace_copies: Vec<TraceCopy>,
     /// Entries that the queue refused, whose publishes must be nacked.
     pub(crate) refused: Vec<EntryId>,
-    pub(crate) timed_out: Vec<(Arc<Holder>, TimedOut, IncidentKind)>,
+    pub(crate) timed_out: Vec<(Arc<ChannelState>, TimedOut, IncidentKind)>,
     /// Whether parked messages may now be admitted, or held channels released.
-    pub(crate) room: bool,
+    pub(crate) has_capacity: bool,
     /// Unacked quotas that made a consumer wait, and that may have capacity again.
-    pub(crate) full_hands: Counts,
+    pub(crate) exhausted_quotas: Quotas,
     /// Set if the queue must be deleted: it has expired, or its last consumer has left.
-    pub(crate) gone: Option<QueueGone>,
+    pub(crate) delete_reason: Option<QueueDeleteReason>,
 }
 
 /// A pending deletion completes within this time, or else the metadata change has failed.
-const ENDING_MAX: Millis = Millis(METADATA_MS_MAX + 1_000);
+const DELETION_TIMEOUT: Millis = Millis(METADATA_MS_MAX + 1_000);
 
 /// How long a queue yields its lock before it continues dispatching.
-const MOMENT: Millis = Millis(10);
+const YIELD_DELAY: Millis = Millis(10);
 
 impl Queue {
-    pub(crate) fn new(record: &QueueRecord, lane: Lane, memory: QueueMemory) -> Self {
+    pub(crate) fn new(record: &QueueRecord, lane: QueueDriver, memory: QueueMemory) -> Self {
         let state = QueueState {
             machine: QueueMachine::new(record.kind, &record.settings, clock::now()),
             clients: LazyClients::default(),
-            ledger: Ledger::default(),
+            checkpoint: CheckpointState::default(),
             read_ahead: None,
-            storms: None,
+            throttles: None,
             deaths: None,
-            letters: None,
-            scratch: Scratch::default(),
+            dead_letters: None,
+            scratch: ScratchLists::default(),
             uncommitted: None,
-            next_inline_id: 1,
+            next_transient_id: 1,
             deadline: None,
             arrived: Load::default(),
             memory,
             deleted: false,
-            ending_since: None,
-            ends_empty: false,
-            has_news: false,
-            cold: None,
+            deleting_since: None,
+            is_deleting_if_empty: false,
+            stats_dirty: false,
+            unloaded: None,
         };
         Self {
             id: record.id,
             vhost: record.vhost.clone(),
             name: record.name.clone(),
             kind: record.kind,
-            lane,
+            driver: lane,
             home: record.home,
             auto_delete: record.auto_delete,
-            gate: Gate::new(&record.settings),
-            holds_for: None,
+            admission: AdmissionControl::new(&record.settings),
+            delayed_exchange: None,
             state: StateLock::new(state),
         }
     }
@@ -247,8 +247,8 @@ impl Queue {
     }
 
     /// Returns the ready messages and the consumers, for `queue.declare-ok`.
-    pub(crate) fn declared_counts(&self) -> (u64, u64) {
-        self.state.lock().machine.declared_counts()
+    pub(crate) fn declare_ok_counts(&self) -> (u64, u64) {
+        self.state.lock().machine.declare_ok_counts()
     }
 
     /// Gives access to the state without running any rule. Used for recovery, checkpoints,
@@ -259,13 +259,13 @@ impl Queue {
 
     /// Like `with_state`, but does not load the queue's segments first. Recovery uses it so that
     /// unused queues stay unloaded.
-    pub(crate) fn while_cold<R>(&self, f: impl FnOnce(&mut QueueState) -> R) -> R {
-        f(&mut self.state.lock_cold())
+    pub(crate) fn with_state_unloaded<R>(&self, f: impl FnOnce(&mut QueueState) -> R) -> R {
+        f(&mut self.state.lock_unloaded())
     }
 
     /// Returns the bytes of a message that the length limits of this queue type count.
     // rabbitmq: classic queues count bodies, quorum queues properties and bodies.
-    pub(crate) fn logical_bytes(&self, Lengths { properties, body }: Lengths) -> u32 {
+    pub(crate) fn logical_bytes(&self, MessageLengths { properties, body }: MessageLengths) -> u32 {
         match self.kind {
             QueueKind::Classic => body,
             QueueKind::Quorum => properties.saturating_add(body),
@@ -273,49 +273,49 @@ impl Queue {
     }
 
     /// Acks, requeues or rejects a channel's deliveries in the local state machine.
-    pub(crate) fn settle_here(
+    pub(crate) fn settle_local(
         self: &Arc<Self>,
         context: &QueueContext,
-        holder: HolderId,
+        holder: ChannelId,
         entries: &[EntryId],
         how: Settlement,
-        after: &mut After,
+        after: &mut Deferred,
     ) {
-        self.act(context, after, |machine, now, effects| {
+        self.with_machine(context, after, |machine, now, effects| {
             let held = machine.settle(now, holder, entries, how, effects);
             // The remaining entries were requeued while their node was unreachable. The client does
             // not know that and has processed them, so settle them anyway. Only in a replicated log
             // are the ids certain to still name the same messages.
-            if (held as usize) < entries.len() && self.lane.is_replicated() {
-                machine.settled_before(now, entries, how, effects);
+            if (held as usize) < entries.len() && self.driver.is_replicated() {
+                machine.settle_after_failover(now, entries, how, effects);
             }
         });
     }
 
     /// Applies settlements that clients sent to an earlier leader, which may have failed before it
     /// logged them.
-    pub(crate) fn settled_before(
+    pub(crate) fn settle_after_failover(
         self: &Arc<Self>,
         context: &QueueContext,
         entries: &[EntryId],
         how: Settlement,
-        after: &mut After,
+        after: &mut Deferred,
     ) {
-        self.act(context, after, |machine, now, effects| {
-            machine.settled_before(now, entries, how, effects);
+        self.with_machine(context, after, |machine, now, effects| {
+            machine.settle_after_failover(now, entries, how, effects);
         });
     }
 
     /// Locks the queue, runs one call on its state machine, then dispatches and executes the
     /// effects. Does nothing on a follower or if the queue is deleted.
-    fn act(
+    fn with_machine(
         self: &Arc<Self>,
         context: &QueueContext,
-        after: &mut After,
-        call: impl FnOnce(&mut QueueMachine<Content>, Timestamp, &mut Effects<Content>),
+        after: &mut Deferred,
+        call: impl FnOnce(&mut QueueMachine<MessageRef>, Timestamp, &mut Effects<MessageRef>),
     ) {
         // Only the leader runs queue rules. Followers apply the results from the log.
-        if !context.leads(self.lane) {
+        if !context.leads(self.driver) {
             return;
         }
         let now = clock::now();
@@ -323,7 +323,7 @@ impl Queue {
         if state.deleted {
             return;
         }
-        self.suspend_if_unsure(context, &mut state);
+        self.suspend_if_fenced(context, &mut state);
         let (machine, effects) = state.machine_and_effects();
         call(machine, now, effects);
         self.run(context, now, &mut state, after);
@@ -334,35 +334,35 @@ impl Queue {
     pub(crate) fn touch(&self) -> bool {
         let (now, mut state) = (clock::now(), self.state.lock());
         state.machine.touch(now);
-        !state.is_ending(now)
+        !state.is_deleting(now)
     }
 
     /// Removes the messages that exceed the queue's limits, and starts its deadlines. A node that
     /// is still starting does this afterwards.
-    pub(crate) fn enforce_rules(self: &Arc<Self>, context: &QueueContext, after: &mut After) {
+    pub(crate) fn enforce_rules(self: &Arc<Self>, context: &QueueContext, after: &mut Deferred) {
         if context.is_starting() {
             return;
         }
-        self.act(context, after, QueueMachine::enforce_rules);
+        self.with_machine(context, after, QueueMachine::enforce_rules);
     }
 
     /// Sets the settings that apply to messages enqueued from now on.
     pub(crate) fn set_rules(&self, settings: &QueueSettings) {
-        self.while_cold(|state| state.machine.set_rules(clock::now(), settings));
+        self.with_state_unloaded(|state| state.machine.set_rules(clock::now(), settings));
     }
 
     /// Handles a jump of the wall clock, so that it neither times out a delivery nor expires the
     /// queue.
-    pub(crate) fn clock_was_set(self: &Arc<Self>, context: &QueueContext) {
-        let mut state = self.state.lock_cold();
-        state.machine.clock_was_set(clock::now());
+    pub(crate) fn on_clock_jump(self: &Arc<Self>, context: &QueueContext) {
+        let mut state = self.state.lock_unloaded();
+        state.machine.on_clock_jump(clock::now());
         self.schedule(context, &mut state);
     }
 
     /// Handles the deadlines that are due.
-    pub(crate) fn on_deadline(self: &Arc<Self>, context: &QueueContext, after: &mut After) {
+    pub(crate) fn on_deadline(self: &Arc<Self>, context: &QueueContext, after: &mut Deferred) {
         self.state.lock().deadline = None;
-        self.act(context, after, |machine, now, effects| {
+        self.with_machine(context, after, |machine, now, effects| {
             // Repeat while a deadline is due, but bound the work of one call.
             while machine.next_deadline().is_some_and(|at| at <= now) {
                 machine.on_deadline(now, effects);
@@ -379,7 +379,7 @@ impl Queue {
         context: &QueueContext,
         now: Timestamp,
         state: &mut QueueState,
-        after: &mut After,
+        after: &mut Deferred,
     ) {
         let mut set_aside = 0;
         loop {
@@ -388,50 +388,52 @@ impl Queue {
                 bytes: DISPATCH_SLICE_BYTES as u64,
             };
             let end = self.dispatch(context, now, state, &mut budget, after);
-            let unreadable = self.perform(context, state, after);
-            self.set_aside(context, state, now, &unreadable);
-            self.tell_gone(context, state);
+            let unreadable = self.execute_effects(context, state, after);
+            self.delay_unreadable(context, state, now, &unreadable);
+            self.log_removals(context, state);
             set_aside += unreadable.len();
             if set_aside >= DISPATCH_SLICE {
                 // Yield the lock, so that an unreadable disk cannot keep it for the whole queue.
-                self.go_on_soon(context, state, now);
+                self.schedule_continuation(context, state, now);
                 break;
             }
             if end != DispatchEnd::Budget && unreadable.is_empty() {
                 break;
             }
         }
-        state.give_room_back();
+        state.release_buffers();
         self.schedule(context, state);
-        after.room |= self.tell_size(context, now, state);
+        after.has_capacity |= self.report_size(context, now, state);
     }
 
     /// Reports the queue's current size to the memory tree and to admission control. Returns
     /// whether parked messages may be admitted.
-    pub(crate) fn tell_size(
+    pub(crate) fn report_size(
         &self,
         context: &QueueContext,
         now: Timestamp,
         state: &mut QueueState,
     ) -> bool {
-        if !state.has_news
+        if !state.stats_dirty
             && let Some(peers) = context.peers()
         {
-            peers.note_news(self.id);
-            state.has_news = true;
+            peers.stats_changed(self.id);
+            state.stats_dirty = true;
         }
         let arrived = std::mem::take(&mut state.arrived);
         let counts = state.machine.counts();
-        state.memory.tell(&counts);
-        self.gate.note_resident(state.memory.resident_bytes());
-        if self.gate.is_free() {
+        state.memory.report(&counts);
+        self.admission
+            .set_resident_bytes(state.memory.resident_bytes());
+        if self.admission.is_unrestricted() {
             return false;
         }
         let size = QueueSize {
             counts: &counts,
             resident_bytes: state.memory.resident_bytes(),
         };
-        self.gate.size_changed(context, self, now, size, arrived)
+        self.admission
+            .size_changed(context, self, now, size, arrived)
     }
 
     fn schedule(self: &Arc<Self>, context: &QueueContext, state: &mut QueueState) {
@@ -445,8 +447,13 @@ impl Queue {
     }
 
     /// Schedules another dispatch after a short delay, in which other threads can take the lock.
-    fn go_on_soon(&self, context: &QueueContext, state: &mut QueueState, now: Timestamp) {
-        let soon = now + MOMENT;
+    fn schedule_continuation(
+        &self,
+        context: &QueueContext,
+        state: &mut QueueState,
+        now: Timestamp,
+    ) {
+        let soon = now + YIELD_DELAY;
         state.deadline = Some(soon);
         context.timers.schedule(soon, self.id);
     }
@@ -455,13 +462,13 @@ impl Queue {
 impl QueueState {
     /// Returns the machine and the list that collects its effects until they are executed.
     #[inline]
-    fn machine_and_effects(&mut self) -> (&mut QueueMachine<Content>, &mut Effects<Content>) {
+    fn machine_and_effects(&mut self) -> (&mut QueueMachine<MessageRef>, &mut Effects<MessageRef>) {
         (&mut self.machine, self.scratch.effects())
     }
 
     /// Releases the buffers at the end of a turn, because the queue may now be idle for days.
-    fn give_room_back(&mut self) {
-        self.scratch.give_back();
+    fn release_buffers(&mut self) {
+        self.scratch.release();
         self.read_ahead.take_if(|_| {
             let counts = self.machine.counts();
             counts.messages() == 0 || counts.consumers == 0
@@ -470,8 +477,8 @@ impl QueueState {
 
     /// Clears the record of which targets have received its republished messages. Called when the
     /// queue is deleted or this node stops leading it.
-    fn forget_progress(&mut self) {
-        if let Some(letters) = &mut self.letters {
+    fn clear_republish_progress(&mut self) {
+        if let Some(letters) = &mut self.dead_letters {
             letters.progress = Default::default();
         }
     }
@@ -482,28 +489,30 @@ impl QueueState {
     }
 
     /// Returns whether the queue is deleted, or about to be, with the `if-empty` condition.
-    pub(crate) fn ends_empty(&self) -> bool {
-        self.ends_empty
+    pub(crate) fn is_deleting_if_empty(&self) -> bool {
+        self.is_deleting_if_empty
     }
 
     /// Returns whether the queue is deleted or about to be. A deletion that has not completed
     /// within its timeout never will.
-    pub(crate) fn is_ending(&self, now: Timestamp) -> bool {
-        let is_decided = |since: Timestamp| now < since + ENDING_MAX;
-        self.deleted || self.ending_since.is_some_and(is_decided)
+    pub(crate) fn is_deleting(&self, now: Timestamp) -> bool {
+        let is_decided = |since: Timestamp| now < since + DELETION_TIMEOUT;
+        self.deleted || self.deleting_since.is_some_and(is_decided)
     }
 
     /// Returns whether the queue's segments have yet to be loaded.
-    pub(crate) fn is_cold(&self) -> bool {
-        self.cold.is_some()
+    pub(crate) fn is_unloaded(&self) -> bool {
+        self.unloaded.is_some()
     }
 
     /// Merges the checkpoint's removed ranges as far as the live entries allow.
-    pub(crate) fn join_ledger(&mut self) {
+    pub(crate) fn merge_removed_ranges(&mut self) {
         let Self {
-            machine, ledger, ..
+            machine,
+            checkpoint: ledger,
+            ..
         } = self;
-        ledger.join(|id| {
+        ledger.merge_ranges(|id| {
             machine
                 .live_from(EntryId(id))
                 .next()
@@ -523,18 +532,18 @@ impl QueueState {
             return false;
         }
         let content = match tier {
-            Tier::Durable => Content::Stored(location),
-            Tier::Paged => Content::Paged(location),
+            Tier::Durable => MessageRef::Stored(location),
+            Tier::Paged => MessageRef::Paged(location),
         };
-        match self.machine.moved(id, content) {
+        match self.machine.replace_content(id, content) {
             Some(before) => {
-                self.memory.leaves(&before);
+                self.memory.remove(&before);
                 if tier == Tier::Durable {
                     // An earlier copy may be marked as removed: an interrupted snapshot wrote it,
                     // and an older snapshot replaced it before the log restored the message. The
                     // mark can be cleared only now, when all older live messages are in segments
                     // too.
-                    self.ledger.lives(id);
+                    self.checkpoint.mark_live(id);
                 }
                 true
             }
@@ -544,8 +553,8 @@ impl QueueState {
 }
 
 /// Returns a reference to a message in a resident batch.
-pub(crate) fn resident(batch: &Arc<Batch>, at: u32, len: u32) -> Content {
-    Content::Resident {
+pub(crate) fn resident(batch: &Arc<ResidentBatch>, at: u32, len: u32) -> MessageRef {
+    MessageRef::Resident {
         batch: batch.clone(),
         at,
         len,

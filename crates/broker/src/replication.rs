@@ -51,20 +51,20 @@ use parking_lot::Mutex;
 use storage::{Storage, StoreId, StreamId};
 use tokio::time::Instant;
 
-use self::early_batches::Early;
+use self::early_batches::EarlyBatches;
 use self::failover::{cleanup, resync, settle_replay};
-use self::gossip::tenant_usage::Elsewhere;
+use self::gossip::tenant_usage::RemoteUsage;
 use self::gossip::{alarms, queue_depth, queue_stats};
 use self::lease::{barrier, grant, renew};
 use self::membership::{address_book, group_size, nodes, rebalance};
 use self::metadata_group::ReplicatedMetadata;
-use self::proxy::remote_channel::Guests;
-use self::proxy::settle::Unsent;
+use self::proxy::remote_channel::RemoteChannels;
+use self::proxy::settle::UnsentSettlements;
 use self::proxy::{publish, registry};
 use self::queue_group::ReplicatedGroup;
-use crate::engine::hooks::ClusterLink;
+use crate::engine::hooks::ClusterHandles;
 use crate::engine::{Engine, EngineOptions};
-use crate::format::checkpoint::Checkpoint;
+use crate::format::checkpoint::QueueCheckpoint;
 
 pub use self::options::{ClusterMember, ClusterOptions, NODES_MAX};
 
@@ -78,43 +78,43 @@ pub(crate) struct Replication {
     pub(crate) links: Arc<Links>,
     pub(crate) options: ClusterOptions,
     /// The replayed Raft logs, kept until their groups are opened.
-    logs: Mutex<HashMap<StreamId, ReplayedLog>>,
+    replayed_logs: Mutex<HashMap<StreamId, ReplayedLog>>,
     /// Checkpoints of queues whose declarations have not been replayed yet.
-    unclaimed: Mutex<HashMap<StoreId, Checkpoint>>,
-    early: Mutex<Early>,
+    unclaimed_checkpoints: Mutex<HashMap<StoreId, QueueCheckpoint>>,
+    early_batches: Mutex<EarlyBatches>,
     /// Whether the groups are shutting down, so that nothing should wait for them any more.
-    is_ending: AtomicBool,
+    is_shutting_down: AtomicBool,
 
     metadata_group: OnceLock<Arc<RaftGroup<ReplicatedMetadata>>>,
     queue_groups: OnceLock<Vec<Arc<RaftGroup<ReplicatedGroup>>>>,
-    pub(crate) elsewhere: Elsewhere,
+    pub(crate) remote_usage: RemoteUsage,
     pub(crate) attachments: registry::Attachments,
-    calls: rpc::Calls,
+    pending_calls: rpc::PendingCalls,
     /// The cached target sizes of the groups, with the metadata version that they were computed
     /// from.
-    demands: Mutex<(u64, group_size::Demands)>,
-    aftermath: cleanup::Aftermath,
-    unsent: Unsent,
-    inward: Guests,
-    published: publish::Published,
-    balance: rebalance::Balance,
-    settled: settle_replay::Settled,
+    cached_group_targets: Mutex<(u64, group_size::GroupTargets)>,
+    failover_cleanup: cleanup::FailoverCleanup,
+    unsent_settlements: UnsentSettlements,
+    remote_channels: RemoteChannels,
+    remote_batches: publish::RemoteBatches,
+    leader_balancer: rebalance::LeaderBalancer,
+    settlement_buffer: settle_replay::SettlementBuffer,
 
-    told: queue_depth::Told,
-    known: barrier::Known,
-    leases: grant::Leases,
-    up_to_date: renew::UpToDate,
-    alarms_told: alarms::AlarmsTold,
+    sent_depths: queue_depth::SentDepths,
+    apply_barrier: barrier::ApplyBarrier,
+    granted_leases: grant::GrantedLeases,
+    metadata_lease: renew::MetadataLease,
+    sent_alarms: alarms::SentAlarms,
     /// The other nodes that are in maintenance mode and must not lead.
-    drained: Mutex<BTreeSet<NodeId>>,
-    hearsay: queue_stats::Hearsay,
-    unanswered: resync::Unanswered,
-    pub(crate) nodes: nodes::Nodes,
+    drained_nodes: Mutex<BTreeSet<NodeId>>,
+    remote_stats: queue_stats::RemoteStats,
+    pending_resyncs: resync::PendingResyncs,
+    pub(crate) nodes: nodes::ClusterNodes,
     address_book: address_book::AddressBook,
     identity: OnceLock<Arc<NodeIdentity>>,
-    pub(crate) informant: OnceLock<Arc<dyn peer_query::Informant>>,
+    pub(crate) query_handler: OnceLock<Arc<dyn peer_query::QueryHandler>>,
     /// When this node last checked whether to send its tenant usage to the other nodes.
-    tenants_told: Mutex<Option<Instant>>,
+    usage_checked_at: Mutex<Option<Instant>>,
 }
 
 impl Deref for Replication {
@@ -134,7 +134,7 @@ impl Replication {
         storage: Storage,
     ) -> Arc<Self> {
         Arc::new_cyclic(|weak_self: &Weak<Self>| {
-            let link = ClusterLink {
+            let link = ClusterHandles {
                 node: options.node,
                 hooks: weak_self.clone(),
                 peers: weak_self.clone(),
@@ -145,43 +145,43 @@ impl Replication {
     }
 
     fn with_engine(options: ClusterOptions, engine: Arc<Engine>, weak_self: Weak<Self>) -> Self {
-        let nodes = nodes::Nodes::of(&options.members, options.alone);
+        let nodes = nodes::ClusterNodes::of(&options.members, options.force_new_cluster);
         Self {
             nodes,
             address_book: address_book::AddressBook::load(&engine.data_dir),
             engine,
             weak_self,
             identity: OnceLock::new(),
-            informant: OnceLock::new(),
-            tenants_told: Mutex::default(),
+            query_handler: OnceLock::new(),
+            usage_checked_at: Mutex::default(),
             links: Links::new(NodeId(options.node)),
             options,
-            logs: Mutex::default(),
-            unclaimed: Mutex::default(),
-            early: Mutex::default(),
-            is_ending: AtomicBool::new(false),
+            replayed_logs: Mutex::default(),
+            unclaimed_checkpoints: Mutex::default(),
+            early_batches: Mutex::default(),
+            is_shutting_down: AtomicBool::new(false),
 
             metadata_group: OnceLock::new(),
             queue_groups: OnceLock::new(),
-            elsewhere: Elsewhere::default(),
+            remote_usage: RemoteUsage::default(),
             attachments: registry::Attachments::default(),
-            calls: rpc::Calls::default(),
-            demands: Mutex::default(),
-            aftermath: cleanup::Aftermath::default(),
-            unsent: Unsent::default(),
-            inward: Guests::default(),
-            published: publish::Published::default(),
-            balance: rebalance::Balance::default(),
-            settled: settle_replay::Settled::default(),
+            pending_calls: rpc::PendingCalls::default(),
+            cached_group_targets: Mutex::default(),
+            failover_cleanup: cleanup::FailoverCleanup::default(),
+            unsent_settlements: UnsentSettlements::default(),
+            remote_channels: RemoteChannels::default(),
+            remote_batches: publish::RemoteBatches::default(),
+            leader_balancer: rebalance::LeaderBalancer::default(),
+            settlement_buffer: settle_replay::SettlementBuffer::default(),
 
-            told: queue_depth::Told::default(),
-            known: barrier::Known::default(),
-            leases: grant::Leases::default(),
-            up_to_date: renew::UpToDate::default(),
-            alarms_told: alarms::AlarmsTold::default(),
-            drained: Mutex::default(),
-            hearsay: queue_stats::Hearsay::default(),
-            unanswered: resync::Unanswered::default(),
+            sent_depths: queue_depth::SentDepths::default(),
+            apply_barrier: barrier::ApplyBarrier::default(),
+            granted_leases: grant::GrantedLeases::default(),
+            metadata_lease: renew::MetadataLease::default(),
+            sent_alarms: alarms::SentAlarms::default(),
+            drained_nodes: Mutex::default(),
+            remote_stats: queue_stats::RemoteStats::default(),
+            pending_resyncs: resync::PendingResyncs::default(),
         }
     }
 
@@ -190,7 +190,7 @@ impl Replication {
     }
 
     /// Returns the name of a node as it is shown to operators.
-    pub(crate) fn name_of(&self, node: NodeId) -> String {
+    pub(crate) fn node_name(&self, node: NodeId) -> String {
         let address = self.nodes.address(node);
         address.map_or_else(
             || node.0.to_string(),
@@ -212,15 +212,15 @@ impl Replication {
     /// Returns the other nodes of the cluster to which there is no link.
     pub(crate) fn unreachable_nodes(&self) -> BTreeSet<NodeId> {
         let voters = self
-            .metadata()
+            .metadata_group()
             .map(|group| cluster::ReplicaGroup::status(&**group).members);
-        let nodes = voters.into_iter().flatten().chain(self.nodes.numbers());
+        let nodes = voters.into_iter().flatten().chain(self.nodes.ids());
         nodes
             .filter(|node| *node != self.me() && !self.links.is_up(*node))
             .collect()
     }
 
-    pub(crate) fn metadata(&self) -> Option<&Arc<RaftGroup<ReplicatedMetadata>>> {
+    pub(crate) fn metadata_group(&self) -> Option<&Arc<RaftGroup<ReplicatedMetadata>>> {
         self.metadata_group.get()
     }
 
@@ -229,29 +229,29 @@ impl Replication {
         self.queue_groups.get()?.get(group.checked_sub(1)? as usize)
     }
 
-    pub(crate) fn groups(&self) -> impl Iterator<Item = &Arc<RaftGroup<ReplicatedGroup>>> {
+    pub(crate) fn queue_groups(&self) -> impl Iterator<Item = &Arc<RaftGroup<ReplicatedGroup>>> {
         self.queue_groups.get().into_iter().flatten()
     }
 
     /// Shuts down this node's replica groups.
     pub(crate) async fn shutdown(&self) {
-        self.is_ending.store(true, Ordering::Release);
-        for group in self.groups() {
+        self.is_shutting_down.store(true, Ordering::Release);
+        for group in self.queue_groups() {
             group.shutdown().await;
         }
-        if let Some(metadata) = self.metadata() {
+        if let Some(metadata) = self.metadata_group() {
             metadata.shutdown().await;
         }
     }
 
     /// Returns whether `node` is another node that cannot be reached. Id 0 stands for no node.
-    pub(crate) fn is_gone(&self, node: NodeId) -> bool {
+    pub(crate) fn is_unreachable(&self, node: NodeId) -> bool {
         node.0 != 0 && self.me() != node && !self.links.is_up(node)
     }
 
     /// Returns all nodes of the cluster except this one.
     pub(crate) fn other_nodes(&self) -> Vec<NodeId> {
-        let mut others = self.nodes.numbers();
+        let mut others = self.nodes.ids();
         others.retain(|node| *node != self.me());
         others
     }

@@ -14,18 +14,18 @@ pub(crate) mod incidents;
 pub(crate) mod sizes;
 pub(crate) mod traffic;
 
-use self::counters::Counters;
+use self::counters::MessageCounters;
 use self::deaths::DeathLog;
-use self::events::Events;
+use self::events::EventBus;
 use self::incidents::Incidents;
 use self::traffic::NodeTraffic;
 
 /// Everything that the node counts and reports.
 #[derive(Default)]
 pub(crate) struct Stats {
-    pub(crate) counters: Counters,
+    pub(crate) counters: MessageCounters,
     pub(crate) traffic: NodeTraffic,
-    pub(crate) events: Events,
+    pub(crate) events: EventBus,
     pub(crate) incidents: Incidents,
     pub(crate) death_log: DeathLog,
 }

@@ -9,7 +9,7 @@ use std::path::Path;
 
 use clap::ValueEnum;
 
-use crate::object_kinds::Kind;
+use crate::object_kinds::ObjectKind;
 use crate::rabbitmqctl;
 
 /// A command line and the grammar that parses it. The first word is the program's name.
@@ -18,11 +18,11 @@ pub(crate) enum Invocation {
     /// The grammar of `sluicectl`.
     Native(Vec<String>),
     /// The grammar of `rabbitmqctl` and `rabbitmq-diagnostics`.
-    Classic(Vec<String>),
+    Rabbitmqctl(Vec<String>),
     /// The grammar of `rabbitmqadmin`.
-    Admin(Vec<String>),
+    Rabbitmqadmin(Vec<String>),
     /// The grammar of `rabbitmq-plugins`.
-    Plugins(Vec<String>),
+    RabbitmqPlugins(Vec<String>),
 }
 
 /// The tool that the program was invoked as.
@@ -51,7 +51,7 @@ impl Tool {
     }
 }
 
-pub(crate) fn invocation(arguments: impl Iterator<Item = OsString>) -> Invocation {
+pub(crate) fn parse_invocation(arguments: impl Iterator<Item = OsString>) -> Invocation {
     let mut words: Vec<String> = arguments
         .map(|word| word.to_string_lossy().into_owned())
         .collect();
@@ -60,27 +60,27 @@ pub(crate) fn invocation(arguments: impl Iterator<Item = OsString>) -> Invocatio
         "sluicectl".clone_into(name);
     }
     match tool {
-        Tool::Rabbitmqctl => return Invocation::Classic(words),
-        Tool::RabbitmqPlugins => return Invocation::Plugins(words),
-        Tool::Rabbitmqadmin => return Invocation::Admin(words),
-        Tool::Sluicectl if is_classic(&words) => return Invocation::Classic(words),
+        Tool::Rabbitmqctl => return Invocation::Rabbitmqctl(words),
+        Tool::RabbitmqPlugins => return Invocation::RabbitmqPlugins(words),
+        Tool::Rabbitmqadmin => return Invocation::Rabbitmqadmin(words),
+        Tool::Sluicectl if is_rabbitmqctl_command(&words) => return Invocation::Rabbitmqctl(words),
         Tool::Sluicectl => {}
     }
     Invocation::Native(verb_first(words))
 }
 
 /// Returns whether the verb exists in `rabbitmqctl` but not in `sluicectl`.
-fn is_classic(words: &[String]) -> bool {
+fn is_rabbitmqctl_command(words: &[String]) -> bool {
     // `help VERB` belongs to whichever grammar has the verb.
-    let verb = verb_at(words).and_then(|at| match words.get(at)?.as_str() {
+    let verb = verb_index(words).and_then(|at| match words.get(at)?.as_str() {
         "help" => words.get(at + 1),
         _ => words.get(at),
     });
-    verb.is_some_and(|verb| rabbitmqctl::knows(verb))
+    verb.is_some_and(|verb| rabbitmqctl::is_rabbitmqctl_verb(verb))
 }
 
 /// Options that take a value, which must be skipped when looking for the verb.
-const WITH_VALUE: [&str; 26] = [
+const OPTIONS_WITH_VALUE: [&str; 26] = [
     "--context",
     "--url",
     "-H",
@@ -110,13 +110,13 @@ const WITH_VALUE: [&str; 26] = [
 ];
 
 /// Returns the index of the verb: the first word that is neither an option nor an option's value.
-pub(crate) fn verb_at(words: &[String]) -> Option<usize> {
+pub(crate) fn verb_index(words: &[String]) -> Option<usize> {
     let mut at = 1;
     while let Some(word) = words.get(at) {
         if !word.starts_with('-') {
             return Some(at);
         }
-        at += if WITH_VALUE.contains(&word.as_str()) {
+        at += if OPTIONS_WITH_VALUE.contains(&word.as_str()) {
             2
         } else {
             1
@@ -127,7 +127,7 @@ pub(crate) fn verb_at(words: &[String]) -> Option<usize> {
 
 /// Converts an argument of `rabbitmqadmin` version 1, `name=orders`, to the form of version 2,
 /// `--name orders`.
-fn named_value(word: String) -> Vec<String> {
+fn expand_v1_argument(word: String) -> Vec<String> {
     let is_name = |name: &str| {
         let letters = |c: char| c.is_ascii_lowercase() || matches!(c, '_' | '-');
         name.starts_with(|c: char| c.is_ascii_lowercase()) && name.chars().all(letters)
@@ -157,7 +157,7 @@ pub(crate) fn admin_command(words: Vec<String>) -> Vec<String> {
         });
         match is_value {
             true => translated.push(word),
-            false => translated.extend(named_value(word)),
+            false => translated.extend(expand_v1_argument(word)),
         }
     }
     for word in &mut translated {
@@ -174,7 +174,7 @@ pub(crate) fn admin_command(words: Vec<String>) -> Vec<String> {
 
 /// Returns true if the command declares a user, in which case `--password` is the new user's.
 pub(crate) fn declares_user(words: &[String]) -> bool {
-    let command = verb_at(words).and_then(|at| words.get(at..at + 2));
+    let command = verb_index(words).and_then(|at| words.get(at..at + 2));
     let has = |wanted: &str| command.is_some_and(|pair| pair.iter().any(|word| word == wanted));
     has("declare") && (has("user") || has("users"))
 }
@@ -182,7 +182,7 @@ pub(crate) fn declares_user(words: &[String]) -> bool {
 /// Moves the verb before the object kind, so `queues list` becomes `list queues`. Drops a kind that
 /// the verb implies, as in `purge queue --name x`.
 fn verb_first(mut words: Vec<String>) -> Vec<String> {
-    let Some(at) = verb_at(&words) else {
+    let Some(at) = verb_index(&words) else {
         return words;
     };
     let Some(second) = words.get(at + 1).cloned() else {
@@ -196,17 +196,17 @@ fn verb_first(mut words: Vec<String>) -> Vec<String> {
         words.remove(at + 1);
         return words;
     }
-    let kind = Kind::from_str(&first, false);
+    let kind = ObjectKind::from_str(&first, false);
     let verb = match second.as_str() {
         "list" | "ls" => "list",
         "show" => "show",
         "declare" | "create" | "add" | "set" => "declare",
         "delete" | "remove" | "rm" | "clear" => "delete",
-        "purge" if kind == Ok(Kind::Queues) => {
+        "purge" if kind == Ok(ObjectKind::Queues) => {
             words.remove(at);
             return words;
         }
-        "bind" | "unbind" if kind == Ok(Kind::Exchanges) => {
+        "bind" | "unbind" if kind == Ok(ObjectKind::Exchanges) => {
             words.remove(at);
             return words;
         }
@@ -224,15 +224,15 @@ mod tests {
     use super::*;
 
     fn invoked(line: &str) -> Invocation {
-        invocation(line.split(' ').map(OsString::from))
+        parse_invocation(line.split(' ').map(OsString::from))
     }
 
     fn native(line: &str) -> Invocation {
         Invocation::Native(line.split(' ').map(str::to_owned).collect())
     }
 
-    fn classic(line: &str) -> Invocation {
-        Invocation::Classic(line.split(' ').map(str::to_owned).collect())
+    fn rabbitmqctl_line(line: &str) -> Invocation {
+        Invocation::Rabbitmqctl(line.split(' ').map(str::to_owned).collect())
     }
 
     #[test]
@@ -255,11 +255,11 @@ mod tests {
     fn verbs_from_memory_are_known_with_hyphens_and_underscores() {
         for verb in ["list_queues", "list-queues"] {
             let line = format!("sluicectl -q {verb} name messages");
-            assert_eq!(invoked(&line), classic(&line));
+            assert_eq!(invoked(&line), rabbitmqctl_line(&line));
         }
         assert_eq!(
             invoked("/usr/bin/rabbitmqctl status"),
-            classic("sluicectl status")
+            rabbitmqctl_line("sluicectl status")
         );
         assert_eq!(invoked("sluicectl status"), native("sluicectl status"));
     }

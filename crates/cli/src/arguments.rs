@@ -24,7 +24,7 @@ use crate::output::{Format, TableStyle};
 #[command(after_help = after_help())]
 pub(crate) struct Arguments {
     #[command(flatten)]
-    pub(crate) shared: Shared,
+    pub(crate) shared: GlobalOptions,
     #[command(subcommand)]
     pub(crate) command: Command,
 }
@@ -40,7 +40,7 @@ fn after_help() -> String {
 /// Options that every command accepts.
 #[derive(Args, Clone, Debug, Default)]
 #[command(next_help_heading = "Global options")]
-pub(crate) struct Shared {
+pub(crate) struct GlobalOptions {
     /// Saved context to use instead of the current one [env: SLUICECTL_CONTEXT].
     #[arg(long, global = true, value_name = "NAME")]
     pub(crate) context: Option<String>,
@@ -176,7 +176,7 @@ pub(crate) enum Command {
 
 /// The name of an object, given as a positional argument or with `--name`.
 #[derive(Args, Clone, Debug)]
-pub(crate) struct Named {
+pub(crate) struct ObjectName {
     /// Name of the object.
     #[arg(required_unless_present = "name_option")]
     name: Option<String>,
@@ -189,7 +189,7 @@ pub(crate) struct Named {
     name_option: Option<String>,
 }
 
-impl Named {
+impl ObjectName {
     pub(crate) fn get(&self) -> &str {
         let given = self.name.as_deref().or(self.name_option.as_deref());
         given.unwrap_or_default()

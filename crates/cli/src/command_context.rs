@@ -8,14 +8,14 @@ use std::time::Duration;
 use management_api::{Client, ClientOptions};
 use serde_json::Value;
 
-use crate::arguments::Shared;
-use crate::contexts::{Context, Contexts, URL_DEFAULT, USER_DEFAULT};
-use crate::failure::{Failure, Result, USAGE};
+use crate::arguments::GlobalOptions;
+use crate::contexts::{SavedContext, SavedContexts, URL_DEFAULT, USER_DEFAULT};
+use crate::failure::{EX_USAGE, Failure, Result};
 use crate::output::{self, Column, Format};
 use crate::terminal::{print, print_data, print_error};
 
 /// The default request timeout.
-const TIMEOUT: Duration = Duration::from_secs(60);
+const TIMEOUT_DEFAULT: Duration = Duration::from_secs(60);
 /// Longer timeouts, including `infinity`, are shortened to this: one year.
 const TIMEOUT_SECONDS_MAX: f64 = 365.0 * 86_400.0;
 const VHOST_DEFAULT: &str = "/";
@@ -25,9 +25,9 @@ const PORT_DEFAULT: u16 = 15672;
 const HEALTH_URL_DEFAULT: &str = "http://127.0.0.1:15692";
 
 /// The global options, the selected saved context, and a lazily created HTTP client.
-pub(crate) struct Shell {
-    shared: Shared,
-    context: Context,
+pub(crate) struct CommandContext {
+    global_options: GlobalOptions,
+    context: SavedContext,
     client: OnceCell<Client>,
 }
 
@@ -36,10 +36,10 @@ pub(crate) fn environment(key: &str) -> Option<String> {
     std::env::var(key).ok().filter(|value| !value.is_empty())
 }
 
-impl Shell {
+impl CommandContext {
     /// Validates the options and loads the saved context. For each setting the precedence is:
     /// option, environment, saved context, a container's default user, built-in default.
-    pub(crate) fn new(shared: Shared) -> Result<Self> {
+    pub(crate) fn new(shared: GlobalOptions) -> Result<Self> {
         if shared
             .timeout
             .is_some_and(|seconds| seconds.is_nan() || seconds < 0.0)
@@ -48,17 +48,17 @@ impl Shell {
                 "--timeout must be a positive number of seconds",
             ));
         }
-        let contexts = Contexts::load()?;
+        let contexts = SavedContexts::load()?;
         let named = shared
             .context
             .clone()
             .or_else(|| environment("SLUICECTL_CONTEXT"));
         let context = match named.as_deref().or(contexts.current.as_deref()) {
-            None => Context::default(),
+            None => SavedContext::default(),
             Some(name) => contexts.named(name)?.clone(),
         };
         Ok(Self {
-            shared,
+            global_options: shared,
             context,
             client: OnceCell::new(),
         })
@@ -73,7 +73,7 @@ impl Shell {
     }
 
     /// Returns a client without a timeout, for streams and downloads.
-    pub(crate) fn endless_client(&self) -> Result<Client> {
+    pub(crate) fn streaming_client(&self) -> Result<Client> {
         let mut options = self.client_options()?;
         options.timeout = None;
         self.api_client(options)
@@ -91,12 +91,15 @@ impl Shell {
 
     /// Builds a client that presents the client certificate, if there is one.
     fn new_client(&self, options: ClientOptions) -> Result<Client> {
-        match (&self.shared.tls_cert_file, &self.shared.tls_key_file) {
+        match (
+            &self.global_options.tls_cert_file,
+            &self.global_options.tls_key_file,
+        ) {
             (None, None) => Ok(Client::new(options)?),
             (Some(chain), Some(key)) => {
                 let client = Client::with_certificate(options, &read(chain)?, &read(key)?);
                 client.map_err(|error| {
-                    Failure::from(error).next("check --tls-cert-file and --tls-key-file")
+                    Failure::from(error).next_step("check --tls-cert-file and --tls-key-file")
                 })
             }
             _ => Err(Failure::usage(
@@ -106,24 +109,24 @@ impl Shell {
     }
 
     fn client_options(&self) -> Result<ClientOptions> {
-        let shared = &self.shared;
+        let shared = &self.global_options;
         let user = first([
             shared.user.clone(),
             environment("SLUICECTL_USER"),
             self.context.user.clone(),
-            of_the_first_user("RABBITMQ_DEFAULT_USER"),
+            default_user_variable("RABBITMQ_DEFAULT_USER"),
         ]);
         let password = first([
             shared.password.clone(),
             environment("SLUICECTL_PASSWORD"),
             self.context.password.clone(),
-            of_the_first_user("RABBITMQ_DEFAULT_PASS"),
+            default_user_variable("RABBITMQ_DEFAULT_PASS"),
         ]);
         let user = user.unwrap_or_else(|| USER_DEFAULT.into());
         let password = password.unwrap_or_else(|| USER_DEFAULT.into());
         let ca = shared.ca.clone().or_else(|| self.context.ca.clone());
         let certificates = match ca {
-            None => of_the_system(),
+            None => system_ca_certificates(),
             Some(path) => read(&path)?,
         };
         Ok(ClientOptions {
@@ -137,7 +140,7 @@ impl Shell {
 
     /// Builds a client that uses the operator key of a local node, unless a user was named.
     fn api_client(&self, options: ClientOptions) -> Result<Client> {
-        let shared = &self.shared;
+        let shared = &self.global_options;
         let named = [
             shared.user.clone(),
             shared.password.clone(),
@@ -154,7 +157,7 @@ impl Shell {
 
     /// Returns the URL that `--url`, or `--host` and `--port`, select.
     pub(crate) fn url_option(&self) -> Option<String> {
-        let shared = &self.shared;
+        let shared = &self.global_options;
         if shared.host.is_none() && shared.port.is_none() {
             return shared.url.clone();
         }
@@ -170,43 +173,43 @@ impl Shell {
     }
 
     pub(crate) fn timeout(&self) -> Duration {
-        self.timeout_or(TIMEOUT)
+        self.timeout_or(TIMEOUT_DEFAULT)
     }
 
     /// Returns the value of `--timeout`, or `default` without one.
     pub(crate) fn timeout_or(&self, default: Duration) -> Duration {
-        let seconds = self.shared.timeout.filter(|seconds| *seconds > 0.0);
+        let seconds = self.global_options.timeout.filter(|seconds| *seconds > 0.0);
         seconds.map_or(default, |seconds| {
             Duration::from_secs_f64(seconds.min(TIMEOUT_SECONDS_MAX))
         })
     }
 
     /// Returns the virtual host of `--vhost` or the saved context, if there is one.
-    pub(crate) fn vhost_named(&self) -> Option<&str> {
-        let named = self.shared.vhost.as_deref();
+    pub(crate) fn explicit_vhost(&self) -> Option<&str> {
+        let named = self.global_options.vhost.as_deref();
         named.or(self.context.vhost.as_deref())
     }
 
     pub(crate) fn vhost(&self) -> &str {
-        self.vhost_named().unwrap_or(VHOST_DEFAULT)
+        self.explicit_vhost().unwrap_or(VHOST_DEFAULT)
     }
 
     pub(crate) fn format(&self) -> Format {
-        self.shared.output.unwrap_or_default()
+        self.global_options.output.unwrap_or_default()
     }
 
-    pub(crate) fn shared(&self) -> &Shared {
-        &self.shared
+    pub(crate) fn global_options(&self) -> &GlobalOptions {
+        &self.global_options
     }
 
     pub(crate) fn quiet(&self) -> bool {
-        self.shared.quiet
+        self.global_options.quiet
     }
 
     /// Returns the columns of `--columns`, or else `usual`.
     pub(crate) fn columns(&self, usual: &[(&str, &str)]) -> Vec<Column> {
         if self.has_columns() {
-            let fields = self.shared.columns.iter();
+            let fields = self.global_options.columns.iter();
             return fields.map(|field| Column::of_field(field)).collect();
         }
         let usual = usual.iter();
@@ -216,18 +219,23 @@ impl Shell {
     }
 
     pub(crate) fn has_columns(&self) -> bool {
-        !self.shared.columns.is_empty()
+        !self.global_options.columns.is_empty()
     }
 
     /// Prints rows in the selected format. `name` is the field that identifies a row.
-    pub(crate) fn rows(&self, rows: &[Value], usual: &[(&str, &str)], name: &str) -> Result<()> {
+    pub(crate) fn print_rows(
+        &self,
+        rows: &[Value],
+        usual: &[(&str, &str)],
+        name: &str,
+    ) -> Result<()> {
         let columns = self.columns(usual);
         let format = self.format();
         if rows.is_empty() && format == Format::Table {
-            self.say("no results");
+            self.print_status("no results");
             return Ok(());
         }
-        let text = match (format, self.shared.table_style) {
+        let text = match (format, self.global_options.table_style) {
             (Format::Table, Some(style)) => output::table_of(rows, &columns).styled(style),
             _ => output::rows(rows, &columns, name, format, self.has_columns())?,
         };
@@ -236,7 +244,7 @@ impl Shell {
     }
 
     /// Prints one object in the selected format.
-    pub(crate) fn object(&self, object: &Value) -> Result<()> {
+    pub(crate) fn print_object(&self, object: &Value) -> Result<()> {
         self.print_formatted(&output::object(object, self.format())?);
         Ok(())
     }
@@ -249,18 +257,18 @@ impl Shell {
     }
 
     /// Prints `text` if the format is `table`, and otherwise `object` in the selected format.
-    pub(crate) fn answer(&self, object: &Value, text: impl FnOnce() -> String) -> Result<()> {
+    pub(crate) fn print_result(&self, object: &Value, text: impl FnOnce() -> String) -> Result<()> {
         match self.format() {
             Format::Table => {
                 print(&text());
                 Ok(())
             }
-            _ => self.object(object),
+            _ => self.print_object(object),
         }
     }
 
     /// Prints a status message to standard error, unless `--quiet` is set.
-    pub(crate) fn say(&self, what: impl AsRef<str>) {
+    pub(crate) fn print_status(&self, what: impl AsRef<str>) {
         if !self.quiet() {
             print_error(what.as_ref());
         }
@@ -269,7 +277,7 @@ impl Shell {
 
 /// Reads a variable for the container's default user, or the file that its `_FILE` variant names.
 /// Commands that run inside the container log in as that user.
-fn of_the_first_user(key: &str) -> Option<String> {
+fn default_user_variable(key: &str) -> Option<String> {
     let in_file = || {
         let text = std::fs::read_to_string(environment(&format!("{key}_FILE"))?).ok()?;
         Some(text.trim_end_matches(['\r', '\n']).to_owned())
@@ -278,16 +286,16 @@ fn of_the_first_user(key: &str) -> Option<String> {
 }
 
 /// The usual locations of the system's CA bundle.
-const TRUSTED: [&str; 3] = [
+const SYSTEM_CA_BUNDLES: [&str; 3] = [
     "/etc/ssl/certs/ca-certificates.crt",
     "/etc/pki/tls/certs/ca-bundle.crt",
     "/etc/ssl/cert.pem",
 ];
 
 /// Returns the system's CA certificates. `SSL_CERT_FILE` overrides their location.
-fn of_the_system() -> Vec<u8> {
+fn system_ca_certificates() -> Vec<u8> {
     let named = environment("SSL_CERT_FILE");
-    let mut files = named.iter().map(String::as_str).chain(TRUSTED);
+    let mut files = named.iter().map(String::as_str).chain(SYSTEM_CA_BUNDLES);
     files
         .find_map(|file| std::fs::read(file).ok())
         .unwrap_or_default()
@@ -299,7 +307,7 @@ fn first<const N: usize>(values: [Option<String>; N]) -> Option<String> {
 
 fn read(path: &Path) -> Result<Vec<u8>> {
     std::fs::read(path).map_err(|error| {
-        Failure::new(USAGE, format!("cannot read {}", path.display())).why(error.to_string())
+        Failure::new(EX_USAGE, format!("cannot read {}", path.display())).why(error.to_string())
     })
 }
 

@@ -31,7 +31,7 @@ pub(crate) mod wait;
 use clap::Parser;
 
 use crate::arguments::{Arguments, Command};
-use crate::command_context::Shell;
+use crate::command_context::CommandContext;
 use crate::failure::Result;
 
 /// Runs a native command.
@@ -44,7 +44,7 @@ pub(crate) fn execute(arguments: Arguments) -> Result<()> {
         Command::Dev(dev) => return dev.run(),
         _ => {}
     }
-    let shell = &Shell::new(shared)?;
+    let shell = &CommandContext::new(shared)?;
     match command {
         Command::Status(status) => status.run(shell),
         Command::List(list) => list.run(shell),
@@ -86,7 +86,7 @@ pub(crate) fn execute(arguments: Arguments) -> Result<()> {
 pub(crate) fn parse(words: Vec<String>) -> Arguments {
     Arguments::try_parse_from(words).unwrap_or_else(|error| {
         let code = match error.use_stderr() {
-            true => crate::failure::USAGE,
+            true => crate::failure::EX_USAGE,
             false => 0,
         };
         // If printing fails, there is nowhere to report it.

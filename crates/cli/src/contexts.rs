@@ -9,7 +9,7 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
-use crate::failure::{DATA, Failure, Result, SOFTWARE};
+use crate::failure::{EX_DATAERR, EX_SOFTWARE, Failure, Result};
 
 /// The default URL of the HTTP API.
 pub(crate) const URL_DEFAULT: &str = "http://127.0.0.1:15672";
@@ -19,7 +19,7 @@ pub(crate) const USER_DEFAULT: &str = "guest";
 /// The connection settings for one broker.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Context {
+pub(crate) struct SavedContext {
     pub(crate) url: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) user: Option<String>,
@@ -35,7 +35,7 @@ pub(crate) struct Context {
 /// The contents of the contexts file.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Contexts {
+pub(crate) struct SavedContexts {
     /// The name of the current context.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) current: Option<String>,
@@ -43,10 +43,10 @@ pub(crate) struct Contexts {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) previous: Option<String>,
     #[serde(default)]
-    pub(crate) contexts: BTreeMap<String, Context>,
+    pub(crate) contexts: BTreeMap<String, SavedContext>,
 }
 
-impl Contexts {
+impl SavedContexts {
     /// Reads the file. A missing file counts as empty.
     pub(crate) fn load() -> Result<Self> {
         // Services and monitoring agents often run without `HOME`.
@@ -60,15 +60,18 @@ impl Contexts {
             }
             Err(error) => {
                 return Err(
-                    Failure::new(SOFTWARE, format!("cannot read {}", path.display()))
+                    Failure::new(EX_SOFTWARE, format!("cannot read {}", path.display()))
                         .why(error.to_string()),
                 );
             }
         };
         serde_yaml::from_str(&text).map_err(|error| {
-            Failure::new(DATA, format!("invalid contexts file {}", path.display()))
-                .why(error.to_string())
-                .next("fix the file, or delete it and run sluicectl context add NAME --url URL")
+            Failure::new(
+                EX_DATAERR,
+                format!("invalid contexts file {}", path.display()),
+            )
+            .why(error.to_string())
+            .next_step("fix the file, or delete it and run sluicectl context add NAME --url URL")
         })
     }
 
@@ -76,11 +79,11 @@ impl Contexts {
     pub(crate) fn save(&self) -> Result<()> {
         let path = path()?;
         let cannot = |error: std::io::Error| {
-            Failure::new(SOFTWARE, format!("cannot write {}", path.display()))
+            Failure::new(EX_SOFTWARE, format!("cannot write {}", path.display()))
                 .why(error.to_string())
         };
         let text = serde_yaml::to_string(self)
-            .map_err(|error| Failure::new(SOFTWARE, error.to_string()))?;
+            .map_err(|error| Failure::new(EX_SOFTWARE, error.to_string()))?;
         let folder = path.parent().unwrap_or(&path);
         fs::create_dir_all(folder).map_err(cannot)?;
         let draft = path.with_extension("yaml.new");
@@ -93,15 +96,16 @@ impl Contexts {
         fs::rename(&draft, &path).map_err(cannot)
     }
 
-    pub(crate) fn named(&self, name: &str) -> Result<&Context> {
-        self.contexts.get(name).ok_or_else(|| self.no_such(name))
+    pub(crate) fn named(&self, name: &str) -> Result<&SavedContext> {
+        self.contexts.get(name).ok_or_else(|| self.not_found(name))
     }
 
     /// Makes a context current and returns its name. `-` selects the previous one.
     pub(crate) fn switch(&mut self, name: &str) -> Result<String> {
         let name = match name {
             "-" => self.previous.clone().ok_or_else(|| {
-                Failure::new(DATA, "there is no previous context").next("sluicectl context list")
+                Failure::new(EX_DATAERR, "there is no previous context")
+                    .next_step("sluicectl context list")
             })?,
             name => name.to_owned(),
         };
@@ -114,7 +118,7 @@ impl Contexts {
 
     pub(crate) fn remove(&mut self, name: &str) -> Result<()> {
         if self.contexts.remove(name).is_none() {
-            return Err(self.no_such(name));
+            return Err(self.not_found(name));
         }
         for slot in [&mut self.current, &mut self.previous] {
             if slot.as_deref() == Some(name) {
@@ -124,16 +128,16 @@ impl Contexts {
         Ok(())
     }
 
-    fn no_such(&self, name: &str) -> Failure {
+    fn not_found(&self, name: &str) -> Failure {
         let known: Vec<_> = self.contexts.keys().map(String::as_str).collect();
-        let failure = Failure::new(DATA, format!("context '{name}' not found"));
+        let failure = Failure::new(EX_DATAERR, format!("context '{name}' not found"));
         match known.is_empty() {
-            true => failure.next(format!(
+            true => failure.next_step(format!(
                 "sluicectl context add {name} --url URL --user USER"
             )),
             false => failure
                 .why(format!("available contexts: {}", known.join(", ")))
-                .next("sluicectl context use NAME"),
+                .next_step("sluicectl context use NAME"),
         }
     }
 }
@@ -149,9 +153,9 @@ fn path() -> Result<PathBuf> {
         .map(PathBuf::from)
         .or_else(|| from("HOME").map(|home| PathBuf::from(home).join(".config")));
     let folder = folder.ok_or_else(|| {
-        Failure::new(SOFTWARE, "cannot determine where to store contexts")
+        Failure::new(EX_SOFTWARE, "cannot determine where to store contexts")
             .why("none of SLUICECTL_CONFIG, XDG_CONFIG_HOME and HOME is set")
-            .next("set SLUICECTL_CONFIG to a file path")
+            .next_step("set SLUICECTL_CONFIG to a file path")
     })?;
     Ok(folder.join("sluicectl").join("contexts.yaml"))
 }
@@ -160,10 +164,12 @@ fn path() -> Result<PathBuf> {
 mod tests {
     use super::*;
 
-    fn two() -> Contexts {
-        let mut contexts = Contexts::default();
+    fn two() -> SavedContexts {
+        let mut contexts = SavedContexts::default();
         for name in ["one", "two"] {
-            contexts.contexts.insert(name.into(), Context::default());
+            contexts
+                .contexts
+                .insert(name.into(), SavedContext::default());
         }
         contexts
     }

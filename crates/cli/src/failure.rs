@@ -9,17 +9,17 @@ use management_api::ClientError;
 use crate::output::escape;
 
 /// The command line is invalid.
-pub(crate) const USAGE: u8 = 64;
+pub(crate) const EX_USAGE: u8 = 64;
 /// An object does not exist, or the input is invalid.
-pub(crate) const DATA: u8 = 65;
+pub(crate) const EX_DATAERR: u8 = 65;
 /// No such user.
-pub(crate) const NO_USER: u8 = 67;
+pub(crate) const EX_NOUSER: u8 = 67;
 /// The broker is unreachable, or a check failed.
-pub(crate) const UNAVAILABLE: u8 = 69;
+pub(crate) const EX_UNAVAILABLE: u8 = 69;
 /// Any other error.
-pub(crate) const SOFTWARE: u8 = 70;
+pub(crate) const EX_SOFTWARE: u8 = 70;
 /// A timeout expired.
-pub(crate) const TEMPORARY: u8 = 75;
+pub(crate) const EX_TEMPFAIL: u8 = 75;
 
 pub(crate) type Result<T, E = Failure> = std::result::Result<T, E>;
 
@@ -29,7 +29,7 @@ pub(crate) struct Failure {
     what: String,
     /// The causes, one per line.
     why: Vec<String>,
-    next: Option<String>,
+    next_step: Option<String>,
     pub(crate) code: u8,
     /// Whether the broker rejected the request as invalid (HTTP 400 or 412).
     pub(crate) is_refusal: bool,
@@ -40,14 +40,14 @@ impl Failure {
         Self {
             what: what.into(),
             why: Vec::new(),
-            next: None,
+            next_step: None,
             code,
             is_refusal: false,
         }
     }
 
     pub(crate) fn usage(what: impl Into<String>) -> Self {
-        Self::new(USAGE, what).next("sluicectl help")
+        Self::new(EX_USAGE, what).next_step("sluicectl help")
     }
 
     pub(crate) fn why(mut self, why: impl Into<String>) -> Self {
@@ -62,8 +62,8 @@ impl Failure {
     }
 
     /// Sets the command or action that the user should try next.
-    pub(crate) fn next(mut self, next: impl Into<String>) -> Self {
-        self.next = Some(next.into());
+    pub(crate) fn next_step(mut self, next: impl Into<String>) -> Self {
+        self.next_step = Some(next.into());
         self
     }
 
@@ -89,7 +89,7 @@ impl fmt::Display for Failure {
             let label = if index == 0 { "why:" } else { "" };
             writeln!(f, "  {label:<4}  {}", escape::line(why))?;
         }
-        if let Some(next) = &self.next {
+        if let Some(next) = &self.next_step {
             writeln!(f, "  next: {}", escape::line(next))?;
         }
         Ok(())
@@ -100,22 +100,24 @@ impl From<ClientError> for Failure {
     fn from(error: ClientError) -> Self {
         let text = error.to_string();
         match error {
-            ClientError::Options(_) => Self::new(USAGE, text).next("sluicectl context list"),
+            ClientError::Options(_) => {
+                Self::new(EX_USAGE, text).next_step("sluicectl context list")
+            }
             ClientError::Unreachable { url, why } => Self::new(
-                UNAVAILABLE,
+                EX_UNAVAILABLE,
                 format!("cannot connect to the broker at {url}"),
             )
             .why(why)
-            .next(
+            .next_step(
                 "start the broker (sluicemq), or specify its address with --url \
                  http://HOST:15672",
             ),
             ClientError::TimedOut { .. } => {
-                Self::new(TEMPORARY, text).next("try again with a longer --timeout SECONDS")
+                Self::new(EX_TEMPFAIL, text).next_step("try again with a longer --timeout SECONDS")
             }
             ClientError::Refused { status, reason, .. } => refused(status, reason),
-            ClientError::Unreadable { .. } => Self::new(SOFTWARE, text)
-                .next("check that --url points to the management port (15672 by default)"),
+            ClientError::Unreadable { .. } => Self::new(EX_SOFTWARE, text)
+                .next_step("check that --url points to the management port (15672 by default)"),
         }
     }
 }
@@ -127,31 +129,31 @@ fn refused(status: u16, reason: String) -> Failure {
         .replace("Validation failed\n\n", "Validation failed: ");
     match status {
         401 if reason.contains("Not_Authorized") || reason.contains("401") => {
-            Failure::new(DATA, "login failed: wrong user name or password")
+            Failure::new(EX_DATAERR, "login failed: wrong user name or password")
                 .why(
                     "the broker rejected the credentials (by default, guest can log in only \
                      from localhost)",
                 )
-                .next(
+                .next_step(
                     "use --user NAME --password PASSWORD, or save them with sluicectl context add",
                 )
         }
-        401 => Failure::new(DATA, "access refused")
+        401 => Failure::new(EX_DATAERR, "access refused")
             .why(reason)
-            .next("sluicectl whoami; sluicectl list permissions"),
-        404 if reason == "Not Found" => Failure::new(DATA, "object not found"),
-        404 => Failure::new(DATA, "object not found").why(reason),
+            .next_step("sluicectl whoami; sluicectl list permissions"),
+        404 if reason == "Not Found" => Failure::new(EX_DATAERR, "object not found"),
+        404 => Failure::new(EX_DATAERR, "object not found").why(reason),
         400 | 412 => Failure {
             is_refusal: true,
-            ..Failure::new(DATA, "the broker rejected the request").why(reason)
+            ..Failure::new(EX_DATAERR, "the broker rejected the request").why(reason)
         },
         503 => Failure::new(
-            UNAVAILABLE,
+            EX_UNAVAILABLE,
             "the broker cannot serve the request at present",
         )
         .why(reason),
         status => Failure::new(
-            SOFTWARE,
+            EX_SOFTWARE,
             format!("the broker returned HTTP status {status}"),
         )
         .why(reason),
@@ -160,14 +162,14 @@ fn refused(status: u16, reason: String) -> Failure {
 
 impl From<std::io::Error> for Failure {
     fn from(error: std::io::Error) -> Self {
-        Self::new(SOFTWARE, error.to_string())
+        Self::new(EX_SOFTWARE, error.to_string())
     }
 }
 
 impl From<serde_json::Error> for Failure {
     fn from(error: serde_json::Error) -> Self {
         let why = settings::parse_error_text(error);
-        Self::new(DATA, format!("invalid JSON: {why}"))
+        Self::new(EX_DATAERR, format!("invalid JSON: {why}"))
     }
 }
 
@@ -181,7 +183,7 @@ mod tests {
             url: "http://127.0.0.1:1".into(),
             why: "connection refused".into(),
         });
-        assert_eq!(failure.code, UNAVAILABLE);
+        assert_eq!(failure.code, EX_UNAVAILABLE);
         insta::assert_snapshot!(failure.to_string(), @r"
         error: cannot connect to the broker at http://127.0.0.1:1
           why:  connection refused
@@ -191,7 +193,7 @@ mod tests {
 
     #[test]
     fn what_was_tried_comes_before_what_happened() {
-        let failure = Failure::new(DATA, "no such queue").while_doing("purge queue 'a'");
+        let failure = Failure::new(EX_DATAERR, "no such queue").while_doing("purge queue 'a'");
         insta::assert_snapshot!(failure.to_string(), @r"
         error: failed to purge queue 'a'
           why:  no such queue
@@ -208,7 +210,9 @@ mod tests {
 
     #[test]
     fn a_name_cannot_add_a_line() {
-        let failure = Failure::new(DATA, "a\nb").why("c\x1b").next("d\re");
+        let failure = Failure::new(EX_DATAERR, "a\nb")
+            .why("c\x1b")
+            .next_step("d\re");
         assert_eq!(
             failure.to_string(),
             "error: a\\nb\n  why:  c\\u001b\n  next: d\\re\n"

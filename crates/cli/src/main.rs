@@ -36,10 +36,10 @@ fn main() -> ExitCode {
 }
 
 fn run() -> Result<(), Failure> {
-    match aliases::invocation(std::env::args_os()) {
+    match aliases::parse_invocation(std::env::args_os()) {
         Invocation::Native(arguments) => commands::execute(commands::parse(arguments)),
-        Invocation::Admin(arguments) => rabbitmqadmin::run(arguments),
-        Invocation::Classic(arguments) => rabbitmqctl::run(arguments),
-        Invocation::Plugins(arguments) => rabbitmqctl::plugins::run(&arguments),
+        Invocation::Rabbitmqadmin(arguments) => rabbitmqadmin::run(arguments),
+        Invocation::Rabbitmqctl(arguments) => rabbitmqctl::run(arguments),
+        Invocation::RabbitmqPlugins(arguments) => rabbitmqctl::plugins::run(&arguments),
     }
 }

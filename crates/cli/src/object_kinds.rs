@@ -5,7 +5,7 @@ use management_api::api_path;
 
 /// A kind of object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Kind {
+pub(crate) enum ObjectKind {
     /// Queues.
     #[value(alias = "queue")]
     Queues,
@@ -74,9 +74,9 @@ pub(crate) enum Kind {
 /// The columns of a table, as pairs of header and field.
 pub(crate) type Columns = &'static [(&'static str, &'static str)];
 
-impl Kind {
+impl ObjectKind {
     /// Returns the API path of the list, for one virtual host or for all.
-    pub(crate) fn path(self, vhost: Option<&str>, node: &str) -> String {
+    pub(crate) fn list_path(self, vhost: Option<&str>, node: &str) -> String {
         let within = |kind: &str| api_path([kind].into_iter().chain(vhost));
         match (self, vhost) {
             (Self::Queues, _) => within("queues"),
@@ -110,7 +110,7 @@ impl Kind {
     }
 
     /// Returns the API path of one object; `None` for kinds whose objects have no name.
-    pub(crate) fn path_of(self, vhost: &str, name: &str) -> Option<String> {
+    pub(crate) fn object_path(self, vhost: &str, name: &str) -> Option<String> {
         Some(match self {
             Self::Queues => api_path(["queues", vhost, name]),
             Self::Exchanges => api_path(["exchanges", vhost, exchange_in_path(name)]),

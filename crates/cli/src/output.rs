@@ -11,7 +11,7 @@ use std::fmt::Write;
 
 use serde_json::{Map, Value};
 
-use crate::failure::{Failure, Result, SOFTWARE};
+use crate::failure::{EX_SOFTWARE, Failure, Result};
 
 pub(crate) use borders::TableStyle;
 pub(crate) use table::Table;
@@ -37,14 +37,14 @@ pub(crate) enum Format {
 /// A column's header and the field that it shows.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Column {
-    pub(crate) head: String,
+    pub(crate) header: String,
     pub(crate) field: String,
 }
 
 impl Column {
     pub(crate) fn new(head: &str, field: &str) -> Self {
         Self {
-            head: head.to_owned(),
+            header: head.to_owned(),
             field: field.to_owned(),
         }
     }
@@ -67,18 +67,25 @@ pub(crate) fn rows(
     match format {
         Format::Table => Ok(table_of(rows, columns).to_string()),
         Format::Csv => Ok(csv_rows(rows, columns)),
-        Format::Name => Ok(rows.iter().map(|row| cell(at(row, name)) + "\n").collect()),
-        Format::Json if chosen => structured(&picked(rows, columns), Format::Json),
-        Format::Yaml if chosen => structured(&picked(rows, columns), Format::Yaml),
+        Format::Name => Ok(rows
+            .iter()
+            .map(|row| cell(field_at(row, name)) + "\n")
+            .collect()),
+        Format::Json if chosen => structured(&select_columns(rows, columns), Format::Json),
+        Format::Yaml if chosen => structured(&select_columns(rows, columns), Format::Yaml),
         Format::Json | Format::Yaml => structured(&Value::Array(rows.to_vec()), format),
     }
 }
 
 /// Returns the rows as a table with a header row.
 pub(crate) fn table_of(rows: &[Value], columns: &[Column]) -> Table {
-    let mut table = Table::new(columns.iter().map(|column| column.head.clone()));
+    let mut table = Table::new(columns.iter().map(|column| column.header.clone()));
     for row in rows {
-        table.push(columns.iter().map(|column| cell(at(row, &column.field))));
+        table.push(
+            columns
+                .iter()
+                .map(|column| cell(field_at(row, &column.field))),
+        );
     }
     table
 }
@@ -98,7 +105,7 @@ pub(crate) fn object(object: &Value, format: Format) -> Result<String> {
             Ok(csv_rows(std::slice::from_ref(object), &columns))
         }
         Format::Table => {
-            let mut table = Table::headless(2);
+            let mut table = Table::without_header(2);
             let fields: Vec<_> = object.as_object().into_iter().flatten().collect();
             for (key, value) in fields {
                 table.push([key.clone(), cell(Some(value))]);
@@ -109,7 +116,7 @@ pub(crate) fn object(object: &Value, format: Format) -> Result<String> {
 }
 
 fn structured(value: &Value, format: Format) -> Result<String> {
-    let failed = |error: String| Failure::new(SOFTWARE, error);
+    let failed = |error: String| Failure::new(EX_SOFTWARE, error);
     if format == Format::Yaml {
         let yaml = serde_yaml::to_string(value).map_err(|error| failed(error.to_string()))?;
         // The library leaves bidirectional controls in unquoted strings, where an escape would
@@ -122,10 +129,10 @@ fn structured(value: &Value, format: Format) -> Result<String> {
     Ok(escape::lines(&json) + "\n")
 }
 
-fn picked(rows: &[Value], columns: &[Column]) -> Value {
+fn select_columns(rows: &[Value], columns: &[Column]) -> Value {
     let pick = |row: &Value| {
         let fields = columns.iter().map(|column| {
-            let value = at(row, &column.field).cloned().unwrap_or_default();
+            let value = field_at(row, &column.field).cloned().unwrap_or_default();
             (column.field.clone(), value)
         });
         Value::Object(fields.collect())
@@ -141,7 +148,7 @@ fn csv_rows(rows: &[Value], columns: &[Column]) -> String {
     let mut text = line(heads.collect());
     for row in rows {
         let cells = columns.iter().map(|column| {
-            let value = at(row, &column.field);
+            let value = field_at(row, &column.field);
             csv::cell(&unescaped(value), value, Quoting::WhenNeeded)
         });
         text.push_str(&line(cells.collect()));
@@ -150,7 +157,7 @@ fn csv_rows(rows: &[Value], columns: &[Column]) -> String {
 }
 
 /// Looks up a field by its dotted path. A top-level key that itself contains dots is also found.
-pub(crate) fn at<'a>(row: &'a Value, field: &str) -> Option<&'a Value> {
+pub(crate) fn field_at<'a>(row: &'a Value, field: &str) -> Option<&'a Value> {
     if let Some(value) = row.get(field) {
         return Some(value);
     }

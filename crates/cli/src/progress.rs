@@ -34,7 +34,7 @@ fn target(quiet: bool) -> ProgressDrawTarget {
 }
 
 /// Returns a spinner for work of unknown length.
-pub(crate) fn waiting(what: &str, quiet: bool) -> ProgressBar {
+pub(crate) fn spinner(what: &str, quiet: bool) -> ProgressBar {
     let bar = ProgressBar::with_draw_target(None, target(quiet));
     bar.set_message(escape::line(what));
     bar.enable_steady_tick(std::time::Duration::from_millis(100));

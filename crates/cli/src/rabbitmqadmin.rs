@@ -12,7 +12,7 @@ use std::path::PathBuf;
 use clap::ValueEnum;
 
 use crate::aliases::{admin_command, declares_user};
-use crate::arguments::Shared;
+use crate::arguments::GlobalOptions;
 use crate::commands;
 use crate::failure::{Failure, Result};
 use crate::output::TableStyle;
@@ -76,14 +76,14 @@ fn split_flag(word: &str) -> (&str, Option<&str>) {
 /// Returns true if the command that `before` names has a flag of its own with this name.
 fn belongs_to_command(flag: &str, before: &[String]) -> bool {
     match flag {
-        "-c" | "-k" => crate::aliases::verb_at(before).is_some(),
+        "-c" | "-k" => crate::aliases::verb_index(before).is_some(),
         "-p" | "--password" => declares_user(before),
         _ => false,
     }
 }
 
 /// Combines the flags with the environment and the configuration file.
-fn merge(flags: Settings, shared: &Shared) -> Result<Settings> {
+fn merge(flags: Settings, shared: &GlobalOptions) -> Result<Settings> {
     if shared.url.is_some() && address::is_given(&flags) {
         return Err(Failure::usage(
             "--url cannot be combined with --host, --port, --base-uri, --path-prefix or --use-tls",
@@ -111,7 +111,7 @@ fn merge(flags: Settings, shared: &Shared) -> Result<Settings> {
 }
 
 /// Fills the global options that the command line has left open.
-fn apply(settings: &Settings, shared: &mut Shared) -> Result<()> {
+fn apply(settings: &Settings, shared: &mut GlobalOptions) -> Result<()> {
     let text = |setting| settings.get(setting).map(str::to_owned);
     let path = |setting| settings.get(setting).map(expand_home);
     if shared.url.is_none() && address::is_given(settings) {
@@ -132,7 +132,7 @@ fn apply(settings: &Settings, shared: &mut Shared) -> Result<()> {
     if let Some(style) = settings.get(Setting::TableStyle) {
         shared.table_style = Some(TableStyle::from_str(style, true).map_err(|_| {
             Failure::usage(format!("unknown table style '{style}'"))
-                .next("use modern, borderless, ascii, dots, psql, markdown or sharp")
+                .next_step("use modern, borderless, ascii, dots, psql, markdown or sharp")
         })?);
     }
     Ok(())

@@ -26,18 +26,18 @@ mod users;
 mod vhosts;
 mod wait;
 
-use crate::aliases::verb_at;
-use crate::command_context::Shell;
-use crate::failure::{Failure, Result, UNAVAILABLE, USAGE};
+use crate::aliases::verb_index;
+use crate::command_context::CommandContext;
+use crate::failure::{EX_UNAVAILABLE, EX_USAGE, Failure, Result};
 
-use command_line::Asked;
+use command_line::CommandLine;
 
 /// The function that implements a verb.
-type Verb = fn(&Shell, &Asked) -> Result<()>;
+type Handler = fn(&CommandContext, &CommandLine) -> Result<()>;
 /// Verbs with their handlers.
-type Verbs = &'static [(&'static str, Verb)];
+type HandlerTable = &'static [(&'static str, Handler)];
 
-const GROUPS: [Verbs; 8] = [
+const GROUPS: [HandlerTable; 8] = [
     lists::VERBS,
     replicas::VERBS,
     users::VERBS,
@@ -52,27 +52,27 @@ const GROUPS: [Verbs; 8] = [
 const VERSION: &str = "4.3.6";
 
 /// Verbs that have a different meaning in the native grammar.
-const OURS: [&str; 2] = ["status", "wait"];
+const NATIVE_VERBS: [&str; 2] = ["status", "wait"];
 
-fn find(verb: &str) -> Option<Verb> {
+fn find(verb: &str) -> Option<Handler> {
     let wanted = verb.replace('-', "_");
     let mut all = GROUPS.iter().copied().flatten();
     all.find(|(name, _)| *name == wanted).map(|(_, run)| *run)
 }
 
 /// Returns whether a word is a verb of RabbitMQ's tools and not a native one.
-pub(crate) fn knows(verb: &str) -> bool {
-    !OURS.contains(&verb) && find(verb).is_some()
+pub(crate) fn is_rabbitmqctl_verb(verb: &str) -> bool {
+    !NATIVE_VERBS.contains(&verb) && find(verb).is_some()
 }
 
 /// Runs a command. The first word is the program's name.
 pub(crate) fn run(words: Vec<String>) -> Result<()> {
     let mut flags = words.iter().take_while(|word| word.as_str() != "--");
     if flags.any(|word| matches!(word.as_str(), "--help" | "-h")) {
-        let verb = verb_at(&words).and_then(|at| words.get(at));
+        let verb = verb_index(&words).and_then(|at| words.get(at));
         return help::show(verb.map(String::as_str));
     }
-    let asked = Asked::parse(&words)?;
+    let asked = CommandLine::parse(&words)?;
     match asked.verb() {
         "help" | "" => help::show(asked.arguments().first().map(String::as_str)),
         "version" => {
@@ -83,23 +83,23 @@ pub(crate) fn run(words: Vec<String>) -> Result<()> {
             None => Err(unknown_command(verb)),
             Some(run) => {
                 options::check(&asked)?;
-                let shell = Shell::new(asked.shared()?)?;
+                let shell = CommandContext::new(asked.global_options()?)?;
                 options::check_node(&shell, &asked)?;
-                run(&shell, &asked).map_err(in_their_codes)
+                run(&shell, &asked).map_err(with_rabbitmq_exit_code)
             }
         },
     }
 }
 
 fn unknown_command(verb: &str) -> Failure {
-    Failure::new(USAGE, format!("Command '{verb}' not found."))
-        .next("sluicectl help; sluicectl list --help")
+    Failure::new(EX_USAGE, format!("Command '{verb}' not found."))
+        .next_step("sluicectl help; sluicectl list --help")
 }
 
 // rabbitmq: its tools exit with the same code for an invalid request as for an unavailable broker
-fn in_their_codes(mut failure: Failure) -> Failure {
+fn with_rabbitmq_exit_code(mut failure: Failure) -> Failure {
     if failure.is_refusal {
-        failure.code = UNAVAILABLE;
+        failure.code = EX_UNAVAILABLE;
     }
     failure
 }
@@ -124,7 +124,15 @@ mod tests {
 
     #[test]
     fn our_own_verbs_stay_ours() {
-        assert!(knows("list_queues") && knows("list-queues") && knows("ping"));
-        assert!(!knows("status") && !knows("list") && !knows("declare"));
+        assert!(
+            is_rabbitmqctl_verb("list_queues")
+                && is_rabbitmqctl_verb("list-queues")
+                && is_rabbitmqctl_verb("ping")
+        );
+        assert!(
+            !is_rabbitmqctl_verb("status")
+                && !is_rabbitmqctl_verb("list")
+                && !is_rabbitmqctl_verb("declare")
+        );
     }
 }

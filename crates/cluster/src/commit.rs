@@ -17,7 +17,7 @@ use storage::{FlushSink, Flushed, Poisoned, Position, StreamId};
 use crate::machine::Abandoned;
 
 /// The interface through which a commit thread drives a group.
-pub(crate) trait Door: Send + Sync {
+pub(crate) trait CommitTarget: Send + Sync {
     /// Applies the group's entry at `index`, which is now durable.
     fn committed(&self, index: u64, at: Option<Position>);
     /// Makes the group refuse further entries.
@@ -28,14 +28,14 @@ pub(crate) trait Door: Send + Sync {
     fn has_applied(&self, stream: StreamId, index: u64) -> bool;
     /// Returns whether applying a small entry never blocks and is faster than waking another
     /// thread.
-    fn is_brief(&self) -> bool;
+    fn can_apply_inline(&self) -> bool;
 }
 
 /// The tag of a journal record. It names the group and the shard to notify when the record is
 /// durable.
 #[derive(Clone)]
 pub struct Tag {
-    pub(crate) door: Arc<dyn Door>,
+    pub(crate) target: Arc<dyn CommitTarget>,
     pub(crate) shard: usize,
 }
 
@@ -48,68 +48,72 @@ impl fmt::Debug for Tag {
 }
 
 /// The most entries that the journal thread applies inline.
-const APPLIED_AT_ONCE_MAX: usize = 8;
+const INLINE_ENTRIES_MAX: usize = 8;
 /// The most bytes of entries that the journal thread applies inline.
-const APPLIED_AT_ONCE_BYTES_MAX: u64 = 64 << 10;
+const INLINE_BYTES_MAX: u64 = 64 << 10;
 /// A turn ends after this many bytes of entries, so that publishers get their confirms and can
 /// continue while the rest is applied.
 const TURN_BYTES: u64 = 32 << 10;
 
-enum Work {
+enum CommitWork {
     Committed {
-        door: Arc<dyn Door>,
+        target: Arc<dyn CommitTarget>,
         index: u64,
         at: Option<Position>,
     },
     Abandon {
-        door: Arc<dyn Door>,
+        target: Arc<dyn CommitTarget>,
         why: Abandoned,
     },
 }
 
-impl Work {
+impl CommitWork {
     fn run(self) {
         match self {
-            Work::Committed { door, index, at } => door.committed(index, at),
-            Work::Abandon { door, why } => door.abandon(why),
+            CommitWork::Committed {
+                target: door,
+                index,
+                at,
+            } => door.committed(index, at),
+            CommitWork::Abandon { target: door, why } => door.abandon(why),
         }
     }
 
-    fn is_brief(&self) -> bool {
+    fn can_apply_inline(&self) -> bool {
         match self {
-            Work::Committed { door, .. } => door.is_brief(),
-            Work::Abandon { .. } => false,
+            CommitWork::Committed { target: door, .. } => door.can_apply_inline(),
+            CommitWork::Abandon { .. } => false,
         }
     }
 
     fn bytes(&self) -> u64 {
         match self {
-            Work::Committed { at, .. } => at.map_or(0, |at| u64::from(at.len)),
-            Work::Abandon { .. } => 0,
+            CommitWork::Committed { at, .. } => at.map_or(0, |at| u64::from(at.len)),
+            CommitWork::Abandon { .. } => 0,
         }
     }
 }
 
 /// Returns whether the work takes less time than waking another thread.
-fn is_brief(work: &[Work]) -> bool {
-    work.len() <= APPLIED_AT_ONCE_MAX
-        && work.iter().map(Work::bytes).sum::<u64>() <= APPLIED_AT_ONCE_BYTES_MAX
-        && work.iter().all(Work::is_brief)
+fn can_apply_inline(work: &[CommitWork]) -> bool {
+    work.len() <= INLINE_ENTRIES_MAX
+        && work.iter().map(CommitWork::bytes).sum::<u64>() <= INLINE_BYTES_MAX
+        && work.iter().all(CommitWork::can_apply_inline)
 }
 
 /// The work queue of one commit thread. Bounded by what its groups have in flight.
 #[derive(Default)]
 struct Shard {
-    queue: Mutex<Queue>,
+    queue: Mutex<ShardQueue>,
     wake: Condvar,
 }
 
 #[derive(Default)]
-struct Queue {
-    work: Vec<Work>,
+struct ShardQueue {
+    work: Vec<CommitWork>,
     asleep: bool,
     /// Whether the journal thread is doing this shard's work inline. Queued work waits for that.
-    lent: bool,
+    applying_inline: bool,
     closed: bool,
 }
 
@@ -121,9 +125,9 @@ pub type RunTurn = fn(work: &mut dyn FnMut());
 /// All commit threads of a node. This is the sink of the node's journal.
 pub struct CommitShards {
     shards: Vec<Shard>,
-    groups: RwLock<HashMap<StreamId, Weak<dyn Door>>>,
+    groups: RwLock<HashMap<StreamId, Weak<dyn CommitTarget>>>,
     /// Reused buffers for sorting the records of one sync by shard.
-    sorted: Mutex<Vec<Vec<Work>>>,
+    sorted: Mutex<Vec<Vec<CommitWork>>>,
     threads: Mutex<Vec<JoinHandle<()>>>,
     run_turn: RunTurn,
     on_stop: OnStop,
@@ -195,7 +199,7 @@ impl CommitShards {
             let _ = thread.join();
         }
         let why: Arc<str> = "the node is shut down".into();
-        for door in self.doors() {
+        for door in self.targets() {
             door.stop(&why);
             door.abandon(Abandoned::Closed);
         }
@@ -206,11 +210,11 @@ impl CommitShards {
         stream.0 as usize % self.shards.len()
     }
 
-    pub(crate) fn register(&self, stream: StreamId, door: Weak<dyn Door>) {
+    pub(crate) fn register(&self, stream: StreamId, door: Weak<dyn CommitTarget>) {
         self.groups.write().insert(stream, door);
     }
 
-    fn doors(&self) -> Vec<Arc<dyn Door>> {
+    fn targets(&self) -> Vec<Arc<dyn CommitTarget>> {
         self.groups
             .read()
             .values()
@@ -222,11 +226,11 @@ impl CommitShards {
         let Some(shard) = self.shards.get(number) else {
             return;
         };
-        self.survive(|| shard.run(self.run_turn));
+        self.catch_panic(|| shard.run(self.run_turn));
     }
 
     /// Runs `work` and stops all groups if it panics. Returns whether it completed.
-    fn survive(&self, work: impl FnOnce()) -> bool {
+    fn catch_panic(&self, work: impl FnOnce()) -> bool {
         let worked = panic::catch_unwind(AssertUnwindSafe(work));
         if worked.is_err() {
             // A state machine that stopped in the middle of an entry must not get another one.
@@ -237,17 +241,18 @@ impl CommitShards {
 
     /// Does the work inline if it is small and the shard is idle. Otherwise queues it for the
     /// shard.
-    fn hand_on(&self, shard: &Shard, work: &mut Vec<Work>) {
-        if !is_brief(work) || !shard.lend() {
+    fn dispatch(&self, shard: &Shard, work: &mut Vec<CommitWork>) {
+        if !can_apply_inline(work) || !shard.try_begin_inline() {
             return shard.push(work);
         }
-        let done = self.survive(|| (self.run_turn)(&mut || work.drain(..).for_each(Work::run)));
-        shard.take_back(done);
+        let done =
+            self.catch_panic(|| (self.run_turn)(&mut || work.drain(..).for_each(CommitWork::run)));
+        shard.end_inline(done);
     }
 
     fn stop_groups(&self, why: &str) {
         let reason: Arc<str> = why.into();
-        for door in self.doors() {
+        for door in self.targets() {
             door.stop(&reason);
         }
         (self.on_stop)(why);
@@ -274,10 +279,10 @@ impl Shard {
     }
 
     /// Blocks until there is work. Returns false when the shard is closed and empty.
-    fn take(&self, work: &mut Vec<Work>) -> bool {
+    fn take(&self, work: &mut Vec<CommitWork>) -> bool {
         let mut queue = self.queue.lock();
-        while queue.lent || queue.work.is_empty() {
-            if queue.closed && !queue.lent {
+        while queue.applying_inline || queue.work.is_empty() {
+            if queue.closed && !queue.applying_inline {
                 return false;
             }
             queue.asleep = true;
@@ -290,17 +295,17 @@ impl Shard {
 
     /// If the shard is idle, keeps its thread paused so that the caller can work inline. Returns
     /// whether it was idle.
-    fn lend(&self) -> bool {
+    fn try_begin_inline(&self) -> bool {
         let mut queue = self.queue.lock();
-        queue.lent = queue.asleep && queue.work.is_empty() && !queue.closed;
-        queue.lent
+        queue.applying_inline = queue.asleep && queue.work.is_empty() && !queue.closed;
+        queue.applying_inline
     }
 
     /// Ends inline work. If `done` is false, a state machine panicked, and the shard's thread exits
     /// as if the panic had been its own.
-    fn take_back(&self, done: bool) {
+    fn end_inline(&self, done: bool) {
         let mut queue = self.queue.lock();
-        queue.lent = false;
+        queue.applying_inline = false;
         if !done {
             queue.work.clear();
             queue.closed = true;
@@ -313,7 +318,7 @@ impl Shard {
     }
 
     /// Queues all the work with one lock acquisition and at most one wake-up.
-    fn push(&self, work: &mut Vec<Work>) {
+    fn push(&self, work: &mut Vec<CommitWork>) {
         let mut queue = self.queue.lock();
         queue.work.append(work);
         let asleep = mem::take(&mut queue.asleep);
@@ -328,19 +333,26 @@ impl FlushSink<Tag> for CommitShards {
     fn flushed(&self, done: &mut Vec<Flushed<Tag>>) {
         let mut sorted = self.sorted.lock();
         for Flushed {
-            tag: Tag { door, shard },
+            tag: Tag {
+                target: door,
+                shard,
+            },
             index,
             at,
             ..
         } in done.drain(..)
         {
             if let Some(work) = sorted.get_mut(shard) {
-                work.push(Work::Committed { door, index, at });
+                work.push(CommitWork::Committed {
+                    target: door,
+                    index,
+                    at,
+                });
             }
         }
         for (shard, work) in self.shards.iter().zip(sorted.iter_mut()) {
             if !work.is_empty() {
-                self.hand_on(shard, work);
+                self.dispatch(shard, work);
             }
         }
     }
@@ -354,8 +366,8 @@ impl FlushSink<Tag> for CommitShards {
             .collect();
         for (stream, door) in groups {
             // Queued after the entries that are already durable, which are applied as usual.
-            let mut work = vec![Work::Abandon {
-                door,
+            let mut work = vec![CommitWork::Abandon {
+                target: door,
                 why: Abandoned::Poisoned,
             }];
             if let Some(shard) = self.shards.get(self.shard_of(stream)) {

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use storage::{Journal, Position, StreamId};
 
-use crate::commit::{CommitShards, Door, Tag};
+use crate::commit::{CommitShards, CommitTarget, Tag};
 use crate::machine::Abandoned;
 use crate::raft::{LogDisk, LogDone, control_stream};
 
@@ -19,16 +19,16 @@ pub struct JournalDisk {
     journal: Journal<Tag>,
     shard: usize,
     /// The callbacks, in append order. Bounded by what openraft has in flight.
-    waiting: Mutex<VecDeque<Waiting>>,
+    waiting: Mutex<VecDeque<PendingCallback>>,
     /// For the group's own stream and its control stream, the highest index whose callback has run.
-    told: [(StreamId, AtomicU64); 2],
+    completed: [(StreamId, AtomicU64); 2],
     /// The number of pending records whose index was completed before. They replace truncated
     /// entries.
     replacing: AtomicU64,
     this: Weak<Self>,
 }
 
-struct Waiting {
+struct PendingCallback {
     stream: StreamId,
     index: u64,
     replaces: bool,
@@ -46,7 +46,7 @@ impl JournalDisk {
             journal,
             shard: commits.shard_of(stream),
             waiting: Mutex::default(),
-            told,
+            completed: told,
             replacing: AtomicU64::new(0),
             this: Weak::clone(this),
         });
@@ -57,20 +57,20 @@ impl JournalDisk {
         disk
     }
 
-    fn told_of(&self, stream: StreamId) -> Option<&AtomicU64> {
-        let told = self.told.iter().find(|(own, _)| *own == stream);
+    fn completed_index(&self, stream: StreamId) -> Option<&AtomicU64> {
+        let told = self.completed.iter().find(|(own, _)| *own == stream);
         told.map(|(_, last)| last)
     }
 
-    fn was_told(&self, stream: StreamId, index: u64) -> bool {
-        self.told_of(stream)
+    fn is_completed(&self, stream: StreamId, index: u64) -> bool {
+        self.completed_index(stream)
             .is_none_or(|last| last.load(Ordering::Acquire) >= index)
     }
 
     fn tag(&self) -> Option<Tag> {
         let door = self.this.upgrade()?;
         Some(Tag {
-            door,
+            target: door,
             shard: self.shard,
         })
     }
@@ -80,14 +80,14 @@ impl LogDisk for JournalDisk {
     fn append(&self, stream: StreamId, index: u64, payload: Bytes, done: LogDone) {
         // Append under the lock, so that the callbacks are queued in journal order.
         let mut waiting = self.waiting.lock();
-        let replaces = self.was_told(stream, index);
+        let replaces = self.is_completed(stream, index);
         self.replacing.fetch_add(replaces.into(), Ordering::AcqRel);
         let appended = match self.tag() {
             Some(tag) => self.journal.append(stream, index, payload, tag),
             None => Err(storage::AppendError::Closed),
         };
         match appended {
-            Ok(()) => waiting.push_back(Waiting {
+            Ok(()) => waiting.push_back(PendingCallback {
                 stream,
                 index,
                 replaces,
@@ -100,8 +100,8 @@ impl LogDisk for JournalDisk {
         }
     }
 
-    fn has_room(&self) -> bool {
-        self.journal.has_room()
+    fn has_capacity(&self) -> bool {
+        self.journal.has_capacity()
     }
 
     fn record_bytes_max(&self) -> u64 {
@@ -109,10 +109,10 @@ impl LogDisk for JournalDisk {
     }
 }
 
-impl Door for JournalDisk {
+impl CommitTarget for JournalDisk {
     fn committed(&self, _index: u64, at: Option<Position>) {
         let next = self.waiting.lock().pop_front();
-        let Some(Waiting {
+        let Some(PendingCallback {
             stream,
             index,
             replaces,
@@ -122,7 +122,7 @@ impl Door for JournalDisk {
             return;
         };
         done(Ok(at));
-        if let Some(last) = self.told_of(stream) {
+        if let Some(last) = self.completed_index(stream) {
             last.fetch_max(index, Ordering::AcqRel);
         }
         self.replacing.fetch_sub(replaces.into(), Ordering::AcqRel);
@@ -132,7 +132,7 @@ impl Door for JournalDisk {
 
     fn abandon(&self, _why: Abandoned) {
         let waiting: Vec<_> = self.waiting.lock().drain(..).collect();
-        for Waiting { done, .. } in waiting {
+        for PendingCallback { done, .. } in waiting {
             done(Err(io::Error::other(
                 "the journal no longer accepts writes",
             )));
@@ -140,13 +140,13 @@ impl Door for JournalDisk {
     }
 
     /// The callback only passes on a notification.
-    fn is_brief(&self) -> bool {
+    fn can_apply_inline(&self) -> bool {
         true
     }
 
     /// Returns whether the log has been given the record's position. `RaftGroup::has_applied` says
     /// whether the state machine has applied the entry.
     fn has_applied(&self, stream: StreamId, index: u64) -> bool {
-        self.was_told(stream, index) && self.replacing.load(Ordering::Acquire) == 0
+        self.is_completed(stream, index) && self.replacing.load(Ordering::Acquire) == 0
     }
 }

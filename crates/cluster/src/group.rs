@@ -138,7 +138,7 @@ pub trait ReplicaGroup<C>: Send + Sync {
     /// Returns the number of entries that were proposed here and are not applied yet.
     fn in_flight(&self) -> usize;
     /// Returns whether the node's journal is keeping up. If not, publishers should be blocked.
-    fn has_room(&self) -> bool;
+    fn has_capacity(&self) -> bool;
     /// Returns the state of the group.
     fn status(&self) -> GroupStatus;
     /// Index of the last entry that this node knows to be committed. The default suits groups that
@@ -152,5 +152,5 @@ pub trait ReplicaGroup<C>: Send + Sync {
     /// leader.
     fn transfer_leader(&self, to: NodeId) -> Result<(), MemberError>;
     /// Sets the observer that is notified after each applied entry, replacing any earlier one.
-    fn observe(&self, observer: Weak<dyn AppliedObserver>);
+    fn set_observer(&self, observer: Weak<dyn AppliedObserver>);
 }

@@ -30,19 +30,19 @@ pub use group::{
     ReplicaGroup, Role,
 };
 pub use links::{
-    Acquaintance, CallNumbers, IdentityError, LinkError, LinkSecurity, LinkStream, Links,
-    NodeIdentity, Secret, Securing, Service, Skill, StoreIdentity, StoredIdentity, TcpOptions,
-    TcpTransport, Transport, UniqueId, Unreachable,
+    CallIds, Capability, IdentityError, LinkError, LinkSecurity, LinkStream, Links, NodeIdentity,
+    PeerStatus, Secret, Securing, Service, StoreIdentity, StoredIdentity, TcpOptions, TcpTransport,
+    Transport, UniqueId, Unreachable,
 };
 pub use machine::{Abandoned, CommittedEntry, Scratch, SnapshotMachine, StateMachine};
 #[cfg(any(test, fuzzing))]
 pub use raft::fuzz;
 pub use raft::{
-    Beginning, DIVERGED, Founding, LogDisk, LogDone, LogFault, LogNotes, RaftGroup, RaftTimes,
-    ReplayedLog, control_stream, single_member_state, voters_in_record, voters_in_state,
+    DIVERGED, InitialMemberFlag, LogDisk, LogDone, LogError, LogObserver, RaftGroup, RaftTimeouts,
+    ReplayedLog, StartMode, control_stream, single_member_state, voters_in_record, voters_in_state,
 };
 pub use solo::SoloGroup;
 pub use staging::{
     BATCH_BYTES, BATCH_COMMANDS, BATCH_LARGE_BYTES, IN_FLIGHT_EAGER, IN_FLIGHT_FULL_MAX,
-    IN_FLIGHT_LARGE, Staged, Staging,
+    IN_FLIGHT_LARGE, Staging, StagingGuard,
 };

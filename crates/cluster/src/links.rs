@@ -32,10 +32,10 @@ use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-pub use self::call_ids::CallNumbers;
+pub use self::call_ids::CallIds;
 pub use self::error::LinkError;
-pub(crate) use self::frame::{Frame, Kind};
-pub use self::handshake::{Secret, Skill};
+pub(crate) use self::frame::{Frame, LinkFrameKind};
+pub use self::handshake::{Capability, Secret};
 pub use self::identity::{IdentityError, NodeIdentity, StoreIdentity, StoredIdentity, UniqueId};
 pub use self::security::{LinkSecurity, LinkStream, Securing};
 pub use self::tcp::{TcpOptions, TcpTransport};
@@ -55,7 +55,7 @@ pub trait Transport: Send + Sync {
     fn is_up(&self, to: NodeId) -> bool;
     /// Returns whether the node's release has the capability; false until the node has been
     /// reached.
-    fn has(&self, to: NodeId, skill: Skill) -> bool {
+    fn supports(&self, to: NodeId, skill: Capability) -> bool {
         let _ = (to, skill);
         true
     }
@@ -82,9 +82,9 @@ pub trait Service: Send + Sync {
     fn drained(&self) {}
     /// Returns whether the node belongs to the cluster. All frames of other nodes are ignored,
     /// except for requests to join.
-    fn knows(&self, node: NodeId) -> Acquaintance {
+    fn peer_status(&self, node: NodeId) -> PeerStatus {
         let _ = node;
-        Acquaintance::Member
+        PeerStatus::Member
     }
     /// Called when a node asks to join the cluster. It can be reached at `address`.
     fn join(&self, node: NodeId, address: &str) {
@@ -94,17 +94,17 @@ pub trait Service: Send + Sync {
 
 /// Whether another node belongs to the cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Acquaintance {
+pub enum PeerStatus {
     /// It is a node of the cluster.
     Member,
     /// It has never joined.
-    Stranger,
+    Unknown,
     /// It was removed from the cluster.
-    Forgotten,
+    Removed,
 }
 
 /// Receives the frames and link events for one replica group.
-pub(crate) trait Inbound: Send + Sync {
+pub(crate) trait GroupHandler: Send + Sync {
     fn receive(&self, from: NodeId, frame: Frame);
     /// Called when earlier calls to the node can no longer be expected to get a reply.
     fn down(&self, node: NodeId);
@@ -114,13 +114,13 @@ pub(crate) trait Inbound: Send + Sync {
 pub struct Links {
     node: NodeId,
     transport: OnceLock<Arc<dyn Transport>>,
-    groups: RwLock<HashMap<StreamId, Weak<dyn Inbound>>>,
+    groups: RwLock<HashMap<StreamId, Weak<dyn GroupHandler>>>,
     calls: Mutex<HashMap<u64, oneshot::Sender<Bytes>>>,
     service: OnceLock<Weak<dyn Service>>,
-    numbers: CallNumbers,
+    call_ids: CallIds,
     breaks: AtomicU64,
     runtime: Handle,
-    began: Instant,
+    started_at: Instant,
 }
 
 impl fmt::Debug for Links {
@@ -146,18 +146,18 @@ impl Links {
             groups: RwLock::default(),
             calls: Mutex::default(),
             service: OnceLock::new(),
-            numbers: CallNumbers::default(),
+            call_ids: CallIds::default(),
             breaks: AtomicU64::new(0),
             runtime: Handle::current(),
-            began: Instant::now(),
+            started_at: Instant::now(),
         })
     }
 
     /// Returns the next tick of a timer with this period. The ticks of all groups are aligned, so
     /// that an idle node can sleep between them.
-    pub(crate) fn next_look(&self, every: Duration) -> Instant {
-        let looks = self.began.elapsed().as_nanos() / every.as_nanos().max(1) + 1;
-        self.began + every * u32::try_from(looks).unwrap_or(u32::MAX)
+    pub(crate) fn next_tick(&self, every: Duration) -> Instant {
+        let looks = self.started_at.elapsed().as_nanos() / every.as_nanos().max(1) + 1;
+        self.started_at + every * u32::try_from(looks).unwrap_or(u32::MAX)
     }
 
     /// Sets the transport. Call once.
@@ -195,7 +195,7 @@ impl Links {
 
     /// Sends a message to the service of another node. Returns false if it cannot be queued.
     pub fn message(&self, to: NodeId, message: &[u8]) -> bool {
-        self.send(to, Kind::Message, StreamId(0), 0, message)
+        self.send(to, LinkFrameKind::Message, StreamId(0), 0, message)
     }
 
     /// Dispatches a frame that the transport has received.
@@ -208,18 +208,18 @@ impl Links {
             }
         };
         match frame.kind {
-            Kind::Reply => {
+            LinkFrameKind::Reply => {
                 if let Some(call) = self.calls.lock().remove(&frame.number) {
                     // The caller may have stopped waiting.
                     let _ = call.send(frame.body);
                 }
             }
-            Kind::Message => {
+            LinkFrameKind::Message => {
                 if let Some(service) = self.service.get().and_then(Weak::upgrade) {
                     service.message(from, frame.body);
                 }
             }
-            Kind::Join => self.heard_join(from, &frame.body),
+            LinkFrameKind::Join => self.on_join(from, &frame.body),
             _ => {
                 let group = self.groups.read().get(&frame.group).and_then(Weak::upgrade);
                 if let Some(group) = group {
@@ -230,19 +230,19 @@ impl Links {
     }
 
     /// Returns whether the node belongs to the cluster.
-    pub(crate) fn knows(&self, node: NodeId) -> Acquaintance {
+    pub(crate) fn peer_status(&self, node: NodeId) -> PeerStatus {
         let service = self.service.get().and_then(Weak::upgrade);
-        service.map_or(Acquaintance::Member, |service| service.knows(node))
+        service.map_or(PeerStatus::Member, |service| service.peer_status(node))
     }
 
     /// Handles a frame from a node outside the cluster. Only a request to join is accepted.
-    pub(crate) fn receive_from_stranger(&self, from: NodeId, bytes: Bytes) {
-        if let Some(frame) = Frame::parse(bytes).filter(|frame| frame.kind == Kind::Join) {
-            self.heard_join(from, &frame.body);
+    pub(crate) fn receive_from_non_member(&self, from: NodeId, bytes: Bytes) {
+        if let Some(frame) = Frame::parse(bytes).filter(|frame| frame.kind == LinkFrameKind::Join) {
+            self.on_join(from, &frame.body);
         }
     }
 
-    fn heard_join(&self, from: NodeId, address: &[u8]) {
+    fn on_join(&self, from: NodeId, address: &[u8]) {
         if address.len() > ADDRESS_BYTES_MAX {
             tracing::error!(
                 node = from.0,
@@ -257,17 +257,23 @@ impl Links {
     }
 
     /// Returns whether the node's release has the capability.
-    pub fn has(&self, node: NodeId, skill: Skill) -> bool {
+    pub fn supports(&self, node: NodeId, skill: Capability) -> bool {
         let transport = self.transport.get();
-        transport.is_some_and(|transport| transport.has(node, skill))
+        transport.is_some_and(|transport| transport.supports(node, skill))
     }
 
     /// Sends a request to join the cluster to every reachable node.
-    pub fn ask_to_join(&self, address: &str) {
+    pub fn request_join(&self, address: &str) {
         let others = self.other_nodes().into_iter();
-        for node in others.filter(|node| self.has(*node, Skill::Joining)) {
+        for node in others.filter(|node| self.supports(*node, Capability::Joining)) {
             // An unreachable node gets the next request.
-            let _ = self.send(node, Kind::Join, StreamId(0), 0, address.as_bytes());
+            let _ = self.send(
+                node,
+                LinkFrameKind::Join,
+                StreamId(0),
+                0,
+                address.as_bytes(),
+            );
         }
     }
 
@@ -287,7 +293,7 @@ impl Links {
 
     /// Reports that the link to a node has broken.
     pub fn went_down(&self, node: NodeId) {
-        self.expect_no_answers(node);
+        self.fail_pending_calls(node);
         if let Some(service) = self.service.get().and_then(Weak::upgrade) {
             service.down(node);
         }
@@ -306,7 +312,7 @@ impl Links {
     /// the outgoing link was up are lost. The service learns the same from the node's first
     /// message.
     pub(crate) fn incoming_began(&self, node: NodeId) {
-        self.expect_no_answers(node);
+        self.fail_pending_calls(node);
     }
 
     /// Counts the link events in which frames may have been lost.
@@ -314,7 +320,7 @@ impl Links {
         self.breaks.load(Ordering::Relaxed)
     }
 
-    fn expect_no_answers(&self, node: NodeId) {
+    fn fail_pending_calls(&self, node: NodeId) {
         self.breaks.fetch_add(1, Ordering::Relaxed);
         let groups: Vec<_> = self.groups.read().values().cloned().collect();
         for group in groups.iter().filter_map(Weak::upgrade) {
@@ -326,14 +332,14 @@ impl Links {
         &self.runtime
     }
 
-    pub(crate) fn register(&self, group: StreamId, inbound: Weak<dyn Inbound>) {
+    pub(crate) fn register(&self, group: StreamId, inbound: Weak<dyn GroupHandler>) {
         self.groups.write().insert(group, inbound);
     }
 
     pub(crate) fn send(
         &self,
         to: NodeId,
-        kind: Kind,
+        kind: LinkFrameKind,
         group: StreamId,
         number: u64,
         body: &[u8],
@@ -347,19 +353,19 @@ impl Links {
     }
 
     /// Returns an id that no other call of this node has used.
-    pub(crate) fn number(&self) -> u64 {
-        self.numbers.draw()
+    pub(crate) fn next_call_id(&self) -> u64 {
+        self.call_ids.next_id()
     }
 
     /// Sends a frame and waits for the reply. There is no timeout; the caller must apply one.
     pub(crate) async fn call(
         self: &Arc<Self>,
         to: NodeId,
-        kind: Kind,
+        kind: LinkFrameKind,
         group: StreamId,
         body: &[u8],
     ) -> Result<Bytes, Unreachable> {
-        let (number, answer) = self.expect(to)?;
+        let (number, answer) = self.register_call(to)?;
         if !self.send(to, kind, group, number.0, body) {
             return Err(Unreachable(to));
         }
@@ -368,25 +374,25 @@ impl Links {
 
     /// Registers a call whose frames the caller sends itself. Returns its id and the receiver of
     /// the reply.
-    pub(crate) fn expect(
+    pub(crate) fn register_call(
         self: &Arc<Self>,
         to: NodeId,
-    ) -> Result<(Call, oneshot::Receiver<Bytes>), Unreachable> {
-        let number = self.number();
+    ) -> Result<(CallGuard, oneshot::Receiver<Bytes>), Unreachable> {
+        let number = self.next_call_id();
         let (reply, answer) = oneshot::channel();
         let mut calls = self.calls.lock();
         if calls.len() >= CALLS_MAX {
             return Err(Unreachable(to));
         }
         calls.insert(number, reply);
-        Ok((Call(number, Arc::clone(self)), answer))
+        Ok((CallGuard(number, Arc::clone(self)), answer))
     }
 }
 
 /// The id of a registered call. Dropping it unregisters the call.
-pub(crate) struct Call(pub(crate) u64, Arc<Links>);
+pub(crate) struct CallGuard(pub(crate) u64, Arc<Links>);
 
-impl Drop for Call {
+impl Drop for CallGuard {
     fn drop(&mut self) {
         self.1.calls.lock().remove(&self.0);
     }

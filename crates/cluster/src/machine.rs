@@ -21,7 +21,7 @@ pub struct CommittedEntry {
     pub leading: bool,
     /// Whether another node forwarded the entry to this one. If it refers to earlier entries, a
     /// former leader made that decision, and this leader does not know of it yet.
-    pub from_elsewhere: bool,
+    pub forwarded: bool,
 }
 
 /// Why a batch's contexts are returned without the batch being applied.
@@ -58,7 +58,7 @@ pub trait StateMachine: Send + Sync + 'static {
 
     /// Returns whether applying an entry of a few kilobytes never blocks and is faster than waking
     /// a thread. If so, the journal thread may apply it, and writes nothing meanwhile.
-    fn is_brief(&self) -> bool {
+    fn can_apply_inline(&self) -> bool {
         false
     }
 
@@ -68,23 +68,23 @@ pub trait StateMachine: Send + Sync + 'static {
     /// Reports that a batch which was proposed here was committed by a leader on another node.
     /// `answer` is the result of that leader's `apply`. The call may come before or after the entry
     /// is applied here.
-    fn answered(&self, payload: Bytes, contexts: Vec<Self::Context>, answer: Bytes) {
+    fn committed_remotely(&self, payload: Bytes, contexts: Vec<Self::Context>, answer: Bytes) {
         let _ = (payload, contexts, answer);
     }
 
     /// Returns whether all applied entries have taken effect. The state machine does not become the
     /// leader until then. It is asked again with each entry, and five times a second.
-    fn is_complete(&self) -> bool {
+    fn is_ready_to_lead(&self) -> bool {
         true
     }
 
     /// Called when this node becomes the leader and all entries of earlier terms are applied. Never
     /// called in a `SoloGroup`, which always leads.
-    fn lead(&self) {}
+    fn become_leader(&self) {}
 
     /// Called when this node stops being the leader. Its decisions that are not in the log are
     /// invalid.
-    fn follow(&self) {}
+    fn become_follower(&self) {}
 
     /// Called when the group has stopped on this node because of an error. Only a restart brings it
     /// back.
@@ -92,7 +92,7 @@ pub trait StateMachine: Send + Sync + 'static {
 
     /// Returns whether state from outside this log, which applying entries depends on, is out of
     /// date. A follower then delays applying for a limited time.
-    fn awaits_news(&self) -> bool {
+    fn awaits_dependencies(&self) -> bool {
         false
     }
 }

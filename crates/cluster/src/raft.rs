@@ -45,11 +45,11 @@ mod transfer;
 mod types;
 mod validation;
 
-pub use self::bootstrap::Founding;
+pub use self::bootstrap::InitialMemberFlag;
 pub use control::{voters_in_record, voters_in_state};
 pub use conversion::single_member_state;
 pub use divergence::DIVERGED;
 pub use group::RaftGroup;
-pub use log::{LogDisk, LogDone, LogNotes, control_stream};
-pub use options::{Beginning, RaftTimes};
-pub use replay::{LogFault, ReplayedLog};
+pub use log::{LogDisk, LogDone, LogObserver, control_stream};
+pub use options::{RaftTimeouts, StartMode};
+pub use replay::{LogError, ReplayedLog};

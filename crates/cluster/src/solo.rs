@@ -13,7 +13,7 @@ use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 use storage::{AppendError, Journal, Position, StreamId};
 
-use crate::commit::{CommitShards, Door, Tag};
+use crate::commit::{CommitShards, CommitTarget, Tag};
 use crate::group::{
     AppliedObserver, Batch, GroupStatus, MemberChange, MemberError, NodeId, ProposeError,
     ReplicaGroup, Role,
@@ -27,7 +27,7 @@ pub struct SoloGroup<M: StateMachine> {
     machine: Arc<M>,
     journal: Journal<Tag>,
     shard: usize,
-    log: Mutex<Log<M::Context>>,
+    log: Mutex<SoloLog<M::Context>>,
     in_flight: AtomicUsize,
     applied_index: AtomicU64,
     observer: RwLock<Option<Weak<dyn AppliedObserver>>>,
@@ -35,13 +35,13 @@ pub struct SoloGroup<M: StateMachine> {
 }
 
 /// The entries that are not applied yet. Bounded by the proposer (see `Staging`).
-struct Log<C> {
+struct SoloLog<C> {
     last_index: u64,
-    entries: VecDeque<Entry<C>>,
+    entries: VecDeque<UnappliedEntry<C>>,
     stopped: Option<Arc<str>>,
 }
 
-struct Entry<C> {
+struct UnappliedEntry<C> {
     index: u64,
     payload: Bytes,
     contexts: Vec<C>,
@@ -66,7 +66,7 @@ impl<M: StateMachine> SoloGroup<M> {
         commits: &CommitShards,
     ) -> Arc<Self> {
         let last_index = journal.last_index(stream);
-        let log = Log {
+        let log = SoloLog {
             last_index,
             entries: VecDeque::new(),
             stopped: None,
@@ -96,7 +96,7 @@ impl<M: StateMachine> SoloGroup<M> {
     fn tag(&self) -> Option<Tag> {
         let door = self.this.upgrade()?;
         Some(Tag {
-            door,
+            target: door,
             shard: self.shard,
         })
     }
@@ -111,7 +111,7 @@ impl<M: StateMachine> SoloGroup<M> {
         self.journal.append_marker(self.stream, index, tag)
     }
 
-    fn tell_observer(&self, index: u64) {
+    fn notify_observer(&self, index: u64) {
         let observer = self.observer.read().as_ref().and_then(Weak::upgrade);
         if let Some(observer) = observer {
             observer.applied(index);
@@ -135,7 +135,7 @@ impl<M: StateMachine> ReplicaGroup<M::Context> for SoloGroup<M> {
         let Batch {
             payload, contexts, ..
         } = batch;
-        log.entries.push_back(Entry {
+        log.entries.push_back(UnappliedEntry {
             index,
             payload,
             contexts,
@@ -147,8 +147,8 @@ impl<M: StateMachine> ReplicaGroup<M::Context> for SoloGroup<M> {
         self.in_flight.load(Ordering::Acquire)
     }
 
-    fn has_room(&self) -> bool {
-        self.journal.has_room()
+    fn has_capacity(&self) -> bool {
+        self.journal.has_capacity()
     }
 
     fn status(&self) -> GroupStatus {
@@ -179,12 +179,12 @@ impl<M: StateMachine> ReplicaGroup<M::Context> for SoloGroup<M> {
         Err(MemberError::NotAMember(to))
     }
 
-    fn observe(&self, observer: Weak<dyn AppliedObserver>) {
+    fn set_observer(&self, observer: Weak<dyn AppliedObserver>) {
         *self.observer.write() = Some(observer);
     }
 }
 
-impl<M: StateMachine> Door for SoloGroup<M> {
+impl<M: StateMachine> CommitTarget for SoloGroup<M> {
     fn committed(&self, index: u64, at: Option<Position>) {
         let Some(entry) = self.log.lock().entries.pop_front() else {
             tracing::error!(stream = %self.stream, index, "the journal committed an entry that was not pending");
@@ -203,13 +203,13 @@ impl<M: StateMachine> Door for SoloGroup<M> {
                 payload: entry.payload,
                 at,
                 leading: true,
-                from_elsewhere: false,
+                forwarded: false,
             },
             entry.contexts,
         );
         self.applied_index.store(index, Ordering::Release);
         self.in_flight.fetch_sub(1, Ordering::AcqRel);
-        self.tell_observer(index);
+        self.notify_observer(index);
     }
 
     fn stop(&self, why: &Arc<str>) {
@@ -231,15 +231,15 @@ impl<M: StateMachine> Door for SoloGroup<M> {
             self.machine
                 .abandon(entry.payload, entry.contexts, why.clone());
         }
-        self.tell_observer(last_index);
+        self.notify_observer(last_index);
     }
 
     fn has_applied(&self, _stream: StreamId, index: u64) -> bool {
         self.applied_index.load(Ordering::Acquire) >= index
     }
 
-    fn is_brief(&self) -> bool {
-        self.machine.is_brief()
+    fn can_apply_inline(&self) -> bool {
+        self.machine.can_apply_inline()
     }
 }
 

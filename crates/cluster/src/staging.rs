@@ -42,10 +42,10 @@ type Refused<C> = Box<dyn Fn(Batch<C>, &str) + Send + Sync>;
 pub struct Staging<C: Send + 'static> {
     group: Arc<dyn ReplicaGroup<C>>,
     refused: Refused<C>,
-    state: Mutex<State<C>>,
+    state: Mutex<StagingState<C>>,
 }
 
-struct State<C> {
+struct StagingState<C> {
     /// The payload of the current batch.
     buffer: Vec<u8>,
     contexts: Vec<C>,
@@ -58,10 +58,10 @@ struct State<C> {
 }
 
 /// Holds the staging lock for several commands. Dropping it proposes the batches that are due.
-pub struct Staged<'a, C: Send + 'static> {
+pub struct StagingGuard<'a, C: Send + 'static> {
     staging: &'a Staging<C>,
     /// Taken when dropped.
-    state: Option<MutexGuard<'a, State<C>>>,
+    state: Option<MutexGuard<'a, StagingState<C>>>,
 }
 
 impl<C: Send + 'static> fmt::Debug for Staging<C> {
@@ -72,7 +72,7 @@ impl<C: Send + 'static> fmt::Debug for Staging<C> {
     }
 }
 
-impl<C: Send + 'static> fmt::Debug for Staged<'_, C> {
+impl<C: Send + 'static> fmt::Debug for StagingGuard<'_, C> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Staged").finish_non_exhaustive()
     }
@@ -85,7 +85,7 @@ impl<C: Send + 'static> Staging<C> {
         group: Arc<dyn ReplicaGroup<C>>,
         refused: impl Fn(Batch<C>, &str) + Send + Sync + 'static,
     ) -> Arc<Self> {
-        let state = State {
+        let state = StagingState {
             buffer: Vec::new(),
             contexts: Vec::new(),
             commands: 0,
@@ -99,7 +99,7 @@ impl<C: Send + 'static> Staging<C> {
             state: Mutex::new(state),
         });
         let observer: Weak<Self> = Arc::downgrade(&staging);
-        staging.group.observe(observer);
+        staging.group.set_observer(observer);
         staging
     }
 
@@ -112,8 +112,8 @@ impl<C: Send + 'static> Staging<C> {
 
     /// Locks the staging for several commands. Hold the guard only briefly, and never across an
     /// await.
-    pub fn begin(&self) -> Staged<'_, C> {
-        Staged {
+    pub fn begin(&self) -> StagingGuard<'_, C> {
+        StagingGuard {
             staging: self,
             state: Some(self.state.lock()),
         }
@@ -121,8 +121,8 @@ impl<C: Send + 'static> Staging<C> {
 
     /// Returns whether the group and its journal are keeping up. If not, publishers should be
     /// blocked. Commands that free capacity, such as settlements, may be staged anyway.
-    pub fn has_room(&self) -> bool {
-        self.group.has_room() && self.state.lock().full.is_empty()
+    pub fn has_capacity(&self) -> bool {
+        self.group.has_capacity() && self.state.lock().full.is_empty()
     }
 
     /// Returns the group that the commands are proposed to.
@@ -131,7 +131,7 @@ impl<C: Send + 'static> Staging<C> {
     }
 
     /// Proposes the batches that are due, releases the lock, and reports refused batches.
-    fn finish(&self, mut state: MutexGuard<'_, State<C>>) {
+    fn finish(&self, mut state: MutexGuard<'_, StagingState<C>>) {
         state.propose(&*self.group);
         let refused = mem::take(&mut state.refused);
         drop(state);
@@ -147,10 +147,10 @@ impl<C: Send + 'static> AppliedObserver for Staging<C> {
     }
 }
 
-impl<C: Send + 'static> Staged<'_, C> {
+impl<C: Send + 'static> StagingGuard<'_, C> {
     /// Announces `bytes` of commands that are already in a buffer of their own. If that is large,
     /// the current batch is ended first, so that their buffer can become the entry without a copy.
-    pub fn make_way(&mut self, bytes: usize) {
+    pub fn prepare_for(&mut self, bytes: usize) {
         let state = self.state.as_mut().filter(|state| state.commands > 0);
         if let Some(state) = state.filter(|_| bytes >= BATCH_ALONE_BYTES) {
             state.end_batch();
@@ -177,7 +177,7 @@ impl<C: Send + 'static> Staged<'_, C> {
     }
 }
 
-impl<C: Send + 'static> Drop for Staged<'_, C> {
+impl<C: Send + 'static> Drop for StagingGuard<'_, C> {
     fn drop(&mut self) {
         if let Some(state) = self.state.take() {
             self.staging.finish(state);
@@ -187,18 +187,18 @@ impl<C: Send + 'static> Drop for Staged<'_, C> {
 
 /// Removes the bytes of a command if its builder panics, because a partial command must not be
 /// logged.
-struct Unfinished<'a> {
+struct RollbackGuard<'a> {
     buffer: &'a mut Vec<u8>,
     len: usize,
 }
 
-impl Drop for Unfinished<'_> {
+impl Drop for RollbackGuard<'_> {
     fn drop(&mut self) {
         self.buffer.truncate(self.len);
     }
 }
 
-impl<C> State<C> {
+impl<C> StagingState<C> {
     fn add(
         &mut self,
         count: usize,
@@ -206,7 +206,7 @@ impl<C> State<C> {
         context: Option<C>,
         build: impl FnOnce(&mut Vec<u8>),
     ) {
-        let mut unfinished = Unfinished {
+        let mut unfinished = RollbackGuard {
             len: self.buffer.len(),
             buffer: &mut self.buffer,
         };

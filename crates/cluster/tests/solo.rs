@@ -125,7 +125,7 @@ fn a_busy_group_gathers_what_an_idle_one_takes_at_once() {
         IN_FLIGHT_EAGER as u64,
         "the rest gathers"
     );
-    assert!(member.staging.has_room());
+    assert!(member.staging.has_capacity());
     member.machine.open_gate();
     wait_until("all is applied", || {
         member.machine.numbers().len() == IN_FLIGHT_EAGER + 100
@@ -149,7 +149,7 @@ fn what_has_gathered_makes_way_for_many_bytes_and_not_for_few() {
     (0..IN_FLIGHT_EAGER as u64).for_each(|number| member.stage(number));
     for (number, bytes) in [(10, 100), (11, 100), (12, BATCH_BYTES / 2)] {
         let mut staged = member.staging.begin();
-        staged.make_way(bytes);
+        staged.prepare_for(bytes);
         staged.command(true, Some(number), |buffer| command(buffer, number, bytes));
     }
     member.machine.open_gate();
@@ -186,18 +186,18 @@ fn full_batches_go_while_others_are_in_flight_up_to_a_bound_that_shows() {
         member.stage_filled(number, BATCH_BYTES, true);
     }
     assert_eq!(member.group.in_flight(), IN_FLIGHT_FULL_MAX);
-    assert!(member.staging.has_room());
+    assert!(member.staging.has_capacity());
     member.stage_filled(7, BATCH_BYTES, true);
     member.stage(8);
     assert_eq!(member.group.in_flight(), IN_FLIGHT_FULL_MAX);
-    assert!(!member.staging.has_room());
+    assert!(!member.staging.has_capacity());
     member.machine.open_gate();
     let expected = IN_FLIGHT_EAGER + 1 + BATCH_COMMANDS + 1 + full as usize + 2;
     wait_until("all is applied", || {
         member.machine.numbers().len() == expected
     });
     assert_eq!(member.machine.numbers()[expected - 2..], [7, 8]);
-    wait_until("there is room", || member.staging.has_room());
+    wait_until("there is room", || member.staging.has_capacity());
     node.stop();
 }
 

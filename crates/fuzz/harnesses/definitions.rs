@@ -1,7 +1,7 @@
 //! Fuzz harness for definitions: from JSON to changes, which are applied to empty metadata.
 
-use broker_core::definitions::{Definitions, Exporter};
-use broker_core::metadata::Defaults;
+use broker_core::definitions::{Definitions, ExporterInfo};
+use broker_core::metadata::ClusterDefaults;
 use broker_core::{Metadata, MetadataChange, VhostName, storable};
 use serde_json::{Value, json};
 
@@ -13,14 +13,14 @@ pub(crate) fn run(input: &[u8]) -> bool {
         return false;
     };
     definitions.hash_passwords(|_| ("aGFzaA==".into(), "rabbit_password_hashing_sha256".into()));
-    let mut metadata = Metadata::new(Defaults::default());
+    let mut metadata = Metadata::new(ClusterDefaults::default());
     let changes = definitions.changes(&metadata);
     let is_imported = changes.is_ok_and(|changes| apply(&mut metadata, &changes));
     // The import into one vhost takes other paths, and meets the objects of the first import.
     if let Ok(changes) = definitions.changes_in(&metadata, &VhostName::new("/")) {
         apply(&mut metadata, &changes);
     }
-    let exported = Definitions::of_cluster(&metadata, &Exporter::default());
+    let exported = Definitions::of_cluster(&metadata, &ExporterInfo::default());
     serde_json::to_vec(&exported).expect("what was imported can be exported");
     is_imported
 }

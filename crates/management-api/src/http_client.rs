@@ -27,14 +27,14 @@ use crate::REASON_HEADER;
 use crate::operator_key::{
     KEY_FILE_ROUTE, KeyFileLocation, OPERATOR_KEY_HEADER, read_operator_key,
 };
-use error::refusal;
-use tls_config::{client_certificate, tls, verifying_tls};
+use error::error_from_response;
+use tls_config::{client_certificate, ureq_tls_config, verifying_tls};
 use tls_connector::TlsConnector;
 
 pub use error::ClientError;
 
 /// The maximum size of a response body. It must fit a large broker's queue list or definitions.
-const ANSWER_BYTES_MAX: u64 = 1 << 30;
+const RESPONSE_BYTES_MAX: u64 = 1 << 30;
 
 /// The address of the API, and how to connect and log in to it.
 #[derive(Clone, Debug)]
@@ -74,7 +74,7 @@ pub struct Client {
     reason: Option<HeaderValue>,
 }
 
-fn basic(user: &str, password: &str) -> String {
+fn basic_authorization(user: &str, password: &str) -> String {
     let encoded = BASE64_STANDARD.encode(format!("{user}:{password}"));
     format!("Basic {encoded}")
 }
@@ -113,13 +113,13 @@ impl Client {
             )));
         }
         // A proxy cannot reach this machine's loopback interface, and must not see its passwords.
-        let is_local = url.parse().is_ok_and(|url| is_this_machine(&url));
+        let is_local = url.parse().is_ok_and(|url| is_loopback_url(&url));
         let proxy = Proxy::try_from_env().filter(|_| !is_local);
         let config = Agent::config_builder()
             .proxy(proxy)
             .timeout_global(options.timeout)
             .http_status_as_error(false)
-            .tls_config(tls(&options, certificate)?)
+            .tls_config(ureq_tls_config(&options, certificate)?)
             .user_agent(concat!("sluicemq-client/", env!("CARGO_PKG_VERSION")))
             .build();
         let agent = if url.starts_with("https://") && !options.insecure {
@@ -134,7 +134,8 @@ impl Client {
             config.new_agent()
         };
         let credentials = options.credentials;
-        let authorization = credentials.map(|(user, password)| basic(&user, &password));
+        let authorization =
+            credentials.map(|(user, password)| basic_authorization(&user, &password));
         Ok(Self {
             agent,
             url,
@@ -162,7 +163,7 @@ impl Client {
     /// Logs in with these credentials alone, without the operator key.
     #[must_use]
     pub fn with_credentials(mut self, user: &str, password: &str) -> Self {
-        self.authorization = Some(basic(user, password));
+        self.authorization = Some(basic_authorization(user, password));
         self.operator_port = None;
         self
     }
@@ -195,7 +196,7 @@ impl Client {
     /// The request fails, the API returns an error, or the body is not a `T`.
     pub fn get_as<T: DeserializeOwned>(&self, path: &str) -> Result<T, ClientError> {
         serde_json::from_value(self.get(path)?).map_err(|error| ClientError::Unreadable {
-            url: self.address(path),
+            url: self.url_of(path),
             why: error.to_string(),
         })
     }
@@ -237,7 +238,7 @@ impl Client {
     /// # Errors
     /// The request fails, or the API returns an error.
     pub fn probe(&self, path: &str) -> Result<(), ClientError> {
-        self.respond("GET", path, None).map(|_| ())
+        self.send_checked("GET", path, None).map(|_| ())
     }
 
     /// Returns the lines of a streamed response as they arrive, until the stream ends.
@@ -248,7 +249,7 @@ impl Client {
         &self,
         path: &str,
     ) -> Result<impl Iterator<Item = io::Result<String>>, ClientError> {
-        let response = self.respond("GET", path, None)?;
+        let response = self.send_checked("GET", path, None)?;
         let reader = response.into_body().into_reader();
         Ok(BufReader::new(reader).lines())
     }
@@ -259,11 +260,11 @@ impl Client {
     /// # Errors
     /// The request fails, the API returns an error, or the response has no length.
     pub fn download(&self, path: &str) -> Result<(u64, impl Read + use<>), ClientError> {
-        let body = self.respond("POST", path, None)?.into_body();
+        let body = self.send_checked("POST", path, None)?.into_body();
         let bytes = body
             .content_length()
             .ok_or_else(|| ClientError::Unreadable {
-                url: self.address(path),
+                url: self.url_of(path),
                 why: "it has no Content-Length".to_owned(),
             })?;
         Ok((bytes, body.into_reader()))
@@ -279,33 +280,33 @@ impl Client {
         path: &str,
         body: Option<&Value>,
     ) -> Result<Answered, ClientError> {
-        let response = self.respond(method, path, body)?;
+        let response = self.send_checked(method, path, body)?;
         let status = response.status().as_u16();
-        let bytes = self.read(path, response)?;
+        let bytes = self.read_body(path, response)?;
         if bytes.is_empty() {
             let json = Value::Null;
             return Ok(Answered { status, json });
         }
         let json = serde_json::from_slice(&bytes).map_err(|error| ClientError::Unreadable {
-            url: self.address(path),
+            url: self.url_of(path),
             why: error.to_string(),
         })?;
         Ok(Answered { status, json })
     }
 
-    fn respond(
+    fn send_checked(
         &self,
         method: &str,
         path: &str,
         body: Option<&Value>,
     ) -> Result<http::Response<Body>, ClientError> {
         let operator_key = self.operator_key(path)?;
-        let sent = self.ask(method, path, body, operator_key)?;
+        let sent = self.send_request(method, path, body, operator_key)?;
         if sent.status().is_success() {
             return Ok(sent);
         }
         let status = sent.status().as_u16();
-        Err(refusal(status, &self.read(path, sent)?))
+        Err(error_from_response(status, &self.read_body(path, sent)?))
     }
 
     /// Returns the operator key, if there is one to send. The file is read for each request, since
@@ -315,14 +316,15 @@ impl Client {
             return Ok(None);
         };
         if self.key_file.get().is_none() {
-            let request = http::Request::get(self.address(&format!("/api{KEY_FILE_ROUTE}")));
+            let request = http::Request::get(self.url_of(&format!("/api{KEY_FILE_ROUTE}")));
             let response = self.run(request.body(()), path)?;
             if response.status().is_server_error() {
                 // The node is starting or stopping: ask again next time.
                 return Ok(None);
             }
             // RabbitMQ and earlier releases answer 404.
-            let location = serde_json::from_slice::<KeyFileLocation>(&self.read(path, response)?);
+            let location =
+                serde_json::from_slice::<KeyFileLocation>(&self.read_body(path, response)?);
             self.key_file
                 .get_or_init(|| location.ok().map(|location| location.path));
         }
@@ -330,7 +332,7 @@ impl Client {
         Ok(key_file.and_then(|file| read_operator_key(file, port)))
     }
 
-    fn ask(
+    fn send_request(
         &self,
         method: &str,
         path: &str,
@@ -339,7 +341,7 @@ impl Client {
     ) -> Result<http::Response<Body>, ClientError> {
         let mut request = http::Request::builder()
             .method(method)
-            .uri(self.address(path))
+            .uri(self.url_of(path))
             .header("accept", "application/json");
         if let Some(authorization) = &self.authorization {
             request = request.header("authorization", authorization);
@@ -378,27 +380,31 @@ impl Client {
         };
         self.agent.run(request).map_err(|error| match error {
             ureq::Error::Timeout(_) => ClientError::TimedOut {
-                url: self.address(path),
+                url: self.url_of(path),
             },
             ureq::Error::Io(error) => self.unreachable(error.to_string()),
             other => self.unreachable(other.to_string()),
         })
     }
 
-    fn read(&self, path: &str, response: http::Response<Body>) -> Result<Vec<u8>, ClientError> {
+    fn read_body(
+        &self,
+        path: &str,
+        response: http::Response<Body>,
+    ) -> Result<Vec<u8>, ClientError> {
         let mut bytes = Vec::new();
         let reader = response.into_body().into_reader();
         reader
-            .take(ANSWER_BYTES_MAX)
+            .take(RESPONSE_BYTES_MAX)
             .read_to_end(&mut bytes)
             .map_err(|error| ClientError::Unreadable {
-                url: self.address(path),
+                url: self.url_of(path),
                 why: error.to_string(),
             })?;
         Ok(bytes)
     }
 
-    fn address(&self, path: &str) -> String {
+    fn url_of(&self, path: &str) -> String {
         format!("{}{path}", self.url)
     }
 
@@ -410,7 +416,7 @@ impl Client {
 
 /// Returns whether the URL names a loopback address, or the unspecified address, which also reaches
 /// the local host.
-fn is_this_machine(url: &Uri) -> bool {
+fn is_loopback_url(url: &Uri) -> bool {
     let host = url.host().unwrap_or_default().to_ascii_lowercase();
     match host.trim_matches(['[', ']']).parse::<IpAddr>() {
         Ok(address) => address.to_canonical().is_loopback() || address.is_unspecified(),
@@ -425,7 +431,7 @@ mod tests {
 
     #[test]
     fn every_form_of_a_loopback_address_is_recognised() {
-        let is_local = |host: &str| is_this_machine(&format!("http://{host}:1").parse().unwrap());
+        let is_local = |host: &str| is_loopback_url(&format!("http://{host}:1").parse().unwrap());
         let local = [
             "127.0.0.1",
             "127.1.2.3",

@@ -17,7 +17,7 @@ use broker_core::permission::Operation;
 use broker_core::{UserName, VhostName};
 use management_api::{OPERATOR, OPERATOR_KEY_HEADER};
 
-use crate::connections::{Activity, Peer};
+use crate::connections::{ConnectionActivity, PeerAddress};
 use crate::error::{ACCESS_REFUSED, ApiError, Result};
 use crate::state::Api;
 
@@ -63,72 +63,72 @@ impl Caller {
         }
         let user = metadata.user(&self.user);
         self.tags = user.map(|user| user.tags.clone()).unwrap_or_default();
-        self.may_manage()
+        self.has_management_access()
     }
 
-    fn has_any(&self, tags: &[&str]) -> bool {
+    fn has_any_tag(&self, tags: &[&str]) -> bool {
         self.tags.iter().any(|tag| tags.contains(&&**tag))
     }
 
     pub(crate) fn is_administrator(&self) -> bool {
-        self.has_any(&[ADMINISTRATOR])
+        self.has_any_tag(&[ADMINISTRATOR])
     }
 
     /// Returns the user whose connections the caller may see, or `None` if it may see all.
-    pub(crate) fn sees_only(&self) -> Option<&str> {
+    pub(crate) fn user_filter(&self) -> Option<&str> {
         (!self.is_monitor()).then(|| self.user.as_str())
     }
 
     /// Returns whether the caller may see all connections, all vhosts and the nodes.
     pub(crate) fn is_monitor(&self) -> bool {
-        self.has_any(&[ADMINISTRATOR, MONITORING])
+        self.has_any_tag(&[ADMINISTRATOR, MONITORING])
     }
 
     fn is_policymaker(&self) -> bool {
-        self.has_any(&[ADMINISTRATOR, POLICYMAKER])
+        self.has_any_tag(&[ADMINISTRATOR, POLICYMAKER])
     }
 
-    fn may_manage(&self) -> bool {
-        self.has_any(&[ADMINISTRATOR, MONITORING, POLICYMAKER, MANAGEMENT])
+    fn has_management_access(&self) -> bool {
+        self.has_any_tag(&[ADMINISTRATOR, MONITORING, POLICYMAKER, MANAGEMENT])
     }
 
     /// Returns whether cluster-wide lists include this vhost.
-    pub(crate) fn sees(&self, metadata: &Metadata, vhost: &VhostName) -> bool {
+    pub(crate) fn can_see_vhost(&self, metadata: &Metadata, vhost: &VhostName) -> bool {
         self.is_monitor() || metadata.permission(&self.user, vhost).is_some()
     }
 
     /// Returns whether cluster-wide lists include the objects declared in this vhost.
     // rabbitmq: monitoring users see queues, exchanges and bindings only where they have
     // permissions
-    pub(crate) fn sees_into(&self, metadata: &Metadata, vhost: &VhostName) -> bool {
+    pub(crate) fn can_access_vhost(&self, metadata: &Metadata, vhost: &VhostName) -> bool {
         self.is_administrator() || metadata.permission(&self.user, vhost).is_some()
     }
 
     /// Fails with 404 if the vhost does not exist or the caller has no access to it.
-    pub(crate) fn enter(&self, metadata: &Metadata, vhost: &VhostName) -> Result<()> {
+    pub(crate) fn check_vhost_access(&self, metadata: &Metadata, vhost: &VhostName) -> Result<()> {
         metadata
             .vhost(vhost)
             .map_err(|_| ApiError::ObjectNotFound)?;
-        if !self.sees_into(metadata, vhost) {
+        if !self.can_access_vhost(metadata, vhost) {
             return Err(ApiError::hidden());
         }
         Ok(())
     }
 
     /// Like [`Caller::check_vhost_access`], for data that monitoring users may see in every vhost.
-    pub(crate) fn look_into(&self, metadata: &Metadata, vhost: &VhostName) -> Result<()> {
+    pub(crate) fn check_vhost_visible(&self, metadata: &Metadata, vhost: &VhostName) -> Result<()> {
         if self.is_monitor() {
             return metadata
                 .vhost(vhost)
                 .map(|_| ())
                 .map_err(|_| ApiError::ObjectNotFound);
         }
-        self.enter(metadata, vhost)
+        self.check_vhost_access(metadata, vhost)
     }
 
     /// Fails unless the caller has permission for the operation in the vhost.
     // rabbitmq: management acts over AMQP with the user's own permissions
-    pub(crate) fn permit(
+    pub(crate) fn check_permission(
         &self,
         metadata: &Metadata,
         vhost: &VhostName,
@@ -156,11 +156,11 @@ impl FromRequestParts<Api> for Caller {
     async fn from_request_parts(parts: &mut Parts, api: &Api) -> Result<Self> {
         let caller = authenticate(parts, api).await?;
         // rabbitmq: a user without a management tag gets this error on every route
-        if !caller.may_manage() {
+        if !caller.has_management_access() {
             return Err(ApiError::NotAuthorised("Not management user"));
         }
-        if let Some(activity) = parts.extensions.get::<Activity>() {
-            activity.authenticated();
+        if let Some(activity) = parts.extensions.get::<ConnectionActivity>() {
+            activity.mark_authenticated();
         }
         Ok(caller)
     }
@@ -214,7 +214,7 @@ impl FromRequestParts<Api> for Policymaker {
 }
 
 async fn authenticate(parts: &Parts, api: &Api) -> Result<Caller> {
-    let (header, peer) = (parts.headers.get(header::AUTHORIZATION), peer(parts));
+    let (header, peer) = (parts.headers.get(header::AUTHORIZATION), peer_ip(parts));
     let key = parts.headers.get(OPERATOR_KEY_HEADER);
     let has_key = key.is_some_and(|key| is_operator_key(api, key.as_bytes(), peer));
     if header.is_none() && !has_key {
@@ -222,7 +222,7 @@ async fn authenticate(parts: &Parts, api: &Api) -> Result<Caller> {
     }
     api.broker().caught_up().await;
     match header.and_then(|header| basic_credentials(header.to_str().ok()?)) {
-        credentials if has_key => Ok(operator(api, credentials, peer)),
+        credentials if has_key => Ok(operator_caller(api, credentials, peer)),
         Some((user, password)) => check_login(api, &user, &password, peer).await,
         None => {
             api.auth_attempts().failed();
@@ -238,7 +238,7 @@ fn is_operator_key(api: &Api, key: &[u8], peer: IpAddr) -> bool {
 /// Identifies the holder of the operator key. Tools send their default credentials along with the
 /// key. If those belong to an administrator, the request runs under that name. Otherwise they are
 /// ignored and do not count as a failed login.
-fn operator(api: &Api, credentials: Option<(String, Vec<u8>)>, peer: IpAddr) -> Caller {
+fn operator_caller(api: &Api, credentials: Option<(String, Vec<u8>)>, peer: IpAddr) -> Caller {
     let check = |(user, password): (String, Vec<u8>)| {
         api.authenticator().check_password(&user, &password, peer)
     };
@@ -281,18 +281,18 @@ pub(crate) async fn check_login(
         AuthOutcome::Refused(why) => {
             api.auth_attempts().failed();
             tracing::warn!(%why, "HTTP login refused");
-            tokio::time::sleep(api.after_failure(peer)).await;
+            tokio::time::sleep(api.record_login_failure(peer)).await;
             Err(ApiError::BadCredentials)
         }
     }
 }
 
 /// Returns the client's address. A request without a socket comes from this process.
-fn peer(parts: &Parts) -> IpAddr {
-    let info = parts.extensions.get::<ConnectInfo<Peer>>();
+fn peer_ip(parts: &Parts) -> IpAddr {
+    let info = parts.extensions.get::<ConnectInfo<PeerAddress>>();
     info.map_or(
         IpAddr::V4(Ipv4Addr::LOCALHOST),
-        |ConnectInfo(Peer(address))| address.ip().to_canonical(),
+        |ConnectInfo(PeerAddress(address))| address.ip().to_canonical(),
     )
 }
 

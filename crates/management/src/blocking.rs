@@ -3,13 +3,13 @@
 use crate::error::{ApiError, Result};
 
 /// Each piece of work can build a large response, so only a few run at a time.
-static RUNNING: tokio::sync::Semaphore = tokio::sync::Semaphore::const_new(8);
+static PERMITS: tokio::sync::Semaphore = tokio::sync::Semaphore::const_new(8);
 
 /// Runs `work` on the blocking pool and waits for its result.
-pub(crate) async fn apart<T: Send + 'static>(
+pub(crate) async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T> + Send + 'static,
 ) -> Result<T> {
-    let permit = RUNNING.acquire().await;
+    let permit = PERMITS.acquire().await;
     let work = move || {
         let _permit = permit;
         work()
@@ -18,7 +18,7 @@ pub(crate) async fn apart<T: Send + 'static>(
     let work: Box<dyn FnOnce() -> Result<T> + Send> = Box::new(work);
     match tokio::task::spawn_blocking(work).await {
         Ok(done) => done,
-        Err(error) => Err(ApiError::Broken(format!(
+        Err(error) => Err(ApiError::Internal(format!(
             "failed to process the request: {error}"
         ))),
     }

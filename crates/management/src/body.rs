@@ -6,17 +6,17 @@ use axum::http::request::Parts;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use broker_core::storable;
-use broker_core::term::Term;
+use broker_core::term::PolicyValue;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
 use crate::error::{ApiError, Result};
-use crate::request_body::{LARGE_BYTES_MAX, RequestBody, USUAL_BYTES_MAX};
+use crate::request_body::{DEFAULT_BYTES_MAX, LARGE_BYTES_MAX, RequestBody};
 use crate::state::Api;
 
 /// Decodes base64 text.
 // rabbitmq: whitespace is ignored
-pub(crate) fn decoded(text: &str) -> Result<Vec<u8>> {
+pub(crate) fn decode_base64(text: &str) -> Result<Vec<u8>> {
     BASE64_STANDARD
         .decode(text)
         .or_else(|_| BASE64_STANDARD.decode(text.split_ascii_whitespace().collect::<String>()))
@@ -33,7 +33,7 @@ impl FromRequestParts<Api> for Body {
 
     async fn from_request_parts(parts: &mut Parts, api: &Api) -> Result<Self> {
         let body = RequestBody::from_request_parts(parts, api).await?;
-        Self::parse(&body.read(USUAL_BYTES_MAX).await?)
+        Self::parse(&body.read(DEFAULT_BYTES_MAX).await?)
     }
 }
 
@@ -57,7 +57,7 @@ impl Body {
             return Ok(Self::default());
         }
         let value = crate::json::parse(bytes, "not_json")?;
-        if holds_raw_value_key(&value) {
+        if contains_raw_value_key(&value) {
             return Err(ApiError::bad_request(format!(
                 "the field name {RAW_VALUE_KEY} is reserved; use another name"
             )));
@@ -88,7 +88,7 @@ impl Body {
         if missing.is_empty() {
             Ok(())
         } else {
-            Err(ApiError::missing(&missing))
+            Err(ApiError::missing_keys(&missing))
         }
     }
 
@@ -112,7 +112,7 @@ impl Body {
         match self.get(key) {
             None => Ok(None),
             Some(Value::String(text)) => Ok(Some(text)),
-            Some(other) => Err(not_text(other)),
+            Some(other) => Err(not_string_error(other)),
         }
     }
 
@@ -121,14 +121,14 @@ impl Body {
         match self.0.get(key) {
             Some(Value::String(text)) => Ok(text.clone()),
             Some(Value::Number(number)) => Ok(number.to_string()),
-            Some(other) => Err(not_text(other)),
-            None => Err(ApiError::missing(&[key])),
+            Some(other) => Err(not_string_error(other)),
+            None => Err(ApiError::missing_keys(&[key])),
         }
     }
 
     /// Returns a field as a `broker-core` value; `None` if it is missing.
-    pub(crate) fn term(&self, key: &str) -> Result<Option<Term>> {
-        self.0.get(key).map(to_term).transpose()
+    pub(crate) fn policy_value(&self, key: &str) -> Result<Option<PolicyValue>> {
+        self.0.get(key).map(to_policy_value).transpose()
     }
 
     /// Returns the `arguments` of a declaration. An empty array counts as an empty object, because
@@ -137,10 +137,11 @@ impl Body {
         match self.get("arguments") {
             None => Ok(amqp::Table::default()),
             Some(Value::Array(items)) if items.is_empty() => Ok(amqp::Table::default()),
-            Some(object) if holds_null(object) => Err(ApiError::bad_request("null_not_allowed")),
-            Some(object @ Value::Object(_)) => {
-                Ok(storable::table_of(&to_term(object)?, "the argument table")?)
-            }
+            Some(object) if contains_null(object) => Err(ApiError::bad_request("null_not_allowed")),
+            Some(object @ Value::Object(_)) => Ok(storable::table_of(
+                &to_policy_value(object)?,
+                "the argument table",
+            )?),
             Some(other) => Err(ApiError::bad_request(Value::from(vec![
                 "not_object".into(),
                 other.clone(),
@@ -153,11 +154,11 @@ impl Body {
 /// further JSON document. That document would not count towards the nesting limit.
 const RAW_VALUE_KEY: &str = "$serde_json::private::RawValue";
 
-fn holds_raw_value_key(value: &Value) -> bool {
+fn contains_raw_value_key(value: &Value) -> bool {
     match value {
-        Value::Array(elements) => elements.iter().any(holds_raw_value_key),
+        Value::Array(elements) => elements.iter().any(contains_raw_value_key),
         Value::Object(fields) => {
-            fields.contains_key(RAW_VALUE_KEY) || fields.values().any(holds_raw_value_key)
+            fields.contains_key(RAW_VALUE_KEY) || fields.values().any(contains_raw_value_key)
         }
         _ => false,
     }
@@ -165,22 +166,22 @@ fn holds_raw_value_key(value: &Value) -> bool {
 
 /// Returns whether the value is `null` or contains `null` at any depth.
 // rabbitmq: arguments may not contain null
-fn holds_null(value: &Value) -> bool {
+fn contains_null(value: &Value) -> bool {
     match value {
         Value::Null => true,
-        Value::Array(elements) => elements.iter().any(holds_null),
-        Value::Object(fields) => fields.values().any(holds_null),
+        Value::Array(elements) => elements.iter().any(contains_null),
+        Value::Object(fields) => fields.values().any(contains_null),
         Value::Bool(_) | Value::Number(_) | Value::String(_) => false,
     }
 }
 
-fn not_text(value: &Value) -> ApiError {
+fn not_string_error(value: &Value) -> ApiError {
     ApiError::bad_request(Value::from(vec!["not_string".into(), value.clone()]))
 }
 
 /// Converts a JSON value to the value type of `broker-core`.
-pub(crate) fn to_term(value: &Value) -> Result<Term> {
-    Term::deserialize(value).map_err(|error| ApiError::bad_request(error.to_string()))
+pub(crate) fn to_policy_value(value: &Value) -> Result<PolicyValue> {
+    PolicyValue::deserialize(value).map_err(|error| ApiError::bad_request(error.to_string()))
 }
 
 #[cfg(test)]

@@ -8,16 +8,16 @@ use management_api::text::counted;
 
 /// The statistics that a diagnosis is based on.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct Figures {
+pub(crate) struct QueueLoad {
     pub(crate) ready: u64,
     pub(crate) unacked: u64,
     /// The number of channels that the queue blocks. `parked` counts their waiting messages.
-    pub(crate) held_publishers: usize,
+    pub(crate) blocked_publishers: usize,
     pub(crate) parked: u64,
     /// Whether the channels are blocked by the queue's memory use instead of its capacity.
     pub(crate) over_memory_share: bool,
     /// The resource that the node is low on, if an alarm blocks the channels instead of the queue.
-    pub(crate) short_of: Option<&'static str>,
+    pub(crate) alarm_resource: Option<&'static str>,
     /// Messages per second over the last sampling interval, like the two rates below.
     pub(crate) published_per_s: f64,
     pub(crate) delivered_per_s: f64,
@@ -29,17 +29,17 @@ pub(crate) struct Figures {
 
 /// The result of a diagnosis: a machine-readable name, an explanation and the next step.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Verdict {
+pub(crate) struct QueueDiagnosis {
     pub(crate) name: &'static str,
     pub(crate) text: String,
-    pub(crate) next: Option<String>,
+    pub(crate) next_step: Option<String>,
 }
 
 /// A delivery that is unacknowledged for this long counts as stuck, if the queue gets no acks at
 /// all.
 const STUCK_MS: u64 = 60_000;
 
-impl Figures {
+impl QueueLoad {
     fn is_full(consumer: &ConsumerLoad) -> bool {
         let at_prefetch = consumer.prefetch > 0 && consumer.unacked >= u64::from(consumer.prefetch);
         at_prefetch || consumer.held_by.is_some()
@@ -47,22 +47,22 @@ impl Figures {
 
     /// Estimates the mean time from delivery to ack, from the unacked count and the ack rate.
     // Little's law.
-    fn handling_ms(&self) -> Option<u64> {
+    fn processing_time_ms(&self) -> Option<u64> {
         (self.acked_per_s > 0.0).then(|| (self.unacked as f64 * 1000.0 / self.acked_per_s) as u64)
     }
 
     /// Returns what limits the queue. If publishers are blocked, the text says that first.
-    pub(crate) fn verdict(&self) -> Verdict {
-        let mut verdict = self.of_consumers();
-        if self.held_publishers > 0 {
+    pub(crate) fn diagnose(&self) -> QueueDiagnosis {
+        let mut verdict = self.diagnose_consumers();
+        if self.blocked_publishers > 0 {
             verdict.text = format!(
                 "{}: {} blocked with {} waiting; {}",
-                match (self.over_memory_share, self.short_of) {
+                match (self.over_memory_share, self.alarm_resource) {
                     (true, _) => "over its memory limit".to_owned(),
                     (false, Some(what)) => format!("resource alarm (low on {what})"),
                     (false, None) => "over capacity".to_owned(),
                 },
-                counted(self.held_publishers, "publisher"),
+                counted(self.blocked_publishers, "publisher"),
                 counted(self.parked, "message"),
                 verdict.text
             );
@@ -70,19 +70,25 @@ impl Figures {
         verdict
     }
 
-    fn of_consumers(&self) -> Verdict {
+    fn diagnose_consumers(&self) -> QueueDiagnosis {
         let count = self.consumers.len();
-        let of = |name, text: String, next: Option<String>| Verdict { name, text, next };
+        let of = |name, text: String, next: Option<String>| QueueDiagnosis {
+            name,
+            text,
+            next_step: next,
+        };
         if self.ready > 0 && count == 0 {
             let text = format!("no consumers: {} ready", counted(self.ready, "message"));
             return of("no_consumer", text, Some("start a consumer".into()));
         }
         let all_full = count > 0 && self.consumers.iter().all(Self::is_full);
-        if let Some(stuck) = self.stuck(all_full) {
+        if let Some(stuck) = self.diagnose_stuck_consumer(all_full) {
             return stuck;
         }
         if self.ready > 0 && all_full {
-            return self.held_by_a_tenant().unwrap_or_else(|| self.too_few());
+            return self
+                .diagnose_tenant_limit()
+                .unwrap_or_else(|| self.diagnose_too_few_consumers());
         }
         if self.ready > 0 {
             let free = self
@@ -125,7 +131,7 @@ impl Figures {
     }
 
     /// Detects a consumer that has held a delivery for a long time while nothing is acknowledged.
-    fn stuck(&self, all_full: bool) -> Option<Verdict> {
+    fn diagnose_stuck_consumer(&self, all_full: bool) -> Option<QueueDiagnosis> {
         let oldest = self
             .consumers
             .iter()
@@ -136,28 +142,28 @@ impl Figures {
         }
         let tag = oldest.consumer_tag.as_deref().unwrap_or("(basic.get)");
         let channel = oldest.channel.as_deref().unwrap_or("a closed channel");
-        Some(Verdict {
+        Some(QueueDiagnosis {
             name: "stuck_consumer",
             text: format!(
                 "a consumer is stuck: {tag} on {channel} has had a message unacknowledged for \
                  {} s, and no messages are being acknowledged",
                 held_ms / 1000
             ),
-            next: Some("check the consumer application, or close its connection".into()),
+            next_step: Some("check the consumer application, or close its connection".into()),
         })
     }
 
     /// Detects that a user or vhost has reached its limit of unacked deliveries, over all its
     /// queues.
-    fn held_by_a_tenant(&self) -> Option<Verdict> {
+    fn diagnose_tenant_limit(&self) -> Option<QueueDiagnosis> {
         let limit = self
             .consumers
             .iter()
             .find_map(|load| load.held_by.as_ref())?;
-        Some(Verdict {
+        Some(QueueDiagnosis {
             name: "tenant_limit",
             text: format!("deliveries are paused: {limit}"),
-            next: Some(
+            next_step: Some(
                 "acknowledge or reject that user's or vhost's deliveries, or raise its \
                  max-unacked limit"
                     .into(),
@@ -165,13 +171,13 @@ impl Figures {
         })
     }
 
-    fn too_few(&self) -> Verdict {
+    fn diagnose_too_few_consumers(&self) -> QueueDiagnosis {
         let count = self.consumers.len();
         let mut text = match count {
             1 => "the consumer has reached its prefetch limit".to_owned(),
             _ => format!("all {count} consumers have reached their prefetch limit"),
         };
-        if let Some(ms) = self.handling_ms() {
+        if let Some(ms) = self.processing_time_ms() {
             text.push_str(&format!("; processing takes about {ms} ms per message"));
         }
         let more = match self.acked_per_s > 0.0 {
@@ -182,10 +188,10 @@ impl Figures {
             }
             false => 1,
         };
-        Verdict {
+        QueueDiagnosis {
             name: "consumers_are_the_limit",
             text,
-            next: Some(format!(
+            next_step: Some(format!(
                 "add about {}, or raise the prefetch count",
                 counted(more, "consumer")
             )),
@@ -208,19 +214,19 @@ mod tests {
         }
     }
 
-    fn named(figures: Figures) -> &'static str {
-        figures.verdict().name
+    fn named(figures: QueueLoad) -> &'static str {
+        figures.diagnose().name
     }
 
     #[test]
     fn held_publishers_are_named_before_what_holds_the_consumers() {
-        let figures = Figures {
+        let figures = QueueLoad {
             ready: 5,
-            held_publishers: 2,
+            blocked_publishers: 2,
             parked: 7,
-            ..Figures::default()
+            ..QueueLoad::default()
         };
-        let verdict = figures.verdict();
+        let verdict = figures.diagnose();
         assert_eq!(verdict.name, "no_consumer");
         assert!(verdict.text.starts_with(
             "over capacity: 2 publishers blocked with 7 messages waiting; no consumers"
@@ -229,29 +235,29 @@ mod tests {
 
     #[test]
     fn messages_without_consumers_want_one() {
-        let figures = Figures {
+        let figures = QueueLoad {
             ready: 5,
-            ..Figures::default()
+            ..QueueLoad::default()
         };
         assert_eq!(named(figures), "no_consumer");
-        assert_eq!(named(Figures::default()), "unused");
+        assert_eq!(named(QueueLoad::default()), "unused");
     }
 
     #[test]
     fn busy_consumers_at_their_prefetch_are_the_limit() {
-        let figures = Figures {
+        let figures = QueueLoad {
             ready: 500,
             unacked: 20,
             published_per_s: 300.0,
             acked_per_s: 100.0,
             consumers: vec![consumer(10, 10, 200), consumer(10, 10, 100)],
-            ..Figures::default()
+            ..QueueLoad::default()
         };
-        let verdict = figures.verdict();
+        let verdict = figures.diagnose();
         assert_eq!(verdict.name, "consumers_are_the_limit");
         assert!(verdict.text.contains("200 ms per message"), "{verdict:?}");
         assert_eq!(
-            verdict.next.as_deref(),
+            verdict.next_step.as_deref(),
             Some("add about 4 consumers, or raise the prefetch count")
         );
     }
@@ -260,13 +266,13 @@ mod tests {
     fn a_limit_of_a_tenant_is_named_when_no_consumer_has_room() {
         let mut held = consumer(0, 3, 100);
         held.held_by = Some("unacked delivery limit of user 'ann' (3) is reached".into());
-        let with = |consumers| Figures {
+        let with = |consumers| QueueLoad {
             ready: 5,
             unacked: 3,
             consumers,
-            ..Figures::default()
+            ..QueueLoad::default()
         };
-        let verdict = with(vec![held.clone()]).verdict();
+        let verdict = with(vec![held.clone()]).diagnose();
         assert_eq!(verdict.name, "tenant_limit");
         assert!(verdict.text.contains("user 'ann' (3)"), "{verdict:?}");
         let other_has_room = with(vec![held, consumer(0, 0, 0)]);
@@ -275,11 +281,11 @@ mod tests {
 
     #[test]
     fn a_consumer_that_acknowledges_nothing_for_a_minute_is_stuck() {
-        let figures = |ms| Figures {
+        let figures = |ms| QueueLoad {
             ready: 5,
             unacked: 1,
             consumers: vec![consumer(1, 1, ms)],
-            ..Figures::default()
+            ..QueueLoad::default()
         };
         assert_eq!(named(figures(STUCK_MS)), "stuck_consumer");
         assert_eq!(named(figures(STUCK_MS - 1)), "consumers_are_the_limit");
@@ -287,11 +293,11 @@ mod tests {
 
     #[test]
     fn room_at_the_consumers_is_told_apart_from_having_nothing_to_do() {
-        let with = |ready, unacked, consumers| Figures {
+        let with = |ready, unacked, consumers| QueueLoad {
             ready,
             unacked,
             consumers,
-            ..Figures::default()
+            ..QueueLoad::default()
         };
         assert_eq!(
             named(with(5, 0, vec![consumer(10, 0, 0)])),

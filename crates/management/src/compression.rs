@@ -27,16 +27,16 @@ static ENCODERS: Semaphore = Semaphore::const_new(4);
 /// Marks a response that can contain credentials next to text that an attacker can choose. Its
 /// compressed size would reveal how much of the two is equal (the BREACH attack).
 #[derive(Clone, Copy)]
-struct HoldsSecrets;
+struct ContainsSecrets;
 
 /// Middleware for routes whose responses can contain credentials: prevents their compression.
-pub(crate) async fn exempt(mut response: Response) -> Response {
-    response.extensions_mut().insert(HoldsSecrets);
+pub(crate) async fn mark_secret(mut response: Response) -> Response {
+    response.extensions_mut().insert(ContainsSecrets);
     response
 }
 
 /// Middleware: compresses the response if the client accepts that and the memory is available.
-pub(crate) async fn on_request(
+pub(crate) async fn compress_response(
     State(api): State<Api>,
     memory: Reservation,
     request: Request,
@@ -56,18 +56,18 @@ pub(crate) async fn on_request(
     if needed > api.memory().request_bytes_max() || !memory.try_resize(needed) {
         return response;
     }
-    compressed(response, memory).await.into_response()
+    compress(response, memory).await.into_response()
 }
 
 /// Returns the size of the body, unless it is a stream, is too small or can contain secrets.
 fn compressible_bytes(response: &Response) -> Option<usize> {
     let bytes = usize::try_from(response.body().size_hint().exact()?).ok()?;
-    let holds_secrets = response.extensions().get::<HoldsSecrets>().is_some();
+    let holds_secrets = response.extensions().get::<ContainsSecrets>().is_some();
     (bytes >= BYTES_MIN && !holds_secrets).then_some(bytes)
 }
 
-async fn compressed(response: Response, memory: Reservation) -> Result<Response> {
-    let failed = |why: String| ApiError::Broken(format!("failed to compress a response: {why}"));
+async fn compress(response: Response, memory: Reservation) -> Result<Response> {
+    let failed = |why: String| ApiError::Internal(format!("failed to compress a response: {why}"));
     let (mut head, body) = response.into_parts();
     let plain = axum::body::to_bytes(body, usize::MAX).await;
     let plain = plain.map_err(|error| failed(error.to_string()))?;

@@ -24,7 +24,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tower::ServiceExt;
 
-use crate::guarded_body::holding;
+use crate::guarded_body::with_guard;
 use crate::paths;
 use crate::write_timeout::WriteTimeout;
 
@@ -36,17 +36,17 @@ const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(10);
 /// never finishes its request would delay the leadership transfer and the final sync.
 const STOP_GRACE: Duration = Duration::from_secs(1);
 /// How often a full listener checks for a connection that it can replace.
-const FULL_POLL: Duration = Duration::from_millis(50);
-const FULL_LOG_EVERY: Duration = Duration::from_secs(60);
+const FULL_POLL_INTERVAL: Duration = Duration::from_millis(50);
+const FULL_LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The client's address.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Peer(pub(crate) SocketAddr);
+pub(crate) struct PeerAddress(pub(crate) SocketAddr);
 
 /// Tracks whether a connection is serving an authenticated request. Each of its requests carries
 /// this as an extension.
 #[derive(Clone, Debug)]
-pub(crate) struct Activity(Arc<ActivityState>);
+pub(crate) struct ConnectionActivity(Arc<ActivityState>);
 
 #[derive(Debug)]
 struct ActivityState {
@@ -55,9 +55,9 @@ struct ActivityState {
     idle_since: Mutex<Instant>,
 }
 
-impl Activity {
+impl ConnectionActivity {
     /// Protects the connection from replacement until the current response has been sent.
-    pub(crate) fn authenticated(&self) {
+    pub(crate) fn mark_authenticated(&self) {
         self.0.is_authenticated.store(true, Ordering::Relaxed);
     }
 
@@ -68,9 +68,9 @@ impl Activity {
 }
 
 /// Marks the connection as idle again when dropped, which happens once the response is sent.
-struct InRequest(Activity);
+struct RequestGuard(ConnectionActivity);
 
-impl Drop for InRequest {
+impl Drop for RequestGuard {
     fn drop(&mut self) {
         let state = &self.0.0;
         if state.is_authenticated.swap(false, Ordering::Relaxed) {
@@ -83,13 +83,13 @@ impl Drop for InRequest {
 #[derive(Default)]
 struct Connections {
     tasks: JoinSet<()>,
-    open: HashMap<Id, (AbortHandle, Activity)>,
+    open: HashMap<Id, (AbortHandle, ConnectionActivity)>,
     logged_full_at: Option<Instant>,
 }
 
 impl Connections {
     /// Returns when fewer than `limit` connections are open, closing idle ones if necessary.
-    async fn make_room(&mut self, limit: usize) {
+    async fn wait_for_slot(&mut self, limit: usize) {
         loop {
             while let Some(ended) = self.tasks.try_join_next_with_id() {
                 self.open
@@ -100,7 +100,7 @@ impl Connections {
             }
             if self
                 .logged_full_at
-                .is_none_or(|at| at.elapsed() >= FULL_LOG_EVERY)
+                .is_none_or(|at| at.elapsed() >= FULL_LOG_INTERVAL)
             {
                 self.logged_full_at = Some(Instant::now());
                 tracing::warn!(
@@ -117,7 +117,7 @@ impl Connections {
                     // Lets the task close its socket, and earlier connections be served.
                     tokio::task::yield_now().await;
                 }
-                None => tokio::time::sleep(FULL_POLL).await,
+                None => tokio::time::sleep(FULL_POLL_INTERVAL).await,
             }
         }
     }
@@ -135,7 +135,7 @@ pub(crate) async fn serve(
     let accepting = async {
         loop {
             let (socket, peer) = Listener::accept(&mut listener).await;
-            connections.make_room(connections_max).await;
+            connections.wait_for_slot(connections_max).await;
             // Responses are small and written whole.
             if let Err(error) = socket.set_nodelay(true) {
                 tracing::debug!(%error, "failed to set TCP_NODELAY on an HTTP connection");
@@ -144,11 +144,11 @@ pub(crate) async fn serve(
                 Some(acceptor) => acceptor.accept_lazily(socket, HANDSHAKE_TIME_MAX),
                 None => ListenerStream::plain(socket),
             };
-            let activity = Activity(Arc::new(ActivityState {
+            let activity = ConnectionActivity(Arc::new(ActivityState {
                 is_authenticated: AtomicBool::new(false),
                 idle_since: Mutex::new(Instant::now()),
             }));
-            let served = serve_one(
+            let served = serve_client(
                 stream,
                 peer,
                 activity.clone(),
@@ -167,22 +167,24 @@ pub(crate) async fn serve(
     }
 }
 
-async fn serve_one(
+async fn serve_client(
     stream: ListenerStream,
     peer: SocketAddr,
-    activity: Activity,
+    activity: ConnectionActivity,
     router: Router,
     shutdown: CancellationToken,
 ) {
     let service = hyper::service::service_fn(move |request: Request<Incoming>| {
         let mut request = request.map(Body::new);
-        request.extensions_mut().insert(ConnectInfo(Peer(peer)));
+        request
+            .extensions_mut()
+            .insert(ConnectInfo(PeerAddress(peer)));
         request.extensions_mut().insert(activity.clone());
-        let (router, in_request) = (router.clone(), InRequest(activity.clone()));
+        let (router, in_request) = (router.clone(), RequestGuard(activity.clone()));
         // The request runs in this task, so it ends with the connection.
         async move {
             let Ok(response) = router.oneshot(paths::normalise(request).await).await;
-            io::Result::Ok(response.map(|body| holding(body, in_request)))
+            io::Result::Ok(response.map(|body| with_guard(body, in_request)))
         }
     });
     let mut builder = hyper::server::conn::http1::Builder::new();

@@ -11,7 +11,7 @@ use broker_core::metadata::{ExchangeRecord, Vhost};
 use serde_json::{Value, json};
 
 use crate::list::ListQuery;
-use crate::peers::{self, Question};
+use crate::peers::{self, PeerQuery};
 use crate::state::Api;
 
 /// The other nodes' message counts for transient delayed exchanges, by the id of the exchange's
@@ -27,7 +27,7 @@ impl DelayedCounts {
             return counts;
         }
         let query = ListQuery::default();
-        for row in peers::ask_all(api, Question::DelayedMessages, None, &query).await {
+        for row in peers::query_all(api, PeerQuery::DelayedMessages, None, &query).await {
             if let Ok((store, messages)) = serde_json::from_value::<(u64, u64)>(row) {
                 let sum = counts.0.entry(store).or_default();
                 *sum = sum.saturating_add(messages);
@@ -38,7 +38,7 @@ impl DelayedCounts {
 
     /// Returns the number of messages waiting in the exchange; `None` if it is not a delayed
     /// exchange.
-    pub(crate) fn of(&self, api: &Api, exchange: &ExchangeRecord) -> Option<u64> {
+    pub(crate) fn count_for(&self, api: &Api, exchange: &ExchangeRecord) -> Option<u64> {
         let remote = self.0.get(&exchange.delay_store?.0).copied();
         let known = api.broker().delayed_messages(exchange);
         Some(known.unwrap_or(0).saturating_add(remote.unwrap_or(0)))
@@ -61,7 +61,7 @@ pub(crate) fn delayed_exchanges(api: &Api) -> Vec<Arc<ExchangeRecord>> {
 }
 
 /// Returns this node's response to [`PeerQuery::DelayedMessages`]: pairs of store id and count.
-pub(crate) fn own_counts(api: &Api) -> Vec<Value> {
+pub(crate) fn local_counts(api: &Api) -> Vec<Value> {
     let exchanges = delayed_exchanges(api);
     let per_node = exchanges.iter().filter(|exchange| is_per_node(exchange));
     per_node

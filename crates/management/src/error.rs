@@ -28,7 +28,7 @@ pub(crate) enum ApiError {
     /// 404: an object that the request refers to does not exist, or is hidden from this user.
     NotFound(String),
     /// 400, with the given error type and reason.
-    Refused { error: &'static str, reason: Value },
+    BadRequest { error: &'static str, reason: Value },
     /// 400: the body exceeds the limit of its route, and perhaps that of every route.
     BodyTooLarge {
         limit_bytes: usize,
@@ -39,13 +39,13 @@ pub(crate) enum ApiError {
     /// 503: too few members of the cluster can be reached.
     Unavailable(String),
     /// 500: the text is logged and not sent to the client.
-    Broken(String),
+    Internal(String),
 }
 
 impl ApiError {
     /// Returns a 400 with the error type `bad_request`.
     pub(crate) fn bad_request(reason: impl Into<Value>) -> Self {
-        Self::Refused {
+        Self::BadRequest {
             error: "bad_request",
             reason: reason.into(),
         }
@@ -53,7 +53,7 @@ impl ApiError {
 
     /// Returns a 400 that lists the missing fields in the order given.
     // rabbitmq: a list that does not fit on one line is printed with one element per line
-    pub(crate) fn missing(keys: &[&str]) -> Self {
+    pub(crate) fn missing_keys(keys: &[&str]) -> Self {
         let keys: Vec<_> = keys
             .iter()
             .map(|key| format!("{{key_missing,{key}}}"))
@@ -94,7 +94,7 @@ impl From<Refusal> for ApiError {
         match refusal.code() {
             RefusalCode::NotFound => Self::NotFound(refusal.to_string()),
             RefusalCode::AccessRefused => Self::NotAuthorised(ACCESS_REFUSED),
-            RefusalCode::InternalError => Self::Broken(refusal.to_string()),
+            RefusalCode::InternalError => Self::Internal(refusal.to_string()),
             _ => Self::bad_request(refusal.to_string()),
         }
     }
@@ -111,31 +111,35 @@ impl IntoResponse for ApiError {
                 )
                     .into_response()
             }
-            Self::BadCredentials => answer(
+            Self::BadCredentials => error_response(
                 StatusCode::UNAUTHORIZED,
                 "not_authorized",
                 json!("Not_Authorized"),
             ),
             Self::NotAuthorised(reason) => {
-                answer(StatusCode::UNAUTHORIZED, "not_authorised", json!(reason))
+                error_response(StatusCode::UNAUTHORIZED, "not_authorised", json!(reason))
             }
             Self::Forbidden(reason) => {
-                answer(StatusCode::UNAUTHORIZED, "not_authorised", json!(reason))
+                error_response(StatusCode::UNAUTHORIZED, "not_authorised", json!(reason))
             }
-            Self::CrossSite => answer(
+            Self::CrossSite => error_response(
                 StatusCode::FORBIDDEN,
                 "forbidden",
                 json!(
                     "a page of another origin may not change anything; add its origin to `management.cors_allow_origins`"
                 ),
             ),
-            Self::ObjectNotFound => answer(
+            Self::ObjectNotFound => error_response(
                 StatusCode::NOT_FOUND,
                 "Object Not Found",
                 json!("Not Found"),
             ),
-            Self::NotFound(reason) => answer(StatusCode::NOT_FOUND, "not_found", json!(reason)),
-            Self::Refused { error, reason } => answer(StatusCode::BAD_REQUEST, error, reason),
+            Self::NotFound(reason) => {
+                error_response(StatusCode::NOT_FOUND, "not_found", json!(reason))
+            }
+            Self::BadRequest { error, reason } => {
+                error_response(StatusCode::BAD_REQUEST, error, reason)
+            }
             Self::BodyTooLarge {
                 limit_bytes,
                 exceeds_all_limits,
@@ -150,26 +154,26 @@ impl IntoResponse for ApiError {
                     json!({"error": "bad_request", "reason": reason, "limit_bytes": limit_bytes});
                 (StatusCode::BAD_REQUEST, Json(body)).into_response()
             }
-            Self::Precondition(reason) => answer(
+            Self::Precondition(reason) => error_response(
                 StatusCode::PRECONDITION_FAILED,
                 "precondition_failed",
                 json!(reason),
             ),
-            Self::Unavailable(reason) => answer(
+            Self::Unavailable(reason) => error_response(
                 StatusCode::SERVICE_UNAVAILABLE,
                 "service_unavailable",
                 json!(reason),
             ),
-            Self::Broken(why) => {
+            Self::Internal(why) => {
                 tracing::error!(why, "HTTP API request failed");
                 let reason = json!("internal error; see the node's log for details");
-                answer(StatusCode::INTERNAL_SERVER_ERROR, "internal_error", reason)
+                error_response(StatusCode::INTERNAL_SERVER_ERROR, "internal_error", reason)
             }
         }
     }
 }
 
-fn answer(status: StatusCode, error: &str, reason: Value) -> Response {
+fn error_response(status: StatusCode, error: &str, reason: Value) -> Response {
     (
         status,
         Json(ErrorBody {

@@ -27,12 +27,12 @@ const FRAME_BYTES_MAX: u32 = 131_072;
 pub(crate) struct InternalClient {
     session: Session,
     channel: Channel,
-    verdicts: Arc<Verdicts>,
+    confirms: Arc<ConfirmTracker>,
     published: u64,
 }
 
 /// A copy of a message, with the destination to publish it to.
-pub(crate) struct Copy {
+pub(crate) struct MessageCopy {
     pub(crate) exchange: String,
     pub(crate) routing_key: Vec<u8>,
     pub(crate) properties: Vec<u8>,
@@ -40,7 +40,7 @@ pub(crate) struct Copy {
 }
 
 /// A move whose parts have been published and await their confirms.
-struct BegunMove<'a> {
+struct PendingMove<'a> {
     planned: PlannedMove<'a>,
     /// The publish sequence number of each part; `None` for a part that was returned or refused
     /// immediately.
@@ -49,32 +49,32 @@ struct BegunMove<'a> {
 
 /// The client's outbox. It records the confirms and returns of outstanding publishes.
 #[derive(Debug, Default)]
-struct Verdicts {
-    state: Mutex<Verdict>,
-    arrived: Notify,
+struct ConfirmTracker {
+    state: Mutex<ConfirmTrackerState>,
+    changed: Notify,
 }
 
 #[derive(Debug, Default)]
-struct Verdict {
+struct ConfirmTrackerState {
     /// Whether the current publish was returned.
     returned: bool,
     /// Sequence numbers of the publishes that await a confirm.
-    open: BTreeSet<u64>,
+    unconfirmed: BTreeSet<u64>,
     nacked: BTreeSet<u64>,
 }
 
-impl Verdict {
+impl ConfirmTrackerState {
     fn is_acked(&self, tag: u64) -> bool {
-        !self.open.contains(&tag) && !self.nacked.contains(&tag)
+        !self.unconfirmed.contains(&tag) && !self.nacked.contains(&tag)
     }
 
     fn settle(&mut self, tag: u64, multiple: bool, taken: bool) {
         let settled: Vec<u64> = match multiple {
-            true => self.open.range(..=tag).copied().collect(),
-            false => self.open.get(&tag).copied().into_iter().collect(),
+            true => self.unconfirmed.range(..=tag).copied().collect(),
+            false => self.unconfirmed.get(&tag).copied().into_iter().collect(),
         };
         for tag in settled {
-            self.open.remove(&tag);
+            self.unconfirmed.remove(&tag);
             if !taken {
                 self.nacked.insert(tag);
             }
@@ -82,7 +82,7 @@ impl Verdict {
     }
 }
 
-impl Outbox for Verdicts {
+impl Outbox for ConfirmTracker {
     fn push(&self, _channel: u16, out: &[Outgoing<'_>]) -> usize {
         let mut state = self.state.lock();
         for outgoing in out {
@@ -106,7 +106,7 @@ impl Outbox for Verdicts {
             }
         }
         drop(state);
-        self.arrived.notify_one();
+        self.changed.notify_one();
         0
     }
 }
@@ -117,7 +117,7 @@ impl InternalClient {
     /// # Errors
     /// The user has no access to the vhost, or a limit is reached.
     pub(crate) fn open(broker: &Broker, caller: &Caller, vhost: &VhostName) -> Result<Self> {
-        let verdicts = Arc::new(Verdicts::default());
+        let verdicts = Arc::new(ConfirmTracker::default());
         let nowhere = std::net::SocketAddr::from(([127, 0, 0, 1], 0));
         let session = broker.open_session(SessionOptions {
             user: caller.user.clone(),
@@ -139,7 +139,7 @@ impl InternalClient {
         Ok(Self {
             session,
             channel,
-            verdicts,
+            confirms: verdicts,
             published: 0,
         })
     }
@@ -160,11 +160,11 @@ impl InternalClient {
         properties: &[u8],
         body: &[u8],
     ) -> Result<bool> {
-        let publish = mandatory(exchange, routing_key.as_bytes(), properties, body);
-        let (tag, returned) = self.begin(|channel| channel.publish(publish))?;
+        let publish = mandatory_publish(exchange, routing_key.as_bytes(), properties, body);
+        let (tag, returned) = self.start_publish(|channel| channel.publish(publish))?;
         self.channel.end_turn();
-        self.confirmed().await?;
-        if self.verdicts.state.lock().nacked.remove(&tag) {
+        self.wait_for_confirms().await?;
+        if self.confirms.state.lock().nacked.remove(&tag) {
             // rabbitmq: POST of a message that a queue refuses
             let why = "rejected Unable to publish message. Check queue limits.";
             return Err(ApiError::bad_request(why));
@@ -181,14 +181,14 @@ impl InternalClient {
     pub(crate) async fn move_all(
         &mut self,
         queue: QueueId,
-        copies: &[(u64, &Copy)],
+        copies: &[(u64, &MessageCopy)],
     ) -> Result<Vec<bool>> {
         let mut moves = Vec::with_capacity(copies.len());
         for (entry, copy) in copies {
             moves.push(self.begin_move(queue, *entry, copy));
         }
         self.channel.end_turn();
-        let in_time = self.confirmed().await;
+        let in_time = self.wait_for_confirms().await;
         let mut moved = Vec::with_capacity(moves.len());
         for begun in moves {
             moved.push(begun.is_some_and(|begun| self.end_move(begun, in_time.is_ok())));
@@ -202,9 +202,9 @@ impl InternalClient {
         &mut self,
         queue: QueueId,
         entry: u64,
-        copy: &'a Copy,
-    ) -> Option<BegunMove<'a>> {
-        let publish = mandatory(
+        copy: &'a MessageCopy,
+    ) -> Option<PendingMove<'a>> {
+        let publish = mandatory_publish(
             &copy.exchange,
             &copy.routing_key,
             &copy.properties,
@@ -213,7 +213,7 @@ impl InternalClient {
         let planned = self.channel.plan_move(queue, entry, publish).ok()??;
         let mut tags = Vec::with_capacity(planned.parts());
         for part in 0..planned.parts() {
-            let begun = self.begin(|channel| {
+            let begun = self.start_publish(|channel| {
                 channel.publish_part(&planned, part);
                 Ok(())
             });
@@ -222,50 +222,50 @@ impl InternalClient {
                 Ok((_, true)) | Err(_) => None,
             });
         }
-        Some(BegunMove { planned, tags })
+        Some(PendingMove { planned, tags })
     }
 
     /// Returns whether the message can be removed from its queue. If not, records which targets
     /// already have it, so that a repeated move skips them.
-    fn end_move(&self, begun: BegunMove<'_>, is_in_time: bool) -> bool {
-        let BegunMove { planned, tags } = begun;
+    fn end_move(&self, begun: PendingMove<'_>, is_in_time: bool) -> bool {
+        let PendingMove { planned, tags } = begun;
         let confirmed: Vec<usize> = {
-            let verdict = self.verdicts.state.lock();
+            let verdict = self.confirms.state.lock();
             let is_acked = |part: &usize| tags[*part].is_some_and(|tag| verdict.is_acked(tag));
             (0..tags.len()).filter(is_acked).collect()
         };
         let is_moved = is_in_time && confirmed.len() == tags.len();
         if !is_moved {
-            self.channel.note_confirmed_parts(planned, &confirmed);
+            self.channel.record_confirmed_parts(planned, &confirmed);
         }
         is_moved
     }
 
     /// Runs one publish. Returns its sequence number, and whether it was returned immediately.
-    fn begin(
+    fn start_publish(
         &mut self,
         publish: impl FnOnce(&mut Channel) -> Result<(), Refusal>,
     ) -> Result<(u64, bool)> {
         self.channel.confirm_select()?;
         let tag = self.published + 1;
         {
-            let mut verdict = self.verdicts.state.lock();
+            let mut verdict = self.confirms.state.lock();
             verdict.returned = false;
-            verdict.open.insert(tag);
+            verdict.unconfirmed.insert(tag);
         }
         let sent = publish(&mut self.channel);
-        let mut verdict = self.verdicts.state.lock();
+        let mut verdict = self.confirms.state.lock();
         if let Err(refusal) = sent {
-            verdict.open.remove(&tag);
-            return Err(refused_publish(&refusal));
+            verdict.unconfirmed.remove(&tag);
+            return Err(publish_error(&refusal));
         }
         self.published = tag;
         Ok((tag, verdict.returned))
     }
 
     /// Waits until every outstanding publish is acked or nacked.
-    async fn confirmed(&self) -> Result<()> {
-        let all = tokio::time::timeout(CONFIRM_TIMEOUT, self.verdicts.confirmed()).await;
+    async fn wait_for_confirms(&self) -> Result<()> {
+        let all = tokio::time::timeout(CONFIRM_TIMEOUT, self.confirms.wait_until_settled()).await;
         all.map_err(|_| {
             ApiError::Unavailable(
                 "timed out waiting for a publisher confirm; check whether the target queue is full"
@@ -281,11 +281,11 @@ impl InternalClient {
     }
 }
 
-impl Verdicts {
-    async fn confirmed(&self) {
+impl ConfirmTracker {
+    async fn wait_until_settled(&self) {
         loop {
-            let arrived = self.arrived.notified();
-            let is_settled = self.state.lock().open.is_empty();
+            let arrived = self.changed.notified();
+            let is_settled = self.state.lock().unconfirmed.is_empty();
             if is_settled {
                 return;
             }
@@ -295,7 +295,7 @@ impl Verdicts {
 }
 
 /// Builds a publish with the mandatory flag, so that an unroutable message is returned.
-fn mandatory<'a>(
+fn mandatory_publish<'a>(
     exchange: &'a str,
     routing_key: &'a [u8],
     properties: &'a [u8],
@@ -313,18 +313,18 @@ fn mandatory<'a>(
 
 /// Converts a refused publish, which would close an AMQP channel, to an API error.
 // rabbitmq: management reports the reply code and text with which its channel was closed
-fn refused_publish(refusal: &Refusal) -> ApiError {
+fn publish_error(refusal: &Refusal) -> ApiError {
     let number = refusal.code().number();
     match amqp::ReplyCode::from_number(number) {
         Some(amqp::ReplyCode::NotFound) => ApiError::NotFound("exchange_not_found".into()),
-        Some(amqp::ReplyCode::InternalError) | None => ApiError::Broken(refusal.to_string()),
+        Some(amqp::ReplyCode::InternalError) | None => ApiError::Internal(refusal.to_string()),
         Some(code) => ApiError::bad_request(format!("{number} {} - {refusal}", code.name())),
     }
 }
 
 /// Converts a refused get to an API error with AMQP's reply text.
 // rabbitmq: management reports the channel close; a permission error has no numeric code
-pub(crate) fn refused_get(refusal: Refusal) -> ApiError {
+pub(crate) fn get_error(refusal: Refusal) -> ApiError {
     let number = refusal.code().number();
     match amqp::ReplyCode::from_number(number) {
         Some(amqp::ReplyCode::AccessRefused) => {
@@ -333,13 +333,13 @@ pub(crate) fn refused_get(refusal: Refusal) -> ApiError {
         Some(code @ amqp::ReplyCode::ResourceLocked) => {
             ApiError::bad_request(format!("{number} {} - {refusal}", code.name()))
         }
-        _ => missing(refusal),
+        _ => lookup_error(refusal),
     }
 }
 
 /// Converts a refusal to an API error, with RabbitMQ's short reasons for a missing queue or
 /// exchange.
-pub(crate) fn missing(refusal: Refusal) -> ApiError {
+pub(crate) fn lookup_error(refusal: Refusal) -> ApiError {
     match refusal {
         Refusal::QueueNotFound { .. } => ApiError::NotFound("queue_not_found".into()),
         Refusal::ExchangeNotFound { .. } => ApiError::NotFound("exchange_not_found".into()),

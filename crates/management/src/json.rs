@@ -15,7 +15,7 @@ const DOCUMENT_DEPTH_MAX: usize = amqp::TABLE_DEPTH_MAX + 8;
 /// Parses a request body. `not_json` is the reason reported for a syntax error.
 pub(crate) fn parse(bytes: &[u8], not_json: &str) -> Result<Value> {
     let mut parser = serde_json::Deserializer::from_slice(bytes);
-    let limited = Limited {
+    let limited = DepthLimited {
         levels: DOCUMENT_DEPTH_MAX,
     };
     let parsed = limited.deserialize(&mut parser);
@@ -50,11 +50,11 @@ pub(crate) fn structure_bytes(json: &[u8]) -> usize {
 
 /// Reads a value with at most this many levels of objects and arrays.
 #[derive(Clone, Copy)]
-struct Limited {
+struct DepthLimited {
     levels: usize,
 }
 
-impl Limited {
+impl DepthLimited {
     /// The reader for the values inside an object or an array.
     fn inner<E: Error>(self) -> Result<Self, E> {
         match self.levels.checked_sub(1) {
@@ -64,7 +64,7 @@ impl Limited {
     }
 }
 
-impl<'de> DeserializeSeed<'de> for Limited {
+impl<'de> DeserializeSeed<'de> for DepthLimited {
     type Value = Value;
 
     fn deserialize<D: Deserializer<'de>>(self, source: D) -> Result<Value, D::Error> {
@@ -72,7 +72,7 @@ impl<'de> DeserializeSeed<'de> for Limited {
     }
 }
 
-impl<'de> Visitor<'de> for Limited {
+impl<'de> Visitor<'de> for DepthLimited {
     type Value = Value;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -49,5 +49,5 @@ mod time;
 mod write_timeout;
 
 pub use options::{ConfigurationFinding, CorsOptions, ListenerInfo, ManagementOptions};
-pub use reload::{ReloadDoor, ReloadRequests, reload_door};
+pub use reload::{ReloadHandle, ReloadRequests, reload_channel};
 pub use server::{HttpServer, Management};

@@ -68,18 +68,18 @@ impl ListQuery {
 
     /// Responds with the rows, filtered, sorted and paginated as requested. `rows` must be in the
     /// list's default order.
-    pub(crate) fn answer<T>(
+    pub(crate) fn respond<T>(
         &self,
         rows: Vec<T>,
         name: impl Fn(&T) -> &str,
         show: impl Fn(&T) -> Value,
     ) -> Result<Response> {
-        self.answer_keyed(rows, name, show, |_, _| None)
+        self.respond_keyed(rows, name, show, |_, _| None)
     }
 
     /// Like [`ListQuery::respond`], but `key` returns some fields without rendering the row. If the
     /// list is sorted by such a field, only the rows in the response are rendered.
-    pub(crate) fn answer_keyed<T>(
+    pub(crate) fn respond_keyed<T>(
         &self,
         rows: Vec<T>,
         name: impl Fn(&T) -> &str,
@@ -88,7 +88,7 @@ impl ListQuery {
     ) -> Result<Response> {
         let Some(paging) = Paging::parse(self)? else {
             let sorted = self.sorted(rows, &show, &key);
-            return Ok(Json(self.shown(sorted, .., show)).into_response());
+            return Ok(Json(self.render_range(sorted, .., show)).into_response());
         };
         let total = rows.len();
         let filter = self.filter();
@@ -96,7 +96,7 @@ impl ListQuery {
         let rows: Vec<T> = rows.into_iter().filter(is_wanted).collect();
         let filtered = rows.len();
         let range = paging.range(filtered)?;
-        let items = self.shown(self.sorted(rows, &show, &key), range, show);
+        let items = self.render_range(self.sorted(rows, &show, &key), range, show);
         let page = Page {
             filtered_count: filtered,
             item_count: items.len(),
@@ -111,18 +111,18 @@ impl ListQuery {
 
     /// Like [`ListQuery::respond`], for lists that RabbitMQ never paginates.
     // rabbitmq: bindings, permissions, policies, parameters, consumers
-    pub(crate) fn answer_whole<T>(&self, rows: Vec<T>, show: impl Fn(&T) -> Value) -> Response {
+    pub(crate) fn respond_unpaged<T>(&self, rows: Vec<T>, show: impl Fn(&T) -> Value) -> Response {
         let sorted = self.sorted(rows, &show, &|_, _| None);
-        Json(self.shown(sorted, .., show)).into_response()
+        Json(self.render_range(sorted, .., show)).into_response()
     }
 
     /// Responds with the requested columns of one object.
-    pub(crate) fn answer_one(&self, object: Value) -> Response {
-        Json(self.columns().of(object)).into_response()
+    pub(crate) fn respond_one(&self, object: Value) -> Response {
+        Json(self.columns().project(object)).into_response()
     }
 
     /// Renders the requested columns of a range of rows.
-    fn shown<T>(
+    fn render_range<T>(
         &self,
         sorted: Sorted<T>,
         range: impl RangeBounds<usize>,
@@ -132,9 +132,11 @@ impl ListQuery {
         match sorted {
             Sorted::Rows(mut rows) => rows
                 .drain(range)
-                .map(|row| columns.of(show(&row)))
+                .map(|row| columns.project(show(&row)))
                 .collect(),
-            Sorted::Shown(mut rows) => rows.drain(range).map(|row| columns.of(row)).collect(),
+            Sorted::Rendered(mut rows) => {
+                rows.drain(range).map(|row| columns.project(row)).collect()
+            }
         }
     }
 
@@ -165,11 +167,11 @@ impl ListQuery {
         }
         let mut shown: Vec<Value> = rows.iter().map(show).collect();
         let path: Vec<&str> = field.split('.').collect();
-        shown.sort_by(|one, other| compare(at(one, &path), at(other, &path)));
+        shown.sort_by(|one, other| compare(value_at(one, &path), value_at(other, &path)));
         if reverse {
             shown.reverse();
         }
-        Sorted::Shown(shown)
+        Sorted::Rendered(shown)
     }
 
     fn filter(&self) -> Filter {
@@ -195,7 +197,7 @@ impl ListQuery {
 enum Sorted<T> {
     Rows(Vec<T>),
     /// Rows that are already rendered, because they were sorted by a rendered field.
-    Shown(Vec<Value>),
+    Rendered(Vec<Value>),
 }
 
 enum Filter {
@@ -246,7 +248,7 @@ impl Paging {
                 let asked = asked.unwrap_or("undefined");
                 let reason =
                     format!("Invalid pagination parameters: page number {page}, page size {asked}");
-                Err(ApiError::Refused {
+                Err(ApiError::BadRequest {
                     error: "invalid_pagination_parameters",
                     reason: reason.into(),
                 })
@@ -261,7 +263,7 @@ impl Paging {
             let Self { page, size } = self;
             let reason =
                 format!("Page out of range, page: {page} page size: {size}, len: {filtered}");
-            return Err(ApiError::Refused {
+            return Err(ApiError::BadRequest {
                 error: "page_out_of_range",
                 reason: reason.into(),
             });
@@ -274,15 +276,15 @@ impl Paging {
 struct Columns(Option<Vec<String>>);
 
 impl Columns {
-    fn of(&self, object: Value) -> Value {
+    fn project(&self, object: Value) -> Value {
         let Some(columns) = &self.0 else {
             return object;
         };
         let mut shown = Value::Object(Map::new());
         for column in columns {
             let path: Vec<&str> = column.split('.').collect();
-            if has(&object, &path) {
-                show(&mut shown, &object, &path);
+            if has_path(&object, &path) {
+                copy_path(&mut shown, &object, &path);
             }
         }
         shown
@@ -292,19 +294,19 @@ impl Columns {
 /// Returns whether a path of field names exists. A path that reaches an array always does, and
 /// continues in each element.
 // rabbitmq: columns=listeners.port
-fn has(value: &Value, path: &[&str]) -> bool {
+fn has_path(value: &Value, path: &[&str]) -> bool {
     match (path, value) {
         ([], _) | (_, Value::Array(_)) => true,
-        ([first, rest @ ..], value) => value.get(first).is_some_and(|inner| has(inner, rest)),
+        ([first, rest @ ..], value) => value.get(first).is_some_and(|inner| has_path(inner, rest)),
     }
 }
 
-fn show(shown: &mut Value, of: &Value, path: &[&str]) {
+fn copy_path(shown: &mut Value, of: &Value, path: &[&str]) {
     match (path, of) {
         ([], _) => *shown = of.clone(),
         ([first, rest @ ..], Value::Object(object)) => {
             if let Some(inner) = object.get(*first) {
-                show(&mut shown[*first], inner, rest);
+                copy_path(&mut shown[*first], inner, rest);
             }
         }
         (_, Value::Array(elements)) => {
@@ -312,14 +314,14 @@ fn show(shown: &mut Value, of: &Value, path: &[&str]) {
                 *shown = elements.iter().map(|_| Value::Object(Map::new())).collect();
             }
             for (shown, element) in shown.as_array_mut().into_iter().flatten().zip(elements) {
-                show(shown, element, path);
+                copy_path(shown, element, path);
             }
         }
         _ => {}
     }
 }
 
-fn at<'a>(value: &'a Value, path: &[&str]) -> Option<&'a Value> {
+fn value_at<'a>(value: &'a Value, path: &[&str]) -> Option<&'a Value> {
     path.iter().try_fold(value, |value, key| value.get(key))
 }
 

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 
 use management_api::{MemoryBreakdown, MemoryTotals};
 
-use crate::process::Process;
+use crate::process::ProcessStats;
 use crate::state::Api;
 
 /// The names of RabbitMQ's memory categories. This broker has one heap, so most are reported as 0.
 // rabbitmq: GET /api/nodes/{name}/memory
-const MEMORY_PARTS: [&str; 25] = [
+const MEMORY_CATEGORIES: [&str; 25] = [
     "connection_readers",
     "connection_writers",
     "connection_channels",
@@ -41,8 +41,8 @@ const MEMORY_PARTS: [&str; 25] = [
 const REMAINDER: &str = "other_system";
 
 pub(crate) fn breakdown(api: &Api) -> MemoryBreakdown {
-    let process = Process::look(&api.options().data_dir);
-    let mut parts: BTreeMap<String, u64> = MEMORY_PARTS
+    let process = ProcessStats::read(&api.options().data_dir);
+    let mut parts: BTreeMap<String, u64> = MEMORY_CATEGORIES
         .iter()
         .map(|name| ((*name).to_owned(), 0))
         .collect();
@@ -66,7 +66,7 @@ pub(crate) fn breakdown(api: &Api) -> MemoryBreakdown {
 }
 
 /// Returns the node's memory use in bytes, by category.
-pub(crate) fn memory_parts(api: &Api) -> BTreeMap<String, u64> {
+pub(crate) fn memory_by_category(api: &Api) -> BTreeMap<String, u64> {
     breakdown(api).parts
 }
 

@@ -11,7 +11,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use crate::error::{ApiError, Result};
 
 /// The budget is the memory watermark divided by this, clamped to the two bounds below.
-const WATERMARK_PART: u64 = 4;
+const WATERMARK_DIVISOR: u64 = 4;
 const BYTES_MIN: u64 = 40 << 20;
 const BYTES_MAX: u64 = 512 << 20;
 /// A request this small needs no reservation, so large ones cannot keep it waiting.
@@ -27,7 +27,7 @@ pub(crate) struct MemoryBudget {
 
 impl MemoryBudget {
     pub(crate) fn new(watermark_bytes: Option<u64>) -> Self {
-        let bytes = watermark_bytes.unwrap_or(u64::MAX) / WATERMARK_PART;
+        let bytes = watermark_bytes.unwrap_or(u64::MAX) / WATERMARK_DIVISOR;
         let total_bytes = bytes.clamp(BYTES_MIN, BYTES_MAX) as usize;
         let free = Arc::new(Semaphore::new(total_bytes));
         Self { free, total_bytes }

@@ -16,10 +16,10 @@ use schemars::{JsonSchema, SchemaGenerator};
 use crate::operation_spec::{OperationSpec, QueryParameter, ResponseForm, SchemaFn};
 use crate::state::Api;
 
-type Answering = Pin<Box<dyn Future<Output = Response> + Send>>;
+type ResponseFuture = Pin<Box<dyn Future<Output = Response> + Send>>;
 
 #[derive(Clone)]
-struct AnyHandler(Arc<dyn Fn(Request, Api) -> Answering + Send + Sync>);
+struct AnyHandler(Arc<dyn Fn(Request, Api) -> ResponseFuture + Send + Sync>);
 
 impl AnyHandler {
     fn new<T>(handler: impl Handler<T, Api>) -> Self {
@@ -30,9 +30,9 @@ impl AnyHandler {
 }
 
 impl Handler<(), Api> for AnyHandler {
-    type Future = Answering;
+    type Future = ResponseFuture;
 
-    fn call(self, request: Request, api: Api) -> Answering {
+    fn call(self, request: Request, api: Api) -> ResponseFuture {
         (self.0)(request, api)
     }
 }

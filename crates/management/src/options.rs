@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::reload::ReloadDoor;
+use crate::reload::ReloadHandle;
 
 /// The node's identity and the settings of its HTTP listeners.
 #[derive(Clone, Debug)]
@@ -37,7 +37,7 @@ pub struct ManagementOptions {
     /// Whether `/metrics` reports each queue, channel and exchange separately.
     pub metrics_per_object: bool,
     /// The handle for reloading the configuration and policy files.
-    pub reload: Option<ReloadDoor>,
+    pub reload: Option<ReloadHandle>,
     /// Other origins whose pages may use the API.
     pub cors: CorsOptions,
     /// Whether metrics need a user with the tag `monitoring`. Health probes never need one.

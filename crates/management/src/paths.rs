@@ -13,7 +13,7 @@ pub(crate) const DEFAULT_EXCHANGE: &str = "amq.default";
 // rabbitmq: an empty path segment and amq.default mean the same exchange
 pub(crate) async fn normalise(mut request: Request) -> Request {
     let path = request.uri().path();
-    let tidy = tidied(path);
+    let tidy = normalised_path(path);
     if tidy != path
         && let Some(uri) = with_path(request.uri(), &tidy)
     {
@@ -22,7 +22,7 @@ pub(crate) async fn normalise(mut request: Request) -> Request {
     request
 }
 
-fn tidied(path: &str) -> String {
+fn normalised_path(path: &str) -> String {
     let path = match path.strip_suffix('/') {
         Some(stripped) if !stripped.is_empty() => stripped,
         _ => path,
@@ -82,19 +82,19 @@ mod tests {
 
     #[test]
     fn one_slash_at_the_end_means_nothing() {
-        assert_eq!(tidied("/api/queues/"), "/api/queues");
-        assert_eq!(tidied("/api/queues"), "/api/queues");
-        assert_eq!(tidied("/"), "/");
+        assert_eq!(normalised_path("/api/queues/"), "/api/queues");
+        assert_eq!(normalised_path("/api/queues"), "/api/queues");
+        assert_eq!(normalised_path("/"), "/");
     }
 
     #[test]
     fn an_empty_segment_names_the_default_exchange() {
         assert_eq!(
-            tidied("/api/exchanges/%2F//publish"),
+            normalised_path("/api/exchanges/%2F//publish"),
             "/api/exchanges/%2F/amq.default/publish"
         );
         assert_eq!(
-            tidied("/api/exchanges/%2F//"),
+            normalised_path("/api/exchanges/%2F//"),
             "/api/exchanges/%2F/amq.default"
         );
     }
@@ -102,7 +102,7 @@ mod tests {
     #[test]
     fn the_query_stays_when_the_path_changes() {
         let uri: Uri = "/api/queues/?page=1&name=a%2Fb".parse().expect("a URI");
-        let changed = with_path(&uri, &tidied(uri.path())).expect("a URI");
+        let changed = with_path(&uri, &normalised_path(uri.path())).expect("a URI");
         assert_eq!(changed, "/api/queues?page=1&name=a%2Fb");
     }
 

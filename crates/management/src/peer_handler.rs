@@ -1,25 +1,25 @@
 //! Responds to the queries that other nodes send through [`crate::peers`].
 
-use broker::observe::Informant;
+use broker::observe::QueryHandler;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use serde_json::Value;
 
 use crate::delayed_counts;
-use crate::peers::{Asked, Question};
+use crate::peers::{PeerQuery, PeerRequest};
 use crate::routes;
 use crate::state::{Api, WeakApi};
 
 /// The handler that the broker calls for each query from another node.
-pub(crate) struct Teller(pub(crate) WeakApi);
+pub(crate) struct PeerQueryHandler(pub(crate) WeakApi);
 
-impl Informant for Teller {
-    fn tell(&self, question: Bytes) -> BoxFuture<'static, Bytes> {
+impl QueryHandler for PeerQueryHandler {
+    fn respond(&self, question: Bytes) -> BoxFuture<'static, Bytes> {
         let api = self.0.upgrade();
         Box::pin(async move {
             let asked = serde_json::from_slice(&question);
             let rows = match (api, asked) {
-                (Some(api), Ok(asked)) => answer(api, asked).await,
+                (Some(api), Ok(asked)) => handle_request(api, asked).await,
                 (_, Err(error)) => {
                     tracing::warn!(%error, "failed to decode a request from another node");
                     Vec::new()
@@ -31,21 +31,21 @@ impl Informant for Teller {
     }
 }
 
-async fn answer(api: Api, asked: Asked) -> Vec<Value> {
-    let Asked {
+async fn handle_request(api: Api, asked: PeerRequest) -> Vec<Value> {
+    let PeerRequest {
         question,
         user,
         query,
     } = asked;
     match question {
-        Question::Close { name, reason } => {
-            routes::clients::close_own(&api, &name, &reason).await;
+        PeerQuery::Close { name, reason } => {
+            routes::clients::close_local(&api, &name, &reason).await;
             return Vec::new();
         }
-        Question::Why { vhost, queue } => {
-            return routes::diagnostics::own_why(api, &vhost, &queue).await;
+        PeerQuery::Why { vhost, queue } => {
+            return routes::diagnostics::diagnose_for_peer(api, &vhost, &queue).await;
         }
-        Question::Errand(errand) => {
+        PeerQuery::Errand(errand) => {
             return routes::messages::forward::run_for_peer(*errand, api, query).await;
         }
         _ => {}
@@ -53,14 +53,14 @@ async fn answer(api: Api, asked: Asked) -> Vec<Value> {
     let shown = tokio::task::spawn_blocking(move || {
         let user = user.as_deref();
         match question {
-            Question::Node => vec![routes::nodes::shown(&api, &query)],
-            Question::Connections => routes::clients::own_connections(&api, user, &query),
-            Question::Channels => routes::clients::own_channels(&api, user, &query),
-            Question::Channel(name) => routes::clients::own_channel(&api, user, &name, &query),
-            Question::Consumers(which) => routes::consumers::own_parts(&api, &which),
-            Question::ClientTotals => vec![routes::overview::client_totals(&api, user)],
-            Question::DelayedMessages => delayed_counts::own_counts(&api),
-            Question::Close { .. } | Question::Why { .. } | Question::Errand(_) => Vec::new(),
+            PeerQuery::Node => vec![routes::nodes::local_node_json(&api, &query)],
+            PeerQuery::Connections => routes::clients::local_connections(&api, user, &query),
+            PeerQuery::Channels => routes::clients::local_channels(&api, user, &query),
+            PeerQuery::Channel(name) => routes::clients::local_channel(&api, user, &name, &query),
+            PeerQuery::Consumers(which) => routes::consumers::local_reports_json(&api, &which),
+            PeerQuery::ClientTotals => vec![routes::overview::client_totals(&api, user)],
+            PeerQuery::DelayedMessages => delayed_counts::local_counts(&api),
+            PeerQuery::Close { .. } | PeerQuery::Why { .. } | PeerQuery::Errand(_) => Vec::new(),
         }
     });
     shown.await.unwrap_or_default()

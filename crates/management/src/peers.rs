@@ -19,12 +19,12 @@ use serde_json::Value;
 use crate::list::ListQuery;
 use crate::state::Api;
 
-pub(crate) use consumer_filter::Which;
-pub(crate) use queue_operation::{Errand, Work};
+pub(crate) use consumer_filter::ConsumerFilter;
+pub(crate) use queue_operation::{QueueOperation, QueueOperationKind};
 
 /// A query to another node. Variant and field names are part of the format between nodes.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) enum Question {
+pub(crate) enum PeerQuery {
     /// The node's own entry in the node list.
     Node,
     Connections,
@@ -32,14 +32,14 @@ pub(crate) enum Question {
     /// The details of the channel with this name.
     Channel(String),
     /// What the node knows about the consumers of the selected queues.
-    Consumers(Which),
+    Consumers(ConsumerFilter),
     /// The diagnosis of a queue. Sent to the queue's leader.
     Why {
         vhost: String,
         queue: String,
     },
     /// An operation on the messages of a queue. Sent to the queue's leader.
-    Errand(Box<Errand>),
+    Errand(Box<QueueOperation>),
     /// The numbers of connections and channels.
     ClientTotals,
     /// The number of messages waiting in each transient delayed exchange on the node.
@@ -52,8 +52,8 @@ pub(crate) enum Question {
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Asked {
-    pub(crate) question: Question,
+pub(crate) struct PeerRequest {
+    pub(crate) question: PeerQuery,
     /// Limits the response to this user's connections; `None` means all users.
     pub(crate) user: Option<String>,
     /// The query string of the HTTP request, which controls how rows are rendered.
@@ -62,61 +62,67 @@ pub(crate) struct Asked {
 
 /// Queries all other nodes and concatenates their rows. `user` limits them to one user's
 /// connections.
-pub(crate) async fn ask_all(
+pub(crate) async fn query_all(
     api: &Api,
-    question: Question,
+    question: PeerQuery,
     user: Option<&str>,
     query: &ListQuery,
 ) -> Vec<Value> {
     if api.broker().cluster_node().is_none() {
         return Vec::new();
     }
-    let answers = api.broker().ask_others(asked(question, user, query)).await;
-    answers.iter().flat_map(|answer| rows(answer)).collect()
+    let answers = api
+        .broker()
+        .query_peers(encode_request(question, user, query))
+        .await;
+    answers
+        .iter()
+        .flat_map(|answer| decode_rows(answer))
+        .collect()
 }
 
 /// Queries the node with this name. Returns no rows if it is unknown or does not respond.
-pub(crate) async fn ask(
+pub(crate) async fn query_by_name(
     api: &Api,
     node: &str,
-    question: Question,
+    question: PeerQuery,
     query: &ListQuery,
 ) -> Vec<Value> {
     match api.node_number(node) {
-        Some(node) => ask_number(api, node, question, query).await,
+        Some(node) => query_node(api, node, question, query).await,
         None => Vec::new(),
     }
 }
 
 /// Queries the node with this number. Returns no rows if it does not respond.
-pub(crate) async fn ask_number(
+pub(crate) async fn query_node(
     api: &Api,
     node: u64,
-    question: Question,
+    question: PeerQuery,
     query: &ListQuery,
 ) -> Vec<Value> {
-    let asked = asked(question, None, query);
-    let answer = api.broker().ask_node(node, asked).await;
-    answer.map_or_else(Vec::new, |answer| rows(&answer))
+    let asked = encode_request(question, None, query);
+    let answer = api.broker().query_peer(node, asked).await;
+    answer.map_or_else(Vec::new, |answer| decode_rows(&answer))
 }
 
 /// Like [`query_node`], with a custom timeout for slow operations.
-pub(crate) async fn ask_within(
+pub(crate) async fn query_node_with_timeout(
     api: &Api,
     node: u64,
-    question: Question,
+    question: PeerQuery,
     query: &ListQuery,
     patience: Duration,
 ) -> Vec<Value> {
     let answer = api
         .broker()
-        .ask_node_within(node, asked(question, None, query), patience)
+        .query_peer_with_timeout(node, encode_request(question, None, query), patience)
         .await;
-    answer.map_or_else(Vec::new, |answer| rows(&answer))
+    answer.map_or_else(Vec::new, |answer| decode_rows(&answer))
 }
 
-fn asked(question: Question, user: Option<&str>, query: &ListQuery) -> Bytes {
-    let asked = Asked {
+fn encode_request(question: PeerQuery, user: Option<&str>, query: &ListQuery) -> Bytes {
+    let asked = PeerRequest {
         question,
         user: user.map(str::to_owned),
         query: query.clone(),
@@ -125,7 +131,7 @@ fn asked(question: Question, user: Option<&str>, query: &ListQuery) -> Bytes {
     serde_json::to_vec(&asked).unwrap_or_default().into()
 }
 
-fn rows(answer: &[u8]) -> Vec<Value> {
+fn decode_rows(answer: &[u8]) -> Vec<Value> {
     serde_json::from_slice(answer).unwrap_or_else(|error| {
         tracing::warn!(%error, "failed to decode a response from another node");
         Vec::new()

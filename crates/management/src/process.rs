@@ -4,7 +4,7 @@ use std::path::Path;
 
 /// A snapshot of the process's resource usage and limits.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Process {
+pub(crate) struct ProcessStats {
     pub(crate) resident_bytes: u64,
     pub(crate) memory_total_bytes: u64,
     pub(crate) disk_free_bytes: u64,
@@ -14,9 +14,9 @@ pub(crate) struct Process {
     pub(crate) threads_max: u64,
 }
 
-impl Process {
+impl ProcessStats {
     /// Reads the current values. Free space is that of the file system that contains `data_dir`.
-    pub(crate) fn look(data_dir: &Path) -> Self {
+    pub(crate) fn read(data_dir: &Path) -> Self {
         Self {
             resident_bytes: platform::resident_bytes().unwrap_or_default(),
             memory_total_bytes: platform::total_memory_bytes().unwrap_or_default(),

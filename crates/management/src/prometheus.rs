@@ -25,7 +25,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::MethodRouter;
 
 use crate::access::Monitor;
-use crate::blocking::apart;
+use crate::blocking::run_blocking;
 use crate::compression;
 use crate::error::{ApiError, Result};
 use crate::list::ListQuery;
@@ -39,15 +39,21 @@ use scope::{Grouping, Scope};
 /// one.
 pub(crate) fn paths(state: Api) -> Router {
     let mut metrics = Router::new()
-        .route("/metrics", scraped(get(asked)))
-        .route("/metrics/per-object", scraped(get(per_object)))
-        .route("/metrics/detailed", scraped(get(detailed)))
-        .route("/metrics/memory-breakdown", scraped(get(memory_breakdown)));
+        .route("/metrics", scrape_route(get(default_metrics)))
+        .route("/metrics/per-object", scrape_route(get(per_object)))
+        .route("/metrics/detailed", scrape_route(get(detailed)))
+        .route(
+            "/metrics/memory-breakdown",
+            scrape_route(get(memory_breakdown)),
+        );
     if state.options().metrics_need_login {
         metrics = metrics.route_layer(from_extractor_with_state::<Monitor, _>(state.clone()));
     }
     metrics
-        .route_layer(from_fn_with_state(state.clone(), compression::on_request))
+        .route_layer(from_fn_with_state(
+            state.clone(),
+            compression::compress_response,
+        ))
         .route("/healthz/live", get(live).into_router())
         .route("/healthz/ready", get(ready).into_router())
         .fallback(async || ApiError::ObjectNotFound)
@@ -55,17 +61,17 @@ pub(crate) fn paths(state: Api) -> Router {
 }
 
 // rabbitmq: HEAD is answered without collecting metrics
-fn scraped(methods: Methods) -> MethodRouter<Api> {
+fn scrape_route(methods: Methods) -> MethodRouter<Api> {
     methods.head(async || StatusCode::NO_CONTENT).into_router()
 }
 
 /// Builds a scrape response on the blocking pool, because collecting takes one lock per queue.
-async fn written(
+async fn render_metrics(
     api: Api,
     endpoint: &'static str,
     write: impl FnOnce(&Api, &mut Exposition) + Send + 'static,
 ) -> Result<Response> {
-    let text = apart(move || {
+    let text = run_blocking(move || {
         let mut exposition = Exposition::default();
         write(&api, &mut exposition);
         identity::write(&api, endpoint, &mut exposition);
@@ -77,7 +83,7 @@ async fn written(
 }
 
 // rabbitmq: prometheus.return_per_object_metrics
-async fn asked(state: State<Api>) -> Result<Response> {
+async fn default_metrics(state: State<Api>) -> Result<Response> {
     match state.options().metrics_per_object {
         true => per_object(state).await,
         false => aggregated(state).await,
@@ -85,7 +91,7 @@ async fn asked(state: State<Api>) -> Result<Response> {
 }
 
 async fn aggregated(State(api): State<Api>) -> Result<Response> {
-    written(api, "aggregated", |api, out| {
+    render_metrics(api, "aggregated", |api, out| {
         let scope = Scope::everything(Grouping::Aggregated);
         totals::write(api, out);
         node::write(api, out);
@@ -106,7 +112,7 @@ async fn aggregated(State(api): State<Api>) -> Result<Response> {
 }
 
 async fn per_object(State(api): State<Api>) -> Result<Response> {
-    written(api, "per-object", |api, out| {
+    render_metrics(api, "per-object", |api, out| {
         let scope = Scope::everything(Grouping::PerObject);
         totals::write(api, out);
         node::write(api, out);
@@ -128,14 +134,14 @@ async fn per_object(State(api): State<Api>) -> Result<Response> {
 }
 
 /// Writes some metrics of the objects of a scope.
-type Write = fn(&Api, &Scope, &mut Exposition);
+type WriteFn = fn(&Api, &Scope, &mut Exposition);
 
 /// Maps the `family` parameters of `/metrics/detailed` to the functions that write them. Metrics
 /// that several requested families share are written once, and unknown families are ignored.
 // rabbitmq: GET /metrics/detailed
-const PARTS: &[(&[&str], Write)] = &[
+const DETAILED_FAMILIES: &[(&[&str], WriteFn)] = &[
     (&["queue_coarse_metrics"], queues::write_coarse),
-    (&["queue_metrics"], queues::write_figures),
+    (&["queue_metrics"], queues::write_details),
     (
         &["queue_metrics", "queue_consumer_count"],
         queues::write_consumers,
@@ -151,11 +157,17 @@ const PARTS: &[(&[&str], Write)] = &[
     (&["queue_flow_metrics"], flow::write_queues),
     (&["queue_delivery_metrics"], queues::write_deliveries),
     (&["exchange_metrics"], exchanges::write_publishes),
-    (&["queue_exchange_metrics"], exchanges::write_ways),
+    (&["queue_exchange_metrics"], exchanges::write_routed_traffic),
     (&["channel_metrics"], channels::write_channels),
-    (&["channel_exchange_metrics"], channels::write_publishing),
-    (&["channel_queue_metrics"], channels::write_taking),
-    (&["channel_queue_exchange_metrics"], channels::write_ways),
+    (
+        &["channel_exchange_metrics"],
+        channels::write_exchange_traffic,
+    ),
+    (&["channel_queue_metrics"], channels::write_queue_traffic),
+    (
+        &["channel_queue_exchange_metrics"],
+        channels::write_routed_traffic,
+    ),
     (
         &["connection_metrics", "connection_coarse_metrics"],
         channels::write_connections,
@@ -185,9 +197,9 @@ async fn detailed(query: ListQuery, State(api): State<Api>) -> Result<Response> 
         None => None,
         Some(pattern) => Some(NameFilter::new(pattern)?),
     };
-    written(api, "detailed", move |api, out| {
+    render_metrics(api, "detailed", move |api, out| {
         let scope = Scope::new(Grouping::Detailed, vhosts, queue);
-        for (families, write) in PARTS {
+        for (families, write) in DETAILED_FAMILIES {
             if families
                 .iter()
                 .any(|family| asked.iter().any(|one| one == family))
@@ -200,7 +212,7 @@ async fn detailed(query: ListQuery, State(api): State<Api>) -> Result<Response> 
 }
 
 async fn memory_breakdown(State(api): State<Api>) -> Result<Response> {
-    written(api, "memory-breakdown", |api, out| {
+    render_metrics(api, "memory-breakdown", |api, out| {
         node::write_memory(api, out)
     })
     .await

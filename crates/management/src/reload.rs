@@ -14,7 +14,7 @@ const REQUESTS_MAX: usize = 16;
 
 /// Requests reloads and reads the result of the last one. Cheap to clone.
 #[derive(Clone, Debug)]
-pub struct ReloadDoor {
+pub struct ReloadHandle {
     requests: mpsc::Sender<oneshot::Sender<()>>,
     status: Arc<Mutex<ReloadStatus>>,
 }
@@ -27,17 +27,17 @@ pub struct ReloadRequests {
 }
 
 /// Creates both ends of the reload channel.
-pub fn reload_door() -> (ReloadDoor, ReloadRequests) {
+pub fn reload_channel() -> (ReloadHandle, ReloadRequests) {
     let (sender, requests) = mpsc::channel(REQUESTS_MAX);
     let status = Arc::<Mutex<ReloadStatus>>::default();
-    let door = ReloadDoor {
+    let door = ReloadHandle {
         requests: sender,
         status: status.clone(),
     };
     (door, ReloadRequests { requests, status })
 }
 
-impl ReloadDoor {
+impl ReloadHandle {
     /// Returns the result of the most recent load.
     pub fn status(&self) -> ReloadStatus {
         self.status.lock().clone()
@@ -65,7 +65,7 @@ impl ReloadRequests {
     }
 
     /// Updates the status that the API reports.
-    pub fn tell(&self, change: impl FnOnce(&mut ReloadStatus)) {
+    pub fn update_status(&self, change: impl FnOnce(&mut ReloadStatus)) {
         change(&mut self.status.lock());
     }
 }

@@ -14,7 +14,7 @@ pub(crate) use disk::{disk, queue_disk};
 pub(crate) use flow::{channel_hold, queue_flow};
 pub(crate) use incidents::{REASONS, incident};
 pub(crate) use topology::{
-    QueueDetail, VhostOctets, binding, exchange, implicit_binding, octets_by_vhost, properties_key,
+    QueueDetail, VhostBytes, binding, bytes_by_vhost, exchange, implicit_binding, properties_key,
     queue, queue_state, vhost,
 };
 
@@ -24,7 +24,7 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use broker_core::metadata::{Limits, PermissionRecord, TopicPermissionRecord, UserRecord};
 use broker_core::policy::{Policy, PolicyOrigin};
-use broker_core::term::Term;
+use broker_core::term::PolicyValue;
 use broker_core::{ExchangeName, UserName, VhostName};
 use serde::Serialize;
 use serde_json::Value;
@@ -36,7 +36,7 @@ pub(crate) fn json(shape: &impl Serialize) -> Value {
 }
 
 /// Converts a `broker-core` value to JSON.
-pub(crate) fn term(term: &Term) -> Value {
+pub(crate) fn policy_value(term: &PolicyValue) -> Value {
     json(term)
 }
 
@@ -56,7 +56,7 @@ fn field(value: &amqp::Value) -> Value {
         amqp::Value::Array(elements) => elements.iter().map(field).collect(),
         other => match other.as_bytes().filter(|octets| !is_text(octets)) {
             Some(octets) => text(octets).into(),
-            None => json(&Term::from(other)),
+            None => json(&PolicyValue::from(other)),
         },
     }
 }
@@ -134,8 +134,8 @@ pub(crate) fn policy(vhost: &VhostName, policy: &Policy) -> management_api::Poli
         name: policy.name.to_string(),
         pattern: policy.pattern.as_str().to_owned(),
         apply_to: policy.apply_to.name().to_owned(),
-        definition: term(&policy.definition_term()),
-        priority: term(&policy.priority.term()),
+        definition: policy_value(&policy.definition_value()),
+        priority: policy_value(&policy.priority.to_policy_value()),
         origin: (policy.origin == PolicyOrigin::File).then(|| "file".to_owned()),
     }
 }

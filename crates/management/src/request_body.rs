@@ -15,14 +15,14 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::error::{ApiError, Result};
-use crate::guarded_body::holding;
+use crate::guarded_body::with_guard;
 use crate::memory_budget::Reservation;
 use crate::state::Api;
 
 /// The limit of a login form.
 pub(crate) const LOGIN_BYTES_MAX: usize = 8 << 10;
 /// The limit of most routes.
-pub(crate) const USUAL_BYTES_MAX: usize = 1 << 20;
+pub(crate) const DEFAULT_BYTES_MAX: usize = 1 << 20;
 /// The limit of a published message (16 MiB as base64), of definitions, policies and parameters,
 /// and of bulk deletions.
 pub(crate) const LARGE_BYTES_MAX: usize = 24 << 20;
@@ -54,7 +54,7 @@ impl FromRequestParts<Api> for RequestBody {
 
     async fn from_request_parts(parts: &mut Parts, _: &Api) -> Result<Self> {
         let body = parts.extensions.get().cloned();
-        body.ok_or_else(|| ApiError::Broken("the route has no request body layer".into()))
+        body.ok_or_else(|| ApiError::Internal("the route has no request body layer".into()))
     }
 }
 
@@ -120,7 +120,11 @@ async fn discard(body: Body) {
 }
 
 /// Middleware: gives a request its reservation and its [`RequestBody`], and charges the response.
-pub(crate) async fn budgeted(State(api): State<Api>, request: Request, next: Next) -> Response {
+pub(crate) async fn enforce_budget(
+    State(api): State<Api>,
+    request: Request,
+    next: Next,
+) -> Response {
     let (mut parts, body) = request.into_parts();
     let is_repeatable = parts.method == Method::GET;
     let memory = api.memory().reservation();
@@ -143,5 +147,5 @@ pub(crate) async fn budgeted(State(api): State<Api>, request: Request, next: Nex
     if !memory.try_resize(response_bytes) && is_repeatable {
         return memory.exhausted().into_response();
     }
-    response.map(|body| holding(body, memory))
+    response.map(|body| with_guard(body, memory))
 }

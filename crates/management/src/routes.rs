@@ -37,7 +37,7 @@ use axum::http::{HeaderValue, StatusCode, header};
 use axum::middleware;
 use axum::response::{IntoResponse, Response};
 use axum::routing::options;
-use broker_core::metadata::Outcome;
+use broker_core::metadata::MetadataOutcome;
 
 use crate::error::ApiError;
 use crate::methods::Methods;
@@ -48,8 +48,8 @@ use crate::state::Api;
 const ALLOW_NOT_FOUND: &str = "HEAD, GET, OPTIONS";
 
 /// Returns all routes of the API.
-fn all() -> Paths {
-    Paths::new()
+fn all() -> RouteTable {
+    RouteTable::new()
         .merge(overview::paths())
         .merge(nodes::paths())
         .merge(vhosts::paths())
@@ -57,7 +57,7 @@ fn all() -> Paths {
         .merge(permissions::paths())
         .merge(limits::paths())
         .merge(policies::paths())
-        .merge(parameters::paths().holding_secrets())
+        .merge(parameters::paths().with_secrets())
         .merge(exchanges::paths())
         .merge(queues::paths())
         .merge(cluster::paths())
@@ -66,11 +66,11 @@ fn all() -> Paths {
         .merge(bindings::paths())
         .merge(clients::paths())
         .merge(consumers::paths())
-        .merge(definitions::paths().holding_secrets())
+        .merge(definitions::paths().with_secrets())
         .merge(backup::paths())
         .merge(features::paths())
         .merge(reload::paths())
-        .merge(logins::paths().holding_secrets())
+        .merge(logins::paths().with_secrets())
         .merge(health::paths())
         .merge(diagnostics::paths())
         .merge(events::paths())
@@ -90,10 +90,10 @@ pub(crate) fn api(state: Api) -> Router {
         _ => Router::new().nest(&format!("/{prefix}"), served),
     };
     served
-        .fallback(nothing_here)
+        .fallback(not_found)
         .layer(middleware::from_fn_with_state(
             state.clone(),
-            crate::compression::on_request,
+            crate::compression::compress_response,
         ))
         .layer(middleware::from_fn_with_state(
             state.clone(),
@@ -101,20 +101,20 @@ pub(crate) fn api(state: Api) -> Router {
         ))
         .layer(middleware::from_fn_with_state(
             state.clone(),
-            crate::request_body::budgeted,
+            crate::request_body::enforce_budget,
         ))
-        .layer(middleware::map_response(never_cached))
+        .layer(middleware::map_response(add_cache_headers))
         .with_state(state)
 }
 
 /// A set of routes: the router that serves them, and their descriptions for the OpenAPI document.
-pub(crate) struct Paths {
+pub(crate) struct RouteTable {
     router: Router<Api>,
     /// Paths below `/api` with their operations.
     listed: Vec<(&'static str, Vec<OperationSpec>)>,
 }
 
-impl Paths {
+impl RouteTable {
     pub(crate) fn new() -> Self {
         Self {
             router: Router::new(),
@@ -141,8 +141,8 @@ impl Paths {
     }
 
     /// Declares that responses of these routes can contain credentials, so they are not compressed.
-    fn holding_secrets(mut self) -> Self {
-        let exempt = middleware::map_response(crate::compression::exempt);
+    fn with_secrets(mut self) -> Self {
+        let exempt = middleware::map_response(crate::compression::mark_secret);
         self.router = self.router.route_layer(exempt);
         self
     }
@@ -154,7 +154,7 @@ impl Paths {
     }
 }
 
-async fn nothing_here() -> Response {
+async fn not_found() -> Response {
     let mut response = ApiError::ObjectNotFound.into_response();
     response
         .headers_mut()
@@ -162,7 +162,7 @@ async fn nothing_here() -> Response {
     response
 }
 
-async fn never_cached(mut response: Response) -> Response {
+async fn add_cache_headers(mut response: Response) -> Response {
     let headers = response.headers_mut();
     headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-cache"));
     headers.insert(
@@ -173,7 +173,7 @@ async fn never_cached(mut response: Response) -> Response {
 }
 
 /// Returns 201 if the change created an object, and otherwise 204.
-fn put_answer(outcome: &Outcome) -> StatusCode {
+fn put_status(outcome: &MetadataOutcome) -> StatusCode {
     if outcome.created() {
         StatusCode::CREATED
     } else {
@@ -182,7 +182,7 @@ fn put_answer(outcome: &Outcome) -> StatusCode {
 }
 
 /// Returns 204 if the change removed something, and otherwise a 404 error.
-fn delete_answer(outcome: &Outcome) -> Result<StatusCode, ApiError> {
+fn delete_status(outcome: &MetadataOutcome) -> Result<StatusCode, ApiError> {
     if outcome.is_empty() {
         Err(ApiError::ObjectNotFound)
     } else {

@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::connections;
 use crate::options::{ListenerInfo, ManagementOptions};
-use crate::peer_handler::Teller;
+use crate::peer_handler::PeerQueryHandler;
 use crate::prometheus;
 use crate::routes;
 use crate::sampler;
@@ -31,8 +31,8 @@ impl Management {
     /// Creates the API for a running broker. No listener is bound yet.
     pub fn new(broker: Broker, authenticator: Authenticator, options: ManagementOptions) -> Self {
         let api = Api::new(broker, authenticator, options);
-        let handler = Teller(api.downgrade());
-        api.broker().inform_through(Arc::new(handler));
+        let handler = PeerQueryHandler(api.downgrade());
+        api.broker().set_query_handler(Arc::new(handler));
         Self {
             api,
             sampling: Arc::new(Once::new()),
@@ -95,8 +95,8 @@ impl Management {
 
     /// Registers the node's listeners, for the overview and the health checks. Call once, after all
     /// of them are bound.
-    pub fn announce(&self, listeners: Vec<ListenerInfo>) {
-        self.api.announce(listeners);
+    pub fn register_listeners(&self, listeners: Vec<ListenerInfo>) {
+        self.api.register_listeners(listeners);
     }
 }
 
@@ -109,7 +109,7 @@ pub struct HttpServer {
 }
 
 /// The connection limit of the temporary listeners that run while the node starts.
-const PROBES_MAX: usize = 16;
+const STARTUP_CONNECTIONS_MAX: usize = 16;
 
 impl HttpServer {
     /// Binds a temporary listener on the metrics address, for probes that arrive before the broker
@@ -118,15 +118,20 @@ impl HttpServer {
     /// # Errors
     /// The address is in use, not permitted or not available.
     pub fn bind_while_starting(address: SocketAddr) -> io::Result<Self> {
-        Self::bind_probes_of(address, Startup::default())
+        Self::bind_startup_probes(address, Startup::default())
     }
 
     /// Like [`HttpServer::bind_while_starting`], and reports the progress in `startup`.
     ///
     /// # Errors
     /// The address is in use, not permitted or not available.
-    pub fn bind_probes_of(address: SocketAddr, startup: Startup) -> io::Result<Self> {
-        Self::bind(address, startup::probe_routes(startup), None, PROBES_MAX)
+    pub fn bind_startup_probes(address: SocketAddr, startup: Startup) -> io::Result<Self> {
+        Self::bind(
+            address,
+            startup::probe_routes(startup),
+            None,
+            STARTUP_CONNECTIONS_MAX,
+        )
     }
 
     /// Binds a temporary listener on the API address, which responds with 503 and the progress in
@@ -134,12 +139,17 @@ impl HttpServer {
     ///
     /// # Errors
     /// The address is in use, not permitted or not available.
-    pub fn bind_api_of(
+    pub fn bind_startup_api(
         address: SocketAddr,
         startup: Startup,
         tls: Option<TlsAcceptor>,
     ) -> io::Result<Self> {
-        Self::bind(address, startup::api_routes(startup), tls, PROBES_MAX)
+        Self::bind(
+            address,
+            startup::api_routes(startup),
+            tls,
+            STARTUP_CONNECTIONS_MAX,
+        )
     }
 
     fn bind(

@@ -5,9 +5,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
-use auth::{Authenticator, FailureBrake};
+use auth::{Authenticator, LoginThrottle};
 use broker::Broker;
-use broker_core::metadata::{MetadataChange, Outcome};
+use broker_core::metadata::{MetadataChange, MetadataOutcome};
 use parking_lot::Mutex;
 
 use tls::TlsAcceptor;
@@ -17,7 +17,7 @@ use crate::error::Result;
 use crate::memory_budget::MemoryBudget;
 use crate::operator_access::OperatorAccess;
 use crate::options::{ListenerInfo, ManagementOptions};
-use crate::reload::ReloadDoor;
+use crate::reload::ReloadHandle;
 use crate::statistics::Statistics;
 use crate::time::now_ms;
 
@@ -34,14 +34,14 @@ struct Inner {
     listeners: OnceLock<Vec<ListenerInfo>>,
     /// The certificates of the TLS listeners.
     certificates: OnceLock<TlsAcceptor>,
-    auth_attempts: Attempts,
-    failure_brake: Mutex<FailureBrake>,
+    auth_attempts: LoginAttempts,
+    login_throttle: Mutex<LoginThrottle>,
     started_at_ms: u64,
     statistics: Mutex<Statistics>,
     operator_access: OperatorAccess,
     memory: MemoryBudget,
     event_streams: Arc<Semaphore>,
-    gets: Semaphore,
+    get_permits: Semaphore,
 }
 
 /// A weak handle to the shared state.
@@ -62,15 +62,15 @@ impl Api {
         Self(Arc::new(Inner {
             memory: MemoryBudget::new(broker.alarms().memory_limit),
             event_streams: Arc::new(Semaphore::new(options.connections_max.div_ceil(2))),
-            gets: Semaphore::new(CONCURRENT_GETS_MAX),
+            get_permits: Semaphore::new(CONCURRENT_GETS_MAX),
             broker,
             authenticator,
             operator_access: OperatorAccess::new(&options.data_dir),
             options,
             listeners: OnceLock::new(),
             certificates: OnceLock::new(),
-            auth_attempts: Attempts::default(),
-            failure_brake: Mutex::default(),
+            auth_attempts: LoginAttempts::default(),
+            login_throttle: Mutex::default(),
             started_at_ms: now_ms(),
             statistics: Mutex::default(),
         }))
@@ -104,15 +104,15 @@ impl Api {
 
     /// Returns the permits for get requests. A get learns a message's size only by reading it, so
     /// only a few may run at a time.
-    pub(crate) fn gets(&self) -> &Semaphore {
-        &self.0.gets
+    pub(crate) fn get_permits(&self) -> &Semaphore {
+        &self.0.get_permits
     }
 
     pub(crate) fn options(&self) -> &ManagementOptions {
         &self.0.options
     }
 
-    pub(crate) fn reload_door(&self) -> Option<&ReloadDoor> {
+    pub(crate) fn reload_handle(&self) -> Option<&ReloadHandle> {
         self.0.options.reload.as_ref()
     }
 
@@ -149,17 +149,20 @@ impl Api {
     }
 
     /// Records a failed login from this address, and returns how long to delay the response.
-    pub(crate) fn after_failure(&self, address: IpAddr) -> Duration {
+    pub(crate) fn record_login_failure(&self, address: IpAddr) -> Duration {
         let delay = self.0.options.login_failure_delay;
-        self.0.failure_brake.lock().failed(address, now_ms(), delay)
+        self.0
+            .login_throttle
+            .lock()
+            .record_failure(address, now_ms(), delay)
     }
 
     /// Returns the counters of HTTP logins.
-    pub(crate) fn auth_attempts(&self) -> &Attempts {
+    pub(crate) fn auth_attempts(&self) -> &LoginAttempts {
         &self.0.auth_attempts
     }
 
-    pub(crate) fn announce(&self, listeners: Vec<ListenerInfo>) {
+    pub(crate) fn register_listeners(&self, listeners: Vec<ListenerInfo>) {
         if self.0.listeners.set(listeners).is_err() {
             tracing::warn!("listeners were registered twice; keeping the first registration");
         }
@@ -178,7 +181,7 @@ impl Api {
     }
 
     /// Applies a metadata change through the broker, and converts a refusal to an API error.
-    pub(crate) async fn apply(&self, change: MetadataChange) -> Result<Outcome> {
+    pub(crate) async fn apply(&self, change: MetadataChange) -> Result<MetadataOutcome> {
         Ok(self.broker().apply(&change).await?)
     }
 
@@ -206,12 +209,12 @@ pub(crate) const CLUSTER_NAME: &str = "cluster_name";
 
 /// Counts logins.
 #[derive(Debug, Default)]
-pub(crate) struct Attempts {
+pub(crate) struct LoginAttempts {
     succeeded: AtomicU64,
     failed: AtomicU64,
 }
 
-impl Attempts {
+impl LoginAttempts {
     pub(crate) fn succeeded(&self) {
         self.succeeded.fetch_add(1, Ordering::Relaxed);
     }

@@ -20,9 +20,9 @@ use broker_core::metadata::{ConnectionId, QueueId};
 use broker_core::queue::QueueCounts;
 use broker_core::{ExchangeName, VhostName};
 
-pub(crate) use ages::Ages;
+pub(crate) use ages::MessageAges;
 pub(crate) use collect::sample;
-pub(crate) use series::{History, Series};
+pub(crate) use series::{HistoryRange, Series};
 
 /// Time between samples.
 pub(crate) const INTERVAL: Duration = Duration::from_secs(5);
@@ -51,7 +51,7 @@ pub(crate) const PUBLISHED: usize = 0;
 /// The indexes of deliveries to consumers, with manual and with automatic acknowledgement.
 pub(crate) const DELIVERED: [usize; 2] = [4, 5];
 /// The indexes of `basic.get` deliveries, with manual and with automatic acknowledgement.
-pub(crate) const TAKEN: [usize; 2] = [6, 7];
+pub(crate) const FETCHED: [usize; 2] = [6, 7];
 /// The index of acknowledgements.
 pub(crate) const ACKED: usize = 9;
 /// The indexes of the total, ready and unacked message counts.
@@ -62,17 +62,17 @@ pub(crate) const UNACKED: usize = 13;
 /// The samples of all objects.
 #[derive(Debug, Default)]
 pub(crate) struct Statistics {
-    queues: Table<QueueId, 14>,
-    channels: Table<u64, 14>,
-    connections: Table<ConnectionId, 2>,
-    exchanges: Table<(VhostName, ExchangeName), 2>,
-    vhosts: Table<VhostName, 14>,
+    queues: SeriesTable<QueueId, 14>,
+    channels: SeriesTable<u64, 14>,
+    connections: SeriesTable<ConnectionId, 2>,
+    exchanges: SeriesTable<(VhostName, ExchangeName), 2>,
+    vhosts: SeriesTable<VhostName, 14>,
     /// As of the last pass; see `Broker::vhost_generations`.
     generations: HashMap<VhostName, u64>,
     node: TrafficSeries,
     churn: ChurnSeries,
     process: ProcessSeries,
-    ages: Ages,
+    ages: MessageAges,
 }
 
 impl Statistics {
@@ -121,7 +121,7 @@ impl Statistics {
     }
 
     /// Returns the data from which message ages are estimated.
-    pub(crate) fn ages(&self) -> &Ages {
+    pub(crate) fn ages(&self) -> &MessageAges {
         &self.ages
     }
 
@@ -148,8 +148,8 @@ impl Statistics {
 
 /// The series of all objects of one kind.
 #[derive(Debug)]
-struct Table<K, const N: usize> {
-    rows: HashMap<K, Row<N>>,
+struct SeriesTable<K, const N: usize> {
+    rows: HashMap<K, SeriesRow<N>>,
     active: usize,
     /// The number of the current pass. A row that a pass did not update belongs to a deleted
     /// object.
@@ -157,13 +157,13 @@ struct Table<K, const N: usize> {
 }
 
 #[derive(Debug)]
-struct Row<const N: usize> {
+struct SeriesRow<const N: usize> {
     /// `None` while all values are zero, which is permanent for most unused queues.
     values: Option<Box<Values<N>>>,
     changed_at_ms: u64,
     pass: u32,
     /// The number of consecutive samples without a change, up to the latest.
-    still: u32,
+    unchanged_samples: u32,
 }
 
 #[derive(Debug)]
@@ -178,13 +178,13 @@ impl<const N: usize> Values<N> {
     }
 }
 
-impl<const N: usize> Row<N> {
+impl<const N: usize> SeriesRow<N> {
     fn series(&self) -> Option<&Series<N>> {
         self.values.as_ref()?.series.as_deref()
     }
 }
 
-impl<K, const N: usize> Default for Table<K, N> {
+impl<K, const N: usize> Default for SeriesTable<K, N> {
     fn default() -> Self {
         Self {
             rows: HashMap::new(),
@@ -194,19 +194,19 @@ impl<K, const N: usize> Default for Table<K, N> {
     }
 }
 
-impl<K: Hash + Eq, const N: usize> Table<K, N> {
+impl<K: Hash + Eq, const N: usize> SeriesTable<K, N> {
     fn series(&self, key: &K) -> Option<&Series<N>> {
         self.rows.get(key)?.series()
     }
 
-    fn begin(&mut self) {
+    fn begin_pass(&mut self) {
         self.pass += 1;
     }
 
     /// Returns when the values last changed; `None` if they changed in the last interval.
     fn idle_since_ms(&self, key: &K) -> Option<u64> {
         let row = self.rows.get(key)?;
-        (row.still > 0).then_some(row.changed_at_ms)
+        (row.unchanged_samples > 0).then_some(row.changed_at_ms)
     }
 
     /// Records a sample. An object that appears after the first pass is assumed to have started at
@@ -215,15 +215,15 @@ impl<K: Hash + Eq, const N: usize> Table<K, N> {
     fn sample(&mut self, key: K, at_ms: u64, values: [u64; N]) {
         let Self { rows, active, pass } = self;
         let is_zero = values == [0; N];
-        let row = rows.entry(key).or_insert_with(|| Row {
+        let row = rows.entry(key).or_insert_with(|| SeriesRow {
             values: (*pass == 1 && !is_zero).then(|| Values::boxed(values)),
             changed_at_ms: at_ms,
             pass: 0,
-            still: 0,
+            unchanged_samples: 0,
         });
         row.pass = *pass;
         if row.values.is_none() && is_zero {
-            row.still += 1;
+            row.unchanged_samples += 1;
             return;
         }
         let own = row.values.get_or_insert_with(|| Values::boxed([0; N]));
@@ -235,16 +235,16 @@ impl<K: Hash + Eq, const N: usize> Table<K, N> {
             own.series = Some(series);
         }
         if values == own.last {
-            row.still += 1;
+            row.unchanged_samples += 1;
         } else {
-            row.still = 0;
+            row.unchanged_samples = 0;
             row.changed_at_ms = at_ms;
         }
         own.last = values;
         let Some(series) = &mut own.series else {
             return;
         };
-        if row.still as usize >= SAMPLES {
+        if row.unchanged_samples as usize >= SAMPLES {
             own.series = None;
             *active -= 1;
             return;
@@ -253,12 +253,12 @@ impl<K: Hash + Eq, const N: usize> Table<K, N> {
     }
 
     /// Removes the rows that this pass did not update.
-    fn end(&mut self) {
+    fn end_pass(&mut self) {
         let pass = self.pass;
         self.retain(|_, row| row.pass == pass);
     }
 
-    fn retain(&mut self, stays: impl Fn(&K, &Row<N>) -> bool) {
+    fn retain(&mut self, stays: impl Fn(&K, &SeriesRow<N>) -> bool) {
         let Self { rows, active, .. } = self;
         rows.retain(|key, row| {
             let is_kept = stays(key, row);
@@ -310,12 +310,12 @@ fn churn_values(churn: &ChurnCounts) -> [u64; 7] {
 mod tests {
     use super::*;
 
-    fn pass(table: &mut Table<u8, 1>, at_s: u64, rows: &[(u8, u64)]) {
-        table.begin();
+    fn pass(table: &mut SeriesTable<u8, 1>, at_s: u64, rows: &[(u8, u64)]) {
+        table.begin_pass();
         for (key, value) in rows {
             table.sample(*key, at_s * 1000, [*value]);
         }
-        table.end();
+        table.end_pass();
     }
 
     #[test]
@@ -334,7 +334,7 @@ mod tests {
 
     #[test]
     fn a_rate_shows_with_the_first_sample_after_a_change() {
-        let mut table = Table::default();
+        let mut table = SeriesTable::default();
         pass(&mut table, 5, &[(1, 0)]);
         assert!(table.series(&1).is_none());
         pass(&mut table, 10, &[(1, 20)]);
@@ -345,7 +345,7 @@ mod tests {
 
     #[test]
     fn what_the_first_pass_finds_has_no_rate_and_is_idle_from_the_second_on() {
-        let mut table = Table::default();
+        let mut table = SeriesTable::default();
         pass(&mut table, 5, &[(1, 700)]);
         pass(&mut table, 10, &[(1, 700)]);
         assert!(table.series(&1).is_none());
@@ -356,7 +356,7 @@ mod tests {
 
     #[test]
     fn what_is_still_for_a_minute_keeps_no_samples_and_what_is_gone_no_row() {
-        let mut table = Table::default();
+        let mut table = SeriesTable::default();
         pass(&mut table, 0, &[]);
         pass(&mut table, 5, &[(1, 7), (2, 9)]);
         assert_eq!((table.rows.len(), table.active), (2, 2));

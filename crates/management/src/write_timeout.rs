@@ -22,7 +22,7 @@ impl<S> WriteTimeout<S> {
         Self { stream, stall }
     }
 
-    fn watched<T>(
+    fn check_stall<T>(
         &mut self,
         context: &mut Context<'_>,
         poll: Poll<io::Result<T>>,
@@ -56,7 +56,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for WriteTimeout<S> {
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         let poll = Pin::new(&mut self.stream).poll_write(context, bytes);
-        self.watched(context, poll)
+        self.check_stall(context, poll)
     }
 
     fn poll_write_vectored(
@@ -65,20 +65,20 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for WriteTimeout<S> {
         slices: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let poll = Pin::new(&mut self.stream).poll_write_vectored(context, slices);
-        self.watched(context, poll)
+        self.check_stall(context, poll)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         match Pin::new(&mut self.stream).poll_flush(context) {
             // Do not reset the timer: a flush with nothing to do does not advance a pending write.
             Poll::Ready(flushed) => Poll::Ready(flushed),
-            Poll::Pending => self.watched(context, Poll::Pending),
+            Poll::Pending => self.check_stall(context, Poll::Pending),
         }
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let poll = Pin::new(&mut self.stream).poll_shutdown(context);
-        self.watched(context, poll)
+        self.check_stall(context, poll)
     }
 
     fn is_write_vectored(&self) -> bool {

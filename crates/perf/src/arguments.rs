@@ -7,7 +7,7 @@ use serde_json::Value as Json;
 
 /// An invalid table or property on the command line.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum ArgumentFault {
+pub(crate) enum ArgumentError {
     #[error("not a JSON object such as {{\"x-max-length\":10}}: {0}")]
     NotAnObject(String),
     #[error("key {0:?} is longer than {SHORT_STRING_BYTES_MAX} bytes")]
@@ -31,11 +31,11 @@ pub(crate) struct JsonTable {
 }
 
 impl FromStr for JsonTable {
-    type Err = ArgumentFault;
+    type Err = ArgumentError;
 
-    fn from_str(text: &str) -> Result<Self, ArgumentFault> {
+    fn from_str(text: &str) -> Result<Self, ArgumentError> {
         let object: serde_json::Map<String, Json> = serde_json::from_str(text)
-            .map_err(|fault| ArgumentFault::NotAnObject(fault.to_string()))?;
+            .map_err(|fault| ArgumentError::NotAnObject(fault.to_string()))?;
         Ok(Self {
             table: table(&object)?,
             text: text.to_owned(),
@@ -50,25 +50,25 @@ impl std::fmt::Display for JsonTable {
     }
 }
 
-fn table(object: &serde_json::Map<String, Json>) -> Result<Table, ArgumentFault> {
+fn table(object: &serde_json::Map<String, Json>) -> Result<Table, ArgumentError> {
     let mut table = Table::new();
     for (key, json) in object {
         if key.len() > SHORT_STRING_BYTES_MAX {
-            return Err(ArgumentFault::KeyTooLong(key.clone()));
+            return Err(ArgumentError::KeyTooLong(key.clone()));
         }
         table.insert(key.as_str(), value(json)?);
     }
     Ok(table)
 }
 
-fn value(json: &Json) -> Result<Value, ArgumentFault> {
+fn value(json: &Json) -> Result<Value, ArgumentError> {
     Ok(match json {
         Json::Null => Value::Void,
         Json::Bool(truth) => Value::Bool(*truth),
         Json::Number(number) => match (number.as_i64(), number.is_f64()) {
             (Some(integer), _) => Value::I64(integer),
             (None, true) => Value::F64(number.as_f64().unwrap_or_default()),
-            (None, false) => return Err(ArgumentFault::Number(number.to_string())),
+            (None, false) => return Err(ArgumentError::Number(number.to_string())),
         },
         Json::String(text) => Value::from(text.as_str()),
         Json::Array(items) => Value::Array(items.iter().map(value).collect::<Result<_, _>>()?),
@@ -87,12 +87,12 @@ pub(crate) struct Property {
 }
 
 impl FromStr for Property {
-    type Err = ArgumentFault;
+    type Err = ArgumentError;
 
-    fn from_str(text: &str) -> Result<Self, ArgumentFault> {
+    fn from_str(text: &str) -> Result<Self, ArgumentError> {
         let (name, value) = text
             .split_once('=')
-            .ok_or_else(|| ArgumentFault::NotAProperty(text.to_owned()))?;
+            .ok_or_else(|| ArgumentError::NotAProperty(text.to_owned()))?;
         let property = Self {
             name: name.to_owned(),
             value: value.to_owned(),
@@ -104,8 +104,8 @@ impl FromStr for Property {
 }
 
 impl Property {
-    fn set<'a>(&self, to: PropertiesBuilder<'a>) -> Result<PropertiesBuilder<'a>, ArgumentFault> {
-        let bad_value = || ArgumentFault::PropertyValue {
+    fn set<'a>(&self, to: PropertiesBuilder<'a>) -> Result<PropertiesBuilder<'a>, ArgumentError> {
+        let bad_value = || ArgumentError::PropertyValue {
             name: self.name.clone(),
             value: self.value.clone(),
         };
@@ -125,7 +125,7 @@ impl Property {
             "type" => to.type_(text),
             "user-id" => to.user_id(text),
             "app-id" => to.app_id(text),
-            _ => return Err(ArgumentFault::UnknownProperty(self.name.clone())),
+            _ => return Err(ArgumentError::UnknownProperty(self.name.clone())),
         })
     }
 }
@@ -135,7 +135,7 @@ pub(crate) fn property_block(
     persistent: bool,
     properties: &[Property],
     headers: Option<&JsonTable>,
-) -> Result<Vec<u8>, ArgumentFault> {
+) -> Result<Vec<u8>, ArgumentError> {
     let mut builder = PropertiesBuilder::new();
     if persistent {
         builder = builder.delivery_mode(2);
@@ -176,7 +176,7 @@ mod tests {
         assert!(fault.to_string().contains("x-max-length"), "{fault}");
         let fault = r#"{"n":18446744073709551615}"#.parse::<JsonTable>();
         let number = "18446744073709551615".to_owned();
-        assert_eq!(fault.unwrap_err(), ArgumentFault::Number(number));
+        assert_eq!(fault.unwrap_err(), ArgumentError::Number(number));
     }
 
     #[test]

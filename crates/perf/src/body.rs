@@ -32,33 +32,33 @@ const MARK_MASK: u16 = (1 << (64 - SEQUENCE_BITS - PRODUCER_BITS)) - 1;
 
 /// Distinguishes this run's messages from those that an earlier run left in a queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct RunMark(u16);
+pub(crate) struct RunId(u16);
 
-impl RunMark {
+impl RunId {
     /// Returns a random id. It is never 0, so that a body of zeros belongs to no run.
-    pub(crate) fn draw(random: &mut Random) -> Self {
+    pub(crate) fn random(random: &mut Random) -> Self {
         Self(random.between(1, u64::from(MARK_MASK)) as u16)
     }
 }
 
 /// Identifies a message by run, producer and sequence number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Identity {
-    pub(crate) mark: RunMark,
+pub(crate) struct MessageId {
+    pub(crate) run_id: RunId,
     pub(crate) producer: u16,
     pub(crate) sequence: u64,
 }
 
-impl Identity {
-    pub(crate) fn word(self) -> u64 {
-        u64::from(self.mark.0) << (SEQUENCE_BITS + PRODUCER_BITS)
+impl MessageId {
+    pub(crate) fn to_word(self) -> u64 {
+        u64::from(self.run_id.0) << (SEQUENCE_BITS + PRODUCER_BITS)
             | u64::from(self.producer) << SEQUENCE_BITS
             | (self.sequence & SEQUENCE_MASK)
     }
 
-    pub(crate) fn of_word(word: u64) -> Self {
+    pub(crate) fn from_word(word: u64) -> Self {
         Self {
-            mark: RunMark((word >> (SEQUENCE_BITS + PRODUCER_BITS)) as u16),
+            run_id: RunId((word >> (SEQUENCE_BITS + PRODUCER_BITS)) as u16),
             producer: ((word >> SEQUENCE_BITS) & u64::from(PRODUCERS_MAX - 1)) as u16,
             sequence: word & SEQUENCE_MASK,
         }
@@ -68,16 +68,16 @@ impl Identity {
 /// The decoded first bytes of a received body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Stamp {
-    pub(crate) identity: Identity,
+    pub(crate) message_id: MessageId,
     /// The publish time; `None` in bodies shorter than [`STAMP_BYTES`].
     pub(crate) published_ns: Option<u64>,
 }
 
 impl Stamp {
     /// Encodes a stamp. A shorter body uses only the words that fit.
-    pub(crate) fn bytes(identity: Identity, published_ns: u64) -> [u8; STAMP_BYTES] {
+    pub(crate) fn bytes(identity: MessageId, published_ns: u64) -> [u8; STAMP_BYTES] {
         let mut bytes = [0; STAMP_BYTES];
-        bytes[..IDENTITY_BYTES].copy_from_slice(&identity.word().to_be_bytes());
+        bytes[..IDENTITY_BYTES].copy_from_slice(&identity.to_word().to_be_bytes());
         bytes[IDENTITY_BYTES..].copy_from_slice(&published_ns.to_be_bytes());
         bytes
     }
@@ -85,7 +85,7 @@ impl Stamp {
     pub(crate) fn read(body: &[u8]) -> Option<Self> {
         let (word, rest) = body.split_first_chunk::<IDENTITY_BYTES>()?;
         Some(Self {
-            identity: Identity::of_word(u64::from_be_bytes(*word)),
+            message_id: MessageId::from_word(u64::from_be_bytes(*word)),
             published_ns: rest.first_chunk().map(|time| u64::from_be_bytes(*time)),
         })
     }
@@ -134,13 +134,13 @@ impl Filler {
 /// The body sizes: a list that is used round-robin, or a range to choose from at random.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum BodySizes {
-    InTurn(Vec<usize>),
+    RoundRobin(Vec<usize>),
     Range { low: usize, high: usize },
 }
 
 /// An invalid `--size`.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum SizeFault {
+pub(crate) enum SizeError {
     #[error("invalid size {0:?}: expected bytes (16), a list (16,1024) or a range (16..1024)")]
     Number(String),
     #[error("body size {0} exceeds the maximum of {BODY_BYTES_MAX} bytes")]
@@ -152,31 +152,31 @@ pub(crate) enum SizeFault {
 }
 
 impl FromStr for BodySizes {
-    type Err = SizeFault;
+    type Err = SizeError;
 
-    fn from_str(text: &str) -> Result<Self, SizeFault> {
+    fn from_str(text: &str) -> Result<Self, SizeError> {
         if let Some((low, high)) = text.split_once("..") {
             let (low, high) = (size(low)?, size(high.trim_start_matches('='))?);
             if low > high {
-                return Err(SizeFault::EmptyRange { low, high });
+                return Err(SizeError::EmptyRange { low, high });
             }
             return Ok(Self::Range { low, high });
         }
         let sizes: Vec<usize> = text.split(',').map(size).collect::<Result<_, _>>()?;
         if sizes.len() > SIZES_MAX {
-            return Err(SizeFault::TooMany(sizes.len()));
+            return Err(SizeError::TooMany(sizes.len()));
         }
-        Ok(Self::InTurn(sizes))
+        Ok(Self::RoundRobin(sizes))
     }
 }
 
-fn size(text: &str) -> Result<usize, SizeFault> {
+fn size(text: &str) -> Result<usize, SizeError> {
     let size = text
         .trim()
         .parse()
-        .map_err(|_| SizeFault::Number(text.to_owned()))?;
+        .map_err(|_| SizeError::Number(text.to_owned()))?;
     if size > BODY_BYTES_MAX {
-        return Err(SizeFault::TooLarge(size));
+        return Err(SizeError::TooLarge(size));
     }
     Ok(size)
 }
@@ -185,7 +185,7 @@ fn size(text: &str) -> Result<usize, SizeFault> {
 impl std::fmt::Display for BodySizes {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Self::InTurn(sizes) => {
+            Self::RoundRobin(sizes) => {
                 let texts: Vec<String> = sizes.iter().map(usize::to_string).collect();
                 f.write_str(&texts.join(","))
             }
@@ -197,14 +197,14 @@ impl std::fmt::Display for BodySizes {
 impl BodySizes {
     pub(crate) fn smallest(&self) -> usize {
         match self {
-            Self::InTurn(sizes) => sizes.iter().copied().min().unwrap_or(0),
+            Self::RoundRobin(sizes) => sizes.iter().copied().min().unwrap_or(0),
             Self::Range { low, .. } => *low,
         }
     }
 
     pub(crate) fn largest(&self) -> usize {
         match self {
-            Self::InTurn(sizes) => sizes.iter().copied().max().unwrap_or(0),
+            Self::RoundRobin(sizes) => sizes.iter().copied().max().unwrap_or(0),
             Self::Range { high, .. } => *high,
         }
     }
@@ -212,29 +212,29 @@ impl BodySizes {
 
 /// Generates the body sizes for one producer.
 #[derive(Debug)]
-pub(crate) struct SizeDraw {
+pub(crate) struct SizeGenerator {
     sizes: BodySizes,
-    turn: usize,
+    next_index: usize,
     random: Random,
 }
 
-impl SizeDraw {
+impl SizeGenerator {
     pub(crate) fn new(sizes: BodySizes, random: Random) -> Self {
         Self {
             sizes,
-            turn: 0,
+            next_index: 0,
             random,
         }
     }
 
     pub(crate) fn next_size(&mut self) -> usize {
         match &self.sizes {
-            BodySizes::InTurn(sizes) => {
-                let size = sizes.get(self.turn).copied().unwrap_or(0);
-                self.turn = if self.turn + 1 >= sizes.len() {
+            BodySizes::RoundRobin(sizes) => {
+                let size = sizes.get(self.next_index).copied().unwrap_or(0);
+                self.next_index = if self.next_index + 1 >= sizes.len() {
                     0
                 } else {
-                    self.turn + 1
+                    self.next_index + 1
                 };
                 size
             }
@@ -249,9 +249,9 @@ impl SizeDraw {
 mod tests {
     use super::*;
 
-    fn identity(producer: u16, sequence: u64) -> Identity {
-        Identity {
-            mark: RunMark(1_023),
+    fn identity(producer: u16, sequence: u64) -> MessageId {
+        MessageId {
+            run_id: RunId(1_023),
             producer,
             sequence,
         }
@@ -262,7 +262,7 @@ mod tests {
         for (producer, sequence) in [(0, 0), (16_383, SEQUENCE_MASK), (7, 1)] {
             let bytes = Stamp::bytes(identity(producer, sequence), u64::MAX);
             let stamp = Stamp::read(&bytes).unwrap();
-            assert_eq!(stamp.identity, identity(producer, sequence));
+            assert_eq!(stamp.message_id, identity(producer, sequence));
             assert_eq!(stamp.published_ns, Some(u64::MAX));
         }
     }
@@ -272,7 +272,7 @@ mod tests {
         let bytes = Stamp::bytes(identity(3, 9), 5);
         assert_eq!(Stamp::read(&bytes[..7]), None);
         let without_time = Stamp::read(&bytes[..8]).unwrap();
-        assert_eq!(without_time.identity, identity(3, 9));
+        assert_eq!(without_time.message_id, identity(3, 9));
         assert_eq!(without_time.published_ns, None);
         assert_eq!(
             [0, 7, 8, 15, 16, 99].map(stamped_bytes),
@@ -306,23 +306,23 @@ mod tests {
 
     #[test]
     fn sizes_can_be_one_a_list_or_a_range() {
-        assert_eq!("16".parse(), Ok(BodySizes::InTurn(vec![16])));
-        assert_eq!("1, 2,3".parse(), Ok(BodySizes::InTurn(vec![1, 2, 3])));
+        assert_eq!("16".parse(), Ok(BodySizes::RoundRobin(vec![16])));
+        assert_eq!("1, 2,3".parse(), Ok(BodySizes::RoundRobin(vec![1, 2, 3])));
         assert_eq!("1..9".parse(), Ok(BodySizes::Range { low: 1, high: 9 }));
         let fault = |text: &str| text.parse::<BodySizes>().unwrap_err();
-        assert_eq!(fault("1k"), SizeFault::Number("1k".to_owned()));
-        assert_eq!(fault("9..1"), SizeFault::EmptyRange { low: 9, high: 1 });
-        assert_eq!(fault("999999999"), SizeFault::TooLarge(999_999_999));
+        assert_eq!(fault("1k"), SizeError::Number("1k".to_owned()));
+        assert_eq!(fault("9..1"), SizeError::EmptyRange { low: 9, high: 1 });
+        assert_eq!(fault("999999999"), SizeError::TooLarge(999_999_999));
         let too_many = vec!["1"; SIZES_MAX + 1].join(",");
-        assert_eq!(fault(&too_many), SizeFault::TooMany(SIZES_MAX + 1));
+        assert_eq!(fault(&too_many), SizeError::TooMany(SIZES_MAX + 1));
     }
 
     #[test]
     fn sizes_come_in_turn_or_from_the_whole_range() {
-        let mut turns = SizeDraw::new("1,2,3".parse().unwrap(), Random::seeded(1));
+        let mut turns = SizeGenerator::new("1,2,3".parse().unwrap(), Random::seeded(1));
         let drawn: Vec<usize> = (0..7).map(|_| turns.next_size()).collect();
         assert_eq!(drawn, [1, 2, 3, 1, 2, 3, 1]);
-        let mut range = SizeDraw::new("4..6".parse().unwrap(), Random::seeded(1));
+        let mut range = SizeGenerator::new("4..6".parse().unwrap(), Random::seeded(1));
         let drawn: Vec<usize> = (0..200).map(|_| range.next_size()).collect();
         assert!((4..=6).all(|size| drawn.contains(&size)));
         assert!(drawn.iter().all(|size| (4..=6).contains(size)));

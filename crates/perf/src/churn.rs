@@ -6,15 +6,15 @@ use std::sync::Arc;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use crate::client::{ClientFault, ClientOptions, Connection};
+use crate::client::{ClientError, ClientOptions, Connection};
 use crate::clock::now_ns;
-use crate::control::{Order, Orders};
-use crate::driver::Outcome;
+use crate::control::{Directive, Directives};
+use crate::driver::ConnectionOutcome;
 use crate::options::{Churn, LoadOptions};
-use crate::stats::{LiveCounts, Tally};
+use crate::stats::{ConnectionStats, LiveCounts};
 use crate::topology::{QueueDeclaration, declare_queue, delete_queue};
 use crate::uri::Endpoint;
-use crate::workers::Crew;
+use crate::workers::WorkerPool;
 
 const CHANNEL: u16 = 1;
 
@@ -53,7 +53,7 @@ impl ChurnPlan {
     }
 
     /// Starts one task for each worker.
-    pub(crate) fn start(self, orders: &watch::Receiver<Orders>) -> Crew {
+    pub(crate) fn start(self, orders: &watch::Receiver<Directives>) -> WorkerPool {
         let plan = Arc::new(self);
         let mut tasks = JoinSet::new();
         let mut lives = Vec::new();
@@ -62,39 +62,41 @@ impl ChurnPlan {
             lives.push(Arc::clone(&live));
             let (plan, orders) = (Arc::clone(&plan), orders.clone());
             tasks.spawn(async move {
-                let mut worker = Worker {
-                    tally: Tally::for_connections(plan.quotas.len()),
+                let mut worker = ChurnWorker {
+                    stats: ConnectionStats::for_connections(plan.quotas.len()),
                     plan,
                     number: worker,
-                    orders,
+                    directives: orders,
                     live,
                 };
                 let fault = worker.run().await.err();
-                worker.tally.counts.producers_done = 1;
-                worker.live.publish(&worker.tally.counts);
-                Outcome {
-                    tally: worker.tally,
+                worker.stats.counts.producers_done = 1;
+                worker.live.publish(&worker.stats.counts);
+                ConnectionOutcome {
+                    stats: worker.stats,
                     published: Vec::new(),
                     reordered: 0,
-                    fault,
+                    error: fault,
                 }
             });
         }
-        Crew::of_tasks(tasks, lives)
+        WorkerPool::of_tasks(tasks, lives)
     }
 }
 
-struct Worker {
+struct ChurnWorker {
     plan: Arc<ChurnPlan>,
     number: usize,
-    orders: watch::Receiver<Orders>,
-    tally: Tally,
+    directives: watch::Receiver<Directives>,
+    stats: ConnectionStats,
     live: Arc<LiveCounts>,
 }
 
-impl Worker {
-    async fn run(&mut self) -> Result<(), ClientFault> {
-        let begun = self.orders.wait_for(|orders| orders.publish != Order::Wait);
+impl ChurnWorker {
+    async fn run(&mut self) -> Result<(), ClientError> {
+        let begun = self
+            .directives
+            .wait_for(|orders| orders.publish != Directive::Wait);
         if begun.await.is_err() {
             return Ok(());
         }
@@ -108,14 +110,14 @@ impl Worker {
         &self.plan.endpoints[self.number % self.plan.endpoints.len()]
     }
 
-    fn goes_on(&self) -> bool {
-        let orders = *self.orders.borrow();
-        let rounds_left = self.plan.quotas[self.number] != Some(self.tally.counts.churned);
-        rounds_left && !orders.abandon && orders.publish != Order::Stop
+    fn should_continue(&self) -> bool {
+        let orders = *self.directives.borrow();
+        let rounds_left = self.plan.quotas[self.number] != Some(self.stats.counts.churned);
+        rounds_left && !orders.abandon && orders.publish != Directive::Stop
     }
 
-    async fn connect_rounds(&mut self) -> Result<(), ClientFault> {
-        while self.goes_on() {
+    async fn connect_rounds(&mut self) -> Result<(), ClientError> {
+        while self.should_continue() {
             let began_ns = now_ns();
             let mut connection = Connection::open(self.endpoint(), &self.plan.client).await?;
             connection.open_channel(CHANNEL).await?;
@@ -125,12 +127,12 @@ impl Worker {
         Ok(())
     }
 
-    async fn declare_rounds(&mut self) -> Result<(), ClientFault> {
+    async fn declare_rounds(&mut self) -> Result<(), ClientError> {
         let mut connection = Connection::open(self.endpoint(), &self.plan.client).await?;
         connection.open_channel(CHANNEL).await?;
-        while self.goes_on() {
+        while self.should_continue() {
             let (prefix, number) = (&self.plan.prefix, self.number);
-            let name = format!("{prefix}-{number}-{}", self.tally.counts.churned);
+            let name = format!("{prefix}-{number}-{}", self.stats.counts.churned);
             let began_ns = now_ns();
             declare_queue(&mut connection, CHANNEL, &name, &self.plan.declaration).await?;
             delete_queue(&mut connection, CHANNEL, &name).await?;
@@ -141,11 +143,11 @@ impl Worker {
 
     fn round_done(&mut self, began_ns: u64) {
         let now_ns = now_ns();
-        self.tally
+        self.stats
             .churn_latency
             .record(now_ns.saturating_sub(began_ns));
-        self.tally.counts.churned += 1;
-        self.tally.last.churned_ns = now_ns;
-        self.live.publish(&self.tally.counts);
+        self.stats.counts.churned += 1;
+        self.stats.last.churned_ns = now_ns;
+        self.live.publish(&self.stats.counts);
     }
 }

@@ -10,7 +10,7 @@ mod socket;
 #[cfg(feature = "tls")]
 mod tls;
 
-pub(crate) use connection::{Connection, WRITE_BYTES_MAX, acknowledge_close, closing_fault};
-pub(crate) use error::ClientFault;
+pub(crate) use connection::{Connection, WRITE_BYTES_MAX, acknowledge_close, close_error};
+pub(crate) use error::ClientError;
 pub(crate) use handshake::{ClientOptions, ServerIdentity};
-pub(crate) use socket::TlsTrust;
+pub(crate) use socket::TlsClientOptions;

@@ -37,12 +37,12 @@ pub(crate) fn seconds_to_ns(seconds: f64) -> u64 {
 }
 
 /// A one-shot timer that wakes its task at a given time. Must be used inside a Tokio runtime.
-pub(crate) struct Alarm {
+pub(crate) struct PreciseTimer {
     timer: AsyncFd<OwnedFd>,
     armed_for_ns: Option<u64>,
 }
 
-impl Alarm {
+impl PreciseTimer {
     #[expect(
         deprecated,
         reason = "what takes its place is unsafe, for types that may close or swap their \
@@ -82,7 +82,7 @@ impl Alarm {
     }
 
     /// Ready once the timer has expired.
-    pub(crate) fn poll_ring(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+    pub(crate) fn poll_expired(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         loop {
             let mut guard = ready!(self.timer.poll_read_ready(cx))?;
             let mut expirations = [0_u8; 8];
@@ -106,11 +106,11 @@ mod tests {
 
     #[tokio::test]
     async fn an_alarm_rings_at_its_moment_and_can_be_set_again() {
-        let mut alarm = Alarm::new().unwrap();
+        let mut alarm = PreciseTimer::new().unwrap();
         for wait_ns in [300 * NS_PER_US, 0, 2 * NS_PER_MS] {
             let at_ns = now_ns() + wait_ns;
             alarm.set(at_ns).unwrap();
-            std::future::poll_fn(|cx| alarm.poll_ring(cx))
+            std::future::poll_fn(|cx| alarm.poll_expired(cx))
                 .await
                 .unwrap();
             assert!(now_ns() >= at_ns);

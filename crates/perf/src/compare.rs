@@ -18,7 +18,7 @@ use crate::progress::Progress;
 use crate::random::Random;
 use crate::report::RunReport;
 use crate::run::run;
-use crate::scenario::{Scenario, ScenarioFault};
+use crate::scenario::{Scenario, ScenarioError};
 
 pub(crate) use table::{markdown, plain};
 
@@ -38,7 +38,7 @@ pub(crate) struct ScenarioResult {
     pub(crate) flags: String,
     /// In the order of the targets.
     pub(crate) targets: Vec<TargetResult>,
-    pub(crate) figures: Vec<ratios::FigureComparison>,
+    pub(crate) figures: Vec<ratios::MetricComparison>,
 }
 
 /// The rounds of one scenario on one target.
@@ -58,7 +58,7 @@ pub(crate) struct Round {
 
 impl TargetResult {
     /// Returns each round's report, with `None` for the rounds that failed.
-    pub(crate) fn whole_rounds(&self) -> Vec<Option<&RunReport>> {
+    pub(crate) fn completed_rounds(&self) -> Vec<Option<&RunReport>> {
         let whole = |round: &'_ Round| round.failure.is_none();
         self.rounds
             .iter()
@@ -100,16 +100,16 @@ pub(crate) async fn compare(
     options: &CompareOptions,
     interrupt: &mut Interrupt,
     progress: &mut Progress,
-) -> Result<Comparison, ScenarioFault> {
+) -> Result<Comparison, ScenarioError> {
     let scenarios: Vec<Scenario> = options
         .scenarios
         .iter()
-        .map(|name| Ok(Scenario::find(name)?.lasting(options.time)))
-        .collect::<Result<_, ScenarioFault>>()?;
+        .map(|name| Ok(Scenario::find(name)?.with_duration(options.time)))
+        .collect::<Result<_, ScenarioError>>()?;
     let client = options.broker.client();
     let mut results = Vec::new();
     for scenario in scenarios {
-        if interrupt.came() {
+        if interrupt.was_received() {
             break;
         }
         let result = compare_one(options, &client, scenario, interrupt, progress).await;
@@ -146,7 +146,7 @@ async fn compare_one(
     for round in 1..=options.rounds {
         for (target, result) in options.targets.iter().zip(&mut results) {
             // Stop, but still report what was measured so far.
-            if interrupt.came() {
+            if interrupt.was_received() {
                 break;
             }
             let name = &scenario.name;
@@ -155,9 +155,9 @@ async fn compare_one(
                 target.name, options.rounds
             ));
             let mark = random.next_u64();
-            let spec = scenario.against(target, client.clone(), options.broker.threads, mark);
+            let spec = scenario.run_spec(target, client.clone(), options.broker.threads, mark);
             let ran = run(&spec, interrupt, progress).await;
-            result.take(ran, progress);
+            result.record_round(ran, progress);
             pause(options.pause).await;
         }
     }
@@ -173,7 +173,11 @@ async fn compare_one(
 }
 
 impl TargetResult {
-    fn take(&mut self, ran: Result<RunReport, crate::run::RunFault>, progress: &mut Progress) {
+    fn record_round(
+        &mut self,
+        ran: Result<RunReport, crate::run::RunError>,
+        progress: &mut Progress,
+    ) {
         let round = match ran {
             Ok(report) => {
                 let identity = &report.broker.identity;
@@ -190,7 +194,7 @@ impl TargetResult {
             },
         };
         if let Some(failure) = &round.failure {
-            progress.say(&format!("{}: {failure}", self.name));
+            progress.print_message(&format!("{}: {failure}", self.name));
         }
         self.rounds.push(round);
     }

@@ -19,7 +19,7 @@ pub(crate) struct ConfirmWindow {
     /// no confirm holds [`SETTLED`].
     published_ns: Box<[u64]>,
     window: u64,
-    open: u64,
+    unconfirmed: u64,
     /// The lowest tag that may be unsettled.
     lowest: u64,
     /// The next publish's tag.
@@ -28,7 +28,7 @@ pub(crate) struct ConfirmWindow {
 
 /// An invalid confirm from the broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum ConfirmFault {
+pub(crate) enum ConfirmError {
     #[error("the broker confirmed publish {tag}, but the last publish was {published}")]
     NeverPublished { tag: u64, published: u64 },
     #[error("the broker confirmed publish {tag} twice")]
@@ -44,28 +44,29 @@ impl ConfirmWindow {
         Self {
             published_ns: vec![SETTLED; slots as usize].into(),
             window,
-            open: 0,
+            unconfirmed: 0,
             lowest: 1,
             next_tag: 1,
         }
     }
 
     /// Returns whether another message may be published.
-    pub(crate) fn has_room(&self) -> bool {
-        self.open < self.window && self.next_tag - self.lowest < self.published_ns.len() as u64
+    pub(crate) fn has_capacity(&self) -> bool {
+        self.unconfirmed < self.window
+            && self.next_tag - self.lowest < self.published_ns.len() as u64
     }
 
     /// Returns the number of unconfirmed publishes.
-    pub(crate) fn open(&self) -> u64 {
-        self.open
+    pub(crate) fn unconfirmed(&self) -> u64 {
+        self.unconfirmed
     }
 
     /// Records a publish. Tags count from 1, as the broker's do.
-    pub(crate) fn published(&mut self, at_ns: u64) {
+    pub(crate) fn record_publish(&mut self, at_ns: u64) {
         let slot = self.slot(self.next_tag);
         self.published_ns[slot] = at_ns.max(SETTLED + 1);
         self.next_tag += 1;
-        self.open += 1;
+        self.unconfirmed += 1;
     }
 
     /// Settles a tag or, with `multiple`, all tags up to it, and calls `settled` with the tag and
@@ -75,11 +76,11 @@ impl ConfirmWindow {
         tag: u64,
         multiple: bool,
         mut settled: impl FnMut(u64, u64),
-    ) -> Result<(), ConfirmFault> {
+    ) -> Result<(), ConfirmError> {
         let published = self.next_tag - 1;
         let tag = if tag == 0 && multiple { published } else { tag };
         if tag == 0 || tag > published {
-            return Err(ConfirmFault::NeverPublished { tag, published });
+            return Err(ConfirmError::NeverPublished { tag, published });
         }
         if multiple {
             for each in self.lowest..=tag {
@@ -87,14 +88,14 @@ impl ConfirmWindow {
             }
             self.lowest = self.lowest.max(tag + 1);
         } else if tag < self.lowest || !self.settle_one(tag, &mut settled) {
-            return Err(ConfirmFault::Twice { tag });
+            return Err(ConfirmError::Twice { tag });
         }
         self.advance();
         Ok(())
     }
 
     /// Returns the tags of the unconfirmed publishes.
-    pub(crate) fn open_tags(&self) -> impl Iterator<Item = u64> + '_ {
+    pub(crate) fn unconfirmed_tags(&self) -> impl Iterator<Item = u64> + '_ {
         (self.lowest..self.next_tag).filter(|tag| self.published_ns[self.slot(*tag)] != SETTLED)
     }
 
@@ -104,7 +105,7 @@ impl ConfirmWindow {
         if at_ns == SETTLED {
             return false;
         }
-        self.open -= 1;
+        self.unconfirmed -= 1;
         settled(tag, at_ns);
         true
     }
@@ -127,7 +128,7 @@ mod tests {
     fn window_with(window: u32, publishes: u64) -> ConfirmWindow {
         let mut confirms = ConfirmWindow::new(window);
         for at_ns in 1..=publishes {
-            confirms.published(at_ns * 10);
+            confirms.record_publish(at_ns * 10);
         }
         confirms
     }
@@ -136,7 +137,7 @@ mod tests {
         confirms: &mut ConfirmWindow,
         tag: u64,
         multiple: bool,
-    ) -> Result<Vec<(u64, u64)>, ConfirmFault> {
+    ) -> Result<Vec<(u64, u64)>, ConfirmError> {
         let mut seen = Vec::new();
         confirms.settle(tag, multiple, |tag, at_ns| seen.push((tag, at_ns)))?;
         Ok(seen)
@@ -145,10 +146,10 @@ mod tests {
     #[test]
     fn the_window_closes_when_full_and_opens_with_each_confirm() {
         let mut confirms = window_with(3, 3);
-        assert!(!confirms.has_room());
+        assert!(!confirms.has_capacity());
         assert_eq!(settled(&mut confirms, 2, false), Ok(vec![(2, 20)]));
-        assert!(confirms.has_room());
-        assert_eq!(confirms.open(), 2);
+        assert!(confirms.has_capacity());
+        assert_eq!(confirms.unconfirmed(), 2);
     }
 
     #[test]
@@ -158,13 +159,13 @@ mod tests {
         let rest = vec![(1, 10), (3, 30), (4, 40)];
         assert_eq!(settled(&mut confirms, 4, true), Ok(rest));
         assert_eq!(settled(&mut confirms, 0, true), Ok(vec![(5, 50)]));
-        assert_eq!(confirms.open(), 0);
+        assert_eq!(confirms.unconfirmed(), 0);
     }
 
     #[test]
     fn confirms_of_nothing_or_of_the_same_again_are_faults() {
         let mut confirms = window_with(10, 2);
-        let never = ConfirmFault::NeverPublished {
+        let never = ConfirmError::NeverPublished {
             tag: 3,
             published: 2,
         };
@@ -172,12 +173,12 @@ mod tests {
         assert_eq!(settled(&mut confirms, 1, false), Ok(vec![(1, 10)]));
         assert_eq!(
             settled(&mut confirms, 1, false),
-            Err(ConfirmFault::Twice { tag: 1 })
+            Err(ConfirmError::Twice { tag: 1 })
         );
         assert_eq!(settled(&mut confirms, 2, false), Ok(vec![(2, 20)]));
         assert_eq!(
             settled(&mut confirms, 2, false),
-            Err(ConfirmFault::Twice { tag: 2 })
+            Err(ConfirmError::Twice { tag: 2 })
         );
     }
 
@@ -185,14 +186,14 @@ mod tests {
     fn a_confirm_that_stays_away_stops_the_channel_before_its_slot_is_reused() {
         let mut confirms = ConfirmWindow::new(1_024);
         let mut published = 0;
-        while confirms.has_room() {
-            confirms.published(1);
+        while confirms.has_capacity() {
+            confirms.record_publish(1);
             published += 1;
             if published > 1 {
                 assert!(settled(&mut confirms, published, false).is_ok());
             }
         }
         assert_eq!(published, 1_024 * SLOTS_PER_MESSAGE);
-        assert_eq!(confirms.open_tags().collect::<Vec<_>>(), [1]);
+        assert_eq!(confirms.unconfirmed_tags().collect::<Vec<_>>(), [1]);
     }
 }

@@ -2,7 +2,7 @@
 
 /// A directive to all producers or to all consumers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Order {
+pub(crate) enum Directive {
     /// Setup is complete; do not start yet.
     Wait,
     Go {
@@ -15,18 +15,18 @@ pub(crate) enum Order {
 
 /// The current directives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Orders {
-    pub(crate) publish: Order,
-    pub(crate) consume: Order,
+pub(crate) struct Directives {
+    pub(crate) publish: Directive,
+    pub(crate) consume: Directive,
     /// Drop the socket immediately, without settling or closing anything.
     pub(crate) abandon: bool,
 }
 
-impl Orders {
+impl Directives {
     pub(crate) const fn wait() -> Self {
         Self {
-            publish: Order::Wait,
-            consume: Order::Wait,
+            publish: Directive::Wait,
+            consume: Directive::Wait,
             abandon: false,
         }
     }

@@ -10,11 +10,11 @@ use serde::Serialize;
 
 use crate::interrupt::Interrupt;
 use crate::options::DiskOptions;
-use crate::phases::Second;
+use crate::phases::SecondSample;
 use crate::progress::Progress;
 use crate::random::Random;
 use crate::run::run;
-use crate::scenario::{Scenario, ScenarioFault};
+use crate::scenario::{Scenario, ScenarioError};
 
 /// The names of the scenarios that run by default.
 pub(crate) const PROGRAMS: &[&str] = &[
@@ -59,7 +59,7 @@ pub(crate) struct DiskSample {
 
 impl DiskSample {
     /// Returns the disk usage as a fraction of the bound.
-    pub(crate) fn share(&self) -> f64 {
+    pub(crate) fn fraction_of_bound(&self) -> f64 {
         self.disk_bytes as f64 / self.bound_bytes.max(1) as f64
     }
 }
@@ -68,16 +68,21 @@ impl DiskRecord {
     /// Returns the sample with the highest usage relative to the bound.
     pub(crate) fn worst(&self) -> Option<&DiskSample> {
         let shares = self.samples.iter();
-        shares.max_by(|one, other| one.share().total_cmp(&other.share()))
+        shares.max_by(|one, other| {
+            one.fraction_of_bound()
+                .total_cmp(&other.fraction_of_bound())
+        })
     }
 
     /// Returns whether the bound applies to this broker and was exceeded or could not be measured.
-    pub(crate) fn is_broken(&self) -> bool {
-        let within = self.worst().is_some_and(|worst| worst.share() <= 1.0);
+    pub(crate) fn violates_bound(&self) -> bool {
+        let within = self
+            .worst()
+            .is_some_and(|worst| worst.fraction_of_bound() <= 1.0);
         self.judged && !within
     }
 
-    fn sample(&self, second: &Second, bound: &Bound) -> Option<DiskSample> {
+    fn sample(&self, second: &SecondSample, bound: &Bound) -> Option<DiskSample> {
         let live_messages = second.live_messages;
         let live_bytes = live_messages * (bound.body_bytes + OVERHEAD_BYTES);
         Some(DiskSample {
@@ -122,7 +127,7 @@ fn row(name: &str, sample: &DiskSample) -> String {
         mebibytes(sample.live_bytes),
         mebibytes(sample.disk_bytes),
         mebibytes(sample.bound_bytes),
-        sample.share(),
+        sample.fraction_of_bound(),
     )
     .trim_end()
     .to_owned()
@@ -142,7 +147,7 @@ pub(crate) async fn measure(
     options: &DiskOptions,
     interrupt: &mut Interrupt,
     progress: &mut Progress,
-) -> Result<Vec<DiskRecord>, ScenarioFault> {
+) -> Result<Vec<DiskRecord>, ScenarioError> {
     let all = PROGRAMS.iter().map(|name| (*name).to_owned());
     let names = match options.programs.is_empty() {
         true => all.collect(),
@@ -151,11 +156,11 @@ pub(crate) async fn measure(
     let scenarios: Vec<Scenario> = names
         .iter()
         .map(|name| Ok(Scenario::find(name)?.scaled(options.scale)))
-        .collect::<Result<_, ScenarioFault>>()?;
+        .collect::<Result<_, ScenarioError>>()?;
     let mut records = Vec::new();
     for scenario in &scenarios {
         for number in 0..options.targets.len() {
-            if interrupt.came() {
+            if interrupt.was_received() {
                 return Ok(records);
             }
             records.push(measure_one(options, scenario, number, interrupt, progress).await);
@@ -174,7 +179,7 @@ async fn measure_one(
     let target = &options.targets[number];
     progress.label(format!("{} {}  ", scenario.name, target.name));
     let mark = Random::from_time().next_u64();
-    let spec = scenario.against(
+    let spec = scenario.run_spec(
         target,
         options.broker.client(),
         options.broker.threads,
@@ -241,16 +246,16 @@ mod tests {
     #[test]
     fn one_sample_beyond_the_bound_breaks_it() {
         let kept = record(vec![sample(90, 0), sample(110, 5)], true);
-        assert!(!kept.is_broken());
+        assert!(!kept.violates_bound());
         let broken = record(vec![sample(90, 0), sample(111, 5), sample(90, 0)], true);
-        assert!(broken.is_broken());
+        assert!(broken.violates_bound());
         assert_eq!(broken.worst().map(|worst| worst.disk_bytes), Some(111));
-        assert!(!record(vec![sample(900, 0)], false).is_broken());
+        assert!(!record(vec![sample(900, 0)], false).violates_bound());
     }
 
     #[test]
     fn a_broker_that_was_never_looked_at_has_not_kept_to_the_bound() {
-        assert!(record(Vec::new(), true).is_broken());
+        assert!(record(Vec::new(), true).violates_bound());
     }
 
     #[test]

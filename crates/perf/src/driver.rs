@@ -13,12 +13,12 @@ use amqp::{ContentHeader, Frame, FrameKind, Method};
 use tokio::sync::watch;
 use tokio::time::{Interval, MissedTickBehavior};
 
-use crate::client::{ClientFault, Connection, WRITE_BYTES_MAX, acknowledge_close, closing_fault};
-use crate::clock::{Alarm, now_ns};
-use crate::control::Orders;
+use crate::client::{ClientError, Connection, WRITE_BYTES_MAX, acknowledge_close, close_error};
+use crate::clock::{PreciseTimer, now_ns};
+use crate::control::Directives;
 use crate::roles::publisher::PublishRecord;
 use crate::roles::{Role, Turn};
-use crate::stats::{LiveCounts, Tally};
+use crate::stats::{ConnectionStats, LiveCounts};
 
 pub(crate) struct Driver {
     connection: Connection,
@@ -28,40 +28,40 @@ pub(crate) struct Driver {
     first: usize,
     write_batch: u32,
     blocked: bool,
-    orders: watch::Receiver<Orders>,
-    orders_in_force: Orders,
-    tally: Tally,
+    directives_receiver: watch::Receiver<Directives>,
+    directives: Directives,
+    stats: ConnectionStats,
     live: Arc<LiveCounts>,
-    alarm: Option<Alarm>,
+    timer: Option<PreciseTimer>,
     heartbeat: Option<Interval>,
 }
 
 /// The results of a connection's loop.
-pub(crate) struct Outcome {
-    pub(crate) tally: Tally,
+pub(crate) struct ConnectionOutcome {
+    pub(crate) stats: ConnectionStats,
     pub(crate) published: Vec<PublishRecord>,
     pub(crate) reordered: u64,
-    pub(crate) fault: Option<ClientFault>,
+    pub(crate) error: Option<ClientError>,
 }
 
-impl Outcome {
+impl ConnectionOutcome {
     /// Returns the outcome of a connection that failed before its loop started.
-    pub(crate) fn failed(tally: Tally, fault: ClientFault) -> Self {
+    pub(crate) fn failed(tally: ConnectionStats, fault: ClientError) -> Self {
         Self {
-            tally,
+            stats: tally,
             published: Vec::new(),
             reordered: 0,
-            fault: Some(fault),
+            error: Some(fault),
         }
     }
 }
 
 /// The event that starts a turn.
-enum Woken {
-    Bytes,
-    Alarm,
+enum WakeReason {
+    Io,
+    Timer,
     Heartbeat,
-    Orders,
+    Directives,
 }
 
 impl Driver {
@@ -69,11 +69,11 @@ impl Driver {
         connection: Connection,
         roles: Vec<Role>,
         write_batch: u32,
-        orders: watch::Receiver<Orders>,
-        tally: Tally,
+        orders: watch::Receiver<Directives>,
+        tally: ConnectionStats,
         live: Arc<LiveCounts>,
     ) -> Self {
-        let heartbeat = connection.beat_every().map(|period| {
+        let heartbeat = connection.heartbeat_tick_period().map(|period| {
             let mut interval = tokio::time::interval(period);
             interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
             interval
@@ -85,20 +85,20 @@ impl Driver {
             first: 0,
             write_batch: write_batch.max(1),
             blocked: false,
-            orders,
-            orders_in_force,
-            tally,
+            directives_receiver: orders,
+            directives: orders_in_force,
+            stats: tally,
             live,
-            alarm: None,
+            timer: None,
             heartbeat,
         }
     }
 
     /// Runs until every role is done, the connection is abandoned, or an error occurs.
-    pub(crate) async fn run(mut self) -> Outcome {
-        let fault = self.turns().await.err();
-        self.live.publish(&self.tally.counts);
-        let abandoned = self.orders_in_force.abandon;
+    pub(crate) async fn run(mut self) -> ConnectionOutcome {
+        let fault = self.run_turns().await.err();
+        self.live.publish(&self.stats.counts);
+        let abandoned = self.directives.abandon;
         if fault.is_none() && !abandoned {
             // Every role has closed its channel cleanly, so a failed close affects no result.
             let _courtesy = self.connection.close().await;
@@ -111,32 +111,32 @@ impl Driver {
                 Role::Consumer(consumer) => reordered += consumer.reordered(),
             }
         }
-        Outcome {
-            tally: self.tally,
+        ConnectionOutcome {
+            stats: self.stats,
             published,
             reordered,
-            fault,
+            error: fault,
         }
     }
 
-    async fn turns(&mut self) -> Result<(), ClientFault> {
+    async fn run_turns(&mut self) -> Result<(), ClientError> {
         loop {
             let wake_ns = self.pump(now_ns());
-            self.live.publish(&self.tally.counts);
-            if self.orders_in_force.abandon || self.roles.iter().all(Role::is_done) {
+            self.live.publish(&self.stats.counts);
+            if self.directives.abandon || self.roles.iter().all(Role::is_done) {
                 return Ok(());
             }
             match self.wait(wake_ns).await? {
-                Woken::Bytes => self.dispatch()?,
-                Woken::Heartbeat => self.connection.beat()?,
-                Woken::Alarm | Woken::Orders => {}
+                WakeReason::Io => self.dispatch()?,
+                WakeReason::Heartbeat => self.connection.heartbeat_tick()?,
+                WakeReason::Timer | WakeReason::Directives => {}
             }
         }
     }
 
     fn pump(&mut self, now_ns: u64) -> Option<u64> {
-        if self.orders.has_changed().unwrap_or(false) {
-            self.orders_in_force = *self.orders.borrow_and_update();
+        if self.directives_receiver.has_changed().unwrap_or(false) {
+            self.directives = *self.directives_receiver.borrow_and_update();
         }
         // The previous write must finish before more publishes are added. Otherwise one write could
         // carry more of them than `--write-batch` allows.
@@ -144,11 +144,11 @@ impl Driver {
         let mut wake_ns: Option<u64> = None;
         let mut turn = Turn {
             now_ns,
-            orders: self.orders_in_force,
+            directives: self.directives,
             blocked: self.blocked,
             publishes_left: if may_publish { self.write_batch } else { 0 },
             out: &mut self.connection.out,
-            tally: &mut self.tally,
+            stats: &mut self.stats,
         };
         let (later, earlier) = self.roles.split_at_mut(self.first);
         for role in earlier.iter_mut().chain(later) {
@@ -163,26 +163,26 @@ impl Driver {
     }
 
     /// Waits for the event that starts the next turn. Returns immediately if I/O is possible.
-    async fn wait(&mut self, wake_ns: Option<u64>) -> Result<Woken, ClientFault> {
+    async fn wait(&mut self, wake_ns: Option<u64>) -> Result<WakeReason, ClientError> {
         let may_read = !self.roles.iter().any(Role::is_full);
         let connection = &mut self.connection;
         let at_once = poll_fn(|cx| Poll::Ready(connection.poll_io(cx, may_read))).await;
         if let Poll::Ready(moved) = at_once {
-            return moved.map(|()| Woken::Bytes);
+            return moved.map(|()| WakeReason::Io);
         }
         if let Some(wake_ns) = wake_ns {
-            let alarm = match &mut self.alarm {
+            let alarm = match &mut self.timer {
                 Some(alarm) => alarm,
-                none => none.insert(Alarm::new()?),
+                none => none.insert(PreciseTimer::new()?),
             };
             alarm.set(wake_ns)?;
         }
         let Self {
             connection,
-            alarm,
+            timer: alarm,
             heartbeat,
-            orders,
-            orders_in_force,
+            directives_receiver: orders,
+            directives: orders_in_force,
             ..
         } = self;
         let alarm = alarm.as_mut().filter(|_| wake_ns.is_some());
@@ -193,35 +193,35 @@ impl Driver {
                 *orders_in_force = *orders.borrow_and_update();
                 // If the sender is gone, the run is over.
                 orders_in_force.abandon |= changed.is_err();
-                Ok(Woken::Orders)
+                Ok(WakeReason::Directives)
             }
         }
     }
 
-    fn dispatch(&mut self) -> Result<(), ClientFault> {
+    fn dispatch(&mut self) -> Result<(), ClientError> {
         let now_ns = now_ns();
         let Self {
             connection,
             roles,
-            tally,
+            stats: tally,
             ..
         } = self;
-        connection.heard(now_ns);
+        connection.record_received(now_ns);
         let mut turn = Turn {
             now_ns,
-            orders: self.orders_in_force,
+            directives: self.directives,
             blocked: self.blocked,
             publishes_left: 0,
             out: &mut connection.out,
-            tally,
+            stats: tally,
         };
         while let Some(frame) = connection.input.next_frame()? {
-            if let Some(closed) = closing_fault(&frame) {
+            if let Some(closed) = close_error(&frame) {
                 acknowledge_close(turn.out, &closed);
                 return Err(closed);
             }
             match roles.get_mut(usize::from(frame.channel).wrapping_sub(1)) {
-                Some(role) => hand_over(&frame, role, &mut turn)?,
+                Some(role) => dispatch_to_role(&frame, role, &mut turn)?,
                 None => on_connection_frame(&frame, &mut turn)?,
             }
         }
@@ -237,28 +237,32 @@ impl Driver {
 fn wake_up<'a>(
     connection: &'a mut Connection,
     may_read: bool,
-    mut alarm: Option<&'a mut Alarm>,
+    mut alarm: Option<&'a mut PreciseTimer>,
     mut heartbeat: Option<&'a mut Interval>,
-) -> impl FnMut(&mut Context<'_>) -> Poll<Result<Woken, ClientFault>> + 'a {
+) -> impl FnMut(&mut Context<'_>) -> Poll<Result<WakeReason, ClientError>> + 'a {
     move |cx| {
         if let Poll::Ready(moved) = connection.poll_io(cx, may_read) {
-            return Poll::Ready(moved.map(|()| Woken::Bytes));
+            return Poll::Ready(moved.map(|()| WakeReason::Io));
         }
         if let Some(alarm) = &mut alarm
-            && let Poll::Ready(rung) = alarm.poll_ring(cx)
+            && let Poll::Ready(rung) = alarm.poll_expired(cx)
         {
-            return Poll::Ready(rung.map(|()| Woken::Alarm).map_err(ClientFault::from));
+            return Poll::Ready(rung.map(|()| WakeReason::Timer).map_err(ClientError::from));
         }
         if let Some(heartbeat) = &mut heartbeat
             && heartbeat.poll_tick(cx).is_ready()
         {
-            return Poll::Ready(Ok(Woken::Heartbeat));
+            return Poll::Ready(Ok(WakeReason::Heartbeat));
         }
         Poll::Pending
     }
 }
 
-fn hand_over(frame: &Frame<'_>, role: &mut Role, turn: &mut Turn<'_>) -> Result<(), ClientFault> {
+fn dispatch_to_role(
+    frame: &Frame<'_>,
+    role: &mut Role,
+    turn: &mut Turn<'_>,
+) -> Result<(), ClientError> {
     match frame.kind {
         FrameKind::Method => match (role, Method::raw_deliver(frame.payload)) {
             (Role::Consumer(consumer), Some(deliver)) => consumer.on_deliver(&deliver),
@@ -277,7 +281,7 @@ fn hand_over(frame: &Frame<'_>, role: &mut Role, turn: &mut Turn<'_>) -> Result<
     }
 }
 
-fn on_connection_frame(frame: &Frame<'_>, turn: &mut Turn<'_>) -> Result<(), ClientFault> {
+fn on_connection_frame(frame: &Frame<'_>, turn: &mut Turn<'_>) -> Result<(), ClientError> {
     if frame.kind != FrameKind::Method {
         return Ok(());
     }
@@ -285,7 +289,7 @@ fn on_connection_frame(frame: &Frame<'_>, turn: &mut Turn<'_>) -> Result<(), Cli
         match other.call {
             AMQPClass::Connection(connection::AMQPMethod::Blocked(_)) => {
                 turn.blocked = true;
-                turn.tally.counts.holds += 1;
+                turn.stats.counts.holds += 1;
             }
             AMQPClass::Connection(connection::AMQPMethod::Unblocked(_)) => turn.blocked = false,
             _ => {}

@@ -15,7 +15,7 @@ pub(crate) struct Machine {
 }
 
 impl Machine {
-    pub(crate) fn look() -> Self {
+    pub(crate) fn detect() -> Self {
         let read = |path: &str| fs::read_to_string(path).unwrap_or_default();
         Self {
             cpu: cpu_model(&read("/proc/cpuinfo")),

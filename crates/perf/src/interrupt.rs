@@ -6,7 +6,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 pub(crate) struct Interrupt {
     interrupts: Option<Signal>,
     terminations: Option<Signal>,
-    came: bool,
+    was_received: bool,
 }
 
 impl Interrupt {
@@ -14,7 +14,7 @@ impl Interrupt {
         Self {
             interrupts: signal(SignalKind::interrupt()).ok(),
             terminations: signal(SignalKind::terminate()).ok(),
-            came: false,
+            was_received: false,
         }
     }
 
@@ -24,12 +24,12 @@ impl Interrupt {
             () = next(&mut self.interrupts) => {}
             () = next(&mut self.terminations) => {}
         }
-        self.came = true;
+        self.was_received = true;
     }
 
     /// Returns whether `wait` has seen a signal.
-    pub(crate) fn came(&self) -> bool {
-        self.came
+    pub(crate) fn was_received(&self) -> bool {
+        self.was_received
     }
 }
 

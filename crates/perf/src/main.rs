@@ -49,14 +49,14 @@ use clap::Parser;
 
 use interrupt::Interrupt;
 use options::{Cli, Command, CompareOptions, DiskOptions, RunOptions, SoakOptions};
-use phases::Watched;
+use phases::MonitoredBroker;
 use progress::Progress;
 use run::RunSpec;
 
 /// A check failed: for example, messages were lost, duplicated, reordered or corrupted.
 const EXIT_FINDINGS: u8 = 1;
 /// The workload could not start, or was aborted.
-const EXIT_FAULT: u8 = 2;
+const EXIT_ERROR: u8 = 2;
 
 fn main() -> ExitCode {
     let cli = Cli::parse();
@@ -74,7 +74,7 @@ fn main() -> ExitCode {
     };
     outcome.unwrap_or_else(|fault| {
         eprintln!("sluicemq-perf: {fault}");
-        ExitCode::from(EXIT_FAULT)
+        ExitCode::from(EXIT_ERROR)
     })
 }
 
@@ -99,7 +99,7 @@ async fn run_command(options: RunOptions) -> anyhow::Result<ExitCode> {
     let spec = RunSpec {
         endpoints: options.uris,
         client: options.broker.client(),
-        watched: Watched {
+        monitored: MonitoredBroker {
             pid: options.broker.pid,
             data_dir: options.broker.data_dir.clone(),
         },
@@ -116,7 +116,7 @@ async fn run_command(options: RunOptions) -> anyhow::Result<ExitCode> {
     }
     if let Some(fault) = &report.fault {
         eprintln!("sluicemq-perf: {fault}");
-        return Ok(ExitCode::from(EXIT_FAULT));
+        return Ok(ExitCode::from(EXIT_ERROR));
     }
     if spec.load.verify && (report.has_findings() || !report.verified) {
         eprintln!("sluicemq-perf: --verify failed");
@@ -154,9 +154,9 @@ async fn disk_command(options: DiskOptions) -> anyhow::Result<ExitCode> {
     }
     if records.iter().any(|record| record.failure.is_some()) {
         eprintln!("sluicemq-perf: some programs were aborted by an error");
-        return Ok(ExitCode::from(EXIT_FAULT));
+        return Ok(ExitCode::from(EXIT_ERROR));
     }
-    if records.iter().any(disk::DiskRecord::is_broken) {
+    if records.iter().any(disk::DiskRecord::violates_bound) {
         eprintln!("sluicemq-perf: disk usage exceeded its bound or could not be measured");
         return Ok(ExitCode::from(EXIT_FINDINGS));
     }

@@ -7,7 +7,7 @@ mod target;
 
 use clap::{Args, Parser, Subcommand};
 
-pub(crate) use load::{Churn, LoadOptions, OptionFault};
+pub(crate) use load::{Churn, LoadOptions, OptionError};
 pub(crate) use target::{BrokerOptions, Target};
 
 use crate::uri::Endpoint;

@@ -10,36 +10,36 @@ use serde::Serialize;
 use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
 
-use crate::client::ClientFault;
+use crate::client::ClientError;
 use crate::clock::{NS_PER_SECOND, now_ns, seconds_between};
-use crate::control::{Order, Orders};
-use crate::driver::Outcome;
+use crate::control::{Directive, Directives};
+use crate::driver::ConnectionOutcome;
 use crate::interrupt::Interrupt;
 use crate::process::{self, ProcessSample};
 use crate::progress::Progress;
 use crate::stats::{Counts, rate};
-use crate::workers::Crew;
+use crate::workers::WorkerPool;
 
-use state_machine::Steps;
-pub(crate) use state_machine::{Drain, Schedule};
+use state_machine::PhaseMachine;
+pub(crate) use state_machine::{DrainOutcome, Schedule};
 
 /// How often the state machine is stepped, with few and with many connections.
-const STEP_EVERY: Duration = Duration::from_millis(5);
-const STEP_EVERY_CROWDED: Duration = Duration::from_millis(25);
-const CROWD: usize = 200;
+const STEP_PERIOD: Duration = Duration::from_millis(5);
+const STEP_PERIOD_MANY_CONNECTIONS: Duration = Duration::from_millis(25);
+const MANY_CONNECTIONS: usize = 200;
 /// The most per-second samples that the report keeps.
 const SECONDS_MAX: usize = 100_000;
 
 /// The broker's process and data directory, if they are to be measured.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Watched {
+pub(crate) struct MonitoredBroker {
     pub(crate) pid: Option<u32>,
     pub(crate) data_dir: Option<PathBuf>,
 }
 
 /// The measurements of one second of a run.
 #[derive(Clone, Debug, PartialEq, Serialize)]
-pub(crate) struct Second {
+pub(crate) struct SecondSample {
     /// Seconds since publishing began.
     pub(crate) at_seconds: f64,
     pub(crate) publish_rate: f64,
@@ -59,29 +59,29 @@ pub(crate) struct Second {
 }
 
 /// The raw results of a run.
-pub(crate) struct CourseRecord {
+pub(crate) struct RunRecord {
     pub(crate) publish_began_ns: u64,
     pub(crate) consume_began_ns: u64,
     pub(crate) ended_ns: u64,
-    pub(crate) seconds: Vec<Second>,
-    pub(crate) drain: Drain,
+    pub(crate) seconds: Vec<SecondSample>,
+    pub(crate) drain: DrainOutcome,
     pub(crate) stalled: bool,
-    pub(crate) outcomes: Vec<Outcome>,
+    pub(crate) outcomes: Vec<ConnectionOutcome>,
     /// The first error of any connection.
-    pub(crate) fault: Option<ClientFault>,
+    pub(crate) error: Option<ClientError>,
     pub(crate) broker: Option<(ProcessSample, ProcessSample)>,
     /// The largest RSS among the per-second samples.
     pub(crate) broker_rss_peak_bytes: u64,
     pub(crate) tool: Option<(ProcessSample, ProcessSample)>,
 }
 
-struct Course<'a> {
-    crew: Crew,
-    orders: watch::Sender<Orders>,
-    steps: Steps,
-    watched: &'a Watched,
+struct RunController<'a> {
+    workers: WorkerPool,
+    directives: watch::Sender<Directives>,
+    state_machine: PhaseMachine,
+    monitored: &'a MonitoredBroker,
     progress: &'a mut Progress,
-    record: CourseRecord,
+    record: RunRecord,
     last_second: (u64, Counts, Option<ProcessSample>),
     /// How many queues receive each message.
     copies: u64,
@@ -89,49 +89,49 @@ struct Course<'a> {
 
 /// Steps the run until all workers have finished.
 pub(crate) async fn run(
-    crew: Crew,
-    orders: watch::Sender<Orders>,
+    crew: WorkerPool,
+    orders: watch::Sender<Directives>,
     schedule: Schedule,
-    watched: &Watched,
+    watched: &MonitoredBroker,
     interrupt: &mut Interrupt,
     progress: &mut Progress,
-) -> CourseRecord {
+) -> RunRecord {
     let start_ns = now_ns();
     let broker = sample(watched);
     let tool = process::sample_self().ok();
     let copies = schedule.copies;
-    let mut course = Course {
+    let mut course = RunController {
         copies,
-        crew,
-        orders,
-        steps: Steps::new(schedule, start_ns),
-        watched,
+        workers: crew,
+        directives: orders,
+        state_machine: PhaseMachine::new(schedule, start_ns),
+        monitored: watched,
         progress,
-        record: CourseRecord {
+        record: RunRecord {
             publish_began_ns: start_ns,
             consume_began_ns: start_ns,
             ended_ns: start_ns,
             seconds: Vec::new(),
-            drain: Drain::Interrupted,
+            drain: DrainOutcome::Interrupted,
             stalled: false,
             outcomes: Vec::new(),
-            fault: None,
+            error: None,
             broker: broker.zip(broker),
             broker_rss_peak_bytes: broker.map_or(0, |broker| broker.rss_bytes),
             tool: tool.zip(tool),
         },
         last_second: (start_ns, Counts::default(), broker),
     };
-    course.carry_through(interrupt).await;
+    course.run_to_end(interrupt).await;
     course.record
 }
 
-impl Course<'_> {
-    async fn carry_through(&mut self, interrupt: &mut Interrupt) {
-        let period = if self.crew.size() > CROWD {
-            STEP_EVERY_CROWDED
+impl RunController<'_> {
+    async fn run_to_end(&mut self, interrupt: &mut Interrupt) {
+        let period = if self.workers.size() > MANY_CONNECTIONS {
+            STEP_PERIOD_MANY_CONNECTIONS
         } else {
-            STEP_EVERY
+            STEP_PERIOD
         };
         let mut tick = tokio::time::interval(period);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -139,16 +139,16 @@ impl Course<'_> {
         loop {
             tokio::select! {
                 biased;
-                ended = self.crew.tasks.join_next() => match ended {
+                ended = self.workers.tasks.join_next() => match ended {
                     None => break,
-                    Some(Ok(outcome)) => self.take(outcome),
+                    Some(Ok(outcome)) => self.record_outcome(outcome),
                     Some(Err(_aborted)) => {}
                 },
-                () = interrupt.wait() => self.steps.interrupt(now_ns()),
+                () = interrupt.wait() => self.state_machine.interrupt(now_ns()),
                 _ = tick.tick() => {}
             }
             self.step();
-            if self.steps.is_finishing() && !sampled_end {
+            if self.state_machine.is_finishing() && !sampled_end {
                 sampled_end = true;
                 self.sample_end();
             }
@@ -156,35 +156,38 @@ impl Course<'_> {
         if !sampled_end {
             self.sample_end();
         }
-        self.record.drain = self.steps.drain().unwrap_or(Drain::Interrupted);
-        self.record.stalled = self.steps.stalled();
+        self.record.drain = self
+            .state_machine
+            .drain()
+            .unwrap_or(DrainOutcome::Interrupted);
+        self.record.stalled = self.state_machine.stalled();
         self.progress.end();
     }
 
-    fn take(&mut self, mut outcome: Outcome) {
-        if let Some(fault) = outcome.fault.take() {
+    fn record_outcome(&mut self, mut outcome: ConnectionOutcome) {
+        if let Some(fault) = outcome.error.take() {
             // Abort the run: the other connections would wait forever for this one.
-            self.record.fault.get_or_insert(fault);
-            self.orders.send_modify(|orders| orders.abandon = true);
+            self.record.error.get_or_insert(fault);
+            self.directives.send_modify(|orders| orders.abandon = true);
         }
         self.record.outcomes.push(outcome);
     }
 
     fn step(&mut self) {
         let now_ns = now_ns();
-        let counts = self.crew.counts();
-        let before = *self.orders.borrow();
-        let mut orders = self.steps.step(now_ns, &counts);
-        orders.abandon |= self.record.fault.is_some();
+        let counts = self.workers.counts();
+        let before = *self.directives.borrow();
+        let mut orders = self.state_machine.step(now_ns, &counts);
+        orders.abandon |= self.record.error.is_some();
         if orders != before {
-            if before.publish == Order::Wait {
+            if before.publish == Directive::Wait {
                 self.record.publish_began_ns = now_ns;
-                self.last_second = (now_ns, counts, sample(self.watched));
+                self.last_second = (now_ns, counts, sample(self.monitored));
             }
-            if before.consume == Order::Wait {
+            if before.consume == Directive::Wait {
                 self.record.consume_began_ns = now_ns;
             }
-            self.orders.send_replace(orders);
+            self.directives.send_replace(orders);
         }
         if now_ns.saturating_sub(self.last_second.0) >= NS_PER_SECOND {
             self.sample_second(now_ns, counts);
@@ -200,7 +203,7 @@ impl Course<'_> {
             let seconds = seconds_between(before_ns, now_ns);
             ((now.cpu_seconds - before.cpu_seconds) / seconds * 100.0).round()
         });
-        let second = Second {
+        let second = SecondSample {
             at_seconds: (seconds_between(self.record.publish_began_ns, now_ns) * 10.0).round()
                 / 10.0,
             publish_rate: per_second(counts.published, before.published),
@@ -211,10 +214,10 @@ impl Course<'_> {
             broker_rss_bytes: broker.map(|broker| broker.rss_bytes),
             published: counts.published,
             live_messages: self.live_messages(&counts),
-            disk_bytes: (self.watched.data_dir.as_ref())
-                .and_then(|folder| process::folder_bytes(folder).ok()),
+            disk_bytes: (self.monitored.data_dir.as_ref())
+                .and_then(|folder| process::directory_bytes(folder).ok()),
         };
-        self.progress.second(&second, &counts);
+        self.progress.print_sample(&second, &counts);
         if self.record.seconds.len() < SECONDS_MAX {
             self.record.seconds.push(second);
         }
@@ -228,7 +231,7 @@ impl Course<'_> {
     }
 
     fn sample_broker(&mut self) -> Option<ProcessSample> {
-        let broker = sample(self.watched);
+        let broker = sample(self.monitored);
         let rss_bytes = broker.map_or(0, |broker| broker.rss_bytes);
         let peak_bytes = &mut self.record.broker_rss_peak_bytes;
         *peak_bytes = rss_bytes.max(*peak_bytes);
@@ -248,6 +251,6 @@ impl Course<'_> {
 }
 
 /// Samples the broker's process, if `--pid` was given and the process exists.
-fn sample(watched: &Watched) -> Option<ProcessSample> {
+fn sample(watched: &MonitoredBroker) -> Option<ProcessSample> {
     watched.pid.and_then(|pid| process::sample(pid).ok())
 }

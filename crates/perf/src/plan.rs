@@ -1,7 +1,7 @@
 //! Assigns queues to producers and consumers. Does no I/O.
 
 use crate::options::LoadOptions;
-use crate::verify::Share;
+use crate::verify::QueueShare;
 
 /// The assignment of queues for a whole run.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -12,7 +12,7 @@ pub(crate) struct Plan {
     /// The indexes of each consumer's queues.
     pub(crate) consumers: Vec<Vec<u32>>,
     /// For each queue, the messages of each producer that it receives.
-    pub(crate) shares: Vec<Vec<Share>>,
+    pub(crate) shares: Vec<Vec<QueueShare>>,
     /// How many queues receive each message.
     pub(crate) copies: u64,
 }
@@ -24,15 +24,15 @@ impl Plan {
     pub(crate) fn of(load: &LoadOptions) -> Self {
         let queues = load.queue_names();
         let producers = load.publishing_channels() as usize;
-        let consumers = share_out(queues.len(), load.consumers as usize);
+        let consumers = assign_queues(queues.len(), load.consumers as usize);
         if let Some(exchange) = &load.exchange {
             let target = (exchange.clone(), load.routing_key.clone());
-            let whole = |producer| Share {
+            let whole = |producer| QueueShare {
                 producer,
                 offset: 0,
                 stride: 1,
             };
-            let shares: Vec<Share> = (0..producers as u16).map(whole).collect();
+            let shares: Vec<QueueShare> = (0..producers as u16).map(whole).collect();
             return Self {
                 producers: vec![vec![target]; producers],
                 consumers,
@@ -41,11 +41,11 @@ impl Plan {
                 queues,
             };
         }
-        let of_producers = share_out(queues.len(), producers);
+        let of_producers = assign_queues(queues.len(), producers);
         let mut shares = vec![Vec::new(); queues.len()];
         for (producer, its_queues) in of_producers.iter().enumerate() {
             for (offset, queue) in its_queues.iter().enumerate() {
-                shares[*queue as usize].push(Share {
+                shares[*queue as usize].push(QueueShare {
                     producer: producer as u16,
                     offset: offset as u64,
                     stride: its_queues.len() as u64,
@@ -74,7 +74,7 @@ impl Plan {
 }
 
 /// Returns each worker's queues, so that every queue has a worker and every worker has a queue.
-fn share_out(queues: usize, workers: usize) -> Vec<Vec<u32>> {
+fn assign_queues(queues: usize, workers: usize) -> Vec<Vec<u32>> {
     let queues_of = |worker: usize| {
         if workers >= queues {
             return vec![(worker % queues) as u32];
@@ -104,13 +104,13 @@ mod tests {
 
     #[test]
     fn workers_share_queues_when_there_are_more_of_them() {
-        assert_eq!(share_out(2, 5), [[0], [1], [0], [1], [0]]);
+        assert_eq!(assign_queues(2, 5), [[0], [1], [0], [1], [0]]);
     }
 
     #[test]
     fn a_worker_has_several_queues_when_those_are_more() {
-        assert_eq!(share_out(5, 2), [vec![0, 2, 4], vec![1, 3]]);
-        assert_eq!(share_out(3, 0), Vec::<Vec<u32>>::new());
+        assert_eq!(assign_queues(5, 2), [vec![0, 2, 4], vec![1, 3]]);
+        assert_eq!(assign_queues(3, 0), Vec::<Vec<u32>>::new());
     }
 
     #[test]
@@ -119,7 +119,7 @@ mod tests {
         assert_eq!(plan.copies, 1);
         assert_eq!(plan.producers[0].len(), 2);
         assert_eq!(plan.producers[0][1], (String::new(), "q3".to_owned()));
-        let share = Share {
+        let share = QueueShare {
             producer: 0,
             offset: 1,
             stride: 2,

@@ -14,7 +14,7 @@ use serde::Serialize;
 const PROC: &str = "/proc";
 /// The unit of `st_blocks`.
 const BLOCK_BYTES: u64 = 512;
-const FOLDER_DEPTH_MAX: u32 = 64;
+const DIRECTORY_DEPTH_MAX: u32 = 64;
 
 /// A process's resource usage at one moment.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -81,18 +81,18 @@ fn cpu_ticks(stat: &str) -> Option<u64> {
 }
 
 fn kilobytes(status: &str, name: &str) -> u64 {
-    number_behind(status, name) * 1_024
+    number_after(status, name) * 1_024
 }
 
 fn io_counts(io: &str) -> IoCounts {
     IoCounts {
-        read_calls: number_behind(io, "syscr:"),
-        write_calls: number_behind(io, "syscw:"),
-        written_bytes: number_behind(io, "write_bytes:"),
+        read_calls: number_after(io, "syscr:"),
+        write_calls: number_after(io, "syscw:"),
+        written_bytes: number_after(io, "write_bytes:"),
     }
 }
 
-fn number_behind(text: &str, name: &str) -> u64 {
+fn number_after(text: &str, name: &str) -> u64 {
     let value = text.lines().find_map(|line| line.strip_prefix(name));
     value
         .and_then(|value| value.split_whitespace().next())
@@ -105,11 +105,11 @@ fn number_behind(text: &str, name: &str) -> u64 {
 ///
 /// # Errors
 /// The directory itself cannot be read.
-pub(crate) fn folder_bytes(folder: &Path) -> io::Result<u64> {
-    folder_bytes_within(folder, FOLDER_DEPTH_MAX)
+pub(crate) fn directory_bytes(folder: &Path) -> io::Result<u64> {
+    directory_bytes_within(folder, DIRECTORY_DEPTH_MAX)
 }
 
-fn folder_bytes_within(folder: &Path, depth: u32) -> io::Result<u64> {
+fn directory_bytes_within(folder: &Path, depth: u32) -> io::Result<u64> {
     let mut bytes = 0;
     for entry in fs::read_dir(folder)? {
         let Ok(entry) = entry else { continue };
@@ -124,7 +124,7 @@ fn folder_bytes_within(folder: &Path, depth: u32) -> io::Result<u64> {
         }
         bytes += taken;
         if depth > 0 {
-            bytes += folder_bytes_within(&entry.path(), depth - 1).unwrap_or(0);
+            bytes += directory_bytes_within(&entry.path(), depth - 1).unwrap_or(0);
         }
     }
     Ok(bytes)
@@ -165,9 +165,9 @@ mod tests {
         fs::create_dir_all(&inner).unwrap();
         fs::write(folder.join("a"), vec![1; 10_000]).unwrap();
         fs::write(inner.join("b"), vec![1; 10_000]).unwrap();
-        let bytes = folder_bytes(&folder);
+        let bytes = directory_bytes(&folder);
         fs::remove_dir_all(&folder).unwrap();
         assert!(bytes.unwrap() >= 20_000);
-        assert!(folder_bytes(&folder).is_err());
+        assert!(directory_bytes(&folder).is_err());
     }
 }

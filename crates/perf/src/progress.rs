@@ -3,7 +3,7 @@
 
 use std::io::{IsTerminal, Write};
 
-use crate::phases::Second;
+use crate::phases::SecondSample;
 use crate::stats::Counts;
 
 const MEBIBYTE: f64 = 1_048_576.0;
@@ -11,12 +11,12 @@ const MEBIBYTE: f64 = 1_048_576.0;
 #[derive(Debug)]
 pub(crate) struct Progress {
     label: String,
-    form: Form,
+    style: ProgressStyle,
     line_open: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Form {
+enum ProgressStyle {
     ChangingLine,
     PlainLines,
 }
@@ -24,13 +24,13 @@ enum Form {
 impl Progress {
     pub(crate) fn to_stderr() -> Self {
         let form = if std::io::stderr().is_terminal() {
-            Form::ChangingLine
+            ProgressStyle::ChangingLine
         } else {
-            Form::PlainLines
+            ProgressStyle::PlainLines
         };
         Self {
             label: String::new(),
-            form,
+            style: form,
             line_open: false,
         }
     }
@@ -40,21 +40,21 @@ impl Progress {
         self.label = label.into();
     }
 
-    pub(crate) fn second(&mut self, second: &Second, counts: &Counts) {
+    pub(crate) fn print_sample(&mut self, second: &SecondSample, counts: &Counts) {
         let line = line(&self.label, second, counts);
         let mut stderr = std::io::stderr().lock();
         // A failure to write progress must not end the run.
-        let _unread = match self.form {
-            Form::ChangingLine => {
+        let _unread = match self.style {
+            ProgressStyle::ChangingLine => {
                 self.line_open = true;
                 write!(stderr, "\r\x1b[K{line}").and_then(|()| stderr.flush())
             }
-            Form::PlainLines => writeln!(stderr, "{line}"),
+            ProgressStyle::PlainLines => writeln!(stderr, "{line}"),
         };
     }
 
     /// Prints a message on a line of its own.
-    pub(crate) fn say(&mut self, text: &str) {
+    pub(crate) fn print_message(&mut self, text: &str) {
         self.end();
         let _unread = writeln!(std::io::stderr().lock(), "{text}");
     }
@@ -67,7 +67,7 @@ impl Progress {
     }
 }
 
-fn line(label: &str, second: &Second, counts: &Counts) -> String {
+fn line(label: &str, second: &SecondSample, counts: &Counts) -> String {
     let mut line = format!("{label}{:6.1} s", second.at_seconds);
     if counts.churned > 0 {
         line += &format!("  {:.0} rounds/s", second.churn_rate);
@@ -97,7 +97,7 @@ fn line(label: &str, second: &Second, counts: &Counts) -> String {
     line + &broker_part(second)
 }
 
-fn broker_part(second: &Second) -> String {
+fn broker_part(second: &SecondSample) -> String {
     match (second.broker_cpu_percent, second.broker_rss_bytes) {
         (Some(cpu), Some(rss)) => {
             format!("  broker {cpu:.0} % CPU, {:.0} MiB", rss as f64 / MEBIBYTE)
@@ -110,8 +110,8 @@ fn broker_part(second: &Second) -> String {
 mod tests {
     use super::*;
 
-    fn second() -> Second {
-        Second {
+    fn second() -> SecondSample {
+        SecondSample {
             at_seconds: 3.0,
             publish_rate: 100.0,
             confirm_rate: 90.0,
@@ -143,7 +143,7 @@ mod tests {
             holds: 2,
             ..Counts::default()
         };
-        let second = Second {
+        let second = SecondSample {
             broker_cpu_percent: Some(50.0),
             broker_rss_bytes: Some(10 << 20),
             ..second()
@@ -160,7 +160,7 @@ mod tests {
             churned: 5,
             ..Counts::default()
         };
-        let second = Second {
+        let second = SecondSample {
             churn_rate: 5.0,
             ..second()
         };

@@ -8,9 +8,9 @@ use serde::Serialize;
 use crate::client::ServerIdentity;
 use crate::clock::seconds_between;
 use crate::host::Machine;
-use crate::phases::{CourseRecord, Drain, Second};
+use crate::phases::{DrainOutcome, RunRecord, SecondSample};
 use crate::process::IoCounts;
-use crate::stats::{Counts, Percentiles, Tally, rate};
+use crate::stats::{ConnectionStats, Counts, Percentiles, rate};
 use crate::verify::Findings;
 
 pub(crate) use text::run_text;
@@ -58,13 +58,13 @@ pub(crate) struct RunReport {
     pub(crate) publish_mib_per_second: f64,
     pub(crate) consume_mib_per_second: f64,
     pub(crate) duration_seconds: f64,
-    pub(crate) broker: BrokerFigures,
-    pub(crate) tool: ToolFigures,
+    pub(crate) broker: BrokerMetrics,
+    pub(crate) tool: ToolMetrics,
     pub(crate) machine: Machine,
     /// The flags of the run.
     pub(crate) options: String,
     pub(crate) connections: usize,
-    pub(crate) seconds: Vec<Second>,
+    pub(crate) seconds: Vec<SecondSample>,
     /// Why the run was aborted.
     pub(crate) fault: Option<String>,
 }
@@ -72,7 +72,7 @@ pub(crate) struct RunReport {
 /// The broker's identity and resource usage. Values that were not requested or cannot be measured
 /// are `None`.
 #[derive(Clone, Debug, Default, Serialize)]
-pub(crate) struct BrokerFigures {
+pub(crate) struct BrokerMetrics {
     pub(crate) uris: Vec<String>,
     #[serde(flatten)]
     pub(crate) identity: ServerIdentity,
@@ -94,7 +94,7 @@ pub(crate) struct BrokerFigures {
 
 /// The load generator's own CPU usage. Near one core per thread, it was the bottleneck.
 #[derive(Clone, Debug, Default, Serialize)]
-pub(crate) struct ToolFigures {
+pub(crate) struct ToolMetrics {
     pub(crate) version: String,
     pub(crate) threads: u32,
     pub(crate) cpu_seconds: Option<f64>,
@@ -104,9 +104,9 @@ pub(crate) struct ToolFigures {
 }
 
 /// The inputs of a report.
-pub(crate) struct Evidence<'a> {
-    pub(crate) record: &'a CourseRecord,
-    pub(crate) tally: &'a Tally,
+pub(crate) struct ReportInputs<'a> {
+    pub(crate) record: &'a RunRecord,
+    pub(crate) stats: &'a ConnectionStats,
     pub(crate) reordered: u64,
     pub(crate) unanswered: u64,
     pub(crate) findings: Findings,
@@ -114,7 +114,7 @@ pub(crate) struct Evidence<'a> {
     /// Why verification is impossible, if that was known before the run.
     pub(crate) unverifiable: Option<&'static str>,
     pub(crate) copies: u64,
-    pub(crate) broker: BrokerFigures,
+    pub(crate) broker: BrokerMetrics,
     pub(crate) machine: Machine,
     pub(crate) threads: u32,
     pub(crate) options: String,
@@ -122,11 +122,15 @@ pub(crate) struct Evidence<'a> {
 }
 
 impl RunReport {
-    pub(crate) fn of(evidence: Evidence<'_>) -> Self {
-        let Evidence { record, tally, .. } = &evidence;
+    pub(crate) fn of(evidence: ReportInputs<'_>) -> Self {
+        let ReportInputs {
+            record,
+            stats: tally,
+            ..
+        } = &evidence;
         let counts = tally.counts;
         let unverified = unverified(&evidence);
-        let missing_is_loss = matches!(record.drain, Drain::Complete | Drain::Idle);
+        let missing_is_loss = matches!(record.drain, DrainOutcome::Complete | DrainOutcome::Idle);
         let findings = &evidence.findings;
         let work = work_done(&counts);
         let mut broker = evidence.broker.clone();
@@ -148,7 +152,7 @@ impl RunReport {
             verified: unverified.is_none(),
             unverified,
             corrupted: counts.corrupted,
-            astray: findings.astray,
+            astray: findings.misrouted,
             foreign: counts.foreign,
             lost_examples: if missing_is_loss {
                 examples(&evidence)
@@ -178,12 +182,12 @@ impl RunReport {
             ),
             duration_seconds: round(seconds_between(publish_ns, record.ended_ns), 3),
             broker,
-            tool: ToolFigures::of(record, evidence.threads, work),
+            tool: ToolMetrics::of(record, evidence.threads, work),
             machine: evidence.machine.clone(),
             options: evidence.options.clone(),
             connections: evidence.connections,
             seconds: record.seconds.clone(),
-            fault: fault(record),
+            fault: abort_reason(record),
         }
     }
 
@@ -193,8 +197,8 @@ impl RunReport {
     }
 }
 
-impl BrokerFigures {
-    fn add_process(&mut self, record: &CourseRecord, work: u64) {
+impl BrokerMetrics {
+    fn add_process(&mut self, record: &RunRecord, work: u64) {
         let Some((before, after)) = record.broker else {
             return;
         };
@@ -210,8 +214,8 @@ impl BrokerFigures {
     }
 }
 
-impl ToolFigures {
-    fn of(record: &CourseRecord, threads: u32, work: u64) -> Self {
+impl ToolMetrics {
+    fn of(record: &RunRecord, threads: u32, work: u64) -> Self {
         let mut figures = Self {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             threads,
@@ -243,28 +247,31 @@ fn us_each(cpu_seconds: f64, work: u64) -> Option<f64> {
     (work > 0).then(|| round(cpu_seconds * 1e6 / work as f64, 3))
 }
 
-fn unverified(evidence: &Evidence<'_>) -> Option<String> {
+fn unverified(evidence: &ReportInputs<'_>) -> Option<String> {
     let record = evidence.record;
-    if record.fault.is_some() || record.stalled {
+    if record.error.is_some() || record.stalled {
         return Some("the run was aborted".to_owned());
     }
     if let Some(reason) = evidence.unverifiable {
         return Some(reason.to_owned());
     }
     match record.drain {
-        Drain::Complete | Drain::Idle => None,
-        Drain::CutShort => {
+        DrainOutcome::Complete | DrainOutcome::Idle => None,
+        DrainOutcome::TimedOut => {
             Some("the drain timed out while messages were still arriving".to_owned())
         }
-        Drain::NotAwaited => Some("there were no consumers or no messages to drain".to_owned()),
-        Drain::Interrupted => Some("the run was interrupted".to_owned()),
+        DrainOutcome::Skipped => Some("there were no consumers or no messages to drain".to_owned()),
+        DrainOutcome::Interrupted => Some("the run was interrupted".to_owned()),
     }
 }
 
 /// Returns how many expected messages had not arrived when the drain timed out or was interrupted.
-fn undrained(evidence: &Evidence<'_>) -> u64 {
-    let counts = evidence.tally.counts;
-    let waited = matches!(evidence.record.drain, Drain::CutShort | Drain::Interrupted);
+fn undrained(evidence: &ReportInputs<'_>) -> u64 {
+    let counts = evidence.stats.counts;
+    let waited = matches!(
+        evidence.record.drain,
+        DrainOutcome::TimedOut | DrainOutcome::Interrupted
+    );
     if !waited || evidence.unverifiable.is_some() {
         return 0;
     }
@@ -272,8 +279,8 @@ fn undrained(evidence: &Evidence<'_>) -> u64 {
     (counts.published.saturating_sub(exempt) * evidence.copies).saturating_sub(counts.distinct)
 }
 
-fn examples(evidence: &Evidence<'_>) -> Vec<String> {
-    let text = |lost: &crate::verify::Sighting| {
+fn examples(evidence: &ReportInputs<'_>) -> Vec<String> {
+    let text = |lost: &crate::verify::Observation| {
         let queue = evidence.queues.get(lost.queue as usize);
         let queue = queue.map_or("?", String::as_str);
         format!("{queue}/{}/{}", lost.producer, lost.sequence)
@@ -281,8 +288,8 @@ fn examples(evidence: &Evidence<'_>) -> Vec<String> {
     evidence.findings.lost_examples.iter().map(text).collect()
 }
 
-fn fault(record: &CourseRecord) -> Option<String> {
-    if let Some(fault) = &record.fault {
+fn abort_reason(record: &RunRecord) -> Option<String> {
+    if let Some(fault) = &record.error {
         return Some(fault.to_string());
     }
     record

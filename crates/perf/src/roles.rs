@@ -13,9 +13,9 @@ pub(crate) use transaction::{TRANSACTION_MESSAGES_MAX, Transaction};
 use amqp::protocol::{AMQPClass, channel};
 use amqp::{Method, encode_method};
 
-use crate::client::ClientFault;
-use crate::control::Orders;
-use crate::stats::Tally;
+use crate::client::ClientError;
+use crate::control::Directives;
+use crate::stats::ConnectionStats;
 use consumer::Consumer;
 use publisher::Publisher;
 
@@ -23,14 +23,14 @@ use publisher::Publisher;
 pub(crate) struct Turn<'a> {
     /// The time, taken once per turn: after the socket was read and before anything is published.
     pub(crate) now_ns: u64,
-    pub(crate) orders: Orders,
+    pub(crate) directives: Directives,
     /// Whether the broker has blocked this connection with `connection.blocked`.
     pub(crate) blocked: bool,
     /// How many more publishes may go into this write.
     pub(crate) publishes_left: u32,
     /// Frames to send.
     pub(crate) out: &'a mut Vec<u8>,
-    pub(crate) tally: &'a mut Tally,
+    pub(crate) stats: &'a mut ConnectionStats,
 }
 
 /// The publisher or consumer on one channel.
@@ -53,7 +53,7 @@ impl Role {
         &mut self,
         method: Method<'_>,
         turn: &mut Turn<'_>,
-    ) -> Result<(), ClientFault> {
+    ) -> Result<(), ClientError> {
         match self {
             Self::Publisher(publisher) => publisher.on_method(method, turn),
             Self::Consumer(consumer) => consumer.on_method(method, turn),
@@ -107,7 +107,7 @@ fn close_channel(out: &mut Vec<u8>, channel: u16) {
 }
 
 /// Replies to the broker's `channel.flow`.
-fn obey_flow(out: &mut Vec<u8>, channel: u16, active: bool) {
+fn send_flow_ok(out: &mut Vec<u8>, channel: u16, active: bool) {
     let ok = channel::AMQPMethod::FlowOk(channel::FlowOk { active });
     encode_method(out, channel, &AMQPClass::Channel(ok));
 }

@@ -6,32 +6,32 @@ use std::sync::Arc;
 use tokio::sync::watch;
 
 use crate::arguments::property_block;
-use crate::body::{Filler, IDENTITY_BYTES, RunMark};
+use crate::body::{Filler, IDENTITY_BYTES, RunId};
 use crate::churn::ChurnPlan;
-use crate::client::{ClientFault, ClientOptions, ServerIdentity};
-use crate::control::Orders;
+use crate::client::{ClientError, ClientOptions, ServerIdentity};
+use crate::control::Directives;
 use crate::fsync_count::SyncCounter;
 use crate::host::Machine;
 use crate::interrupt::Interrupt;
-use crate::options::{LoadOptions, OptionFault};
-use crate::phases::{self, CourseRecord, Schedule, Watched};
+use crate::options::{LoadOptions, OptionError};
+use crate::phases::{self, MonitoredBroker, RunRecord, Schedule};
 use crate::plan::Plan;
 use crate::process;
 use crate::progress::Progress;
 use crate::random::Random;
-use crate::report::{BrokerFigures, Evidence, RunReport};
-use crate::stats::Tally;
-use crate::topology::{Control, Topology};
+use crate::report::{BrokerMetrics, ReportInputs, RunReport};
+use crate::stats::ConnectionStats;
+use crate::topology::{ControlConnection, Topology};
 use crate::uri::Endpoint;
-use crate::verify::{Findings, Ledgers, Published};
-use crate::workers::{Crew, Materials};
+use crate::verify::{Findings, PublishedMessages, QueueTrackers};
+use crate::workers::{WorkerConfig, WorkerPool};
 
 /// The workload of a run and the broker to run it against.
 #[derive(Clone, Debug)]
 pub(crate) struct RunSpec {
     pub(crate) endpoints: Vec<Endpoint>,
     pub(crate) client: ClientOptions,
-    pub(crate) watched: Watched,
+    pub(crate) monitored: MonitoredBroker,
     pub(crate) load: LoadOptions,
     /// The flags, for the report.
     pub(crate) flags: String,
@@ -40,18 +40,18 @@ pub(crate) struct RunSpec {
 
 /// An error that prevents a run from starting.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum RunFault {
+pub(crate) enum RunError {
     #[error(transparent)]
-    Options(#[from] OptionFault),
+    Options(#[from] OptionError),
     #[error("--pid {0}: no such process")]
     NoProcess(u32),
     #[error("--data-dir {path}: {source}")]
-    NoFolder {
+    NoDirectory {
         path: String,
         source: std::io::Error,
     },
     #[error(transparent)]
-    Client(#[from] ClientFault),
+    Client(#[from] ClientError),
     #[error("interrupted before the run started")]
     Interrupted,
 }
@@ -65,52 +65,52 @@ pub(crate) async fn run(
     spec: &RunSpec,
     interrupt: &mut Interrupt,
     progress: &mut Progress,
-) -> Result<RunReport, RunFault> {
+) -> Result<RunReport, RunError> {
     spec.load.check()?;
-    let machine = Machine::look();
-    let disk_bytes_before = check_watched(&spec.watched)?;
+    let machine = Machine::detect();
+    let disk_bytes_before = check_monitored(&spec.monitored)?;
     let plan = Plan::of(&spec.load);
     let (identity, topology) = tokio::select! {
         declared = declare(spec, &plan) => declared?,
-        () = interrupt.wait() => return Err(RunFault::Interrupted),
+        () = interrupt.wait() => return Err(RunError::Interrupted),
     };
-    let syncs = spec.watched.pid.map(SyncCounter::start);
+    let syncs = spec.monitored.pid.map(SyncCounter::start);
     let ran = match spec.load.churn {
         Some(kind) => {
             let churn = ChurnPlan::of(kind, &spec.load, &spec.endpoints, &spec.client);
-            Ok(carry_churn(spec, churn, interrupt, progress).await)
+            Ok(run_churn(spec, churn, interrupt, progress).await)
         }
-        None => carry_messages(spec, &plan, interrupt, progress).await,
+        None => run_messages(spec, &plan, interrupt, progress).await,
     };
     // Measure disk usage and syncs before the cleanup changes them.
-    let (fsyncs, fsyncs_unknown) = counted(syncs);
-    let disk_bytes = folder_bytes(&spec.watched);
+    let (fsyncs, fsyncs_unknown) = sync_count(syncs);
+    let disk_bytes = data_dir_bytes(&spec.monitored);
     let cleaned = clean_up(spec, &topology).await;
     let ran = ran?;
     if let Err(fault) = cleaned {
-        progress.say(&format!("failed to clean up: {fault}"));
+        progress.print_message(&format!("failed to clean up: {fault}"));
     }
-    let broker = BrokerFigures {
+    let broker = BrokerMetrics {
         uris: spec.endpoints.iter().map(Endpoint::to_string).collect(),
         identity,
         disk_bytes_before,
         disk_bytes,
         fsyncs,
         fsyncs_unknown,
-        ..BrokerFigures::default()
+        ..BrokerMetrics::default()
     };
     Ok(ran.report(spec, &plan, broker, machine))
 }
 
 /// The results of a run that has finished or was aborted.
-struct Ran {
-    record: CourseRecord,
+struct FinishedRun {
+    record: RunRecord,
     findings: Findings,
     connections: usize,
 }
 
-async fn declare(spec: &RunSpec, plan: &Plan) -> Result<(ServerIdentity, Topology), ClientFault> {
-    let mut control = Control::open(&spec.endpoints[0], &spec.client).await?;
+async fn declare(spec: &RunSpec, plan: &Plan) -> Result<(ServerIdentity, Topology), ClientError> {
+    let mut control = ControlConnection::open(&spec.endpoints[0], &spec.client).await?;
     let topology = if spec.load.churn.is_some() {
         Topology::default()
     } else {
@@ -121,85 +121,92 @@ async fn declare(spec: &RunSpec, plan: &Plan) -> Result<(ServerIdentity, Topolog
     Ok((identity, topology))
 }
 
-async fn clean_up(spec: &RunSpec, topology: &Topology) -> Result<(), ClientFault> {
+async fn clean_up(spec: &RunSpec, topology: &Topology) -> Result<(), ClientError> {
     if spec.load.keep || topology.is_empty() {
         return Ok(());
     }
-    let mut control = Control::open(&spec.endpoints[0], &spec.client).await?;
+    let mut control = ControlConnection::open(&spec.endpoints[0], &spec.client).await?;
     let deleted = topology.delete(&mut control).await;
     control.close().await;
     deleted
 }
 
-async fn carry_churn(
+async fn run_churn(
     spec: &RunSpec,
     churn: ChurnPlan,
     interrupt: &mut Interrupt,
     progress: &mut Progress,
-) -> Ran {
-    let (orders, listeners) = watch::channel(Orders::wait());
+) -> FinishedRun {
+    let (orders, listeners) = watch::channel(Directives::wait());
     let crew = churn.start(&listeners);
     let connections = crew.size();
     let schedule = Schedule::of(&spec.load, connections, 0, 1);
-    let record = phases::run(crew, orders, schedule, &spec.watched, interrupt, progress).await;
-    Ran {
+    let record = phases::run(crew, orders, schedule, &spec.monitored, interrupt, progress).await;
+    FinishedRun {
         record,
         findings: Findings::default(),
         connections,
     }
 }
 
-async fn carry_messages(
+async fn run_messages(
     spec: &RunSpec,
     plan: &Plan,
     interrupt: &mut Interrupt,
     progress: &mut Progress,
-) -> Result<Ran, RunFault> {
-    let ledgers = Arc::new(Ledgers::new(&plan.shares));
-    let (orders, listeners) = watch::channel(Orders::wait());
-    let materials = materials(spec, plan, &ledgers)?;
+) -> Result<FinishedRun, RunError> {
+    let ledgers = Arc::new(QueueTrackers::new(&plan.shares));
+    let (orders, listeners) = watch::channel(Directives::wait());
+    let materials = worker_config(spec, plan, &ledgers)?;
     let crew = tokio::select! {
-        assembled = Crew::assemble(Arc::new(materials), &listeners) => assembled?,
-        () = interrupt.wait() => return Err(RunFault::Interrupted),
+        assembled = WorkerPool::connect(Arc::new(materials), &listeners) => assembled?,
+        () = interrupt.wait() => return Err(RunError::Interrupted),
     };
     let connections = crew.size();
     let (producers, consumers) = (plan.producers.len(), plan.consumers.len());
     let schedule = Schedule::of(&spec.load, producers, consumers, plan.copies);
-    let mut record = phases::run(crew, orders, schedule, &spec.watched, interrupt, progress).await;
+    let mut record =
+        phases::run(crew, orders, schedule, &spec.monitored, interrupt, progress).await;
     let findings = if unverifiable(&spec.load).is_none() {
         ledgers.findings(&published(&mut record, producers))
     } else {
         Findings::default()
     };
-    Ok(Ran {
+    Ok(FinishedRun {
         record,
         findings,
         connections,
     })
 }
 
-fn materials(spec: &RunSpec, plan: &Plan, ledgers: &Arc<Ledgers>) -> Result<Materials, RunFault> {
+fn worker_config(
+    spec: &RunSpec,
+    plan: &Plan,
+    ledgers: &Arc<QueueTrackers>,
+) -> Result<WorkerConfig, RunError> {
     let load = &spec.load;
     let mut random = Random::from_time();
     let filler_random = load.random_bytes.then_some(&mut random);
     let filler = Filler::new(load.size.largest(), filler_random);
     let properties = property_block(load.persistent, &load.properties, load.headers.as_ref())
-        .map_err(OptionFault::from)?;
-    Ok(Materials {
+        .map_err(OptionError::from)?;
+    Ok(WorkerConfig {
         endpoints: spec.endpoints.clone(),
         client: spec.client.clone(),
         load: load.clone(),
         plan: plan.clone(),
-        mark: RunMark::draw(&mut random),
+        run_id: RunId::random(&mut random),
         filler,
         properties,
-        witness: Arc::clone(ledgers) as Arc<dyn crate::verify::Witness>,
+        observer: Arc::clone(ledgers) as Arc<dyn crate::verify::DeliveryObserver>,
     })
 }
 
 /// Takes what each producer published, indexed by producer number.
-fn published(record: &mut CourseRecord, producers: usize) -> Vec<Published> {
-    let mut published: Vec<Published> = (0..producers).map(|_| Published::default()).collect();
+fn published(record: &mut RunRecord, producers: usize) -> Vec<PublishedMessages> {
+    let mut published: Vec<PublishedMessages> = (0..producers)
+        .map(|_| PublishedMessages::default())
+        .collect();
     for outcome in &mut record.outcomes {
         for its in &mut outcome.published {
             if let Some(place) = published.get_mut(usize::from(its.producer)) {
@@ -221,19 +228,19 @@ fn unverifiable(load: &LoadOptions) -> Option<&'static str> {
     (load.size.smallest() < IDENTITY_BYTES).then_some("bodies are too small for a sequence number")
 }
 
-impl Ran {
+impl FinishedRun {
     fn report(
         self,
         spec: &RunSpec,
         plan: &Plan,
-        broker: BrokerFigures,
+        broker: BrokerMetrics,
         machine: Machine,
     ) -> RunReport {
-        let mut tally = Tally::for_connections(self.connections);
+        let mut tally = ConnectionStats::for_connections(self.connections);
         let mut reordered = 0;
         let mut unanswered = 0;
         for outcome in &self.record.outcomes {
-            tally.merge(&outcome.tally);
+            tally.merge(&outcome.stats);
             reordered += outcome.reordered;
             unanswered += outcome
                 .published
@@ -241,9 +248,9 @@ impl Ran {
                 .map(|its| its.unanswered)
                 .sum::<u64>();
         }
-        RunReport::of(Evidence {
+        RunReport::of(ReportInputs {
             record: &self.record,
-            tally: &tally,
+            stats: &tally,
             reordered,
             unanswered,
             findings: self.findings,
@@ -260,14 +267,14 @@ impl Ran {
 }
 
 /// Checks that the process and the directory to be measured exist. Returns the directory's size.
-fn check_watched(watched: &Watched) -> Result<Option<u64>, RunFault> {
+fn check_monitored(watched: &MonitoredBroker) -> Result<Option<u64>, RunError> {
     if let Some(pid) = watched.pid {
-        process::sample(pid).map_err(|_| RunFault::NoProcess(pid))?;
+        process::sample(pid).map_err(|_| RunError::NoProcess(pid))?;
     }
     let Some(folder) = &watched.data_dir else {
         return Ok(None);
     };
-    let bytes = process::folder_bytes(folder).map_err(|source| RunFault::NoFolder {
+    let bytes = process::directory_bytes(folder).map_err(|source| RunError::NoDirectory {
         path: folder.display().to_string(),
         source,
     })?;
@@ -275,7 +282,7 @@ fn check_watched(watched: &Watched) -> Result<Option<u64>, RunFault> {
 }
 
 /// Returns the broker's sync count, or the reason why it is unknown.
-fn counted(syncs: Option<Result<SyncCounter, String>>) -> (Option<u64>, Option<String>) {
+fn sync_count(syncs: Option<Result<SyncCounter, String>>) -> (Option<u64>, Option<String>) {
     match syncs {
         None => (None, Some("--pid was not given".to_owned())),
         Some(Err(why)) => (None, Some(why)),
@@ -289,7 +296,7 @@ fn counted(syncs: Option<Result<SyncCounter, String>>) -> (Option<u64>, Option<S
     }
 }
 
-fn folder_bytes(watched: &Watched) -> Option<u64> {
+fn data_dir_bytes(watched: &MonitoredBroker) -> Option<u64> {
     let folder = watched.data_dir.as_ref()?;
-    process::folder_bytes(folder).ok()
+    process::directory_bytes(folder).ok()
 }

@@ -6,8 +6,8 @@
 use clap::Parser;
 
 use crate::client::ClientOptions;
-use crate::options::{LoadOptions, OptionFault, Target};
-use crate::phases::Watched;
+use crate::options::{LoadOptions, OptionError, Target};
+use crate::phases::MonitoredBroker;
 use crate::run::RunSpec;
 
 /// The longest scenario file that is read, in bytes.
@@ -185,7 +185,7 @@ pub(crate) const BUILT_IN: &[BuiltIn] = &[
 
 /// An error from loading a scenario.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum ScenarioFault {
+pub(crate) enum ScenarioError {
     #[error(
         "no scenario or file named {0:?}; run `sluicemq-perf scenarios` to list the built-in \
          scenarios"
@@ -203,7 +203,7 @@ pub(crate) enum ScenarioFault {
     #[error("scenario {name}: {reason}")]
     Flags { name: String, reason: String },
     #[error("scenario {name}: {source}")]
-    Options { name: String, source: OptionFault },
+    Options { name: String, source: OptionError },
     #[error("scenario {0} would never end: add --messages or --time")]
     Endless(String),
 }
@@ -219,7 +219,7 @@ impl Scenario {
     /// Returns the specification of one run against a target. `mark` must be unique to the run. It
     /// is appended to the queue and exchange names, so that leftovers of earlier runs are not
     /// reused.
-    pub(crate) fn against(
+    pub(crate) fn run_spec(
         &self,
         target: &Target,
         client: ClientOptions,
@@ -234,7 +234,7 @@ impl Scenario {
         RunSpec {
             endpoints: vec![target.endpoint.clone()],
             client,
-            watched: Watched {
+            monitored: MonitoredBroker {
                 pid: target.pid,
                 data_dir: target.data_dir.clone(),
             },
@@ -248,18 +248,18 @@ impl Scenario {
     ///
     /// # Errors
     /// The scenario does not exist, cannot be read, is invalid or would never end.
-    pub(crate) fn find(name_or_file: &str) -> Result<Self, ScenarioFault> {
+    pub(crate) fn find(name_or_file: &str) -> Result<Self, ScenarioError> {
         if let Some(found) = BUILT_IN.iter().find(|known| known.name == name_or_file) {
             return Self::parse(found.name, found.about, found.flags);
         }
         let path = std::path::Path::new(name_or_file);
         let Ok(metadata) = path.metadata() else {
-            return Err(ScenarioFault::Unknown(name_or_file.to_owned()));
+            return Err(ScenarioError::Unknown(name_or_file.to_owned()));
         };
         if metadata.len() > FILE_BYTES_MAX {
-            return Err(ScenarioFault::TooLong(name_or_file.to_owned()));
+            return Err(ScenarioError::TooLong(name_or_file.to_owned()));
         }
-        let text = std::fs::read_to_string(path).map_err(|source| ScenarioFault::Unreadable {
+        let text = std::fs::read_to_string(path).map_err(|source| ScenarioError::Unreadable {
             path: name_or_file.to_owned(),
             source,
         })?;
@@ -270,7 +270,7 @@ impl Scenario {
     }
 
     /// Overrides the duration, if the scenario has one.
-    pub(crate) fn lasting(mut self, seconds: Option<f64>) -> Self {
+    pub(crate) fn with_duration(mut self, seconds: Option<f64>) -> Self {
         if let (Some(seconds), Some(before)) = (seconds, self.load.time) {
             self.load.time = Some(seconds);
             let (was, is) = (format!("--time {before}"), format!("--time {seconds}"));
@@ -292,23 +292,23 @@ impl Scenario {
         self
     }
 
-    fn parse(name: &str, about: &str, text: &str) -> Result<Self, ScenarioFault> {
+    fn parse(name: &str, about: &str, text: &str) -> Result<Self, ScenarioError> {
         let name = name.to_owned();
-        let words = words(text).ok_or_else(|| ScenarioFault::OpenQuote { name: name.clone() })?;
+        let words = words(text).ok_or_else(|| ScenarioError::OpenQuote { name: name.clone() })?;
         let flags = ScenarioFlags::try_parse_from(&words).map_err(|fault| {
             let reason = fault.to_string();
-            ScenarioFault::Flags {
+            ScenarioError::Flags {
                 name: name.clone(),
                 reason: reason.trim_start_matches("error: ").trim_end().to_owned(),
             }
         })?;
         let load = flags.load;
-        load.check().map_err(|source| ScenarioFault::Options {
+        load.check().map_err(|source| ScenarioError::Options {
             name: name.clone(),
             source,
         })?;
         if load.messages.is_none() && load.time.is_none() {
-            return Err(ScenarioFault::Endless(name));
+            return Err(ScenarioError::Endless(name));
         }
         Ok(Self {
             name,
@@ -354,7 +354,7 @@ fn words(text: &str) -> Option<Vec<String>> {
 mod tests {
     use super::*;
 
-    fn parse(text: &str) -> Result<Scenario, ScenarioFault> {
+    fn parse(text: &str) -> Result<Scenario, ScenarioError> {
         Scenario::parse("s", "", text)
     }
 
@@ -413,10 +413,12 @@ mod tests {
 
     #[test]
     fn only_a_scenario_that_lasts_for_a_time_can_last_for_another() {
-        let timed = parse("--size 16 --time 10").unwrap().lasting(Some(2.5));
+        let timed = parse("--size 16 --time 10")
+            .unwrap()
+            .with_duration(Some(2.5));
         assert_eq!(timed.load.time, Some(2.5));
         assert_eq!(timed.flags, "--size 16 --time 2.5");
-        let counted = parse("--messages 10").unwrap().lasting(Some(2.5));
+        let counted = parse("--messages 10").unwrap().with_duration(Some(2.5));
         assert_eq!(counted.load.time, None);
     }
 

@@ -16,20 +16,20 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use crate::arguments::property_block;
-use crate::body::{Filler, RunMark};
-use crate::client::{ClientFault, ServerIdentity};
+use crate::body::{Filler, RunId};
+use crate::client::{ClientError, ServerIdentity};
 use crate::clock::{NS_PER_SECOND, now_ns, seconds_between, seconds_to_ns};
 use crate::host::Machine;
 use crate::interrupt::Interrupt;
 use crate::options::SoakOptions;
-use crate::phases::Second;
+use crate::phases::SecondSample;
 use crate::process;
 use crate::progress::Progress;
 use crate::random::Random;
 use crate::stats::{Counts, rate};
-use crate::topology::{Control, QueueDeclaration};
-use actor::{BODY_BYTES_MAX, Diary, Stage};
-use oracle::{Judgement, Oracle};
+use crate::topology::{ControlConnection, QueueDeclaration};
+use actor::{BODY_BYTES_MAX, SoakContext, SoakTotals};
+use oracle::{Oracle, SoakFindings};
 
 const TICK: Duration = Duration::from_millis(100);
 /// How often the cleanup retries, in case the broker is temporarily down.
@@ -41,7 +41,7 @@ pub(crate) struct SoakReport {
     pub(crate) seed: u64,
     pub(crate) seconds: f64,
     #[serde(flatten)]
-    pub(crate) judgement: Judgement,
+    pub(crate) judgement: SoakFindings,
     /// Messages that one consumer received out of order, not counting redeliveries.
     pub(crate) reordered: u64,
     pub(crate) corrupted: u64,
@@ -118,19 +118,19 @@ pub(crate) async fn soak(
     options: &SoakOptions,
     interrupt: &mut Interrupt,
     progress: &mut Progress,
-) -> Result<SoakReport, ClientFault> {
-    let machine = Machine::look();
+) -> Result<SoakReport, ClientError> {
+    let machine = Machine::detect();
     let mut random = Random::from_time();
     let seed = options.seed.unwrap_or_else(|| random.next_u64() >> 16);
     // The run id must be unique even if the seed repeats an earlier test.
-    let mark = RunMark::draw(&mut random);
+    let mark = RunId::random(&mut random);
     let client = options.broker.client();
-    let mut control = Control::open(&options.uris[0], &client).await?;
+    let mut control = ControlConnection::open(&options.uris[0], &client).await?;
     let identity = control.server().clone();
     let name = |number: u32| {
         format!(
             "sluicemq-perf-soak-{:08x}-{number}",
-            random_half(seed, mark)
+            queue_name_suffix(seed, mark)
         )
     };
     let queues: Vec<String> = (1..=options.queues).map(name).collect();
@@ -138,19 +138,19 @@ pub(crate) async fn soak(
         control.ensure_queue(queue, &declaration(options)).await?;
     }
     control.close().await;
-    let stage = Arc::new(Stage {
+    let stage = Arc::new(SoakContext {
         endpoints: options.uris.clone(),
         client,
         queues,
-        mark,
+        run_id: mark,
         filler: Filler::new(BODY_BYTES_MAX, None),
         properties: property_block(true, &[], None).unwrap_or_default(),
         rate: options.rate.max(0.001),
         oracle: Arc::new(Oracle::new(options.producers as usize)),
-        diary: Mutex::default(),
+        totals: Mutex::default(),
     });
     let began_ns = now_ns();
-    disorder(options, &stage, seed, interrupt, progress).await;
+    run_actors(options, &stage, seed, interrupt, progress).await;
     final_drain(options, &stage, interrupt, progress).await;
     let report = report(options, &stage, seed, began_ns, identity, machine);
     if !options.keep {
@@ -159,13 +159,13 @@ pub(crate) async fn soak(
     Ok(report)
 }
 
-fn random_half(seed: u64, mark: RunMark) -> u32 {
-    let identity = crate::body::Identity {
-        mark,
+fn queue_name_suffix(seed: u64, mark: RunId) -> u32 {
+    let identity = crate::body::MessageId {
+        run_id: mark,
         producer: 0,
         sequence: 0,
     };
-    Random::seeded(seed ^ identity.word() ^ now_ns()).next_u64() as u32
+    Random::seeded(seed ^ identity.to_word() ^ now_ns()).next_u64() as u32
 }
 
 // The delivery limit is off, because the test deliberately requeues messages many times.
@@ -181,9 +181,9 @@ fn declaration(options: &SoakOptions) -> QueueDeclaration {
     }
 }
 
-async fn disorder(
+async fn run_actors(
     options: &SoakOptions,
-    stage: &Arc<Stage>,
+    stage: &Arc<SoakContext>,
     seed: u64,
     interrupt: &mut Interrupt,
     progress: &mut Progress,
@@ -210,11 +210,11 @@ async fn disorder(
         ));
     }
     let end_ns = now_ns().saturating_add(seconds_to_ns(options.time));
-    let mut watcher = Watcher::new(options, progress);
-    while now_ns() < end_ns && !interrupt.came() {
+    let mut watcher = ProgressReporter::new(options, progress);
+    while now_ns() < end_ns && !interrupt.was_received() {
         tokio::select! {
             () = interrupt.wait() => {}
-            () = tokio::time::sleep(TICK) => watcher.look(stage),
+            () = tokio::time::sleep(TICK) => watcher.tick(stage),
         }
     }
     over.send_replace(true);
@@ -224,7 +224,7 @@ async fn disorder(
 /// Consumes until every confirmed message has arrived or the idle timeout expires.
 async fn final_drain(
     options: &SoakOptions,
-    stage: &Arc<Stage>,
+    stage: &Arc<SoakContext>,
     interrupt: &mut Interrupt,
     progress: &mut Progress,
 ) {
@@ -235,7 +235,7 @@ async fn final_drain(
     }
     let idle_ns_max = seconds_to_ns(options.idle);
     let mut missing = stage.oracle.missing();
-    progress.say(&format!(
+    progress.print_message(&format!(
         "draining; confirmed messages remaining: {missing}"
     ));
     let mut moved_ns = now_ns();
@@ -257,27 +257,27 @@ async fn final_drain(
 
 fn report(
     options: &SoakOptions,
-    stage: &Stage,
+    stage: &SoakContext,
     seed: u64,
     began_ns: u64,
     broker: ServerIdentity,
     machine: Machine,
 ) -> SoakReport {
-    let Diary {
+    let SoakTotals {
         counts,
         reordered,
         unanswered,
-        lives,
+        sessions: lives,
         dropped_by_us,
         outages,
-        complaints,
-    } = stage.diary();
+        error_messages: complaints,
+    } = stage.totals();
     let sample = options.broker.pid.and_then(|pid| process::sample(pid).ok());
     let folder = options.broker.data_dir.as_ref();
     SoakReport {
         seed,
         seconds: crate::report::round(seconds_between(began_ns, now_ns()), 1),
-        judgement: stage.oracle.judge(),
+        judgement: stage.oracle.findings(),
         reordered,
         corrupted: counts.corrupted,
         published: counts.published,
@@ -294,12 +294,12 @@ fn report(
         complaints,
         broker,
         rss_bytes: sample.map(|sample| sample.rss_bytes),
-        disk_bytes: folder.and_then(|folder| process::folder_bytes(folder).ok()),
+        disk_bytes: folder.and_then(|folder| process::directory_bytes(folder).ok()),
         machine,
     }
 }
 
-async fn clean_up(stage: &Stage, progress: &mut Progress) {
+async fn clean_up(stage: &SoakContext, progress: &mut Progress) {
     let mut last = None;
     for _ in 0..CLEAN_UP_TRIES {
         match delete_queues(stage).await {
@@ -309,12 +309,12 @@ async fn clean_up(stage: &Stage, progress: &mut Progress) {
         tokio::time::sleep(TICK * 2).await;
     }
     if let Some(fault) = last {
-        progress.say(&format!("failed to clean up: {fault}"));
+        progress.print_message(&format!("failed to clean up: {fault}"));
     }
 }
 
-async fn delete_queues(stage: &Stage) -> Result<(), ClientFault> {
-    let mut control = Control::open(&stage.endpoints[0], &stage.client).await?;
+async fn delete_queues(stage: &SoakContext) -> Result<(), ClientError> {
+    let mut control = ControlConnection::open(&stage.endpoints[0], &stage.client).await?;
     for queue in &stage.queues {
         control.delete_queue(queue).await?;
     }
@@ -323,7 +323,7 @@ async fn delete_queues(stage: &Stage) -> Result<(), ClientFault> {
 }
 
 /// Prints the totals of the sessions that have ended, once per second.
-struct Watcher<'a> {
+struct ProgressReporter<'a> {
     progress: &'a mut Progress,
     pid: Option<u32>,
     began_ns: u64,
@@ -331,7 +331,7 @@ struct Watcher<'a> {
     last: Counts,
 }
 
-impl<'a> Watcher<'a> {
+impl<'a> ProgressReporter<'a> {
     fn new(options: &SoakOptions, progress: &'a mut Progress) -> Self {
         let now_ns = now_ns();
         Self {
@@ -343,15 +343,15 @@ impl<'a> Watcher<'a> {
         }
     }
 
-    fn look(&mut self, stage: &Stage) {
+    fn tick(&mut self, stage: &SoakContext) {
         let now_ns = now_ns();
         if now_ns.saturating_sub(self.last_ns) < NS_PER_SECOND {
             return;
         }
-        let counts = stage.diary().counts;
+        let counts = stage.totals().counts;
         let per_second = |now: u64, before: u64| rate(now - before, self.last_ns, now_ns);
         let sample = self.pid.and_then(|pid| process::sample(pid).ok());
-        let second = Second {
+        let second = SecondSample {
             at_seconds: seconds_between(self.began_ns, now_ns),
             publish_rate: per_second(counts.published, self.last.published),
             confirm_rate: per_second(counts.confirmed, self.last.confirmed),
@@ -363,7 +363,7 @@ impl<'a> Watcher<'a> {
             live_messages: counts.published.saturating_sub(counts.acknowledged),
             disk_bytes: None,
         };
-        self.progress.second(&second, &counts);
+        self.progress.print_sample(&second, &counts);
         (self.last_ns, self.last) = (now_ns, counts);
     }
 }

@@ -158,7 +158,7 @@ impl LastEvents {
 
 /// All measurements of one connection.
 #[derive(Clone, Debug)]
-pub(crate) struct Tally {
+pub(crate) struct ConnectionStats {
     pub(crate) counts: Counts,
     pub(crate) last: LastEvents,
     /// From the publish, or its scheduled time, to the delivery.
@@ -169,7 +169,7 @@ pub(crate) struct Tally {
     pub(crate) churn_latency: Latencies,
 }
 
-impl Tally {
+impl ConnectionStats {
     pub(crate) fn for_connections(connections: usize) -> Self {
         let latencies = Latencies::for_connections(connections);
         Self {
@@ -222,9 +222,9 @@ mod tests {
 
     #[test]
     fn merging_tallies_adds_counts_and_keeps_the_latest_moments() {
-        let mut sum = Tally::for_connections(2);
+        let mut sum = ConnectionStats::for_connections(2);
         for (count, at_ns) in [(3, 70), (4, 60)] {
-            let mut tally = Tally::for_connections(2);
+            let mut tally = ConnectionStats::for_connections(2);
             tally.counts.published = count;
             tally.last.published_ns = at_ns;
             tally.latency.record(at_ns);

@@ -4,7 +4,7 @@
 use amqp::Table;
 use amqp::protocol::{AMQPClass, exchange, queue};
 
-use crate::client::{ClientFault, ClientOptions, Connection};
+use crate::client::{ClientError, ClientOptions, Connection};
 use crate::options::LoadOptions;
 use crate::uri::Endpoint;
 
@@ -39,15 +39,15 @@ impl QueueDeclaration {
 }
 
 /// A connection for synchronous calls, one at a time.
-pub(crate) struct Control {
+pub(crate) struct ControlConnection {
     connection: Connection,
 }
 
-impl Control {
+impl ControlConnection {
     pub(crate) async fn open(
         endpoint: &Endpoint,
         client: &ClientOptions,
-    ) -> Result<Self, ClientFault> {
+    ) -> Result<Self, ClientError> {
         // Nothing would send heartbeats between calls.
         let client = ClientOptions {
             heartbeat_seconds: 0,
@@ -70,7 +70,7 @@ impl Control {
 
     /// Sends a passive declare and returns whether the object exists. If it does not, the broker
     /// closes the channel, which is then reopened.
-    async fn exists(&mut self, question: &AMQPClass) -> Result<bool, ClientFault> {
+    async fn exists(&mut self, question: &AMQPClass) -> Result<bool, ClientError> {
         match self.connection.call(CHANNEL, question).await {
             Ok(_) => Ok(true),
             Err(fault) if fault.is_not_found() => {
@@ -86,7 +86,7 @@ impl Control {
         &mut self,
         name: &str,
         declaration: &QueueDeclaration,
-    ) -> Result<bool, ClientFault> {
+    ) -> Result<bool, ClientError> {
         let passive = queue::Declare {
             queue: name.into(),
             passive: true,
@@ -104,7 +104,7 @@ impl Control {
         &mut self,
         load: &LoadOptions,
         name: &str,
-    ) -> Result<bool, ClientFault> {
+    ) -> Result<bool, ClientError> {
         let passive = exchange::Declare {
             exchange: name.into(),
             kind: load.exchange_type.as_str().into(),
@@ -132,7 +132,7 @@ impl Control {
         load: &LoadOptions,
         exchange: &str,
         name: &str,
-    ) -> Result<(), ClientFault> {
+    ) -> Result<(), ClientError> {
         let binding_key = load.binding_key.as_ref().unwrap_or(&load.routing_key);
         let bind = queue::Bind {
             queue: name.into(),
@@ -149,7 +149,7 @@ impl Control {
         Ok(())
     }
 
-    pub(crate) async fn delete_queue(&mut self, name: &str) -> Result<(), ClientFault> {
+    pub(crate) async fn delete_queue(&mut self, name: &str) -> Result<(), ClientError> {
         delete_queue(&mut self.connection, CHANNEL, name).await
     }
 }
@@ -159,7 +159,7 @@ pub(crate) async fn declare_queue(
     channel: u16,
     name: &str,
     declaration: &QueueDeclaration,
-) -> Result<(), ClientFault> {
+) -> Result<(), ClientError> {
     let declare = queue::Declare {
         queue: name.into(),
         durable: declaration.durable,
@@ -176,7 +176,7 @@ pub(crate) async fn delete_queue(
     connection: &mut Connection,
     channel: u16,
     name: &str,
-) -> Result<(), ClientFault> {
+) -> Result<(), ClientError> {
     let delete = queue::Delete {
         queue: name.into(),
         ..queue::Delete::default()
@@ -190,10 +190,10 @@ impl Topology {
     /// Declares the missing objects. If a queue and the exchange both existed, their bindings are
     /// left unchanged. After an error, the objects declared so far are deleted.
     pub(crate) async fn declare(
-        control: &mut Control,
+        control: &mut ControlConnection,
         load: &LoadOptions,
         queues: &[String],
-    ) -> Result<Self, ClientFault> {
+    ) -> Result<Self, ClientError> {
         let mut topology = Self::default();
         match topology.declare_all(control, load, queues).await {
             Ok(()) => Ok(topology),
@@ -210,10 +210,10 @@ impl Topology {
 
     async fn declare_all(
         &mut self,
-        control: &mut Control,
+        control: &mut ControlConnection,
         load: &LoadOptions,
         queues: &[String],
-    ) -> Result<(), ClientFault> {
+    ) -> Result<(), ClientError> {
         if let Some(name) = &load.exchange
             && control.ensure_exchange(load, name).await?
         {
@@ -235,7 +235,7 @@ impl Topology {
     }
 
     /// Deletes the objects that this run declared.
-    pub(crate) async fn delete(&self, control: &mut Control) -> Result<(), ClientFault> {
+    pub(crate) async fn delete(&self, control: &mut ControlConnection) -> Result<(), ClientError> {
         for name in &self.queues {
             control.delete_queue(name).await?;
         }

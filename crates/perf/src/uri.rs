@@ -23,7 +23,7 @@ pub(crate) struct Endpoint {
 
 /// An invalid URI.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum UriFault {
+pub(crate) enum UriError {
     #[error("the URI must start with amqp:// or amqps://, not {0:?}")]
     Scheme(String),
     #[error("the URI has no host")]
@@ -39,19 +39,19 @@ pub(crate) enum UriFault {
 }
 
 impl FromStr for Endpoint {
-    type Err = UriFault;
+    type Err = UriError;
 
-    fn from_str(text: &str) -> Result<Self, UriFault> {
+    fn from_str(text: &str) -> Result<Self, UriError> {
         let (tls, rest) = if let Some(rest) = text.strip_prefix("amqp://") {
             (false, rest)
         } else if let Some(rest) = text.strip_prefix("amqps://") {
             (true, rest)
         } else {
             let scheme = text.split("//").next().unwrap_or_default();
-            return Err(UriFault::Scheme(scheme.to_owned()));
+            return Err(UriError::Scheme(scheme.to_owned()));
         };
         if let Some((_, query)) = rest.split_once('?') {
-            return Err(UriFault::Query(query.to_owned()));
+            return Err(UriError::Query(query.to_owned()));
         }
         let (authority, path) = rest.split_once('/').unwrap_or((rest, ""));
         let (login, address) = match authority.rsplit_once('@') {
@@ -92,15 +92,15 @@ impl fmt::Display for Endpoint {
     }
 }
 
-fn split_login(login: &str) -> Result<(String, String), UriFault> {
+fn split_login(login: &str) -> Result<(String, String), UriError> {
     let (user, password) = login.split_once(':').unwrap_or((login, "guest"));
     Ok((percent_decoded(user)?, percent_decoded(password)?))
 }
 
-fn split_address(address: &str) -> Result<(String, Option<u16>), UriFault> {
+fn split_address(address: &str) -> Result<(String, Option<u16>), UriError> {
     let (host, port) = match address.strip_prefix('[') {
         Some(bracketed) => {
-            let (host, behind) = bracketed.split_once(']').ok_or(UriFault::NoHost)?;
+            let (host, behind) = bracketed.split_once(']').ok_or(UriError::NoHost)?;
             (host, behind.strip_prefix(':'))
         }
         None => match address.split_once(':') {
@@ -109,46 +109,46 @@ fn split_address(address: &str) -> Result<(String, Option<u16>), UriFault> {
         },
     };
     if host.is_empty() {
-        return Err(UriFault::NoHost);
+        return Err(UriError::NoHost);
     }
     let port = port
-        .map(|port| port.parse().map_err(|_| UriFault::Port(port.to_owned())))
+        .map(|port| port.parse().map_err(|_| UriError::Port(port.to_owned())))
         .transpose()?;
     Ok((percent_decoded(host)?, port))
 }
 
 // A missing and an empty path both mean the default vhost. A trailing slash is far more common than
 // a vhost with an empty name.
-fn vhost_of(path: &str) -> Result<String, UriFault> {
+fn vhost_of(path: &str) -> Result<String, UriError> {
     if path.is_empty() {
         return Ok("/".to_owned());
     }
     if path.contains('/') {
-        return Err(UriFault::Path);
+        return Err(UriError::Path);
     }
     percent_decoded(path)
 }
 
-fn percent_decoded(text: &str) -> Result<String, UriFault> {
+fn percent_decoded(text: &str) -> Result<String, UriError> {
     // The decoder would keep a malformed escape as it is.
     for (at, _) in text.match_indices('%') {
         let rest = &text[at + 1..];
         let code = rest.get(..2).unwrap_or(rest);
         if code.len() != 2 || !code.bytes().all(|byte| byte.is_ascii_hexdigit()) {
-            return Err(UriFault::Percent(code.to_owned()));
+            return Err(UriError::Percent(code.to_owned()));
         }
     }
     let decoded = percent_decode_str(text).decode_utf8();
     decoded
         .map(String::from)
-        .map_err(|_| UriFault::Percent(text.to_owned()))
+        .map_err(|_| UriError::Percent(text.to_owned()))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn parse(text: &str) -> Result<Endpoint, UriFault> {
+    fn parse(text: &str) -> Result<Endpoint, UriError> {
         text.parse()
     }
 
@@ -190,25 +190,25 @@ mod tests {
 
     #[test]
     fn each_bad_part_is_named() {
-        assert_eq!(parse("http://h"), Err(UriFault::Scheme("http:".to_owned())));
-        assert_eq!(parse("amqp://:5672"), Err(UriFault::NoHost));
-        assert_eq!(parse("amqp://[::1"), Err(UriFault::NoHost));
+        assert_eq!(parse("http://h"), Err(UriError::Scheme("http:".to_owned())));
+        assert_eq!(parse("amqp://:5672"), Err(UriError::NoHost));
+        assert_eq!(parse("amqp://[::1"), Err(UriError::NoHost));
         assert_eq!(
             parse("amqp://h:99999"),
-            Err(UriFault::Port("99999".to_owned()))
+            Err(UriError::Port("99999".to_owned()))
         );
         assert_eq!(
             parse("amqp://a%4:b@h"),
-            Err(UriFault::Percent("4".to_owned()))
+            Err(UriError::Percent("4".to_owned()))
         );
         assert_eq!(
             parse("amqp://a%zz:b@h"),
-            Err(UriFault::Percent("zz".to_owned()))
+            Err(UriError::Percent("zz".to_owned()))
         );
         assert_eq!(
             parse("amqp://h?heartbeat=1"),
-            Err(UriFault::Query("heartbeat=1".to_owned()))
+            Err(UriError::Query("heartbeat=1".to_owned()))
         );
-        assert_eq!(parse("amqp://h/a/b"), Err(UriFault::Path));
+        assert_eq!(parse("amqp://h/a/b"), Err(UriError::Path));
     }
 }

@@ -11,38 +11,38 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use rustc_hash::FxHashMap;
 
 pub(crate) use sequence_set::SequenceSet;
-use sequence_set::{Seen, Sight};
+use sequence_set::{InsertOutcome, SeenSet};
 
 /// The most lost messages that are listed individually.
 const EXAMPLES_MAX: usize = 8;
 
 /// Receives the deliveries that consumers keep, that is, do not requeue.
-pub(crate) trait Witness: Send + Sync {
+pub(crate) trait DeliveryObserver: Send + Sync {
     /// Records kept deliveries. Returns how many of them were seen for the first time.
-    fn note(&self, kept: &[Sighting]) -> u64;
+    fn record_kept(&self, kept: &[Observation]) -> u64;
 
     /// Returns whether consumers must also call `arrived` and `settled`, and so remember their kept
     /// deliveries until the acks are known to be stored.
-    fn wants_certainty(&self) -> bool {
+    fn tracks_acks(&self) -> bool {
         false
     }
 
     /// Called when a delivery arrives. Its consumer may keep it much later, or requeue it.
-    fn arrived(&self, _delivery: &Sighting) {}
+    fn arrived(&self, _delivery: &Observation) {}
 
     /// Called when the broker is known to have stored the acks of these deliveries.
-    fn settled(&self, _kept: &[Sighting]) {}
+    fn settled(&self, _kept: &[Observation]) {}
 
     /// Returns whether `earlier` was published on the same channel as sequence number `later`. AMQP
     /// guarantees order only within a channel.
-    fn shares_channel(&self, _earlier: &Sighting, _later: u64) -> bool {
+    fn shares_channel(&self, _earlier: &Observation, _later: u64) -> bool {
         true
     }
 }
 
 /// One delivery of a message that this run published.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Sighting {
+pub(crate) struct Observation {
     pub(crate) queue: u32,
     pub(crate) producer: u16,
     pub(crate) redelivered: bool,
@@ -52,7 +52,7 @@ pub(crate) struct Sighting {
 /// The messages of one producer that go to one queue: every `stride`-th, starting at `offset`,
 /// because a producer publishes to its queues round-robin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Share {
+pub(crate) struct QueueShare {
     pub(crate) producer: u16,
     pub(crate) offset: u64,
     pub(crate) stride: u64,
@@ -60,7 +60,7 @@ pub(crate) struct Share {
 
 /// The messages that a producer published.
 #[derive(Debug, Default)]
-pub(crate) struct Published {
+pub(crate) struct PublishedMessages {
     /// The number of messages. In a run, their sequence numbers start at 0.
     pub(crate) count: u64,
     /// Messages that are allowed to be missing: nacked, returned or unconfirmed.
@@ -69,21 +69,21 @@ pub(crate) struct Published {
 
 /// Tracks the messages consumed from one queue.
 #[derive(Debug, Default)]
-struct Ledger {
-    streams: FxHashMap<u16, Stream>,
+struct QueueTracker {
+    streams: FxHashMap<u16, ProducerStream>,
     duplicated: u64,
-    astray: u64,
+    misrouted: u64,
 }
 
 #[derive(Debug)]
-struct Stream {
-    share: Share,
-    seen: Seen,
+struct ProducerStream {
+    share: QueueShare,
+    seen: SeenSet,
 }
 
 /// The trackers of all queues.
 #[derive(Debug)]
-pub(crate) struct Ledgers(Vec<Mutex<Ledger>>);
+pub(crate) struct QueueTrackers(Vec<Mutex<QueueTracker>>);
 
 /// The result of the verification.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -91,42 +91,42 @@ pub(crate) struct Findings {
     pub(crate) lost: u64,
     pub(crate) duplicated: u64,
     /// Messages found in a queue that they were not published to.
-    pub(crate) astray: u64,
+    pub(crate) misrouted: u64,
     /// The first lost messages.
-    pub(crate) lost_examples: Vec<Sighting>,
+    pub(crate) lost_examples: Vec<Observation>,
 }
 
-impl Ledgers {
+impl QueueTrackers {
     /// Creates a tracker for each queue from its list of shares.
-    pub(crate) fn new(queues: &[Vec<Share>]) -> Self {
-        let ledger = |shares: &Vec<Share>| {
-            let stream = |share: &Share| {
-                let seen = Seen::default();
+    pub(crate) fn new(queues: &[Vec<QueueShare>]) -> Self {
+        let ledger = |shares: &Vec<QueueShare>| {
+            let stream = |share: &QueueShare| {
+                let seen = SeenSet::default();
                 (
                     share.producer,
-                    Stream {
+                    ProducerStream {
                         share: *share,
                         seen,
                     },
                 )
             };
-            Mutex::new(Ledger {
+            Mutex::new(QueueTracker {
                 streams: shares.iter().map(stream).collect(),
-                ..Ledger::default()
+                ..QueueTracker::default()
             })
         };
         Self(queues.iter().map(ledger).collect())
     }
 
     /// Compares the consumed messages with the published ones. `published` is indexed by producer.
-    pub(crate) fn findings(&self, published: &[Published]) -> Findings {
+    pub(crate) fn findings(&self, published: &[PublishedMessages]) -> Findings {
         let mut findings = Findings::default();
         for queue in 0..self.0.len() as u32 {
             let Some(ledger) = self.lock(queue) else {
                 continue;
             };
             findings.duplicated += ledger.duplicated;
-            findings.astray += ledger.astray;
+            findings.misrouted += ledger.misrouted;
             for stream in ledger.streams.values() {
                 let Some(published) = published.get(usize::from(stream.share.producer)) else {
                     continue;
@@ -140,51 +140,51 @@ impl Ledgers {
         findings
     }
 
-    fn lock(&self, queue: u32) -> Option<MutexGuard<'_, Ledger>> {
+    fn lock(&self, queue: u32) -> Option<MutexGuard<'_, QueueTracker>> {
         let ledger = self.0.get(queue as usize)?;
         Some(ledger.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }
 
-impl Witness for Ledgers {
-    fn note(&self, kept: &[Sighting]) -> u64 {
-        let same_queue = |a: &Sighting, b: &Sighting| a.queue == b.queue;
+impl DeliveryObserver for QueueTrackers {
+    fn record_kept(&self, kept: &[Observation]) -> u64 {
+        let same_queue = |a: &Observation, b: &Observation| a.queue == b.queue;
         let mut fresh = 0;
         for of_queue in kept.chunk_by(same_queue) {
             let Some(ledger) = of_queue.first().and_then(|first| self.lock(first.queue)) else {
                 continue;
             };
-            fresh += note_all(ledger, of_queue);
+            fresh += record_all(ledger, of_queue);
         }
         fresh
     }
 }
 
-fn note_all(mut ledger: MutexGuard<'_, Ledger>, sightings: &[Sighting]) -> u64 {
+fn record_all(mut ledger: MutexGuard<'_, QueueTracker>, sightings: &[Observation]) -> u64 {
     let ledger = &mut *ledger;
     let mut fresh = 0;
     for sighting in sightings {
         let stream = ledger.streams.get_mut(&sighting.producer);
         let Some((stream, place)) = stream.and_then(|stream| {
-            let place = stream.share.place_of(sighting.sequence)?;
+            let place = stream.share.index_of(sighting.sequence)?;
             Some((stream, place))
         }) else {
-            ledger.astray += 1;
+            ledger.misrouted += 1;
             continue;
         };
         match stream.seen.insert(place) {
-            Sight::First => fresh += 1,
-            Sight::Again => ledger.duplicated += 1,
-            Sight::Absurd => ledger.astray += 1,
+            InsertOutcome::First => fresh += 1,
+            InsertOutcome::Duplicate => ledger.duplicated += 1,
+            InsertOutcome::OutOfRange => ledger.misrouted += 1,
         }
     }
     fresh
 }
 
-impl Share {
+impl QueueShare {
     /// Returns the index of a sequence number within this share; `None` if it belongs to another
     /// queue.
-    fn place_of(&self, sequence: u64) -> Option<u64> {
+    fn index_of(&self, sequence: u64) -> Option<u64> {
         if self.stride == 1 {
             return Some(sequence);
         }
@@ -196,21 +196,21 @@ impl Share {
     }
 
     /// Returns how many of the first `count` sequence numbers belong to this share.
-    fn places(&self, count: u64) -> u64 {
+    fn count_within(&self, count: u64) -> u64 {
         count.saturating_sub(self.offset).div_ceil(self.stride)
     }
 }
 
-impl Stream {
-    fn find_lost(&self, queue: u32, published: &Published, findings: &mut Findings) {
-        for place in self.seen.missing(self.share.places(published.count)) {
+impl ProducerStream {
+    fn find_lost(&self, queue: u32, published: &PublishedMessages, findings: &mut Findings) {
+        for place in self.seen.missing(self.share.count_within(published.count)) {
             let sequence = self.share.sequence_of(place);
             if published.exempt.contains(sequence) {
                 continue;
             }
             findings.lost += 1;
             if findings.lost_examples.len() < EXAMPLES_MAX {
-                findings.lost_examples.push(Sighting {
+                findings.lost_examples.push(Observation {
                     queue,
                     producer: self.share.producer,
                     redelivered: false,
@@ -231,7 +231,7 @@ pub(crate) struct OrderCheck {
 
 impl OrderCheck {
     /// Records a delivery that is not marked as redelivered.
-    pub(crate) fn note(&mut self, sighting: &Sighting, witness: &dyn Witness) {
+    pub(crate) fn record(&mut self, sighting: &Observation, witness: &dyn DeliveryObserver) {
         let key = (sighting.queue, sighting.producer);
         let Some(highest) = self.highest.get_mut(&key) else {
             self.highest.insert(key, sighting.sequence);

@@ -6,59 +6,59 @@ use amqp::protocol::{AMQPClass, basic, confirm, tx};
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::task::JoinSet;
 
-use crate::body::{Filler, RunMark, SizeDraw};
-use crate::client::{ClientFault, ClientOptions, Connection};
+use crate::body::{Filler, RunId, SizeGenerator};
+use crate::client::{ClientError, ClientOptions, Connection};
 use crate::clock::{NS_PER_MS, NS_PER_SECOND, NS_PER_US};
 use crate::confirms::ConfirmWindow;
-use crate::control::Orders;
-use crate::driver::{Driver, Outcome};
+use crate::control::Directives;
+use crate::driver::{ConnectionOutcome, Driver};
 use crate::options::LoadOptions;
 use crate::plan::Plan;
 use crate::random::Random;
-use crate::roles::consumer::{Consumer, ConsumerPlan, Intake};
-use crate::roles::publisher::{Answers, Publisher, PublisherPlan};
+use crate::roles::consumer::{ConsumeMode, Consumer, ConsumerPlan};
+use crate::roles::publisher::{ConfirmMode, Publisher, PublisherPlan};
 use crate::roles::{Role, Transaction};
-use crate::stats::{Counts, LiveCounts, Tally};
+use crate::stats::{ConnectionStats, Counts, LiveCounts};
 use crate::uri::Endpoint;
-use crate::verify::Witness;
+use crate::verify::DeliveryObserver;
 
 /// The most connections that are opened concurrently, because a broker's accept queue is finite.
 const CONNECTS_AT_ONCE: usize = 32;
 
 /// The configuration that all connections of a run share.
-pub(crate) struct Materials {
+pub(crate) struct WorkerConfig {
     pub(crate) endpoints: Vec<Endpoint>,
     pub(crate) client: ClientOptions,
     pub(crate) load: LoadOptions,
     pub(crate) plan: Plan,
-    pub(crate) mark: RunMark,
+    pub(crate) run_id: RunId,
     pub(crate) filler: Filler,
     pub(crate) properties: Vec<u8>,
-    pub(crate) witness: Arc<dyn Witness>,
+    pub(crate) observer: Arc<dyn DeliveryObserver>,
 }
 
 /// The tasks and counters of the running connections.
-pub(crate) struct Crew {
-    pub(crate) tasks: JoinSet<Outcome>,
+pub(crate) struct WorkerPool {
+    pub(crate) tasks: JoinSet<ConnectionOutcome>,
     live: Vec<Arc<LiveCounts>>,
 }
 
 /// The numbers of the producers or consumers that use one connection.
 #[derive(Clone, Debug)]
-enum Workers {
+enum ConnectionRoles {
     Producers(Vec<usize>),
     Consumers(Vec<usize>),
 }
 
-impl Crew {
+impl WorkerPool {
     /// Opens all connections and prepares their channels.
     ///
     /// # Errors
     /// Returns the first error of any connection. The other connections are dropped.
-    pub(crate) async fn assemble(
-        materials: Arc<Materials>,
-        orders: &watch::Receiver<Orders>,
-    ) -> Result<Self, ClientFault> {
+    pub(crate) async fn connect(
+        materials: Arc<WorkerConfig>,
+        orders: &watch::Receiver<Directives>,
+    ) -> Result<Self, ClientError> {
         let connections = connections_of(&materials.load, &materials.plan);
         let count = connections.len();
         let (ready, mut readies) = mpsc::channel(count.max(1));
@@ -70,7 +70,7 @@ impl Crew {
         for (number, workers) in connections.into_iter().enumerate() {
             let live = Arc::new(LiveCounts::default());
             crew.live.push(Arc::clone(&live));
-            let place = Place { number, workers };
+            let place = ConnectionPlan { number, workers };
             let materials = Arc::clone(&materials);
             let (orders, ready, gate) = (orders.clone(), ready.clone(), Arc::clone(&gate));
             crew.tasks.spawn(async move {
@@ -78,9 +78,9 @@ impl Crew {
                     let _turn = gate.acquire().await;
                     set_up(&materials, &place).await
                 };
-                let tally = Tally::for_connections(count);
+                let tally = ConnectionStats::for_connections(count);
                 match set_up {
-                    Err(fault) => Outcome::failed(tally, fault),
+                    Err(fault) => ConnectionOutcome::failed(tally, fault),
                     Ok((connection, roles)) => {
                         // The receiver is gone only if another connection has failed.
                         let _heard = ready.send(()).await;
@@ -95,14 +95,14 @@ impl Crew {
         for _ in 0..count {
             tokio::select! {
                 _ = readies.recv() => {}
-                Some(ended) = crew.tasks.join_next() => return Err(early_end(ended)),
+                Some(ended) = crew.tasks.join_next() => return Err(setup_error(ended)),
             }
         }
         Ok(crew)
     }
 
     /// Wraps tasks that were spawned elsewhere.
-    pub(crate) fn of_tasks(tasks: JoinSet<Outcome>, live: Vec<Arc<LiveCounts>>) -> Self {
+    pub(crate) fn of_tasks(tasks: JoinSet<ConnectionOutcome>, live: Vec<Arc<LiveCounts>>) -> Self {
         Self { tasks, live }
     }
 
@@ -120,54 +120,55 @@ impl Crew {
     }
 }
 
-fn early_end(ended: Result<Outcome, tokio::task::JoinError>) -> ClientFault {
+fn setup_error(ended: Result<ConnectionOutcome, tokio::task::JoinError>) -> ClientError {
     match ended {
-        Ok(outcome) => outcome.fault.unwrap_or(ClientFault::Dropped),
-        Err(_panicked) => ClientFault::Dropped,
+        Ok(outcome) => outcome.error.unwrap_or(ClientError::Dropped),
+        Err(_panicked) => ClientError::Dropped,
     }
 }
 
 /// A connection's number and the producers or consumers that use it.
-struct Place {
+struct ConnectionPlan {
     number: usize,
-    workers: Workers,
+    workers: ConnectionRoles,
 }
 
-fn connections_of(load: &LoadOptions, plan: &Plan) -> Vec<Workers> {
+fn connections_of(load: &LoadOptions, plan: &Plan) -> Vec<ConnectionRoles> {
     let numbers = |count: usize| (0..count).collect::<Vec<_>>();
     let consumers = numbers(plan.consumers.len());
     let producers = numbers(plan.producers.len());
     // Consumers connect first, so that they are ready when the producers start.
     let consumers = consumers
         .chunks(load.consumers_per_connection as usize)
-        .map(|some| Workers::Consumers(some.to_vec()));
+        .map(|some| ConnectionRoles::Consumers(some.to_vec()));
     let producers = producers
         .chunks(load.producers_per_connection as usize)
-        .map(|some| Workers::Producers(some.to_vec()));
+        .map(|some| ConnectionRoles::Producers(some.to_vec()));
     consumers.chain(producers).collect()
 }
 
 async fn set_up(
-    materials: &Materials,
-    place: &Place,
-) -> Result<(Connection, Vec<Role>), ClientFault> {
+    materials: &WorkerConfig,
+    place: &ConnectionPlan,
+) -> Result<(Connection, Vec<Role>), ClientError> {
     let endpoint = &materials.endpoints[place.number % materials.endpoints.len()];
     let mut connection = Connection::open(endpoint, &materials.client).await?;
-    let (Workers::Producers(numbers) | Workers::Consumers(numbers)) = &place.workers;
+    let (ConnectionRoles::Producers(numbers) | ConnectionRoles::Consumers(numbers)) =
+        &place.workers;
     if numbers.len() > usize::from(connection.channels_max()) {
         let got = format!("a limit of {} channels", connection.channels_max());
         let expected = format!("{} channels on a connection", numbers.len());
-        return Err(ClientFault::unexpected(got, expected));
+        return Err(ClientError::unexpected(got, expected));
     }
     let mut roles = Vec::with_capacity(numbers.len());
     for (channel, number) in (1..).zip(numbers) {
         connection.open_channel(channel).await?;
         let role = match &place.workers {
-            Workers::Producers(_) => {
+            ConnectionRoles::Producers(_) => {
                 prepare_publishing(&mut connection, channel, &materials.load).await?;
                 publisher(materials, channel, *number, connection.frame_bytes_max)
             }
-            Workers::Consumers(_) => {
+            ConnectionRoles::Consumers(_) => {
                 prepare_consuming(&mut connection, channel, &materials.load).await?;
                 consumer(materials, channel, *number)
             }
@@ -181,7 +182,7 @@ async fn prepare_publishing(
     connection: &mut Connection,
     channel: u16,
     load: &LoadOptions,
-) -> Result<(), ClientFault> {
+) -> Result<(), ClientError> {
     if load.window() > 0 {
         select_confirms(connection, channel).await?;
     }
@@ -195,7 +196,7 @@ async fn prepare_publishing(
 pub(crate) async fn select_confirms(
     connection: &mut Connection,
     channel: u16,
-) -> Result<(), ClientFault> {
+) -> Result<(), ClientError> {
     let select = confirm::AMQPMethod::Select(confirm::Select { nowait: false });
     connection
         .call(channel, &AMQPClass::Confirm(select))
@@ -207,7 +208,7 @@ async fn prepare_consuming(
     connection: &mut Connection,
     channel: u16,
     load: &LoadOptions,
-) -> Result<(), ClientFault> {
+) -> Result<(), ClientError> {
     if load.poll || load.ack_every == 0 || load.prefetch == 0 {
         return Ok(());
     }
@@ -219,7 +220,7 @@ pub(crate) async fn set_prefetch(
     connection: &mut Connection,
     channel: u16,
     prefetch_count: u16,
-) -> Result<(), ClientFault> {
+) -> Result<(), ClientError> {
     let qos = basic::Qos {
         prefetch_count,
         global: false,
@@ -229,12 +230,17 @@ pub(crate) async fn set_prefetch(
     Ok(())
 }
 
-fn publisher(materials: &Materials, channel: u16, number: usize, frame_bytes_max: usize) -> Role {
+fn publisher(
+    materials: &WorkerConfig,
+    channel: u16,
+    number: usize,
+    frame_bytes_max: usize,
+) -> Role {
     let load = &materials.load;
     let answers = match (load.window(), load.tx) {
-        (0, 0) => Answers::None,
-        (0, size) => Answers::Transactions(Transaction::new(size)),
-        (window, _) => Answers::Confirms(ConfirmWindow::new(window)),
+        (0, 0) => ConfirmMode::None,
+        (0, size) => ConfirmMode::Transactions(Transaction::new(size)),
+        (window, _) => ConfirmMode::Confirms(ConfirmWindow::new(window)),
     };
     let producers = materials.plan.producers.len() as u64;
     let rate_offset_ns = load.rate.map_or(0, |rate| {
@@ -248,13 +254,13 @@ fn publisher(materials: &Materials, channel: u16, number: usize, frame_bytes_max
         channel,
         // The options allow no more producers than a stamp can distinguish.
         producer: number as u16,
-        mark: materials.mark,
+        run_id: materials.run_id,
         first_sequence: 0,
         quota,
-        answers,
+        confirm_mode: answers,
         rate: load.rate,
         rate_offset_ns,
-        sizes: SizeDraw::new(load.size.clone(), Random::seeded(number as u64)),
+        sizes: SizeGenerator::new(load.size.clone(), Random::seeded(number as u64)),
         filler: materials.filler.clone(),
         targets: materials.plan.producers[number].clone(),
         mandatory: load.mandatory,
@@ -263,17 +269,17 @@ fn publisher(materials: &Materials, channel: u16, number: usize, frame_bytes_max
     })))
 }
 
-fn consumer(materials: &Materials, channel: u16, number: usize) -> Role {
+fn consumer(materials: &WorkerConfig, channel: u16, number: usize) -> Role {
     let (load, plan) = (&materials.load, &materials.plan);
     let queues = plan.consumers[number]
         .iter()
         .map(|queue| (*queue, plan.queues[*queue as usize].clone()));
     let intake = if load.poll {
-        Intake::Poll {
+        ConsumeMode::Poll {
             pause_ns: (load.poll_pause.max(0.0) * NS_PER_MS as f64) as u64,
         }
     } else {
-        Intake::Push
+        ConsumeMode::Push
     };
     let rate_ns = load
         .consume_rate
@@ -283,9 +289,9 @@ fn consumer(materials: &Materials, channel: u16, number: usize) -> Role {
     let is_slow = (load.slow_consumers).is_none_or(|slow| from_the_end <= slow as usize);
     Role::Consumer(Box::new(Consumer::new(ConsumerPlan {
         channel,
-        mark: materials.mark,
+        run_id: materials.run_id,
         queues: queues.collect(),
-        intake,
+        mode: intake,
         ack_every: load.ack_every,
         requeue_every: load.requeue_every,
         requeue_again: load.requeue_again,
@@ -293,6 +299,6 @@ fn consumer(materials: &Materials, channel: u16, number: usize) -> Role {
         lag: load.lag as usize,
         service_ns: if is_slow { service_ns } else { 0 },
         filler: load.verify.then(|| materials.filler.clone()),
-        witness: Arc::clone(&materials.witness),
+        observer: Arc::clone(&materials.observer),
     })))
 }

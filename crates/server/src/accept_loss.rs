@@ -4,7 +4,7 @@ use std::io::Write;
 use std::path::Path;
 use std::process::ExitCode;
 
-use broker::{AcceptError, AcceptedLoss, StorageError};
+use broker::{AcceptLossError, AcceptedLoss, StorageError};
 
 use crate::failure::{EXIT_USAGE, damage_step};
 
@@ -22,13 +22,15 @@ pub(crate) fn run(dir: &Path) -> ExitCode {
     }
 }
 
-fn next_step(error: &AcceptError, dir: &Path) -> String {
+fn next_step(error: &AcceptLossError, dir: &Path) -> String {
     match error {
-        AcceptError::Storage(StorageError::Locked { .. }) => "stop that broker first".to_owned(),
-        AcceptError::Storage(StorageError::Io { .. }) => {
+        AcceptLossError::Storage(StorageError::Locked { .. }) => {
+            "stop that broker first".to_owned()
+        }
+        AcceptLossError::Storage(StorageError::Io { .. }) => {
             "specify a broker's data directory that this user can write to".to_owned()
         }
-        AcceptError::Storage(_) | AcceptError::Metadata | AcceptError::Clustered => {
+        AcceptLossError::Storage(_) | AcceptLossError::Metadata | AcceptLossError::Clustered => {
             damage_step(dir, false)
         }
     }

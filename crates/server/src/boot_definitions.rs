@@ -9,10 +9,10 @@ use std::path::{Path, PathBuf};
 use auth::HashedPassword;
 use broker::Broker;
 use broker_core::Metadata;
-use broker_core::definitions::{Definitions, idle_parameter_warning};
+use broker_core::definitions::{Definitions, inactive_parameter_warning};
 use broker_core::metadata::{MetadataChange, Parameter};
-use broker_core::term::Term;
-use settings::{Place, Problem, Settings, SettingsError};
+use broker_core::term::PolicyValue;
+use settings::{Problem, Settings, SettingsError, TextPosition};
 use sha2::{Digest, Sha256};
 
 use crate::definitions_dry_run::DryRun;
@@ -58,7 +58,7 @@ pub(crate) async fn import(
     }
     let remember = MetadataChange::SetGlobalParameter {
         name: HASH_PARAMETER.into(),
-        value: Term::text(&hash),
+        value: PolicyValue::text(&hash),
     };
     let remembered = broker.apply(&remember).await;
     remembered.map_err(|refusal| refused(path, refusal.to_string()))?;
@@ -75,7 +75,7 @@ pub(crate) fn log_idle_parameters(broker: &Broker) {
             name,
             ..
         } = parameter;
-        if let Some(warning) = idle_parameter_warning(component) {
+        if let Some(warning) = inactive_parameter_warning(component) {
             tracing::warn!(%vhost, "{component} {name:?}: {warning}");
         }
     }
@@ -146,7 +146,7 @@ fn read_one(path: &Path, hash: &mut Sha256) -> Result<Definitions, SettingsError
     let is_json = octets.trim_ascii_start().starts_with(b"{");
     let mut definitions: Definitions = if is_json {
         serde_json::from_slice(&octets).map_err(|error| {
-            let place = Place {
+            let place = TextPosition {
                 line: error.line(),
                 column: error.column(),
             };
@@ -165,7 +165,7 @@ fn read_one(path: &Path, hash: &mut Sha256) -> Result<Definitions, SettingsError
     } else {
         settings::read_structured(path)?
     };
-    definitions.hash_passwords(HashedPassword::stored);
+    definitions.hash_passwords(HashedPassword::hash_for_storage);
     Ok(definitions)
 }
 

@@ -4,7 +4,7 @@
 use std::fmt::Write as _;
 use std::io::{Write as _, stdout};
 
-use settings::{Changed, Explanation, Loaded, Sources};
+use settings::{ChangedKey, Explanation, LoadedSettings, Sources};
 
 use crate::boot_definitions;
 use crate::failure::Failure;
@@ -16,7 +16,7 @@ pub(crate) fn configuration(sources: &Sources) -> Result<(), Failure> {
     let settings = &loaded.settings;
     wiring::first_user(settings, |name| std::env::var(name).ok())?;
     let mut told = String::new();
-    tell_files(&loaded, &mut told);
+    describe_sources(&loaded, &mut told);
     if let Some(path) = &settings.policies.path {
         let files = settings::load_policies(path).map_err(Failure::Policies)?;
         line(
@@ -50,18 +50,18 @@ pub(crate) fn configuration(sources: &Sources) -> Result<(), Failure> {
     let errors = loaded.findings().into_iter().filter(|found| found.is_error);
     let errors: Vec<String> = errors.map(|found| found.text).collect();
     if !errors.is_empty() {
-        tell(&told);
-        return Err(Failure::Unprotected(errors));
+        write_stdout(&told);
+        return Err(Failure::UnsupportedSecurity(errors));
     }
-    tell(&format!("the configuration is valid\n{told}"));
+    write_stdout(&format!("the configuration is valid\n{told}"));
     Ok(())
 }
 
-fn tell_files(loaded: &Loaded, told: &mut String) {
+fn describe_sources(loaded: &LoadedSettings, told: &mut String) {
     for file in &loaded.files {
         line(told, format_args!("read: {}", file.display()));
     }
-    for Changed { key, value, origin } in &loaded.changed {
+    for ChangedKey { key, value, origin } in &loaded.changed {
         line(told, format_args!("set: {key} = {value} ({origin})"));
     }
     for conf in &loaded.rabbitmq_conf {
@@ -95,17 +95,17 @@ pub(crate) fn explain(key: Option<&str>, sources: &Sources) -> Result<(), Failur
             nearest,
         })?;
         for explanation in &explained {
-            tell_key(explanation, &changed, &mut told);
+            describe_key(explanation, &changed, &mut told);
         }
     }
-    tell(&told);
+    write_stdout(&told);
     Ok(())
 }
 
-fn tell_key(explained: &Explanation, changed: &[Changed], told: &mut String) {
+fn describe_key(explained: &Explanation, changed: &[ChangedKey], told: &mut String) {
     let key = &explained.key;
     line(told, format_args!("{key}"));
-    for words in &explained.about {
+    for words in &explained.description {
         line(told, format_args!("  {words}"));
     }
     if let Some(default) = &explained.default {
@@ -128,7 +128,7 @@ fn line(told: &mut String, words: std::fmt::Arguments<'_>) {
     let _ = writeln!(told, "{words}");
 }
 
-fn tell(words: &str) {
+fn write_stdout(words: &str) {
     // If standard output is closed, there is nowhere to report that.
     let _ = stdout().write_all(words.as_bytes());
 }

@@ -19,7 +19,7 @@ pub(crate) fn run(dir: &Path, salvage: Option<&Path>) -> ExitCode {
     match broker::check_data(dir, salvage) {
         Ok(report) => {
             // If standard output is closed, there is nowhere to report that.
-            let _ = std::io::stdout().write_all(words(&report).as_bytes());
+            let _ = std::io::stdout().write_all(format_report(&report).as_bytes());
             match report.is_intact() {
                 true => ExitCode::SUCCESS,
                 false => ExitCode::from(EXIT_DAMAGED),
@@ -40,7 +40,7 @@ fn next_step(error: &CheckError) -> &'static str {
     }
 }
 
-fn words(report: &DataReport) -> String {
+fn format_report(report: &DataReport) -> String {
     let checked = &report.checked;
     let mut lines = vec![format!(
         "{} with {}, {} with {}, {}, {}",
@@ -48,7 +48,7 @@ fn words(report: &DataReport) -> String {
         counted(checked.records, "record"),
         counted(checked.segments, "segment"),
         counted(checked.items, "message"),
-        counted(checked.states, "checkpoint"),
+        counted(checked.checkpoints, "checkpoint"),
         counted(checked.bytes, "byte")
     )];
     if !report.metadata_readable {

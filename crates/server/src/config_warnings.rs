@@ -1,9 +1,9 @@
 //! Logs the parts of a RabbitMQ configuration that the broker ignores.
 
-use settings::{ConfLine, Loaded, Understood};
+use settings::{ConfLine, ConfOutcome, LoadedSettings};
 
 /// Logs one line for each unsupported setting, file or plugin, and a summary.
-pub(crate) fn log(loaded: &Loaded) {
+pub(crate) fn log(loaded: &LoadedSettings) {
     let lines = &loaded.rabbitmq_conf;
     for finding in lines.iter().filter_map(ConfLine::finding) {
         let setting = finding.text;
@@ -22,7 +22,7 @@ pub(crate) fn log(loaded: &Loaded) {
     if !lines.is_empty() {
         let taken = lines
             .iter()
-            .filter(|line| matches!(line.understood, Understood::As(_)))
+            .filter(|line| matches!(line.outcome, ConfOutcome::Applied(_)))
             .count();
         tracing::info!(
             settings = lines.len(),

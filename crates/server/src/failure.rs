@@ -35,7 +35,7 @@ pub(crate) enum Failure {
     Settings(#[from] SettingsError),
     /// RabbitMQ's configuration asks for protection that the broker cannot give.
     #[error("the configuration has unsupported security settings\n{}", .0.join("\n"))]
-    Unprotected(Vec<String>),
+    UnsupportedSecurity(Vec<String>),
     /// The process cannot change its user.
     #[error(
         "cannot switch to user {uid}:{gid}: {error}; start the container with --user {uid}:{gid}"
@@ -78,7 +78,7 @@ pub(crate) enum Failure {
     FirstUser(#[from] FirstUserError),
     /// Logging cannot be initialized.
     #[error("{0}")]
-    Level(#[from] LevelError),
+    LogLevel(#[from] LevelError),
     /// The runtime's threads cannot be started.
     #[error("cannot start threads: {0}; check this user's process limit (ulimit -u)")]
     Runtime(io::Error),
@@ -104,7 +104,7 @@ pub(crate) enum Failure {
     },
     /// The backup cannot be opened.
     #[error("cannot read {}: {error}; specify an archive of `sluicectl backup`", path.display())]
-    NoBackup {
+    BackupUnreadable {
         /// The archive.
         path: PathBuf,
         /// What the system reported.
@@ -139,7 +139,7 @@ pub(crate) enum Failure {
     Listen(#[from] ListenError),
     /// A listener stopped unexpectedly.
     #[error("listener `{key}` stopped unexpectedly: {why}")]
-    Served {
+    ListenerStopped {
         /// The listener's configuration key.
         key: &'static str,
         /// What happened.
@@ -167,10 +167,10 @@ pub(crate) enum Failure {
         "shutdown did not finish within `shutdown.drain_timeout`; all confirmed messages are \
          stored"
     )]
-    OutOfTime,
+    ShutdownTimedOut,
     /// A second signal arrived during the shutdown.
     #[error("shutdown was interrupted by a second signal; all confirmed messages are stored")]
-    Impatient,
+    ShutdownInterrupted,
 }
 
 impl Failure {
@@ -187,12 +187,12 @@ impl Failure {
         match self {
             Self::NoSuchKey { .. } => EXIT_USAGE,
             Self::Settings(_)
-            | Self::Unprotected(_)
+            | Self::UnsupportedSecurity(_)
             | Self::Policies(_)
             | Self::Definitions(_)
             | Self::Tls(_)
             | Self::FirstUser(_)
-            | Self::Level(_) => EXIT_CONFIG,
+            | Self::LogLevel(_) => EXIT_CONFIG,
             Self::Open { why, .. } => match why {
                 OpenError::CreateDataDir { .. } | OpenError::Storage(_) => EXIT_UNAVAILABLE,
                 _ => EXIT_SOFTWARE,
@@ -201,14 +201,16 @@ impl Failure {
                 EXIT_UNAVAILABLE
             }
             Self::Prepare(_)
-            | Self::Served { .. }
+            | Self::ListenerStopped { .. }
             | Self::Storage(_)
             | Self::Diverged(_)
             | Self::Close(_) => EXIT_SOFTWARE,
             Self::NoCluster | Self::ConvertWithoutCluster => EXIT_USAGE,
-            Self::Convert { .. } | Self::NoBackup { .. } | Self::Restore { .. } => EXIT_UNAVAILABLE,
+            Self::Convert { .. } | Self::BackupUnreadable { .. } | Self::Restore { .. } => {
+                EXIT_UNAVAILABLE
+            }
             Self::ExecAs { .. } => EXIT_UNAVAILABLE,
-            Self::OutOfTime | Self::Impatient => EXIT_TRY_AGAIN,
+            Self::ShutdownTimedOut | Self::ShutdownInterrupted => EXIT_TRY_AGAIN,
         }
     }
 }
@@ -431,7 +433,7 @@ mod tests {
 
     #[test]
     fn a_stop_that_is_cut_short_says_that_nothing_confirmed_is_lost() {
-        for failure in [Failure::OutOfTime, Failure::Impatient] {
+        for failure in [Failure::ShutdownTimedOut, Failure::ShutdownInterrupted] {
             assert!(
                 failure
                     .to_string()

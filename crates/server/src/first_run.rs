@@ -8,12 +8,12 @@ use std::path::Path;
 
 use auth::{FirstUser, HashedPassword, HashingAlgorithm};
 use broker::Broker;
-use broker_core::metadata::{Defaults, MetadataChange, beginning};
+use broker_core::metadata::{ClusterDefaults, MetadataChange, initial_changes};
 use broker_core::{Refusal, UserName, VhostName};
 use settings::Auth;
 
 /// The maximum number of users listed in the log at startup.
-const USERS_TOLD_MAX: usize = 20;
+const USERS_LOGGED_MAX: usize = 20;
 
 /// Creates the first user and virtual host if there is no user yet, or if the environment names a
 /// user that is missing. Then logs the existing users and where they came from.
@@ -51,13 +51,13 @@ pub(crate) async fn populate(
             "created the first user and vhost"
         );
     }
-    tell_users(broker, first, made, imported);
+    log_users(broker, first, made, imported);
     Ok(())
 }
 
-fn tell_users(broker: &Broker, first: &FirstUser, made: bool, imported: Option<&Path>) {
+fn log_users(broker: &Broker, first: &FirstUser, made: bool, imported: Option<&Path>) {
     let metadata = broker.metadata();
-    for (name, record) in metadata.users().take(USERS_TOLD_MAX) {
+    for (name, record) in metadata.users().take(USERS_LOGGED_MAX) {
         let from = match imported {
             _ if made && name.as_str() == first.user => first.origin().to_owned(),
             Some(path) => format!("the data directory or {}", path.display()),
@@ -67,14 +67,17 @@ fn tell_users(broker: &Broker, first: &FirstUser, made: bool, imported: Option<&
         tracing::info!(user = %name, tags, from, "found user");
     }
     let count = metadata.users().count();
-    if count > USERS_TOLD_MAX {
+    if count > USERS_LOGGED_MAX {
         tracing::info!(users = count, "more users exist than are listed above");
     }
 }
 
 /// Replaces the stored defaults with the configured ones, which may have changed since the last
 /// run.
-pub(crate) async fn settle_defaults(broker: &Broker, defaults: Defaults) -> Result<(), Refusal> {
+pub(crate) async fn apply_defaults(
+    broker: &Broker,
+    defaults: ClusterDefaults,
+) -> Result<(), Refusal> {
     let stored = *broker.metadata().defaults();
     if stored == defaults {
         return Ok(());
@@ -90,7 +93,7 @@ fn changes(first: &FirstUser, rights: &Auth) -> [MetadataChange; 3] {
     let vhost = VhostName::new(&first.vhost);
     let algorithm = HashingAlgorithm::default();
     let hash = HashedPassword::new(algorithm, first.password.as_bytes());
-    let mut changes = beginning(
+    let mut changes = initial_changes(
         &vhost,
         &user,
         hash.to_string().into(),

@@ -7,12 +7,12 @@ use settings::Listen;
 
 /// A listener that could not be opened.
 #[derive(Debug, thiserror::Error)]
-#[error("`{key}`: cannot listen on {address}: {why}; {next}")]
+#[error("`{key}`: cannot listen on {address}: {why}; {next_step}")]
 pub(crate) struct ListenError {
     key: &'static str,
     address: SocketAddr,
     why: String,
-    next: String,
+    next_step: String,
 }
 
 /// Binds the listener with the configuration key `key` by calling `bind`. Returns `None` if the
@@ -27,8 +27,8 @@ pub(crate) fn bind<T>(
 ) -> Result<Option<T>, ListenError> {
     let (address, bound) = match listen {
         Listen::Off => return Ok(None),
-        Listen::At(address) => (address, bind(address)),
-        Listen::Everywhere(port) => {
+        Listen::Address(address) => (address, bind(address)),
+        Listen::AllInterfaces(port) => {
             let six = SocketAddr::from((Ipv6Addr::UNSPECIFIED, port));
             match bind(six) {
                 Err(error) if lacks_ipv6(&error) => {
@@ -79,7 +79,7 @@ impl ListenError {
             key,
             address,
             why,
-            next,
+            next_step: next,
         }
     }
 }
@@ -117,7 +117,7 @@ mod tests {
     fn a_port_that_is_taken_is_told_with_what_to_do() {
         let taken = TcpListener::bind("127.0.0.1:0").expect("a free port");
         let address = taken.local_addr().expect("bound");
-        let error = bind(KEY, Listen::At(address), TcpListener::bind).expect_err("taken");
+        let error = bind(KEY, Listen::Address(address), TcpListener::bind).expect_err("taken");
         assert_eq!(
             error.to_string(),
             format!(

@@ -56,12 +56,12 @@ impl fmt::Display for Addresses {
 
 /// The tasks of the open listeners.
 #[derive(Default)]
-pub(crate) struct Serving {
+pub(crate) struct ListenerTasks {
     tasks: JoinSet<(&'static str, io::Result<()>)>,
     shutdown: CancellationToken,
 }
 
-impl Serving {
+impl ListenerTasks {
     /// Spawns the task of the listener with this key. The future must end when its token is
     /// cancelled.
     pub(crate) fn add<F>(&mut self, key: &'static str, serve: impl FnOnce(CancellationToken) -> F)
@@ -73,20 +73,20 @@ impl Serving {
     }
 
     /// Waits until a listener ends without being stopped, which should never happen.
-    pub(crate) async fn ended(&mut self) -> Failure {
+    pub(crate) async fn wait_for_failure(&mut self) -> Failure {
         let Some(ended) = self.tasks.join_next().await else {
             return std::future::pending().await;
         };
         match ended {
-            Ok((key, Ok(()))) => Failure::Served {
+            Ok((key, Ok(()))) => Failure::ListenerStopped {
                 key,
                 why: "no error was reported".to_owned(),
             },
-            Ok((key, Err(error))) => Failure::Served {
+            Ok((key, Err(error))) => Failure::ListenerStopped {
                 key,
                 why: error.to_string(),
             },
-            Err(error) => Failure::Served {
+            Err(error) => Failure::ListenerStopped {
                 key: "listeners",
                 why: error.to_string(),
             },
@@ -141,7 +141,7 @@ mod tests {
     #[tokio::test]
     async fn all_listeners_are_told_to_stop_and_waited_for() {
         let ended = std::sync::Arc::new(std::sync::atomic::AtomicUsize::new(0));
-        let mut serving = Serving::default();
+        let mut serving = ListenerTasks::default();
         for key in ["listeners.amqp", "listeners.management"] {
             let ended = ended.clone();
             serving.add(key, |shutdown| async move {
@@ -157,7 +157,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_listener_that_ends_by_itself_is_named() {
-        let mut serving = Serving::default();
+        let mut serving = ListenerTasks::default();
         serving.add("listeners.amqp", |shutdown| async move {
             shutdown.cancelled().await;
             Ok(())
@@ -165,7 +165,7 @@ mod tests {
         serving.add("listeners.management", |_| async {
             Err(io::Error::other("torn"))
         });
-        let failure = serving.ended().await;
+        let failure = serving.wait_for_failure().await;
         assert_eq!(
             failure.to_string(),
             "listener `listeners.management` stopped unexpectedly: torn"

@@ -53,11 +53,12 @@ impl LogLevel {
 
 /// openraft logs every call to an unreachable member, at every level. The broker logs what matters
 /// itself, so openraft is silenced unless `log.level` names it.
-const SILENT: &str = "openraft=off";
+const OPENRAFT_OFF: &str = "openraft=off";
 
 fn filter(level: &str) -> Result<EnvFilter, LevelError> {
     // Of two directives for the same target, the later one wins.
-    EnvFilter::try_new(format!("{SILENT},{level}")).map_err(|error| LevelError(error.to_string()))
+    EnvFilter::try_new(format!("{OPENRAFT_OFF},{level}"))
+        .map_err(|error| LevelError(error.to_string()))
 }
 
 fn text_lines<S, W>(colours: bool, writer: W) -> Box<dyn Layer<S> + Send + Sync>

@@ -43,7 +43,7 @@ use options::{Options, Task};
 fn main() -> ExitCode {
     let options = match Options::try_parse() {
         Ok(options) => options,
-        Err(told) => return tell(&told),
+        Err(told) => return print_clap_error(&told),
     };
     if !matches!(options.task, Some(Task::ManPages { .. })) {
         platform::keep_new_files_private();
@@ -112,7 +112,7 @@ fn start(options: &Options) -> Result<(), Failure> {
 }
 
 /// Prints the help, the version or a usage error, and returns the exit code.
-fn tell(told: &clap::Error) -> ExitCode {
+fn print_clap_error(told: &clap::Error) -> ExitCode {
     // If standard output is closed, there is nowhere to report that.
     let _ = told.print();
     match told.kind() {

@@ -20,21 +20,21 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use amqp_server::{AmqpServer, LiveOptions, TlsDoor};
+use amqp_server::{AmqpServer, ListenerTls, LiveOptions};
 use auth::{Authenticator, FirstUser};
 use broker::{Broker, OpenError, Startup};
-use management::{HttpServer, Management, ReloadDoor};
-use settings::{Loaded, Settings, Sources};
+use management::{HttpServer, Management, ReloadHandle};
+use settings::{LoadedSettings, Settings, Sources};
 use tls::TlsAcceptor;
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 
 use crate::descriptors::DescriptorBudget;
 use crate::failure::Failure;
-use crate::listener_tasks::{Addresses, Serving};
+use crate::listener_tasks::{Addresses, ListenerTasks};
 use crate::logging::LogLevel;
-use crate::reload::{Parts, Reload};
-use crate::signals::{Drained, Signals, Wish, drain};
+use crate::reload::{LiveComponents, Reloader};
+use crate::signals::{DrainOutcome, SignalAction, Signals, drain};
 use crate::user_directory::MetadataDirectory;
 use crate::{boot_definitions, config_warnings, first_run, link_tls, listen, systemd, wiring};
 
@@ -50,27 +50,27 @@ const METRICS: &str = "listeners.metrics";
 /// Runs a broker until a stop signal or a fatal error.
 pub(crate) async fn run(
     sources: &Sources,
-    loaded: Loaded,
+    loaded: LoadedSettings,
     first_user: &FirstUser,
     level: LogLevel,
     forget_others: bool,
 ) -> Result<(), Failure> {
     // Install the handlers before anything is opened, so that no signal is missed.
-    let mut signals = Signals::catch().map_err(Failure::Signals)?;
-    tell_settings(&loaded);
+    let mut signals = Signals::install().map_err(Failure::Signals)?;
+    log_settings(&loaded);
     let settings = &loaded.settings;
     let broker = tokio::select! {
-        opened = open_told(settings, forget_others) => opened?,
+        opened = open_with_progress(settings, forget_others) => opened?,
         // Recovery can take long. Interrupting it is safe, because it changes no confirmed data.
-        () = signals.stop() => return Ok(()),
+        () = signals.wait_for_stop() => return Ok(()),
     };
-    let mut serving = Serving::default();
-    let (door, requests) = management::reload_door();
-    let begun = begin(&loaded, &broker, first_user, door, level).await;
+    let mut serving = ListenerTasks::default();
+    let (door, requests) = management::reload_channel();
+    let begun = prepare_and_bind(&loaded, &broker, first_user, door, level).await;
     let started = match begun {
         Ok((begun, parts)) => {
-            let mut reload = Reload::new(sources, &loaded, parts, requests);
-            reload.begin().await.map(|()| (begun, reload))
+            let mut reload = Reloader::new(sources, &loaded, parts, requests);
+            reload.apply_initial().await.map(|()| (begun, reload))
         }
         Err(failure) => Err(failure),
     };
@@ -86,14 +86,14 @@ pub(crate) async fn run(
     tracing::info!("Server startup complete");
     eprintln!("{addresses}");
     systemd::ready();
-    let cause = until_stop(&mut serving, &broker, &mut reload, &mut signals).await;
+    let cause = run_until_stop(&mut serving, &broker, &mut reload, &mut signals).await;
     tracing::info!("stopping");
     systemd::stopping();
     let patience = reload.settings().shutdown.drain_timeout.as_duration();
-    let ended = match drain(stop(serving, &broker), signals.stop(), patience).await {
-        Drained::Wholly(ended) => ended,
-        Drained::OutOfTime => Err(Failure::OutOfTime),
-        Drained::Impatient => Err(Failure::Impatient),
+    let ended = match drain(stop(serving, &broker), signals.wait_for_stop(), patience).await {
+        DrainOutcome::Completed(ended) => ended,
+        DrainOutcome::TimedOut => Err(Failure::ShutdownTimedOut),
+        DrainOutcome::Interrupted => Err(Failure::ShutdownInterrupted),
     };
     tracing::info!("stopped");
     // The failure that caused the shutdown takes precedence over an error during the shutdown.
@@ -104,7 +104,7 @@ pub(crate) async fn run(
 const QUICK_START: Duration = Duration::from_secs(1);
 
 /// Opens the broker, and meanwhile reports to probes and operators what the node is waiting for.
-async fn open_told(settings: &Settings, forget_others: bool) -> Result<Broker, Failure> {
+async fn open_with_progress(settings: &Settings, forget_others: bool) -> Result<Broker, Failure> {
     let (startup, opened) = (Startup::default(), CancellationToken::new());
     let opening = async {
         let broker = open(settings, forget_others, &startup).await;
@@ -122,10 +122,10 @@ async fn report_startup(settings: &Settings, startup: &Startup, until: &Cancella
         return;
     }
     let listeners = &settings.listeners;
-    let probes = |address| HttpServer::bind_probes_of(address, startup.clone());
+    let probes = |address| HttpServer::bind_startup_probes(address, startup.clone());
     let api = |key, listen, tls: Option<TlsAcceptor>| {
         listen::bind(key, listen, |address| {
-            HttpServer::bind_api_of(address, startup.clone(), tls.clone())
+            HttpServer::bind_startup_api(address, startup.clone(), tls.clone())
         })
     };
     let mut bound = vec![
@@ -134,7 +134,7 @@ async fn report_startup(settings: &Settings, startup: &Startup, until: &Cancella
     ];
     let tls = wiring::https_options(settings).and_then(|options| TlsAcceptor::load(&options).ok());
     bound.extend(tls.map(|tls| api(MANAGEMENT_TLS, listeners.management_tls, Some(tls))));
-    let mut serving = Serving::default();
+    let mut serving = ListenerTasks::default();
     // A bad address or certificate is reported when the node begins to serve.
     for server in bound.into_iter().flatten().flatten() {
         serving.add("listeners", |shutdown| server.serve(shutdown));
@@ -152,7 +152,7 @@ async fn open(
         DescriptorBudget::of_process().limit_storage(wiring::broker_options(settings));
     options.cluster = cluster(settings)?;
     match &mut options.cluster {
-        Some(cluster) => cluster.alone = forget_others,
+        Some(cluster) => cluster.force_new_cluster = forget_others,
         None if forget_others => return Err(Failure::NoCluster),
         None => {}
     }
@@ -174,15 +174,15 @@ async fn open(
 }
 
 /// Listeners that are bound but do not accept clients yet.
-struct Begun {
+struct BoundListeners {
     addresses: Addresses,
     amqp: Vec<(&'static str, AmqpServer)>,
     http: Vec<(&'static str, HttpServer)>,
 }
 
-impl Begun {
+impl BoundListeners {
     /// Starts accepting clients, and returns the bound addresses.
-    fn serve(self, serving: &mut Serving) -> Addresses {
+    fn serve(self, serving: &mut ListenerTasks) -> Addresses {
         for (key, server) in self.amqp {
             serving.add(key, |shutdown| server.serve(shutdown));
         }
@@ -205,13 +205,13 @@ fn cluster(settings: &Settings) -> Result<Option<broker::ClusterOptions>, Failur
 }
 
 /// Prepares the broker for its first client and opens the listeners.
-async fn begin(
-    loaded: &Loaded,
+async fn prepare_and_bind(
+    loaded: &LoadedSettings,
     broker: &Broker,
     first_user: &FirstUser,
-    door: ReloadDoor,
+    door: ReloadHandle,
     level: LogLevel,
-) -> Result<(Begun, Parts), Failure> {
+) -> Result<(BoundListeners, LiveComponents), Failure> {
     let settings = &loaded.settings;
     prepare(settings, broker, first_user).await?;
     let directory = Arc::new(MetadataDirectory(broker.clone()));
@@ -228,7 +228,7 @@ async fn begin(
         authenticator.clone(),
         descriptors.limit_http(http),
     );
-    let parts = Parts {
+    let parts = LiveComponents {
         level,
         authenticator,
         amqp: options,
@@ -237,7 +237,7 @@ async fn begin(
         broker: broker.clone(),
     };
     let begun = bind(settings, &parts, &management)?;
-    management.announce(wiring::listener_infos(&begun.addresses));
+    management.register_listeners(wiring::listener_infos(&begun.addresses));
     Ok((begun, parts))
 }
 
@@ -246,7 +246,7 @@ async fn prepare(
     broker: &Broker,
     first_user: &FirstUser,
 ) -> Result<(), Failure> {
-    first_run::settle_defaults(broker, wiring::defaults(settings))
+    first_run::apply_defaults(broker, wiring::defaults(settings))
         .await
         .map_err(Failure::Prepare)?;
     boot_definitions::log_idle_parameters(broker);
@@ -262,9 +262,13 @@ async fn prepare(
         .map_err(Failure::Prepare)
 }
 
-fn bind(settings: &Settings, parts: &Parts, management: &Management) -> Result<Begun, Failure> {
+fn bind(
+    settings: &Settings,
+    parts: &LiveComponents,
+    management: &Management,
+) -> Result<BoundListeners, Failure> {
     let listeners = &settings.listeners;
-    let mut begun = Begun {
+    let mut begun = BoundListeners {
         addresses: Addresses::default(),
         amqp: Vec::new(),
         http: Vec::new(),
@@ -277,7 +281,8 @@ fn bind(settings: &Settings, parts: &Parts, management: &Management) -> Result<B
         begun.addresses.amqp = server.local_addr().ok();
         begun.amqp.push((AMQP, server));
         let more = &listeners.additional_amqp;
-        begun.addresses.additional_amqp = bind_more(ADDITIONAL_AMQP, more, plain, &mut begun.amqp)?;
+        begun.addresses.additional_amqp =
+            bind_additional(ADDITIONAL_AMQP, more, plain, &mut begun.amqp)?;
     }
     let bound = listen::bind(MANAGEMENT, listeners.management, |address| {
         management.bind_api(address)
@@ -313,12 +318,12 @@ fn bind(settings: &Settings, parts: &Parts, management: &Management) -> Result<B
 
 fn bind_amqps(
     settings: &Settings,
-    parts: &Parts,
+    parts: &LiveComponents,
     acceptor: &TlsAcceptor,
-    begun: &mut Begun,
+    begun: &mut BoundListeners,
 ) -> Result<(), Failure> {
     let listeners = &settings.listeners;
-    let door = TlsDoor {
+    let door = ListenerTls {
         acceptor: acceptor.clone(),
         login_from: wiring::login_from(settings),
     };
@@ -332,13 +337,13 @@ fn bind_amqps(
         begun.amqp.push((AMQPS, server));
         let more = &listeners.additional_amqps;
         begun.addresses.additional_amqps =
-            bind_more(ADDITIONAL_AMQPS, more, encrypted, &mut begun.amqp)?;
+            bind_additional(ADDITIONAL_AMQPS, more, encrypted, &mut begun.amqp)?;
     }
     Ok(())
 }
 
 /// Adds a server for each additional address of a listener, and returns the bound addresses.
-fn bind_more(
+fn bind_additional(
     key: &'static str,
     more: &[settings::Listen],
     open: impl Fn(SocketAddr) -> io::Result<AmqpServer>,
@@ -356,54 +361,54 @@ fn bind_more(
 
 /// The interval at which files are polled. Two consecutive polls must agree, so a change takes
 /// effect well within a second. A poll costs a few system calls.
-const LOOK: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Handles reloads until the node must stop. Returns the failure that caused the stop, or `None`
 /// for a signal.
-async fn until_stop(
-    serving: &mut Serving,
+async fn run_until_stop(
+    serving: &mut ListenerTasks,
     broker: &Broker,
-    reload: &mut Reload<'_>,
+    reload: &mut Reloader<'_>,
     signals: &mut Signals,
 ) -> Option<Failure> {
-    let mut looks = tokio::time::interval(LOOK);
+    let mut looks = tokio::time::interval(POLL_INTERVAL);
     looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         tokio::select! {
             wish = signals.next() => match wish {
-                Wish::Reload => reload.again().await,
-                Wish::Stop => return None,
+                SignalAction::Reload => reload.reload_all().await,
+                SignalAction::Stop => return None,
             },
-            asked = reload.requested() => {
-                reload.again().await;
+            asked = reload.next_request() => {
+                reload.reload_all().await;
                 // The requester may have disconnected.
                 let _ = asked.send(());
             }
-            _ = looks.tick() => reload.look().await,
+            _ = looks.tick() => reload.poll().await,
             why = broker.failed() => return Some(Failure::of_broker(why)),
-            ended = serving.ended() => return Some(ended),
+            ended = serving.wait_for_failure() => return Some(ended),
         }
     }
 }
 
 /// Shuts down in order: the listeners and their connections, each closed with code 320, and then
 /// the storage.
-async fn stop(serving: Serving, broker: &Broker) -> Result<(), Failure> {
+async fn stop(serving: ListenerTasks, broker: &Broker) -> Result<(), Failure> {
     // Stop deliveries, so that a message requeued by one client does not go to another that is
     // about to be closed.
-    broker.silence();
+    broker.stop_deliveries();
     serving.stop().await;
     broker.shutdown().await.map_err(Failure::Close)
 }
 
-fn tell_settings(loaded: &Loaded) {
+fn log_settings(loaded: &LoadedSettings) {
     let data_dir = loaded.settings.node.data_dir.display();
     let node = wiring::node_name(&loaded.settings);
     tracing::info!(version = env!("CARGO_PKG_VERSION"), node, %data_dir, "starting");
     for file in &loaded.files {
         tracing::info!(file = %file.display(), "read configuration file");
     }
-    for settings::Changed { key, value, origin } in &loaded.changed {
+    for settings::ChangedKey { key, value, origin } in &loaded.changed {
         tracing::info!(key, value, %origin, "setting differs from its default");
     }
     config_warnings::log(loaded);

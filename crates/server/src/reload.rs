@@ -17,12 +17,12 @@ use std::path::{Path, PathBuf};
 use amqp_server::LiveOptions;
 use auth::Authenticator;
 use broker::Broker;
-use broker::observe::FilesEvent;
+use broker::observe::ReloadEvent;
 use broker_core::Refusal;
 use broker_core::metadata::MetadataChange;
 use broker_core::policy::{PolicyOrigin, PolicyScope};
 use management::ReloadRequests;
-use settings::{Loaded, PolicyFiles, Settings, SettingsError, Sources};
+use settings::{LoadedSettings, PolicyFiles, Settings, SettingsError, Sources};
 use tls::{TlsAcceptor, TlsError};
 use tokio::sync::oneshot;
 
@@ -31,12 +31,12 @@ use crate::failure::Failure;
 use crate::logging::LogLevel;
 use crate::vhost_defaults::VhostDefaults;
 use crate::{config_warnings, first_run, systemd, wiring};
-use debounce::Watched;
-use fingerprints::{certificates_print, configuration_print, policies_print};
-use live_keys::{is_live, live_only};
+use debounce::ChangeDetector;
+use fingerprints::{certificates_fingerprint, configuration_fingerprint, policies_fingerprint};
+use live_keys::{is_live, merge_live};
 
 /// The components of a running broker that accept new settings.
-pub(crate) struct Parts {
+pub(crate) struct LiveComponents {
     pub(crate) level: LogLevel,
     pub(crate) authenticator: Authenticator,
     pub(crate) amqp: LiveOptions,
@@ -45,7 +45,7 @@ pub(crate) struct Parts {
     pub(crate) broker: Broker,
 }
 
-impl Parts {
+impl LiveComponents {
     /// Reloads the TLS files of both kinds of listener, or of neither.
     fn reload_tls(&self, settings: &Settings) -> Result<(), TlsError> {
         let amqps = self.tls.as_ref().zip(wiring::tls_options(settings));
@@ -61,47 +61,47 @@ impl Parts {
 }
 
 /// The settings and policies in effect, and the state needed to reload them.
-pub(crate) struct Reload<'a> {
+pub(crate) struct Reloader<'a> {
     sources: &'a Sources,
     settings: Settings,
-    parts: Parts,
+    components: LiveComponents,
     requests: ReloadRequests,
-    configuration: Watched,
-    certificates: Watched,
-    policies: Watched,
+    configuration: ChangeDetector,
+    certificates: ChangeDetector,
+    policies: ChangeDetector,
     vhost_defaults: VhostDefaults,
     /// Policies that wait for a virtual host to be created, and the metadata version in which it
     /// was missing.
-    waiting: Option<(PolicyFiles, u64)>,
+    pending_policies: Option<(PolicyFiles, u64)>,
     /// The policies that this node applied, and the last metadata version in which they were in
     /// effect.
-    in_force: Option<(PolicyFiles, u64)>,
+    applied_policies: Option<(PolicyFiles, u64)>,
 }
 
-impl<'a> Reload<'a> {
+impl<'a> Reloader<'a> {
     /// Starts from the settings that the broker was started with.
     pub(crate) fn new(
         sources: &'a Sources,
-        loaded: &Loaded,
-        parts: Parts,
+        loaded: &LoadedSettings,
+        parts: LiveComponents,
         requests: ReloadRequests,
     ) -> Self {
         let settings = loaded.settings.clone();
-        requests.tell(|status| {
-            status.configuration.files = shown(&loaded.files);
+        requests.update_status(|status| {
+            status.configuration.files = display_paths(&loaded.files);
             status.configuration.loads = 1;
         });
         Self {
             sources,
-            configuration: Watched::new(configuration_print(sources)),
-            certificates: Watched::new(certificates_print(&settings)),
-            policies: Watched::new(policies_print(&settings)),
+            configuration: ChangeDetector::new(configuration_fingerprint(sources)),
+            certificates: ChangeDetector::new(certificates_fingerprint(&settings)),
+            policies: ChangeDetector::new(policies_fingerprint(&settings)),
             vhost_defaults: VhostDefaults::new(&settings.limits.vhost_defaults),
             settings,
-            parts,
+            components: parts,
             requests,
-            waiting: None,
-            in_force: None,
+            pending_policies: None,
+            applied_policies: None,
         }
     }
 
@@ -111,7 +111,7 @@ impl<'a> Reload<'a> {
     }
 
     /// Waits for a reload request from the HTTP API. This method is cancel safe.
-    pub(crate) async fn requested(&mut self) -> oneshot::Sender<()> {
+    pub(crate) async fn next_request(&mut self) -> oneshot::Sender<()> {
         self.requests.next().await
     }
 
@@ -120,8 +120,8 @@ impl<'a> Reload<'a> {
     /// # Errors
     /// The policy files are invalid. The broker must not start without its policies, because it
     /// could drop messages that they would keep.
-    pub(crate) async fn begin(&mut self) -> Result<(), Failure> {
-        self.vhost_defaults.apply(&self.parts.broker).await;
+    pub(crate) async fn apply_initial(&mut self) -> Result<(), Failure> {
+        self.vhost_defaults.apply(&self.components.broker).await;
         match read_policies(self.settings.policies.path.clone()).await {
             Ok(files) => {
                 self.apply_policies(files).await;
@@ -132,52 +132,55 @@ impl<'a> Reload<'a> {
     }
 
     /// Reloads all files, whether or not they have changed.
-    pub(crate) async fn again(&mut self) {
+    pub(crate) async fn reload_all(&mut self) {
         systemd::reloading();
-        self.configuration.settle(configuration_print(self.sources));
+        self.configuration
+            .mark_read(configuration_fingerprint(self.sources));
         self.read_configuration();
-        self.certificates.settle(certificates_print(&self.settings));
+        self.certificates
+            .mark_read(certificates_fingerprint(&self.settings));
         self.read_certificates();
-        self.policies.settle(policies_print(&self.settings));
+        self.policies
+            .mark_read(policies_fingerprint(&self.settings));
         self.read_policies().await;
         systemd::ready();
     }
 
     /// Checks the files for changes, and reloads those that have changed.
-    pub(crate) async fn look(&mut self) {
-        self.vhost_defaults.apply(&self.parts.broker).await;
+    pub(crate) async fn poll(&mut self) {
+        self.vhost_defaults.apply(&self.components.broker).await;
         if self
             .configuration
-            .changed(configuration_print(self.sources))
+            .changed(configuration_fingerprint(self.sources))
         {
             self.read_configuration();
         }
         if self
             .certificates
-            .changed(certificates_print(&self.settings))
+            .changed(certificates_fingerprint(&self.settings))
         {
             self.read_certificates();
         }
-        if self.policies.changed(policies_print(&self.settings)) {
+        if self.policies.changed(policies_fingerprint(&self.settings)) {
             self.read_policies().await;
-        } else if let Some((files, version)) = self.waiting.take() {
-            let now = self.parts.broker.metadata().version();
+        } else if let Some((files, version)) = self.pending_policies.take() {
+            let now = self.components.broker.metadata().version();
             match now == version {
-                true => self.waiting = Some((files, version)),
+                true => self.pending_policies = Some((files, version)),
                 false => self.apply_policies(files).await,
             }
         } else {
-            self.compare_policies();
+            self.detect_policy_conflict();
         }
     }
 
     /// Reports an error if another node of the cluster has applied different policy files.
-    fn compare_policies(&mut self) {
-        let Some((files, version)) = &mut self.in_force else {
+    fn detect_policy_conflict(&mut self) {
+        let Some((files, version)) = &mut self.applied_policies else {
             return;
         };
         let same = {
-            let metadata = self.parts.broker.metadata();
+            let metadata = self.components.broker.metadata();
             if metadata.version() == *version {
                 return;
             }
@@ -185,22 +188,24 @@ impl<'a> Reload<'a> {
             metadata.has_file_policies(&files.policies, &files.defaults)
         };
         if !same {
-            self.in_force = None;
+            self.applied_policies = None;
             let fault =
                 "another node has applied different policy files; give all nodes the same files";
             tracing::error!(fault, "this node's policy files are no longer in effect");
-            self.refuse_policies(vec![fault.to_owned()]);
+            self.report_policy_errors(vec![fault.to_owned()]);
         }
     }
 
     fn read_configuration(&mut self) {
         match settings::load(self.sources) {
-            Ok(loaded) => self.put_into_force(loaded),
-            Err(error) => self.refuse_configuration(error.faults.iter().map(ToString::to_string)),
+            Ok(loaded) => self.apply_configuration(loaded),
+            Err(error) => {
+                self.report_configuration_errors(error.errors.iter().map(ToString::to_string))
+            }
         }
     }
 
-    fn refuse_configuration(&self, faults: impl Iterator<Item = String>) {
+    fn report_configuration_errors(&self, faults: impl Iterator<Item = String>) {
         let faults: Vec<String> = faults.collect();
         for fault in &faults {
             tracing::error!(
@@ -208,35 +213,37 @@ impl<'a> Reload<'a> {
                 "failed to reload the configuration; keeping the previous one"
             );
         }
-        self.parts
+        self.components
             .broker
-            .tell_files(FilesEvent::ConfigurationRefused, &faults.join("; "));
-        self.requests.tell(|status| {
+            .emit_reload_event(ReloadEvent::ConfigurationRefused, &faults.join("; "));
+        self.requests.update_status(|status| {
             status.configuration.failures += 1;
             status.configuration.faults = faults;
         });
     }
 
-    fn put_into_force(&mut self, loaded: Loaded) {
+    fn apply_configuration(&mut self, loaded: LoadedSettings) {
         let differing = settings::differing_keys(&self.settings, &loaded.settings);
         let (live, restart): (Vec<String>, Vec<String>) =
             differing.into_iter().partition(|key| is_live(key));
-        let wanted = live_only(&self.settings, &loaded.settings);
+        let wanted = merge_live(&self.settings, &loaded.settings);
         // Run the steps that can fail before changing anything else.
-        if let Err(error) = self.parts.reload_tls(&wanted) {
-            return self.refuse_configuration(std::iter::once(error.to_string()));
+        if let Err(error) = self.components.reload_tls(&wanted) {
+            return self.report_configuration_errors(std::iter::once(error.to_string()));
         }
-        if let Err(error) = self.parts.level.set(&wanted.log.level) {
-            return self.refuse_configuration(std::iter::once(error.to_string()));
+        if let Err(error) = self.components.level.set(&wanted.log.level) {
+            return self.report_configuration_errors(std::iter::once(error.to_string()));
         }
-        self.parts
+        self.components
             .authenticator
             .set_policy(wiring::auth_policy(&wanted));
         let amqp = DescriptorBudget::of_process().limit_amqp(wiring::amqp_options(&wanted));
-        self.parts.amqp.set(amqp);
-        self.settle_defaults(&wanted);
+        self.components.amqp.set(amqp);
+        self.apply_defaults(&wanted);
         self.set_alarm_limits(&wanted);
-        self.parts.broker.set_levers(wiring::levers(&wanted));
+        self.components
+            .broker
+            .set_flow_policy(wiring::flow_policy(&wanted));
         self.settings = wanted;
         config_warnings::log(&loaded);
         tracing::info!(
@@ -244,17 +251,17 @@ impl<'a> Reload<'a> {
             changed = live.join(", "),
             "configuration reloaded"
         );
-        self.parts
+        self.components
             .broker
-            .tell_files(FilesEvent::ConfigurationReloaded, &live.join(", "));
+            .emit_reload_event(ReloadEvent::ConfigurationReloaded, &live.join(", "));
         if !restart.is_empty() {
             tracing::warn!(
                 keys = restart.join(", "),
                 "some changed settings take effect only after a restart"
             );
         }
-        self.requests.tell(|status| {
-            status.configuration.files = shown(&loaded.files);
+        self.requests.update_status(|status| {
+            status.configuration.files = display_paths(&loaded.files);
             status.configuration.loads += 1;
             status.configuration.faults.clear();
             status.restart_needed = restart;
@@ -264,7 +271,7 @@ impl<'a> Reload<'a> {
     /// Applies changed alarm thresholds immediately.
     fn set_alarm_limits(&self, wanted: &Settings) {
         let limits = wiring::flow_options(wanted, broker::memory_limit_bytes());
-        let broker = &self.parts.broker;
+        let broker = &self.components.broker;
         if wanted.memory != self.settings.memory {
             broker.set_memory_limit(limits.memory_limit_bytes);
         }
@@ -275,33 +282,33 @@ impl<'a> Reload<'a> {
 
     /// Applies the new queue defaults in the background. They take effect once the change is
     /// logged, and nothing needs to wait for that.
-    fn settle_defaults(&self, wanted: &Settings) {
-        let broker = self.parts.broker.clone();
+    fn apply_defaults(&self, wanted: &Settings) {
+        let broker = self.components.broker.clone();
         let defaults = wiring::defaults(wanted);
         tokio::spawn(async move {
-            if let Err(refusal) = first_run::settle_defaults(&broker, defaults).await {
+            if let Err(refusal) = first_run::apply_defaults(&broker, defaults).await {
                 tracing::error!(%refusal, "failed to update the queue defaults");
             }
         });
     }
 
     fn read_certificates(&self) {
-        if self.parts.tls.is_none() && self.parts.https.is_none() {
+        if self.components.tls.is_none() && self.components.https.is_none() {
             return;
         }
-        match self.parts.reload_tls(&self.settings) {
+        match self.components.reload_tls(&self.settings) {
             Ok(()) => {
                 tracing::info!("certificates reloaded");
-                self.parts
+                self.components
                     .broker
-                    .tell_files(FilesEvent::CertificatesReloaded, "");
+                    .emit_reload_event(ReloadEvent::CertificatesReloaded, "");
             }
             Err(error) => {
                 tracing::error!(%error, "failed to reload the TLS certificates; keeping the previous ones");
-                self.parts
+                self.components
                     .broker
-                    .tell_files(FilesEvent::CertificatesRefused, &error.to_string());
-                self.requests.tell(|status| {
+                    .emit_reload_event(ReloadEvent::CertificatesRefused, &error.to_string());
+                self.requests.update_status(|status| {
                     status.configuration.failures += 1;
                 });
             }
@@ -312,39 +319,39 @@ impl<'a> Reload<'a> {
         match read_policies(self.settings.policies.path.clone()).await {
             Ok(files) => self.apply_policies(files).await,
             Err(error) => {
-                let faults: Vec<String> = error.faults.iter().map(ToString::to_string).collect();
+                let faults: Vec<String> = error.errors.iter().map(ToString::to_string).collect();
                 for fault in &faults {
                     tracing::error!(
                         fault,
                         "failed to apply the policy files; policies are unchanged"
                     );
                 }
-                self.waiting = None;
-                self.refuse_policies(faults);
+                self.pending_policies = None;
+                self.report_policy_errors(faults);
             }
         }
     }
 
-    fn refuse_policies(&self, faults: Vec<String>) {
-        self.parts
+    fn report_policy_errors(&self, faults: Vec<String>) {
+        self.components
             .broker
-            .tell_files(FilesEvent::PoliciesRefused, &faults.join("; "));
-        self.requests.tell(|status| {
+            .emit_reload_event(ReloadEvent::PoliciesRefused, &faults.join("; "));
+        self.requests.update_status(|status| {
             status.policies.failures += 1;
             status.policies.faults = faults;
         });
     }
 
     async fn apply_policies(&mut self, files: PolicyFiles) {
-        self.waiting = None;
-        self.in_force = None;
-        let broker = &self.parts.broker;
+        self.pending_policies = None;
+        self.applied_policies = None;
+        let broker = &self.components.broker;
         if self.settings.policies.path.is_none() && !self.settings.cluster.nodes.is_empty() {
             // This node has no policy files, so leave those applied by other nodes unchanged.
-            return self.tell_policies(&files);
+            return self.report_policies_loaded(&files);
         }
-        if files.policies.is_empty() && files.defaults.is_empty() && !holds_file_policies(broker) {
-            return self.tell_policies(&files);
+        if files.policies.is_empty() && files.defaults.is_empty() && !has_file_policies(broker) {
+            return self.report_policies_loaded(&files);
         }
         let version = broker.metadata().version();
         let change = MetadataChange::ReplaceFilePolicies {
@@ -358,8 +365,8 @@ impl<'a> Reload<'a> {
                     changes = outcome.events.len(),
                     "policy files applied"
                 );
-                self.tell_policies(&files);
-                self.in_force = Some((files, broker.metadata().version()));
+                self.report_policies_loaded(&files);
+                self.applied_policies = Some((files, broker.metadata().version()));
             }
             Err(refusal) => {
                 let fault = match &refusal {
@@ -374,28 +381,28 @@ impl<'a> Reload<'a> {
                     fault,
                     "failed to apply the policy files; policies are unchanged"
                 );
-                self.refuse_policies(vec![fault]);
+                self.report_policy_errors(vec![fault]);
                 if matches!(refusal, Refusal::VhostNotFound { .. }) {
-                    self.waiting = Some((files, version));
+                    self.pending_policies = Some((files, version));
                 }
             }
         }
     }
 
-    fn tell_policies(&self, files: &PolicyFiles) {
-        let files_shown = shown(&files.files).join(", ");
-        self.parts
+    fn report_policies_loaded(&self, files: &PolicyFiles) {
+        let files_shown = display_paths(&files.files).join(", ");
+        self.components
             .broker
-            .tell_files(FilesEvent::PoliciesReloaded, &files_shown);
-        self.requests.tell(|status| {
-            status.policies.files = shown(&files.files);
+            .emit_reload_event(ReloadEvent::PoliciesReloaded, &files_shown);
+        self.requests.update_status(|status| {
+            status.policies.files = display_paths(&files.files);
             status.policies.loads += 1;
             status.policies.faults.clear();
         });
     }
 }
 
-fn shown(files: &[PathBuf]) -> Vec<String> {
+fn display_paths(files: &[PathBuf]) -> Vec<String> {
     files
         .iter()
         .map(|file| file.display().to_string())
@@ -416,7 +423,7 @@ async fn read_policies(path: Option<PathBuf>) -> Result<PolicyFiles, SettingsErr
     })
 }
 
-fn holds_file_policies(broker: &Broker) -> bool {
+fn has_file_policies(broker: &Broker) -> bool {
     let metadata = broker.metadata();
     let mut vhosts = metadata.vhosts();
     vhosts.any(|vhost| {

@@ -33,10 +33,12 @@ pub(crate) fn run(
     };
     let input: Box<dyn Read> = match backup == Path::new("-") {
         true => Box::new(std::io::stdin()),
-        false => Box::new(File::open(backup).map_err(|error| Failure::NoBackup {
-            path: backup.to_path_buf(),
-            error,
-        })?),
+        false => Box::new(
+            File::open(backup).map_err(|error| Failure::BackupUnreadable {
+                path: backup.to_path_buf(),
+                error,
+            })?,
+        ),
     };
     let data_dir = wiring::broker_options(&settings).data_dir;
     let input = BufReader::with_capacity(1 << 20, input);

@@ -15,7 +15,7 @@ pub(crate) struct Signals {
 
 /// The action that a signal requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Wish {
+pub(crate) enum SignalAction {
     /// Shut down gracefully.
     Stop,
     /// Reload the configuration.
@@ -24,7 +24,7 @@ pub(crate) enum Wish {
 
 impl Signals {
     /// Installs the handlers. Must be called within a Tokio runtime.
-    pub(crate) fn catch() -> io::Result<Self> {
+    pub(crate) fn install() -> io::Result<Self> {
         Ok(Self {
             terminate: signal(SignalKind::terminate())?,
             interrupt: signal(SignalKind::interrupt())?,
@@ -33,29 +33,29 @@ impl Signals {
     }
 
     /// Waits for the next signal. This method is cancel safe.
-    pub(crate) async fn next(&mut self) -> Wish {
+    pub(crate) async fn next(&mut self) -> SignalAction {
         tokio::select! {
-            _ = self.terminate.recv() => Wish::Stop,
-            _ = self.interrupt.recv() => Wish::Stop,
-            _ = self.hang_up.recv() => Wish::Reload,
+            _ = self.terminate.recv() => SignalAction::Stop,
+            _ = self.interrupt.recv() => SignalAction::Stop,
+            _ = self.hang_up.recv() => SignalAction::Reload,
         }
     }
 
     /// Waits for a stop signal, ignoring reload signals.
-    pub(crate) async fn stop(&mut self) {
-        while self.next().await != Wish::Stop {}
+    pub(crate) async fn wait_for_stop(&mut self) {
+        while self.next().await != SignalAction::Stop {}
     }
 }
 
 /// How a graceful shutdown ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Drained<T> {
+pub(crate) enum DrainOutcome<T> {
     /// The shutdown finished, with this result.
-    Wholly(T),
+    Completed(T),
     /// The timeout expired first.
-    OutOfTime,
+    TimedOut,
     /// A second stop signal arrived first.
-    Impatient,
+    Interrupted,
 }
 
 /// Waits until `work` finishes, the timeout expires or `again` completes.
@@ -63,13 +63,13 @@ pub(crate) async fn drain<T>(
     work: impl Future<Output = T>,
     again: impl Future<Output = ()>,
     patience: Duration,
-) -> Drained<T> {
+) -> DrainOutcome<T> {
     tokio::select! {
         // Finished work wins, even if the timeout expires at the same moment.
         biased;
-        result = work => Drained::Wholly(result),
-        () = again => Drained::Impatient,
-        () = tokio::time::sleep(patience) => Drained::OutOfTime,
+        result = work => DrainOutcome::Completed(result),
+        () = again => DrainOutcome::Interrupted,
+        () = tokio::time::sleep(patience) => DrainOutcome::TimedOut,
     }
 }
 
@@ -87,7 +87,10 @@ mod tests {
             tokio::time::sleep(PATIENCE - Duration::from_millis(1)).await;
             7
         };
-        assert_eq!(drain(work, pending(), PATIENCE).await, Drained::Wholly(7));
+        assert_eq!(
+            drain(work, pending(), PATIENCE).await,
+            DrainOutcome::Completed(7)
+        );
     }
 
     #[tokio::test(start_paused = true)]
@@ -95,7 +98,7 @@ mod tests {
         let began = tokio::time::Instant::now();
         assert_eq!(
             drain(pending::<()>(), pending(), PATIENCE).await,
-            Drained::OutOfTime
+            DrainOutcome::TimedOut
         );
         assert_eq!(began.elapsed(), PATIENCE);
     }
@@ -105,7 +108,7 @@ mod tests {
         let began = tokio::time::Instant::now();
         assert_eq!(
             drain(pending::<()>(), ready(()), PATIENCE).await,
-            Drained::Impatient
+            DrainOutcome::Interrupted
         );
         assert!(began.elapsed().is_zero());
     }
@@ -114,7 +117,7 @@ mod tests {
     async fn no_patience_still_lets_finished_work_count() {
         assert_eq!(
             drain(ready(1), ready(()), Duration::ZERO).await,
-            Drained::Wholly(1)
+            DrainOutcome::Completed(1)
         );
     }
 }

@@ -8,22 +8,22 @@ const SOCKET: &str = "NOTIFY_SOCKET";
 
 /// Reports that the broker is serving clients.
 pub(crate) fn ready() {
-    tell("READY=1\n");
+    notify("READY=1\n");
 }
 
 /// Reports that a reload has begun.
 pub(crate) fn reloading() {
     let micros = rustix::time::clock_gettime(rustix::time::ClockId::Monotonic);
     let micros = micros.tv_sec * 1_000_000 + micros.tv_nsec / 1_000;
-    tell(&format!("RELOADING=1\nMONOTONIC_USEC={micros}\n"));
+    notify(&format!("RELOADING=1\nMONOTONIC_USEC={micros}\n"));
 }
 
 /// Reports that the shutdown has begun.
 pub(crate) fn stopping() {
-    tell("STOPPING=1\n");
+    notify("STOPPING=1\n");
 }
 
-fn tell(words: &str) {
+fn notify(words: &str) {
     let Some(name) = std::env::var_os(SOCKET) else {
         return;
     };

@@ -2,7 +2,7 @@
 
 use broker::Broker;
 use broker_core::pattern::Pattern;
-use broker_core::term::Term;
+use broker_core::term::PolicyValue;
 use broker_core::{Metadata, MetadataChange};
 use settings::VhostLimits;
 
@@ -60,7 +60,7 @@ impl VhostDefaults {
                     changes.push(MetadataChange::SetVhostLimit {
                         vhost: vhost.name().clone(),
                         name: name.into(),
-                        value: Term::Integer(limit.into()),
+                        value: PolicyValue::Integer(limit.into()),
                     });
                 }
             }

@@ -11,14 +11,16 @@ use auth::{AuthPolicy, FirstUser, FirstUserError, Mechanism};
 use broker::{
     BrokerOptions, ClusterMember, ClusterOptions, ClusterSecret, FlowOptions, LinkSecurity,
 };
-use broker_core::flow::{HoldBounds, Levers, LibraryWord, UserWord, When};
-use broker_core::metadata::Defaults;
+use broker_core::flow::{ClientOverride, FlowPolicy, HoldBounds, SignalMode, UserOverride};
+use broker_core::metadata::ClusterDefaults;
 use broker_core::settings as core;
 use broker_core::{UserName, VhostName};
-use management::{ConfigurationFinding, CorsOptions, ListenerInfo, ManagementOptions, ReloadDoor};
+use management::{
+    ConfigurationFinding, CorsOptions, ListenerInfo, ManagementOptions, ReloadHandle,
+};
 use settings::{
-    DeadLetterStrategy, DeliveryLimitCounts, Lever, Listen, Loaded, LoginFrom, QueueType, Quorum,
-    SanType, Settings, TimeoutAction,
+    DeadLetterStrategy, DeliveryLimitCounts, FlowSignalMode, Listen, LoadedSettings, LoginFrom,
+    QueueType, Quorum, SanType, Settings, TimeoutAction,
 };
 use tls::{CertificateName, ClientCertificates, NamedCertificate, SanKind, TlsOptions, TlsVersion};
 
@@ -37,7 +39,7 @@ pub(crate) fn first_user(
         vhost: auth.default_vhost.clone(),
         is_explicit: false,
     };
-    first.or_environment(variable)
+    first.with_environment_overrides(variable)
 }
 
 /// Returns the authentication policy: SASL mechanisms, loopback-only users and the anonymous login.
@@ -87,11 +89,11 @@ fn host_name() -> String {
 }
 
 /// A batch record must fit the largest message plus the commands that are batched with it.
-const RECORD_BYTES_BESIDE_MESSAGE: u64 = 1 << 20;
+const RECORD_OVERHEAD_BYTES: u64 = 1 << 20;
 
 /// The longest wait for clients to acknowledge the close at shutdown. It is short because a
 /// supervisor may not wait long either.
-const GOODBYE_MAX: Duration = Duration::from_secs(3);
+const CLOSE_GRACE_MAX: Duration = Duration::from_secs(3);
 
 /// Returns the options of the `broker` crate.
 pub(crate) fn broker_options(settings: &Settings) -> BrokerOptions {
@@ -103,12 +105,12 @@ pub(crate) fn broker_options(settings: &Settings) -> BrokerOptions {
     // The other half is for the file being written and the one being flushed.
     options.storage.journal_bytes_kept = options.storage.journal_bytes_max / 2;
     options.storage.segment_bytes = storage.segment_size.as_bytes();
-    let largest = settings.limits.max_message_size.as_bytes() + RECORD_BYTES_BESIDE_MESSAGE;
+    let largest = settings.limits.max_message_size.as_bytes() + RECORD_OVERHEAD_BYTES;
     options.storage.record_bytes_max = options.storage.record_bytes_max.max(largest);
     options.groups = settings.quorum.groups;
     options.defaults = defaults(settings);
     options.flow = flow_options(settings, broker::memory_limit_bytes());
-    options.levers = levers(settings);
+    options.flow_policy = flow_policy(settings);
     options
 }
 
@@ -135,16 +137,16 @@ pub(crate) fn flow_options(settings: &Settings, memory_bytes: Option<u64>) -> Fl
 }
 
 /// Returns the policy that decides which flow control signals each client gets.
-pub(crate) fn levers(settings: &Settings) -> Levers {
+pub(crate) fn flow_policy(settings: &Settings) -> FlowPolicy {
     let flow = &settings.flow;
-    let libraries = flow.clients.iter().map(|client| LibraryWord {
+    let libraries = flow.clients.iter().map(|client| ClientOverride {
         product: client.product.clone(),
         platform: client.platform.clone(),
         obeys_flow: client.obeys_flow,
         stops_acks: client.stops_acks_when_blocked,
     });
     let users = flow.users.iter().map(|(user, said)| {
-        let word = UserWord {
+        let word = UserOverride {
             channel_flow: said.channel_flow.map(when),
             blocked_notice: said.blocked_notice.map(when),
         };
@@ -154,7 +156,7 @@ pub(crate) fn levers(settings: &Settings) -> Levers {
         .vhosts
         .iter()
         .filter_map(|(vhost, said)| Some((VhostName::new(vhost), when(said.channel_flow?))));
-    Levers {
+    FlowPolicy {
         channel_flow: when(flow.channel_flow),
         blocked_notice: when(flow.blocked_notice),
         libraries: libraries.collect(),
@@ -163,11 +165,11 @@ pub(crate) fn levers(settings: &Settings) -> Levers {
     }
 }
 
-fn when(lever: Lever) -> When {
+fn when(lever: FlowSignalMode) -> SignalMode {
     match lever {
-        Lever::Auto => When::Auto,
-        Lever::Always => When::Always,
-        Lever::Never => When::Never,
+        FlowSignalMode::Auto => SignalMode::Auto,
+        FlowSignalMode::Always => SignalMode::Always,
+        FlowSignalMode::Never => SignalMode::Never,
     }
 }
 
@@ -188,15 +190,15 @@ pub(crate) fn cluster_options(
         secret: ClusterSecret::new(cluster.secret.reveal()),
         security,
         listener: Arc::new(listener),
-        alone: false,
+        force_new_cluster: false,
         group_size: cluster.group_size as usize,
     }
 }
 
 /// Returns the broker-wide defaults and object limits. A default applies unless an argument, a
 /// policy or the vhost overrides it.
-pub(crate) fn defaults(settings: &Settings) -> Defaults {
-    Defaults {
+pub(crate) fn defaults(settings: &Settings) -> ClusterDefaults {
+    ClusterDefaults {
         quorum: quorum_defaults(settings),
         queue_kind: match settings.node.default_queue_type {
             QueueType::Classic => core::QueueKind::Classic,
@@ -274,7 +276,7 @@ pub(crate) fn amqp_options(settings: &Settings) -> AmqpServerOptions {
         refusal_delay: settings.auth.failure_delay.as_duration(),
         // Connections get a third of the timeout, and the storage the rest. A client that has not
         // read the close by then is unlikely to read it later.
-        shutdown_grace: (settings.shutdown.drain_timeout.as_duration() / 3).min(GOODBYE_MAX),
+        shutdown_grace: (settings.shutdown.drain_timeout.as_duration() / 3).min(CLOSE_GRACE_MAX),
         ..default
     }
 }
@@ -310,8 +312,8 @@ fn options_of(tls: &settings::Tls) -> Option<TlsOptions> {
             settings::ClientCertificates::Required => ClientCertificates::Required,
         },
         minimum_version: match tls.minimum_version {
-            settings::TlsVersion::OneTwo => TlsVersion::Tls12,
-            settings::TlsVersion::OneThree => TlsVersion::Tls13,
+            settings::TlsVersion::Tls12 => TlsVersion::Tls12,
+            settings::TlsVersion::Tls13 => TlsVersion::Tls13,
         },
         cipher_suites: tls.cipher_suites.clone(),
         revocation_lists: tls.revocation_lists.clone(),
@@ -350,7 +352,7 @@ pub(crate) fn login_from(settings: &Settings) -> CertificateName {
 pub(crate) fn management_options(
     settings: &Settings,
     config_files: &[PathBuf],
-    reload: ReloadDoor,
+    reload: ReloadHandle,
 ) -> ManagementOptions {
     let auth = &settings.auth;
     let defaults = ManagementOptions::new(node_name(settings));
@@ -380,7 +382,7 @@ pub(crate) fn management_options(
 }
 
 /// Returns the configuration problems that `sluicectl doctor` shows.
-pub(crate) fn configuration_findings(loaded: &Loaded) -> Vec<ConfigurationFinding> {
+pub(crate) fn configuration_findings(loaded: &LoadedSettings) -> Vec<ConfigurationFinding> {
     let findings = loaded.findings().into_iter();
     findings
         .map(|settings::Finding { is_error, text }| ConfigurationFinding { is_error, text })

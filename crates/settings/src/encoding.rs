@@ -7,16 +7,16 @@
 /// # Errors
 /// The bytes are not valid in that encoding. The message says what to do and, for UTF-8, names the
 /// line.
-pub fn written_text(octets: Vec<u8>) -> Result<String, String> {
+pub fn decode_text(octets: Vec<u8>) -> Result<String, String> {
     match octets.as_slice() {
-        [0xFF, 0xFE, text @ ..] => wide(text, u16::from_le_bytes),
-        [0xFE, 0xFF, text @ ..] => wide(text, u16::from_be_bytes),
-        [0xEF, 0xBB, 0xBF, ..] => narrow(octets.get(3..).unwrap_or_default().to_vec()),
-        _ => narrow(octets),
+        [0xFF, 0xFE, text @ ..] => decode_utf16(text, u16::from_le_bytes),
+        [0xFE, 0xFF, text @ ..] => decode_utf16(text, u16::from_be_bytes),
+        [0xEF, 0xBB, 0xBF, ..] => decode_utf8(octets.get(3..).unwrap_or_default().to_vec()),
+        _ => decode_utf8(octets),
     }
 }
 
-fn narrow(octets: Vec<u8>) -> Result<String, String> {
+fn decode_utf8(octets: Vec<u8>) -> Result<String, String> {
     String::from_utf8(octets).map_err(|error| {
         let valid = error.utf8_error().valid_up_to();
         let before = error.as_bytes().get(..valid).unwrap_or_default();
@@ -25,7 +25,7 @@ fn narrow(octets: Vec<u8>) -> Result<String, String> {
     })
 }
 
-fn wide(octets: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, String> {
+fn decode_utf16(octets: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, String> {
     let (pairs, rest) = octets.as_chunks::<2>();
     let units: Vec<u16> = pairs.iter().map(|pair| unit(*pair)).collect();
     match String::from_utf16(&units) {
@@ -50,14 +50,14 @@ mod tests {
         let big = units.iter().flat_map(|unit| unit.to_be_bytes()).collect();
         let marked = format!("\u{feff}{text}").into_bytes();
         for octets in [text.as_bytes().to_vec(), marked, little, big] {
-            assert_eq!(written_text(octets), Ok(text.to_owned()));
+            assert_eq!(decode_text(octets), Ok(text.to_owned()));
         }
     }
 
     #[test]
     fn what_is_no_text_is_told_with_its_line() {
-        let why = written_text(b"a: 1\nb: caf\xE9\n".to_vec()).unwrap_err();
+        let why = decode_text(b"a: 1\nb: caf\xE9\n".to_vec()).unwrap_err();
         assert!(why.starts_with("line 2 is not valid UTF-8"), "{why}");
-        assert!(written_text(vec![0xFF, 0xFE, 0x61]).is_err());
+        assert!(decode_text(vec![0xFF, 0xFE, 0x61]).is_err());
     }
 }

@@ -10,17 +10,17 @@ use std::path::{Path, PathBuf};
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub struct SettingsError {
     /// The individual errors.
-    pub faults: Vec<Fault>,
+    pub errors: Vec<Diagnostic>,
 }
 
 impl SettingsError {
     /// Returns the error for a file that cannot be read. `why` is the operating system's message.
     pub fn unreadable(path: &Path, why: String) -> Self {
         Self {
-            faults: vec![Fault {
-                origin: Origin::File {
+            errors: vec![Diagnostic {
+                origin: ConfigOrigin::File {
                     path: path.to_owned(),
-                    place: None,
+                    position: None,
                 },
                 key: None,
                 problem: Problem::Unreadable { why },
@@ -29,12 +29,12 @@ impl SettingsError {
     }
 
     /// Returns a single error at a position in a file.
-    pub fn at(path: &Path, place: Place, problem: Problem) -> Self {
+    pub fn at(path: &Path, place: TextPosition, problem: Problem) -> Self {
         Self {
-            faults: vec![Fault {
-                origin: Origin::File {
+            errors: vec![Diagnostic {
+                origin: ConfigOrigin::File {
                     path: path.to_owned(),
-                    place: Some(place),
+                    position: Some(place),
                 },
                 key: None,
                 problem,
@@ -45,7 +45,7 @@ impl SettingsError {
 
 impl fmt::Display for SettingsError {
     fn fmt(&self, f: &mut fmt::Formatter) -> fmt::Result {
-        for (nth, fault) in self.faults.iter().enumerate() {
+        for (nth, fault) in self.errors.iter().enumerate() {
             let break_line = if nth == 0 { "" } else { "\n" };
             write!(f, "{break_line}{fault}")?;
         }
@@ -55,9 +55,9 @@ impl fmt::Display for SettingsError {
 
 /// A single configuration error.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Fault {
+pub struct Diagnostic {
     /// Where the invalid input was written.
-    pub origin: Origin,
+    pub origin: ConfigOrigin,
     /// The key's full path, such as `limits.heartbeat`; `None` if the error concerns the whole
     /// layer.
     pub key: Option<String>,
@@ -67,7 +67,7 @@ pub struct Fault {
 
 /// Where a value was written.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub enum Origin {
+pub enum ConfigOrigin {
     /// The built-in defaults.
     Default,
     /// A file.
@@ -75,7 +75,7 @@ pub enum Origin {
         /// The file's path, as the operator gave it.
         path: PathBuf,
         /// The position in the file; `None` if the error concerns the whole file.
-        place: Option<Place>,
+        position: Option<TextPosition>,
     },
     /// An environment variable.
     Variable(String),
@@ -85,7 +85,7 @@ pub enum Origin {
 
 /// A position in a text. Lines and columns count from 1.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct Place {
+pub struct TextPosition {
     /// The line.
     pub line: usize,
     /// The column, in characters.
@@ -167,30 +167,33 @@ pub enum Problem {
     /// `--set` without `KEY=VALUE`.
     NoAssignment,
     /// Layers that are each valid could not be merged. This is a bug.
-    Unsound {
+    MergeFailed {
         /// The message of the `config` crate.
         why: String,
     },
 }
 
-impl fmt::Display for Fault {
+impl fmt::Display for Diagnostic {
     fn fmt(&self, f: &mut fmt::Formatter) -> fmt::Result {
         write!(f, "{}: ", self.origin)?;
         match &self.key {
-            Some(key) => self.problem.tell(f, &format!("`{key}`")),
-            None => self.problem.tell(f, "the top level"),
+            Some(key) => self.problem.describe(f, &format!("`{key}`")),
+            None => self.problem.describe(f, "the top level"),
         }
     }
 }
 
-impl fmt::Display for Origin {
+impl fmt::Display for ConfigOrigin {
     fn fmt(&self, f: &mut fmt::Formatter) -> fmt::Result {
         match self {
             Self::Default => f.write_str("built-in default"),
-            Self::File { path, place: None } => write!(f, "{}", path.display()),
             Self::File {
                 path,
-                place: Some(Place { line, column }),
+                position: None,
+            } => write!(f, "{}", path.display()),
+            Self::File {
+                path,
+                position: Some(TextPosition { line, column }),
             } => {
                 write!(f, "{}:{line}:{column}", path.display())
             }
@@ -201,7 +204,7 @@ impl fmt::Display for Origin {
 }
 
 impl Problem {
-    fn tell(&self, f: &mut fmt::Formatter, key: &str) -> fmt::Result {
+    fn describe(&self, f: &mut fmt::Formatter, key: &str) -> fmt::Result {
         match self {
             Self::Unreadable { why } => {
                 write!(
@@ -217,8 +220,10 @@ impl Problem {
                      configuration file"
                 )
             }
-            Self::Syntax { why, hint } => write!(f, "not valid YAML: {why}{}", tail(hint)),
-            Self::UnknownKey { nearest, siblings } => tell_unknown(f, key, nearest, siblings),
+            Self::Syntax { why, hint } => write!(f, "not valid YAML: {why}{}", hint_suffix(hint)),
+            Self::UnknownKey { nearest, siblings } => {
+                describe_unknown_key(f, key, nearest, siblings)
+            }
             Self::FlatKey { nested } => {
                 write!(
                     f,
@@ -238,7 +243,11 @@ impl Problem {
                 expected,
                 hint,
             } => {
-                write!(f, "{key}: found {found}, expected {expected}{}", tail(hint))
+                write!(
+                    f,
+                    "{key}: found {found}, expected {expected}{}",
+                    hint_suffix(hint)
+                )
             }
             Self::Tagged { tag } => {
                 write!(
@@ -247,7 +256,7 @@ impl Problem {
                 )
             }
             Self::OutOfRange { found, rule } => write!(f, "{key} is {found}; {rule}"),
-            Self::Unsound { why } => {
+            Self::MergeFailed { why } => {
                 write!(
                     f,
                     "failed to merge the configuration sources: {why}; this is a bug, please \
@@ -260,13 +269,13 @@ impl Problem {
     }
 }
 
-fn tail(hint: &Option<String>) -> String {
+fn hint_suffix(hint: &Option<String>) -> String {
     hint.as_ref()
         .map(|hint| format!("; {hint}"))
         .unwrap_or_default()
 }
 
-fn tell_unknown(
+fn describe_unknown_key(
     f: &mut fmt::Formatter,
     key: &str,
     nearest: &Option<String>,

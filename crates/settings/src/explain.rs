@@ -4,7 +4,7 @@
 //! the program, so the text always matches the running version.
 
 use crate::key_path::KeyPath;
-use crate::keys::{Keys, Known};
+use crate::keys::{KeyLookup, Keys};
 use crate::layer;
 
 const REFERENCE: &str = include_str!("../../../config/broker.yaml");
@@ -15,7 +15,7 @@ pub struct Explanation {
     /// The full path.
     pub key: String,
     /// The lines of the key's comment in the reference file.
-    pub about: Vec<String>,
+    pub description: Vec<String>,
     /// The default on one line; `None` for a section.
     pub default: Option<String>,
     /// The environment variable that sets it; `None` for a section.
@@ -35,21 +35,23 @@ pub fn explain(wanted: &str) -> Result<Vec<Explanation>, Option<String>> {
     let keys = Keys::new();
     let path = KeyPath::dotted(wanted);
     match keys.look_up(&path) {
-        Known::Key(_) => Ok(vec![explained(&keys, wanted)]),
-        Known::Section => {
-            let below = keys.below(&path);
-            Ok(below.iter().map(|key| explained(&keys, key)).collect())
+        KeyLookup::Key(_) => Ok(vec![explain_key(&keys, wanted)]),
+        KeyLookup::Section => {
+            let below = keys.keys_in(&path);
+            Ok(below.iter().map(|key| explain_key(&keys, key)).collect())
         }
-        Known::Nothing => Err(keys.nearest(wanted, &KeyPath::default())),
+        KeyLookup::Unknown => Err(keys.nearest(wanted, &KeyPath::default())),
     }
 }
 
-fn explained(keys: &Keys, key: &str) -> Explanation {
+fn explain_key(keys: &Keys, key: &str) -> Explanation {
     let path = KeyPath::dotted(key);
     Explanation {
         key: key.to_owned(),
-        about: about(key),
-        default: keys.default(&path).map(|value| layer::plain(&path, value)),
+        description: reference_comment(key),
+        default: keys
+            .default(&path)
+            .map(|value| layer::format_for_log(&path, value)),
         variable: Some(format!(
             "{}{}",
             crate::VARIABLE_PREFIX,
@@ -61,7 +63,7 @@ fn explained(keys: &Keys, key: &str) -> Explanation {
 /// Returns the comment above the key, or above the group of keys that it belongs to. A key inside
 /// an entry, such as `flow.users.NAME.channel_flow`, gets the comment of the key that holds the
 /// entries.
-fn about(key: &str) -> Vec<String> {
+fn reference_comment(key: &str) -> Vec<String> {
     let mut words = key.split('.');
     let (Some(section), Some(name)) = (words.next(), words.next()) else {
         return Vec::new();
@@ -99,7 +101,7 @@ mod tests {
     fn every_key_is_explained() {
         for key in Keys::new().all() {
             let explained = explain(&key).expect("the key exists");
-            assert!(!explained[0].about.is_empty(), "{key} has no words");
+            assert!(!explained[0].description.is_empty(), "{key} has no words");
         }
     }
 
@@ -111,7 +113,10 @@ mod tests {
         assert_eq!(found.default.as_deref(), Some("1m"));
         let variable = found.variable.as_deref();
         assert_eq!(variable, Some("SLUICEMQ__LIMITS__HEARTBEAT"));
-        assert!(found.about[0].starts_with("Heartbeat period"), "{found:?}");
+        assert!(
+            found.description[0].starts_with("Heartbeat period"),
+            "{found:?}"
+        );
     }
 
     #[test]
@@ -124,7 +129,7 @@ mod tests {
             panic!("two keys")
         };
         assert_eq!(channel_flow.key, "flow.users.batch.channel_flow");
-        assert_eq!(channel_flow.about, found.about);
+        assert_eq!(channel_flow.description, found.description);
     }
 
     #[test]

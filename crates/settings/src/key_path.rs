@@ -44,13 +44,13 @@ impl KeyPath {
 
     /// If `other` is a proper prefix of this path, returns the first segment after it and the
     /// remaining segments.
-    pub(crate) fn below(&self, other: &Self) -> Option<(&Step, Self)> {
+    pub(crate) fn split_after(&self, other: &Self) -> Option<(&Step, Self)> {
         let (first, rest) = self.0.strip_prefix(&other.0[..])?.split_first()?;
         Some((first, Self(rest.to_vec())))
     }
 
     /// Returns the path without its trailing list indexes.
-    pub(crate) fn key_part(&self) -> Self {
+    pub(crate) fn without_trailing_indexes(&self) -> Self {
         let is_key = |step: &Step| matches!(step, Step::Key(_));
         let len = self.0.iter().rposition(is_key).map_or(0, |last| last + 1);
         Self(self.0[..len].to_vec())

@@ -13,42 +13,42 @@ use crate::sections::{FlowClient, FlowUser, FlowVhost, Settings, VhostLimits};
 /// The known keys, as a tree of their default values.
 pub(crate) struct Keys {
     defaults: Value,
-    entries: [Entries; 4],
+    entries: [EntrySchema; 4],
 }
 
 /// A key that holds entries, either in a list or in a map under names that the operator chooses.
-struct Entries {
+struct EntrySchema {
     key: KeyPath,
     by_name: bool,
     /// The keys of each entry with their defaults.
-    each: Value,
+    entry_defaults: Value,
 }
 
-impl Entries {
+impl EntrySchema {
     fn new(key: &str, by_name: bool, each: &impl Serialize) -> Self {
         Self {
             key: KeyPath::dotted(key),
             by_name,
-            each: tree_of(each),
+            entry_defaults: tree_of(each),
         }
     }
 
     /// If the path leads into an entry, returns the part of it that is inside the entry.
     fn within(&self, path: &KeyPath) -> Option<KeyPath> {
-        let (entry, within) = path.below(&self.key)?;
+        let (entry, within) = path.split_after(&self.key)?;
         (matches!(entry, Step::Key(_)) == self.by_name).then_some(within)
     }
 }
 
 /// What a path refers to. A key comes with its default.
-pub(crate) enum Known<'a> {
+pub(crate) enum KeyLookup<'a> {
     Section,
     Key(&'a Value),
-    Nothing,
+    Unknown,
 }
 
 /// A word counts as a misspelling if it needs at most one edit per this many letters.
-const EDITS_PER_LETTERS: usize = 3;
+const LETTERS_PER_EDIT: usize = 3;
 
 /// Longer keys get no suggestion. They are not typing errors, and computing the edit distance takes
 /// quadratic time.
@@ -59,10 +59,10 @@ impl Keys {
         Self {
             defaults: tree_of(&Settings::default()),
             entries: [
-                Entries::new("flow.clients", false, &FlowClient::default()),
-                Entries::new("flow.users", true, &FlowUser::default()),
-                Entries::new("flow.vhosts", true, &FlowVhost::default()),
-                Entries::new("limits.vhost_defaults", false, &VhostLimits::default()),
+                EntrySchema::new("flow.clients", false, &FlowClient::default()),
+                EntrySchema::new("flow.users", true, &FlowUser::default()),
+                EntrySchema::new("flow.vhosts", true, &FlowVhost::default()),
+                EntrySchema::new("limits.vhost_defaults", false, &VhostLimits::default()),
             ],
         }
     }
@@ -71,19 +71,19 @@ impl Keys {
         &self.defaults
     }
 
-    pub(crate) fn look_up(&self, path: &KeyPath) -> Known<'_> {
+    pub(crate) fn look_up(&self, path: &KeyPath) -> KeyLookup<'_> {
         match self.default(path) {
-            None => Known::Nothing,
+            None => KeyLookup::Unknown,
             // Every section has keys, so an empty mapping is a key that holds named entries.
-            Some(Value::Mapping(keys)) if !keys.is_empty() => Known::Section,
-            Some(default) => Known::Key(default),
+            Some(Value::Mapping(keys)) if !keys.is_empty() => KeyLookup::Section,
+            Some(default) => KeyLookup::Key(default),
         }
     }
 
     /// Returns the default at a path. For a section, that is the mapping of its keys' defaults.
     pub(crate) fn default(&self, path: &KeyPath) -> Option<&Value> {
         let mut entries = self.entries.iter();
-        match entries.find_map(|entries| Some((&entries.each, entries.within(path)?))) {
+        match entries.find_map(|entries| Some((&entries.entry_defaults, entries.within(path)?))) {
             Some((each, within)) => within.value(each),
             None => path.value(&self.defaults),
         }
@@ -95,7 +95,7 @@ impl Keys {
     }
 
     /// Returns the full paths of the keys in a section.
-    pub(crate) fn below(&self, section: &KeyPath) -> Vec<String> {
+    pub(crate) fn keys_in(&self, section: &KeyPath) -> Vec<String> {
         let entries = self.default(section).and_then(Value::as_mapping);
         entries
             .into_iter()
@@ -107,10 +107,10 @@ impl Keys {
     /// Returns the full paths of all keys, section by section.
     pub(crate) fn all(&self) -> Vec<String> {
         let root = KeyPath::default();
-        let sections = self.below(&root);
+        let sections = self.keys_in(&root);
         sections
             .iter()
-            .flat_map(|section| self.below(&KeyPath::dotted(section)))
+            .flat_map(|section| self.keys_in(&KeyPath::dotted(section)))
             .collect()
     }
 
@@ -123,26 +123,26 @@ impl Keys {
             return None;
         }
         let mut candidates = self.all();
-        candidates.extend(self.below(&KeyPath::default()));
+        candidates.extend(self.keys_in(&KeyPath::default()));
         // `all` does not include the keys inside entries.
-        candidates.extend(self.below(section));
-        let wrong_word = last_word(wrong);
+        candidates.extend(self.keys_in(section));
+        let wrong_word = last_segment(wrong);
         let by_path = candidates
             .iter()
             .filter(|right| {
                 right.matches('.').count() == wrong.matches('.').count()
-                    && is_near(wrong_word, last_word(right))
+                    && is_near(wrong_word, last_segment(right))
             })
             .map(|right| (osa_distance(wrong, right), right))
-            .filter(|(edits, right)| *edits <= right.len() / EDITS_PER_LETTERS)
+            .filter(|(edits, right)| *edits <= right.len() / LETTERS_PER_EDIT)
             .min();
         if let Some((_, right)) = by_path {
             return Some(right.clone());
         }
         candidates
             .iter()
-            .filter(|right| is_near(wrong_word, last_word(right)))
-            .min_by_key(|right| osa_distance(wrong_word, last_word(right)))
+            .filter(|right| is_near(wrong_word, last_segment(right)))
+            .min_by_key(|right| osa_distance(wrong_word, last_segment(right)))
             .cloned()
     }
 }
@@ -165,10 +165,10 @@ pub(crate) fn nearest_word<'a>(
         .map(str::to_owned)
 }
 
-fn last_word(path: &str) -> &str {
+fn last_segment(path: &str) -> &str {
     path.rsplit('.').next().unwrap_or(path)
 }
 
 fn is_near(wrong: &str, right: &str) -> bool {
-    osa_distance(wrong, right) <= right.len() / EDITS_PER_LETTERS
+    osa_distance(wrong, right) <= right.len() / LETTERS_PER_EDIT
 }

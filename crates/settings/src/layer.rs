@@ -9,24 +9,24 @@ use std::path::{Path, PathBuf};
 
 use serde_yaml::Value;
 
-use crate::error::{Fault, Origin, Place, Problem};
+use crate::error::{ConfigOrigin, Diagnostic, Problem, TextPosition};
 use crate::key_path::{KeyPath, Step};
-use crate::keys::{Keys, Known};
+use crate::keys::{KeyLookup, Keys};
 use crate::scalar::HINT_MARK;
 use crate::sections::Settings;
-use crate::yaml::{self, Aim};
+use crate::yaml::{self, LocateTarget};
 
 /// A validated layer.
 #[derive(Debug)]
 pub(crate) struct Layer {
-    pub(crate) source: Source,
+    pub(crate) source: LayerSource,
     /// Holds only known sections and keys, with values of the right types.
     pub(crate) tree: Value,
 }
 
 /// The source of a layer, with the data needed to locate a key in it.
 #[derive(Debug)]
-pub(crate) enum Source {
+pub(crate) enum LayerSource {
     Default,
     File {
         path: PathBuf,
@@ -34,24 +34,24 @@ pub(crate) enum Source {
     },
     /// A setting of RabbitMQ's configuration, with its key as it was written there.
     RabbitMq {
-        origin: Origin,
+        origin: ConfigOrigin,
         name: String,
     },
     Variable(String),
     Option(String),
 }
 
-impl Source {
-    pub(crate) fn origin(&self, place: Option<Place>) -> Origin {
+impl LayerSource {
+    pub(crate) fn origin(&self, place: Option<TextPosition>) -> ConfigOrigin {
         match self {
-            Self::Default => Origin::Default,
-            Self::File { path, .. } => Origin::File {
+            Self::Default => ConfigOrigin::Default,
+            Self::File { path, .. } => ConfigOrigin::File {
                 path: path.clone(),
-                place,
+                position: place,
             },
             Self::RabbitMq { origin, .. } => origin.clone(),
-            Self::Variable(name) => Origin::Variable(name.clone()),
-            Self::Option(option) => Origin::Option(option.clone()),
+            Self::Variable(name) => ConfigOrigin::Variable(name.clone()),
+            Self::Option(option) => ConfigOrigin::Option(option.clone()),
         }
     }
 
@@ -64,7 +64,7 @@ impl Source {
     }
 
     /// Returns where this source sets the key.
-    pub(crate) fn origin_of(&self, path: &KeyPath, aim: Aim) -> Origin {
+    pub(crate) fn origin_of(&self, path: &KeyPath, aim: LocateTarget) -> ConfigOrigin {
         match self {
             Self::File { text, .. } => self.origin(yaml::locate(text, path, aim)),
             _ => self.origin(None),
@@ -73,13 +73,13 @@ impl Source {
 }
 
 /// Returns the source of the last layer that sets the key.
-pub(crate) fn last_word<'a>(layers: &'a [Layer], key: &KeyPath) -> &'a Source {
+pub(crate) fn winning_source<'a>(layers: &'a [Layer], key: &KeyPath) -> &'a LayerSource {
     let says = |layer: &&Layer| key.value(&layer.tree).is_some();
     layers
         .iter()
         .rev()
         .find(says)
-        .map_or(&Source::Default, |layer| &layer.source)
+        .map_or(&LayerSource::Default, |layer| &layer.source)
 }
 
 /// Parses a file's text into a layer. Returns `None` if the text is not valid YAML.
@@ -87,18 +87,18 @@ pub(crate) fn from_file(
     keys: &Keys,
     path: &Path,
     text: String,
-    faults: &mut Vec<Fault>,
+    faults: &mut Vec<Diagnostic>,
 ) -> Option<Layer> {
     let read = yaml::read(&text);
-    let source = Source::File {
+    let source = LayerSource::File {
         path: path.to_owned(),
         text,
     };
     match read {
-        Ok(tree) => Some(checked(keys, source, tree, faults)),
+        Ok(tree) => Some(validate_layer(keys, source, tree, faults)),
         Err(fault) => {
-            let origin = source.origin(fault.place);
-            faults.push(Fault {
+            let origin = source.origin(fault.position);
+            faults.push(Diagnostic {
                 origin,
                 key: fault.key,
                 problem: fault.problem,
@@ -111,24 +111,24 @@ pub(crate) fn from_file(
 /// Builds a layer from one key and its value as text, as options and variables give it.
 pub(crate) fn from_text(
     keys: &Keys,
-    source: Source,
+    source: LayerSource,
     key: &str,
     text: &str,
-    faults: &mut Vec<Fault>,
+    faults: &mut Vec<Diagnostic>,
 ) -> Layer {
     let path = KeyPath::dotted(key);
     let value = match keys.look_up(&path) {
-        Known::Key(default) => typed_by(default, text),
-        Known::Section => Value::String(text.to_owned()),
-        Known::Nothing => {
+        KeyLookup::Key(default) => parse_like_default(default, text),
+        KeyLookup::Section => Value::String(text.to_owned()),
+        KeyLookup::Unknown => {
             let problem = unknown_key(keys, &KeyPath::default(), &path);
             faults.push(
-                Found {
+                UnlocatedError {
                     path,
-                    aim: Aim::Key,
+                    aim: LocateTarget::Key,
                     problem,
                 }
-                .at(&source),
+                .locate_in(&source),
             );
             return Layer {
                 source,
@@ -142,10 +142,10 @@ pub(crate) fn from_text(
 /// Builds a layer from one existing key and its value.
 pub(crate) fn from_value(
     keys: &Keys,
-    source: Source,
+    source: LayerSource,
     key: &str,
     value: Value,
-    faults: &mut Vec<Fault>,
+    faults: &mut Vec<Diagnostic>,
 ) -> Layer {
     let tree = KeyPath::dotted(key)
         .steps()
@@ -157,12 +157,12 @@ pub(crate) fn from_value(
             }
             Step::Index(_) => inner,
         });
-    checked(keys, source, tree, faults)
+    validate_layer(keys, source, tree, faults)
 }
 
 /// Parses the text as the same YAML type as the key's default. A text that does not parse stays a
 /// string, and the type check then rejects it.
-fn typed_by(default: &Value, text: &str) -> Value {
+fn parse_like_default(default: &Value, text: &str) -> Value {
     let as_yaml = || yaml::read(text).ok();
     let fallback = || Value::String(text.to_owned());
     match default {
@@ -183,26 +183,35 @@ fn typed_by(default: &Value, text: &str) -> Value {
     }
 }
 
-fn checked(keys: &Keys, source: Source, mut tree: Value, faults: &mut Vec<Fault>) -> Layer {
-    let mut found = structure(keys, &mut tree);
+fn validate_layer(
+    keys: &Keys,
+    source: LayerSource,
+    mut tree: Value,
+    faults: &mut Vec<Diagnostic>,
+) -> Layer {
+    let mut found = check_structure(keys, &mut tree);
     // serde stops at its first error. To report all of them, remove the invalid value and retry.
-    while found.len() <= yaml::FAULTS_MAX
-        && let Err(fault) = types(&tree)
+    while found.len() <= yaml::ERRORS_MAX
+        && let Err(fault) = check_types(&tree)
     {
-        let removed = fault.path.key_part().remove(&mut tree).is_some();
+        let removed = fault
+            .path
+            .without_trailing_indexes()
+            .remove(&mut tree)
+            .is_some();
         found.push(fault);
         if !removed {
             break;
         }
     }
-    let has_more = found.len() > yaml::FAULTS_MAX;
-    found.truncate(yaml::FAULTS_MAX);
-    faults.extend(found.into_iter().map(|fault| fault.at(&source)));
+    let has_more = found.len() > yaml::ERRORS_MAX;
+    found.truncate(yaml::ERRORS_MAX);
+    faults.extend(found.into_iter().map(|fault| fault.locate_in(&source)));
     if has_more {
-        faults.push(Fault {
+        faults.push(Diagnostic {
             origin: source.origin(None),
             key: None,
-            problem: yaml::too_many_faults(),
+            problem: yaml::too_many_errors(),
         });
         // The rest of the tree is unchecked, so none of it may be merged with other layers.
         tree = Value::Mapping(Default::default());
@@ -211,16 +220,16 @@ fn checked(keys: &Keys, source: Source, mut tree: Value, faults: &mut Vec<Fault>
 }
 
 /// An error whose position in the source has not been looked up yet.
-struct Found {
+struct UnlocatedError {
     path: KeyPath,
-    aim: Aim,
+    aim: LocateTarget,
     problem: Problem,
 }
 
-impl Found {
-    fn at(self, source: &Source) -> Fault {
+impl UnlocatedError {
+    fn locate_in(self, source: &LayerSource) -> Diagnostic {
         let key = (!self.path.steps().is_empty()).then(|| source.name_of(&self.path));
-        Fault {
+        Diagnostic {
             origin: source.origin_of(&self.path, self.aim),
             key,
             problem: self.problem,
@@ -230,7 +239,7 @@ impl Found {
 
 /// Removes unknown sections and keys from the tree and returns the errors for them. Also removes
 /// empty sections.
-fn structure(keys: &Keys, tree: &mut Value) -> Vec<Found> {
+fn check_structure(keys: &Keys, tree: &mut Value) -> Vec<UnlocatedError> {
     let mut found = Vec::new();
     prune(keys, &KeyPath::default(), tree, &mut found);
     if !tree.is_mapping() {
@@ -239,33 +248,33 @@ fn structure(keys: &Keys, tree: &mut Value) -> Vec<Found> {
     found
 }
 
-fn prune(keys: &Keys, section: &KeyPath, tree: &mut Value, found: &mut Vec<Found>) {
+fn prune(keys: &Keys, section: &KeyPath, tree: &mut Value, found: &mut Vec<UnlocatedError>) {
     let entries = match tree {
         Value::Mapping(entries) => entries,
         // A section whose keys are all commented out.
         Value::Null => return,
         other => {
             let problem = Problem::NotASection {
-                found: yaml::show(other),
-                keys: keys.below(section),
+                found: yaml::format_value(other),
+                keys: keys.keys_in(section),
             };
-            found.push(Found {
+            found.push(UnlocatedError {
                 path: section.clone(),
-                aim: Aim::Value,
+                aim: LocateTarget::Value,
                 problem,
             });
             return;
         }
     };
     entries.retain(|key, value| {
-        let path = section.child(&yaml::show_key(key));
+        let path = section.child(&yaml::format_key(key));
         if let Value::Tagged(tagged) = value {
             let problem = Problem::Tagged {
                 tag: tagged.tag.to_string(),
             };
-            found.push(Found {
+            found.push(UnlocatedError {
                 path,
-                aim: Aim::Value,
+                aim: LocateTarget::Value,
                 problem,
             });
             return false;
@@ -273,24 +282,24 @@ fn prune(keys: &Keys, section: &KeyPath, tree: &mut Value, found: &mut Vec<Found
         let known = if key.is_string() {
             keys.look_up(&path)
         } else {
-            Known::Nothing
+            KeyLookup::Unknown
         };
         match known {
-            Known::Key(_) => {
+            KeyLookup::Key(_) => {
                 if keys.has_entries(&path) {
                     prune_entries(keys, &path, value, found);
                 }
                 true
             }
-            Known::Section => {
+            KeyLookup::Section => {
                 prune(keys, &path, value, found);
                 value.is_mapping()
             }
-            Known::Nothing => {
+            KeyLookup::Unknown => {
                 let problem = unknown_key(keys, section, &path);
-                found.push(Found {
+                found.push(UnlocatedError {
                     path,
-                    aim: Aim::Key,
+                    aim: LocateTarget::Key,
                     problem,
                 });
                 false
@@ -301,7 +310,7 @@ fn prune(keys: &Keys, section: &KeyPath, tree: &mut Value, found: &mut Vec<Found
 
 /// Like `prune`, for the entries of a key. A list in place of a map, or a map in place of a list,
 /// is left for the type check to report.
-fn prune_entries(keys: &Keys, key: &KeyPath, value: &mut Value, found: &mut Vec<Found>) {
+fn prune_entries(keys: &Keys, key: &KeyPath, value: &mut Value, found: &mut Vec<UnlocatedError>) {
     match value {
         Value::Sequence(items) => {
             for (index, entry) in items.iter_mut().enumerate() {
@@ -309,14 +318,14 @@ fn prune_entries(keys: &Keys, key: &KeyPath, value: &mut Value, found: &mut Vec<
             }
         }
         Value::Mapping(names) => names.retain(|name, entry| {
-            let path = key.child(&yaml::show_key(name));
+            let path = key.child(&yaml::format_key(name));
             if name.is_string() {
                 prune_entry(keys, &path, entry, found);
             } else {
                 let problem = not_a_name(name);
-                found.push(Found {
+                found.push(UnlocatedError {
                     path,
-                    aim: Aim::Key,
+                    aim: LocateTarget::Key,
                     problem,
                 });
             }
@@ -326,8 +335,8 @@ fn prune_entries(keys: &Keys, key: &KeyPath, value: &mut Value, found: &mut Vec<
     }
 }
 
-fn prune_entry(keys: &Keys, path: &KeyPath, entry: &mut Value, found: &mut Vec<Found>) {
-    if !matches!(keys.look_up(path), Known::Section) {
+fn prune_entry(keys: &Keys, path: &KeyPath, entry: &mut Value, found: &mut Vec<UnlocatedError>) {
+    if !matches!(keys.look_up(path), KeyLookup::Section) {
         return;
     }
     prune(keys, path, entry, found);
@@ -337,9 +346,9 @@ fn prune_entry(keys: &Keys, path: &KeyPath, entry: &mut Value, found: &mut Vec<F
 }
 
 fn not_a_name(name: &Value) -> Problem {
-    let found = yaml::show(name);
+    let found = yaml::format_value(name);
     Problem::BadValue {
-        hint: yaml_trap(name, &found, "a string"),
+        hint: yaml_type_hint(name, &found, "a string"),
         found,
         expected: "a string".to_owned(),
     }
@@ -347,7 +356,8 @@ fn not_a_name(name: &Value) -> Problem {
 
 fn unknown_key(keys: &Keys, section: &KeyPath, path: &KeyPath) -> Problem {
     let written = path.to_string();
-    if path.steps().len() == 1 && matches!(keys.look_up(&KeyPath::dotted(&written)), Known::Key(_))
+    if path.steps().len() == 1
+        && matches!(keys.look_up(&KeyPath::dotted(&written)), KeyLookup::Key(_))
     {
         let nested = written.split('.').collect::<Vec<_>>().join(": {");
         let closing = "}".repeat(written.matches('.').count());
@@ -357,17 +367,17 @@ fn unknown_key(keys: &Keys, section: &KeyPath, path: &KeyPath) -> Problem {
     }
     Problem::UnknownKey {
         nearest: keys.nearest(&written, section),
-        siblings: keys.below(section),
+        siblings: keys.keys_in(section),
     }
 }
 
-fn types(tree: &Value) -> Result<Settings, Found> {
+fn check_types(tree: &Value) -> Result<Settings, UnlocatedError> {
     serde_path_to_error::deserialize(tree).map_err(|error| {
         let path = KeyPath::from(error.path());
         let problem = bad_value(&path, tree, &error.inner().to_string());
-        Found {
+        UnlocatedError {
             path,
-            aim: Aim::Value,
+            aim: LocateTarget::Value,
             problem,
         }
     })
@@ -381,11 +391,11 @@ fn bad_value(path: &KeyPath, tree: &Value, message: &str) -> Problem {
         Some((expected, hint)) => (expected, Some(hint.to_owned())),
         None => (expected, None),
     };
-    let expected = words_for(expected);
+    let expected = reword_expected(expected);
     let value = path.value(tree).unwrap_or(&Value::Null);
-    let found = shown(path, value);
+    let found = format_for_error(path, value);
     Problem::BadValue {
-        hint: hint.or_else(|| yaml_trap(value, &found, expected)),
+        hint: hint.or_else(|| yaml_type_hint(value, &found, expected)),
         found,
         expected: expected.to_owned(),
     }
@@ -398,25 +408,25 @@ pub(crate) const HIDDEN: &str = "(hidden)";
 const SECRET_WORDS: [&str; 2] = ["password", "secret"];
 
 /// Formats a value for an error message. Passwords and secrets are hidden.
-pub(crate) fn shown(path: &KeyPath, value: &Value) -> String {
+pub(crate) fn format_for_error(path: &KeyPath, value: &Value) -> String {
     let path = path.to_string();
     match SECRET_WORDS.iter().any(|word| path.contains(word)) {
         true => HIDDEN.to_owned(),
-        false => yaml::show(value),
+        false => yaml::format_value(value),
     }
 }
 
 /// Formats a value for the log: strings without quotes, entries with their contents. Secrets are
 /// hidden.
-pub(crate) fn plain(path: &KeyPath, value: &Value) -> String {
-    match (shown(path, value), value) {
+pub(crate) fn format_for_log(path: &KeyPath, value: &Value) -> String {
+    match (format_for_error(path, value), value) {
         (shown, _) if shown == HIDDEN => shown,
         (_, Value::String(text)) => text.clone(),
         (_, whole) => yaml::on_one_line(whole),
     }
 }
 
-fn words_for(expected: &str) -> &str {
+fn reword_expected(expected: &str) -> &str {
     match expected {
         "a string" | "path string" | "string" => "a string",
         "a boolean" => "true or false",
@@ -429,7 +439,7 @@ fn words_for(expected: &str) -> &str {
 }
 
 /// Returns a hint for a value that looks right but that YAML reads as another type.
-fn yaml_trap(value: &Value, shown: &str, expected: &str) -> Option<String> {
+fn yaml_type_hint(value: &Value, shown: &str, expected: &str) -> Option<String> {
     match value {
         Value::Null => Some("set a value, or remove the key to use its default".to_owned()),
         Value::Bool(_) | Value::Number(_) if expected == "a string" => {
@@ -438,12 +448,12 @@ fn yaml_trap(value: &Value, shown: &str, expected: &str) -> Option<String> {
                 false => format!("put it in quotes: \"{shown}\""),
             })
         }
-        Value::String(text) => string_trap(text, expected),
+        Value::String(text) => string_hint(text, expected),
         _ => None,
     }
 }
 
-fn string_trap(text: &str, expected: &str) -> Option<String> {
+fn string_hint(text: &str, expected: &str) -> Option<String> {
     if expected == "true or false" && ["yes", "no", "on", "off", "y", "n"].contains(&text) {
         return Some("yes, no, on and off are not accepted".to_owned());
     }

@@ -26,21 +26,21 @@ mod validate;
 mod watch;
 mod yaml;
 
-pub use encoding::written_text;
-pub use error::{Fault, Origin, Place, Problem, SettingsError};
+pub use encoding::decode_text;
+pub use error::{ConfigOrigin, Diagnostic, Problem, SettingsError, TextPosition};
 pub use explain::{Explanation, explain, key_names};
 pub use load::{
-    Assignment, CONF_D_FILES_MAX, FILE_BYTES_MAX, Loaded, Sources, VARIABLE_PREFIX, load,
+    Assignment, CONF_D_FILES_MAX, FILE_BYTES_MAX, LoadedSettings, Sources, VARIABLE_PREFIX, load,
     read_structured,
 };
-pub use overlay::{Changed, differing_keys};
+pub use overlay::{ChangedKey, differing_keys};
 pub use parse_error::parse_error_text;
 pub use policy_files::{PolicyFiles, load_policies};
-pub use rabbitmq_conf::{ConfLine, Finding, Understood};
+pub use rabbitmq_conf::{ConfLine, ConfOutcome, Finding};
 pub use scalar::{
-    ByteSize, Cap, ClientCertificates, DeadLetterStrategy, DelayedRetry, DeliveryLimitCounts,
-    Lever, Listen, LogFormat, LoginFrom, Port, QueueType, SanType, ScalarError, Secret, Span,
-    Timeout, TimeoutAction, TlsVersion, Watermark,
+    ByteSize, ClientCertificates, CountLimit, DeadLetterStrategy, DelayedRetry,
+    DeliveryLimitCounts, FlowSignalMode, Listen, LogFormat, LoginFrom, Port, QueueType, SanType,
+    ScalarError, Secret, TimeSpan, Timeout, TimeoutAction, TlsVersion, Watermark,
 };
 pub use sections::{
     Auth, Definitions, Disk, Flow, FlowClient, FlowUser, FlowVhost, Limits, Listeners, Log,

@@ -11,12 +11,12 @@ use std::fs;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
-use crate::encoding::written_text;
-use crate::error::{Fault, Origin, Problem, SettingsError};
+use crate::encoding::decode_text;
+use crate::error::{ConfigOrigin, Diagnostic, Problem, SettingsError};
 use crate::key_path::KeyPath;
 use crate::keys::Keys;
-use crate::layer::{self, Layer, Source};
-use crate::overlay::{self, Changed};
+use crate::layer::{self, Layer, LayerSource};
+use crate::overlay::{self, ChangedKey};
 use crate::rabbitmq_conf::{self, ConfLine, Finding};
 use crate::sections::{Settings, Tls};
 use crate::validate;
@@ -64,13 +64,13 @@ pub enum Assignment {
 
 /// The result of a load.
 #[derive(Clone, Debug)]
-pub struct Loaded {
+pub struct LoadedSettings {
     /// The effective settings.
     pub settings: Settings,
     /// The files that were read, in order.
     pub files: Vec<PathBuf>,
     /// Keys whose value is not the built-in default, by path.
-    pub changed: Vec<Changed>,
+    pub changed: Vec<ChangedKey>,
     /// How each setting of the `rabbitmq.conf` was used.
     pub rabbitmq_conf: Vec<ConfLine>,
     /// `RABBITMQ_` environment variables that are not supported.
@@ -79,7 +79,7 @@ pub struct Loaded {
     pub other_findings: Vec<Finding>,
 }
 
-impl Loaded {
+impl LoadedSettings {
     /// Returns everything in RabbitMQ's configuration that the broker does not follow.
     pub fn findings(&self) -> Vec<Finding> {
         let of_lines = self.rabbitmq_conf.iter().filter_map(ConfLine::finding);
@@ -92,7 +92,7 @@ impl Loaded {
 /// # Errors
 /// Returns the errors of all layers together. If there are none, returns the errors from validating
 /// the merged settings.
-pub fn load(sources: &Sources) -> Result<Loaded, SettingsError> {
+pub fn load(sources: &Sources) -> Result<LoadedSettings, SettingsError> {
     let keys = Keys::new();
     // These layers are read first, because they can supply what a rabbitmq.conf lacks.
     let (mut later, mut later_files, mut later_faults) = (Vec::new(), Vec::new(), Vec::new());
@@ -117,25 +117,25 @@ pub fn load(sources: &Sources) -> Result<Loaded, SettingsError> {
     let mut faults = Vec::new();
     let mut rabbitmq = rabbitmq_conf::read(&keys, sources, &later, &mut faults);
     faults.extend(later_faults);
-    stop_on(faults)?;
+    fail_if_any(faults)?;
 
     let mut layers = vec![Layer {
-        source: Source::Default,
+        source: LayerSource::Default,
         tree: keys.defaults().clone(),
     }];
     layers.append(&mut rabbitmq.layers);
     layers.extend(later);
-    let mut settings = overlay::settle(&layers)?;
-    let whole = validate::whole(&settings);
-    stop_on(
+    let mut settings = overlay::merge_layers(&layers)?;
+    let whole = validate::check_settings(&settings);
+    fail_if_any(
         whole
             .into_iter()
-            .map(|broken| rabbitmq.restate(broken.fault(&keys, &layers, &settings)))
+            .map(|broken| rabbitmq.reword_error(broken.into_diagnostic(&keys, &layers, &settings)))
             .collect(),
     )?;
-    let changed = overlay::changed(&keys, &layers, &settings);
-    settle_paths(&mut settings, sources.file.as_deref());
-    Ok(Loaded {
+    let changed = overlay::changed_keys(&keys, &layers, &settings);
+    resolve_paths(&mut settings, sources.file.as_deref());
+    Ok(LoadedSettings {
         settings,
         files: [rabbitmq.files, later_files].concat(),
         changed,
@@ -145,16 +145,16 @@ pub fn load(sources: &Sources) -> Result<Loaded, SettingsError> {
     })
 }
 
-fn stop_on(faults: Vec<Fault>) -> Result<(), SettingsError> {
+fn fail_if_any(faults: Vec<Diagnostic>) -> Result<(), SettingsError> {
     if faults.is_empty() {
         Ok(())
     } else {
-        Err(SettingsError { faults })
+        Err(SettingsError { errors: faults })
     }
 }
 
 /// Returns the file itself, followed by `conf.d/*.yaml` beside it, sorted by name.
-pub(crate) fn config_files(file: &Path, faults: &mut Vec<Fault>) -> Vec<PathBuf> {
+pub(crate) fn config_files(file: &Path, faults: &mut Vec<Diagnostic>) -> Vec<PathBuf> {
     let mut files = vec![file.to_owned()];
     let folder = file.with_file_name("conf.d");
     if !folder.is_dir() {
@@ -197,15 +197,15 @@ pub(crate) fn files_in(folder: &Path, ending: &str) -> Result<Vec<PathBuf>, Stri
     Ok(found)
 }
 
-pub(crate) fn read_text(path: &Path, faults: &mut Vec<Fault>) -> Option<String> {
-    bounded_text(path, FILE_BYTES_MAX, faults)
+pub(crate) fn read_text(path: &Path, faults: &mut Vec<Diagnostic>) -> Option<String> {
+    read_bounded_text(path, FILE_BYTES_MAX, faults)
 }
 
 /// Returns the file's text. Records an error if the file cannot be read, is larger than `bytes_max`
 /// or cannot be decoded.
-fn bounded_text(path: &Path, bytes_max: u64, faults: &mut Vec<Fault>) -> Option<String> {
-    let text = match bounded_octets(path, bytes_max) {
-        Ok(Some(octets)) => written_text(octets).map_err(|why| Fault {
+fn read_bounded_text(path: &Path, bytes_max: u64, faults: &mut Vec<Diagnostic>) -> Option<String> {
+    let text = match read_bounded_bytes(path, bytes_max) {
+        Ok(Some(octets)) => decode_text(octets).map_err(|why| Diagnostic {
             origin: file_origin(path),
             key: None,
             problem: Problem::Malformed { why },
@@ -216,8 +216,8 @@ fn bounded_text(path: &Path, bytes_max: u64, faults: &mut Vec<Fault>) -> Option<
     text.map_err(|fault| faults.push(fault)).ok()
 }
 
-fn too_large(path: &Path, max_bytes: u64) -> Fault {
-    Fault {
+fn too_large(path: &Path, max_bytes: u64) -> Diagnostic {
+    Diagnostic {
         origin: file_origin(path),
         key: None,
         problem: Problem::TooLarge { max_bytes },
@@ -225,7 +225,7 @@ fn too_large(path: &Path, max_bytes: u64) -> Fault {
 }
 
 /// Returns the file's bytes, or `None` if it is larger than `bytes_max`.
-fn bounded_octets(path: &Path, bytes_max: u64) -> std::io::Result<Option<Vec<u8>>> {
+fn read_bounded_bytes(path: &Path, bytes_max: u64) -> std::io::Result<Option<Vec<u8>>> {
     let mut octets = Vec::new();
     // Reading one extra byte detects an oversized file without trusting its reported size.
     fs::File::open(path)?
@@ -234,15 +234,15 @@ fn bounded_octets(path: &Path, bytes_max: u64) -> std::io::Result<Option<Vec<u8>
     Ok((octets.len() as u64 <= bytes_max).then_some(octets))
 }
 
-pub(crate) fn file_origin(path: &Path) -> Origin {
-    Origin::File {
+pub(crate) fn file_origin(path: &Path) -> ConfigOrigin {
+    ConfigOrigin::File {
         path: path.to_owned(),
-        place: None,
+        position: None,
     }
 }
 
-pub(crate) fn unreadable(path: &Path, why: String) -> Fault {
-    Fault {
+pub(crate) fn unreadable(path: &Path, why: String) -> Diagnostic {
+    Diagnostic {
         origin: file_origin(path),
         key: None,
         problem: Problem::Unreadable { why },
@@ -252,7 +252,7 @@ pub(crate) fn unreadable(path: &Path, why: String) -> Fault {
 fn variable_layers(
     keys: &Keys,
     variables: &[(OsString, OsString)],
-    faults: &mut Vec<Fault>,
+    faults: &mut Vec<Diagnostic>,
 ) -> Vec<Layer> {
     // Sort by name, because the order of the environment is arbitrary.
     let ours: BTreeMap<&str, &OsString> = variables
@@ -267,23 +267,23 @@ fn variable_layers(
             .replace("__", ".");
         match value.to_str() {
             Some(value) => {
-                let source = Source::Variable(name.to_owned());
+                let source = LayerSource::Variable(name.to_owned());
                 layers.push(layer::from_text(keys, source, &key, value, faults));
             }
-            None => faults.push(not_a_text(name, key)),
+            None => faults.push(invalid_utf8_error(name, key)),
         }
     }
     layers
 }
 
-fn not_a_text(variable: &str, key: String) -> Fault {
+fn invalid_utf8_error(variable: &str, key: String) -> Diagnostic {
     let problem = Problem::BadValue {
         found: "bytes that are not valid UTF-8".to_owned(),
         expected: "a string".to_owned(),
         hint: None,
     };
-    Fault {
-        origin: Origin::Variable(variable.to_owned()),
+    Diagnostic {
+        origin: ConfigOrigin::Variable(variable.to_owned()),
         key: Some(key),
         problem,
     }
@@ -292,7 +292,7 @@ fn not_a_text(variable: &str, key: String) -> Fault {
 fn assignment_layers(
     keys: &Keys,
     assignments: &[Assignment],
-    faults: &mut Vec<Fault>,
+    faults: &mut Vec<Diagnostic>,
 ) -> Vec<Layer> {
     let mut layers = Vec::new();
     for assignment in assignments {
@@ -301,8 +301,8 @@ fn assignment_layers(
             Assignment::Set(text) => match text.split_once('=') {
                 Some((key, value)) => ("--set", key.trim(), value.trim()),
                 None => {
-                    let origin = Origin::Option(format!("--set {text}"));
-                    faults.push(Fault {
+                    let origin = ConfigOrigin::Option(format!("--set {text}"));
+                    faults.push(Diagnostic {
                         origin,
                         key: None,
                         problem: Problem::NoAssignment,
@@ -318,7 +318,7 @@ fn assignment_layers(
         };
         layers.push(layer::from_text(
             keys,
-            Source::Option(name),
+            LayerSource::Option(name),
             key,
             value,
             faults,
@@ -329,7 +329,7 @@ fn assignment_layers(
 
 /// Resolves relative paths against the configuration file's directory, and looks there for the
 /// default of `policies.path`.
-fn settle_paths(settings: &mut Settings, file: Option<&Path>) {
+fn resolve_paths(settings: &mut Settings, file: Option<&Path>) {
     let Some(file) = file else { return };
     let folder = file.with_file_name("");
     let (tls, https) = (&mut settings.tls, &mut settings.management_tls);
@@ -370,14 +370,14 @@ fn settle_paths(settings: &mut Settings, file: Option<&Path>) {
 /// The file cannot be read, is not valid YAML, or does not match `T`.
 pub fn read_structured<T: serde::de::DeserializeOwned>(path: &Path) -> Result<T, SettingsError> {
     let mut faults = Vec::new();
-    let Some(text) = bounded_text(path, STRUCTURED_BYTES_MAX, &mut faults) else {
-        return Err(SettingsError { faults });
+    let Some(text) = read_bounded_text(path, STRUCTURED_BYTES_MAX, &mut faults) else {
+        return Err(SettingsError { errors: faults });
     };
     let fault = |place, key, problem| SettingsError {
-        faults: vec![Fault {
-            origin: Origin::File {
+        errors: vec![Diagnostic {
+            origin: ConfigOrigin::File {
                 path: path.to_owned(),
-                place,
+                position: place,
             },
             key,
             problem,
@@ -385,11 +385,11 @@ pub fn read_structured<T: serde::de::DeserializeOwned>(path: &Path) -> Result<T,
     };
     // The YAML parser also reads large JSON files, so that both formats get the same error
     // messages.
-    let tree = yaml::read(&text).map_err(|why| fault(why.place, why.key, why.problem))?;
+    let tree = yaml::read(&text).map_err(|why| fault(why.position, why.key, why.problem))?;
     serde_path_to_error::deserialize(tree).map_err(|error| {
         let at = KeyPath::from(error.path());
         fault(
-            yaml::locate(&text, &at, yaml::Aim::Value),
+            yaml::locate(&text, &at, yaml::LocateTarget::Value),
             (!at.steps().is_empty()).then(|| at.to_string()),
             Problem::Refused {
                 why: error.inner().to_string(),

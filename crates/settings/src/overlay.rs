@@ -3,28 +3,28 @@
 use config::{Config, ConfigError, Map, ValueKind};
 use serde_yaml::Value;
 
-use crate::error::{Fault, Origin, Problem, SettingsError};
+use crate::error::{ConfigOrigin, Diagnostic, Problem, SettingsError};
 use crate::key_path::KeyPath;
 use crate::keys::Keys;
-use crate::layer::{self, Layer, last_word};
+use crate::layer::{self, Layer, winning_source};
 use crate::sections::Settings;
-use crate::yaml::Aim;
+use crate::yaml::LocateTarget;
 
 /// A key whose value differs from its default.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Changed {
+pub struct ChangedKey {
     /// The key's full path.
     pub key: String,
     /// The value on one line. Secrets are hidden.
     pub value: String,
     /// The source that set it last.
-    pub origin: Origin,
+    pub origin: ConfigOrigin,
 }
 
 /// Returns the effective settings: each key has the value of the last layer that sets it.
-pub(crate) fn settle(layers: &[Layer]) -> Result<Settings, SettingsError> {
+pub(crate) fn merge_layers(layers: &[Layer]) -> Result<Settings, SettingsError> {
     let stack = layers.iter().fold(Config::builder(), |stack, layer| {
-        stack.add_source(Tree(layer.tree.clone()))
+        stack.add_source(TreeSource(layer.tree.clone()))
     });
     stack
         .build()
@@ -36,8 +36,8 @@ pub(crate) fn settle(layers: &[Layer]) -> Result<Settings, SettingsError> {
                 why: error.to_string(),
             };
             SettingsError {
-                faults: vec![Fault {
-                    origin: Origin::Default,
+                errors: vec![Diagnostic {
+                    origin: ConfigOrigin::Default,
                     key: None,
                     problem,
                 }],
@@ -47,9 +47,9 @@ pub(crate) fn settle(layers: &[Layer]) -> Result<Settings, SettingsError> {
 
 /// Adapts a YAML tree to the `config` crate's `Source` trait.
 #[derive(Clone, Debug)]
-struct Tree(Value);
+struct TreeSource(Value);
 
-impl config::Source for Tree {
+impl config::Source for TreeSource {
     fn clone_into_box(&self) -> Box<dyn config::Source + Send + Sync> {
         Box::new(self.clone())
     }
@@ -62,11 +62,11 @@ impl config::Source for Tree {
 fn entries(tree: &Value) -> Map<String, config::Value> {
     let pairs = tree.as_mapping().into_iter().flatten();
     pairs
-        .filter_map(|(key, value)| Some((key.as_str()?.to_owned(), converted(value))))
+        .filter_map(|(key, value)| Some((key.as_str()?.to_owned(), to_config_value(value))))
         .collect()
 }
 
-fn converted(value: &Value) -> config::Value {
+fn to_config_value(value: &Value) -> config::Value {
     let kind = match value {
         Value::Null => ValueKind::Nil,
         Value::Bool(b) => ValueKind::Boolean(*b),
@@ -76,15 +76,15 @@ fn converted(value: &Value) -> config::Value {
             (None, None) => ValueKind::Float(number.as_f64().unwrap_or(f64::NAN)),
         },
         Value::String(text) => ValueKind::String(text.clone()),
-        Value::Sequence(items) => ValueKind::Array(items.iter().map(converted).collect()),
+        Value::Sequence(items) => ValueKind::Array(items.iter().map(to_config_value).collect()),
         Value::Mapping(_) => ValueKind::Table(entries(value)),
-        Value::Tagged(tagged) => return converted(&tagged.value),
+        Value::Tagged(tagged) => return to_config_value(&tagged.value),
     };
     config::Value::new(None, kind)
 }
 
 /// Returns the keys whose value is not the default, each with the source that set it.
-pub(crate) fn changed(keys: &Keys, layers: &[Layer], settings: &Settings) -> Vec<Changed> {
+pub(crate) fn changed_keys(keys: &Keys, layers: &[Layer], settings: &Settings) -> Vec<ChangedKey> {
     let Ok(tree) = serde_yaml::to_value(settings) else {
         return Vec::new();
     };
@@ -92,9 +92,9 @@ pub(crate) fn changed(keys: &Keys, layers: &[Layer], settings: &Settings) -> Vec
     let paths = keys.all().into_iter().map(|key| KeyPath::dotted(&key));
     paths
         .filter(differs)
-        .map(|path| Changed {
-            value: layer::plain(&path, path.value(&tree).unwrap_or(&Value::Null)),
-            origin: last_word(layers, &path).origin_of(&path, Aim::Value),
+        .map(|path| ChangedKey {
+            value: layer::format_for_log(&path, path.value(&tree).unwrap_or(&Value::Null)),
+            origin: winning_source(layers, &path).origin_of(&path, LocateTarget::Value),
             key: path.to_string(),
         })
         .collect()

@@ -11,18 +11,18 @@ use broker_core::metadata::{FileDefaults, FilePolicy};
 use broker_core::policy::{
     Policy, PolicyForm, PolicyKeyUnit, PolicyOrigin, PolicyScope, policy_key_names, policy_key_unit,
 };
-use broker_core::refusal::{PolicyFault, Refusal};
+use broker_core::refusal::{PolicyError, Refusal};
 use broker_core::storable;
-use broker_core::term::Term;
+use broker_core::term::PolicyValue;
 use serde_yaml::Value;
 
-use crate::error::{Fault, Problem, SettingsError};
+use crate::error::{Diagnostic, Problem, SettingsError};
 use crate::key_path::KeyPath;
 use crate::keys;
-use crate::layer::Source;
+use crate::layer::LayerSource;
 use crate::load::{read_text, unreadable, yaml_files};
-use crate::scalar::{ByteSize, ScalarError, Span};
-use crate::yaml::{self, Aim};
+use crate::scalar::{ByteSize, ScalarError, TimeSpan};
+use crate::yaml::{self, LocateTarget};
 
 /// The validated contents of a set of policy files.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -43,7 +43,7 @@ pub fn load_policies(path: &Path) -> Result<PolicyFiles, SettingsError> {
     let mut faults = Vec::new();
     let files = files_of(path, &mut faults);
     let mut read = PolicyFiles::default();
-    let mut seen = Seen::default();
+    let mut seen = SeenDefinitions::default();
     for file in &files {
         let Some(text) = read_text(file, &mut faults) else {
             continue;
@@ -54,12 +54,12 @@ pub fn load_policies(path: &Path) -> Result<PolicyFiles, SettingsError> {
     if faults.is_empty() {
         Ok(read)
     } else {
-        Err(SettingsError { faults })
+        Err(SettingsError { errors: faults })
     }
 }
 
 /// Returns the policy files that a path refers to.
-pub(crate) fn files_of(path: &Path, faults: &mut Vec<Fault>) -> Vec<PathBuf> {
+pub(crate) fn files_of(path: &Path, faults: &mut Vec<Diagnostic>) -> Vec<PathBuf> {
     let (mut files, folder) = if path.is_dir() {
         (Vec::new(), path.to_owned())
     } else {
@@ -76,7 +76,7 @@ pub(crate) fn files_of(path: &Path, faults: &mut Vec<Fault>) -> Vec<PathBuf> {
 
 /// What the files have defined so far, to detect duplicates.
 #[derive(Default)]
-struct Seen {
+struct SeenDefinitions {
     /// The file of each policy, by vhost, scope and name.
     policies: HashMap<(String, PolicyScope, String), PathBuf>,
     defaults: HashSet<VhostName>,
@@ -86,40 +86,40 @@ fn read_file(
     path: &Path,
     text: String,
     read: &mut PolicyFiles,
-    seen: &mut Seen,
-    faults: &mut Vec<Fault>,
+    seen: &mut SeenDefinitions,
+    faults: &mut Vec<Diagnostic>,
 ) {
     let tree = yaml::read(&text);
-    let source = Source::File {
+    let source = LayerSource::File {
         path: path.to_owned(),
         text,
     };
     match tree {
-        Ok(tree) => Reader {
+        Ok(tree) => PolicyFileReader {
             path,
             source: &source,
             read,
             seen,
-            faults,
-            fault_count: 0,
+            errors: faults,
+            error_count: 0,
         }
         .document(&tree),
-        Err(fault) => faults.push(Fault {
-            origin: source.origin(fault.place),
+        Err(fault) => faults.push(Diagnostic {
+            origin: source.origin(fault.position),
             key: fault.key,
             problem: fault.problem,
         }),
     }
 }
 
-struct Reader<'a> {
+struct PolicyFileReader<'a> {
     path: &'a Path,
-    source: &'a Source,
+    source: &'a LayerSource,
     read: &'a mut PolicyFiles,
-    seen: &'a mut Seen,
-    faults: &'a mut Vec<Fault>,
+    seen: &'a mut SeenDefinitions,
+    errors: &'a mut Vec<Diagnostic>,
     /// The errors found in this file, including those beyond the limit that are not reported.
-    fault_count: usize,
+    error_count: usize,
 }
 
 const VHOST_KEYS: [&str; 3] = ["policies", "operator_policies", "defaults"];
@@ -134,21 +134,21 @@ const POLICY_KEYS: [&str; 6] = [
     "definition",
 ];
 
-impl Reader<'_> {
-    fn fault(&mut self, path: &KeyPath, aim: Aim, problem: Problem) {
-        self.fault_count += 1;
-        if self.fault_count == yaml::FAULTS_MAX + 1 {
-            self.faults.push(Fault {
+impl PolicyFileReader<'_> {
+    fn report(&mut self, path: &KeyPath, aim: LocateTarget, problem: Problem) {
+        self.error_count += 1;
+        if self.error_count == yaml::ERRORS_MAX + 1 {
+            self.errors.push(Diagnostic {
                 origin: self.source.origin(None),
                 key: None,
-                problem: yaml::too_many_faults(),
+                problem: yaml::too_many_errors(),
             });
         }
-        if self.fault_count > yaml::FAULTS_MAX {
+        if self.error_count > yaml::ERRORS_MAX {
             return;
         }
         let key = (!path.steps().is_empty()).then(|| path.to_string());
-        self.faults.push(Fault {
+        self.errors.push(Diagnostic {
             origin: self.source.origin_of(path, aim),
             key,
             problem,
@@ -168,10 +168,10 @@ impl Reader<'_> {
             Value::Null => return Vec::new(),
             other => {
                 let problem = Problem::NotASection {
-                    found: yaml::show(other),
+                    found: yaml::format_value(other),
                     keys: keys.iter().map(ToString::to_string).collect(),
                 };
-                self.fault(path, Aim::Value, problem);
+                self.report(path, LocateTarget::Value, problem);
                 return Vec::new();
             }
         };
@@ -180,32 +180,32 @@ impl Reader<'_> {
             match key.as_str() {
                 Some(text) => texts.push((text, value)),
                 None => {
-                    let shown = yaml::show_key(key);
+                    let shown = yaml::format_key(key);
                     let problem = Problem::BadValue {
                         hint: Some(format!("put it in quotes: \"{shown}\"")),
                         found: shown.clone(),
                         expected: "a string".to_owned(),
                     };
-                    self.fault(&path.child(&shown), Aim::Key, problem);
+                    self.report(&path.child(&shown), LocateTarget::Key, problem);
                 }
             }
         }
         texts
     }
 
-    fn unknown(&mut self, path: &KeyPath, key: &str, known: &[&str]) {
+    fn report_unknown_key(&mut self, path: &KeyPath, key: &str, known: &[&str]) {
         let problem = Problem::UnknownKey {
             nearest: keys::nearest_word(key, known.iter().copied()),
             siblings: known.iter().map(ToString::to_string).collect(),
         };
-        self.fault(&path.child(key), Aim::Key, problem);
+        self.report(&path.child(key), LocateTarget::Key, problem);
     }
 
     fn document(&mut self, tree: &Value) {
         let root = KeyPath::default();
         for (key, value) in self.section(&root, tree, &["vhosts"]) {
             if key != "vhosts" {
-                self.unknown(&root, key, &["vhosts"]);
+                self.report_unknown_key(&root, key, &["vhosts"]);
                 continue;
             }
             let path = root.child(key);
@@ -224,7 +224,7 @@ impl Reader<'_> {
                     self.policies(&below, vhost, PolicyScope::Operator, value);
                 }
                 "defaults" => self.defaults(&below, vhost, value),
-                _ => self.unknown(path, key, &VHOST_KEYS),
+                _ => self.report_unknown_key(path, key, &VHOST_KEYS),
             }
         }
     }
@@ -235,11 +235,11 @@ impl Reader<'_> {
             Value::Null => return,
             other => {
                 let problem = Problem::BadValue {
-                    found: yaml::show(other),
+                    found: yaml::format_value(other),
                     expected: "a list of policies".to_owned(),
                     hint: Some("begin each policy with `- name: …`".to_owned()),
                 };
-                self.fault(path, Aim::Value, problem);
+                self.report(path, LocateTarget::Value, problem);
                 return;
             }
         };
@@ -249,20 +249,20 @@ impl Reader<'_> {
     }
 
     fn policy(&mut self, path: &KeyPath, vhost: &VhostName, scope: PolicyScope, value: &Value) {
-        let faults_before = self.fault_count;
+        let faults_before = self.error_count;
         let mut form = PolicyForm::default();
         let mut name = None;
         for (key, value) in self.section(path, value, &POLICY_KEYS) {
             let below = path.child(key);
             match key {
                 "name" => name = self.text(&below, value),
-                "pattern" => form.pattern = self.text(&below, value).map(Term::text),
+                "pattern" => form.pattern = self.text(&below, value).map(PolicyValue::text),
                 "apply_to" | "apply-to" => {
-                    form.apply_to = self.text(&below, value).map(Term::text);
+                    form.apply_to = self.text(&below, value).map(PolicyValue::text);
                 }
-                "priority" => form.priority = Some(term(value)),
+                "priority" => form.priority = Some(to_policy_value(value)),
                 "definition" => form.definition = Some(self.definition(&below, scope, value)),
-                _ => self.unknown(path, key, &POLICY_KEYS),
+                _ => self.report_unknown_key(path, key, &POLICY_KEYS),
             }
         }
         let missing = [
@@ -270,14 +270,14 @@ impl Reader<'_> {
             ("pattern", form.pattern.is_none()),
             ("definition", form.definition.is_none()),
         ];
-        if self.fault_count > faults_before {
+        if self.error_count > faults_before {
             return;
         }
         for (key, _) in missing.into_iter().filter(|(_, missing)| *missing) {
             let why = format!("a policy needs `{key}`; add it");
-            self.fault(path, Aim::Value, Problem::Refused { why });
+            self.report(path, LocateTarget::Value, Problem::Refused { why });
         }
-        let Some(name) = name.filter(|_| self.fault_count == faults_before) else {
+        let Some(name) = name.filter(|_| self.error_count == faults_before) else {
             return;
         };
         form.name = name.as_str().into();
@@ -286,7 +286,7 @@ impl Reader<'_> {
 
     fn accept(&mut self, path: &KeyPath, vhost: &VhostName, scope: PolicyScope, form: PolicyForm) {
         if let Err(refusal) = Policy::parse(&form, scope, PolicyOrigin::File, vhost) {
-            self.refused(path, scope, &refusal);
+            self.report_refusal(path, scope, &refusal);
             return;
         }
         let key = (vhost.to_string(), scope, form.name.to_string());
@@ -296,7 +296,11 @@ impl Reader<'_> {
                 form.name,
                 first.display()
             );
-            self.fault(&path.child("name"), Aim::Value, Problem::Refused { why });
+            self.report(
+                &path.child("name"),
+                LocateTarget::Value,
+                Problem::Refused { why },
+            );
             return;
         }
         self.read.policies.push(FilePolicy {
@@ -307,15 +311,15 @@ impl Reader<'_> {
     }
 
     fn defaults(&mut self, path: &KeyPath, vhost: &VhostName, value: &Value) {
-        let faults_before = self.fault_count;
+        let faults_before = self.error_count;
         let definition = self.definition(path, PolicyScope::User, value);
-        let is_empty = matches!(&definition, Term::Map(entries) if entries.is_empty());
-        if is_empty || self.fault_count > faults_before {
+        let is_empty = matches!(&definition, PolicyValue::Map(entries) if entries.is_empty());
+        if is_empty || self.error_count > faults_before {
             return;
         }
         // Validate the defaults as a policy with an empty pattern.
         let form = PolicyForm {
-            pattern: Some(Term::text("")),
+            pattern: Some(PolicyValue::text("")),
             definition: Some(definition.clone()),
             ..PolicyForm::default()
         };
@@ -327,17 +331,17 @@ impl Reader<'_> {
                     "the defaults of virtual host {vhost:?} are also set in another file; keep \
                      only one definition"
                 );
-                self.fault(path, Aim::Value, Problem::Refused { why });
+                self.report(path, LocateTarget::Value, Problem::Refused { why });
             }
             Ok(_) => self.read.defaults.push(FileDefaults {
                 vhost: vhost.clone(),
                 definition,
             }),
-            Err(refusal) => self.refused_definition(path, PolicyScope::User, &refusal),
+            Err(refusal) => self.report_definition_refusal(path, PolicyScope::User, &refusal),
         }
     }
 
-    fn definition(&mut self, path: &KeyPath, scope: PolicyScope, value: &Value) -> Term {
+    fn definition(&mut self, path: &KeyPath, scope: PolicyScope, value: &Value) -> PolicyValue {
         let names: Vec<&str> = policy_key_names(scope).collect();
         let entries = self.section(path, value, &names);
         let mut definition = Vec::new();
@@ -346,17 +350,17 @@ impl Reader<'_> {
                 Ok(term) => definition.push((Box::from(key), term)),
                 Err(error) => {
                     let problem = Problem::BadValue {
-                        found: yaml::show(value),
+                        found: yaml::format_value(value),
                         expected: error.expected.to_owned(),
                         hint: error.hint,
                     };
-                    self.fault(&path.child(key), Aim::Value, problem);
+                    self.report(&path.child(key), LocateTarget::Value, problem);
                 }
             }
         }
-        let definition = Term::Map(definition);
+        let definition = PolicyValue::Map(definition);
         if let Err(refusal) = storable::check_depth(definition.depth(), "the definition") {
-            self.refused_definition(path, scope, &refusal);
+            self.report_definition_refusal(path, scope, &refusal);
         }
         definition
     }
@@ -365,7 +369,7 @@ impl Reader<'_> {
         if let Value::String(text) = value {
             return Some(text.clone());
         }
-        let found = yaml::show(value);
+        let found = yaml::format_value(value);
         let hint = match value {
             Value::Bool(_) | Value::Number(_) => Some(format!("put it in quotes: \"{found}\"")),
             _ => None,
@@ -375,17 +379,17 @@ impl Reader<'_> {
             expected: "a string".to_owned(),
             hint,
         };
-        self.fault(path, Aim::Value, problem);
+        self.report(path, LocateTarget::Value, problem);
         None
     }
 
-    fn refused(&mut self, path: &KeyPath, scope: PolicyScope, refusal: &Refusal) {
+    fn report_refusal(&mut self, path: &KeyPath, scope: PolicyScope, refusal: &Refusal) {
         let Refusal::InvalidPolicy { why, .. } = refusal else {
             let why = refusal.to_string();
-            return self.fault(path, Aim::Value, Problem::Refused { why });
+            return self.report(path, LocateTarget::Value, Problem::Refused { why });
         };
         let (key, problem) = match why {
-            PolicyFault::Pattern { problem, position } => {
+            PolicyError::Pattern { problem, position } => {
                 let why = format!(
                     "invalid regular expression: {problem} at character {}; put it in single \
                      quotes so that YAML does not interpret backslashes",
@@ -393,7 +397,7 @@ impl Reader<'_> {
                 );
                 ("pattern", Problem::Refused { why })
             }
-            PolicyFault::ApplyTo(word) => {
+            PolicyError::ApplyTo(word) => {
                 let problem = Problem::BadValue {
                     found: format!("{word:?}"),
                     expected:
@@ -403,7 +407,7 @@ impl Reader<'_> {
                 };
                 ("apply_to", problem)
             }
-            PolicyFault::Priority(value) => {
+            PolicyError::Priority(value) => {
                 let problem = Problem::BadValue {
                     found: value.to_string(),
                     expected: "a number".to_owned(),
@@ -411,41 +415,45 @@ impl Reader<'_> {
                 };
                 ("priority", problem)
             }
-            _ => return self.refused_definition(&path.child("definition"), scope, refusal),
+            _ => return self.report_definition_refusal(&path.child("definition"), scope, refusal),
         };
-        self.fault(&path.child(key), Aim::Value, problem);
+        self.report(&path.child(key), LocateTarget::Value, problem);
     }
 
-    fn refused_definition(&mut self, path: &KeyPath, scope: PolicyScope, refusal: &Refusal) {
+    fn report_definition_refusal(&mut self, path: &KeyPath, scope: PolicyScope, refusal: &Refusal) {
         let Refusal::InvalidPolicy { why, .. } = refusal else {
             let why = refusal.to_string();
-            return self.fault(path, Aim::Value, Problem::Refused { why });
+            return self.report(path, LocateTarget::Value, Problem::Refused { why });
         };
         match why {
-            PolicyFault::UnknownKeys(entries) => {
+            PolicyError::UnknownKeys(entries) => {
                 let names: Vec<&str> = policy_key_names(scope).collect();
                 for (key, _) in entries {
                     let user_only = policy_key_names(PolicyScope::User).any(|name| name == &**key);
                     if user_only {
                         let why = "this key is not allowed in operator policies; set it in a regular policy"
                             .to_owned();
-                        self.fault(&path.child(key), Aim::Key, Problem::Refused { why });
+                        self.report(
+                            &path.child(key),
+                            LocateTarget::Key,
+                            Problem::Refused { why },
+                        );
                     } else {
-                        self.unknown(path, key, &names);
+                        self.report_unknown_key(path, key, &names);
                     }
                 }
             }
-            PolicyFault::Value { key, value, noun } => {
+            PolicyError::Value { key, value, noun } => {
                 let problem = Problem::BadValue {
                     found: shown(value),
                     expected: format!("a valid {noun}"),
                     hint: None,
                 };
-                self.fault(&path.child(key), Aim::Value, problem);
+                self.report(&path.child(key), LocateTarget::Value, problem);
             }
-            PolicyFault::Empty => {
+            PolicyError::Empty => {
                 let why = "a policy needs at least one key in its definition".to_owned();
-                self.fault(path, Aim::Value, Problem::Refused { why });
+                self.report(path, LocateTarget::Value, Problem::Refused { why });
             }
             other => {
                 let whole = other.to_string();
@@ -453,46 +461,46 @@ impl Reader<'_> {
                     .trim_start_matches("Validation failed")
                     .trim()
                     .to_owned();
-                self.fault(path, Aim::Value, Problem::Refused { why });
+                self.report(path, LocateTarget::Value, Problem::Refused { why });
             }
         }
     }
 }
 
 /// Converts a value of a definition. Sizes and durations become integers in the key's unit.
-fn with_unit(key: &str, value: &Value) -> Result<Term, ScalarError> {
+fn with_unit(key: &str, value: &Value) -> Result<PolicyValue, ScalarError> {
     let Value::String(text) = value else {
-        return Ok(term(value));
+        return Ok(to_policy_value(value));
     };
     let number = match policy_key_unit(key) {
         Some(PolicyKeyUnit::Bytes) => text.parse::<ByteSize>()?.as_bytes(),
-        Some(PolicyKeyUnit::Milliseconds) => text.parse::<Span>()?.as_ms(),
-        None => return Ok(Term::text(text)),
+        Some(PolicyKeyUnit::Milliseconds) => text.parse::<TimeSpan>()?.as_ms(),
+        None => return Ok(PolicyValue::text(text)),
     };
-    Ok(i64::try_from(number).map_or(Term::text(text), Term::Integer))
+    Ok(i64::try_from(number).map_or(PolicyValue::text(text), PolicyValue::Integer))
 }
 
-fn term(value: &Value) -> Term {
+fn to_policy_value(value: &Value) -> PolicyValue {
     match value {
-        Value::Null => Term::Null,
-        Value::Bool(truth) => Term::Bool(*truth),
+        Value::Null => PolicyValue::Null,
+        Value::Bool(truth) => PolicyValue::Bool(*truth),
         Value::Number(number) => match number.as_i64() {
-            Some(number) => Term::Integer(number),
-            None => Term::Float(number.as_f64().unwrap_or(f64::NAN)),
+            Some(number) => PolicyValue::Integer(number),
+            None => PolicyValue::Float(number.as_f64().unwrap_or(f64::NAN)),
         },
-        Value::String(text) => Term::text(text),
-        Value::Sequence(items) => Term::List(items.iter().map(term).collect()),
-        Value::Mapping(entries) => Term::Map(
+        Value::String(text) => PolicyValue::text(text),
+        Value::Sequence(items) => PolicyValue::List(items.iter().map(to_policy_value).collect()),
+        Value::Mapping(entries) => PolicyValue::Map(
             entries
                 .iter()
-                .map(|(key, value)| (yaml::show_key(key).into(), term(value)))
+                .map(|(key, value)| (yaml::format_key(key).into(), to_policy_value(value)))
                 .collect(),
         ),
-        Value::Tagged(tagged) => term(&tagged.value),
+        Value::Tagged(tagged) => to_policy_value(&tagged.value),
     }
 }
 
-fn shown(term: &Term) -> String {
+fn shown(term: &PolicyValue) -> String {
     term.as_text()
         .map_or_else(|| term.to_string(), |text| format!("{text:?}"))
 }

@@ -21,26 +21,26 @@ use std::path::PathBuf;
 
 use serde_yaml::Value;
 
-use crate::error::{Fault, Origin};
+use crate::error::{ConfigOrigin, Diagnostic};
 use crate::key_path::KeyPath;
 use crate::keys::Keys;
-use crate::layer::{self, Layer, Source};
+use crate::layer::{self, Layer, LayerSource};
 use crate::load::Sources;
 use environment::Environment;
-use report::Report;
+use report::ConfReport;
 use translation::Translation;
 
-pub use report::{ConfLine, Finding, Understood};
+pub use report::{ConfLine, ConfOutcome, Finding};
 
 /// The result of reading RabbitMQ's configuration.
-pub(crate) struct Read {
+pub(crate) struct RabbitMqConfig {
     pub(crate) layers: Vec<Layer>,
     pub(crate) files: Vec<PathBuf>,
     pub(crate) lines: Vec<ConfLine>,
     pub(crate) findings: Vec<Finding>,
     pub(crate) unknown_variables: Vec<String>,
     /// For keys that an entry depends on: the error, in RabbitMQ's terms, if no source sets them.
-    pub(crate) required: Vec<(&'static str, Fault)>,
+    pub(crate) required: Vec<(&'static str, Diagnostic)>,
 }
 
 /// Reads RabbitMQ's files and variables. `later` holds the layers that override them.
@@ -48,10 +48,10 @@ pub(crate) fn read(
     keys: &Keys,
     sources: &Sources,
     later: &[Layer],
-    faults: &mut Vec<Fault>,
-) -> Read {
+    faults: &mut Vec<Diagnostic>,
+) -> RabbitMqConfig {
     let mut environment = Environment::new(&sources.variables);
-    let mut report = Report::default();
+    let mut report = ConfReport::default();
     let given = sources.rabbitmq_conf.as_deref();
     let (files, mut entries) = files::read(given, &mut environment, &mut report, faults);
     entries.extend(environment.erlang_arguments(&mut report));
@@ -67,10 +67,10 @@ pub(crate) fn read(
     let unknown_variables = environment.finish(keys, &mut layers, &mut report, faults);
     for (origin, listener) in report.closed {
         let name = listener.to_owned();
-        let source = Source::RabbitMq { origin, name };
+        let source = LayerSource::RabbitMq { origin, name };
         layers.push(layer::from_text(keys, source, listener, "off", faults));
     }
-    Read {
+    RabbitMqConfig {
         layers,
         files,
         lines,
@@ -80,11 +80,11 @@ pub(crate) fn read(
     }
 }
 
-impl Read {
+impl RabbitMqConfig {
     /// Replaces the error about an unset key by one that names the entry which needs the key.
-    pub(crate) fn restate(&self, fault: Fault) -> Fault {
+    pub(crate) fn reword_error(&self, fault: Diagnostic) -> Diagnostic {
         let is_unset =
-            |key: &str| fault.origin == Origin::Default && fault.key.as_deref() == Some(key);
+            |key: &str| fault.origin == ConfigOrigin::Default && fault.key.as_deref() == Some(key);
         match self.required.iter().find(|(key, _)| is_unset(key)) {
             Some((_, restated)) => restated.clone(),
             None => fault,
@@ -93,7 +93,7 @@ impl Read {
 }
 
 /// Returns the value of the last layer that sets the key, with that layer's source.
-fn last_value<'a>(layers: &'a [Layer], key: &str) -> Option<(&'a Value, &'a Source)> {
+fn last_value<'a>(layers: &'a [Layer], key: &str) -> Option<(&'a Value, &'a LayerSource)> {
     let path = KeyPath::dotted(key);
     let mut layers = layers.iter().rev();
     layers.find_map(|layer| Some((path.value(&layer.tree)?, &layer.source)))

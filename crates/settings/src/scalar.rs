@@ -13,11 +13,11 @@ mod timeout;
 mod watermark;
 
 pub use byte_size::ByteSize;
-pub use count_limit::Cap;
-pub use duration::Span;
+pub use count_limit::CountLimit;
+pub use duration::TimeSpan;
 pub use enums::{
-    ClientCertificates, DeadLetterStrategy, DelayedRetry, DeliveryLimitCounts, Lever, LogFormat,
-    LoginFrom, QueueType, SanType, TimeoutAction, TlsVersion,
+    ClientCertificates, DeadLetterStrategy, DelayedRetry, DeliveryLimitCounts, FlowSignalMode,
+    LogFormat, LoginFrom, QueueType, SanType, TimeoutAction, TlsVersion,
 };
 pub use listen::{Listen, Port};
 pub use secret::Secret;
@@ -81,7 +81,7 @@ macro_rules! serde_as_text {
                     }
 
                     fn visit_str<E: serde::de::Error>(self, text: &str) -> Result<$type, E> {
-                        text.parse().map_err(|e| crate::scalar::across_serde(&e))
+                        text.parse().map_err(|e| crate::scalar::to_serde_error(&e))
                     }
 
                     fn visit_bool<E: serde::de::Error>(self, value: bool) -> Result<$type, E> {
@@ -112,7 +112,7 @@ pub(crate) use serde_as_text;
 
 /// Converts the error to the format of serde's "invalid value" message, with the hint after
 /// [`HINT_MARK`].
-pub(crate) fn across_serde<E: serde::de::Error>(error: &ScalarError) -> E {
+pub(crate) fn to_serde_error<E: serde::de::Error>(error: &ScalarError) -> E {
     let ScalarError {
         found,
         expected,

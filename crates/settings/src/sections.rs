@@ -12,9 +12,9 @@ use std::path::PathBuf;
 use serde::{Deserialize, Serialize};
 
 use crate::scalar::{
-    ByteSize, Cap, ClientCertificates, DeadLetterStrategy, DelayedRetry, DeliveryLimitCounts,
-    Listen, LogFormat, LoginFrom, QueueType, SanType, Secret, Span, Timeout, TimeoutAction,
-    TlsVersion, Watermark,
+    ByteSize, ClientCertificates, CountLimit, DeadLetterStrategy, DelayedRetry,
+    DeliveryLimitCounts, Listen, LogFormat, LoginFrom, QueueType, SanType, Secret, TimeSpan,
+    Timeout, TimeoutAction, TlsVersion, Watermark,
 };
 pub use flow::{Flow, FlowClient, FlowUser, FlowVhost};
 pub use management_tls::ManagementTls;
@@ -132,7 +132,7 @@ pub struct Tls {
     /// Certificate revocation lists, as files or directories.
     pub revocation_lists: Vec<PathBuf>,
     /// Most intermediate certificates in a client's chain.
-    pub chain_depth_max: Cap,
+    pub chain_depth_max: CountLimit,
     /// The oldest version that is accepted.
     pub minimum_version: TlsVersion,
     /// Cipher suites that may be used; empty for all that are safe.
@@ -221,7 +221,7 @@ pub struct Auth {
     /// Password that the mechanism ANONYMOUS logs in with.
     pub anonymous_password: Secret,
     /// How long a refused client waits before its socket is closed.
-    pub failure_delay: Span,
+    pub failure_delay: TimeSpan,
     /// Name of the administrator that the first start creates.
     pub default_user: String,
     /// Password of that user.
@@ -296,13 +296,13 @@ pub struct Limits {
     /// Most connections to this node.
     pub max_connections: u32,
     /// Time for a client to finish the handshake.
-    pub handshake_timeout: Span,
+    pub handshake_timeout: TimeSpan,
     /// Most queues in the cluster.
-    pub max_queues: Cap,
+    pub max_queues: CountLimit,
     /// Most exchanges in the cluster.
-    pub max_exchanges: Cap,
+    pub max_exchanges: CountLimit,
     /// Most virtual hosts in the cluster.
-    pub max_vhosts: Cap,
+    pub max_vhosts: CountLimit,
     /// Limits for virtual hosts that have none of their own.
     pub vhost_defaults: Vec<VhostLimits>,
 }
@@ -314,17 +314,17 @@ pub struct VhostLimits {
     /// Regular expression for the names of the virtual hosts; empty for all.
     pub pattern: String,
     /// Most connections to each matching virtual host.
-    pub max_connections: Cap,
+    pub max_connections: CountLimit,
     /// Most queues in each matching virtual host.
-    pub max_queues: Cap,
+    pub max_queues: CountLimit,
 }
 
 impl Default for VhostLimits {
     fn default() -> Self {
         Self {
             pattern: String::new(),
-            max_connections: Cap::Unlimited,
-            max_queues: Cap::Unlimited,
+            max_connections: CountLimit::Unlimited,
+            max_queues: CountLimit::Unlimited,
         }
     }
 }
@@ -338,7 +338,7 @@ pub struct Quorum {
     /// What happens when `consumer_timeout` expires.
     pub consumer_timeout_action: TimeoutAction,
     /// How often a message can be requeued before it is dead-lettered or dropped.
-    pub delivery_limit: Cap,
+    pub delivery_limit: CountLimit,
     /// Which requeues count towards `delivery_limit`.
     pub delivery_limit_counts: DeliveryLimitCounts,
     /// The delivery guarantee for dead letters.
@@ -346,9 +346,9 @@ pub struct Quorum {
     /// Which requeued messages are delayed.
     pub delayed_retry_type: DelayedRetry,
     /// The delay after the first requeue.
-    pub delayed_retry_min: Span,
+    pub delayed_retry_min: TimeSpan,
     /// The longest delay.
-    pub delayed_retry_max: Span,
+    pub delayed_retry_max: TimeSpan,
     /// The factor by which the delay grows with each requeue. If unset, it grows linearly.
     #[serde(deserialize_with = "crate::scalar::factor")]
     pub delayed_retry_multiplier: Option<f64>,
@@ -357,7 +357,7 @@ pub struct Quorum {
     /// Whether messages expire anywhere in the queue, not only at its head.
     pub expire_anywhere: bool,
     /// A message that one consumer requeues more often than this within a minute is reported.
-    pub poison_loop_returns: Cap,
+    pub poison_loop_returns: CountLimit,
     /// Whether a quorum queue can be redeclared as a classic queue.
     pub relaxed_redeclaration: bool,
     /// The number of replica groups that a cluster spreads its quorum queues over.
@@ -380,7 +380,7 @@ pub struct Log {
 #[serde(default, deny_unknown_fields)]
 pub struct Shutdown {
     /// The longest time for a graceful stop. The process then exits anyway.
-    pub drain_timeout: Span,
+    pub drain_timeout: TimeSpan,
 }
 
 impl Default for Node {
@@ -398,13 +398,13 @@ impl Default for Node {
 impl Default for Listeners {
     fn default() -> Self {
         Self {
-            amqp: Listen::Everywhere(5672),
+            amqp: Listen::AllInterfaces(5672),
             amqps: Listen::Off,
             additional_amqp: Vec::new(),
             additional_amqps: Vec::new(),
-            management: Listen::Everywhere(15672),
+            management: Listen::AllInterfaces(15672),
             management_tls: Listen::Off,
-            metrics: Listen::Everywhere(15692),
+            metrics: Listen::AllInterfaces(15692),
             cluster: Listen::Off,
         }
     }
@@ -417,7 +417,7 @@ impl Default for Management {
             metrics_per_object: false,
             metrics_need_login: false,
             cors_allow_origins: Vec::new(),
-            cors_max_age: Timeout::After(Span::seconds(1800)),
+            cors_max_age: Timeout::After(TimeSpan::seconds(1800)),
         }
     }
 }
@@ -446,8 +446,8 @@ impl Default for Tls {
             client_authorities: None,
             client_certificates: ClientCertificates::Off,
             revocation_lists: Vec::new(),
-            chain_depth_max: Cap::Unlimited,
-            minimum_version: TlsVersion::OneTwo,
+            chain_depth_max: CountLimit::Unlimited,
+            minimum_version: TlsVersion::Tls12,
             cipher_suites: Vec::new(),
             login_from: LoginFrom::DistinguishedName,
             login_san_type: SanType::Dns,
@@ -474,7 +474,7 @@ impl Default for Auth {
             loopback_users: vec!["guest".to_owned()],
             anonymous_user: Some("guest".to_owned()),
             anonymous_password: Secret::new("guest"),
-            failure_delay: Span::seconds(3),
+            failure_delay: TimeSpan::seconds(3),
             default_user: "guest".to_owned(),
             default_password: Secret::new("guest"),
             default_vhost: "/".to_owned(),
@@ -499,7 +499,7 @@ impl Default for Storage {
 impl Default for Memory {
     fn default() -> Self {
         Self {
-            high_watermark: Watermark::Share(0.6),
+            high_watermark: Watermark::Relative(0.6),
             producer_percent: 60,
         }
     }
@@ -519,13 +519,13 @@ impl Default for Limits {
         Self {
             frame_max: ByteSize::bytes(131_072),
             channel_max: 2047,
-            heartbeat: Timeout::After(Span::seconds(60)),
+            heartbeat: Timeout::After(TimeSpan::seconds(60)),
             max_message_size: ByteSize::mib(16),
             max_connections: 65_536,
-            handshake_timeout: Span::seconds(10),
-            max_queues: Cap::Unlimited,
-            max_exchanges: Cap::Unlimited,
-            max_vhosts: Cap::Unlimited,
+            handshake_timeout: TimeSpan::seconds(10),
+            max_queues: CountLimit::Unlimited,
+            max_exchanges: CountLimit::Unlimited,
+            max_vhosts: CountLimit::Unlimited,
             vhost_defaults: Vec::new(),
         }
     }
@@ -534,18 +534,18 @@ impl Default for Limits {
 impl Default for Quorum {
     fn default() -> Self {
         Self {
-            consumer_timeout: Timeout::After(Span::seconds(1800)),
+            consumer_timeout: Timeout::After(TimeSpan::seconds(1800)),
             consumer_timeout_action: TimeoutAction::Close,
-            delivery_limit: Cap::AtMost(20),
+            delivery_limit: CountLimit::AtMost(20),
             delivery_limit_counts: DeliveryLimitCounts::Returns,
             dead_letter_strategy: DeadLetterStrategy::AtMostOnce,
             delayed_retry_type: DelayedRetry::Disabled,
-            delayed_retry_min: Span::seconds(1),
-            delayed_retry_max: Span::seconds(60),
+            delayed_retry_min: TimeSpan::seconds(1),
+            delayed_retry_max: TimeSpan::seconds(60),
             delayed_retry_multiplier: None,
             delayed_retry_jitter: 0,
             expire_anywhere: false,
-            poison_loop_returns: Cap::AtMost(10),
+            poison_loop_returns: CountLimit::AtMost(10),
             relaxed_redeclaration: false,
             groups: 8,
         }
@@ -564,7 +564,7 @@ impl Default for Log {
 impl Default for Shutdown {
     fn default() -> Self {
         Self {
-            drain_timeout: Span::seconds(30),
+            drain_timeout: TimeSpan::seconds(30),
         }
     }
 }

@@ -13,9 +13,9 @@ mod layers;
 mod reference_file;
 
 /// A temporary directory with configuration files.
-struct Folder(TempDir);
+struct ConfigDir(TempDir);
 
-impl Folder {
+impl ConfigDir {
     fn new() -> Self {
         Self(tempfile::tempdir().expect("a temporary folder"))
     }
@@ -48,25 +48,25 @@ fn variable(name: &str, value: &str) -> (OsString, OsString) {
 }
 
 fn load_text(text: &str) -> Result<Settings, SettingsError> {
-    let folder = Folder::new().with("broker.yaml", text);
+    let folder = ConfigDir::new().with("broker.yaml", text);
     load(&folder.sources()).map(|loaded| loaded.settings)
 }
 
 /// Returns the error messages for one file, with the directory removed from its path.
-fn complaint(text: &str) -> String {
-    let folder = Folder::new().with("broker.yaml", text);
-    without_folder(
+fn error_text(text: &str) -> String {
+    let folder = ConfigDir::new().with("broker.yaml", text);
+    without_directory(
         &folder,
         &load(&folder.sources()).expect_err("the text has a fault"),
     )
 }
 
-fn without_folder(folder: &Folder, error: &SettingsError) -> String {
+fn without_directory(folder: &ConfigDir, error: &SettingsError) -> String {
     let prefix = format!("{}/", folder.0.path().display());
     error.to_string().replace(&prefix, "")
 }
 
-fn complaint_about(sources: &Sources) -> String {
+fn error_text_of(sources: &Sources) -> String {
     load(sources)
         .expect_err("the sources have a fault")
         .to_string()

@@ -3,16 +3,16 @@
 use broker_core::pattern::Pattern;
 use serde_yaml::Value;
 
-use crate::error::{Fault, Problem};
+use crate::error::{Diagnostic, Problem};
 use crate::key_path::KeyPath;
 use crate::keys::Keys;
-use crate::layer::{self, Layer, last_word};
-use crate::scalar::{ByteSize, Cap, ClientCertificates, Listen, Timeout};
+use crate::layer::{self, Layer, winning_source};
+use crate::scalar::{ByteSize, ClientCertificates, CountLimit, Listen, Timeout};
 use crate::sections::{NODE_MAX, Quorum, Settings, Tls};
-use crate::yaml::Aim;
+use crate::yaml::LocateTarget;
 
 /// A violated rule, with the key that violates it.
-pub(crate) struct Broken {
+pub(crate) struct Violation {
     path: KeyPath,
     rule: String,
 }
@@ -39,19 +39,24 @@ const SEGMENT_BYTES_MAX: u64 = 1 << 30;
 pub(crate) const CONNECTIONS_MAX: u32 = 1_000_000;
 const GROUPS_MAX: u32 = 256;
 
-impl Broken {
+impl Violation {
     /// Converts the violation to an error located in the last layer that sets the key.
-    pub(crate) fn fault(self, keys: &Keys, layers: &[Layer], settings: &Settings) -> Fault {
+    pub(crate) fn into_diagnostic(
+        self,
+        keys: &Keys,
+        layers: &[Layer],
+        settings: &Settings,
+    ) -> Diagnostic {
         let path = self.path;
         let tree = serde_yaml::to_value(settings).unwrap_or_else(|_| keys.defaults().clone());
         let found = match path.value(&tree) {
             None | Some(Value::Null) => "not set".to_owned(),
             Some(Value::String(text)) if text.is_empty() => "empty".to_owned(),
-            Some(value) => layer::plain(&path, value),
+            Some(value) => layer::format_for_log(&path, value),
         };
-        let source = last_word(layers, &path);
-        Fault {
-            origin: source.origin_of(&path, Aim::Value),
+        let source = winning_source(layers, &path);
+        Diagnostic {
+            origin: source.origin_of(&path, LocateTarget::Value),
             key: Some(source.name_of(&path)),
             problem: Problem::OutOfRange {
                 found,
@@ -62,7 +67,7 @@ impl Broken {
 }
 
 /// Returns every rule that the merged settings violate.
-pub(crate) fn whole(settings: &Settings) -> Vec<Broken> {
+pub(crate) fn check_settings(settings: &Settings) -> Vec<Violation> {
     let mut broken = Vec::new();
     tls(settings, &mut broken);
     management_tls(settings, &mut broken);
@@ -79,16 +84,16 @@ pub(crate) fn whole(settings: &Settings) -> Vec<Broken> {
     broken
 }
 
-fn memory(settings: &Settings, broken: &mut Vec<Broken>) {
+fn memory(settings: &Settings, broken: &mut Vec<Violation>) {
     let percent = settings.memory.producer_percent;
     let rule = "it must be a percentage from 0 to 100";
-    need(percent <= 100, "memory.producer_percent", rule, broken);
+    require(percent <= 100, "memory.producer_percent", rule, broken);
 }
 
-fn flow(settings: &Settings, broken: &mut Vec<Broken>) {
+fn flow(settings: &Settings, broken: &mut Vec<Violation>) {
     let list = KeyPath::dotted("flow.clients");
     for (index, client) in settings.flow.clients.iter().enumerate() {
-        let fault = |rule: &str| Broken {
+        let fault = |rule: &str| Violation {
             path: list.item(index),
             rule: rule.to_owned(),
         };
@@ -103,19 +108,24 @@ fn flow(settings: &Settings, broken: &mut Vec<Broken>) {
     }
 }
 
-fn need(holds: bool, key: &'static str, rule: impl Into<String>, broken: &mut Vec<Broken>) {
+fn require(holds: bool, key: &'static str, rule: impl Into<String>, broken: &mut Vec<Violation>) {
     if !holds {
-        broken.push(Broken {
+        broken.push(Violation {
             path: KeyPath::dotted(key),
             rule: rule.into(),
         });
     }
 }
 
-fn within(size: ByteSize, (min, max): (u64, u64), key: &'static str, broken: &mut Vec<Broken>) {
+fn require_size_within(
+    size: ByteSize,
+    (min, max): (u64, u64),
+    key: &'static str,
+    broken: &mut Vec<Violation>,
+) {
     let [min_size, max_size] = [min, max].map(ByteSize::bytes);
     let holds = (min..=max).contains(&size.as_bytes());
-    need(
+    require(
         holds,
         key,
         format!("it must be from {min_size} to {max_size}"),
@@ -123,7 +133,7 @@ fn within(size: ByteSize, (min, max): (u64, u64), key: &'static str, broken: &mu
     );
 }
 
-fn tls(settings: &Settings, broken: &mut Vec<Broken>) {
+fn tls(settings: &Settings, broken: &mut Vec<Violation>) {
     let tls = &settings.tls;
     let listeners = &settings.listeners;
     let https = &settings.management_tls;
@@ -133,26 +143,26 @@ fn tls(settings: &Settings, broken: &mut Vec<Broken>) {
     chain_depth(tls.chain_depth_max, "tls.chain_depth_max", broken);
     let rule = "a TLS listener is enabled, so set it to a PEM file, or set listeners.amqps and \
          listeners.management_tls to off";
-    need(
+    require(
         !is_served || tls.certificate.is_some(),
         "tls.certificate",
         rule,
         broken,
     );
-    need(
+    require(
         !is_served || tls.private_key.is_some(),
         "tls.private_key",
         rule,
         broken,
     );
-    need(
+    require(
         tls.client_certificates == ClientCertificates::Off || tls.client_authorities.is_some(),
         "tls.client_authorities",
         "tls.client_certificates is enabled, so set it to a PEM file of the CA certificates that \
          verify clients",
         broken,
     );
-    need(
+    require(
         tls.certificates_by_name
             .iter()
             .all(|entry| Tls::named_certificate(entry).is_some()),
@@ -162,14 +172,14 @@ fn tls(settings: &Settings, broken: &mut Vec<Broken>) {
     );
 }
 
-fn chain_depth(depth: Cap, key: &'static str, broken: &mut Vec<Broken>) {
+fn chain_depth(depth: CountLimit, key: &'static str, broken: &mut Vec<Violation>) {
     let holds = depth
         .limit()
         .is_none_or(|depth| depth <= u32::from(u8::MAX));
-    need(holds, key, "it must be from 0 to 255, or unlimited", broken);
+    require(holds, key, "it must be from 0 to 255, or unlimited", broken);
 }
 
-fn management_tls(settings: &Settings, broken: &mut Vec<Broken>) {
+fn management_tls(settings: &Settings, broken: &mut Vec<Violation>) {
     let tls = &settings.management_tls;
     chain_depth(
         tls.chain_depth_max,
@@ -181,19 +191,19 @@ fn management_tls(settings: &Settings, broken: &mut Vec<Broken>) {
     }
     let rule = "set both management_tls.certificate and management_tls.private_key, or neither";
     let (has_certificate, has_key) = (tls.certificate.is_some(), tls.private_key.is_some());
-    need(
+    require(
         has_certificate || !has_key,
         "management_tls.certificate",
         rule,
         broken,
     );
-    need(
+    require(
         has_key || !has_certificate,
         "management_tls.private_key",
         rule,
         broken,
     );
-    need(
+    require(
         tls.client_certificates == ClientCertificates::Off || tls.client_authorities.is_some(),
         "management_tls.client_authorities",
         "management_tls.client_certificates is enabled, so set it to a PEM file of the CA \
@@ -202,7 +212,7 @@ fn management_tls(settings: &Settings, broken: &mut Vec<Broken>) {
     );
 }
 
-fn patterns(settings: &Settings, broken: &mut Vec<Broken>) {
+fn patterns(settings: &Settings, broken: &mut Vec<Violation>) {
     let auth = &settings.auth;
     let permissions = [
         (
@@ -220,7 +230,7 @@ fn patterns(settings: &Settings, broken: &mut Vec<Broken>) {
     ];
     for (key, pattern) in permissions {
         if let Err(why) = Pattern::compile_permission(pattern) {
-            need(
+            require(
                 false,
                 key,
                 format!("it must be a regular expression: {why}"),
@@ -231,7 +241,7 @@ fn patterns(settings: &Settings, broken: &mut Vec<Broken>) {
     for limits in &settings.limits.vhost_defaults {
         if let Err(why) = Pattern::compile(&limits.pattern) {
             let rule = format!("{:?} must be a regular expression: {why}", limits.pattern);
-            need(false, "limits.vhost_defaults", rule, broken);
+            require(false, "limits.vhost_defaults", rule, broken);
         }
     }
 }
@@ -239,9 +249,9 @@ fn patterns(settings: &Settings, broken: &mut Vec<Broken>) {
 /// The greatest multiple of the machine's memory that can be required as free disk space.
 const DISK_FACTOR_MAX: f64 = 1000.0;
 
-fn disk(settings: &Settings, broken: &mut Vec<Broken>) {
+fn disk(settings: &Settings, broken: &mut Vec<Violation>) {
     let factor = settings.disk.free_limit_relative.unwrap_or(0.0);
-    need(
+    require(
         (0.0..=DISK_FACTOR_MAX).contains(&factor),
         "disk.free_limit_relative",
         format!("it must be from 0 to {DISK_FACTOR_MAX}"),
@@ -249,30 +259,30 @@ fn disk(settings: &Settings, broken: &mut Vec<Broken>) {
     );
 }
 
-fn auth(settings: &Settings, broken: &mut Vec<Broken>) {
+fn auth(settings: &Settings, broken: &mut Vec<Violation>) {
     let auth = &settings.auth;
     let known = auth
         .mechanisms
         .iter()
         .all(|name| MECHANISMS.contains(&name.as_str()));
     let choice = MECHANISMS.join(", ");
-    need(
+    require(
         known,
         "auth.mechanisms",
         format!("valid mechanisms are {choice}"),
         broken,
     );
     let some = !auth.mechanisms.is_empty();
-    need(
+    require(
         some,
         "auth.mechanisms",
         format!("list at least one of {choice}"),
         broken,
     );
     let named = !auth.default_user.is_empty();
-    need(named, "auth.default_user", "set it to a user name", broken);
+    require(named, "auth.default_user", "set it to a user name", broken);
     let named = !auth.default_vhost.is_empty();
-    need(
+    require(
         named,
         "auth.default_vhost",
         "set it to a virtual host name",
@@ -280,17 +290,17 @@ fn auth(settings: &Settings, broken: &mut Vec<Broken>) {
     );
 }
 
-fn storage(settings: &Settings, broken: &mut Vec<Broken>) {
+fn storage(settings: &Settings, broken: &mut Vec<Violation>) {
     let storage = &settings.storage;
     let file_range = (JOURNAL_FILE_BYTES_MIN, JOURNAL_FILE_BYTES_MAX);
-    within(
+    require_size_within(
         storage.journal_file_size,
         file_range,
         "storage.journal_file_size",
         broken,
     );
     let segment_range = (SEGMENT_BYTES_MIN, SEGMENT_BYTES_MAX);
-    within(
+    require_size_within(
         storage.segment_size,
         segment_range,
         "storage.segment_size",
@@ -300,7 +310,7 @@ fn storage(settings: &Settings, broken: &mut Vec<Broken>) {
         .journal_file_size
         .as_bytes()
         .saturating_mul(JOURNAL_FILES_MIN);
-    need(
+    require(
         (least..=JOURNAL_CAP_BYTES_MAX).contains(&storage.journal_cap.as_bytes()),
         "storage.journal_cap",
         format!(
@@ -313,21 +323,21 @@ fn storage(settings: &Settings, broken: &mut Vec<Broken>) {
     );
 }
 
-fn limits(settings: &Settings, broken: &mut Vec<Broken>) {
+fn limits(settings: &Settings, broken: &mut Vec<Violation>) {
     let limits = &settings.limits;
-    within(
+    require_size_within(
         limits.frame_max,
         (FRAME_BYTES_MIN, FRAME_BYTES_MAX),
         "limits.frame_max",
         broken,
     );
-    within(
+    require_size_within(
         limits.max_message_size,
         (1, MESSAGE_BYTES_MAX),
         "limits.max_message_size",
         broken,
     );
-    need(
+    require(
         limits.channel_max >= 1,
         "limits.channel_max",
         "it must be from 1 to 65535",
@@ -335,17 +345,17 @@ fn limits(settings: &Settings, broken: &mut Vec<Broken>) {
     );
     let connections = (1..=CONNECTIONS_MAX).contains(&limits.max_connections);
     let rule = format!("it must be from 1 to {CONNECTIONS_MAX}");
-    need(connections, "limits.max_connections", rule, broken);
+    require(connections, "limits.max_connections", rule, broken);
     let timeout_ms = limits.handshake_timeout.as_ms();
     let rule = "it must be greater than 0; the default is 10s";
-    need(timeout_ms > 0, "limits.handshake_timeout", rule, broken);
+    require(timeout_ms > 0, "limits.handshake_timeout", rule, broken);
     heartbeat(limits.heartbeat, broken);
 }
 
-fn heartbeat(heartbeat: Timeout, broken: &mut Vec<Broken>) {
+fn heartbeat(heartbeat: Timeout, broken: &mut Vec<Violation>) {
     let ms = heartbeat.as_ms().unwrap_or(0);
     let whole_seconds = ms.is_multiple_of(1000);
-    need(
+    require(
         whole_seconds && ms <= HEARTBEAT_MS_MAX,
         "limits.heartbeat",
         "it must be whole seconds, at most 65535s; a plain number means milliseconds, so write \
@@ -354,10 +364,10 @@ fn heartbeat(heartbeat: Timeout, broken: &mut Vec<Broken>) {
     );
 }
 
-fn quorum(settings: &Settings, broken: &mut Vec<Broken>) {
+fn quorum(settings: &Settings, broken: &mut Vec<Violation>) {
     let groups = settings.quorum.groups;
     let rule = format!("it must be from 1 to {GROUPS_MAX}");
-    need(
+    require(
         (1..=GROUPS_MAX).contains(&groups),
         "quorum.groups",
         rule,
@@ -369,28 +379,28 @@ fn quorum(settings: &Settings, broken: &mut Vec<Broken>) {
 /// The largest factor by which the retry delay can grow with one requeue.
 const RETRY_MULTIPLIER_MAX: f64 = 1000.0;
 
-fn delayed_retry(quorum: &Quorum, broken: &mut Vec<Broken>) {
+fn delayed_retry(quorum: &Quorum, broken: &mut Vec<Violation>) {
     let (min, max) = (quorum.delayed_retry_min, quorum.delayed_retry_max);
-    need(
+    require(
         min.as_ms() > 0,
         "quorum.delayed_retry_min",
         "it must be at least 1ms",
         broken,
     );
-    need(
+    require(
         max.as_ms() >= min.as_ms(),
         "quorum.delayed_retry_max",
         "it must not be less than quorum.delayed_retry_min",
         broken,
     );
     let multiplier = quorum.delayed_retry_multiplier.unwrap_or(1.0);
-    need(
+    require(
         (1.0..=RETRY_MULTIPLIER_MAX).contains(&multiplier),
         "quorum.delayed_retry_multiplier",
         format!("it must be from 1 to {RETRY_MULTIPLIER_MAX}"),
         broken,
     );
-    need(
+    require(
         quorum.delayed_retry_jitter <= 100,
         "quorum.delayed_retry_jitter",
         "it must be from 0 to 100 percent",
@@ -398,7 +408,7 @@ fn delayed_retry(quorum: &Quorum, broken: &mut Vec<Broken>) {
     );
 }
 
-fn cluster(settings: &Settings, broken: &mut Vec<Broken>) {
+fn cluster(settings: &Settings, broken: &mut Vec<Violation>) {
     let cluster = &settings.cluster;
     if cluster.nodes.is_empty() {
         return;
@@ -408,30 +418,30 @@ fn cluster(settings: &Settings, broken: &mut Vec<Broken>) {
             "write each node as NUMBER@HOST:PORT, such as 1@10.0.0.1:25672, or nodes that share \
              one DNS name as 1-3@NAME:PORT; numbers go up to {NODE_MAX}"
         );
-        return need(false, "cluster.nodes", rule, broken);
+        return require(false, "cluster.nodes", rule, broken);
     };
     let mut numbers: Vec<u64> = members.iter().map(|(number, _)| *number).collect();
     numbers.sort_unstable();
     numbers.dedup();
-    need(
+    require(
         numbers.len() == members.len(),
         "cluster.nodes",
         "each node must have a unique number",
         broken,
     );
-    need(
+    require(
         numbers.contains(&cluster.node),
         "cluster.node",
         "it must be this node's number in cluster.nodes",
         broken,
     );
-    need(
+    require(
         !cluster.secret.reveal().is_empty(),
         "cluster.secret",
         "a cluster needs a secret; set the same one on every node",
         broken,
     );
-    need(
+    require(
         settings.listeners.cluster != Listen::Off,
         "listeners.cluster",
         "the other nodes must be able to connect to this one; set a port, usually 25672",
@@ -439,13 +449,13 @@ fn cluster(settings: &Settings, broken: &mut Vec<Broken>) {
     );
     let tls = &settings.tls;
     let files = [&tls.certificate, &tls.private_key, &tls.client_authorities];
-    need(
+    require(
         !cluster.tls || files.iter().all(|file| file.is_some()),
         "cluster.tls",
         "it needs tls.certificate, tls.private_key and tls.client_authorities",
         broken,
     );
-    need(
+    require(
         (1..=9).contains(&cluster.group_size),
         "cluster.group_size",
         "it must be from 1 to 9",
@@ -455,7 +465,7 @@ fn cluster(settings: &Settings, broken: &mut Vec<Broken>) {
 
 const LEVELS: [&str; 6] = ["off", "error", "warn", "info", "debug", "trace"];
 
-fn log(settings: &Settings, broken: &mut Vec<Broken>) {
+fn log(settings: &Settings, broken: &mut Vec<Violation>) {
     let is_level = |word: &str| LEVELS.contains(&word);
     let is_rule = |rule: &str| match rule.split_once('=') {
         Some((target, level)) => !target.is_empty() && is_level(level),
@@ -470,5 +480,5 @@ fn log(settings: &Settings, broken: &mut Vec<Broken>) {
         "use one of {}, optionally followed by levels for components, as in info,storage=debug",
         LEVELS.join(", ")
     );
-    need(holds, "log.level", rule, broken);
+    require(holds, "log.level", rule, broken);
 }

@@ -19,38 +19,38 @@ use serde::de::{
 };
 use serde_yaml::Value;
 
-use crate::error::{Fault, Origin, Place, Problem};
+use crate::error::{ConfigOrigin, Diagnostic, Problem, TextPosition};
 use crate::key_path::{KeyPath, Step};
 use crate::parse_error::{is_too_deep, parse_error_text};
 
 /// The most errors that are reported for one file. Locating each one parses the file again.
-pub(crate) const FAULTS_MAX: usize = 20;
+pub(crate) const ERRORS_MAX: usize = 20;
 
 /// Returns the problem that follows the reported errors of a file that has more.
-pub(crate) fn too_many_faults() -> Problem {
+pub(crate) fn too_many_errors() -> Problem {
     Problem::Malformed {
         why: format!(
-            "only the first {FAULTS_MAX} errors are shown; fix them and check the file again"
+            "only the first {ERRORS_MAX} errors are shown; fix them and check the file again"
         ),
     }
 }
 
 /// An error from parsing a text into a tree.
 #[derive(Debug)]
-pub(crate) struct TextFault {
-    pub(crate) place: Option<Place>,
+pub(crate) struct YamlError {
+    pub(crate) position: Option<TextPosition>,
     /// The key that appears twice, if that is the problem.
     pub(crate) key: Option<String>,
     pub(crate) problem: Problem,
 }
 
 /// Reads one document, with its aliases and merge keys resolved. An empty text is a null.
-pub(crate) fn read(text: &str) -> Result<Value, TextFault> {
+pub(crate) fn read(text: &str) -> Result<Value, YamlError> {
     check_limits(text)?;
-    let mut tree: Value = serde_yaml::from_str(text).map_err(|error| text_fault(text, &error))?;
+    let mut tree: Value = serde_yaml::from_str(text).map_err(|error| yaml_error(text, &error))?;
     if merge::is_used(text) {
-        merge::apply(&mut tree).map_err(|path| TextFault {
-            place: locate(text, &path, Aim::Key),
+        merge::apply(&mut tree).map_err(|path| YamlError {
+            position: locate(text, &path, LocateTarget::Key),
             key: Some(path.to_string()),
             problem: Problem::Refused {
                 why: "a merge key takes a mapping or a list of mappings, as in `<<: *defaults`"
@@ -67,11 +67,11 @@ pub(crate) fn read(text: &str) -> Result<Value, TextFault> {
 /// # Errors
 /// A message with the line and column, if the text is invalid or is not a `T`.
 pub fn parse_yaml<T: serde::de::DeserializeOwned>(text: &str) -> Result<T, String> {
-    let describe = |fault: TextFault| {
-        let fault = Fault {
-            origin: Origin::File {
+    let describe = |fault: YamlError| {
+        let fault = Diagnostic {
+            origin: ConfigOrigin::File {
                 path: "input".into(),
-                place: fault.place,
+                position: fault.position,
             },
             key: fault.key,
             problem: fault.problem,
@@ -87,27 +87,27 @@ pub fn parse_yaml<T: serde::de::DeserializeOwned>(text: &str) -> Result<T, Strin
     serde_yaml::from_str(text).map_err(parse_error_text)
 }
 
-fn check_limits(text: &str) -> Result<(), TextFault> {
+fn check_limits(text: &str) -> Result<(), YamlError> {
     check_nesting(text)?;
     expansion::check(text)
 }
 
 /// The parser scans a whole document before it applies its depth limit, and its time per token
 /// grows with the depth. A text that is too deep is therefore parsed only up to that point.
-fn check_nesting(text: &str) -> Result<(), TextFault> {
+fn check_nesting(text: &str) -> Result<(), YamlError> {
     let Some(prefix) = nesting::too_deep_prefix(text) else {
         return Ok(());
     };
     expansion::check(prefix)?;
     match serde_yaml::from_str::<Value>(prefix) {
-        Err(error) if is_too_deep(&error) => Err(text_fault(prefix, &error)),
+        Err(error) if is_too_deep(&error) => Err(yaml_error(prefix, &error)),
         // Any other error may come from the cut, so the whole text decides.
         _ => Ok(()),
     }
 }
 
-fn place_of(error: &serde_yaml::Error) -> Option<Place> {
-    error.location().map(|at| Place {
+fn position_of(error: &serde_yaml::Error) -> Option<TextPosition> {
+    error.location().map(|at| TextPosition {
         line: at.line(),
         column: at.column(),
     })
@@ -115,8 +115,8 @@ fn place_of(error: &serde_yaml::Error) -> Option<Place> {
 
 const DUPLICATE: &str = "duplicate entry with key ";
 
-fn text_fault(text: &str, error: &serde_yaml::Error) -> TextFault {
-    let place = place_of(error);
+fn yaml_error(text: &str, error: &serde_yaml::Error) -> YamlError {
+    let place = position_of(error);
     let whole = parse_error_text(error);
     // The parser repeats the place, and names the section of a duplicate, in its message.
     let why = whole.split(" at line ").next().unwrap_or(&whole);
@@ -129,16 +129,17 @@ fn text_fault(text: &str, error: &serde_yaml::Error) -> TextFault {
             format!("{section}.{key}")
         };
         // The parser points at the section's start.
-        let place = locate_written(text, &KeyPath::dotted(&path), Aim::Repeat).or(place);
-        return TextFault {
-            place,
+        let place =
+            locate_written(text, &KeyPath::dotted(&path), LocateTarget::DuplicateKey).or(place);
+        return YamlError {
+            position: place,
             key: Some(path),
             problem: Problem::DuplicateKey,
         };
     }
     let hint = syntax_hint(text, place, why);
-    TextFault {
-        place,
+    YamlError {
+        position: place,
         key: None,
         problem: Problem::Syntax {
             why: why.to_owned(),
@@ -147,7 +148,7 @@ fn text_fault(text: &str, error: &serde_yaml::Error) -> TextFault {
     }
 }
 
-fn syntax_hint(text: &str, place: Option<Place>, why: &str) -> Option<String> {
+fn syntax_hint(text: &str, place: Option<TextPosition>, why: &str) -> Option<String> {
     if why.contains("more than one document") {
         return Some("remove the `---` separator from the middle of the file".to_owned());
     }
@@ -160,16 +161,16 @@ fn syntax_hint(text: &str, place: Option<Place>, why: &str) -> Option<String> {
 
 /// Which part of the path's last entry to locate.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Aim {
+pub(crate) enum LocateTarget {
     Key,
     /// The key where it appears for the second time.
-    Repeat,
+    DuplicateKey,
     Value,
 }
 
 /// Returns the position of the path's key or value in `text`; `None` if the path is not there. A
 /// merged key is located in the mapping that it was merged from.
-pub(crate) fn locate(text: &str, path: &KeyPath, aim: Aim) -> Option<Place> {
+pub(crate) fn locate(text: &str, path: &KeyPath, aim: LocateTarget) -> Option<TextPosition> {
     let place = locate_written(text, path, aim);
     if place.is_some() || !merge::is_used(text) {
         return place;
@@ -179,23 +180,23 @@ pub(crate) fn locate(text: &str, path: &KeyPath, aim: Aim) -> Option<Place> {
 }
 
 /// Locates a path in which merge keys are ordinary steps.
-fn locate_written(text: &str, path: &KeyPath, aim: Aim) -> Option<Place> {
+fn locate_written(text: &str, path: &KeyPath, aim: LocateTarget) -> Option<TextPosition> {
     let seek = Seek {
         steps: path.steps(),
-        aim,
+        target: aim,
     };
     let error = seek
         .deserialize(serde_yaml::Deserializer::from_str(text))
         .err()?;
-    place_of(&error).filter(|_| error.to_string().contains(HERE))
+    position_of(&error).filter(|_| error.to_string().contains(FOUND_MARKER))
 }
 
 /// The message of the deliberate error. No YAML text produces it.
-const HERE: &str = "\u{1}the sought place";
+const FOUND_MARKER: &str = "\u{1}the sought place";
 
 struct Seek<'a> {
     steps: &'a [Step],
-    aim: Aim,
+    target: LocateTarget,
 }
 
 impl<'de> DeserializeSeed<'de> for Seek<'_> {
@@ -210,7 +211,7 @@ impl Seek<'_> {
     /// Visits a scalar. Raises the deliberate error if the path ends here.
     fn leaf<E: serde::de::Error>(&self) -> Result<(), E> {
         if self.steps.is_empty() {
-            Err(E::custom(HERE))
+            Err(E::custom(FOUND_MARKER))
         } else {
             Ok(())
         }
@@ -250,7 +251,7 @@ impl<'de> Visitor<'de> for Seek<'_> {
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<(), A::Error> {
         let Some((first, rest)) = self.steps.split_first() else {
-            return Err(A::Error::custom(HERE));
+            return Err(A::Error::custom(FOUND_MARKER));
         };
         let Step::Index(wanted) = first else {
             return drain_seq(items);
@@ -262,27 +263,27 @@ impl<'de> Visitor<'de> for Seek<'_> {
         }
         items.next_element_seed(Seek {
             steps: rest,
-            aim: self.aim,
+            target: self.target,
         })?;
         drain_seq(items)
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<(), A::Error> {
         let Some((first, rest)) = self.steps.split_first() else {
-            return Err(A::Error::custom(HERE));
+            return Err(A::Error::custom(FOUND_MARKER));
         };
-        let mut fail = rest.is_empty() && self.aim == Aim::Key;
+        let mut fail = rest.is_empty() && self.target == LocateTarget::Key;
         while let Some(found) = entries.next_key_seed(SeekKey {
             wanted: first,
             fail,
         })? {
-            if found && rest.is_empty() && self.aim == Aim::Repeat {
+            if found && rest.is_empty() && self.target == LocateTarget::DuplicateKey {
                 fail = true;
                 entries.next_value::<IgnoredAny>()?;
             } else if found {
                 entries.next_value_seed(Seek {
                     steps: rest,
-                    aim: self.aim,
+                    target: self.target,
                 })?;
             } else {
                 entries.next_value::<IgnoredAny>()?;
@@ -322,7 +323,7 @@ impl SeekKey<'_> {
     fn compare<E: serde::de::Error>(&self, key: &str) -> Result<bool, E> {
         let found = matches!(self.wanted, Step::Key(wanted) if wanted == key);
         if found && self.fail {
-            Err(E::custom(HERE))
+            Err(E::custom(FOUND_MARKER))
         } else {
             Ok(found)
         }
@@ -372,21 +373,21 @@ impl<'de> Visitor<'de> for SeekKey<'_> {
 }
 
 /// Formats a value on one line for an error message. Of a mapping, only the keys are shown.
-pub(crate) fn show(value: &Value) -> String {
+pub(crate) fn format_value(value: &Value) -> String {
     match value {
         Value::Null => "no value".to_owned(),
         Value::Bool(b) => b.to_string(),
         Value::Number(n) => n.to_string(),
         Value::String(s) => format!("{s:?}"),
         Value::Sequence(items) => {
-            let items: Vec<String> = items.iter().map(show).collect();
+            let items: Vec<String> = items.iter().map(format_value).collect();
             format!("[{}]", items.join(", "))
         }
         Value::Mapping(entries) => {
-            let keys: Vec<String> = entries.keys().map(show_key).collect();
+            let keys: Vec<String> = entries.keys().map(format_key).collect();
             format!("a section with the keys {}", keys.join(", "))
         }
-        Value::Tagged(tagged) => format!("{} {}", tagged.tag, show(&tagged.value)),
+        Value::Tagged(tagged) => format!("{} {}", tagged.tag, format_value(&tagged.value)),
     }
 }
 
@@ -399,19 +400,19 @@ pub(crate) fn on_one_line(value: &Value) -> String {
         }
         Value::Mapping(entries) => {
             let set = entries.iter().filter(|(_, value)| !value.is_null());
-            let entry = |(key, value)| format!("{}: {}", show_key(key), on_one_line(value));
+            let entry = |(key, value)| format!("{}: {}", format_key(key), on_one_line(value));
             let entries: Vec<String> = set.map(entry).collect();
             format!("{{{}}}", entries.join(", "))
         }
-        other => show(other),
+        other => format_value(other),
     }
 }
 
 /// Formats a key in the form that `locate` compares.
-pub(crate) fn show_key(key: &Value) -> String {
+pub(crate) fn format_key(key: &Value) -> String {
     match key {
         Value::String(s) => s.clone(),
         Value::Null => "null".to_owned(),
-        other => show(other),
+        other => format_value(other),
     }
 }

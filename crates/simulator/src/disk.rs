@@ -23,7 +23,7 @@ pub(crate) struct Record {
 
 /// The data that survives a crash: the synced records and the last checkpoint.
 #[derive(Debug, Default)]
-pub(crate) struct Platter {
+pub(crate) struct DurableState {
     pub(crate) records: Vec<Record>,
     pub(crate) saved: Option<Vec<u8>>,
     /// The state machine's entries as of the last checkpoint, or of a snapshot installed since.
@@ -32,7 +32,7 @@ pub(crate) struct Platter {
     pub(crate) installed_index: u64,
 }
 
-impl Platter {
+impl DurableState {
     /// Checkpoints the state machine up to this index. An installed snapshot is durable by itself
     /// and is kept, even if the log does not record it yet.
     pub(crate) fn save_machine(&mut self, entries: Vec<(u64, Bytes)>, up_to_index: u64) {
@@ -50,15 +50,15 @@ impl Platter {
 
 /// A node's access to its durable state, from one start until the next crash.
 #[derive(Clone)]
-pub(crate) struct Life {
-    platter: Arc<Mutex<Platter>>,
+pub(crate) struct Incarnation {
+    durable: Arc<Mutex<DurableState>>,
     ended: Arc<AtomicBool>,
 }
 
-impl Life {
-    pub(crate) fn begin(platter: &Arc<Mutex<Platter>>) -> Self {
+impl Incarnation {
+    pub(crate) fn begin(platter: &Arc<Mutex<DurableState>>) -> Self {
         Self {
-            platter: Arc::clone(platter),
+            durable: Arc::clone(platter),
             ended: Arc::default(),
         }
     }
@@ -69,23 +69,23 @@ impl Life {
     }
 
     /// Returns the durable state, unless the node has crashed.
-    pub(crate) fn platter(&self) -> Option<MutexGuard<'_, Platter>> {
-        let platter = self.platter.lock();
+    pub(crate) fn durable(&self) -> Option<MutexGuard<'_, DurableState>> {
+        let platter = self.durable.lock();
         (!self.ended.load(Ordering::Acquire)).then_some(platter)
     }
 }
 
 /// The disk of one incarnation of a node.
 pub(crate) struct SimDisk {
-    life: Life,
+    incarnation: Incarnation,
     waiting: Mutex<VecDeque<(Record, LogDone)>>,
     arrived: Notify,
 }
 
 impl SimDisk {
-    pub(crate) fn start(life: Life, seed: StdRng, sync_ms_max: u64) -> Arc<Self> {
+    pub(crate) fn start(life: Incarnation, seed: StdRng, sync_ms_max: u64) -> Arc<Self> {
         let disk = Arc::new(Self {
-            life,
+            incarnation: life,
             waiting: Mutex::default(),
             arrived: Notify::new(),
         });
@@ -109,15 +109,15 @@ impl SimDisk {
                 let Some(disk) = syncing.upgrade() else {
                     return;
                 };
-                disk.land(batch);
+                disk.complete(batch);
             }
         });
         disk
     }
 
-    fn land(&self, batch: Vec<(Record, LogDone)>) {
+    fn complete(&self, batch: Vec<(Record, LogDone)>) {
         let mut calls = Vec::new();
-        let Some(mut platter) = self.life.platter() else {
+        let Some(mut platter) = self.incarnation.durable() else {
             return;
         };
         for (record, done) in batch {
@@ -147,7 +147,7 @@ impl LogDisk for SimDisk {
         self.arrived.notify_one();
     }
 
-    fn has_room(&self) -> bool {
+    fn has_capacity(&self) -> bool {
         true
     }
 
@@ -158,6 +158,6 @@ impl LogDisk for SimDisk {
 
 /// Derives a separate random generator for one component, so that its draws do not affect the
 /// others.
-pub(crate) fn dice_of(seed: &mut impl Rng) -> StdRng {
+pub(crate) fn fork_rng(seed: &mut impl Rng) -> StdRng {
     rand::SeedableRng::seed_from_u64(seed.random())
 }

@@ -12,4 +12,4 @@ mod oracle;
 mod run;
 
 pub use oracle::Violation;
-pub use run::{Faults, Outcome, run, run_early_death, run_hand_over, run_restless};
+pub use run::{Faults, RunSummary, run, run_churn, run_early_leader_crash, run_transfer};

@@ -8,37 +8,37 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use cluster::{Abandoned, CommittedEntry, SnapshotMachine, StateMachine};
 use parking_lot::Mutex;
 
-use crate::disk::Life;
-use crate::oracle::{Oracle, ticket_of};
+use crate::disk::Incarnation;
+use crate::oracle::{Oracle, proposal_id};
 
 /// A proposal's number.
-pub(crate) type Ticket = u64;
+pub(crate) type ProposalId = u64;
 
 pub(crate) struct ListMachine {
     entries: Mutex<Vec<(u64, Bytes)>>,
     /// The proposals that were on the disk when this incarnation started.
-    before: BTreeSet<Ticket>,
-    life: Life,
+    preexisting: BTreeSet<ProposalId>,
+    incarnation: Incarnation,
     oracle: Arc<Oracle>,
 }
 
 impl ListMachine {
     /// Restores the state machine from its node's disk.
-    pub(crate) fn new(life: Life, oracle: Arc<Oracle>) -> Self {
+    pub(crate) fn new(life: Incarnation, oracle: Arc<Oracle>) -> Self {
         let entries = life
-            .platter()
+            .durable()
             .map_or_else(Vec::new, |platter| platter.checkpoint.clone());
-        let before = life.platter().map_or_else(BTreeSet::new, |platter| {
+        let before = life.durable().map_or_else(BTreeSet::new, |platter| {
             let records = platter.records.iter();
             records
                 .filter(|record| record.stream.0 >> 30 == 0)
-                .filter_map(|record| ticket_of(&record.payload))
+                .filter_map(|record| proposal_id(&record.payload))
                 .collect()
         });
         Self {
             entries: Mutex::new(entries),
-            before,
-            life,
+            preexisting: before,
+            incarnation: life,
             oracle,
         }
     }
@@ -49,13 +49,13 @@ impl ListMachine {
 }
 
 impl StateMachine for ListMachine {
-    type Context = Ticket;
+    type Context = ProposalId;
 
-    fn apply(&self, entry: CommittedEntry, tickets: Vec<Ticket>) -> Bytes {
+    fn apply(&self, entry: CommittedEntry, tickets: Vec<ProposalId>) -> Bytes {
         self.oracle.applied(entry.index, &entry.payload);
-        let is_old = ticket_of(&entry.payload).is_some_and(|own| self.before.contains(&own));
+        let is_old = proposal_id(&entry.payload).is_some_and(|own| self.preexisting.contains(&own));
         if entry.leading && is_old {
-            self.oracle.led_before(entry.index);
+            self.oracle.led_with_old_entry(entry.index);
         }
         let mut entries = self.entries.lock();
         // A snapshot may contain entries beyond the index in its metadata.
@@ -69,9 +69,9 @@ impl StateMachine for ListMachine {
         Bytes::new()
     }
 
-    fn abandon(&self, _payload: Bytes, _tickets: Vec<Ticket>, _why: Abandoned) {}
+    fn abandon(&self, _payload: Bytes, _tickets: Vec<ProposalId>, _why: Abandoned) {}
 
-    fn answered(&self, _payload: Bytes, tickets: Vec<Ticket>, _answer: Bytes) {
+    fn committed_remotely(&self, _payload: Bytes, tickets: Vec<ProposalId>, _answer: Bytes) {
         for ticket in tickets {
             self.oracle.confirmed(ticket);
         }
@@ -111,7 +111,7 @@ impl SnapshotMachine for ListMachine {
             }
         }
         // A snapshot is durable before the log records its installation.
-        if let Some(mut platter) = self.life.platter() {
+        if let Some(mut platter) = self.incarnation.durable() {
             platter.install_machine(installed.clone());
         }
         *self.entries.lock() = installed;

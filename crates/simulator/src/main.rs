@@ -3,7 +3,7 @@
 
 use std::process::ExitCode;
 
-use simulator::{Faults, run, run_restless};
+use simulator::{Faults, run, run_churn};
 
 fn main() -> ExitCode {
     let mut arguments = std::env::args().skip(1).map(|word| word.parse::<u64>());
@@ -32,7 +32,7 @@ fn main() -> ExitCode {
     };
     let (mut failed, mut confirmed, mut crashes, mut cuts) = (0, 0, 0, 0);
     for seed in first..first.saturating_add(count) {
-        let restless = seed.is_multiple_of(10).then(|| run_restless(seed));
+        let restless = seed.is_multiple_of(10).then(|| run_churn(seed));
         match restless.transpose().and_then(|_| run(seed, faults)) {
             Ok(outcome) => {
                 confirmed += outcome.confirmed;

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 /// The loss, reordering and delay of all links.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Weather {
+pub(crate) struct LinkConditions {
     pub(crate) lost_per_mille: u32,
     pub(crate) reordered_per_mille: u32,
     pub(crate) delay_ms_max: u64,
@@ -23,34 +23,34 @@ pub(crate) struct Weather {
 }
 
 pub(crate) struct Network {
-    state: Mutex<State>,
+    state: Mutex<NetworkState>,
 }
 
-struct State {
-    dice: StdRng,
-    weather: Weather,
+struct NetworkState {
+    rng: StdRng,
+    conditions: LinkConditions,
     /// The directions that drop all frames.
     cut: HashSet<(NodeId, NodeId)>,
     nodes: HashMap<NodeId, Weak<Links>>,
     /// The arrival time of the last frame in each direction, so that the next one does not overtake
     /// it.
-    busy: HashMap<(NodeId, NodeId), Instant>,
+    last_arrival: HashMap<(NodeId, NodeId), Instant>,
     /// Frames in transit with their sender and receiver, ordered by arrival time and then by send
     /// order.
-    under_way: BTreeMap<(Instant, u64), (NodeId, NodeId, Bytes)>,
+    in_flight: BTreeMap<(Instant, u64), (NodeId, NodeId, Bytes)>,
     sent: u64,
 }
 
 impl Network {
-    pub(crate) fn new(dice: StdRng, weather: Weather) -> Arc<Self> {
+    pub(crate) fn new(dice: StdRng, weather: LinkConditions) -> Arc<Self> {
         Arc::new(Self {
-            state: Mutex::new(State {
-                dice,
-                weather,
+            state: Mutex::new(NetworkState {
+                rng: dice,
+                conditions: weather,
                 cut: HashSet::new(),
                 nodes: HashMap::new(),
-                busy: HashMap::new(),
-                under_way: BTreeMap::new(),
+                last_arrival: HashMap::new(),
+                in_flight: BTreeMap::new(),
                 sent: 0,
             }),
         })
@@ -60,7 +60,7 @@ impl Network {
     pub(crate) fn join(self: &Arc<Self>, links: &Arc<Links>) {
         let node = links.node();
         self.state.lock().nodes.insert(node, Arc::downgrade(links));
-        links.connect(Arc::new(End {
+        links.connect(Arc::new(SimTransport {
             network: Arc::clone(self),
             node,
         }));
@@ -71,7 +71,7 @@ impl Network {
         let others: Vec<_> = {
             let mut state = self.state.lock();
             state.nodes.remove(&node);
-            state.under_way.retain(|_, (_, to, _)| *to != node);
+            state.in_flight.retain(|_, (_, to, _)| *to != node);
             state.nodes.values().filter_map(Weak::upgrade).collect()
         };
         for other in others {
@@ -87,7 +87,7 @@ impl Network {
     pub(crate) fn stall(&self, from: NodeId, to: NodeId, time: Duration) {
         let end = Instant::now() + time;
         let mut state = self.state.lock();
-        let busy = state.busy.entry((from, to)).or_insert(end);
+        let busy = state.last_arrival.entry((from, to)).or_insert(end);
         *busy = end.max(*busy);
     }
 
@@ -95,7 +95,7 @@ impl Network {
     pub(crate) fn heal(&self) {
         let mut state = self.state.lock();
         state.cut.clear();
-        state.weather.lost_per_mille = 0;
+        state.conditions.lost_per_mille = 0;
     }
 
     fn send(self: &Arc<Self>, from: NodeId, to: NodeId, frame: Bytes) -> bool {
@@ -103,26 +103,26 @@ impl Network {
         if !state.nodes.contains_key(&to) {
             return false;
         }
-        let Weather {
+        let LinkConditions {
             lost_per_mille,
             reordered_per_mille,
             delay_ms_max,
             distance_ms,
-        } = state.weather;
-        let lost = state.dice.random_range(0..1000) < lost_per_mille;
+        } = state.conditions;
+        let lost = state.rng.random_range(0..1000) < lost_per_mille;
         if lost || state.cut.contains(&(from, to)) {
             return true;
         }
-        let delay = distance_ms + state.dice.random_range(0..=delay_ms_max);
+        let delay = distance_ms + state.rng.random_range(0..=delay_ms_max);
         let mut at = Instant::now() + Duration::from_millis(delay);
-        let busy = state.busy.get(&(from, to)).copied().unwrap_or(at);
-        if state.dice.random_range(0..1000) >= reordered_per_mille {
+        let busy = state.last_arrival.get(&(from, to)).copied().unwrap_or(at);
+        if state.rng.random_range(0..1000) >= reordered_per_mille {
             at = at.max(busy);
         }
-        state.busy.insert((from, to), at.max(busy));
+        state.last_arrival.insert((from, to), at.max(busy));
         state.sent += 1;
         let key = (at, state.sent);
-        state.under_way.insert(key, (from, to, frame));
+        state.in_flight.insert(key, (from, to, frame));
         drop(state);
         let network = Arc::clone(self);
         tokio::spawn(async move {
@@ -136,7 +136,7 @@ impl Network {
     /// but frames must keep theirs.
     fn deliver_next(&self) {
         let mut state = self.state.lock();
-        let next = state.under_way.first_entry();
+        let next = state.in_flight.first_entry();
         let Some(due) = next.filter(|next| next.key().0 <= Instant::now()) else {
             return;
         };
@@ -151,12 +151,12 @@ impl Network {
 }
 
 /// The transport of one node.
-struct End {
+struct SimTransport {
     network: Arc<Network>,
     node: NodeId,
 }
 
-impl Transport for End {
+impl Transport for SimTransport {
     fn send(&self, to: NodeId, frame: Bytes) -> bool {
         self.network.send(self.node, to, frame)
     }

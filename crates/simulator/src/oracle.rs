@@ -18,7 +18,7 @@ pub enum Violation {
     /// A confirmed proposal is missing on a member after all faults ended.
     Lost {
         /// The proposal.
-        ticket: u64,
+        proposal: u64,
         /// Its index in the history, if any member applied it.
         index: Option<u64>,
         /// The members that lack it.
@@ -30,14 +30,14 @@ pub enum Violation {
         what: &'static str,
     },
     /// A node applied an entry as its leader, although it had the entry from before its last crash.
-    LedBefore {
+    LedWithOldEntry {
         /// The index.
         index: u64,
     },
     /// A proposal, confirmed or not, was committed after a later proposal of the same node.
-    Overtaken {
+    Reordered {
         /// The proposal.
-        ticket: u64,
+        proposal: u64,
         /// The node that proposed both.
         node: u64,
     },
@@ -53,7 +53,7 @@ impl fmt::Display for Violation {
         match self {
             Self::Diverged { index } => write!(f, "two histories at index {index}"),
             Self::Lost {
-                ticket,
+                proposal: ticket,
                 index,
                 nodes,
             } => write!(
@@ -61,11 +61,14 @@ impl fmt::Display for Violation {
                 "confirmed proposal {ticket}, in the history at {index:?}, is lost on nodes {nodes:?}"
             ),
             Self::Stuck { what } => write!(f, "after the faults: {what}"),
-            Self::LedBefore { index } => write!(
+            Self::LedWithOldEntry { index } => write!(
                 f,
                 "a node leads with the entry at index {index}, which it had before it crashed"
             ),
-            Self::Overtaken { ticket, node } => write!(
+            Self::Reordered {
+                proposal: ticket,
+                node,
+            } => write!(
                 f,
                 "a later proposal of node {node} has overtaken its proposal {ticket}"
             ),
@@ -77,15 +80,15 @@ impl fmt::Display for Violation {
 /// Records every entry that any member applies, and every confirm.
 #[derive(Debug, Default)]
 pub(crate) struct Oracle {
-    state: Mutex<Seen>,
+    state: Mutex<Observations>,
 }
 
 #[derive(Debug, Default)]
-struct Seen {
+struct Observations {
     history: BTreeMap<u64, Bytes>,
     confirmed: BTreeSet<u64>,
     diverged: Option<u64>,
-    led_before: Option<u64>,
+    led_with_old_entry: Option<u64>,
 }
 
 impl Oracle {
@@ -97,8 +100,8 @@ impl Oracle {
         }
     }
 
-    pub(crate) fn led_before(&self, index: u64) {
-        self.state.lock().led_before.get_or_insert(index);
+    pub(crate) fn led_with_old_entry(&self, index: u64) {
+        self.state.lock().led_with_old_entry.get_or_insert(index);
     }
 
     pub(crate) fn confirmed(&self, ticket: u64) {
@@ -118,19 +121,19 @@ impl Oracle {
         seen.history.last_key_value().map_or(0, |(index, _)| *index)
     }
 
-    pub(crate) fn divergence(&self) -> Result<(), Violation> {
+    pub(crate) fn check_history(&self) -> Result<(), Violation> {
         let seen = self.state.lock();
-        match (seen.diverged, seen.led_before) {
+        match (seen.diverged, seen.led_with_old_entry) {
             (Some(index), _) => Err(Violation::Diverged { index }),
-            (None, Some(index)) => Err(Violation::LedBefore { index }),
+            (None, Some(index)) => Err(Violation::LedWithOldEntry { index }),
             (None, None) => Ok(()),
         }
     }
 
     /// Checks the final states of the members.
-    pub(crate) fn judge(&self, members: &[Held]) -> Result<(), Violation> {
-        self.divergence()?;
-        self.judge_confirmed(members)?;
+    pub(crate) fn check_final_state(&self, members: &[MemberEntries]) -> Result<(), Violation> {
+        self.check_history()?;
+        self.check_confirmed(members)?;
         for (node, entries) in members {
             if members.first().is_some_and(|(_, first)| first != entries) {
                 return Err(Violation::Unequal { node: *node });
@@ -140,26 +143,29 @@ impl Oracle {
     }
 
     /// Checks that the history has each node's proposals in the order in which it made them.
-    pub(crate) fn judge_order(&self) -> Result<(), Violation> {
+    pub(crate) fn check_order(&self) -> Result<(), Violation> {
         let seen = self.state.lock();
         let mut latest = BTreeMap::new();
         for payload in seen.history.values() {
-            let (Some(ticket), Some(node)) = (ticket_of(payload), proposer_of(payload)) else {
+            let (Some(ticket), Some(node)) = (proposal_id(payload), proposer_of(payload)) else {
                 continue;
             };
             let last = latest.entry(node).or_insert(ticket);
             if *last > ticket {
-                return Err(Violation::Overtaken { ticket, node });
+                return Err(Violation::Reordered {
+                    proposal: ticket,
+                    node,
+                });
             }
             *last = ticket.max(*last);
         }
         Ok(())
     }
 
-    fn judge_confirmed(&self, members: &[Held]) -> Result<(), Violation> {
+    fn check_confirmed(&self, members: &[MemberEntries]) -> Result<(), Violation> {
         let seen = self.state.lock();
         let tickets = |entries: &[(u64, Bytes)]| -> BTreeSet<u64> {
-            entries.iter().filter_map(|(_, p)| ticket_of(p)).collect()
+            entries.iter().filter_map(|(_, p)| proposal_id(p)).collect()
         };
         let held: Vec<_> = members
             .iter()
@@ -170,9 +176,9 @@ impl Oracle {
             let nodes: Vec<u64> = lacking.map(|(node, _)| *node).collect();
             if !nodes.is_empty() {
                 let mut history = seen.history.iter();
-                let found = history.find(|(_, payload)| ticket_of(payload) == Some(*ticket));
+                let found = history.find(|(_, payload)| proposal_id(payload) == Some(*ticket));
                 return Err(Violation::Lost {
-                    ticket: *ticket,
+                    proposal: *ticket,
                     index: found.map(|(index, _)| *index),
                     nodes,
                 });
@@ -183,7 +189,7 @@ impl Oracle {
 }
 
 /// A member's number, and its entries with their indexes.
-type Held = (u64, Vec<(u64, Bytes)>);
+type MemberEntries = (u64, Vec<(u64, Bytes)>);
 
 /// Encodes an entry from a proposal's id and its proposer.
 pub(crate) fn write_entry(ticket: u64, proposer: u64) -> Bytes {
@@ -197,6 +203,6 @@ fn proposer_of(payload: &Bytes) -> Option<u64> {
 }
 
 /// The id of the proposal in an entry.
-pub(crate) fn ticket_of(payload: &Bytes) -> Option<u64> {
+pub(crate) fn proposal_id(payload: &Bytes) -> Option<u64> {
     Some(u64::from_be_bytes(*payload.first_chunk::<8>()?))
 }

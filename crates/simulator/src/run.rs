@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster::{
-    Batch, Beginning, Links, LogNotes, NodeId, RaftGroup, RaftTimes, ReplayedLog, ReplicaGroup,
-    control_stream,
+    Batch, Links, LogObserver, NodeId, RaftGroup, RaftTimeouts, ReplayedLog, ReplicaGroup,
+    StartMode, control_stream,
 };
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
@@ -15,20 +15,20 @@ use rand::{RngExt, SeedableRng};
 use storage::{Position, StreamId};
 use tokio::time::{Instant, sleep};
 
-use crate::disk::{Life, Platter, SimDisk, dice_of};
-use crate::machine::{ListMachine, Ticket};
-use crate::network::{Network, Weather};
+use crate::disk::{DurableState, Incarnation, SimDisk, fork_rng};
+use crate::machine::{ListMachine, ProposalId};
+use crate::network::{LinkConditions, Network};
 use crate::oracle::{Oracle, Violation, write_entry};
 
 const STREAM: StreamId = StreamId(1);
 /// How long the cluster may take to converge, in virtual time.
-const PATIENCE: Duration = Duration::from_secs(180);
+const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(180);
 /// How long two of three members may take to continue without the third.
-const ELECTION_PATIENCE: Duration = Duration::from_secs(15);
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(15);
 /// Members of a new group start within this time.
 const START_SPREAD_MS: u64 = 500;
 /// About ten seconds of virtual time.
-const RESTLESS_STEPS: u32 = 1_000;
+const CHURN_STEPS: u32 = 1_000;
 
 /// The longest stall. A real link that is silent for longer is closed.
 const STALL_MS_MAX: u64 = 3_000;
@@ -56,7 +56,7 @@ impl Default for Faults {
 
 /// Statistics of a successful run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Outcome {
+pub struct RunSummary {
     /// Proposals that were confirmed.
     pub confirmed: usize,
     /// Nodes that crashed and came back.
@@ -69,8 +69,8 @@ pub struct Outcome {
 ///
 /// # Errors
 /// The invariant that was violated.
-pub fn run(seed: u64, faults: Faults) -> Result<Outcome, Violation> {
-    in_own_time(async { Cluster::new(seed, faults).play().await })
+pub fn run(seed: u64, faults: Faults) -> Result<RunSummary, Violation> {
+    in_virtual_time(async { Cluster::new(seed, faults).run_with_faults().await })
 }
 
 /// Starts the members of a new group one after another, and crashes the leader as soon as it has
@@ -78,8 +78,8 @@ pub fn run(seed: u64, faults: Faults) -> Result<Outcome, Violation> {
 ///
 /// # Errors
 /// The invariant that was violated.
-pub fn run_early_death(seed: u64) -> Result<(), Violation> {
-    in_own_time(async {
+pub fn run_early_leader_crash(seed: u64) -> Result<(), Violation> {
+    in_virtual_time(async {
         Cluster::new(seed, Faults::default())
             .lose_first_leader()
             .await
@@ -91,19 +91,23 @@ pub fn run_early_death(seed: u64) -> Result<(), Violation> {
 ///
 /// # Errors
 /// The invariant that was violated.
-pub fn run_hand_over(seed: u64) -> Result<Duration, Violation> {
-    in_own_time(async { Cluster::new(seed, Faults::default()).hand_over().await })
+pub fn run_transfer(seed: u64) -> Result<Duration, Violation> {
+    in_virtual_time(async {
+        Cluster::new(seed, Faults::default())
+            .measure_transfer()
+            .await
+    })
 }
 
 /// Makes many proposals while leadership is transferred repeatedly and links stall and reconnect.
 ///
 /// # Errors
 /// The invariant that was violated.
-pub fn run_restless(seed: u64) -> Result<(), Violation> {
-    in_own_time(async { Cluster::new(seed, Faults::default()).be_restless().await })
+pub fn run_churn(seed: u64) -> Result<(), Violation> {
+    in_virtual_time(async { Cluster::new(seed, Faults::default()).churn().await })
 }
 
-fn in_own_time<T>(run: impl Future<Output = T>) -> T {
+fn in_virtual_time<T>(run: impl Future<Output = T>) -> T {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .start_paused(true)
@@ -115,19 +119,19 @@ fn in_own_time<T>(run: impl Future<Output = T>) -> T {
 }
 
 struct Node {
-    life: Life,
+    incarnation: Incarnation,
     links: Arc<Links>,
     group: Arc<RaftGroup<ListMachine>>,
 }
 
 struct Cluster {
-    dice: StdRng,
+    rng: StdRng,
     faults: Faults,
     network: Arc<Network>,
-    platters: BTreeMap<u64, Arc<Mutex<Platter>>>,
+    disks: BTreeMap<u64, Arc<Mutex<DurableState>>>,
     nodes: BTreeMap<u64, Node>,
     oracle: Arc<Oracle>,
-    tickets: Ticket,
+    last_proposal: ProposalId,
     links_keep_order: bool,
     crashes: u32,
     cuts: u32,
@@ -135,9 +139,9 @@ struct Cluster {
     disk_lost: bool,
 }
 
-struct NoNotes;
+struct NullObserver;
 
-impl LogNotes for NoNotes {
+impl LogObserver for NullObserver {
     fn durable(&self, _at: Position, _index: Option<u64>) {}
 }
 
@@ -147,7 +151,7 @@ impl Cluster {
         // Real links preserve order. Elections and logs do not rely on that, but the order of
         // batches does.
         let links_keep_order = dice.random_bool(0.5);
-        let weather = Weather {
+        let weather = LinkConditions {
             lost_per_mille: dice.random_range(0..30),
             reordered_per_mille: match links_keep_order {
                 true => 0,
@@ -156,17 +160,17 @@ impl Cluster {
             delay_ms_max: dice.random_range(1..40),
             distance_ms: faults.distance_ms,
         };
-        let network = Network::new(dice_of(&mut dice), weather);
+        let network = Network::new(fork_rng(&mut dice), weather);
         Self {
-            dice,
+            rng: dice,
             faults,
             network,
-            platters: (1..=faults.nodes)
+            disks: (1..=faults.nodes)
                 .map(|node| (node, Arc::default()))
                 .collect(),
             nodes: BTreeMap::new(),
             oracle: Arc::default(),
-            tickets: 0,
+            last_proposal: 0,
             links_keep_order,
             crashes: 0,
             cuts: 0,
@@ -174,16 +178,16 @@ impl Cluster {
         }
     }
 
-    async fn play(mut self) -> Result<Outcome, Violation> {
+    async fn run_with_faults(mut self) -> Result<RunSummary, Violation> {
         for node in 1..=self.faults.nodes {
             self.start(node).await;
         }
         for _ in 0..self.faults.steps {
             self.step().await;
-            self.oracle.divergence()?;
+            self.oracle.check_history()?;
         }
-        self.come_right().await?;
-        Ok(Outcome {
+        self.converge().await?;
+        Ok(RunSummary {
             confirmed: self.oracle.confirmed_count(),
             crashes: self.crashes,
             cuts: self.cuts,
@@ -194,24 +198,24 @@ impl Cluster {
         self.network.heal();
         for node in 1..=self.faults.nodes {
             self.start(node).await;
-            let pause = self.dice.random_range(0..START_SPREAD_MS);
+            let pause = self.rng.random_range(0..START_SPREAD_MS);
             sleep(Duration::from_millis(pause)).await;
         }
-        self.confirm_one(1, PATIENCE).await?;
+        self.confirm_one(1, CONVERGENCE_TIMEOUT).await?;
         let leader = self.nodes[&1].group.status().leader;
         let leader = leader.expect("who confirmed it leads").0;
         self.crash(leader).await;
         let survivor = self.nodes.keys().next().copied();
-        self.confirm_one(survivor.expect("two are left"), ELECTION_PATIENCE)
+        self.confirm_one(survivor.expect("two are left"), ELECTION_TIMEOUT)
             .await
     }
 
-    async fn hand_over(mut self) -> Result<Duration, Violation> {
+    async fn measure_transfer(mut self) -> Result<Duration, Violation> {
         self.network.heal();
         for node in 1..=self.faults.nodes {
             self.start(node).await;
         }
-        self.confirm_one(1, PATIENCE).await?;
+        self.confirm_one(1, CONVERGENCE_TIMEOUT).await?;
         let group = Arc::clone(&self.nodes[&1].group);
         let leader = group.status().leader.expect("who confirmed it leads");
         let next = NodeId(leader.0 % self.faults.nodes + 1);
@@ -219,7 +223,7 @@ impl Cluster {
         transfer.expect("the next one is a member");
         let asked = Instant::now();
         while self.nodes[&next.0].group.status().leader != Some(next) {
-            if asked.elapsed() > ELECTION_PATIENCE {
+            if asked.elapsed() > ELECTION_TIMEOUT {
                 return Err(Violation::Stuck {
                     what: "leadership is not handed over",
                 });
@@ -227,14 +231,14 @@ impl Cluster {
             sleep(Duration::from_millis(1)).await;
         }
         let pause = asked.elapsed();
-        self.confirm_one(next.0, PATIENCE).await?;
+        self.confirm_one(next.0, CONVERGENCE_TIMEOUT).await?;
         Ok(pause)
     }
 
-    async fn be_restless(mut self) -> Result<(), Violation> {
-        self.come_right().await?;
-        for _ in 0..RESTLESS_STEPS {
-            match self.dice.random_range(0..100) {
+    async fn churn(mut self) -> Result<(), Violation> {
+        self.converge().await?;
+        for _ in 0..CHURN_STEPS {
+            match self.rng.random_range(0..100) {
                 0 => self.stall(),
                 1..12 => self.transfer(),
                 12..30 => self.renew_link(),
@@ -243,9 +247,9 @@ impl Cluster {
                     self.propose(node);
                 }
             }
-            sleep(Duration::from_millis(self.dice.random_range(0..20))).await;
+            sleep(Duration::from_millis(self.rng.random_range(0..20))).await;
         }
-        self.come_right().await
+        self.converge().await
     }
 
     /// Proposes through this node until a proposal is confirmed.
@@ -269,17 +273,17 @@ impl Cluster {
 
     /// Starts a node from its durable state.
     async fn start(&mut self, node: u64) {
-        let platter = Arc::clone(&self.platters[&node]);
+        let platter = Arc::clone(&self.disks[&node]);
         let replayed = replay(&platter.lock());
         tracing::info!(node, covered = replayed.covered(), "start");
-        let life = Life::begin(&platter);
+        let life = Incarnation::begin(&platter);
         let links = Links::new(NodeId(node));
         self.network.join(&links);
         let machine = Arc::new(ListMachine::new(life.clone(), Arc::clone(&self.oracle)));
-        let disk = SimDisk::start(life.clone(), dice_of(&mut self.dice), 20);
+        let disk = SimDisk::start(life.clone(), fork_rng(&mut self.rng), 20);
         let members: Vec<NodeId> = (1..=self.faults.nodes).map(NodeId).collect();
-        let times = RaftTimes::default();
-        let notes = Arc::new(NoNotes);
+        let times = RaftTimeouts::default();
+        let notes = Arc::new(NullObserver);
         let group = RaftGroup::open(
             replayed,
             machine,
@@ -287,16 +291,28 @@ impl Cluster {
             disk,
             notes,
             times,
-            Beginning::With(&members),
+            StartMode::WithMembers(&members),
         )
         .await
         .expect("a group opens on a sound disk");
-        self.nodes.insert(node, Node { life, links, group });
+        self.nodes.insert(
+            node,
+            Node {
+                incarnation: life,
+                links,
+                group,
+            },
+        );
     }
 
     /// Crashes the node. Unsynced records are lost.
     async fn crash(&mut self, node: u64) {
-        let Some(Node { life, links, group }) = self.nodes.remove(&node) else {
+        let Some(Node {
+            incarnation: life,
+            links,
+            group,
+        }) = self.nodes.remove(&node)
+        else {
             return;
         };
         tracing::info!(node, "crash");
@@ -315,16 +331,16 @@ impl Cluster {
         self.disk_lost = true;
         tracing::info!(node, "the disk is lost");
         self.crash(node).await;
-        self.platters.insert(node, Arc::default());
+        self.disks.insert(node, Arc::default());
         self.start(node).await;
     }
 
     fn any_node(&mut self) -> u64 {
-        self.dice.random_range(1..=self.faults.nodes)
+        self.rng.random_range(1..=self.faults.nodes)
     }
 
     async fn step(&mut self) {
-        match self.dice.random_range(0..100) {
+        match self.rng.random_range(0..100) {
             0..67 => {
                 let node = self.any_node();
                 self.propose(node);
@@ -349,18 +365,18 @@ impl Cluster {
             }
             _ => self.transfer(),
         }
-        let pause = self.dice.random_range(0..200);
+        let pause = self.rng.random_range(0..200);
         sleep(Duration::from_millis(pause)).await;
     }
 
-    fn propose(&mut self, proposer: u64) -> Option<Ticket> {
+    fn propose(&mut self, proposer: u64) -> Option<ProposalId> {
         let node = self.nodes.get(&proposer)?;
         // The proposer is responsible for bounding held batches.
         if node.group.in_flight() > 50 {
             return None;
         }
-        self.tickets += 1;
-        let ticket = self.tickets;
+        self.last_proposal += 1;
+        let ticket = self.last_proposal;
         let batch = Batch {
             payload: write_entry(ticket, proposer),
             contexts: vec![ticket],
@@ -380,7 +396,7 @@ impl Cluster {
 
     fn stall(&mut self) {
         let (from, to) = (NodeId(self.any_node()), NodeId(self.any_node()));
-        let time = Duration::from_millis(self.dice.random_range(0..STALL_MS_MAX));
+        let time = Duration::from_millis(self.rng.random_range(0..STALL_MS_MAX));
         self.network.stall(from, to, time);
     }
 
@@ -398,7 +414,7 @@ impl Cluster {
             return;
         }
         self.network.cut(a, b);
-        if self.dice.random_bool(0.7) {
+        if self.rng.random_bool(0.7) {
             self.network.cut(b, a);
         }
         self.cuts += 1;
@@ -415,24 +431,24 @@ impl Cluster {
         if group.checkpoint(applied, &mut saved).is_none() {
             return;
         }
-        let mut platter = self.platters[&node].lock();
+        let mut platter = self.disks[&node].lock();
         platter.saved = Some(saved);
         platter.save_machine(group.machine().entries(), applied);
         drop(platter);
-        group.covered(applied);
+        group.compact_log(applied);
     }
 
     /// Ends the faults and starts all nodes. Then requires that a proposal is confirmed, and that
     /// all members vote and have the same state.
-    async fn come_right(&mut self) -> Result<(), Violation> {
+    async fn converge(&mut self) -> Result<(), Violation> {
         self.network.heal();
         for node in 1..=self.faults.nodes {
             if !self.nodes.contains_key(&node) {
                 self.start(node).await;
             }
         }
-        let end = Instant::now() + PATIENCE;
-        self.confirm_one(1, PATIENCE).await?;
+        let end = Instant::now() + CONVERGENCE_TIMEOUT;
+        self.confirm_one(1, CONVERGENCE_TIMEOUT).await?;
         tracing::info!("the faults are over, and something is confirmed");
         let behind = |cluster: &Self| {
             let last = cluster.oracle.last_index();
@@ -457,13 +473,13 @@ impl Cluster {
             tracing::debug!(node, ?indexes, "in the end");
         }
         if self.links_keep_order {
-            self.oracle.judge_order()?;
+            self.oracle.check_order()?;
         }
-        self.oracle.judge(&members)
+        self.oracle.check_final_state(&members)
     }
 }
 
-fn replay(platter: &Platter) -> ReplayedLog {
+fn replay(platter: &DurableState) -> ReplayedLog {
     let mut replayed =
         ReplayedLog::new(STREAM, platter.saved.as_deref()).expect("what was saved can be read");
     for (offset, record) in platter.records.iter().enumerate() {

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use simulator::{Faults, run, run_early_death, run_hand_over, run_restless};
+use simulator::{Faults, run, run_churn, run_early_leader_crash, run_transfer};
 
 /// Members that hear from a leader elect nobody else for so long, unless it lets them.
 const LEASE: Duration = Duration::from_millis(800);
@@ -65,7 +65,7 @@ fn members_may_be_further_apart_than_a_heartbeat() {
 #[test]
 fn a_new_group_goes_on_when_its_first_leader_dies_at_once() {
     for seed in 1..61 {
-        if let Err(violation) = run_early_death(seed) {
+        if let Err(violation) = run_early_leader_crash(seed) {
             panic!("seed {seed}: {violation}");
         }
     }
@@ -74,7 +74,7 @@ fn a_new_group_goes_on_when_its_first_leader_dies_at_once() {
 #[test]
 fn a_leader_that_hands_over_is_not_waited_for() {
     for seed in 1..61 {
-        match run_hand_over(seed) {
+        match run_transfer(seed) {
             Ok(pause) => assert!(pause < LEASE / 2, "seed {seed}: {pause:?}"),
             Err(violation) => panic!("seed {seed}: {violation}"),
         }
@@ -84,7 +84,7 @@ fn a_leader_that_hands_over_is_not_waited_for() {
 #[test]
 fn what_was_given_up_never_comes_behind_what_was_proposed_later() {
     let broken: Vec<_> = (1..101)
-        .filter_map(|seed| Some((seed, run_restless(seed).err()?)))
+        .filter_map(|seed| Some((seed, run_churn(seed).err()?)))
         .collect();
     assert_eq!(broken, [], "seeds, and the rules that they break");
 }

@@ -20,7 +20,7 @@ use parking_lot::{Condvar, Mutex};
 use rustix::time::{ClockId, clock_gettime};
 use storage::{
     Disk, DiskFile, DiskLock, FileId, FlushSink, Flushed, LiveItem, Location, Options, Owner,
-    Poisoned, Position, RealDisk, Run, Storage, StorageError, StoreId, StreamId, Tier,
+    Poisoned, Position, RealDisk, SegmentBuffer, Storage, StorageError, StoreId, StreamId, Tier,
 };
 
 const STREAM: StreamId = StreamId(1);
@@ -110,8 +110,8 @@ impl DiskFile for CountingFile {
     fn len(&self) -> io::Result<u64> {
         self.0.len()
     }
-    fn names(&self) -> io::Result<u64> {
-        self.0.names()
+    fn link_count(&self) -> io::Result<u64> {
+        self.0.link_count()
     }
 }
 
@@ -244,14 +244,14 @@ impl Owner for Queue {
         unwanted
     }
 
-    fn living(&self, _: Tier, _: StoreId, items: &mut Vec<(u64, Location)>) {
+    fn retain_live(&self, _: Tier, _: StoreId, items: &mut Vec<(u64, Location)>) {
         let mut line = self.line.lock();
         items.retain(|(id, location)| {
             matches!(line.place(*id), Some(Place::Segment(place)) if place == location)
         });
     }
 
-    fn paging_starts(&self, _: StoreId, _: u64) -> u64 {
+    fn first_pageable_id(&self, _: StoreId, _: u64) -> u64 {
         0
     }
 
@@ -390,7 +390,7 @@ impl Course {
 /// Reads messages in order, and settles them.
 #[derive(Default)]
 struct Reader {
-    ahead: Option<Run>,
+    ahead: Option<SegmentBuffer>,
     /// What would go out to a consumer.
     out: Vec<u8>,
     dead: Vec<Location>,
@@ -416,7 +416,7 @@ impl Reader {
                 let bytes = held.unwrap_or_else(|| {
                     let segments = storage.segments();
                     let run = segments
-                        .read_run(STORE, location, READ_AHEAD_BYTES)
+                        .read_ahead(STORE, location, READ_AHEAD_BYTES)
                         .unwrap();
                     self.ahead.insert(run).get(location).expect("it is whole")
                 });

@@ -66,8 +66,8 @@ impl Owner for Forgetful {
     fn relocated(&self, _: Tier, _: StoreId, _: &[(u64, Location)]) -> Vec<Location> {
         Vec::new()
     }
-    fn living(&self, _: Tier, _: StoreId, _: &mut Vec<(u64, Location)>) {}
-    fn paging_starts(&self, _: StoreId, _: u64) -> u64 {
+    fn retain_live(&self, _: Tier, _: StoreId, _: &mut Vec<(u64, Location)>) {}
+    fn first_pageable_id(&self, _: StoreId, _: u64) -> u64 {
         0
     }
     fn pageable(&self, _: Tier, _: StoreId, _: u64, _: &mut Vec<LiveItem>) {}

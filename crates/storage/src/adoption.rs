@@ -11,10 +11,10 @@ use crate::error::Result;
 use crate::journal::pool::SealedFile;
 use crate::location::{FileId, Location, StoreId, Tier};
 use crate::owner::Owner;
-use crate::segment::{Entry, SegmentStore};
+use crate::segment::{FooterEntry, SegmentStore};
 
 /// Items per call of `Owner::relocated`. Bounds how long the owner holds its lock.
-const TOLD_AT_ONCE: usize = 1_000;
+const RELOCATE_BATCH_ITEMS: usize = 1_000;
 
 /// Makes the file a segment of the store that owns most of it, if there is one, and gives the owner
 /// the new locations. Returns the number of items that no longer need to be copied.
@@ -28,14 +28,14 @@ pub(crate) fn adopt(
     if !segments.may_adopt(sealed.end) {
         return Ok(0);
     }
-    let Some((store, entries)) = main_part(sealed, stores, owner, u64::MAX) else {
+    let Some((store, entries)) = dominant_store(sealed, stores, owner, u64::MAX) else {
         return Ok(0);
     };
     let Some(segment) = segments.adopt(store, sealed, path, &entries)? else {
         return Ok(0);
     };
-    for slice in entries.chunks(TOLD_AT_ONCE) {
-        let place = |entry: &Entry| Location {
+    for slice in entries.chunks(RELOCATE_BATCH_ITEMS) {
+        let place = |entry: &FooterEntry| Location {
             segment,
             offset: entry.offset,
             len: entry.len,
@@ -60,20 +60,20 @@ pub(crate) fn is_backlog(
 ) -> bool {
     let mut stores = segments.stores();
     stores.retain(|store| segments.usage(*store).live_bytes >= backlog_bytes);
-    main_part(sealed, &stores, owner, sealed.end.div_ceil(2)).is_some()
+    dominant_store(sealed, &stores, owner, sealed.end.div_ceil(2)).is_some()
 }
 
 /// Returns the store whose live items would take at least half the size of the file, and those
 /// items. Stops collecting them at `enough_bytes`.
-fn main_part(
+fn dominant_store(
     sealed: &SealedFile,
     stores: &[StoreId],
     owner: &dyn Owner,
     enough_bytes: u64,
-) -> Option<(StoreId, Vec<Entry>)> {
+) -> Option<(StoreId, Vec<FooterEntry>)> {
     let mut others_bytes = 0;
     for store in stores {
-        let (entries, bytes) = living(*store, sealed.id, owner, enough_bytes);
+        let (entries, bytes) = live_entries(*store, sealed.id, owner, enough_bytes);
         if 2 * bytes >= sealed.end {
             return Some((*store, entries));
         }
@@ -86,7 +86,12 @@ fn main_part(
 }
 
 /// Returns the store's live items in the file, and the bytes that a copy of them would take.
-fn living(store: StoreId, file: FileId, owner: &dyn Owner, enough_bytes: u64) -> (Vec<Entry>, u64) {
+fn live_entries(
+    store: StoreId,
+    file: FileId,
+    owner: &dyn Owner,
+    enough_bytes: u64,
+) -> (Vec<FooterEntry>, u64) {
     let (mut entries, mut bytes) = (Vec::new(), 0);
     let mut live = Vec::new();
     let mut from = Some(0);
@@ -95,7 +100,7 @@ fn living(store: StoreId, file: FileId, owner: &dyn Owner, enough_bytes: u64) ->
         owner.live_items(store, file, first, &mut live);
         from = live.last().and_then(|newest| newest.id.checked_add(1));
         let placed = live.iter().filter_map(|item| {
-            Some(Entry {
+            Some(FooterEntry {
                 id: item.id,
                 offset: item.offset?,
                 len: u32::try_from(item.bytes.len()).ok()?,
@@ -105,7 +110,7 @@ fn living(store: StoreId, file: FileId, owner: &dyn Owner, enough_bytes: u64) ->
         let known = entries.len();
         entries.extend(placed);
         let added = entries.get(known..).unwrap_or_default();
-        bytes += added.iter().map(Entry::copied_bytes).sum::<u64>();
+        bytes += added.iter().map(FooterEntry::copied_bytes).sum::<u64>();
     }
     (entries, bytes)
 }

@@ -31,22 +31,22 @@ use std::time::{Duration, Instant};
 use crate::adoption::{adopt, is_backlog};
 use crate::checkpoint::Checkpoints;
 use crate::disk::Disk;
-use crate::error::{During, Result, guarded};
-use crate::journal::Door;
+use crate::error::{IoContext, Result, catch_panic};
+use crate::journal::JournalHandle;
 use crate::journal::pool::{Pool, SealedFile};
 use crate::location::{FileId, StoreId, Tier};
 use crate::manifest::Manifest;
-use crate::mover::Moving;
-use crate::notifier::Bell;
+use crate::mover::ItemMover;
+use crate::notifier::Notifier;
 use crate::owner::Owner;
-use crate::page_out::PageOut;
-use crate::pending_deletes::Condemned;
+use crate::page_out::PageOutRequests;
+use crate::pending_deletes::PendingDeletes;
 use crate::segment::SegmentStore;
 
 /// How often to ask the owner whether a file's records are applied.
 const APPLIED_POLL: Duration = Duration::from_millis(5);
 /// How often to check whether the removals that emptied a dead segment are committed.
-const CONDEMNED_POLL: Duration = Duration::from_millis(20);
+const PENDING_DELETES_POLL: Duration = Duration::from_millis(20);
 /// Checkpoints are written and synced in sets of about this size.
 const CHECKPOINT_SET_BYTES: usize = 4 << 20;
 
@@ -57,14 +57,14 @@ pub(crate) struct Background {
     pub(crate) pool: Arc<Pool>,
     pub(crate) segments: Arc<SegmentStore>,
     pub(crate) paged: Arc<SegmentStore>,
-    pub(crate) page_out: Arc<PageOut>,
+    pub(crate) page_out: Arc<PageOutRequests>,
     pub(crate) checkpoints: Arc<Checkpoints>,
     pub(crate) manifest: Arc<Manifest>,
-    pub(crate) door: Arc<dyn Door>,
+    pub(crate) journal: Arc<dyn JournalHandle>,
     pub(crate) owner: Arc<dyn Owner>,
-    pub(crate) bell: Arc<Bell>,
+    pub(crate) notifier: Arc<Notifier>,
     pub(crate) stop: Arc<AtomicBool>,
-    pub(crate) condemned: RefCell<Condemned>,
+    pub(crate) pending_deletes: RefCell<PendingDeletes>,
 }
 
 impl Background {
@@ -74,8 +74,8 @@ impl Background {
             .spawn(move || {
                 // Threads that serve clients have priority.
                 platform::lower_thread_priority();
-                if let Err(error) = guarded(|| self.run()) {
-                    self.door.poison(&error);
+                if let Err(error) = catch_panic(|| self.run()) {
+                    self.journal.poison(&error);
                     // No file will be released now, so wake the journal thread if it waits for one.
                     self.pool.stop();
                 }
@@ -99,27 +99,27 @@ impl Background {
             if let Some((store, keep_bytes)) = self.page_out.take() {
                 self.page_out(store, keep_bytes)?;
             } else if self.compact()? {
-            } else if let Some(file) = self.due(&mut kept) {
+            } else if let Some(file) = self.next_file_to_flush(&mut kept) {
                 self.flush(&file)?;
-            } else if !self.condemned.borrow().is_empty() {
-                self.bell.wait_at_most(CONDEMNED_POLL);
+            } else if !self.pending_deletes.borrow().is_empty() {
+                self.notifier.wait_timeout(PENDING_DELETES_POLL);
             } else if let Some(time) = self.manifest.due_in() {
-                self.bell.wait_at_most(time);
+                self.notifier.wait_timeout(time);
             } else {
-                self.bell.wait();
+                self.notifier.wait();
             }
         }
         Ok(())
     }
 
     fn stopping(&self) -> bool {
-        self.stop.load(Ordering::Acquire) || self.door.poisoned().is_some()
+        self.stop.load(Ordering::Acquire) || self.journal.poisoned().is_some()
     }
 
     /// Returns the sealed file to flush next, if any. A file that is not due yet is checked for
     /// being a backlog only once, which `kept` records: it becomes due later anyway, and the check
     /// takes time proportional to its live items.
-    fn due(&self, kept: &mut Option<FileId>) -> Option<SealedFile> {
+    fn next_file_to_flush(&self, kept: &mut Option<FileId>) -> Option<SealedFile> {
         if let Some(file) = self.pool.oldest_due() {
             return Some(file);
         }
@@ -136,22 +136,22 @@ impl Background {
     /// are served meanwhile.
     fn await_applied(&self, file: &SealedFile) -> Result<bool> {
         let mut since = Instant::now();
-        while !self.owner.applied(file.id, &file.last) {
+        while !self.owner.applied(file.id, &file.last_indexes) {
             if self.stopping() {
                 return Ok(false);
             }
-            if self.owner.applies_by_writing() && self.pool.is_overdraft_due(since.elapsed()) {
-                self.pool.overdraw();
+            if self.owner.applying_needs_writes() && self.pool.should_exceed_cap(since.elapsed()) {
+                self.pool.exceed_cap();
                 since = Instant::now();
                 tracing::warn!(file = %file.id, "journal exceeded storage.journal_cap while its oldest file waits for other \
                      nodes; publishers are blocked");
-                self.owner.overdrawn(true);
+                self.owner.set_cap_exceeded(true);
             }
             self.manifest.save_if_due()?;
             self.remove_dead()?;
             match self.page_out.take() {
                 Some((store, keep_bytes)) => self.page_out(store, keep_bytes)?,
-                None => self.bell.wait_at_most(APPLIED_POLL),
+                None => self.notifier.wait_timeout(APPLIED_POLL),
             }
         }
         Ok(true)
@@ -171,16 +171,16 @@ impl Background {
         self.pool.release_oldest()?;
         tracing::debug!(file = %file.id, stores = touched.len(), adopted, copied, "journal file flushed");
         self.owner.released(file.id);
-        if self.pool.end_overdraft() {
+        if self.pool.restore_cap() {
             tracing::info!("journal is back within storage.journal_cap");
-            self.owner.overdrawn(false);
+            self.owner.set_cap_exceeded(false);
         }
         Ok(())
     }
 
     /// Copies the live items that exist only in the file to segments. Returns their number.
     fn move_live_items(&self, file: FileId, stores: &[StoreId]) -> Result<usize> {
-        let mut moving = Moving::to(Tier::Durable, &self.segments, &self.owner);
+        let mut moving = ItemMover::to(Tier::Durable, &self.segments, &self.owner);
         let mut live = Vec::new();
         for store in stores {
             let mut from = Some(0);
@@ -197,10 +197,10 @@ impl Background {
 
     /// Moves the store's items from memory to its segments, except for the first `keep_bytes`.
     fn page_out(&self, store: StoreId, keep_bytes: u64) -> Result<()> {
-        let start = self.owner.paging_starts(store, keep_bytes);
+        let start = self.owner.first_pageable_id(store, keep_bytes);
         let mut paged_bytes = 0;
         for tier in [Tier::Paged, Tier::Durable] {
-            let mut moving = Moving::to(tier, self.tier(tier), &self.owner);
+            let mut moving = ItemMover::to(tier, self.tier(tier), &self.owner);
             let mut live = Vec::new();
             let mut from = Some(start);
             while let Some(first) = from {
@@ -219,27 +219,27 @@ impl Background {
     /// Compacts the emptiest segment of one store that has too much dead data, or flushes a journal
     /// file to free the space for that. Returns whether it did either.
     fn compact(&self) -> Result<bool> {
-        let wasteful = |tier: &Tier| self.tier(*tier).has_wasteful();
+        let wasteful = |tier: &Tier| self.tier(*tier).has_queued_compaction();
         let Some(tier) = [Tier::Durable, Tier::Paged].into_iter().find(wasteful) else {
             // The dead data may have been removed while space was being freed for the compaction.
-            self.pool.end_loan();
+            self.pool.end_reservation();
             return Ok(false);
         };
-        if !self.pool.lend()?
+        if !self.pool.reserve_for_compaction()?
             && let Some(file) = self.pool.oldest()
         {
             self.flush(&file)?;
             return Ok(true);
         }
         let segments = self.tier(tier);
-        let Some(_places) = segments.places.try_write() else {
-            self.pool.end_loan();
+        let Some(_places) = segments.compaction_lock.try_write() else {
+            self.pool.end_reservation();
             return Ok(false);
         };
-        if let Some(store) = segments.take_wasteful() {
-            Moving::to(tier, segments, &self.owner).compact(store)?;
+        if let Some(store) = segments.take_queued_compaction() {
+            ItemMover::to(tier, segments, &self.owner).compact(store)?;
         }
-        self.pool.end_loan();
+        self.pool.end_reservation();
         Ok(true)
     }
 
@@ -251,15 +251,16 @@ impl Background {
     }
 
     fn remove_dead(&self) -> Result<()> {
-        let is_urgent = || self.stopping() || self.pool.lacks_room() || self.page_out.is_asked();
-        let mut condemned = self.condemned.borrow_mut();
-        condemned.add(self.segments.condemn_dead(), &*self.owner);
+        let is_urgent =
+            || self.stopping() || self.pool.is_short_of_space() || self.page_out.has_requests();
+        let mut condemned = self.pending_deletes.borrow_mut();
+        condemned.add(self.segments.take_dead(), &*self.owner);
         let due = condemned.take_due();
         self.segments.unlist(&due)?;
         for key in due {
             self.segments.remove(key, Some(&self.pool), &is_urgent)?;
         }
-        let mut paged = self.paged.condemn_dead().into_iter();
+        let mut paged = self.paged.take_dead().into_iter();
         paged.try_for_each(|key| self.paged.remove(key, None, &is_urgent))
     }
 
@@ -281,16 +282,20 @@ impl Background {
                 }
             }
             if bytes >= CHECKPOINT_SET_BYTES {
-                self.put(file, &mut states)?;
+                self.put_checkpoints(file, &mut states)?;
                 bytes = 0;
             }
         }
-        self.put(file, &mut states)
+        self.put_checkpoints(file, &mut states)
     }
 
-    fn put(&self, file: FileId, states: &mut Vec<(StoreId, u64, Vec<u8>)>) -> Result<()> {
+    fn put_checkpoints(
+        &self,
+        file: FileId,
+        states: &mut Vec<(StoreId, u64, Vec<u8>)>,
+    ) -> Result<()> {
         // Read after the checkpoints were taken, so that none of them covers a higher index.
-        let streams = self.door.last_indexes();
+        let streams = self.journal.last_indexes();
         let set: Vec<(StoreId, u64, &[u8])> = states
             .iter()
             .map(|(store, covered, blob)| (*store, *covered, blob.as_slice()))

@@ -20,7 +20,7 @@ use std::sync::Arc;
 use crate::checkpoint::{self, Checkpoints};
 use crate::data_dir::{JOURNAL, SEGMENTS};
 use crate::disk::{Disk, DiskFile, read_full_at};
-use crate::error::{During, Result, StorageError};
+use crate::error::{IoContext, Result, StorageError};
 use crate::journal::pool::{self, Pool};
 use crate::journal::record;
 use crate::location::FileId;
@@ -40,24 +40,24 @@ pub struct BackupImage {
 pub struct BackupFile {
     name: String,
     bytes: u64,
-    content: Content,
+    content: BackupContent,
 }
 
 #[derive(Debug)]
-enum Content {
+enum BackupContent {
     Memory(Vec<u8>),
     Open(Arc<dyn DiskFile>),
-    Linked(Link),
+    Linked(HardLink),
 }
 
 /// A second name of a file, removed when this is dropped.
 #[derive(Debug)]
-struct Link {
+struct HardLink {
     disk: Arc<dyn Disk>,
     path: PathBuf,
 }
 
-impl Drop for Link {
+impl Drop for HardLink {
     fn drop(&mut self) {
         if let Err(error) = self.disk.remove(&self.path) {
             tracing::warn!(path = %self.path.display(), %error,
@@ -84,7 +84,7 @@ impl BackupFile {
         Self {
             name: name.to_owned(),
             bytes: content.len() as u64,
-            content: Content::Memory(content),
+            content: BackupContent::Memory(content),
         }
     }
 
@@ -104,12 +104,12 @@ impl BackupFile {
     /// The file cannot be read, or is shorter than it was at the capture.
     pub fn read(&self, into: &mut [u8], offset: u64) -> Result<()> {
         let read = match &self.content {
-            Content::Memory(content) => {
+            BackupContent::Memory(content) => {
                 let mut rest = content.get(offset as usize..).unwrap_or_default();
                 io::Read::read(&mut rest, into)
             }
-            Content::Open(file) => read_full_at(&**file, into, offset),
-            Content::Linked(link) => {
+            BackupContent::Open(file) => read_full_at(&**file, into, offset),
+            BackupContent::Linked(link) => {
                 let file = link.disk.open(&link.path);
                 file.and_then(|file| read_full_at(&*file, into, offset))
             }
@@ -123,7 +123,7 @@ impl BackupFile {
 }
 
 /// The parts of a running storage that a capture needs.
-pub(crate) struct Source<'a> {
+pub(crate) struct CaptureSource<'a> {
     pub(crate) disk: &'a Arc<dyn Disk>,
     /// Fails when the disk is full. A capture must not wait for space, because it blocks removals.
     pub(crate) plain_disk: &'a dyn Disk,
@@ -133,7 +133,7 @@ pub(crate) struct Source<'a> {
     pub(crate) pool: &'a Pool,
 }
 
-impl Source<'_> {
+impl CaptureSource<'_> {
     pub(crate) fn capture(&self, while_paused: impl FnOnce()) -> Result<BackupImage> {
         let links = self.dir.join(LINKS);
         self.disk.create_dir(&links).during("create", &links)?;
@@ -150,7 +150,7 @@ impl Source<'_> {
             let checkpoints = BackupFile {
                 name: checkpoint::NAME.to_owned(),
                 bytes,
-                content: Content::Open(file),
+                content: BackupContent::Open(file),
             };
             let encoded = manifest::encode(&listing);
             let copies = manifest::NAMES.map(|name| BackupFile::in_memory(name, encoded.clone()));
@@ -208,12 +208,12 @@ impl Source<'_> {
         let linked = self.plain_disk.link(&original, &path);
         linked.during("create a hard link to", &original)?;
         let disk = Arc::clone(self.disk);
-        let link = Link { disk, path };
+        let link = HardLink { disk, path };
         let file = self.disk.open(&link.path).during("open", &link.path)?;
         Ok(BackupFile {
             name: name.to_string_lossy().into_owned(),
             bytes: length(&*file, &link.path)?,
-            content: Content::Linked(link),
+            content: BackupContent::Linked(link),
         })
     }
 }

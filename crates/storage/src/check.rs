@@ -10,10 +10,10 @@ use std::path::Path;
 use bytes::Bytes;
 
 use crate::checkpoint::{self, Checkpoint};
-use crate::damage::{Damage, Walk};
+use crate::damage::{Damage, FileCheck};
 use crate::data_dir::{JOURNAL, SEGMENTS, lock};
 use crate::disk::{Disk, RealDisk, read_full_at};
-use crate::error::{During, Result, StorageError};
+use crate::error::{IoContext, Result, StorageError};
 use crate::journal;
 use crate::location::{FileId, StoreId, StreamId};
 use crate::loss::Loss;
@@ -23,9 +23,9 @@ use crate::verify::find_losses;
 
 /// A readable checkpoint, record or item that a check passes to its callback.
 #[derive(Debug)]
-pub enum Found {
+pub enum ScannedData {
     /// The last checkpoint of a store. All checkpoints are reported first.
-    State(StoreId, Checkpoint),
+    Checkpoint(StoreId, Checkpoint),
     /// A journal record. Records are reported last, in journal order.
     Record {
         /// The stream that it belongs to.
@@ -51,7 +51,7 @@ pub enum Found {
 
 /// The result of a check: counts of what was read, and the problems found.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Checked {
+pub struct DirectoryReport {
     /// Journal files with records.
     pub journal_files: u64,
     /// Readable records.
@@ -61,7 +61,7 @@ pub struct Checked {
     /// Readable items.
     pub items: u64,
     /// Readable checkpoints.
-    pub states: u64,
+    pub checkpoints: u64,
     /// Bytes of all these files.
     pub bytes: u64,
     /// The damaged byte ranges. A torn tail of the newest journal file or of a store's newest
@@ -75,10 +75,10 @@ pub struct Checked {
     pub segment_stores: BTreeSet<StoreId>,
 }
 
-impl Checked {
+impl DirectoryReport {
     /// Returns whether the checkpoint file is undamaged. Without it, it is unknown what was
     /// deleted.
-    pub fn has_states(&self) -> bool {
+    pub fn has_checkpoints(&self) -> bool {
         let is_of_states = |damage: &Damage| damage.path.ends_with(checkpoint::NAME);
         !self.damage.iter().any(is_of_states)
     }
@@ -90,12 +90,16 @@ impl Checked {
 /// # Errors
 /// `dir` is not a data directory, is in use, or cannot be read at all. Damage is reported in the
 /// result and is not an error.
-pub fn check(dir: &Path, show: impl FnMut(Found)) -> Result<Checked> {
+pub fn check(dir: &Path, show: impl FnMut(ScannedData)) -> Result<DirectoryReport> {
     check_on(&RealDisk, dir, show)
 }
 
 /// As [`check`], on the given disk.
-pub fn check_on(disk: &dyn Disk, dir: &Path, show: impl FnMut(Found)) -> Result<Checked> {
+pub fn check_on(
+    disk: &dyn Disk,
+    dir: &Path,
+    show: impl FnMut(ScannedData),
+) -> Result<DirectoryReport> {
     check_parts(disk, dir, true, None, show)
 }
 
@@ -107,8 +111,8 @@ pub fn check_on(disk: &dyn Disk, dir: &Path, show: impl FnMut(Found)) -> Result<
 pub fn check_without_items(
     dir: &Path,
     last_journal_file: Option<FileId>,
-    show: impl FnMut(Found),
-) -> Result<Checked> {
+    show: impl FnMut(ScannedData),
+) -> Result<DirectoryReport> {
     check_parts(&RealDisk, dir, false, last_journal_file, show)
 }
 
@@ -117,8 +121,8 @@ fn check_parts(
     dir: &Path,
     with_items: bool,
     last_journal_file: Option<FileId>,
-    mut show: impl FnMut(Found),
-) -> Result<Checked> {
+    mut show: impl FnMut(ScannedData),
+) -> Result<DirectoryReport> {
     let (journal_dir, segments_dir) = (dir.join(JOURNAL), dir.join(SEGMENTS));
     // Checked before locking, so that no lock file is created outside a data directory.
     let states = dir.join(checkpoint::NAME);
@@ -147,7 +151,7 @@ fn check_parts(
     let keys = segment_names
         .iter()
         .filter_map(|name| segment::parse_name(name));
-    let mut keys: Vec<segment::Key> = keys.collect();
+    let mut keys: Vec<segment::SegmentKey> = keys.collect();
     keys.sort_unstable();
     let mut files: Vec<FileId> = list(&journal_dir)?
         .iter()
@@ -157,13 +161,13 @@ fn check_parts(
         .collect();
     files.sort_unstable();
     let stored = manifest::read(disk, dir)?;
-    let mut checked = Checked {
+    let mut checked = DirectoryReport {
         losses: find_losses(disk, dir, stored.as_ref().map(|stored| &stored.listing))?,
         has_manifest: stored.is_some(),
         segment_stores: keys.iter().map(|key| key.0).collect(),
-        ..Checked::default()
+        ..DirectoryReport::default()
     };
-    check_states(disk, dir, &mut checked, &mut show)?;
+    check_checkpoints(disk, dir, &mut checked, &mut show)?;
     if with_items {
         let listing = stored.as_ref().map(|stored| &stored.listing);
         check_segments(disk, &segments_dir, &keys, listing, &mut checked, &mut show)?;
@@ -172,11 +176,11 @@ fn check_parts(
     Ok(checked)
 }
 
-fn check_states(
+fn check_checkpoints(
     disk: &dyn Disk,
     dir: &Path,
-    checked: &mut Checked,
-    show: &mut impl FnMut(Found),
+    checked: &mut DirectoryReport,
+    show: &mut impl FnMut(ScannedData),
 ) -> Result<()> {
     let path = dir.join(checkpoint::NAME);
     let file = match disk.open(&path) {
@@ -192,7 +196,7 @@ fn check_states(
         opened => opened.during("open", &path)?,
     };
     checked.bytes += file.len().during("stat", &path)?;
-    let states = match checkpoint::read_states(&*file, &path) {
+    let states = match checkpoint::read_checkpoints(&*file, &path) {
         Err(StorageError::Corrupt { path, offset, what }) => {
             let until = file.len().during("stat", &path)?;
             checked.damage.push(Damage {
@@ -201,13 +205,13 @@ fn check_states(
                 until,
                 what,
             });
-            checkpoint::read_states_before(&*file, &dir.join(checkpoint::NAME), offset)?
+            checkpoint::read_checkpoints_before(&*file, &dir.join(checkpoint::NAME), offset)?
         }
         read => read?,
     };
     for (store, state) in states {
-        checked.states += 1;
-        show(Found::State(store, state));
+        checked.checkpoints += 1;
+        show(ScannedData::Checkpoint(store, state));
     }
     Ok(())
 }
@@ -216,15 +220,15 @@ fn check_journal(
     disk: &dyn Disk,
     dir: &Path,
     files: &[FileId],
-    checked: &mut Checked,
-    show: &mut impl FnMut(Found),
+    checked: &mut DirectoryReport,
+    show: &mut impl FnMut(ScannedData),
 ) -> Result<()> {
     for id in files {
         let path = journal::pool::used_path(dir, *id);
         let bytes = read_whole(disk, &path)?;
         checked.journal_files += 1;
         checked.bytes += bytes.len() as u64;
-        let mut walk = Walk {
+        let mut walk = FileCheck {
             path: &path,
             bytes: &bytes,
             damage: &mut checked.damage,
@@ -232,7 +236,7 @@ fn check_journal(
         let is_newest = files.last() == Some(id);
         journal::check::walk(&mut walk, *id, is_newest, |stream, index, payload| {
             checked.records += 1;
-            show(Found::Record {
+            show(ScannedData::Record {
                 stream,
                 index,
                 payload,
@@ -245,17 +249,17 @@ fn check_journal(
 fn check_segments(
     disk: &dyn Disk,
     dir: &Path,
-    keys: &[segment::Key],
+    keys: &[segment::SegmentKey],
     listing: Option<&manifest::Listing>,
-    checked: &mut Checked,
-    show: &mut impl FnMut(Found),
+    checked: &mut DirectoryReport,
+    show: &mut impl FnMut(ScannedData),
 ) -> Result<()> {
     for (number, key) in keys.iter().enumerate() {
         let path = dir.join(segment::file_name(*key));
         let bytes = read_whole(disk, &path)?;
         checked.segments += 1;
         checked.bytes += bytes.len() as u64;
-        let mut walk = Walk {
+        let mut walk = FileCheck {
             path: &path,
             bytes: &bytes,
             damage: &mut checked.damage,
@@ -271,7 +275,7 @@ fn check_segments(
         segment::check::walk(&mut walk, *key, may_be_torn, |id, attributes, bytes| {
             checked.items += 1;
             let store = key.0;
-            show(Found::Item {
+            show(ScannedData::Item {
                 store,
                 id,
                 attributes,

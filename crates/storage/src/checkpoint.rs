@@ -29,9 +29,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use self::format::{Entry, FILE_HEADER_BYTES, Place, SetReader, SetWriter};
+use self::format::{BlobLocation, CheckpointEntry, FILE_HEADER_BYTES, SetReader, SetWriter};
 use crate::disk::{Disk, DiskFile, read_full_at, write_all_at};
-use crate::error::{During, Result, StorageError};
+use crate::error::{IoContext, Result, StorageError};
 use crate::location::{FileId, StoreId, StreamId};
 use crate::manifest::Manifest;
 
@@ -57,19 +57,19 @@ pub struct Checkpoints {
     dir: PathBuf,
     rewrite_bytes_min: u64,
     manifest: Arc<Manifest>,
-    state: Mutex<State>,
+    state: Mutex<CheckpointFile>,
     /// Removals that are not written yet. They have their own lock, so that `remove` never waits
     /// for a sync. Bounded by the number of stores.
     removed: Mutex<HashSet<StoreId>>,
 }
 
 #[derive(Debug)]
-struct State {
+struct CheckpointFile {
     file: Arc<dyn DiskFile>,
     bytes: u64,
     live_bytes: u64,
-    places: HashMap<StoreId, Place>,
-    last: HashMap<StreamId, u64>,
+    blobs: HashMap<StoreId, BlobLocation>,
+    last_indexes: HashMap<StreamId, u64>,
     last_file: FileId,
     /// The serial number of the last set.
     serial: u64,
@@ -89,12 +89,12 @@ impl Checkpoints {
             }
             opened => opened.during("open", &path)?,
         };
-        let mut state = State {
+        let mut state = CheckpointFile {
             file: Arc::clone(&file),
             bytes: 0,
             live_bytes: 0,
-            places: HashMap::new(),
-            last: HashMap::new(),
+            blobs: HashMap::new(),
+            last_indexes: HashMap::new(),
             last_file: FileId(0),
             serial: 0,
         };
@@ -167,32 +167,35 @@ impl Checkpoints {
         let mut writer = SetWriter::new(&*file, &path, state.bytes);
         let mut entries = Vec::with_capacity(set.len() + streams.len() + removed.len());
         for (store, covered, blob) in set {
-            let newer = state.places.get(store);
+            let newer = state.blobs.get(store);
             if newer.is_some_and(|newer| newer.covered > *covered) {
                 tracing::debug!(%store, covered, "skipped an outdated checkpoint of a store");
                 continue;
             }
-            entries.push(Entry::Put(*store, writer.put(*store, *covered, blob)?));
+            entries.push(CheckpointEntry::Put(
+                *store,
+                writer.put(*store, *covered, blob)?,
+            ));
         }
         for (stream, index) in streams {
             writer.stream(*stream, *index)?;
-            entries.push(Entry::Stream(*stream, *index));
+            entries.push(CheckpointEntry::Stream(*stream, *index));
         }
         if let Some(given_up) = given_up {
             writer.file(given_up)?;
-            entries.push(Entry::File(given_up));
+            entries.push(CheckpointEntry::File(given_up));
         }
         // After the checkpoints, so that a store that was removed while its checkpoint was being
         // taken stays removed.
         for store in removed {
             writer.remove(store)?;
-            entries.push(Entry::Remove(store));
+            entries.push(CheckpointEntry::Remove(store));
         }
         writer.serial(state.serial + 1)?;
-        entries.push(Entry::Serial(state.serial + 1));
+        entries.push(CheckpointEntry::Serial(state.serial + 1));
         let end = writer.finish()?;
         file.sync().during("sync", &path)?;
-        vouch(&*file, &path, end)?;
+        write_sync_marker(&*file, &path, end)?;
         state.bytes = end;
         entries.into_iter().for_each(|entry| state.apply(entry));
         self.manifest.note_checkpoints(state.serial);
@@ -208,7 +211,7 @@ impl Checkpoints {
             return Ok(None);
         }
         let state = self.state.lock();
-        let Some(place) = state.places.get(&store).copied() else {
+        let Some(place) = state.blobs.get(&store).copied() else {
             return Ok(None);
         };
         let blob = read_blob(&*state.file, &self.dir.join(NAME), &place)?;
@@ -222,7 +225,7 @@ impl Checkpoints {
     pub fn covered(&self, store: StoreId) -> Option<u64> {
         self.state
             .lock()
-            .places
+            .blobs
             .get(&store)
             .map(|place| place.covered)
     }
@@ -232,7 +235,7 @@ impl Checkpoints {
         let state = self.state.lock();
         let removed = self.removed.lock();
         state
-            .places
+            .blobs
             .keys()
             .filter(|store| !removed.contains(store))
             .copied()
@@ -247,7 +250,7 @@ impl Checkpoints {
 
     /// Highest index of each stream as of the last set.
     pub(crate) fn last_indexes(&self) -> HashMap<StreamId, u64> {
-        self.state.lock().last.clone()
+        self.state.lock().last_indexes.clone()
     }
 
     /// The id of the newest released journal file, as of the last set.
@@ -267,17 +270,17 @@ impl Checkpoints {
     }
 
     /// Copies the live entries into a new file, which replaces the old one.
-    fn rewrite(&self, state: &mut State) -> Result<()> {
+    fn rewrite(&self, state: &mut CheckpointFile) -> Result<()> {
         let old = Arc::clone(&state.file);
         let old_path = self.dir.join(NAME);
-        let mut places = HashMap::with_capacity(state.places.len());
+        let mut places = HashMap::with_capacity(state.blobs.len());
         let (file, bytes) = create(&*self.disk, &self.dir, |file, path| {
             let mut writer = SetWriter::new(file, path, FILE_HEADER_BYTES);
-            for (store, place) in &state.places {
+            for (store, place) in &state.blobs {
                 let blob = read_blob(&*old, &old_path, place)?;
                 places.insert(*store, writer.put(*store, place.covered, &blob)?);
             }
-            for (stream, index) in &state.last {
+            for (stream, index) in &state.last_indexes {
                 writer.stream(*stream, *index)?;
             }
             writer.file(state.last_file)?;
@@ -291,29 +294,29 @@ impl Checkpoints {
         );
         state.file = file;
         state.bytes = bytes;
-        state.places = places;
+        state.blobs = places;
         Ok(())
     }
 }
 
-impl State {
-    fn apply(&mut self, entry: Entry) {
+impl CheckpointFile {
+    fn apply(&mut self, entry: CheckpointEntry) {
         let replaced = match entry {
-            Entry::Put(store, place) => {
+            CheckpointEntry::Put(store, place) => {
                 self.live_bytes += place.file_bytes();
-                self.places.insert(store, place)
+                self.blobs.insert(store, place)
             }
-            Entry::Remove(store) => self.places.remove(&store),
-            Entry::Stream(stream, index) => {
-                let last = self.last.entry(stream).or_default();
+            CheckpointEntry::Remove(store) => self.blobs.remove(&store),
+            CheckpointEntry::Stream(stream, index) => {
+                let last = self.last_indexes.entry(stream).or_default();
                 *last = index.max(*last);
                 None
             }
-            Entry::File(file) => {
+            CheckpointEntry::File(file) => {
                 self.last_file = file.max(self.last_file);
                 None
             }
-            Entry::Serial(serial) => {
+            CheckpointEntry::Serial(serial) => {
                 self.serial = serial;
                 None
             }
@@ -339,7 +342,7 @@ fn create(
     write_all_at(&*file, &mut [IoSlice::new(&header)], 0).during("write", &path)?;
     let bytes = fill(&*file, &path)?;
     file.sync().during("sync", &path)?;
-    vouch(&*file, &path, bytes)?;
+    write_sync_marker(&*file, &path, bytes)?;
     disk.rename(&path, &dir.join(NAME))
         .during("rename", &path)?;
     disk.sync_dir(dir).during("sync", dir)?;
@@ -355,7 +358,7 @@ pub(crate) fn read_serial(file: &dyn DiskFile, path: &Path) -> Result<Option<u64
     }
     let mut last = 0;
     reader.read(|entry| {
-        if let Entry::Serial(serial) = entry {
+        if let CheckpointEntry::Serial(serial) = entry {
             last = serial;
         }
     })?;
@@ -363,12 +366,15 @@ pub(crate) fn read_serial(file: &dyn DiskFile, path: &Path) -> Result<Option<u64
 }
 
 /// Returns the last checkpoint of each store in a checkpoint file, ordered by store.
-pub(crate) fn read_states(file: &dyn DiskFile, path: &Path) -> Result<Vec<(StoreId, Checkpoint)>> {
-    states_of(file, path, SetReader::open(file, path)?)
+pub(crate) fn read_checkpoints(
+    file: &dyn DiskFile,
+    path: &Path,
+) -> Result<Vec<(StoreId, Checkpoint)>> {
+    collect_checkpoints(file, path, SetReader::open(file, path)?)
 }
 
-/// As `read_states`, but reads only the part before the damage at `end`.
-pub(crate) fn read_states_before(
+/// As `read_checkpoints`, but reads only the part before the damage at `end`.
+pub(crate) fn read_checkpoints_before(
     file: &dyn DiskFile,
     path: &Path,
     end: u64,
@@ -376,23 +382,23 @@ pub(crate) fn read_states_before(
     if end < FILE_HEADER_BYTES {
         return Ok(Vec::new());
     }
-    states_of(file, path, SetReader::open(file, path)?.up_to(end))
+    collect_checkpoints(file, path, SetReader::open(file, path)?.up_to(end))
 }
 
-fn states_of(
+fn collect_checkpoints(
     file: &dyn DiskFile,
     path: &Path,
     reader: SetReader<'_>,
 ) -> Result<Vec<(StoreId, Checkpoint)>> {
     let mut places = BTreeMap::new();
     reader.read(|entry| match entry {
-        Entry::Put(store, place) => {
+        CheckpointEntry::Put(store, place) => {
             places.insert(store, place);
         }
-        Entry::Remove(store) => {
+        CheckpointEntry::Remove(store) => {
             places.remove(&store);
         }
-        Entry::Stream(..) | Entry::File(_) | Entry::Serial(_) => {}
+        CheckpointEntry::Stream(..) | CheckpointEntry::File(_) | CheckpointEntry::Serial(_) => {}
     })?;
     let states = places.into_iter().map(|(store, place)| {
         let blob = read_blob(file, path, &place)?;
@@ -404,11 +410,11 @@ fn states_of(
 
 /// Writes an empty set without syncing it; the next set overwrites it. Once on disk it proves that
 /// everything before it was durable, so damage there cannot be mistaken for a torn write.
-fn vouch(file: &dyn DiskFile, path: &Path, end: u64) -> Result<()> {
+fn write_sync_marker(file: &dyn DiskFile, path: &Path, end: u64) -> Result<()> {
     SetWriter::new(file, path, end).finish().map(|_| ())
 }
 
-fn read_blob(file: &dyn DiskFile, path: &Path, place: &Place) -> Result<Bytes> {
+fn read_blob(file: &dyn DiskFile, path: &Path, place: &BlobLocation) -> Result<Bytes> {
     let mut blob = vec![0; place.len as usize];
     let read = read_full_at(file, &mut blob, place.offset).during("read", path)?;
     if read != blob.len() || crc32c::crc32c(&blob) != place.crc {

@@ -18,14 +18,14 @@ pub struct Damage {
 }
 
 /// The contents of the file that is being checked, and the list that collects its damage.
-pub(crate) struct Walk<'a> {
+pub(crate) struct FileCheck<'a> {
     pub(crate) path: &'a Path,
     pub(crate) bytes: &'a Bytes,
     pub(crate) damage: &'a mut Vec<Damage>,
 }
 
-impl Walk<'_> {
-    pub(crate) fn damaged(&mut self, offset: u64, until: Option<u64>, what: &'static str) {
+impl FileCheck<'_> {
+    pub(crate) fn add_damage(&mut self, offset: u64, until: Option<u64>, what: &'static str) {
         self.damage.push(Damage {
             path: self.path.to_path_buf(),
             offset,

@@ -44,7 +44,7 @@ pub trait Disk: Send + Sync + Debug {
     fn remove(&self, path: &Path) -> io::Result<()>;
     /// As `remove`, for a large file that is no longer being read. May free it gradually so that
     /// other I/O is not delayed, until `is_urgent` returns true.
-    fn remove_gently(&self, path: &Path, _is_urgent: &dyn Fn() -> bool) -> io::Result<()> {
+    fn remove_gradually(&self, path: &Path, _is_urgent: &dyn Fn() -> bool) -> io::Result<()> {
         self.remove(path)
     }
     /// Makes creations, renames and removals in the directory durable.
@@ -74,7 +74,7 @@ pub trait DiskFile: Send + Sync + Debug {
     /// Length in bytes.
     fn len(&self) -> io::Result<u64>;
     /// The number of hard links to the file.
-    fn names(&self) -> io::Result<u64> {
+    fn link_count(&self) -> io::Result<u64> {
         Ok(1)
     }
     /// Whether the file holds nothing.
@@ -122,7 +122,7 @@ pub(crate) fn write_all_at(
 }
 
 /// Bytes that [`Disk::remove_gradually`] frees in one step.
-const FREED_AT_ONCE_BYTES: u64 = 512 << 10;
+const TRUNCATE_STEP_BYTES: u64 = 512 << 10;
 
 /// The local file system.
 #[derive(Debug, Clone, Copy, Default)]
@@ -191,11 +191,11 @@ impl Disk for RealDisk {
 
     /// Discarding all freed blocks at once stalls the journal for tens of milliseconds, and so does
     /// discarding them in steps without a pause. So each step is followed by an equally long pause.
-    fn remove_gently(&self, path: &Path, is_urgent: &dyn Fn() -> bool) -> io::Result<()> {
+    fn remove_gradually(&self, path: &Path, is_urgent: &dyn Fn() -> bool) -> io::Result<()> {
         let file = self.open(path)?;
         self.remove(path)?;
-        let steps = file.len()?.div_ceil(FREED_AT_ONCE_BYTES);
-        let is_last_name = file.names()? == 0;
+        let steps = file.len()?.div_ceil(TRUNCATE_STEP_BYTES);
+        let is_last_name = file.link_count()? == 0;
         let Some(dir) = path.parent().filter(|_| steps > 1 && is_last_name) else {
             return Ok(());
         };
@@ -205,7 +205,7 @@ impl Disk for RealDisk {
         // Whatever is not truncated here is freed when the file is closed.
         for left in (1..steps).rev() {
             let began = Instant::now();
-            if is_urgent() || file.set_len(left * FREED_AT_ONCE_BYTES).is_err() {
+            if is_urgent() || file.set_len(left * TRUNCATE_STEP_BYTES).is_err() {
                 break;
             }
             thread::sleep(began.elapsed());
@@ -260,7 +260,7 @@ impl DiskFile for RealFile {
         Ok(self.0.metadata()?.len())
     }
 
-    fn names(&self) -> io::Result<u64> {
+    fn link_count(&self) -> io::Result<u64> {
         Ok(self.0.metadata()?.nlink())
     }
 }
@@ -274,12 +274,12 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let (one, other) = (dir.path().join("one"), dir.path().join("other"));
         let file = RealDisk.create(&one).unwrap();
-        file.set_len(3 * FREED_AT_ONCE_BYTES).unwrap();
+        file.set_len(3 * TRUNCATE_STEP_BYTES).unwrap();
         RealDisk.link(&one, &other).unwrap();
-        RealDisk.remove_gently(&one, &|| false).unwrap();
-        assert_eq!(file.len().unwrap(), 3 * FREED_AT_ONCE_BYTES);
-        RealDisk.remove_gently(&other, &|| false).unwrap();
-        assert_eq!(file.len().unwrap(), FREED_AT_ONCE_BYTES);
+        RealDisk.remove_gradually(&one, &|| false).unwrap();
+        assert_eq!(file.len().unwrap(), 3 * TRUNCATE_STEP_BYTES);
+        RealDisk.remove_gradually(&other, &|| false).unwrap();
+        assert_eq!(file.len().unwrap(), TRUNCATE_STEP_BYTES);
         assert!(RealDisk.list(dir.path()).unwrap().is_empty());
     }
 
@@ -288,10 +288,10 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("one");
         let file = RealDisk.create(&path).unwrap();
-        file.set_len(9 * FREED_AT_ONCE_BYTES).unwrap();
-        let is_urgent = || file.len().unwrap() <= 7 * FREED_AT_ONCE_BYTES;
-        RealDisk.remove_gently(&path, &is_urgent).unwrap();
-        assert_eq!(file.len().unwrap(), 7 * FREED_AT_ONCE_BYTES);
-        assert_eq!(file.names().unwrap(), 0);
+        file.set_len(9 * TRUNCATE_STEP_BYTES).unwrap();
+        let is_urgent = || file.len().unwrap() <= 7 * TRUNCATE_STEP_BYTES;
+        RealDisk.remove_gradually(&path, &is_urgent).unwrap();
+        assert_eq!(file.len().unwrap(), 7 * TRUNCATE_STEP_BYTES);
+        assert_eq!(file.link_count().unwrap(), 0);
     }
 }

@@ -20,39 +20,39 @@ const RETRY_EVERY: Duration = Duration::from_millis(50);
 
 /// Retries operations that lack disk space or a file descriptor, and counts those that are waiting.
 #[derive(Debug, Default)]
-pub(crate) struct Room {
-    patient: AtomicBool,
+pub(crate) struct ShortageRetry {
+    enabled: AtomicBool,
     waiting: AtomicUsize,
-    given_up: Mutex<bool>,
+    aborted: Mutex<bool>,
     wake: Condvar,
 }
 
-impl Room {
+impl ShortageRetry {
     /// From now on a shortage is retried instead of returned as an error.
-    pub(crate) fn be_patient(&self) {
-        self.patient.store(true, Ordering::Release);
+    pub(crate) fn enable(&self) {
+        self.enabled.store(true, Ordering::Release);
     }
 
     /// Disables retries. Operations that are waiting make one last attempt.
-    pub(crate) fn give_up(&self) {
-        self.patient.store(false, Ordering::Release);
-        *self.given_up.lock() = true;
+    pub(crate) fn abort(&self) {
+        self.enabled.store(false, Ordering::Release);
+        *self.aborted.lock() = true;
         self.wake.notify_all();
     }
 
     /// Whether an operation is waiting for disk space or a file descriptor.
-    pub(crate) fn is_missing(&self) -> bool {
+    pub(crate) fn is_waiting(&self) -> bool {
         self.waiting.load(Ordering::Acquire) > 0
     }
 
     /// Repeats a call while the disk is full or no descriptor is free.
-    fn until_done<T>(&self, call: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+    fn retry_write<T>(&self, call: impl FnMut() -> io::Result<T>) -> io::Result<T> {
         self.repeat_while(|error| is_full(error) || lacks_descriptor(error), call)
     }
 
     /// Repeats a call only while no descriptor is free. For calls that sync: those fail in this way
     /// before they have done anything.
-    fn until_opened<T>(&self, call: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+    fn retry_open<T>(&self, call: impl FnMut() -> io::Result<T>) -> io::Result<T> {
         self.repeat_while(lacks_descriptor, call)
     }
 
@@ -62,7 +62,7 @@ impl Room {
         mut call: impl FnMut() -> io::Result<T>,
     ) -> io::Result<T> {
         let is_disk_full = match call() {
-            Err(error) if is_shortage(&error) && self.patient.load(Ordering::Acquire) => {
+            Err(error) if is_shortage(&error) && self.enabled.load(Ordering::Acquire) => {
                 is_full(&error)
             }
             first => return first,
@@ -94,7 +94,7 @@ impl Room {
         call: &mut impl FnMut() -> io::Result<T>,
     ) -> io::Result<T> {
         loop {
-            let mut given_up = self.given_up.lock();
+            let mut given_up = self.aborted.lock();
             if !*given_up {
                 self.wake.wait_for(&mut given_up, RETRY_EVERY);
             }
@@ -125,60 +125,60 @@ fn lacks_descriptor(error: &io::Error) -> bool {
 
 /// A disk whose operations are retried during a shortage.
 #[derive(Debug)]
-pub(crate) struct PatientDisk {
+pub(crate) struct RetryOnFull {
     pub(crate) disk: Arc<dyn Disk>,
-    pub(crate) room: Arc<Room>,
+    pub(crate) retry: Arc<ShortageRetry>,
 }
 
 #[derive(Debug)]
-struct PatientFile {
+struct RetryOnFullFile {
     file: Arc<dyn DiskFile>,
-    room: Arc<Room>,
+    retry: Arc<ShortageRetry>,
 }
 
-impl PatientDisk {
+impl RetryOnFull {
     fn file(&self, file: Arc<dyn DiskFile>) -> Arc<dyn DiskFile> {
-        let room = Arc::clone(&self.room);
-        Arc::new(PatientFile { file, room })
+        let room = Arc::clone(&self.retry);
+        Arc::new(RetryOnFullFile { file, retry: room })
     }
 }
 
-impl Disk for PatientDisk {
+impl Disk for RetryOnFull {
     fn create_dir(&self, path: &Path) -> io::Result<()> {
         self.disk.create_dir(path)
     }
 
     fn list(&self, dir: &Path) -> io::Result<Vec<String>> {
-        self.room.until_opened(|| self.disk.list(dir))
+        self.retry.retry_open(|| self.disk.list(dir))
     }
 
     fn create(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
-        let created = self.room.until_done(|| self.disk.create(path))?;
+        let created = self.retry.retry_write(|| self.disk.create(path))?;
         Ok(self.file(created))
     }
 
     fn open(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
-        Ok(self.file(self.room.until_opened(|| self.disk.open(path))?))
+        Ok(self.file(self.retry.retry_open(|| self.disk.open(path))?))
     }
 
     fn open_for_blocks(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
-        Ok(self.file(self.room.until_opened(|| self.disk.open_for_blocks(path))?))
+        Ok(self.file(self.retry.retry_open(|| self.disk.open_for_blocks(path))?))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        self.room.until_done(|| self.disk.rename(from, to))
+        self.retry.retry_write(|| self.disk.rename(from, to))
     }
 
     fn link(&self, file: &Path, name: &Path) -> io::Result<()> {
-        self.room.until_done(|| self.disk.link(file, name))
+        self.retry.retry_write(|| self.disk.link(file, name))
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
         self.disk.remove(path)
     }
 
-    fn remove_gently(&self, path: &Path, is_urgent: &dyn Fn() -> bool) -> io::Result<()> {
-        match self.disk.remove_gently(path, is_urgent) {
+    fn remove_gradually(&self, path: &Path, is_urgent: &dyn Fn() -> bool) -> io::Result<()> {
+        match self.disk.remove_gradually(path, is_urgent) {
             // A plain removal needs no descriptor. The first attempt may have removed the name
             // already.
             Err(error) if lacks_descriptor(&error) => match self.disk.remove(path) {
@@ -190,11 +190,11 @@ impl Disk for PatientDisk {
     }
 
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
-        self.room.until_opened(|| self.disk.sync_dir(dir))
+        self.retry.retry_open(|| self.disk.sync_dir(dir))
     }
 
     fn sync_tree(&self, dir: &Path) -> io::Result<()> {
-        self.room.until_opened(|| self.disk.sync_tree(dir))
+        self.retry.retry_open(|| self.disk.sync_tree(dir))
     }
 
     fn lock(&self, path: &Path) -> io::Result<Box<dyn DiskLock>> {
@@ -206,9 +206,9 @@ impl Disk for PatientDisk {
     }
 }
 
-impl DiskFile for PatientFile {
+impl DiskFile for RetryOnFullFile {
     fn write_at(&self, parts: &[IoSlice<'_>], offset: u64) -> io::Result<usize> {
-        self.room.until_done(|| self.file.write_at(parts, offset))
+        self.retry.retry_write(|| self.file.write_at(parts, offset))
     }
 
     fn read_at(&self, into: &mut [u8], offset: u64) -> io::Result<usize> {
@@ -220,14 +220,14 @@ impl DiskFile for PatientFile {
     }
 
     fn set_len(&self, bytes: u64) -> io::Result<()> {
-        self.room.until_done(|| self.file.set_len(bytes))
+        self.retry.retry_write(|| self.file.set_len(bytes))
     }
 
     fn len(&self) -> io::Result<u64> {
         self.file.len()
     }
 
-    fn names(&self) -> io::Result<u64> {
-        self.file.names()
+    fn link_count(&self) -> io::Result<u64> {
+        self.file.link_count()
     }
 }

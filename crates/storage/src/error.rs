@@ -139,11 +139,11 @@ pub enum AppendError {
 pub(crate) type Result<T> = std::result::Result<T, StorageError>;
 
 /// Adds the operation and the path to an I/O error.
-pub(crate) trait During<T> {
+pub(crate) trait IoContext<T> {
     fn during(self, doing: &'static str, path: &Path) -> Result<T>;
 }
 
-impl<T> During<T> for io::Result<T> {
+impl<T> IoContext<T> for io::Result<T> {
     fn during(self, doing: &'static str, path: &Path) -> Result<T> {
         self.map_err(|source| StorageError::Io {
             doing,
@@ -155,7 +155,7 @@ impl<T> During<T> for io::Result<T> {
 
 /// Runs the body of a thread and turns a panic into an error. After a panic, the state that the
 /// body worked on must not be used again.
-pub(crate) fn guarded(body: impl FnOnce() -> Result<()>) -> Result<()> {
+pub(crate) fn catch_panic(body: impl FnOnce() -> Result<()>) -> Result<()> {
     match panic::catch_unwind(AssertUnwindSafe(body)) {
         Ok(result) => result,
         Err(payload) => Err(StorageError::Panicked(panic_text(&*payload))),

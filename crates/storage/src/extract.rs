@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::check::{Found, check};
+use crate::check::{ScannedData, check};
 use crate::damage::Damage;
 use crate::data_dir::{JOURNAL, SEGMENTS};
 use crate::error::{AppendError, Poisoned, Result, StorageError};
@@ -17,7 +17,7 @@ use crate::segment::{self, Item};
 use crate::storage::Storage;
 use crate::{checkpoint, manifest};
 
-const ROOM_POLL: Duration = Duration::from_millis(1);
+const CAPACITY_POLL: Duration = Duration::from_millis(1);
 
 /// The names in a data directory that hold the storage's durable data.
 pub const DURABLE_ENTRIES: [&str; 5] = [
@@ -55,7 +55,7 @@ pub fn extract(from: &Path, to: &Path, selection: &Selection) -> Result<Vec<Dama
     let (storage, recovery) = Storage::open(to, options)?;
     let replayed = recovery.replay::<StorageError>(|_| Ok(()))?;
     let mut copy = Destination {
-        journal: storage.start(replayed, Arc::new(Unobserved))?,
+        journal: storage.start(replayed, Arc::new(NullSink))?,
         storage: &storage,
         selection,
         unsynced: None,
@@ -64,7 +64,7 @@ pub fn extract(from: &Path, to: &Path, selection: &Selection) -> Result<Vec<Dama
     let mut copied = Ok(());
     let checked = check(from, |found| {
         if copied.is_ok() {
-            copied = copy.take(found);
+            copied = copy.copy(found);
         }
     })?;
     copied?;
@@ -92,15 +92,15 @@ struct Destination<'a> {
 }
 
 impl Destination<'_> {
-    fn take(&mut self, found: Found) -> Result<()> {
+    fn copy(&mut self, found: ScannedData) -> Result<()> {
         let selection = self.selection;
         let index = match found {
-            Found::State(store, state) if selection.stores.contains(&store) => {
+            ScannedData::Checkpoint(store, state) if selection.stores.contains(&store) => {
                 let set = [(store, state.covered, &state.blob[..])];
                 self.storage.checkpoints().put(&set)?;
                 state.covered
             }
-            Found::Item {
+            ScannedData::Item {
                 store,
                 id,
                 attributes,
@@ -118,13 +118,13 @@ impl Destination<'_> {
                 self.storage.segments().append(store, &[item])?;
                 (selection.index_of_item)(id)
             }
-            Found::Record {
+            ScannedData::Record {
                 stream,
                 index,
                 payload,
             } if stream == selection.stream => {
-                while !self.journal.has_room() && self.journal.poisoned().is_none() {
-                    std::thread::sleep(ROOM_POLL);
+                while !self.journal.has_capacity() && self.journal.poisoned().is_none() {
+                    std::thread::sleep(CAPACITY_POLL);
                 }
                 match self.journal.append(stream, index, payload, ()) {
                     Ok(()) => index,
@@ -145,9 +145,9 @@ impl Destination<'_> {
 }
 
 /// A sink that ignores all results. `Storage::shutdown` reports whether all records became durable.
-struct Unobserved;
+struct NullSink;
 
-impl FlushSink<()> for Unobserved {
+impl FlushSink<()> for NullSink {
     fn flushed(&self, done: &mut Vec<Flushed<()>>) {
         done.clear();
     }

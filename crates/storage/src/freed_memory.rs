@@ -12,7 +12,7 @@
     unsafe_code,
     reason = "it takes no pointer and asks nothing of the caller"
 )]
-pub fn give_back_freed_memory() {
+pub fn trim_heap() {
     #[cfg(all(target_os = "linux", target_env = "gnu"))]
     // SAFETY: the allocator takes its own locks, and live memory is not touched.
     unsafe {

@@ -25,11 +25,11 @@ use std::thread::JoinHandle;
 
 use bytes::Bytes;
 
-use self::append_queue::{Pending, PendingRecord, Waiting};
+use self::append_queue::{AppendQueue, PendingAppend, PendingRecord};
 use self::pool::Pool;
-use self::writer::Writer;
+use self::writer::JournalWriter;
 pub(crate) use self::writer::write_end;
-use crate::error::{AppendError, Poisoned, StorageError, guarded};
+use crate::error::{AppendError, Poisoned, StorageError, catch_panic};
 use crate::location::StreamId;
 use crate::manifest::Manifest;
 use crate::options::Options;
@@ -100,7 +100,7 @@ pub struct JournalStatus {
 /// accept more work. Settlements and similar records are exempt, because the number of unacked
 /// messages bounds them.
 pub struct Journal<T> {
-    waiting: Arc<Waiting<T>>,
+    queue: Arc<AppendQueue<T>>,
     pool: Arc<Pool>,
     record_bytes_max: u64,
     waiting_bytes_high: u64,
@@ -109,7 +109,7 @@ pub struct Journal<T> {
 impl<T> Clone for Journal<T> {
     fn clone(&self) -> Self {
         Self {
-            waiting: Arc::clone(&self.waiting),
+            queue: Arc::clone(&self.queue),
             pool: Arc::clone(&self.pool),
             ..*self
         }
@@ -119,7 +119,7 @@ impl<T> Clone for Journal<T> {
 impl<T> fmt::Debug for Journal<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Journal")
-            .field("waiting_bytes", &self.waiting.bytes())
+            .field("waiting_bytes", &self.queue.bytes())
             .finish()
     }
 }
@@ -150,7 +150,7 @@ impl<T: Send + 'static> Journal<T> {
             crc: payload.crc(),
             payload,
         });
-        self.waiting.append(Pending {
+        self.queue.append(PendingAppend {
             tag,
             stream,
             index,
@@ -161,7 +161,7 @@ impl<T: Send + 'static> Journal<T> {
     /// Queues a marker, which is not written. Its tag is passed to the sink after the tags of
     /// everything appended before it. A marker causes no sync of its own.
     pub fn append_marker(&self, stream: StreamId, index: u64, tag: T) -> Result<(), AppendError> {
-        self.waiting.append(Pending {
+        self.queue.append(PendingAppend {
             tag,
             stream,
             index,
@@ -171,13 +171,13 @@ impl<T: Send + 'static> Journal<T> {
 
     /// Returns whether less than `Options::waiting_bytes_high` is queued. If not, publishers should
     /// be blocked.
-    pub fn has_room(&self) -> bool {
-        self.waiting.bytes() < self.waiting_bytes_high
+    pub fn has_capacity(&self) -> bool {
+        self.queue.bytes() < self.waiting_bytes_high
     }
 
     /// Payload bytes appended and not yet durable.
     pub fn waiting_bytes(&self) -> u64 {
-        self.waiting.bytes()
+        self.queue.bytes()
     }
 
     /// The largest payload that `append` accepts.
@@ -187,44 +187,44 @@ impl<T: Send + 'static> Journal<T> {
 
     /// Lets the journal exceed its cap by one increment. For records that must be written before an
     /// owner is attached, when no file can be flushed yet.
-    pub fn overdraw_once(&self) {
-        self.pool.overdraw();
+    pub fn exceed_cap_once(&self) {
+        self.pool.exceed_cap();
     }
 
     /// Returns the current state of the journal.
     pub fn status(&self) -> JournalStatus {
         let pool = self.pool.status();
         JournalStatus {
-            waiting_bytes: self.waiting.bytes(),
+            waiting_bytes: self.queue.bytes(),
             used_bytes: pool.used_bytes,
             free_bytes: pool.free_bytes,
             sealed_waiting: pool.sealed,
             starved: pool.starved,
-            syncs: self.waiting.syncs(),
-            records: self.waiting.records(),
+            syncs: self.queue.syncs(),
+            records: self.queue.records(),
         }
     }
 
     /// Returns the failure that stopped the journal, if there was one.
     pub fn poisoned(&self) -> Option<Poisoned> {
-        self.waiting.poisoned().cloned()
+        self.queue.poisoned().cloned()
     }
 
     /// Returns the highest index of the stream, including markers and records of earlier runs, or 0
     /// if there is none. No checkpoint covers a higher index.
     pub fn last_index(&self, stream: StreamId) -> u64 {
-        self.waiting.last_index(stream)
+        self.queue.last_index(stream)
     }
 
     /// Requests that the active file be sealed although it is not full, so that its live items are
     /// flushed. Does nothing if the file holds no record.
     pub fn seal(&self) {
-        self.waiting.request_seal();
+        self.queue.request_seal();
     }
 }
 
 /// The journal as the rest of this crate uses it, without the tag type.
-pub(crate) trait Door: Send + Sync {
+pub(crate) trait JournalHandle: Send + Sync {
     /// Highest index of each stream.
     fn last_indexes(&self) -> Vec<(StreamId, u64)>;
     /// Refuses further appends. Queued records are still written.
@@ -234,7 +234,7 @@ pub(crate) trait Door: Send + Sync {
     fn poisoned(&self) -> Option<Poisoned>;
 }
 
-impl<T: Send + 'static> Door for Waiting<T> {
+impl<T: Send + 'static> JournalHandle for AppendQueue<T> {
     fn last_indexes(&self) -> Vec<(StreamId, u64)> {
         Self::last_indexes(self)
     }
@@ -258,9 +258,9 @@ impl<T: Send + 'static> Door for Waiting<T> {
 }
 
 /// The handles of a journal that has been started.
-pub(crate) struct Started<T> {
+pub(crate) struct StartedJournal<T> {
     pub(crate) journal: Journal<T>,
-    pub(crate) door: Arc<dyn Door>,
+    pub(crate) handle: Arc<dyn JournalHandle>,
     pub(crate) thread: JoinHandle<()>,
 }
 
@@ -271,27 +271,27 @@ pub(crate) fn start<T: Send + 'static>(
     manifest: Arc<Manifest>,
     last: HashMap<StreamId, u64>,
     sink: Arc<dyn FlushSink<T>>,
-) -> std::io::Result<Started<T>> {
-    let waiting = Arc::new(Waiting::new(Arc::clone(&sink), last));
-    let writer = Writer::new(Arc::clone(&waiting), Arc::clone(pool), manifest, sink);
-    let door: Arc<dyn Door> = Arc::clone(&waiting) as Arc<dyn Door>;
+) -> std::io::Result<StartedJournal<T>> {
+    let waiting = Arc::new(AppendQueue::new(Arc::clone(&sink), last));
+    let writer = JournalWriter::new(Arc::clone(&waiting), Arc::clone(pool), manifest, sink);
+    let door: Arc<dyn JournalHandle> = Arc::clone(&waiting) as Arc<dyn JournalHandle>;
     let thread_door = Arc::clone(&door);
     let thread = std::thread::Builder::new()
         .name("journal".to_owned())
         .spawn(move || {
-            if let Err(error) = guarded(|| writer.run()) {
+            if let Err(error) = catch_panic(|| writer.run()) {
                 thread_door.poison(&error);
             }
         })?;
     let journal = Journal {
-        waiting,
+        queue: waiting,
         pool: Arc::clone(pool),
         record_bytes_max: options.record_bytes_max,
         waiting_bytes_high: options.waiting_bytes_high,
     };
-    Ok(Started {
+    Ok(StartedJournal {
         journal,
-        door,
+        handle: door,
         thread,
     })
 }

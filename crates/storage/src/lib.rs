@@ -60,20 +60,21 @@ pub use loss::{Loss, LossKind, LostFile};
 pub use options::{Options, RECORD_BYTES_MAX};
 
 pub use disk::{BLOCK_BYTES, Disk, DiskFile, DiskLock, RealDisk, WRITE_PARTS_MAX};
-pub use freed_memory::{free_large_blocks_at_once, give_back_freed_memory};
-pub use owner::{Ends, FlushSink, Flushed, LiveItem, Owner};
+pub use freed_memory::{free_large_blocks_at_once, trim_heap};
+pub use owner::{FlushSink, Flushed, LiveItem, Owner, RemovalCommitCheck};
 
 pub use backup::{BackupFile, BackupImage};
-pub use check::{Checked, Found, check, check_on, check_without_items};
+pub use check::{DirectoryReport, ScannedData, check, check_on, check_without_items};
 pub use checkpoint::{Checkpoint, Checkpoints};
 pub use damage::Damage;
 pub use extract::{DURABLE_ENTRIES, Selection, extract};
 pub use journal::scan::ReplayedRecord;
-pub use journal::sync_times::{SYNC_CLASSES_US, SyncTimes};
+pub use journal::sync_times::{SYNC_BUCKETS_US, SyncTimes};
 pub use journal::{Journal, JournalStatus, Payload};
 pub use recovery::{Recovery, Replayed};
 pub use repair::{Repair, accept_loss, accept_loss_on};
 pub use segment::{
-    Item, RecoveredItem, RecoveredItems, Run, SegmentSpan, SegmentStore, SegmentUsage, StoreUsage,
+    Item, RecoveredItem, RecoveredItems, SegmentBuffer, SegmentSpan, SegmentStore, SegmentUsage,
+    StoreUsage,
 };
 pub use storage::{DiskUsage, Storage};

@@ -42,9 +42,9 @@ use parking_lot::Mutex;
 use self::format::Decoded;
 pub(crate) use self::format::{ListedSegment, Listing};
 use crate::disk::{BLOCK_BYTES, Disk, DiskFile, read_full_at, write_all_at};
-use crate::error::{During, Result, StorageError};
+use crate::error::{IoContext, Result, StorageError};
 use crate::location::{FileId, StoreId};
-use crate::notifier::Bell;
+use crate::notifier::Notifier;
 
 /// The two copies.
 pub(crate) const NAMES: [&str; 2] = ["manifest.1", "manifest.2"];
@@ -58,7 +58,7 @@ const FINGERPRINT_OFFSET: u64 = 32;
 
 /// The newest valid copy of the manifest on disk.
 #[derive(Debug, Default)]
-pub(crate) struct Stored {
+pub(crate) struct StoredManifest {
     pub(crate) listing: Listing,
     generation: u64,
     /// Its index in `NAMES`.
@@ -72,7 +72,7 @@ pub(crate) struct Stored {
 pub(crate) struct Manifest {
     disk: Arc<dyn Disk>,
     segments_dir: PathBuf,
-    bell: Arc<Bell>,
+    notifier: Arc<Notifier>,
     // What the next save lists. The locks are separate, so that the journal thread does not wait
     // while many segments are copied. Only a backup holds one for longer.
     checkpoint_serial: AtomicU64,
@@ -89,12 +89,12 @@ pub(crate) struct Manifest {
 struct Copies {
     /// In the order in which they are written.
     files: Vec<(PathBuf, Arc<dyn DiskFile>)>,
-    stored: Stored,
+    stored: StoredManifest,
 }
 
 /// Reads the manifest; returns `None` if there is no valid copy.
-pub(crate) fn read(disk: &dyn Disk, dir: &Path) -> Result<Option<Stored>> {
-    let mut valid: Vec<Stored> = Vec::new();
+pub(crate) fn read(disk: &dyn Disk, dir: &Path) -> Result<Option<StoredManifest>> {
+    let mut valid: Vec<StoredManifest> = Vec::new();
     for (copy, name) in NAMES.into_iter().enumerate() {
         let path = dir.join(name);
         let file = match disk.open(&path) {
@@ -109,7 +109,7 @@ pub(crate) fn read(disk: &dyn Disk, dir: &Path) -> Result<Option<Stored>> {
                 listing,
             }) => {
                 let is_mirrored = valid.iter().any(|other| other.generation == generation);
-                valid.push(Stored {
+                valid.push(StoredManifest {
                     listing,
                     generation,
                     copy,
@@ -150,8 +150,8 @@ impl Manifest {
         disk: Arc<dyn Disk>,
         dir: &Path,
         segments_dir: &Path,
-        stored: Option<Stored>,
-        bell: Arc<Bell>,
+        stored: Option<StoredManifest>,
+        bell: Arc<Notifier>,
     ) -> Result<Self> {
         let mut files = Vec::new();
         for name in NAMES {
@@ -180,7 +180,7 @@ impl Manifest {
         Ok(Self {
             disk,
             segments_dir: segments_dir.to_path_buf(),
-            bell,
+            notifier: bell,
             checkpoint_serial: AtomicU64::new(listing.checkpoint_serial),
             journal: Mutex::new(listing.journal),
             segments: Mutex::new(listing.segments),
@@ -319,7 +319,7 @@ impl Manifest {
         if (*due).is_none_or(|earlier| at < earlier) {
             *due = Some(at);
             drop(due);
-            self.bell.ring();
+            self.notifier.notify();
         }
     }
 }

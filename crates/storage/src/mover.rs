@@ -9,7 +9,7 @@ use std::sync::Arc;
 use crate::error::Result;
 use crate::location::{Location, StoreId, Tier};
 use crate::owner::{LiveItem, Owner};
-use crate::segment::{Item, RecoveredItem, Run, SegmentStore};
+use crate::segment::{Item, RecoveredItem, SegmentBuffer, SegmentStore};
 
 /// After this many item bytes the segments are synced and the owner is notified, so that memory is
 /// freed while a large file is still being flushed.
@@ -17,16 +17,16 @@ const ROUND_BYTES: u64 = 16 << 20;
 /// The most stores between two syncs. Each keeps a file open until the sync.
 const ROUND_STORES: usize = 128;
 /// Items per call of `Owner::retain_live`. Bounds how long the owner holds its lock.
-const LIVING_SLICE: usize = 1_000;
+const LIVENESS_BATCH_ITEMS: usize = 1_000;
 /// The size of one read from a segment that is being compacted.
-const RUN_BYTES: usize = 256 << 10;
+const READ_AHEAD_BYTES: usize = 256 << 10;
 
 /// Copies items to the segments of a tier, and tracks those that are not synced yet.
-pub(crate) struct Moving<'a> {
+pub(crate) struct ItemMover<'a> {
     tier: Tier,
     segments: &'a SegmentStore,
     owner: &'a dyn Owner,
-    stores: Vec<(StoreId, Vec<Moved>)>,
+    stores: Vec<(StoreId, Vec<MovedItem>)>,
     round_bytes: u64,
     /// Items moved so far.
     pub(crate) items: usize,
@@ -34,14 +34,14 @@ pub(crate) struct Moving<'a> {
     pub(crate) bytes: u64,
 }
 
-struct Moved {
+struct MovedItem {
     id: u64,
     to: Location,
     /// The previous location, if the item came from a segment.
     from: Option<Location>,
 }
 
-impl<'a> Moving<'a> {
+impl<'a> ItemMover<'a> {
     pub(crate) fn to(tier: Tier, segments: &'a SegmentStore, owner: &'a Arc<dyn Owner>) -> Self {
         Self {
             tier,
@@ -70,15 +70,15 @@ impl<'a> Moving<'a> {
             })
             .collect();
         let places = self.segments.append(store, &items)?;
-        let moved = live.iter().zip(places).map(|(item, to)| Moved {
+        let moved = live.iter().zip(places).map(|(item, to)| MovedItem {
             id: item.id,
             to,
             from: None,
         });
-        self.note(store, moved.collect())
+        self.track(store, moved.collect())
     }
 
-    fn note(&mut self, store: StoreId, moved: Vec<Moved>) -> Result<()> {
+    fn track(&mut self, store: StoreId, moved: Vec<MovedItem>) -> Result<()> {
         let bytes: u64 = moved.iter().map(|moved| u64::from(moved.to.len)).sum();
         self.items += moved.len();
         self.bytes += bytes;
@@ -118,15 +118,15 @@ impl<'a> Moving<'a> {
 
     /// Moves the live items out of the emptiest segment of a store that has too much dead data.
     pub(crate) fn compact(&mut self, store: StoreId) -> Result<()> {
-        let Some(victim) = self.segments.victim(store)? else {
+        let Some(victim) = self.segments.select_for_compaction(store)? else {
             return Ok(());
         };
         let mut unreadable = 0;
         let mut run = None;
-        for slice in victim.items.chunks(LIVING_SLICE) {
+        for slice in victim.items.chunks(LIVENESS_BATCH_ITEMS) {
             let mut living = slice.iter().map(|item| (item.id, item.location)).collect();
-            self.owner.living(self.tier, store, &mut living);
-            unreadable += self.copy_living(store, slice, &living, &mut run)?;
+            self.owner.retain_live(self.tier, store, &mut living);
+            unreadable += self.copy_live(store, slice, &living, &mut run)?;
         }
         self.finish()?;
         self.segments.compacted(store, victim.segment, unreadable);
@@ -136,12 +136,12 @@ impl<'a> Moving<'a> {
     }
 
     /// Copies the live items among `items`. Returns how many of them were unreadable.
-    fn copy_living(
+    fn copy_live(
         &mut self,
         store: StoreId,
         items: &[RecoveredItem],
         living: &[(u64, Location)],
-        run: &mut Option<Run>,
+        run: &mut Option<SegmentBuffer>,
     ) -> Result<usize> {
         let mut unreadable = 0;
         let mut living = living.iter().peekable();
@@ -157,7 +157,9 @@ impl<'a> Moving<'a> {
             let bytes = match held {
                 Some(bytes) => Some(bytes),
                 None => {
-                    let read = self.segments.read_run(store, location, RUN_BYTES)?;
+                    let read = self
+                        .segments
+                        .read_ahead(store, location, READ_AHEAD_BYTES)?;
                     run.insert(read).get(location)
                 }
             };
@@ -173,12 +175,12 @@ impl<'a> Moving<'a> {
                 parts: &[&bytes],
             };
             let to = self.segments.append(store, &[copy])?;
-            let moved = to.into_iter().map(|to| Moved {
+            let moved = to.into_iter().map(|to| MovedItem {
                 id: item.id,
                 to,
                 from: Some(*location),
             });
-            self.note(store, moved.collect())?;
+            self.track(store, moved.collect())?;
         }
         Ok(unreadable)
     }

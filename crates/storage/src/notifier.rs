@@ -6,20 +6,20 @@ use std::time::Duration;
 use parking_lot::{Condvar, Mutex};
 
 #[derive(Debug, Default)]
-pub(crate) struct Bell {
-    rung: Mutex<bool>,
+pub(crate) struct Notifier {
+    notified: Mutex<bool>,
     wake: Condvar,
 }
 
-impl Bell {
-    pub(crate) fn ring(&self) {
-        *self.rung.lock() = true;
+impl Notifier {
+    pub(crate) fn notify(&self) {
+        *self.notified.lock() = true;
         self.wake.notify_one();
     }
 
     /// Blocks until the next notification. Returns at once if there was one since the last wait.
     pub(crate) fn wait(&self) {
-        let mut rung = self.rung.lock();
+        let mut rung = self.notified.lock();
         while !*rung {
             self.wake.wait(&mut rung);
         }
@@ -27,8 +27,8 @@ impl Bell {
     }
 
     /// Like `wait`, but for no longer than the time given.
-    pub(crate) fn wait_at_most(&self, time: Duration) {
-        let mut rung = self.rung.lock();
+    pub(crate) fn wait_timeout(&self, time: Duration) {
+        let mut rung = self.notified.lock();
         if !*rung {
             self.wake.wait_for(&mut rung, time);
         }

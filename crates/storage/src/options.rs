@@ -61,7 +61,7 @@ impl Default for Options {
 
 impl Options {
     /// Validates the options. The error names the invalid option and its limits.
-    pub(crate) fn checked(self) -> Result<Self> {
+    pub(crate) fn validated(self) -> Result<Self> {
         within("journal_file_bytes", self.journal_file_bytes, 4 * KIB, GIB)?;
         // At least two files, so that one can be written while the other is flushed.
         let journal_bytes_min = 2 * self.journal_file_bytes;

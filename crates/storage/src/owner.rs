@@ -48,7 +48,7 @@ pub struct LiveItem {
 
 /// Returns whether the item removals that were pending when it was created are now committed, so
 /// that they hold whatever happens to this process.
-pub type Ends = Box<dyn Fn() -> bool + Send>;
+pub type RemovalCommitCheck = Box<dyn Fn() -> bool + Send>;
 
 /// The owner of all stores. The background thread calls it to flush, compact and page out.
 ///
@@ -69,20 +69,20 @@ pub trait Owner: Send + Sync {
     /// Returns whether applying a record may require writing further ones, such as a Raft vote. If
     /// so, a full journal whose oldest file is not applied slowly exceeds its cap instead of
     /// deadlocking.
-    fn applies_by_writing(&self) -> bool {
+    fn applying_needs_writes(&self) -> bool {
         false
     }
 
     /// Returns a check for the removals of the store's items so far, or `None` if all are
     /// committed. A segment that they emptied is not deleted until the check passes. Until then the
     /// owner still includes those items among the live ones and in its checkpoints.
-    fn open_ends(&self, _store: StoreId) -> Option<Ends> {
+    fn pending_removals(&self, _store: StoreId) -> Option<RemovalCommitCheck> {
         None
     }
 
     /// Called when the journal exceeds its cap and when it is within it again. While the cap is
     /// exceeded, the owner should append as little as possible.
-    fn overdrawn(&self, _is_overdrawn: bool) {}
+    fn set_cap_exceeded(&self, _is_overdrawn: bool) {}
 
     /// Returns every store that has live items in `file`, or whose state was changed by a record in
     /// it (settlements, requeues, purges). A store that is omitted loses those changes when the
@@ -104,11 +104,11 @@ pub trait Owner: Send + Sync {
 
     /// Retains the items that are live and still at the given location. Compaction does not copy
     /// the others.
-    fn living(&self, tier: Tier, store: StoreId, items: &mut Vec<(u64, Location)>);
+    fn retain_live(&self, tier: Tier, store: StoreId, items: &mut Vec<(u64, Location)>);
 
     /// Returns the id of the first item to page out, such that the items before it take about
     /// `keep_bytes` of memory.
-    fn paging_starts(&self, store: StoreId, keep_bytes: u64) -> u64;
+    fn first_pageable_id(&self, store: StoreId, keep_bytes: u64) -> u64;
 
     /// Adds to `out` the next live items of the store that are in memory and may be paged out to
     /// this tier, in id order, from id `from` on. Batches are as for `live_items`, and adding none

@@ -8,17 +8,17 @@ use crate::location::StoreId;
 
 /// Bytes that each store may keep in memory. Bounded by the number of stores.
 #[derive(Debug, Default)]
-pub(crate) struct PageOut(Mutex<BTreeMap<StoreId, u64>>);
+pub(crate) struct PageOutRequests(Mutex<BTreeMap<StoreId, u64>>);
 
-impl PageOut {
+impl PageOutRequests {
     /// Adds a request. Of several requests for one store, the smallest `keep_bytes` applies.
-    pub(crate) fn ask(&self, store: StoreId, keep_bytes: u64) {
+    pub(crate) fn request(&self, store: StoreId, keep_bytes: u64) {
         let mut asked = self.0.lock();
         let kept = asked.entry(store).or_insert(keep_bytes);
         *kept = keep_bytes.min(*kept);
     }
 
-    pub(crate) fn is_asked(&self) -> bool {
+    pub(crate) fn has_requests(&self) -> bool {
         !self.0.lock().is_empty()
     }
 

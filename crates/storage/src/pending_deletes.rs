@@ -2,26 +2,26 @@
 
 use std::collections::BTreeMap;
 
-use crate::owner::{Ends, Owner};
-use crate::segment::Key;
+use crate::owner::{Owner, RemovalCommitCheck};
+use crate::segment::SegmentKey;
 
 /// The waiting segments, each with its commit check. Bounded by the number of segments.
 #[derive(Default)]
-pub(crate) struct Condemned(BTreeMap<Key, Option<Ends>>);
+pub(crate) struct PendingDeletes(BTreeMap<SegmentKey, Option<RemovalCommitCheck>>);
 
-impl Condemned {
+impl PendingDeletes {
     /// Adds dead segments. If one is already listed, it has received new items since, and now waits
     /// for their removals to commit.
-    pub(crate) fn add(&mut self, segments: Vec<Key>, owner: &dyn Owner) {
+    pub(crate) fn add(&mut self, segments: Vec<SegmentKey>, owner: &dyn Owner) {
         let waiting = segments
             .into_iter()
-            .map(|key| (key, owner.open_ends(key.0)));
+            .map(|key| (key, owner.pending_removals(key.0)));
         self.0.extend(waiting);
     }
 
     /// Takes the segments that may be deleted now.
-    pub(crate) fn take_due(&mut self) -> Vec<Key> {
-        let is_committed = |ends: &Ends| ends();
+    pub(crate) fn take_due(&mut self) -> Vec<SegmentKey> {
+        let is_committed = |ends: &RemovalCommitCheck| ends();
         let due = self
             .0
             .extract_if(.., |_, ends| ends.as_ref().is_none_or(is_committed));

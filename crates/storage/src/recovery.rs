@@ -24,9 +24,9 @@ use std::time::{Duration, Instant};
 
 use crate::checkpoint::{Checkpoint, Checkpoints};
 use crate::disk::Disk;
-use crate::error::{During, Result, StorageError};
+use crate::error::{IoContext, Result, StorageError};
 use crate::journal::pool::{self, FreeFile, SealedFile};
-use crate::journal::scan::{Age, ReplayedRecord, Scanner};
+use crate::journal::scan::{FileAge, ReplayedRecord, Scanner};
 use crate::journal::{record, write_end};
 use crate::location::{FileId, StoreId, StreamId};
 use crate::manifest::Manifest;
@@ -34,10 +34,10 @@ use crate::segment::SegmentStore;
 
 const PROGRESS_EVERY: Duration = Duration::from_secs(1);
 /// Records are passed to the visitor in batches of about this size.
-const LOAD_BYTES: usize = 1 << 20;
+const REPLAY_BATCH_BYTES: usize = 1 << 20;
 /// The most batches that are read ahead of the visitor: half of the journal's default cap. The
 /// visitor keeps most records anyway, so this mainly bounds the memory of those that it discards.
-const LOADS_AHEAD_MAX: usize = 128;
+const BATCHES_AHEAD_MAX: usize = 128;
 
 /// A data directory that is open but not started. Read its checkpoints first, then replay its
 /// journal.
@@ -56,7 +56,7 @@ pub struct Replayed {
     pub(crate) next: FileId,
     pub(crate) free: Vec<FreeFile>,
     pub(crate) sealed: Vec<SealedFile>,
-    pub(crate) last: HashMap<StreamId, u64>,
+    pub(crate) last_indexes: HashMap<StreamId, u64>,
     records: u64,
 }
 
@@ -100,10 +100,10 @@ impl Recovery {
         mut visit: impl FnMut(ReplayedRecord) -> std::result::Result<(), E>,
     ) -> std::result::Result<Replayed, E> {
         let (used, free) = self.files()?;
-        let mut progress = Progress::new(&used);
+        let mut progress = ReplayProgress::new(&used);
         std::thread::scope(|scope| {
-            let (loads, read) = mpsc::sync_channel(LOADS_AHEAD_MAX);
-            let reader = scope.spawn(|| self.read(&used, &free, Ahead::new(loads)));
+            let (loads, read) = mpsc::sync_channel(BATCHES_AHEAD_MAX);
+            let reader = scope.spawn(|| self.read(&used, &free, ReplaySender::new(loads)));
             for record in read.into_iter().flatten() {
                 progress.record(&record);
                 visit(record)?;
@@ -115,12 +115,12 @@ impl Recovery {
     }
 
     /// Sends every record of the files in use to the visitor.
-    fn read(&self, used: &[FileId], free: &[FileId], mut ahead: Ahead) -> Result<Replayed> {
+    fn read(&self, used: &[FileId], free: &[FileId], mut ahead: ReplaySender) -> Result<Replayed> {
         let mut replayed = Replayed {
             next: FileId(1),
             free: Vec::new(),
             sealed: Vec::new(),
-            last: self.checkpoints.last_indexes(),
+            last_indexes: self.checkpoints.last_indexes(),
             records: 0,
         };
         // An adopted file has left no name in this directory, so its id comes from the checkpoints.
@@ -129,8 +129,8 @@ impl Recovery {
         replayed.next = FileId(last.0 + 1);
         for id in used {
             let age = match Some(id) == used.last() {
-                true => Age::Newest,
-                false => Age::Older,
+                true => FileAge::Newest,
+                false => FileAge::Older,
             };
             self.read_file(*id, age, &mut replayed, &mut ahead)?;
         }
@@ -138,7 +138,7 @@ impl Recovery {
         for id in free {
             replayed
                 .free
-                .push(pool::found_free(&*self.disk, &self.dir, *id)?);
+                .push(pool::stat_free_file(&*self.disk, &self.dir, *id)?);
         }
         Ok(replayed)
     }
@@ -159,9 +159,9 @@ impl Recovery {
     fn read_file(
         &self,
         id: FileId,
-        age: Age,
+        age: FileAge,
         replayed: &mut Replayed,
-        ahead: &mut Ahead,
+        ahead: &mut ReplaySender,
     ) -> Result<()> {
         let path = pool::used_path(&self.dir, id);
         let file = self.disk.open(&path).during("open", &path)?;
@@ -181,10 +181,10 @@ impl Recovery {
         let Some(scan) = scan.filter(|scan| scan.records > 0) else {
             replayed
                 .free
-                .extend(pool::let_go(&*self.disk, &self.dir, id)?);
+                .extend(pool::release_file(&*self.disk, &self.dir, id)?);
             return Ok(());
         };
-        if age == Age::Newest {
+        if age == FileAge::Newest {
             // The records may have been read from the page cache that a killed process left.
             file.sync().during("sync", &path)?;
             self.disk.sync_dir(&self.dir).during("sync", &self.dir)?;
@@ -201,42 +201,42 @@ impl Recovery {
         };
         self.manifest.note_journal(id, last_record);
         replayed.records += scan.records;
-        for (stream, index) in &scan.last {
-            let last = replayed.last.entry(*stream).or_default();
+        for (stream, index) in &scan.last_indexes {
+            let last = replayed.last_indexes.entry(*stream).or_default();
             *last = (*index).max(*last);
         }
-        let last = scan.last.into_iter().collect();
+        let last = scan.last_indexes.into_iter().collect();
         replayed.sealed.push(SealedFile {
             id,
             capacity: scan.capacity,
             end: scan.end,
-            landmarks: scan.landmarks,
-            last,
+            sparse_index: scan.sparse_index,
+            last_indexes: last,
         });
         Ok(())
     }
 }
 
 /// Collects records into batches and sends them to the visitor.
-struct Ahead {
-    loads: SyncSender<Vec<ReplayedRecord>>,
-    load: Vec<ReplayedRecord>,
+struct ReplaySender {
+    batches: SyncSender<Vec<ReplayedRecord>>,
+    batch: Vec<ReplayedRecord>,
     bytes: usize,
 }
 
-impl Ahead {
+impl ReplaySender {
     fn new(loads: SyncSender<Vec<ReplayedRecord>>) -> Self {
         Self {
-            loads,
-            load: Vec::new(),
+            batches: loads,
+            batch: Vec::new(),
             bytes: 0,
         }
     }
 
     fn push(&mut self, record: ReplayedRecord) -> Result<()> {
         self.bytes += size_of::<ReplayedRecord>() + record.payload.len();
-        self.load.push(record);
-        match self.bytes < LOAD_BYTES {
+        self.batch.push(record);
+        match self.bytes < REPLAY_BATCH_BYTES {
             true => Ok(()),
             false => self.send(),
         }
@@ -244,7 +244,7 @@ impl Ahead {
 
     fn send(&mut self) -> Result<()> {
         self.bytes = 0;
-        let sent = self.loads.send(std::mem::take(&mut self.load));
+        let sent = self.batches.send(std::mem::take(&mut self.batch));
         // The receiver is gone only if the visitor failed, and then the visitor's error is
         // returned.
         sent.map_err(|_| StorageError::WrongState("no longer being replayed"))
@@ -259,12 +259,12 @@ impl Replayed {
 
     /// Returns the highest index of the stream that any durable data depends on.
     pub fn last_index(&self, stream: StreamId) -> u64 {
-        self.last.get(&stream).copied().unwrap_or(0)
+        self.last_indexes.get(&stream).copied().unwrap_or(0)
     }
 
     /// `last_index` of all streams that have one, in order.
     pub fn last_indexes(&self) -> BTreeMap<StreamId, u64> {
-        self.last
+        self.last_indexes
             .iter()
             .map(|(stream, index)| (*stream, *index))
             .collect()
@@ -272,15 +272,15 @@ impl Replayed {
 }
 
 /// Logs progress once a second during a long replay.
-struct Progress<'a> {
+struct ReplayProgress<'a> {
     files: &'a [FileId],
     records: u64,
     bytes: u64,
     started: Instant,
-    told: Instant,
+    last_logged: Instant,
 }
 
-impl<'a> Progress<'a> {
+impl<'a> ReplayProgress<'a> {
     fn new(files: &'a [FileId]) -> Self {
         let started = Instant::now();
         Self {
@@ -288,7 +288,7 @@ impl<'a> Progress<'a> {
             records: 0,
             bytes: 0,
             started,
-            told: started,
+            last_logged: started,
         }
     }
 
@@ -296,8 +296,8 @@ impl<'a> Progress<'a> {
         self.records += 1;
         self.bytes += u64::from(record.at.len);
         // Read the clock only every 64 records, which take well under a second.
-        if self.records.is_multiple_of(64) && self.told.elapsed() >= PROGRESS_EVERY {
-            self.told = Instant::now();
+        if self.records.is_multiple_of(64) && self.last_logged.elapsed() >= PROGRESS_EVERY {
+            self.last_logged = Instant::now();
             let files_done = self.files.partition_point(|file| *file < record.at.file);
             tracing::info!(
                 records = self.records,

@@ -9,16 +9,16 @@ use std::sync::Arc;
 use crate::checkpoint::Checkpoints;
 use crate::data_dir::{JOURNAL, SEGMENTS, lock};
 use crate::disk::{Disk, RealDisk, read_full_at};
-use crate::error::{During, Result};
-use crate::journal::record::{self, FileHeader};
-use crate::journal::scan::{Age, Scanner};
+use crate::error::{IoContext, Result};
+use crate::journal::record::{self, JournalFileHeader};
+use crate::journal::scan::{FileAge, Scanner};
 use crate::journal::{pool, write_end};
 use crate::location::{FileId, StoreId, StreamId};
 use crate::loss::{LossKind, LostFile};
 use crate::manifest::{self, Manifest};
 use crate::options::Options;
 use crate::segment;
-use crate::storage::check_whole;
+use crate::storage::require_checkpoint_file;
 use crate::verify::{find_losses, open_existing};
 
 /// What the owner gives up or changes beyond the lost files, so that the rest is consistent.
@@ -48,7 +48,7 @@ pub fn accept_loss_on(disk: Arc<dyn Disk>, dir: &Path, repair: &Repair) -> Resul
     for created in [&journal_dir, &segments_dir] {
         disk.create_dir(created).during("create", created)?;
     }
-    check_whole(&*disk, dir, &[&journal_dir, &segments_dir])?;
+    require_checkpoint_file(&*disk, dir, &[&journal_dir, &segments_dir])?;
     let stored = manifest::read(&*disk, dir)?;
     let listing = stored.as_ref().map(|stored| &stored.listing);
     let losses = find_losses(&*disk, dir, listing)?;
@@ -130,13 +130,13 @@ fn is_adopted(disk: &dyn Disk, path: &Path) -> Result<bool> {
     let file = disk.open(path).during("open", path)?;
     let mut header = [0_u8; record::FILE_HEADER_BYTES as usize];
     read_full_at(&*file, &mut header, 0).during("read", path)?;
-    Ok(record::decode_file_header(&header) != FileHeader::Bad)
+    Ok(record::decode_file_header(&header) != JournalFileHeader::Bad)
 }
 
 /// Ends a journal file after its last whole record; returns false if it has none.
 fn end_journal_file(disk: &dyn Disk, path: &Path, id: FileId) -> Result<bool> {
     let file = disk.open(path).during("open", path)?;
-    let scan = Scanner::open(&*file, path, id, Age::Newest)?.scan(|_| Ok(()))?;
+    let scan = Scanner::open(&*file, path, id, FileAge::Newest)?.scan(|_| Ok(()))?;
     let Some(scan) = scan.filter(|scan| scan.records > 0) else {
         return Ok(false);
     };

@@ -32,19 +32,19 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 
-use self::accounting::Account;
-pub(crate) use self::format::Entry;
+use self::accounting::StoreAccounting;
+pub(crate) use self::format::FooterEntry;
 use self::open_files::OpenFiles;
-pub(crate) use self::open_files::{Key, name as file_name, parse_name};
-pub use self::read_buffer::Run;
+pub(crate) use self::open_files::{SegmentKey, name as file_name, parse_name};
+pub use self::read_buffer::SegmentBuffer;
 use self::reader::SegmentFile;
 pub use self::recovered::{RecoveredItem, RecoveredItems, SegmentSpan};
-use self::writer::Writer;
+use self::writer::SegmentWriter;
 use crate::disk::{Disk, read_full_at};
-use crate::error::{During, Result, StorageError};
+use crate::error::{IoContext, Result, StorageError};
 use crate::location::{Location, StoreId, Tier};
 use crate::manifest::Manifest;
-use crate::notifier::Bell;
+use crate::notifier::Notifier;
 use crate::options::Options;
 
 /// The length of an item comes from a footer. Before more than this is allocated for a read, it is
@@ -107,23 +107,23 @@ pub struct SegmentStore {
     /// The number of stores, which determines each one's share of `dead_bytes_allowed`.
     store_count: AtomicU64,
     /// Stores that are queued for compaction, without duplicates.
-    wasteful: Mutex<Vec<StoreId>>,
+    compaction_queue: Mutex<Vec<StoreId>>,
     /// Stores that have a segment.
     stores: Mutex<HashMap<StoreId, Arc<Store>>>,
     /// Dead segments, for the background thread to remove.
-    dead: Mutex<Vec<Key>>,
-    bell: Arc<Bell>,
+    dead: Mutex<Vec<SegmentKey>>,
+    notifier: Arc<Notifier>,
     /// Whether the file system has refused a hard link.
     links_refused: AtomicBool,
     /// Held for writing by a compaction, and for reading by `without_compaction`.
-    pub(crate) places: RwLock<()>,
+    pub(crate) compaction_lock: RwLock<()>,
 }
 
 #[derive(Debug, Default)]
 struct Store {
     // Lock order: writer, then account. The account's lock is never held across a system call.
-    writer: Mutex<Writer>,
-    account: Mutex<Account>,
+    writer: Mutex<SegmentWriter>,
+    accounting: Mutex<StoreAccounting>,
 }
 
 impl SegmentStore {
@@ -133,7 +133,7 @@ impl SegmentStore {
         dir: &Path,
         tier: Tier,
         options: &Options,
-        bell: Arc<Bell>,
+        bell: Arc<Notifier>,
         manifest: Option<Arc<Manifest>>,
     ) -> Result<Self> {
         let mut names = disk.list(dir).during("list", dir)?;
@@ -148,9 +148,9 @@ impl SegmentStore {
             stores
                 .entry(store)
                 .or_default()
-                .account
+                .accounting
                 .lock()
-                .found(segment);
+                .add_unloaded(segment);
             if let Some(manifest) = &manifest {
                 manifest.note_found_segment((store, segment));
             }
@@ -166,12 +166,12 @@ impl SegmentStore {
             segment_bytes: options.segment_bytes,
             dead_bytes_allowed: options.dead_bytes_allowed,
             store_count: AtomicU64::new(stores.len() as u64),
-            wasteful: Mutex::default(),
+            compaction_queue: Mutex::default(),
             stores: Mutex::new(stores),
             dead: Mutex::default(),
-            bell,
+            notifier: bell,
             links_refused: AtomicBool::new(false),
-            places: RwLock::default(),
+            compaction_lock: RwLock::default(),
         })
     }
 
@@ -190,10 +190,10 @@ impl SegmentStore {
     /// Runs `work` while no compaction can run. Use it to append items or record locations that the
     /// owner does not report as live yet, which a compaction would treat as dead.
     pub fn without_compaction<T>(&self, work: impl FnOnce() -> T) -> T {
-        let places = self.places.read();
+        let places = self.compaction_lock.read();
         let done = work();
         drop(places);
-        self.bell.ring();
+        self.notifier.notify();
         done
     }
 
@@ -201,7 +201,7 @@ impl SegmentStore {
         &self,
         store: StoreId,
         held: &Store,
-        writer: &mut Writer,
+        writer: &mut SegmentWriter,
         items: &[Item<'_>],
     ) -> Result<Vec<Location>> {
         if !writer.loaded {
@@ -212,9 +212,9 @@ impl SegmentStore {
             let place = writer.append(&self.files, store, item, self.segment_bytes)?;
             let item_bytes = u64::from(place.len);
             let frame_bytes = format::item_frame_bytes(item_bytes);
-            held.account
+            held.accounting
                 .lock()
-                .added(place.segment, item_bytes, frame_bytes);
+                .add_item(place.segment, item_bytes, frame_bytes);
             places.push(place);
         }
         Ok(places)
@@ -240,7 +240,7 @@ impl SegmentStore {
     /// Reads one item and verifies its checksum.
     pub fn read(&self, store: StoreId, location: &Location) -> Result<Bytes> {
         let frame_bytes = format::ITEM_HEADER_BYTES + u64::from(location.len);
-        let run = self.read_run(store, location, frame_bytes as usize)?;
+        let run = self.read_ahead(store, location, frame_bytes as usize)?;
         run.get(location).ok_or_else(|| StorageError::Corrupt {
             path: self.files.path((store, location.segment)),
             offset: u64::from(location.offset),
@@ -250,15 +250,20 @@ impl SegmentStore {
 
     /// Reads the item and the data after it in its segment: up to `bytes_max`, but at least the
     /// item. Items of a store that were appended consecutively are adjacent on disk.
-    pub fn read_run(&self, store: StoreId, first: &Location, bytes_max: usize) -> Result<Run> {
+    pub fn read_ahead(
+        &self,
+        store: StoreId,
+        first: &Location,
+        bytes_max: usize,
+    ) -> Result<SegmentBuffer> {
         let key = (store, first.segment);
         let path = self.files.path(key);
         let file = self
             .files
             .get(key)
-            .map_err(|error| reader::missing(key, error, &path))?;
+            .map_err(|error| reader::open_error(key, error, &path))?;
         let held = self.store(store);
-        if held.is_some_and(|held| held.account.lock().is_adopted(first.segment)) {
+        if held.is_some_and(|held| held.accounting.lock().is_adopted(first.segment)) {
             return self.read_records(&SegmentFile { key, path, file }, first, bytes_max);
         }
         let least = format::ITEM_HEADER_BYTES as usize + first.len as usize;
@@ -271,7 +276,7 @@ impl SegmentStore {
         let read =
             read_full_at(&*file, &mut bytes, u64::from(first.offset)).during("read", &path)?;
         bytes.truncate(read);
-        Ok(Run {
+        Ok(SegmentBuffer {
             segment: first.segment,
             start: first.offset,
             bytes: bytes.into(),
@@ -284,7 +289,7 @@ impl SegmentStore {
         let stores: Vec<_> = self.stores.lock().values().cloned().collect();
         let counts = stores
             .iter()
-            .map(|held| held.account.lock().segment_count());
+            .map(|held| held.accounting.lock().segment_count());
         counts.sum()
     }
 
@@ -296,7 +301,7 @@ impl SegmentStore {
     /// Returns the disk usage of the store.
     pub fn usage(&self, store: StoreId) -> StoreUsage {
         self.store(store)
-            .map(|held| held.account.lock().usage())
+            .map(|held| held.accounting.lock().usage())
             .unwrap_or_default()
     }
 
@@ -304,7 +309,7 @@ impl SegmentStore {
     /// loaded since the start have zero counts.
     pub fn segments_of(&self, store: StoreId) -> Vec<SegmentUsage> {
         self.store(store)
-            .map(|held| held.account.lock().each())
+            .map(|held| held.accounting.lock().usage_by_segment())
             .unwrap_or_default()
     }
 
@@ -312,7 +317,7 @@ impl SegmentStore {
     pub fn usage_of_all(&self) -> StoreUsage {
         let stores: Vec<_> = self.stores.lock().values().cloned().collect();
         stores.iter().fold(StoreUsage::default(), |sum, held| {
-            sum.plus(held.account.lock().usage())
+            sum.plus(held.accounting.lock().usage())
         })
     }
 

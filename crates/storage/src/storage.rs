@@ -16,17 +16,17 @@ use crate::backup::{self, BackupImage};
 use crate::checkpoint::{self, Checkpoints};
 use crate::data_dir::{JOURNAL, PAGED, SEGMENTS, lock};
 use crate::disk::{Disk, DiskLock, RealDisk};
-use crate::disk_full::{PatientDisk, Room};
-use crate::error::{During, Result, StorageError};
+use crate::disk_full::{RetryOnFull, ShortageRetry};
+use crate::error::{IoContext, Result, StorageError};
 use crate::journal::pool::Pool;
 use crate::journal::sync_times::SyncTimes;
-use crate::journal::{self, Door, Journal};
+use crate::journal::{self, Journal, JournalHandle};
 use crate::location::{StoreId, Tier};
 use crate::manifest::{self, Manifest};
-use crate::notifier::Bell;
+use crate::notifier::Notifier;
 use crate::options::Options;
 use crate::owner::{FlushSink, Owner};
-use crate::page_out::PageOut;
+use crate::page_out::PageOutRequests;
 use crate::recovery::{Recovery, Replayed};
 use crate::segment::SegmentStore;
 use crate::verify::find_losses;
@@ -49,11 +49,11 @@ pub struct Storage {
     options: Options,
     segments: Arc<SegmentStore>,
     paged: Arc<SegmentStore>,
-    page_out: Arc<PageOut>,
+    page_out: Arc<PageOutRequests>,
     checkpoints: Arc<Checkpoints>,
     manifest: Arc<Manifest>,
-    bell: Arc<Bell>,
-    room: Arc<Room>,
+    notifier: Arc<Notifier>,
+    retry: Arc<ShortageRetry>,
     stop: Arc<AtomicBool>,
     running: Mutex<Option<Running>>,
     /// Released when all writing has ended.
@@ -62,7 +62,7 @@ pub struct Storage {
 
 struct Running {
     pool: Arc<Pool>,
-    door: Arc<dyn Door>,
+    journal_handle: Arc<dyn JournalHandle>,
     journal: Option<JoinHandle<()>>,
     background: Option<JoinHandle<()>>,
 }
@@ -103,12 +103,12 @@ impl Storage {
 
     /// As `open`, on the given disk.
     pub fn open_on(disk: Arc<dyn Disk>, dir: &Path, options: Options) -> Result<(Self, Recovery)> {
-        let options = options.checked()?;
-        let room = Arc::new(Room::default());
+        let options = options.validated()?;
+        let room = Arc::new(ShortageRetry::default());
         let plain_disk = Arc::clone(&disk);
-        let disk: Arc<dyn Disk> = Arc::new(PatientDisk {
+        let disk: Arc<dyn Disk> = Arc::new(RetryOnFull {
             disk,
-            room: Arc::clone(&room),
+            retry: Arc::clone(&room),
         });
         disk.create_dir(dir).during("create", dir)?;
         // The parent of a relative path with one component is the working directory.
@@ -127,13 +127,13 @@ impl Storage {
             disk.create_dir(created).during("create", created)?;
         }
         disk.sync_dir(dir).during("sync", dir)?;
-        check_whole(&*disk, dir, &[&journal_dir, &segments_dir])?;
+        require_checkpoint_file(&*disk, dir, &[&journal_dir, &segments_dir])?;
         let stored = manifest::read(&*disk, dir)?;
         let losses = find_losses(&*disk, dir, stored.as_ref().map(|stored| &stored.listing))?;
         if !losses.is_empty() {
             return Err(StorageError::Lost(losses));
         }
-        let bell = Arc::new(Bell::default());
+        let bell = Arc::new(Notifier::default());
         // Before the checkpoint file is created or upgraded, because its format implies a manifest.
         let manifest = Arc::new(Manifest::open(
             Arc::clone(&disk),
@@ -173,8 +173,8 @@ impl Storage {
             page_out: Arc::default(),
             checkpoints,
             manifest,
-            bell,
-            room,
+            notifier: bell,
+            retry: room,
             stop: Arc::default(),
             running: Mutex::new(None),
             lock: Mutex::new(Some(lock)),
@@ -197,7 +197,7 @@ impl Storage {
             next,
             free,
             sealed,
-            last,
+            last_indexes: last,
             ..
         } = replayed;
         let pool = Pool::new(
@@ -207,17 +207,17 @@ impl Storage {
             next,
             free,
             sealed,
-            Arc::clone(&self.bell),
+            Arc::clone(&self.notifier),
         )?;
         let pool = Arc::new(pool);
         let manifest = Arc::clone(&self.manifest);
         let started = journal::start(&self.options, &pool, manifest, last, sink)
             .during("start the journal thread of", &self.dir)?;
-        self.room.be_patient();
+        self.retry.enable();
         let journal = Some(started.thread);
         *running = Some(Running {
             pool,
-            door: started.door,
+            journal_handle: started.handle,
             journal,
             background: None,
         });
@@ -245,11 +245,11 @@ impl Storage {
             page_out: Arc::clone(&self.page_out),
             checkpoints: Arc::clone(&self.checkpoints),
             manifest: Arc::clone(&self.manifest),
-            door: Arc::clone(&running.door),
+            journal: Arc::clone(&running.journal_handle),
             owner,
-            bell: Arc::clone(&self.bell),
+            notifier: Arc::clone(&self.notifier),
             stop: Arc::clone(&self.stop),
-            condemned: Default::default(),
+            pending_deletes: Default::default(),
         };
         let thread = background
             .start()
@@ -280,8 +280,8 @@ impl Storage {
     /// Returns at once. The background thread moves them and reports each move through
     /// `Owner::relocated`. A request that is still pending is merged with this one.
     pub fn page_out(&self, store: StoreId, keep_bytes: u64) {
-        self.page_out.ask(store, keep_bytes);
-        self.bell.ring();
+        self.page_out.request(store, keep_bytes);
+        self.notifier.notify();
     }
 
     /// The checkpoints of the stores.
@@ -313,7 +313,7 @@ impl Storage {
             .as_ref()
             .map(|running| Arc::clone(&running.pool));
         let pool = pool.ok_or(StorageError::WrongState("not running"))?;
-        let source = backup::Source {
+        let source = backup::CaptureSource {
             disk: &self.disk,
             plain_disk: &*self.plain_disk,
             dir: &self.dir,
@@ -355,16 +355,16 @@ impl Storage {
     /// Returns whether an operation is waiting for disk space or a file descriptor. It resumes by
     /// itself when the shortage ends.
     pub fn is_disk_full(&self) -> bool {
-        self.room.is_missing()
+        self.retry.is_waiting()
     }
 
     /// Sets whether disk space is low. While it is, free journal files are removed instead of kept
     /// for recycling, and sealed ones are flushed without delay.
-    pub fn be_frugal(&self, frugal: bool) -> Result<()> {
+    pub fn set_low_disk(&self, frugal: bool) -> Result<()> {
         let running = self.running.lock();
         running
             .as_ref()
-            .map_or(Ok(()), |running| running.pool.be_frugal(frugal))
+            .map_or(Ok(()), |running| running.pool.set_low_disk(frugal))
     }
 
     /// Returns the durations of the journal's syncs; empty before it is started.
@@ -372,7 +372,7 @@ impl Storage {
         let running = self.running.lock();
         running
             .as_ref()
-            .map(|running| running.pool.sync_clock.times())
+            .map(|running| running.pool.sync_histogram.times())
             .unwrap_or_default()
     }
 
@@ -380,25 +380,25 @@ impl Storage {
     /// in progress is finished, so the owner and the sink must still respond. Afterwards the
     /// directory can be opened again, even while this value still exists.
     pub fn shutdown(&self) -> Result<()> {
-        let ended = self.end();
+        let ended = self.stop_threads();
         self.lock.lock().take();
         ended
     }
 
-    fn end(&self) -> Result<()> {
+    fn stop_threads(&self) -> Result<()> {
         let Some(mut running) = self.running.lock().take() else {
             self.stop.store(true, Ordering::Release);
             return Ok(());
         };
-        running.door.close();
-        wait_for_journal(&running, &self.room);
+        running.journal_handle.close();
+        wait_for_journal(&running, &self.retry);
         join(running.journal.take());
-        self.room.give_up();
+        self.retry.abort();
         self.stop.store(true, Ordering::Release);
-        self.bell.ring();
+        self.notifier.notify();
         let had_owner = running.background.is_some();
         join(running.background.take());
-        if let Some(poisoned) = running.door.poisoned() {
+        if let Some(poisoned) = running.journal_handle.poisoned() {
             return Err(poisoned.into());
         }
         // Write the removals that no set has included yet.
@@ -409,7 +409,7 @@ impl Storage {
         }
         self.manifest
             .save()
-            .inspect_err(|error| running.door.poison(error))
+            .inspect_err(|error| running.journal_handle.poison(error))
     }
 }
 
@@ -423,7 +423,7 @@ impl Drop for Storage {
 
 /// Waits until the journal thread has written all records. If it is still waiting for a file or for
 /// disk space after the timeout, that wait is aborted.
-fn wait_for_journal(running: &Running, room: &Room) {
+fn wait_for_journal(running: &Running, room: &ShortageRetry) {
     let patience = running
         .background
         .as_ref()
@@ -435,13 +435,17 @@ fn wait_for_journal(running: &Running, room: &Room) {
     }
     running.pool.stop();
     if !finished() {
-        room.give_up();
+        room.abort();
     }
 }
 
 /// Fails if the checkpoint file is missing although journal files or segments exist; it is always
 /// created first. Without it, the owner would treat all stored data as leftovers of deleted queues.
-pub(crate) fn check_whole(disk: &dyn Disk, dir: &Path, filled_later: &[&Path]) -> Result<()> {
+pub(crate) fn require_checkpoint_file(
+    disk: &dyn Disk,
+    dir: &Path,
+    filled_later: &[&Path],
+) -> Result<()> {
     let names = |dir: &Path| disk.list(dir).during("list", dir);
     if names(dir)?.iter().any(|name| name == checkpoint::NAME) {
         return Ok(());

@@ -9,9 +9,9 @@ use std::sync::Arc;
 use crate::checkpoint;
 use crate::data_dir::{JOURNAL, SEGMENTS};
 use crate::disk::{Disk, DiskFile};
-use crate::error::{During, Result, StorageError};
+use crate::error::{IoContext, Result, StorageError};
 use crate::journal::pool;
-use crate::journal::scan::{Age, Scanner};
+use crate::journal::scan::{FileAge, Scanner};
 use crate::location::FileId;
 use crate::loss::{Loss, LossKind, LostFile};
 use crate::manifest::{self, ListedSegment, Listing};
@@ -72,7 +72,7 @@ fn journal_loss(disk: &dyn Disk, path: &Path, id: FileId, offset: u64) -> Result
     let Some(file) = open_existing(disk, path)? else {
         return Ok(Some(LossKind::Missing));
     };
-    let is_whole = Scanner::open(&*file, path, id, Age::Newest)?.has_record_at(offset)?;
+    let is_whole = Scanner::open(&*file, path, id, FileAge::Newest)?.has_record_at(offset)?;
     Ok((!is_whole).then_some(LossKind::Outdated))
 }
 

@@ -12,7 +12,7 @@ use tokio_rustls::server::TlsStream;
 
 use crate::certificate::PeerCertificate;
 use crate::error::TlsError;
-use crate::handshake_error::{Peer, explained, is_about_certificate};
+use crate::handshake_error::{PeerKind, explained, is_about_certificate};
 use crate::load::TlsOptions;
 use crate::stream::ListenerStream;
 
@@ -26,7 +26,7 @@ pub struct TlsAcceptor {
 }
 
 /// A client connection whose TLS handshake has completed.
-pub struct Accepted {
+pub struct TlsConnection {
     /// The encrypted stream.
     pub stream: TlsStream<TcpStream>,
     /// The protocol version: `TLSv1.3` or `TLSv1.2`.
@@ -47,7 +47,7 @@ impl TlsAcceptor {
             config: Arc::new(ArcSwap::new(options.load()?)),
             expires_at_s: Arc::default(),
         };
-        acceptor.note_expiry(options)?;
+        acceptor.update_expiry(options)?;
         Ok(acceptor)
     }
 
@@ -58,12 +58,12 @@ impl TlsAcceptor {
     /// The same as [`TlsAcceptor::load`].
     pub fn reload(&self, options: &TlsOptions) -> Result<(), TlsError> {
         let config = options.load()?;
-        self.note_expiry(options)?;
+        self.update_expiry(options)?;
         self.config.store(config);
         Ok(())
     }
 
-    fn note_expiry(&self, options: &TlsOptions) -> Result<(), TlsError> {
+    fn update_expiry(&self, options: &TlsOptions) -> Result<(), TlsError> {
         let expires_at_s = options.expires_at_s()?.unwrap_or(0);
         self.expires_at_s.store(expires_at_s, Ordering::Relaxed);
         Ok(())
@@ -79,9 +79,9 @@ impl TlsAcceptor {
     /// # Errors
     /// The client does not speak TLS, presents an invalid certificate, or disconnects. An error
     /// about a certificate names the cause and the `openssl` command that fixes it.
-    pub async fn accept(&self, stream: TcpStream) -> io::Result<Accepted> {
+    pub async fn accept(&self, stream: TcpStream) -> io::Result<TlsConnection> {
         let acceptor = tokio_rustls::TlsAcceptor::from(self.config.load_full());
-        let stream = explained(Peer::Client, acceptor.accept(stream)).await?;
+        let stream = explained(PeerKind::Client, acceptor.accept(stream)).await?;
         let (_, session) = stream.get_ref();
         let protocol = session
             .protocol_version()
@@ -89,7 +89,7 @@ impl TlsAcceptor {
             .unwrap_or("TLS");
         let cipher_suite = session.negotiated_cipher_suite();
         let shown = session.peer_certificates().and_then(<[_]>::first);
-        Ok(Accepted {
+        Ok(TlsConnection {
             protocol: protocol.replacen("TLSv1_", "TLSv1.", 1),
             cipher_suite: cipher_suite
                 .map(|suite| format!("{:?}", suite.suite()).replacen("TLS13_", "TLS_", 1))
@@ -107,7 +107,7 @@ impl TlsAcceptor {
         let acceptor = tokio_rustls::TlsAcceptor::from(self.config.load_full());
         let peer = stream.peer_addr();
         let handshake = async move {
-            let result = explained(Peer::Client, acceptor.accept(stream)).await;
+            let result = explained(PeerKind::Client, acceptor.accept(stream)).await;
             if let (Err(error), Ok(peer)) = (&result, peer)
                 && is_about_certificate(error)
             {

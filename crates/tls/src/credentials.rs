@@ -9,7 +9,7 @@ use tokio_rustls::rustls::{Error, InconsistentKeys, RootCertStore};
 use webpki::EndEntityCert;
 
 use crate::certificate::{CertificateName, PeerCertificate};
-use crate::error::{FileFault, TlsError, file_error, refused};
+use crate::error::{TlsError, TlsFileError, file_error, refused};
 use crate::openssl_commands::{NEW_CERTIFICATE, Reissue, SIGNED_BY_CA, quoted};
 use crate::pem::{self, Section};
 
@@ -49,7 +49,7 @@ pub(crate) fn certified_key(
             );
             Err(refused(certificate, why))
         }
-        Err(_) => Err(file_error(private_key, FileFault::OtherKey)),
+        Err(_) => Err(file_error(private_key, TlsFileError::KeyMismatch)),
     }
 }
 
@@ -161,7 +161,7 @@ fn without_certificate(path: &Path, bytes: &[u8], sections: &[Section]) -> TlsEr
              `openssl x509 -inform DER -in {file} -out new.pem`"
         )
     } else {
-        return file_error(path, FileFault::Lacks("certificate"));
+        return file_error(path, TlsFileError::Missing("certificate"));
     };
     refused(path, why)
 }

@@ -12,7 +12,7 @@ pub enum TlsError {
         /// The file.
         path: PathBuf,
         /// What is wrong with it.
-        fault: FileFault,
+        fault: TlsFileError,
     },
     /// The TLS library does not support a configured cipher suite.
     #[error("unknown cipher suite {name}; the supported suites are {}", known.join(", "))]
@@ -30,32 +30,32 @@ pub enum TlsError {
     NoAuthorities,
     /// The options are incompatible with each other.
     #[error("{0}")]
-    Unsound(String),
+    IncompatibleOptions(String),
 }
 
 /// What is wrong with a file.
 #[derive(Debug)]
-pub enum FileFault {
+pub enum TlsFileError {
     /// The file cannot be read.
     Unreadable(String),
     /// The file does not contain the named item, such as a certificate.
-    Lacks(&'static str),
+    Missing(&'static str),
     /// The private key does not match the certificate.
-    OtherKey,
+    KeyMismatch,
     /// The content cannot be used. The text gives the reason.
     Refused(String),
 }
 
-impl fmt::Display for FileFault {
+impl fmt::Display for TlsFileError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Unreadable(why) => write!(f, "cannot be read: {why}; check path and permissions"),
-            Self::Lacks(what) => write!(
+            Self::Missing(what) => write!(
                 f,
                 "contains no {what} in PEM format; check the path, and list what the file holds \
                  with `openssl storeutl -noout FILE`"
             ),
-            Self::OtherKey => f.write_str(
+            Self::KeyMismatch => f.write_str(
                 "the private key does not match the certificate; use the key for which \
                  `openssl pkey -in KEY -pubout` prints the same as \
                  `openssl x509 -in CERTIFICATE -noout -pubkey`",
@@ -65,7 +65,7 @@ impl fmt::Display for FileFault {
     }
 }
 
-pub(crate) fn file_error(path: &Path, fault: FileFault) -> TlsError {
+pub(crate) fn file_error(path: &Path, fault: TlsFileError) -> TlsError {
     TlsError::File {
         path: path.to_owned(),
         fault,
@@ -74,5 +74,5 @@ pub(crate) fn file_error(path: &Path, fault: FileFault) -> TlsError {
 
 /// Returns the error for a file whose content cannot be used.
 pub(crate) fn refused(path: &Path, why: String) -> TlsError {
-    file_error(path, FileFault::Refused(why))
+    file_error(path, TlsFileError::Refused(why))
 }

@@ -20,7 +20,7 @@ tokio::task_local! {
 
 /// The other end of a handshake.
 #[derive(Clone, Copy)]
-pub(crate) enum Peer {
+pub(crate) enum PeerKind {
     /// A client of a listener.
     Client,
     /// Another node, whose certificate is used in both roles.
@@ -32,13 +32,13 @@ pub(crate) enum Peer {
 struct Explanation(String);
 
 /// Records the peer's certificate for the handshake that [`explained`] is running.
-pub(crate) fn note_presented(der: &[u8]) {
+pub(crate) fn record_peer_certificate(der: &[u8]) {
     let _ = PRESENTED.try_with(|presented| presented.set(Some(der.to_vec())));
 }
 
 /// Runs a handshake and replaces an error about a certificate with its explanation.
 pub(crate) async fn explained<T>(
-    peer: Peer,
+    peer: PeerKind,
     handshake: impl Future<Output = io::Result<T>>,
 ) -> io::Result<T> {
     let run = async move {
@@ -63,10 +63,10 @@ pub(crate) fn is_about_certificate(error: &io::Error) -> bool {
         .is_some_and(|inner| inner.is::<Explanation>())
 }
 
-fn explain(error: &Error, peer: Peer, presented: Option<&[u8]>) -> Option<String> {
+fn explain(error: &Error, peer: PeerKind, presented: Option<&[u8]>) -> Option<String> {
     let who = match peer {
-        Peer::Client => "client",
-        Peer::Node => "node",
+        PeerKind::Client => "client",
+        PeerKind::Node => "node",
     };
     match error {
         Error::InvalidCertificate(error) => {
@@ -105,7 +105,7 @@ fn describe(certificate: &PeerCertificate) -> String {
     )
 }
 
-fn cause_and_fix(error: &CertificateError, peer: Peer, who: &str) -> String {
+fn cause_and_fix(error: &CertificateError, peer: PeerKind, who: &str) -> String {
     let reissue = Reissue::named(who);
     let renew = reissue.command(END_ENTITY);
     match error {
@@ -122,8 +122,8 @@ fn cause_and_fix(error: &CertificateError, peer: Peer, who: &str) -> String {
         ),
         CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. } => {
             let usage = match peer {
-                Peer::Client => "clientAuth",
-                Peer::Node => "serverAuth,clientAuth",
+                PeerKind::Client => "clientAuth",
+                PeerKind::Node => "serverAuth,clientAuth",
             };
             let command = reissue.command(&format!("extendedKeyUsage={usage}"));
             format!("its extended key usage does not include {usage}; reissue it with {command}")

@@ -21,9 +21,9 @@ mod private_key;
 mod revocation;
 mod stream;
 
-pub use acceptor::{Accepted, TlsAcceptor};
+pub use acceptor::{TlsAcceptor, TlsConnection};
 pub use certificate::{CertificateName, PeerCertificate, SanKind};
-pub use error::{FileFault, TlsError};
+pub use error::{TlsError, TlsFileError};
 pub use load::{ClientCertificates, NamedCertificate, TlsOptions, TlsVersion};
 pub use mutual::MutualTls;
 pub use stream::ListenerStream;

@@ -123,7 +123,7 @@ impl TlsOptions {
         let provider = Arc::new(self.provider()?);
         let builder = ServerConfig::builder_with_provider(provider.clone())
             .with_protocol_versions(self.versions())
-            .map_err(|error| TlsError::Unsound(error.to_string()))?;
+            .map_err(|error| TlsError::IncompatibleOptions(error.to_string()))?;
         let builder = match self.client_verifier(&provider)? {
             Some(verifier) => builder.with_client_cert_verifier(Arc::new(verifier)),
             None => builder.with_no_client_auth(),
@@ -225,12 +225,15 @@ fn suite_name(suite: &SupportedCipherSuite) -> String {
 
 /// Returns whether `name` is the standard name or OpenSSL's name of the suite.
 fn is_named(suite: &SupportedCipherSuite, name: &str) -> bool {
-    let (known, name) = (core_of(&suite_name(suite)), core_of(name));
+    let (known, name) = (
+        normalize_suite_name(&suite_name(suite)),
+        normalize_suite_name(name),
+    );
     // OpenSSL omits the hash from the names of some suites.
     !name.is_empty() && (known == name || known.strip_suffix("SHA256") == Some(name.as_str()))
 }
 
-fn core_of(name: &str) -> String {
+fn normalize_suite_name(name: &str) -> String {
     let upper = name.to_ascii_uppercase();
     let words = upper.split(['_', '-']);
     words

@@ -15,7 +15,7 @@ use tokio_rustls::rustls::sign::SingleCertAndKey;
 
 use crate::credentials::{certificates, certified_key, trust_anchors};
 use crate::error::{TlsError, refused};
-use crate::handshake_error::{Peer, explained};
+use crate::handshake_error::{PeerKind, explained};
 use crate::load::{ClientCertificates, TlsOptions};
 
 /// Performs both the client and the server side of mutual TLS with one certificate.
@@ -52,7 +52,7 @@ impl MutualTls {
             ServerName::try_from(without_brackets(host).to_owned()).map_err(io::Error::other)?;
         let connector = tokio_rustls::TlsConnector::from(Arc::new(config));
         let handshake = connector.connect(name, stream);
-        Ok(explained(Peer::Node, handshake).await?.into())
+        Ok(explained(PeerKind::Node, handshake).await?.into())
     }
 
     /// Performs the server side of the handshake.
@@ -62,7 +62,9 @@ impl MutualTls {
     pub async fn accept(&self, stream: TcpStream) -> io::Result<TlsStream<TcpStream>> {
         let config = self.0.load().map_err(io::Error::other)?;
         let acceptor = tokio_rustls::TlsAcceptor::from(config);
-        Ok(explained(Peer::Node, acceptor.accept(stream)).await?.into())
+        Ok(explained(PeerKind::Node, acceptor.accept(stream))
+            .await?
+            .into())
     }
 
     fn client(&self) -> Result<ClientConfig, TlsError> {
@@ -83,7 +85,7 @@ impl MutualTls {
         )?;
         let config = ClientConfig::builder_with_provider(provider)
             .with_protocol_versions(options.versions())
-            .map_err(|error| TlsError::Unsound(error.to_string()))?
+            .map_err(|error| TlsError::IncompatibleOptions(error.to_string()))?
             .with_webpki_verifier(verifier)
             .with_client_cert_resolver(Arc::new(SingleCertAndKey::from(key)));
         Ok(config)

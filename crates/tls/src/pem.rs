@@ -10,7 +10,7 @@ use std::path::Path;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
-use crate::error::{FileFault, TlsError, file_error, refused};
+use crate::error::{TlsError, TlsFileError, file_error, refused};
 
 /// The size limit for a certificate, key or CRL file.
 const FILE_BYTES_MAX: u64 = 64 << 20;
@@ -22,7 +22,7 @@ pub(crate) fn read(path: &Path) -> Result<Vec<u8>, TlsError> {
     let mut bytes = Vec::new();
     File::open(path)
         .and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes))
-        .map_err(|error| file_error(path, FileFault::Unreadable(error.to_string())))?;
+        .map_err(|error| file_error(path, TlsFileError::Unreadable(error.to_string())))?;
     if bytes.len() as u64 > FILE_BYTES_MAX {
         let limit = FILE_BYTES_MAX >> 20;
         let why = format!("is larger than the limit of {limit} MiB; check the path");

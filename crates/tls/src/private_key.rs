@@ -5,7 +5,7 @@ use std::path::Path;
 use tokio_rustls::rustls::pki_types::PrivateKeyDer;
 
 use crate::decrypt::{self, DecryptError, ITERATIONS_MAX};
-use crate::error::{FileFault, TlsError, file_error, refused};
+use crate::error::{TlsError, TlsFileError, file_error, refused};
 use crate::openssl_commands::quoted;
 use crate::pem::{self, Section};
 
@@ -61,7 +61,7 @@ fn without_key(path: &Path, bytes: &[u8]) -> TlsError {
              `openssl pkey -inform DER -in {file} -out new.key`"
         )
     } else {
-        return file_error(path, FileFault::Lacks("private key"));
+        return file_error(path, TlsFileError::Missing("private key"));
     };
     refused(path, why)
 }

@@ -9,7 +9,7 @@ use webpki::{CertRevocationList, OwnedCertRevocationList};
 use x509_cert::der::{Decode, Encode};
 use x509_cert::time::Time;
 
-use crate::error::{FileFault, TlsError, file_error, refused};
+use crate::error::{TlsError, TlsFileError, file_error, refused};
 use crate::openssl_commands::{NEW_CRL, quoted};
 use crate::{asn1, pem};
 
@@ -24,7 +24,7 @@ pub(crate) fn load(paths: &[PathBuf]) -> Result<Vec<CertRevocationList<'static>>
         let is_directory = path.is_dir();
         let files = if is_directory {
             files_in(path)
-                .map_err(|error| file_error(path, FileFault::Unreadable(error.to_string())))?
+                .map_err(|error| file_error(path, TlsFileError::Unreadable(error.to_string())))?
         } else {
             vec![path.clone()]
         };

@@ -29,25 +29,25 @@ fn call() -> BasicPublish<&'static [u8]> {
     }
 }
 
-fn begun() -> Assembly {
-    Assembly::AwaitHeader(PublishCall::new("x", &call()))
+fn awaiting_header() -> Assembly {
+    Assembly::AwaitHeader(PublishMethod::new("x", &call()))
 }
 
-fn more(step: Result<Step, ProtocolFault>) -> Assembly {
+fn more(step: Result<AssemblyStep, ProtocolError>) -> Assembly {
     match step {
-        Ok(Step::More(assembly)) => assembly,
+        Ok(AssemblyStep::More(assembly)) => assembly,
         other => panic!("more frames are due, not {other:?}"),
     }
 }
 
-fn complete(step: Result<Step, ProtocolFault>) -> Content {
+fn complete(step: Result<AssemblyStep, ProtocolError>) -> AssembledMessage {
     match step {
-        Ok(Step::Complete(content)) => content,
+        Ok(AssemblyStep::Complete(content)) => content,
         other => panic!("the message is whole, not {other:?}"),
     }
 }
 
-fn fault(step: Result<Step, ProtocolFault>) -> (u16, String) {
+fn expect_error(step: Result<AssemblyStep, ProtocolError>) -> (u16, String) {
     let fault = step.expect_err("a fault");
     (fault.code().number(), fault.to_string())
 }
@@ -73,25 +73,25 @@ fn kept_bytes(assembly: &Assembly) -> usize {
 
 #[test]
 fn a_body_in_pieces_is_put_together() {
-    let assembly = more(begun().header(&header(6)));
-    let assembly = more(assembly.body(b"abc", SIZE_MAX));
-    let assembly = more(assembly.body(b"", SIZE_MAX));
+    let assembly = more(awaiting_header().add_header(&header(6)));
+    let assembly = more(assembly.add_body(b"abc", SIZE_MAX));
+    let assembly = more(assembly.add_body(b"", SIZE_MAX));
     assert_eq!(kept_bytes(&assembly), 3);
-    let content = complete(assembly.body(b"def", SIZE_MAX));
+    let content = complete(assembly.add_body(b"def", SIZE_MAX));
     assert_eq!(content.body, b"abcdef");
     assert_eq!(content.properties, [0, 0]);
-    assert_eq!(content.call, PublishCall::new("x", &call()));
+    assert_eq!(content.method, PublishMethod::new("x", &call()));
 }
 
 #[test]
 fn an_empty_body_has_no_frame() {
-    let content = complete(begun().header(&header(0)));
+    let content = complete(awaiting_header().add_header(&header(0)));
     assert_eq!((content.body.len(), content.body_size), (0, 0));
 }
 
 #[test]
 fn an_announced_size_keeps_nothing() {
-    let assembly = more(begun().header(&header(MESSAGE_SIZE_CEILING)));
+    let assembly = more(awaiting_header().add_header(&header(MESSAGE_SIZE_CEILING)));
     let Assembly::AwaitBody { content, .. } = &assembly else {
         panic!("a body is due")
     };
@@ -100,28 +100,28 @@ fn an_announced_size_keeps_nothing() {
 
 #[test]
 fn a_body_over_the_limit_is_counted_but_not_kept() {
-    let mut assembly = more(begun().header(&header(SIZE_MAX + 1)));
+    let mut assembly = more(awaiting_header().add_header(&header(SIZE_MAX + 1)));
     for _ in 0..16 {
-        assembly = more(assembly.body(&[0; 1 << 16], SIZE_MAX));
+        assembly = more(assembly.add_body(&[0; 1 << 16], SIZE_MAX));
         assert_eq!(kept_bytes(&assembly), 0);
     }
-    let content = complete(assembly.body(&[0], SIZE_MAX));
+    let content = complete(assembly.add_body(&[0], SIZE_MAX));
     assert_eq!((content.body.len(), content.body_size), (0, SIZE_MAX + 1));
 }
 
 #[test]
 fn a_size_above_the_ceiling_is_a_frame_error() {
     let text = "content body size 536870913 exceeds maximum allowed size 536870912";
-    let step = begun().header(&header(MESSAGE_SIZE_CEILING + 1));
-    assert_eq!(fault(step), (501, text.to_owned()));
+    let step = awaiting_header().add_header(&header(MESSAGE_SIZE_CEILING + 1));
+    assert_eq!(expect_error(step), (501, text.to_owned()));
 }
 
 #[test]
 fn a_body_longer_than_announced_is_a_frame_error() {
-    let assembly = more(begun().header(&header(2)));
+    let assembly = more(awaiting_header().add_header(&header(2)));
     let text = "content body frame exceeds remaining content size";
     assert_eq!(
-        fault(assembly.body(b"abc", SIZE_MAX)),
+        expect_error(assembly.add_body(b"abc", SIZE_MAX)),
         (501, text.to_owned())
     );
 }
@@ -130,43 +130,46 @@ fn a_body_longer_than_announced_is_a_frame_error() {
 fn frames_out_of_turn_are_unexpected() {
     let text = "expected content header for class 60, got non content header frame instead";
     assert_eq!(
-        fault(begun().body(b"abc", SIZE_MAX)),
+        expect_error(awaiting_header().add_body(b"abc", SIZE_MAX)),
         (505, text.to_owned())
     );
-    assert_eq!(begun().out_of_turn().to_string(), text);
-    let assembly = more(begun().header(&header(2)));
+    assert_eq!(awaiting_header().unexpected_frame_error().to_string(), text);
+    let assembly = more(awaiting_header().add_header(&header(2)));
     let text = "expected content body, got non content body frame instead";
-    assert_eq!(assembly.out_of_turn().to_string(), text);
-    assert_eq!(fault(assembly.header(&header(2))), (505, text.to_owned()));
+    assert_eq!(assembly.unexpected_frame_error().to_string(), text);
+    assert_eq!(
+        expect_error(assembly.add_header(&header(2))),
+        (505, text.to_owned())
+    );
 }
 
 #[test]
 fn a_header_of_another_class_or_weight_is_unexpected() {
     let text = "expected content header for class 60, got one for class 50 instead";
-    let step = begun().header(&header_payload(50, 0, 2, &[0, 0]));
-    assert_eq!(fault(step), (505, text.to_owned()));
+    let step = awaiting_header().add_header(&header_payload(50, 0, 2, &[0, 0]));
+    assert_eq!(expect_error(step), (505, text.to_owned()));
     let text = "expected content header for class 60, got non content header frame instead";
     for class in [60, 50] {
-        let step = begun().header(&header_payload(class, 1, 2, &[0, 0]));
-        assert_eq!(fault(step), (505, text.to_owned()), "class {class}");
+        let step = awaiting_header().add_header(&header_payload(class, 1, 2, &[0, 0]));
+        assert_eq!(expect_error(step), (505, text.to_owned()), "class {class}");
     }
 }
 
 #[test]
 fn malformed_properties_are_an_internal_error() {
     for properties in [&[0x80, 0, 9][..], &[0, 1], &[0], &[0, 0, 1]] {
-        let step = begun().header(&header_payload(60, 0, 0, properties));
-        assert_eq!(fault(step), (541, String::new()), "{properties:?}");
+        let step = awaiting_header().add_header(&header_payload(60, 0, 0, properties));
+        assert_eq!(expect_error(step), (541, String::new()), "{properties:?}");
     }
 }
 
 /// Parses a content, and asserts that the result does not depend on the previous properties.
-fn whole(bytes: &[u8], channel: u16, size_max: u64) -> Option<(amqp::Content<'_>, &[u8])> {
-    let found = whole_content(&DECODER, bytes, channel, size_max, None);
+fn parse_complete(bytes: &[u8], channel: u16, size_max: u64) -> Option<(amqp::Content<'_>, &[u8])> {
+    let found = parse_complete_content(&DECODER, bytes, channel, size_max, None);
     for known in [&[0, 0][..], &[0x10, 0, 2]] {
         let known = Some(Properties::trusted(known));
         assert_eq!(
-            whole_content(&DECODER, bytes, channel, size_max, known),
+            parse_complete_content(&DECODER, bytes, channel, size_max, known),
             found
         );
     }
@@ -182,7 +185,7 @@ fn a_content_with_any_octet_changed_is_judged_alike_whatever_came_before() {
         changed[at] = octet;
         let is_in_body = (bytes.len() - 11..bytes.len() - 1).contains(&at);
         let is_empty = (at, octet) == (BODY_SIZE_ENDS_AT, 0);
-        let is_found = whole(&changed, 7, SIZE_MAX).is_some();
+        let is_found = parse_complete(&changed, 7, SIZE_MAX).is_some();
         assert_eq!(
             is_found,
             is_in_body || is_empty || changed == bytes,
@@ -196,7 +199,7 @@ fn a_whole_content_is_found_as_slices_of_the_buffer() {
     for body in [&b""[..], b"0123456789"] {
         let mut bytes = content_frames(7, body);
         bytes.extend_from_slice(b"what follows");
-        let (content, behind) = whole(&bytes, 7, SIZE_MAX).expect("whole");
+        let (content, behind) = parse_complete(&bytes, 7, SIZE_MAX).expect("whole");
         assert_eq!((content.body, behind), (body, &b"what follows"[..]));
         assert_eq!(content.properties.raw(), [0, 0]);
     }
@@ -206,15 +209,15 @@ fn a_whole_content_is_found_as_slices_of_the_buffer() {
 fn a_content_that_is_cut_anywhere_is_left_to_the_assembly() {
     let bytes = content_frames(7, b"0123456789");
     for end in 0..bytes.len() {
-        assert_eq!(whole(&bytes[..end], 7, SIZE_MAX), None, "at {end}");
+        assert_eq!(parse_complete(&bytes[..end], 7, SIZE_MAX), None, "at {end}");
     }
 }
 
 #[test]
 fn contents_of_other_channels_in_pieces_or_too_large_are_left_to_the_assembly() {
     let bytes = content_frames(7, b"0123456789");
-    assert_eq!(whole(&bytes, 8, SIZE_MAX), None);
-    assert_eq!(whole(&bytes, 7, 9), None);
+    assert_eq!(parse_complete(&bytes, 8, SIZE_MAX), None);
+    assert_eq!(parse_complete(&bytes, 7, 9), None);
     let bytes = content_frames(7, &[1; 10_000]);
-    assert_eq!(whole(&bytes, 7, SIZE_MAX), None);
+    assert_eq!(parse_complete(&bytes, 7, SIZE_MAX), None);
 }

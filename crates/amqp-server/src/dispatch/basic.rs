@@ -5,16 +5,16 @@ use amqp::{BasicGetOk, Table};
 use broker::Consume;
 use broker_core::{ConsumerTag, Refusal};
 
-use super::{Call, Outcome, queue_name};
-use crate::protocol_error::ProtocolFault;
+use super::{MethodContext, MethodResult, queue_name};
+use crate::protocol_error::ProtocolError;
 use crate::reply;
 
 pub(super) async fn basic(
-    on: &mut Call<'_>,
+    on: &mut MethodContext<'_>,
     method: Basic,
     table: Table,
     payload: &[u8],
-) -> Outcome {
+) -> MethodResult {
     match method {
         // rabbitmq: ignores the `global` flag
         Basic::Qos(qos) => {
@@ -53,7 +53,7 @@ pub(super) async fn basic(
         | Basic::Publish(_)
         | Basic::Ack(_)
         | Basic::Reject(_)
-        | Basic::Nack(_) => Err(ProtocolFault::UnimplementedMethod.into()),
+        | Basic::Nack(_) => Err(ProtocolError::UnimplementedMethod.into()),
     }
 }
 
@@ -65,7 +65,7 @@ fn prefetch_size(payload: &[u8]) -> u32 {
     }
 }
 
-async fn consume(on: &mut Call<'_>, call: basic::Consume, table: Table) -> Outcome {
+async fn consume(on: &mut MethodContext<'_>, call: basic::Consume, table: Table) -> MethodResult {
     let tag = on
         .open
         .channel
@@ -83,7 +83,7 @@ async fn consume(on: &mut Call<'_>, call: basic::Consume, table: Table) -> Outco
     Ok(())
 }
 
-async fn get(on: &mut Call<'_>, call: &basic::Get) -> Outcome {
+async fn get(on: &mut MethodContext<'_>, call: &basic::Get) -> MethodResult {
     let Some(message) = on
         .open
         .channel

@@ -3,10 +3,10 @@
 use amqp::protocol::channel::AMQPMethod as Channel;
 use broker_core::Refusal;
 
-use super::Outcome;
-use crate::channel_table::Slot;
-use crate::frame_handler::Serving;
-use crate::protocol_error::{MethodId, ProtocolFault};
+use super::MethodResult;
+use crate::channel_table::ChannelSlot;
+use crate::frame_handler::FrameHandler;
+use crate::protocol_error::{MethodId, ProtocolError};
 use crate::reply;
 
 /// The id of `channel.open`.
@@ -15,28 +15,32 @@ pub(super) const OPEN: MethodId = MethodId {
     method: 10,
 };
 
-impl Serving {
-    pub(super) async fn channel(&mut self, number: u16, method: Channel) -> Outcome {
+impl FrameHandler {
+    pub(super) async fn handle_channel_method(
+        &mut self,
+        number: u16,
+        method: Channel,
+    ) -> MethodResult {
         match method {
             Channel::Open(_) => self.open_channel(number),
-            Channel::Close(_) => self.end_channel(number).await,
-            Channel::CloseOk(_) => self.channel_close_ok(number),
-            Channel::Flow(flow) => self.flow(number, flow.active),
-            Channel::FlowOk(flow_ok) => self.flow_ok(number, flow_ok.active),
-            Channel::OpenOk(_) => match self.channels.open(number) {
-                Some(_) => Err(ProtocolFault::UnimplementedMethod.into()),
-                None => Err(ProtocolFault::ChannelNotOpen.into()),
+            Channel::Close(_) => self.handle_channel_close(number).await,
+            Channel::CloseOk(_) => self.handle_channel_close_ok(number),
+            Channel::Flow(flow) => self.handle_flow(number, flow.active),
+            Channel::FlowOk(flow_ok) => self.handle_flow_ok(number, flow_ok.active),
+            Channel::OpenOk(_) => match self.channels.get_open(number) {
+                Some(_) => Err(ProtocolError::UnimplementedMethod.into()),
+                None => Err(ProtocolError::ChannelNotOpen.into()),
             },
         }
     }
 
-    fn open_channel(&mut self, number: u16) -> Outcome {
+    fn open_channel(&mut self, number: u16) -> MethodResult {
         match self.channels.slot(number) {
             // A closing channel's number stays in use until `close-ok` arrives.
-            Some(Slot::Open(_) | Slot::Closing) => {
-                return Err(ProtocolFault::ChannelOpenTwice.into());
+            Some(ChannelSlot::Open(_) | ChannelSlot::Closing) => {
+                return Err(ProtocolError::ChannelOpenTwice.into());
             }
-            Some(Slot::Crossed | Slot::Ended) | None => {}
+            Some(ChannelSlot::CloseCrossed | ChannelSlot::ClosedByClient) | None => {}
         }
         if self.channels.is_full() {
             let max = self.channels.channel_max();
@@ -49,13 +53,13 @@ impl Serving {
     }
 
     /// Handles `channel.close` from the client.
-    async fn end_channel(&mut self, number: u16) -> Outcome {
+    async fn handle_channel_close(&mut self, number: u16) -> MethodResult {
         match self.channels.slot(number) {
-            None => return Err(ProtocolFault::ChannelNotOpen.into()),
-            Some(Slot::Closing) => self.channels.cross(number),
-            Some(Slot::Crossed | Slot::Ended) => {}
-            Some(Slot::Open(_)) => {
-                if let Some(open) = self.channels.end(number) {
+            None => return Err(ProtocolError::ChannelNotOpen.into()),
+            Some(ChannelSlot::Closing) => self.channels.mark_close_crossed(number),
+            Some(ChannelSlot::CloseCrossed | ChannelSlot::ClosedByClient) => {}
+            Some(ChannelSlot::Open(_)) => {
+                if let Some(open) = self.channels.close_by_client(number) {
                     open.channel.close().await;
                 }
             }
@@ -64,30 +68,32 @@ impl Serving {
         Ok(())
     }
 
-    fn channel_close_ok(&mut self, number: u16) -> Outcome {
+    fn handle_channel_close_ok(&mut self, number: u16) -> MethodResult {
         match self.channels.slot(number) {
-            None => Err(ProtocolFault::ChannelNotOpen.into()),
-            Some(Slot::Closing | Slot::Crossed | Slot::Ended) => {
+            None => Err(ProtocolError::ChannelNotOpen.into()),
+            Some(
+                ChannelSlot::Closing | ChannelSlot::CloseCrossed | ChannelSlot::ClosedByClient,
+            ) => {
                 self.channels.remove(number);
                 Ok(())
             }
-            Some(Slot::Open(open)) => match std::mem::take(&mut open.late_close_ok) {
+            Some(ChannelSlot::Open(open)) => match std::mem::take(&mut open.late_close_ok) {
                 true => Ok(()),
-                false => Err(ProtocolFault::UnimplementedMethod.into()),
+                false => Err(ProtocolError::UnimplementedMethod.into()),
             },
         }
     }
 
     /// Handles `channel.flow`, with which the client pauses or resumes its deliveries.
-    fn flow(&mut self, number: u16, active: bool) -> Outcome {
-        let Some(open) = self.channels.open(number) else {
-            return Err(ProtocolFault::ChannelNotOpen.into());
+    fn handle_flow(&mut self, number: u16, active: bool) -> MethodResult {
+        let Some(open) = self.channels.get_open(number) else {
+            return Err(ProtocolError::ChannelNotOpen.into());
         };
-        if self.traits.echoes_flow && open.flows_asked.echo(active) {
+        if self.capabilities.echoes_flow && open.pending_flows.record_matching_reply(active) {
             return Ok(());
         }
         if !active && !self.obeys_client_flow {
-            return Err(ProtocolFault::FlowNotImplemented.into());
+            return Err(ProtocolError::FlowNotImplemented.into());
         }
         // The order ensures that the client sees no delivery between `flow-ok(false)` and
         // `flow-ok(true)`.
@@ -104,13 +110,13 @@ impl Serving {
     /// Handles the reply to the server's `channel.flow`. The server never waits for it, because
     /// some clients do not send it and some send the opposite flag. An unsolicited `flow-ok` is a
     /// protocol error.
-    fn flow_ok(&mut self, number: u16, active: bool) -> Outcome {
-        let Some(open) = self.channels.open(number) else {
-            return Err(ProtocolFault::ChannelNotOpen.into());
+    fn handle_flow_ok(&mut self, number: u16, active: bool) -> MethodResult {
+        let Some(open) = self.channels.get_open(number) else {
+            return Err(ProtocolError::ChannelNotOpen.into());
         };
-        match open.flows_asked.answer(active) {
+        match open.pending_flows.record_reply(active) {
             true => Ok(()),
-            false => Err(ProtocolFault::UnimplementedMethod.into()),
+            false => Err(ProtocolError::UnimplementedMethod.into()),
         }
     }
 }

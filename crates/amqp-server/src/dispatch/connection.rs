@@ -2,39 +2,39 @@
 
 use amqp::protocol::connection::AMQPMethod as Connection;
 
-use super::Outcome;
-use crate::close_reason::Cause;
-use crate::frame_handler::Serving;
-use crate::protocol_error::ProtocolFault;
+use super::MethodResult;
+use crate::close_reason::FailureCause;
+use crate::frame_handler::FrameHandler;
+use crate::protocol_error::ProtocolError;
 use crate::reply;
 
-impl Serving {
-    pub(super) async fn connection(&mut self, method: Connection) -> Outcome {
+impl FrameHandler {
+    pub(super) async fn handle_connection_method(&mut self, method: Connection) -> MethodResult {
         match method {
-            Connection::Close(_) => Err(Cause::ClosedByClient),
+            Connection::Close(_) => Err(FailureCause::ClosedByClient),
             Connection::UpdateSecret(_) => self.update_secret().await,
             Connection::StartOk(_)
             | Connection::SecureOk(_)
             | Connection::TuneOk(_)
             | Connection::Open(_)
-            | Connection::CloseOk(_) => Err(ProtocolFault::UnexpectedInRunning.into()),
+            | Connection::CloseOk(_) => Err(ProtocolError::UnexpectedInRunning.into()),
             Connection::Start(_)
             | Connection::Secure(_)
             | Connection::Tune(_)
             | Connection::OpenOk(_)
             | Connection::Blocked(_)
             | Connection::Unblocked(_)
-            | Connection::UpdateSecretOk(_) => Err(ProtocolFault::UnexpectedInRunning.into()),
+            | Connection::UpdateSecretOk(_) => Err(ProtocolError::UnexpectedInRunning.into()),
         }
     }
 
     /// Handles `connection.update-secret`. Passwords are only checked when a connection opens, so
     /// the new secret is ignored. The user's permissions are checked again.
     // rabbitmq: update-secret
-    async fn update_secret(&mut self) -> Outcome {
+    async fn update_secret(&mut self) -> MethodResult {
         self.session.check_vhost_access()?;
         for open in self.channels.all_open() {
-            open.channel.drop_unreadable().await;
+            open.channel.cancel_unauthorized_consumers().await;
         }
         self.outbox.reply(0, &reply::update_secret_ok());
         Ok(())

@@ -4,11 +4,15 @@ use amqp::Table;
 use amqp::protocol::exchange::AMQPMethod as Exchange;
 use broker::{BindExchange, DeclareExchange};
 
-use super::{Call, Outcome, exchange_name};
-use crate::protocol_error::ProtocolFault;
+use super::{MethodContext, MethodResult, exchange_name};
+use crate::protocol_error::ProtocolError;
 use crate::reply;
 
-pub(super) async fn exchange(on: &mut Call<'_>, method: Exchange, table: Table) -> Outcome {
+pub(super) async fn exchange(
+    on: &mut MethodContext<'_>,
+    method: Exchange,
+    table: Table,
+) -> MethodResult {
     let channel = &mut on.open.channel;
     match method {
         Exchange::Declare(declare) => {
@@ -56,7 +60,7 @@ pub(super) async fn exchange(on: &mut Call<'_>, method: Exchange, table: Table) 
         Exchange::DeclareOk(_)
         | Exchange::DeleteOk(_)
         | Exchange::BindOk(_)
-        | Exchange::UnbindOk(_) => return Err(ProtocolFault::UnimplementedMethod.into()),
+        | Exchange::UnbindOk(_) => return Err(ProtocolError::UnimplementedMethod.into()),
     }
     Ok(())
 }

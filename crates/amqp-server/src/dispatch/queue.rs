@@ -4,11 +4,11 @@ use amqp::Table;
 use amqp::protocol::queue::AMQPMethod as Queue;
 use broker::{BindQueue, DeclareQueue};
 
-use super::{Call, Outcome, exchange_name, queue_name};
-use crate::protocol_error::ProtocolFault;
+use super::{MethodContext, MethodResult, exchange_name, queue_name};
+use crate::protocol_error::ProtocolError;
 use crate::reply;
 
-pub(super) async fn queue(on: &mut Call<'_>, method: Queue, table: Table) -> Outcome {
+pub(super) async fn queue(on: &mut MethodContext<'_>, method: Queue, table: Table) -> MethodResult {
     let channel = &mut on.open.channel;
     match method {
         Queue::Declare(declare) => {
@@ -64,7 +64,7 @@ pub(super) async fn queue(on: &mut Call<'_>, method: Queue, table: Table) -> Out
         | Queue::BindOk(_)
         | Queue::UnbindOk(_)
         | Queue::PurgeOk(_)
-        | Queue::DeleteOk(_) => return Err(ProtocolFault::UnimplementedMethod.into()),
+        | Queue::DeleteOk(_) => return Err(ProtocolError::UnimplementedMethod.into()),
     }
     Ok(())
 }

@@ -3,22 +3,22 @@
 use amqp::protocol::confirm::AMQPMethod as Confirm;
 use amqp::protocol::tx::AMQPMethod as Tx;
 
-use super::{Call, Outcome};
-use crate::protocol_error::ProtocolFault;
+use super::{MethodContext, MethodResult};
+use crate::protocol_error::ProtocolError;
 use crate::reply;
 
-pub(super) fn confirm(on: &mut Call<'_>, method: &Confirm) -> Outcome {
+pub(super) fn confirm(on: &mut MethodContext<'_>, method: &Confirm) -> MethodResult {
     match method {
         Confirm::Select(select) => {
             on.open.channel.confirm_select()?;
             on.reply_unless(select.nowait, reply::confirm_ok);
             Ok(())
         }
-        Confirm::SelectOk(_) => Err(ProtocolFault::UnimplementedMethod.into()),
+        Confirm::SelectOk(_) => Err(ProtocolError::UnimplementedMethod.into()),
     }
 }
 
-pub(super) async fn tx(on: &mut Call<'_>, method: &Tx) -> Outcome {
+pub(super) async fn tx(on: &mut MethodContext<'_>, method: &Tx) -> MethodResult {
     match method {
         Tx::Select(_) => {
             on.open.channel.tx_select()?;
@@ -34,7 +34,7 @@ pub(super) async fn tx(on: &mut Call<'_>, method: &Tx) -> Outcome {
             on.reply(&reply::tx_rollback_ok());
         }
         Tx::SelectOk(_) | Tx::CommitOk(_) | Tx::RollbackOk(_) => {
-            return Err(ProtocolFault::UnimplementedMethod.into());
+            return Err(ProtocolError::UnimplementedMethod.into());
         }
     }
     Ok(())

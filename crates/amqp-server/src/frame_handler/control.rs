@@ -2,35 +2,46 @@
 
 use broker::Signal;
 use broker_core::Refusal;
-use broker_core::refusal::Scope;
+use broker_core::refusal::CloseScope;
 
-use super::Serving;
-use crate::close_reason::{Cause, End, Failure};
+use super::FrameHandler;
+use crate::close_reason::{CloseReason, FailureCause, FrameFailure};
 use crate::protocol_error::MethodId;
 use crate::reply::{self, Close};
 
-impl Serving {
+impl FrameHandler {
     /// Handles a failure. Closes the channel, or returns the reason for closing the connection.
-    pub(crate) async fn fail(&mut self, channel: u16, failure: Failure) -> Result<(), End> {
-        let Failure { cause, at } = failure;
+    pub(crate) async fn handle_failure(
+        &mut self,
+        channel: u16,
+        failure: FrameFailure,
+    ) -> Result<(), CloseReason> {
+        let FrameFailure {
+            cause,
+            method_id: at,
+        } = failure;
         match cause {
-            Cause::ClosedByClient => Err(End::ClosedByClient),
-            Cause::UnknownClass(class) => Err(End::Dropped(format!("unknown class {class}"))),
-            Cause::Protocol(fault) => {
-                let close = Close::fault(&fault, at);
+            FailureCause::ClosedByClient => Err(CloseReason::ClosedByClient),
+            FailureCause::UnknownClass(class) => {
+                Err(CloseReason::Dropped(format!("unknown class {class}")))
+            }
+            FailureCause::Protocol(fault) => {
+                let close = Close::protocol_error(&fault, at);
                 Err(if fault.is_fatal() {
-                    End::Fatal(close)
+                    CloseReason::Fatal(close)
                 } else {
-                    End::Closed(close)
+                    CloseReason::ClosedByServer(close)
                 })
             }
-            Cause::Refused(refusal) => match reply::scope(&refusal, channel) {
-                Scope::Connection => Err(End::Closed(Close::refusal(&refusal, at))),
-                // A channel that failed to open cannot be closed, so close the connection.
-                Scope::Channel if self.channels.open(channel).is_none() => {
-                    Err(End::Closed(Close::refusal(&refusal, at)))
+            FailureCause::Refused(refusal) => match reply::scope(&refusal, channel) {
+                CloseScope::Connection => {
+                    Err(CloseReason::ClosedByServer(Close::refusal(&refusal, at)))
                 }
-                Scope::Channel => {
+                // A channel that failed to open cannot be closed, so close the connection.
+                CloseScope::Channel if self.channels.get_open(channel).is_none() => {
+                    Err(CloseReason::ClosedByServer(Close::refusal(&refusal, at)))
+                }
+                CloseScope::Channel => {
                     self.close_channel(channel, &refusal, at).await;
                     Ok(())
                 }
@@ -41,7 +52,7 @@ impl Serving {
     /// Closes a channel from the server's side. Its publishes so far take effect. Further frames on
     /// it are ignored until `close-ok`.
     async fn close_channel(&mut self, number: u16, refusal: &Refusal, at: MethodId) {
-        self.forget_assembly(number);
+        self.discard_assembly(number);
         let Some(mut open) = self.channels.begin_close(number) else {
             return;
         };
@@ -50,14 +61,14 @@ impl Serving {
         }
         open.channel.close().await;
         let close = Close::refusal(refusal, at);
-        let (user, vhost, peer) = self.session.who();
+        let (user, vhost, peer) = self.session.identity();
         tracing::info!(%peer, %user, %vhost, channel = number, reason = %close.text, "channel closed");
-        self.outbox.reply(number, &close.of_channel());
+        self.outbox.reply(number, &close.to_channel_close());
     }
 
     /// Closes all channels. Their publishes so far take effect.
     pub(crate) async fn close_channels(&mut self) {
-        self.session.silence();
+        self.session.stop_deliveries();
         self.partial = None;
         let closing = self.channels.take_all().into_iter().map(|mut open| {
             if open.touched {
@@ -70,36 +81,39 @@ impl Serving {
     }
 
     /// Acts on a signal from the broker.
-    pub(crate) async fn signal(&mut self, signal: Signal) -> Result<(), End> {
+    pub(crate) async fn handle_signal(&mut self, signal: Signal) -> Result<(), CloseReason> {
         match signal {
             Signal::CloseChannel { number, refusal } => {
                 // The client may have closed the channel in the meantime.
-                if self.channels.open(number).is_none() {
+                if self.channels.get_open(number).is_none() {
                     return Ok(());
                 }
-                self.fail(number, Cause::from(refusal).at(MethodId::NONE))
-                    .await
+                self.handle_failure(
+                    number,
+                    FailureCause::from(refusal).in_method(MethodId::NONE),
+                )
+                .await
             }
-            Signal::CloseConnection { refusal } => {
-                Err(End::Closed(Close::refusal(&refusal, MethodId::NONE)))
-            }
+            Signal::CloseConnection { refusal } => Err(CloseReason::ClosedByServer(
+                Close::refusal(&refusal, MethodId::NONE),
+            )),
             Signal::Blocked(reason) => {
-                if self.traits.connection_blocked && !self.blocked {
+                if self.capabilities.connection_blocked && !self.blocked {
                     self.outbox.reply(0, &reply::blocked(&reason));
                 }
                 self.blocked = true;
                 Ok(())
             }
             Signal::Unblocked => {
-                if self.traits.connection_blocked && self.blocked {
+                if self.capabilities.connection_blocked && self.blocked {
                     self.outbox.reply(0, &reply::unblocked());
                 }
                 self.blocked = false;
                 Ok(())
             }
             Signal::Flow { channel, active } => {
-                if let Some(open) = self.channels.open(channel) {
-                    open.flows_asked.ask(active);
+                if let Some(open) = self.channels.get_open(channel) {
+                    open.pending_flows.record_request(active);
                     self.outbox.reply(channel, &reply::flow(active));
                 }
                 Ok(())

@@ -3,22 +3,22 @@
 use std::pin::pin;
 use std::task::Poll;
 
-use amqp::{BasicPublish, Frame, FrameKind, Method, MethodFault};
+use amqp::{BasicPublish, Frame, FrameKind, Method, MethodError};
 use broker::{IncomingBodies, Publish};
 use broker_core::{ExchangeName, Refusal};
 
-use super::{Accepted, DONE, Serving, undecodable};
-use crate::assembler::{self, Assembly, PublishCall, Step};
-use crate::channel_table::Slot;
-use crate::close_reason::{Cause, End, Failure};
-use crate::frame_run::Sequel;
+use super::{DONE, FrameHandler, FrameOutcome, decode_failure};
+use crate::assembler::{self, Assembly, AssemblyStep, PublishMethod};
+use crate::channel_table::ChannelSlot;
+use crate::close_reason::{CloseReason, FailureCause, FrameFailure};
+use crate::frame_run::FrameRun;
 use crate::options::MESSAGE_SIZE_CEILING;
 use crate::partial_messages::PartialMessages;
-use crate::protocol_error::{MethodId, ProtocolFault};
+use crate::protocol_error::{MethodId, ProtocolError};
 use crate::reply::Close;
 use crate::stalled_bodies::STALL_TIME;
 
-impl Serving {
+impl FrameHandler {
     /// Handles a method with a name that is not UTF-8, which is allowed only in `basic.publish`.
     // rabbitmq: a message's routing key may be any bytes, but all other names must be UTF-8
     #[cold]
@@ -26,17 +26,20 @@ impl Serving {
         &mut self,
         frame: &Frame<'_>,
         rest: &'a [u8],
-    ) -> Result<Accepted<'a>, Failure> {
+    ) -> Result<FrameOutcome<'a>, FrameFailure> {
         let Some(call) = Method::raw_publish(frame.payload) else {
             let MethodId { class, method } = MethodId::of(frame.payload);
-            return Err(undecodable(MethodFault::NotUtf8 { class, method }, frame));
+            return Err(decode_failure(
+                MethodError::NotUtf8 { class, method },
+                frame,
+            ));
         };
         match str::from_utf8(call.exchange) {
             Ok(exchange) => self.publish(frame, exchange, &call, rest),
             // No exchange can be declared with such a name.
             Err(_) => Err(refused_publish(Refusal::ExchangeNotFound {
                 exchange: ExchangeName::new(String::from_utf8_lossy(call.exchange)),
-                vhost: self.session.who().1.clone(),
+                vhost: self.session.identity().1.clone(),
             })),
         }
     }
@@ -50,14 +53,14 @@ impl Serving {
         exchange: &str,
         call: &BasicPublish<&[u8]>,
         rest: &'a [u8],
-    ) -> Result<Accepted<'a>, Failure> {
+    ) -> Result<FrameOutcome<'a>, FrameFailure> {
         let Some(open) = self.channels.touch(frame.channel) else {
             return Ok(DONE);
         };
-        let mut sequel = Sequel::new(self.decoder, frame.channel, rest);
+        let mut sequel = FrameRun::new(self.decoder, frame.channel, rest);
         let (method, size_max) = (frame.payload, self.message_size_max);
         let Some(first) = sequel.first_content(size_max) else {
-            open.assembly = Some(Assembly::AwaitHeader(PublishCall::new(exchange, call)));
+            open.assembly = Some(Assembly::AwaitHeader(PublishMethod::new(exchange, call)));
             return Ok(DONE);
         };
         let publish = Publish {
@@ -71,11 +74,11 @@ impl Serving {
         self.publishes += 1;
         // After a refusal, the frames consumed here are decoded again and ignored, because their
         // channel is then closing.
-        let taken = open.channel.publish_row(
+        let taken = open.channel.publish_run(
             publish,
             #[inline(always)]
             || {
-                if self.session.pause().is_some() {
+                if self.session.rate_limit_delay().is_some() {
                     return None;
                 }
                 let content = sequel.next_content(method, size_max)?;
@@ -84,54 +87,68 @@ impl Serving {
             },
         );
         taken.map_err(refused_publish)?;
-        Ok(Accepted::Done {
-            taken: sequel.taken,
+        Ok(FrameOutcome::Done {
+            taken: sequel.consumed,
         })
     }
 
     /// Handles a content header or body frame on a channel other than 0.
-    pub(super) fn content(&mut self, frame: Frame<'_>) -> Result<Accepted<'static>, Failure> {
+    pub(super) fn handle_content(
+        &mut self,
+        frame: Frame<'_>,
+    ) -> Result<FrameOutcome<'static>, FrameFailure> {
         let number = frame.channel;
         let assembly = match self.channels.slot(number) {
-            Some(Slot::Open(open)) => open.assembly.take(),
+            Some(ChannelSlot::Open(open)) => open.assembly.take(),
             // The frame was in flight when the channel was closed.
-            Some(Slot::Closing | Slot::Crossed | Slot::Ended) => return Ok(DONE),
+            Some(
+                ChannelSlot::Closing | ChannelSlot::CloseCrossed | ChannelSlot::ClosedByClient,
+            ) => return Ok(DONE),
             None => None,
         };
         let Some(assembly) = assembly else {
-            return Err(Cause::from(ProtocolFault::ContentWithoutPublish).at(MethodId::NONE));
+            return Err(
+                FailureCause::from(ProtocolError::ContentWithoutPublish).in_method(MethodId::NONE)
+            );
         };
         let step = match frame.kind {
-            FrameKind::Header => assembly.header(frame.payload),
-            _ => assembly.body(frame.payload, self.message_size_max),
+            FrameKind::Header => assembly.add_header(frame.payload),
+            _ => assembly.add_body(frame.payload, self.message_size_max),
         };
-        let failed = |fault: ProtocolFault| {
+        let failed = |fault: ProtocolError| {
             let at = fault.method_of_content();
-            Cause::from(fault).at(at)
+            FailureCause::from(fault).in_method(at)
         };
         match step.map_err(failed)? {
-            Step::More(assembly) => self.keep(number, assembly, frame.kind == FrameKind::Header)?,
-            Step::Complete(content) if IncomingBodies::is_large(content.body_size) => {
-                return Ok(Accepted::Large(Box::new(content)));
+            AssemblyStep::More(assembly) => {
+                self.store_partial(number, assembly, frame.kind == FrameKind::Header)?
             }
-            Step::Complete(content) => self.assembled(number, content)?,
+            AssemblyStep::Complete(content) if IncomingBodies::is_large(content.body_size) => {
+                return Ok(FrameOutcome::LargeMessage(Box::new(content)));
+            }
+            AssemblyStep::Complete(content) => self.publish_assembled(number, content)?,
         }
         Ok(DONE)
     }
 
     /// Stores an incomplete message after its header or another part of its body has arrived.
-    fn keep(&mut self, number: u16, mut assembly: Assembly, is_new: bool) -> Result<(), Failure> {
-        let Some(open) = self.channels.open(number) else {
+    fn store_partial(
+        &mut self,
+        number: u16,
+        mut assembly: Assembly,
+        is_new: bool,
+    ) -> Result<(), FrameFailure> {
+        let Some(open) = self.channels.get_open(number) else {
             return Ok(());
         };
         if let Assembly::AwaitBody { content, .. } = &mut assembly {
             // rabbitmq: an oversized message is refused for its size, even if it has other errors.
             if is_new && content.body_size <= self.message_size_max {
-                let PublishCall {
+                let PublishMethod {
                     exchange,
                     routing_key,
                     ..
-                } = &content.call;
+                } = &content.method;
                 let size = content.body_size as usize;
                 let checked =
                     open.channel
@@ -146,18 +163,18 @@ impl Serving {
             });
             partial
                 .advance(number, content)
-                .map_err(|cause| cause.at(MethodId::BASIC_PUBLISH))?;
+                .map_err(|cause| cause.in_method(MethodId::BASIC_PUBLISH))?;
         }
         open.assembly = Some(assembly);
         Ok(())
     }
 
-    pub(super) fn forget_assembly(&mut self, number: u16) {
-        if let Some(open) = self.channels.open(number) {
+    pub(super) fn discard_assembly(&mut self, number: u16) {
+        if let Some(open) = self.channels.get_open(number) {
             open.assembly = None;
         }
         if let Some(partial) = &mut self.partial {
-            partial.forget(number);
+            partial.discard(number);
         }
     }
 
@@ -170,21 +187,24 @@ impl Serving {
 
     /// Ends the connection if one of its partial messages has stalled. `is_excused` means that the
     /// client could not have made progress since the last check.
-    pub(crate) fn check_progress(&mut self, is_excused: bool) -> Result<(), End> {
+    pub(crate) fn check_progress(&mut self, is_excused: bool) -> Result<(), CloseReason> {
         let partial = self.partial.as_mut();
         let Some(channel) = partial.and_then(|partial| partial.find_stalled(is_excused)) else {
             return Ok(());
         };
         let seconds = STALL_TIME.as_secs();
-        let fault = ProtocolFault::BodyStalled { channel, seconds };
-        Err(End::Closed(Close::fault(&fault, MethodId::BASIC_PUBLISH)))
+        let fault = ProtocolError::BodyStalled { channel, seconds };
+        Err(CloseReason::ClosedByServer(Close::protocol_error(
+            &fault,
+            MethodId::BASIC_PUBLISH,
+        )))
     }
 
     pub(super) async fn publish_large(
         &mut self,
         number: u16,
-        content: assembler::Content,
-    ) -> Result<(), Failure> {
+        content: assembler::AssembledMessage,
+    ) -> Result<(), FrameFailure> {
         let _routed = match &self.partial {
             Some(partial) => {
                 let mut routed = pin!(partial.begin_routing(&content));
@@ -200,10 +220,14 @@ impl Serving {
             }
             None => None,
         };
-        self.assembled(number, content)
+        self.publish_assembled(number, content)
     }
 
-    fn assembled(&mut self, number: u16, mut content: assembler::Content) -> Result<(), Failure> {
+    fn publish_assembled(
+        &mut self,
+        number: u16,
+        mut content: assembler::AssembledMessage,
+    ) -> Result<(), FrameFailure> {
         if let Some(partial) = &mut self.partial {
             partial
                 .complete(number, &mut content)
@@ -218,20 +242,24 @@ impl Serving {
             };
             return Err(refused_publish(refusal));
         }
-        self.complete(
+        self.publish_to_channel(
             number,
             Publish {
-                exchange: &content.call.exchange,
-                routing_key: &content.call.routing_key,
-                mandatory: content.call.mandatory,
-                immediate: content.call.immediate,
+                exchange: &content.method.exchange,
+                routing_key: &content.method.routing_key,
+                mandatory: content.method.mandatory,
+                immediate: content.method.immediate,
                 properties: &content.properties,
                 body: &content.body,
             },
         )
     }
 
-    fn complete(&mut self, number: u16, publish: Publish<'_>) -> Result<(), Failure> {
+    fn publish_to_channel(
+        &mut self,
+        number: u16,
+        publish: Publish<'_>,
+    ) -> Result<(), FrameFailure> {
         self.publishes += 1;
         let Some(open) = self.channels.touch(number) else {
             return Ok(());
@@ -240,6 +268,6 @@ impl Serving {
     }
 }
 
-fn refused_publish(refusal: Refusal) -> Failure {
-    Cause::from(refusal).at(MethodId::BASIC_PUBLISH)
+fn refused_publish(refusal: Refusal) -> FrameFailure {
+    FailureCause::from(refusal).in_method(MethodId::BASIC_PUBLISH)
 }

@@ -3,9 +3,9 @@
 use auth::{AuthOutcome, AuthRefusal};
 use broker_core::{Refusal, UserName};
 
-use super::HandshakeFault;
-use crate::client_capabilities::ClientTraits;
-use crate::context::{Context, Endpoint};
+use super::HandshakeError;
+use crate::client_capabilities::ClientCapabilities;
+use crate::context::{ConnectionContext, SocketAddresses};
 use crate::protocol_error::MethodId;
 use crate::reply::Close;
 
@@ -13,17 +13,18 @@ use crate::reply::Close;
 /// `authentication_failure_close`, and never includes the reason.
 // rabbitmq: authentication_failure_close
 pub(super) fn login(
-    context: &Context,
+    context: &ConnectionContext,
     mechanism: &str,
     response: &[u8],
-    endpoint: Endpoint,
-    traits: &ClientTraits,
-) -> Result<UserName, HandshakeFault> {
-    let outcome = context
-        .authenticator
-        .authenticate(mechanism, response, context.client(endpoint));
+    endpoint: SocketAddresses,
+    traits: &ClientCapabilities,
+) -> Result<UserName, HandshakeError> {
+    let outcome =
+        context
+            .authenticator
+            .authenticate(mechanism, response, context.login_client(endpoint));
     let let_in = matches!(outcome, AuthOutcome::Authenticated { .. });
-    context.broker.note_login(let_in);
+    context.broker.record_login(let_in);
     match outcome {
         AuthOutcome::Authenticated { user, .. } => {
             tracing::info!(peer = %endpoint.peer, user, mechanism, "user authenticated");
@@ -33,7 +34,7 @@ pub(super) fn login(
     }
 }
 
-fn refused(why: &AuthRefusal, mechanism: &str, traits: &ClientTraits) -> HandshakeFault {
+fn refused(why: &AuthRefusal, mechanism: &str, traits: &ClientCapabilities) -> HandshakeError {
     let may_hear = traits.authentication_failure_close && why.is_access_refused();
     let close = may_hear.then(|| {
         let refusal = Refusal::LoginRefused {
@@ -41,7 +42,7 @@ fn refused(why: &AuthRefusal, mechanism: &str, traits: &ClientTraits) -> Handsha
         };
         Close::refusal(&refusal, MethodId::NONE)
     });
-    HandshakeFault::Login {
+    HandshakeError::Login {
         reason: why.to_string(),
         close,
     }

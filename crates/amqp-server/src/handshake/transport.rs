@@ -3,32 +3,32 @@
 use std::io;
 
 use amqp::protocol::{AMQPClass, connection};
-use amqp::{FrameDecoder, FrameFault, FrameKind, Method, MethodFault, ProtocolHeader, Table};
+use amqp::{FrameDecoder, FrameError, FrameKind, Method, MethodError, ProtocolHeader, Table};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 
-use super::HandshakeFault;
-use crate::read_buffer::Input;
+use super::HandshakeError;
+use crate::read_buffer::ReadBuffer;
 
 /// Both halves of a socket and its read buffer, until the handshake is complete.
-pub(super) struct Wire<R, W> {
+pub(super) struct HandshakeTransport<R, W> {
     pub(super) reader: R,
     pub(super) writer: W,
-    pub(super) input: Input,
+    pub(super) input: ReadBuffer,
     pub(super) decoder: FrameDecoder,
 }
 
-impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Wire<R, W> {
+impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> HandshakeTransport<R, W> {
     pub(super) fn new(reader: R, writer: W, decoder: FrameDecoder) -> Self {
         Self {
             reader,
             writer,
-            input: Input::default(),
+            input: ReadBuffer::default(),
             decoder,
         }
     }
 
     /// Reads the eight-byte protocol header.
-    pub(super) async fn protocol_header(&mut self) -> Result<ProtocolHeader, HandshakeFault> {
+    pub(super) async fn read_protocol_header(&mut self) -> Result<ProtocolHeader, HandshakeError> {
         loop {
             if let Some(header) = ProtocolHeader::parse(self.input.bytes()) {
                 self.input.consume(amqp::PROTOCOL_HEADER.len());
@@ -39,12 +39,12 @@ impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Wire<R, W> {
     }
 
     /// Reads the next method on channel 0 and its table. Skips heartbeats.
-    pub(super) async fn method(
+    pub(super) async fn read_method(
         &mut self,
-    ) -> Result<(connection::AMQPMethod, Table), HandshakeFault> {
+    ) -> Result<(connection::AMQPMethod, Table), HandshakeError> {
         loop {
             let cut = self.decoder.next(self.input.bytes());
-            let cut = cut.map_err(|fault| HandshakeFault::Protocol(fault.explanation()))?;
+            let cut = cut.map_err(|fault| HandshakeError::Protocol(fault.explanation()))?;
             let Some((frame, used)) = cut else {
                 self.fill().await?;
                 continue;
@@ -54,7 +54,9 @@ impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Wire<R, W> {
                 continue;
             }
             if frame.kind != FrameKind::Method || frame.channel != 0 {
-                return Err(HandshakeFault::OtherFrame(FrameFault::unexpected(&frame)));
+                return Err(HandshakeError::UnexpectedFrame(FrameError::unexpected(
+                    &frame,
+                )));
             }
             let method = connection_method(frame.payload)?;
             self.input.consume(used);
@@ -69,7 +71,7 @@ impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Wire<R, W> {
         }
     }
 
-    pub(super) async fn say(&mut self, method: &AMQPClass) -> io::Result<()> {
+    pub(super) async fn send_method(&mut self, method: &AMQPClass) -> io::Result<()> {
         self.send(&super::frame(method)).await
     }
 
@@ -79,30 +81,30 @@ impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Wire<R, W> {
     }
 
     /// Shuts down the write side of the socket.
-    pub(super) async fn end(&mut self) {
+    pub(super) async fn shutdown(&mut self) {
         let _ = self.writer.shutdown().await;
     }
 }
 
-fn connection_method(payload: &[u8]) -> Result<(connection::AMQPMethod, Table), HandshakeFault> {
+fn connection_method(payload: &[u8]) -> Result<(connection::AMQPMethod, Table), HandshakeError> {
     let method = Method::decode(payload);
-    let method = method.map_err(|fault| HandshakeFault::Protocol(describe(fault, payload)))?;
+    let method = method.map_err(|fault| HandshakeError::Protocol(describe(fault, payload)))?;
     if let Method::Other(other) = method
         && let AMQPClass::Connection(method) = other.call
     {
         return Ok((method, other.table));
     }
-    Err(HandshakeFault::Protocol(
+    Err(HandshakeError::Protocol(
         "expected a method of class 'connection' during the handshake".into(),
     ))
 }
 
 /// Returns the log text for a method that cannot be decoded. It names the nesting limit if that is
 /// the cause.
-fn describe(fault: MethodFault, payload: &[u8]) -> String {
+fn describe(fault: MethodError, payload: &[u8]) -> String {
     let explanation = fault.explanation(0, payload);
     match fault {
-        MethodFault::Malformed { .. } if !explanation.is_empty() => {
+        MethodError::Malformed { .. } if !explanation.is_empty() => {
             format!("{fault}: {explanation}")
         }
         _ => fault.to_string(),

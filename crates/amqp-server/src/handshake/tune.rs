@@ -3,11 +3,11 @@
 use amqp::protocol::{AMQPClass, connection};
 
 use crate::options::{AmqpServerOptions, FRAME_SIZE_MIN};
-use crate::protocol_error::TuneFault;
+use crate::protocol_error::TuneError;
 
 /// The values that the server proposes in `connection.tune`.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Offer {
+pub(super) struct TuneOffer {
     channel_max: u16,
     frame_max: u32,
     heartbeat_s: u16,
@@ -15,7 +15,7 @@ pub(super) struct Offer {
 
 /// The negotiated values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Tuned {
+pub(crate) struct TuneParameters {
     /// The limit on open channels, at least 1.
     pub(crate) channel_max: u16,
     /// The frame size limit in bytes, including the envelope.
@@ -24,7 +24,7 @@ pub(crate) struct Tuned {
     pub(crate) heartbeat_s: u16,
 }
 
-impl Offer {
+impl TuneOffer {
     pub(super) fn of(options: &AmqpServerOptions) -> Self {
         Self {
             channel_max: options.channel_max,
@@ -44,20 +44,23 @@ impl Offer {
     /// Validates `tune-ok` against the offer. The client's heartbeat is accepted even if it is
     /// larger than the one offered.
     // rabbitmq: validate_negotiated_integer_value
-    pub(super) fn settle(&self, answer: &connection::TuneOk) -> Result<Tuned, TuneFault> {
-        within(
+    pub(super) fn negotiate(
+        &self,
+        answer: &connection::TuneOk,
+    ) -> Result<TuneParameters, TuneError> {
+        check_range(
             "frame_max",
             answer.frame_max,
             FRAME_SIZE_MIN,
             self.frame_max,
         )?;
-        within(
+        check_range(
             "channel_max",
             answer.channel_max.into(),
             1,
             self.channel_max.into(),
         )?;
-        Ok(Tuned {
+        Ok(TuneParameters {
             channel_max: answer.channel_max,
             frame_max: answer.frame_max,
             heartbeat_s: answer.heartbeat,
@@ -65,11 +68,11 @@ impl Offer {
     }
 }
 
-fn within(term: &'static str, value: u32, min: u32, max: u32) -> Result<(), TuneFault> {
+fn check_range(term: &'static str, value: u32, min: u32, max: u32) -> Result<(), TuneError> {
     match value {
-        0 => Err(TuneFault::NoLimit { term, max }),
-        value if value > max => Err(TuneFault::TooHigh { term, value, max }),
-        value if value < min => Err(TuneFault::TooLow { term, value, min }),
+        0 => Err(TuneError::NoLimit { term, max }),
+        value if value > max => Err(TuneError::TooHigh { term, value, max }),
+        value if value < min => Err(TuneError::TooLow { term, value, min }),
         _ => Ok(()),
     }
 }
@@ -78,10 +81,10 @@ fn within(term: &'static str, value: u32, min: u32, max: u32) -> Result<(), Tune
 mod tests {
     use super::*;
 
-    fn settle(channel_max: u16, frame_max: u32, heartbeat: u16) -> Result<Tuned, String> {
-        let offer = Offer::of(&AmqpServerOptions::default());
+    fn settle(channel_max: u16, frame_max: u32, heartbeat: u16) -> Result<TuneParameters, String> {
+        let offer = TuneOffer::of(&AmqpServerOptions::default());
         offer
-            .settle(&connection::TuneOk {
+            .negotiate(&connection::TuneOk {
                 channel_max,
                 frame_max,
                 heartbeat,
@@ -91,13 +94,13 @@ mod tests {
 
     #[test]
     fn answers_within_the_offer_are_settled_as_sent() {
-        let tuned = Tuned {
+        let tuned = TuneParameters {
             channel_max: 1,
             frame_max: 4096,
             heartbeat_s: 600,
         };
         assert_eq!(settle(1, 4096, 600), Ok(tuned));
-        let tuned = Tuned {
+        let tuned = TuneParameters {
             channel_max: 2047,
             frame_max: 131_072,
             heartbeat_s: 0,

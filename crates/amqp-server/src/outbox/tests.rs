@@ -13,7 +13,7 @@ fn outbox() -> FrameOutbox {
 
 /// Drains the outbox and returns the bytes that the writer task would send.
 fn written(outbox: &FrameOutbox) -> Vec<u8> {
-    let mut turn = OutBuffer::default();
+    let mut turn = WriteBuffer::default();
     outbox.swap(&mut turn);
     let mut bytes = Vec::new();
     while turn.has_remaining() {
@@ -21,7 +21,7 @@ fn written(outbox: &FrameOutbox) -> Vec<u8> {
         bytes.extend_from_slice(chunk);
         let count = chunk.len();
         turn.advance(count);
-        outbox.wrote(count);
+        outbox.record_write(count);
     }
     bytes
 }
@@ -101,10 +101,10 @@ fn large_bodies_are_referenced_not_copied() {
     let outbox = outbox();
     let large = Bytes::from(vec![7; 1 << 20]);
     outbox.push(1, &[deliver(1, &large, &large)]);
-    let mut turn = OutBuffer::default();
+    let mut turn = WriteBuffer::default();
     outbox.swap(&mut turn);
     assert!(turn.remaining() > 1 << 20);
-    assert!(turn.small().len() < 1024, "only envelopes are written");
+    assert!(turn.inline().len() < 1024, "only envelopes are written");
 }
 
 #[test]
@@ -134,15 +134,15 @@ fn the_broker_hears_once_that_a_full_outbox_is_drained() {
     let outbox = outbox();
     let large = Bytes::from(vec![7; 600 << 10]);
     let half = outbox.push(1, &[deliver(1, &large, &large)]);
-    assert!(half < OUTBOX_MARK);
+    assert!(half < OUTBOX_HIGH_WATER);
     let full = outbox.push(1, &[deliver(2, &large, &large)]);
-    assert!(full >= OUTBOX_MARK);
-    let mut turn = OutBuffer::default();
+    assert!(full >= OUTBOX_HIGH_WATER);
+    let mut turn = WriteBuffer::default();
     outbox.swap(&mut turn);
-    assert!(!outbox.wrote(100 << 10));
-    assert!(!outbox.wrote(500 << 10));
-    assert!(outbox.wrote(200 << 10));
-    assert!(!outbox.wrote(100 << 10), "said only once");
+    assert!(!outbox.record_write(100 << 10));
+    assert!(!outbox.record_write(500 << 10));
+    assert!(outbox.record_write(200 << 10));
+    assert!(!outbox.record_write(100 << 10), "said only once");
 }
 
 #[tokio::test]
@@ -150,13 +150,13 @@ async fn a_client_that_never_reads_is_given_up_at_the_bound() {
     let outbox = outbox();
     let large = Bytes::from(vec![7; 8 << 20]);
     for tag in 0..(OUTBOX_BYTES_MAX / large.len()) as u64 {
-        assert!(!outbox.lost.is_cancelled(), "delivery {tag}");
+        assert!(!outbox.failed.is_cancelled(), "delivery {tag}");
         outbox.push(1, &[deliver(tag, &large, &large)]);
     }
     assert!(outbox.must_pause());
     outbox.push(1, &[deliver(100, &large, &large)]);
-    outbox.lost().await;
-    assert!(matches!(outbox.loss(), Loss::Overfull));
+    outbox.wait_for_failure().await;
+    assert!(matches!(outbox.take_error(), OutboxError::Overfull));
     assert_eq!(outbox.push(1, &[deliver(101, &large, &large)]), 0);
     assert!(written(&outbox).is_empty(), "its memory is given back");
 }
@@ -165,7 +165,7 @@ async fn a_client_that_never_reads_is_given_up_at_the_bound() {
 fn after_the_last_words_only_replies_are_taken() {
     let outbox = outbox();
     let body = Bytes::from_static(b"b");
-    outbox.last_words(&reply::connection_close_ok());
+    outbox.send_close(&reply::connection_close_ok());
     outbox.push(1, &[deliver(1, &body, &body)]);
     outbox.reply(0, &reply::connection_close_ok());
     assert_eq!(frames(&written(&outbox)).len(), 2);
@@ -176,9 +176,9 @@ async fn an_ended_outbox_is_written_to_its_end() {
     let outbox = outbox();
     outbox.push_heartbeat();
     outbox.end();
-    assert!(outbox.filled().await);
+    assert!(outbox.wait_for_output().await);
     assert_eq!(written(&outbox), HEARTBEAT_FRAME);
-    assert!(!outbox.filled().await);
+    assert!(!outbox.wait_for_output().await);
 }
 
 #[test]

@@ -3,14 +3,14 @@
 use amqp::protocol::{AMQPClass, channel};
 
 use super::client::{
-    Closed, Said, capabilities, channel_close, channel_close_ok, channel_open, channel_open_ok,
-    look_for_queue,
+    Closed, Received, capabilities, channel_close, channel_close_ok, channel_open, channel_open_ok,
+    declare_passive,
 };
 use super::*;
 
 /// Makes the server close channel 1.
-async fn provoke(client: &mut Client) {
-    client.say(1, look_for_queue("nope")).await;
+async fn cause_channel_error(client: &mut Client) {
+    client.send_method(1, declare_passive("nope")).await;
     assert_eq!(
         client.closed().await,
         Closed {
@@ -24,79 +24,91 @@ async fn provoke(client: &mut Client) {
 
 #[tokio::test]
 async fn a_closed_channel_hears_nothing_until_close_ok() {
-    let world = World::new().await;
+    let world = TestBroker::new().await;
     let mut client = world.open_channel().await;
     client.declare(1, "q").await;
     // These frames are in flight when the channel is closed: a declaration, a complete publish and
     // half of another publish.
     let mut bytes = Vec::new();
-    amqp::encode_method(&mut bytes, 1, &look_for_queue("nope"));
-    amqp::encode_method(&mut bytes, 1, &look_for_queue("neither"));
+    amqp::encode_method(&mut bytes, 1, &declare_passive("nope"));
+    amqp::encode_method(&mut bytes, 1, &declare_passive("neither"));
     bytes.extend(client.publish_bytes(1, "q", false, b"lost"));
     bytes.extend(&client.publish_bytes(1, "q", false, b"lost")[..40]);
     let rest = client.publish_bytes(1, "q", false, b"lost").split_off(40);
     client.send(&bytes).await;
     assert_eq!(client.closed().await.code, 404);
     client.send(&rest).await;
-    client.say(1, channel_close_ok()).await;
+    client.send_method(1, channel_close_ok()).await;
     client.open_channel(1).await;
     let answer = client.get(1, "q").await;
     assert!(
-        matches!(answer, Said::Method(1, AMQPClass::Basic(_))),
+        matches!(answer, Received::Method(1, AMQPClass::Basic(_))),
         "nothing arrived: {answer:?}"
     );
 }
 
 #[tokio::test]
 async fn other_channels_go_on_when_one_is_closed() {
-    let world = World::new().await;
+    let world = TestBroker::new().await;
     let mut client = world.open_channel().await;
     client.open_channel(2).await;
-    provoke(&mut client).await;
+    cause_channel_error(&mut client).await;
     client.declare(2, "q").await;
 }
 
 #[tokio::test]
 async fn a_channel_is_opened_again_right_after_its_close() {
-    let world = World::new().await;
+    let world = TestBroker::new().await;
     let mut client = world.open_channel().await;
     let mut bytes = Vec::new();
     amqp::encode_method(&mut bytes, 1, &channel_close());
     amqp::encode_method(&mut bytes, 1, &channel_open());
     client.send(&bytes).await;
-    assert_eq!(client.listen().await, Said::Method(1, channel_close_ok()));
-    assert_eq!(client.listen().await, Said::Method(1, channel_open_ok()));
+    assert_eq!(
+        client.receive().await,
+        Received::Method(1, channel_close_ok())
+    );
+    assert_eq!(
+        client.receive().await,
+        Received::Method(1, channel_open_ok())
+    );
 }
 
 #[tokio::test]
 async fn closes_that_cross_are_both_answered() {
-    let world = World::new().await;
+    let world = TestBroker::new().await;
     let mut client = world.open_channel().await;
     let mut bytes = Vec::new();
-    amqp::encode_method(&mut bytes, 1, &look_for_queue("nope"));
+    amqp::encode_method(&mut bytes, 1, &declare_passive("nope"));
     amqp::encode_method(&mut bytes, 1, &channel_close());
     client.send(&bytes).await;
     assert_eq!(client.closed().await.code, 404);
-    assert_eq!(client.listen().await, Said::Method(1, channel_close_ok()));
-    client.say(1, channel_close_ok()).await;
+    assert_eq!(
+        client.receive().await,
+        Received::Method(1, channel_close_ok())
+    );
+    client.send_method(1, channel_close_ok()).await;
     client.open_channel(1).await;
 }
 
 #[tokio::test]
 async fn after_crossed_closes_a_late_close_ok_does_no_harm() {
-    let world = World::new().await;
+    let world = TestBroker::new().await;
     let mut client = world.open_channel().await;
-    provoke(&mut client).await;
-    client.say(1, channel_close()).await;
-    assert_eq!(client.listen().await, Said::Method(1, channel_close_ok()));
+    cause_channel_error(&mut client).await;
+    client.send_method(1, channel_close()).await;
+    assert_eq!(
+        client.receive().await,
+        Received::Method(1, channel_close_ok())
+    );
     client.open_channel(1).await;
-    client.say(1, channel_close_ok()).await;
+    client.send_method(1, channel_close_ok()).await;
     client.declare(1, "alive").await;
 }
 
 #[tokio::test]
 async fn channel_max_counts_channels_and_not_numbers() {
-    let world = World::new().await;
+    let world = TestBroker::new().await;
     let (mut client, _) = world.connect();
     client
         .log_in("PLAIN", b"\0guest\0guest", &capabilities())
@@ -106,10 +118,13 @@ async fn channel_max_counts_channels_and_not_numbers() {
     client.method(0).await;
     client.open_channel(65_535).await;
     client.open_channel(7).await;
-    client.say(7, channel_close()).await;
-    assert_eq!(client.listen().await, Said::Method(7, channel_close_ok()));
+    client.send_method(7, channel_close()).await;
+    assert_eq!(
+        client.receive().await,
+        Received::Method(7, channel_close_ok())
+    );
     client.open_channel(8).await;
-    client.say(9, channel_open()).await;
+    client.send_method(9, channel_open()).await;
     assert_eq!(
         client.closed().await,
         Closed {
@@ -125,7 +140,7 @@ async fn channel_max_counts_channels_and_not_numbers() {
 
 #[tokio::test]
 async fn a_client_pauses_and_resumes_its_deliveries() {
-    let world = World::new().await;
+    let world = TestBroker::new().await;
     let mut client = world.open_channel().await;
     client.open_channel(2).await;
     client.declare(1, "q").await;
@@ -133,37 +148,40 @@ async fn a_client_pauses_and_resumes_its_deliveries() {
     for active in [false, true] {
         let flow = channel::Flow { active };
         client
-            .say(1, AMQPClass::Channel(channel::AMQPMethod::Flow(flow)))
+            .send_method(1, AMQPClass::Channel(channel::AMQPMethod::Flow(flow)))
             .await;
         let flow_ok = channel::FlowOk { active };
         let flow_ok = AMQPClass::Channel(channel::AMQPMethod::FlowOk(flow_ok));
-        assert_eq!(client.listen().await, Said::Method(1, flow_ok));
+        assert_eq!(client.receive().await, Received::Method(1, flow_ok));
         if !active {
             client.publish(2, "q", b"held").await;
             // The reply shows that the publish was handled, and no delivery precedes it.
             client.declare(2, "other").await;
         }
     }
-    let said = client.listen().await;
-    assert!(matches!(said, Said::Deliver { channel: 1, .. }), "{said:?}");
+    let said = client.receive().await;
+    assert!(
+        matches!(said, Received::Deliver { channel: 1, .. }),
+        "{said:?}"
+    );
 }
 
 #[tokio::test]
 async fn a_client_flow_may_be_refused_as_rabbitmq_does() {
-    let world = World::with(AmqpServerOptions {
+    let world = TestBroker::with(AmqpServerOptions {
         obeys_client_flow: false,
-        ..quick()
+        ..test_options()
     })
     .await;
     let mut client = world.open_channel().await;
     let flow = |active| AMQPClass::Channel(channel::AMQPMethod::Flow(channel::Flow { active }));
-    client.say(1, flow(true)).await;
+    client.send_method(1, flow(true)).await;
     let flow_ok = channel::AMQPMethod::FlowOk(channel::FlowOk { active: true });
     assert_eq!(
-        client.listen().await,
-        Said::Method(1, AMQPClass::Channel(flow_ok))
+        client.receive().await,
+        Received::Method(1, AMQPClass::Channel(flow_ok))
     );
-    client.say(1, flow(false)).await;
+    client.send_method(1, flow(false)).await;
     assert_eq!(
         client.closed().await,
         Closed {

@@ -12,11 +12,11 @@ use bytes::{Buf, BytesMut};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 
 /// A test that waits longer than this for a byte is considered hung.
-const PATIENCE: Duration = Duration::from_secs(60);
+const READ_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// What the client received from the server, with message contents assembled.
 #[derive(Debug, PartialEq)]
-pub(super) enum Said {
+pub(super) enum Received {
     Method(u16, AMQPClass),
     Deliver {
         channel: u16,
@@ -64,7 +64,7 @@ pub(super) struct Client {
     stream: DuplexStream,
     input: BytesMut,
     pub(super) frame_max: u32,
-    cut: bool,
+    write_failed: bool,
 }
 
 impl Client {
@@ -73,19 +73,19 @@ impl Client {
             stream,
             input: BytesMut::new(),
             frame_max: 131_072,
-            cut: false,
+            write_failed: false,
         }
     }
 
     /// Sends bytes. It does not panic if the server has disconnected: the test detects that by
     /// reading.
     pub(super) async fn send(&mut self, bytes: &[u8]) {
-        self.cut |= self.stream.write_all(bytes).await.is_err();
+        self.write_failed |= self.stream.write_all(bytes).await.is_err();
     }
 
     /// Returns whether a write has failed.
-    pub(super) fn is_cut(&self) -> bool {
-        self.cut
+    pub(super) fn has_write_failed(&self) -> bool {
+        self.write_failed
     }
 
     /// Shuts down the client's write side.
@@ -93,7 +93,7 @@ impl Client {
         self.stream.shutdown().await.expect("a pipe ends");
     }
 
-    pub(super) async fn say(&mut self, channel: u16, method: AMQPClass) {
+    pub(super) async fn send_method(&mut self, channel: u16, method: AMQPClass) {
         let mut bytes = Vec::new();
         encode_method(&mut bytes, channel, &method);
         self.send(&bytes).await;
@@ -137,7 +137,7 @@ impl Client {
 
     async fn fill(&mut self) -> bool {
         let read = self.stream.read_buf(&mut self.input);
-        let count = tokio::time::timeout(PATIENCE, read)
+        let count = tokio::time::timeout(READ_TIMEOUT, read)
             .await
             .expect("the server says something");
         matches!(count, Ok(1..))
@@ -177,69 +177,70 @@ impl Client {
     }
 
     /// Receives the next method, message or heartbeat, or the end of the stream.
-    pub(super) async fn listen(&mut self) -> Said {
+    pub(super) async fn receive(&mut self) -> Received {
         let Some((kind, channel, payload)) = self.frame().await else {
-            return Said::End;
+            return Received::End;
         };
         if kind == FrameKind::Heartbeat {
-            return Said::Heartbeat;
+            return Received::Heartbeat;
         }
         assert_eq!(kind, FrameKind::Method);
         match Method::decode(&payload).expect("the server sends good methods") {
-            Method::BasicDeliver(deliver) => Said::Deliver {
+            Method::BasicDeliver(deliver) => Received::Deliver {
                 channel,
                 consumer_tag: deliver.consumer_tag.to_owned(),
                 delivery_tag: deliver.delivery_tag,
                 redelivered: deliver.redelivered,
                 body: self.body(channel).await,
             },
-            Method::BasicGetOk(got) => Said::GetOk {
+            Method::BasicGetOk(got) => Received::GetOk {
                 channel,
                 delivery_tag: got.delivery_tag,
                 message_count: got.message_count,
                 body: self.body(channel).await,
             },
-            Method::BasicReturn(returned) => Said::Return {
+            Method::BasicReturn(returned) => Received::Return {
                 channel,
                 code: returned.reply_code,
                 text: returned.reply_text.to_owned(),
                 body: self.body(channel).await,
             },
-            Method::BasicAck(ack) => Said::Ack {
+            Method::BasicAck(ack) => Received::Ack {
                 channel,
                 delivery_tag: ack.delivery_tag,
                 multiple: ack.multiple,
             },
-            Method::BasicNack(nack) => Said::Nack {
+            Method::BasicNack(nack) => Received::Nack {
                 channel,
                 delivery_tag: nack.delivery_tag,
                 multiple: nack.multiple,
             },
-            Method::Other(other) => Said::Method(channel, other.call),
+            Method::Other(other) => Received::Method(channel, other.call),
             other => panic!("a server does not send {other:?}"),
         }
     }
 
     /// Receives a method, which must be on this channel.
     pub(super) async fn method(&mut self, channel: u16) -> AMQPClass {
-        match self.listen().await {
-            Said::Method(on, method) if on == channel => method,
+        match self.receive().await {
+            Received::Method(on, method) if on == channel => method,
             other => panic!("a method on channel {channel} is due, not {other:?}"),
         }
     }
 
     /// Receives a method, which must be a close.
     pub(super) async fn closed(&mut self) -> Closed {
-        match self.listen().await {
-            Said::Method(channel, AMQPClass::Connection(connection::AMQPMethod::Close(close))) => {
-                Closed {
-                    channel,
-                    code: close.reply_code,
-                    text: close.reply_text.to_string(),
-                    at: (close.class_id, close.method_id),
-                }
-            }
-            Said::Method(channel, AMQPClass::Channel(channel::AMQPMethod::Close(close))) => {
+        match self.receive().await {
+            Received::Method(
+                channel,
+                AMQPClass::Connection(connection::AMQPMethod::Close(close)),
+            ) => Closed {
+                channel,
+                code: close.reply_code,
+                text: close.reply_text.to_string(),
+                at: (close.class_id, close.method_id),
+            },
+            Received::Method(channel, AMQPClass::Channel(channel::AMQPMethod::Close(close))) => {
                 Closed {
                     channel,
                     code: close.reply_code,
@@ -307,7 +308,7 @@ impl Client {
             frame_max,
             heartbeat,
         };
-        self.say(
+        self.send_method(
             0,
             AMQPClass::Connection(connection::AMQPMethod::TuneOk(tune_ok)),
         )
@@ -318,12 +319,12 @@ impl Client {
         let open = connection::Open {
             virtual_host: vhost.into(),
         };
-        self.say(0, AMQPClass::Connection(connection::AMQPMethod::Open(open)))
+        self.send_method(0, AMQPClass::Connection(connection::AMQPMethod::Open(open)))
             .await;
     }
 
     pub(super) async fn open_channel(&mut self, number: u16) {
-        self.say(number, channel_open()).await;
+        self.send_method(number, channel_open()).await;
         let opened = self.method(number).await;
         assert!(matches!(
             opened,
@@ -333,7 +334,7 @@ impl Client {
 
     /// Declares a transient queue and waits for the reply.
     pub(super) async fn declare(&mut self, channel: u16, queue: &str) {
-        self.say(channel, declare_queue(queue)).await;
+        self.send_method(channel, declare_queue(queue)).await;
         match self.method(channel).await {
             AMQPClass::Queue(queue::AMQPMethod::DeclareOk(declared)) => {
                 assert_eq!(declared.queue.as_str(), queue);
@@ -344,7 +345,7 @@ impl Client {
 
     /// Starts a consumer and waits for the reply.
     pub(super) async fn consume(&mut self, channel: u16, queue: &str, tag: &str) {
-        self.say(channel, consume(queue, tag)).await;
+        self.send_method(channel, consume(queue, tag)).await;
         match self.method(channel).await {
             AMQPClass::Basic(basic::AMQPMethod::ConsumeOk(ok)) => {
                 assert_eq!(ok.consumer_tag.as_str(), tag);
@@ -354,22 +355,25 @@ impl Client {
     }
 
     /// Sends `basic.get` and returns the reply.
-    pub(super) async fn get(&mut self, channel: u16, queue: &str) -> Said {
+    pub(super) async fn get(&mut self, channel: u16, queue: &str) -> Received {
         let get = basic::Get {
             queue: queue.into(),
             no_ack: true,
         };
-        self.say(channel, AMQPClass::Basic(basic::AMQPMethod::Get(get)))
+        self.send_method(channel, AMQPClass::Basic(basic::AMQPMethod::Get(get)))
             .await;
-        self.listen().await
+        self.receive().await
     }
 
     /// Closes the connection with the normal close handshake.
     pub(super) async fn close(&mut self) {
-        self.say(0, connection_close()).await;
-        assert_eq!(self.listen().await, Said::Method(0, connection_close_ok()));
+        self.send_method(0, connection_close()).await;
+        assert_eq!(
+            self.receive().await,
+            Received::Method(0, connection_close_ok())
+        );
         self.end().await;
-        assert_eq!(self.listen().await, Said::End);
+        assert_eq!(self.receive().await, Received::End);
     }
 }
 
@@ -431,7 +435,7 @@ pub(super) fn declare_queue(queue: &str) -> AMQPClass {
 }
 
 /// Returns a passive `queue.declare`, which is refused if the queue does not exist.
-pub(super) fn look_for_queue(queue: &str) -> AMQPClass {
+pub(super) fn declare_passive(queue: &str) -> AMQPClass {
     let declare = queue::Declare {
         queue: short(queue),
         passive: true,

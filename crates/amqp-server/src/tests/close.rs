@@ -4,7 +4,7 @@ use amqp::protocol::{AMQPClass, queue};
 use broker_core::Refusal;
 
 use super::client::{
-    Closed, Said, connection_close, connection_close_ok, declare_queue, frame, look_for_queue,
+    Closed, Received, connection_close, connection_close_ok, declare_passive, declare_queue, frame,
 };
 use super::*;
 
@@ -19,55 +19,58 @@ fn exclusive(name: &str) -> AMQPClass {
 
 #[tokio::test]
 async fn exclusive_queues_are_gone_before_close_ok() {
-    let world = World::new().await;
+    let world = TestBroker::new().await;
     let mut owner = world.open_channel().await;
     let mut other = world.open_channel().await;
-    owner.say(1, exclusive("mine")).await;
+    owner.send_method(1, exclusive("mine")).await;
     owner.method(1).await;
-    owner.say(0, connection_close()).await;
-    assert_eq!(owner.listen().await, Said::Method(0, connection_close_ok()));
-    other.say(1, look_for_queue("mine")).await;
+    owner.send_method(0, connection_close()).await;
+    assert_eq!(
+        owner.receive().await,
+        Received::Method(0, connection_close_ok())
+    );
+    other.send_method(1, declare_passive("mine")).await;
     assert_eq!(other.closed().await.code, 404);
 }
 
 #[tokio::test]
 async fn exclusive_queues_of_a_client_that_vanished_are_deleted() {
-    let world = World::new().await;
+    let world = TestBroker::new().await;
     let (mut owner, served) = world.connect();
     owner.handshake().await;
     owner.open_channel(1).await;
-    owner.say(1, exclusive("mine")).await;
+    owner.send_method(1, exclusive("mine")).await;
     owner.method(1).await;
     drop(owner);
     served.await.expect("the task ends by itself");
     let mut other = world.open_channel().await;
-    other.say(1, look_for_queue("mine")).await;
+    other.send_method(1, declare_passive("mine")).await;
     assert_eq!(other.closed().await.code, 404);
 }
 
 #[tokio::test]
 async fn publishes_in_flight_count_when_the_connection_closes() {
-    let world = World::new().await;
+    let world = TestBroker::new().await;
     let mut client = world.open_channel().await;
     client.declare(1, "q").await;
     let mut bytes = client.publish_bytes(1, "q", false, b"counts");
     amqp::encode_method(&mut bytes, 0, &connection_close());
     client.send(&bytes).await;
     assert_eq!(
-        client.listen().await,
-        Said::Method(0, connection_close_ok())
+        client.receive().await,
+        Received::Method(0, connection_close_ok())
     );
     let mut other = world.open_channel().await;
     let said = other.get(1, "q").await;
     assert!(
-        matches!(&said, Said::GetOk { body, .. } if body == b"counts"),
+        matches!(&said, Received::GetOk { body, .. } if body == b"counts"),
         "{said:?}"
     );
 }
 
 #[tokio::test]
 async fn connection_closes_that_cross_are_both_answered() {
-    let world = World::new().await;
+    let world = TestBroker::new().await;
     let mut client = world.open_channel().await;
     let mut bytes = Vec::new();
     // A method on a channel that is not open, then more frames, then the client's own close.
@@ -77,29 +80,29 @@ async fn connection_closes_that_cross_are_both_answered() {
     client.send(&bytes).await;
     assert_eq!(client.closed().await.code, 504);
     assert_eq!(
-        client.listen().await,
-        Said::Method(0, connection_close_ok())
+        client.receive().await,
+        Received::Method(0, connection_close_ok())
     );
-    assert_eq!(client.listen().await, Said::End);
+    assert_eq!(client.receive().await, Received::End);
 }
 
 #[tokio::test]
 async fn after_a_broken_frame_nothing_more_is_read() {
-    let world = World::new().await;
+    let world = TestBroker::new().await;
     let mut client = world.open_channel().await;
     let mut bytes = frame(9, 0, b"");
     amqp::encode_method(&mut bytes, 0, &connection_close());
     client.send(&bytes).await;
     assert_eq!(client.closed().await.code, 501);
-    assert_eq!(client.listen().await, Said::End);
+    assert_eq!(client.receive().await, Received::End);
 }
 
 #[tokio::test]
 async fn a_client_that_does_not_answer_our_close_is_dropped() {
-    let world = World::new().await;
+    let world = TestBroker::new().await;
     let (mut client, served) = world.connect();
     client.handshake().await;
-    client.say(5, declare_queue("q")).await;
+    client.send_method(5, declare_queue("q")).await;
     assert_eq!(client.closed().await.code, 504);
     tokio::time::pause();
     served.await.expect("the task ends by itself");
@@ -107,7 +110,7 @@ async fn a_client_that_does_not_answer_our_close_is_dropped() {
 
 #[tokio::test]
 async fn a_shutdown_is_told_to_every_connection() {
-    let world = World::new().await;
+    let world = TestBroker::new().await;
     let (mut client, served) = world.connect();
     client.handshake().await;
     world.shutdown.cancel();
@@ -121,14 +124,14 @@ async fn a_shutdown_is_told_to_every_connection() {
             at: (0, 0),
         }
     );
-    client.say(0, connection_close_ok()).await;
-    assert_eq!(client.listen().await, Said::End);
+    client.send_method(0, connection_close_ok()).await;
+    assert_eq!(client.receive().await, Received::End);
     served.await.expect("the task ends by itself");
 }
 
 #[tokio::test]
 async fn an_operator_closes_connections_with_a_reason() {
-    let world = World::new().await;
+    let world = TestBroker::new().await;
     let mut client = world.open().await;
     let reason = Refusal::ClosedByOperator {
         reason: "enough".into(),
@@ -143,8 +146,8 @@ async fn an_operator_closes_connections_with_a_reason() {
 
 #[tokio::test]
 async fn a_server_on_a_socket_serves_and_stops() {
-    let world = World::new().await;
-    let Context {
+    let world = TestBroker::new().await;
+    let ConnectionContext {
         broker,
         authenticator,
         options,
@@ -168,8 +171,8 @@ async fn a_server_on_a_socket_serves_and_stops() {
     client.handshake().await;
     world.shutdown.cancel();
     assert_eq!(client.closed().await.code, 320);
-    client.say(0, connection_close_ok()).await;
-    assert_eq!(client.listen().await, Said::End);
+    client.send_method(0, connection_close_ok()).await;
+    assert_eq!(client.receive().await, Received::End);
     drop(client);
     copying.await.expect("copied");
     serving.await.expect("no panic").expect("no error");
@@ -181,8 +184,8 @@ async fn a_server_on_a_socket_serves_and_stops() {
 
 #[tokio::test]
 async fn sockets_beyond_the_table_are_closed_at_once() {
-    let world = World::new().await;
-    let Context {
+    let world = TestBroker::new().await;
+    let ConnectionContext {
         broker,
         authenticator,
         options,

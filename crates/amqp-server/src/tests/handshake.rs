@@ -3,17 +3,17 @@
 use amqp::protocol::{AMQPClass, connection};
 use amqp::{PROTOCOL_HEADER, Table, Value};
 
-use super::client::{Closed, Said, capabilities, channel_open, connection_close, frame};
+use super::client::{Closed, Received, capabilities, channel_open, connection_close, frame};
 use super::*;
 
 /// Asserts that the stream ends without another frame.
 async fn ends_silently(client: &mut Client) {
-    assert_eq!(client.listen().await, Said::End);
+    assert_eq!(client.receive().await, Received::End);
 }
 
 #[tokio::test]
 async fn a_good_handshake_opens_and_closes() {
-    let world = World::new().await;
+    let world = TestBroker::new().await;
     let (mut client, served) = world.connect();
     client.handshake().await;
     client.close().await;
@@ -22,7 +22,7 @@ async fn a_good_handshake_opens_and_closes() {
 
 #[tokio::test]
 async fn other_protocols_hear_which_one_is_spoken() {
-    let world = World::new().await;
+    let world = TestBroker::new().await;
     for header in [
         b"GET / HT",
         b"AMQP\x00\x01\x00\x00",
@@ -39,7 +39,7 @@ async fn other_protocols_hear_which_one_is_spoken() {
 
 #[tokio::test]
 async fn the_0_9_header_is_served() {
-    let world = World::new().await;
+    let world = TestBroker::new().await;
     let (mut client, _) = world.connect();
     client.send(b"AMQP\x01\x01\x00\x09").await;
     let start = client.method(0).await;
@@ -51,7 +51,7 @@ async fn the_0_9_header_is_served() {
 
 #[tokio::test]
 async fn a_peer_that_leaves_within_the_header_is_forgotten() {
-    let world = World::new().await;
+    let world = TestBroker::new().await;
     let (mut client, served) = world.connect();
     client.send(b"AMQ").await;
     client.end().await;
@@ -61,7 +61,7 @@ async fn a_peer_that_leaves_within_the_header_is_forgotten() {
 
 #[tokio::test]
 async fn amqplain_logs_in() {
-    let world = World::new().await;
+    let world = TestBroker::new().await;
     let mut login = Table::new();
     login.push("LOGIN", Value::from("guest"));
     login.push("PASSWORD", Value::from("guest"));
@@ -74,7 +74,7 @@ async fn amqplain_logs_in() {
 
 #[tokio::test]
 async fn a_wrong_password_is_told_to_clients_that_can_bear_it() {
-    let world = World::new().await;
+    let world = TestBroker::new().await;
     let (mut client, _) = world.connect();
     client
         .start_ok("PLAIN", b"\0guest\0wrong", &capabilities())
@@ -95,7 +95,7 @@ async fn a_wrong_password_is_told_to_clients_that_can_bear_it() {
 
 #[tokio::test]
 async fn other_login_failures_end_silently() {
-    let world = World::new().await;
+    let world = TestBroker::new().await;
     for (mechanism, response, properties) in [
         ("PLAIN", &b"\0guest\0wrong"[..], Table::new()),
         ("PLAIN", b"guest", capabilities()),
@@ -109,7 +109,7 @@ async fn other_login_failures_end_silently() {
 
 #[tokio::test]
 async fn terms_outside_of_the_offer_are_named() {
-    let world = World::new().await;
+    let world = TestBroker::new().await;
     for (channel_max, frame_max, text) in [
         (
             0,
@@ -160,7 +160,7 @@ async fn terms_outside_of_the_offer_are_named() {
 
 #[tokio::test]
 async fn the_smallest_frame_size_of_the_protocol_is_accepted() {
-    let world = World::new().await;
+    let world = TestBroker::new().await;
     let (mut client, _) = world.connect();
     client
         .log_in("PLAIN", b"\0guest\0guest", &capabilities())
@@ -173,7 +173,7 @@ async fn the_smallest_frame_size_of_the_protocol_is_accepted() {
     let body = vec![3; 50_000];
     client.publish(1, "q", &body).await;
     // `get` checks that no frame is larger than was negotiated.
-    let Said::GetOk { body: got, .. } = client.get(1, "q").await else {
+    let Received::GetOk { body: got, .. } = client.get(1, "q").await else {
         panic!("a message")
     };
     assert_eq!(got, body);
@@ -181,7 +181,7 @@ async fn the_smallest_frame_size_of_the_protocol_is_accepted() {
 
 #[tokio::test]
 async fn an_unknown_vhost_is_named() {
-    let world = World::new().await;
+    let world = TestBroker::new().await;
     let (mut client, _) = world.connect();
     client
         .log_in("PLAIN", b"\0guest\0guest", &Table::new())
@@ -197,13 +197,13 @@ async fn an_unknown_vhost_is_named() {
             at: (10, 40),
         }
     );
-    client.say(0, client::connection_close_ok()).await;
+    client.send_method(0, client::connection_close_ok()).await;
     ends_silently(&mut client).await;
 }
 
 #[tokio::test]
 async fn methods_out_of_order_end_silently() {
-    let world = World::new().await;
+    let world = TestBroker::new().await;
     for bytes in [
         // channel.open, a heartbeat with payload, an oversized frame, an unknown class
         frame(1, 1, &[0, 20, 0, 10, 0]),
@@ -221,15 +221,15 @@ async fn methods_out_of_order_end_silently() {
 
 #[tokio::test]
 async fn a_client_that_closes_before_it_opened_hears_close_ok() {
-    let world = World::new().await;
+    let world = TestBroker::new().await;
     let (mut client, _) = world.connect();
     client
         .log_in("PLAIN", b"\0guest\0guest", &Table::new())
         .await;
-    client.say(0, connection_close()).await;
+    client.send_method(0, connection_close()).await;
     assert_eq!(
-        client.listen().await,
-        Said::Method(0, client::connection_close_ok())
+        client.receive().await,
+        Received::Method(0, client::connection_close_ok())
     );
     client.end().await;
     ends_silently(&mut client).await;
@@ -237,7 +237,7 @@ async fn a_client_that_closes_before_it_opened_hears_close_ok() {
 
 #[tokio::test]
 async fn methods_may_follow_open_in_the_same_breath() {
-    let world = World::new().await;
+    let world = TestBroker::new().await;
     let (mut client, _) = world.connect();
     client
         .log_in("PLAIN", b"\0guest\0guest", &Table::new())
@@ -261,14 +261,14 @@ async fn methods_may_follow_open_in_the_same_breath() {
     client.send(&bytes).await;
     client.method(0).await;
     assert_eq!(
-        client.listen().await,
-        Said::Method(1, client::channel_open_ok())
+        client.receive().await,
+        Received::Method(1, client::channel_open_ok())
     );
 }
 
 #[tokio::test]
 async fn a_peer_that_says_nothing_is_dropped_in_time() {
-    let world = World::new().await;
+    let world = TestBroker::new().await;
     let (mut silent, _) = world.connect();
     let (mut half, _) = world.connect();
     half.send(&PROTOCOL_HEADER).await;

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::client::{Said, capabilities, frame};
+use super::client::{Received, capabilities, frame};
 use super::*;
 
 /// Opens a connection with this heartbeat interval, then pauses the clock.
-async fn open_with(world: &World, heartbeat_s: u16) -> (Client, JoinHandle<()>) {
+async fn open_with(world: &TestBroker, heartbeat_s: u16) -> (Client, JoinHandle<()>) {
     let (mut client, served) = world.connect();
     client
         .log_in("PLAIN", b"\0guest\0guest", &capabilities())
@@ -22,12 +22,12 @@ async fn open_with(world: &World, heartbeat_s: u16) -> (Client, JoinHandle<()>) 
 
 #[tokio::test]
 async fn a_silent_server_says_so_twice_an_interval() {
-    let world = World::new().await;
+    let world = TestBroker::new().await;
     let (mut client, _) = open_with(&world, 10).await;
     let start = Instant::now();
     for beat in 1..=4_u32 {
         client.send(&frame(8, 0, b"")).await;
-        assert_eq!(client.listen().await, Said::Heartbeat);
+        assert_eq!(client.receive().await, Received::Heartbeat);
         let due = Duration::from_secs(5) * beat;
         let late = start.elapsed().saturating_sub(due);
         assert!(
@@ -39,13 +39,13 @@ async fn a_silent_server_says_so_twice_an_interval() {
 
 #[tokio::test]
 async fn a_silent_client_is_dropped_after_two_intervals() {
-    let world = World::new().await;
+    let world = TestBroker::new().await;
     let (mut client, served) = open_with(&world, 1).await;
     let start = Instant::now();
     loop {
-        match client.listen().await {
-            Said::Heartbeat => {}
-            Said::End => break,
+        match client.receive().await {
+            Received::Heartbeat => {}
+            Received::End => break,
             other => panic!("nothing is said before the drop, not even {other:?}"),
         }
     }
@@ -59,7 +59,7 @@ async fn a_silent_client_is_dropped_after_two_intervals() {
 
 #[tokio::test]
 async fn any_bytes_keep_a_connection() {
-    let world = World::new().await;
+    let world = TestBroker::new().await;
     let (mut client, served) = open_with(&world, 1).await;
     // The frame is never completed, so only the individual bytes can keep the connection alive.
     let declare = frame(1, 0, &[0, 10, 0, 70, 0, 0, 0, 0, 0]);
@@ -72,7 +72,7 @@ async fn any_bytes_keep_a_connection() {
 
 #[tokio::test]
 async fn without_heartbeats_silence_is_no_fault() {
-    let world = World::new().await;
+    let world = TestBroker::new().await;
     let (_client, served) = open_with(&world, 0).await;
     tokio::time::sleep(Duration::from_secs(600)).await;
     assert!(!served.is_finished());
@@ -80,7 +80,7 @@ async fn without_heartbeats_silence_is_no_fault() {
 
 #[tokio::test]
 async fn a_body_that_makes_no_progress_ends_its_connection() {
-    let world = World::new().await;
+    let world = TestBroker::new().await;
     let (mut client, _) = open_with(&world, 0).await;
     client.open_channel(1).await;
     let publish = frame(1, 1, b"\0\x3c\0\x28\0\0\0\x01q\0");

@@ -3,19 +3,19 @@
 use amqp::protocol::{AMQPClass, access, basic, confirm, connection, queue};
 use amqp::protocol_types::LongString;
 
-use super::client::{Closed, Said, channel_close_ok, consume, declare_queue, frame, short};
+use super::client::{Closed, Received, channel_close_ok, consume, declare_queue, frame, short};
 use super::*;
 
-fn get_ok(said: Said) -> Vec<u8> {
+fn get_ok(said: Received) -> Vec<u8> {
     match said {
-        Said::GetOk { body, .. } => body,
+        Received::GetOk { body, .. } => body,
         other => panic!("a message is due, not {other:?}"),
     }
 }
 
 #[tokio::test]
 async fn bodies_of_every_size_come_back_whole() {
-    let world = World::new().await;
+    let world = TestBroker::new().await;
     let mut client = world.open_channel().await;
     client.declare(1, "q").await;
     // Sizes around the frame size, the threshold for referenced bodies and the read size.
@@ -28,12 +28,12 @@ async fn bodies_of_every_size_come_back_whole() {
     }
     let said = client.get(1, "q").await;
     let empty = AMQPClass::Basic(basic::AMQPMethod::GetEmpty(basic::GetEmpty {}));
-    assert_eq!(said, Said::Method(1, empty));
+    assert_eq!(said, Received::Method(1, empty));
 }
 
 #[tokio::test]
 async fn contents_of_several_channels_may_be_interleaved() {
-    let world = World::new().await;
+    let world = TestBroker::new().await;
     let mut client = world.open_channel().await;
     client.open_channel(2).await;
     client.declare(1, "q").await;
@@ -66,9 +66,9 @@ async fn contents_of_several_channels_may_be_interleaved() {
 
 #[tokio::test]
 async fn a_body_over_the_limit_is_refused_only_when_it_has_come() {
-    let world = World::with(AmqpServerOptions {
+    let world = TestBroker::with(AmqpServerOptions {
         max_message_size: 1000,
-        ..quick()
+        ..test_options()
     })
     .await;
     let mut client = world.open_channel().await;
@@ -97,7 +97,7 @@ async fn a_body_over_the_limit_is_refused_only_when_it_has_come() {
             at: (60, 40),
         }
     );
-    client.say(1, channel_close_ok()).await;
+    client.send_method(1, channel_close_ok()).await;
     client.open_channel(1).await;
     client.publish(1, "q", &[7; 1000]).await;
     assert_eq!(get_ok(client.get(1, "q").await), [7; 1000]);
@@ -105,7 +105,7 @@ async fn a_body_over_the_limit_is_refused_only_when_it_has_come() {
 
 #[tokio::test]
 async fn consume_ok_comes_before_the_first_delivery() {
-    let world = World::new().await;
+    let world = TestBroker::new().await;
     let mut client = world.open_channel().await;
     client.declare(1, "q").await;
     for body in 0..10_u8 {
@@ -113,51 +113,51 @@ async fn consume_ok_comes_before_the_first_delivery() {
     }
     client.consume(1, "q", "tag").await;
     for body in 0..10_u8 {
-        let expected = Said::Deliver {
+        let expected = Received::Deliver {
             channel: 1,
             consumer_tag: "tag".to_owned(),
             delivery_tag: u64::from(body) + 1,
             redelivered: false,
             body: vec![body],
         };
-        assert_eq!(client.listen().await, expected);
+        assert_eq!(client.receive().await, expected);
     }
 }
 
 #[tokio::test]
 async fn a_return_comes_before_its_confirm() {
-    let world = World::new().await;
+    let world = TestBroker::new().await;
     let mut client = world.open_channel().await;
     let select = confirm::Select { nowait: false };
     client
-        .say(1, AMQPClass::Confirm(confirm::AMQPMethod::Select(select)))
+        .send_method(1, AMQPClass::Confirm(confirm::AMQPMethod::Select(select)))
         .await;
     client.method(1).await;
     let bytes = client.publish_bytes(1, "nowhere", true, b"back");
     client.send(&bytes).await;
-    let returned = Said::Return {
+    let returned = Received::Return {
         channel: 1,
         code: 312,
         text: "NO_ROUTE".to_owned(),
         body: b"back".to_vec(),
     };
-    assert_eq!(client.listen().await, returned);
-    let ack = Said::Ack {
+    assert_eq!(client.receive().await, returned);
+    let ack = Received::Ack {
         channel: 1,
         delivery_tag: 1,
         multiple: false,
     };
-    assert_eq!(client.listen().await, ack);
+    assert_eq!(client.receive().await, ack);
 }
 
 #[tokio::test]
 async fn every_publish_of_a_burst_is_confirmed() {
-    let world = World::new().await;
+    let world = TestBroker::new().await;
     let mut client = world.open_channel().await;
     client.declare(1, "q").await;
     let select = confirm::Select { nowait: true };
     client
-        .say(1, AMQPClass::Confirm(confirm::AMQPMethod::Select(select)))
+        .send_method(1, AMQPClass::Confirm(confirm::AMQPMethod::Select(select)))
         .await;
     let burst: Vec<u8> = (0..5000)
         .flat_map(|_| client.publish_bytes(1, "q", false, b"0123456789abcdef"))
@@ -165,13 +165,13 @@ async fn every_publish_of_a_burst_is_confirmed() {
     client.send(&burst).await;
     let mut confirmed = 0;
     while confirmed < 5000 {
-        match client.listen().await {
-            Said::Ack {
+        match client.receive().await {
+            Received::Ack {
                 delivery_tag,
                 multiple: true,
                 ..
             } => confirmed = delivery_tag,
-            Said::Ack {
+            Received::Ack {
                 multiple: false, ..
             } => confirmed += 1,
             other => panic!("confirms are due, not {other:?}"),
@@ -182,11 +182,11 @@ async fn every_publish_of_a_burst_is_confirmed() {
 
 #[tokio::test]
 async fn a_duplicate_consumer_tag_ends_the_connection() {
-    let world = World::new().await;
+    let world = TestBroker::new().await;
     let mut client = world.open_channel().await;
     client.declare(1, "q").await;
     client.consume(1, "q", "a").await;
-    client.say(1, consume("q", "a")).await;
+    client.send_method(1, consume("q", "a")).await;
     let closed = client.closed().await;
     assert_eq!((closed.channel, closed.code), (0, 530));
     assert_eq!(
@@ -197,7 +197,7 @@ async fn a_duplicate_consumer_tag_ends_the_connection() {
 
 #[tokio::test]
 async fn nowait_is_carried_out_and_not_answered() {
-    let world = World::new().await;
+    let world = TestBroker::new().await;
     let mut client = world.open_channel().await;
     let declare = queue::Declare {
         queue: short("quiet"),
@@ -205,7 +205,7 @@ async fn nowait_is_carried_out_and_not_answered() {
         ..queue::Declare::default()
     };
     client
-        .say(1, AMQPClass::Queue(queue::AMQPMethod::Declare(declare)))
+        .send_method(1, AMQPClass::Queue(queue::AMQPMethod::Declare(declare)))
         .await;
     client.publish(1, "quiet", b"there").await;
     assert_eq!(get_ok(client.get(1, "quiet").await), b"there");
@@ -213,9 +213,9 @@ async fn nowait_is_carried_out_and_not_answered() {
 
 #[tokio::test]
 async fn line_ends_are_taken_out_of_queue_names() {
-    let world = World::new().await;
+    let world = TestBroker::new().await;
     let mut client = world.open_channel().await;
-    client.say(1, declare_queue("cr\r\nlf")).await;
+    client.send_method(1, declare_queue("cr\r\nlf")).await;
     match client.method(1).await {
         AMQPClass::Queue(queue::AMQPMethod::DeclareOk(declared)) => {
             assert_eq!(declared.queue.as_str(), "crlf");
@@ -226,7 +226,7 @@ async fn line_ends_are_taken_out_of_queue_names() {
 
 #[tokio::test]
 async fn an_unknown_delivery_tag_closes_the_channel() {
-    let world = World::new().await;
+    let world = TestBroker::new().await;
     let mut client = world.open_channel().await;
     // ack, nack and reject of tag 5
     for method in [80, 120, 90] {
@@ -242,37 +242,37 @@ async fn an_unknown_delivery_tag_closes_the_channel() {
                 at: (60, method.into()),
             }
         );
-        client.say(1, channel_close_ok()).await;
+        client.send_method(1, channel_close_ok()).await;
         client.open_channel(1).await;
     }
 }
 
 #[tokio::test]
 async fn relics_and_extensions_are_answered() {
-    let world = World::new().await;
+    let world = TestBroker::new().await;
     let mut client = world.open_channel().await;
     let request = access::Request {
         realm: short("/data"),
         ..access::Request::default()
     };
     client
-        .say(1, AMQPClass::Access(access::AMQPMethod::Request(request)))
+        .send_method(1, AMQPClass::Access(access::AMQPMethod::Request(request)))
         .await;
     let request_ok = AMQPClass::Access(access::AMQPMethod::RequestOk(access::RequestOk {}));
-    assert_eq!(client.listen().await, Said::Method(1, request_ok));
+    assert_eq!(client.receive().await, Received::Method(1, request_ok));
     let update = connection::UpdateSecret {
         new_secret: LongString::from("secret"),
         reason: short("because"),
     };
     client
-        .say(
+        .send_method(
             0,
             AMQPClass::Connection(connection::AMQPMethod::UpdateSecret(update)),
         )
         .await;
     let updated = connection::AMQPMethod::UpdateSecretOk(connection::UpdateSecretOk {});
     assert_eq!(
-        client.listen().await,
-        Said::Method(0, AMQPClass::Connection(updated))
+        client.receive().await,
+        Received::Method(0, AMQPClass::Connection(updated))
     );
 }

@@ -4,7 +4,7 @@
 use amqp::protocol::{AMQPClass, basic, confirm, connection, tx};
 
 use super::client::{
-    Closed, Said, channel_close_ok, channel_open, connection_close_ok, declare_queue, frame,
+    Closed, Received, channel_close_ok, channel_open, connection_close_ok, declare_queue, frame,
 };
 use super::*;
 
@@ -32,13 +32,13 @@ fn header(class: u8, weight: u8, size: u64, properties: &[u8]) -> Vec<u8> {
 }
 
 /// Sends bytes on a connection with channel 1 open, and returns the resulting `connection.close`.
-async fn close_after(world: &World, bytes: &[u8]) -> Closed {
+async fn close_after(world: &TestBroker, bytes: &[u8]) -> Closed {
     let mut client = world.open_channel().await;
     client.send(bytes).await;
     let closed = client.closed().await;
     assert_eq!(closed.channel, 0);
-    client.say(0, connection_close_ok()).await;
-    assert_eq!(client.listen().await, Said::End);
+    client.send_method(0, connection_close_ok()).await;
+    assert_eq!(client.receive().await, Received::End);
     closed
 }
 
@@ -46,7 +46,7 @@ async fn close_after(world: &World, bytes: &[u8]) -> Closed {
 type Case = (&'static str, Vec<u8>, u16, &'static str, (u16, u16));
 
 async fn check(cases: &[Case]) {
-    let world = World::new().await;
+    let world = TestBroker::new().await;
     for (what, bytes, code, text, at) in cases {
         let closed = close_after(&world, bytes).await;
         let expected = Closed {
@@ -390,15 +390,15 @@ fn publish_immediate() -> Vec<u8> {
 
 #[tokio::test]
 async fn an_unknown_class_ends_without_a_word() {
-    let world = World::new().await;
+    let world = TestBroker::new().await;
     let mut client = world.open_channel().await;
     client.send(&frame(1, 1, &[1, 0, 0, 1])).await;
-    assert_eq!(client.listen().await, Said::End);
+    assert_eq!(client.receive().await, Received::End);
 }
 
 #[tokio::test]
 async fn frames_cut_anywhere_are_put_together_again() {
-    let world = World::new().await;
+    let world = TestBroker::new().await;
     let mut client = world.open_channel().await;
     let mut bytes = method_bytes(1, &declare_queue("q"));
     bytes.extend(client.publish_bytes(1, "q", false, b"in pieces"));
@@ -407,7 +407,7 @@ async fn frames_cut_anywhere_are_put_together_again() {
         tokio::task::yield_now().await;
     }
     client.method(1).await;
-    let Said::GetOk { body, .. } = client.get(1, "q").await else {
+    let Received::GetOk { body, .. } = client.get(1, "q").await else {
         panic!("a message")
     };
     assert_eq!(body, b"in pieces");
@@ -415,7 +415,7 @@ async fn frames_cut_anywhere_are_put_together_again() {
 
 #[tokio::test]
 async fn a_conversation_that_breaks_off_anywhere_ends_its_task() {
-    let world = World::new().await;
+    let world = TestBroker::new().await;
     let (client, _) = world.connect();
     let mut bytes = method_bytes(1, &declare_queue("cut"));
     bytes.extend(client.publish_bytes(1, "cut", false, b"body"));
@@ -432,7 +432,7 @@ async fn a_conversation_that_breaks_off_anywhere_ends_its_task() {
 
 #[tokio::test]
 async fn garbage_ends_only_its_own_connection() {
-    let world = World::new().await;
+    let world = TestBroker::new().await;
     let mut bystander = world.open_channel().await;
     let mut random = 0x2545_F491_4F6C_DD1D_u64;
     for round in 0..200 {
@@ -456,7 +456,7 @@ async fn garbage_ends_only_its_own_connection() {
         client.open_channel(1).await;
         client.send(&garbage).await;
         client.end().await;
-        while client.listen().await != Said::End {}
+        while client.receive().await != Received::End {}
         served.await.expect("no panic");
     }
     bystander.declare(1, "unharmed").await;

@@ -11,25 +11,25 @@ use proptest::prelude::*;
 use proptest::test_runner::{Config, TestRunner};
 use tokio::runtime::Runtime;
 
-use super::World;
-use super::client::{Said, connection_close};
+use super::TestBroker;
+use super::client::{Received, connection_close};
 
 /// Sends a script on an open connection and reads until the connection closes. Returns the number
 /// of replies.
-async fn say(world: &World, data: &[u8]) -> usize {
+async fn run_script(world: &TestBroker, data: &[u8]) -> usize {
     let (mut client, served) = world.connect();
     client.handshake().await;
     client.send(&script::octets(data)).await;
-    client.say(0, connection_close()).await;
+    client.send_method(0, connection_close()).await;
     // Complete any unfinished frame, with an invalid end byte.
     client.send(&vec![0; client.frame_max as usize + 8]).await;
     // `receive` checks that all replies are valid frames, valid methods and complete contents.
     let mut count = 0;
     loop {
-        match client.listen().await {
+        match client.receive().await {
             // After its `close-ok`, the server waits for the client to disconnect.
-            Said::End
-            | Said::Method(
+            Received::End
+            | Received::Method(
                 0,
                 AMQPClass::Connection(AMQPMethod::Close(_) | AMQPMethod::CloseOk(_)),
             ) => break,
@@ -42,25 +42,25 @@ async fn say(world: &World, data: &[u8]) -> usize {
 }
 
 /// Asserts that another client is served normally.
-async fn look_after(world: &World) {
+async fn check_other_client(world: &TestBroker) {
     let mut bystander = world.open_channel().await;
     bystander.declare(1, "bystander").await;
     bystander.publish(1, "bystander", b"still here").await;
     let got = bystander.get(1, "bystander").await;
-    assert!(matches!(got, Said::GetOk { body, .. } if body == b"still here"));
+    assert!(matches!(got, Received::GetOk { body, .. } if body == b"still here"));
     bystander.close().await;
 }
 
 #[test]
 fn whatever_a_client_says_harms_nobody() {
     let runtime = Runtime::new().expect("a runtime");
-    let world = runtime.block_on(World::new());
+    let world = runtime.block_on(TestBroker::new());
     let mut runner = TestRunner::new(Config::with_cases(200));
     let scripts = vec(any::<u8>(), 0..400);
     let outcome = runner.run(&scripts, |data| {
         runtime.block_on(async {
-            say(&world, &data).await;
-            look_after(&world).await;
+            run_script(&world, &data).await;
+            check_other_client(&world).await;
         });
         Ok(())
     });
@@ -70,16 +70,16 @@ fn whatever_a_client_says_harms_nobody() {
 #[test]
 fn the_committed_scripts_are_answered_and_harm_nobody() {
     let runtime = Runtime::new().expect("a runtime");
-    let world = runtime.block_on(World::new());
+    let world = runtime.block_on(TestBroker::new());
     let folder = format!("{}/fuzz/corpus/connection", env!("CARGO_MANIFEST_DIR"));
     let mut n_scripts = 0;
     let mut n_answers = 0;
     for entry in std::fs::read_dir(folder).expect("the folder exists") {
         let data = std::fs::read(entry.expect("an entry").path()).expect("a file");
-        n_answers += runtime.block_on(say(&world, &data));
+        n_answers += runtime.block_on(run_script(&world, &data));
         n_scripts += 1;
     }
-    runtime.block_on(look_after(&world));
+    runtime.block_on(check_other_client(&world));
     assert!(n_scripts >= 8, "{n_scripts} scripts");
     // Scripts that are refused at their first frame would test nothing.
     assert!(n_answers >= 4 * n_scripts, "{n_answers} answers");

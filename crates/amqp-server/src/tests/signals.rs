@@ -6,24 +6,24 @@ use broker::{SessionOptions, Signal};
 use broker_core::Refusal;
 use bytes::Buf;
 
-use super::client::{Said, capabilities, frame};
+use super::client::{Received, capabilities, frame};
 use super::*;
-use crate::client_capabilities::ClientTraits;
-use crate::close_reason::End;
-use crate::frame_handler::Serving;
-use crate::handshake::Tuned;
+use crate::client_capabilities::ClientCapabilities;
+use crate::close_reason::CloseReason;
+use crate::frame_handler::FrameHandler;
+use crate::handshake::TuneParameters;
 use crate::outbox::FrameOutbox;
-use crate::write_buffer::OutBuffer;
+use crate::write_buffer::WriteBuffer;
 
 /// A connection without a socket, with channel 1 open.
-struct Bare {
-    serving: Serving,
+struct HandlerFixture {
+    handler: FrameHandler,
     outbox: Arc<FrameOutbox>,
 }
 
-impl Bare {
-    async fn new(world: &World, properties: &Table) -> Self {
-        let tuned = Tuned {
+impl HandlerFixture {
+    async fn new(world: &TestBroker, properties: &Table) -> Self {
+        let tuned = TuneParameters {
             channel_max: 10,
             frame_max: 8192,
             heartbeat_s: 0,
@@ -47,26 +47,29 @@ impl Bare {
                 tls: None,
             })
             .expect("a session");
-        let traits = ClientTraits::of(properties);
+        let traits = ClientCapabilities::of(properties);
         let options = &world.context.options;
-        let serving = Serving::new(Arc::new(session), outbox.clone(), tuned, traits, options);
-        let mut bare = Self { serving, outbox };
-        bare.hear(&frame(1, 1, &[0, 20, 0, 10, 0]))
+        let serving = FrameHandler::new(Arc::new(session), outbox.clone(), tuned, traits, options);
+        let mut bare = Self {
+            handler: serving,
+            outbox,
+        };
+        bare.handle_input(&frame(1, 1, &[0, 20, 0, 10, 0]))
             .await
             .expect("channel.open");
-        bare.said();
+        bare.sent_methods();
         bare
     }
 
-    async fn hear(&mut self, bytes: &[u8]) -> Result<(), End> {
-        let (used, outcome) = self.serving.frames(bytes).await;
+    async fn handle_input(&mut self, bytes: &[u8]) -> Result<(), CloseReason> {
+        let (used, outcome) = self.handler.handle_frames(bytes).await;
         assert_eq!(used, bytes.len());
         outcome
     }
 
     /// Returns the methods that the server has sent since the last call.
-    fn said(&self) -> Vec<AMQPClass> {
-        let mut turn = OutBuffer::default();
+    fn sent_methods(&self) -> Vec<AMQPClass> {
+        let mut turn = WriteBuffer::default();
         self.outbox.swap(&mut turn);
         let bytes = turn.copy_to_bytes(turn.remaining());
         let decoder = FrameDecoder::new(0);
@@ -85,130 +88,136 @@ impl Bare {
 
 #[tokio::test]
 async fn blocked_and_unblocked_are_said_once_each_to_clients_that_know_them() {
-    let world = World::new().await;
-    let mut bare = Bare::new(&world, &capabilities()).await;
+    let world = TestBroker::new().await;
+    let mut bare = HandlerFixture::new(&world, &capabilities()).await;
     for reason in ["low on memory", "low on disk & memory"] {
-        bare.serving
-            .signal(Signal::Blocked(reason.to_owned()))
+        bare.handler
+            .handle_signal(Signal::Blocked(reason.to_owned()))
             .await
             .expect("goes on");
     }
-    assert!(bare.serving.is_blocked());
+    assert!(bare.handler.is_blocked());
     let blocked = connection::Blocked {
         reason: "low on memory".into(),
     };
     let blocked = AMQPClass::Connection(connection::AMQPMethod::Blocked(blocked));
-    assert_eq!(bare.said(), [blocked]);
+    assert_eq!(bare.sent_methods(), [blocked]);
     for _ in 0..2 {
-        bare.serving
-            .signal(Signal::Unblocked)
+        bare.handler
+            .handle_signal(Signal::Unblocked)
             .await
             .expect("goes on");
     }
     let unblocked = connection::AMQPMethod::Unblocked(connection::Unblocked {});
-    assert_eq!(bare.said(), [AMQPClass::Connection(unblocked)]);
-    assert!(!bare.serving.is_blocked());
+    assert_eq!(bare.sent_methods(), [AMQPClass::Connection(unblocked)]);
+    assert!(!bare.handler.is_blocked());
 }
 
 #[tokio::test]
 async fn clients_without_the_capability_hear_nothing_of_alarms() {
-    let world = World::new().await;
-    let mut bare = Bare::new(&world, &Table::new()).await;
-    bare.serving
-        .signal(Signal::Blocked("low on disk".to_owned()))
+    let world = TestBroker::new().await;
+    let mut bare = HandlerFixture::new(&world, &Table::new()).await;
+    bare.handler
+        .handle_signal(Signal::Blocked("low on disk".to_owned()))
         .await
         .expect("goes on");
     assert!(
-        bare.serving.is_blocked(),
+        bare.handler.is_blocked(),
         "its heartbeats are not judged all the same"
     );
-    bare.serving
-        .signal(Signal::Unblocked)
+    bare.handler
+        .handle_signal(Signal::Unblocked)
         .await
         .expect("goes on");
-    assert_eq!(bare.said(), []);
+    assert_eq!(bare.sent_methods(), []);
 }
 
 #[tokio::test]
 async fn one_flow_ok_is_taken_for_a_flow_of_ours() {
-    let world = World::new().await;
-    let mut bare = Bare::new(&world, &Table::new()).await;
-    bare.serving
-        .signal(Signal::Flow {
+    let world = TestBroker::new().await;
+    let mut bare = HandlerFixture::new(&world, &Table::new()).await;
+    bare.handler
+        .handle_signal(Signal::Flow {
             channel: 1,
             active: false,
         })
         .await
         .expect("goes on");
     let flow = channel::AMQPMethod::Flow(channel::Flow { active: false });
-    assert_eq!(bare.said(), [AMQPClass::Channel(flow)]);
+    assert_eq!(bare.sent_methods(), [AMQPClass::Channel(flow)]);
     // Some clients reply with the opposite flag.
     let flow_ok = frame(1, 1, &[0, 20, 0, 21, 1]);
-    bare.hear(&flow_ok).await.expect("the answer");
-    let end = bare.hear(&flow_ok).await.expect_err("an answer to nothing");
+    bare.handle_input(&flow_ok).await.expect("the answer");
+    let end = bare
+        .handle_input(&flow_ok)
+        .await
+        .expect_err("an answer to nothing");
     assert!(end.to_string().starts_with("503 "), "{end}");
 }
 
 #[tokio::test]
 async fn flows_that_follow_each_other_faster_than_their_answers_are_each_answered_once() {
-    let world = World::new().await;
-    let mut bare = Bare::new(&world, &Table::new()).await;
+    let world = TestBroker::new().await;
+    let mut bare = HandlerFixture::new(&world, &Table::new()).await;
     let turns = [false, true, false];
     for active in turns {
         let flow = Signal::Flow { channel: 1, active };
-        bare.serving.signal(flow).await.expect("goes on");
+        bare.handler.handle_signal(flow).await.expect("goes on");
     }
     for active in turns {
         let flow_ok = frame(1, 1, &[0, 20, 0, 21, u8::from(active)]);
-        bare.hear(&flow_ok).await.expect("an answer");
+        bare.handle_input(&flow_ok).await.expect("an answer");
     }
     let more = frame(1, 1, &[0, 20, 0, 21, 1]);
-    let end = bare.hear(&more).await.expect_err("an answer to nothing");
+    let end = bare
+        .handle_input(&more)
+        .await
+        .expect_err("an answer to nothing");
     assert!(end.to_string().starts_with("503 "), "{end}");
 }
 
 #[tokio::test]
 async fn an_echoed_flow_is_no_wish_of_the_client() {
-    let world = World::new().await;
+    let world = TestBroker::new().await;
     let mut php = Table::new();
     php.push("product", Value::from("AMQPLib"));
     php.push("platform", Value::from("PHP"));
-    let mut bare = Bare::new(&world, &php).await;
-    bare.serving
-        .signal(Signal::Flow {
+    let mut bare = HandlerFixture::new(&world, &php).await;
+    bare.handler
+        .handle_signal(Signal::Flow {
             channel: 1,
             active: false,
         })
         .await
         .expect("goes on");
-    bare.said();
-    bare.hear(&frame(1, 1, &[0, 20, 0, 20, 0]))
+    bare.sent_methods();
+    bare.handle_input(&frame(1, 1, &[0, 20, 0, 20, 0]))
         .await
         .expect("the echo");
-    assert_eq!(bare.said(), [], "an echo is not answered");
+    assert_eq!(bare.sent_methods(), [], "an echo is not answered");
 }
 
 #[tokio::test]
 async fn a_late_close_of_a_channel_that_is_gone_is_forgotten() {
-    let world = World::new().await;
-    let mut bare = Bare::new(&world, &Table::new()).await;
+    let world = TestBroker::new().await;
+    let mut bare = HandlerFixture::new(&world, &Table::new()).await;
     let refusal = || Refusal::UnknownDeliveryTag { tag: 1 };
-    bare.serving
-        .signal(Signal::CloseChannel {
+    bare.handler
+        .handle_signal(Signal::CloseChannel {
             number: 7,
             refusal: refusal(),
         })
         .await
         .expect("goes on");
-    assert_eq!(bare.said(), []);
-    bare.serving
-        .signal(Signal::CloseChannel {
+    assert_eq!(bare.sent_methods(), []);
+    bare.handler
+        .handle_signal(Signal::CloseChannel {
             number: 1,
             refusal: refusal(),
         })
         .await
         .expect("goes on");
-    assert_eq!(bare.said().len(), 1, "channel.close");
+    assert_eq!(bare.sent_methods().len(), 1, "channel.close");
 }
 
 /// Returns a mandatory publish to a queue that does not exist, which causes a `basic.return`.
@@ -218,7 +227,7 @@ fn unroutable(client: &Client) -> Vec<u8> {
 
 #[tokio::test]
 async fn a_client_that_reads_late_gets_everything() {
-    let world = World::new().await;
+    let world = TestBroker::new().await;
     let mut client = world.open_channel().await;
     // Enough returns to fill the outbox, so that the server must stop reading.
     const COUNT: usize = 900;
@@ -236,20 +245,20 @@ async fn a_client_that_reads_late_gets_everything() {
     assert!(sent > 400 && sent < COUNT, "reading stops: {sent} sent");
     // The last publish is incomplete. All earlier ones are returned.
     for _ in 0..sent {
-        let said = client.listen().await;
-        assert!(matches!(said, Said::Return { .. }), "{said:?}");
+        let said = client.receive().await;
+        assert!(matches!(said, Received::Return { .. }), "{said:?}");
     }
 }
 
 #[tokio::test]
 async fn a_client_that_never_reads_is_dropped() {
-    let world = World::new().await;
+    let world = TestBroker::new().await;
     let (mut client, served) = world.connect();
     client.handshake().await;
     client.open_channel(1).await;
     let publish = unroutable(&client);
     let publishing = tokio::spawn(async move {
-        while !client.is_cut() {
+        while !client.has_write_failed() {
             client.send(&publish).await;
         }
     });
@@ -263,12 +272,12 @@ async fn a_client_that_never_reads_is_dropped() {
 
 #[tokio::test]
 async fn a_client_that_publishes_faster_than_it_may_waits_and_stays() {
-    let world = World::new().await;
+    let world = TestBroker::new().await;
     let broker = world.context.broker.clone();
     let change = broker_core::metadata::MetadataChange::SetUserLimit {
         user: UserName::new("guest"),
         name: "max-publish-rate".into(),
-        value: broker_core::term::Term::Integer(1),
+        value: broker_core::term::PolicyValue::Integer(1),
     };
     broker.apply(&change).await.expect("a limit");
     let mut client = world.open_channel().await;
@@ -277,15 +286,17 @@ async fn a_client_that_publishes_faster_than_it_may_waits_and_stays() {
     // three arrive in one read.
     client.send(&publish.repeat(3)).await;
     for _ in 0..2 {
-        let said = client.listen().await;
-        assert!(matches!(said, Said::Return { .. }), "{said:?}");
+        let said = client.receive().await;
+        assert!(matches!(said, Received::Return { .. }), "{said:?}");
     }
     let connections = broker.connections();
-    let why = connections[0].paced_by().expect("it waits for a second");
+    let why = connections[0]
+        .rate_limited_by()
+        .expect("it waits for a second");
     assert_eq!(
         why.to_string(),
         "publish rate limit of user 'guest' (1) is reached"
     );
-    let said = client.listen().await;
-    assert!(matches!(said, Said::Return { .. }), "{said:?}");
+    let said = client.receive().await;
+    assert!(matches!(said, Received::Return { .. }), "{said:?}");
 }

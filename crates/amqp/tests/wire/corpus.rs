@@ -171,7 +171,7 @@ fn what_a_connection_asks_for_is_told_from_its_first_eight_octets() {
     assert_eq!(parse(b"GET / HTTP/1.1"), Some(ProtocolHeader::Foreign));
     let served = [parse(&amqp::PROTOCOL_HEADER), Some(sasl), Some(other)];
     assert_eq!(
-        served.map(|header| header.is_some_and(|h| h.is_served())),
+        served.map(|header| header.is_some_and(|h| h.is_supported())),
         [true, false, false]
     );
 }

@@ -2,7 +2,7 @@
 
 use amqp::{
     BasicDeliver, BasicPublish, Content, ContentByReference, ContentHeader, FrameDecoder,
-    FrameEncoder, FrameKind, Method, MethodFault, Properties, PropertyError, ReplyCode,
+    FrameEncoder, FrameKind, Method, MethodError, Properties, PropertyError, ReplyCode,
 };
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -116,7 +116,7 @@ fn a_payload_that_is_overlong_is_a_fault() {
         match bytes[0] {
             1 => assert!(matches!(
                 Method::decode(&payload),
-                Err(MethodFault::Malformed { .. })
+                Err(MethodError::Malformed { .. })
             )),
             2 => assert!(ContentHeader::decode(&payload).is_err()),
             _ => {}
@@ -208,7 +208,7 @@ fn a_table_nested_without_end_is_malformed_and_overflows_no_stack() {
     let mut declare = vec![0, 50, 0, 10, 0, 0, 1, b'q', 2];
     declare.extend_from_slice(&(table.len() as u32).to_be_bytes());
     declare.extend_from_slice(&table);
-    let malformed = MethodFault::Malformed {
+    let malformed = MethodError::Malformed {
         class: 50,
         method: 10,
     };
@@ -220,12 +220,12 @@ fn property_faults_have_names() {
     let parse = |raw: &[u8]| Properties::parse(raw).map(|_| ());
     assert_eq!(parse(&[0, 0]), Ok(()));
     assert_eq!(parse(&[0, 2]), Ok(()));
-    assert_eq!(parse(&[0, 1]), Err(PropertyError::Continued));
+    assert_eq!(parse(&[0, 1]), Err(PropertyError::ContinuationFlag));
     assert_eq!(parse(&[0]), Err(PropertyError::Truncated));
     assert_eq!(parse(&[0x10, 0]), Err(PropertyError::Truncated));
     assert_eq!(
         parse(&[0x10, 0, 2, 9]),
-        Err(PropertyError::Overlong { bytes: 1 })
+        Err(PropertyError::TrailingBytes { bytes: 1 })
     );
     let bad_headers = [0x20, 0, 0, 0, 0, 3, 1, b'k', b'?'];
     assert!(matches!(

@@ -1,7 +1,8 @@
 //! Values and tables: nothing is lost on the wire or in JSON, and bounds hold.
 
 use amqp::{
-    Properties, PropertiesBuilder, ShortString, Spelling, TABLE_DEPTH_MAX, Table, TableError, Value,
+    Properties, PropertiesBuilder, ShortString, TABLE_DEPTH_MAX, Table, TableEncoding, TableError,
+    Value,
 };
 use proptest::prelude::*;
 
@@ -26,7 +27,7 @@ proptest! {
     fn a_table_survives_the_wire(table in table()) {
         let mut block = Vec::new();
         table.encode(&mut block);
-        prop_assert_eq!(Table::check(&block), Ok(Spelling::Common));
+        prop_assert_eq!(Table::check(&block), Ok(TableEncoding::Canonical));
         prop_assert_eq!(Table::decode(&block), Ok(table.clone()));
         let mut prefixed = Vec::new();
         table.encode_prefixed(&mut prefixed);
@@ -53,10 +54,10 @@ fn headers_in_rare_types_are_spelt_commonly_and_say_the_same() {
     };
     let (raw, expected) = (block(rare), block(common));
     let (properties, scan) = Properties::parse_and_scan(&raw).expect("a property block");
-    assert_eq!(scan.spelling, Spelling::Rare);
-    assert_eq!(properties.spelt_commonly(), expected);
+    assert_eq!(scan.header_encoding, TableEncoding::NonCanonical);
+    assert_eq!(properties.with_canonical_headers(), expected);
     let (_, scan) = Properties::parse_and_scan(&expected).expect("a property block");
-    assert_eq!(scan.spelling, Spelling::Common);
+    assert_eq!(scan.header_encoding, TableEncoding::Canonical);
 }
 
 #[test]

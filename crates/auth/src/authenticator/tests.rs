@@ -13,8 +13,8 @@ impl UserDirectory for Users {
     }
 }
 
-const HERE: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
-const AWAY: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 0, 2, 7));
+const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
+const REMOTE: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 0, 2, 7));
 
 fn record(algorithm: HashingAlgorithm, password: &str) -> UserRecord {
     UserRecord {
@@ -67,7 +67,7 @@ fn refused(outcome: AuthOutcome) -> AuthRefusal {
 #[test]
 fn a_right_password_of_any_algorithm_logs_in() {
     for (user, password) in [("alice", "wonderland"), ("bob", "builder"), ("old", "age")] {
-        let outcome = plain(&format!("\0{user}\0{password}"), AWAY);
+        let outcome = plain(&format!("\0{user}\0{password}"), REMOTE);
         let tags = vec!["monitoring".into()];
         assert_eq!(
             outcome,
@@ -106,7 +106,7 @@ fn refusals_say_why_to_the_log() {
         ),
     ];
     for (response, words) in cases {
-        let refusal = refused(plain(response, HERE));
+        let refusal = refused(plain(response, LOOPBACK));
         assert_eq!(refusal.to_string(), words);
         assert!(refusal.is_access_refused(), "{words}");
     }
@@ -114,7 +114,8 @@ fn refusals_say_why_to_the_log() {
 
 #[test]
 fn a_name_that_is_no_text_is_an_unknown_user() {
-    let outcome = authenticator(AuthPolicy::default()).authenticate("PLAIN", b"\0\xff\0x", HERE);
+    let outcome =
+        authenticator(AuthPolicy::default()).authenticate("PLAIN", b"\0\xff\0x", LOOPBACK);
     let user = "\u{fffd}".to_owned();
     assert_eq!(refused(outcome), AuthRefusal::UnknownUser { user });
 }
@@ -123,7 +124,7 @@ fn a_name_that_is_no_text_is_an_unknown_user() {
 fn loopback_users_come_from_this_machine_only() {
     let mapped = Ipv4Addr::LOCALHOST.to_ipv6_mapped();
     let at_home = [
-        HERE,
+        LOOPBACK,
         "127.9.9.9".parse().expect("an address"),
         Ipv6Addr::LOCALHOST.into(),
         mapped.into(),
@@ -137,12 +138,12 @@ fn loopback_users_come_from_this_machine_only() {
             "{peer}"
         );
     }
-    let refusal = refused(plain("\0guest\0guest", AWAY));
+    let refusal = refused(plain("\0guest\0guest", REMOTE));
     assert_eq!(
         refusal,
         AuthRefusal::LoopbackOnly {
             user: "guest".to_owned(),
-            peer: AWAY
+            peer: REMOTE
         }
     );
     assert!(refusal.is_access_refused());
@@ -154,7 +155,7 @@ fn loopback_users_come_from_this_machine_only() {
 
 #[test]
 fn a_wrong_password_from_away_does_not_tell_of_the_loopback_rule() {
-    let refusal = refused(plain("\0guest\0wrong", AWAY));
+    let refusal = refused(plain("\0guest\0wrong", REMOTE));
     assert_eq!(
         refusal,
         AuthRefusal::WrongPassword {
@@ -169,22 +170,22 @@ fn an_empty_list_of_loopback_users_lets_everybody_come_from_anywhere() {
         loopback_users: vec![],
         ..AuthPolicy::default()
     };
-    let outcome = authenticator(policy).authenticate("PLAIN", b"\0guest\0guest", AWAY);
+    let outcome = authenticator(policy).authenticate("PLAIN", b"\0guest\0guest", REMOTE);
     assert!(matches!(outcome, AuthOutcome::Authenticated { .. }));
 }
 
 #[test]
 fn anonymous_logs_in_as_the_configured_user_and_is_bound_by_its_rules() {
     let default = authenticator(AuthPolicy::default());
-    let outcome = default.authenticate("ANONYMOUS", b"whatever", HERE);
+    let outcome = default.authenticate("ANONYMOUS", b"whatever", LOOPBACK);
     assert!(matches!(outcome, AuthOutcome::Authenticated { user, .. } if user == "guest"));
 
-    let refusal = refused(default.authenticate("ANONYMOUS", b"", AWAY));
+    let refusal = refused(default.authenticate("ANONYMOUS", b"", REMOTE));
     assert_eq!(
         refusal,
         AuthRefusal::LoopbackOnly {
             user: "guest".to_owned(),
-            peer: AWAY
+            peer: REMOTE
         }
     );
 
@@ -193,7 +194,7 @@ fn anonymous_logs_in_as_the_configured_user_and_is_bound_by_its_rules() {
         anonymous,
         ..AuthPolicy::default()
     });
-    let refusal = refused(changed.authenticate("ANONYMOUS", b"", HERE));
+    let refusal = refused(changed.authenticate("ANONYMOUS", b"", LOOPBACK));
     assert_eq!(
         refusal,
         AuthRefusal::WrongPassword {
@@ -204,7 +205,7 @@ fn anonymous_logs_in_as_the_configured_user_and_is_bound_by_its_rules() {
 
 #[test]
 fn the_offer_is_in_rabbitmqs_order_and_holds_what_can_work() {
-    let offer = |policy| authenticator(policy).offer(true);
+    let offer = |policy| authenticator(policy).offered_mechanisms(true);
     assert_eq!(offer(AuthPolicy::default()), "ANONYMOUS AMQPLAIN PLAIN");
     let anonymous = None;
     assert_eq!(
@@ -232,7 +233,7 @@ fn what_is_not_on_offer_is_a_fault_of_form() {
         ..AuthPolicy::default()
     });
     for mechanism in ["PLAIN", "EXTERNAL", "", "amqplain"] {
-        let refusal = refused(narrow.authenticate(mechanism, b"\0guest\0guest", HERE));
+        let refusal = refused(narrow.authenticate(mechanism, b"\0guest\0guest", LOOPBACK));
         assert!(!refusal.is_access_refused());
         assert_eq!(
             refusal.to_string(),
@@ -243,8 +244,8 @@ fn what_is_not_on_offer_is_a_fault_of_form() {
 
 #[test]
 fn a_malformed_response_is_a_fault_of_form() {
-    let refusal = refused(plain("guest\0guest\0guest", HERE));
-    assert_eq!(refusal, AuthRefusal::Malformed(Malformed::Plain));
+    let refusal = refused(plain("guest\0guest\0guest", LOOPBACK));
+    assert_eq!(refusal, AuthRefusal::Malformed(MalformedResponse::Plain));
     assert!(!refusal.is_access_refused());
 }
 
@@ -254,11 +255,11 @@ fn passwords_over_http_follow_the_same_rules() {
     let check =
         |user, password: &str, peer| authenticator.check_password(user, password.as_bytes(), peer);
     assert!(matches!(
-        check("alice", "wonderland", AWAY),
+        check("alice", "wonderland", REMOTE),
         AuthOutcome::Authenticated { .. }
     ));
-    refused(check("alice", "", AWAY));
-    refused(check("guest", "guest", AWAY));
+    refused(check("alice", "", REMOTE));
+    refused(check("guest", "guest", REMOTE));
 }
 
 #[test]
@@ -286,8 +287,8 @@ fn with_external() -> Authenticator {
     })
 }
 
-fn certified(name: &str, address: IpAddr) -> Client {
-    Client {
+fn certified(name: &str, address: IpAddr) -> LoginClient {
+    LoginClient {
         address,
         certificate_name: Some(name.to_owned()),
         legacy_certificate_name: None,
@@ -297,23 +298,23 @@ fn certified(name: &str, address: IpAddr) -> Client {
 #[test]
 fn external_is_on_offer_to_those_with_a_certificate_only() {
     let external = with_external();
-    assert_eq!(external.offer(false), "PLAIN");
-    assert_eq!(external.offer(true), "PLAIN EXTERNAL");
+    assert_eq!(external.offered_mechanisms(false), "PLAIN");
+    assert_eq!(external.offered_mechanisms(true), "PLAIN EXTERNAL");
 }
 
 #[test]
 fn external_logs_in_whom_the_certificate_names_without_a_password() {
     let external = with_external();
-    let log_in = |client: Client| external.authenticate("EXTERNAL", b"ignored", client);
-    let AuthOutcome::Authenticated { user, .. } = log_in(certified("certificate", AWAY)) else {
+    let log_in = |client: LoginClient| external.authenticate("EXTERNAL", b"ignored", client);
+    let AuthOutcome::Authenticated { user, .. } = log_in(certified("certificate", REMOTE)) else {
         panic!("the user exists");
     };
     assert_eq!(user, "certificate");
-    let unknown = refused(log_in(certified("nobody", AWAY)));
+    let unknown = refused(log_in(certified("nobody", REMOTE)));
     assert!(unknown.is_access_refused(), "{unknown}");
-    let unnamed = refused(log_in(AWAY.into()));
+    let unnamed = refused(log_in(REMOTE.into()));
     assert_eq!(unnamed, AuthRefusal::NoCertificateName);
-    let far = refused(log_in(certified("guest", AWAY)));
+    let far = refused(log_in(certified("guest", REMOTE)));
     assert!(matches!(far, AuthRefusal::LoopbackOnly { .. }), "{far}");
 }
 
@@ -321,9 +322,9 @@ fn external_logs_in_whom_the_certificate_names_without_a_password() {
 fn external_uses_the_legacy_name_only_if_no_user_has_the_current_one() {
     let external = with_external();
     let log_in = |name: &str, legacy: &str| {
-        let client = Client {
+        let client = LoginClient {
             legacy_certificate_name: Some(legacy.to_owned()),
-            ..certified(name, AWAY)
+            ..certified(name, REMOTE)
         };
         match external.authenticate("EXTERNAL", b"", client) {
             AuthOutcome::Authenticated { user, .. } => Ok(user),
@@ -355,8 +356,8 @@ fn another_policy_counts_for_every_clone_at_once() {
         mechanisms: vec![Mechanism::Plain],
         ..AuthPolicy::default()
     });
-    assert_eq!(other.offer(false), "PLAIN");
-    let outcome = other.authenticate("PLAIN", b"\0guest\0guest", AWAY);
+    assert_eq!(other.offered_mechanisms(false), "PLAIN");
+    let outcome = other.authenticate("PLAIN", b"\0guest\0guest", REMOTE);
     assert!(
         matches!(outcome, AuthOutcome::Authenticated { .. }),
         "{outcome:?}"

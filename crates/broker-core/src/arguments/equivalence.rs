@@ -6,7 +6,7 @@
 
 use amqp::Value;
 
-use super::show_value;
+use super::render_value;
 use crate::refusal::{DeclareDifference, Refusal, Resource, Result};
 
 /// Compares a flag of a declaration, such as `durable`.
@@ -55,21 +55,21 @@ pub(crate) fn compare_value(
         (None, None) => return Ok(()),
         (Some(received), Some(current)) if is_same_argument(received, current) => return Ok(()),
         (Some(Value::Void), Some(current)) => DeclareDifference::VoidReceived {
-            current: show_value(current).into(),
+            current: render_value(current).into(),
         },
         (Some(received), Some(Value::Void)) => DeclareDifference::VoidCurrent {
-            received: show_value(received).into(),
+            received: render_value(received).into(),
         },
         (Some(received), Some(current)) => DeclareDifference::Both {
-            received: show_value(received).into(),
-            current: show_value(current).into(),
+            received: render_value(received).into(),
+            current: render_value(current).into(),
         },
         (Some(received), None) => DeclareDifference::OnlyReceived {
-            value: show_value(received).into(),
+            value: render_value(received).into(),
             type_name: received.type_name().into(),
         },
         (None, Some(current)) => DeclareDifference::OnlyCurrent {
-            value: show_value(current).into(),
+            value: render_value(current).into(),
             type_name: current.type_name().into(),
         },
     };

@@ -66,6 +66,6 @@ fn arrays_and_tables_are_shown_with_their_types() {
         ),
     ];
     for (value, wanted) in cases {
-        assert_eq!(show_value(&value), wanted);
+        assert_eq!(render_value(&value), wanted);
     }
 }

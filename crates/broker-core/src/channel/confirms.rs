@@ -11,7 +11,7 @@ use super::UNCONFIRMED_PER_CHANNEL_MAX;
 
 /// What one target did with a publish.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Verdict {
+pub enum PublishOutcome {
     /// The target has met its guarantee: the message is stored or replicated, or it expired or was
     /// dropped by a rule.
     Stored,
@@ -42,14 +42,14 @@ pub struct ConfirmRun {
 /// Consecutive publishes that wait for the same number of targets and have the same outcome so far.
 /// Keyed by the first sequence number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Waiting {
+struct PendingRun {
     last: u64,
     targets: u32,
     rejected: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Done {
+struct CompletedRun {
     first: u64,
     last: u64,
     confirm: Confirm,
@@ -61,10 +61,10 @@ struct Done {
 #[derive(Debug, Default)]
 pub struct Confirms {
     last_number: u64,
-    waiting: BTreeMap<u64, Waiting>,
-    done: Vec<Done>,
-    open: u64,
-    refused: u64,
+    waiting: BTreeMap<u64, PendingRun>,
+    done: Vec<CompletedRun>,
+    unconfirmed: u64,
+    nacked: u64,
 }
 
 impl Confirms {
@@ -74,8 +74,8 @@ impl Confirms {
     }
 
     /// Returns the number of publishes whose confirm [`Self::take`] has not yet returned.
-    pub fn open(&self) -> u64 {
-        self.open
+    pub fn unconfirmed(&self) -> u64 {
+        self.unconfirmed
     }
 
     /// Returns the number of publishes so far.
@@ -84,14 +84,14 @@ impl Confirms {
     }
 
     /// Returns the number of publishes for which [`Self::take`] has returned a nack.
-    pub fn refused(&self) -> u64 {
-        self.refused
+    pub fn nacked(&self) -> u64 {
+        self.nacked
     }
 
     /// Returns whether `UNCONFIRMED_PER_CHANNEL_MAX` is reached, in which case the caller should
     /// hold the publisher.
     pub fn is_full(&self) -> bool {
-        self.open >= UNCONFIRMED_PER_CHANNEL_MAX
+        self.unconfirmed >= UNCONFIRMED_PER_CHANNEL_MAX
     }
 
     /// Returns the smallest sequence number that is still waiting for a target.
@@ -112,7 +112,7 @@ impl Confirms {
     pub fn publish_run(&mut self, count: u64, targets: u32) -> u64 {
         let (number, last) = (self.last_number + 1, self.last_number + count);
         self.last_number = last;
-        self.open += count;
+        self.unconfirmed += count;
         if targets == 0 {
             self.finish(number, last, Confirm::Ack);
             return number;
@@ -126,7 +126,7 @@ impl Confirms {
         }
         self.waiting.insert(
             number,
-            Waiting {
+            PendingRun {
                 last,
                 targets,
                 rejected: false,
@@ -137,12 +137,12 @@ impl Confirms {
 
     /// Records the outcome from one target of this publish. Numbers that are not waiting are
     /// ignored.
-    pub fn settled(&mut self, number: u64, verdict: Verdict) {
+    pub fn settled(&mut self, number: u64, verdict: PublishOutcome) {
         self.settled_range(number..=number, verdict);
     }
 
     /// Records the outcome from one target of each of these publishes.
-    pub fn settled_range(&mut self, numbers: RangeInclusive<u64>, verdict: Verdict) {
+    pub fn settled_range(&mut self, numbers: RangeInclusive<u64>, verdict: PublishOutcome) {
         let (mut from, to) = numbers.into_inner();
         while from <= to {
             let Some((first, run)) = self.run_at_or_after(from) else {
@@ -153,8 +153,8 @@ impl Confirms {
             }
             let part_first = first.max(from);
             let part_last = run.last.min(to);
-            self.cut(first, run, part_first, part_last);
-            let rejected = run.rejected || verdict == Verdict::Rejected;
+            self.split_run(first, run, part_first, part_last);
+            let rejected = run.rejected || verdict == PublishOutcome::Rejected;
             if run.targets == 1 {
                 let confirm = if rejected {
                     Confirm::Nack
@@ -164,9 +164,9 @@ impl Confirms {
                 self.finish(part_first, part_last, confirm);
             } else {
                 let targets = run.targets - 1;
-                self.keep(
+                self.reinsert(
                     part_first,
-                    Waiting {
+                    PendingRun {
                         last: part_last,
                         targets,
                         rejected,
@@ -177,7 +177,7 @@ impl Confirms {
         }
     }
 
-    fn run_at_or_after(&self, number: u64) -> Option<(u64, Waiting)> {
+    fn run_at_or_after(&self, number: u64) -> Option<(u64, PendingRun)> {
         let before = self.waiting.range(..=number).next_back();
         if let Some((first, run)) = before.filter(|(_, run)| run.last >= number) {
             return Some((*first, *run));
@@ -189,13 +189,13 @@ impl Confirms {
     }
 
     /// Removes a subrange from a run and keeps the parts before and after it.
-    fn cut(&mut self, first: u64, run: Waiting, part_first: u64, part_last: u64) {
+    fn split_run(&mut self, first: u64, run: PendingRun, part_first: u64, part_last: u64) {
         if part_first == first {
             self.waiting.remove(&first);
         } else {
             self.waiting.insert(
                 first,
-                Waiting {
+                PendingRun {
                     last: part_first - 1,
                     ..run
                 },
@@ -207,7 +207,7 @@ impl Confirms {
     }
 
     /// Inserts a run, merging it with the preceding run if they are adjacent and in the same state.
-    fn keep(&mut self, first: u64, run: Waiting) {
+    fn reinsert(&mut self, first: u64, run: PendingRun) {
         let elder = self.waiting.range_mut(..first).next_back();
         if let Some((_, elder)) = elder
             && elder.last + 1 == first
@@ -227,7 +227,7 @@ impl Confirms {
             previous.last = last;
             return;
         }
-        self.done.push(Done {
+        self.done.push(CompletedRun {
             first,
             last,
             confirm,
@@ -245,12 +245,12 @@ impl Confirms {
         }
         self.done.sort_unstable_by_key(|done| done.first);
         let cutoff = self.oldest_waiting().unwrap_or(u64::MAX);
-        let mut group: Option<Done> = None;
+        let mut group: Option<CompletedRun> = None;
         let mut grouped = 0;
         for done in self.done.drain(..) {
             let count = done.last - done.first + 1;
-            self.open -= count;
-            self.refused += u64::from(done.confirm == Confirm::Nack) * count;
+            self.unconfirmed -= count;
+            self.nacked += u64::from(done.confirm == Confirm::Nack) * count;
             if done.first > cutoff {
                 flush(&mut group, &mut grouped, runs);
                 runs.extend((done.first..=done.last).map(|number| single(number, done.confirm)));
@@ -276,7 +276,7 @@ impl Confirms {
     }
 }
 
-fn flush(group: &mut Option<Done>, grouped: &mut u64, runs: &mut Vec<ConfirmRun>) {
+fn flush(group: &mut Option<CompletedRun>, grouped: &mut u64, runs: &mut Vec<ConfirmRun>) {
     if let Some(done) = group.take() {
         let multiple = *grouped > 1;
         runs.push(ConfirmRun {

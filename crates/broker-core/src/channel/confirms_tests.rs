@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use proptest::prelude::*;
 
-use super::{Confirm, ConfirmRun, Confirms, Verdict};
+use super::{Confirm, ConfirmRun, Confirms, PublishOutcome};
 
 fn taken(confirms: &mut Confirms) -> Vec<(u64, bool, Confirm)> {
     let mut runs = Vec::new();
@@ -30,9 +30,9 @@ fn publishes_are_numbered_from_one_and_unroutable_ones_are_done_at_once() {
         taken(&mut confirms),
         [(1, false, Confirm::Ack), (3, false, Confirm::Ack)]
     );
-    confirms.settled(2, Verdict::Stored);
+    confirms.settled(2, PublishOutcome::Stored);
     assert_eq!(taken(&mut confirms), [(2, false, Confirm::Ack)]);
-    assert_eq!(confirms.open(), 0);
+    assert_eq!(confirms.unconfirmed(), 0);
 }
 
 #[test]
@@ -41,16 +41,16 @@ fn neighbours_below_the_smallest_unconfirmed_number_are_acked_as_one() {
     for _ in 0..10 {
         confirms.publish(1);
     }
-    confirms.settled_range(1..=5, Verdict::Stored);
-    confirms.settled_range(7..=8, Verdict::Stored);
+    confirms.settled_range(1..=5, PublishOutcome::Stored);
+    confirms.settled_range(7..=8, PublishOutcome::Stored);
     let expected = [
         (5, true, Confirm::Ack),
         (7, false, Confirm::Ack),
         (8, false, Confirm::Ack),
     ];
     assert_eq!(taken(&mut confirms), expected);
-    confirms.settled(6, Verdict::Stored);
-    confirms.settled_range(9..=10, Verdict::Stored);
+    confirms.settled(6, PublishOutcome::Stored);
+    confirms.settled_range(9..=10, PublishOutcome::Stored);
     assert_eq!(taken(&mut confirms), [(10, true, Confirm::Ack)]);
 }
 
@@ -60,11 +60,11 @@ fn one_rejecting_target_of_several_is_one_nack() {
     for _ in 0..3 {
         confirms.publish(2);
     }
-    confirms.settled_range(1..=3, Verdict::Stored);
+    confirms.settled_range(1..=3, PublishOutcome::Stored);
     assert_eq!(taken(&mut confirms), []);
-    confirms.settled(1, Verdict::Stored);
-    confirms.settled(2, Verdict::Rejected);
-    confirms.settled(3, Verdict::Stored);
+    confirms.settled(1, PublishOutcome::Stored);
+    confirms.settled(2, PublishOutcome::Rejected);
+    confirms.settled(3, PublishOutcome::Stored);
     let expected = [
         (1, false, Confirm::Ack),
         (2, false, Confirm::Nack),
@@ -79,9 +79,9 @@ fn several_nacks_are_one_frame() {
     for _ in 0..6 {
         confirms.publish(1);
     }
-    confirms.settled_range(1..=2, Verdict::Stored);
-    confirms.settled_range(3..=5, Verdict::Rejected);
-    confirms.settled(6, Verdict::Stored);
+    confirms.settled_range(1..=2, PublishOutcome::Stored);
+    confirms.settled_range(3..=5, PublishOutcome::Rejected);
+    confirms.settled(6, PublishOutcome::Stored);
     let expected = [
         (2, true, Confirm::Ack),
         (5, true, Confirm::Nack),
@@ -97,20 +97,20 @@ fn a_publish_that_stays_unconfirmed_keeps_nothing_but_itself() {
     let mut runs = Vec::new();
     for _ in 0..100_000 {
         let number = confirms.publish(1);
-        confirms.settled(number, Verdict::Stored);
+        confirms.settled(number, PublishOutcome::Stored);
         confirms.take(&mut runs);
     }
     assert_eq!(runs.len(), 100_000);
-    assert_eq!((confirms.runs(), confirms.open()), (1, 1));
+    assert_eq!((confirms.runs(), confirms.unconfirmed()), (1, 1));
 }
 
 #[test]
 fn settling_what_does_not_wait_changes_nothing() {
     let mut confirms = Confirms::new();
     confirms.publish(1);
-    confirms.settled(1, Verdict::Stored);
-    confirms.settled(1, Verdict::Rejected);
-    confirms.settled_range(0..=99, Verdict::Rejected);
+    confirms.settled(1, PublishOutcome::Stored);
+    confirms.settled(1, PublishOutcome::Rejected);
+    confirms.settled_range(0..=99, PublishOutcome::Rejected);
     assert_eq!(taken(&mut confirms), [(1, false, Confirm::Ack)]);
     assert_eq!(taken(&mut confirms), []);
 }
@@ -169,7 +169,7 @@ proptest! {
                     unconfirmed.insert(number, ());
                 }
                 Step::Settle { from, len, rejected } => {
-                    let verdict = if rejected { Verdict::Rejected } else { Verdict::Stored };
+                    let verdict = if rejected { PublishOutcome::Rejected } else { PublishOutcome::Stored };
                     confirms.settled_range(from..=from + len - 1, verdict);
                     for (_, (targets, any_rejected)) in model.range_mut(from..from + len) {
                         if *targets > 0 {
@@ -198,7 +198,7 @@ proptest! {
             }
             let waiting = model.iter().find(|(_, (targets, _))| *targets > 0);
             prop_assert_eq!(confirms.oldest_waiting(), waiting.map(|(number, _)| *number));
-            prop_assert_eq!(confirms.open(), model.len() as u64);
+            prop_assert_eq!(confirms.unconfirmed(), model.len() as u64);
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Buffers the publishes and settlements of a transactional channel until it commits.
 
 use super::TRANSACTION_ITEMS_MAX;
-use super::unacked::{Resolved, Unacked, Unsettled};
+use super::unacked::{SettledTags, Unacked, Unsettled};
 use crate::queue::Settlement;
 use crate::refusal::Refusal;
 
@@ -56,7 +56,7 @@ impl<P, K: Copy + Ord> Transaction<P, K> {
     /// # Errors
     /// `TableFull` if the transaction would exceed `TRANSACTION_ITEMS_MAX`.
     pub fn publish(&mut self, publish: P) -> Result<(), Refusal> {
-        self.check_room(1)?;
+        self.check_capacity(1)?;
         self.publishes.push(publish);
         Ok(())
     }
@@ -65,8 +65,12 @@ impl<P, K: Copy + Ord> Transaction<P, K> {
     ///
     /// # Errors
     /// `TableFull` if the transaction would exceed `TRANSACTION_ITEMS_MAX`.
-    pub fn settle(&mut self, how: Settlement, resolved: &mut Resolved<K>) -> Result<(), Refusal> {
-        self.check_room(resolved.items().len())?;
+    pub fn settle(
+        &mut self,
+        how: Settlement,
+        resolved: &mut SettledTags<K>,
+    ) -> Result<(), Refusal> {
+        self.check_capacity(resolved.items().len())?;
         let items = resolved.take();
         self.settled += items.len();
         if !items.is_empty() {
@@ -80,7 +84,7 @@ impl<P, K: Copy + Ord> Transaction<P, K> {
         &self.publishes
     }
 
-    fn check_room(&self, more: usize) -> Result<(), Refusal> {
+    fn check_capacity(&self, more: usize) -> Result<(), Refusal> {
         if self.len() + more <= TRANSACTION_ITEMS_MAX {
             return Ok(());
         }
@@ -129,7 +133,7 @@ mod tests {
     fn a_settled_tag_is_unknown_before_the_commit_and_known_again_after_a_rollback() {
         let mut unacked = three_out();
         let mut transaction = Transaction::<&str, u8>::new();
-        let mut resolved = Resolved::new();
+        let mut resolved = SettledTags::new();
         transaction.publish("a").expect("room");
         unacked.settle(2, false, &mut resolved).expect("out");
         transaction
@@ -151,7 +155,7 @@ mod tests {
     fn a_commit_hands_out_publishes_and_settlements_in_order() {
         let mut unacked = three_out();
         let mut transaction = Transaction::<&str, u8>::new();
-        let mut resolved = Resolved::new();
+        let mut resolved = SettledTags::new();
         transaction.publish("a").expect("room");
         unacked.settle(3, false, &mut resolved).expect("out");
         transaction

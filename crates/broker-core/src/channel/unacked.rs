@@ -32,8 +32,8 @@ pub struct Unsettled<K> {
 const KEPT_SLOTS: usize = 64;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Slot {
-    Out,
+enum TagState {
+    Outstanding,
     /// The queue has requeued the message. Settling the tag is allowed and has no effect.
     Withdrawn,
     Settled,
@@ -46,7 +46,7 @@ enum Slot {
 #[derive(Debug)]
 pub struct Unacked<K> {
     /// Sorted by tag. Settled slots may remain in between, but never at the front.
-    slots: VecDeque<(Unsettled<K>, Slot)>,
+    slots: VecDeque<(Unsettled<K>, TagState)>,
     settled: usize,
     withdrawn: usize,
     last_tag: u64,
@@ -76,7 +76,7 @@ impl<K: Copy + Ord> Unacked<K> {
 
     /// Returns the number of outstanding tags that are not withdrawn: the deliveries that the
     /// client still holds.
-    pub fn in_hand(&self) -> usize {
+    pub fn active_len(&self) -> usize {
         self.len() - self.withdrawn
     }
 
@@ -93,7 +93,7 @@ impl<K: Copy + Ord> Unacked<K> {
 
     /// Registers a delivery that must be settled, and returns its tag.
     pub fn push(&mut self, queue: K, entry: EntryId, consumer: Option<ConsumerId>) -> DeliveryTag {
-        let tag = self.pass();
+        let tag = self.next_tag();
         self.slots.push_back((
             Unsettled {
                 tag,
@@ -101,13 +101,13 @@ impl<K: Copy + Ord> Unacked<K> {
                 entry,
                 consumer,
             },
-            Slot::Out,
+            TagState::Outstanding,
         ));
         tag
     }
 
     /// Allocates a tag without tracking it, for a no-ack delivery. Settling that tag is an error.
-    pub fn pass(&mut self) -> DeliveryTag {
+    pub fn next_tag(&mut self) -> DeliveryTag {
         self.last_tag += 1;
         DeliveryTag(self.last_tag)
     }
@@ -123,13 +123,14 @@ impl<K: Copy + Ord> Unacked<K> {
         &mut self,
         tag: u64,
         multiple: bool,
-        resolved: &mut Resolved<K>,
+        resolved: &mut SettledTags<K>,
     ) -> Result<(), Refusal> {
-        let is_oldest =
-            |(first, slot): &mut (Unsettled<K>, Slot)| first.tag.0 == tag && *slot == Slot::Out;
+        let is_oldest = |(first, slot): &mut (Unsettled<K>, TagState)| {
+            first.tag.0 == tag && *slot == TagState::Outstanding
+        };
         if let Some((oldest, _)) = self.slots.pop_front_if(is_oldest) {
             resolved.items.push(oldest);
-            self.tidy();
+            self.compact();
             return Ok(());
         }
         if multiple && tag == 0 {
@@ -148,7 +149,7 @@ impl<K: Copy + Ord> Unacked<K> {
     }
 
     /// Removes all outstanding tags, in order, for `basic.recover` or when the channel closes.
-    pub fn take_all(&mut self, resolved: &mut Resolved<K>) {
+    pub fn take_all(&mut self, resolved: &mut SettledTags<K>) {
         self.settle_front(self.slots.len(), resolved);
     }
 
@@ -163,41 +164,41 @@ impl<K: Copy + Ord> Unacked<K> {
                 .binary_search_by_key(&tag, |(slot, _)| slot.tag.0)
                 .ok()?,
         };
-        (self.slots[at].1 != Slot::Settled).then_some(at)
+        (self.slots[at].1 != TagState::Settled).then_some(at)
     }
 
-    fn settle_front(&mut self, count: usize, resolved: &mut Resolved<K>) {
+    fn settle_front(&mut self, count: usize, resolved: &mut SettledTags<K>) {
         for (unsettled, slot) in self.slots.drain(..count) {
             match slot {
-                Slot::Out => resolved.items.push(unsettled),
-                Slot::Withdrawn => {
+                TagState::Outstanding => resolved.items.push(unsettled),
+                TagState::Withdrawn => {
                     resolved.late.push(unsettled.queue);
                     self.withdrawn -= 1;
                 }
-                Slot::Settled => self.settled -= 1,
+                TagState::Settled => self.settled -= 1,
             }
         }
-        self.tidy();
+        self.compact();
     }
 
-    fn settle_at(&mut self, at: usize, resolved: &mut Resolved<K>) {
+    fn settle_at(&mut self, at: usize, resolved: &mut SettledTags<K>) {
         let (unsettled, slot) = &mut self.slots[at];
         match slot {
-            Slot::Out => resolved.items.push(*unsettled),
-            Slot::Withdrawn => {
+            TagState::Outstanding => resolved.items.push(*unsettled),
+            TagState::Withdrawn => {
                 resolved.late.push(unsettled.queue);
                 self.withdrawn -= 1;
             }
-            Slot::Settled => {}
+            TagState::Settled => {}
         }
-        *slot = Slot::Settled;
+        *slot = TagState::Settled;
         self.settled += 1;
-        self.tidy();
+        self.compact();
     }
 
     /// Drops settled slots and frees unused capacity.
     #[inline]
-    fn tidy(&mut self) {
+    fn compact(&mut self) {
         if self.settled > 0 {
             self.drop_settled();
         }
@@ -210,12 +211,12 @@ impl<K: Copy + Ord> Unacked<K> {
     /// Drops the settled slots at the front, and all settled slots if they outnumber the others.
     #[inline(never)]
     fn drop_settled(&mut self) {
-        while let Some((_, Slot::Settled)) = self.slots.front() {
+        while let Some((_, TagState::Settled)) = self.slots.front() {
             self.slots.pop_front();
             self.settled -= 1;
         }
         if self.settled > KEPT_SLOTS && self.settled * 2 > self.slots.len() {
-            self.slots.retain(|(_, slot)| *slot != Slot::Settled);
+            self.slots.retain(|(_, slot)| *slot != TagState::Settled);
             self.settled = 0;
         }
     }
@@ -232,9 +233,9 @@ impl<K: Copy + Ord> Unacked<K> {
             if withdrawn == wanted.len() {
                 break;
             }
-            let is_out = *slot == Slot::Out && unsettled.queue == queue;
+            let is_out = *slot == TagState::Outstanding && unsettled.queue == queue;
             if is_out && wanted.binary_search(&unsettled.entry).is_ok() {
-                *slot = Slot::Withdrawn;
+                *slot = TagState::Withdrawn;
                 withdrawn += 1;
             }
         }
@@ -245,7 +246,7 @@ impl<K: Copy + Ord> Unacked<K> {
     /// Returns the delivery with this tag, if it is outstanding and not withdrawn.
     pub fn peek(&self, tag: u64) -> Option<&Unsettled<K>> {
         let (unsettled, slot) = &self.slots[self.position(tag)?];
-        (*slot == Slot::Out).then_some(unsettled)
+        (*slot == TagState::Outstanding).then_some(unsettled)
     }
 
     /// Returns the tag with which a queue's message was delivered. Costs a pass over the
@@ -260,12 +261,12 @@ impl<K: Copy + Ord> Unacked<K> {
     // amqp tx.rollback
     pub fn restore(&mut self, unsettled: impl IntoIterator<Item = Unsettled<K>>) {
         let mut slots: Vec<_> = std::mem::take(&mut self.slots).into();
-        slots.retain(|(_, slot)| *slot != Slot::Settled);
+        slots.retain(|(_, slot)| *slot != TagState::Settled);
         self.settled = 0;
         slots.extend(
             unsettled
                 .into_iter()
-                .map(|unsettled| (unsettled, Slot::Out)),
+                .map(|unsettled| (unsettled, TagState::Outstanding)),
         );
         slots.sort_by_key(|(unsettled, _)| unsettled.tag);
         self.slots = slots.into();
@@ -275,7 +276,7 @@ impl<K: Copy + Ord> Unacked<K> {
     pub fn iter(&self) -> impl Iterator<Item = &Unsettled<K>> {
         self.slots
             .iter()
-            .filter(|(_, slot)| *slot == Slot::Out)
+            .filter(|(_, slot)| *slot == TagState::Outstanding)
             .map(|(unsettled, _)| unsettled)
     }
 
@@ -289,13 +290,13 @@ impl<K: Copy + Ord> Unacked<K> {
 /// The deliveries that a settlement covers, to be passed on to their queues. Reuse one value to
 /// avoid allocations.
 #[derive(Clone, Debug)]
-pub struct Resolved<K> {
+pub struct SettledTags<K> {
     items: Vec<Unsettled<K>>,
     late: Vec<K>,
     ids: Vec<EntryId>,
 }
 
-impl<K> Default for Resolved<K> {
+impl<K> Default for SettledTags<K> {
     fn default() -> Self {
         Self {
             items: Vec::new(),
@@ -305,7 +306,7 @@ impl<K> Default for Resolved<K> {
     }
 }
 
-impl<K: Copy + Ord> Resolved<K> {
+impl<K: Copy + Ord> SettledTags<K> {
     /// Creates an empty value.
     pub fn new() -> Self {
         Self::default()

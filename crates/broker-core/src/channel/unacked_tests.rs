@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 
 use proptest::prelude::*;
 
-use super::{Resolved, Unacked};
+use super::{SettledTags, Unacked};
 use crate::queue::EntryId;
 use crate::refusal::Refusal;
 
 fn settle(unacked: &mut Unacked<u8>, tag: u64, multiple: bool) -> Result<Vec<u64>, Refusal> {
-    let mut resolved = Resolved::new();
+    let mut resolved = SettledTags::new();
     unacked.settle(tag, multiple, &mut resolved)?;
     Ok(resolved.items().iter().map(|item| item.tag.0).collect())
 }
@@ -26,9 +26,9 @@ fn out(count: u64) -> Unacked<u8> {
 fn tags_count_from_one_and_a_delivery_without_ack_takes_one() {
     let mut unacked = Unacked::new();
     assert_eq!(unacked.push('q', EntryId(7), None).0, 1);
-    assert_eq!(unacked.pass().0, 2);
+    assert_eq!(unacked.next_tag().0, 2);
     assert_eq!(unacked.push('q', EntryId(9), None).0, 3);
-    let mut resolved = Resolved::new();
+    let mut resolved = SettledTags::new();
     let unknown = Err(Refusal::UnknownDeliveryTag { tag: 2 });
     assert_eq!(unacked.settle(2, false, &mut resolved), unknown);
     assert_eq!(unacked.settle(2, true, &mut resolved), unknown);
@@ -67,7 +67,7 @@ fn multiple_settles_up_to_the_tag_and_skips_what_is_settled() {
 #[test]
 fn what_is_settled_comes_by_queue_in_order_of_tags() {
     let mut unacked = out(5);
-    let mut resolved = Resolved::new();
+    let mut resolved = SettledTags::new();
     unacked.take_all(&mut resolved);
     let groups: Vec<(u8, Vec<u64>)> = resolved
         .by_queue()
@@ -80,7 +80,7 @@ fn what_is_settled_comes_by_queue_in_order_of_tags() {
 fn a_withdrawn_delivery_may_be_settled_late_and_means_nothing_to_its_queue() {
     let mut unacked = out(3);
     assert_eq!(unacked.withdraw(0, &[EntryId(2), EntryId(3)]), 1);
-    let mut resolved = Resolved::new();
+    let mut resolved = SettledTags::new();
     assert_eq!(unacked.settle(2, false, &mut resolved), Ok(()));
     assert_eq!((resolved.items().len(), resolved.late()), (0, &[0][..]));
     assert_eq!(
@@ -93,7 +93,7 @@ fn a_withdrawn_delivery_may_be_settled_late_and_means_nothing_to_its_queue() {
 #[test]
 fn a_delivery_that_stays_out_keeps_nothing_but_itself() {
     let mut unacked = Unacked::new();
-    let mut resolved = Resolved::new();
+    let mut resolved = SettledTags::new();
     unacked.push('q', EntryId(0), None);
     for entry in 1..200_000 {
         let tag = unacked.push('q', EntryId(entry), None);
@@ -107,7 +107,7 @@ fn a_delivery_that_stays_out_keeps_nothing_but_itself() {
 #[test]
 fn memory_is_given_back_after_a_burst() {
     let mut unacked = out(100_000);
-    let mut resolved = Resolved::new();
+    let mut resolved = SettledTags::new();
     unacked.settle(99_990, true, &mut resolved).expect("out");
     assert_eq!(unacked.len(), 10);
     assert!(unacked.capacity() <= 512, "{}", unacked.capacity());
@@ -141,7 +141,7 @@ proptest! {
         let mut model: BTreeMap<u64, (u8, u64, bool)> = BTreeMap::new();
         let mut last_tag = 0;
         for step in steps {
-            let mut resolved = Resolved::new();
+            let mut resolved = SettledTags::new();
             let mut expected = Vec::new();
             match step {
                 Step::Push(queue) => {
@@ -152,7 +152,7 @@ proptest! {
                 }
                 Step::Pass => {
                     last_tag += 1;
-                    prop_assert_eq!(unacked.pass().0, last_tag);
+                    prop_assert_eq!(unacked.next_tag().0, last_tag);
                 }
                 Step::Settle { tag, multiple } => {
                     let all = multiple && tag == 0;

@@ -16,26 +16,26 @@ pub const REASON_BYTES_MAX: usize = 1024;
 
 /// How one delivery of a message ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum AttemptEnd {
+pub enum AttemptOutcome {
     /// The message was requeued.
     Returned(ReturnCause),
     /// The client rejected the message without requeue.
     Discarded(DiscardCause),
 }
 
-impl AttemptEnd {
+impl AttemptOutcome {
     /// Returns the name used in the `x-death-attempts` header.
     pub fn name(self) -> &'static str {
         match self {
-            AttemptEnd::Returned(ReturnCause::Nack) => "nack",
-            AttemptEnd::Returned(ReturnCause::Reject) => "reject",
-            AttemptEnd::Returned(ReturnCause::Recover) => "recover",
-            AttemptEnd::Returned(ReturnCause::Timeout) => "timeout",
-            AttemptEnd::Returned(ReturnCause::ChannelClosed) => "channel-closed",
-            AttemptEnd::Returned(ReturnCause::ConnectionLost) => "connection-lost",
-            AttemptEnd::Returned(ReturnCause::NodeDown) => "node-down",
-            AttemptEnd::Discarded(DiscardCause::Nack) => "nack-discard",
-            AttemptEnd::Discarded(DiscardCause::Reject) => "reject-discard",
+            AttemptOutcome::Returned(ReturnCause::Nack) => "nack",
+            AttemptOutcome::Returned(ReturnCause::Reject) => "reject",
+            AttemptOutcome::Returned(ReturnCause::Recover) => "recover",
+            AttemptOutcome::Returned(ReturnCause::Timeout) => "timeout",
+            AttemptOutcome::Returned(ReturnCause::ChannelClosed) => "channel-closed",
+            AttemptOutcome::Returned(ReturnCause::ConnectionLost) => "connection-lost",
+            AttemptOutcome::Returned(ReturnCause::NodeDown) => "node-down",
+            AttemptOutcome::Discarded(DiscardCause::Nack) => "nack-discard",
+            AttemptOutcome::Discarded(DiscardCause::Reject) => "reject-discard",
         }
     }
 }
@@ -48,12 +48,12 @@ pub struct Attempt {
     /// When the delivery ended.
     pub until: Timestamp,
     /// How the delivery ended.
-    pub end: AttemptEnd,
+    pub outcome: AttemptOutcome,
 }
 
 /// The recent deliveries of a message, which its dead letter reports.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Past {
+pub struct DeliveryHistory {
     /// The most recent attempts, oldest first. There are at most `ATTEMPTS_KEPT_MAX`.
     pub attempts: SmallVec<[Attempt; 2]>,
     /// The consumer of the last attempt. `None` if that was a `basic.get`.
@@ -62,7 +62,7 @@ pub struct Past {
     pub reason: Option<Arc<str>>,
 }
 
-impl Past {
+impl DeliveryHistory {
     pub(crate) fn add(&mut self, attempt: Attempt, consumer: Option<ConsumerTag>) {
         if self.attempts.len() == ATTEMPTS_KEPT_MAX {
             self.attempts.remove(0);
@@ -78,12 +78,12 @@ mod tests {
 
     #[test]
     fn only_the_last_attempts_are_kept() {
-        let mut past = Past::default();
+        let mut past = DeliveryHistory::default();
         for at in 0..20 {
             let attempt = Attempt {
                 since: Timestamp(at),
                 until: Timestamp(at + 1),
-                end: AttemptEnd::Returned(ReturnCause::Nack),
+                outcome: AttemptOutcome::Returned(ReturnCause::Nack),
             };
             past.add(attempt, None);
         }

@@ -8,7 +8,7 @@
 
 use amqp::{Properties, PropertiesBuilder, Table, TableError, Value};
 
-use super::{DeathReason, Past};
+use super::{DeathReason, DeliveryHistory};
 use crate::message_view::MessageView;
 use crate::time::Timestamp;
 
@@ -37,9 +37,9 @@ pub struct Death<'a> {
     pub routing_key: &'a [u8],
     /// Whether the keys in its `CC` header were also routing keys. False once a dead-letter routing
     /// key has replaced them.
-    pub copies_count: bool,
+    pub include_cc: bool,
     /// Its delivery history in the queue, if any is known.
-    pub past: Option<&'a Past>,
+    pub history: Option<&'a DeliveryHistory>,
 }
 
 /// Returns the message's encoded properties with this death added to the history. The `expiration`
@@ -47,7 +47,7 @@ pub struct Death<'a> {
 ///
 /// # Errors
 /// Fails if the headers cannot be decoded.
-pub fn bury(
+pub fn record_death(
     properties: Properties<'_>,
     history_is_ours: bool,
     death: &Death<'_>,
@@ -55,7 +55,7 @@ pub fn bury(
     let expiration = properties.expiration();
     let edited = PropertiesBuilder::from(properties).edit_headers(|headers| {
         if !history_is_ours {
-            forget_history(headers);
+            remove_death_headers(headers);
         }
         let event = take_event(headers, death, expiration);
         let mut events = vec![Value::Table(event)];
@@ -63,17 +63,17 @@ pub fn bury(
             events.extend(earlier);
         }
         headers.insert(HISTORY, Value::Array(events));
-        mark(headers, "x-first-death", death, false);
-        mark(headers, "x-last-death", death, true);
-        if let Some(past) = death.past {
-            tell(headers, past);
+        write_death_summary(headers, "x-first-death", death, false);
+        write_death_summary(headers, "x-last-death", death, true);
+        if let Some(past) = death.history {
+            write_attempt_headers(headers, past);
         }
     })?;
     Ok(edited.without_expiration().build())
 }
 
 /// All headers that the broker writes when it dead-letters a message.
-const ALL: [&str; 10] = [
+const DEATH_HEADERS: [&str; 10] = [
     HISTORY,
     CONSUMER,
     ATTEMPTS,
@@ -86,27 +86,27 @@ const ALL: [&str; 10] = [
     "x-last-death-reason",
 ];
 
-fn forget_history(headers: &mut Table) {
-    for name in ALL {
+fn remove_death_headers(headers: &mut Table) {
+    for name in DEATH_HEADERS {
         headers.remove(name);
     }
 }
 
 /// Returns how many bytes of the encoded properties belong to the death history.
 pub fn history_bytes(properties: Properties<'_>) -> usize {
-    let is_history = |name: &[u8]| ALL.iter().any(|ours| ours.as_bytes() == name);
+    let is_history = |name: &[u8]| DEATH_HEADERS.iter().any(|ours| ours.as_bytes() == name);
     properties
         .headers_raw()
-        .map_or(0, |headers| Table::octets_of(headers, is_history))
+        .map_or(0, |headers| Table::encoded_size_of(headers, is_history))
 }
 
 /// Writes this broker's own headers, which describe the deliveries by the last queue that delivered
 /// the message.
-fn tell(headers: &mut Table, past: &Past) {
+fn write_attempt_headers(headers: &mut Table, past: &DeliveryHistory) {
     let attempts = past.attempts.iter().map(|attempt| {
         let mut table = Table::default();
         table.insert("time", Value::Timestamp(attempt.until.seconds()));
-        table.insert("end", attempt.end.name());
+        table.insert("end", attempt.outcome.name());
         let held_ms = attempt.until.since(attempt.since).0;
         table.insert(
             "held-ms",
@@ -128,7 +128,7 @@ fn tell(headers: &mut Table, past: &Past) {
     }
 }
 
-fn mark(headers: &mut Table, which: &str, death: &Death<'_>, again: bool) {
+fn write_death_summary(headers: &mut Table, which: &str, death: &Death<'_>, again: bool) {
     let facts = [
         ("exchange", death.exchange),
         ("queue", death.queue),
@@ -145,12 +145,12 @@ fn mark(headers: &mut Table, which: &str, death: &Death<'_>, again: bool) {
 /// Removes the `x-death` entry for this queue and reason, and returns it with its count
 /// incremented. Returns a new entry if there is none.
 fn take_event(headers: &mut Table, death: &Death<'_>, expiration: Option<&[u8]>) -> Table {
-    let copies = match death.copies_count {
+    let copies = match death.include_cc {
         true => carbon_copies(headers),
         false => Vec::new(),
     };
     if let Some(Value::Array(mut events)) = headers.remove(HISTORY) {
-        let known = events.iter().position(|event| is_of(event, death));
+        let known = events.iter().position(|event| is_same_death(event, death));
         let known = known.map(|at| events.remove(at));
         headers.insert(HISTORY, Value::Array(events));
         if let Some(Value::Table(mut event)) = known {
@@ -176,7 +176,7 @@ fn take_event(headers: &mut Table, death: &Death<'_>, expiration: Option<&[u8]>)
     event
 }
 
-fn is_of(event: &Value, death: &Death<'_>) -> bool {
+fn is_same_death(event: &Value, death: &Death<'_>) -> bool {
     queue_of(event) == Some(death.queue) && reason_of(event) == Some(death.reason.name())
 }
 
@@ -223,7 +223,7 @@ pub fn is_cycle(message: &dyn MessageView, queue: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::dead_letter::{Attempt, AttemptEnd};
+    use crate::dead_letter::{Attempt, AttemptOutcome};
     use crate::settlement::DiscardCause;
 
     fn death<'a>(queue: &'a str, reason: DeathReason, second: u64) -> Death<'a> {
@@ -233,14 +233,15 @@ mod tests {
             at: Timestamp(second * 1000),
             exchange: "work",
             routing_key: b"key",
-            copies_count: true,
-            past: None,
+            include_cc: true,
+            history: None,
         }
     }
 
-    fn buried(deaths: &[Death<'_>], mut block: Vec<u8>) -> Vec<u8> {
+    fn with_deaths(deaths: &[Death<'_>], mut block: Vec<u8>) -> Vec<u8> {
         for (count, death) in deaths.iter().enumerate() {
-            block = bury(Properties::trusted(&block), count > 0, death).expect("readable headers");
+            block = record_death(Properties::trusted(&block), count > 0, death)
+                .expect("readable headers");
         }
         block
     }
@@ -273,7 +274,7 @@ mod tests {
 
     #[test]
     fn a_repeated_death_counts_up_moves_to_the_front_and_keeps_its_first_time() {
-        let block = buried(
+        let block = with_deaths(
             &[
                 death("a", DeathReason::Rejected, 1),
                 death("b", DeathReason::Expired, 2),
@@ -286,7 +287,7 @@ mod tests {
 
     #[test]
     fn first_death_is_kept_and_last_death_follows() {
-        let block = buried(
+        let block = with_deaths(
             &[
                 death("a", DeathReason::MaxLength, 1),
                 death("b", DeathReason::Expired, 2),
@@ -313,7 +314,7 @@ mod tests {
 
     #[test]
     fn the_expiration_moves_into_the_history() {
-        let block = buried(
+        let block = with_deaths(
             &[death("a", DeathReason::Expired, 1)],
             PropertiesBuilder::new().expiration("500").build(),
         );
@@ -348,7 +349,7 @@ mod tests {
             .and_then(|builder| builder.header("x-first-death-queue", "forged"))
             .unwrap()
             .build();
-        let block = buried(&[death("a", DeathReason::Rejected, 1)], forged);
+        let block = with_deaths(&[death("a", DeathReason::Rejected, 1)], forged);
         assert_eq!(history(&block), ["rejected@a*1 1"]);
         let headers = Properties::trusted(&block).headers().unwrap().unwrap();
         assert_eq!(
@@ -359,11 +360,11 @@ mod tests {
 
     #[test]
     fn the_last_attempts_and_the_applications_word_are_told_and_stay_told() {
-        let past = Past {
+        let past = DeliveryHistory {
             attempts: [Attempt {
                 since: Timestamp(4_000),
                 until: Timestamp(5_500),
-                end: AttemptEnd::Discarded(DiscardCause::Reject),
+                outcome: AttemptOutcome::Discarded(DiscardCause::Reject),
             }]
             .into_iter()
             .collect(),
@@ -371,14 +372,14 @@ mod tests {
             reason: Some("malformed".into()),
         };
         let told = Death {
-            past: Some(&past),
+            history: Some(&past),
             ..death("a", DeathReason::Rejected, 5)
         };
         let forged = PropertiesBuilder::new()
             .header("x-death-attempts", "forged")
             .unwrap()
             .build();
-        let block = buried(&[told, death("b", DeathReason::Expired, 9)], forged);
+        let block = with_deaths(&[told, death("b", DeathReason::Expired, 9)], forged);
         let headers = Properties::trusted(&block).headers().unwrap().unwrap();
         let text = |name: &str| headers.get(name).and_then(Value::as_str).unwrap();
         assert_eq!(text("x-death-consumer"), "worker");
@@ -398,7 +399,7 @@ mod tests {
     #[test]
     fn a_cycle_ends_unless_somebody_rejected_on_the_way() {
         let cycle = |deaths: &[Death<'_>], queue| {
-            let block = buried(deaths, PropertiesBuilder::new().build());
+            let block = with_deaths(deaths, PropertiesBuilder::new().build());
             let headers = Properties::trusted(&block).headers().unwrap().unwrap();
             is_cycle(&headers, queue)
         };

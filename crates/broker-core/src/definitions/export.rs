@@ -4,7 +4,7 @@
 //! and objects that belong to one connection (exclusive queues and their bindings).
 
 use super::{
-    BindingDefinition, Definitions, ExchangeDefinition, Exporter, GlobalParameterDefinition,
+    BindingDefinition, Definitions, ExchangeDefinition, ExporterInfo, GlobalParameterDefinition,
     ParameterDefinition, PermissionDefinition, PolicyDefinition, QueueDefinition,
     TopicPermissionDefinition, UserDefinition, VhostDefinition, VhostMetadata,
 };
@@ -12,13 +12,13 @@ use crate::metadata::{Binding, Destination, Limits, Metadata, Vhost};
 use crate::names::VhostName;
 use crate::policy::PolicyScope;
 use crate::refusal::Result;
-use crate::term::Term;
+use crate::term::PolicyValue;
 
 const STANDARD_PREFIX: &str = "amq.";
 
 impl Definitions {
     /// Exports the whole cluster.
-    pub fn of_cluster(metadata: &Metadata, exporter: &Exporter) -> Self {
+    pub fn of_cluster(metadata: &Metadata, exporter: &ExporterInfo) -> Self {
         let vhosts = || metadata.vhosts();
         let of_all = |vhost: &Vhost| Some(vhost.name().clone());
         Self {
@@ -46,7 +46,7 @@ impl Definitions {
             policies: Some(vhosts().flat_map(|v| policies(v, &of_all(v))).collect()),
             queues: Some(vhosts().flat_map(|v| queues(v, &of_all(v))).collect()),
             bindings: Some(vhosts().flat_map(|v| bindings(v, &of_all(v))).collect()),
-            ..Self::signed(exporter)
+            ..Self::with_exporter(exporter)
         }
     }
 
@@ -54,7 +54,11 @@ impl Definitions {
     ///
     /// # Errors
     /// `VhostNotFound`.
-    pub fn of_vhost(metadata: &Metadata, vhost: &VhostName, exporter: &Exporter) -> Result<Self> {
+    pub fn of_vhost(
+        metadata: &Metadata,
+        vhost: &VhostName,
+        exporter: &ExporterInfo,
+    ) -> Result<Self> {
         let found = metadata.vhost(vhost)?;
         let definition = vhost_definition(found);
         Ok(Self {
@@ -69,11 +73,11 @@ impl Definitions {
             policies: Some(policies(found, &None)),
             queues: Some(queues(found, &None)),
             bindings: Some(bindings(found, &None)),
-            ..Self::signed(exporter)
+            ..Self::with_exporter(exporter)
         })
     }
 
-    fn signed(exporter: &Exporter) -> Self {
+    fn with_exporter(exporter: &ExporterInfo) -> Self {
         Self {
             rabbit_version: Some(exporter.rabbitmq_version.clone()),
             rabbitmq_version: Some(exporter.rabbitmq_version.clone()),
@@ -141,15 +145,15 @@ fn vhost_definition(vhost: &Vhost) -> VhostDefinition {
     }
 }
 
-fn tags(tags: &[Box<str>]) -> Term {
-    Term::List(tags.iter().map(Term::text).collect())
+fn tags(tags: &[Box<str>]) -> PolicyValue {
+    PolicyValue::List(tags.iter().map(PolicyValue::text).collect())
 }
 
-fn limits(limits: &Limits) -> Term {
-    Term::Map(
+fn limits(limits: &Limits) -> PolicyValue {
+    PolicyValue::Map(
         limits
             .iter()
-            .map(|(name, limit)| (name.clone(), Term::Integer(*limit)))
+            .map(|(name, limit)| (name.clone(), PolicyValue::Integer(*limit)))
             .collect(),
     )
 }
@@ -169,11 +173,11 @@ fn parameters(vhost: &Vhost, shown: &Option<VhostName>) -> Vec<ParameterDefiniti
     let bounds = (!vhost.limits().is_empty())
         .then(|| parameter("vhost-limits", "limits", limits(vhost.limits())));
     let operator_policies = vhost.policies(PolicyScope::Operator).iter().map(|policy| {
-        let value = Term::Map(vec![
-            ("pattern".into(), Term::text(policy.pattern.as_str())),
-            ("definition".into(), policy.definition_term()),
-            ("priority".into(), policy.priority.term()),
-            ("apply-to".into(), Term::text(policy.apply_to.name())),
+        let value = PolicyValue::Map(vec![
+            ("pattern".into(), PolicyValue::text(policy.pattern.as_str())),
+            ("definition".into(), policy.definition_value()),
+            ("priority".into(), policy.priority.to_policy_value()),
+            ("apply-to".into(), PolicyValue::text(policy.apply_to.name())),
         ]);
         parameter("operator_policy", &policy.name, value)
     });
@@ -201,7 +205,7 @@ fn queues(vhost: &Vhost, shown: &Option<VhostName>) -> Vec<QueueDefinition> {
             durable: record.durable,
             kind: Some(record.kind.name().into()),
             auto_delete: record.auto_delete,
-            arguments: Term::from(&record.arguments),
+            arguments: PolicyValue::from(&record.arguments),
         })
         .collect();
     queues.sort_unstable_by(|one, other| one.name.cmp(&other.name));
@@ -221,7 +225,7 @@ fn exchanges(vhost: &Vhost, shown: &Option<VhostName>) -> Vec<ExchangeDefinition
             durable: record.durable,
             auto_delete: record.auto_delete,
             internal: record.internal,
-            arguments: Term::from(&record.arguments),
+            arguments: PolicyValue::from(&record.arguments),
         })
         .collect();
     exchanges.sort_unstable_by(|one, other| one.name.cmp(&other.name));
@@ -249,7 +253,7 @@ fn bindings(vhost: &Vhost, shown: &Option<VhostName>) -> Vec<BindingDefinition> 
             destination: binding.destination.name().into(),
             destination_type: binding.destination.kind(),
             routing_key: binding.key.as_ref().into(),
-            arguments: Term::from(&binding.arguments),
+            arguments: PolicyValue::from(&binding.arguments),
         })
         .collect()
 }

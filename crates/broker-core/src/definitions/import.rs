@@ -23,14 +23,14 @@ use crate::policy::{Policy, PolicyForm, PolicyOrigin, PolicyScope};
 use crate::refusal::{Refusal, ResourceKind, Result};
 use crate::settings::QueueKind;
 use crate::storable::table_of;
-use crate::term::Term;
+use crate::term::PolicyValue;
 
 /// The hashing algorithm of a user that names none.
 const HASHING_ALGORITHM_DEFAULT: &str = "rabbit_password_hashing_sha256";
 /// The algorithm assumed instead in files from releases before `SHA256_SINCE_RELEASE`.
 // rabbitmq: before 3.6.0
 const HASHING_ALGORITHM_OLD: &str = "rabbit_password_hashing_md5";
-const HASHING_RELEASE: (u32, u32) = (3, 6);
+const SHA256_SINCE_RELEASE: (u32, u32) = (3, 6);
 
 /// Returns whether the name is reserved for predeclared and server-named objects. An import does
 /// not create those.
@@ -73,7 +73,9 @@ impl Definitions {
         let mut numbers = version.into_iter().flat_map(|version| version.split('.'));
         let mut next = || numbers.next().and_then(|number| number.parse().ok());
         match (next(), next()) {
-            (Some(major), Some(minor)) if (major, minor) < HASHING_RELEASE => HASHING_ALGORITHM_OLD,
+            (Some(major), Some(minor)) if (major, minor) < SHA256_SINCE_RELEASE => {
+                HASHING_ALGORITHM_OLD
+            }
             _ => HASHING_ALGORITHM_DEFAULT,
         }
     }
@@ -95,14 +97,14 @@ impl Definitions {
     /// Those of [`Definitions::changes`].
     pub fn plan(&self, metadata: &Metadata) -> Result<ImportPlan> {
         self.check_elements()?;
-        let mut import = Import::new(metadata, None);
+        let mut import = ImportPlanner::new(metadata, None);
         import.users(
             self.users.as_deref().unwrap_or_default(),
             self.hashing_algorithm(),
         );
         import.vhosts(self.vhosts.as_deref().unwrap_or_default());
         import.permissions(self)?;
-        import.in_vhosts(self)?;
+        import.vhost_contents(self)?;
         Ok(import.into_plan())
     }
 
@@ -151,30 +153,30 @@ impl Definitions {
     /// # Errors
     /// Those of [`Definitions::changes_in`].
     pub fn plan_in(&self, metadata: &Metadata, vhost: &VhostName) -> Result<ImportPlan> {
-        let mut import = Import::new(metadata, Some(vhost.clone()));
-        import.vhost_of(None)?;
+        let mut import = ImportPlanner::new(metadata, Some(vhost.clone()));
+        import.resolve_vhost(None)?;
         import.skip_cluster_objects(self);
-        import.in_vhosts(self)?;
+        import.vhost_contents(self)?;
         Ok(import.into_plan())
     }
 }
 
-struct Import<'a> {
+struct ImportPlanner<'a> {
     metadata: &'a Metadata,
     /// The vhost that receives every element, in a single-vhost import.
-    into: Option<VhostName>,
+    target_vhost: Option<VhostName>,
     /// The vhosts that the definitions create or update.
-    defined: Vec<VhostName>,
+    defined_vhosts: Vec<VhostName>,
     changes: Vec<MetadataChange>,
     report: ImportReport,
 }
 
-impl<'a> Import<'a> {
+impl<'a> ImportPlanner<'a> {
     fn new(metadata: &'a Metadata, into: Option<VhostName>) -> Self {
         Self {
             metadata,
-            into,
-            defined: Vec::new(),
+            target_vhost: into,
+            defined_vhosts: Vec::new(),
             changes: Vec::new(),
             report: ImportReport::default(),
         }
@@ -230,20 +232,20 @@ impl<'a> Import<'a> {
     }
 
     /// Returns the vhost that an element goes into. It must exist or be part of the definitions.
-    fn vhost_of(&self, named: Option<&VhostName>) -> Result<VhostName> {
+    fn resolve_vhost(&self, named: Option<&VhostName>) -> Result<VhostName> {
         let vhost = self
-            .into
+            .target_vhost
             .as_ref()
             .or(named)
             .cloned()
             .unwrap_or_else(|| VhostName::new(""));
-        if self.defined.contains(&vhost) || self.metadata.vhost(&vhost).is_ok() {
+        if self.defined_vhosts.contains(&vhost) || self.metadata.vhost(&vhost).is_ok() {
             return Ok(vhost);
         }
         Err(Refusal::DefinitionsVhostMissing { vhost })
     }
 
-    fn existing(&self, vhost: &VhostName) -> Option<&'a Vhost> {
+    fn existing_vhost(&self, vhost: &VhostName) -> Option<&'a Vhost> {
         self.metadata.vhost(vhost).ok()
     }
 
@@ -276,7 +278,7 @@ impl<'a> Import<'a> {
             }
             let mut record = vhost_record(definition);
             record.tracing = self
-                .existing(&vhost)
+                .existing_vhost(&vhost)
                 .is_some_and(|found| found.record().tracing);
             self.changes.push(MetadataChange::PutVhost {
                 vhost: vhost.clone(),
@@ -287,13 +289,13 @@ impl<'a> Import<'a> {
                 self.changes
                     .push(MetadataChange::SetVhostLimits { vhost, limits });
             }
-            self.defined.push(vhost);
+            self.defined_vhosts.push(vhost);
         }
     }
 
     fn permissions(&mut self, definitions: &Definitions) -> Result<()> {
         for permission in definitions.permissions.iter().flatten() {
-            let vhost = self.vhost_of(Some(&permission.vhost))?;
+            let vhost = self.resolve_vhost(Some(&permission.vhost))?;
             self.changes.push(MetadataChange::SetPermission {
                 user: permission.user.clone(),
                 vhost,
@@ -303,7 +305,7 @@ impl<'a> Import<'a> {
             });
         }
         for permission in definitions.topic_permissions.iter().flatten() {
-            let vhost = self.vhost_of(Some(&permission.vhost))?;
+            let vhost = self.resolve_vhost(Some(&permission.vhost))?;
             self.changes.push(MetadataChange::SetTopicPermission {
                 user: permission.user.clone(),
                 vhost,
@@ -322,10 +324,10 @@ impl<'a> Import<'a> {
     }
 
     // rabbitmq: imports in this order, so the exchanges exist even if a policy is refused
-    fn in_vhosts(&mut self, definitions: &Definitions) -> Result<()> {
+    fn vhost_contents(&mut self, definitions: &Definitions) -> Result<()> {
         self.exchanges(definitions)?;
         for policy in definitions.policies.iter().flatten() {
-            let vhost = self.vhost_of(policy.vhost.as_ref())?;
+            let vhost = self.resolve_vhost(policy.vhost.as_ref())?;
             self.policy(vhost, PolicyScope::User, policy.form.clone());
         }
         for parameter in definitions.parameters.iter().flatten() {
@@ -339,7 +341,7 @@ impl<'a> Import<'a> {
     }
 
     fn parameter(&mut self, parameter: &ParameterDefinition) -> Result<()> {
-        let vhost = self.vhost_of(parameter.vhost.as_ref())?;
+        let vhost = self.resolve_vhost(parameter.vhost.as_ref())?;
         let value = parameter.value.clone();
         match &*parameter.component {
             "vhost-limits" => {
@@ -365,13 +367,13 @@ impl<'a> Import<'a> {
     fn policy(&mut self, vhost: VhostName, scope: PolicyScope, mut policy: PolicyForm) {
         let object = ImportedObject::policy(&vhost, scope, &policy.name);
         let retired = drop_retired_policy_keys(&mut policy).join(", ");
-        if !retired.is_empty() && policy.definition == Some(Term::Map(Vec::new())) {
+        if !retired.is_empty() && policy.definition == Some(PolicyValue::Map(Vec::new())) {
             let reason = format!("it has only keys that RabbitMQ 4 has retired: {retired}");
             self.report.skip_unsupported(object, reason);
             return;
         }
         let of_file = self
-            .existing(&vhost)
+            .existing_vhost(&vhost)
             .and_then(|found| found.policies(scope).find(&policy.name))
             .filter(|current| current.origin == PolicyOrigin::File);
         if let Some(current) = of_file {
@@ -397,18 +399,18 @@ impl<'a> Import<'a> {
 
     fn exchanges(&mut self, definitions: &Definitions) -> Result<()> {
         for exchange in definitions.exchanges.iter().flatten() {
-            let vhost = self.vhost_of(exchange.vhost.as_ref())?;
+            let vhost = self.resolve_vhost(exchange.vhost.as_ref())?;
             let name = exchange.name.as_str();
             let object = ImportedObject::new("exchange", Some(&vhost), name);
             if is_predeclared(name) {
-                match self.is_made(&vhost, ResourceKind::Exchange, name) {
+                match self.will_exist(&vhost, ResourceKind::Exchange, name) {
                     true => self.report.unchanged += 1,
                     false => self.report.skip(object, RESERVED_NAME),
                 }
                 continue;
             }
             let exists = self
-                .existing(&vhost)
+                .existing_vhost(&vhost)
                 .is_some_and(|found| found.exchange(name).is_some());
             let what = format!("the argument table of exchange '{name}'");
             let declaration = table_of(&exchange.arguments, what).map(|arguments| {
@@ -432,10 +434,10 @@ impl<'a> Import<'a> {
 
     fn queues(&mut self, definitions: &Definitions) -> Result<()> {
         for queue in definitions.queues.iter().flatten() {
-            let vhost = self.vhost_of(queue.vhost.as_ref())?;
+            let vhost = self.resolve_vhost(queue.vhost.as_ref())?;
             let name = queue.name.as_str();
             let object = ImportedObject::new("queue", Some(&vhost), name);
-            let found = self.existing(&vhost);
+            let found = self.existing_vhost(&vhost);
             let exists = found.is_some_and(|found| found.queue(name).is_some());
             if is_predeclared(name) {
                 match exists {
@@ -481,8 +483,8 @@ impl<'a> Import<'a> {
 
     /// Returns whether the object will exist after the import, judging only by its name. An object
     /// with a reserved name must exist already or be a standard exchange.
-    fn is_made(&self, vhost: &VhostName, kind: ResourceKind, name: &str) -> bool {
-        match (self.existing(vhost), kind) {
+    fn will_exist(&self, vhost: &VhostName, kind: ResourceKind, name: &str) -> bool {
+        match (self.existing_vhost(vhost), kind) {
             _ if !is_predeclared(name) => true,
             (Some(found), ResourceKind::Queue) => found.queue(name).is_some(),
             (Some(found), ResourceKind::Exchange) => found.exchange(name).is_some(),
@@ -492,7 +494,7 @@ impl<'a> Import<'a> {
     }
 
     fn binding(&mut self, binding: &BindingDefinition) -> Result<()> {
-        let vhost = self.vhost_of(binding.vhost.as_ref())?;
+        let vhost = self.resolve_vhost(binding.vhost.as_ref())?;
         let source = binding.source.as_str();
         // Every queue is bound to the default exchange implicitly.
         if source.is_empty() {
@@ -504,8 +506,8 @@ impl<'a> Import<'a> {
                 Destination::Exchange(ExchangeName::new(&binding.destination))
             }
         };
-        if !self.is_made(&vhost, ResourceKind::Exchange, source)
-            || !self.is_made(&vhost, binding.destination_type, &binding.destination)
+        if !self.will_exist(&vhost, ResourceKind::Exchange, source)
+            || !self.will_exist(&vhost, binding.destination_type, &binding.destination)
         {
             let object =
                 ImportedObject::binding(&vhost, source, &destination, &binding.routing_key);
@@ -527,10 +529,10 @@ impl<'a> Import<'a> {
 }
 
 /// Parses tags that are given as a list of strings or as one comma-separated string.
-pub fn parse_tags(tags: &Term) -> Vec<Box<str>> {
+pub fn parse_tags(tags: &PolicyValue) -> Vec<Box<str>> {
     let words: Vec<&str> = match tags {
-        Term::Text(text) => text.split(',').collect(),
-        Term::List(tags) => tags.iter().filter_map(Term::as_text).collect(),
+        PolicyValue::Text(text) => text.split(',').collect(),
+        PolicyValue::List(tags) => tags.iter().filter_map(PolicyValue::as_text).collect(),
         _ => Vec::new(),
     };
     words
@@ -581,7 +583,7 @@ pub fn parse_default_queue_type(name: Option<&str>) -> Result<Option<QueueKind>>
     }
 }
 
-fn policy_form(name: &str, value: &Term) -> PolicyForm {
+fn policy_form(name: &str, value: &PolicyValue) -> PolicyForm {
     PolicyForm {
         name: name.into(),
         pattern: value.get("pattern").cloned(),
@@ -591,7 +593,7 @@ fn policy_form(name: &str, value: &Term) -> PolicyForm {
     }
 }
 
-fn queue_arguments(queue: &str, arguments: &Term, kind: Option<&str>) -> Result<Table> {
+fn queue_arguments(queue: &str, arguments: &PolicyValue, kind: Option<&str>) -> Result<Table> {
     let what = format!("the argument table of queue '{queue}'");
     let mut table = table_of(arguments, what)?;
     if let Some(kind) = kind

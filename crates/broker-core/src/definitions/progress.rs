@@ -6,15 +6,15 @@
 use std::collections::BTreeSet;
 
 use super::report::{ImportError, ImportReport, ImportedObject};
-use super::unsupported::{idle_parameter_warning, idle_policy_warning};
+use super::unsupported::{inactive_parameter_warning, inactive_policy_warning};
 use crate::metadata::{
-    Destination, Limits, Metadata, MetadataChange, Outcome, PermissionRecord,
+    Destination, Limits, Metadata, MetadataChange, MetadataOutcome, PermissionRecord,
     TopicPermissionRecord, UserRecord, VhostRecord,
 };
 use crate::names::{QueueName, VhostName};
 use crate::policy::Policy;
 use crate::refusal::Refusal;
-use crate::term::Term;
+use crate::term::PolicyValue;
 
 /// The state of an import in progress.
 #[derive(Debug)]
@@ -26,7 +26,7 @@ pub struct ImportProgress {
 /// A change that is being applied, with the value that its object had before.
 pub struct PendingChange<'a> {
     change: &'a MetadataChange,
-    before: Option<Stored>,
+    before: Option<ReplaceableValue>,
 }
 
 impl ImportProgress {
@@ -58,7 +58,7 @@ impl ImportProgress {
                 .skip_unsupported(object, "its queue was skipped");
             return None;
         }
-        let before = Stored::find(change, metadata);
+        let before = ReplaceableValue::find(change, metadata);
         Some(PendingChange { change, before })
     }
 
@@ -69,7 +69,7 @@ impl ImportProgress {
     pub fn finish(
         &mut self,
         pending: PendingChange<'_>,
-        applied: Result<Outcome, Refusal>,
+        applied: Result<MetadataOutcome, Refusal>,
         metadata: &Metadata,
     ) -> Result<(), Box<ImportError>> {
         let PendingChange { change, before } = pending;
@@ -81,8 +81,8 @@ impl ImportProgress {
             return Ok(());
         };
         let warning = match change {
-            MetadataChange::SetParameter { component, .. } => idle_parameter_warning(component),
-            MetadataChange::SetPolicy { policy, .. } => idle_policy_warning(policy),
+            MetadataChange::SetParameter { component, .. } => inactive_parameter_warning(component),
+            MetadataChange::SetPolicy { policy, .. } => inactive_policy_warning(policy),
             _ => None,
         };
         if let Some(warning) = warning {
@@ -92,7 +92,7 @@ impl ImportProgress {
             change,
             MetadataChange::SetUserLimits { .. } | MetadataChange::SetVhostLimits { .. }
         );
-        match (before, Stored::find(change, metadata)) {
+        match (before, ReplaceableValue::find(change, metadata)) {
             // Exports contain an empty set of limits for every user and virtual host.
             (None, None) if is_limits => {}
             (None, None) if outcome.created() => self.report.created.push(object),
@@ -138,17 +138,17 @@ impl ImportProgress {
 /// The stored value of an object that an import can replace. Queues, exchanges and bindings are
 /// never replaced, so they have no variant.
 #[derive(PartialEq)]
-enum Stored {
+enum ReplaceableValue {
     User(UserRecord),
     Vhost(VhostRecord),
     Limits(Limits),
     Permission(Box<PermissionRecord>),
     TopicPermission(Box<TopicPermissionRecord>),
     Policy(Box<Policy>),
-    Parameter(Term),
+    Parameter(PolicyValue),
 }
 
-impl Stored {
+impl ReplaceableValue {
     fn find(change: &MetadataChange, metadata: &Metadata) -> Option<Self> {
         use MetadataChange as C;
         let limits = |limits: &Limits| (!limits.is_empty()).then(|| Self::Limits(limits.clone()));

@@ -4,11 +4,11 @@ use serde_json::{Value as Json, json};
 
 use super::*;
 use crate::ids::{ConnectionId, NodeId};
-use crate::metadata::{Defaults, Metadata, MetadataChange};
+use crate::metadata::{ClusterDefaults, Metadata, MetadataChange};
 use crate::settings::QueueKind;
 
-fn exporter() -> Exporter {
-    Exporter {
+fn exporter() -> ExporterInfo {
+    ExporterInfo {
         rabbitmq_version: "4.3.6".into(),
         product_name: "P".into(),
         product_version: "0".into(),
@@ -35,7 +35,7 @@ fn export(metadata: &Metadata) -> Json {
     serde_json::to_value(Definitions::of_cluster(metadata, &exporter())).unwrap()
 }
 
-fn whole() -> Json {
+fn full_definitions() -> Json {
     json!({
         "rabbit_version": "4.3.6",
         "users": [
@@ -75,10 +75,10 @@ fn whole() -> Json {
 
 #[test]
 fn what_is_imported_comes_out_again() {
-    let mut metadata = Metadata::new(Defaults::default());
-    import(&mut metadata, whole()).unwrap();
+    let mut metadata = Metadata::new(ClusterDefaults::default());
+    import(&mut metadata, full_definitions()).unwrap();
     let out = export(&metadata);
-    assert_eq!(out["users"][0], whole()["users"][0]);
+    assert_eq!(out["users"][0], full_definitions()["users"][0]);
     assert_eq!(
         out["users"][1],
         json!({"name": "old", "password_hash": "", "hashing_algorithm": "rabbit_password_hashing_sha256",
@@ -99,9 +99,9 @@ fn what_is_imported_comes_out_again() {
         "policies",
         "bindings",
     ] {
-        assert_eq!(out[section], whole()[section], "{section}");
+        assert_eq!(out[section], full_definitions()[section], "{section}");
     }
-    let exchanges = whole()["exchanges"]
+    let exchanges = full_definitions()["exchanges"]
         .as_array()
         .unwrap()
         .iter()
@@ -111,7 +111,7 @@ fn what_is_imported_comes_out_again() {
     assert_eq!(out["exchanges"], Json::Array(exchanges));
     let parameters = out["parameters"].as_array().unwrap();
     assert_eq!(parameters.len(), 3);
-    for parameter in whole()["parameters"].as_array().unwrap() {
+    for parameter in full_definitions()["parameters"].as_array().unwrap() {
         assert!(parameters.contains(parameter), "{parameter}");
     }
     assert_eq!(
@@ -127,19 +127,19 @@ fn what_is_imported_comes_out_again() {
 
 #[test]
 fn a_second_import_changes_nothing() {
-    let mut metadata = Metadata::new(Defaults::default());
-    import(&mut metadata, whole()).unwrap();
+    let mut metadata = Metadata::new(ClusterDefaults::default());
+    import(&mut metadata, full_definitions()).unwrap();
     let first = export(&metadata);
     import(&mut metadata, first.clone()).unwrap();
     assert_eq!(export(&metadata), first);
-    let mut fresh = Metadata::new(Defaults::default());
+    let mut fresh = Metadata::new(ClusterDefaults::default());
     import(&mut fresh, first.clone()).unwrap();
     assert_eq!(export(&fresh), first);
 }
 
 #[test]
 fn sections_come_in_rabbitmqs_order() {
-    let metadata = Metadata::new(Defaults::default());
+    let metadata = Metadata::new(ClusterDefaults::default());
     let text = serde_json::to_string(&Definitions::of_cluster(&metadata, &exporter())).unwrap();
     let order = [
         "rabbit_version",
@@ -169,8 +169,8 @@ fn sections_come_in_rabbitmqs_order() {
 
 #[test]
 fn one_vhost_names_no_vhost_and_no_user_and_goes_into_another() {
-    let mut metadata = Metadata::new(Defaults::default());
-    import(&mut metadata, whole()).unwrap();
+    let mut metadata = Metadata::new(ClusterDefaults::default());
+    import(&mut metadata, full_definitions()).unwrap();
     let main = VhostName::new("/");
     let definitions = Definitions::of_vhost(&metadata, &main, &exporter()).unwrap();
     let json = serde_json::to_value(&definitions).unwrap();
@@ -211,7 +211,7 @@ fn one_vhost_names_no_vhost_and_no_user_and_goes_into_another() {
 
 #[test]
 fn what_belongs_to_a_connection_is_left_out() {
-    let mut metadata = Metadata::new(Defaults::default());
+    let mut metadata = Metadata::new(ClusterDefaults::default());
     import(&mut metadata, json!({"vhosts": [{"name": "/"}]})).unwrap();
     let declare = MetadataChange::DeclareQueue(crate::metadata::QueueDeclaration {
         vhost: "/".into(),
@@ -245,8 +245,8 @@ fn what_belongs_to_a_connection_is_left_out() {
 
 #[test]
 fn existing_queues_and_exchanges_are_left_as_they_are() {
-    let mut metadata = Metadata::new(Defaults::default());
-    import(&mut metadata, whole()).unwrap();
+    let mut metadata = Metadata::new(ClusterDefaults::default());
+    import(&mut metadata, full_definitions()).unwrap();
     let other = json!({
         "queues": [{"name": "q", "vhost": "/", "durable": false, "auto_delete": true, "arguments": {"x-max-length": 7}}],
         "exchanges": [{"name": "e", "vhost": "/", "type": "fanout", "durable": false}]
@@ -258,7 +258,7 @@ fn existing_queues_and_exchanges_are_left_as_they_are() {
 
 #[test]
 fn elements_of_a_missing_vhost_stop_the_import() {
-    let mut metadata = Metadata::new(Defaults::default());
+    let mut metadata = Metadata::new(ClusterDefaults::default());
     let text = "Please create virtual host \"nope\" prior to importing definitions.";
     for element in [
         json!({"queues": [{"name": "q", "vhost": "nope", "durable": true}]}),
@@ -278,7 +278,7 @@ fn elements_of_a_missing_vhost_stop_the_import() {
 // rabbitmq: a cluster whose vhosts default to streams can still be migrated
 #[test]
 fn a_vhost_with_a_default_queue_type_that_is_not_here_goes_by_the_nodes() {
-    let mut metadata = Metadata::new(Defaults::default());
+    let mut metadata = Metadata::new(ClusterDefaults::default());
     let vhost = json!({"vhosts": [{"name": "v", "metadata": {"default_queue_type": "stream"}}]});
     assert_eq!(import(&mut metadata, vhost), Ok(()));
     let made = metadata.vhost(&"v".into()).unwrap();
@@ -287,7 +287,7 @@ fn a_vhost_with_a_default_queue_type_that_is_not_here_goes_by_the_nodes() {
 
 #[test]
 fn a_vhost_that_names_a_type_gives_it_to_queues_whose_arguments_do_not() {
-    let mut metadata = Metadata::new(Defaults::default());
+    let mut metadata = Metadata::new(ClusterDefaults::default());
     let vhost = json!({"vhosts": [{"name": "v", "default_queue_type": "quorum"}]});
     assert_eq!(import(&mut metadata, vhost), Ok(()));
     let queue = |name: &str, arguments: Json| json!({"name": name, "vhost": "v", "durable": true, "type": "classic", "arguments": arguments});
@@ -305,7 +305,7 @@ fn a_vhost_that_names_a_type_gives_it_to_queues_whose_arguments_do_not() {
 /// Every RabbitMQ export contains such objects.
 #[test]
 fn what_is_predeclared_or_has_a_brokers_name_is_passed_over_with_its_bindings() {
-    let mut metadata = Metadata::new(Defaults::default());
+    let mut metadata = Metadata::new(ClusterDefaults::default());
     let binding = |source: &str, destination: &str| {
         json!({"source": source, "vhost": "/", "destination": destination, "destination_type": "queue",
                "routing_key": "k", "arguments": {}})
@@ -339,7 +339,7 @@ fn what_is_predeclared_or_has_a_brokers_name_is_passed_over_with_its_bindings() 
 #[test]
 fn users_of_old_releases_have_the_hash_of_those() {
     let algorithm = |version: &str| {
-        let mut metadata = Metadata::new(Defaults::default());
+        let mut metadata = Metadata::new(ClusterDefaults::default());
         let user = json!({"name": "u", "password_hash": "c2FsdA==", "tags": ""});
         import(
             &mut metadata,
@@ -356,10 +356,10 @@ fn users_of_old_releases_have_the_hash_of_those() {
 #[test]
 fn tags_come_as_a_list_or_with_commas() {
     let tags = |term| parse_tags(&term).join("|");
-    assert_eq!(tags(Term::text("a, b,,c")), "a|b|c");
-    assert_eq!(tags(Term::List(vec!["a".into(), "b".into()])), "a|b");
-    assert_eq!(tags(Term::text("")), "");
-    assert_eq!(tags(Term::Null), "");
+    assert_eq!(tags(PolicyValue::text("a, b,,c")), "a|b|c");
+    assert_eq!(tags(PolicyValue::List(vec!["a".into(), "b".into()])), "a|b");
+    assert_eq!(tags(PolicyValue::text("")), "");
+    assert_eq!(tags(PolicyValue::Null), "");
 }
 
 /// Imports as the broker does, and returns the report.
@@ -382,7 +382,7 @@ fn texts(items: &[impl ToString]) -> Vec<String> {
 
 #[test]
 fn retired_keys_are_dropped_and_a_policy_left_empty_is_skipped() {
-    let mut metadata = Metadata::new(Defaults::default());
+    let mut metadata = Metadata::new(ClusterDefaults::default());
     let mixed = json!({"ha-mode": "exactly", "ha-params": 2, "max-length": 9});
     let report = report_of(
         &mut metadata,
@@ -425,7 +425,7 @@ fn retired_keys_are_dropped_and_a_policy_left_empty_is_skipped() {
 
 #[test]
 fn the_report_tells_created_changed_unchanged_and_skipped_apart() {
-    let mut metadata = Metadata::new(Defaults::default());
+    let mut metadata = Metadata::new(ClusterDefaults::default());
     let definitions = |length: u32| {
         json!({
             "vhosts": [{"name": "v", "limits": []}],
@@ -463,7 +463,7 @@ fn the_report_tells_created_changed_unchanged_and_skipped_apart() {
 
 #[test]
 fn what_needs_streams_shovels_or_federation_is_reported() {
-    let mut metadata = Metadata::new(Defaults::default());
+    let mut metadata = Metadata::new(ClusterDefaults::default());
     let report = report_of(
         &mut metadata,
         json!({

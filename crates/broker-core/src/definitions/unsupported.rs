@@ -3,7 +3,7 @@
 use crate::metadata::{Metadata, MetadataChange};
 use crate::names::{QueueName, VhostName};
 use crate::policy::PolicyForm;
-use crate::term::Term;
+use crate::term::PolicyValue;
 
 /// The global parameter that lists the streams which imports have skipped, for `sluicectl doctor`.
 pub const SKIPPED_STREAMS_PARAMETER: &str = "skipped_streams";
@@ -23,12 +23,12 @@ pub(super) fn drop_retired_policy_keys(policy: &mut PolicyForm) -> Vec<Box<str>>
 }
 
 /// Removes the retired arguments of a queue, and returns them.
-pub(super) fn drop_retired_arguments(arguments: &mut Term) -> Vec<Box<str>> {
+pub(super) fn drop_retired_arguments(arguments: &mut PolicyValue) -> Vec<Box<str>> {
     drop_keys(arguments, |key| key == "x-queue-master-locator")
 }
 
-fn drop_keys(map: &mut Term, is_retired: impl Fn(&str) -> bool) -> Vec<Box<str>> {
-    let Term::Map(entries) = map else {
+fn drop_keys(map: &mut PolicyValue, is_retired: impl Fn(&str) -> bool) -> Vec<Box<str>> {
+    let PolicyValue::Map(entries) = map else {
         return Vec::new();
     };
     let dropped = entries.extract_if(.., |entry| is_retired(&entry.0));
@@ -36,7 +36,7 @@ fn drop_keys(map: &mut Term, is_retired: impl Fn(&str) -> bool) -> Vec<Box<str>>
 }
 
 /// Returns the warning for a parameter of this component, if it is stored but nothing runs it.
-pub fn idle_parameter_warning(component: &str) -> Option<&'static str> {
+pub fn inactive_parameter_warning(component: &str) -> Option<&'static str> {
     match component {
         "shovel" => Some("it is stored but does not run: shovels are not supported"),
         "federation-upstream" | "federation-upstream-set" => {
@@ -47,11 +47,11 @@ pub fn idle_parameter_warning(component: &str) -> Option<&'static str> {
 }
 
 /// Returns the warning for a policy that depends on federation or streams.
-pub(super) fn idle_policy_warning(policy: &PolicyForm) -> Option<&'static str> {
-    if policy.apply_to.as_ref().and_then(Term::as_text) == Some("streams") {
+pub(super) fn inactive_policy_warning(policy: &PolicyForm) -> Option<&'static str> {
+    if policy.apply_to.as_ref().and_then(PolicyValue::as_text) == Some("streams") {
         return Some("it is stored but applies to nothing: streams are not supported");
     }
-    let Some(Term::Map(entries)) = &policy.definition else {
+    let Some(PolicyValue::Map(entries)) = &policy.definition else {
         return None;
     };
     let federates = entries
@@ -71,7 +71,7 @@ pub fn record_skipped_streams(
         .global_parameters()
         .find(|(name, _)| *name == SKIPPED_STREAMS_PARAMETER);
     let mut listed = match stored {
-        Some((_, Term::List(listed))) => listed.clone(),
+        Some((_, PolicyValue::List(listed))) => listed.clone(),
         _ => Vec::new(),
     };
     let known = listed.len();
@@ -79,9 +79,9 @@ pub fn record_skipped_streams(
         if listed.len() >= SKIPPED_STREAMS_MAX {
             break;
         }
-        let entry = Term::Map(vec![
-            ("name".into(), Term::text(queue.as_str())),
-            ("vhost".into(), Term::text(vhost.as_str())),
+        let entry = PolicyValue::Map(vec![
+            ("name".into(), PolicyValue::text(queue.as_str())),
+            ("vhost".into(), PolicyValue::text(vhost.as_str())),
         ]);
         if !listed.contains(&entry) {
             listed.push(entry);
@@ -89,6 +89,6 @@ pub fn record_skipped_streams(
     }
     (listed.len() > known).then(|| MetadataChange::SetGlobalParameter {
         name: SKIPPED_STREAMS_PARAMETER.into(),
-        value: Term::List(listed),
+        value: PolicyValue::List(listed),
     })
 }

@@ -7,9 +7,9 @@ use amqp::Value;
 use rustc_hash::FxHashSet;
 
 use super::HashSource;
-use super::table::Target;
+use super::table::BindingTarget;
 use crate::message_view::MessageView;
-use crate::refusal::BindingFault;
+use crate::refusal::BindingError;
 
 /// The maximum weight of one binding.
 const WEIGHT_MAX: u32 = u32::MAX;
@@ -18,12 +18,12 @@ const WEIGHT_MAX: u32 = u32::MAX;
 const MISSING: &[u8] = b"undefined";
 
 /// Parses a binding key as a weight.
-pub(crate) fn parse_weight(key: &str) -> Result<u32, BindingFault> {
+pub(crate) fn parse_weight(key: &str) -> Result<u32, BindingError> {
     match key.parse::<i128>() {
-        Err(_) => Err(BindingFault::WeightNotInteger(key.into())),
-        Ok(weight) if weight < 1 => Err(BindingFault::WeightNotPositive),
+        Err(_) => Err(BindingError::WeightNotInteger(key.into())),
+        Ok(weight) if weight < 1 => Err(BindingError::WeightNotPositive),
         Ok(weight) => {
-            u32::try_from(weight).map_err(|_| BindingFault::WeightTooLarge { max: WEIGHT_MAX })
+            u32::try_from(weight).map_err(|_| BindingError::WeightTooLarge { max: WEIGHT_MAX })
         }
     }
 }
@@ -54,10 +54,10 @@ fn jump(mut key: u64, buckets: u64) -> u64 {
 
 /// One binding of a consistent-hash exchange.
 #[derive(Clone, Copy, Debug)]
-struct Weighted {
+struct WeightedBinding {
     sequence: u64,
     weight: u32,
-    target: Target,
+    target: BindingTarget,
 }
 
 /// The ring of a consistent-hash exchange. Each destination owns as many buckets as its weight, in
@@ -66,10 +66,10 @@ struct Weighted {
 pub(crate) struct ConsistentHash {
     source: HashSource,
     /// Ordered by sequence number.
-    bindings: Vec<Weighted>,
+    bindings: Vec<WeightedBinding>,
     /// The exclusive end of each destination's range of buckets.
-    ends: Vec<(u64, Target)>,
-    owners: FxHashSet<Target>,
+    bucket_ends: Vec<(u64, BindingTarget)>,
+    owners: FxHashSet<BindingTarget>,
 }
 
 impl ConsistentHash {
@@ -77,7 +77,7 @@ impl ConsistentHash {
         Self {
             source,
             bindings: Vec::new(),
-            ends: Vec::new(),
+            bucket_ends: Vec::new(),
             owners: FxHashSet::default(),
         }
     }
@@ -86,11 +86,11 @@ impl ConsistentHash {
         &self.source
     }
 
-    pub(crate) fn bind(&mut self, sequence: u64, key: &str, target: Target) {
+    pub(crate) fn bind(&mut self, sequence: u64, key: &str, target: BindingTarget) {
         let Ok(weight) = parse_weight(key) else {
             return;
         };
-        let binding = Weighted {
+        let binding = WeightedBinding {
             sequence,
             weight,
             target,
@@ -101,26 +101,26 @@ impl ConsistentHash {
 
     pub(crate) fn unbind(&mut self, sequence: u64) {
         self.bindings.retain(|binding| binding.sequence != sequence);
-        self.ends.clear();
+        self.bucket_ends.clear();
         self.owners.clear();
         for place in 0..self.bindings.len() {
             self.add_buckets(self.bindings[place]);
         }
     }
 
-    fn add_buckets(&mut self, binding: Weighted) {
+    fn add_buckets(&mut self, binding: WeightedBinding) {
         if !self.owners.insert(binding.target) {
             return;
         }
         let end = self.buckets() + u64::from(binding.weight);
-        self.ends.push((end, binding.target));
+        self.bucket_ends.push((end, binding.target));
     }
 
     fn buckets(&self) -> u64 {
-        self.ends.last().map_or(0, |(end, _)| *end)
+        self.bucket_ends.last().map_or(0, |(end, _)| *end)
     }
 
-    pub(crate) fn pick(&self, key: &[u8], message: &dyn MessageView) -> Option<Target> {
+    pub(crate) fn pick(&self, key: &[u8], message: &dyn MessageView) -> Option<BindingTarget> {
         let hashed = match &self.source {
             HashSource::RoutingKey => hash(key),
             HashSource::Header(name) => hash_value(
@@ -135,8 +135,8 @@ impl ConsistentHash {
                 .map_or_else(|| hash(MISSING), |seconds| hash(&seconds.to_be_bytes())),
         };
         let bucket = jump(hashed, self.buckets());
-        let place = self.ends.partition_point(|(end, _)| *end <= bucket);
-        self.ends.get(place).map(|(_, target)| *target)
+        let place = self.bucket_ends.partition_point(|(end, _)| *end <= bucket);
+        self.bucket_ends.get(place).map(|(_, target)| *target)
     }
 }
 
@@ -154,19 +154,19 @@ fn hash_value(value: Option<&Value>) -> u64 {
 /// The destinations of a modulus-hash exchange, sorted by name, each with its number of bindings.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ModulusHash {
-    sorted: Vec<(Box<str>, Target, u32)>,
+    sorted: Vec<(Box<str>, BindingTarget, u32)>,
 }
 
 impl ModulusHash {
-    pub(crate) fn bind(&mut self, name: &str, target: Target) {
-        match self.place(name, target) {
+    pub(crate) fn bind(&mut self, name: &str, target: BindingTarget) {
+        match self.position(name, target) {
             Ok(place) => self.sorted[place].2 += 1,
             Err(place) => self.sorted.insert(place, (name.into(), target, 1)),
         }
     }
 
-    pub(crate) fn unbind(&mut self, name: &str, target: Target) {
-        let Ok(place) = self.place(name, target) else {
+    pub(crate) fn unbind(&mut self, name: &str, target: BindingTarget) {
+        let Ok(place) = self.position(name, target) else {
             return;
         };
         self.sorted[place].2 -= 1;
@@ -175,7 +175,7 @@ impl ModulusHash {
         }
     }
 
-    fn place(&self, name: &str, target: Target) -> Result<usize, usize> {
+    fn position(&self, name: &str, target: BindingTarget) -> Result<usize, usize> {
         self.sorted.binary_search_by(|(other, place, _)| {
             (**other)
                 .cmp(name)
@@ -183,7 +183,7 @@ impl ModulusHash {
         })
     }
 
-    pub(crate) fn pick(&self, key: &[u8]) -> Option<Target> {
+    pub(crate) fn pick(&self, key: &[u8]) -> Option<BindingTarget> {
         let count = u64::try_from(self.sorted.len())
             .ok()
             .filter(|count| *count > 0)?;
@@ -192,8 +192,8 @@ impl ModulusHash {
     }
 }
 
-fn is_exchange(target: Target) -> bool {
-    matches!(target, Target::Exchange(_))
+fn is_exchange(target: BindingTarget) -> bool {
+    matches!(target, BindingTarget::Exchange(_))
 }
 
 #[cfg(test)]

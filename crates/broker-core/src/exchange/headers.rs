@@ -7,16 +7,16 @@ use std::collections::BTreeMap;
 
 use amqp::{ShortString, Table, Value};
 
-use super::table::{Target, Targets};
-use crate::arguments::show_value;
-use crate::refusal::BindingFault;
-use crate::term::Binary;
+use super::table::{BindingTarget, BindingTargets};
+use crate::arguments::render_value;
+use crate::refusal::BindingError;
+use crate::term::ErlangBinary;
 
 const X_MATCH: &str = "x-match";
 
 /// Whether all headers of the binding must match, or any one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Quantity {
+enum MatchMode {
     All,
     Any,
 }
@@ -24,15 +24,15 @@ enum Quantity {
 /// A parsed headers binding.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct HeadersMatch {
-    quantity: Quantity,
+    mode: MatchMode,
     /// The binding arguments that take part in matching.
-    wanted: Box<[(ShortString, Value)]>,
+    expected: Box<[(ShortString, Value)]>,
 }
 
 impl HeadersMatch {
     /// Parses the arguments of a binding.
     // rabbitmq docs: headers exchange, x-match
-    pub(crate) fn parse(arguments: &Table) -> Result<Self, BindingFault> {
+    pub(crate) fn parse(arguments: &Table) -> Result<Self, BindingError> {
         let (quantity, with_x) = parse_mode(arguments.get(X_MATCH))?;
         let takes_part =
             |key: &[u8]| key != X_MATCH.as_bytes() && (with_x || !key.starts_with(b"x-"));
@@ -41,48 +41,51 @@ impl HeadersMatch {
             .filter(|(key, _)| takes_part(key.as_bytes()))
             .cloned()
             .collect();
-        Ok(Self { quantity, wanted })
+        Ok(Self {
+            mode: quantity,
+            expected: wanted,
+        })
     }
 
     /// Returns whether a message with these headers matches.
     pub(crate) fn matches(&self, headers: &Table) -> bool {
-        let mut found = self.wanted.iter().map(|(key, wanted)| {
+        let mut found = self.expected.iter().map(|(key, wanted)| {
             headers.get(key).is_some_and(|value| {
                 // A void value only requires that the header is present.
                 matches!(wanted, Value::Void) || same_value(wanted, value)
             })
         });
-        match self.quantity {
-            Quantity::All => found.all(|is_found| is_found),
-            Quantity::Any => found.any(|is_found| is_found),
+        match self.mode {
+            MatchMode::All => found.all(|is_found| is_found),
+            MatchMode::Any => found.any(|is_found| is_found),
         }
     }
 }
 
 /// Formats a value for this exchange's error texts, which show strings as Erlang binaries.
-fn shown(value: &Value) -> String {
+fn render_for_error(value: &Value) -> String {
     match value.as_bytes() {
-        Some(octets) => Binary(&String::from_utf8_lossy(octets)).to_string(),
-        None => show_value(value),
+        Some(octets) => ErlangBinary(&String::from_utf8_lossy(octets)).to_string(),
+        None => render_value(value),
     }
 }
 
-fn parse_mode(mode: Option<&Value>) -> Result<(Quantity, bool), BindingFault> {
+fn parse_mode(mode: Option<&Value>) -> Result<(MatchMode, bool), BindingError> {
     let Some(value) = mode else {
-        return Ok((Quantity::All, false));
+        return Ok((MatchMode::All, false));
     };
     let Value::LongString(word) = value else {
-        return Err(BindingFault::HeadersMatchType {
+        return Err(BindingError::HeadersMatchType {
             type_name: value.type_name().into(),
-            value: shown(value).into(),
+            value: render_for_error(value).into(),
         });
     };
     match word.as_bytes() {
-        b"all" => Ok((Quantity::All, false)),
-        b"any" => Ok((Quantity::Any, false)),
-        b"all-with-x" => Ok((Quantity::All, true)),
-        b"any-with-x" => Ok((Quantity::Any, true)),
-        other => Err(BindingFault::HeadersMatchValue(
+        b"all" => Ok((MatchMode::All, false)),
+        b"any" => Ok((MatchMode::Any, false)),
+        b"all-with-x" => Ok((MatchMode::All, true)),
+        b"any-with-x" => Ok((MatchMode::Any, true)),
+        other => Err(BindingError::HeadersMatchValue(
             String::from_utf8_lossy(other).into(),
         )),
     }
@@ -132,11 +135,11 @@ fn same_table(one: &Table, other: &Table) -> bool {
 /// The bindings of a headers exchange, in creation order.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct HeadersTable {
-    rules: BTreeMap<u64, (HeadersMatch, Target)>,
+    rules: BTreeMap<u64, (HeadersMatch, BindingTarget)>,
 }
 
 impl HeadersTable {
-    pub(crate) fn bind(&mut self, sequence: u64, rule: HeadersMatch, target: Target) {
+    pub(crate) fn bind(&mut self, sequence: u64, rule: HeadersMatch, target: BindingTarget) {
         self.rules.insert(sequence, (rule, target));
     }
 
@@ -144,7 +147,7 @@ impl HeadersTable {
         self.rules.remove(&sequence);
     }
 
-    pub(crate) fn route(&self, headers: Option<&Table>, out: &mut Targets) {
+    pub(crate) fn route(&self, headers: Option<&Table>, out: &mut BindingTargets) {
         let none = Table::new();
         let headers = headers.unwrap_or(&none);
         out.extend(

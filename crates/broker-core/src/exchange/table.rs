@@ -20,17 +20,17 @@ pub(crate) struct ExchangeSlot(pub(crate) u32);
 
 /// The resolved destination of a binding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub(crate) enum Target {
+pub(crate) enum BindingTarget {
     Queue(QueueId),
     Exchange(ExchangeSlot),
 }
 
 /// The result of a routing table lookup.
-pub(crate) type Targets = SmallVec<[Target; 8]>;
+pub(crate) type BindingTargets = SmallVec<[BindingTarget; 8]>;
 
 /// The inputs of a routing table lookup.
 #[derive(Clone, Copy)]
-pub(crate) struct Probe<'a> {
+pub(crate) struct RouteInput<'a> {
     /// The routing key, or one of the `CC` and `BCC` keys.
     pub(crate) key: &'a [u8],
     pub(crate) message: &'a dyn MessageView,
@@ -42,10 +42,10 @@ pub(crate) struct Probe<'a> {
 
 /// A binding, as it is added to or removed from a routing table.
 #[derive(Clone, Copy)]
-pub(crate) struct Bound<'a> {
+pub(crate) struct TableBinding<'a> {
     pub(crate) key: &'a str,
     pub(crate) arguments: &'a Table,
-    pub(crate) target: Target,
+    pub(crate) target: BindingTarget,
     /// The destination's name, by which a modulus-hash exchange orders its targets.
     pub(crate) name: &'a str,
     /// A cluster-wide sequence number that increases with each new binding.
@@ -86,7 +86,7 @@ impl RoutingTable {
     }
 
     /// Adds a binding. It must be new, and its key and arguments must have been validated.
-    pub(crate) fn bind(&mut self, bound: Bound<'_>) {
+    pub(crate) fn bind(&mut self, bound: TableBinding<'_>) {
         match self {
             Self::Direct(keys) => match keys.get_mut(bound.key.as_bytes()) {
                 Some(targets) => targets.add(bound.target),
@@ -111,7 +111,7 @@ impl RoutingTable {
     }
 
     /// Removes an existing binding.
-    pub(crate) fn unbind(&mut self, bound: Bound<'_>) {
+    pub(crate) fn unbind(&mut self, bound: TableBinding<'_>) {
         match self {
             Self::Direct(keys) => {
                 if let Some(targets) = keys.get_mut(bound.key.as_bytes()) {
@@ -132,7 +132,7 @@ impl RoutingTable {
     }
 
     /// Appends the targets of a message to `out`.
-    pub(crate) fn route(&self, probe: Probe<'_>, out: &mut Targets) {
+    pub(crate) fn route(&self, probe: RouteInput<'_>, out: &mut BindingTargets) {
         match self {
             Self::Direct(keys) => {
                 if let Some(targets) = keys.get(probe.key) {
@@ -146,8 +146,8 @@ impl RoutingTable {
             Self::ModulusHash(ring) => out.extend(ring.pick(probe.key)),
             Self::Random(targets) => out.extend(targets.pick(probe.seed, |_| true)),
             Self::LocalRandom(targets) => {
-                let is_local = |target: Target| match (target, probe.is_local) {
-                    (Target::Queue(queue), Some(is_local)) => is_local(queue),
+                let is_local = |target: BindingTarget| match (target, probe.is_local) {
+                    (BindingTarget::Queue(queue), Some(is_local)) => is_local(queue),
                     _ => true,
                 };
                 out.extend(targets.pick(probe.seed, is_local));
@@ -181,8 +181,8 @@ const TARGETS_SCANNED_MAX: usize = 16;
 /// A set of targets that counts the bindings to each.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct TargetSet {
-    entries: SmallVec<[(Target, u32); 1]>,
-    places: Option<Box<FxHashMap<Target, usize>>>,
+    entries: SmallVec<[(BindingTarget, u32); 1]>,
+    positions: Option<Box<FxHashMap<BindingTarget, usize>>>,
 }
 
 impl TargetSet {
@@ -190,18 +190,18 @@ impl TargetSet {
         self.entries.is_empty()
     }
 
-    pub(crate) fn iter(&self) -> impl Iterator<Item = Target> + '_ {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = BindingTarget> + '_ {
         self.entries.iter().map(|(target, _)| *target)
     }
 
-    pub(crate) fn add(&mut self, target: Target) {
-        if let Some(place) = self.place(target) {
+    pub(crate) fn add(&mut self, target: BindingTarget) {
+        if let Some(place) = self.position(target) {
             self.entries[place].1 += 1;
             return;
         }
         self.entries.push((target, 1));
         let last = self.entries.len() - 1;
-        match &mut self.places {
+        match &mut self.positions {
             Some(places) => {
                 places.insert(target, last);
             }
@@ -210,14 +210,14 @@ impl TargetSet {
                     .iter()
                     .enumerate()
                     .map(|(place, target)| (target, place));
-                self.places = Some(Box::new(places.collect()));
+                self.positions = Some(Box::new(places.collect()));
             }
             None => {}
         }
     }
 
-    pub(crate) fn remove(&mut self, target: Target) {
-        let Some(place) = self.place(target) else {
+    pub(crate) fn remove(&mut self, target: BindingTarget) {
+        let Some(place) = self.position(target) else {
             return;
         };
         self.entries[place].1 -= 1;
@@ -226,7 +226,7 @@ impl TargetSet {
         }
         self.entries.swap_remove(place);
         let moved = self.entries.get(place).map(|(target, _)| *target);
-        if let Some(places) = &mut self.places {
+        if let Some(places) = &mut self.positions {
             places.remove(&target);
             if let Some(moved) = moved {
                 places.insert(moved, place);
@@ -238,7 +238,7 @@ impl TargetSet {
     /// Frees memory when most of it is unused.
     fn shrink(&mut self) {
         if self.entries.len() <= TARGETS_SCANNED_MAX / 2 {
-            self.places = None;
+            self.positions = None;
         }
         if self.entries.len() * 4 < self.entries.capacity() {
             self.entries.shrink_to_fit();
@@ -246,7 +246,7 @@ impl TargetSet {
     }
 
     /// Returns the first suitable target, starting at a position that `seed` selects.
-    fn pick(&self, seed: u64, suits: impl Fn(Target) -> bool) -> Option<Target> {
+    fn pick(&self, seed: u64, suits: impl Fn(BindingTarget) -> bool) -> Option<BindingTarget> {
         let count = self.entries.len();
         let start = usize::try_from(seed % count.max(1) as u64).unwrap_or_default();
         (0..count)
@@ -254,8 +254,8 @@ impl TargetSet {
             .find(|target| suits(*target))
     }
 
-    fn place(&self, target: Target) -> Option<usize> {
-        match &self.places {
+    fn position(&self, target: BindingTarget) -> Option<usize> {
+        match &self.positions {
             Some(places) => places.get(&target).copied(),
             None => self.entries.iter().position(|(other, _)| *other == target),
         }
@@ -272,9 +272,9 @@ mod tests {
         #[test]
         fn a_set_counts_like_a_map(steps in prop::collection::vec((any::<bool>(), 0u64..40), 0..300)) {
             let mut set = TargetSet::default();
-            let mut model = std::collections::BTreeMap::<Target, u32>::new();
+            let mut model = std::collections::BTreeMap::<BindingTarget, u32>::new();
             for (adds, number) in steps {
-                let target = Target::Queue(QueueId(number));
+                let target = BindingTarget::Queue(QueueId(number));
                 if adds {
                     set.add(target);
                     *model.entry(target).or_default() += 1;
@@ -287,7 +287,7 @@ mod tests {
                         }
                     }
                 }
-                let mut held: Vec<Target> = set.iter().collect();
+                let mut held: Vec<BindingTarget> = set.iter().collect();
                 held.sort();
                 prop_assert_eq!(held, model.keys().copied().collect::<Vec<_>>());
             }

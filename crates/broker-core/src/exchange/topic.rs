@@ -8,8 +8,8 @@
 use rustc_hash::FxHashMap;
 use smallvec::SmallVec;
 
-use super::table::{Target, TargetSet, Targets};
-use crate::refusal::{BindingFault, TOPIC_HASHES_MAX};
+use super::table::{BindingTarget, BindingTargets, TargetSet};
+use crate::refusal::{BindingError, TOPIC_HASHES_MAX};
 
 const STAR: &[u8] = b"*";
 const HASH: &[u8] = b"#";
@@ -21,10 +21,10 @@ const NO_NODE: NodeIndex = NodeIndex::MAX;
 const ROOT: NodeIndex = 0;
 
 /// Refuses a binding key with so many `#` words that routing would be expensive.
-pub(crate) fn check_key(key: &str) -> Result<(), BindingFault> {
+pub(crate) fn check_key(key: &str) -> Result<(), BindingError> {
     let count = words(key.as_bytes()).filter(|word| *word == HASH).count();
     if count > TOPIC_HASHES_MAX {
-        return Err(BindingFault::TooManyHashes {
+        return Err(BindingError::TooManyHashes {
             key: key.into(),
             count,
         });
@@ -63,13 +63,13 @@ fn words_match(pattern: &[&[u8]], key: &[&[u8]]) -> bool {
 /// The bindings of a topic exchange.
 #[derive(Clone, Debug)]
 pub(crate) struct TopicTrie {
-    nodes: Vec<Node>,
+    nodes: Vec<TrieNode>,
     /// Unused slots of `nodes`.
     free: Vec<NodeIndex>,
 }
 
 #[derive(Clone, Debug)]
-struct Node {
+struct TrieNode {
     literals: FxHashMap<Box<[u8]>, NodeIndex>,
     star: NodeIndex,
     hash: NodeIndex,
@@ -79,7 +79,7 @@ struct Node {
     targets: TargetSet,
 }
 
-impl Node {
+impl TrieNode {
     fn new(under_hash: bool) -> Self {
         Self {
             literals: FxHashMap::default(),
@@ -119,14 +119,14 @@ impl Node {
 impl Default for TopicTrie {
     fn default() -> Self {
         Self {
-            nodes: vec![Node::new(false)],
+            nodes: vec![TrieNode::new(false)],
             free: Vec::new(),
         }
     }
 }
 
 impl TopicTrie {
-    pub(crate) fn bind(&mut self, key: &str, target: Target) {
+    pub(crate) fn bind(&mut self, key: &str, target: BindingTarget) {
         let mut at = ROOT;
         let mut under_hash = false;
         for word in words(key.as_bytes()) {
@@ -141,7 +141,7 @@ impl TopicTrie {
         self.node_mut(at).targets.add(target);
     }
 
-    pub(crate) fn unbind(&mut self, key: &str, target: Target) {
+    pub(crate) fn unbind(&mut self, key: &str, target: BindingTarget) {
         let mut path: SmallVec<[(NodeIndex, &[u8]); 8]> = SmallVec::new();
         let mut at = ROOT;
         for word in words(key.as_bytes()) {
@@ -156,15 +156,15 @@ impl TopicTrie {
     }
 
     /// Appends the targets of all matching bindings to `out`.
-    pub(crate) fn route(&self, key: &[u8], out: &mut Targets) {
-        let mut walk = Walk {
+    pub(crate) fn route(&self, key: &[u8], out: &mut BindingTargets) {
+        let mut walk = TrieWalk {
             trie: self,
             reached: SmallVec::new(),
             hashes: SmallVec::new(),
         };
         walk.enter(ROOT, out);
         for word in words(key) {
-            if walk.is_over() {
+            if walk.is_exhausted() {
                 break;
             }
             walk.step(word, out);
@@ -172,16 +172,16 @@ impl TopicTrie {
         walk.finish(out);
     }
 
-    fn node(&self, at: NodeIndex) -> &Node {
+    fn node(&self, at: NodeIndex) -> &TrieNode {
         &self.nodes[at as usize]
     }
 
-    fn node_mut(&mut self, at: NodeIndex) -> &mut Node {
+    fn node_mut(&mut self, at: NodeIndex) -> &mut TrieNode {
         &mut self.nodes[at as usize]
     }
 
     fn add_child(&mut self, parent: NodeIndex, word: &[u8], under_hash: bool) -> NodeIndex {
-        let node = Node::new(under_hash);
+        let node = TrieNode::new(under_hash);
         let child = match self.free.pop() {
             Some(place) => {
                 *self.node_mut(place) = node;
@@ -206,7 +206,7 @@ impl TopicTrie {
                 return;
             }
             self.node_mut(parent).set_child(word, NO_NODE);
-            *self.node_mut(at) = Node::new(false);
+            *self.node_mut(at) = TrieNode::new(false);
             self.free.push(at);
             at = parent;
         }
@@ -224,7 +224,7 @@ impl TopicTrie {
 }
 
 /// The state of one lookup: the nodes that the words so far lead to.
-struct Walk<'a> {
+struct TrieWalk<'a> {
     trie: &'a TopicTrie,
     /// The nodes whose path matches exactly the words so far.
     reached: SmallVec<[NodeIndex; 16]>,
@@ -232,17 +232,17 @@ struct Walk<'a> {
     hashes: SmallVec<[NodeIndex; 8]>,
 }
 
-impl Walk<'_> {
-    fn is_over(&self) -> bool {
+impl TrieWalk<'_> {
+    fn is_exhausted(&self) -> bool {
         self.reached.is_empty() && self.hashes.is_empty()
     }
 
-    fn enter(&mut self, node: NodeIndex, out: &mut Targets) {
+    fn enter(&mut self, node: NodeIndex, out: &mut BindingTargets) {
         self.reached.push(node);
         self.enter_hash(self.trie.node(node).hash, out);
     }
 
-    fn enter_hash(&mut self, hash: NodeIndex, out: &mut Targets) {
+    fn enter_hash(&mut self, hash: NodeIndex, out: &mut BindingTargets) {
         if hash == NO_NODE {
             return;
         }
@@ -259,7 +259,7 @@ impl Walk<'_> {
         self.enter_hash(node.hash, out);
     }
 
-    fn step(&mut self, word: &[u8], out: &mut Targets) {
+    fn step(&mut self, word: &[u8], out: &mut BindingTargets) {
         let from = std::mem::take(&mut self.reached);
         let stayed = self.hashes.len();
         for node in from {
@@ -270,7 +270,7 @@ impl Walk<'_> {
         }
     }
 
-    fn follow(&mut self, node: NodeIndex, word: &[u8], out: &mut Targets) {
+    fn follow(&mut self, node: NodeIndex, word: &[u8], out: &mut BindingTargets) {
         let node = self.trie.node(node);
         if let Some(child) = node.literals.get(word) {
             self.enter(*child, out);
@@ -280,7 +280,7 @@ impl Walk<'_> {
         }
     }
 
-    fn finish(&self, out: &mut Targets) {
+    fn finish(&self, out: &mut BindingTargets) {
         for node in self.reached.iter().chain(&self.hashes) {
             out.extend(self.trie.node(*node).targets.iter());
         }

@@ -10,9 +10,9 @@ use crate::time::{Millis, Timestamp};
 
 /// Minimum time between two reported changes of a queue without hysteresis, unless its size has
 /// dropped a whole message below the capacity.
-const TURN_GAP_MS: u64 = 1_000;
+const REPORT_INTERVAL_MS: u64 = 1_000;
 
-const NONE: u64 = u64::MAX;
+const UNLIMITED: u64 = u64::MAX;
 
 /// The sizes at which a queue becomes overfull and underfull. Exceeding either capacity makes it
 /// overfull. It becomes underfull when both measures are at or below their resume values.
@@ -35,9 +35,9 @@ impl CapacityLimits {
         if settings.overflow == Overflow::FlowToDisk || (bytes, messages) == (None, None) {
             return None;
         }
-        let (bytes, messages) = (bytes.unwrap_or(NONE), messages.unwrap_or(NONE));
+        let (bytes, messages) = (bytes.unwrap_or(UNLIMITED), messages.unwrap_or(UNLIMITED));
         let eighty_percent = match messages {
-            NONE => NONE,
+            UNLIMITED => UNLIMITED,
             messages => messages - messages.div_ceil(5),
         };
         Some(Self {
@@ -82,24 +82,24 @@ impl CapacityLimits {
         bytes <= self.resume_bytes && messages <= self.resume_messages
     }
 
-    fn has_gap(&self) -> bool {
-        let bytes = self.bytes == NONE || self.resume_bytes < self.bytes;
-        let messages = self.messages == NONE || self.resume_messages < self.messages;
+    fn has_hysteresis(&self) -> bool {
+        let bytes = self.bytes == UNLIMITED || self.resume_bytes < self.bytes;
+        let messages = self.messages == UNLIMITED || self.resume_messages < self.messages;
         bytes && messages
     }
 
     /// Returns whether the size is at least one average message below both capacities.
-    fn is_a_message_under(&self, bytes: u64, messages: u64) -> bool {
+    fn is_one_message_under(&self, bytes: u64, messages: u64) -> bool {
         let average = bytes.checked_div(messages).unwrap_or(0).max(1);
-        let bytes_under = self.bytes == NONE || bytes.saturating_add(average) <= self.bytes;
-        let messages_under = self.messages == NONE || messages < self.messages;
+        let bytes_under = self.bytes == UNLIMITED || bytes.saturating_add(average) <= self.bytes;
+        let messages_under = self.messages == UNLIMITED || messages < self.messages;
         bytes_under && messages_under
     }
 }
 
 /// A change between overfull and underfull that should be logged and signalled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Turn {
+pub enum FullnessChange {
     /// The queue has started to hold its publishers.
     Overfull,
     /// The queue has stopped holding its publishers.
@@ -112,10 +112,10 @@ pub struct Fullness {
     limits: Option<CapacityLimits>,
     overfull: bool,
     /// The state that was last reported. `reported_at` is the time of that report.
-    told: bool,
-    told_at: Option<Timestamp>,
+    reported_overfull: bool,
+    reported_at: Option<Timestamp>,
     overfull_at: Option<Timestamp>,
-    turns: u64,
+    times_overfull: u64,
     overfull_ms: u64,
 }
 
@@ -144,8 +144,8 @@ impl Fullness {
     }
 
     /// Returns whether the last reported state is overfull. Signals to clients follow this state.
-    pub fn is_told_overfull(&self) -> bool {
-        self.told
+    pub fn is_reported_overfull(&self) -> bool {
+        self.reported_overfull
     }
 
     /// Returns when the queue became overfull, or `None` if it is not overfull.
@@ -155,7 +155,7 @@ impl Fullness {
 
     /// Returns how often the queue has become overfull.
     pub fn times_overfull(&self) -> u64 {
-        self.turns
+        self.times_overfull
     }
 
     /// Returns the total time that the queue has been overfull, in milliseconds.
@@ -166,41 +166,41 @@ impl Fullness {
 
     /// Returns whether a change has not been reported yet. If so, call [`Fullness::update`] again
     /// later.
-    pub fn owes_a_turn(&self) -> bool {
-        self.told != self.overfull
+    pub fn has_unreported_change(&self) -> bool {
+        self.reported_overfull != self.overfull
     }
 
     /// Updates the state after the queue's size has changed or time has passed. Returns the change
     /// to report, if any.
-    pub fn note(&mut self, now: Timestamp, bytes: u64, messages: u64) -> Option<Turn> {
+    pub fn update(&mut self, now: Timestamp, bytes: u64, messages: u64) -> Option<FullnessChange> {
         let Some(limits) = self.limits else {
-            self.become_(now, false);
-            return self.tell(now);
+            self.set_overfull(now, false);
+            return self.report(now);
         };
         if !self.overfull && limits.is_over(bytes, messages) {
-            self.become_(now, true);
+            self.set_overfull(now, true);
         } else if self.overfull && limits.is_under(bytes, messages) {
-            self.become_(now, false);
+            self.set_overfull(now, false);
         }
-        if !self.owes_a_turn() {
+        if !self.has_unreported_change() {
             return None;
         }
         let waited = self
-            .told_at
-            .is_none_or(|at| now.since(at) >= Millis(TURN_GAP_MS));
-        let moved = !self.overfull && limits.is_a_message_under(bytes, messages);
-        match limits.has_gap() || waited || moved {
-            true => self.tell(now),
+            .reported_at
+            .is_none_or(|at| now.since(at) >= Millis(REPORT_INTERVAL_MS));
+        let moved = !self.overfull && limits.is_one_message_under(bytes, messages);
+        match limits.has_hysteresis() || waited || moved {
+            true => self.report(now),
             false => None,
         }
     }
 
-    fn become_(&mut self, now: Timestamp, overfull: bool) {
+    fn set_overfull(&mut self, now: Timestamp, overfull: bool) {
         if self.overfull == overfull {
             return;
         }
         if overfull {
-            self.turns += 1;
+            self.times_overfull += 1;
             self.overfull_at = Some(now);
         } else {
             self.overfull_ms = self.overfull_ms(now);
@@ -208,15 +208,15 @@ impl Fullness {
         self.overfull = overfull;
     }
 
-    fn tell(&mut self, now: Timestamp) -> Option<Turn> {
-        if !self.owes_a_turn() {
+    fn report(&mut self, now: Timestamp) -> Option<FullnessChange> {
+        if !self.has_unreported_change() {
             return None;
         }
-        self.told = self.overfull;
-        self.told_at = Some(now);
+        self.reported_overfull = self.overfull;
+        self.reported_at = Some(now);
         Some(match self.overfull {
-            true => Turn::Overfull,
-            false => Turn::Underfull,
+            true => FullnessChange::Overfull,
+            false => FullnessChange::Underfull,
         })
     }
 }
@@ -240,11 +240,17 @@ mod tests {
     #[test]
     fn a_queue_is_overfull_above_its_capacity_and_underfull_at_its_resume_capacity() {
         let mut queue = of(&settings(1_000, Some(800)));
-        assert_eq!(queue.note(Timestamp(0), 1_000, 5), None);
-        assert_eq!(queue.note(Timestamp(0), 1_200, 6), Some(Turn::Overfull));
-        assert_eq!(queue.note(Timestamp(0), 801, 4), None);
+        assert_eq!(queue.update(Timestamp(0), 1_000, 5), None);
+        assert_eq!(
+            queue.update(Timestamp(0), 1_200, 6),
+            Some(FullnessChange::Overfull)
+        );
+        assert_eq!(queue.update(Timestamp(0), 801, 4), None);
         assert!(queue.is_overfull());
-        assert_eq!(queue.note(Timestamp(0), 800, 4), Some(Turn::Underfull));
+        assert_eq!(
+            queue.update(Timestamp(0), 800, 4),
+            Some(FullnessChange::Underfull)
+        );
         assert!(!queue.is_overfull());
         assert_eq!(queue.times_overfull(), 1);
     }
@@ -252,8 +258,11 @@ mod tests {
     #[test]
     fn a_resume_capacity_of_zero_resumes_when_the_queue_is_empty() {
         let mut queue = of(&settings(100, Some(0)));
-        queue.note(Timestamp(0), 101, 1);
-        assert_eq!(queue.note(Timestamp(0), 0, 0), Some(Turn::Underfull));
+        queue.update(Timestamp(0), 101, 1);
+        assert_eq!(
+            queue.update(Timestamp(0), 0, 0),
+            Some(FullnessChange::Underfull)
+        );
     }
 
     #[test]
@@ -262,35 +271,50 @@ mod tests {
             capacity_messages: Some(10),
             ..settings(1_000, Some(500))
         });
-        assert_eq!(queue.note(Timestamp(0), 10, 11), Some(Turn::Overfull));
-        assert_eq!(queue.note(Timestamp(0), 10, 9), None);
+        assert_eq!(
+            queue.update(Timestamp(0), 10, 11),
+            Some(FullnessChange::Overfull)
+        );
+        assert_eq!(queue.update(Timestamp(0), 10, 9), None);
         // The resume count defaults to 80 % of the ten messages.
-        assert_eq!(queue.note(Timestamp(0), 600, 8), None);
-        assert_eq!(queue.note(Timestamp(0), 500, 8), Some(Turn::Underfull));
+        assert_eq!(queue.update(Timestamp(0), 600, 8), None);
+        assert_eq!(
+            queue.update(Timestamp(0), 500, 8),
+            Some(FullnessChange::Underfull)
+        );
     }
 
     #[test]
     fn without_a_gap_admission_flips_at_once_and_the_word_waits_for_a_message_or_a_second() {
         let mut queue = of(&settings(1_000, None));
-        assert_eq!(queue.note(Timestamp(0), 1_001, 10), Some(Turn::Overfull));
-        assert_eq!(queue.note(Timestamp(1), 1_000, 10), None);
-        assert!(!queue.is_overfull() && queue.owes_a_turn());
+        assert_eq!(
+            queue.update(Timestamp(0), 1_001, 10),
+            Some(FullnessChange::Overfull)
+        );
+        assert_eq!(queue.update(Timestamp(1), 1_000, 10), None);
+        assert!(!queue.is_overfull() && queue.has_unreported_change());
         // One average message below the capacity.
-        assert_eq!(queue.note(Timestamp(2), 900, 9), Some(Turn::Underfull));
-        assert_eq!(queue.note(Timestamp(3), 1_001, 10), None);
+        assert_eq!(
+            queue.update(Timestamp(2), 900, 9),
+            Some(FullnessChange::Underfull)
+        );
+        assert_eq!(queue.update(Timestamp(3), 1_001, 10), None);
         assert!(queue.is_overfull());
         assert_eq!(
-            queue.note(Timestamp(1_002), 1_001, 10),
-            Some(Turn::Overfull)
+            queue.update(Timestamp(1_002), 1_001, 10),
+            Some(FullnessChange::Overfull)
         );
     }
 
     #[test]
     fn taking_the_capacity_away_ends_the_overfull_state() {
         let mut queue = of(&settings(10, None));
-        queue.note(Timestamp(0), 11, 1);
+        queue.update(Timestamp(0), 11, 1);
         queue.set_limits(None);
-        assert_eq!(queue.note(Timestamp(5), 11, 1), Some(Turn::Underfull));
+        assert_eq!(
+            queue.update(Timestamp(5), 11, 1),
+            Some(FullnessChange::Underfull)
+        );
         assert_eq!(queue.overfull_ms(Timestamp(100)), 5);
     }
 

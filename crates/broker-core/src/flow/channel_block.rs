@@ -37,7 +37,7 @@ impl Default for HoldBounds {
 
 /// The flow-control state of a channel.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Stage {
+pub enum HoldState {
     /// No cause holds the channel.
     Open,
     /// Messages for the causes that hold the channel are parked.
@@ -51,13 +51,13 @@ pub enum Stage {
 
 /// Where a message is parked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Place {
+pub enum ParkLocation {
     /// In memory.
     Memory,
     /// On disk.
     Disk,
     /// The message cannot be parked and must be refused.
-    Nowhere,
+    Rejected,
 }
 
 /// An action for the caller to take for a held channel. Effects must be executed in order.
@@ -70,9 +70,9 @@ pub enum HoldEffect<C> {
     /// Send `channel.flow` with this value of `active`.
     Flow(bool),
     /// Send `connection.blocked`, and stop reading if the connection only publishes.
-    Press,
+    Block,
     /// Undo `Block`.
-    Ease,
+    Unblock,
     /// Log how long the channel has been waiting.
     Delayed {
         /// Whole seconds since the channel was first held.
@@ -87,7 +87,7 @@ pub enum HoldEffect<C> {
 pub type HoldEffects<C> = SmallVec<[HoldEffect<C>; 4]>;
 
 #[derive(Clone, Copy, Debug)]
-struct Holding<C> {
+struct ActiveHold<C> {
     cause: C,
     since: Timestamp,
     rejects: bool,
@@ -98,13 +98,13 @@ struct Holding<C> {
 #[derive(Debug)]
 pub struct ChannelHold<C> {
     bounds: HoldBounds,
-    holdings: SmallVec<[Holding<C>; 2]>,
+    holds: SmallVec<[ActiveHold<C>; 2]>,
     /// Whether the client stops publishing on `channel.flow(false)`.
     obeys_flow: bool,
     /// When `channel.flow(false)` was sent, if it is still in effect.
-    asked_at: Option<Timestamp>,
+    pause_sent_at: Option<Timestamp>,
     since: Timestamp,
-    lines: u64,
+    delay_reports: u64,
     pressed: bool,
     parked: u64,
     memory_bytes: u64,
@@ -116,11 +116,11 @@ impl<C: Copy + PartialEq> ChannelHold<C> {
     pub fn new(bounds: HoldBounds, obeys_flow: bool) -> Self {
         Self {
             bounds,
-            holdings: SmallVec::new(),
+            holds: SmallVec::new(),
             obeys_flow,
-            asked_at: None,
+            pause_sent_at: None,
             since: Timestamp::default(),
-            lines: 0,
+            delay_reports: 0,
             pressed: false,
             parked: 0,
             memory_bytes: 0,
@@ -129,28 +129,28 @@ impl<C: Copy + PartialEq> ChannelHold<C> {
     }
 
     /// Returns the channel's current state.
-    pub fn stage(&self) -> Stage {
-        if self.holdings.iter().any(|holding| holding.rejects) {
-            Stage::Rejecting
+    pub fn state(&self) -> HoldState {
+        if self.holds.iter().any(|holding| holding.rejects) {
+            HoldState::Rejecting
         } else if self.pressed {
-            Stage::Pressed
-        } else if self.holdings.is_empty() {
-            Stage::Open
+            HoldState::Pressed
+        } else if self.holds.is_empty() {
+            HoldState::Open
         } else {
-            Stage::Held
+            HoldState::Held
         }
     }
 
     /// Returns the causes that hold the channel, each with its start time, oldest first.
     pub fn causes(&self) -> impl Iterator<Item = (C, Timestamp)> {
-        self.holdings
+        self.holds
             .iter()
             .map(|holding| (holding.cause, holding.since))
     }
 
     /// Returns since when the channel has been held, or `None` if it is not held.
     pub fn since(&self) -> Option<Timestamp> {
-        (!self.holdings.is_empty()).then_some(self.since)
+        (!self.holds.is_empty()).then_some(self.since)
     }
 
     /// Returns the number of parked messages.
@@ -170,27 +170,27 @@ impl<C: Copy + PartialEq> ChannelHold<C> {
 
     /// Returns whether a `channel.flow(false)` is in effect.
     pub fn is_asked_to_pause(&self) -> bool {
-        self.asked_at.is_some()
+        self.pause_sent_at.is_some()
     }
 
     /// Adds a cause that holds the channel. Does nothing if that cause holds it already.
     pub fn hold(&mut self, now: Timestamp, cause: C) -> HoldEffects<C> {
         let mut out = HoldEffects::new();
-        if self.holdings.iter().any(|holding| holding.cause == cause) {
+        if self.holds.iter().any(|holding| holding.cause == cause) {
             return out;
         }
-        if self.holdings.is_empty() {
+        if self.holds.is_empty() {
             self.since = now;
-            self.lines = 0;
+            self.delay_reports = 0;
         }
-        self.holdings.push(Holding {
+        self.holds.push(ActiveHold {
             cause,
             since: now,
             rejects: false,
         });
         out.push(HoldEffect::Enforced(cause));
-        if self.obeys_flow && self.asked_at.is_none() {
-            self.asked_at = Some(now);
+        if self.obeys_flow && self.pause_sent_at.is_none() {
+            self.pause_sent_at = Some(now);
             out.push(HoldEffect::Flow(false));
         }
         out
@@ -199,23 +199,23 @@ impl<C: Copy + PartialEq> ChannelHold<C> {
     /// Removes a cause. The channel resumes if it was the last one.
     pub fn release(&mut self, cause: C) -> HoldEffects<C> {
         let mut out = HoldEffects::new();
-        let before = self.holdings.len();
-        self.holdings.retain(|holding| holding.cause != cause);
-        if self.holdings.len() == before || !self.holdings.is_empty() {
+        let before = self.holds.len();
+        self.holds.retain(|holding| holding.cause != cause);
+        if self.holds.len() == before || !self.holds.is_empty() {
             return out;
         }
-        self.wake(&mut out);
-        self.ease(&mut out);
+        self.resume_flow(&mut out);
+        self.unblock(&mut out);
         out.push(HoldEffect::Removed);
         out
     }
 
     /// Records a publish on the held channel. A client that was asked to pause and still publishes
     /// after the grace period is never asked again.
-    pub fn published(&mut self, now: Timestamp) -> HoldEffects<C> {
+    pub fn on_publish(&mut self, now: Timestamp) -> HoldEffects<C> {
         let mut out = HoldEffects::new();
         let late = self
-            .asked_at
+            .pause_sent_at
             .is_some_and(|at| now.since(at) > Millis(self.bounds.grace_ms));
         if late && self.obeys_flow {
             self.obeys_flow = false;
@@ -226,21 +226,21 @@ impl<C: Copy + PartialEq> ChannelHold<C> {
 
     /// Returns whether new messages for this cause are refused.
     pub fn rejects(&self, cause: C) -> bool {
-        self.holdings
+        self.holds
             .iter()
             .any(|holding| holding.cause == cause && holding.rejects)
     }
 
     /// Chooses where to park a message of this size, and counts it there. `memory` and `disk` say
     /// whether the node as a whole has capacity in each.
-    pub fn park(&mut self, bytes: u64, memory: bool, disk: bool) -> (Place, HoldEffects<C>) {
+    pub fn park(&mut self, bytes: u64, memory: bool, disk: bool) -> (ParkLocation, HoldEffects<C>) {
         let fits_on_disk = disk && self.spilled_bytes + bytes <= self.bounds.spill_bytes;
         if self.fits_in_memory(bytes, memory) || fits_on_disk {
             return self.park_beyond_bounds(bytes, memory);
         }
         let mut out = HoldEffects::new();
         self.reject_all(&mut out);
-        (Place::Nowhere, out)
+        (ParkLocation::Rejected, out)
     }
 
     fn fits_in_memory(&self, bytes: u64, memory: bool) -> bool {
@@ -248,35 +248,39 @@ impl<C: Copy + PartialEq> ChannelHold<C> {
     }
 
     /// Like [`Self::park`], for a message that must not be refused. It may exceed the disk bound.
-    pub fn park_beyond_bounds(&mut self, bytes: u64, memory: bool) -> (Place, HoldEffects<C>) {
+    pub fn park_beyond_bounds(
+        &mut self,
+        bytes: u64,
+        memory: bool,
+    ) -> (ParkLocation, HoldEffects<C>) {
         let mut out = HoldEffects::new();
         if self.fits_in_memory(bytes, memory) {
             self.memory_bytes += bytes;
             self.parked += 1;
-            return (Place::Memory, out);
+            return (ParkLocation::Memory, out);
         }
         self.spilled_bytes += bytes;
         self.parked += 1;
         if !self.pressed {
             self.pressed = true;
-            out.push(HoldEffect::Press);
+            out.push(HoldEffect::Block);
         }
-        (Place::Disk, out)
+        (ParkLocation::Disk, out)
     }
 
     /// Records that a message is no longer parked.
-    pub fn unpark(&mut self, bytes: u64, place: Place) -> HoldEffects<C> {
+    pub fn unpark(&mut self, bytes: u64, place: ParkLocation) -> HoldEffects<C> {
         let mut out = HoldEffects::new();
         let part = match place {
-            Place::Memory => &mut self.memory_bytes,
-            Place::Disk => &mut self.spilled_bytes,
-            Place::Nowhere => return out,
+            ParkLocation::Memory => &mut self.memory_bytes,
+            ParkLocation::Disk => &mut self.spilled_bytes,
+            ParkLocation::Rejected => return out,
         };
         debug_assert!(*part >= bytes, "more is taken out than is parked");
         *part = part.saturating_sub(bytes);
         self.parked = self.parked.saturating_sub(1);
         if self.memory_bytes + self.spilled_bytes < self.bounds.memory_bytes / 2 {
-            self.ease(&mut out);
+            self.unblock(&mut out);
         }
         out
     }
@@ -286,11 +290,11 @@ impl<C: Copy + PartialEq> ChannelHold<C> {
     /// the refusal.
     pub fn time_out(&mut self, cause: C) -> HoldEffects<C> {
         let mut out = HoldEffects::new();
-        let holding = self.holdings.iter_mut().find(|held| held.cause == cause);
+        let holding = self.holds.iter_mut().find(|held| held.cause == cause);
         if let Some(holding) = holding.filter(|holding| !holding.rejects) {
             holding.rejects = true;
-            self.wake(&mut out);
-            self.ease(&mut out);
+            self.resume_flow(&mut out);
+            self.unblock(&mut out);
         }
         out
     }
@@ -303,8 +307,8 @@ impl<C: Copy + PartialEq> ChannelHold<C> {
         };
         let waited = now.since(since).0;
         let due = waited / self.bounds.notify_ms.max(1);
-        if due > self.lines {
-            self.lines = due;
+        if due > self.delay_reports {
+            self.delay_reports = due;
             let seconds = due * self.bounds.notify_ms / 1_000;
             out.push(HoldEffect::Delayed { seconds });
         }
@@ -312,21 +316,21 @@ impl<C: Copy + PartialEq> ChannelHold<C> {
     }
 
     fn reject_all(&mut self, out: &mut HoldEffects<C>) {
-        for holding in &mut self.holdings {
+        for holding in &mut self.holds {
             holding.rejects = true;
         }
-        self.wake(out);
+        self.resume_flow(out);
     }
 
-    fn wake(&mut self, out: &mut HoldEffects<C>) {
-        if self.asked_at.take().is_some() {
+    fn resume_flow(&mut self, out: &mut HoldEffects<C>) {
+        if self.pause_sent_at.take().is_some() {
             out.push(HoldEffect::Flow(true));
         }
     }
 
-    fn ease(&mut self, out: &mut HoldEffects<C>) {
+    fn unblock(&mut self, out: &mut HoldEffects<C>) {
         if std::mem::take(&mut self.pressed) {
-            out.push(HoldEffect::Ease);
+            out.push(HoldEffect::Unblock);
         }
     }
 }
@@ -363,10 +367,10 @@ mod tests {
         assert_eq!(effects[..], [HoldEffect::Enforced("b")]);
         assert!(channel.hold(Timestamp(1), "b").is_empty());
         assert!(channel.release("a").is_empty());
-        assert_eq!(channel.stage(), Stage::Held);
+        assert_eq!(channel.state(), HoldState::Held);
         let effects = channel.release("b");
         assert_eq!(effects[..], [HoldEffect::Flow(true), HoldEffect::Removed]);
-        assert_eq!(channel.stage(), Stage::Open);
+        assert_eq!(channel.state(), HoldState::Open);
         assert!(channel.release("b").is_empty());
     }
 
@@ -382,31 +386,34 @@ mod tests {
     fn parked_bytes_go_to_disk_above_their_memory_and_are_refused_above_both() {
         let mut channel = other();
         channel.hold(Timestamp(0), "a");
-        assert_eq!(channel.park(60, true, true).0, Place::Memory);
+        assert_eq!(channel.park(60, true, true).0, ParkLocation::Memory);
         let (place, effects) = channel.park(60, true, true);
         assert_eq!(
             (place, &effects[..]),
-            (Place::Disk, &[HoldEffect::Press][..])
+            (ParkLocation::Disk, &[HoldEffect::Block][..])
         );
-        assert_eq!(channel.stage(), Stage::Pressed);
-        assert_eq!(channel.park(140, true, true).0, Place::Disk);
-        assert_eq!(channel.park(141, true, true).0, Place::Nowhere);
+        assert_eq!(channel.state(), HoldState::Pressed);
+        assert_eq!(channel.park(140, true, true).0, ParkLocation::Disk);
+        assert_eq!(channel.park(141, true, true).0, ParkLocation::Rejected);
         assert!(channel.rejects("a"));
-        assert_eq!(channel.stage(), Stage::Rejecting);
+        assert_eq!(channel.state(), HoldState::Rejecting);
         // Parked messages count until they are unparked.
         assert_eq!(channel.parked_messages(), 3);
-        assert!(channel.unpark(140, Place::Disk).is_empty());
-        assert!(channel.unpark(60, Place::Disk).is_empty());
+        assert!(channel.unpark(140, ParkLocation::Disk).is_empty());
+        assert!(channel.unpark(60, ParkLocation::Disk).is_empty());
         // Now below half of the memory bound.
-        assert_eq!(channel.unpark(60, Place::Memory)[..], [HoldEffect::Ease]);
+        assert_eq!(
+            channel.unpark(60, ParkLocation::Memory)[..],
+            [HoldEffect::Unblock]
+        );
     }
 
     #[test]
     fn nothing_goes_where_the_node_has_no_room() {
         let mut channel = other();
         channel.hold(Timestamp(0), "a");
-        assert_eq!(channel.park(1, false, true).0, Place::Disk);
-        assert_eq!(channel.park(1, false, false).0, Place::Nowhere);
+        assert_eq!(channel.park(1, false, true).0, ParkLocation::Disk);
+        assert_eq!(channel.park(1, false, false).0, ParkLocation::Rejected);
     }
 
     #[test]
@@ -417,19 +424,19 @@ mod tests {
         assert!(channel.time_out("a").is_empty());
         assert!(channel.rejects("a") && !channel.rejects("b"));
         assert_eq!(channel.release("a")[..], [HoldEffect::Removed]);
-        assert_eq!(channel.stage(), Stage::Open);
+        assert_eq!(channel.state(), HoldState::Open);
     }
 
     #[test]
     fn publishes_within_the_grace_come_without_blame_and_later_ones_strike_the_client_off() {
         let mut channel = obedient();
         channel.hold(Timestamp(0), "a");
-        assert!(channel.published(Timestamp(5_000)).is_empty());
+        assert!(channel.on_publish(Timestamp(5_000)).is_empty());
         assert_eq!(
-            channel.published(Timestamp(5_001))[..],
+            channel.on_publish(Timestamp(5_001))[..],
             [HoldEffect::Ignored]
         );
-        assert!(channel.published(Timestamp(5_002)).is_empty());
+        assert!(channel.on_publish(Timestamp(5_002)).is_empty());
         assert_eq!(
             channel.release("a")[..],
             [HoldEffect::Flow(true), HoldEffect::Removed]

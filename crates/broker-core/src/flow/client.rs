@@ -7,7 +7,7 @@
 
 use amqp::Table;
 
-use super::policy::Levers;
+use super::policy::FlowPolicy;
 use crate::{UserName, VhostName};
 
 /// Products that stop publishing on `channel.flow(false)` but keep doing everything else. Each pair
@@ -26,7 +26,7 @@ const STOPS_ACKS_WHEN_BLOCKED: &[&str] = &["lapin"];
 
 /// Which clients are sent a flow signal.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum When {
+pub enum SignalMode {
     /// Clients that are known to handle it.
     #[default]
     Auto,
@@ -36,22 +36,22 @@ pub enum When {
     Never,
 }
 
-impl When {
+impl SignalMode {
     /// Parses `auto`, `always` or `never`.
     pub fn parse(word: &str) -> Option<Self> {
         match word {
-            "auto" => Some(When::Auto),
-            "always" => Some(When::Always),
-            "never" => Some(When::Never),
+            "auto" => Some(SignalMode::Auto),
+            "always" => Some(SignalMode::Always),
+            "never" => Some(SignalMode::Never),
             _ => None,
         }
     }
 
-    fn unless(self, known: bool) -> bool {
+    fn resolve(self, known: bool) -> bool {
         match self {
-            When::Auto => known,
-            When::Always => true,
-            When::Never => false,
+            SignalMode::Auto => known,
+            SignalMode::Always => true,
+            SignalMode::Never => false,
         }
     }
 }
@@ -63,7 +63,7 @@ pub struct ClientFlow {
     pub obeys_flow: bool,
     /// Whether the client announced support for `connection.blocked`, and the policy allows sending
     /// it.
-    pub hears_blocked: bool,
+    pub accepts_blocked: bool,
     /// Whether `connection.blocked` also stops the client's acks.
     pub stops_acks: bool,
 }
@@ -74,7 +74,7 @@ impl ClientFlow {
     /// both.
     pub fn of(
         client_properties: &Table,
-        levers: &Levers,
+        levers: &FlowPolicy,
         user: &UserName,
         vhost: &VhostName,
     ) -> Self {
@@ -86,25 +86,26 @@ impl ClientFlow {
             capabilities.get(name)?.as_bool()
         };
         let obeys = capability("channel_flow_aware")
-            .or_else(|| levers.of_library(product, platform, |word| word.obeys_flow))
+            .or_else(|| levers.client_override(product, platform, |word| word.obeys_flow))
             .unwrap_or_else(|| obeys_flow(product, platform));
         let stops_acks = levers
-            .of_library(product, platform, |word| word.stops_acks)
+            .client_override(product, platform, |word| word.stops_acks)
             .unwrap_or_else(|| STOPS_ACKS_WHEN_BLOCKED.contains(&product));
         let notice = levers.blocked_notice(user);
         Self {
-            obeys_flow: levers.channel_flow(user, vhost).unless(obeys),
+            obeys_flow: levers.channel_flow(user, vhost).resolve(obeys),
             // `connection.blocked` breaks clients that lack the capability, so even "always"
             // requires it.
-            hears_blocked: capability("connection.blocked") == Some(true) && notice != When::Never,
-            stops_acks: stops_acks && notice != When::Always,
+            accepts_blocked: capability("connection.blocked") == Some(true)
+                && notice != SignalMode::Never,
+            stops_acks: stops_acks && notice != SignalMode::Always,
         }
     }
 
     /// Returns whether the client may be sent `connection.blocked`, given whether it currently
     /// consumes.
-    pub fn may_hear_blocked(&self, consumes: bool) -> bool {
-        self.hears_blocked && !(self.stops_acks && consumes)
+    pub fn may_send_blocked(&self, consumes: bool) -> bool {
+        self.accepts_blocked && !(self.stops_acks && consumes)
     }
 }
 
@@ -119,7 +120,7 @@ fn obeys_flow(product: &str, platform: &str) -> bool {
 mod tests {
     use amqp::Value;
 
-    use super::super::policy::{LibraryWord, UserWord};
+    use super::super::policy::{ClientOverride, UserOverride};
     use super::*;
 
     fn client(product: &str, platform: &str, capabilities: &[(&str, bool)]) -> Table {
@@ -134,7 +135,7 @@ mod tests {
         table
     }
 
-    fn judged(properties: &Table, levers: &Levers) -> ClientFlow {
+    fn judged(properties: &Table, levers: &FlowPolicy) -> ClientFlow {
         ClientFlow::of(
             properties,
             levers,
@@ -144,20 +145,20 @@ mod tests {
     }
 
     fn auto(properties: &Table) -> ClientFlow {
-        judged(properties, &Levers::default())
+        judged(properties, &FlowPolicy::default())
     }
 
-    fn flow(channel_flow: When) -> Levers {
-        Levers {
+    fn flow(channel_flow: SignalMode) -> FlowPolicy {
+        FlowPolicy {
             channel_flow,
-            ..Levers::default()
+            ..FlowPolicy::default()
         }
     }
 
-    fn notice(blocked_notice: When) -> Levers {
-        Levers {
+    fn notice(blocked_notice: SignalMode) -> FlowPolicy {
+        FlowPolicy {
             blocked_notice,
-            ..Levers::default()
+            ..FlowPolicy::default()
         }
     }
 
@@ -184,42 +185,42 @@ mod tests {
     fn a_capability_wins_over_the_product_and_the_operator_over_both() {
         let aware = client("my program", "", &[("channel_flow_aware", true)]);
         assert!(auto(&aware).obeys_flow);
-        assert!(!judged(&aware, &flow(When::Never)).obeys_flow);
+        assert!(!judged(&aware, &flow(SignalMode::Never)).obeys_flow);
         let unaware = client("RabbitMQ", "Java", &[("channel_flow_aware", false)]);
         assert!(!auto(&unaware).obeys_flow);
-        assert!(judged(&unaware, &flow(When::Always)).obeys_flow);
+        assert!(judged(&unaware, &flow(SignalMode::Always)).obeys_flow);
     }
 
     #[test]
     fn blocked_needs_the_capability_and_spares_lapin_that_consumes() {
         let can: &[(&str, bool)] = &[("connection.blocked", true)];
-        assert!(!auto(&client("rabbitmq-c", "C", &[])).may_hear_blocked(false));
-        assert!(auto(&client("AMQPLib", "PHP", can)).may_hear_blocked(true));
+        assert!(!auto(&client("rabbitmq-c", "C", &[])).may_send_blocked(false));
+        assert!(auto(&client("AMQPLib", "PHP", can)).may_send_blocked(true));
         let lapin = auto(&client("lapin", "rust", can));
-        assert!(lapin.may_hear_blocked(false));
-        assert!(!lapin.may_hear_blocked(true));
-        let never = judged(&client("Bunny", "", can), &notice(When::Never));
-        assert!(!never.may_hear_blocked(false));
+        assert!(lapin.may_send_blocked(false));
+        assert!(!lapin.may_send_blocked(true));
+        let never = judged(&client("Bunny", "", can), &notice(SignalMode::Never));
+        assert!(!never.may_send_blocked(false));
     }
 
-    fn word(product: &str, platform: &str) -> LibraryWord {
-        LibraryWord {
+    fn word(product: &str, platform: &str) -> ClientOverride {
+        ClientOverride {
             product: product.to_owned(),
             platform: platform.to_owned(),
-            ..LibraryWord::default()
+            ..ClientOverride::default()
         }
     }
 
-    fn knowing(libraries: Vec<LibraryWord>) -> Levers {
-        Levers {
+    fn knowing(libraries: Vec<ClientOverride>) -> FlowPolicy {
+        FlowPolicy {
             libraries,
-            ..Levers::default()
+            ..FlowPolicy::default()
         }
     }
 
     #[test]
     fn the_operator_extends_and_overrides_what_is_known_of_libraries() {
-        let obeys = |product, platform, obeys| LibraryWord {
+        let obeys = |product, platform, obeys| ClientOverride {
             obeys_flow: Some(obeys),
             ..word(product, platform)
         };
@@ -243,11 +244,11 @@ mod tests {
     #[test]
     fn of_several_words_about_a_library_the_first_that_says_something_counts() {
         let levers = knowing(vec![
-            LibraryWord {
+            ClientOverride {
                 obeys_flow: Some(true),
                 ..word("lapin", "rust")
             },
-            LibraryWord {
+            ClientOverride {
                 obeys_flow: Some(false),
                 stops_acks: Some(false),
                 ..word("lapin", "")
@@ -256,27 +257,29 @@ mod tests {
         let can: &[(&str, bool)] = &[("connection.blocked", true)];
         let found = judged(&client("lapin", "rust", can), &levers);
         assert!(found.obeys_flow);
-        assert!(found.may_hear_blocked(true), "the second one says it");
+        assert!(found.may_send_blocked(true), "the second one says it");
         let first_only = knowing(levers.libraries[..1].to_vec());
         let found = judged(&client("lapin", "rust", can), &first_only);
-        assert!(!found.may_hear_blocked(true), "the built-in table says it");
+        assert!(!found.may_send_blocked(true), "the built-in table says it");
     }
 
     #[test]
     fn a_users_word_wins_over_the_vhosts_and_the_vhosts_over_the_one_for_all() {
         let java = client("RabbitMQ", "Java", &[]);
-        let mut levers = flow(When::Never);
+        let mut levers = flow(SignalMode::Never);
         assert!(!judged(&java, &levers).obeys_flow);
-        levers.vhosts.insert(VhostName::new("bulk"), When::Auto);
+        levers
+            .vhosts
+            .insert(VhostName::new("bulk"), SignalMode::Auto);
         assert!(judged(&java, &levers).obeys_flow, "the vhost's");
-        let user = |channel_flow| UserWord {
+        let user = |channel_flow| UserOverride {
             channel_flow,
-            ..UserWord::default()
+            ..UserOverride::default()
         };
         let batch = UserName::new("batch");
         levers.users.insert(batch.clone(), user(None));
         assert!(judged(&java, &levers).obeys_flow, "the user's is silent");
-        levers.users.insert(batch, user(Some(When::Never)));
+        levers.users.insert(batch, user(Some(SignalMode::Never)));
         assert!(!judged(&java, &levers).obeys_flow, "the user's");
         let other = ClientFlow::of(
             &java,
@@ -291,15 +294,15 @@ mod tests {
     fn a_users_word_about_notices_wins_over_the_one_for_all() {
         let can: &[(&str, bool)] = &[("connection.blocked", true)];
         let lapin = client("lapin", "rust", can);
-        let mut levers = notice(When::Never);
-        assert!(!judged(&lapin, &levers).may_hear_blocked(false));
-        let always = UserWord {
-            blocked_notice: Some(When::Always),
-            ..UserWord::default()
+        let mut levers = notice(SignalMode::Never);
+        assert!(!judged(&lapin, &levers).may_send_blocked(false));
+        let always = UserOverride {
+            blocked_notice: Some(SignalMode::Always),
+            ..UserOverride::default()
         };
         levers.users.insert(UserName::new("batch"), always);
-        assert!(judged(&lapin, &levers).may_hear_blocked(true));
+        assert!(judged(&lapin, &levers).may_send_blocked(true));
         let mute = client("lapin", "rust", &[]);
-        assert!(!judged(&mute, &levers).may_hear_blocked(true));
+        assert!(!judged(&mute, &levers).may_send_blocked(true));
     }
 }

@@ -3,8 +3,8 @@
 //! released.
 
 use super::{
-    Admit, CapacityLimits, ChannelHold, Fullness, HoldBounds, HoldEffect, Meter, Overfull, Paging,
-    Place, Stage, Turn, Underfull, allowance,
+    AdmissionRequest, CapacityLimits, ChannelHold, Fullness, FullnessChange, HoldBounds,
+    HoldEffect, HoldState, Meter, OverfullLine, Paging, ParkLocation, UnderfullLine, can_admit,
 };
 use crate::settings::QueueSettings;
 use crate::time::Timestamp;
@@ -12,7 +12,7 @@ use crate::time::Timestamp;
 const MESSAGE: u64 = 102_400;
 const MIB: u64 = 1 << 20;
 
-struct Scene {
+struct Fixture {
     producers: std::sync::Arc<Meter>,
     consumers: std::sync::Arc<Meter>,
     leaf: std::sync::Arc<Meter>,
@@ -22,7 +22,7 @@ struct Scene {
     messages: u64,
 }
 
-impl Scene {
+impl Fixture {
     fn new() -> Self {
         let main = Meter::root(1_024 * MIB);
         let producers = main.child(1_024 * MIB * 60 / 100);
@@ -44,29 +44,29 @@ impl Scene {
         }
     }
 
-    fn publish(&mut self, count: u64) -> Option<Turn> {
+    fn publish(&mut self, count: u64) -> Option<FullnessChange> {
         let mut told = None;
         for _ in 0..count {
             self.logical_bytes += MESSAGE;
             self.messages += 1;
-            if self.paging.arrives(MESSAGE) {
+            if self.paging.try_cache(MESSAGE) {
                 self.leaf.add(MESSAGE);
             }
-            told = told.or(self.note());
+            told = told.or(self.update());
         }
         told
     }
 
-    fn note(&mut self) -> Option<Turn> {
+    fn update(&mut self) -> Option<FullnessChange> {
         self.fullness
-            .note(Timestamp(0), self.logical_bytes, self.messages)
+            .update(Timestamp(0), self.logical_bytes, self.messages)
     }
 
     /// Delivers messages: their resident bytes move to the consumers' meter, and the next messages
     /// are read ahead.
     fn deliver(&mut self, count: u64) {
         for _ in 0..count {
-            self.paging.left(MESSAGE);
+            self.paging.remove_resident(MESSAGE);
             self.leaf.move_to(&self.consumers, MESSAGE);
         }
         while self.paging.read_ahead(MESSAGE) {
@@ -74,17 +74,17 @@ impl Scene {
         }
     }
 
-    fn ack(&mut self) -> Option<Turn> {
+    fn ack(&mut self) -> Option<FullnessChange> {
         self.logical_bytes -= MESSAGE;
         self.messages -= 1;
         self.consumers.sub(MESSAGE);
-        self.note()
+        self.update()
     }
 }
 
 #[test]
 fn the_worked_example_holds_number_by_number() {
-    let mut scene = Scene::new();
+    let mut scene = Fixture::new();
     assert_eq!(scene.producers.limit(), Some(644_245_094), "614.4 MiB");
     assert_eq!(scene.consumers.limit(), Some(429_496_729), "409.6 MiB");
 
@@ -107,10 +107,10 @@ fn the_worked_example_holds_number_by_number() {
     assert_eq!(scene.paging.paged_messages(), 67);
 
     // Step 4: the 103rd is accepted and makes the queue overfull.
-    assert_eq!(scene.publish(1), Some(Turn::Overfull));
+    assert_eq!(scene.publish(1), Some(FullnessChange::Overfull));
     assert_eq!(scene.logical_bytes, 10_547_200);
     let limits = scene.fullness.limits().unwrap();
-    let line = Overfull {
+    let line = OverfullLine {
         bytes: scene.logical_bytes,
         messages: scene.messages,
         limits,
@@ -146,9 +146,9 @@ fn the_worked_example_holds_number_by_number() {
 
     // Step 8: the 22nd does.
     scene.deliver(1);
-    assert_eq!(scene.ack(), Some(Turn::Underfull));
+    assert_eq!(scene.ack(), Some(FullnessChange::Underfull));
     assert_eq!(scene.logical_bytes, 8_294_400);
-    let line = Underfull {
+    let line = UnderfullLine {
         bytes: scene.logical_bytes,
         messages: scene.messages,
         limits: Some(limits),
@@ -158,10 +158,10 @@ fn the_worked_example_holds_number_by_number() {
         "QUE-1004 : Underfull : Size : 8,294,400 bytes, Resume Capacity : 8,388,608"
     );
     let mut let_in = 0;
-    while allowance(
+    while can_admit(
         Some(limits),
         &scene.fullness,
-        Admit {
+        AdmissionRequest {
             bytes: scene.logical_bytes,
             messages: scene.messages,
             next_bytes: MESSAGE,
@@ -188,8 +188,8 @@ fn the_worked_example_of_each_kind_of_client() {
         [HoldEffect::Enforced(1), HoldEffect::Flow(false)]
     );
     for _ in 0..3 {
-        assert_eq!(java.park(MESSAGE, true, true).0, Place::Memory);
-        assert!(java.published(Timestamp(1)).is_empty());
+        assert_eq!(java.park(MESSAGE, true, true).0, ParkLocation::Memory);
+        assert!(java.on_publish(Timestamp(1)).is_empty());
     }
     assert_eq!(java.memory_bytes(), 307_200);
 
@@ -197,25 +197,25 @@ fn the_worked_example_of_each_kind_of_client() {
     let mut go = ChannelHold::new(HoldBounds::default(), false);
     assert_eq!(go.hold(Timestamp(0), 1)[..], [HoldEffect::Enforced(1)]);
     for _ in 0..20 {
-        assert_eq!(go.park(MESSAGE, true, true).0, Place::Memory);
+        assert_eq!(go.park(MESSAGE, true, true).0, ParkLocation::Memory);
     }
     assert_eq!(go.memory_bytes(), 2_048_000);
-    assert_eq!(go.stage(), Stage::Held);
+    assert_eq!(go.state(), HoldState::Held);
 
     // 5c and 5d: without confirms, 40 messages fill the memory bound. The next one blocks the
     // connection, and after 64 MiB on disk nothing more is parked.
     let mut plain = ChannelHold::new(HoldBounds::default(), false);
     plain.hold(Timestamp(0), 1);
     for _ in 0..40 {
-        assert_eq!(plain.park(MESSAGE, true, true).0, Place::Memory);
+        assert_eq!(plain.park(MESSAGE, true, true).0, ParkLocation::Memory);
     }
     let (place, effects) = plain.park(MESSAGE, true, true);
     assert_eq!(
         (place, &effects[..]),
-        (Place::Disk, &[HoldEffect::Press][..])
+        (ParkLocation::Disk, &[HoldEffect::Block][..])
     );
     let mut spilled = 1;
-    while plain.park(MESSAGE, true, true).0 == Place::Disk {
+    while plain.park(MESSAGE, true, true).0 == ParkLocation::Disk {
         spilled += 1;
     }
     assert_eq!(spilled, 64 * MIB / MESSAGE);
@@ -231,7 +231,7 @@ fn the_worked_example_of_each_kind_of_client() {
         [HoldEffect::Delayed { seconds: 10 }]
     );
     assert!(go.time_out(1).is_empty());
-    assert_eq!(go.stage(), Stage::Rejecting);
+    assert_eq!(go.state(), HoldState::Rejecting);
 }
 
 #[test]

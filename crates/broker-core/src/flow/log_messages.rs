@@ -78,7 +78,7 @@ impl Display for ChannelSubject<'_> {
 
 /// `QUE-1003`: a queue became overfull. The size is shown in bytes, or in messages if the queue has
 /// only a message capacity.
-pub struct Overfull {
+pub struct OverfullLine {
     /// The queue's logical bytes.
     pub bytes: u64,
     /// The queue's message count.
@@ -87,7 +87,7 @@ pub struct Overfull {
     pub limits: super::CapacityLimits,
 }
 
-impl Display for Overfull {
+impl Display for OverfullLine {
     fn fmt(&self, f: &mut Formatter<'_>) -> Result {
         let limits = &self.limits;
         match limits.capacity_bytes() {
@@ -108,7 +108,7 @@ impl Display for Overfull {
 }
 
 /// `QUE-1004`: a queue became underfull.
-pub struct Underfull {
+pub struct UnderfullLine {
     /// The queue's logical bytes.
     pub bytes: u64,
     /// The queue's message count.
@@ -117,7 +117,7 @@ pub struct Underfull {
     pub limits: Option<super::CapacityLimits>,
 }
 
-impl Display for Underfull {
+impl Display for UnderfullLine {
     fn fmt(&self, f: &mut Formatter<'_>) -> Result {
         f.write_str("QUE-1004 : Underfull : Size : ")?;
         match self.limits.map(|limits| (limits, limits.resume_bytes())) {
@@ -139,23 +139,23 @@ impl Display for Underfull {
 }
 
 /// `CHN-1005`: a channel is held. The field is the cause, such as `Queue orders`.
-pub struct Enforced<'a>(pub &'a str);
+pub struct FlowEnforcedLine<'a>(pub &'a str);
 
-impl Display for Enforced<'_> {
+impl Display for FlowEnforcedLine<'_> {
     fn fmt(&self, f: &mut Formatter<'_>) -> Result {
         write!(f, "CHN-1005 : Flow Control Enforced ({})", self.0)
     }
 }
 
 /// The `CHN-1005` line that is repeated while a channel is held.
-pub struct Delayed<'a> {
+pub struct SendDelayedLine<'a> {
     /// The cause that holds the channel.
     pub cause: &'a str,
     /// How long the channel has been held.
     pub seconds: u64,
 }
 
-impl Display for Delayed<'_> {
+impl Display for SendDelayedLine<'_> {
     fn fmt(&self, f: &mut Formatter<'_>) -> Result {
         write!(
             f,
@@ -166,18 +166,18 @@ impl Display for Delayed<'_> {
 }
 
 /// `CHN-1006`: a channel is no longer held.
-pub struct Removed;
+pub struct FlowRemovedLine;
 
-impl Display for Removed {
+impl Display for FlowRemovedLine {
     fn fmt(&self, f: &mut Formatter<'_>) -> Result {
         f.write_str("CHN-1006 : Flow Control Removed")
     }
 }
 
 /// `CHN-1012`: a channel ignored flow control and will be closed.
-pub struct Ignored;
+pub struct FlowIgnoredLine;
 
-impl Display for Ignored {
+impl Display for FlowIgnoredLine {
     fn fmt(&self, f: &mut Formatter<'_>) -> Result {
         f.write_str("CHN-1012 : Flow Control Ignored. Channel will be closed.")
     }
@@ -206,7 +206,7 @@ mod tests {
             queue: &queue,
         };
         assert_eq!(subject.to_string(), "[vh(/test)/qu(MyQueue)]");
-        let overfull = Overfull {
+        let overfull = OverfullLine {
             bytes: 1_200,
             messages: 3,
             limits: limits(1_000, 800),
@@ -215,7 +215,7 @@ mod tests {
             overfull.to_string(),
             "QUE-1003 : Overfull : Size : 1,200 bytes, Capacity : 1,000"
         );
-        let underfull = Underfull {
+        let underfull = UnderfullLine {
             bytes: 600,
             messages: 3,
             limits: Some(limits(1_000, 800)),
@@ -235,12 +235,15 @@ mod tests {
             vhost: &VhostName::new("test"),
             channel: 1,
         };
-        let line = format!("{subject} {}", Enforced("Queue MyQueue"));
+        let line = format!("{subject} {}", FlowEnforcedLine("Queue MyQueue"));
         assert_eq!(
             line,
             "[con:2(guest@127.0.0.1:5000/test)/ch:1] CHN-1005 : Flow Control Enforced (Queue MyQueue)"
         );
-        assert_eq!(Removed.to_string(), "CHN-1006 : Flow Control Removed");
+        assert_eq!(
+            FlowRemovedLine.to_string(),
+            "CHN-1006 : Flow Control Removed"
+        );
         let root = VhostName::new("/");
         let subject = ChannelSubject {
             vhost: &root,

@@ -21,7 +21,7 @@ use std::sync::{Mutex, PoisonError, RwLock, RwLockReadGuard, Weak};
 use super::HIGH_WATER_DEFAULT_PERCENT;
 
 /// The limit value of a meter that has no limit of its own.
-const NONE: u64 = 0;
+const UNLIMITED: u64 = 0;
 
 /// How much of a meter's limit is used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -43,19 +43,19 @@ pub struct Meter {
     parent: Option<Arc<Meter>>,
     /// Shared by the whole tree. An audit takes it for writing, and updates take it for reading.
     #[cfg(debug_assertions)]
-    rest: Arc<RwLock<()>>,
+    audit_lock: Arc<RwLock<()>>,
     #[cfg(debug_assertions)]
-    parts: Mutex<Vec<Weak<Meter>>>,
+    children: Mutex<Vec<Weak<Meter>>>,
 }
 
 /// An audit failure: a meter whose value differs from the sum of its children.
 #[cfg(debug_assertions)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct WrongSum {
+pub struct SumMismatch {
     /// The meter's own value.
     pub used: u64,
     /// The sum of its children.
-    pub parts: u64,
+    pub children: u64,
 }
 
 impl Meter {
@@ -69,7 +69,7 @@ impl Meter {
         let child = Arc::new(Self::new(limit, Some(self.clone())));
         #[cfg(debug_assertions)]
         {
-            let mut parts = self.parts.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut parts = self.children.lock().unwrap_or_else(PoisonError::into_inner);
             // Prune dropped children only occasionally, because there is one child per connection.
             if parts.len() == parts.capacity() {
                 parts.retain(|part| part.strong_count() > 0);
@@ -86,28 +86,36 @@ impl Meter {
     /// # Errors
     /// Returns the first meter that has children and differs from their sum.
     #[cfg(debug_assertions)]
-    pub fn count(&self) -> Result<(), WrongSum> {
-        let _rest = self.rest.write().unwrap_or_else(PoisonError::into_inner);
-        self.count_parts()
+    pub fn audit(&self) -> Result<(), SumMismatch> {
+        let _rest = self
+            .audit_lock
+            .write()
+            .unwrap_or_else(PoisonError::into_inner);
+        self.audit_subtree()
     }
 
     #[cfg(debug_assertions)]
-    fn count_parts(&self) -> Result<(), WrongSum> {
-        let parts = self.parts.lock().unwrap_or_else(PoisonError::into_inner);
+    fn audit_subtree(&self) -> Result<(), SumMismatch> {
+        let parts = self.children.lock().unwrap_or_else(PoisonError::into_inner);
         let parts: Vec<Arc<Meter>> = parts.iter().filter_map(Weak::upgrade).collect();
         if parts.is_empty() {
             return Ok(());
         }
         let (used, sum) = (self.used(), parts.iter().map(|part| part.used()).sum());
         if used != sum {
-            return Err(WrongSum { used, parts: sum });
+            return Err(SumMismatch {
+                used,
+                children: sum,
+            });
         }
-        parts.iter().try_for_each(|part| part.count_parts())
+        parts.iter().try_for_each(|part| part.audit_subtree())
     }
 
     #[cfg(debug_assertions)]
-    fn moving(&self) -> RwLockReadGuard<'_, ()> {
-        self.rest.read().unwrap_or_else(PoisonError::into_inner)
+    fn update_guard(&self) -> RwLockReadGuard<'_, ()> {
+        self.audit_lock
+            .read()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
     fn new(limit: u64, parent: Option<Arc<Meter>>) -> Self {
@@ -116,12 +124,12 @@ impl Meter {
             limit: AtomicU64::new(limit),
             high_water_percent: AtomicU64::new(HIGH_WATER_DEFAULT_PERCENT),
             #[cfg(debug_assertions)]
-            rest: match &parent {
-                Some(parent) => parent.rest.clone(),
+            audit_lock: match &parent {
+                Some(parent) => parent.audit_lock.clone(),
                 None => Arc::default(),
             },
             #[cfg(debug_assertions)]
-            parts: Mutex::default(),
+            children: Mutex::default(),
             parent,
         }
     }
@@ -147,7 +155,7 @@ impl Meter {
     /// Returns this meter's own limit, if it has one.
     pub fn limit(&self) -> Option<u64> {
         match self.limit.load(Ordering::Relaxed) {
-            NONE => None,
+            UNLIMITED => None,
             limit => Some(limit),
         }
     }
@@ -163,7 +171,7 @@ impl Meter {
             return;
         }
         #[cfg(debug_assertions)]
-        let _moving = self.moving();
+        let _moving = self.update_guard();
         for meter in self.path() {
             meter.used.fetch_add(bytes, Ordering::Relaxed);
         }
@@ -175,7 +183,7 @@ impl Meter {
             return;
         }
         #[cfg(debug_assertions)]
-        let _moving = self.moving();
+        let _moving = self.update_guard();
         for meter in self.path() {
             let before = meter.used.fetch_sub(bytes, Ordering::Relaxed);
             debug_assert!(
@@ -191,7 +199,7 @@ impl Meter {
             return;
         }
         #[cfg(debug_assertions)]
-        let _moving = self.moving();
+        let _moving = self.update_guard();
         let shared = |meter: &Meter, path: &Meter| path.path().any(|m| std::ptr::eq(m, meter));
         for meter in other.path().take_while(|meter| !shared(meter, self)) {
             meter.used.fetch_add(bytes, Ordering::Relaxed);
@@ -228,7 +236,7 @@ impl Meter {
 
     /// Returns the bytes that can be added before the nearest limit reaches its high-water mark, or
     /// `u64::MAX` if there is no limit.
-    pub fn room_to_cache(&self) -> u64 {
+    pub fn cache_headroom(&self) -> u64 {
         let nearest = self.path().find_map(|meter| Some((meter, meter.limit()?)));
         nearest.map_or(u64::MAX, |(meter, limit)| {
             meter.high_water_of(limit).saturating_sub(meter.used())
@@ -275,13 +283,16 @@ mod tests {
         let producers = main.child(0);
         let leaf = producers.child(0);
         leaf.add(5);
-        assert_eq!(main.count(), Ok(()));
+        assert_eq!(main.audit(), Ok(()));
         // Adding directly to a meter that has children breaks the invariant.
         producers.add(2);
-        let wrong = WrongSum { used: 7, parts: 5 };
-        assert_eq!(main.count(), Err(wrong));
+        let wrong = SumMismatch {
+            used: 7,
+            children: 5,
+        };
+        assert_eq!(main.audit(), Err(wrong));
         producers.sub(2);
-        assert_eq!(main.count(), Ok(()));
+        assert_eq!(main.audit(), Ok(()));
     }
 
     #[test]
@@ -291,7 +302,7 @@ mod tests {
         let queue = vhost.child(100);
         queue.add(69);
         assert_eq!(queue.threshold(), Threshold::Below);
-        assert_eq!(queue.room_to_cache(), 1);
+        assert_eq!(queue.cache_headroom(), 1);
         queue.add(1);
         assert_eq!(queue.threshold(), Threshold::HighWater);
         queue.add(30);
@@ -299,7 +310,7 @@ mod tests {
         assert_eq!(vhost.threshold(), Threshold::Below);
         // A leaf without a limit is bounded by its ancestors.
         let other = vhost.child(0);
-        assert_eq!(other.room_to_cache(), 600);
+        assert_eq!(other.cache_headroom(), 600);
         other.add(900);
         assert_eq!(other.threshold(), Threshold::Full);
         assert_eq!(other.own_threshold(), Threshold::Below);

@@ -33,7 +33,7 @@ impl Paging {
     }
 
     /// Counts a new message. Returns whether it stays in memory.
-    pub fn arrives(&mut self, bytes: u64) -> bool {
+    pub fn try_cache(&mut self, bytes: u64) -> bool {
         let kept = self.paged_messages == 0 && self.fits(bytes);
         match kept {
             true => self.resident_bytes += bytes,
@@ -43,7 +43,7 @@ impl Paging {
     }
 
     /// Records that a resident message was delivered, removed or paged out.
-    pub fn left(&mut self, bytes: u64) {
+    pub fn remove_resident(&mut self, bytes: u64) {
         debug_assert!(self.resident_bytes >= bytes, "more left than was resident");
         self.resident_bytes = self.resident_bytes.saturating_sub(bytes);
     }
@@ -60,7 +60,7 @@ impl Paging {
     }
 
     /// Records that a paged message was delivered straight from disk, or removed.
-    pub fn paged_left(&mut self) {
+    pub fn remove_paged(&mut self) {
         self.paged_messages = self.paged_messages.saturating_sub(1);
     }
 
@@ -82,7 +82,7 @@ impl Paging {
 /// Estimates how many of a queue's resident bytes belong to unacked messages, and so count towards
 /// the consumers' share. Messages are both delivered and paged out from the head, so the
 /// non-resident ones are taken to be delivered first.
-pub fn handed_out_part(
+pub fn unacked_resident_bytes(
     resident_bytes: u64,
     resident_messages: u64,
     messages: u64,
@@ -100,32 +100,32 @@ mod tests {
 
     #[test]
     fn what_is_handed_out_is_the_consumers_part() {
-        assert_eq!(handed_out_part(1_000, 10, 10, 4), 400);
-        assert_eq!(handed_out_part(1_000, 10, 10, 10), 1_000);
+        assert_eq!(unacked_resident_bytes(1_000, 10, 10, 4), 400);
+        assert_eq!(unacked_resident_bytes(1_000, 10, 10, 10), 1_000);
         // Six are on disk, and they are the first to be delivered.
-        assert_eq!(handed_out_part(400, 4, 10, 6), 0);
-        assert_eq!(handed_out_part(400, 4, 10, 7), 100);
-        assert_eq!(handed_out_part(0, 0, 0, 0), 0);
+        assert_eq!(unacked_resident_bytes(400, 4, 10, 6), 0);
+        assert_eq!(unacked_resident_bytes(400, 4, 10, 7), 100);
+        assert_eq!(unacked_resident_bytes(0, 0, 0, 0), 0);
     }
 
     #[test]
     fn without_a_limit_everything_is_kept() {
         let mut paging = Paging::new(None);
-        assert!(paging.arrives(u64::MAX / 2));
+        assert!(paging.try_cache(u64::MAX / 2));
         assert_eq!(paging.paged_messages(), 0);
     }
 
     #[test]
     fn nothing_overtakes_what_is_paged_and_what_is_next_is_read_ahead() {
         let mut paging = Paging::new(Some(100));
-        assert!(paging.arrives(60));
-        assert!(!paging.arrives(60));
+        assert!(paging.try_cache(60));
+        assert!(!paging.try_cache(60));
         // It would fit, but an earlier message is paged.
-        assert!(!paging.arrives(1));
+        assert!(!paging.try_cache(1));
         assert!(!paging.read_ahead(60));
-        paging.left(60);
+        paging.remove_resident(60);
         assert!(paging.read_ahead(60));
-        paging.paged_left();
+        paging.remove_paged();
         assert_eq!((paging.paged_messages(), paging.resident_bytes()), (0, 60));
     }
 }

@@ -6,12 +6,12 @@
 
 use std::collections::BTreeMap;
 
-use super::client::When;
+use super::client::SignalMode;
 use crate::{UserName, VhostName};
 
 /// The operator's description of one client library.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct LibraryWord {
+pub struct ClientOverride {
     /// The `product` client property. It must match exactly, because other products' names may
     /// share a prefix.
     pub product: String,
@@ -24,8 +24,8 @@ pub struct LibraryWord {
     pub stops_acks: Option<bool>,
 }
 
-impl LibraryWord {
-    fn fits(&self, product: &str, platform: &str) -> bool {
+impl ClientOverride {
+    fn matches(&self, product: &str, platform: &str) -> bool {
         self.product == product && platform.starts_with(&self.platform)
     }
 }
@@ -33,32 +33,32 @@ impl LibraryWord {
 /// The settings for one user's connections. `None` falls back to the vhost's setting, and then to
 /// the global one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct UserWord {
+pub struct UserOverride {
     /// Whether the user's clients are sent `channel.flow`.
-    pub channel_flow: Option<When>,
+    pub channel_flow: Option<SignalMode>,
     /// Whether the user's clients are sent `connection.blocked`.
-    pub blocked_notice: Option<When>,
+    pub blocked_notice: Option<SignalMode>,
 }
 
 /// All the operator's settings for flow signals. Their size is bounded by the configuration file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Levers {
+pub struct FlowPolicy {
     /// Which clients are sent `channel.flow`.
-    pub channel_flow: When,
+    pub channel_flow: SignalMode,
     /// Which clients are sent `connection.blocked`.
-    pub blocked_notice: When,
+    pub blocked_notice: SignalMode,
     /// Overrides per library. For each property, the first matching entry that specifies it
     /// applies.
-    pub libraries: Vec<LibraryWord>,
+    pub libraries: Vec<ClientOverride>,
     /// Overrides per user.
-    pub users: BTreeMap<UserName, UserWord>,
+    pub users: BTreeMap<UserName, UserOverride>,
     /// Overrides of `channel_flow` per vhost.
-    pub vhosts: BTreeMap<VhostName, When>,
+    pub vhosts: BTreeMap<VhostName, SignalMode>,
 }
 
-impl Levers {
+impl FlowPolicy {
     /// Returns the `channel.flow` mode for this user's clients in this vhost.
-    pub(super) fn channel_flow(&self, user: &UserName, vhost: &VhostName) -> When {
+    pub(super) fn channel_flow(&self, user: &UserName, vhost: &VhostName) -> SignalMode {
         let of_user = self.users.get(user).and_then(|word| word.channel_flow);
         of_user
             .or_else(|| self.vhosts.get(vhost).copied())
@@ -66,22 +66,22 @@ impl Levers {
     }
 
     /// Returns the `connection.blocked` mode for this user's clients.
-    pub(super) fn blocked_notice(&self, user: &UserName) -> When {
+    pub(super) fn blocked_notice(&self, user: &UserName) -> SignalMode {
         let of_user = self.users.get(user).and_then(|word| word.blocked_notice);
         of_user.unwrap_or(self.blocked_notice)
     }
 
     /// Returns the operator's value for one property of a library, if there is one.
-    pub(super) fn of_library(
+    pub(super) fn client_override(
         &self,
         product: &str,
         platform: &str,
-        said: impl Fn(&LibraryWord) -> Option<bool>,
+        said: impl Fn(&ClientOverride) -> Option<bool>,
     ) -> Option<bool> {
         let fitting = self
             .libraries
             .iter()
-            .filter(|word| word.fits(product, platform));
+            .filter(|word| word.matches(product, platform));
         fitting.filter_map(said).next()
     }
 }

@@ -2,10 +2,10 @@
 //! and apply it.
 
 use super::event::MetadataEvent;
-use super::reconfigure::Changed;
+use super::reconfigure::ChangedPolicies;
 use super::{
-    Defaults, Metadata, MetadataChange, Outcome, PlainSettings, UserRecord, binding, exchange,
-    limits,
+    ClusterDefaults, DefaultQueueSettings, Metadata, MetadataChange, MetadataOutcome, UserRecord,
+    binding, exchange, limits,
 };
 use crate::names::UserName;
 use crate::refusal::Result;
@@ -15,7 +15,7 @@ impl Metadata {
     ///
     /// # Errors
     /// Any refusal. The metadata is then unchanged.
-    pub fn apply(&mut self, change: &MetadataChange) -> Result<Outcome> {
+    pub fn apply(&mut self, change: &MetadataChange) -> Result<MetadataOutcome> {
         self.apply_as(change, None)
     }
 
@@ -27,13 +27,13 @@ impl Metadata {
         &mut self,
         change: &MetadataChange,
         author: Option<&UserName>,
-    ) -> Result<Outcome> {
+    ) -> Result<MetadataOutcome> {
         let mut events = Vec::new();
-        self.carry_out(change, author, &mut events)?;
+        self.dispatch_change(change, author, &mut events)?;
         if !events.is_empty() {
             self.version += 1;
         }
-        Ok(Outcome { events })
+        Ok(MetadataOutcome { events })
     }
 
     /// Returns whether `apply` would accept the change, without modifying anything.
@@ -121,7 +121,7 @@ impl Metadata {
                 internal,
                 arguments,
             } => {
-                let wanted = exchange::Wanted {
+                let wanted = exchange::ExchangeDeclaration {
                     exchange,
                     exchange_type,
                     durable: *durable,
@@ -149,7 +149,7 @@ impl Metadata {
                 arguments,
                 connection,
             } => {
-                let wanted = binding::Wanted::new(source, destination, key, arguments);
+                let wanted = binding::BindingRequest::new(source, destination, key, arguments);
                 self.check_bind(vhost, wanted, *connection).map(|_| ())
             }
             C::Unbind {
@@ -160,7 +160,7 @@ impl Metadata {
                 arguments,
                 connection,
             } => {
-                let wanted = binding::Wanted::new(source, destination, key, arguments);
+                let wanted = binding::BindingRequest::new(source, destination, key, arguments);
                 self.check_unbind(vhost, wanted, *connection).map(|_| ())
             }
             C::JoinNode { node, recall, .. } => self.check_join(*node, *recall),
@@ -173,7 +173,7 @@ impl Metadata {
     }
 
     /// Passes a change to the function for its subject.
-    fn carry_out(
+    fn dispatch_change(
         &mut self,
         change: &MetadataChange,
         author: Option<&UserName>,
@@ -375,7 +375,7 @@ impl Metadata {
                 internal,
                 arguments,
             } => {
-                let wanted = exchange::Wanted {
+                let wanted = exchange::ExchangeDeclaration {
                     exchange,
                     exchange_type,
                     durable: *durable,
@@ -412,7 +412,7 @@ impl Metadata {
                 arguments,
                 connection,
             } => {
-                let wanted = binding::Wanted::new(source, destination, key, arguments);
+                let wanted = binding::BindingRequest::new(source, destination, key, arguments);
                 self.bind(vhost, wanted, *connection, events)
             }
             C::Unbind {
@@ -423,7 +423,7 @@ impl Metadata {
                 arguments,
                 connection,
             } => {
-                let wanted = binding::Wanted::new(source, destination, key, arguments);
+                let wanted = binding::BindingRequest::new(source, destination, key, arguments);
                 self.unbind(vhost, wanted, *connection, events)
             }
             _ => unreachable!("the caller passes only topology changes"),
@@ -460,7 +460,7 @@ impl Metadata {
                 node,
                 is_wanted,
             } => {
-                self.roster.set_member(*group, *node, *is_wanted);
+                self.membership.set_member(*group, *node, *is_wanted);
                 Ok(())
             }
             C::SetDefaults { defaults } => {
@@ -471,13 +471,13 @@ impl Metadata {
         }
     }
 
-    fn set_defaults(&mut self, defaults: Defaults, events: &mut Vec<MetadataEvent>) {
+    fn set_defaults(&mut self, defaults: ClusterDefaults, events: &mut Vec<MetadataEvent>) {
         if self.defaults == defaults {
             return;
         }
         self.defaults = defaults;
-        self.plain_settings = PlainSettings::of(&defaults);
+        self.default_settings = DefaultQueueSettings::of(&defaults);
         events.push(MetadataEvent::DefaultsChanged);
-        self.reconfigure_all(|_| Changed::defaults(), events);
+        self.reconfigure_all(|_| ChangedPolicies::defaults(), events);
     }
 }

@@ -9,9 +9,9 @@ use super::exchange::check_not_default;
 use super::record::{Binding, Destination};
 use super::size_limits::BINDINGS_MAX;
 use super::vhost::Vhost;
-use super::{Metadata, check_name_length, check_room};
+use super::{Metadata, check_capacity, check_name_length};
 use crate::exchange::check_binding;
-use crate::exchange::table::{ExchangeSlot, Target};
+use crate::exchange::table::{BindingTarget, ExchangeSlot};
 use crate::ids::ConnectionId;
 use crate::names::{ExchangeName, VhostName};
 use crate::refusal::{Refusal, Result};
@@ -19,7 +19,7 @@ use crate::settings::QueueKind;
 
 /// The binding that a bind or unbind request describes.
 #[derive(Clone, Copy)]
-pub(super) struct Wanted<'a> {
+pub(super) struct BindingRequest<'a> {
     pub(super) source: &'a ExchangeName,
     pub(super) destination: &'a Destination,
     pub(super) key: &'a str,
@@ -28,12 +28,12 @@ pub(super) struct Wanted<'a> {
 
 /// The resolved source and destination of a binding.
 #[derive(Clone, Copy)]
-pub(super) struct Ends {
+pub(super) struct ResolvedBinding {
     source: ExchangeSlot,
-    target: Target,
+    target: BindingTarget,
 }
 
-impl<'a> Wanted<'a> {
+impl<'a> BindingRequest<'a> {
     pub(super) fn new(
         source: &'a ExchangeName,
         destination: &'a Destination,
@@ -72,12 +72,12 @@ impl Metadata {
     pub(super) fn check_bind(
         &self,
         vhost: &VhostName,
-        wanted: Wanted<'_>,
+        wanted: BindingRequest<'_>,
         connection: Option<ConnectionId>,
-    ) -> Result<Ends> {
+    ) -> Result<ResolvedBinding> {
         let found = self.vhost(vhost)?;
         wanted.check_not_default()?;
-        let ends = find_ends(found, wanted)?;
+        let ends = resolve_binding(found, wanted)?;
         check_name_length("binding key", wanted.key)?;
         let source = found.exchange_at(ends.source);
         check_binding(
@@ -91,21 +91,21 @@ impl Metadata {
             vhost: vhost.clone(),
             why,
         })?;
-        check_lock(found, wanted.destination, connection)?;
-        check_room("binding", self.binding_count, BINDINGS_MAX)?;
+        check_exclusive_access(found, wanted.destination, connection)?;
+        check_capacity("binding", self.binding_count, BINDINGS_MAX)?;
         Ok(ends)
     }
 
     pub(super) fn bind(
         &mut self,
         vhost: &VhostName,
-        wanted: Wanted<'_>,
+        wanted: BindingRequest<'_>,
         connection: Option<ConnectionId>,
         events: &mut Vec<MetadataEvent>,
     ) -> Result<()> {
-        let Ends { source, target } = self.check_bind(vhost, wanted, connection)?;
+        let ResolvedBinding { source, target } = self.check_bind(vhost, wanted, connection)?;
         let binding = wanted.binding();
-        let sequence = self.next_binding;
+        let sequence = self.next_binding_sequence;
         let into = self.vhost_mut(vhost)?;
         let found = into
             .find_binding(source, target, wanted.key, &binding.arguments)
@@ -114,7 +114,7 @@ impl Metadata {
         let binding = found.unwrap_or(binding);
         if created {
             into.put_binding(source, target, binding.clone(), sequence);
-            self.next_binding += 1;
+            self.next_binding_sequence += 1;
             self.binding_count += 1;
         }
         events.push(MetadataEvent::Bound {
@@ -129,13 +129,13 @@ impl Metadata {
     pub(super) fn check_unbind(
         &self,
         vhost: &VhostName,
-        wanted: Wanted<'_>,
+        wanted: BindingRequest<'_>,
         connection: Option<ConnectionId>,
-    ) -> Result<Option<(Ends, Arc<Binding>)>> {
+    ) -> Result<Option<(ResolvedBinding, Arc<Binding>)>> {
         let found = self.vhost(vhost)?;
         wanted.check_not_default()?;
         // rabbitmq: removing a binding that does not exist is not an error.
-        let Ok(ends) = find_ends(found, wanted) else {
+        let Ok(ends) = resolve_binding(found, wanted) else {
             return Ok(None);
         };
         let arguments = &wanted.binding().arguments;
@@ -143,14 +143,14 @@ impl Metadata {
         else {
             return Ok(None);
         };
-        check_lock(found, wanted.destination, connection)?;
+        check_exclusive_access(found, wanted.destination, connection)?;
         Ok(Some((ends, binding.clone())))
     }
 
     pub(super) fn unbind(
         &mut self,
         vhost: &VhostName,
-        wanted: Wanted<'_>,
+        wanted: BindingRequest<'_>,
         connection: Option<ConnectionId>,
         events: &mut Vec<MetadataEvent>,
     ) -> Result<()> {
@@ -158,14 +158,14 @@ impl Metadata {
             return Ok(());
         };
         self.vhost_mut(vhost)?
-            .take_binding(ends.source, ends.target, &binding);
+            .remove_binding(ends.source, ends.target, &binding);
         self.after_unbinding(vhost, vec![binding], events);
         Ok(())
     }
 }
 
 /// Looks up the source and the destination. If both are missing, the refusal names the source.
-fn find_ends(vhost: &Vhost, wanted: Wanted<'_>) -> Result<Ends> {
+fn resolve_binding(vhost: &Vhost, wanted: BindingRequest<'_>) -> Result<ResolvedBinding> {
     let no_exchange = |exchange: &ExchangeName| Refusal::ExchangeNotFound {
         exchange: exchange.clone(),
         vhost: vhost.name().clone(),
@@ -182,11 +182,11 @@ fn find_ends(vhost: &Vhost, wanted: Wanted<'_>) -> Result<Ends> {
                 vhost: vhost.name().clone(),
             },
         })?;
-    Ok(Ends { source, target })
+    Ok(ResolvedBinding { source, target })
 }
 
 /// Refuses a destination that is an exclusive queue of another connection.
-fn check_lock(
+fn check_exclusive_access(
     vhost: &Vhost,
     destination: &Destination,
     connection: Option<ConnectionId>,
@@ -195,7 +195,7 @@ fn check_lock(
         return Ok(());
     };
     match vhost.queue(name.as_str()) {
-        Some(queue) if !queue.is_open_to(connection) => Err(Refusal::ResourceLocked {
+        Some(queue) if !queue.is_accessible_from(connection) => Err(Refusal::ResourceLocked {
             queue: name.clone(),
             vhost: vhost.name().clone(),
         }),

@@ -7,12 +7,12 @@
 use amqp::Table;
 use serde::{Deserialize, Serialize};
 
-use super::Defaults;
+use super::ClusterDefaults;
 use super::record::{Destination, VhostRecord};
 use crate::ids::{ConnectionId, NodeId, QueueId};
 use crate::names::{ExchangeName, QueueName, UserName, VhostName};
 use crate::policy::{PolicyForm, PolicyScope};
-use crate::term::Term;
+use crate::term::PolicyValue;
 
 /// One change to the metadata.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -32,14 +32,20 @@ pub enum MetadataChange {
     TraceVhost { vhost: VhostName, tracing: bool },
     /// Replaces the vhost defaults: the queue settings that apply unless a policy or an argument
     /// overrides them.
-    SetVhostDefaults { vhost: VhostName, definition: Term },
+    SetVhostDefaults {
+        vhost: VhostName,
+        definition: PolicyValue,
+    },
     /// Replaces all limits of a vhost.
-    SetVhostLimits { vhost: VhostName, limits: Term },
+    SetVhostLimits {
+        vhost: VhostName,
+        limits: PolicyValue,
+    },
     /// Sets one limit of a vhost.
     SetVhostLimit {
         vhost: VhostName,
         name: Box<str>,
-        value: Term,
+        value: PolicyValue,
     },
     /// Removes one limit of a vhost.
     ClearVhostLimit { vhost: VhostName, name: Box<str> },
@@ -62,12 +68,12 @@ pub enum MetadataChange {
     /// Replaces a user's tags.
     SetUserTags { user: UserName, tags: Vec<Box<str>> },
     /// Replaces all limits of a user.
-    SetUserLimits { user: UserName, limits: Term },
+    SetUserLimits { user: UserName, limits: PolicyValue },
     /// Sets one limit of a user.
     SetUserLimit {
         user: UserName,
         name: Box<str>,
-        value: Term,
+        value: PolicyValue,
     },
     /// Removes one limit of a user.
     ClearUserLimit { user: UserName, name: Box<str> },
@@ -122,7 +128,7 @@ pub enum MetadataChange {
         component: Box<str>,
         vhost: VhostName,
         name: Box<str>,
-        value: Term,
+        value: PolicyValue,
     },
     /// Deletes a runtime parameter.
     ClearParameter {
@@ -131,7 +137,7 @@ pub enum MetadataChange {
         name: Box<str>,
     },
     /// Sets a cluster-wide parameter.
-    SetGlobalParameter { name: Box<str>, value: Term },
+    SetGlobalParameter { name: Box<str>, value: PolicyValue },
     /// Deletes a cluster-wide parameter.
     ClearGlobalParameter { name: Box<str> },
 
@@ -157,7 +163,10 @@ pub enum MetadataChange {
     /// Deletes a queue by name, on behalf of a client. Does nothing if it does not exist.
     DeleteQueue(QueueDeletion),
     /// Deletes a queue by id, on behalf of the broker. Does nothing if it does not exist.
-    RemoveQueue { queue: QueueId, why: QueueGone },
+    RemoveQueue {
+        queue: QueueId,
+        why: QueueDeleteReason,
+    },
     /// Deletes the exclusive queues of a closed connection.
     EndConnection { connection: ConnectionId },
     /// Deletes the queues that do not survive a restart, on one node or, with `None`, on all.
@@ -212,7 +221,7 @@ pub enum MetadataChange {
     },
 
     /// Replaces the cluster-wide defaults and limits.
-    SetDefaults { defaults: Defaults },
+    SetDefaults { defaults: ClusterDefaults },
 }
 
 /// The fields of `queue.declare`.
@@ -282,7 +291,7 @@ pub struct QueueDeletion {
 /// The reason why a queue was deleted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum QueueGone {
+pub enum QueueDeleteReason {
     /// It was an auto-delete queue and lost its last consumer.
     AutoDeleted,
     /// A client or an operator deleted it.
@@ -316,5 +325,5 @@ pub struct FileDefaults {
     /// The vhost, which must exist.
     pub vhost: VhostName,
     /// The queue settings that apply unless a policy or an argument overrides them.
-    pub definition: Term,
+    pub definition: PolicyValue,
 }

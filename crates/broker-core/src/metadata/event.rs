@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::change::QueueGone;
+use super::change::QueueDeleteReason;
 use super::record::{Binding, ExchangeRecord, QueueRecord};
 use crate::ids::NodeId;
 use crate::names::{ExchangeName, UserName, VhostName};
@@ -15,12 +15,12 @@ use crate::policy::PolicyScope;
 
 /// The result of an accepted change.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct Outcome {
+pub struct MetadataOutcome {
     /// The events, in the order in which they happened. May be empty if there was nothing to do.
     pub events: Vec<MetadataEvent>,
 }
 
-impl Outcome {
+impl MetadataOutcome {
     /// Returns the queue that a `DeclareQueue` created or found.
     pub fn declared_queue(&self) -> Option<&Arc<QueueRecord>> {
         self.events.iter().find_map(|event| match event {
@@ -152,7 +152,7 @@ pub enum MetadataEvent {
     /// A queue was deleted.
     QueueDeleted {
         record: Arc<QueueRecord>,
-        why: QueueGone,
+        why: QueueDeleteReason,
     },
     /// A binding was created, or it existed already.
     Bound {

@@ -10,9 +10,9 @@ use super::event::MetadataEvent;
 use super::record::{Binding, ExchangeRecord};
 use super::size_limits::EXCHANGES_MAX;
 use super::vhost::Vhost;
-use super::{Metadata, check_name_length, check_room};
+use super::{Metadata, check_capacity, check_name_length};
 use crate::arguments::{compare_flag, compare_text, compare_value};
-use crate::exchange::{ALTERNATE_EXCHANGE, ArgumentProblem, ExchangeKind, check_arguments};
+use crate::exchange::{ALTERNATE_EXCHANGE, ExchangeCheckError, ExchangeKind, check_arguments};
 use crate::ids::QueueId;
 use crate::names::{ExchangeName, UserName, VhostName};
 use crate::policy::Policy;
@@ -23,10 +23,10 @@ pub(super) const RESERVED_PREFIX: &str = "amq.";
 
 /// The control exchanges. They exist in every vhost without a record, and a message published to
 /// one is a request to the broker itself.
-pub const BUILT_IN_DOORS: [&str; 2] = ["sluicemq.deadline", "sluicemq.reason"];
+pub const CONTROL_EXCHANGE_NAMES: [&str; 2] = ["sluicemq.deadline", "sluicemq.reason"];
 
 /// The fields of `exchange.declare`.
-pub(super) struct Wanted<'a> {
+pub(super) struct ExchangeDeclaration<'a> {
     pub(super) exchange: &'a ExchangeName,
     pub(super) exchange_type: &'a str,
     pub(super) durable: bool,
@@ -36,7 +36,7 @@ pub(super) struct Wanted<'a> {
 }
 
 /// What a valid declaration will do.
-pub(super) enum Verdict {
+pub(super) enum DeclareExchangeAction {
     Create(ExchangeKind),
     Exists(Arc<ExchangeRecord>),
 }
@@ -48,27 +48,27 @@ impl Metadata {
     pub(super) fn check_declare_exchange(
         &self,
         vhost: &VhostName,
-        wanted: &Wanted<'_>,
-    ) -> Result<Verdict> {
+        wanted: &ExchangeDeclaration<'_>,
+    ) -> Result<DeclareExchangeAction> {
         let found = self.vhost(vhost)?;
         check_not_default(wanted.exchange)?;
         let kind = ExchangeKind::parse(wanted.exchange_type)?;
         if let Some(exchange) = found.exchange(wanted.exchange.as_str()) {
             check_equivalence(exchange.record(), wanted)?;
-            return Ok(Verdict::Exists(exchange.record().clone()));
+            return Ok(DeclareExchangeAction::Exists(exchange.record().clone()));
         }
         self.check_new_exchange(vhost, wanted, kind)?;
-        Ok(Verdict::Create(kind))
+        Ok(DeclareExchangeAction::Create(kind))
     }
 
     fn check_new_exchange(
         &self,
         vhost: &VhostName,
-        wanted: &Wanted<'_>,
+        wanted: &ExchangeDeclaration<'_>,
         kind: ExchangeKind,
     ) -> Result<()> {
         let name = wanted.exchange.as_str();
-        if BUILT_IN_DOORS.contains(&name) {
+        if CONTROL_EXCHANGE_NAMES.contains(&name) {
             return Err(Refusal::BuiltInExchange {
                 exchange: wanted.exchange.clone(),
             });
@@ -99,10 +99,10 @@ impl Metadata {
             }
             _ => {}
         }
-        check_room("exchange", self.exchange_count, EXCHANGES_MAX)?;
+        check_capacity("exchange", self.exchange_count, EXCHANGES_MAX)?;
         check_arguments(kind, wanted.arguments).map_err(|problem| match problem {
-            ArgumentProblem::Refused(refusal) => refusal,
-            ArgumentProblem::Fault(why) => Refusal::ExchangeArgument {
+            ExchangeCheckError::Refused(refusal) => refusal,
+            ExchangeCheckError::InvalidArgument(why) => Refusal::ExchangeArgument {
                 exchange: wanted.exchange.clone(),
                 vhost: vhost.clone(),
                 why,
@@ -113,21 +113,22 @@ impl Metadata {
     pub(super) fn declare_exchange(
         &mut self,
         vhost: &VhostName,
-        wanted: &Wanted<'_>,
+        wanted: &ExchangeDeclaration<'_>,
         author: Option<&UserName>,
         events: &mut Vec<MetadataEvent>,
     ) -> Result<()> {
         let kind = match self.check_declare_exchange(vhost, wanted)? {
-            Verdict::Exists(record) => {
+            DeclareExchangeAction::Exists(record) => {
                 events.push(MetadataEvent::ExchangeDeclared {
                     record,
                     created: false,
                 });
                 return Ok(());
             }
-            Verdict::Create(kind) => kind,
+            DeclareExchangeAction::Create(kind) => kind,
         };
-        let delay_store = (kind == ExchangeKind::DelayedMessage).then(|| self.next_store());
+        let delay_store =
+            (kind == ExchangeKind::DelayedMessage).then(|| self.allocate_delay_store());
         let into = self.vhost_mut(vhost)?;
         let record = ExchangeRecord {
             vhost: vhost.clone(),
@@ -152,9 +153,9 @@ impl Metadata {
         Ok(())
     }
 
-    fn next_store(&mut self) -> QueueId {
-        let store = QueueId(self.next_queue);
-        self.next_queue += 1;
+    fn allocate_delay_store(&mut self) -> QueueId {
+        let store = QueueId(self.next_queue_id);
+        self.next_queue_id += 1;
         store
     }
 
@@ -193,14 +194,14 @@ impl Metadata {
         events: &mut Vec<MetadataEvent>,
     ) -> Result<()> {
         if self.check_delete_exchange(vhost, exchange, if_unused)? {
-            self.take_exchange(vhost, exchange, false, events);
+            self.remove_exchange(vhost, exchange, false, events);
         }
         Ok(())
     }
 
     /// Removes an exchange, and then every auto-delete exchange that loses its last binding as a
     /// result.
-    pub(super) fn take_exchange(
+    pub(super) fn remove_exchange(
         &mut self,
         vhost: &VhostName,
         exchange: &ExchangeName,
@@ -212,13 +213,13 @@ impl Metadata {
             let Some(from) = self.vhosts.get_mut(vhost) else {
                 return;
             };
-            let Some((exchange, gone)) = from.take_exchange(name.as_str()) else {
+            let Some((exchange, gone)) = from.remove_exchange(name.as_str()) else {
                 continue;
             };
             self.exchange_count -= 1;
             self.binding_count -= gone.len();
             let emptied = emptied_sources(from, &gone);
-            note_unbound(vhost, gone, events);
+            push_unbound_events(vhost, gone, events);
             let record = exchange.record().clone();
             events.push(MetadataEvent::ExchangeDeleted { record, auto });
             self.clear_topic_permissions_for(vhost, &name, events);
@@ -239,9 +240,9 @@ impl Metadata {
             Some(found) => emptied_sources(found, &gone),
             None => Vec::new(),
         };
-        note_unbound(vhost, gone, events);
+        push_unbound_events(vhost, gone, events);
         for exchange in emptied {
-            self.take_exchange(vhost, &exchange, true, events);
+            self.remove_exchange(vhost, &exchange, true, events);
         }
     }
 }
@@ -261,7 +262,11 @@ fn emptied_sources(vhost: &Vhost, gone: &[Arc<Binding>]) -> Vec<ExchangeName> {
     emptied
 }
 
-fn note_unbound(vhost: &VhostName, gone: Vec<Arc<Binding>>, events: &mut Vec<MetadataEvent>) {
+fn push_unbound_events(
+    vhost: &VhostName,
+    gone: Vec<Arc<Binding>>,
+    events: &mut Vec<MetadataEvent>,
+) {
     events.extend(gone.into_iter().map(|binding| MetadataEvent::Unbound {
         vhost: vhost.clone(),
         binding,
@@ -306,7 +311,7 @@ pub(super) fn check_not_default(exchange: &ExchangeName) -> Result<()> {
 
 /// Formats a type name as an Erlang atom, as RabbitMQ's error texts do. A name with a dash, for
 /// example, gets its own single quotes.
-fn atom(word: &str) -> Cow<'_, str> {
+fn erlang_atom(word: &str) -> Cow<'_, str> {
     let is_plain = |octet: u8| octet.is_ascii_alphanumeric() || matches!(octet, b'_' | b'@');
     match word.starts_with(|first: char| first.is_ascii_lowercase()) && word.bytes().all(is_plain) {
         true => Cow::Borrowed(word),
@@ -317,9 +322,12 @@ fn atom(word: &str) -> Cow<'_, str> {
 /// Compares a redeclaration with the existing exchange. Of the arguments, only the alternate
 /// exchange is compared.
 // rabbitmq: rabbit_exchange, assert_equivalence
-fn check_equivalence(current: &ExchangeRecord, wanted: &Wanted<'_>) -> Result<()> {
+fn check_equivalence(current: &ExchangeRecord, wanted: &ExchangeDeclaration<'_>) -> Result<()> {
     let resource = || Resource::exchange(&current.name, &current.vhost);
-    let (received, current_type) = (atom(wanted.exchange_type), atom(current.kind.name()));
+    let (received, current_type) = (
+        erlang_atom(wanted.exchange_type),
+        erlang_atom(current.kind.name()),
+    );
     compare_text("type", &received, &current_type, resource)?;
     compare_flag("durable", wanted.durable, current.durable, resource)?;
     compare_flag(

@@ -11,7 +11,7 @@ use rustc_hash::FxHashMap;
 
 use super::record::{Binding, ExchangeRecord};
 use crate::exchange::ExchangeKind;
-use crate::exchange::table::{Bound, ExchangeSlot, RoutingTable, Target};
+use crate::exchange::table::{BindingTarget, ExchangeSlot, RoutingTable, TableBinding};
 
 /// An exchange with its bindings.
 #[derive(Clone, Debug)]
@@ -19,28 +19,28 @@ pub struct Exchange {
     pub(super) record: Arc<ExchangeRecord>,
     table: RoutingTable,
     routing_kind: ExchangeKind,
-    outgoing: FxHashMap<BindingIdentity, Outgoing>,
-    pub(super) incoming: Vec<Incoming>,
+    outgoing: FxHashMap<BindingIdentity, OutgoingBinding>,
+    pub(super) incoming: Vec<IncomingBinding>,
 }
 
 /// The identity of a binding among those of one source exchange.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct BindingIdentity {
-    target: Target,
+    target: BindingTarget,
     key: Arc<str>,
     /// The arguments, sorted by key and encoded.
     arguments: Box<[u8]>,
 }
 
 #[derive(Clone, Debug)]
-struct Outgoing {
+struct OutgoingBinding {
     binding: Arc<Binding>,
     sequence: u64,
 }
 
 /// A binding as it is stored at its destination.
 #[derive(Clone, Debug)]
-pub(super) struct Incoming {
+pub(super) struct IncomingBinding {
     pub(super) source: ExchangeSlot,
     pub(super) binding: Arc<Binding>,
 }
@@ -82,7 +82,7 @@ impl Exchange {
         self.record.name.as_str().is_empty()
     }
 
-    pub(crate) fn delays(&self) -> bool {
+    pub(crate) fn is_delayed(&self) -> bool {
         self.record.kind == ExchangeKind::DelayedMessage
     }
 
@@ -91,7 +91,7 @@ impl Exchange {
     }
 
     /// Returns the outgoing bindings, oldest first.
-    pub(crate) fn bindings(&self) -> Vec<(Arc<Binding>, Target)> {
+    pub(crate) fn bindings(&self) -> Vec<(Arc<Binding>, BindingTarget)> {
         let mut sorted: Vec<_> = self.outgoing.iter().collect();
         sorted.sort_unstable_by_key(|(_, outgoing)| outgoing.sequence);
         sorted
@@ -107,9 +107,9 @@ impl Exchange {
             .map(|outgoing| (outgoing.sequence, &outgoing.binding))
     }
 
-    pub(super) fn find(
+    pub(super) fn find_binding(
         &self,
-        target: Target,
+        target: BindingTarget,
         key: &str,
         arguments: &Table,
     ) -> Option<&Arc<Binding>> {
@@ -120,22 +120,28 @@ impl Exchange {
     }
 
     /// Adds an outgoing binding, which must be new.
-    pub(super) fn put(&mut self, target: Target, binding: Arc<Binding>, sequence: u64) {
-        self.table.bind(bound(&binding, target, sequence));
+    pub(super) fn add_binding(
+        &mut self,
+        target: BindingTarget,
+        binding: Arc<Binding>,
+        sequence: u64,
+    ) {
+        self.table.bind(table_binding(&binding, target, sequence));
         let identity = identity(target, binding.key.clone(), &binding.arguments);
         self.outgoing
-            .insert(identity, Outgoing { binding, sequence });
+            .insert(identity, OutgoingBinding { binding, sequence });
     }
 
-    pub(super) fn take(&mut self, target: Target, binding: &Binding) {
+    pub(super) fn remove_binding(&mut self, target: BindingTarget, binding: &Binding) {
         let identity = identity(target, binding.key.clone(), &binding.arguments);
         if let Some(outgoing) = self.outgoing.remove(&identity) {
-            self.table.unbind(bound(binding, target, outgoing.sequence));
+            self.table
+                .unbind(table_binding(binding, target, outgoing.sequence));
         }
     }
 }
 
-fn identity(target: Target, key: Arc<str>, arguments: &Table) -> BindingIdentity {
+fn identity(target: BindingTarget, key: Arc<str>, arguments: &Table) -> BindingIdentity {
     let mut encoded = Vec::new();
     arguments.encode(&mut encoded);
     BindingIdentity {
@@ -145,8 +151,8 @@ fn identity(target: Target, key: Arc<str>, arguments: &Table) -> BindingIdentity
     }
 }
 
-fn bound(binding: &Binding, target: Target, sequence: u64) -> Bound<'_> {
-    Bound {
+fn table_binding(binding: &Binding, target: BindingTarget, sequence: u64) -> TableBinding<'_> {
+    TableBinding {
         key: &binding.key,
         arguments: &binding.arguments,
         target,

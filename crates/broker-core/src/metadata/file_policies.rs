@@ -10,20 +10,20 @@ use serde::{Deserialize, Serialize};
 
 use super::change::{FileDefaults, FilePolicy, MetadataChange};
 use super::event::MetadataEvent;
-use super::reconfigure::Changed;
+use super::reconfigure::ChangedPolicies;
 use super::record::QueueRecord;
-use super::{Metadata, check_name_length, check_room};
+use super::{Metadata, check_capacity, check_name_length};
 use crate::names::VhostName;
 use crate::policy::{
     Definition, POLICIES_PER_VHOST_MAX, Policy, PolicyOrigin, PolicyScope, parse_vhost_defaults,
 };
 use crate::refusal::Result;
-use crate::settings::Origin;
-use crate::term::Term;
+use crate::settings::SettingOrigin;
+use crate::term::PolicyValue;
 
 const SCOPES: [PolicyScope; 2] = [PolicyScope::User, PolicyScope::Operator];
 
-type Wanted = Vec<(VhostName, PolicyScope, Policy)>;
+type ParsedPolicies = Vec<(VhostName, PolicyScope, Policy)>;
 
 impl Metadata {
     pub(super) fn check_file_policies(
@@ -36,8 +36,8 @@ impl Metadata {
         Ok(())
     }
 
-    fn parse_file_policies(&self, policies: &[FilePolicy]) -> Result<Wanted> {
-        check_room(
+    fn parse_file_policies(&self, policies: &[FilePolicy]) -> Result<ParsedPolicies> {
+        check_capacity(
             "policy",
             policies.len().saturating_sub(1),
             POLICIES_PER_VHOST_MAX,
@@ -94,13 +94,17 @@ impl Metadata {
             });
         }
         self.replace_file_defaults(defaults, events);
-        for (vhost, changed) in Changed::by_vhost(events) {
+        for (vhost, changed) in ChangedPolicies::by_vhost(events) {
             self.reconfigure(&vhost, &changed, events);
         }
         Ok(())
     }
 
-    fn drop_file_policies_except(&mut self, wanted: &Wanted, events: &mut Vec<MetadataEvent>) {
+    fn drop_file_policies_except(
+        &mut self,
+        wanted: &ParsedPolicies,
+        events: &mut Vec<MetadataEvent>,
+    ) {
         let wanted: BTreeSet<(&str, PolicyScope, &str)> = wanted
             .iter()
             .map(|(vhost, scope, policy)| (vhost.as_str(), *scope, &*policy.name))
@@ -218,8 +222,8 @@ impl Metadata {
                     vhost: vhost.clone(),
                     scope: *scope,
                     name: policy.as_ref().into(),
-                    from: self.policy_term(vhost, *scope, policy),
-                    to: after.policy_term(vhost, *scope, policy),
+                    from: self.policy_value(vhost, *scope, policy),
+                    to: after.policy_value(vhost, *scope, policy),
                 }),
                 MetadataEvent::QueueReconfigured { record } => {
                     plan.queues.extend(self.queue_plan(&after, record));
@@ -242,7 +246,12 @@ impl Metadata {
         Ok(plan)
     }
 
-    fn policy_term(&self, vhost: &VhostName, scope: PolicyScope, name: &str) -> Option<Term> {
+    fn policy_value(
+        &self,
+        vhost: &VhostName,
+        scope: PolicyScope,
+        name: &str,
+    ) -> Option<PolicyValue> {
         let policy = self.vhosts.get(vhost)?.policies(scope).find(name)?;
         let form = policy.form();
         let fields = [
@@ -255,7 +264,7 @@ impl Metadata {
             let value = value?;
             Some((Box::from(key), value))
         });
-        Some(Term::Map(fields.collect()))
+        Some(PolicyValue::Map(fields.collect()))
     }
 
     fn queue_plan(&self, after: &Metadata, record: &QueueRecord) -> Option<ObjectPlan> {
@@ -268,11 +277,11 @@ impl Metadata {
                 text(before.operator_policy.clone()),
                 text(record.operator_policy.clone()),
             ),
-            values: differing(self.values_of(before), after.values_of(record)),
+            values: diff_values(self.values_of(before), after.values_of(record)),
         })
     }
 
-    fn values_of(&self, record: &QueueRecord) -> Values {
+    fn values_of(&self, record: &QueueRecord) -> EffectiveValues {
         let explained = self.explain_settings(record);
         let sources = explained.into_iter().flat_map(|found| found.sources);
         sources
@@ -281,15 +290,15 @@ impl Metadata {
     }
 }
 
-type Values = BTreeMap<&'static str, (Term, Origin)>;
+type EffectiveValues = BTreeMap<&'static str, (PolicyValue, SettingOrigin)>;
 
 fn text(name: Option<Arc<str>>) -> Option<Box<str>> {
     name.map(|name| name.as_ref().into())
 }
 
-fn differing(before: Values, after: Values) -> Vec<ValuePlan> {
+fn diff_values(before: EffectiveValues, after: EffectiveValues) -> Vec<ValuePlan> {
     let keys: BTreeSet<_> = before.keys().chain(after.keys()).copied().collect();
-    let value = |values: &Values, key| values.get(key).map(|(value, _)| value.clone());
+    let value = |values: &EffectiveValues, key| values.get(key).map(|(value, _)| value.clone());
     let plans = keys.into_iter().map(|key| ValuePlan {
         key: key.into(),
         from: value(&before, key),
@@ -327,9 +336,9 @@ pub struct PolicyDifference {
     /// The policy name.
     pub name: Box<str>,
     /// The current policy, or `None` if it does not exist.
-    pub from: Option<Term>,
+    pub from: Option<PolicyValue>,
     /// The new policy, or `None` if it would be deleted.
-    pub to: Option<Term>,
+    pub to: Option<PolicyValue>,
 }
 
 /// A queue or exchange that a planned change affects. Each pair holds the current value, then the
@@ -354,9 +363,9 @@ pub struct ValuePlan {
     /// The policy key.
     pub key: Box<str>,
     /// The current value, or `None` for the built-in default.
-    pub from: Option<Term>,
+    pub from: Option<PolicyValue>,
     /// The new value, or `None` for the built-in default.
-    pub to: Option<Term>,
+    pub to: Option<PolicyValue>,
     /// Where the new value would come from.
-    pub origin: Option<Origin>,
+    pub origin: Option<SettingOrigin>,
 }

@@ -6,11 +6,11 @@ use super::record::VhostRecord;
 use crate::names::{UserName, VhostName};
 
 /// A permission pattern that matches every name.
-const EVERYTHING: &str = ".*";
+const MATCH_ALL: &str = ".*";
 
 /// Returns the changes that create the vhost, the user and the permissions, to be applied in that
 /// order. Skip the first if the vhost exists, because it would replace the vhost's record.
-pub fn beginning(
+pub fn initial_changes(
     vhost: &VhostName,
     administrator: &UserName,
     password_hash: Box<str>,
@@ -30,9 +30,9 @@ pub fn beginning(
         MetadataChange::SetPermission {
             user: administrator.clone(),
             vhost: vhost.clone(),
-            configure: EVERYTHING.into(),
-            write: EVERYTHING.into(),
-            read: EVERYTHING.into(),
+            configure: MATCH_ALL.into(),
+            write: MATCH_ALL.into(),
+            read: MATCH_ALL.into(),
         },
     ]
 }

@@ -9,8 +9,8 @@ use super::Metadata;
 use super::event::MetadataEvent;
 use super::record::Limits;
 use crate::names::{UserName, VhostName};
-use crate::refusal::{LimitFault, Refusal, Result, Tenant, TenantThing};
-use crate::term::Term;
+use crate::refusal::{LimitError, Refusal, Result, Tenant, TenantLimitKind};
+use crate::term::PolicyValue;
 
 pub(super) const MAX_QUEUES: &str = "max-queues";
 const MAX_CONNECTIONS: &str = "max-connections";
@@ -67,32 +67,32 @@ impl AddAssign for TenantCounts {
 }
 
 /// Returns the value of a limit, or `None` if it is unset or negative.
-pub(super) fn bound(limits: &Limits, name: &str) -> Option<u64> {
+pub(super) fn limit_value(limits: &Limits, name: &str) -> Option<u64> {
     limits
         .get(name)
         .and_then(|limit| u64::try_from(*limit).ok())
 }
 
-pub(super) fn parse_vhost_limits(limits: &Term) -> Result<Limits> {
+pub(super) fn parse_vhost_limits(limits: &PolicyValue) -> Result<Limits> {
     parse_all(limits, &VHOST_LIMITS)
 }
 
-pub(super) fn parse_vhost_limit(name: &str, value: &Term) -> Result<i64> {
+pub(super) fn parse_vhost_limit(name: &str, value: &PolicyValue) -> Result<i64> {
     parse_one(name, value, &VHOST_LIMITS)
 }
 
-pub(super) fn parse_user_limits(limits: &Term) -> Result<Limits> {
+pub(super) fn parse_user_limits(limits: &PolicyValue) -> Result<Limits> {
     parse_all(limits, &USER_LIMITS)
 }
 
-pub(super) fn parse_user_limit(name: &str, value: &Term) -> Result<i64> {
+pub(super) fn parse_user_limit(name: &str, value: &PolicyValue) -> Result<i64> {
     parse_one(name, value, &USER_LIMITS)
 }
 
 /// Parses a map of limits. Older definitions contain an empty list instead of an empty map.
-fn parse_all(limits: &Term, known: &[&str]) -> Result<Limits> {
-    let entries: &[(Box<str>, Term)] = match limits {
-        Term::Map(entries) => entries,
+fn parse_all(limits: &PolicyValue, known: &[&str]) -> Result<Limits> {
+    let entries: &[(Box<str>, PolicyValue)] = match limits {
+        PolicyValue::Map(entries) => entries,
         _ => &[],
     };
     entries
@@ -101,13 +101,13 @@ fn parse_all(limits: &Term, known: &[&str]) -> Result<Limits> {
         .collect()
 }
 
-fn parse_one(name: &str, value: &Term, known: &[&str]) -> Result<i64> {
+fn parse_one(name: &str, value: &PolicyValue, known: &[&str]) -> Result<i64> {
     if !known.contains(&name) {
-        let why = LimitFault::Unknown(vec![(name.into(), value.clone())]);
+        let why = LimitError::Unknown(vec![(name.into(), value.clone())]);
         return Err(Refusal::InvalidLimit { why });
     }
     value.as_integer().ok_or_else(|| Refusal::InvalidLimit {
-        why: LimitFault::NotInteger {
+        why: LimitError::NotInteger {
             name: name.into(),
             value: value.clone(),
         },
@@ -118,7 +118,7 @@ impl Metadata {
     pub(super) fn set_vhost_limits(
         &mut self,
         vhost: &VhostName,
-        limits: &Term,
+        limits: &PolicyValue,
         events: &mut Vec<MetadataEvent>,
     ) -> Result<()> {
         let current = &mut self.vhost_mut(vhost)?.limits;
@@ -136,7 +136,7 @@ impl Metadata {
         &mut self,
         vhost: &VhostName,
         name: &str,
-        value: &Term,
+        value: &PolicyValue,
         events: &mut Vec<MetadataEvent>,
     ) -> Result<()> {
         let limits = &mut self.vhost_mut(vhost)?.limits;
@@ -164,7 +164,7 @@ impl Metadata {
     pub(super) fn set_user_limits(
         &mut self,
         user: &UserName,
-        limits: &Term,
+        limits: &PolicyValue,
         events: &mut Vec<MetadataEvent>,
     ) -> Result<()> {
         let current = &mut self.user_mut(user)?.limits;
@@ -180,7 +180,7 @@ impl Metadata {
         &mut self,
         user: &UserName,
         name: &str,
-        value: &Term,
+        value: &PolicyValue,
         events: &mut Vec<MetadataEvent>,
     ) -> Result<()> {
         let limits = &mut self.user_mut(user)?.limits;
@@ -230,13 +230,13 @@ impl Metadata {
     ) -> Result<()> {
         let found = self.vhost(vhost)?;
         self.check_vhost_access(user, vhost)?;
-        if let Some(limit) = bound(&found.limits, MAX_CONNECTIONS)
+        if let Some(limit) = limit_value(&found.limits, MAX_CONNECTIONS)
             && open.in_vhost >= limit
         {
             let (vhost, user) = (vhost.clone(), user.clone());
             return Err(Refusal::VhostConnectionLimit { vhost, user, limit });
         }
-        match self.user_bound(user, MAX_CONNECTIONS) {
+        match self.user_limit(user, MAX_CONNECTIONS) {
             Some(limit) if open.by_user >= limit => Err(Refusal::UserConnectionLimit {
                 user: user.clone(),
                 limit,
@@ -256,15 +256,15 @@ impl Metadata {
         vhost: &VhostName,
         open: TenantCounts,
     ) -> Result<()> {
-        if let Some(limit) = self.user_bound(user, MAX_CHANNELS)
+        if let Some(limit) = self.user_limit(user, MAX_CHANNELS)
             && open.by_user >= limit
         {
             let user = user.clone();
             return Err(Refusal::UserChannelLimit { user, limit });
         }
-        match self.vhost_bound(vhost, MAX_CHANNELS) {
+        match self.vhost_limit(vhost, MAX_CHANNELS) {
             Some(limit) if open.in_vhost >= limit => Err(Refusal::TenantLimit {
-                what: TenantThing::Channel,
+                what: TenantLimitKind::Channel,
                 holder: Tenant::Vhost(vhost.clone()),
                 limit,
             }),
@@ -284,7 +284,7 @@ impl Metadata {
         running: TenantCounts,
     ) -> Result<()> {
         self.check_tenant(
-            TenantThing::Consumer,
+            TenantLimitKind::Consumer,
             MAX_CONSUMERS,
             user,
             vhost,
@@ -296,10 +296,10 @@ impl Metadata {
     }
 
     /// Returns the users and vhosts that have a limit on connections, channels or consumers.
-    pub fn counted_tenants(&self) -> Vec<Tenant> {
+    pub fn tenants_with_count_limits(&self) -> Vec<Tenant> {
         let counted = |limits: &Limits| {
             let mut names = [MAX_CONNECTIONS, MAX_CHANNELS, MAX_CONSUMERS].into_iter();
-            names.any(|name| bound(limits, name).is_some())
+            names.any(|name| limit_value(limits, name).is_some())
         };
         let users = self.users.iter().filter(|(_, user)| counted(&user.limits));
         let users = users.map(|(name, _)| Tenant::User(name.clone()));
@@ -310,22 +310,22 @@ impl Metadata {
 
     /// Returns whether the user or the vhost has a consumer limit. If not, their consumers need not
     /// be counted.
-    pub fn limits_consumers(&self, user: &UserName, vhost: &VhostName) -> bool {
-        self.limits(MAX_CONSUMERS, user, vhost)
+    pub fn has_consumer_limit(&self, user: &UserName, vhost: &VhostName) -> bool {
+        self.has_limit(MAX_CONSUMERS, user, vhost)
     }
 
     /// Returns whether the user or the vhost has a channel limit.
-    pub fn limits_channels(&self, user: &UserName, vhost: &VhostName) -> bool {
-        self.limits(MAX_CHANNELS, user, vhost)
+    pub fn has_channel_limit(&self, user: &UserName, vhost: &VhostName) -> bool {
+        self.has_limit(MAX_CHANNELS, user, vhost)
     }
 
     /// Returns whether the user or the vhost has a connection limit.
-    pub fn limits_connections(&self, user: &UserName, vhost: &VhostName) -> bool {
-        self.limits(MAX_CONNECTIONS, user, vhost)
+    pub fn has_connection_limit(&self, user: &UserName, vhost: &VhostName) -> bool {
+        self.has_limit(MAX_CONNECTIONS, user, vhost)
     }
 
-    fn limits(&self, name: &str, user: &UserName, vhost: &VhostName) -> bool {
-        self.tenant_bounds(name, user, vhost).next().is_some()
+    fn has_limit(&self, name: &str, user: &UserName, vhost: &VhostName) -> bool {
+        self.tenant_limits(name, user, vhost).next().is_some()
     }
 
     /// Returns the user's and the vhost's limits on unacknowledged deliveries, each with its
@@ -335,28 +335,28 @@ impl Metadata {
         user: &UserName,
         vhost: &VhostName,
     ) -> impl Iterator<Item = (Tenant, u64)> {
-        self.tenant_bounds(MAX_UNACKED, user, vhost)
+        self.tenant_limits(MAX_UNACKED, user, vhost)
     }
 
     /// Returns one tenant's limit on unacknowledged deliveries.
     pub fn unacked_limit(&self, tenant: &Tenant) -> Option<u64> {
         match tenant {
-            Tenant::User(user) => self.user_bound(user, MAX_UNACKED),
-            Tenant::Vhost(vhost) => self.vhost_bound(vhost, MAX_UNACKED),
+            Tenant::User(user) => self.user_limit(user, MAX_UNACKED),
+            Tenant::Vhost(vhost) => self.vhost_limit(vhost, MAX_UNACKED),
         }
     }
 
     /// Returns the maximum body size in bytes that a user may publish to a vhost, and the tenant
     /// that sets it.
     pub fn message_size_limit(&self, user: &UserName, vhost: &VhostName) -> Option<(Tenant, u64)> {
-        self.tenant_bounds(MAX_MESSAGE_SIZE, user, vhost)
+        self.tenant_limits(MAX_MESSAGE_SIZE, user, vhost)
             .min_by_key(|(_, limit)| *limit)
     }
 
     /// Returns the vhost's memory limit: its publishers are blocked while the messages in its
     /// queues use more bytes of memory than this.
     pub fn memory_limit(&self, vhost: &VhostName) -> Option<u64> {
-        self.vhost_bound(vhost, MAX_MEMORY)
+        self.vhost_limit(vhost, MAX_MEMORY)
     }
 
     /// Returns the user's and the vhost's limits on new connections per second, each with its
@@ -366,7 +366,7 @@ impl Metadata {
         user: &UserName,
         vhost: &VhostName,
     ) -> impl Iterator<Item = (Tenant, u64)> {
-        self.tenant_bounds(MAX_CONNECTION_RATE, user, vhost)
+        self.tenant_limits(MAX_CONNECTION_RATE, user, vhost)
     }
 
     /// Returns the user's and the vhost's limits on published messages and body bytes per second,
@@ -376,27 +376,27 @@ impl Metadata {
         &self,
         user: &UserName,
         vhost: &VhostName,
-    ) -> impl Iterator<Item = (TenantThing, Tenant, u64)> {
+    ) -> impl Iterator<Item = (TenantLimitKind, Tenant, u64)> {
         let limits = [
-            (TenantThing::PublishRate, MAX_PUBLISH_RATE),
-            (TenantThing::PublishBytesRate, MAX_PUBLISH_BYTES_RATE),
+            (TenantLimitKind::PublishRate, MAX_PUBLISH_RATE),
+            (TenantLimitKind::PublishBytesRate, MAX_PUBLISH_BYTES_RATE),
         ];
         limits.into_iter().flat_map(move |(what, name)| {
-            let bounds = self.tenant_bounds(name, user, vhost);
+            let bounds = self.tenant_limits(name, user, vhost);
             bounds.map(move |(holder, limit)| (what, holder, limit))
         })
     }
 
     fn check_tenant(
         &self,
-        what: TenantThing,
+        what: TenantLimitKind,
         name: &str,
         user: &UserName,
         vhost: &VhostName,
         has_room: impl Fn(&Tenant, u64) -> bool,
     ) -> Result<()> {
         let full = self
-            .tenant_bounds(name, user, vhost)
+            .tenant_limits(name, user, vhost)
             .find(|(holder, limit)| !has_room(holder, *limit));
         full.map_or(Ok(()), |(holder, limit)| {
             Err(Refusal::TenantLimit {
@@ -407,28 +407,28 @@ impl Metadata {
         })
     }
 
-    fn tenant_bounds(
+    fn tenant_limits(
         &self,
         name: &str,
         user: &UserName,
         vhost: &VhostName,
     ) -> impl Iterator<Item = (Tenant, u64)> {
-        let of_user = self.user_bound(user, name);
-        let of_vhost = self.vhost_bound(vhost, name);
+        let of_user = self.user_limit(user, name);
+        let of_vhost = self.vhost_limit(vhost, name);
         let of_user = of_user.map(|limit| (Tenant::User(user.clone()), limit));
         let of_vhost = of_vhost.map(|limit| (Tenant::Vhost(vhost.clone()), limit));
         of_user.into_iter().chain(of_vhost)
     }
 
-    fn vhost_bound(&self, vhost: &VhostName, name: &str) -> Option<u64> {
+    fn vhost_limit(&self, vhost: &VhostName, name: &str) -> Option<u64> {
         self.vhosts
             .get(vhost)
-            .and_then(|vhost| bound(&vhost.limits, name))
+            .and_then(|vhost| limit_value(&vhost.limits, name))
     }
 
-    pub(super) fn user_bound(&self, user: &UserName, name: &str) -> Option<u64> {
+    pub(super) fn user_limit(&self, user: &UserName, name: &str) -> Option<u64> {
         self.users
             .get(user)
-            .and_then(|user| bound(&user.limits, name))
+            .and_then(|user| limit_value(&user.limits, name))
     }
 }

@@ -12,13 +12,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::event::MetadataEvent;
-use super::{Metadata, NodeId, QueueGone, QueueId};
+use super::{Metadata, NodeId, QueueDeleteReason, QueueId};
 use crate::refusal::{Refusal, Result};
 
 /// The membership changes made since the cluster was formed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Roster {
+pub struct ClusterMembership {
     /// The address (`host:port`) of each node that joined.
     joined: BTreeMap<NodeId, Box<str>>,
     forgotten: BTreeSet<NodeId>,
@@ -37,7 +37,7 @@ pub struct Roster {
     cluster_id: Option<Box<str>>,
 }
 
-impl Roster {
+impl ClusterMembership {
     /// Returns the current nodes and their addresses: the configured and the joined nodes, without
     /// the forgotten ones.
     pub fn nodes<'a>(
@@ -52,12 +52,12 @@ impl Roster {
 
     /// Returns whether this node may be added automatically to a replica group with too few
     /// members.
-    pub fn may_take_in(&self, group: u32, node: NodeId) -> bool {
+    pub fn may_auto_add(&self, group: u32, node: NodeId) -> bool {
         !self.shrunk.contains(&group) && !self.unwanted.contains(&(group, node))
     }
 
     /// Returns whether members may be removed automatically from a replica group with too many.
-    pub fn may_let_go(&self, group: u32) -> bool {
+    pub fn may_auto_remove(&self, group: u32) -> bool {
         !self.grown.contains(&group) && !self.shrunk.contains(&group)
     }
 
@@ -87,26 +87,26 @@ impl Roster {
     }
 
     /// Returns whether the node was removed from the cluster.
-    pub fn has_forgotten(&self, node: NodeId) -> bool {
+    pub fn is_forgotten(&self, node: NodeId) -> bool {
         self.forgotten.contains(&node)
     }
 }
 
 impl Metadata {
     /// Returns the recorded cluster membership.
-    pub fn roster(&self) -> &Roster {
-        &self.roster
+    pub fn membership(&self) -> &ClusterMembership {
+        &self.membership
     }
 
     pub(super) fn assign_cluster_id(&mut self, id: &str, events: &mut Vec<MetadataEvent>) {
-        if self.roster.cluster_id.is_none() {
-            self.roster.cluster_id = Some(id.into());
+        if self.membership.cluster_id.is_none() {
+            self.membership.cluster_id = Some(id.into());
             events.push(MetadataEvent::ClusterIdAssigned);
         }
     }
 
     pub(super) fn check_join(&self, node: NodeId, recall: bool) -> Result<()> {
-        if self.roster.has_forgotten(node) && !recall {
+        if self.membership.is_forgotten(node) && !recall {
             return Err(Refusal::NodeForgotten { node });
         }
         Ok(())
@@ -121,10 +121,10 @@ impl Metadata {
         events: &mut Vec<MetadataEvent>,
     ) -> Result<()> {
         self.check_join(node, recall)?;
-        let was_forgotten = self.roster.forgotten.remove(&node);
-        let before = self.roster.joined.insert(node, address.into());
+        let was_forgotten = self.membership.forgotten.remove(&node);
+        let before = self.membership.joined.insert(node, address.into());
         if before.is_none() {
-            self.roster.shrunk.clear();
+            self.membership.shrunk.clear();
         }
         if was_forgotten || before.as_deref() != Some(address) {
             let address = address.into();
@@ -135,21 +135,21 @@ impl Metadata {
 
     /// Removes a node from the cluster, and deletes the queues that existed only on that node.
     pub(super) fn forget_node(&mut self, node: NodeId, events: &mut Vec<MetadataEvent>) {
-        self.roster.joined.remove(&node);
-        if !self.roster.forgotten.insert(node) {
+        self.membership.joined.remove(&node);
+        if !self.membership.forgotten.insert(node) {
             return;
         }
-        self.roster.shrunk.clear();
-        self.roster.unwanted.retain(|(_, other)| *other != node);
+        self.membership.shrunk.clear();
+        self.membership.unwanted.retain(|(_, other)| *other != node);
         let mut lost: Vec<QueueId> = self
             .queues
             .values()
-            .filter(|record| record.lives_on(node))
+            .filter(|record| record.is_hosted_on(node))
             .map(|record| record.id)
             .collect();
         lost.sort_unstable();
         for queue in lost {
-            self.remove_queue(queue, QueueGone::NodeForgotten, events);
+            self.remove_queue(queue, QueueDeleteReason::NodeForgotten, events);
         }
         events.push(MetadataEvent::NodeForgotten { node });
     }
@@ -158,7 +158,7 @@ impl Metadata {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metadata::{Defaults, MetadataChange};
+    use crate::metadata::{ClusterDefaults, MetadataChange};
 
     fn join(node: u64, address: &str, recall: bool) -> MetadataChange {
         MetadataChange::JoinNode {
@@ -175,7 +175,7 @@ mod tests {
 
     fn nodes(metadata: &Metadata) -> Vec<(u64, String)> {
         let configured = [(NodeId(1), "a:1"), (NodeId(2), "b:1")];
-        let nodes = metadata.roster().nodes(configured.into_iter());
+        let nodes = metadata.membership().nodes(configured.into_iter());
         nodes
             .into_iter()
             .map(|(node, at)| (node.0, at.to_owned()))
@@ -184,7 +184,7 @@ mod tests {
 
     #[test]
     fn nodes_that_join_come_to_those_that_are_configured() {
-        let mut metadata = Metadata::new(Defaults::default());
+        let mut metadata = Metadata::new(ClusterDefaults::default());
         metadata.apply(&join(4, "d:1", false)).unwrap();
         assert_eq!(
             nodes(&metadata),
@@ -199,7 +199,7 @@ mod tests {
 
     #[test]
     fn a_node_that_was_forgotten_comes_back_only_when_an_operator_says_so() {
-        let mut metadata = Metadata::new(Defaults::default());
+        let mut metadata = Metadata::new(ClusterDefaults::default());
         metadata.apply(&forget(2)).unwrap();
         assert_eq!(nodes(&metadata), [(1, "a:1".into())]);
         let node = NodeId(2);
@@ -213,10 +213,10 @@ mod tests {
 
     #[test]
     fn a_group_that_was_shrunk_waits_for_a_new_node_and_never_takes_the_old_one_back_unasked() {
-        let mut metadata = Metadata::new(Defaults::default());
+        let mut metadata = Metadata::new(ClusterDefaults::default());
         let mut after = |change| {
             metadata.apply(&change).unwrap();
-            [3, 4].map(|node| metadata.roster().may_take_in(1, NodeId(node)))
+            [3, 4].map(|node| metadata.membership().may_auto_add(1, NodeId(node)))
         };
         let set = |is_wanted| MetadataChange::SetMember {
             group: 1,
@@ -230,10 +230,10 @@ mod tests {
 
     #[test]
     fn what_was_decided_about_nodes_is_stored() {
-        let mut metadata = Metadata::new(Defaults::default());
+        let mut metadata = Metadata::new(ClusterDefaults::default());
         metadata.apply(&join(4, "d:1", false)).unwrap();
         metadata.apply(&forget(2)).unwrap();
         let restored = Metadata::restore(metadata.snapshot()).unwrap();
-        assert_eq!(restored.roster(), metadata.roster());
+        assert_eq!(restored.membership(), metadata.membership());
     }
 }

@@ -3,10 +3,10 @@
 use super::event::MetadataEvent;
 use super::record::Parameter;
 use super::size_limits::PARAMETERS_MAX;
-use super::{Metadata, check_name_length, check_room};
+use super::{Metadata, check_capacity, check_name_length};
 use crate::names::VhostName;
 use crate::refusal::{Refusal, Result};
-use crate::term::Term;
+use crate::term::PolicyValue;
 
 /// The components that may have parameters. Policies, operator policies and limits have their own
 /// changes.
@@ -20,7 +20,7 @@ impl Metadata {
     }
 
     /// Returns the cluster-wide parameters, ordered by name.
-    pub fn global_parameters(&self) -> impl Iterator<Item = (&str, &Term)> {
+    pub fn global_parameters(&self) -> impl Iterator<Item = (&str, &PolicyValue)> {
         self.global_parameters
             .iter()
             .map(|(name, value)| (&**name, value))
@@ -41,7 +41,7 @@ impl Metadata {
         check_name_length("parameter", name)?;
         match self.parameter(component, vhost, name) {
             Some(_) => Ok(()),
-            None => check_room("parameter", found.parameters.len(), PARAMETERS_MAX),
+            None => check_capacity("parameter", found.parameters.len(), PARAMETERS_MAX),
         }
     }
 
@@ -50,7 +50,7 @@ impl Metadata {
         component: &str,
         vhost: &VhostName,
         name: &str,
-        value: &Term,
+        value: &PolicyValue,
         events: &mut Vec<MetadataEvent>,
     ) -> Result<()> {
         self.check_set_parameter(component, vhost, name)?;
@@ -100,14 +100,14 @@ impl Metadata {
         check_name_length("parameter", name)?;
         match self.global_parameters.contains_key(name) {
             true => Ok(()),
-            false => check_room("parameter", self.global_parameters.len(), PARAMETERS_MAX),
+            false => check_capacity("parameter", self.global_parameters.len(), PARAMETERS_MAX),
         }
     }
 
     pub(super) fn set_global_parameter(
         &mut self,
         name: &str,
-        value: &Term,
+        value: &PolicyValue,
         events: &mut Vec<MetadataEvent>,
     ) -> Result<()> {
         self.check_set_global_parameter(name)?;

@@ -7,10 +7,10 @@ use std::collections::BTreeMap;
 
 use super::{Metadata, MetadataChange};
 use crate::names::{ExchangeName, QueueName, VhostName};
-use crate::pattern::{Pattern, PatternFault, SLOW_MATCH_STEPS, backtracks, check_size, is_slow_on};
+use crate::pattern::{Pattern, PatternError, SLOW_MATCH_STEPS, backtracks, check_size, is_slow_on};
 use crate::policy::{ApplyTo, PolicyForm, PolicyScope};
-use crate::refusal::{PolicyFault, Refusal, Result};
-use crate::term::Term;
+use crate::refusal::{PolicyError, Refusal, Result};
+use crate::term::PolicyValue;
 
 /// The maximum number of existing names on which a new policy pattern may exceed
 /// [`SLOW_MATCH_STEPS`]. Applying a policy matches it against all names in its vhost, and other
@@ -110,7 +110,7 @@ impl NewPatterns {
                     .map_err(|fault| Refusal::InvalidPolicy {
                         policy: pattern.policy.clone(),
                         vhost: vhost.clone(),
-                        why: PolicyFault::Pattern {
+                        why: PolicyError::Pattern {
                             problem: fault.problem,
                             position: fault.position,
                         },
@@ -135,7 +135,7 @@ impl NewPatterns {
         scope: PolicyScope,
         form: &PolicyForm,
     ) {
-        let text = form.pattern.as_ref().and_then(Term::as_text);
+        let text = form.pattern.as_ref().and_then(PolicyValue::as_text);
         let (Some(text), Some(found)) = (text, metadata.vhosts.get(vhost)) else {
             return;
         };
@@ -154,7 +154,7 @@ impl NewPatterns {
                     .map(|exchange| exchange.record().name.clone())
                     .collect(),
             });
-        let apply_to = form.apply_to.as_ref().and_then(Term::as_text);
+        let apply_to = form.apply_to.as_ref().and_then(PolicyValue::as_text);
         let apply_to = apply_to.unwrap_or(ApplyTo::All.name());
         let only_exchanges = apply_to == ApplyTo::Exchanges.name();
         of_vhost.patterns.push(PolicyPattern {
@@ -167,7 +167,7 @@ impl NewPatterns {
 }
 
 impl VhostPatterns {
-    fn check(&self, pattern: &PolicyPattern) -> std::result::Result<(), PatternFault> {
+    fn check(&self, pattern: &PolicyPattern) -> std::result::Result<(), PatternError> {
         check_size(&pattern.text)?;
         let queues = self.queues.iter().filter(|_| pattern.for_queues);
         let exchanges = self.exchanges.iter().filter(|_| pattern.for_exchanges);
@@ -181,7 +181,7 @@ impl VhostPatterns {
             "matching exceeds the limit of {SLOW_MATCH_STEPS} backtracking steps on more than \
              {SLOW_NAMES_MAX} existing names; anchor the pattern and remove nested repetitions"
         );
-        Err(PatternFault {
+        Err(PatternError {
             problem: problem.into(),
             position: 0,
         })

@@ -239,7 +239,7 @@ fn compile_topic(text: &str, user: &UserName, vhost: &VhostName) -> Result<Patte
         .replace(USERNAME_VARIABLE, &escaped(user.as_str()))
         .replace(VHOST_VARIABLE, &escaped(vhost.as_str()));
     pattern
-        .with_program_of(&expanded)
+        .with_expanded(&expanded)
         .map_err(|fault| Refusal::InvalidPattern {
             pattern: text.into(),
             problem: fault.problem,

@@ -3,25 +3,25 @@
 use std::sync::Arc;
 
 use super::event::MetadataEvent;
-use super::reconfigure::Changed;
+use super::reconfigure::ChangedPolicies;
 use super::record::QueueRecord;
 use super::vhost::Vhost;
-use super::{Metadata, check_name_length, check_room};
+use super::{Metadata, check_capacity, check_name_length};
 use crate::names::VhostName;
 use crate::policy::{
     Definition, EffectiveDefinition, EffectiveSettings, POLICIES_PER_VHOST_MAX, Policy, PolicyForm,
-    PolicyOrigin, PolicyScope, Say, VHOST_DEFAULTS, effective_settings, merge_definitions,
-    parse_vhost_defaults,
+    PolicyOrigin, PolicyScope, SettingsInputs, VHOST_DEFAULTS, effective_settings,
+    merge_definitions, parse_vhost_defaults,
 };
 use crate::refusal::{Refusal, Result};
 use crate::settings::{QueueKind, QueueSettings};
-use crate::term::Term;
+use crate::term::PolicyValue;
 
 impl Metadata {
     /// Returns a queue's settings with the origin of each value.
     pub fn explain_settings(&self, record: &QueueRecord) -> Option<EffectiveSettings> {
         let vhost = self.vhosts.get(&record.vhost)?;
-        Some(effective_settings(self.say(vhost, record)))
+        Some(effective_settings(self.settings_inputs(vhost, record)))
     }
 
     /// Returns the merged policy and operator policy of a queue, as the HTTP API shows them.
@@ -40,7 +40,7 @@ impl Metadata {
     }
 
     /// Returns the record with its policies selected and its settings computed.
-    pub(super) fn configured(&self, mut record: QueueRecord) -> QueueRecord {
+    pub(super) fn with_queue_settings(&self, mut record: QueueRecord) -> QueueRecord {
         let Some(vhost) = self.vhosts.get(&record.vhost) else {
             return record;
         };
@@ -65,18 +65,24 @@ impl Metadata {
             && vhost.defaults.is_empty()
             && record.arguments.len() <= 1;
         match (is_plain, record.kind) {
-            (true, QueueKind::Classic) => self.plain_settings.classic.clone(),
-            (true, QueueKind::Quorum) => self.plain_settings.quorum.clone(),
-            (false, _) => Arc::new(effective_settings(self.say(vhost, record)).settings),
+            (true, QueueKind::Classic) => self.default_settings.classic.clone(),
+            (true, QueueKind::Quorum) => self.default_settings.quorum.clone(),
+            (false, _) => {
+                Arc::new(effective_settings(self.settings_inputs(vhost, record)).settings)
+            }
         }
     }
 
-    fn say<'a>(&'a self, vhost: &'a Vhost, record: &'a QueueRecord) -> Say<'a> {
+    fn settings_inputs<'a>(
+        &'a self,
+        vhost: &'a Vhost,
+        record: &'a QueueRecord,
+    ) -> SettingsInputs<'a> {
         let find = |scope, name: &Option<Arc<str>>| {
             name.as_deref()
                 .and_then(|name| vhost.policies(scope).find(name))
         };
-        Say {
+        SettingsInputs {
             kind: record.kind,
             arguments: &record.arguments,
             policy: find(PolicyScope::User, &record.policy),
@@ -97,7 +103,7 @@ impl Metadata {
         let policy = Policy::parse(form, scope, PolicyOrigin::Api, vhost)?;
         match list.find(&form.name) {
             Some(current) => check_writable(current, vhost)?,
-            None => check_room("policy", list.len(), POLICIES_PER_VHOST_MAX)?,
+            None => check_capacity("policy", list.len(), POLICIES_PER_VHOST_MAX)?,
         }
         Ok(policy)
     }
@@ -110,7 +116,7 @@ impl Metadata {
         events: &mut Vec<MetadataEvent>,
     ) -> Result<()> {
         let name = policy.name.clone();
-        let changed = Changed::policy(scope, &name);
+        let changed = ChangedPolicies::policy(scope, &name);
         let old = self.vhost_mut(vhost)?.policies_mut(scope).set(policy);
         events.push(MetadataEvent::PolicySet {
             vhost: vhost.clone(),
@@ -146,7 +152,7 @@ impl Metadata {
             return Ok(());
         };
         let policy = gone.name;
-        let changed = Changed::policy(scope, &policy);
+        let changed = ChangedPolicies::policy(scope, &policy);
         events.push(MetadataEvent::PolicyDeleted {
             vhost: vhost.clone(),
             scope,
@@ -159,7 +165,7 @@ impl Metadata {
     pub(super) fn parse_vhost_defaults(
         &self,
         vhost: &VhostName,
-        definition: &Term,
+        definition: &PolicyValue,
     ) -> Result<Definition> {
         if self.vhost(vhost)?.defaults_origin == PolicyOrigin::File {
             return Err(Refusal::PolicyReadOnly {
@@ -173,7 +179,7 @@ impl Metadata {
     pub(super) fn set_vhost_defaults(
         &mut self,
         vhost: &VhostName,
-        definition: &Term,
+        definition: &PolicyValue,
         events: &mut Vec<MetadataEvent>,
     ) -> Result<()> {
         let defaults = self.parse_vhost_defaults(vhost, definition)?;
@@ -186,7 +192,7 @@ impl Metadata {
             vhost: vhost.clone(),
             created: false,
         });
-        self.reconfigure(vhost, &Changed::defaults(), events);
+        self.reconfigure(vhost, &ChangedPolicies::defaults(), events);
         Ok(())
     }
 }

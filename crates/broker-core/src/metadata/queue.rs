@@ -2,16 +2,17 @@
 
 use std::sync::Arc;
 
-use super::change::{QueueDeclaration, QueueDeletion, QueueGone};
+use super::change::{QueueDeclaration, QueueDeleteReason, QueueDeletion};
 use super::event::MetadataEvent;
 use super::exchange::RESERVED_PREFIX;
 use super::queue_checks::{
-    check_equivalence, check_lock, check_properties, condition, group_of, with_type,
+    check_equivalence, check_exclusive_access, check_properties, delete_condition, group_of,
+    with_type,
 };
 use super::record::QueueRecord;
 use super::size_limits::QUEUES_MAX;
 use super::vhost::Vhost;
-use super::{Metadata, check_name_length, check_room, limits};
+use super::{Metadata, check_capacity, check_name_length, limits};
 use crate::arguments::{check_dead_letter_exchange, check_queue_arguments, queue_kind};
 use crate::ids::{ConnectionId, NodeId, QueueId};
 use crate::names::{UserName, VhostName};
@@ -33,36 +34,39 @@ fn check_reserved(wanted: &QueueDeclaration) -> Result<()> {
 }
 
 /// What a valid declaration will do.
-pub(super) enum Verdict {
+pub(super) enum DeclareQueueAction {
     Create(QueueKind),
     Exists(Arc<QueueRecord>),
 }
 
 impl Metadata {
     /// Returns the id that the next queue will get. All lower ids have been used.
-    pub fn next_queue(&self) -> QueueId {
-        QueueId(self.next_queue)
+    pub fn next_queue_id(&self) -> QueueId {
+        QueueId(self.next_queue_id)
     }
 
     /// Validates a declaration in RabbitMQ's order. The channel has already checked the
     /// permissions.
     // rabbitmq: queue.declare
-    pub(super) fn check_declare_queue(&self, wanted: &QueueDeclaration) -> Result<Verdict> {
+    pub(super) fn check_declare_queue(
+        &self,
+        wanted: &QueueDeclaration,
+    ) -> Result<DeclareQueueAction> {
         let vhost = self.vhost(&wanted.vhost)?;
         let default = self.default_kind(vhost, wanted);
         check_reserved(wanted)?;
         if let Some(current) = vhost.queue(wanted.queue.as_str()) {
-            check_lock(current, wanted)?;
+            check_exclusive_access(current, wanted)?;
             check_equivalence(
                 current,
                 wanted,
                 default,
                 self.defaults.relaxed_redeclaration,
             )?;
-            return Ok(Verdict::Exists(current.clone()));
+            return Ok(DeclareQueueAction::Exists(current.clone()));
         }
         self.check_new_queue(vhost, wanted, default)
-            .map(Verdict::Create)
+            .map(DeclareQueueAction::Create)
     }
 
     fn check_new_queue(
@@ -85,7 +89,7 @@ impl Metadata {
     }
 
     fn check_queue_limits(&self, vhost: &Vhost, wanted: &QueueDeclaration) -> Result<()> {
-        if let Some(limit) = limits::bound(&vhost.limits, limits::MAX_QUEUES)
+        if let Some(limit) = limits::limit_value(&vhost.limits, limits::MAX_QUEUES)
             && vhost.queue_count() as u64 >= limit
         {
             return Err(Refusal::VhostQueueLimit {
@@ -95,7 +99,7 @@ impl Metadata {
             });
         }
         if let Some(user) = &wanted.user
-            && let Some(limit) = self.user_bound(user, limits::MAX_QUEUES)
+            && let Some(limit) = self.user_limit(user, limits::MAX_QUEUES)
             && self.queues_declared_by(user) >= limit
         {
             return Err(Refusal::UserQueueLimit {
@@ -109,7 +113,7 @@ impl Metadata {
                 queue: wanted.queue.clone(),
                 limit,
             }),
-            _ => check_room("queue", self.queues.len(), QUEUES_MAX),
+            _ => check_capacity("queue", self.queues.len(), QUEUES_MAX),
         }
     }
 
@@ -135,16 +139,16 @@ impl Metadata {
         events: &mut Vec<MetadataEvent>,
     ) -> Result<()> {
         let kind = match self.check_declare_queue(wanted)? {
-            Verdict::Exists(record) => {
+            DeclareQueueAction::Exists(record) => {
                 events.push(MetadataEvent::QueueDeclared {
                     record,
                     created: false,
                 });
                 return Ok(());
             }
-            Verdict::Create(kind) => kind,
+            DeclareQueueAction::Create(kind) => kind,
         };
-        let id = QueueId(self.next_queue);
+        let id = QueueId(self.next_queue_id);
         let record = QueueRecord {
             id,
             vhost: wanted.vhost.clone(),
@@ -163,8 +167,8 @@ impl Metadata {
             operator_policy: None,
             settings: Arc::default(),
         };
-        let record = Arc::new(self.configured(record));
-        self.next_queue += 1;
+        let record = Arc::new(self.with_queue_settings(record));
+        self.next_queue_id += 1;
         self.put_queue(record.clone());
         events.push(MetadataEvent::QueueDeclared {
             record,
@@ -176,10 +180,13 @@ impl Metadata {
     /// Adds a queue to every index.
     pub(super) fn put_queue(&mut self, record: Arc<QueueRecord>) {
         if let Some(owner) = record.exclusive_owner {
-            self.owned.entry(owner).or_default().insert(record.id);
+            self.exclusive_queues
+                .entry(owner)
+                .or_default()
+                .insert(record.id);
         }
         if let Some(user) = &record.declared_by {
-            *self.declared.entry(user.clone()).or_default() += 1;
+            *self.queue_counts_by_user.entry(user.clone()).or_default() += 1;
         }
         self.queues.insert(record.id, record.clone());
         if let Some(vhost) = self.vhosts.get_mut(&record.vhost) {
@@ -188,36 +195,39 @@ impl Metadata {
     }
 
     /// Removes a queue from every index except those of its vhost.
-    pub(super) fn forget_queue(&mut self, record: &QueueRecord) {
+    pub(super) fn unindex_queue(&mut self, record: &QueueRecord) {
         if self.queues.remove(&record.id).is_some()
             && let Some(user) = &record.declared_by
         {
-            self.one_declared_less(user);
+            self.decrement_queue_count(user);
         }
         let Some(owner) = record.exclusive_owner else {
             return;
         };
-        if let Some(owned) = self.owned.get_mut(&owner) {
+        if let Some(owned) = self.exclusive_queues.get_mut(&owner) {
             owned.remove(&record.id);
             if owned.is_empty() {
-                self.owned.remove(&owner);
+                self.exclusive_queues.remove(&owner);
             }
         }
     }
 
-    fn one_declared_less(&mut self, user: &UserName) {
-        let Some(declared) = self.declared.get_mut(user) else {
+    fn decrement_queue_count(&mut self, user: &UserName) {
+        let Some(declared) = self.queue_counts_by_user.get_mut(user) else {
             return;
         };
         *declared -= 1;
         if *declared == 0 {
-            self.declared.remove(user);
+            self.queue_counts_by_user.remove(user);
         }
     }
 
     /// Returns the number of existing queues that a user has declared, in all vhosts.
     pub fn queues_declared_by(&self, user: &UserName) -> u64 {
-        self.declared.get(user).copied().unwrap_or_default()
+        self.queue_counts_by_user
+            .get(user)
+            .copied()
+            .unwrap_or_default()
     }
 
     /// Validates a deletion. Returns the queue if it exists.
@@ -230,14 +240,14 @@ impl Metadata {
             return Ok(None);
         };
         let (queue, vhost) = (&record.name, &record.vhost);
-        if !record.is_open_to(wanted.connection) {
+        if !record.is_accessible_from(wanted.connection) {
             return Err(Refusal::ResourceLocked {
                 queue: queue.clone(),
                 vhost: vhost.clone(),
             });
         }
         if record.kind == QueueKind::Quorum
-            && let Some(condition) = condition(wanted)
+            && let Some(condition) = delete_condition(wanted)
         {
             return Err(Refusal::DeleteConditionNotSupported {
                 queue: queue.clone(),
@@ -266,7 +276,7 @@ impl Metadata {
         events: &mut Vec<MetadataEvent>,
     ) -> Result<()> {
         if let Some(record) = self.check_delete_queue(wanted)? {
-            self.take_queue(&record, QueueGone::Deleted, events);
+            self.remove_queue_record(&record, QueueDeleteReason::Deleted, events);
         }
         Ok(())
     }
@@ -274,11 +284,11 @@ impl Metadata {
     pub(super) fn remove_queue(
         &mut self,
         queue: QueueId,
-        why: QueueGone,
+        why: QueueDeleteReason,
         events: &mut Vec<MetadataEvent>,
     ) {
         if let Some(record) = self.queues.get(&queue).cloned() {
-            self.take_queue(&record, why, events);
+            self.remove_queue_record(&record, why, events);
         }
     }
 
@@ -287,22 +297,27 @@ impl Metadata {
         connection: ConnectionId,
         events: &mut Vec<MetadataEvent>,
     ) {
-        for queue in self.owned.get(&connection).cloned().unwrap_or_default() {
-            self.remove_queue(queue, QueueGone::OwnerGone, events);
+        for queue in self
+            .exclusive_queues
+            .get(&connection)
+            .cloned()
+            .unwrap_or_default()
+        {
+            self.remove_queue(queue, QueueDeleteReason::OwnerGone, events);
         }
     }
 
-    fn take_queue(
+    fn remove_queue_record(
         &mut self,
         record: &Arc<QueueRecord>,
-        why: QueueGone,
+        why: QueueDeleteReason,
         events: &mut Vec<MetadataEvent>,
     ) {
-        self.forget_queue(record);
+        self.unindex_queue(record);
         let Some(vhost) = self.vhosts.get_mut(&record.vhost) else {
             return;
         };
-        let gone = vhost.take_queue(record.name.as_str());
+        let gone = vhost.remove_queue(record.name.as_str());
         self.after_unbinding(&record.vhost, gone, events);
         events.push(MetadataEvent::QueueDeleted {
             record: record.clone(),
@@ -339,7 +354,7 @@ impl Metadata {
             .collect();
         queues.sort_unstable();
         for queue in queues {
-            self.remove_queue(queue, QueueGone::Restarted, events);
+            self.remove_queue(queue, QueueDeleteReason::Restarted, events);
         }
     }
 }
@@ -363,7 +378,7 @@ impl Metadata {
                 queue: queue.into(),
                 vhost: vhost.clone(),
             })?;
-        if !found.is_open_to(connection) {
+        if !found.is_accessible_from(connection) {
             return Err(Refusal::ResourceLocked {
                 queue: queue.into(),
                 vhost: vhost.clone(),

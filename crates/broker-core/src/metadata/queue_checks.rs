@@ -7,7 +7,7 @@ use super::change::{QueueDeclaration, QueueDeletion};
 use super::record::QueueRecord;
 use crate::arguments::{
     QUEUE_LEADER_LOCATOR, QUEUE_MASTER_LOCATOR, QUEUE_TYPE, compare_flag, compare_value,
-    compared_arguments, is_same_argument, locator,
+    compared_arguments, is_same_argument, leader_locator,
 };
 use crate::ids::QueueId;
 use crate::refusal::{DeleteCondition, Refusal, Resource, Result};
@@ -48,9 +48,12 @@ pub(super) fn group_of(id: QueueId, kind: QueueKind, groups: u32) -> u32 {
 
 /// Refuses a redeclaration if the queue is exclusive to another connection, or if the exclusive
 /// flag differs.
-pub(super) fn check_lock(current: &QueueRecord, wanted: &QueueDeclaration) -> Result<()> {
+pub(super) fn check_exclusive_access(
+    current: &QueueRecord,
+    wanted: &QueueDeclaration,
+) -> Result<()> {
     let flag_agrees = current.exclusive_owner.is_some() == wanted.exclusive;
-    if current.is_open_to(wanted.connection) && flag_agrees {
+    if current.is_accessible_from(wanted.connection) && flag_agrees {
         return Ok(());
     }
     Err(Refusal::ResourceLocked {
@@ -87,7 +90,10 @@ pub(super) fn check_equivalence(
         current.auto_delete,
         resource,
     )?;
-    let has_same_locator = is_same(locator(&received), locator(&current.arguments));
+    let has_same_locator = is_same(
+        leader_locator(&received),
+        leader_locator(&current.arguments),
+    );
     for key in compared_arguments(current.kind) {
         if has_same_locator && matches!(key, QUEUE_LEADER_LOCATOR | QUEUE_MASTER_LOCATOR) {
             continue;
@@ -138,7 +144,7 @@ pub(super) fn check_properties(kind: QueueKind, wanted: &QueueDeclaration) -> Re
     })
 }
 
-pub(super) fn condition(wanted: &QueueDeletion) -> Option<DeleteCondition> {
+pub(super) fn delete_condition(wanted: &QueueDeletion) -> Option<DeleteCondition> {
     if wanted.if_unused {
         return Some(DeleteCondition::IfUnused);
     }

@@ -13,14 +13,14 @@ use crate::policy::{Policy, PolicyNames, PolicyScope, Reselection};
 
 /// The policies and defaults that changed in one vhost.
 #[derive(Default)]
-pub(super) struct Changed {
+pub(super) struct ChangedPolicies {
     policies: PolicyNames,
     operator_policies: PolicyNames,
     /// Whether the defaults of the vhost or the cluster changed. They affect every queue.
     defaults: bool,
 }
 
-impl Changed {
+impl ChangedPolicies {
     pub(super) fn policy(scope: PolicyScope, name: &Arc<str>) -> Self {
         let mut changed = Self::default();
         changed.add(scope, name);
@@ -86,10 +86,10 @@ impl Metadata {
     /// Reconfigures every vhost. `changed` returns what changed in each.
     pub(super) fn reconfigure_all(
         &mut self,
-        changed: impl Fn(&Vhost) -> Changed,
+        changed: impl Fn(&Vhost) -> ChangedPolicies,
         events: &mut Vec<MetadataEvent>,
     ) {
-        let vhosts: Vec<(VhostName, Changed)> = self
+        let vhosts: Vec<(VhostName, ChangedPolicies)> = self
             .vhosts
             .iter()
             .map(|(name, vhost)| (name.clone(), changed(vhost)))
@@ -104,7 +104,7 @@ impl Metadata {
     pub(super) fn reconfigure(
         &mut self,
         vhost: &VhostName,
-        changed: &Changed,
+        changed: &ChangedPolicies,
         events: &mut Vec<MetadataEvent>,
     ) {
         let Some(found) = self.vhosts.get(vhost) else {
@@ -126,7 +126,11 @@ impl Metadata {
         }
     }
 
-    fn reconfigured_queues(&self, vhost: &Vhost, changed: &Changed) -> Vec<Arc<QueueRecord>> {
+    fn reconfigured_queues(
+        &self,
+        vhost: &Vhost,
+        changed: &ChangedPolicies,
+    ) -> Vec<Arc<QueueRecord>> {
         let user = Reselection::new(&vhost.policies, &changed.policies);
         let operator = Reselection::new(&vhost.operator_policies, &changed.operator_policies);
         let mut records = Vec::new();
@@ -154,7 +158,7 @@ impl Metadata {
     }
 }
 
-fn reconfigured_exchanges(vhost: &Vhost, changed: &Changed) -> Vec<Arc<ExchangeRecord>> {
+fn reconfigured_exchanges(vhost: &Vhost, changed: &ChangedPolicies) -> Vec<Arc<ExchangeRecord>> {
     let user = Reselection::new(&vhost.policies, &changed.policies);
     let mut records = Vec::new();
     for exchange in vhost.exchanges() {

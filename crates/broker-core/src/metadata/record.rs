@@ -14,7 +14,7 @@ use crate::names::{ExchangeName, QueueName, UserName, VhostName};
 use crate::pattern::Pattern;
 use crate::refusal::ResourceKind;
 use crate::settings::{QueueKind, QueueSettings};
-use crate::term::Term;
+use crate::term::PolicyValue;
 
 /// A declared queue.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -69,13 +69,13 @@ impl QueueRecord {
     }
 
     /// Returns whether this connection may use the queue. `None` stands for an operator.
-    pub fn is_open_to(&self, connection: Option<ConnectionId>) -> bool {
+    pub fn is_accessible_from(&self, connection: Option<ConnectionId>) -> bool {
         self.exclusive_owner.is_none() || self.exclusive_owner == connection
     }
 
     /// Returns whether the queue exists only on this node. That is never true of a quorum queue,
     /// which exists on all members of its replica group.
-    pub fn lives_on(&self, node: NodeId) -> bool {
+    pub fn is_hosted_on(&self, node: NodeId) -> bool {
         self.kind != QueueKind::Quorum && self.home == node
     }
 }
@@ -220,5 +220,5 @@ pub struct Parameter {
     /// The parameter name.
     pub name: Box<str>,
     /// The value.
-    pub value: Term,
+    pub value: PolicyValue,
 }

@@ -7,28 +7,30 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize, Serializer};
 
-use super::reconfigure::Changed;
+use super::reconfigure::ChangedPolicies;
 use super::record::{
     Binding, ExchangeRecord, Limits, Parameter, QueueRecord, UserRecord, VhostRecord,
 };
 use super::vhost::Vhost;
-use super::{Defaults, Metadata, PlainSettings, QueueId, Roster, User};
+use super::{
+    ClusterDefaults, ClusterMembership, DefaultQueueSettings, Metadata, QueueId, UserEntry,
+};
 use crate::names::{ExchangeName, UserName, VhostName};
 use crate::policy::{Definition, Policy, PolicyForm, PolicyOrigin, PolicyScope};
 use crate::refusal::{Refusal, Result};
-use crate::term::Term;
+use crate::term::PolicyValue;
 
 /// A serializable copy of the persistent state of `Metadata`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct MetadataSnapshot {
-    defaults: Defaults,
+    defaults: ClusterDefaults,
     users: Vec<StoredUser>,
     vhosts: Vec<StoredVhost>,
     permissions: Vec<StoredPermission>,
     topic_permissions: Vec<StoredTopicPermission>,
-    global_parameters: Vec<(Box<str>, Term)>,
-    roster: Roster,
+    global_parameters: Vec<(Box<str>, PolicyValue)>,
+    roster: ClusterMembership,
     next_queue: u64,
     next_binding: u64,
     version: u64,
@@ -129,9 +131,9 @@ impl Metadata {
                 .iter()
                 .map(|(name, value)| (name.clone(), value.clone()))
                 .collect(),
-            roster: self.roster.clone(),
-            next_queue: self.next_queue,
-            next_binding: self.next_binding,
+            roster: self.membership.clone(),
+            next_queue: self.next_queue_id,
+            next_binding: self.next_binding_sequence,
             version: self.version,
         }
     }
@@ -143,10 +145,10 @@ impl Metadata {
     pub fn restore(snapshot: MetadataSnapshot) -> Result<Self> {
         let mut restored = Self {
             defaults: snapshot.defaults,
-            plain_settings: PlainSettings::of(&snapshot.defaults),
-            roster: snapshot.roster,
-            next_queue: snapshot.next_queue,
-            next_binding: snapshot.next_binding,
+            default_settings: DefaultQueueSettings::of(&snapshot.defaults),
+            membership: snapshot.roster,
+            next_queue_id: snapshot.next_queue,
+            next_binding_sequence: snapshot.next_binding,
             version: snapshot.version,
             global_parameters: snapshot.global_parameters.into_iter().collect(),
             ..Self::default()
@@ -157,7 +159,7 @@ impl Metadata {
             limits,
         } in snapshot.users
         {
-            restored.users.insert(name, User { record, limits });
+            restored.users.insert(name, UserEntry { record, limits });
         }
         for vhost in snapshot.vhosts {
             restored.restore_vhost(vhost)?;
@@ -191,8 +193,8 @@ impl Metadata {
 
     /// Recomputes all settings from arguments, policies and defaults. `restore` already does this.
     pub fn recompute(&mut self) {
-        self.plain_settings = PlainSettings::of(&self.defaults);
-        self.reconfigure_all(Changed::everything, &mut Vec::new());
+        self.default_settings = DefaultQueueSettings::of(&self.defaults);
+        self.reconfigure_all(ChangedPolicies::everything, &mut Vec::new());
     }
 
     fn restore_vhost(&mut self, stored: StoredVhost) -> Result<()> {
@@ -227,7 +229,7 @@ impl Metadata {
         self.vhosts.insert(stored.name.clone(), vhost);
         self.add_standard_exchanges(&stored.name);
         for record in stored.queues {
-            let record = Arc::new(self.configured((*record).clone()));
+            let record = Arc::new(self.with_queue_settings((*record).clone()));
             self.put_queue(record);
         }
         for (sequence, binding) in stored.bindings {

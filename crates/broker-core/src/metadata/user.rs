@@ -3,7 +3,7 @@
 use super::event::MetadataEvent;
 use super::record::{Limits, UserRecord};
 use super::size_limits::USERS_MAX;
-use super::{Metadata, User, check_name_length, check_room};
+use super::{Metadata, UserEntry, check_capacity, check_name_length};
 use crate::names::UserName;
 use crate::refusal::{Refusal, Result};
 
@@ -30,7 +30,7 @@ impl Metadata {
         }
     }
 
-    pub(super) fn user_mut(&mut self, user: &UserName) -> Result<&mut User> {
+    pub(super) fn user_mut(&mut self, user: &UserName) -> Result<&mut UserEntry> {
         self.users
             .get_mut(user)
             .ok_or_else(|| Refusal::UserNotFound { user: user.clone() })
@@ -41,7 +41,7 @@ impl Metadata {
             return Ok(());
         }
         check_name_length("user", user.as_str())?;
-        check_room("user", self.users.len(), USERS_MAX)
+        check_capacity("user", self.users.len(), USERS_MAX)
     }
 
     pub(super) fn put_user(
@@ -53,7 +53,7 @@ impl Metadata {
         self.check_put_user(user)?;
         let created = !self.users.contains_key(user);
         self.users.entry(user.clone()).or_default().record = record;
-        self.note_user_put(user, created, events);
+        self.record_user_put(user, created, events);
         Ok(())
     }
 
@@ -67,7 +67,7 @@ impl Metadata {
         let record = &mut self.user_mut(user)?.record;
         record.password_hash = password_hash.into();
         record.hashing_algorithm = hashing_algorithm.into();
-        self.note_user_put(user, false, events);
+        self.record_user_put(user, false, events);
         Ok(())
     }
 
@@ -78,11 +78,11 @@ impl Metadata {
         events: &mut Vec<MetadataEvent>,
     ) -> Result<()> {
         self.user_mut(user)?.record.tags = tags.to_vec();
-        self.note_user_put(user, false, events);
+        self.record_user_put(user, false, events);
         Ok(())
     }
 
-    fn note_user_put(&mut self, user: &UserName, created: bool, events: &mut Vec<MetadataEvent>) {
+    fn record_user_put(&mut self, user: &UserName, created: bool, events: &mut Vec<MetadataEvent>) {
         self.permission_version += 1;
         events.push(MetadataEvent::UserPut {
             user: user.clone(),

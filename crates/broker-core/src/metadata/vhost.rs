@@ -9,11 +9,11 @@ use std::sync::Arc;
 use amqp::Table;
 use rustc_hash::FxHashMap;
 
-use super::exchange_bindings::{Exchange, Incoming};
+use super::exchange_bindings::{Exchange, IncomingBinding};
 use super::record::{
     Binding, Destination, ExchangeRecord, Limits, Parameter, QueueRecord, VhostRecord,
 };
-use crate::exchange::table::{ExchangeSlot, Target};
+use crate::exchange::table::{BindingTarget, ExchangeSlot};
 use crate::ids::QueueId;
 use crate::names::{ExchangeName, QueueName, VhostName};
 use crate::policy::{Definition, PolicyList, PolicyOrigin, PolicyScope};
@@ -36,7 +36,7 @@ pub struct Vhost {
     slots: FxHashMap<ExchangeName, ExchangeSlot>,
     queues: FxHashMap<QueueName, Arc<QueueRecord>>,
     /// The incoming bindings of each queue.
-    queue_bindings: FxHashMap<QueueId, Vec<Incoming>>,
+    queue_bindings: FxHashMap<QueueId, Vec<IncomingBinding>>,
     routing_version: u64,
 }
 
@@ -188,12 +188,14 @@ impl Vhost {
             .expect("bindings go with their exchanges")
     }
 
-    pub(super) fn target(&self, destination: &Destination) -> Option<Target> {
+    pub(super) fn target(&self, destination: &Destination) -> Option<BindingTarget> {
         match destination {
-            Destination::Queue(queue) => self.queue(queue.as_str()).map(|q| Target::Queue(q.id)),
-            Destination::Exchange(exchange) => {
-                self.exchange_slot(exchange.as_str()).map(Target::Exchange)
-            }
+            Destination::Queue(queue) => self
+                .queue(queue.as_str())
+                .map(|q| BindingTarget::Queue(q.id)),
+            Destination::Exchange(exchange) => self
+                .exchange_slot(exchange.as_str())
+                .map(BindingTarget::Exchange),
         }
     }
 
@@ -224,7 +226,7 @@ impl Vhost {
     }
 
     /// Removes an exchange and all its bindings. Returns both, with the outgoing bindings first.
-    pub(super) fn take_exchange(&mut self, name: &str) -> Option<(Exchange, Vec<Arc<Binding>>)> {
+    pub(super) fn remove_exchange(&mut self, name: &str) -> Option<(Exchange, Vec<Arc<Binding>>)> {
         let slot = self.exchange_slot(name)?;
         self.routing_version += 1;
         let outgoing = self.exchange_at(slot).bindings();
@@ -232,15 +234,15 @@ impl Vhost {
         let mut gone = Vec::with_capacity(outgoing.len() + incoming.len());
         for (binding, target) in outgoing {
             // A binding of the exchange to itself is also in `incoming`, which was taken above.
-            if target != Target::Exchange(slot) {
-                self.forget_incoming(target, &binding);
+            if target != BindingTarget::Exchange(slot) {
+                self.remove_incoming(target, &binding);
             }
             gone.push(binding);
         }
-        for Incoming { source, binding } in incoming {
+        for IncomingBinding { source, binding } in incoming {
             if source != slot {
                 self.exchange_at_mut(source)
-                    .take(Target::Exchange(slot), &binding);
+                    .remove_binding(BindingTarget::Exchange(slot), &binding);
                 gone.push(binding);
             }
         }
@@ -261,16 +263,16 @@ impl Vhost {
     }
 
     /// Removes a queue and its bindings. Returns the bindings, oldest first.
-    pub(super) fn take_queue(&mut self, name: &str) -> Vec<Arc<Binding>> {
+    pub(super) fn remove_queue(&mut self, name: &str) -> Vec<Arc<Binding>> {
         let Some(record) = self.queues.remove(name) else {
             return Vec::new();
         };
         self.routing_version += 1;
         let incoming = self.queue_bindings.remove(&record.id).unwrap_or_default();
         let mut gone = Vec::with_capacity(incoming.len());
-        for Incoming { source, binding } in incoming {
+        for IncomingBinding { source, binding } in incoming {
             self.exchange_at_mut(source)
-                .take(Target::Queue(record.id), &binding);
+                .remove_binding(BindingTarget::Queue(record.id), &binding);
             gone.push(binding);
         }
         gone
@@ -279,59 +281,64 @@ impl Vhost {
     pub(super) fn find_binding(
         &self,
         source: ExchangeSlot,
-        target: Target,
+        target: BindingTarget,
         key: &str,
         arguments: &Table,
     ) -> Option<&Arc<Binding>> {
-        self.exchange_at(source).find(target, key, arguments)
+        self.exchange_at(source)
+            .find_binding(target, key, arguments)
     }
 
     /// Adds a binding, which must be new.
     pub(super) fn put_binding(
         &mut self,
         source: ExchangeSlot,
-        target: Target,
+        target: BindingTarget,
         binding: Arc<Binding>,
         sequence: u64,
     ) {
         self.routing_version += 1;
         self.exchange_at_mut(source)
-            .put(target, binding.clone(), sequence);
-        let incoming = Incoming { source, binding };
+            .add_binding(target, binding.clone(), sequence);
+        let incoming = IncomingBinding { source, binding };
         match target {
-            Target::Queue(queue) => self.queue_bindings.entry(queue).or_default().push(incoming),
-            Target::Exchange(slot) => self.exchange_at_mut(slot).incoming.push(incoming),
+            BindingTarget::Queue(queue) => {
+                self.queue_bindings.entry(queue).or_default().push(incoming)
+            }
+            BindingTarget::Exchange(slot) => self.exchange_at_mut(slot).incoming.push(incoming),
         }
     }
 
     /// Removes an existing binding.
-    pub(super) fn take_binding(
+    pub(super) fn remove_binding(
         &mut self,
         source: ExchangeSlot,
-        target: Target,
+        target: BindingTarget,
         binding: &Arc<Binding>,
     ) {
         self.routing_version += 1;
-        self.exchange_at_mut(source).take(target, binding);
-        self.forget_incoming(target, binding);
+        self.exchange_at_mut(source).remove_binding(target, binding);
+        self.remove_incoming(target, binding);
     }
 
-    fn forget_incoming(&mut self, target: Target, binding: &Arc<Binding>) {
+    fn remove_incoming(&mut self, target: BindingTarget, binding: &Arc<Binding>) {
         let incoming = match target {
-            Target::Queue(queue) => self.queue_bindings.get_mut(&queue),
-            Target::Exchange(slot) => Some(&mut self.exchange_at_mut(slot).incoming),
+            BindingTarget::Queue(queue) => self.queue_bindings.get_mut(&queue),
+            BindingTarget::Exchange(slot) => Some(&mut self.exchange_at_mut(slot).incoming),
         };
         let Some(incoming) = incoming else { return };
         incoming.retain(|other| !Arc::ptr_eq(&other.binding, binding));
-        if let (true, Target::Queue(queue)) = (incoming.is_empty(), target) {
+        if let (true, BindingTarget::Queue(queue)) = (incoming.is_empty(), target) {
             self.queue_bindings.remove(&queue);
         }
     }
 
-    fn incoming(&self, target: Target) -> &[Incoming] {
+    fn incoming(&self, target: BindingTarget) -> &[IncomingBinding] {
         match target {
-            Target::Queue(queue) => self.queue_bindings.get(&queue).map_or(&[], Vec::as_slice),
-            Target::Exchange(slot) => &self.exchange_at(slot).incoming,
+            BindingTarget::Queue(queue) => {
+                self.queue_bindings.get(&queue).map_or(&[], Vec::as_slice)
+            }
+            BindingTarget::Exchange(slot) => &self.exchange_at(slot).incoming,
         }
     }
 }

@@ -8,7 +8,7 @@ use super::event::MetadataEvent;
 use super::record::{ExchangeRecord, VhostRecord};
 use super::size_limits::{EXCHANGES_MAX, VHOSTS_MAX};
 use super::vhost::Vhost;
-use super::{Metadata, QueueGone};
+use super::{Metadata, QueueDeleteReason};
 use crate::exchange::ExchangeKind;
 use crate::names::{ExchangeName, VhostName};
 use crate::refusal::{Refusal, Result};
@@ -46,8 +46,8 @@ impl Metadata {
             }
             _ => {}
         }
-        super::check_room("vhost", count, VHOSTS_MAX)?;
-        super::check_room(
+        super::check_capacity("vhost", count, VHOSTS_MAX)?;
+        super::check_capacity(
             "exchange",
             self.exchange_count + STANDARD_EXCHANGES.len(),
             EXCHANGES_MAX,
@@ -141,10 +141,10 @@ impl Metadata {
         let mut queues: Vec<_> = gone.queues().cloned().collect();
         queues.sort_unstable_by_key(|record| record.id);
         for record in queues {
-            self.forget_queue(&record);
+            self.unindex_queue(&record);
             events.push(MetadataEvent::QueueDeleted {
                 record,
-                why: QueueGone::VhostDeleted,
+                why: QueueDeleteReason::VhostDeleted,
             });
         }
         let mut exchanges: Vec<_> = gone.exchanges().collect();

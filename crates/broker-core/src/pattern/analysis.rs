@@ -49,7 +49,7 @@ fn relaxed(expr: &Expr) -> Option<String> {
         Expr::Any { .. }
         | Expr::Literal { .. }
         | Expr::Delegate { .. }
-        | Expr::Assertion(Assertion::StartText | Assertion::EndText) => written(expr),
+        | Expr::Assertion(Assertion::StartText | Assertion::EndText) => regex_source(expr),
         Expr::Empty | Expr::Assertion(_) | Expr::LookAround(..) => String::new(),
         Expr::Backref { .. } => "(?s:.*)".to_owned(),
         Expr::Concat(_) | Expr::Group(_) | Expr::AtomicGroup(_) => children()?.concat(),
@@ -86,7 +86,7 @@ fn compiled_bytes(regular: &Expr) -> usize {
         .auto_prefilter(false);
     match meta::Builder::new()
         .configure(config)
-        .build(&written(regular))
+        .build(&regex_source(regular))
     {
         Ok(regex) => regex.memory_usage(),
         Err(error) if error.size_limit().is_some() => usize::MAX,
@@ -96,7 +96,7 @@ fn compiled_bytes(regular: &Expr) -> usize {
 }
 
 /// Returns the source of an expression for which [`is_regular`] holds. `to_str` panics on others.
-fn written(regular: &Expr) -> String {
+fn regex_source(regular: &Expr) -> String {
     let mut text = String::new();
     regular.to_str(&mut text, 0);
     text

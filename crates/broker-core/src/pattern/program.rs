@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use fancy_regex::{CompileError, Error, Expr, Regex, RegexBuilder};
 use regex_automata::meta;
 
-use super::{PATTERN_BYTES_MAX, PatternFault, analysis, translated};
+use super::{PATTERN_BYTES_MAX, PatternError, analysis, translate_pcre};
 
 /// The maximum number of steps that a backtracking pattern may take on one name. A search that
 /// needs more does not match.
@@ -39,28 +39,28 @@ pub fn on_step_limit(observer: fn(&str, &str)) {
 }
 
 /// A compiled regular expression.
-pub(super) struct Program {
+pub(super) struct CompiledRegex {
     regex: Regex,
     /// Rules out names in linear time, before `regex` backtracks on them.
     prefilter: Option<meta::Regex>,
     step_limit_reported: AtomicBool,
 }
 
-impl Program {
-    pub(super) fn compile(text: &str) -> Result<Self, PatternFault> {
+impl CompiledRegex {
+    pub(super) fn compile(text: &str) -> Result<Self, PatternError> {
         Self::with_step_limit(text, BACKTRACK_STEPS_MAX)
     }
 
-    fn with_step_limit(text: &str, steps: usize) -> Result<Self, PatternFault> {
+    fn with_step_limit(text: &str, steps: usize) -> Result<Self, PatternError> {
         if text.len() > PATTERN_BYTES_MAX {
-            return Err(PatternFault {
+            return Err(PatternError {
                 problem: "regular expression is too large".into(),
                 position: 0,
             });
         }
         let regex = builder(text).backtrack_limit(steps).build();
         Ok(Self {
-            regex: regex.map_err(fault_of)?,
+            regex: regex.map_err(pattern_error)?,
             prefilter: backtracking_tree(text)
                 .as_ref()
                 .and_then(analysis::prefilter),
@@ -93,7 +93,7 @@ pub(crate) fn backtracks(text: &str) -> bool {
 
 /// Refuses a backtracking pattern whose compiled form is too large, without building all of it.
 /// Other errors are left to compilation.
-pub(crate) fn check_size(text: &str) -> Result<(), PatternFault> {
+pub(crate) fn check_size(text: &str) -> Result<(), PatternError> {
     let Some(tree) = backtracking_tree(text) else {
         return Ok(());
     };
@@ -119,7 +119,7 @@ pub(crate) fn is_slow_on<'a>(
     names: impl Iterator<Item = &'a str>,
     allowed: usize,
 ) -> bool {
-    let Ok(program) = Program::with_step_limit(text, SLOW_MATCH_STEPS) else {
+    let Ok(program) = CompiledRegex::with_step_limit(text, SLOW_MATCH_STEPS) else {
         return false;
     };
     let mut slow = names.filter(|name| program.search(name).is_none());
@@ -127,7 +127,7 @@ pub(crate) fn is_slow_on<'a>(
 }
 
 fn builder(text: &str) -> RegexBuilder {
-    let mut builder = RegexBuilder::new(&translated(text));
+    let mut builder = RegexBuilder::new(&translate_pcre(text));
     builder.delegate_size_limit(PART_BYTES_MAX);
     builder
 }
@@ -137,27 +137,27 @@ fn backtracking_tree(text: &str) -> Option<Expr> {
     if text.len() > PATTERN_BYTES_MAX {
         return None;
     }
-    let tree = Expr::parse_tree(&translated(text)).ok()?.expr;
+    let tree = Expr::parse_tree(&translate_pcre(text)).ok()?.expr;
     (!analysis::is_regular(&tree)).then_some(tree)
 }
 
-fn too_large(limit: &str) -> PatternFault {
+fn too_large(limit: &str) -> PatternError {
     let problem = format!(
         "the compiled regular expression exceeds the limit of {limit}; use fewer or smaller repetitions"
     );
-    PatternFault {
+    PatternError {
         problem: problem.into(),
         position: 0,
     }
 }
 
-fn fault_of(error: Error) -> PatternFault {
+fn pattern_error(error: Error) -> PatternError {
     match error {
-        Error::ParseError(position, problem) => PatternFault {
+        Error::ParseError(position, problem) => PatternError {
             problem: problem.to_string().into(),
             position,
         },
-        other => PatternFault {
+        other => PatternError {
             problem: last_line(&other.to_string()),
             position: 0,
         },
@@ -243,7 +243,7 @@ mod tests {
             names in prop::collection::vec("[abB.\n]{0,5}", 20),
         ) {
             let text = format!("(a?){one}{other}");
-            if let Ok(program) = Program::compile(&text) {
+            if let Ok(program) = CompiledRegex::compile(&text) {
                 for name in &names {
                     let plain = program.regex.is_match(name.as_str()).unwrap_or(false);
                     prop_assert_eq!(program.search(name).unwrap_or(false), plain, "{} on {:?}", text, name);

@@ -3,20 +3,20 @@
 use amqp::Table;
 
 use super::*;
-use crate::metadata::{Defaults, MetadataChange, UserRecord, VhostRecord};
+use crate::metadata::{ClusterDefaults, MetadataChange, UserRecord, VhostRecord};
 
 const USER: &str = "u";
 const VHOST: &str = "v";
 
-struct Stage {
+struct PermissionFixture {
     metadata: Metadata,
 }
 
-impl Stage {
+impl PermissionFixture {
     /// Creates metadata with one user who has these three permission patterns.
     fn with(configure: &str, write: &str, read: &str) -> Self {
         let mut stage = Self {
-            metadata: Metadata::new(Defaults::default()),
+            metadata: Metadata::new(ClusterDefaults::default()),
         };
         stage.apply(MetadataChange::PutVhost {
             vhost: VHOST.into(),
@@ -61,13 +61,18 @@ impl Stage {
         self.metadata.apply(&change).unwrap();
     }
 
-    fn ask(&self, operation: Operation<'_>) -> Result<(), String> {
+    fn check_access(&self, operation: Operation<'_>) -> Result<(), String> {
         self.metadata
             .check_access(&USER.into(), &VHOST.into(), &operation)
             .map_err(|refusal| refusal.to_string())
     }
 
-    fn ask_topic(&self, exchange: &str, key: &str, permission: Permission) -> Result<(), String> {
+    fn check_topic_access(
+        &self,
+        exchange: &str,
+        key: &str,
+        permission: Permission,
+    ) -> Result<(), String> {
         self.metadata
             .check_topic_access(
                 &USER.into(),
@@ -88,13 +93,13 @@ fn table(key: &str, value: &str) -> Table {
 fn check_needs(operation: Operation<'_>, needed: &str) {
     for held in ["", "c", "w", "r", "cw", "cr", "wr", "cwr"] {
         let pattern = |letter| if held.contains(letter) { ".*" } else { "^$" };
-        let stage = Stage::with(pattern('c'), pattern('w'), pattern('r'));
+        let stage = PermissionFixture::with(pattern('c'), pattern('w'), pattern('r'));
         let expected = match needed {
             "any" => !held.is_empty(),
             _ => needed.chars().all(|letter| held.contains(letter)),
         };
         assert_eq!(
-            stage.ask(operation).is_ok(),
+            stage.check_access(operation).is_ok(),
             expected,
             "{operation:?} with {held:?}"
         );
@@ -168,35 +173,35 @@ fn each_operation_asks_for_its_permissions_and_no_other() {
 
 #[test]
 fn a_refusal_names_permission_resource_and_user() {
-    let stage = Stage::with("^c", "^w", "^r");
+    let stage = PermissionFixture::with("^c", "^w", "^r");
     let none = Table::new();
     assert_eq!(
-        stage.ask(Operation::QueueDeclare {
+        stage.check_access(Operation::QueueDeclare {
             queue: "q",
             arguments: &none
         }),
         Err("configure access to queue 'q' in vhost 'v' refused for user 'u'".into())
     );
     assert_eq!(
-        stage.ask(Operation::Publish { exchange: "" }),
+        stage.check_access(Operation::Publish { exchange: "" }),
         Err("write access to exchange 'amq.default' in vhost 'v' refused for user 'u'".into())
     );
     assert_eq!(
-        stage.ask(Operation::QueueDeclarePassive { queue: "q" }),
+        stage.check_access(Operation::QueueDeclarePassive { queue: "q" }),
         Err("configure access to queue 'q' in vhost 'v' refused for user 'u'".into())
     );
     let destination = Destination::Queue("wq".into());
     assert_eq!(
-        stage.ask(Operation::Bind {
+        stage.check_access(Operation::Bind {
             source: "x",
             destination: &destination
         }),
         Err("read access to exchange 'x' in vhost 'v' refused for user 'u'".into())
     );
     let dead_letters = table("x-dead-letter-exchange", "dlx");
-    let stage = Stage::with(".*", "^w", ".*");
+    let stage = PermissionFixture::with(".*", "^w", ".*");
     assert_eq!(
-        stage.ask(Operation::QueueDeclare {
+        stage.check_access(Operation::QueueDeclare {
             queue: "q",
             arguments: &dead_letters
         }),
@@ -207,50 +212,66 @@ fn a_refusal_names_permission_resource_and_user() {
 #[test]
 fn patterns_are_searched_anywhere_and_the_empty_one_allows_nothing() {
     assert!(
-        Stage::with("pe", "", "")
-            .ask(Operation::QueueDelete { queue: "a-pe-q" })
+        PermissionFixture::with("pe", "", "")
+            .check_access(Operation::QueueDelete { queue: "a-pe-q" })
             .is_ok()
     );
     assert!(
-        Stage::with("^pe", "", "")
-            .ask(Operation::QueueDelete { queue: "a-pe-q" })
+        PermissionFixture::with("^pe", "", "")
+            .check_access(Operation::QueueDelete { queue: "a-pe-q" })
             .is_err()
     );
     assert!(
-        Stage::with("", "", "")
-            .ask(Operation::QueueDelete { queue: "q" })
+        PermissionFixture::with("", "", "")
+            .check_access(Operation::QueueDelete { queue: "q" })
             .is_err()
     );
     assert!(
-        Stage::with("^(?!secret)", "", "")
-            .ask(Operation::QueueDelete { queue: "q" })
+        PermissionFixture::with("^(?!secret)", "", "")
+            .check_access(Operation::QueueDelete { queue: "q" })
             .is_ok()
     );
     assert!(
-        Stage::with("^(?!secret)", "", "")
-            .ask(Operation::QueueDelete { queue: "secret" })
+        PermissionFixture::with("^(?!secret)", "", "")
+            .check_access(Operation::QueueDelete { queue: "secret" })
             .is_err()
     );
 }
 
 #[test]
 fn the_default_exchange_is_matched_by_its_public_name() {
-    let stage = Stage::with("", "^amq\\.default$", "");
-    assert!(stage.ask(Operation::Publish { exchange: "" }).is_ok());
-    assert!(stage.ask(Operation::Publish { exchange: "x" }).is_err());
+    let stage = PermissionFixture::with("", "^amq\\.default$", "");
+    assert!(
+        stage
+            .check_access(Operation::Publish { exchange: "" })
+            .is_ok()
+    );
+    assert!(
+        stage
+            .check_access(Operation::Publish { exchange: "x" })
+            .is_err()
+    );
 }
 
 #[test]
 fn a_pattern_that_never_ends_is_a_refusal() {
-    let stage = Stage::with("^(?=(a+)+$)\\1b", "", "");
+    let stage = PermissionFixture::with("^(?=(a+)+$)\\1b", "", "");
     let name = "a".repeat(200);
-    assert!(stage.ask(Operation::QueueDelete { queue: &name }).is_err());
+    assert!(
+        stage
+            .check_access(Operation::QueueDelete { queue: &name })
+            .is_err()
+    );
 }
 
 #[test]
 fn keys_are_asked_for_on_topic_exchanges_with_a_record_only() {
-    let mut stage = Stage::with(".*", ".*", ".*");
-    assert!(stage.ask_topic("x", "other", Permission::Write).is_ok());
+    let mut stage = PermissionFixture::with(".*", ".*", ".*");
+    assert!(
+        stage
+            .check_topic_access("x", "other", Permission::Write)
+            .is_ok()
+    );
     stage.apply(MetadataChange::SetTopicPermission {
         user: USER.into(),
         vhost: VHOST.into(),
@@ -265,22 +286,30 @@ fn keys_are_asked_for_on_topic_exchanges_with_a_record_only() {
         write: "".into(),
         read: "".into(),
     });
-    assert!(stage.ask_topic("x", "w.a", Permission::Write).is_ok());
-    assert!(stage.ask_topic("x", "r.a", Permission::Read).is_ok());
     assert!(
         stage
-            .ask_topic("amq.direct", "k", Permission::Write)
+            .check_topic_access("x", "w.a", Permission::Write)
+            .is_ok()
+    );
+    assert!(
+        stage
+            .check_topic_access("x", "r.a", Permission::Read)
+            .is_ok()
+    );
+    assert!(
+        stage
+            .check_topic_access("amq.direct", "k", Permission::Write)
             .is_ok()
     );
     assert_eq!(
-        stage.ask_topic("x", "other", Permission::Write),
+        stage.check_topic_access("x", "other", Permission::Write),
         Err(
             "write access to topic 'other' in exchange 'x' in vhost 'v' refused for user 'u'"
                 .into()
         )
     );
     assert_eq!(
-        stage.ask_topic("x", "other", Permission::Read),
+        stage.check_topic_access("x", "other", Permission::Read),
         Err(
             "read access to topic 'other' in exchange 'x' in vhost 'v' refused for user 'u'".into()
         )
@@ -289,7 +318,7 @@ fn keys_are_asked_for_on_topic_exchanges_with_a_record_only() {
 
 #[test]
 fn variables_of_keys_stand_for_text_and_not_for_an_expression() {
-    let mut metadata = Metadata::new(Defaults::default());
+    let mut metadata = Metadata::new(ClusterDefaults::default());
     let (user, vhost) = (UserName::new("a.b"), VhostName::new("v+"));
     let changes = [
         MetadataChange::PutVhost {
@@ -335,8 +364,8 @@ fn variables_of_keys_stand_for_text_and_not_for_an_expression() {
 
 #[test]
 fn nobody_claims_another_name_but_an_impersonator() {
-    let mut stage = Stage::with(".*", ".*", ".*");
-    let claim = |stage: &Stage, name: &str| {
+    let mut stage = PermissionFixture::with(".*", ".*", ".*");
+    let claim = |stage: &PermissionFixture, name: &str| {
         stage
             .metadata
             .check_user_id(&USER.into(), name.as_bytes())
@@ -353,7 +382,7 @@ fn nobody_claims_another_name_but_an_impersonator() {
 
 #[test]
 fn verdicts_may_be_kept_while_the_permission_version_stands() {
-    let mut stage = Stage::with(".*", ".*", ".*");
+    let mut stage = PermissionFixture::with(".*", ".*", ".*");
     let before = stage.metadata.permission_version();
     stage.apply(MetadataChange::DeleteExchange {
         vhost: VHOST.into(),

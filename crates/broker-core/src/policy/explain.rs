@@ -2,8 +2,8 @@
 //! see why a queue has a given limit.
 
 use super::merge::{EffectiveSettings, SettingSource};
-use crate::settings::{DelayedRetry, Origin, QueueSettings};
-use crate::term::Term;
+use crate::settings::{DelayedRetry, QueueSettings, SettingOrigin};
+use crate::term::PolicyValue;
 
 impl EffectiveSettings {
     /// Returns one entry for each setting that a queue can have, in a fixed order and under its
@@ -17,33 +17,33 @@ impl EffectiveSettings {
             said.cloned().unwrap_or(SettingSource {
                 key,
                 value,
-                origin: Origin::Default,
+                origin: SettingOrigin::Default,
             })
         });
         every.collect()
     }
 }
 
-fn number(value: Option<impl Into<u64>>) -> Term {
-    value.map_or(Term::Null, |value| {
-        Term::Integer(i64::try_from(value.into()).unwrap_or(i64::MAX))
+fn number(value: Option<impl Into<u64>>) -> PolicyValue {
+    value.map_or(PolicyValue::Null, |value| {
+        PolicyValue::Integer(i64::try_from(value.into()).unwrap_or(i64::MAX))
     })
 }
 
-fn text(value: Option<&str>) -> Term {
-    value.map_or(Term::Null, Term::text)
+fn text(value: Option<&str>) -> PolicyValue {
+    value.map_or(PolicyValue::Null, PolicyValue::text)
 }
 
-fn values(settings: &QueueSettings) -> Vec<(&'static str, Term)> {
+fn values(settings: &QueueSettings) -> Vec<(&'static str, PolicyValue)> {
     let s = settings;
     let dead_letter_exchange = s.dead_letter_exchange.as_ref();
     let mut values = vec![
         ("message-ttl", number(s.message_ttl_ms)),
         ("expires", number(s.expires_ms)),
-        ("expire-anywhere", Term::Bool(s.expire_anywhere)),
+        ("expire-anywhere", PolicyValue::Bool(s.expire_anywhere)),
         ("max-length", number(s.max_length)),
         ("max-length-bytes", number(s.max_length_bytes)),
-        ("overflow", Term::text(s.overflow.name())),
+        ("overflow", PolicyValue::text(s.overflow.name())),
         (
             "dead-letter-exchange",
             text(dead_letter_exchange.map(|name| name.as_str())),
@@ -54,29 +54,32 @@ fn values(settings: &QueueSettings) -> Vec<(&'static str, Term)> {
         ),
         (
             "dead-letter-strategy",
-            Term::text(s.dead_letter_strategy.name()),
+            PolicyValue::text(s.dead_letter_strategy.name()),
         ),
         ("max-priority", number(s.max_priority)),
         (
             "single-active-consumer",
-            Term::Bool(s.single_active_consumer),
+            PolicyValue::Bool(s.single_active_consumer),
         ),
         ("delivery-limit", number(s.delivery_limit)),
         (
             "delivery-limit-counts",
-            Term::text(s.delivery_limit_counts.name()),
+            PolicyValue::text(s.delivery_limit_counts.name()),
         ),
         ("consumer-timeout", number(s.consumer_timeout_ms)),
         (
             "consumer-timeout-action",
-            Term::text(s.consumer_timeout_action.name()),
+            PolicyValue::text(s.consumer_timeout_action.name()),
         ),
         (
             "consumer-disconnected-timeout",
             number(Some(s.consumer_disconnected_timeout_ms)),
         ),
         ("poison-loop-returns", number(s.poison_loop_returns)),
-        ("queue-leader-locator", Term::text(s.leader_locator.name())),
+        (
+            "queue-leader-locator",
+            PolicyValue::text(s.leader_locator.name()),
+        ),
         ("quorum-initial-group-size", number(s.initial_group_size)),
         ("target-group-size", number(s.target_group_size)),
         ("capacity", number(s.capacity_bytes)),
@@ -91,19 +94,19 @@ fn values(settings: &QueueSettings) -> Vec<(&'static str, Term)> {
     values
 }
 
-fn retry_values(retry: Option<DelayedRetry>) -> [(&'static str, Term); 5] {
+fn retry_values(retry: Option<DelayedRetry>) -> [(&'static str, PolicyValue); 5] {
     let multiplier = retry.and_then(|retry| retry.multiplier_permille);
     [
         (
             "delayed-retry-type",
-            Term::text(retry.map_or("disabled", |retry| retry.kind.name())),
+            PolicyValue::text(retry.map_or("disabled", |retry| retry.kind.name())),
         ),
         ("delayed-retry-min", number(retry.map(|retry| retry.min_ms))),
         ("delayed-retry-max", number(retry.map(|retry| retry.max_ms))),
         (
             "delayed-retry-multiplier",
-            multiplier.map_or(Term::Null, |permille| {
-                Term::Float(f64::from(permille) / 1000.0)
+            multiplier.map_or(PolicyValue::Null, |permille| {
+                PolicyValue::Float(f64::from(permille) / 1000.0)
             }),
         ),
         (
@@ -122,22 +125,25 @@ mod tests {
     fn what_somebody_set_names_its_origin_and_the_rest_is_default() {
         let source = |value, origin| SettingSource {
             key: "max-length",
-            value: Term::Integer(value),
+            value: PolicyValue::Integer(value),
             origin,
         };
         let effective = EffectiveSettings {
             settings: QueueSettings::default(),
             sources: vec![
-                source(9, Origin::Argument),
-                source(5, Origin::Policy("p".into())),
+                source(9, SettingOrigin::Argument),
+                source(5, SettingOrigin::Policy("p".into())),
             ],
         };
         let every = effective.every_setting();
         let find = |key| every.iter().find(|setting| setting.key == key).unwrap();
-        assert_eq!(*find("max-length"), source(5, Origin::Policy("p".into())));
-        assert_eq!(find("overflow").origin, Origin::Default);
-        assert_eq!(find("overflow").value, Term::text("drop-head"));
-        assert_eq!(find("expires").value, Term::Null);
+        assert_eq!(
+            *find("max-length"),
+            source(5, SettingOrigin::Policy("p".into()))
+        );
+        assert_eq!(find("overflow").origin, SettingOrigin::Default);
+        assert_eq!(find("overflow").value, PolicyValue::text("drop-head"));
+        assert_eq!(find("expires").value, PolicyValue::Null);
         let mut keys: Vec<_> = every.iter().map(|setting| setting.key).collect();
         keys.sort_unstable();
         keys.dedup();

@@ -3,16 +3,16 @@
 
 use super::merge::retry_multiplier;
 use super::{Definition, PolicyScope};
-use crate::refusal::PolicyFault;
+use crate::refusal::PolicyError;
 use crate::settings::{
     ConsumerTimeoutAction, DeadLetterStrategy, DeliveryLimitCounts, LeaderLocator, Overflow,
     QueueKind,
 };
-use crate::term::Term;
+use crate::term::PolicyValue;
 
 /// The values that a key accepts.
 #[derive(Clone, Copy)]
-enum Values {
+enum ValueRule {
     /// An integer of at least this value.
     AtLeast(i64),
     /// Any integer.
@@ -22,21 +22,21 @@ enum Values {
     /// A string.
     Text,
     /// A string that the function accepts.
-    Word(fn(&str) -> bool),
+    Keyword(fn(&str) -> bool),
     /// A boolean.
-    Truth,
+    Bool,
     /// A number from 1 to `RETRY_MULTIPLIER_MAX`.
     Multiplier,
 }
 
 /// One row of `KEYS`.
-struct Key {
+struct PolicyKeySpec {
     name: &'static str,
     /// RabbitMQ's description of the value, for error texts.
-    noun: &'static str,
-    values: Values,
+    description: &'static str,
+    values: ValueRule,
     /// Whether operator policies may set the key.
-    operator: bool,
+    operator_may_set: bool,
     /// The queue types for which a policy with this key is skipped.
     unsupported: &'static [QueueKind],
 }
@@ -49,15 +49,15 @@ const NONE: &[QueueKind] = &[];
 const fn key(
     name: &'static str,
     noun: &'static str,
-    values: Values,
+    values: ValueRule,
     operator: bool,
     unsupported: &'static [QueueKind],
-) -> Key {
-    Key {
+) -> PolicyKeySpec {
+    PolicyKeySpec {
         name,
-        noun,
+        description: noun,
         values,
-        operator,
+        operator_may_set: operator,
         unsupported,
     }
 }
@@ -66,185 +66,197 @@ const fn key(
 const SEGMENT_BYTES_MAX: i64 = 3_000_000_000;
 
 /// A key of older RabbitMQ releases, which is refused with its own error text.
-const RETIRED: &str = "queue-master-locator";
+const RETIRED_KEY: &str = "queue-master-locator";
 
 // rabbitmq docs: policies, parameters
-const KEYS: &[Key] = &[
+const KEYS: &[PolicyKeySpec] = &[
     key(
         "alternate-exchange",
         "alternate exchange name",
-        Values::Text,
+        ValueRule::Text,
         false,
         NONE,
     ),
     key(
         "dead-letter-exchange",
         "dead letter exchange name",
-        Values::Text,
+        ValueRule::Text,
         false,
         NONE,
     ),
     key(
         "dead-letter-routing-key",
         "dead letter routing key",
-        Values::Text,
+        ValueRule::Text,
         false,
         NONE,
     ),
     key(
         "dead-letter-strategy",
         "dead letter strategy",
-        Values::Word(|word| DeadLetterStrategy::parse(word).is_some()),
+        ValueRule::Keyword(|word| DeadLetterStrategy::parse(word).is_some()),
         false,
         NOT_CLASSIC,
     ),
-    key("message-ttl", "message TTL", Values::AtLeast(0), true, NONE),
-    key("expires", "queue expiry", Values::AtLeast(1), true, NONE),
+    key(
+        "message-ttl",
+        "message TTL",
+        ValueRule::AtLeast(0),
+        true,
+        NONE,
+    ),
+    key("expires", "queue expiry", ValueRule::AtLeast(1), true, NONE),
     key(
         "max-length",
         "maximum length",
-        Values::AtLeast(0),
+        ValueRule::AtLeast(0),
         true,
         NONE,
     ),
     key(
         "max-length-bytes",
         "maximum length in bytes",
-        Values::AtLeast(0),
+        ValueRule::AtLeast(0),
         true,
         NONE,
     ),
     key(
         "max-in-memory-length",
         "maximum memory in bytes",
-        Values::AtLeast(0),
+        ValueRule::AtLeast(0),
         true,
         NOT_CLASSIC,
     ),
     key(
         "max-in-memory-bytes",
         "maximum memory in bytes",
-        Values::AtLeast(0),
+        ValueRule::AtLeast(0),
         true,
         NOT_CLASSIC,
     ),
     key(
         "overflow",
         "overflow value",
-        Values::Word(|word| Overflow::parse(word).is_some()),
+        ValueRule::Keyword(|word| Overflow::parse(word).is_some()),
         true,
         NONE,
     ),
     key(
         "delivery-limit",
         "delivery limit",
-        Values::Integer,
+        ValueRule::Integer,
         true,
         NOT_CLASSIC,
     ),
     key(
         "consumer-timeout",
         "consumer timeout",
-        Values::AtLeast(0),
+        ValueRule::AtLeast(0),
         false,
         NONE,
     ),
     key(
         "consumer-disconnected-timeout",
         "consumer disconnected timeout",
-        Values::AtLeast(0),
+        ValueRule::AtLeast(0),
         false,
         NONE,
     ),
     key(
         "delayed-retry-type",
         "delayed retry type. Must be one of: all, failed, returned, disabled",
-        Values::Word(|word| matches!(word, "disabled" | "all" | "failed" | "returned")),
+        ValueRule::Keyword(|word| matches!(word, "disabled" | "all" | "failed" | "returned")),
         true,
         NONE,
     ),
     key(
         "delayed-retry-min",
         "delayed retry minimum delay. Must be a positive integer",
-        Values::AtLeast(1),
+        ValueRule::AtLeast(1),
         true,
         NONE,
     ),
     key(
         "delayed-retry-max",
         "delayed retry maximum delay. Must be a positive integer",
-        Values::AtLeast(1),
+        ValueRule::AtLeast(1),
         true,
         NONE,
     ),
     key(
         "queue-leader-locator",
         "queue leader locator value",
-        Values::Word(|word| LeaderLocator::parse(word).is_some() && word != "min-masters"),
+        ValueRule::Keyword(|word| LeaderLocator::parse(word).is_some() && word != "min-masters"),
         false,
         NONE,
     ),
     key(
         "target-group-size",
         "qq target count value",
-        Values::AtLeast(1),
+        ValueRule::AtLeast(1),
         true,
         NOT_CLASSIC,
     ),
     key(
         "queue-mode",
         "queue-mode value",
-        Values::Word(|word| matches!(word, "default" | "lazy")),
+        ValueRule::Keyword(|word| matches!(word, "default" | "lazy")),
         false,
         NOT_QUORUM,
     ),
     key(
         "queue-version",
         "queue-version value",
-        Values::Between(1, 2),
+        ValueRule::Between(1, 2),
         true,
         NONE,
     ),
-    key("max-age", "max age", Values::Word(is_max_age), false, BOTH),
+    key(
+        "max-age",
+        "max age",
+        ValueRule::Keyword(is_max_age),
+        false,
+        BOTH,
+    ),
     key(
         "stream-max-segment-size-bytes",
         "segment size",
-        Values::Between(0, SEGMENT_BYTES_MAX),
+        ValueRule::Between(0, SEGMENT_BYTES_MAX),
         false,
         BOTH,
     ),
     key(
         "stream-filter-size-bytes",
         "filter size. Valid range is 16-255",
-        Values::Between(16, 255),
+        ValueRule::Between(16, 255),
         false,
         NOT_QUORUM,
     ),
     key(
         "initial-cluster-size",
         "cluster size",
-        Values::AtLeast(0),
+        ValueRule::AtLeast(0),
         false,
         BOTH,
     ),
     key(
         "federation-upstream",
         "federation upstream name",
-        Values::Text,
+        ValueRule::Text,
         false,
         NONE,
     ),
     key(
         "federation-upstream-set",
         "federation upstream set name",
-        Values::Text,
+        ValueRule::Text,
         false,
         NONE,
     ),
     key(
         "federation-upstream-pattern",
         "federation upstream pattern",
-        Values::Text,
+        ValueRule::Text,
         false,
         NONE,
     ),
@@ -252,91 +264,91 @@ const KEYS: &[Key] = &[
     key(
         "delayed-retry-multiplier",
         "delayed retry multiplier",
-        Values::Multiplier,
+        ValueRule::Multiplier,
         true,
         NONE,
     ),
     key(
         "delayed-retry-jitter",
         "delayed retry jitter in percent",
-        Values::Between(0, 100),
+        ValueRule::Between(0, 100),
         true,
         NONE,
     ),
     key(
         "expire-anywhere",
         "expire-anywhere value",
-        Values::Truth,
+        ValueRule::Bool,
         true,
         NONE,
     ),
     key(
         "poison-loop-returns",
         "poison loop threshold",
-        Values::AtLeast(0),
+        ValueRule::AtLeast(0),
         true,
         NONE,
     ),
     key(
         "delivery-limit-counts",
         "delivery-limit-counts value",
-        Values::Word(|word| DeliveryLimitCounts::parse(word).is_some()),
+        ValueRule::Keyword(|word| DeliveryLimitCounts::parse(word).is_some()),
         false,
         NONE,
     ),
     key(
         "consumer-timeout-action",
         "consumer timeout action",
-        Values::Word(|word| ConsumerTimeoutAction::parse(word).is_some()),
+        ValueRule::Keyword(|word| ConsumerTimeoutAction::parse(word).is_some()),
         false,
         NONE,
     ),
     key(
         "capacity",
         "capacity in bytes",
-        Values::AtLeast(0),
+        ValueRule::AtLeast(0),
         true,
         NONE,
     ),
     key(
         "flow-resume-capacity",
         "flow resume capacity in bytes",
-        Values::AtLeast(0),
+        ValueRule::AtLeast(0),
         false,
         NONE,
     ),
     key(
         "capacity-messages",
         "capacity in messages",
-        Values::AtLeast(0),
+        ValueRule::AtLeast(0),
         true,
         NONE,
     ),
     key(
         "flow-resume-messages",
         "flow resume number of messages",
-        Values::AtLeast(0),
+        ValueRule::AtLeast(0),
         false,
         NONE,
     ),
     key(
         "hold-timeout",
         "hold timeout",
-        Values::AtLeast(0),
+        ValueRule::AtLeast(0),
         true,
         NONE,
     ),
     key(
         "memory-limit",
         "memory limit in bytes",
-        Values::AtLeast(0),
+        ValueRule::AtLeast(0),
         true,
         NONE,
     ),
     key(
         "memory-high-water",
         "memory high-water mark in percent",
-        Values::Between(0, 100),
+        ValueRule::Between(0, 100),
         true,
         NONE,
     ),
@@ -378,7 +390,7 @@ pub fn policy_key_names(scope: PolicyScope) -> impl Iterator<Item = &'static str
         .filter(move |name| is_settable(name, scope))
 }
 
-fn find(name: &str) -> Option<&'static Key> {
+fn find(name: &str) -> Option<&'static PolicyKeySpec> {
     KEYS.iter().find(|key| key.name == name)
 }
 
@@ -389,17 +401,17 @@ pub(super) fn is_supported_by(name: &str, kind: QueueKind) -> bool {
 
 /// Parses a definition, which must be a map of known keys with valid values.
 pub(super) fn parse_definition(
-    definition: &Term,
+    definition: &PolicyValue,
     scope: PolicyScope,
-) -> Result<Definition, PolicyFault> {
-    let Term::Map(entries) = definition else {
-        return Err(PolicyFault::DefinitionNotMap(definition.clone()));
+) -> Result<Definition, PolicyError> {
+    let PolicyValue::Map(entries) = definition else {
+        return Err(PolicyError::DefinitionNotMap(definition.clone()));
     };
     if entries.is_empty() {
-        return Err(PolicyFault::Empty);
+        return Err(PolicyError::Empty);
     }
-    if entries.iter().any(|(name, _)| &**name == RETIRED) {
-        return Err(PolicyFault::Retired(RETIRED.into()));
+    if entries.iter().any(|(name, _)| &**name == RETIRED_KEY) {
+        return Err(PolicyError::Retired(RETIRED_KEY.into()));
     }
     let unknown: Vec<_> = entries
         .iter()
@@ -407,7 +419,7 @@ pub(super) fn parse_definition(
         .cloned()
         .collect();
     if !unknown.is_empty() {
-        return Err(PolicyFault::UnknownKeys(unknown));
+        return Err(PolicyError::UnknownKeys(unknown));
     }
     for (name, value) in entries {
         check_value(name, value)?;
@@ -418,32 +430,32 @@ pub(super) fn parse_definition(
 }
 
 fn is_settable(name: &str, scope: PolicyScope) -> bool {
-    find(name).is_some_and(|key| key.operator || scope == PolicyScope::User)
+    find(name).is_some_and(|key| key.operator_may_set || scope == PolicyScope::User)
 }
 
-fn check_value(name: &str, value: &Term) -> Result<(), PolicyFault> {
+fn check_value(name: &str, value: &PolicyValue) -> Result<(), PolicyError> {
     let Some(key) = find(name) else { return Ok(()) };
     if accepts(key.values, value) {
         return Ok(());
     }
-    Err(PolicyFault::Value {
+    Err(PolicyError::Value {
         key: name.into(),
         value: value.clone(),
-        noun: key.noun.into(),
+        noun: key.description.into(),
     })
 }
 
-fn accepts(values: Values, value: &Term) -> bool {
+fn accepts(values: ValueRule, value: &PolicyValue) -> bool {
     match values {
-        Values::AtLeast(min) => value.as_integer().is_some_and(|number| number >= min),
-        Values::Integer => value.as_integer().is_some(),
-        Values::Between(min, max) => value
+        ValueRule::AtLeast(min) => value.as_integer().is_some_and(|number| number >= min),
+        ValueRule::Integer => value.as_integer().is_some(),
+        ValueRule::Between(min, max) => value
             .as_integer()
             .is_some_and(|number| (min..=max).contains(&number)),
-        Values::Text => value.as_text().is_some(),
-        Values::Word(accepts) => value.as_text().is_some_and(accepts),
-        Values::Truth => value.as_bool().is_some(),
-        Values::Multiplier => retry_multiplier(value).is_some(),
+        ValueRule::Text => value.as_text().is_some(),
+        ValueRule::Keyword(accepts) => value.as_text().is_some_and(accepts),
+        ValueRule::Bool => value.as_bool().is_some(),
+        ValueRule::Multiplier => retry_multiplier(value).is_some(),
     }
 }
 
@@ -457,15 +469,17 @@ pub(crate) fn is_max_age(word: &str) -> bool {
 
 /// Checks that a retry type other than `disabled` has a minimum delay, and that the maximum delay
 /// is not below the minimum.
-fn check_retry(definition: &Definition) -> Result<(), PolicyFault> {
-    let number = |key: &str| definition.get(key).and_then(Term::as_integer);
+fn check_retry(definition: &Definition) -> Result<(), PolicyError> {
+    let number = |key: &str| definition.get(key).and_then(PolicyValue::as_integer);
     let min = number("delayed-retry-min");
-    let kind = definition.get("delayed-retry-type").and_then(Term::as_text);
+    let kind = definition
+        .get("delayed-retry-type")
+        .and_then(PolicyValue::as_text);
     if let (Some(kind), None) = (kind.filter(|kind| *kind != "disabled"), min) {
-        return Err(PolicyFault::RetryWithoutMin(kind.into()));
+        return Err(PolicyError::RetryWithoutMin(kind.into()));
     }
     match (min, number("delayed-retry-max")) {
-        (Some(min), Some(max)) if max < min => Err(PolicyFault::RetryMaxBelowMin { min, max }),
+        (Some(min), Some(max)) if max < min => Err(PolicyError::RetryMaxBelowMin { min, max }),
         _ => Ok(()),
     }
 }

@@ -15,13 +15,13 @@ use super::{Definition, Policy};
 use crate::names::ExchangeName;
 use crate::settings::{
     ConsumerTimeoutAction, DeadLetterStrategy, DelayedRetry, DelayedRetryKind, DeliveryLimitCounts,
-    LeaderLocator, Origin, Overflow, QueueKind, QueueSettings, QuorumDefaults,
-    RETRY_MULTIPLIER_MAX,
+    LeaderLocator, Overflow, QueueKind, QueueSettings, QuorumDefaults, RETRY_MULTIPLIER_MAX,
+    SettingOrigin,
 };
-use crate::term::Term;
+use crate::term::PolicyValue;
 
 /// The merged policy and operator policy of an object, with the origin of each value.
-pub type EffectiveDefinition = BTreeMap<Box<str>, (Term, Origin)>;
+pub type EffectiveDefinition = BTreeMap<Box<str>, (PolicyValue, SettingOrigin)>;
 
 /// A queue's settings, with the origin of each value that is not a built-in default.
 #[derive(Clone, Debug, PartialEq)]
@@ -38,9 +38,9 @@ pub struct SettingSource {
     /// The policy key (without `x-`).
     pub key: &'static str,
     /// The effective value.
-    pub value: Term,
+    pub value: PolicyValue,
     /// Where the value comes from.
-    pub origin: Origin,
+    pub origin: SettingOrigin,
 }
 
 /// Merges the definitions of a policy and an operator policy.
@@ -54,23 +54,23 @@ pub(crate) fn merge_definitions(
         overlay(
             &mut merged,
             &policy.definition,
-            &Origin::Policy(policy.name.clone()),
+            &SettingOrigin::Policy(policy.name.clone()),
         );
     }
-    bound(&mut merged, operator);
+    apply_operator_policy(&mut merged, operator);
     merged
 }
 
-fn overlay(merged: &mut EffectiveDefinition, definition: &Definition, origin: &Origin) {
+fn overlay(merged: &mut EffectiveDefinition, definition: &Definition, origin: &SettingOrigin) {
     for (key, value) in definition {
         merged.insert(key.clone(), (value.clone(), origin.clone()));
     }
 }
 
 /// Applies an operator policy on top of the merged definitions.
-fn bound(merged: &mut EffectiveDefinition, operator: Option<&Policy>) {
+fn apply_operator_policy(merged: &mut EffectiveDefinition, operator: Option<&Policy>) {
     let Some(operator) = operator else { return };
-    let origin = Origin::OperatorPolicy(operator.name.clone());
+    let origin = SettingOrigin::OperatorPolicy(operator.name.clone());
     for (key, value) in &operator.definition {
         let wins = merged
             .get(key)
@@ -81,7 +81,7 @@ fn bound(merged: &mut EffectiveDefinition, operator: Option<&Policy>) {
     }
 }
 
-fn operator_wins(key: &str, user: &Term, operator: &Term) -> bool {
+fn operator_wins(key: &str, user: &PolicyValue, operator: &PolicyValue) -> bool {
     let (Some(user), Some(operator)) = (user.as_integer(), operator.as_integer()) else {
         // For values that are not integers, the operator policy wins.
         return true;
@@ -110,7 +110,7 @@ fn stricter_delivery_limit(one: i64, other: i64) -> i64 {
 
 /// All inputs that determine a queue's settings.
 #[derive(Clone, Copy)]
-pub(crate) struct Say<'a> {
+pub(crate) struct SettingsInputs<'a> {
     pub(crate) kind: QueueKind,
     pub(crate) arguments: &'a Table,
     pub(crate) policy: Option<&'a Policy>,
@@ -120,18 +120,22 @@ pub(crate) struct Say<'a> {
 }
 
 /// Computes the settings of a queue.
-pub(crate) fn effective_settings(say: Say<'_>) -> EffectiveSettings {
+pub(crate) fn effective_settings(say: SettingsInputs<'_>) -> EffectiveSettings {
     let mut definition = EffectiveDefinition::new();
-    overlay(&mut definition, say.vhost_defaults, &Origin::VhostDefault);
+    overlay(
+        &mut definition,
+        say.vhost_defaults,
+        &SettingOrigin::VhostDefault,
+    );
     if let Some(policy) = say.policy {
         overlay(
             &mut definition,
             &policy.definition,
-            &Origin::Policy(policy.name.clone()),
+            &SettingOrigin::Policy(policy.name.clone()),
         );
     }
-    bound(&mut definition, say.operator);
-    let mut merge = Merge {
+    apply_operator_policy(&mut definition, say.operator);
+    let mut merge = SettingsMerger {
         kind: say.kind,
         arguments: say.arguments,
         definition: &definition,
@@ -144,14 +148,14 @@ pub(crate) fn effective_settings(say: Say<'_>) -> EffectiveSettings {
     }
 }
 
-struct Merge<'a> {
+struct SettingsMerger<'a> {
     kind: QueueKind,
     arguments: &'a Table,
     definition: &'a EffectiveDefinition,
     sources: Vec<SettingSource>,
 }
 
-impl Merge<'_> {
+impl SettingsMerger<'_> {
     fn settings(&mut self, base: QueueSettings) -> QueueSettings {
         let settings = QueueSettings {
             message_ttl_ms: self.smaller("message-ttl"),
@@ -164,28 +168,26 @@ impl Merge<'_> {
                 .map(|name| ExchangeName::new(&*name)),
             dead_letter_routing_key: self.dead_letter_routing_key(),
             dead_letter_strategy: self
-                .word("dead-letter-strategy", DeadLetterStrategy::parse)
+                .keyword("dead-letter-strategy", DeadLetterStrategy::parse)
                 .filter(|_| self.kind == QueueKind::Quorum)
                 .unwrap_or(base.dead_letter_strategy),
             max_priority: self.max_priority(),
             single_active_consumer: self.single_active_consumer(),
             delivery_limit: self.delivery_limit(base.delivery_limit),
             delivery_limit_counts: self
-                .word("delivery-limit-counts", DeliveryLimitCounts::parse)
+                .keyword("delivery-limit-counts", DeliveryLimitCounts::parse)
                 .unwrap_or(base.delivery_limit_counts),
             consumer_timeout_ms: self
                 .smaller("consumer-timeout")
-                .or_else(|| self.default("consumer-timeout", base.consumer_timeout_ms)),
+                .or_else(|| self.default_value("consumer-timeout", base.consumer_timeout_ms)),
             consumer_timeout_action: self
-                .word("consumer-timeout-action", ConsumerTimeoutAction::parse)
+                .keyword("consumer-timeout-action", ConsumerTimeoutAction::parse)
                 .unwrap_or(base.consumer_timeout_action),
             consumer_disconnected_timeout_ms: self
                 .smaller("consumer-disconnected-timeout")
                 .unwrap_or(base.consumer_disconnected_timeout_ms),
             delayed_retry: self.delayed_retry(base.delayed_retry),
-            expire_anywhere: self
-                .truth("expire-anywhere")
-                .unwrap_or(base.expire_anywhere),
+            expire_anywhere: self.flag("expire-anywhere").unwrap_or(base.expire_anywhere),
             poison_loop_returns: self.poison_loop_returns(base.poison_loop_returns),
             leader_locator: self.leader_locator(),
             initial_group_size: self
@@ -216,11 +218,11 @@ impl Merge<'_> {
         self.arguments.get(format!("x-{key}"))
     }
 
-    fn policy(&self, key: &str) -> Option<(Term, Origin)> {
+    fn policy(&self, key: &str) -> Option<(PolicyValue, SettingOrigin)> {
         self.definition.get(key).cloned()
     }
 
-    fn note(&mut self, key: &'static str, value: Term, origin: Origin) {
+    fn record_source(&mut self, key: &'static str, value: PolicyValue, origin: SettingOrigin) {
         self.sources.push(SettingSource { key, value, origin });
     }
 
@@ -244,7 +246,7 @@ impl Merge<'_> {
             .argument(key)
             .or_else(|| self.arguments.get(alias))
             .and_then(Value::as_i64)
-            .map(|number| (number, Origin::Argument));
+            .map(|number| (number, SettingOrigin::Argument));
         let policy = self
             .policy(key)
             .and_then(|(term, origin)| Some((term.as_integer()?, origin)));
@@ -253,13 +255,13 @@ impl Merge<'_> {
             .flatten()
             .filter(|(number, _)| *number >= 0 && counts(*number))
             .min_by_key(|(number, _)| *number)?;
-        self.note(key, Term::Integer(number), origin);
+        self.record_source(key, PolicyValue::Integer(number), origin);
         u64::try_from(number).ok()
     }
 
     fn argument_only(&mut self, key: &'static str) -> Option<i64> {
         let number = self.argument(key)?.as_i64()?;
-        self.note(key, Term::Integer(number), Origin::Argument);
+        self.record_source(key, PolicyValue::Integer(number), SettingOrigin::Argument);
         Some(number)
     }
 
@@ -268,28 +270,33 @@ impl Merge<'_> {
         let argument = self
             .argument(key)
             .and_then(Value::as_str)
-            .map(|text| (Arc::from(text), Origin::Argument));
-        let (text, origin): (Arc<str>, Origin) = argument.or_else(|| self.policy_text(key))?;
-        self.note(key, Term::text(&text), origin);
+            .map(|text| (Arc::from(text), SettingOrigin::Argument));
+        let (text, origin): (Arc<str>, SettingOrigin) =
+            argument.or_else(|| self.policy_text(key))?;
+        self.record_source(key, PolicyValue::text(&text), origin);
         Some(text)
     }
 
-    fn policy_text(&self, key: &str) -> Option<(Arc<str>, Origin)> {
+    fn policy_text(&self, key: &str) -> Option<(Arc<str>, SettingOrigin)> {
         let (term, origin) = self.policy(key)?;
         Some((Arc::from(term.as_text()?), origin))
     }
 
     /// Parses the argument, or else the policy value, as a keyword.
-    fn word<T>(&mut self, key: &'static str, parse: fn(&str) -> Option<T>) -> Option<T> {
+    fn keyword<T>(&mut self, key: &'static str, parse: fn(&str) -> Option<T>) -> Option<T> {
         parse(&self.text(key)?)
     }
 
     /// Parses the policy value, or else the argument, as a keyword.
-    fn policy_word<T>(&mut self, key: &'static str, parse: fn(&str) -> Option<T>) -> Option<T> {
+    fn keyword_policy_first<T>(
+        &mut self,
+        key: &'static str,
+        parse: fn(&str) -> Option<T>,
+    ) -> Option<T> {
         let Some((word, origin)) = self.policy_text(key) else {
-            return self.word(key, parse);
+            return self.keyword(key, parse);
         };
-        self.note(key, Term::text(&word), origin);
+        self.record_source(key, PolicyValue::text(&word), origin);
         parse(&word)
     }
 
@@ -298,8 +305,10 @@ impl Merge<'_> {
     // rabbitmq: quorum queues, overflow
     fn overflow(&mut self) -> Overflow {
         match self.kind {
-            QueueKind::Classic => self.word("overflow", Overflow::parse).unwrap_or_default(),
-            QueueKind::Quorum => match self.policy_word("overflow", Overflow::parse) {
+            QueueKind::Classic => self
+                .keyword("overflow", Overflow::parse)
+                .unwrap_or_default(),
+            QueueKind::Quorum => match self.keyword_policy_first("overflow", Overflow::parse) {
                 None | Some(Overflow::RejectPublishDlx) => Overflow::DropHead,
                 Some(overflow) => overflow,
             },
@@ -307,28 +316,28 @@ impl Merge<'_> {
     }
 
     /// Returns the boolean argument, or else the policy value.
-    fn truth(&mut self, key: &'static str) -> Option<bool> {
+    fn flag(&mut self, key: &'static str) -> Option<bool> {
         let argument = self
             .argument(key)
             .and_then(Value::as_bool)
-            .map(|truth| (truth, Origin::Argument));
+            .map(|truth| (truth, SettingOrigin::Argument));
         let by_policy = || {
             let (term, origin) = self.policy(key)?;
             Some((term.as_bool()?, origin))
         };
         let (truth, origin) = argument.or_else(by_policy)?;
-        self.note(key, Term::Bool(truth), origin);
+        self.record_source(key, PolicyValue::Bool(truth), origin);
         Some(truth)
     }
 
     /// Returns the multiplier from the argument, or else from the policy, in thousandths.
-    fn permille(&mut self, key: &'static str) -> Option<u32> {
+    fn multiplier_permille(&mut self, key: &'static str) -> Option<u32> {
         let argument = self
             .argument(key)
-            .map(|value| (Term::from(value), Origin::Argument));
+            .map(|value| (PolicyValue::from(value), SettingOrigin::Argument));
         let (term, origin) = argument.or_else(|| self.policy(key))?;
         let number = retry_multiplier(&term)?;
-        self.note(key, term, origin);
+        self.record_source(key, term, origin);
         Some(number)
     }
 
@@ -341,19 +350,23 @@ impl Merge<'_> {
             .argument("single-active-consumer")
             .and_then(Value::as_bool);
         if let Some(wanted) = wanted {
-            self.note(
+            self.record_source(
                 "single-active-consumer",
-                Term::Bool(wanted),
-                Origin::Argument,
+                PolicyValue::Bool(wanted),
+                SettingOrigin::Argument,
             );
         }
         wanted.unwrap_or_default()
     }
 
     /// Records the broker's default as the source of a key, and returns it.
-    fn default<T: Copy + Into<u64>>(&mut self, key: &'static str, value: Option<T>) -> Option<T> {
+    fn default_value<T: Copy + Into<u64>>(
+        &mut self,
+        key: &'static str,
+        value: Option<T>,
+    ) -> Option<T> {
         let number = i64::try_from(value?.into()).unwrap_or(i64::MAX);
-        self.note(key, Term::Integer(number), Origin::Default);
+        self.record_source(key, PolicyValue::Integer(number), SettingOrigin::Default);
         value
     }
 
@@ -365,22 +378,22 @@ impl Merge<'_> {
             .policy("delivery-limit")
             .and_then(|(term, origin)| Some((term.as_integer()?, origin)));
         let (limit, origin) = match (argument, policy) {
-            (None, None) => return self.default("delivery-limit", default),
-            (Some(argument), None) => (argument, Origin::Argument),
+            (None, None) => return self.default_value("delivery-limit", default),
+            (Some(argument), None) => (argument, SettingOrigin::Argument),
             (None, Some((policy, origin))) => (policy, origin),
             (Some(argument), Some((policy, origin))) => {
                 let limit = stricter_delivery_limit(argument, policy);
                 (
                     limit,
                     if limit == argument {
-                        Origin::Argument
+                        SettingOrigin::Argument
                     } else {
                         origin
                     },
                 )
             }
         };
-        self.note("delivery-limit", Term::Integer(limit), origin);
+        self.record_source("delivery-limit", PolicyValue::Integer(limit), origin);
         (limit >= 0).then(|| u32::try_from(limit).unwrap_or(u32::MAX))
     }
 
@@ -391,7 +404,7 @@ impl Merge<'_> {
         let kind = match (is_said, default) {
             (false, None) => return None,
             (false, Some(default)) => default.kind,
-            (true, _) => self.policy_word(TYPE, DelayedRetryKind::parse)?,
+            (true, _) => self.keyword_policy_first(TYPE, DelayedRetryKind::parse)?,
         };
         let min_ms = self
             .smaller_limit("delayed-retry-min", "")
@@ -410,7 +423,7 @@ impl Merge<'_> {
             min_ms,
             max_ms,
             multiplier_permille: self
-                .permille("delayed-retry-multiplier")
+                .multiplier_permille("delayed-retry-multiplier")
                 .or(default.and_then(|default| default.multiplier_permille)),
             jitter_percent,
         })
@@ -432,17 +445,17 @@ impl Merge<'_> {
             return self.text(KEY);
         };
         let text: Arc<str> = String::from_utf8_lossy(bytes).into();
-        self.note(KEY, Term::text(&text), Origin::Argument);
+        self.record_source(KEY, PolicyValue::text(&text), SettingOrigin::Argument);
         Some(text)
     }
 
     fn leader_locator(&mut self) -> LeaderLocator {
         const KEY: &str = "queue-leader-locator";
-        self.policy_word(KEY, LeaderLocator::parse)
+        self.keyword_policy_first(KEY, LeaderLocator::parse)
             .or_else(|| {
                 let word = self.argument("queue-master-locator")?.as_str()?;
-                let (locator, shown) = (LeaderLocator::parse(word)?, Term::text(word));
-                self.note(KEY, shown, Origin::Argument);
+                let (locator, shown) = (LeaderLocator::parse(word)?, PolicyValue::text(word));
+                self.record_source(KEY, shown, SettingOrigin::Argument);
                 Some(locator)
             })
             .unwrap_or_default()
@@ -451,10 +464,10 @@ impl Merge<'_> {
 
 /// Converts a multiplier from 1 to `RETRY_MULTIPLIER_MAX` to thousandths. Returns `None` for any
 /// other value.
-pub(crate) fn retry_multiplier(term: &Term) -> Option<u32> {
+pub(crate) fn retry_multiplier(term: &PolicyValue) -> Option<u32> {
     let number = match term {
-        Term::Integer(number) => *number as f64,
-        Term::Float(number) => *number,
+        PolicyValue::Integer(number) => *number as f64,
+        PolicyValue::Float(number) => *number,
         _ => return None,
     };
     let in_range = (1.0..=f64::from(RETRY_MULTIPLIER_MAX)).contains(&number);

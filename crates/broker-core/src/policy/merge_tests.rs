@@ -13,37 +13,37 @@ use crate::policy::{ApplyTo, PolicyForm, PolicyList, PolicyOrigin, PolicyScope};
 
 /// How a conflict between a policy and an operator policy, or an argument, is resolved.
 #[derive(Clone, Copy, Debug)]
-enum Meeting {
+enum Resolution {
     Smaller,
     Larger,
     /// The larger if one is negative, else the smaller.
     DeliveryLimit,
 }
 
-fn met(one: Option<i64>, other: Option<i64>, how: Meeting) -> Option<i64> {
+fn resolve(one: Option<i64>, other: Option<i64>, how: Resolution) -> Option<i64> {
     let (Some(one), Some(other)) = (one, other) else {
         return one.or(other);
     };
     Some(match how {
-        Meeting::Smaller => one.min(other),
-        Meeting::Larger => one.max(other),
-        Meeting::DeliveryLimit if one < 0 || other < 0 => one.max(other),
-        Meeting::DeliveryLimit => one.min(other),
+        Resolution::Smaller => one.min(other),
+        Resolution::Larger => one.max(other),
+        Resolution::DeliveryLimit if one < 0 || other < 0 => one.max(other),
+        Resolution::DeliveryLimit => one.min(other),
     })
 }
 
 // rabbitmq docs: policies, operator policy conflict resolution
-const NUMBERS: [(&str, Meeting); 10] = [
-    ("message-ttl", Meeting::Smaller),
-    ("expires", Meeting::Smaller),
-    ("max-length", Meeting::Smaller),
-    ("max-length-bytes", Meeting::Smaller),
-    ("max-in-memory-length", Meeting::Smaller),
-    ("max-in-memory-bytes", Meeting::Smaller),
-    ("delivery-limit", Meeting::DeliveryLimit),
-    ("target-group-size", Meeting::Larger),
-    ("delayed-retry-min", Meeting::Larger),
-    ("delayed-retry-max", Meeting::Smaller),
+const NUMBERS: [(&str, Resolution); 10] = [
+    ("message-ttl", Resolution::Smaller),
+    ("expires", Resolution::Smaller),
+    ("max-length", Resolution::Smaller),
+    ("max-length-bytes", Resolution::Smaller),
+    ("max-in-memory-length", Resolution::Smaller),
+    ("max-in-memory-bytes", Resolution::Smaller),
+    ("delivery-limit", Resolution::DeliveryLimit),
+    ("target-group-size", Resolution::Larger),
+    ("delayed-retry-min", Resolution::Larger),
+    ("delayed-retry-max", Resolution::Smaller),
 ];
 
 // From the same source.
@@ -72,7 +72,7 @@ const PATTERNS: [(&str, Matches); 4] = [
 
 /// The generated fields of a policy.
 #[derive(Clone, Debug)]
-struct Written {
+struct PolicyInput {
     name: &'static str,
     priority: i64,
     pattern: usize,
@@ -80,7 +80,7 @@ struct Written {
     key: &'static str,
 }
 
-fn written() -> impl Strategy<Value = Written> {
+fn policy_input() -> impl Strategy<Value = PolicyInput> {
     let applies = [
         ApplyTo::All,
         ApplyTo::Exchanges,
@@ -96,7 +96,7 @@ fn written() -> impl Strategy<Value = Written> {
         prop::sample::select(applies.to_vec()),
         prop::sample::select(vec!["max-length", "delivery-limit", "queue-mode"]),
     );
-    strategy.prop_map(|(name, priority, pattern, apply_to, key)| Written {
+    strategy.prop_map(|(name, priority, pattern, apply_to, key)| PolicyInput {
         name,
         priority,
         pattern,
@@ -105,25 +105,25 @@ fn written() -> impl Strategy<Value = Written> {
     })
 }
 
-impl Written {
+impl PolicyInput {
     fn parsed(&self) -> Policy {
         let value = match self.key {
-            "queue-mode" => Term::text("lazy"),
-            _ => Term::Integer(5),
+            "queue-mode" => PolicyValue::text("lazy"),
+            _ => PolicyValue::Integer(5),
         };
         let form = PolicyForm::new(
             self.name,
             PATTERNS[self.pattern].0,
             self.apply_to,
             self.priority,
-            Term::Map(vec![(self.key.into(), value)]),
+            PolicyValue::Map(vec![(self.key.into(), value)]),
         );
         let vhost = VhostName::new("/");
         Policy::parse(&form, PolicyScope::User, PolicyOrigin::Api, &vhost).expect("a policy")
     }
 
     // rabbitmq docs: policies, which policy applies
-    fn fits(&self, name: &str, kind: QueueKind) -> bool {
+    fn applies_to(&self, name: &str, kind: QueueKind) -> bool {
         let is_quorum = kind == QueueKind::Quorum;
         let is_covered = match self.apply_to {
             ApplyTo::All | ApplyTo::Queues => true,
@@ -140,17 +140,17 @@ impl Written {
     }
 }
 
-fn policy(key: &str, value: Term, scope: PolicyScope) -> Policy {
+fn policy(key: &str, value: PolicyValue, scope: PolicyScope) -> Policy {
     let form = PolicyForm::new(
         "p",
         "",
         ApplyTo::All,
         0,
         // A retry type requires a minimum delay.
-        Term::Map(match key {
+        PolicyValue::Map(match key {
             "delayed-retry-type" => vec![
                 (key.into(), value),
-                ("delayed-retry-min".into(), Term::Integer(5)),
+                ("delayed-retry-min".into(), PolicyValue::Integer(5)),
             ],
             _ => vec![(key.into(), value)],
         }),
@@ -164,7 +164,7 @@ fn effective(
     policy: Option<&Policy>,
     operator: Option<&Policy>,
 ) -> EffectiveSettings {
-    effective_settings(Say {
+    effective_settings(SettingsInputs {
         kind,
         arguments,
         policy,
@@ -190,17 +190,17 @@ proptest! {
     ) {
         let (key, how) = NUMBERS[key];
         let sign = |number: Option<i64>, negate: bool| match how {
-            Meeting::DeliveryLimit if negate => number.map(|number| -number),
+            Resolution::DeliveryLimit if negate => number.map(|number| -number),
             _ => number,
         };
         let (user, operator) = (sign(user, negate.0), sign(operator, negate.1));
-        let by = |number: Option<i64>, scope| number.map(|n| policy(key, Term::Integer(n), scope));
+        let by = |number: Option<i64>, scope| number.map(|n| policy(key, PolicyValue::Integer(n), scope));
         let merged = merge_definitions(
             by(user, PolicyScope::User).as_ref(),
             by(operator, PolicyScope::Operator).as_ref(),
         );
         let found = merged.get(key).and_then(|(value, _)| value.as_integer());
-        prop_assert_eq!(found, met(user, operator, how), "{}", key);
+        prop_assert_eq!(found, resolve(user, operator, how), "{}", key);
     }
 
     #[test]
@@ -211,9 +211,9 @@ proptest! {
     ) {
         let (key, choices) = CHOICES[key];
         let choice = |number: usize| match choices[number % choices.len()] {
-            "1" => Term::Integer(1),
-            "2" => Term::Integer(2),
-            word => Term::text(word),
+            "1" => PolicyValue::Integer(1),
+            "2" => PolicyValue::Integer(2),
+            word => PolicyValue::text(word),
         };
         let by = |number: Option<usize>, scope| {
             number.map(|number| policy(key, choice(number), scope))
@@ -237,23 +237,23 @@ proptest! {
             arguments.push("x-delivery-limit", Value::I64(argument));
         }
         let key = "delivery-limit";
-        let by = |number: Option<i64>, scope| number.map(|n| policy(key, Term::Integer(n), scope));
+        let by = |number: Option<i64>, scope| number.map(|n| policy(key, PolicyValue::Integer(n), scope));
         let found = effective(
             QueueKind::Quorum,
             &arguments,
             by(user, PolicyScope::User).as_ref(),
             by(operator, PolicyScope::Operator).as_ref(),
         );
-        let how = Meeting::DeliveryLimit;
+        let how = Resolution::DeliveryLimit;
         // The default is 20.
-        let wanted = met(argument, met(user, operator, how), how).or(Some(20));
+        let wanted = resolve(argument, resolve(user, operator, how), how).or(Some(20));
         let source = found.sources.iter().find(|source| source.key == key);
         prop_assert_eq!(source.and_then(|source| source.value.as_integer()), wanted);
     }
 
     #[test]
     fn the_policy_of_a_queue_is_the_highest_that_matches_and_holds_nothing_strange_to_its_type(
-        written in prop::collection::vec(written(), 0..8),
+        written in prop::collection::vec(policy_input(), 0..8),
         kind in kinds(),
         name in 0usize..QUEUES.len(),
     ) {
@@ -264,7 +264,7 @@ proptest! {
             latest.insert(one.name, one);
         }
         let name = QUEUES[name];
-        let fitting = latest.values().filter(|one| one.fits(name, kind));
+        let fitting = latest.values().filter(|one| one.applies_to(name, kind));
         let wanted = fitting.max_by_key(|one| (one.priority, Reverse(one.name)));
         let found = list.for_queue(name, kind).map(|policy| &*policy.name);
         prop_assert_eq!(found, wanted.map(|one| one.name));
@@ -282,7 +282,7 @@ proptest! {
         if let Some(argument) = argument {
             arguments.push(format!("x-{key}"), Value::I64(argument));
         }
-        let by = |number: Option<i64>, scope| number.map(|n| policy(key, Term::Integer(n), scope));
+        let by = |number: Option<i64>, scope| number.map(|n| policy(key, PolicyValue::Integer(n), scope));
         let (user_policy, operator_policy) =
             (by(user, PolicyScope::User), by(operator, PolicyScope::Operator));
         let found = effective(kind, &arguments, user_policy.as_ref(), operator_policy.as_ref());
@@ -300,7 +300,7 @@ proptest! {
         if let (Some(source), Some(argument)) = (source, argument)
             && smallest == Some(argument)
         {
-            prop_assert_eq!(&source.origin, &Origin::Argument);
+            prop_assert_eq!(&source.origin, &SettingOrigin::Argument);
         }
     }
 
@@ -313,7 +313,7 @@ proptest! {
         if let Some(word) = argument {
             arguments.push("x-overflow", Value::from(WORDS[word]));
         }
-        let policy = user.map(|word| policy("overflow", Term::text(WORDS[word]), PolicyScope::User));
+        let policy = user.map(|word| policy("overflow", PolicyValue::text(WORDS[word]), PolicyScope::User));
         let found = effective(kind, &arguments, policy.as_ref(), None).settings.overflow;
         let first = match kind {
             QueueKind::Classic => argument.or(user),
@@ -331,7 +331,7 @@ proptest! {
         if argument {
             arguments.push("x-dead-letter-exchange", Value::from("argument"));
         }
-        let by_policy = policy("dead-letter-exchange", Term::text("policy"), PolicyScope::User);
+        let by_policy = policy("dead-letter-exchange", PolicyValue::text("policy"), PolicyScope::User);
         let found = effective(kind, &arguments, user.then_some(&by_policy), None);
         let name = found.settings.dead_letter_exchange;
         let wanted = match (argument, user) {

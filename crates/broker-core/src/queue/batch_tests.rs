@@ -3,7 +3,7 @@
 
 use proptest::prelude::*;
 
-use super::dispatch::anyone;
+use super::dispatch::no_quota;
 use super::*;
 use crate::names::ConsumerTag;
 use crate::settings::{QueueKind, QueueSettings};
@@ -108,18 +108,19 @@ impl Driver {
                     .enumerate();
                 let chosen = held.filter(|(number, _)| number % but_every != 4);
                 self.settle(
-                    HolderId(holder),
+                    ChannelId(holder),
                     &Vec::from_iter(chosen.map(|(_, id)| id)),
                     how,
                 );
             }
             Call::Forget(back) => {
                 let id = EntryId(self.next_id.saturating_sub(back));
-                self.queue.forget(&[id], &mut Vec::new());
+                self.queue.remove_entries(&[id], &mut Vec::new());
             }
             Call::HoldAgain(back) => {
                 let id = EntryId(self.next_id.saturating_sub(back));
-                self.queue.hold_again(self.now, HolderId(0), None, &[id]);
+                self.queue
+                    .restore_unacked(self.now, ChannelId(0), None, &[id]);
             }
             Call::Wait(span_ms) => self.now = self.now + Millis(span_ms),
         }
@@ -148,14 +149,14 @@ impl Driver {
         if !self.at_once {
             return (0..count).for_each(|n| self.queue.enqueue(self.now, entry(n), &mut self.out));
         }
-        let (row, _) = entry(0).into_row();
+        let (row, _) = entry(0).into_run();
         let messages = (0..count).map(entry).map(|own| (own.content, own.bytes));
         self.queue
-            .enqueue_row(self.now, row, messages, &mut self.out, &mut anyone);
+            .enqueue_run(self.now, row, messages, &mut self.out, &mut no_quota);
     }
 
     fn consume(&mut self, prefetch: u16, no_ack: bool) {
-        let (id, holder) = (ConsumerId(self.consumers), HolderId(self.consumers % 2));
+        let (id, holder) = (ConsumerId(self.consumers), ChannelId(self.consumers % 2));
         self.consumers += 1;
         let mut consumer = Consumer::new(id, holder, ConsumerTag::new(id.0.to_string()));
         (consumer.prefetch, consumer.no_ack) = (prefetch, no_ack);
@@ -172,9 +173,13 @@ impl Driver {
         while left.messages > 0 && left.bytes > 0 {
             let messages = if self.at_once { left.messages } else { 1 };
             let mut budget = DispatchBudget { messages, ..left };
-            let end =
-                self.queue
-                    .dispatch_below(below, self.now, &mut budget, &mut self.out, &mut anyone);
+            let end = self.queue.dispatch_below(
+                below,
+                self.now,
+                &mut budget,
+                &mut self.out,
+                &mut no_quota,
+            );
             left.messages -= messages - budget.messages;
             left.bytes = budget.bytes;
             if end != Ok(DispatchEnd::Budget) {
@@ -190,7 +195,7 @@ impl Driver {
         held.map(|entry| entry.id).collect()
     }
 
-    fn settle(&mut self, holder: HolderId, ids: &[EntryId], how: Settlement) {
+    fn settle(&mut self, holder: ChannelId, ids: &[EntryId], how: Settlement) {
         // Requeues are not split: limits are enforced only after a call has requeued all its
         // messages.
         let is_apart = !self.at_once && how == Settlement::Ack;

@@ -2,7 +2,7 @@
 
 use std::ops::{BitOr, BitOrAssign};
 
-use super::entry::{ConsumerId, HolderId};
+use super::entry::{ChannelId, ConsumerId};
 use crate::names::ConsumerTag;
 
 /// A set of reasons for which a consumer gets no deliveries. Deliveries resume when the set is
@@ -27,15 +27,15 @@ impl Pause {
 
     /// A delivery timed out, or the channel is about to be detached. The consumer gets nothing
     /// more.
-    pub(super) const LATE: Pause = Pause(1 << 5);
+    pub(super) const TIMED_OUT: Pause = Pause(1 << 5);
     /// The consumer is not the single active consumer, or is about to step down.
-    pub(super) const BENCHED: Pause = Pause(1 << 6);
+    pub(super) const INACTIVE: Pause = Pause(1 << 6);
     /// The slot has no consumer: it was cancelled, or the slot is for `basic.get`.
-    pub(super) const ENDED: Pause = Pause(1 << 7);
+    pub(super) const NO_CONSUMER: Pause = Pause(1 << 7);
 
     /// Returns only the reasons that callers may set, without those that the machine sets itself.
-    pub(super) fn given(self) -> Pause {
-        self.without(Pause::LATE | Pause::BENCHED | Pause::ENDED)
+    pub(super) fn external(self) -> Pause {
+        self.without(Pause::TIMED_OUT | Pause::INACTIVE | Pause::NO_CONSUMER)
     }
 
     /// Returns whether the set contains `reason`.
@@ -45,12 +45,12 @@ impl Pause {
 
     /// Encodes the reasons that callers may set as a number.
     pub fn bits(self) -> u8 {
-        self.given().0
+        self.external().0
     }
 
     /// Decodes the result of [`Pause::bits`]. Reasons that only the machine sets are dropped.
     pub fn from_bits(bits: u8) -> Pause {
-        Pause(bits).given()
+        Pause(bits).external()
     }
 
     /// Returns whether the set is empty.
@@ -87,7 +87,7 @@ pub struct Consumer {
     /// The consumer's id, unique on the node.
     pub id: ConsumerId,
     /// The consumer's channel.
-    pub holder: HolderId,
+    pub channel: ChannelId,
     /// The consumer tag, unique within the channel.
     pub tag: ConsumerTag,
     /// Maximum number of unacked deliveries. 0 means no limit, or `QUORUM_UNLIMITED_PREFETCH` in a
@@ -110,10 +110,10 @@ pub struct Consumer {
 
 impl Consumer {
     /// Creates a consumer with manual acks, no prefetch limit and priority 0.
-    pub fn new(id: ConsumerId, holder: HolderId, tag: ConsumerTag) -> Self {
+    pub fn new(id: ConsumerId, holder: ChannelId, tag: ConsumerTag) -> Self {
         Self {
             id,
-            holder,
+            channel: holder,
             tag,
             prefetch: 0,
             priority: 0,

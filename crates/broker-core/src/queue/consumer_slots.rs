@@ -10,9 +10,9 @@ use rustc_hash::FxHashMap;
 use smallvec::SmallVec;
 
 use super::consumer::{Consumer, Pause};
-use super::entry::{ConsumerId, HolderId};
-use super::round_robin::Neighbours;
-use super::unacked::HoldList;
+use super::entry::{ChannelId, ConsumerId};
+use super::round_robin::RingLinks;
+use super::unacked::UnackedList;
 use crate::names::ConsumerTag;
 
 /// Stands for unlimited credit or no timeout.
@@ -20,7 +20,7 @@ pub(super) const NO_LIMIT: u64 = u64::MAX;
 
 /// What a slot is used for.
 #[derive(Debug)]
-pub(super) enum Role {
+pub(super) enum SlotRole {
     /// A consumer that has not been cancelled.
     Consumer(Box<Consumer>),
     /// A cancelled consumer with deliveries that its channel may still settle.
@@ -30,133 +30,133 @@ pub(super) enum Role {
 }
 
 #[derive(Debug)]
-pub(super) struct Lease {
-    pub(super) holder: HolderId,
-    pub(super) holds: HoldList,
-    pub(super) role: Role,
+pub(super) struct ConsumerSlot {
+    pub(super) channel: ChannelId,
+    pub(super) unacked: UnackedList,
+    pub(super) role: SlotRole,
     /// Maximum number of unacked deliveries.
     pub(super) credit: u64,
     /// The slot gets no more deliveries while its unacked ones total at least this many bytes.
     pub(super) byte_credit: u64,
     pub(super) timeout_ms: u64,
     /// Sequence number of the slot's latest consumer, or of the slot itself if it never had one.
-    pub(super) joined: u64,
+    pub(super) consumer_seq: u64,
     /// Sequence number of the slot, which is that of its first consumer.
-    pub(super) begun: u64,
+    pub(super) slot_seq: u64,
     pub(super) priority: i64,
     /// Pause reasons, both those set by callers and those set by the machine.
     pub(super) paused: Pause,
     pub(super) consumer: Option<ConsumerId>,
     /// The current or former consumer. `None` for a `basic.get` slot.
-    pub(super) who: Option<(ConsumerId, ConsumerTag)>,
+    pub(super) identity: Option<(ConsumerId, ConsumerTag)>,
     pub(super) no_ack: bool,
     /// Set while the slot is in a round-robin ring.
-    pub(super) neighbours: Option<Neighbours>,
+    pub(super) ring_links: Option<RingLinks>,
 }
 
-impl Lease {
+impl ConsumerSlot {
     pub(super) fn consumer(&self) -> Option<&Consumer> {
         match &self.role {
-            Role::Consumer(consumer) => Some(consumer),
-            Role::Cancelled { .. } | Role::Fetch => None,
+            SlotRole::Consumer(consumer) => Some(consumer),
+            SlotRole::Cancelled { .. } | SlotRole::Fetch => None,
         }
     }
 
     #[inline]
-    pub(super) fn is_queued(&self) -> bool {
-        self.neighbours.is_some()
+    pub(super) fn is_in_ring(&self) -> bool {
+        self.ring_links.is_some()
     }
 
-    fn key(&self) -> Key {
-        (self.holder, self.consumer.is_some(), self.begun)
+    fn key(&self) -> SlotKey {
+        (self.channel, self.consumer.is_some(), self.slot_seq)
     }
 
     /// Returns whether a delivery timed out, after which the slot gets nothing more.
-    pub(super) fn is_late(&self) -> bool {
-        self.paused.contains(Pause::LATE)
+    pub(super) fn is_timed_out(&self) -> bool {
+        self.paused.contains(Pause::TIMED_OUT)
     }
 
     /// Returns whether this single active consumer is to be replaced once it has no unacked
     /// deliveries.
-    pub(super) fn steps_down(&self) -> bool {
-        self.is_late() || self.paused.contains(Pause::BENCHED)
+    pub(super) fn is_stepping_down(&self) -> bool {
+        self.is_timed_out() || self.paused.contains(Pause::INACTIVE)
     }
 
     /// Returns whether the slot is below both its prefetch and its byte limit.
     #[inline]
     pub(super) fn has_credit(&self) -> bool {
-        u64::from(self.holds.len()) < self.credit && self.holds.bytes() < self.byte_credit
+        u64::from(self.unacked.len()) < self.credit && self.unacked.bytes() < self.byte_credit
     }
 
     /// Returns whether the slot has credit and is not paused.
     #[inline]
-    pub(super) fn is_open(&self) -> bool {
+    pub(super) fn can_receive(&self) -> bool {
         self.has_credit() && self.paused.is_none()
     }
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Leases {
-    slots: Vec<Option<Lease>>,
+pub(super) struct ConsumerSlots {
+    slots: Vec<Option<ConsumerSlot>>,
     /// Allocated with the first slot, so that a queue without consumers uses little memory.
-    register: Option<Box<Register>>,
-    joined: u64,
+    index: Option<Box<SlotIndex>>,
+    last_seq: u64,
 }
 
 /// A slot's channel, whether it has a consumer, and its sequence number. The flag lets a search for
 /// the few slots without a consumer skip a channel's consumers, of which there may be thousands.
-type Key = (HolderId, bool, u64);
+type SlotKey = (ChannelId, bool, u64);
 
 /// The free list, and the slot numbers by consumer and by channel.
 #[derive(Debug, Default)]
-struct Register {
+struct SlotIndex {
     free: Vec<u32>,
     by_consumer: FxHashMap<ConsumerId, u32>,
-    by_holder: BTreeMap<Key, u32>,
+    by_channel: BTreeMap<SlotKey, u32>,
 }
 
-impl Register {
-    fn enter(&mut self, at: u32, lease: &Lease) {
+impl SlotIndex {
+    fn insert(&mut self, at: u32, lease: &ConsumerSlot) {
         self.by_consumer.extend(lease.consumer.map(|id| (id, at)));
-        self.by_holder.insert(lease.key(), at);
+        self.by_channel.insert(lease.key(), at);
     }
 
-    fn strike(&mut self, lease: &Lease) {
+    fn remove(&mut self, lease: &ConsumerSlot) {
         if let Some(id) = lease.consumer {
             self.by_consumer.remove(&id);
         }
-        self.by_holder.remove(&lease.key());
+        self.by_channel.remove(&lease.key());
     }
 
     fn memory_bytes(&self) -> usize {
         size_of::<Self>()
             + self.by_consumer.capacity() * size_of::<(ConsumerId, u32)>()
-            + self.by_holder.len() * size_of::<(Key, u32)>()
+            + self.by_channel.len() * size_of::<(SlotKey, u32)>()
             + self.by_consumer.len() * size_of::<Consumer>()
     }
 }
 
-impl Leases {
+impl ConsumerSlots {
     /// Returns the number of slots of all roles.
     pub(super) fn len(&self) -> usize {
-        let free = self.register.as_ref().map_or(0, |to| to.free.len());
+        let free = self.index.as_ref().map_or(0, |to| to.free.len());
         self.slots.len() - free
     }
 
-    pub(super) fn consumers(&self) -> usize {
-        self.register.as_ref().map_or(0, |to| to.by_consumer.len())
+    pub(super) fn consumer_count(&self) -> usize {
+        self.index.as_ref().map_or(0, |to| to.by_consumer.len())
     }
 
     /// Allocates the sequence number for the next slot or consumer.
-    pub(super) fn next_age(&mut self) -> u64 {
-        self.joined += 1;
-        self.joined
+    pub(super) fn next_seq(&mut self) -> u64 {
+        self.last_seq += 1;
+        self.last_seq
     }
 
-    pub(super) fn add(&mut self, lease: Lease) -> u32 {
-        let register = self.register.get_or_insert_default();
+    pub(super) fn add(&mut self, lease: ConsumerSlot) -> u32 {
+        let register = self.index.get_or_insert_default();
         let at = register.free.pop().unwrap_or(self.slots.len() as u32);
-        register.enter(at, &lease);
+        register.insert(at, &lease);
         match self.slots.get_mut(at as usize) {
             Some(slot) => *slot = Some(lease),
             None => self.slots.push(Some(lease)),
@@ -165,26 +165,26 @@ impl Leases {
     }
 
     /// Puts a new consumer into a cancelled consumer's slot. It inherits the unacked deliveries.
-    pub(super) fn renew(&mut self, at: u32, mut lease: Lease) -> u32 {
-        self.change(at, |old| {
-            lease.holds = std::mem::replace(&mut old.holds, HoldList::EMPTY);
-            lease.begun = old.begun;
+    pub(super) fn reuse(&mut self, at: u32, mut lease: ConsumerSlot) -> u32 {
+        self.update(at, |old| {
+            lease.unacked = std::mem::replace(&mut old.unacked, UnackedList::EMPTY);
+            lease.slot_seq = old.slot_seq;
             *old = lease;
         });
         at
     }
 
     /// Changes fields that the slot is indexed by, and updates the index.
-    fn change(&mut self, at: u32, change: impl FnOnce(&mut Lease)) {
-        if let (Some(lease), Some(register)) = (&mut self.slots[at as usize], &mut self.register) {
-            register.strike(lease);
+    fn update(&mut self, at: u32, change: impl FnOnce(&mut ConsumerSlot)) {
+        if let (Some(lease), Some(register)) = (&mut self.slots[at as usize], &mut self.index) {
+            register.remove(lease);
             change(lease);
-            register.enter(at, lease);
+            register.insert(at, lease);
         }
     }
 
     /// Returns the slot with this number, which must be in use.
-    pub(super) fn get(&self, at: u32) -> &Lease {
+    pub(super) fn get(&self, at: u32) -> &ConsumerSlot {
         self.slots[at as usize]
             .as_ref()
             .expect("numbers are those of live leases")
@@ -197,81 +197,88 @@ impl Leases {
     }
 
     /// Returns the slot with this number, which must be in use.
-    pub(super) fn get_mut(&mut self, at: u32) -> &mut Lease {
+    pub(super) fn get_mut(&mut self, at: u32) -> &mut ConsumerSlot {
         self.slots[at as usize]
             .as_mut()
             .expect("numbers are those of live leases")
     }
 
     pub(super) fn find(&self, consumer: ConsumerId) -> Option<u32> {
-        self.register.as_ref()?.by_consumer.get(&consumer).copied()
+        self.index.as_ref()?.by_consumer.get(&consumer).copied()
     }
 
     /// Returns a channel's slots, oldest first.
-    pub(super) fn of_holder(&self, holder: HolderId) -> SmallVec<[u32; 2]> {
-        let all = self.of(holder, false).chain(self.of(holder, true));
+    pub(super) fn of_channel(&self, holder: ChannelId) -> SmallVec<[u32; 2]> {
+        let all = self
+            .channel_range(holder, false)
+            .chain(self.channel_range(holder, true));
         let mut leases: SmallVec<[u32; 2]> = all.collect();
-        leases.sort_by_key(|at| self.get(*at).begun);
+        leases.sort_by_key(|at| self.get(*at).slot_seq);
         leases
     }
 
     /// Returns the channel's oldest slot that has no consumer and matches the predicate.
-    pub(super) fn find_left(&self, holder: HolderId, such: impl Fn(&Lease) -> bool) -> Option<u32> {
-        self.of(holder, false).find(|at| such(self.get(*at)))
+    pub(super) fn find_without_consumer(
+        &self,
+        holder: ChannelId,
+        such: impl Fn(&ConsumerSlot) -> bool,
+    ) -> Option<u32> {
+        self.channel_range(holder, false)
+            .find(|at| such(self.get(*at)))
     }
 
-    fn of(&self, holder: HolderId, consumers: bool) -> impl Iterator<Item = u32> {
+    fn channel_range(&self, holder: ChannelId, consumers: bool) -> impl Iterator<Item = u32> {
         let keys = (holder, consumers, 0)..=(holder, consumers, u64::MAX);
-        let found = self.register.as_ref().map(|to| to.by_holder.range(keys));
+        let found = self.index.as_ref().map(|to| to.by_channel.range(keys));
         found.into_iter().flatten().map(|(_, at)| *at)
     }
 
     /// Returns the slot for the channel's `basic.get` deliveries.
-    pub(super) fn fetches_of(&self, holder: HolderId) -> Option<u32> {
-        self.find_left(holder, |lease| matches!(lease.role, Role::Fetch))
+    pub(super) fn fetch_slot_of(&self, holder: ChannelId) -> Option<u32> {
+        self.find_without_consumer(holder, |lease| matches!(lease.role, SlotRole::Fetch))
     }
 
     /// Marks the slot's consumer as cancelled. Its unacked deliveries stay.
     pub(super) fn cancel(&mut self, at: u32, by_timeout: bool) {
-        self.change(at, |lease| {
-            lease.role = Role::Cancelled { by_timeout };
-            lease.paused |= Pause::ENDED;
+        self.update(at, |lease| {
+            lease.role = SlotRole::Cancelled { by_timeout };
+            lease.paused |= Pause::NO_CONSUMER;
             lease.consumer = None;
         });
     }
 
     /// Frees the slot if it has neither a consumer nor unacked deliveries.
-    pub(super) fn end_if_idle(&mut self, at: u32) {
+    pub(super) fn remove_if_idle(&mut self, at: u32) {
         let lease = self.get(at);
-        if lease.consumer.is_some() || lease.holds.len() > 0 {
+        if lease.consumer.is_some() || lease.unacked.len() > 0 {
             return;
         }
         let key = lease.key();
         self.slots[at as usize] = None;
-        let register = self.register.get_or_insert_default();
+        let register = self.index.get_or_insert_default();
         register.free.push(at);
-        register.by_holder.remove(&key);
+        register.by_channel.remove(&key);
         if register.free.len() == self.slots.len() {
             // No slot is in use: free the memory.
             *self = Self {
-                joined: self.joined,
+                last_seq: self.last_seq,
                 ..Self::default()
             };
         }
     }
 
     /// Returns all slots with their numbers.
-    pub(super) fn iter(&self) -> impl Iterator<Item = (u32, &Lease)> {
+    pub(super) fn iter(&self) -> impl Iterator<Item = (u32, &ConsumerSlot)> {
         let slots = self.slots.iter().enumerate();
         slots.filter_map(|(at, lease)| Some((at as u32, lease.as_ref()?)))
     }
 
-    pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Lease> {
+    pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = &mut ConsumerSlot> {
         self.slots.iter_mut().flatten()
     }
 
     pub(super) fn memory_bytes(&self) -> usize {
-        let slots = self.slots.capacity() * size_of::<Option<Lease>>();
-        slots + self.register.as_ref().map_or(0, |to| to.memory_bytes())
+        let slots = self.slots.capacity() * size_of::<Option<ConsumerSlot>>();
+        slots + self.index.as_ref().map_or(0, |to| to.memory_bytes())
     }
 }

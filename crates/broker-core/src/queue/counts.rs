@@ -1,6 +1,6 @@
 //! Message and byte counts of a queue, maintained incrementally.
 
-use super::handle::Handle;
+use super::handle::ContentHandle;
 use super::machine::QueueMachine;
 use super::message::State;
 use crate::settings::QueueKind;
@@ -90,17 +90,17 @@ pub(super) struct Amounts {
 }
 
 impl Amounts {
-    pub(super) fn of(&mut self, state: State) -> &mut Amount {
+    pub(super) fn for_state(&mut self, state: State) -> &mut Amount {
         match state {
             State::Ready | State::Requeued | State::Returned => &mut self.ready,
-            State::Held(_) => &mut self.unacked,
+            State::Unacked(_) => &mut self.unacked,
             State::Delayed => &mut self.delayed,
             State::Dead(_) => &mut self.dead,
         }
     }
 }
 
-impl<C: Handle> QueueMachine<C> {
+impl<C: ContentHandle> QueueMachine<C> {
     /// Returns the queue's counters.
     pub fn counts(&self) -> QueueCounts {
         let persistent = self.table.persistent();
@@ -116,7 +116,7 @@ impl<C: Handle> QueueMachine<C> {
             delayed_bytes: self.amounts.delayed.bytes,
             dead_lettering: self.amounts.dead.messages,
             dead_lettering_bytes: self.amounts.dead.bytes,
-            consumers: self.leases.consumers() as u64,
+            consumers: self.slots.consumer_count() as u64,
             had_consumers: self.had_consumers,
             late_settles: self.late_settles,
         }
@@ -124,7 +124,7 @@ impl<C: Handle> QueueMachine<C> {
 
     /// Returns the ready message count and the consumer count for `queue.declare-ok`.
     // rabbitmq: a quorum queue with a single active consumer does not count waiting consumers
-    pub fn declared_counts(&self) -> (u64, u64) {
+    pub fn declare_ok_counts(&self) -> (u64, u64) {
         let counts = self.counts();
         let one_counts = self.rules.kind == QueueKind::Quorum && self.rules.single_active;
         let consumers_max = if one_counts { 1 } else { u64::MAX };
@@ -149,9 +149,15 @@ impl<C: Handle> QueueMachine<C> {
         size_of::<Self>()
             + self.table.memory_bytes()
             + self.ready.memory_bytes()
-            + self.holds.memory_bytes()
-            + self.leases.memory_bytes()
-            + self.pasts.as_ref().map_or(0, |pasts| pasts.memory_bytes())
-            + self.expiring.as_ref().map_or(0, |heap| heap.memory_bytes())
+            + self.unacked_slab.memory_bytes()
+            + self.slots.memory_bytes()
+            + self
+                .histories
+                .as_ref()
+                .map_or(0, |pasts| pasts.memory_bytes())
+            + self
+                .expiry_heap
+                .as_ref()
+                .map_or(0, |heap| heap.memory_bytes())
     }
 }

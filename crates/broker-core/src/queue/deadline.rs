@@ -4,22 +4,22 @@
 //! The machine has no timers. The driver reads `next_deadline` and calls `on_deadline` at that
 //! time.
 
-use super::consumer_slots::{Lease, NO_LIMIT, Role};
-use super::dispatch::anyone;
-use super::effect::{CancelCause, Effect, Effects, Gone, TimedOut, TimeoutAction};
-use super::entry::{EntryId, HolderId};
-use super::handle::Handle;
+use super::consumer_slots::{ConsumerSlot, NO_LIMIT, SlotRole};
+use super::dispatch::no_quota;
+use super::effect::{CancelCause, Effect, Effects, RemovalReason, TimedOut, TimeoutAction};
+use super::entry::{ChannelId, EntryId};
+use super::handle::ContentHandle;
 use super::machine::QueueMachine;
 use super::message::State;
 use super::ready::Head;
-use super::table::{Place, Table};
+use super::table::{MessageTable, TablePosition};
 use super::{Pause, WORK_PER_CALL_MAX};
 use crate::dead_letter::DeathReason;
 use crate::settings::{ConsumerTimeoutAction, QueueKind};
 use crate::settlement::{ReturnCause, Settlement};
 use crate::time::{Millis, Timestamp};
 
-impl<C: Handle> QueueMachine<C> {
+impl<C: ContentHandle> QueueMachine<C> {
     /// Returns when `on_deadline` should be called next. The time is in the past if work remains.
     pub fn next_deadline(&self) -> Option<Timestamp> {
         if self.is_suspended {
@@ -29,13 +29,13 @@ impl<C: Handle> QueueMachine<C> {
             return Some(Timestamp(0));
         }
         let delayed = self.delayed.as_ref().and_then(|delayed| delayed.next_due());
-        let dead = self.dead.as_ref().and_then(|dead| dead.next_due());
+        let dead = self.dead_letters.as_ref().and_then(|dead| dead.next_due());
         let moments = [
             self.next_expiry(),
             delayed,
             dead,
-            self.late_from,
-            self.unused_until(),
+            self.next_timeout,
+            self.queue_expires_at(),
         ];
         moments.into_iter().flatten().min()
     }
@@ -43,26 +43,26 @@ impl<C: Handle> QueueMachine<C> {
     /// Does the work that is due, for at most `WORK_PER_CALL_MAX` messages of each kind. Does not
     /// dispatch.
     pub fn on_deadline(&mut self, now: Timestamp, out: &mut Effects<C>) {
-        self.end_delays(now);
-        self.take_back_late(now, out);
-        self.enforce_limits(now, out, &mut anyone);
+        self.requeue_due_delayed(now);
+        self.requeue_timed_out(now, out);
+        self.enforce_limits(now, out, &mut no_quota);
         self.expire(now, out);
-        if let Some(dead) = &mut self.dead {
-            dead.wake(now);
+        if let Some(dead) = &mut self.dead_letters {
+            dead.retry_due(now);
         }
         self.send_dead_letters(out);
-        if !self.expiry_told && self.unused_until().is_some_and(|end| end <= now) {
-            self.expiry_told = true;
+        if !self.expiry_reported && self.queue_expires_at().is_some_and(|end| end <= now) {
+            self.expiry_reported = true;
             out.push(Effect::QueueExpired);
         }
     }
 
     /// Returns when the queue expires for being unused.
     // rabbitmq: x-expires
-    fn unused_until(&self) -> Option<Timestamp> {
+    fn queue_expires_at(&self) -> Option<Timestamp> {
         // rabbitmq: a quorum queue does not expire while it has unacked messages
         let is_held = self.rules.kind == QueueKind::Quorum && self.amounts.unacked.messages > 0;
-        if self.leases.consumers() > 0 || self.expiry_told || is_held {
+        if self.slots.consumer_count() > 0 || self.expiry_reported || is_held {
             return None;
         }
         let span_ms = self.rules.expires_ms?;
@@ -70,12 +70,12 @@ impl<C: Handle> QueueMachine<C> {
     }
 
     fn next_expiry(&self) -> Option<Timestamp> {
-        if let Some(expiring) = &self.expiring {
+        if let Some(expiring) = &self.expiry_heap {
             return expiring.next();
         }
         let heads = self.ready.heads();
         heads
-            .filter_map(|head| self.table.get(head.place)?.expires_at())
+            .filter_map(|head| self.table.get(head.position)?.expires_at())
             .min()
     }
 
@@ -90,42 +90,44 @@ impl<C: Handle> QueueMachine<C> {
             let Some(place) = self.next_expired(now) else {
                 return;
             };
-            self.die(place, DeathReason::Expired, out);
+            self.dead_letter_or_drop(place, DeathReason::Expired, out);
         }
     }
 
-    fn next_expired(&mut self, now: Timestamp) -> Option<Place> {
+    fn next_expired(&mut self, now: Timestamp) -> Option<TablePosition> {
         let table = &self.table;
-        match &mut self.expiring {
-            None => self.expired_head(now).map(|head| head.place),
-            Some(expiring) => expiring.take_due(now, |place, at| ends_at(table, place, at)),
+        match &mut self.expiry_heap {
+            None => self.expired_head(now).map(|head| head.position),
+            Some(expiring) => {
+                expiring.take_due(now, |place, at| is_ready_with_expiry(table, place, at))
+            }
         }
     }
 
     /// Adds a message that has become ready to the expiry heap, if the queue has one and the
     /// message expires.
-    pub(super) fn watch_expiry(&mut self, place: Place, expires_at: Option<Timestamp>) {
-        let (Some(expiring), Some(at)) = (&mut self.expiring, expires_at) else {
+    pub(super) fn track_expiry(&mut self, place: TablePosition, expires_at: Option<Timestamp>) {
+        let (Some(expiring), Some(at)) = (&mut self.expiry_heap, expires_at) else {
             return;
         };
         let table = &self.table;
         if expiring.is_stale(self.amounts.ready.messages) {
-            expiring.clean_up(|place, at| ends_at(table, place, at));
+            expiring.clean_up(|place, at| is_ready_with_expiry(table, place, at));
         }
         expiring.add(at, place);
     }
 
     /// Builds or drops the expiry heap if the `expire_anywhere` setting has changed. Building it
     /// costs a pass over the messages.
-    pub(super) fn reset_expiring(&mut self) {
-        if self.rules.expire_anywhere == self.expiring.is_some() {
+    pub(super) fn sync_expiry_heap(&mut self) {
+        if self.rules.expire_anywhere == self.expiry_heap.is_some() {
             return;
         }
-        self.expiring = self.rules.expire_anywhere.then(Box::default);
-        let Some(expiring) = &mut self.expiring else {
+        self.expiry_heap = self.rules.expire_anywhere.then(Box::default);
+        let Some(expiring) = &mut self.expiry_heap else {
             return;
         };
-        for (place, message) in self.table.places() {
+        for (place, message) in self.table.positions() {
             if let (true, Some(at)) = (message.state.is_ready(), message.expires_at()) {
                 expiring.add(at, place);
             }
@@ -136,22 +138,22 @@ impl<C: Handle> QueueMachine<C> {
         let mut heads = self.ready.heads();
         heads.find(|head| {
             self.table
-                .get(head.place)
+                .get(head.position)
                 .is_some_and(|message| message.expired(now))
         })
     }
 
     /// Makes delayed messages ready once their retry time has come.
     // rabbitmq: quorum, delayed retry
-    fn end_delays(&mut self, now: Timestamp) {
+    fn requeue_due_delayed(&mut self, now: Timestamp) {
         for _ in 0..WORK_PER_CALL_MAX {
             let due = self
                 .delayed
                 .as_ref()
                 .and_then(|delayed| delayed.first_due(now));
             let Some(place) = due else { break };
-            self.take_out(place);
-            self.place_ready(place);
+            self.unlink(place);
+            self.mark_ready(place);
         }
         if self
             .delayed
@@ -166,65 +168,65 @@ impl<C: Handle> QueueMachine<C> {
 
     /// Restarts the consumer timeout of one delivery. Returns whether the channel holds that
     /// delivery.
-    pub fn extend(&mut self, now: Timestamp, holder: HolderId, id: EntryId) -> bool {
-        let Some((place, hold)) = self.held_by(holder, id) else {
+    pub fn extend_timeout(&mut self, now: Timestamp, holder: ChannelId, id: EntryId) -> bool {
+        let Some((place, hold)) = self.find_unacked(holder, id) else {
             return false;
         };
-        let at = self.holds.get(hold).lease;
-        let lease = self.leases.get_mut(at);
-        let bytes = self.holds.get(hold).bytes();
-        self.holds.remove(&mut lease.holds, hold);
+        let at = self.unacked_slab.get(hold).slot;
+        let lease = self.slots.get_mut(at);
+        let bytes = self.unacked_slab.get(hold).bytes();
+        self.unacked_slab.remove(&mut lease.unacked, hold);
         let held = (place, bytes);
-        let hold = self.holds.push(&mut lease.holds, at, held, now);
+        let hold = self.unacked_slab.push(&mut lease.unacked, at, held, now);
         if let Some(message) = self.table.get_mut(place) {
-            message.state = State::Held(hold);
+            message.state = State::Unacked(hold);
         }
         true
     }
 
     /// Handles a jump of the system clock: consumer timeouts and the queue's idle time restart from
     /// `now`. Costs a pass over the unacked deliveries.
-    pub fn clock_was_set(&mut self, now: Timestamp) {
-        self.holds.begin_anew(now);
+    pub fn on_clock_jump(&mut self, now: Timestamp) {
+        self.unacked_slab.restart_timeouts(now);
         self.last_used = now;
-        self.late_from = self.earliest_late();
+        self.next_timeout = self.earliest_timeout();
     }
 
     /// Applies a changed queue timeout to the slots that have none of their own, and recomputes the
     /// next timeout.
     pub(super) fn reset_timeouts(&mut self) {
-        for lease in self.leases.iter_mut() {
+        for lease in self.slots.iter_mut() {
             let own = lease.consumer().and_then(|consumer| consumer.timeout_ms);
             lease.timeout_ms = self.rules.timeout_of(own);
         }
-        self.late_from = self.earliest_late();
+        self.next_timeout = self.earliest_timeout();
     }
 
-    fn earliest_late(&self) -> Option<Timestamp> {
-        self.leases
+    fn earliest_timeout(&self) -> Option<Timestamp> {
+        self.slots
             .iter()
-            .filter_map(|(_, lease)| self.late_at(lease))
+            .filter_map(|(_, lease)| self.oldest_timeout_at(lease))
             .min()
     }
 
     /// Returns when the slot's oldest delivery times out.
-    fn late_at(&self, lease: &Lease) -> Option<Timestamp> {
+    fn oldest_timeout_at(&self, lease: &ConsumerSlot) -> Option<Timestamp> {
         if lease.timeout_ms == NO_LIMIT {
             return None;
         }
-        let oldest = self.holds.get(lease.holds.first()?);
+        let oldest = self.unacked_slab.get(lease.unacked.first()?);
         Some(oldest.since + Millis(lease.timeout_ms))
     }
 
     // rabbitmq: quorum, consumer timeout
-    fn take_back_late(&mut self, now: Timestamp, out: &mut Effects<C>) {
-        if self.late_from.is_none_or(|at| at > now) {
+    fn requeue_timed_out(&mut self, now: Timestamp, out: &mut Effects<C>) {
+        if self.next_timeout.is_none_or(|at| at > now) {
             return;
         }
         let late: Vec<u32> = self
-            .leases
+            .slots
             .iter()
-            .filter(|(_, lease)| self.late_at(lease).is_some_and(|at| at <= now))
+            .filter(|(_, lease)| self.oldest_timeout_at(lease).is_some_and(|at| at <= now))
             .map(|(at, _)| at)
             .collect();
         let mut work = WORK_PER_CALL_MAX;
@@ -232,27 +234,27 @@ impl<C: Handle> QueueMachine<C> {
             if work == 0 {
                 break;
             }
-            self.lease_is_late(now, at, &mut work, out);
+            self.time_out_slot(now, at, &mut work, out);
         }
-        self.late_from = self.earliest_late();
+        self.next_timeout = self.earliest_timeout();
         self.after_settle(now, Settlement::Requeue(ReturnCause::Timeout), out);
     }
 
-    fn lease_is_late(&mut self, now: Timestamp, at: u32, work: &mut u32, out: &mut Effects<C>) {
-        let lease = self.leases.get(at);
+    fn time_out_slot(&mut self, now: Timestamp, at: u32, work: &mut u32, out: &mut Effects<C>) {
+        let lease = self.slots.get(at);
         let action = self.timeout_action(lease);
-        let Some(first) = lease.holds.first() else {
+        let Some(first) = lease.unacked.first() else {
             return;
         };
-        let told_before = lease.is_late();
-        let oldest = *self.holds.get(first);
-        let Some(entry) = self.table.id_at(oldest.place) else {
+        let told_before = lease.is_timed_out();
+        let oldest = *self.unacked_slab.get(first);
+        let Some(entry) = self.table.id_at(oldest.position) else {
             return;
         };
         let mut report = TimedOut {
-            holder: lease.holder,
+            channel: lease.channel,
             consumer: lease.consumer,
-            tag: lease.who.as_ref().map(|(_, tag)| tag.clone()),
+            tag: lease.identity.as_ref().map(|(_, tag)| tag.clone()),
             entry,
             entries: Vec::new(),
             overdue: 0,
@@ -262,14 +264,14 @@ impl<C: Handle> QueueMachine<C> {
         };
         // Stop deliveries to the offender before requeuing, so that it does not get the messages
         // again.
-        self.act_on_late(at, action, out);
-        let late = self.late_places(at, now, *work);
+        self.apply_timeout_action(at, action, out);
+        let late = self.timed_out_positions(at, now, *work);
         *work -= late.len() as u32;
         report.overdue = late.len() as u32;
         let ids = late.iter().filter_map(|place| self.table.id_at(*place));
         report.entries = ids.collect();
         for place in late {
-            self.give_back(now, place, ReturnCause::Timeout, out);
+            self.requeue(now, place, ReturnCause::Timeout, out);
         }
         if action != TimeoutAction::CloseChannel || !told_before {
             out.push(Effect::TimedOut(Box::new(report)));
@@ -278,74 +280,76 @@ impl<C: Handle> QueueMachine<C> {
 
     /// Chooses the reaction to a timeout. As in RabbitMQ, the channel is closed if there is no
     /// consumer that can be cancelled.
-    fn timeout_action(&self, lease: &Lease) -> TimeoutAction {
+    fn timeout_action(&self, lease: &ConsumerSlot) -> TimeoutAction {
         match (self.rules.timeout_action, &lease.role) {
             (ConsumerTimeoutAction::Return, _) => TimeoutAction::ReturnOnly,
             // An earlier timeout has already cancelled the consumer.
-            (ConsumerTimeoutAction::Cancel, Role::Cancelled { by_timeout: true }) => {
+            (ConsumerTimeoutAction::Cancel, SlotRole::Cancelled { by_timeout: true }) => {
                 TimeoutAction::ReturnOnly
             }
-            (ConsumerTimeoutAction::Cancel, Role::Consumer(consumer)) if consumer.cancel_notify => {
+            (ConsumerTimeoutAction::Cancel, SlotRole::Consumer(consumer))
+                if consumer.cancel_notify =>
+            {
                 TimeoutAction::CancelConsumer
             }
             _ => TimeoutAction::CloseChannel,
         }
     }
 
-    fn act_on_late(&mut self, at: u32, action: TimeoutAction, out: &mut Effects<C>) {
-        let lease = self.leases.get(at);
-        let holder = lease.holder;
+    fn apply_timeout_action(&mut self, at: u32, action: TimeoutAction, out: &mut Effects<C>) {
+        let lease = self.slots.get(at);
+        let holder = lease.channel;
         match action {
             TimeoutAction::ReturnOnly => {}
             TimeoutAction::CancelConsumer => {
                 let Some(consumer) = lease.consumer else {
                     return;
                 };
-                self.end_consumer(at, true);
+                self.cancel_consumer(at, true);
                 out.push(Effect::ConsumerCancelled {
                     consumer,
-                    holder,
+                    channel: holder,
                     why: CancelCause::Timeout,
                 });
             }
             TimeoutAction::CloseChannel => {
-                for of_channel in self.leases.of_holder(holder) {
-                    self.leases.get_mut(of_channel).paused |= Pause::LATE;
+                for of_channel in self.slots.of_channel(holder) {
+                    self.slots.get_mut(of_channel).paused |= Pause::TIMED_OUT;
                 }
             }
         }
     }
 
-    fn late_places(&self, at: u32, now: Timestamp, most: u32) -> Vec<Place> {
-        let lease = self.leases.get(at);
+    fn timed_out_positions(&self, at: u32, now: Timestamp, most: u32) -> Vec<TablePosition> {
+        let lease = self.slots.get(at);
         let mut places = Vec::new();
-        let mut hold = lease.holds.first();
+        let mut hold = lease.unacked.first();
         while let Some(current) = hold {
-            let Some(late_at) = self.late_if_oldest(lease, current) else {
+            let Some(late_at) = self.timeout_at(lease, current) else {
                 break;
             };
             if late_at > now || places.len() >= most as usize {
                 break;
             }
-            places.push(self.holds.get(current).place);
-            hold = self.holds.next(current);
+            places.push(self.unacked_slab.get(current).position);
+            hold = self.unacked_slab.next(current);
         }
         places
     }
 
-    fn late_if_oldest(&self, lease: &Lease, hold: u32) -> Option<Timestamp> {
+    fn timeout_at(&self, lease: &ConsumerSlot, hold: u32) -> Option<Timestamp> {
         (lease.timeout_ms != NO_LIMIT)
-            .then(|| self.holds.get(hold).since + Millis(lease.timeout_ms))
+            .then(|| self.unacked_slab.get(hold).since + Millis(lease.timeout_ms))
     }
 
     // --- Pending dead letters. ---
 
     /// Removes dead letters that all their targets have confirmed.
     // rabbitmq: quorum, at-least-once
-    pub fn dead_lettered(&mut self, ids: &[EntryId], out: &mut Effects<C>) {
+    pub fn dead_letter_confirmed(&mut self, ids: &[EntryId], out: &mut Effects<C>) {
         for id in ids {
-            if let Some(place) = self.dead_place(*id) {
-                self.forget_place(place, Gone::DeadLettered, out);
+            if let Some(place) = self.dead_letter_position(*id) {
+                self.remove_at(place, RemovalReason::DeadLettered, out);
             }
         }
         self.send_dead_letters(out);
@@ -356,23 +360,25 @@ impl<C: Handle> QueueMachine<C> {
     // rabbitmq: dead_letter_worker_publisher_confirm_timeout
     pub fn dead_letter_failed(&mut self, now: Timestamp, ids: &[EntryId], out: &mut Effects<C>) {
         for id in ids {
-            if let Some(place) = self.dead_place(*id)
-                && let Some(dead) = &mut self.dead
+            if let Some(place) = self.dead_letter_position(*id)
+                && let Some(dead) = &mut self.dead_letters
             {
-                dead.rest(place, now);
+                dead.schedule_retry(place, now);
             }
         }
         self.send_dead_letters(out);
     }
 
-    fn dead_place(&mut self, id: EntryId) -> Option<Place> {
+    fn dead_letter_position(&mut self, id: EntryId) -> Option<TablePosition> {
         let place = self.table.find(id)?;
         matches!(self.table.get(place)?.state, State::Dead(_)).then_some(place)
     }
 
     pub(super) fn send_dead_letters(&mut self, out: &mut Effects<C>) {
-        let Some(dead) = &mut self.dead else { return };
-        while let Some(place) = dead.send() {
+        let Some(dead) = &mut self.dead_letters else {
+            return;
+        };
+        while let Some(place) = dead.send_next() {
             let Some((id, message)) = self.table.cell_mut(place) else {
                 continue;
             };
@@ -380,7 +386,7 @@ impl<C: Handle> QueueMachine<C> {
                 continue;
             };
             let past = self
-                .pasts
+                .histories
                 .as_ref()
                 .and_then(|pasts| pasts.get(place))
                 .cloned();
@@ -391,17 +397,17 @@ impl<C: Handle> QueueMachine<C> {
                 delivery_count: message.delivery_count,
                 acquired_count: message.delivery_count,
                 kept: true,
-                past: past.filter(|_| self.rules.letters_tell()).map(Box::new),
+                history: past.filter(|_| self.rules.reports_history()).map(Box::new),
             });
         }
         if dead.len() == 0 {
-            self.dead = None;
+            self.dead_letters = None;
         }
     }
 
     /// Returns whether any dead letter failed and is waiting for a retry.
-    pub fn has_held_dead_letters(&self) -> bool {
-        self.dead
+    pub fn has_failed_dead_letters(&self) -> bool {
+        self.dead_letters
             .as_ref()
             .is_some_and(|dead| dead.next_due().is_some())
     }
@@ -409,8 +415,8 @@ impl<C: Handle> QueueMachine<C> {
     /// Retries all failed dead letters now. Call this when the targets may accept what they did not
     /// before.
     pub fn retry_dead_letters(&mut self, out: &mut Effects<C>) {
-        if let Some(dead) = &mut self.dead {
-            dead.wake(Timestamp(u64::MAX));
+        if let Some(dead) = &mut self.dead_letters {
+            dead.retry_due(Timestamp(u64::MAX));
         }
         self.send_dead_letters(out);
     }
@@ -419,16 +425,20 @@ impl<C: Handle> QueueMachine<C> {
     /// dead-lettering.
     // rabbitmq: quorum, policy change to at-most-once
     pub(super) fn drop_dead_letters(&mut self, out: &mut Effects<C>) {
-        while let Some(place) = self.dead.as_ref().and_then(|dead| dead.first()) {
-            self.forget_place(place, Gone::DeadLetterDropped, out);
+        while let Some(place) = self.dead_letters.as_ref().and_then(|dead| dead.first()) {
+            self.remove_at(place, RemovalReason::DeadLetterDropped, out);
         }
-        self.dead = None;
+        self.dead_letters = None;
     }
 }
 
 /// Returns whether the message at this position is still ready and expires at `at`, which makes its
 /// expiry heap entry valid.
-fn ends_at<C: Handle>(table: &Table<C>, place: Place, at: Timestamp) -> bool {
+fn is_ready_with_expiry<C: ContentHandle>(
+    table: &MessageTable<C>,
+    place: TablePosition,
+    at: Timestamp,
+) -> bool {
     table
         .get(place)
         .is_some_and(|message| message.state.is_ready() && message.expires_at() == Some(at))

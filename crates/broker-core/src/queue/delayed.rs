@@ -5,30 +5,30 @@ use std::collections::BTreeMap;
 
 use rustc_hash::FxHashMap;
 
-use super::table::Place;
+use super::table::TablePosition;
 use crate::time::Timestamp;
 
 #[derive(Debug, Default)]
-pub(super) struct Delayed {
+pub(super) struct DelayQueue {
     /// Keyed by due time and then by order of insertion.
-    by_due: BTreeMap<(Timestamp, u64), Place>,
-    keys: FxHashMap<Place, (Timestamp, u64)>,
+    by_due: BTreeMap<(Timestamp, u64), TablePosition>,
+    keys: FxHashMap<TablePosition, (Timestamp, u64)>,
     arrivals: u64,
 }
 
-impl Delayed {
+impl DelayQueue {
     pub(super) fn len(&self) -> usize {
         self.by_due.len()
     }
 
-    pub(super) fn insert(&mut self, place: Place, due: Timestamp) {
+    pub(super) fn insert(&mut self, place: TablePosition, due: Timestamp) {
         let key = (due, self.arrivals);
         self.arrivals += 1;
         self.by_due.insert(key, place);
         self.keys.insert(place, key);
     }
 
-    pub(super) fn remove(&mut self, place: Place) -> bool {
+    pub(super) fn remove(&mut self, place: TablePosition) -> bool {
         let Some(key) = self.keys.remove(&place) else {
             return false;
         };
@@ -38,7 +38,7 @@ impl Delayed {
     }
 
     /// Returns when this message is due.
-    pub(super) fn due_of(&self, place: Place) -> Option<Timestamp> {
+    pub(super) fn due_of(&self, place: TablePosition) -> Option<Timestamp> {
         self.keys.get(&place).map(|(due, _)| *due)
     }
 
@@ -51,12 +51,12 @@ impl Delayed {
     }
 
     /// Returns the earliest message, whether or not it is due.
-    pub(super) fn first(&self) -> Option<Place> {
+    pub(super) fn first(&self) -> Option<TablePosition> {
         self.by_due.first_key_value().map(|(_, place)| *place)
     }
 
     /// Returns the earliest message if it is due.
-    pub(super) fn first_due(&self, now: Timestamp) -> Option<Place> {
+    pub(super) fn first_due(&self, now: Timestamp) -> Option<TablePosition> {
         self.by_due
             .first_key_value()
             .filter(|((due, _), _)| *due <= now)

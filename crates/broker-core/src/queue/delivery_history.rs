@@ -7,123 +7,128 @@
 
 use rustc_hash::FxHashMap;
 
-use super::entry::{ConsumerId, HolderId};
-use super::table::Place;
-use crate::dead_letter::{Attempt, Past, REASON_BYTES_MAX};
+use super::entry::{ChannelId, ConsumerId};
+use super::table::TablePosition;
+use crate::dead_letter::{Attempt, DeliveryHistory, REASON_BYTES_MAX};
 use crate::names::ConsumerTag;
 use crate::time::Timestamp;
 
 /// Maximum number of messages per queue whose delivery history is kept. That is at most 10 MiB,
 /// plus reasons and long attempt lists. Further messages are treated as having no history.
-pub const PASTS_KEPT_MAX: usize = 1 << 16;
+pub const HISTORIES_KEPT_MAX: usize = 1 << 16;
 
 /// The window in which returns are counted to detect a poison loop, in milliseconds.
 const POISON_LOOP_WINDOW_MS: u64 = 60_000;
 
 /// The channel and consumer that returned a message.
-pub(super) type Giver = (HolderId, Option<ConsumerId>);
+pub(super) type ReturnedBy = (ChannelId, Option<ConsumerId>);
 
 #[derive(Debug, Default)]
-struct Memory {
-    past: Past,
-    returns: Returns,
+struct HistoryRecord {
+    history: DeliveryHistory,
+    returns: ReturnWindow,
 }
 
 /// Counts the returns of one message by one consumer since the window began.
 #[derive(Debug, Default)]
-struct Returns {
-    by: Option<Giver>,
+struct ReturnWindow {
+    by: Option<ReturnedBy>,
     from: Timestamp,
     count: u32,
-    told: bool,
+    reported: bool,
 }
 
-impl Returns {
+impl ReturnWindow {
     /// Counts a return. Returns the count the first time it exceeds `limit` within the window.
-    fn count(&mut self, now: Timestamp, by: Giver, limit: u32) -> Option<u32> {
+    fn record(&mut self, now: Timestamp, by: ReturnedBy, limit: u32) -> Option<u32> {
         let is_over = now.since(self.from).0 >= POISON_LOOP_WINDOW_MS;
         if self.by != Some(by) || is_over {
             *self = Self {
                 by: Some(by),
                 from: now,
                 count: 0,
-                told: false,
+                reported: false,
             };
         }
         self.count = self.count.saturating_add(1);
-        let tells = self.count > limit && !self.told;
-        self.told |= tells;
+        let tells = self.count > limit && !self.reported;
+        self.reported |= tells;
         tells.then_some(self.count)
     }
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Pasts {
-    by_place: FxHashMap<Place, Box<Memory>>,
+pub(super) struct DeliveryHistories {
+    by_position: FxHashMap<TablePosition, Box<HistoryRecord>>,
 }
 
-impl Pasts {
-    fn of(&mut self, place: Place) -> Option<&mut Memory> {
-        if self.by_place.len() >= PASTS_KEPT_MAX && !self.by_place.contains_key(&place) {
+impl DeliveryHistories {
+    fn get_or_insert(&mut self, place: TablePosition) -> Option<&mut HistoryRecord> {
+        if self.by_position.len() >= HISTORIES_KEPT_MAX && !self.by_position.contains_key(&place) {
             return None;
         }
-        Some(self.by_place.entry(place).or_default())
+        Some(self.by_position.entry(place).or_default())
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.by_place.is_empty()
+        self.by_position.is_empty()
     }
 
     /// Records a finished delivery attempt.
-    pub(super) fn add(&mut self, place: Place, attempt: Attempt, consumer: Option<ConsumerTag>) {
-        if let Some(memory) = self.of(place) {
-            memory.past.add(attempt, consumer);
+    pub(super) fn add(
+        &mut self,
+        place: TablePosition,
+        attempt: Attempt,
+        consumer: Option<ConsumerTag>,
+    ) {
+        if let Some(memory) = self.get_or_insert(place) {
+            memory.history.add(attempt, consumer);
         }
     }
 
     /// Counts a return for poison-loop detection. See [`ReturnWindow::record`].
-    pub(super) fn returned(
+    pub(super) fn record_return(
         &mut self,
-        place: Place,
+        place: TablePosition,
         now: Timestamp,
-        by: Giver,
+        by: ReturnedBy,
         limit: u32,
     ) -> Option<u32> {
-        self.of(place)?.returns.count(now, by, limit)
+        self.get_or_insert(place)?.returns.record(now, by, limit)
     }
 
     /// Stores the application's reason for a message. Returns false if the history limit is
     /// reached.
-    pub(super) fn say(&mut self, place: Place, reason: &str) -> bool {
-        let Some(memory) = self.of(place) else {
+    pub(super) fn set_reason(&mut self, place: TablePosition, reason: &str) -> bool {
+        let Some(memory) = self.get_or_insert(place) else {
             return false;
         };
-        memory.past.reason = Some(cut(reason).into());
+        memory.history.reason = Some(truncate_reason(reason).into());
         true
     }
 
-    pub(super) fn get(&self, place: Place) -> Option<&Past> {
-        self.by_place.get(&place).map(|memory| &memory.past)
+    pub(super) fn get(&self, place: TablePosition) -> Option<&DeliveryHistory> {
+        self.by_position.get(&place).map(|memory| &memory.history)
     }
 
     /// Removes and returns the history of a message that is leaving the queue.
-    pub(super) fn take(&mut self, place: Place) -> Option<Past> {
-        let taken = self.by_place.remove(&place)?;
-        let (len, capacity) = (self.by_place.len(), self.by_place.capacity());
+    pub(super) fn take(&mut self, place: TablePosition) -> Option<DeliveryHistory> {
+        let taken = self.by_position.remove(&place)?;
+        let (len, capacity) = (self.by_position.len(), self.by_position.capacity());
         if capacity > 64 && len * 4 < capacity {
-            self.by_place.shrink_to(len * 2);
+            self.by_position.shrink_to(len * 2);
         }
-        Some(taken.past)
+        Some(taken.history)
     }
 
     pub(super) fn memory_bytes(&self) -> usize {
-        let each = size_of::<(Place, Box<Memory>)>();
-        self.by_place.capacity() * each + self.by_place.len() * size_of::<Memory>()
+        let each = size_of::<(TablePosition, Box<HistoryRecord>)>();
+        self.by_position.capacity() * each + self.by_position.len() * size_of::<HistoryRecord>()
     }
 }
 
 /// Truncates a reason to `REASON_BYTES_MAX`, at a character boundary.
-fn cut(reason: &str) -> &str {
+fn truncate_reason(reason: &str) -> &str {
     &reason[..reason.floor_char_boundary(REASON_BYTES_MAX)]
 }
 
@@ -131,13 +136,14 @@ fn cut(reason: &str) -> &str {
 mod tests {
     use super::*;
 
-    const BY: Giver = (HolderId(1), Some(ConsumerId(1)));
-    const BY_ANOTHER: Giver = (HolderId(1), Some(ConsumerId(2)));
+    const BY: ReturnedBy = (ChannelId(1), Some(ConsumerId(1)));
+    const BY_ANOTHER: ReturnedBy = (ChannelId(1), Some(ConsumerId(2)));
 
     #[test]
     fn a_loop_is_told_once_a_window_and_by_one_giver_only() {
-        let mut returns = Returns::default();
-        let told = |returns: &mut Returns, at_ms: u64, by| returns.count(Timestamp(at_ms), by, 2);
+        let mut returns = ReturnWindow::default();
+        let told =
+            |returns: &mut ReturnWindow, at_ms: u64, by| returns.record(Timestamp(at_ms), by, 2);
         assert_eq!(told(&mut returns, 1, BY), None);
         assert_eq!(told(&mut returns, 2, BY), None);
         assert_eq!(told(&mut returns, 3, BY), Some(3));
@@ -155,21 +161,22 @@ mod tests {
     #[test]
     fn a_long_reason_is_cut_at_a_character() {
         let long = "é".repeat(REASON_BYTES_MAX);
-        assert_eq!(cut(&long).len(), REASON_BYTES_MAX);
+        assert_eq!(truncate_reason(&long).len(), REASON_BYTES_MAX);
         let odd = format!("a{long}");
-        assert_eq!(cut(&odd).len(), REASON_BYTES_MAX - 1);
-        assert_eq!(cut("short"), "short");
+        assert_eq!(truncate_reason(&odd).len(), REASON_BYTES_MAX - 1);
+        assert_eq!(truncate_reason("short"), "short");
     }
 
     #[test]
     fn no_more_than_the_bound_is_remembered() {
-        let mut pasts = Pasts::default();
-        let places: Vec<Place> = Place::first(PASTS_KEPT_MAX as u64 + 10).collect();
+        let mut pasts = DeliveryHistories::default();
+        let places: Vec<TablePosition> =
+            TablePosition::first(HISTORIES_KEPT_MAX as u64 + 10).collect();
         let remembered = places
             .iter()
-            .filter(|place| pasts.say(**place, "x"))
+            .filter(|place| pasts.set_reason(**place, "x"))
             .count();
-        assert_eq!(remembered, PASTS_KEPT_MAX);
+        assert_eq!(remembered, HISTORIES_KEPT_MAX);
         for place in places {
             pasts.take(place);
         }

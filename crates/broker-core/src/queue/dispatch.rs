@@ -1,16 +1,18 @@
 //! Delivering messages: round robin to consumers, or to a channel that calls `basic.get`.
 
-use super::batch_delivery::{Receivers, delivery, last_delivery, note_late};
-use super::consumer_slots::{Lease, NO_LIMIT, Role};
+use super::batch_delivery::{
+    BatchDispatcher, manual_ack_delivery, no_ack_delivery, update_next_timeout,
+};
+use super::consumer_slots::{ConsumerSlot, NO_LIMIT, SlotRole};
 use super::counts::Amount;
-use super::effect::{Effects, Got, QueueFault};
-use super::entry::{ConsumerId, EntryId, HolderId};
-use super::handle::Handle;
-use super::machine::{NO_LETTER, QueueMachine, forget_past};
+use super::effect::{Effects, FetchedMessage, QueueError};
+use super::entry::{ChannelId, ConsumerId, EntryId};
+use super::handle::ContentHandle;
+use super::machine::{NO_DEAD_LETTER, QueueMachine, take_history};
 use super::message::State;
 use super::ready::Head;
-use super::table::Place;
-use super::unacked::HoldList;
+use super::table::TablePosition;
+use super::unacked::UnackedList;
 use super::{CONSUMERS_PER_QUEUE_MAX, Pause};
 use crate::dead_letter::DeathReason;
 use crate::settings::QueueKind;
@@ -47,7 +49,7 @@ const ONE: Amount = Amount {
 
 /// What happened to the next ready message.
 #[derive(Clone, Copy)]
-pub(super) enum Step {
+pub(super) enum DispatchStep {
     /// It was delivered, possibly with messages that follow it.
     Delivered(Amount),
     Expired,
@@ -55,7 +57,7 @@ pub(super) enum Step {
     Empty,
 }
 
-impl<C: Handle> QueueMachine<C> {
+impl<C: ContentHandle> QueueMachine<C> {
     /// Delivers ready messages to consumers that can receive them, within the budget.
     // rabbitmq: queues, consumers
     pub fn dispatch(
@@ -64,21 +66,21 @@ impl<C: Handle> QueueMachine<C> {
         budget: &mut DispatchBudget,
         out: &mut Effects<C>,
     ) -> DispatchEnd {
-        self.dispatch_asking(now, budget, out, &mut anyone)
+        self.dispatch_with_quota(now, budget, out, &mut no_quota)
     }
 
     /// Like [`Self::dispatch`], but calls `may_take` before each delivery that needs an ack. A
     /// consumer for which it returns false is paused with [`Pause::TENANT`].
-    pub fn dispatch_asking(
+    pub fn dispatch_with_quota(
         &mut self,
         now: Timestamp,
         budget: &mut DispatchBudget,
         out: &mut Effects<C>,
-        may_take: &mut impl FnMut(ConsumerId, HolderId) -> bool,
+        may_take: &mut impl FnMut(ConsumerId, ChannelId) -> bool,
     ) -> DispatchEnd {
         self.send_dead_letters(out);
         while budget.messages > 0 && budget.bytes > 0 {
-            if let Some(end) = self.step_within(now, (NO_END, budget), out, may_take) {
+            if let Some(end) = self.step_within_budget(now, (NO_END, budget), out, may_take) {
                 return end;
             }
         }
@@ -96,19 +98,19 @@ impl<C: Handle> QueueMachine<C> {
         now: Timestamp,
         budget: &mut DispatchBudget,
         out: &mut Effects<C>,
-        may_take: &mut impl FnMut(ConsumerId, HolderId) -> bool,
+        may_take: &mut impl FnMut(ConsumerId, ChannelId) -> bool,
     ) -> Result<DispatchEnd, EntryId> {
         if self.table.last_id() < Some(end) {
-            return Ok(self.dispatch_asking(now, budget, out, may_take));
+            return Ok(self.dispatch_with_quota(now, budget, out, may_take));
         }
         self.send_dead_letters(out);
         while budget.messages > 0 && budget.bytes > 0 {
             if let Some(next) = self.next_ready().filter(|next| *next >= end)
-                && self.rotation.first(&mut self.leases).is_some()
+                && self.round_robin.first(&mut self.slots).is_some()
             {
                 return Err(next);
             }
-            if let Some(end) = self.step_within(now, (end, budget), out, may_take) {
+            if let Some(end) = self.step_within_budget(now, (end, budget), out, may_take) {
                 return Ok(end);
             }
         }
@@ -117,32 +119,32 @@ impl<C: Handle> QueueMachine<C> {
 
     /// Returns the next message to be delivered. It may turn out to have expired.
     pub fn next_ready(&self) -> Option<EntryId> {
-        self.table.id_at(self.ready.head()?.place)
+        self.table.id_at(self.ready.head()?.position)
     }
 
     /// Runs one dispatch step for messages below `end` and charges it to the budget. Returns the
     /// reason if no step was possible.
     #[inline(always)]
-    fn step_within(
+    fn step_within_budget(
         &mut self,
         now: Timestamp,
         (end, budget): (EntryId, &mut DispatchBudget),
         out: &mut Effects<C>,
-        may_take: &mut impl FnMut(ConsumerId, HolderId) -> bool,
+        may_take: &mut impl FnMut(ConsumerId, ChannelId) -> bool,
     ) -> Option<DispatchEnd> {
         let most = Amount {
             messages: budget.messages.into(),
             bytes: budget.bytes,
         };
-        let spent = match self.stride(now, (end, most), out, may_take) {
-            Step::Delivered(amount) => amount,
-            Step::Expired => Amount { bytes: 0, ..ONE },
-            Step::NoCredit => {
-                self.letters_from = NO_LETTER;
+        let spent = match self.dispatch_run(now, (end, most), out, may_take) {
+            DispatchStep::Delivered(amount) => amount,
+            DispatchStep::Expired => Amount { bytes: 0, ..ONE },
+            DispatchStep::NoCredit => {
+                self.first_new_dead_letter = NO_DEAD_LETTER;
                 return Some(DispatchEnd::NoCredit);
             }
-            Step::Empty => {
-                self.letters_from = NO_LETTER;
+            DispatchStep::Empty => {
+                self.first_new_dead_letter = NO_DEAD_LETTER;
                 return Some(DispatchEnd::Empty);
             }
         };
@@ -152,73 +154,75 @@ impl<C: Handle> QueueMachine<C> {
     }
 
     /// Delivers or expires the next ready message.
-    pub(super) fn step(
+    pub(super) fn dispatch_one(
         &mut self,
         now: Timestamp,
         out: &mut Effects<C>,
-        may_take: &mut impl FnMut(ConsumerId, HolderId) -> bool,
-    ) -> Step {
-        self.stride(now, (NO_END, ONE), out, may_take)
+        may_take: &mut impl FnMut(ConsumerId, ChannelId) -> bool,
+    ) -> DispatchStep {
+        self.dispatch_run(now, (NO_END, ONE), out, may_take)
     }
 
     /// Delivers or expires the next ready message. After a delivery, continues with the adjacent
     /// ready messages below `end`, until the amount `most` is reached.
     #[inline(always)]
-    fn stride(
+    fn dispatch_run(
         &mut self,
         now: Timestamp,
         (end, most): (EntryId, Amount),
         out: &mut Effects<C>,
-        may_take: &mut impl FnMut(ConsumerId, HolderId) -> bool,
-    ) -> Step {
+        may_take: &mut impl FnMut(ConsumerId, ChannelId) -> bool,
+    ) -> DispatchStep {
         let Some(head) = self.ready.head() else {
-            return Step::Empty;
+            return DispatchStep::Empty;
         };
-        let Some(spot) = self.table.locate(head.place) else {
-            return Step::Empty;
+        let Some(spot) = self.table.locate(head.position) else {
+            return DispatchStep::Empty;
         };
         let most = Amount {
-            messages: self.ready.in_a_row(head).min(most.messages),
+            messages: self.ready.contiguous_len(head).min(most.messages),
             ..most
         };
-        let mut receivers = Receivers {
-            rotation: &mut self.rotation,
-            leases: &mut self.leases,
-            holds: &mut self.holds,
-            pasts: &mut self.pasts,
-            late_from: &mut self.late_from,
+        let mut receivers = BatchDispatcher {
+            round_robin: &mut self.round_robin,
+            slots: &mut self.slots,
+            unacked_slab: &mut self.unacked_slab,
+            histories: &mut self.histories,
+            next_timeout: &mut self.next_timeout,
             unacked: &mut self.amounts.unacked,
             kind: self.rules.kind,
-            letters_from: self.letters_from,
+            first_new_dead_letter: self.first_new_dead_letter,
             now,
             out,
         };
-        let step = self.table.stretch(
+        let step = self.table.with_cursor(
             spot,
             #[inline(always)]
-            |stretch| receivers.serve((stretch, head.place), (end, most), may_take),
+            |stretch| receivers.deliver_range((stretch, head.position), (end, most), may_take),
         );
         match step {
-            Step::Delivered(given) => {
+            DispatchStep::Delivered(given) => {
                 self.amounts.ready.sub_all(given);
                 self.ready.take(head, given.messages, &self.table);
             }
-            Step::Expired => self.die(head.place, DeathReason::Expired, out),
-            Step::NoCredit | Step::Empty => {}
+            DispatchStep::Expired => {
+                self.dead_letter_or_drop(head.position, DeathReason::Expired, out)
+            }
+            DispatchStep::NoCredit | DispatchStep::Empty => {}
         }
         step
     }
 
     /// Makes an unlinked message an unacked delivery of slot `at`.
-    pub(super) fn place_held(&mut self, place: Place, at: u32, now: Timestamp) {
+    pub(super) fn mark_unacked(&mut self, place: TablePosition, at: u32, now: Timestamp) {
         let Some(message) = self.table.get_mut(place) else {
             return;
         };
-        let lease = self.leases.get_mut(at);
+        let lease = self.slots.get_mut(at);
         let held = (place, message.bytes);
-        message.state = State::Held(self.holds.push(&mut lease.holds, at, held, now));
+        message.state = State::Unacked(self.unacked_slab.push(&mut lease.unacked, at, held, now));
         self.amounts.unacked.add(message.bytes);
-        note_late(&mut self.late_from, lease.timeout_ms, now);
+        update_next_timeout(&mut self.next_timeout, lease.timeout_ms, now);
     }
 
     /// Handles `basic.get`: delivers the next message to this channel. Expired messages ahead of it
@@ -227,12 +231,12 @@ impl<C: Handle> QueueMachine<C> {
     pub fn get(
         &mut self,
         now: Timestamp,
-        holder: HolderId,
+        holder: ChannelId,
         no_ack: bool,
         out: &mut Effects<C>,
-    ) -> Result<Option<Got<C>>, QueueFault> {
+    ) -> Result<Option<FetchedMessage<C>>, QueueError> {
         if self.rules.single_active && self.rules.kind == QueueKind::Quorum {
-            return Err(QueueFault::SingleActiveConsumerGet);
+            return Err(QueueError::SingleActiveConsumerGet);
         }
         self.touch(now);
         // A TTL of 0 has one millisecond of grace, which applies only to waiting consumers.
@@ -241,24 +245,24 @@ impl<C: Handle> QueueMachine<C> {
         };
         let lease = match no_ack {
             true => None,
-            false => Some(self.fetch_lease(holder)?),
+            false => Some(self.fetch_slot(holder)?),
         };
-        self.take_out(head.place);
+        self.unlink(head.position);
         let to = (None, holder);
         let delivery = match lease {
             None => {
-                forget_past(&mut self.pasts, head.place);
-                let taken = self.table.remove(head.place);
-                taken.map(|(entry, message)| last_delivery(entry, message, to))
+                take_history(&mut self.histories, head.position);
+                let taken = self.table.remove(head.position);
+                taken.map(|(entry, message)| no_ack_delivery(entry, message, to))
             }
             Some(at) => {
-                self.place_held(head.place, at, now);
-                let held = self.table.cell_mut(head.place);
-                held.map(|(entry, message)| delivery(entry, message, to))
+                self.mark_unacked(head.position, at, now);
+                let held = self.table.cell_mut(head.position);
+                held.map(|(entry, message)| manual_ack_delivery(entry, message, to))
             }
         };
         let ready_left = self.amounts.ready.messages;
-        Ok(delivery.map(|delivery| Got {
+        Ok(delivery.map(|delivery| FetchedMessage {
             delivery,
             ready_left,
         }))
@@ -267,43 +271,43 @@ impl<C: Handle> QueueMachine<C> {
     fn unexpired_head(&mut self, now: Timestamp, out: &mut Effects<C>) -> Option<Head> {
         loop {
             let head = self.ready.head()?;
-            if !self.table.get(head.place)?.expired(now) {
+            if !self.table.get(head.position)?.expired(now) {
                 return Some(head);
             }
-            self.die(head.place, DeathReason::Expired, out);
+            self.dead_letter_or_drop(head.position, DeathReason::Expired, out);
         }
     }
 
     /// Returns the slot for this channel's `basic.get` deliveries, creating it if necessary.
-    pub(super) fn fetch_lease(&mut self, holder: HolderId) -> Result<u32, QueueFault> {
-        if let Some(at) = self.leases.fetches_of(holder) {
+    pub(super) fn fetch_slot(&mut self, holder: ChannelId) -> Result<u32, QueueError> {
+        if let Some(at) = self.slots.fetch_slot_of(holder) {
             return Ok(at);
         }
-        if self.leases.len() >= CONSUMERS_PER_QUEUE_MAX {
-            return Err(QueueFault::TooManyConsumers);
+        if self.slots.len() >= CONSUMERS_PER_QUEUE_MAX {
+            return Err(QueueError::TooManyConsumers);
         }
-        let joined = self.leases.next_age();
-        Ok(self.leases.add(Lease {
-            holder,
-            holds: HoldList::EMPTY,
-            role: Role::Fetch,
+        let joined = self.slots.next_seq();
+        Ok(self.slots.add(ConsumerSlot {
+            channel: holder,
+            unacked: UnackedList::EMPTY,
+            role: SlotRole::Fetch,
             credit: NO_LIMIT,
             byte_credit: NO_LIMIT,
             timeout_ms: self.rules.timeout_of(None),
-            joined,
-            begun: joined,
+            consumer_seq: joined,
+            slot_seq: joined,
             priority: 0,
-            paused: Pause::ENDED,
+            paused: Pause::NO_CONSUMER,
             consumer: None,
-            who: None,
+            identity: None,
             no_ack: false,
-            neighbours: None,
+            ring_links: None,
         }))
     }
 }
 
 /// A `may_take` callback that puts no quota on unacked deliveries.
 #[inline]
-pub(super) fn anyone(_: ConsumerId, _: HolderId) -> bool {
+pub(super) fn no_quota(_: ConsumerId, _: ChannelId) -> bool {
     true
 }

@@ -1,8 +1,8 @@
 //! The outputs of the queue state machine: effects, results and errors. This module has only data
 //! types.
 
-use super::entry::{ConsumerId, EntryId, HolderId};
-use crate::dead_letter::{DeathReason, Past};
+use super::entry::{ChannelId, ConsumerId, EntryId};
+use crate::dead_letter::{DeathReason, DeliveryHistory};
 use crate::names::ConsumerTag;
 use crate::time::Timestamp;
 
@@ -15,7 +15,7 @@ pub struct Delivery<C> {
     /// The receiving consumer. `None` for `basic.get`.
     pub consumer: Option<ConsumerId>,
     /// The receiving channel.
-    pub holder: HolderId,
+    pub channel: ChannelId,
     /// The message's id.
     pub entry: EntryId,
     /// The handle to the message's content.
@@ -35,7 +35,7 @@ pub struct Delivery<C> {
 
 /// The result of a `basic.get` that found a message.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Got<C> {
+pub struct FetchedMessage<C> {
     /// The message.
     pub delivery: Delivery<C>,
     /// The number of messages that are still ready.
@@ -54,16 +54,16 @@ pub enum Effect<C> {
         /// The content to release.
         content: C,
         /// Why it was refused.
-        why: RefusedBecause,
+        why: EnqueueRefusal,
     },
     /// The message has left the queue. Log the removal and release its content.
-    Forget {
+    Removed {
         /// The message's id.
         id: EntryId,
         /// The content to release.
         content: C,
         /// Why it was removed.
-        why: Gone,
+        why: RemovalReason,
     },
     /// Publish the message to the queue's dead-letter exchange.
     DeadLetter {
@@ -83,12 +83,12 @@ pub enum Effect<C> {
         /// left the queue.
         kept: bool,
         /// The message's delivery history, if any is known.
-        past: Option<Box<Past>>,
+        history: Option<Box<DeliveryHistory>>,
     },
     /// The message became a pending dead letter and stays until its targets have confirmed. A
     /// durable driver logs this. A `DeadLetter` effect follows, at once or when the in-flight limit
     /// allows.
-    KeptDead {
+    DeadLetterPending {
         /// The message's id.
         id: EntryId,
         /// Why it is dead-lettered.
@@ -103,7 +103,7 @@ pub enum Effect<C> {
         /// The message's id.
         id: EntryId,
         /// The channel that returned it.
-        holder: HolderId,
+        channel: ChannelId,
         /// The consumer's tag. `None` for `basic.get`.
         consumer: Option<ConsumerTag>,
         /// The number of returns within that minute.
@@ -125,7 +125,7 @@ pub enum Effect<C> {
         /// The cancelled consumer.
         consumer: ConsumerId,
         /// The consumer's channel.
-        holder: HolderId,
+        channel: ChannelId,
         /// Why it was cancelled.
         why: CancelCause,
     },
@@ -142,7 +142,7 @@ pub enum Effect<C> {
 
 /// Why a new message was not enqueued.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum RefusedBecause {
+pub enum EnqueueRefusal {
     /// The queue is at its length limit, and its overflow setting rejects publishes.
     Overflow,
     /// The driver passed an id that is not greater than the previous one.
@@ -151,7 +151,7 @@ pub enum RefusedBecause {
 
 /// Why a message was removed from its queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Gone {
+pub enum RemovalReason {
     /// A consumer acked it.
     Acked,
     /// A consumer rejected it, and there is no dead-letter exchange.
@@ -195,7 +195,7 @@ pub enum TimeoutAction {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TimedOut {
     /// The channel that held the deliveries.
-    pub holder: HolderId,
+    pub channel: ChannelId,
     /// The consumer. `None` for `basic.get` or a cancelled consumer.
     pub consumer: Option<ConsumerId>,
     /// The consumer's tag, even if it has been cancelled. `None` for `basic.get`.
@@ -218,7 +218,7 @@ pub struct TimedOut {
 /// Why a queue rejected an operation. The caller, which knows the queue's name, converts this to a
 /// `Refusal`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, thiserror::Error)]
-pub enum QueueFault {
+pub enum QueueError {
     /// The queue has an exclusive consumer, or the new consumer cannot have the exclusive access
     /// that it asks for.
     #[error("the queue is in exclusive use")]

@@ -2,72 +2,72 @@
 
 use std::iter;
 
-use super::RefusedBecause;
-use super::dispatch::anyone;
+use super::EnqueueRefusal;
+use super::dispatch::no_quota;
 use super::effect::{Effect, Effects};
-use super::entry::{ConsumerId, Entry, EntryId, HolderId, Row};
-use super::handle::Handle;
-use super::limits::Admission;
-use super::machine::{QueueMachine, dead_letter};
+use super::entry::{ChannelId, ConsumerId, EnqueueRun, Entry, EntryId};
+use super::handle::ContentHandle;
+use super::limits::LimitCheck;
+use super::machine::{QueueMachine, dead_letter_effect};
 use crate::dead_letter::DeathReason;
 use crate::settings::QueueKind;
 use crate::time::Timestamp;
 
-impl<C: Handle> QueueMachine<C> {
+impl<C: ContentHandle> QueueMachine<C> {
     /// Enqueues a message, or refuses it. Delivers nothing, except where a length limit would
     /// otherwise drop or refuse a message although a consumer can receive one now.
     // rabbitmq: queues, length limits and overflow
     pub fn enqueue(&mut self, now: Timestamp, entry: Entry<C>, out: &mut Effects<C>) {
-        let (row, message) = entry.into_row();
-        self.enqueue_row(now, row, message, out, &mut anyone);
+        let (row, message) = entry.into_run();
+        self.enqueue_run(now, row, message, out, &mut no_quota);
     }
 
     /// Like [`Self::enqueue`] for each message of a run. Each is given as its content and the size
     /// that the length limits count. `may_take` is used as in
     /// [`QueueMachine::dispatch_with_quota`].
     #[inline(always)]
-    pub fn enqueue_row(
+    pub fn enqueue_run(
         &mut self,
         now: Timestamp,
-        row: Row,
+        row: EnqueueRun,
         messages: impl ExactSizeIterator<Item = (C, u32)>,
         out: &mut Effects<C>,
-        may_take: &mut impl FnMut(ConsumerId, HolderId) -> bool,
+        may_take: &mut impl FnMut(ConsumerId, ChannelId) -> bool,
     ) {
-        if !self.rules.is_limited() && self.table.takes(row.first_id) {
+        if !self.rules.is_limited() && self.table.accepts_id(row.first_id) {
             return self.append(now, &row, messages);
         }
         for (message, id) in messages.zip(row.first_id.0..) {
             let first_id = EntryId(id);
-            self.enqueue_judged(now, &Row { first_id, ..row }, message, out, may_take);
+            self.enqueue_checked(now, &EnqueueRun { first_id, ..row }, message, out, may_take);
         }
     }
 
-    fn enqueue_judged(
+    fn enqueue_checked(
         &mut self,
         now: Timestamp,
-        alone: &Row,
+        alone: &EnqueueRun,
         (content, bytes): (C, u32),
         out: &mut Effects<C>,
-        may_take: &mut impl FnMut(ConsumerId, HolderId) -> bool,
+        may_take: &mut impl FnMut(ConsumerId, ChannelId) -> bool,
     ) {
         let id = alone.first_id;
-        if !self.table.takes(id) {
-            let why = RefusedBecause::IdNotIncreasing;
+        if !self.table.accepts_id(id) {
+            let why = EnqueueRefusal::IdNotIncreasing;
             return out.push(Effect::Refused { id, content, why });
         }
-        match self.admit(now, bytes, out, may_take) {
-            Admission::Taken => {
+        match self.check_limits(now, bytes, out, may_take) {
+            LimitCheck::Accepted => {
                 self.append(now, alone, iter::once((content, bytes)));
                 self.enforce_limits(now, out, may_take);
             }
-            Admission::Refused { dead_letter: dies } => {
+            LimitCheck::Refused { dead_letter: dies } => {
                 if dies && self.has_dead_letter_exchange() {
                     let message = alone.message((content.clone(), bytes), 0, None);
                     let reason = DeathReason::MaxLength;
-                    out.push(dead_letter(&self.rules, id, message, reason, None));
+                    out.push(dead_letter_effect(&self.rules, id, message, reason, None));
                 }
-                let why = RefusedBecause::Overflow;
+                let why = EnqueueRefusal::Overflow;
                 out.push(Effect::Refused { id, content, why });
             }
         }
@@ -77,13 +77,13 @@ impl<C: Handle> QueueMachine<C> {
     fn append(
         &mut self,
         now: Timestamp,
-        row: &Row,
+        row: &EnqueueRun,
         messages: impl ExactSizeIterator<Item = (C, u32)>,
     ) {
         let expires_at = self.rules.expiry(now, row.expires_at);
         let level = self.rules.level(row.priority);
         if row.acquired_count > 0 && self.rules.kind == QueueKind::Classic {
-            self.letters_from = self.letters_from.min(row.first_id);
+            self.first_new_dead_letter = self.first_new_dead_letter.min(row.first_id);
         }
         self.insert(row, messages, level, expires_at);
     }
@@ -92,7 +92,7 @@ impl<C: Handle> QueueMachine<C> {
     #[inline(always)]
     pub(super) fn insert(
         &mut self,
-        row: &Row,
+        row: &EnqueueRun,
         messages: impl ExactSizeIterator<Item = (C, u32)>,
         level: u8,
         expires_at: Option<Timestamp>,
@@ -105,7 +105,7 @@ impl<C: Handle> QueueMachine<C> {
         self.ready.push_run(level, first, amount.messages);
         self.amounts.ready.add_all(amount);
         if expires_at.is_some() {
-            (0..amount.messages).for_each(|later| self.watch_expiry(first.plus(later), expires_at));
+            (0..amount.messages).for_each(|later| self.track_expiry(first.plus(later), expires_at));
         }
     }
 }

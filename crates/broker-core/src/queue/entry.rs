@@ -18,7 +18,7 @@ pub struct ConsumerId(pub u64);
 /// The id of a channel. A channel holds the unacked deliveries of its consumers and of its
 /// `basic.get` calls.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct HolderId(pub u64);
+pub struct ChannelId(pub u64);
 
 /// A message to be enqueued.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -61,8 +61,8 @@ impl<C> Entry<C> {
     }
 
     /// Converts the entry to a run of one message.
-    pub(super) fn into_row(self) -> (Row, iter::Once<(C, u32)>) {
-        let row = Row {
+    pub(super) fn into_run(self) -> (EnqueueRun, iter::Once<(C, u32)>) {
+        let row = EnqueueRun {
             first_id: self.id,
             priority: self.priority,
             persistent: self.persistent,
@@ -77,7 +77,7 @@ impl<C> Entry<C> {
 /// The attributes shared by messages that are enqueued consecutively and differ only in content and
 /// size.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Row {
+pub struct EnqueueRun {
     /// The id of the first message. The others have consecutive ids.
     pub first_id: EntryId,
     /// See [`Entry::priority`].
@@ -92,7 +92,7 @@ pub struct Row {
     pub acquired_count: u32,
 }
 
-impl Row {
+impl EnqueueRun {
     /// Builds one message of the run, with the level and expiry time that its queue assigned.
     #[inline(always)]
     pub(super) fn message<C>(
@@ -117,7 +117,7 @@ pub enum EntryState {
     /// Delivered, and neither acked nor returned.
     Unacked {
         /// The channel that holds the delivery.
-        holder: HolderId,
+        channel: ChannelId,
         /// The consumer. `None` for `basic.get` or if the consumer has been cancelled.
         consumer: Option<ConsumerId>,
         /// When it was delivered.

@@ -8,19 +8,19 @@
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
-use super::table::Place;
+use super::table::TablePosition;
 use crate::time::Timestamp;
 
 /// A heap with at most this many entries is never cleaned up.
-const KEPT: usize = 64;
+const CLEANUP_THRESHOLD: usize = 64;
 
 #[derive(Debug, Default)]
-pub(super) struct Expiring {
-    heap: BinaryHeap<Reverse<(Timestamp, Place)>>,
+pub(super) struct ExpiryHeap {
+    heap: BinaryHeap<Reverse<(Timestamp, TablePosition)>>,
 }
 
-impl Expiring {
-    pub(super) fn add(&mut self, at: Timestamp, place: Place) {
+impl ExpiryHeap {
+    pub(super) fn add(&mut self, at: Timestamp, place: TablePosition) {
         self.heap.push(Reverse((at, place)));
     }
 
@@ -33,8 +33,8 @@ impl Expiring {
     pub(super) fn take_due(
         &mut self,
         now: Timestamp,
-        counts: impl Fn(Place, Timestamp) -> bool,
-    ) -> Option<Place> {
+        counts: impl Fn(TablePosition, Timestamp) -> bool,
+    ) -> Option<TablePosition> {
         while let Some(Reverse((at, place))) = self.heap.peek().copied() {
             if at > now {
                 return None;
@@ -50,16 +50,16 @@ impl Expiring {
     /// Returns whether the heap is so much larger than the `ready` message count that a clean-up is
     /// worthwhile.
     pub(super) fn is_stale(&self, ready: u64) -> bool {
-        self.heap.len() > KEPT && self.heap.len() as u64 > ready.saturating_mul(4)
+        self.heap.len() > CLEANUP_THRESHOLD && self.heap.len() as u64 > ready.saturating_mul(4)
     }
 
     /// Drops stale entries. The cost is amortised over the removals that made them stale.
-    pub(super) fn clean_up(&mut self, counts: impl Fn(Place, Timestamp) -> bool) {
+    pub(super) fn clean_up(&mut self, counts: impl Fn(TablePosition, Timestamp) -> bool) {
         self.heap.retain(|Reverse((at, place))| counts(*place, *at));
         self.heap.shrink_to(self.heap.len() * 2);
     }
 
     pub(super) fn memory_bytes(&self) -> usize {
-        self.heap.capacity() * size_of::<Reverse<(Timestamp, Place)>>()
+        self.heap.capacity() * size_of::<Reverse<(Timestamp, TablePosition)>>()
     }
 }

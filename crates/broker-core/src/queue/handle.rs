@@ -7,41 +7,41 @@
 use std::fmt::Debug;
 
 /// The driver's reference to a message's content. The machine only passes it on.
-pub trait Handle: Clone {
+pub trait ContentHandle: Clone {
     /// A compact form of the handle, for messages that wait for a long time.
-    type AtRest: Copy + Debug;
+    type Packed: Copy + Debug;
 
     /// Returns the compact form, or `None` if the handle has none. A handle that can be packed must
     /// not own any resource.
-    fn at_rest(&self) -> Option<Self::AtRest>;
+    fn pack(&self) -> Option<Self::Packed>;
 
     /// Rebuilds a handle from its compact form.
-    fn taken_up(rest: Self::AtRest) -> Self;
+    fn unpack(rest: Self::Packed) -> Self;
 }
 
 /// A number is its own compact form.
-impl Handle for u64 {
-    type AtRest = u64;
+impl ContentHandle for u64 {
+    type Packed = u64;
 
-    fn at_rest(&self) -> Option<u64> {
+    fn pack(&self) -> Option<u64> {
         Some(*self)
     }
 
-    fn taken_up(rest: u64) -> u64 {
+    fn unpack(rest: u64) -> u64 {
         rest
     }
 }
 
 /// Strings are never packed, so tests that use them cover handles that own a resource.
 #[cfg(test)]
-impl Handle for String {
-    type AtRest = std::convert::Infallible;
+impl ContentHandle for String {
+    type Packed = std::convert::Infallible;
 
-    fn at_rest(&self) -> Option<Self::AtRest> {
+    fn pack(&self) -> Option<Self::Packed> {
         None
     }
 
-    fn taken_up(rest: Self::AtRest) -> Self {
+    fn unpack(rest: Self::Packed) -> Self {
         match rest {}
     }
 }

@@ -6,56 +6,58 @@
 //! delivers from the head before it drops or refuses a message.
 
 use super::WORK_PER_CALL_MAX;
-use super::dispatch::{Step, anyone};
+use super::dispatch::{DispatchStep, no_quota};
 use super::effect::Effects;
-use super::entry::{ConsumerId, HolderId};
-use super::handle::Handle;
+use super::entry::{ChannelId, ConsumerId};
+use super::handle::ContentHandle;
 use super::machine::QueueMachine;
-use super::rules::{AtLimit, OnDeath};
+use super::rules::{DeadLetterMode, OverflowAction};
 use crate::dead_letter::DeathReason;
 use crate::settings::QueueKind;
 use crate::time::Timestamp;
 
 /// Whether the length limits accept a new message.
-pub(super) enum Admission {
-    Taken,
+pub(super) enum LimitCheck {
+    Accepted,
     Refused { dead_letter: bool },
 }
 
-impl<C: Handle> QueueMachine<C> {
+impl<C: ContentHandle> QueueMachine<C> {
     /// Returns whether the queue would refuse a message of this size, ignoring the capacity that
     /// delivering ready messages would free.
     pub fn would_refuse(&self, bytes: u32) -> bool {
-        match self.rules.at_limit {
-            AtLimit::DropHead | AtLimit::Nothing => false,
-            AtLimit::Refuse { .. } => self.is_over(1, u64::from(bytes)),
+        match self.rules.overflow {
+            OverflowAction::DropHead | OverflowAction::Nothing => false,
+            OverflowAction::Refuse { .. } => self.exceeds_limits(1, u64::from(bytes)),
         }
     }
 
     pub(super) fn has_dead_letter_exchange(&self) -> bool {
-        self.rules.on_death != OnDeath::Drop
+        self.rules.dead_letter_mode != DeadLetterMode::Drop
     }
 
-    pub(super) fn admit(
+    pub(super) fn check_limits(
         &mut self,
         now: Timestamp,
         bytes: u32,
         out: &mut Effects<C>,
-        may_take: &mut impl FnMut(ConsumerId, HolderId) -> bool,
-    ) -> Admission {
-        let AtLimit::Refuse { dead_letter } = self.rules.at_limit else {
-            return Admission::Taken;
+        may_take: &mut impl FnMut(ConsumerId, ChannelId) -> bool,
+    ) -> LimitCheck {
+        let OverflowAction::Refuse { dead_letter } = self.rules.overflow else {
+            return LimitCheck::Accepted;
         };
         while self.would_refuse(bytes) {
             if self.is_suspended {
-                return Admission::Refused { dead_letter };
+                return LimitCheck::Refused { dead_letter };
             }
-            match self.step(now, out, may_take) {
-                Step::Delivered(_) | Step::Expired => {}
-                Step::NoCredit | Step::Empty => return Admission::Refused { dead_letter },
+            match self.dispatch_one(now, out, may_take) {
+                DispatchStep::Delivered(_) | DispatchStep::Expired => {}
+                DispatchStep::NoCredit | DispatchStep::Empty => {
+                    return LimitCheck::Refused { dead_letter };
+                }
             }
         }
-        Admission::Taken
+        LimitCheck::Accepted
     }
 
     /// Drops messages from the head until the queue is within its limits, if its overflow setting
@@ -64,23 +66,23 @@ impl<C: Handle> QueueMachine<C> {
         &mut self,
         now: Timestamp,
         out: &mut Effects<C>,
-        may_take: &mut impl FnMut(ConsumerId, HolderId) -> bool,
+        may_take: &mut impl FnMut(ConsumerId, ChannelId) -> bool,
     ) {
         self.trimming = false;
-        if self.rules.at_limit != AtLimit::DropHead || self.is_suspended {
+        if self.rules.overflow != OverflowAction::DropHead || self.is_suspended {
             return;
         }
         let mut work = WORK_PER_CALL_MAX;
-        while self.is_over(0, 0) {
+        while self.exceeds_limits(0, 0) {
             if work == 0 {
                 self.trimming = true;
                 return;
             }
             work -= 1;
-            match self.step(now, out, may_take) {
-                Step::Delivered(_) | Step::Expired => {}
-                Step::NoCredit => self.drop_head(out),
-                Step::Empty => return,
+            match self.dispatch_one(now, out, may_take) {
+                DispatchStep::Delivered(_) | DispatchStep::Expired => {}
+                DispatchStep::NoCredit => self.drop_head(out),
+                DispatchStep::Empty => return,
             }
         }
     }
@@ -89,41 +91,44 @@ impl<C: Handle> QueueMachine<C> {
     /// again.
     // rabbitmq: classic queues, requeue
     pub(super) fn enforce_limits_on_returns(&mut self, now: Timestamp, out: &mut Effects<C>) {
-        if self.rules.kind == QueueKind::Classic && self.rules.at_limit == AtLimit::DropHead {
+        if self.rules.kind == QueueKind::Classic && self.rules.overflow == OverflowAction::DropHead
+        {
             let mut work = WORK_PER_CALL_MAX;
-            while self.is_over(0, 0) && work > 0 {
+            while self.exceeds_limits(0, 0) && work > 0 {
                 work -= 1;
                 self.drop_head(out);
             }
         }
-        self.enforce_limits(now, out, &mut anyone);
+        self.enforce_limits(now, out, &mut no_quota);
     }
 
     fn drop_head(&mut self, out: &mut Effects<C>) {
         if let Some(head) = self.ready.head() {
-            self.die(head.place, DeathReason::MaxLength, out);
+            self.dead_letter_or_drop(head.position, DeathReason::MaxLength, out);
         }
     }
 
     /// Returns whether the queue would exceed a limit with this many more messages and bytes.
     // rabbitmq: queues, what counts towards the limits
-    fn is_over(&self, more: u64, more_bytes: u64) -> bool {
-        let (messages, bytes) = self.counted();
+    fn exceeds_limits(&self, more: u64, more_bytes: u64) -> bool {
+        let (messages, bytes) = self.limited_size();
         messages + more > self.rules.max_length
             || bytes.saturating_add(more_bytes) > self.rules.max_bytes
     }
 
     /// Returns the messages and bytes that count towards the limits. The pending dead letters of a
     /// drop-head queue do not count, because they were dropped to satisfy the limit.
-    fn counted(&self) -> (u64, u64) {
+    fn limited_size(&self) -> (u64, u64) {
         let ready = self.amounts.ready;
         match self.rules.kind {
             QueueKind::Classic => (ready.messages, ready.bytes),
             QueueKind::Quorum => {
                 let (delayed, dead) = (self.amounts.delayed, self.amounts.dead);
-                let dead = match self.rules.at_limit {
-                    AtLimit::DropHead => (0, 0),
-                    AtLimit::Refuse { .. } | AtLimit::Nothing => (dead.messages, dead.bytes),
+                let dead = match self.rules.overflow {
+                    OverflowAction::DropHead => (0, 0),
+                    OverflowAction::Refuse { .. } | OverflowAction::Nothing => {
+                        (dead.messages, dead.bytes)
+                    }
                 };
                 (
                     ready.messages + delayed.messages + dead.0,

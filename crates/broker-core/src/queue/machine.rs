@@ -5,24 +5,24 @@
 //! totals consistent. Only the batched paths for deliveries and acks make the same updates
 //! themselves. The rules that decide on a transition are in the sibling modules.
 
-use super::consumer_slots::Leases;
+use super::consumer_slots::ConsumerSlots;
 use super::counts::Amounts;
-use super::dead_letters::DeadLetters;
-use super::delayed::Delayed;
-use super::delivery_history::Pasts;
-use super::dispatch::anyone;
-use super::effect::{Effect, Effects, Gone};
+use super::dead_letters::PendingDeadLetters;
+use super::delayed::DelayQueue;
+use super::delivery_history::DeliveryHistories;
+use super::dispatch::no_quota;
+use super::effect::{Effect, Effects, RemovalReason};
 use super::entry::EntryId;
-use super::expiry_heap::Expiring;
-use super::handle::Handle;
+use super::expiry_heap::ExpiryHeap;
+use super::handle::ContentHandle;
 use super::message::{Message, State};
-use super::ready::Ready;
-use super::round_robin::Rotation;
-use super::rules::{OnDeath, Rules};
+use super::ready::ReadyQueue;
+use super::round_robin::RoundRobin;
+use super::rules::{DeadLetterMode, QueueRules};
 use super::single_active::Candidates;
-use super::table::{Place, Table};
-use super::unacked::Holds;
-use crate::dead_letter::{DeathReason, Past};
+use super::table::{MessageTable, TablePosition};
+use super::unacked::UnackedSlab;
+use crate::dead_letter::{DeathReason, DeliveryHistory};
 use crate::settings::{QueueKind, QueueSettings};
 use crate::time::{Millis, Timestamp};
 
@@ -32,19 +32,19 @@ use crate::time::{Millis, Timestamp};
 /// Methods take amortised O(1) time per message unless they say otherwise. Memory use is
 /// proportional to the number of live messages.
 #[derive(Debug)]
-pub struct QueueMachine<C: Handle> {
-    pub(super) rules: Rules,
-    pub(super) table: Table<C>,
-    pub(super) ready: Ready,
-    pub(super) holds: Holds,
-    pub(super) leases: Leases,
-    pub(super) rotation: Rotation,
-    pub(super) delayed: Option<Box<Delayed>>,
-    pub(super) dead: Option<Box<DeadLetters>>,
+pub struct QueueMachine<C: ContentHandle> {
+    pub(super) rules: QueueRules,
+    pub(super) table: MessageTable<C>,
+    pub(super) ready: ReadyQueue,
+    pub(super) unacked_slab: UnackedSlab,
+    pub(super) slots: ConsumerSlots,
+    pub(super) round_robin: RoundRobin,
+    pub(super) delayed: Option<Box<DelayQueue>>,
+    pub(super) dead_letters: Option<Box<PendingDeadLetters>>,
     /// Delivery histories. Allocated only while some live message has one.
-    pub(super) pasts: Option<Box<Pasts>>,
+    pub(super) histories: Option<Box<DeliveryHistories>>,
     /// Present only if messages expire at any position in the queue.
-    pub(super) expiring: Option<Box<Expiring>>,
+    pub(super) expiry_heap: Option<Box<ExpiryHeap>>,
     pub(super) amounts: Amounts,
     /// The slot of the single active consumer.
     pub(super) active: Option<u32>,
@@ -52,7 +52,7 @@ pub struct QueueMachine<C: Handle> {
     pub(super) candidates: Option<Box<Candidates>>,
     /// The earliest time at which a delivery may time out. Settling does not update it, so it may
     /// be too early.
-    pub(super) late_from: Option<Timestamp>,
+    pub(super) next_timeout: Option<Timestamp>,
     pub(super) last_used: Timestamp,
     pub(super) late_settles: u64,
     /// See `set_byte_credit`.
@@ -61,42 +61,42 @@ pub struct QueueMachine<C: Handle> {
     pub(super) trimming: bool,
     /// See `set_suspended`.
     pub(super) is_suspended: bool,
-    pub(super) expiry_told: bool,
+    pub(super) expiry_reported: bool,
     pub(super) had_consumers: bool,
     /// The first dead letter from another queue that has arrived since the last complete dispatch,
     /// or [`NO_DEAD_LETTER`].
-    pub(super) letters_from: EntryId,
+    pub(super) first_new_dead_letter: EntryId,
 }
 
 /// An id that no message has.
-pub(super) const NO_LETTER: EntryId = EntryId(u64::MAX);
+pub(super) const NO_DEAD_LETTER: EntryId = EntryId(u64::MAX);
 
-impl<C: Handle> QueueMachine<C> {
+impl<C: ContentHandle> QueueMachine<C> {
     /// Creates an empty queue.
     pub fn new(kind: QueueKind, settings: &QueueSettings, now: Timestamp) -> Self {
         Self {
-            rules: Rules::new(kind, settings),
-            table: Table::new(),
-            ready: Ready::new(),
-            holds: Holds::new(),
-            leases: Leases::default(),
-            rotation: Rotation::default(),
+            rules: QueueRules::new(kind, settings),
+            table: MessageTable::new(),
+            ready: ReadyQueue::new(),
+            unacked_slab: UnackedSlab::new(),
+            slots: ConsumerSlots::default(),
+            round_robin: RoundRobin::default(),
             delayed: None,
-            dead: None,
-            pasts: None,
-            expiring: settings.expire_anywhere.then(Box::default),
+            dead_letters: None,
+            histories: None,
+            expiry_heap: settings.expire_anywhere.then(Box::default),
             amounts: Amounts::default(),
             active: None,
             candidates: None,
-            late_from: None,
+            next_timeout: None,
             last_used: now,
             late_settles: 0,
             byte_credit: super::consumer_slots::NO_LIMIT,
             trimming: false,
             is_suspended: false,
-            expiry_told: false,
+            expiry_reported: false,
             had_consumers: false,
-            letters_from: NO_LETTER,
+            first_new_dead_letter: NO_DEAD_LETTER,
         }
     }
 
@@ -113,7 +113,7 @@ impl<C: Handle> QueueMachine<C> {
     }
 
     /// Returns whether these two priorities map to the same level.
-    pub fn rank_alike(&self, one: Option<u8>, other: Option<u8>) -> bool {
+    pub fn same_priority_level(&self, one: Option<u8>, other: Option<u8>) -> bool {
         self.rules.level(one) == self.rules.level(other)
     }
 
@@ -134,29 +134,29 @@ impl<C: Handle> QueueMachine<C> {
     /// when applying decisions that were made on another node or before a restart.
     pub fn set_rules(&mut self, now: Timestamp, settings: &QueueSettings) {
         let single_active = self.rules.single_active;
-        self.rules = Rules::new(self.rules.kind, settings);
+        self.rules = QueueRules::new(self.rules.kind, settings);
         // rabbitmq: any policy change restarts the idle time of a queue
         self.last_used = self.last_used.max(now);
         // This is a queue argument, not a policy key, and the existing consumers were added under
         // it.
         self.rules.single_active = single_active;
         self.reset_timeouts();
-        self.reset_expiring();
+        self.sync_expiry_heap();
     }
 
     /// Suspends or resumes removals by length limit and by time. Suspend while it is unknown which
     /// of the ready messages are really unacked. Call `enforce_rules` after resuming.
     #[inline]
-    pub fn suspend(&mut self, is_suspended: bool) {
+    pub fn set_suspended(&mut self, is_suspended: bool) {
         self.is_suspended = is_suspended;
     }
 
     /// The second half of `reconfigure`: removes the messages that the current rules do not allow.
     pub fn enforce_rules(&mut self, now: Timestamp, out: &mut Effects<C>) {
-        if self.rules.on_death != OnDeath::KeepUntilConfirmed {
+        if self.rules.dead_letter_mode != DeadLetterMode::KeepUntilConfirmed {
             self.drop_dead_letters(out);
         }
-        self.enforce_limits(now, out, &mut anyone);
+        self.enforce_limits(now, out, &mut no_quota);
     }
 
     /// Removes at most `max` messages: ready ones first, then delayed ones, then pending dead
@@ -168,36 +168,36 @@ impl<C: Handle> QueueMachine<C> {
             let Some(place) = self.next_to_purge() else {
                 break;
             };
-            self.forget_place(place, Gone::Purged, out);
+            self.remove_at(place, RemovalReason::Purged, out);
             purged += 1;
         }
-        if self.dead.is_some() {
+        if self.dead_letters.is_some() {
             self.send_dead_letters(out);
         }
         purged
     }
 
-    fn next_to_purge(&self) -> Option<Place> {
+    fn next_to_purge(&self) -> Option<TablePosition> {
         if let Some(head) = self.ready.head() {
-            return Some(head.place);
+            return Some(head.position);
         }
         let delayed = self.delayed.as_ref().and_then(|delayed| delayed.first());
-        delayed.or_else(|| self.dead.as_ref().and_then(|dead| dead.first()))
+        delayed.or_else(|| self.dead_letters.as_ref().and_then(|dead| dead.first()))
     }
 
     // --- State transitions of one message. ---
 
     /// Removes a message from the structure and the totals of its current state. It stays in the
     /// table.
-    pub(super) fn take_out(&mut self, place: Place) {
+    pub(super) fn unlink(&mut self, place: TablePosition) {
         let Some(message) = self.table.get_mut(place) else {
             return;
         };
         let (state, level, bytes) = (message.state, message.level, message.bytes);
-        self.amounts.of(state).sub(bytes);
+        self.amounts.for_state(state).sub(bytes);
         match state {
             State::Ready | State::Requeued | State::Returned => {
-                self.take_ready(state, level, place);
+                self.unlink_ready(state, level, place);
             }
             State::Delayed => {
                 if let Some(delayed) = &mut self.delayed {
@@ -205,40 +205,42 @@ impl<C: Handle> QueueMachine<C> {
                 }
             }
             State::Dead(_) => {
-                if let Some(dead) = &mut self.dead {
+                if let Some(dead) = &mut self.dead_letters {
                     dead.remove(place);
                 }
             }
-            State::Held(hold) => {
-                self.release(hold);
+            State::Unacked(hold) => {
+                self.unlink_unacked(hold);
             }
         }
     }
 
-    fn take_ready(&mut self, state: State, level: u8, place: Place) {
+    fn unlink_ready(&mut self, state: State, level: u8, place: TablePosition) {
         match self.ready.head() {
-            Some(head) if head.place == place => self.ready.take(head, 1, &self.table),
+            Some(head) if head.position == place => self.ready.take(head, 1, &self.table),
             _ => {
                 // The FIFO detects stale positions by their state in the table, so the message must
                 // not look ready.
                 if let Some(message) = self.table.get_mut(place) {
                     message.state = State::Delayed;
                 }
-                self.ready.leave(state, level, place, &self.table);
+                self.ready
+                    .remove_out_of_order(state, level, place, &self.table);
             }
         }
     }
 
     /// Removes an unacked delivery from its consumer slot and returns the slot, which may now be
     /// idle.
-    pub(super) fn release(&mut self, hold: u32) -> u32 {
-        let at = self.holds.get(hold).lease;
-        self.holds.remove(&mut self.leases.get_mut(at).holds, hold);
+    pub(super) fn unlink_unacked(&mut self, hold: u32) -> u32 {
+        let at = self.unacked_slab.get(hold).slot;
+        self.unacked_slab
+            .remove(&mut self.slots.get_mut(at).unacked, hold);
         at
     }
 
     /// Makes an unlinked message ready again.
-    pub(super) fn place_ready(&mut self, place: Place) {
+    pub(super) fn mark_ready(&mut self, place: TablePosition) {
         let state = match self.rules.kind {
             QueueKind::Classic => State::Requeued,
             QueueKind::Quorum => State::Returned,
@@ -249,15 +251,15 @@ impl<C: Handle> QueueMachine<C> {
         message.state = state;
         self.amounts.ready.add(message.bytes);
         let (level, expires_at) = (message.level, message.expires_at());
-        self.watch_expiry(place, expires_at);
+        self.track_expiry(place, expires_at);
         match state {
             State::Requeued => self.ready.requeue(level, place),
-            _ => self.ready.give_back(place),
+            _ => self.ready.push_returned(place),
         }
     }
 
     /// Delays an unlinked message until `due`.
-    pub(super) fn place_delayed(&mut self, place: Place, due: Timestamp) {
+    pub(super) fn mark_delayed(&mut self, place: TablePosition, due: Timestamp) {
         let Some(message) = self.table.get_mut(place) else {
             return;
         };
@@ -267,21 +269,26 @@ impl<C: Handle> QueueMachine<C> {
     }
 
     /// Makes an unlinked message a pending dead letter.
-    pub(super) fn place_dead(&mut self, place: Place, reason: DeathReason) {
+    pub(super) fn mark_dead(&mut self, place: TablePosition, reason: DeathReason) {
         let Some(message) = self.table.get_mut(place) else {
             return;
         };
         message.state = State::Dead(reason);
         self.amounts.dead.add(message.bytes);
-        self.dead.get_or_insert_default().push(place);
+        self.dead_letters.get_or_insert_default().push(place);
     }
 
     /// Removes a message from the queue and emits `Effect::Removed`.
-    pub(super) fn forget_place(&mut self, place: Place, why: Gone, out: &mut Effects<C>) {
-        self.take_out(place);
-        forget_past(&mut self.pasts, place);
+    pub(super) fn remove_at(
+        &mut self,
+        place: TablePosition,
+        why: RemovalReason,
+        out: &mut Effects<C>,
+    ) {
+        self.unlink(place);
+        take_history(&mut self.histories, place);
         if let Some((id, message)) = self.table.remove(place) {
-            out.push(Effect::Forget {
+            out.push(Effect::Removed {
                 id,
                 content: message.content,
                 why,
@@ -291,14 +298,19 @@ impl<C: Handle> QueueMachine<C> {
 
     /// Drops the message, dead-letters it at most once, or keeps it as a pending dead letter, as
     /// the rules say.
-    pub(super) fn die(&mut self, place: Place, reason: DeathReason, out: &mut Effects<C>) {
-        match self.rules.on_death {
-            OnDeath::Drop => self.forget_place(place, gone_by(reason), out),
-            OnDeath::KeepUntilConfirmed if !self.too_many_dead(reason) => {
-                self.take_out(place);
-                self.place_dead(place, reason);
+    pub(super) fn dead_letter_or_drop(
+        &mut self,
+        place: TablePosition,
+        reason: DeathReason,
+        out: &mut Effects<C>,
+    ) {
+        match self.rules.dead_letter_mode {
+            DeadLetterMode::Drop => self.remove_at(place, removal_reason(reason), out),
+            DeadLetterMode::KeepUntilConfirmed if !self.too_many_dead(reason) => {
+                self.unlink(place);
+                self.mark_dead(place, reason);
                 if let Some((id, message)) = self.table.cell_mut(place) {
-                    out.push(Effect::KeptDead {
+                    out.push(Effect::DeadLetterPending {
                         id,
                         reason,
                         delivery_count: message.delivery_count,
@@ -307,11 +319,11 @@ impl<C: Handle> QueueMachine<C> {
                 }
                 self.send_dead_letters(out);
             }
-            OnDeath::PublishOnce | OnDeath::KeepUntilConfirmed => {
-                self.take_out(place);
-                let past = forget_past(&mut self.pasts, place);
+            DeadLetterMode::PublishOnce | DeadLetterMode::KeepUntilConfirmed => {
+                self.unlink(place);
+                let past = take_history(&mut self.histories, place);
                 if let Some((id, message)) = self.table.remove(place) {
-                    out.push(dead_letter(&self.rules, id, message, reason, past));
+                    out.push(dead_letter_effect(&self.rules, id, message, reason, past));
                 }
             }
         }
@@ -327,22 +339,22 @@ impl<C: Handle> QueueMachine<C> {
     }
 }
 
-fn gone_by(reason: DeathReason) -> Gone {
+fn removal_reason(reason: DeathReason) -> RemovalReason {
     match reason {
-        DeathReason::Rejected => Gone::Discarded,
-        DeathReason::Expired => Gone::Expired,
-        DeathReason::MaxLength => Gone::MaxLength,
-        DeathReason::DeliveryLimit => Gone::DeliveryLimit,
+        DeathReason::Rejected => RemovalReason::Discarded,
+        DeathReason::Expired => RemovalReason::Expired,
+        DeathReason::MaxLength => RemovalReason::MaxLength,
+        DeathReason::DeliveryLimit => RemovalReason::DeliveryLimit,
     }
 }
 
 /// Builds the dead-letter effect for a message that is no longer in the queue.
-pub(super) fn dead_letter<C>(
-    rules: &Rules,
+pub(super) fn dead_letter_effect<C>(
+    rules: &QueueRules,
     id: EntryId,
     message: Message<C>,
     reason: DeathReason,
-    past: Option<Past>,
+    past: Option<DeliveryHistory>,
 ) -> Effect<C> {
     Effect::DeadLetter {
         id,
@@ -352,13 +364,16 @@ pub(super) fn dead_letter<C>(
         // rabbitmq: only the returns that count towards the delivery limit survive dead-lettering
         acquired_count: message.delivery_count,
         kept: false,
-        past: past.filter(|_| rules.letters_tell()).map(Box::new),
+        history: past.filter(|_| rules.reports_history()).map(Box::new),
     }
 }
 
 /// Removes and returns the delivery history of a message that is leaving the queue.
 #[inline]
-pub(super) fn forget_past(pasts: &mut Option<Box<Pasts>>, place: Place) -> Option<Past> {
+pub(super) fn take_history(
+    pasts: &mut Option<Box<DeliveryHistories>>,
+    place: TablePosition,
+) -> Option<DeliveryHistory> {
     let known = pasts.as_mut()?;
     let past = known.take(place);
     if known.is_empty() {

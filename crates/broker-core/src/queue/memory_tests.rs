@@ -35,14 +35,14 @@ fn deliver_all(queue: &mut QueueMachine<u64>) -> Vec<EntryId> {
 }
 
 fn consume(queue: &mut QueueMachine<u64>) {
-    let consumer = Consumer::new(ConsumerId(1), HolderId(1), ConsumerTag::new("c"));
+    let consumer = Consumer::new(ConsumerId(1), ChannelId(1), ConsumerTag::new("c"));
     queue
         .add_consumer(NOW, consumer, &mut Vec::new())
         .expect("the first consumer");
 }
 
 fn settle(queue: &mut QueueMachine<u64>, ids: &[EntryId], how: Settlement) {
-    queue.settle(NOW, HolderId(1), ids, how, &mut Vec::new());
+    queue.settle(NOW, ChannelId(1), ids, how, &mut Vec::new());
 }
 
 #[test]
@@ -115,10 +115,10 @@ fn a_follower_forgets_as_its_leader_does_and_keeps_a_stuck_message_only() {
     for id in 0..MANY {
         assert!(queue.restore(Entry::new(EntryId(id + 1), id, 10)));
         if id % 10 == 0 {
-            queue.returned(EntryId(id + 1), 1, 1, None);
+            queue.restore_returned(EntryId(id + 1), 1, 1, None);
         }
         if id > 100 {
-            queue.forget(&[EntryId(id - 50)], &mut gone);
+            queue.remove_entries(&[EntryId(id - 50)], &mut gone);
         }
     }
     assert_eq!(queue.counts().messages(), MANY - gone.len() as u64);
@@ -128,7 +128,7 @@ fn a_follower_forgets_as_its_leader_does_and_keeps_a_stuck_message_only() {
 #[test]
 fn acks_in_any_order_give_the_memory_back() {
     let mut queue = queue(QueueKind::Quorum);
-    let mut consumer = Consumer::new(ConsumerId(1), HolderId(1), ConsumerTag::new("c"));
+    let mut consumer = Consumer::new(ConsumerId(1), ChannelId(1), ConsumerTag::new("c"));
     consumer.prefetch = u16::MAX;
     queue
         .add_consumer(NOW, consumer, &mut Vec::new())
@@ -145,23 +145,23 @@ fn acks_in_any_order_give_the_memory_back() {
 
 /// A handle that can be packed only when it points to disk.
 #[derive(Clone, Debug, PartialEq)]
-enum Somewhere {
+enum TestHandle {
     InMemory(Box<u64>),
     OnDisk(u64),
 }
 
-impl Handle for Somewhere {
-    type AtRest = u64;
+impl ContentHandle for TestHandle {
+    type Packed = u64;
 
-    fn at_rest(&self) -> Option<u64> {
+    fn pack(&self) -> Option<u64> {
         match self {
-            Somewhere::InMemory(_) => None,
-            Somewhere::OnDisk(at) => Some(*at),
+            TestHandle::InMemory(_) => None,
+            TestHandle::OnDisk(at) => Some(*at),
         }
     }
 
-    fn taken_up(at: u64) -> Self {
-        Somewhere::OnDisk(at)
+    fn unpack(at: u64) -> Self {
+        TestHandle::OnDisk(at)
     }
 }
 
@@ -170,21 +170,21 @@ fn messages_that_move_to_the_disk_are_put_down_and_come_back_as_they_were() {
     let mut queue = QueueMachine::new(QueueKind::Quorum, &QueueSettings::default(), NOW);
     let mut out = Vec::new();
     for id in 1..=MANY {
-        let mut entry = Entry::new(EntryId(id), Somewhere::InMemory(Box::new(id)), 10);
+        let mut entry = Entry::new(EntryId(id), TestHandle::InMemory(Box::new(id)), 10);
         entry.expires_at = (id > MANY / 2).then_some(Timestamp(id));
         assert!(queue.restore(entry));
     }
     assert!(queue.memory_bytes() as u64 / MANY >= 48);
     for id in 1..=MANY {
-        let before = queue.moved(EntryId(id), Somewhere::OnDisk(id * 3));
-        assert_eq!(before, Some(Somewhere::InMemory(Box::new(id))));
+        let before = queue.replace_content(EntryId(id), TestHandle::OnDisk(id * 3));
+        assert_eq!(before, Some(TestHandle::InMemory(Box::new(id))));
     }
     // Half of them also store an expiry time.
     assert!(queue.memory_bytes() as u64 / MANY <= 16 + 8 + 1);
     // Replace handles again, now that the chunks are packed.
     for id in (1..=MANY).step_by(3) {
-        let before = queue.moved(EntryId(id), Somewhere::OnDisk(id * 4));
-        assert_eq!(before, Some(Somewhere::OnDisk(id * 3)));
+        let before = queue.replace_content(EntryId(id), TestHandle::OnDisk(id * 4));
+        assert_eq!(before, Some(TestHandle::OnDisk(id * 3)));
     }
     assert!(queue.memory_bytes() as u64 / MANY <= 16 + 8 + 1);
     let views: Vec<_> = queue.live_from(EntryId(0)).collect();
@@ -192,13 +192,13 @@ fn messages_that_move_to_the_disk_are_put_down_and_come_back_as_they_were() {
     for view in views {
         let id = view.id.0;
         let factor = if id % 3 == 1 { 4 } else { 3 };
-        assert_eq!(*view.content, Somewhere::OnDisk(id * factor));
+        assert_eq!(*view.content, TestHandle::OnDisk(id * factor));
         let expires_at = (id > MANY / 2).then_some(Timestamp(id));
         assert_eq!((view.bytes, view.expires_at), (10, expires_at));
     }
     let mut gone = Vec::new();
-    queue.forget(&[EntryId(1_000)], &mut gone);
-    assert_eq!(gone, [Somewhere::OnDisk(4_000)]);
+    queue.remove_entries(&[EntryId(1_000)], &mut gone);
+    assert_eq!(gone, [TestHandle::OnDisk(4_000)]);
     assert!(queue.entry(EntryId(1_000)).is_none());
     assert!(queue.entry(EntryId(1_001)).is_some());
     assert_eq!(queue.counts().ready, MANY - 1);
@@ -207,7 +207,7 @@ fn messages_that_move_to_the_disk_are_put_down_and_come_back_as_they_were() {
         messages: u32::MAX,
         bytes: u64::MAX,
     };
-    let mut consumer = Consumer::new(ConsumerId(1), HolderId(1), ConsumerTag::new("c"));
+    let mut consumer = Consumer::new(ConsumerId(1), ChannelId(1), ConsumerTag::new("c"));
     consumer.no_ack = true;
     let later = Timestamp(1);
     queue

@@ -16,7 +16,7 @@ pub(super) enum State {
     /// Waiting for its retry delay to end.
     Delayed,
     /// Delivered and not settled. The number is its index in the unacked slab.
-    Held(u32),
+    Unacked(u32),
     /// A pending dead letter, waiting for its targets to confirm.
     Dead(DeathReason),
 }

@@ -9,9 +9,9 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use super::handle::Handle;
+use super::handle::ContentHandle;
 use super::message::State;
-use super::table::{Place, Table};
+use super::table::{MessageTable, TablePosition};
 
 /// Capacity, in runs, that an emptied FIFO keeps.
 const KEPT_RUNS: usize = 8;
@@ -20,13 +20,13 @@ const KEPT_STALE: u64 = 16;
 
 /// A run of consecutive table positions.
 #[derive(Clone, Copy, Debug)]
-struct Run {
-    first: Place,
+struct PositionRun {
+    first: TablePosition,
     len: u64,
 }
 
-impl Run {
-    fn places(self) -> impl Iterator<Item = Place> {
+impl PositionRun {
+    fn positions(self) -> impl Iterator<Item = TablePosition> {
         (0..self.len).map(move |number| self.first.plus(number))
     }
 }
@@ -37,32 +37,32 @@ impl Run {
 /// until stale positions outnumber the others. The owner identifies them: `is_stale` is called on
 /// positions from the front, and each position for which it returns true is removed.
 #[derive(Debug, Default)]
-struct Line {
-    runs: VecDeque<Run>,
-    places: u64,
+struct Fifo {
+    runs: VecDeque<PositionRun>,
+    positions: u64,
     stale: u64,
 }
 
-impl Line {
+impl Fifo {
     fn len(&self) -> u64 {
-        self.places - self.stale
+        self.positions - self.stale
     }
 
-    fn front(&self) -> Option<Place> {
+    fn front(&self) -> Option<TablePosition> {
         self.runs.front().map(|run| run.first)
     }
 
     #[inline]
-    fn push(&mut self, place: Place) {
-        self.push_run(Run {
+    fn push(&mut self, place: TablePosition) {
+        self.push_run(PositionRun {
             first: place,
             len: 1,
         });
     }
 
     #[inline]
-    fn push_run(&mut self, further: Run) {
-        self.places += further.len;
+    fn push_run(&mut self, further: PositionRun) {
+        self.positions += further.len;
         match self.runs.back_mut() {
             Some(run) if run.first.plus(run.len) == further.first => run.len += further.len,
             _ => self.runs.push_back(further),
@@ -74,7 +74,7 @@ impl Line {
         let Some(run) = self.runs.front_mut() else {
             return;
         };
-        self.places -= places;
+        self.positions -= places;
         run.first = run.first.plus(places);
         run.len -= places;
         if run.len == 0 {
@@ -84,25 +84,25 @@ impl Line {
     }
 
     /// Records that a message has left this FIFO out of order.
-    fn leave(&mut self, mut is_stale: impl FnMut(Place) -> bool) {
+    fn remove_out_of_order(&mut self, mut is_stale: impl FnMut(TablePosition) -> bool) {
         self.stale += 1;
         self.trim(&mut is_stale);
-        if self.stale > KEPT_STALE && self.stale * 2 > self.places {
+        if self.stale > KEPT_STALE && self.stale * 2 > self.positions {
             self.drop_stale(is_stale);
         }
     }
 
-    fn drop_stale(&mut self, mut is_stale: impl FnMut(Place) -> bool) {
-        (self.places, self.stale) = (0, 0);
+    fn drop_stale(&mut self, mut is_stale: impl FnMut(TablePosition) -> bool) {
+        (self.positions, self.stale) = (0, 0);
         for run in std::mem::take(&mut self.runs) {
-            for place in run.places().filter(|place| !is_stale(*place)) {
+            for place in run.positions().filter(|place| !is_stale(*place)) {
                 self.push(place);
             }
         }
     }
 
     /// Removes stale positions from the front.
-    fn trim(&mut self, mut is_stale: impl FnMut(Place) -> bool) {
+    fn trim(&mut self, mut is_stale: impl FnMut(TablePosition) -> bool) {
         while self.stale > 0 && self.front().is_some_and(&mut is_stale) {
             self.pop_front(1);
             self.stale -= 1;
@@ -110,7 +110,7 @@ impl Line {
     }
 
     /// Returns how many positions at the front are consecutive and known not to be stale.
-    fn in_a_row(&self) -> u64 {
+    fn contiguous_len(&self) -> u64 {
         match self.runs.front() {
             Some(run) if self.stale == 0 => run.len,
             _ => 1,
@@ -119,7 +119,7 @@ impl Line {
 
     /// Removes positions from the front, at most `contiguous_len` of them.
     #[inline]
-    fn pop(&mut self, places: u64, is_stale: impl FnMut(Place) -> bool) {
+    fn pop(&mut self, places: u64, is_stale: impl FnMut(TablePosition) -> bool) {
         self.pop_front(places);
         if self.stale > 0 {
             self.trim(is_stale);
@@ -134,12 +134,12 @@ impl Line {
     }
 
     fn memory_bytes(&self) -> usize {
-        self.runs.capacity() * size_of::<Run>()
+        self.runs.capacity() * size_of::<PositionRun>()
     }
 }
 
 /// The staleness test for the FIFO of a level. It relies on no message entering that FIFO twice.
-fn waits_no_more<C: Handle>(table: &Table<C>) -> impl Fn(Place) -> bool {
+fn is_stale_in_level<C: ContentHandle>(table: &MessageTable<C>) -> impl Fn(TablePosition) -> bool {
     |place| {
         let message = table.get(place);
         message.is_none_or(|message| message.state != State::Ready)
@@ -150,18 +150,18 @@ fn waits_no_more<C: Handle>(table: &Table<C>) -> impl Fn(Place) -> bool {
 /// while its old position is still in the FIFO. The table cannot tell the two occurrences apart, so
 /// stale ones are counted here.
 #[derive(Debug, Default)]
-struct Returns {
-    line: Line,
-    stale: StalePlaces,
+struct ReturnedFifo {
+    fifo: Fifo,
+    stale: StalePositions,
 }
 
 /// For each position, how many of its earliest occurrences in the FIFO are stale. Bounded by the
 /// length of the FIFO.
 #[derive(Debug, Default)]
-struct StalePlaces(BTreeMap<Place, u32>);
+struct StalePositions(BTreeMap<TablePosition, u32>);
 
-impl StalePlaces {
-    fn take(&mut self, place: Place) -> bool {
+impl StalePositions {
+    fn take(&mut self, place: TablePosition) -> bool {
         match self.0.get_mut(&place) {
             None => return false,
             Some(1) => drop(self.0.remove(&place)),
@@ -171,55 +171,56 @@ impl StalePlaces {
     }
 }
 
-impl Returns {
+impl ReturnedFifo {
     fn pop(&mut self) {
-        self.line.pop(1, |place| self.stale.take(place));
+        self.fifo.pop(1, |place| self.stale.take(place));
     }
 
-    fn leave(&mut self, place: Place) {
+    fn remove_out_of_order(&mut self, place: TablePosition) {
         *self.stale.0.entry(place).or_default() += 1;
-        self.line.leave(|place| self.stale.take(place));
+        self.fifo
+            .remove_out_of_order(|place| self.stale.take(place));
     }
 
     fn memory_bytes(&self) -> usize {
-        let stale = self.stale.0.len() * 2 * size_of::<(Place, u32)>();
-        size_of::<Self>() + self.line.memory_bytes() + stale
+        let stale = self.stale.0.len() * 2 * size_of::<(TablePosition, u32)>();
+        size_of::<Self>() + self.fifo.memory_bytes() + stale
     }
 }
 
 #[derive(Debug)]
-struct Level {
+struct PriorityLevel {
     priority: u8,
-    line: Line,
+    fifo: Fifo,
     /// The requeued messages of a classic queue. They are usually older than the front of the FIFO,
     /// which has moved past them.
-    requeued: BTreeSet<Place>,
+    requeued: BTreeSet<TablePosition>,
 }
 
 /// The structure that holds a head.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Source {
+enum HeadSource {
     Returned,
     Requeued(usize),
-    Line(usize),
+    Fifo(usize),
 }
 
 /// The next message of the queue or of a level.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Head {
-    pub(super) place: Place,
-    source: Source,
+    pub(super) position: TablePosition,
+    source: HeadSource,
 }
 
 #[derive(Debug)]
-pub(super) struct Ready {
+pub(super) struct ReadyQueue {
     /// Allocated when the first message is returned.
-    returned: Option<Box<Returns>>,
+    returned: Option<Box<ReturnedFifo>>,
     /// Highest priority first. There are at most 256, each created on first use.
-    levels: Vec<Level>,
+    levels: Vec<PriorityLevel>,
 }
 
-impl Ready {
+impl ReadyQueue {
     pub(super) fn new() -> Self {
         Self {
             returned: None,
@@ -228,14 +229,14 @@ impl Ready {
     }
 
     #[inline]
-    fn level(&mut self, priority: u8) -> &mut Level {
+    fn level(&mut self, priority: u8) -> &mut PriorityLevel {
         match self.levels.first() {
             Some(level) if level.priority == priority => &mut self.levels[0],
-            _ => self.other_level(priority),
+            _ => self.find_or_insert_level(priority),
         }
     }
 
-    fn other_level(&mut self, priority: u8) -> &mut Level {
+    fn find_or_insert_level(&mut self, priority: u8) -> &mut PriorityLevel {
         let found = self
             .levels
             .iter()
@@ -246,9 +247,9 @@ impl Ready {
             .get(at)
             .is_none_or(|level| level.priority != priority)
         {
-            let level = Level {
+            let level = PriorityLevel {
                 priority,
-                line: Line::default(),
+                fifo: Fifo::default(),
                 requeued: BTreeSet::new(),
             };
             self.levels.insert(at, level);
@@ -258,25 +259,27 @@ impl Ready {
 
     /// Appends new messages. Their positions are consecutive and greater than all earlier ones.
     #[inline]
-    pub(super) fn push_run(&mut self, priority: u8, first: Place, len: u64) {
-        self.level(priority).line.push_run(Run { first, len });
+    pub(super) fn push_run(&mut self, priority: u8, first: TablePosition, len: u64) {
+        self.level(priority)
+            .fifo
+            .push_run(PositionRun { first, len });
     }
 
     /// Puts a message back at its original position.
-    pub(super) fn requeue(&mut self, priority: u8, place: Place) {
+    pub(super) fn requeue(&mut self, priority: u8, place: TablePosition) {
         self.level(priority).requeued.insert(place);
     }
 
     /// Puts a message ahead of all levels, behind the messages that were returned before it.
-    pub(super) fn give_back(&mut self, place: Place) {
-        self.returned.get_or_insert_default().line.push(place);
+    pub(super) fn push_returned(&mut self, place: TablePosition) {
+        self.returned.get_or_insert_default().fifo.push(place);
     }
 
     #[inline]
     fn returned_head(&self) -> Option<Head> {
         Some(Head {
-            place: self.returned.as_ref()?.line.front()?,
-            source: Source::Returned,
+            position: self.returned.as_ref()?.fifo.front()?,
+            source: HeadSource::Returned,
         })
     }
 
@@ -304,10 +307,10 @@ impl Ready {
     /// Returns how many of the next messages, starting at this head, have consecutive positions.
     /// The result is at least 1.
     #[inline]
-    pub(super) fn in_a_row(&self, head: Head) -> u64 {
+    pub(super) fn contiguous_len(&self, head: Head) -> u64 {
         match head.source {
-            Source::Line(at) if self.levels[at].requeued.is_empty() => {
-                self.levels[at].line.in_a_row()
+            HeadSource::Fifo(at) if self.levels[at].requeued.is_empty() => {
+                self.levels[at].fifo.contiguous_len()
             }
             _ => 1,
         }
@@ -316,47 +319,55 @@ impl Ready {
     /// Removes between 1 and `contiguous_len` messages starting at `head`, whatever their state in
     /// the table is by now.
     #[inline]
-    pub(super) fn take<C: Handle>(&mut self, head: Head, messages: u64, table: &Table<C>) {
+    pub(super) fn take<C: ContentHandle>(
+        &mut self,
+        head: Head,
+        messages: u64,
+        table: &MessageTable<C>,
+    ) {
         match head.source {
-            Source::Returned => {
+            HeadSource::Returned => {
                 if let Some(returned) = &mut self.returned {
                     returned.pop();
                 }
             }
-            Source::Requeued(at) => {
+            HeadSource::Requeued(at) => {
                 self.levels[at].requeued.pop_first();
             }
-            Source::Line(at) => self.levels[at].line.pop(messages, waits_no_more(table)),
+            HeadSource::Fifo(at) => self.levels[at].fifo.pop(messages, is_stale_in_level(table)),
         }
     }
 
     /// Removes a ready message that is not the next one. `state` is its former state, which the
     /// table must no longer show.
-    pub(super) fn leave<C: Handle>(
+    pub(super) fn remove_out_of_order<C: ContentHandle>(
         &mut self,
         state: State,
         priority: u8,
-        place: Place,
-        table: &Table<C>,
+        place: TablePosition,
+        table: &MessageTable<C>,
     ) {
         match state {
-            State::Ready => self.level(priority).line.leave(waits_no_more(table)),
+            State::Ready => self
+                .level(priority)
+                .fifo
+                .remove_out_of_order(is_stale_in_level(table)),
             State::Returned => {
                 if let Some(returned) = &mut self.returned {
-                    returned.leave(place);
+                    returned.remove_out_of_order(place);
                 }
             }
             State::Requeued => {
                 self.level(priority).requeued.remove(&place);
             }
-            State::Delayed | State::Held(_) | State::Dead(_) => {}
+            State::Delayed | State::Unacked(_) | State::Dead(_) => {}
         }
     }
 
     pub(super) fn returned(&self) -> u64 {
         self.returned
             .as_ref()
-            .map_or(0, |returned| returned.line.len())
+            .map_or(0, |returned| returned.fifo.len())
     }
 
     /// Returns the number of ready messages for each level that has any, highest first. A quorum
@@ -365,7 +376,7 @@ impl Ready {
         let counted = self.levels.iter().map(|level| {
             (
                 level.priority,
-                level.line.len() + level.requeued.len() as u64,
+                level.fifo.len() + level.requeued.len() as u64,
             )
         });
         counted.filter(|(_, messages)| *messages > 0)
@@ -373,33 +384,33 @@ impl Ready {
 
     pub(super) fn memory_bytes(&self) -> usize {
         let lines = self.levels.iter().map(|level| {
-            let requeued = level.requeued.len() * 2 * size_of::<Place>();
-            level.line.memory_bytes() + requeued + size_of::<Level>()
+            let requeued = level.requeued.len() * 2 * size_of::<TablePosition>();
+            level.fifo.memory_bytes() + requeued + size_of::<PriorityLevel>()
         });
         let returned = self.returned.as_ref();
         lines.sum::<usize>() + returned.map_or(0, |returned| returned.memory_bytes())
     }
 }
 
-impl Level {
+impl PriorityLevel {
     fn head(&self, at: usize) -> Option<Head> {
-        let in_line = self.line.front();
+        let in_line = self.fifo.front();
         let Some(requeued) = self.requeued.first().copied() else {
             return Some(Head {
-                place: in_line?,
-                source: Source::Line(at),
+                position: in_line?,
+                source: HeadSource::Fifo(at),
             });
         };
         match in_line {
             // A requeued message is newer than the front of the FIFO only if `restore_unacked` took
             // it out of order.
             Some(place) if place < requeued => Some(Head {
-                place,
-                source: Source::Line(at),
+                position: place,
+                source: HeadSource::Fifo(at),
             }),
             _ => Some(Head {
-                place: requeued,
-                source: Source::Requeued(at),
+                position: requeued,
+                source: HeadSource::Requeued(at),
             }),
         }
     }

@@ -7,24 +7,24 @@
 
 use std::borrow::Cow;
 
-use super::entry::{ConsumerId, Entry, EntryId, EntryState, EntryView, HolderId};
-use super::handle::Handle;
-use super::machine::{QueueMachine, forget_past};
+use super::entry::{ChannelId, ConsumerId, Entry, EntryId, EntryState, EntryView};
+use super::handle::ContentHandle;
+use super::machine::{QueueMachine, take_history};
 use super::message::{Message, State};
-use super::table::Place;
+use super::table::TablePosition;
 use crate::dead_letter::DeathReason;
 use crate::time::Timestamp;
 
-impl<C: Handle> QueueMachine<C> {
+impl<C: ContentHandle> QueueMachine<C> {
     /// Adds a message unchanged, without applying length limits or the queue's TTL. Ids must
     /// increase: returns false, and adds nothing, if this one does not.
     pub fn restore(&mut self, entry: Entry<C>) -> bool {
-        if !self.table.takes(entry.id) {
+        if !self.table.accepts_id(entry.id) {
             return false;
         }
         let level = self.rules.level(entry.priority);
         let expires_at = entry.expires_at;
-        let (row, message) = entry.into_row();
+        let (row, message) = entry.into_run();
         self.insert(&row, message, level, expires_at);
         true
     }
@@ -32,21 +32,24 @@ impl<C: Handle> QueueMachine<C> {
     /// Like `restore`, for consecutive ready messages that were never delivered and whose handles
     /// are packed. None of them expires, and all have the given priority and persistence. The ids
     /// must increase, and the first must be greater than `last_id`.
-    pub fn restore_waiting(
+    pub fn restore_packed(
         &mut self,
         priority: Option<u8>,
         persistent: bool,
-        mut messages: impl ExactSizeIterator<Item = (EntryId, C::AtRest, u32)>,
+        mut messages: impl ExactSizeIterator<Item = (EntryId, C::Packed, u32)>,
     ) {
         let level = self.rules.level(priority);
         loop {
-            if let Some((first, amount)) = self.table.push_chunk(level, persistent, &mut messages) {
+            if let Some((first, amount)) =
+                self.table
+                    .push_packed_chunk(level, persistent, &mut messages)
+            {
                 self.ready.push_run(level, first, amount.messages);
                 self.amounts.ready.add_all(amount);
             } else if let Some((id, rest, bytes)) = messages.next() {
-                let mut entry = Entry::new(id, C::taken_up(rest), bytes);
+                let mut entry = Entry::new(id, C::unpack(rest), bytes);
                 entry.persistent = persistent;
-                let (row, message) = entry.into_row();
+                let (row, message) = entry.into_run();
                 self.insert(&row, message, level, None);
             } else {
                 return;
@@ -60,27 +63,27 @@ impl<C: Handle> QueueMachine<C> {
     }
 
     /// Removes messages in any state and appends their content to `gone`. Unknown ids are skipped.
-    pub fn forget(&mut self, ids: &[EntryId], gone: &mut Vec<C>) {
+    pub fn remove_entries(&mut self, ids: &[EntryId], gone: &mut Vec<C>) {
         for id in ids {
             let Some(place) = self.table.find(*id) else {
                 continue;
             };
-            let lease = self.lease_of(place);
-            self.take_out(place);
-            forget_past(&mut self.pasts, place);
+            let lease = self.slot_of(place);
+            self.unlink(place);
+            take_history(&mut self.histories, place);
             if let Some((_, message)) = self.table.remove(place) {
                 gone.push(message.content);
             }
             if let Some(at) = lease {
-                self.after_release(at);
+                self.refresh_slot(at);
             }
         }
-        self.repack_holds();
+        self.compact_unacked();
     }
 
     /// Replays a return: sets the message's counts and makes it ready, or delays it until `until`.
     /// Returns whether the message exists.
-    pub fn returned(
+    pub fn restore_returned(
         &mut self,
         id: EntryId,
         delivery_count: u32,
@@ -100,13 +103,13 @@ impl<C: Handle> QueueMachine<C> {
             message.acquired_count = acquired_count;
             return true;
         }
-        self.move_out(place, |message| {
+        self.unlink_and_update(place, |message| {
             message.delivery_count = delivery_count;
             message.acquired_count = acquired_count;
         });
         match until {
-            Some(due) => self.place_delayed(place, due),
-            None => self.place_ready(place),
+            Some(due) => self.mark_delayed(place, due),
+            None => self.mark_ready(place),
         }
         true
     }
@@ -114,7 +117,7 @@ impl<C: Handle> QueueMachine<C> {
     /// Marks a message that may or may not have been delivered before. It counts as acquired at
     /// least once but keeps its position, so that a restart does not reorder messages that were
     /// never delivered.
-    pub fn maybe_acquired(&mut self, id: EntryId) {
+    pub fn mark_maybe_delivered(&mut self, id: EntryId) {
         let place = self.table.find(id);
         if let Some(message) = place.and_then(|place| self.table.get_mut(place)) {
             message.acquired_count = message.acquired_count.max(1);
@@ -133,34 +136,34 @@ impl<C: Handle> QueueMachine<C> {
         let Some(place) = self.table.find(id) else {
             return false;
         };
-        self.move_out(place, |message| {
+        self.unlink_and_update(place, |message| {
             message.delivery_count = delivery_count;
             message.acquired_count = acquired_count;
         });
-        self.place_dead(place, reason);
+        self.mark_dead(place, reason);
         true
     }
 
     /// Returns a consumer's unacked messages in delivery order, or `None` if there is no such
     /// consumer.
-    pub fn held_of(&self, consumer: ConsumerId) -> Option<Vec<EntryId>> {
-        let lease = self.leases.find(consumer)?;
-        let places = self.held_places(lease).into_iter();
+    pub fn unacked_of(&self, consumer: ConsumerId) -> Option<Vec<EntryId>> {
+        let lease = self.slots.find(consumer)?;
+        let places = self.unacked_positions(lease).into_iter();
         Some(places.filter_map(|place| self.table.id_at(place)).collect())
     }
 
     /// Makes ready messages unacked again, for a channel that held them before this member became
     /// the leader. Returns how many were ready and have been reassigned.
-    pub fn hold_again(
+    pub fn restore_unacked(
         &mut self,
         now: Timestamp,
-        holder: HolderId,
+        holder: ChannelId,
         consumer: Option<ConsumerId>,
         ids: &[EntryId],
     ) -> u32 {
-        let lease = match consumer.and_then(|consumer| self.leases.find(consumer)) {
+        let lease = match consumer.and_then(|consumer| self.slots.find(consumer)) {
             Some(at) => at,
-            None => match self.fetch_lease(holder) {
+            None => match self.fetch_slot(holder) {
                 Ok(at) => at,
                 Err(_) => return 0,
             },
@@ -172,19 +175,19 @@ impl<C: Handle> QueueMachine<C> {
             };
             // The end of a delay is not logged, so a delayed message that is due counts as ready.
             if self.is_ready(place) || self.due_of(*id).is_some_and(|due| due <= now) {
-                self.move_out(place, |_| {});
-                self.place_held(place, lease, now);
+                self.unlink_and_update(place, |_| {});
+                self.mark_unacked(place, lease, now);
                 held += 1;
             }
         }
         if held > 0 {
-            self.keep_active(lease);
+            self.restore_active(lease);
         }
-        self.leases.end_if_idle(lease);
+        self.slots.remove_if_idle(lease);
         held
     }
 
-    fn is_ready(&self, place: Place) -> bool {
+    fn is_ready(&self, place: TablePosition) -> bool {
         let state = self.table.get(place).map(|message| message.state);
         matches!(
             state,
@@ -192,14 +195,14 @@ impl<C: Handle> QueueMachine<C> {
         )
     }
 
-    fn move_out(&mut self, place: Place, change: impl FnOnce(&mut Message<C>)) {
-        let lease = self.lease_of(place);
-        self.take_out(place);
+    fn unlink_and_update(&mut self, place: TablePosition, change: impl FnOnce(&mut Message<C>)) {
+        let lease = self.slot_of(place);
+        self.unlink(place);
         if let Some(message) = self.table.get_mut(place) {
             change(message);
         }
         if let Some(at) = lease {
-            self.after_release(at);
+            self.refresh_slot(at);
         }
     }
 
@@ -211,8 +214,8 @@ impl<C: Handle> QueueMachine<C> {
 
     /// Replaces the handle of a message that storage has moved, and returns the old handle. Returns
     /// `None` if the message is no longer in the queue.
-    pub fn moved(&mut self, id: EntryId, content: C) -> Option<C> {
-        let spot = self.table.spot(id)?;
+    pub fn replace_content(&mut self, id: EntryId, content: C) -> Option<C> {
+        let spot = self.table.locate_id(id)?;
         self.table.replace_content(spot, content)
     }
 
@@ -235,11 +238,11 @@ impl<C: Handle> QueueMachine<C> {
                 until: self.due_of(id).unwrap_or_default(),
             },
             State::Dead(reason) => EntryState::DeadLettering { reason },
-            State::Held(hold) => {
-                let hold = self.holds.get(hold);
-                let lease = self.leases.get(hold.lease);
+            State::Unacked(hold) => {
+                let hold = self.unacked_slab.get(hold);
+                let lease = self.slots.get(hold.slot);
                 EntryState::Unacked {
-                    holder: lease.holder,
+                    channel: lease.channel,
                     consumer: lease.consumer,
                     since: hold.since,
                 }
@@ -281,7 +284,7 @@ mod tests {
             let ids = (0..count as usize).map(|number| before + 2 * number as u64 + 1);
             if together {
                 let messages = ids.map(|id| (EntryId(id), id, id as u32));
-                machine.restore_waiting(None, true, messages);
+                machine.restore_packed(None, true, messages);
             } else {
                 for id in ids {
                     let mut entry = Entry::new(EntryId(id), id, id as u32);
@@ -292,7 +295,7 @@ mod tests {
             let counts = machine.counts();
             let mut gone = Vec::new();
             let forgotten: Vec<_> = (before + 3..before + 200).map(EntryId).collect();
-            machine.forget(&forgotten, &mut gone);
+            machine.remove_entries(&forgotten, &mut gone);
             let last = machine.last_id();
             assert!(machine.restore(Entry::new(EntryId(10_000), 0, 7)));
             let left: Vec<_> = machine.live_from(EntryId(0)).collect();
@@ -324,14 +327,14 @@ mod tests {
         }
         for count in 1..=4 {
             for id in 2..=60 {
-                assert!(machine.returned(EntryId(id), count, count, None));
+                assert!(machine.restore_returned(EntryId(id), count, count, None));
             }
         }
         let mut gone = Vec::new();
         let forgotten: Vec<EntryId> = (2..=30).map(EntryId).collect();
-        machine.forget(&forgotten, &mut gone);
+        machine.remove_entries(&forgotten, &mut gone);
         assert_eq!(gone.len(), 29);
-        let consumer = Consumer::new(ConsumerId(1), HolderId(1), ConsumerTag::new("c"));
+        let consumer = Consumer::new(ConsumerId(1), ChannelId(1), ConsumerTag::new("c"));
         let mut effects = Vec::new();
         machine
             .add_consumer(now, consumer, &mut effects)

@@ -5,19 +5,19 @@
 //! them can be removed in place. A consumer that cannot receive when it is next is removed from its
 //! ring. The code that gives it credit or resumes it adds it back at the end.
 
-use super::consumer_slots::Leases;
+use super::consumer_slots::ConsumerSlots;
 
 /// A slot's neighbours in its ring. A slot that is alone links to itself.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Neighbours {
+pub(super) struct RingLinks {
     ahead: u32,
     behind: u32,
 }
 
-impl Neighbours {
+impl RingLinks {
     /// Returns whether slot `itself`, which has these links, is alone in its ring.
     #[inline]
-    pub(super) fn are_only(self, itself: u32) -> bool {
+    pub(super) fn is_alone(self, itself: u32) -> bool {
         self.behind == itself
     }
 }
@@ -29,23 +29,23 @@ struct Ring {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Rotation {
+pub(super) struct RoundRobin {
     /// Sorted by ascending priority.
     rings: Vec<Ring>,
 }
 
-impl Rotation {
+impl RoundRobin {
     /// Appends a slot to the ring of its priority, if it can receive and is not in the ring yet.
-    pub(super) fn join(&mut self, at: u32, leases: &mut Leases) {
+    pub(super) fn join(&mut self, at: u32, leases: &mut ConsumerSlots) {
         let lease = leases.get(at);
-        if lease.is_queued() || !lease.is_open() {
+        if lease.is_in_ring() || !lease.can_receive() {
             return;
         }
         let priority = lease.priority;
         let (ahead, behind) = match self.ring_of(priority) {
             Ok(index) => {
                 let first = self.rings[index].first;
-                (neighbours(leases, first).ahead, first)
+                (links_mut(leases, first).ahead, first)
             }
             Err(index) => {
                 self.rings.insert(
@@ -58,7 +58,7 @@ impl Rotation {
                 (at, at)
             }
         };
-        leases.get_mut(at).neighbours = Some(Neighbours { ahead, behind });
+        leases.get_mut(at).ring_links = Some(RingLinks { ahead, behind });
         link(leases, ahead, at);
         link(leases, at, behind);
     }
@@ -66,10 +66,10 @@ impl Rotation {
     /// Returns the slot that gets the next message. It stays first until `advance` or `leave` is
     /// called.
     #[inline]
-    pub(super) fn first(&mut self, leases: &mut Leases) -> Option<u32> {
+    pub(super) fn first(&mut self, leases: &mut ConsumerSlots) -> Option<u32> {
         loop {
             let at = self.rings.last()?.first;
-            if leases.get(at).is_open() {
+            if leases.get(at).can_receive() {
                 return Some(at);
             }
             self.leave(at, leases);
@@ -78,22 +78,22 @@ impl Rotation {
 
     /// Moves the first slot to the end of its ring, or removes it if `stays` is false.
     #[inline]
-    pub(super) fn turn(&mut self, stays: bool, leases: &mut Leases) {
+    pub(super) fn advance(&mut self, stays: bool, leases: &mut ConsumerSlots) {
         let Some(Ring { first, .. }) = self.rings.last_mut() else {
             return;
         };
         let at = *first;
-        *first = neighbours(leases, at).behind;
+        *first = links_mut(leases, at).behind;
         if !stays {
             self.leave(at, leases);
         }
     }
 
     /// Removes a slot from its ring, at any position.
-    pub(super) fn leave(&mut self, at: u32, leases: &mut Leases) {
+    pub(super) fn leave(&mut self, at: u32, leases: &mut ConsumerSlots) {
         let lease = leases.get_mut(at);
-        let (Some(Neighbours { ahead, behind }), Ok(index)) =
-            (lease.neighbours.take(), self.ring_of(lease.priority))
+        let (Some(RingLinks { ahead, behind }), Ok(index)) =
+            (lease.ring_links.take(), self.ring_of(lease.priority))
         else {
             return;
         };
@@ -114,12 +114,12 @@ impl Rotation {
     }
 }
 
-fn neighbours(leases: &mut Leases, at: u32) -> &mut Neighbours {
-    let neighbours = leases.get_mut(at).neighbours.as_mut();
+fn links_mut(leases: &mut ConsumerSlots, at: u32) -> &mut RingLinks {
+    let neighbours = leases.get_mut(at).ring_links.as_mut();
     neighbours.expect("who stands in a ring has neighbours")
 }
 
-fn link(leases: &mut Leases, ahead: u32, behind: u32) {
-    neighbours(leases, ahead).behind = behind;
-    neighbours(leases, behind).ahead = ahead;
+fn link(leases: &mut ConsumerSlots, ahead: u32, behind: u32) {
+    links_mut(leases, ahead).behind = behind;
+    links_mut(leases, behind).ahead = ahead;
 }

@@ -14,7 +14,7 @@ use crate::settlement::ReturnCause;
 
 /// What happens at a length limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum AtLimit {
+pub(super) enum OverflowAction {
     /// Messages are dropped from the head.
     DropHead,
     /// New messages are refused. The flag says whether they are also dead-lettered.
@@ -25,20 +25,20 @@ pub(super) enum AtLimit {
 
 /// What happens to a message that is rejected, expires or exceeds a limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum OnDeath {
+pub(super) enum DeadLetterMode {
     Drop,
     PublishOnce,
     KeepUntilConfirmed,
 }
 
 #[derive(Clone, Debug)]
-pub(super) struct Rules {
+pub(super) struct QueueRules {
     pub(super) kind: QueueKind,
-    pub(super) at_limit: AtLimit,
-    pub(super) on_death: OnDeath,
+    pub(super) overflow: OverflowAction,
+    pub(super) dead_letter_mode: DeadLetterMode,
     pub(super) single_active: bool,
     pub(super) timeout_action: ConsumerTimeoutAction,
-    counts: DeliveryLimitCounts,
+    delivery_limit_counts: DeliveryLimitCounts,
     priority_max: u8,
     pub(super) max_length: u64,
     pub(super) max_bytes: u64,
@@ -52,33 +52,33 @@ pub(super) struct Rules {
     retry: Option<Box<DelayedRetry>>,
 }
 
-impl Rules {
+impl QueueRules {
     pub(super) fn new(kind: QueueKind, settings: &QueueSettings) -> Self {
         let at_limit = match (settings.overflow, kind) {
             (Overflow::DropHead, _) | (Overflow::RejectPublishDlx, QueueKind::Quorum) => {
-                AtLimit::DropHead
+                OverflowAction::DropHead
             }
-            (Overflow::RejectPublish, _) => AtLimit::Refuse { dead_letter: false },
+            (Overflow::RejectPublish, _) => OverflowAction::Refuse { dead_letter: false },
             (Overflow::RejectPublishDlx, QueueKind::Classic) => {
-                AtLimit::Refuse { dead_letter: true }
+                OverflowAction::Refuse { dead_letter: true }
             }
-            (Overflow::FlowControl | Overflow::FlowToDisk, _) => AtLimit::Nothing,
+            (Overflow::FlowControl | Overflow::FlowToDisk, _) => OverflowAction::Nothing,
         };
         let on_death = match (
             &settings.dead_letter_exchange,
             settings.dead_letter_strategy,
         ) {
-            (None, _) => OnDeath::Drop,
-            (Some(_), DeadLetterStrategy::AtMostOnce) => OnDeath::PublishOnce,
-            (Some(_), DeadLetterStrategy::AtLeastOnce) => OnDeath::KeepUntilConfirmed,
+            (None, _) => DeadLetterMode::Drop,
+            (Some(_), DeadLetterStrategy::AtMostOnce) => DeadLetterMode::PublishOnce,
+            (Some(_), DeadLetterStrategy::AtLeastOnce) => DeadLetterMode::KeepUntilConfirmed,
         };
         Self {
             kind,
-            at_limit,
-            on_death,
+            overflow: at_limit,
+            dead_letter_mode: on_death,
             single_active: settings.single_active_consumer,
             timeout_action: settings.consumer_timeout_action,
-            counts: settings.delivery_limit_counts,
+            delivery_limit_counts: settings.delivery_limit_counts,
             priority_max: match kind {
                 QueueKind::Classic => settings.max_priority.unwrap_or(0),
                 QueueKind::Quorum => QUORUM_PRIORITY_MAX,
@@ -136,8 +136,8 @@ impl Rules {
 
     /// Returns whether a return with this cause increments the delivery count.
     // rabbitmq: quorum, delivery counting
-    pub(super) fn counts(&self, cause: ReturnCause) -> bool {
-        match self.counts {
+    pub(super) fn counts_towards_limit(&self, cause: ReturnCause) -> bool {
+        match self.delivery_limit_counts {
             DeliveryLimitCounts::Returns => true,
             DeliveryLimitCounts::Failures => cause.is_failure(),
         }
@@ -145,8 +145,8 @@ impl Rules {
 
     /// Returns whether dead letters carry their delivery history in headers. With RabbitMQ's way of
     /// counting deliveries they do not, so that they look exactly like RabbitMQ's.
-    pub(super) fn letters_tell(&self) -> bool {
-        self.counts == DeliveryLimitCounts::Returns
+    pub(super) fn reports_history(&self) -> bool {
+        self.delivery_limit_counts == DeliveryLimitCounts::Returns
     }
 
     pub(super) fn over_delivery_limit(&self, delivery_count: u32) -> bool {
@@ -190,12 +190,12 @@ fn retry_delay_ms(retry: DelayedRetry, nth: u32, id: EntryId) -> u64 {
     };
     let delay_ms = grown_ms.min(retry.max_ms);
     let most_off = u128::from(delay_ms) * u128::from(retry.jitter_percent.min(100)) / 100;
-    let chance = u128::from(mixed(id.0 ^ u64::from(nth) << 48) >> 32);
+    let chance = u128::from(splitmix64(id.0 ^ u64::from(nth) << 48) >> 32);
     delay_ms - ((most_off * chance) >> 32) as u64
 }
 
 /// The SplitMix64 finaliser, used as a deterministic source of jitter.
-fn mixed(mut bits: u64) -> u64 {
+fn splitmix64(mut bits: u64) -> u64 {
     bits = bits.wrapping_add(0x9e37_79b9_7f4a_7c15);
     bits = (bits ^ bits >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     bits = (bits ^ bits >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);

@@ -36,7 +36,7 @@ use crate::time::{Millis, Timestamp};
 
 /// Runs a script. Panics with the first line whose expectation fails.
 pub(super) fn check(script: &str) {
-    let mut stage = Stage::new();
+    let mut stage = ScriptRunner::new();
     for (number, line) in script.lines().enumerate() {
         let line = line.split('#').next().unwrap_or_default().trim();
         if line.is_empty() {
@@ -53,22 +53,22 @@ pub(super) fn check(script: &str) {
             let expected = if expected == "-" { "" } else { expected };
             assert_eq!(seen, expected, "line {}: {line}", number + 1);
         }
-        stage.audit(line);
+        stage.check_invariants(line);
     }
 }
 
-struct Stage {
+struct ScriptRunner {
     now: Timestamp,
     queue: QueueMachine<String>,
     settings: QueueSettings,
     out: Effects<String>,
     seen: Vec<String>,
     ids: BTreeMap<String, EntryId>,
-    consumers: BTreeMap<String, (ConsumerId, HolderId)>,
-    holders: BTreeMap<String, HolderId>,
+    consumers: BTreeMap<String, (ConsumerId, ChannelId)>,
+    channels: BTreeMap<String, ChannelId>,
     last_id: u64,
     /// The remaining quota of unacked deliveries of the consumers' tenants. `None` means unlimited.
-    room: Option<u64>,
+    quota: Option<u64>,
 }
 
 fn number(text: &str) -> u64 {
@@ -84,7 +84,7 @@ fn options<'a>(words: &[&'a str]) -> Vec<(&'a str, &'a str)> {
         .collect()
 }
 
-impl Stage {
+impl ScriptRunner {
     fn new() -> Self {
         let settings = QueueSettings::default();
         Self {
@@ -95,9 +95,9 @@ impl Stage {
             seen: Vec::new(),
             ids: BTreeMap::new(),
             consumers: BTreeMap::new(),
-            holders: BTreeMap::new(),
+            channels: BTreeMap::new(),
             last_id: 0,
-            room: None,
+            quota: None,
         }
     }
 
@@ -113,7 +113,7 @@ impl Stage {
             "enqueue" => return self.publish(rest),
             "publish" => self.publish(rest),
             "dispatch" => {}
-            "room" => self.room = Some(number(rest[0])),
+            "room" => self.quota = Some(number(rest[0])),
             "hand-out" => return self.dispatch(number(rest[0]) as u32),
             "consumer" => self.consume(rest),
             "refused-consumer" => self.refused_consumer(rest),
@@ -142,18 +142,21 @@ impl Stage {
             }
             "set-aside" => {
                 let (id, until) = (self.ids[rest[0]], self.now + Millis(number(rest[1])));
-                let holder = self.who_holds(id);
-                assert!(self.queue.set_aside(holder, id, until, &mut self.out));
+                let holder = self.channel_of(id);
+                assert!(
+                    self.queue
+                        .delay_unreadable(holder, id, until, &mut self.out)
+                );
             }
             "late-ack" => self.late_ack(rest),
             "get" => return self.get(rest),
             "extend" => {
-                let (holder, id) = (self.holder(rest[0]), self.ids[rest[1]]);
-                assert!(self.queue.extend(self.now, holder, id));
+                let (holder, id) = (self.channel(rest[0]), self.ids[rest[1]]);
+                assert!(self.queue.extend_timeout(self.now, holder, id));
             }
             "reason" => {
-                let (holder, id) = (self.holder(rest[0]), self.ids[rest[1]]);
-                assert!(self.queue.note_reason(holder, id, rest[2]));
+                let (holder, id) = (self.channel(rest[0]), self.ids[rest[1]]);
+                assert!(self.queue.set_application_reason(holder, id, rest[2]));
             }
             "retry-dead-letters" => self.queue.retry_dead_letters(&mut self.out),
             "touch" => self.queue.touch(self.now),
@@ -161,7 +164,7 @@ impl Stage {
             "purge" => drop(self.queue.purge(u32::MAX, &mut self.out)),
             "dead-lettered" => {
                 let ids: Vec<_> = rest.iter().map(|name| self.ids[*name]).collect();
-                self.queue.dead_lettered(&ids, &mut self.out);
+                self.queue.dead_letter_confirmed(&ids, &mut self.out);
             }
             "dead-letter-failed" => {
                 let ids: Vec<_> = rest.iter().map(|name| self.ids[*name]).collect();
@@ -177,7 +180,7 @@ impl Stage {
             "forget" => {
                 let ids: Vec<_> = rest.iter().map(|name| self.ids[*name]).collect();
                 let mut gone = Vec::new();
-                self.queue.forget(&ids, &mut gone);
+                self.queue.remove_entries(&ids, &mut gone);
                 assert_eq!(gone, rest);
                 return;
             }
@@ -185,18 +188,18 @@ impl Stage {
                 let (delivered, acquired) = (number(rest[1]) as u32, number(rest[2]) as u32);
                 let until = rest.get(3).map(|span| self.now + Millis(number(span)));
                 let id = self.ids[rest[0]];
-                assert!(self.queue.returned(id, delivered, acquired, until));
+                assert!(self.queue.restore_returned(id, delivered, acquired, until));
                 return;
             }
             "maybe-acquired" => {
-                self.queue.maybe_acquired(self.ids[rest[0]]);
+                self.queue.mark_maybe_delivered(self.ids[rest[0]]);
                 return;
             }
             "hold-again" => {
-                let holder = self.holder(rest[0]);
+                let holder = self.channel(rest[0]);
                 let ids: Vec<_> = rest[1..].iter().map(|name| self.ids[*name]).collect();
                 let consumer = self.consumers.get(rest[0]).map(|known| known.0);
-                let held = self.queue.hold_again(self.now, holder, consumer, &ids);
+                let held = self.queue.restore_unacked(self.now, holder, consumer, &ids);
                 assert_eq!(held as usize, ids.len());
                 return;
             }
@@ -261,9 +264,9 @@ impl Stage {
         }
     }
 
-    fn holder(&mut self, name: &str) -> HolderId {
-        let next = HolderId(self.holders.len() as u64 + 1);
-        *self.holders.entry(name.to_owned()).or_insert(next)
+    fn channel(&mut self, name: &str) -> ChannelId {
+        let next = ChannelId(self.channels.len() as u64 + 1);
+        *self.channels.entry(name.to_owned()).or_insert(next)
     }
 
     fn entry(&mut self, name: &str) -> Entry<String> {
@@ -296,7 +299,7 @@ impl Stage {
             messages,
             bytes: u64::MAX,
         };
-        let Some(room) = &mut self.room else {
+        let Some(room) = &mut self.quota else {
             self.queue.dispatch(self.now, &mut budget, &mut self.out);
             return;
         };
@@ -306,14 +309,14 @@ impl Stage {
             has_room
         };
         let queue = &mut self.queue;
-        queue.dispatch_asking(self.now, &mut budget, &mut self.out, &mut may_take);
+        queue.dispatch_with_quota(self.now, &mut budget, &mut self.out, &mut may_take);
     }
 
     fn consumer(&mut self, words: &[&str]) -> Consumer {
         let name = words[0];
         let id = ConsumerId(self.consumers.len() as u64 + 100);
         let holder = options(words).into_iter().find(|(key, _)| *key == "on");
-        let holder = self.holder(holder.map_or(name, |(_, holder)| holder));
+        let holder = self.channel(holder.map_or(name, |(_, holder)| holder));
         let mut consumer = Consumer::new(id, holder, ConsumerTag::new(name));
         for (key, value) in options(&words[1..]) {
             match key {
@@ -341,11 +344,11 @@ impl Stage {
     fn refused_consumer(&mut self, words: &[&str]) {
         let consumer = self.consumer(words);
         let added = self.queue.add_consumer(self.now, consumer, &mut self.out);
-        assert_eq!(added, Err(QueueFault::ExclusiveUse), "{words:?}");
+        assert_eq!(added, Err(QueueError::ExclusiveUse), "{words:?}");
     }
 
     fn detach(&mut self, holder: &str, cause: ReturnCause) {
-        let holder = self.holder(holder);
+        let holder = self.channel(holder);
         self.queue.detach(self.now, holder, cause, &mut self.out);
     }
 
@@ -353,10 +356,10 @@ impl Stage {
         let ids: Vec<_> = names.iter().map(|name| self.ids[*name]).collect();
         let mut from = 0;
         while from < ids.len() {
-            let holder = self.who_holds(ids[from]);
+            let holder = self.channel_of(ids[from]);
             let same = ids[from..]
                 .iter()
-                .take_while(|id| self.who_holds(**id) == holder)
+                .take_while(|id| self.channel_of(**id) == holder)
                 .count();
             let to = from + same;
             let settled = self
@@ -370,18 +373,20 @@ impl Stage {
     fn settled_before(&mut self, names: &[&str], how: Settlement) {
         let ids: Vec<_> = names.iter().map(|name| self.ids[*name]).collect();
         self.queue
-            .settled_before(self.now, &ids, how, &mut self.out);
+            .settle_after_failover(self.now, &ids, how, &mut self.out);
     }
 
-    fn who_holds(&self, id: EntryId) -> HolderId {
+    fn channel_of(&self, id: EntryId) -> ChannelId {
         match self.queue.entry(id).map(|entry| entry.state) {
-            Some(EntryState::Unacked { holder, .. }) => holder,
+            Some(EntryState::Unacked {
+                channel: holder, ..
+            }) => holder,
             other => panic!("{id:?} is {other:?}"),
         }
     }
 
     fn late_ack(&mut self, words: &[&str]) {
-        let (holder, id) = (self.holder(words[0]), self.ids[words[1]]);
+        let (holder, id) = (self.channel(words[0]), self.ids[words[1]]);
         let late_before = self.queue.counts().late_settles;
         let ids = [id];
         assert_eq!(
@@ -393,7 +398,7 @@ impl Stage {
     }
 
     fn get(&mut self, words: &[&str]) {
-        let holder = self.holder(words[0]);
+        let holder = self.channel(words[0]);
         let no_ack = words.contains(&"no-ack");
         match self.queue.get(self.now, holder, no_ack, &mut self.out) {
             Ok(Some(got)) => {
@@ -443,7 +448,7 @@ impl Stage {
     /// Asserts the order of all ready messages by fetching them with no-ack, which removes them
     /// from the queue.
     fn order(&mut self, words: &[&str]) {
-        let holder = HolderId(u64::MAX);
+        let holder = ChannelId(u64::MAX);
         let mut names = Vec::new();
         while let Ok(Some(got)) = self.queue.get(self.now, holder, true, &mut self.out) {
             names.push(got.delivery.content);
@@ -472,8 +477,8 @@ impl Stage {
         found.map_or("?", |(name, _)| name)
     }
 
-    fn holder_name(&self, id: HolderId) -> &str {
-        let found = self.holders.iter().find(|(_, holder)| **holder == id);
+    fn channel_name(&self, id: ChannelId) -> &str {
+        let found = self.channels.iter().find(|(_, holder)| **holder == id);
         found.map_or("?", |(name, _)| name)
     }
 
@@ -488,7 +493,7 @@ impl Stage {
             Effect::Refused { content, why, .. } => {
                 format!("{content}/{}", format!("{why:?}").to_lowercase())
             }
-            Effect::Forget { content, why, .. } => {
+            Effect::Removed { content, why, .. } => {
                 format!("{content}!{}", format!("{why:?}").to_lowercase())
             }
             Effect::DeadLetter {
@@ -497,7 +502,7 @@ impl Stage {
                 kept,
                 delivery_count,
                 acquired_count,
-                past,
+                history: past,
                 ..
             } => {
                 let how = if *kept { "~~" } else { "~" };
@@ -509,17 +514,17 @@ impl Stage {
                 let said = said.map_or(String::new(), |said| format!("[{said}]"));
                 format!("{content}{how}{}{counts}{said}", reason.name())
             }
-            Effect::KeptDead { id, reason, .. } => {
+            Effect::DeadLetterPending { id, reason, .. } => {
                 format!("{}={}", self.entry_name(*id), reason.name())
             }
             Effect::PoisonLoop {
                 id,
-                holder,
+                channel: holder,
                 consumer,
                 returns,
             } => {
                 let who = consumer.as_ref().map(ConsumerTag::as_str);
-                let who = who.unwrap_or_else(|| self.holder_name(*holder));
+                let who = who.unwrap_or_else(|| self.channel_name(*holder));
                 format!("poison({who},{},{returns})", self.entry_name(*id))
             }
             Effect::Returned { id, until, .. } => {
@@ -534,7 +539,7 @@ impl Stage {
             }
             Effect::TimedOut(late) => {
                 let who = late.consumer.map(|consumer| self.consumer_name(consumer));
-                let who = who.unwrap_or_else(|| self.holder_name(late.holder));
+                let who = who.unwrap_or_else(|| self.channel_name(late.channel));
                 let action = match late.action {
                     TimeoutAction::CloseChannel => "close",
                     TimeoutAction::CancelConsumer => "cancel",
@@ -558,7 +563,7 @@ impl Stage {
         let who = delivery
             .consumer
             .map(|consumer| self.consumer_name(consumer));
-        let who = who.unwrap_or_else(|| self.holder_name(delivery.holder));
+        let who = who.unwrap_or_else(|| self.channel_name(delivery.channel));
         let again = match delivery.redelivered {
             true => format!("*({},{})", delivery.delivery_count, delivery.acquired_count),
             false => String::new(),
@@ -567,7 +572,7 @@ impl Stage {
     }
 
     /// Checks, after every line, that the counters match the live messages.
-    fn audit(&self, line: &str) {
+    fn check_invariants(&self, line: &str) {
         let counts = self.queue.counts();
         let (mut ready, mut unacked, mut delayed, mut dead) = (0, 0, 0, 0);
         for entry in self.queue.live_from(EntryId(0)) {

@@ -1,26 +1,26 @@
 //! Settling deliveries: ack, discard and requeue.
 
-use super::consumer_slots::Leases;
+use super::consumer_slots::ConsumerSlots;
 use super::counts::Amount;
-use super::effect::{Effect, Effects, Gone};
-use super::entry::{EntryId, HolderId};
-use super::handle::Handle;
-use super::machine::{QueueMachine, forget_past};
+use super::effect::{Effect, Effects, RemovalReason};
+use super::entry::{ChannelId, EntryId};
+use super::handle::ContentHandle;
+use super::machine::{QueueMachine, take_history};
 use super::message::State;
-use super::round_robin::Rotation;
-use super::table::Place;
-use super::unacked::Hold;
-use crate::dead_letter::{Attempt, AttemptEnd, DeathReason};
+use super::round_robin::RoundRobin;
+use super::table::TablePosition;
+use super::unacked::UnackedDelivery;
+use crate::dead_letter::{Attempt, AttemptOutcome, DeathReason};
 use crate::in_place;
 use crate::settings::QueueKind;
 use crate::settlement::{DiscardCause, ReturnCause, Settlement};
 use crate::time::{Millis, Timestamp};
 
-impl<C: Handle> QueueMachine<C> {
+impl<C: ContentHandle> QueueMachine<C> {
     /// Counts settlements of deliveries that the queue had already requeued. They have no other
     /// effect.
     // rabbitmq: consumer timeout, late acks
-    pub fn settled_late(&mut self, deliveries: u64) {
+    pub fn count_late_settles(&mut self, deliveries: u64) {
         self.late_settles += deliveries;
     }
 
@@ -31,7 +31,7 @@ impl<C: Handle> QueueMachine<C> {
     pub fn settle(
         &mut self,
         now: Timestamp,
-        holder: HolderId,
+        holder: ChannelId,
         ids: &[EntryId],
         how: Settlement,
         out: &mut Effects<C>,
@@ -40,12 +40,12 @@ impl<C: Handle> QueueMachine<C> {
         while let Some(id) = rest.first() {
             let done = match how {
                 Settlement::Ack => self.ack(holder, rest, out),
-                Settlement::Discard(cause) => self.held_by(holder, *id).map(|(place, _)| {
+                Settlement::Discard(cause) => self.find_unacked(holder, *id).map(|(place, _)| {
                     self.discard(now, place, cause, out);
                     1
                 }),
-                Settlement::Requeue(cause) => self.held_by(holder, *id).map(|(place, _)| {
-                    self.give_back(now, place, cause, out);
+                Settlement::Requeue(cause) => self.find_unacked(holder, *id).map(|(place, _)| {
+                    self.requeue(now, place, cause, out);
                     1
                 }),
             };
@@ -62,7 +62,7 @@ impl<C: Handle> QueueMachine<C> {
     /// Applies settlements that clients sent to an earlier leader, which failed before logging
     /// them. They apply whichever channel holds the messages now. Messages that no longer exist are
     /// skipped, and so are requeues, because the failover has already requeued those messages.
-    pub fn settled_before(
+    pub fn settle_after_failover(
         &mut self,
         now: Timestamp,
         ids: &[EntryId],
@@ -79,10 +79,10 @@ impl<C: Handle> QueueMachine<C> {
             );
             match how {
                 Settlement::Ack => {
-                    let lease = self.lease_of(place);
-                    self.forget_place(place, Gone::Acked, out);
+                    let lease = self.slot_of(place);
+                    self.remove_at(place, RemovalReason::Acked, out);
                     if let Some(at) = lease {
-                        self.after_release(at);
+                        self.refresh_slot(at);
                     }
                 }
                 Settlement::Discard(cause) if !is_dead => self.discard(now, place, cause, out),
@@ -95,19 +95,19 @@ impl<C: Handle> QueueMachine<C> {
     /// Undoes a delivery that was never sent because the driver could not read the message. The
     /// message is delayed until `until`, and its counts do not change. Returns whether the channel
     /// held it.
-    pub fn set_aside(
+    pub fn delay_unreadable(
         &mut self,
-        holder: HolderId,
+        holder: ChannelId,
         id: EntryId,
         until: Timestamp,
         out: &mut Effects<C>,
     ) -> bool {
-        let Some((place, hold)) = self.held_by(holder, id) else {
+        let Some((place, hold)) = self.find_unacked(holder, id) else {
             return false;
         };
-        let lease = self.holds.get(hold).lease;
-        self.take_out(place);
-        self.place_delayed(place, until);
+        let lease = self.unacked_slab.get(hold).slot;
+        self.unlink(place);
+        self.mark_delayed(place, until);
         if let Some(message) = self.table.get(place) {
             out.push(Effect::Returned {
                 id,
@@ -116,7 +116,7 @@ impl<C: Handle> QueueMachine<C> {
                 until: Some(until),
             });
         }
-        self.after_release(lease);
+        self.refresh_slot(lease);
         self.elect_after_settle(out);
         true
     }
@@ -124,55 +124,67 @@ impl<C: Handle> QueueMachine<C> {
     /// The fast path for acks. Acks the first id, and the following ids for as long as they are
     /// adjacent in the table. Returns how many were acked, or `None` if the channel does not hold
     /// the first.
-    fn ack(&mut self, holder: HolderId, ids: &[EntryId], out: &mut Effects<C>) -> Option<usize> {
-        let spot = self.table.spot(*ids.first()?)?;
+    fn ack(&mut self, holder: ChannelId, ids: &[EntryId], out: &mut Effects<C>) -> Option<usize> {
+        let spot = self.table.locate_id(*ids.first()?)?;
         let (mut acked, mut last) = (Amount::default(), None);
-        self.table.stretch(spot, |stretch| {
+        self.table.with_cursor(spot, |stretch| {
             for id in ids {
                 let (_, message) = stretch.peek().filter(|(next, _)| next == id)?;
-                let State::Held(hold) = message.state else {
+                let State::Unacked(hold) = message.state else {
                     return None;
                 };
-                let Hold {
-                    lease: at, place, ..
-                } = *self.holds.get(hold);
-                let lease = self.leases.get_mut(at);
-                if lease.holder != holder {
+                let UnackedDelivery {
+                    slot: at,
+                    position: place,
+                    ..
+                } = *self.unacked_slab.get(hold);
+                let lease = self.slots.get_mut(at);
+                if lease.channel != holder {
                     return None;
                 }
-                self.holds.remove(&mut lease.holds, hold);
-                if !lease.is_queued() {
-                    after_release(&mut self.leases, &mut self.rotation, at);
+                self.unacked_slab.remove(&mut lease.unacked, hold);
+                if !lease.is_in_ring() {
+                    refresh_slot(&mut self.slots, &mut self.round_robin, at);
                 }
-                forget_past(&mut self.pasts, place);
+                take_history(&mut self.histories, place);
                 let (id, message) = stretch.take()?;
                 acked.add(message.bytes);
                 last = Some(place);
-                in_place::push(out, || Effect::Forget {
+                in_place::push(out, || Effect::Removed {
                     id,
                     content: message.content,
-                    why: Gone::Acked,
+                    why: RemovalReason::Acked,
                 });
             }
             Some(())
         });
-        self.table.look_behind(last?);
+        self.table.set_search_hint(last?);
         self.amounts.unacked.sub_all(acked);
         Some(acked.messages as usize)
     }
 
-    pub(super) fn held_by(&mut self, holder: HolderId, id: EntryId) -> Option<(Place, u32)> {
+    pub(super) fn find_unacked(
+        &mut self,
+        holder: ChannelId,
+        id: EntryId,
+    ) -> Option<(TablePosition, u32)> {
         let place = self.table.find(id)?;
-        let State::Held(hold) = self.table.get(place)?.state else {
+        let State::Unacked(hold) = self.table.get(place)?.state else {
             return None;
         };
-        let lease = self.holds.get(hold).lease;
-        (self.leases.get(lease).holder == holder).then_some((place, hold))
+        let lease = self.unacked_slab.get(hold).slot;
+        (self.slots.get(lease).channel == holder).then_some((place, hold))
     }
 
-    fn discard(&mut self, now: Timestamp, place: Place, cause: DiscardCause, out: &mut Effects<C>) {
-        let lease = self.lease_of(place);
-        self.note_attempt(now, place, AttemptEnd::Discarded(cause));
+    fn discard(
+        &mut self,
+        now: Timestamp,
+        place: TablePosition,
+        cause: DiscardCause,
+        out: &mut Effects<C>,
+    ) {
+        let lease = self.slot_of(place);
+        self.record_attempt(now, place, AttemptOutcome::Discarded(cause));
         if let Some(message) = self.table.get_mut(place) {
             // Count the delivery that has just ended.
             message.acquired_count = message.acquired_count.saturating_add(1);
@@ -180,15 +192,15 @@ impl<C: Handle> QueueMachine<C> {
                 message.delivery_count = message.delivery_count.saturating_add(1);
             }
         }
-        self.die(place, DeathReason::Rejected, out);
+        self.dead_letter_or_drop(place, DeathReason::Rejected, out);
         if let Some(at) = lease {
-            self.after_release(at);
+            self.refresh_slot(at);
         }
     }
 
-    pub(super) fn lease_of(&self, place: Place) -> Option<u32> {
+    pub(super) fn slot_of(&self, place: TablePosition) -> Option<u32> {
         match self.table.get(place)?.state {
-            State::Held(hold) => Some(self.holds.get(hold).lease),
+            State::Unacked(hold) => Some(self.unacked_slab.get(hold).slot),
             _ => None,
         }
     }
@@ -196,17 +208,17 @@ impl<C: Handle> QueueMachine<C> {
     /// Requeues an unacked message. It becomes ready or delayed, or is dead-lettered or dropped if
     /// it exceeds the delivery limit.
     // rabbitmq: quorum, delivery counting; queues, requeued
-    pub(super) fn give_back(
+    pub(super) fn requeue(
         &mut self,
         now: Timestamp,
-        place: Place,
+        place: TablePosition,
         cause: ReturnCause,
         out: &mut Effects<C>,
     ) {
-        let lease = self.lease_of(place);
-        self.note_attempt(now, place, AttemptEnd::Returned(cause));
-        self.watch_for_poison(now, place, out);
-        let counts = self.rules.counts(cause);
+        let lease = self.slot_of(place);
+        self.record_attempt(now, place, AttemptOutcome::Returned(cause));
+        self.detect_poison_loop(now, place, out);
+        let counts = self.rules.counts_towards_limit(cause);
         let Some((id, message)) = self.table.cell_mut(place) else {
             return;
         };
@@ -216,13 +228,13 @@ impl<C: Handle> QueueMachine<C> {
         }
         let (delivery_count, acquired_count) = (message.delivery_count, message.acquired_count);
         if self.rules.over_delivery_limit(delivery_count) {
-            self.die(place, DeathReason::DeliveryLimit, out);
+            self.dead_letter_or_drop(place, DeathReason::DeliveryLimit, out);
         } else {
             let until = self.rules.retry_at(now, cause, delivery_count, id);
-            self.take_out(place);
+            self.unlink(place);
             match until {
-                Some(due) => self.place_delayed(place, due),
-                None => self.place_ready(place),
+                Some(due) => self.mark_delayed(place, due),
+                None => self.mark_ready(place),
             }
             out.push(Effect::Returned {
                 id,
@@ -232,68 +244,71 @@ impl<C: Handle> QueueMachine<C> {
             });
         }
         if let Some(at) = lease {
-            self.after_release(at);
+            self.refresh_slot(at);
         }
     }
 
     /// Records a delivery that ended without an ack, for the headers of a later dead letter.
-    fn note_attempt(&mut self, now: Timestamp, place: Place, end: AttemptEnd) {
-        let Some((since, lease)) = self.hold_of(place) else {
+    fn record_attempt(&mut self, now: Timestamp, place: TablePosition, end: AttemptOutcome) {
+        let Some((since, lease)) = self.delivery_of(place) else {
             return;
         };
-        let consumer = self.leases.get(lease).who.as_ref();
+        let consumer = self.slots.get(lease).identity.as_ref();
         let consumer = consumer.map(|(_, tag)| tag.clone());
         let attempt = Attempt {
             since,
             until: now,
-            end,
+            outcome: end,
         };
-        let pasts = self.pasts.get_or_insert_default();
+        let pasts = self.histories.get_or_insert_default();
         pasts.add(place, attempt, consumer);
     }
 
-    fn watch_for_poison(&mut self, now: Timestamp, place: Place, out: &mut Effects<C>) {
-        let (Some(limit), Some((_, at))) = (self.rules.poison_loop_returns, self.hold_of(place))
+    fn detect_poison_loop(&mut self, now: Timestamp, place: TablePosition, out: &mut Effects<C>) {
+        let (Some(limit), Some((_, at))) =
+            (self.rules.poison_loop_returns, self.delivery_of(place))
         else {
             return;
         };
-        let lease = self.leases.get(at);
-        let by = (lease.holder, lease.who.as_ref().map(|(id, _)| *id));
-        let pasts = self.pasts.get_or_insert_default();
-        if let Some(returns) = pasts.returned(place, now, by, limit)
+        let lease = self.slots.get(at);
+        let by = (lease.channel, lease.identity.as_ref().map(|(id, _)| *id));
+        let pasts = self.histories.get_or_insert_default();
+        if let Some(returns) = pasts.record_return(place, now, by, limit)
             && let Some(id) = self.table.id_at(place)
         {
             out.push(Effect::PoisonLoop {
                 id,
-                holder: lease.holder,
-                consumer: lease.who.as_ref().map(|(_, tag)| tag.clone()),
+                channel: lease.channel,
+                consumer: lease.identity.as_ref().map(|(_, tag)| tag.clone()),
                 returns,
             });
         }
     }
 
-    fn hold_of(&self, place: Place) -> Option<(Timestamp, u32)> {
-        let State::Held(hold) = self.table.get(place)?.state else {
+    fn delivery_of(&self, place: TablePosition) -> Option<(Timestamp, u32)> {
+        let State::Unacked(hold) = self.table.get(place)?.state else {
             return None;
         };
-        let hold = self.holds.get(hold);
-        Some((hold.since, hold.lease))
+        let hold = self.unacked_slab.get(hold);
+        Some((hold.since, hold.slot))
     }
 
     /// Stores the application's reason for a delivery that it holds, for the headers of a later
     /// dead letter. Returns false if the channel does not hold the delivery or the history limit is
     /// reached.
-    pub fn note_reason(&mut self, holder: HolderId, id: EntryId, reason: &str) -> bool {
-        let Some((place, _)) = self.held_by(holder, id) else {
+    pub fn set_application_reason(&mut self, holder: ChannelId, id: EntryId, reason: &str) -> bool {
+        let Some((place, _)) = self.find_unacked(holder, id) else {
             return false;
         };
-        self.pasts.get_or_insert_default().say(place, reason)
+        self.histories
+            .get_or_insert_default()
+            .set_reason(place, reason)
     }
 
     /// Updates a slot after one of its deliveries has ended: it may rejoin the round robin, or be
     /// freed.
-    pub(super) fn after_release(&mut self, at: u32) {
-        after_release(&mut self.leases, &mut self.rotation, at);
+    pub(super) fn refresh_slot(&mut self, at: u32) {
+        refresh_slot(&mut self.slots, &mut self.round_robin, at);
     }
 
     pub(super) fn after_settle(&mut self, now: Timestamp, how: Settlement, out: &mut Effects<C>) {
@@ -307,29 +322,29 @@ impl<C: Handle> QueueMachine<C> {
             // A TTL of 0 has one millisecond of grace, which applies only to the first delivery.
             self.expire(now + Millis(1), out);
         }
-        self.repack_holds();
+        self.compact_unacked();
     }
 
     /// Frees slab memory after a burst of deliveries. The cost is amortised over the preceding
     /// settlements.
-    pub(super) fn repack_holds(&mut self) {
-        if !self.holds.is_sparse() {
+    pub(super) fn compact_unacked(&mut self) {
+        if !self.unacked_slab.is_sparse() {
             return;
         }
-        let lists = self.leases.iter_mut().map(|lease| &mut lease.holds);
-        self.holds.repack(lists, |place, hold| {
+        let lists = self.slots.iter_mut().map(|lease| &mut lease.unacked);
+        self.unacked_slab.compact(lists, |place, hold| {
             if let Some(message) = self.table.get_mut(place) {
-                message.state = State::Held(hold);
+                message.state = State::Unacked(hold);
             }
         });
     }
 }
 
-fn after_release(leases: &mut Leases, rotation: &mut Rotation, at: u32) {
+fn refresh_slot(leases: &mut ConsumerSlots, rotation: &mut RoundRobin, at: u32) {
     let lease = leases.get(at);
     if lease.consumer().is_none() {
-        leases.end_if_idle(at);
-    } else if !lease.is_queued() {
+        leases.remove_if_idle(at);
+    } else if !lease.is_in_ring() {
         rotation.join(at, leases);
     }
 }

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use super::consumer::Pause;
 use super::effect::{Effect, Effects};
-use super::handle::Handle;
+use super::handle::ContentHandle;
 use super::machine::QueueMachine;
 use crate::settings::QueueKind;
 
@@ -18,30 +18,30 @@ type Rank = (i64, u64, Reverse<u64>);
 /// The slots of all consumers of a queue with a single active consumer, by rank.
 pub(super) type Candidates = BTreeMap<Rank, u32>;
 
-impl<C: Handle> QueueMachine<C> {
+impl<C: ContentHandle> QueueMachine<C> {
     /// Adds a new consumer to the candidates.
-    pub(super) fn nominate(&mut self, at: u32) {
+    pub(super) fn add_candidate(&mut self, at: u32) {
         if let Some(rank) = self.rank(at) {
             self.candidates.get_or_insert_default().insert(rank, at);
         }
     }
 
     /// Removes a consumer that is about to be cancelled from the candidates.
-    pub(super) fn withdraw(&mut self, at: u32) {
+    pub(super) fn remove_candidate(&mut self, at: u32) {
         if let (Some(rank), Some(candidates)) = (self.rank(at), &mut self.candidates) {
             candidates.remove(&rank);
         }
     }
 
     fn rank(&self, at: u32) -> Option<Rank> {
-        let lease = self.leases.get(at);
+        let lease = self.slots.get(at);
         let consumer = lease.consumer()?;
         // rabbitmq: quorum queues prefer the consumer with the largest prefetch.
         let credit = match self.rules.kind {
-            QueueKind::Quorum => self.takes_at_once(consumer),
+            QueueKind::Quorum => self.effective_prefetch(consumer),
             QueueKind::Classic => 0,
         };
-        Some((lease.priority, credit, Reverse(lease.joined)))
+        Some((lease.priority, credit, Reverse(lease.consumer_seq)))
     }
 
     /// Runs an election after a settlement, if the active consumer is gone or is stepping down.
@@ -51,7 +51,7 @@ impl<C: Handle> QueueMachine<C> {
         }
         let stays = self
             .active
-            .is_some_and(|at| self.leases.is_consumer(at) && !self.leases.get(at).steps_down());
+            .is_some_and(|at| self.slots.is_consumer(at) && !self.slots.get(at).is_stepping_down());
         if !stays {
             self.elect(out);
         }
@@ -60,23 +60,23 @@ impl<C: Handle> QueueMachine<C> {
     /// Chooses the single active consumer.
     // rabbitmq: queues, single active consumer
     pub(super) fn elect(&mut self, out: &mut Effects<C>) {
-        let current = self.active.filter(|at| self.leases.is_consumer(*at));
+        let current = self.active.filter(|at| self.slots.is_consumer(*at));
         let Some(at) = current else {
             let best = self.best_candidate(None);
             self.activate(best, out);
             return;
         };
-        let lease = self.leases.get(at);
-        let (late, idle) = (lease.is_late(), lease.holds.len() == 0);
+        let lease = self.slots.get(at);
+        let (late, idle) = (lease.is_timed_out(), lease.unacked.len() == 0);
         let rival = self.best_candidate(Some(at));
         let outranked = self.rules.kind == QueueKind::Quorum
-            && rival.is_some_and(|rival| self.leases.get(rival).priority > lease.priority);
+            && rival.is_some_and(|rival| self.slots.get(rival).priority > lease.priority);
         if !late && !outranked {
-            self.bench(at, false);
+            self.set_inactive(at, false);
             return;
         }
         // A consumer that steps down first settles its unacked deliveries.
-        self.bench(at, true);
+        self.set_inactive(at, true);
         if idle && rival.is_some() {
             self.activate(rival, out);
         }
@@ -84,18 +84,18 @@ impl<C: Handle> QueueMachine<C> {
 
     fn best_candidate(&self, except: Option<u32>) -> Option<u32> {
         let mut candidates = self.candidates.as_ref()?.values().rev().copied();
-        candidates.find(|at| Some(*at) != except && !self.leases.get(*at).is_late())
+        candidates.find(|at| Some(*at) != except && !self.slots.get(*at).is_timed_out())
     }
 
     /// Makes a consumer active because it had unacked deliveries before this member became the
     /// leader. It was the active one then, whichever consumer attached to the new leader first.
-    pub(super) fn keep_active(&mut self, at: u32) {
+    pub(super) fn restore_active(&mut self, at: u32) {
         let Some(other) = self.active.filter(|other| *other != at) else {
             return;
         };
-        let is_idle = self.leases.get(other).holds.len() == 0;
-        if self.rules.single_active && self.leases.is_consumer(at) && is_idle {
-            self.bench(other, true);
+        let is_idle = self.slots.get(other).unacked.len() == 0;
+        if self.rules.single_active && self.slots.is_consumer(at) && is_idle {
+            self.set_inactive(other, true);
             self.activate(Some(at), &mut Vec::new());
         }
     }
@@ -104,21 +104,21 @@ impl<C: Handle> QueueMachine<C> {
         let before = self.active;
         self.active = at;
         if let Some(at) = at {
-            self.bench(at, false);
+            self.set_inactive(at, false);
         }
         if before != at {
-            let consumer = at.and_then(|at| self.leases.get(at).consumer);
+            let consumer = at.and_then(|at| self.slots.get(at).consumer);
             out.push(Effect::ActiveConsumer { consumer });
         }
     }
 
-    fn bench(&mut self, at: u32, benched: bool) {
-        let lease = self.leases.get_mut(at);
+    fn set_inactive(&mut self, at: u32, benched: bool) {
+        let lease = self.slots.get_mut(at);
         if benched {
-            lease.paused |= Pause::BENCHED;
+            lease.paused |= Pause::INACTIVE;
         } else {
-            lease.paused = lease.paused.without(Pause::BENCHED);
-            self.rotation.join(at, &mut self.leases);
+            lease.paused = lease.paused.without(Pause::INACTIVE);
+            self.round_robin.join(at, &mut self.slots);
         }
     }
 }

@@ -26,18 +26,18 @@ use std::collections::VecDeque;
 
 use super::counts::Amount;
 use super::entry::EntryId;
-use super::handle::Handle;
+use super::handle::ContentHandle;
 use super::message::Message;
 use chunk::Chunk;
-use packed::Resting;
-pub(super) use range::Stretch;
+use packed::PackedCells;
+pub(super) use range::RangeCursor;
 
 /// Messages per chunk. Small enough that a nearly empty queue costs little, large enough that the
 /// directory is short.
 const CHUNK_LEN: u64 = 128;
 
 /// A full chunk with fewer live messages than this is compacted to the sparse form.
-const PACK_BELOW: u16 = 16;
+const COMPACT_BELOW: u16 = 16;
 
 /// Capacity, in messages, that an empty queue keeps for its next burst.
 const KEPT_WHEN_EMPTY: usize = 8;
@@ -47,18 +47,18 @@ const KEPT_CHUNKS: usize = 4;
 
 /// A message's position in its table: its sequence number in order of arrival.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(super) struct Place(u64);
+pub(super) struct TablePosition(u64);
 
-impl Place {
+impl TablePosition {
     /// Returns the first `count` positions that a table assigns.
     #[cfg(test)]
-    pub(super) fn first(count: u64) -> impl Iterator<Item = Place> {
-        (0..count).map(Place)
+    pub(super) fn first(count: u64) -> impl Iterator<Item = TablePosition> {
+        (0..count).map(TablePosition)
     }
 
     /// Returns the position `count` after this one.
-    pub(super) fn plus(self, count: u64) -> Place {
-        Place(self.0 + count)
+    pub(super) fn plus(self, count: u64) -> TablePosition {
+        TablePosition(self.0 + count)
     }
 
     fn chunk(self) -> u64 {
@@ -72,18 +72,18 @@ impl Place {
 
 /// The current chunk index and cell index of a message. Valid only until the table changes.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Spot {
+pub(super) struct CellIndex {
     chunk: usize,
     cell: usize,
 }
 
 #[derive(Debug)]
-pub(super) struct Table<C: Handle> {
+pub(super) struct MessageTable<C: ContentHandle> {
     chunks: VecDeque<Chunk<C>>,
-    next: Place,
+    next: TablePosition,
     /// The last position found by id. Settlements arrive in delivery order, so the next lookup is
     /// often for the following position.
-    found: Place,
+    last_found: TablePosition,
     live: usize,
     /// Totals of the live messages that are persistent.
     persistent: Amount,
@@ -96,12 +96,12 @@ pub(super) struct Table<C: Handle> {
     burst: u8,
 }
 
-impl<C: Handle> Table<C> {
+impl<C: ContentHandle> MessageTable<C> {
     pub(super) fn new() -> Self {
         Self {
             chunks: VecDeque::new(),
-            next: Place(0),
-            found: Place(0),
+            next: TablePosition(0),
+            last_found: TablePosition(0),
             live: 0,
             persistent: Amount::default(),
             last_id: None,
@@ -125,7 +125,7 @@ impl<C: Handle> Table<C> {
     }
 
     /// Returns whether this id is greater than all earlier ones, and so may be appended.
-    pub(super) fn takes(&self, id: EntryId) -> bool {
+    pub(super) fn accepts_id(&self, id: EntryId) -> bool {
         self.last_id.is_none_or(|last| id > last)
     }
 
@@ -136,8 +136,8 @@ impl<C: Handle> Table<C> {
         &mut self,
         first_id: EntryId,
         mut messages: impl ExactSizeIterator<Item = Message<C>>,
-    ) -> (Place, Amount) {
-        debug_assert!(self.takes(first_id));
+    ) -> (TablePosition, Amount) {
+        debug_assert!(self.accepts_id(first_id));
         let (first, mut all, mut persistent) = (self.next, Amount::default(), Amount::default());
         while messages.len() > 0 {
             let (place, id) = (self.next, EntryId(first_id.0 + all.messages));
@@ -159,7 +159,7 @@ impl<C: Handle> Table<C> {
             self.last_id = Some(EntryId(id.0 + (count as u64 - 1)));
             self.live += count;
             if self.next.slot() == 0 {
-                self.chunk_is_full();
+                self.on_chunk_full();
             }
         }
         self.persistent.add_all(persistent);
@@ -171,19 +171,20 @@ impl<C: Handle> Table<C> {
     ///
     /// Returns the first position and the amount appended. Returns `None`, and consumes no message,
     /// if the next position does not start a chunk or there are too few messages.
-    pub(super) fn push_chunk(
+    pub(super) fn push_packed_chunk(
         &mut self,
         level: u8,
         persistent: bool,
-        messages: &mut impl ExactSizeIterator<Item = (EntryId, C::AtRest, u32)>,
-    ) -> Option<(Place, Amount)> {
+        messages: &mut impl ExactSizeIterator<Item = (EntryId, C::Packed, u32)>,
+    ) -> Option<(TablePosition, Amount)> {
         let place = self.next;
         if place.slot() != 0 || (messages.len() as u64) < CHUNK_LEN {
             return None;
         }
-        let resting = Resting::alike(level, persistent, messages.take(CHUNK_LEN as usize));
+        let resting =
+            PackedCells::from_packed_handles(level, persistent, messages.take(CHUNK_LEN as usize));
         let (first_id, amount) = (resting.id_at(0)?, resting.amount());
-        debug_assert!(self.takes(first_id));
+        debug_assert!(self.accepts_id(first_id));
         if self.live == 0 {
             // An empty chunk may have been kept for the next burst.
             self.chunks.clear();
@@ -194,29 +195,29 @@ impl<C: Handle> Table<C> {
         if persistent {
             self.persistent.add_all(amount);
         }
-        let chunk = Chunk::at_rest(place.chunk(), first_id, resting);
+        let chunk = Chunk::from_packed(place.chunk(), first_id, resting);
         self.chunks.push_back(chunk);
         self.front_changed();
         Some((place, amount))
     }
 
     #[inline(never)]
-    fn chunk_is_full(&mut self) {
+    fn on_chunk_full(&mut self) {
         let last = self.chunks.len() - 1;
-        self.tidy(last);
+        self.compact_chunk(last);
         // Compaction may have removed the chunk.
         if let Some(chunk) = self.chunks.get_mut(last) {
-            chunk.rest();
+            chunk.try_pack();
         }
     }
 
     /// Replaces a message's handle and returns the old one. Handles are usually replaced in message
     /// order, so the last message of a chunk triggers an attempt to pack the chunk.
-    pub(super) fn replace_content(&mut self, spot: Spot, content: C) -> Option<C> {
+    pub(super) fn replace_content(&mut self, spot: CellIndex, content: C) -> Option<C> {
         let chunk = self.chunks.get_mut(spot.chunk)?;
         let before = chunk.replace_content(spot.cell, content)?;
         if spot.cell as u64 + 1 == CHUNK_LEN {
-            chunk.rest();
+            chunk.try_pack();
         }
         Some(before)
     }
@@ -229,7 +230,7 @@ impl<C: Handle> Table<C> {
             return;
         }
         match self.chunks.back_mut() {
-            Some(kept) => kept.renew(number, first_id),
+            Some(kept) => kept.reuse(number, first_id),
             None => self
                 .chunks
                 .push_back(Chunk::new(number, first_id, self.burst.into())),
@@ -245,16 +246,16 @@ impl<C: Handle> Table<C> {
 
     /// Frees memory when a chunk has few messages left or the table is empty.
     #[inline(never)]
-    fn thin_out(&mut self, at: usize) {
+    fn reclaim(&mut self, at: usize) {
         match self.live {
             0 => self.reset(),
-            _ => self.tidy(at),
+            _ => self.compact_chunk(at),
         }
     }
 
     /// Removes an empty chunk or compacts a nearly empty one, unless messages can still be appended
     /// to it.
-    fn tidy(&mut self, at: usize) {
+    fn compact_chunk(&mut self, at: usize) {
         let chunk = &mut self.chunks[at];
         if chunk.number == self.next.chunk() {
             return;
@@ -263,8 +264,8 @@ impl<C: Handle> Table<C> {
             self.chunks.remove(at);
             self.front_changed();
             self.shrink_directory();
-        } else if chunk.live < PACK_BELOW {
-            chunk.pack();
+        } else if chunk.live < COMPACT_BELOW {
+            chunk.compact();
         }
     }
 
@@ -273,7 +274,7 @@ impl<C: Handle> Table<C> {
         self.burst = CHUNK_LEN as u8;
         if self.next.slot() != 0 {
             self.burst = self.next.slot();
-            self.next = Place((self.next.chunk() + 1) * CHUNK_LEN);
+            self.next = TablePosition((self.next.chunk() + 1) * CHUNK_LEN);
         }
         self.chunks.retain(|chunk| chunk.is_small(KEPT_WHEN_EMPTY));
         self.chunks.truncate(1);
@@ -308,34 +309,34 @@ impl<C: Handle> Table<C> {
 
     /// Resolves a position to a cell index, for the calls that directly follow.
     #[inline(always)]
-    pub(super) fn locate(&self, place: Place) -> Option<Spot> {
+    pub(super) fn locate(&self, place: TablePosition) -> Option<CellIndex> {
         let chunk = self.chunk_index(place.chunk())?;
         let cell = self.chunks[chunk].cell_index(place.slot())?;
-        Some(Spot { chunk, cell })
+        Some(CellIndex { chunk, cell })
     }
 
     /// Returns the message in a cell, with its id.
     #[inline]
-    pub(super) fn at(&self, spot: Spot) -> Option<(EntryId, Cow<'_, Message<C>>)> {
+    pub(super) fn at(&self, spot: CellIndex) -> Option<(EntryId, Cow<'_, Message<C>>)> {
         self.chunks[spot.chunk].at(spot.cell)
     }
 
     /// Returns the message in a cell, with its id, for modification.
     #[inline(always)]
-    pub(super) fn at_mut(&mut self, spot: Spot) -> Option<(EntryId, &mut Message<C>)> {
+    pub(super) fn at_mut(&mut self, spot: CellIndex) -> Option<(EntryId, &mut Message<C>)> {
         self.chunks[spot.chunk].at_mut(spot.cell)
     }
 
     /// Calls `visit` with a cursor that starts at this cell and may remove messages. Updates the
     /// counts and frees memory afterwards.
     #[inline(always)]
-    pub(super) fn stretch<R>(
+    pub(super) fn with_cursor<R>(
         &mut self,
-        spot: Spot,
-        visit: impl FnOnce(&mut Stretch<'_, C>) -> R,
+        spot: CellIndex,
+        visit: impl FnOnce(&mut RangeCursor<'_, C>) -> R,
     ) -> R {
         let chunk = &mut self.chunks[spot.chunk];
-        let mut stretch = Stretch::new(chunk.cells_from(spot.cell));
+        let mut stretch = RangeCursor::new(chunk.cells_from(spot.cell));
         let answer = visit(&mut stretch);
         let (end, taken) = (spot.cell + stretch.at, stretch.taken);
         if taken == 0 {
@@ -347,74 +348,74 @@ impl<C: Handle> Table<C> {
         // Do not compact the first chunk while it drains in order: it will soon be empty.
         let drains =
             |live| spot.chunk == 0 && live > 0 && end as u64 + u64::from(live) == CHUNK_LEN;
-        if chunk.live < PACK_BELOW && !drains(chunk.live) {
-            self.thin_out(spot.chunk);
+        if chunk.live < COMPACT_BELOW && !drains(chunk.live) {
+            self.reclaim(spot.chunk);
         }
         answer
     }
 
-    pub(super) fn get(&self, place: Place) -> Option<Cow<'_, Message<C>>> {
+    pub(super) fn get(&self, place: TablePosition) -> Option<Cow<'_, Message<C>>> {
         self.at(self.locate(place)?).map(|(_, message)| message)
     }
 
-    pub(super) fn get_mut(&mut self, place: Place) -> Option<&mut Message<C>> {
+    pub(super) fn get_mut(&mut self, place: TablePosition) -> Option<&mut Message<C>> {
         self.cell_mut(place).map(|(_, message)| message)
     }
 
     /// Returns the message at a position, with its id.
-    pub(super) fn cell_mut(&mut self, place: Place) -> Option<(EntryId, &mut Message<C>)> {
+    pub(super) fn cell_mut(&mut self, place: TablePosition) -> Option<(EntryId, &mut Message<C>)> {
         self.at_mut(self.locate(place)?)
     }
 
     /// Returns the id of the live message at a position.
-    pub(super) fn id_at(&self, place: Place) -> Option<EntryId> {
+    pub(super) fn id_at(&self, place: TablePosition) -> Option<EntryId> {
         self.at(self.locate(place)?).map(|(id, _)| id)
     }
 
-    pub(super) fn remove(&mut self, place: Place) -> Option<(EntryId, Message<C>)> {
-        self.stretch(self.locate(place)?, |stretch| stretch.take())
+    pub(super) fn remove(&mut self, place: TablePosition) -> Option<(EntryId, Message<C>)> {
+        self.with_cursor(self.locate(place)?, |stretch| stretch.take())
     }
 
     // --- Access by id. ---
 
     /// Resolves the id of a live message to a cell index, for the calls that directly follow.
     #[inline(always)]
-    pub(super) fn spot(&mut self, id: EntryId) -> Option<Spot> {
-        let beside = Place(self.found.0 + 1);
+    pub(super) fn locate_id(&mut self, id: EntryId) -> Option<CellIndex> {
+        let beside = TablePosition(self.last_found.0 + 1);
         if let Some(chunk) = self.chunk_index(beside.chunk())
-            && let Some((cell, is_live)) = self.chunks[chunk].guess(beside.slot(), id)
+            && let Some((cell, is_live)) = self.chunks[chunk].probe(beside.slot(), id)
         {
-            self.found = beside;
-            return is_live.then_some(Spot { chunk, cell });
+            self.last_found = beside;
+            return is_live.then_some(CellIndex { chunk, cell });
         }
         let (place, spot) = self.bisect(id)?;
-        self.found = place;
+        self.last_found = place;
         Some(spot)
     }
 
     /// Hints that the next lookup by id is likely to be for the position after this one.
-    pub(super) fn look_behind(&mut self, place: Place) {
-        self.found = place;
+    pub(super) fn set_search_hint(&mut self, place: TablePosition) {
+        self.last_found = place;
     }
 
     /// Returns the position of a live message.
-    pub(super) fn find(&mut self, id: EntryId) -> Option<Place> {
-        self.spot(id).map(|_| self.found)
+    pub(super) fn find(&mut self, id: EntryId) -> Option<TablePosition> {
+        self.locate_id(id).map(|_| self.last_found)
     }
 
     /// Like `find`, but neither uses nor updates the search hint.
-    pub(super) fn look_up(&self, id: EntryId) -> Option<Place> {
+    pub(super) fn look_up(&self, id: EntryId) -> Option<TablePosition> {
         self.bisect(id).map(|(place, _)| place)
     }
 
     #[inline(never)]
-    fn bisect(&self, id: EntryId) -> Option<(Place, Spot)> {
+    fn bisect(&self, id: EntryId) -> Option<(TablePosition, CellIndex)> {
         let after = self.chunks.partition_point(|chunk| chunk.first_id <= id);
         let at = after.checked_sub(1)?;
         let chunk = &self.chunks[at];
         let (cell, slot) = chunk.find(id)?;
-        let place = Place(chunk.number * CHUNK_LEN + u64::from(slot));
-        Some((place, Spot { chunk: at, cell }))
+        let place = TablePosition(chunk.number * CHUNK_LEN + u64::from(slot));
+        Some((place, CellIndex { chunk: at, cell }))
     }
 
     /// Returns the live messages with this id or a greater one, in order.
@@ -430,11 +431,11 @@ impl<C: Handle> Table<C> {
     }
 
     /// Returns the live messages with their positions, in order.
-    pub(super) fn places(&self) -> impl Iterator<Item = (Place, Cow<'_, Message<C>>)> {
+    pub(super) fn positions(&self) -> impl Iterator<Item = (TablePosition, Cow<'_, Message<C>>)> {
         self.chunks.iter().flat_map(|chunk| {
             let first = chunk.number * CHUNK_LEN;
             let slots = chunk.iter_slots();
-            slots.map(move |(slot, message)| (Place(first + u64::from(slot)), message))
+            slots.map(move |(slot, message)| (TablePosition(first + u64::from(slot)), message))
         })
     }
 

@@ -1,7 +1,7 @@
 //! Classifies each refusal: its AMQP reply code, whether it closes the channel or the connection,
 //! and who caused it.
 
-use super::{Refusal, TenantThing};
+use super::{Refusal, TenantLimitKind};
 
 /// The AMQP reply codes that a refusal can have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -34,7 +34,7 @@ impl RefusalCode {
 
 /// What a refusal closes for an AMQP client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Scope {
+pub enum CloseScope {
     /// The channel.
     Channel,
     /// The whole connection.
@@ -43,7 +43,7 @@ pub enum Scope {
 
 /// The category of a refusal, by its cause.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Fault {
+pub enum RefusalCategory {
     /// The client violated the protocol.
     Protocol,
     /// The operation is forbidden to the client.
@@ -53,7 +53,7 @@ pub enum Fault {
     /// A limit is reached.
     Resource,
     /// The broker had an internal error.
-    Ours,
+    Internal,
 }
 
 impl Refusal {
@@ -90,7 +90,7 @@ impl Refusal {
             | R::UserDeleted { .. }
             | R::VhostDeleted { .. } => RefusalCode::ConnectionForced,
             R::TenantLimit {
-                what: TenantThing::Channel | TenantThing::ConnectionRate,
+                what: TenantLimitKind::Channel | TenantLimitKind::ConnectionRate,
                 ..
             }
             | R::ChannelMaxReached { .. }
@@ -120,22 +120,22 @@ impl Refusal {
 
     /// Returns what the refusal closes: the channel for a soft error code, the connection for a
     /// hard one. A refused login closes the connection, because it has no channel yet.
-    pub fn scope(&self) -> Scope {
+    pub fn scope(&self) -> CloseScope {
         match (self, self.code()) {
-            (Refusal::LoginRefused { .. }, _) => Scope::Connection,
+            (Refusal::LoginRefused { .. }, _) => CloseScope::Connection,
             (
                 _,
                 RefusalCode::AccessRefused
                 | RefusalCode::NotFound
                 | RefusalCode::ResourceLocked
                 | RefusalCode::PreconditionFailed,
-            ) => Scope::Channel,
-            _ => Scope::Connection,
+            ) => CloseScope::Channel,
+            _ => CloseScope::Connection,
         }
     }
 
     /// Returns the category of the refusal, by which a log level can be chosen.
-    pub fn fault(&self) -> Fault {
+    pub fn category(&self) -> RefusalCategory {
         use Refusal as R;
         match self {
             R::ConsumerTagInUse { .. }
@@ -149,7 +149,7 @@ impl Refusal {
             | R::ReplyConsumerMissing
             | R::TxAfterConfirm
             | R::UnknownDeliveryTag { .. }
-            | R::UserIdMismatch { .. } => Fault::Protocol,
+            | R::UserIdMismatch { .. } => RefusalCategory::Protocol,
             R::AccessRefused { .. }
             | R::BuiltInExchange { .. }
             | R::DefaultExchange
@@ -167,7 +167,7 @@ impl Refusal {
             | R::VhostProtected { .. }
             | R::VolatileQueueBinding
             | R::VolatileQueueConsume { .. }
-            | R::VolatileQueueGet { .. } => Fault::Forbidden,
+            | R::VolatileQueueGet { .. } => RefusalCategory::Forbidden,
             R::ChannelMaxReached { .. }
             | R::ClusterExchangeLimit { .. }
             | R::ClusterQueueLimit { .. }
@@ -184,9 +184,9 @@ impl Refusal {
             | R::UserConnectionLimit { .. }
             | R::UserQueueLimit { .. }
             | R::VhostConnectionLimit { .. }
-            | R::VhostQueueLimit { .. } => Fault::Resource,
-            R::Broken { .. } | R::VhostDown { .. } => Fault::Ours,
-            _ => Fault::Request,
+            | R::VhostQueueLimit { .. } => RefusalCategory::Resource,
+            R::Broken { .. } | R::VhostDown { .. } => RefusalCategory::Internal,
+            _ => RefusalCategory::Request,
         }
     }
 }

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::names::{UserName, VhostName};
 use crate::settings::QueueKind;
-use crate::term::{Binary, Term};
+use crate::term::{ErlangBinary, PolicyValue};
 
 /// The maximum number of `#` words in a topic binding key.
 // rabbitmq: 4.3.5, topic binding keys
@@ -93,7 +93,7 @@ impl fmt::Display for Resource {
 
 /// Why the value of a queue or consumer argument is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
-pub enum ArgumentFault {
+pub enum ArgumentError {
     /// The strategy is neither `at-most-once` nor `at-least-once`.
     #[error("invalid_dlx_strategy")]
     DeadLetterStrategy,
@@ -184,7 +184,7 @@ pub enum DeleteCondition {
 
 /// Why the `expiration` property of a message is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
-pub enum ExpirationFault {
+pub enum ExpirationError {
     /// Other characters follow the digits.
     #[error("{{leftover_string,\"{0}\"}}")]
     Leftover(Box<str>),
@@ -202,7 +202,7 @@ pub enum ExpirationFault {
 /// Why a binding is invalid.
 #[derive(Clone, Debug, PartialEq, thiserror::Error, Serialize, Deserialize)]
 #[allow(missing_docs, reason = "the variant says what its fields are")]
-pub enum BindingFault {
+pub enum BindingError {
     /// The destination of a local-random binding is not a queue.
     #[error("Destination not found")]
     DestinationNotFound,
@@ -214,7 +214,7 @@ pub enum BindingFault {
     },
     /// `x-match` has an unknown value.
     #[error(
-        "Invalid x-match field value {}; expected all, any, all-with-x, or any-with-x", Binary(.0)
+        "Invalid x-match field value {}; expected all, any, all-with-x, or any-with-x", ErlangBinary(.0)
     )]
     HeadersMatchValue(Box<str>),
     /// The exchange type accepts only the empty binding key.
@@ -243,7 +243,7 @@ pub enum BindingFault {
 /// Why an argument of an exchange is invalid.
 #[derive(Clone, Debug, PartialEq, thiserror::Error, Serialize, Deserialize)]
 #[allow(missing_docs, reason = "the variant says what its fields are")]
-pub enum ExchangeArgumentFault {
+pub enum ExchangeArgumentError {
     /// `x-delayed-type` is itself `x-delayed-message`.
     #[error("Invalid argument, 'x-delayed-message' can't be used for 'x-delayed-type'")]
     DelayedByItself,
@@ -270,7 +270,7 @@ pub enum ExchangeArgumentFault {
 /// Why a policy is invalid. `Display` gives the complete reason that the HTTP API shows.
 #[derive(Clone, Debug, PartialEq, thiserror::Error, Serialize, Deserialize)]
 #[allow(missing_docs, reason = "the variant says what its fields are")]
-pub enum PolicyFault {
+pub enum PolicyError {
     /// The value of `apply-to` is unknown.
     #[error(
         "Validation failed\n\napply-to '{0}' unrecognised; should be one of: 'queues', 'classic_queues',  'quorum_queues', 'streams', 'exchanges', or 'all'\n"
@@ -281,7 +281,7 @@ pub enum PolicyFault {
     Empty,
     /// The definition is not a map.
     #[error("Validation failed\n\ndefinition should be a map, actually was {0}\n")]
-    DefinitionNotMap(Term),
+    DefinitionNotMap(PolicyValue),
     /// These required fields are missing.
     #[error("[{}]", .0.iter().map(|key| format!("{{key_missing,{key}}}")).collect::<Vec<_>>().join(","))]
     FieldsMissing(Vec<Box<str>>),
@@ -292,10 +292,10 @@ pub enum PolicyFault {
     Pattern { problem: Box<str>, position: usize },
     /// The pattern is not a string.
     #[error("Validation failed\n\npattern should be a binary but was {0}\n")]
-    PatternNotString(Term),
+    PatternNotString(PolicyValue),
     /// The priority is not a number.
     #[error("Validation failed\n\npriority should be a number, actually was {0}\n")]
-    Priority(Term),
+    Priority(PolicyValue),
     /// A retry type is set without `delayed-retry-min`.
     #[error("Validation failed\n\ndelayed-retry-min is required when delayed-retry-type is {0}\n")]
     RetryWithoutMin(Box<str>),
@@ -305,13 +305,13 @@ pub enum PolicyFault {
     )]
     RetryMaxBelowMin { min: i64, max: i64 },
     /// These keys are unknown, or are not allowed in an operator policy.
-    #[error("Validation failed\n\n{} are not recognised policy settings\n", Term::pairs(.0))]
-    UnknownKeys(Vec<(Box<str>, Term)>),
+    #[error("Validation failed\n\n{} are not recognised policy settings\n", PolicyValue::render_pairs(.0))]
+    UnknownKeys(Vec<(Box<str>, PolicyValue)>),
     /// The value is invalid for the key. `noun` is RabbitMQ's description of the value.
     #[error("Validation failed\n\n{value} is not a valid {noun}\n")]
     Value {
         key: Box<str>,
-        value: Term,
+        value: PolicyValue,
         noun: Box<str>,
     },
     /// The key existed only in older RabbitMQ releases.
@@ -322,13 +322,13 @@ pub enum PolicyFault {
 /// Why the limits of a vhost or a user are invalid.
 #[derive(Clone, Debug, PartialEq, thiserror::Error, Serialize, Deserialize)]
 #[allow(missing_docs, reason = "the variant says what its fields are")]
-pub enum LimitFault {
+pub enum LimitError {
     /// The value is not an integer.
     #[error("{name} should be a number, actually was {value}")]
-    NotInteger { name: Box<str>, value: Term },
+    NotInteger { name: Box<str>, value: PolicyValue },
     /// These limit names are unknown.
-    #[error("Unrecognised terms {} in limits", Term::pairs(.0))]
-    Unknown(Vec<(Box<str>, Term)>),
+    #[error("Unrecognised terms {} in limits", PolicyValue::render_pairs(.0))]
+    Unknown(Vec<(Box<str>, PolicyValue)>),
 }
 
 /// A user or a vhost, as the subject of a limit.
@@ -344,7 +344,7 @@ pub enum Tenant {
 
 /// The quantity that a tenant's limit restricts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, thiserror::Error, Serialize, Deserialize)]
-pub enum TenantThing {
+pub enum TenantLimitKind {
     /// Open channels.
     #[error("channel")]
     Channel,

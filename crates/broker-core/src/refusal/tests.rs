@@ -18,18 +18,18 @@ fn user(name: &str) -> UserName {
     UserName::new(name)
 }
 
-fn check(refusal: Refusal, code: u16, scope: Scope, text: &str) {
+fn check(refusal: Refusal, code: u16, scope: CloseScope, text: &str) {
     assert_eq!(refusal.to_string(), text);
     assert_eq!(refusal.code().number(), code, "{text}");
     assert_eq!(refusal.scope(), scope, "{text}");
 }
 
 fn on_channel(refusal: Refusal, code: u16, text: &str) {
-    check(refusal, code, Scope::Channel, text);
+    check(refusal, code, CloseScope::Channel, text);
 }
 
 fn on_connection(refusal: Refusal, code: u16, text: &str) {
-    check(refusal, code, Scope::Connection, text);
+    check(refusal, code, CloseScope::Connection, text);
 }
 
 #[test]
@@ -407,39 +407,39 @@ fn a_difference_tells_what_was_received_and_what_is() {
 #[test]
 fn a_bad_argument_tells_its_fault() {
     let faults = [
-        (ArgumentFault::Negative(-1), "{value_negative,-1}"),
-        (ArgumentFault::Zero, "{value_zero,0}"),
+        (ArgumentError::Negative(-1), "{value_negative,-1}"),
+        (ArgumentError::Zero, "{value_zero,0}"),
         (
-            ArgumentFault::TooLarge(315_360_000_001),
+            ArgumentError::TooLarge(315_360_000_001),
             "{value_too_large,315360000001}",
         ),
         (
-            ArgumentFault::NotInteger("longstr".into()),
+            ArgumentError::NotInteger("longstr".into()),
             "\"expected integer, got longstr\"",
         ),
         (
-            ArgumentFault::UnacceptableType("signedint".into()),
+            ArgumentError::UnacceptableType("signedint".into()),
             "{unacceptable_type,signedint}",
         ),
         (
-            ArgumentFault::UnsupportedQueueType("bogus".into()),
+            ArgumentError::UnsupportedQueueType("bogus".into()),
             "\"unsupported queue type 'bogus'\"",
         ),
         (
-            ArgumentFault::UnsupportedQueueVersion(1),
+            ArgumentError::UnsupportedQueueVersion(1),
             "\"unsupported queue version '1'\"",
         ),
-        (ArgumentFault::Overflow, "invalid_overflow"),
+        (ArgumentError::Overflow, "invalid_overflow"),
         (
-            ArgumentFault::DeadLetterKeyAlone,
+            ArgumentError::DeadLetterKeyAlone,
             "routing_key_but_no_dlx_defined",
         ),
-        (ArgumentFault::DeadLetterStrategy, "invalid_dlx_strategy"),
+        (ArgumentError::DeadLetterStrategy, "invalid_dlx_strategy"),
         (
-            ArgumentFault::PriorityTooHigh(256),
+            ArgumentError::PriorityTooHigh(256),
             "{max_value_exceeded,256}",
         ),
-        (ArgumentFault::LeaderLocator, "invalid_queue_locator_arg"),
+        (ArgumentError::LeaderLocator, "invalid_queue_locator_arg"),
     ];
     for (why, text) in faults {
         on_channel(
@@ -459,39 +459,39 @@ fn a_bad_argument_tells_its_fault() {
 fn a_bad_binding_tells_its_fault() {
     let faults = [
         (
-            BindingFault::TooManyHashes {
+            BindingError::TooManyHashes {
                 key: "#.a.#.b.#".into(),
                 count: 3,
             },
             "Topic binding key '#.a.#.b.#' uses 3 '#' wildcards, at most 2 are allowed",
         ),
         (
-            BindingFault::HeadersMatchValue("bogus".into()),
+            BindingError::HeadersMatchValue("bogus".into()),
             "Invalid x-match field value <<\"bogus\">>; expected all, any, all-with-x, or \
              any-with-x",
         ),
         (
-            BindingFault::HeadersMatchType {
+            BindingError::HeadersMatchType {
                 type_name: "signedint".into(),
                 value: "1".into(),
             },
             "Invalid x-match field type signedint (value 1); expected longstr",
         ),
         (
-            BindingFault::KeyNotEmpty("k".into()),
+            BindingError::KeyNotEmpty("k".into()),
             "Non empty binding 'k' key not permitted",
         ),
         (
-            BindingFault::QueueKindNotValid(QueueKind::Quorum),
+            BindingError::QueueKindNotValid(QueueKind::Quorum),
             "Queue type rabbit_quorum_queue not valid for this exchange type",
         ),
-        (BindingFault::DestinationNotFound, "Destination not found"),
+        (BindingError::DestinationNotFound, "Destination not found"),
         (
-            BindingFault::WeightNotInteger("abc".into()),
+            BindingError::WeightNotInteger("abc".into()),
             "The binding key must be an integer: <<\"abc\">>",
         ),
         (
-            BindingFault::WeightNotPositive,
+            BindingError::WeightNotPositive,
             "The binding key must be greater than 0",
         ),
     ];
@@ -733,14 +733,23 @@ fn the_http_api_gets_the_same_texts() {
 #[test]
 fn each_fault_is_laid_at_the_right_door() {
     assert_eq!(
-        Refusal::UnknownDeliveryTag { tag: 1 }.fault(),
-        Fault::Protocol
+        Refusal::UnknownDeliveryTag { tag: 1 }.category(),
+        RefusalCategory::Protocol
     );
-    assert_eq!(Refusal::DefaultExchange.fault(), Fault::Forbidden);
-    assert_eq!(Refusal::NoPreviousQueue.fault(), Fault::Request);
     assert_eq!(
-        Refusal::NodeConnectionLimit { limit: 1 }.fault(),
-        Fault::Resource
+        Refusal::DefaultExchange.category(),
+        RefusalCategory::Forbidden
     );
-    assert_eq!(Refusal::Broken { what: "x".into() }.fault(), Fault::Ours);
+    assert_eq!(
+        Refusal::NoPreviousQueue.category(),
+        RefusalCategory::Request
+    );
+    assert_eq!(
+        Refusal::NodeConnectionLimit { limit: 1 }.category(),
+        RefusalCategory::Resource
+    );
+    assert_eq!(
+        Refusal::Broken { what: "x".into() }.category(),
+        RefusalCategory::Internal
+    );
 }

@@ -7,10 +7,10 @@ use std::sync::Arc;
 
 use smallvec::SmallVec;
 
-use super::{RouteRequest, Routed};
+use super::{RouteRequest, RouteResult};
 use crate::exchange::ExchangeKind;
 use crate::exchange::headers::HeadersMatch;
-use crate::exchange::table::Target;
+use crate::exchange::table::BindingTarget;
 use crate::exchange::topic::key_matches;
 use crate::ids::QueueId;
 use crate::metadata::{Binding, Exchange, Vhost};
@@ -20,7 +20,7 @@ use crate::refusal::Result;
 /// How a message left an exchange.
 #[derive(Clone, Debug, PartialEq)]
 #[allow(missing_docs, reason = "the variant says what its fields are")]
-pub enum Via {
+pub enum RouteVia {
     /// No binding matched, so it went to the alternate exchange.
     AlternateExchange(ExchangeName),
     /// It matched this binding.
@@ -37,7 +37,7 @@ pub struct RouteStep {
     /// The exchange that routed the message.
     pub exchange: ExchangeName,
     /// How the message left the exchange.
-    pub via: Via,
+    pub via: RouteVia,
 }
 
 impl Vhost {
@@ -46,12 +46,12 @@ impl Vhost {
     /// # Errors
     /// Those of `route`.
     pub fn explain(&self, request: &RouteRequest<'_>) -> Result<Vec<RouteStep>> {
-        let mut routed = Routed::default();
+        let mut routed = RouteResult::default();
         self.route(request, &mut routed)?;
         let mut steps = Vec::new();
         for slot in &routed.visited {
             let exchange = self.exchange_at(*slot);
-            let vias = self.vias(exchange, request, &routed);
+            let vias = self.steps_from(exchange, request, &routed);
             steps.extend(vias.into_iter().map(|via| RouteStep {
                 exchange: exchange.record().name.clone(),
                 via,
@@ -60,10 +60,15 @@ impl Vhost {
         Ok(steps)
     }
 
-    fn vias(&self, exchange: &Exchange, request: &RouteRequest<'_>, routed: &Routed) -> Vec<Via> {
+    fn steps_from(
+        &self,
+        exchange: &Exchange,
+        request: &RouteRequest<'_>,
+        routed: &RouteResult,
+    ) -> Vec<RouteVia> {
         let name = &exchange.record().name;
         if let Some((_, delay_ms)) = routed.delays.iter().find(|(held_by, _)| held_by == name) {
-            return vec![Via::Delay {
+            return vec![RouteVia::Delay {
                 delay_ms: *delay_ms,
             }];
         }
@@ -71,24 +76,28 @@ impl Vhost {
             request
                 .keys()
                 .filter_map(|key| self.queue_of_key(key))
-                .map(Via::QueueName)
+                .map(RouteVia::QueueName)
                 .collect()
         } else {
-            self.matching(exchange, request)
+            self.matching_bindings(exchange, request)
                 .into_iter()
-                .map(Via::Binding)
+                .map(RouteVia::Binding)
                 .collect::<Vec<_>>()
         };
         match &exchange.record().alternate {
             Some(alternate) if vias.is_empty() && self.exchange(alternate.as_str()).is_some() => {
-                vec![Via::AlternateExchange(alternate.clone())]
+                vec![RouteVia::AlternateExchange(alternate.clone())]
             }
             _ => vias,
         }
     }
 
-    fn matching(&self, exchange: &Exchange, request: &RouteRequest<'_>) -> Vec<Arc<Binding>> {
-        let chosen = self.chosen(exchange, request);
+    fn matching_bindings(
+        &self,
+        exchange: &Exchange,
+        request: &RouteRequest<'_>,
+    ) -> Vec<Arc<Binding>> {
+        let chosen = self.chosen_targets(exchange, request);
         exchange
             .bindings()
             .into_iter()
@@ -116,9 +125,13 @@ impl Vhost {
 
     /// Returns the targets that a hash or random exchange selects. The same seed selects the same
     /// targets as in `route`.
-    fn chosen(&self, exchange: &Exchange, request: &RouteRequest<'_>) -> SmallVec<[Target; 8]> {
+    fn chosen_targets(
+        &self,
+        exchange: &Exchange,
+        request: &RouteRequest<'_>,
+    ) -> SmallVec<[BindingTarget; 8]> {
         let mut targets = SmallVec::new();
-        self.targets_of(exchange, request, &mut targets, &mut Routed::default());
+        self.targets_of(exchange, request, &mut targets, &mut RouteResult::default());
         targets
     }
 }

@@ -38,7 +38,7 @@ fn declare(kind: &str, entries: Vec<(&'static str, Value)>) -> Result<(), String
     }
 }
 
-fn takes(kind: &str, key: &'static str, value: impl Into<Value>) {
+fn accepts(kind: &str, key: &'static str, value: impl Into<Value>) {
     let value = value.into();
     assert_eq!(
         declare(kind, vec![(key, value.clone())]),
@@ -56,7 +56,7 @@ fn refuses(kind: &str, key: &'static str, value: impl Into<Value>, why: &str) {
     );
 }
 
-fn has_not(kind: &str, key: &'static str, value: impl Into<Value>) {
+fn does_not_support(kind: &str, key: &'static str, value: impl Into<Value>) {
     let expected =
         format!("invalid arg '{key}' for queue 'q' in vhost '/' of queue type rabbit_{kind}_queue");
     assert_eq!(
@@ -71,9 +71,9 @@ const BOTH_KINDS: [&str; 2] = ["classic", "quorum"];
 #[test]
 fn times_are_whole_and_end_after_ten_years() {
     for kind in BOTH_KINDS {
-        takes(kind, "x-message-ttl", 0);
-        takes(kind, "x-message-ttl", 315_360_000_000i64);
-        takes(kind, "x-message-ttl", 5i8);
+        accepts(kind, "x-message-ttl", 0);
+        accepts(kind, "x-message-ttl", 315_360_000_000i64);
+        accepts(kind, "x-message-ttl", 5i8);
         refuses(kind, "x-message-ttl", -1, "{value_negative,-1}");
         refuses(
             kind,
@@ -99,7 +99,7 @@ fn times_are_whole_and_end_after_ten_years() {
             true,
             "\"expected integer, got bool\"",
         );
-        takes(kind, "x-expires", 1);
+        accepts(kind, "x-expires", 1);
         refuses(kind, "x-expires", 0, "{value_zero,0}");
         refuses(kind, "x-expires", -1, "{value_negative,-1}");
         refuses(
@@ -115,16 +115,16 @@ fn times_are_whole_and_end_after_ten_years() {
 fn lengths_are_whole_and_not_negative() {
     for kind in BOTH_KINDS {
         for key in ["x-max-length", "x-max-length-bytes"] {
-            takes(kind, key, 0);
-            takes(kind, key, i64::MAX);
+            accepts(kind, key, 0);
+            accepts(kind, key, i64::MAX);
             refuses(kind, key, -1, "{value_negative,-1}");
             refuses(kind, key, "1", "\"expected integer, got longstr\"");
         }
     }
-    takes("quorum", "x-max-in-memory-length", 5);
-    takes("quorum", "x-max-in-memory-bytes", 5);
-    has_not("classic", "x-max-in-memory-length", 5);
-    has_not("classic", "x-max-in-memory-bytes", 5);
+    accepts("quorum", "x-max-in-memory-length", 5);
+    accepts("quorum", "x-max-in-memory-bytes", 5);
+    does_not_support("classic", "x-max-in-memory-length", 5);
+    does_not_support("classic", "x-max-in-memory-bytes", 5);
 }
 
 #[test]
@@ -136,7 +136,7 @@ fn overflow_is_one_of_the_words() {
             "reject-publish-dlx",
             "flow-control",
         ] {
-            takes(kind, "x-overflow", word);
+            accepts(kind, "x-overflow", word);
         }
         refuses(kind, "x-overflow", "reject_publish", "invalid_overflow");
         refuses(kind, "x-overflow", 1, "{unacceptable_type,signedint}");
@@ -146,8 +146,8 @@ fn overflow_is_one_of_the_words() {
 #[test]
 fn dead_letters_need_an_exchange_that_is_a_string() {
     for kind in BOTH_KINDS {
-        takes(kind, "x-dead-letter-exchange", "");
-        takes(kind, "x-dead-letter-exchange", "dlx");
+        accepts(kind, "x-dead-letter-exchange", "");
+        accepts(kind, "x-dead-letter-exchange", "dlx");
         assert_eq!(
             declare(kind, vec![("x-dead-letter-exchange", Value::I32(5))]),
             Err(
@@ -174,42 +174,42 @@ fn dead_letters_need_an_exchange_that_is_a_string() {
         ];
         assert_eq!(declare(kind, both), Ok(()));
     }
-    takes("quorum", "x-dead-letter-strategy", "at-least-once");
+    accepts("quorum", "x-dead-letter-strategy", "at-least-once");
     refuses(
         "quorum",
         "x-dead-letter-strategy",
         "perhaps",
         "invalid_dlx_strategy",
     );
-    has_not("classic", "x-dead-letter-strategy", "at-least-once");
+    does_not_support("classic", "x-dead-letter-strategy", "at-least-once");
 }
 
 #[test]
 fn arguments_that_rabbitmq_does_not_have_are_not_taken_with_any_value() {
-    takes("quorum", "x-delivery-limit-counts", "failures");
+    accepts("quorum", "x-delivery-limit-counts", "failures");
     let unknown = "\"unknown word 'nacks'\"";
     refuses("quorum", "x-delivery-limit-counts", "nacks", unknown);
-    takes("quorum", "x-consumer-timeout-action", "return");
+    accepts("quorum", "x-consumer-timeout-action", "return");
     let unknown = "\"unknown word 'wait'\"";
     refuses("quorum", "x-consumer-timeout-action", "wait", unknown);
     for kind in ["classic", "quorum"] {
-        takes(kind, "x-delayed-retry-multiplier", 2);
+        accepts(kind, "x-delayed-retry-multiplier", 2);
         let range = "\"expected a number from 1 to 1000\"";
         refuses(kind, "x-delayed-retry-multiplier", 0, range);
         refuses(kind, "x-delayed-retry-multiplier", "x", range);
-        takes(kind, "x-delayed-retry-jitter", 100);
+        accepts(kind, "x-delayed-retry-jitter", 100);
         refuses(kind, "x-delayed-retry-jitter", 101, "{value_too_large,101}");
     }
 }
 
 #[test]
 fn classic_queues_have_priorities_and_a_storage_version() {
-    takes("classic", "x-max-priority", 0);
-    takes("classic", "x-max-priority", 255);
+    accepts("classic", "x-max-priority", 0);
+    accepts("classic", "x-max-priority", 255);
     refuses("classic", "x-max-priority", 256, "{max_value_exceeded,256}");
     refuses("classic", "x-max-priority", -1, "{value_negative,-1}");
-    has_not("quorum", "x-max-priority", 5);
-    takes("classic", "x-queue-version", 2);
+    does_not_support("quorum", "x-max-priority", 5);
+    accepts("classic", "x-queue-version", 2);
     refuses("classic", "x-queue-version", -1, "{value_negative,-1}");
     refuses(
         "classic",
@@ -217,21 +217,21 @@ fn classic_queues_have_priorities_and_a_storage_version() {
         1,
         "\"unsupported queue version '1'\"",
     );
-    has_not("quorum", "x-queue-version", 2);
-    takes("classic", "x-queue-mode", "lazy");
-    takes("classic", "x-queue-mode", 7);
-    has_not("quorum", "x-queue-mode", "lazy");
+    does_not_support("quorum", "x-queue-version", 2);
+    accepts("classic", "x-queue-mode", "lazy");
+    accepts("classic", "x-queue-mode", 7);
+    does_not_support("quorum", "x-queue-mode", "lazy");
 }
 
 #[test]
 fn quorum_queues_have_limits_of_their_own() {
-    takes("quorum", "x-delivery-limit", 5);
-    takes("quorum", "x-delivery-limit", -1);
-    takes("quorum", "x-delivery-limit", "abc");
-    takes("quorum", "x-delivery-limit", 1.5);
-    has_not("classic", "x-delivery-limit", 5);
-    takes("quorum", "x-consumer-timeout", 0);
-    takes("quorum", "x-consumer-timeout", 315_360_000_001i64);
+    accepts("quorum", "x-delivery-limit", 5);
+    accepts("quorum", "x-delivery-limit", -1);
+    accepts("quorum", "x-delivery-limit", "abc");
+    accepts("quorum", "x-delivery-limit", 1.5);
+    does_not_support("classic", "x-delivery-limit", 5);
+    accepts("quorum", "x-consumer-timeout", 0);
+    accepts("quorum", "x-consumer-timeout", 315_360_000_001i64);
     refuses("quorum", "x-consumer-timeout", -1, "{value_negative,-1}");
     refuses(
         "quorum",
@@ -239,19 +239,19 @@ fn quorum_queues_have_limits_of_their_own() {
         "60000",
         "\"expected integer, got longstr\"",
     );
-    has_not("classic", "x-consumer-timeout", 60_000);
-    takes("quorum", "x-consumer-disconnected-timeout", 0);
-    has_not("classic", "x-consumer-disconnected-timeout", 0);
-    takes("quorum", "x-quorum-initial-group-size", 3);
+    does_not_support("classic", "x-consumer-timeout", 60_000);
+    accepts("quorum", "x-consumer-disconnected-timeout", 0);
+    does_not_support("classic", "x-consumer-disconnected-timeout", 0);
+    accepts("quorum", "x-quorum-initial-group-size", 3);
     refuses("quorum", "x-quorum-initial-group-size", 0, "{value_zero,0}");
-    has_not("classic", "x-quorum-initial-group-size", 3);
+    does_not_support("classic", "x-quorum-initial-group-size", 3);
     for key in [
         "x-delayed-retry-type",
         "x-delayed-retry-min",
         "x-delayed-retry-max",
     ] {
         for kind in BOTH_KINDS {
-            takes(kind, key, "anything");
+            accepts(kind, key, "anything");
         }
     }
 }
@@ -259,7 +259,7 @@ fn quorum_queues_have_limits_of_their_own() {
 #[test]
 fn both_kinds_have_one_active_consumer_and_a_locator() {
     for kind in BOTH_KINDS {
-        takes(kind, "x-single-active-consumer", true);
+        accepts(kind, "x-single-active-consumer", true);
         refuses(
             kind,
             "x-single-active-consumer",
@@ -273,7 +273,7 @@ fn both_kinds_have_one_active_consumer_and_a_locator() {
             "least-leaders",
             "min-masters",
         ] {
-            takes(kind, "x-queue-leader-locator", word);
+            accepts(kind, "x-queue-leader-locator", word);
         }
         refuses(
             kind,
@@ -287,17 +287,17 @@ fn both_kinds_have_one_active_consumer_and_a_locator() {
 #[test]
 fn arguments_of_streams_are_nobodys() {
     for kind in BOTH_KINDS {
-        has_not(kind, "x-initial-cluster-size", 3);
-        has_not(kind, "x-max-age", "1h");
-        has_not(kind, "x-stream-max-segment-size-bytes", 5);
-        has_not(kind, "x-stream-filter-size-bytes", 16);
+        does_not_support(kind, "x-initial-cluster-size", 3);
+        does_not_support(kind, "x-max-age", "1h");
+        does_not_support(kind, "x-stream-max-segment-size-bytes", 5);
+        does_not_support(kind, "x-stream-filter-size-bytes", 16);
     }
 }
 
 #[test]
 fn the_older_name_of_the_locator_is_for_classic_queues() {
     for word in ["client-local", "min-masters", "random"] {
-        takes("classic", "x-queue-master-locator", word);
+        accepts("classic", "x-queue-master-locator", word);
     }
     refuses(
         "classic",
@@ -305,16 +305,16 @@ fn the_older_name_of_the_locator_is_for_classic_queues() {
         "north",
         "invalid_queue_locator_arg",
     );
-    has_not("quorum", "x-queue-master-locator", "min-masters");
+    does_not_support("quorum", "x-queue-master-locator", "min-masters");
 }
 
 #[test]
 fn unknown_arguments_are_kept_without_a_word() {
     for kind in BOTH_KINDS {
-        takes(kind, "x-foo", Value::Void);
-        takes(kind, "x-cancel-on-ha-failover", true);
-        takes(kind, "x-ha-policy", "all");
-        takes(
+        accepts(kind, "x-foo", Value::Void);
+        accepts(kind, "x-cancel-on-ha-failover", true);
+        accepts(kind, "x-ha-policy", "all");
+        accepts(
             kind,
             "anything",
             Value::ByteArray(ByteString::new(*b"\xff")),

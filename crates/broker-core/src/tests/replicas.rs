@@ -9,8 +9,8 @@ use proptest::prelude::*;
 use crate::metadata::*;
 use crate::names::{ExchangeName, QueueName, VhostName};
 use crate::policy::{ApplyTo, PolicyForm, PolicyScope};
-use crate::router::{NoMessage, RouteRequest, Routed, Via};
-use crate::term::Term;
+use crate::router::{NoMessage, RouteRequest, RouteResult, RouteVia};
+use crate::term::PolicyValue;
 
 const EXCHANGES: [&str; 4] = ["a", "b", "c", "amq.topic"];
 const QUEUES: [&str; 4] = ["p", "q", "r", "s"];
@@ -146,9 +146,9 @@ fn policy() -> impl Strategy<Value = MetadataChange> {
                     name: name.into(),
                 };
             }
-            let definition = Term::Map(vec![
-                ("max-length".into(), Term::Integer(number)),
-                ("alternate-exchange".into(), Term::text(alternate)),
+            let definition = PolicyValue::Map(vec![
+                ("max-length".into(), PolicyValue::Integer(number)),
+                ("alternate-exchange".into(), PolicyValue::text(alternate)),
             ]);
             let policy = PolicyForm::new(&name, pattern, ApplyTo::All, number, definition);
             MetadataChange::SetPolicy {
@@ -173,7 +173,7 @@ fn change() -> impl Strategy<Value = MetadataChange> {
 }
 
 fn start() -> Metadata {
-    let mut metadata = Metadata::new(Defaults::default());
+    let mut metadata = Metadata::new(ClusterDefaults::default());
     metadata
         .apply(&MetadataChange::PutVhost {
             vhost: vhost(),
@@ -184,7 +184,7 @@ fn start() -> Metadata {
 }
 
 fn routed(metadata: &Metadata, request: &RouteRequest<'_>) -> Option<BTreeSet<QueueId>> {
-    let mut routed = Routed::default();
+    let mut routed = RouteResult::default();
     metadata
         .vhost(&vhost())
         .unwrap()
@@ -198,12 +198,12 @@ fn routed(metadata: &Metadata, request: &RouteRequest<'_>) -> Option<BTreeSet<Qu
 fn explained(metadata: &Metadata, request: &RouteRequest<'_>) -> Option<BTreeSet<QueueId>> {
     let found = metadata.vhost(&vhost()).unwrap();
     let steps = found.explain(request).ok()?;
-    let queue_of = |via: &Via| match via {
-        Via::Binding(binding) => match &binding.destination {
+    let queue_of = |via: &RouteVia| match via {
+        RouteVia::Binding(binding) => match &binding.destination {
             Destination::Queue(queue) => found.queue(queue.as_str()).map(|record| record.id),
             Destination::Exchange(_) => None,
         },
-        Via::QueueName(queue) => Some(*queue),
+        RouteVia::QueueName(queue) => Some(*queue),
         _ => None,
     };
     Some(

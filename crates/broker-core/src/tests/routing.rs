@@ -333,9 +333,9 @@ fn an_explanation_names_the_bindings() {
 #[test]
 fn a_route_that_depends_on_more_than_the_key_is_not_kept() {
     use crate::metadata::*;
-    use crate::router::{NoMessage, RouteRequest, Routed};
+    use crate::router::{NoMessage, RouteRequest, RouteResult};
 
-    let mut metadata = Metadata::new(Defaults::default());
+    let mut metadata = Metadata::new(ClusterDefaults::default());
     let vhost = crate::VhostName::new("/");
     let put = MetadataChange::PutVhost {
         vhost: vhost.clone(),
@@ -364,7 +364,7 @@ fn a_route_that_depends_on_more_than_the_key_is_not_kept() {
             arguments: amqp::Table::new(),
         };
         metadata.apply(&declare).unwrap();
-        let mut routed = Routed::default();
+        let mut routed = RouteResult::default();
         let request = RouteRequest::publish(kind, b"k", &NoMessage);
         metadata
             .vhost(&vhost)

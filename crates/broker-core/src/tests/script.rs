@@ -19,13 +19,13 @@ use crate::exchange::ALTERNATE_EXCHANGE;
 use crate::metadata::*;
 use crate::names::{ExchangeName, QueueName, UserName, VhostName};
 use crate::policy::{PolicyForm, PolicyScope};
-use crate::router::{RouteRequest, Routed};
-use crate::settings::Origin;
-use crate::term::Term;
+use crate::router::{RouteRequest, RouteResult};
+use crate::settings::SettingOrigin;
+use crate::term::PolicyValue;
 
 /// Runs a script.
 pub(super) fn check(story: &str) {
-    let mut stage = Stage::new();
+    let mut stage = MetadataScriptRunner::new();
     for line in story.lines().map(str::trim).filter(|line| !line.is_empty()) {
         let (command, expected) = match line.split_once(" => ") {
             Some((command, expected)) => (command, Some(expected.trim())),
@@ -47,20 +47,20 @@ fn is_refusal(outcome: &str) -> bool {
         .is_some_and(|word| word.len() == 3 && word.parse::<u16>().is_ok())
 }
 
-struct Stage {
+struct MetadataScriptRunner {
     metadata: Metadata,
     seed: u64,
 }
 
 /// A command line, split into plain words and `key=value` arguments.
-struct Words<'a> {
+struct CommandLine<'a> {
     plain: Vec<&'a str>,
     arguments: Table,
 }
 
-impl<'a> Words<'a> {
-    fn cut(text: &'a str) -> Self {
-        let mut words = Words {
+impl<'a> CommandLine<'a> {
+    fn parse(text: &'a str) -> Self {
+        let mut words = CommandLine {
             plain: Vec::new(),
             arguments: Table::new(),
         };
@@ -75,12 +75,12 @@ impl<'a> Words<'a> {
         words
     }
 
-    fn has(&mut self, word: &str) -> bool {
+    fn take_flag(&mut self, word: &str) -> bool {
         let found = self.plain.iter().position(|other| *other == word);
         found.map(|at| self.plain.remove(at)).is_some()
     }
 
-    fn after(&mut self, word: &str) -> Option<&'a str> {
+    fn take_option(&mut self, word: &str) -> Option<&'a str> {
         let at = self.plain.iter().position(|other| *other == word)?;
         self.plain.remove(at);
         Some(self.plain.remove(at))
@@ -95,7 +95,7 @@ impl<'a> Words<'a> {
     }
 
     fn connection(&mut self) -> Option<ConnectionId> {
-        self.after("as")
+        self.take_option("as")
             .map(|number| ConnectionId(number.parse().unwrap()))
     }
 
@@ -145,9 +145,9 @@ fn unquoted(word: &str) -> String {
     }
 }
 
-impl Stage {
+impl MetadataScriptRunner {
     fn new() -> Self {
-        let mut metadata = Metadata::new(Defaults::default());
+        let mut metadata = Metadata::new(ClusterDefaults::default());
         let vhost = VhostName::new("/");
         metadata
             .apply(&MetadataChange::PutVhost {
@@ -160,7 +160,7 @@ impl Stage {
 
     fn run(&mut self, line: &str) -> String {
         let (command, rest) = line.split_once(' ').unwrap_or((line, ""));
-        let mut words = Words::cut(rest);
+        let mut words = CommandLine::parse(rest);
         match command {
             "route" => return self.route(&mut words),
             "explain" => return self.explain(&mut words),
@@ -209,23 +209,23 @@ impl Stage {
         }
     }
 
-    fn vhost_name(words: &mut Words<'_>) -> VhostName {
-        VhostName::new(words.after("in").unwrap_or("/"))
+    fn vhost_name(words: &mut CommandLine<'_>) -> VhostName {
+        VhostName::new(words.take_option("in").unwrap_or("/"))
     }
 
-    fn change(&self, command: &str, words: &mut Words<'_>) -> MetadataChange {
+    fn change(&self, command: &str, words: &mut CommandLine<'_>) -> MetadataChange {
         match command {
             "exchange" => Self::declare_exchange(words),
             "delete-exchange" => MetadataChange::DeleteExchange {
-                if_unused: words.has("if-unused"),
+                if_unused: words.take_flag("if-unused"),
                 vhost: Self::vhost_name(words),
                 exchange: ExchangeName::new(unquoted(words.next())),
             },
             "queue" => Self::declare_queue(words),
             "delete-queue" => MetadataChange::DeleteQueue(QueueDeletion {
                 connection: words.connection(),
-                if_unused: words.has("if-unused"),
-                if_empty: words.has("if-empty"),
+                if_unused: words.take_flag("if-unused"),
+                if_empty: words.take_flag("if-empty"),
                 consumers: words.number("consumers"),
                 ready: words.number("ready"),
                 vhost: Self::vhost_name(words),
@@ -239,7 +239,7 @@ impl Stage {
                     .queue(words.next())
                     .unwrap()
                     .id,
-                why: QueueGone::AutoDeleted,
+                why: QueueDeleteReason::AutoDeleted,
             },
             "bind" | "unbind" => Self::binding(command, words),
             "end-connection" => MetadataChange::EndConnection {
@@ -263,14 +263,14 @@ impl Stage {
         }
     }
 
-    fn operator_change(command: &str, words: &mut Words<'_>) -> MetadataChange {
+    fn operator_change(command: &str, words: &mut CommandLine<'_>) -> MetadataChange {
         let boxed = |word: &str| Box::<str>::from(unquoted(word));
         match command {
             "vhost" => MetadataChange::PutVhost {
                 record: VhostRecord {
-                    protected_from_deletion: words.has("protected"),
-                    tracing: words.has("tracing"),
-                    default_queue_type: words.after("default").and_then(|name| {
+                    protected_from_deletion: words.take_flag("protected"),
+                    tracing: words.take_flag("tracing"),
+                    default_queue_type: words.take_option("default").and_then(|name| {
                         crate::definitions::parse_default_queue_type(Some(name)).unwrap()
                     }),
                     ..VhostRecord::default()
@@ -281,14 +281,14 @@ impl Stage {
                 vhost: VhostName::new(words.next()),
             },
             "vhost-defaults" => {
-                let definition = Term::from(&std::mem::take(&mut words.arguments));
+                let definition = PolicyValue::from(&std::mem::take(&mut words.arguments));
                 let vhost = VhostName::new(words.next());
                 MetadataChange::SetVhostDefaults { vhost, definition }
             }
             "vhost-limit" => MetadataChange::SetVhostLimit {
                 vhost: VhostName::new(words.next()),
                 name: words.next().into(),
-                value: Term::from(&parse_value(words.next())),
+                value: PolicyValue::from(&parse_value(words.next())),
             },
             "clear-vhost-limit" => MetadataChange::ClearVhostLimit {
                 vhost: VhostName::new(words.next()),
@@ -306,7 +306,7 @@ impl Stage {
             "user-limit" => MetadataChange::SetUserLimit {
                 user: UserName::new(words.next()),
                 name: words.next().into(),
-                value: Term::from(&parse_value(words.next())),
+                value: PolicyValue::from(&parse_value(words.next())),
             },
             "clear-user-limit" => MetadataChange::ClearUserLimit {
                 user: UserName::new(words.next()),
@@ -339,7 +339,7 @@ impl Stage {
                 vhost: Self::vhost_name(words),
                 component: words.next().into(),
                 name: words.next().into(),
-                value: Term::text(words.next()),
+                value: PolicyValue::text(words.next()),
             },
             "clear-parameter" => MetadataChange::ClearParameter {
                 vhost: Self::vhost_name(words),
@@ -348,13 +348,13 @@ impl Stage {
             },
             "global-parameter" => MetadataChange::SetGlobalParameter {
                 name: words.next().into(),
-                value: Term::text(words.next()),
+                value: PolicyValue::text(words.next()),
             },
             "clear-global-parameter" => MetadataChange::ClearGlobalParameter {
                 name: words.next().into(),
             },
             "defaults" => {
-                let mut defaults = Defaults::default();
+                let mut defaults = ClusterDefaults::default();
                 let limit = |n: u64| (n > 0).then_some(n);
                 defaults.queue_limit = limit(words.number("queues"));
                 defaults.exchange_limit = limit(words.number("exchanges"));
@@ -368,11 +368,11 @@ impl Stage {
         }
     }
 
-    fn declare_exchange(words: &mut Words<'_>) -> MetadataChange {
+    fn declare_exchange(words: &mut CommandLine<'_>) -> MetadataChange {
         MetadataChange::DeclareExchange {
-            durable: !words.has("transient"),
-            auto_delete: words.has("auto-delete"),
-            internal: words.has("internal"),
+            durable: !words.take_flag("transient"),
+            auto_delete: words.take_flag("auto-delete"),
+            internal: words.take_flag("internal"),
             vhost: Self::vhost_name(words),
             exchange: ExchangeName::new(unquoted(words.next())),
             exchange_type: unquoted(words.next()).into(),
@@ -380,14 +380,14 @@ impl Stage {
         }
     }
 
-    fn declare_queue(words: &mut Words<'_>) -> MetadataChange {
+    fn declare_queue(words: &mut CommandLine<'_>) -> MetadataChange {
         MetadataChange::DeclareQueue(QueueDeclaration {
-            server_named: words.has("server-named"),
-            durable: !words.has("transient"),
-            exclusive: words.has("exclusive"),
-            auto_delete: words.has("auto-delete"),
+            server_named: words.take_flag("server-named"),
+            durable: !words.take_flag("transient"),
+            exclusive: words.take_flag("exclusive"),
+            auto_delete: words.take_flag("auto-delete"),
             connection: words.connection(),
-            user: words.after("by").map(UserName::new),
+            user: words.take_option("by").map(UserName::new),
             node: NodeId(0),
             groups: 8,
             group: None,
@@ -398,7 +398,7 @@ impl Stage {
     }
 
     /// `bind x -> q key`, `bind x -> exchange:y key`.
-    fn binding(command: &str, words: &mut Words<'_>) -> MetadataChange {
+    fn binding(command: &str, words: &mut CommandLine<'_>) -> MetadataChange {
         let connection = words.connection();
         let vhost = Self::vhost_name(words);
         let source = ExchangeName::new(unquoted(words.next()));
@@ -431,18 +431,18 @@ impl Stage {
     }
 
     /// `policy NAME PATTERN APPLY-TO PRIORITY key=value…`
-    fn policy_form(words: &mut Words<'_>) -> PolicyForm {
+    fn policy_form(words: &mut CommandLine<'_>) -> PolicyForm {
         let entries = std::mem::take(&mut words.arguments);
         PolicyForm {
             name: words.next().into(),
-            pattern: Some(Term::text(unquoted(words.next()))),
-            apply_to: Some(Term::text(words.next())),
-            priority: Some(Term::from(&parse_value(words.next()))),
-            definition: Some(Term::from(&entries)),
+            pattern: Some(PolicyValue::text(unquoted(words.next()))),
+            apply_to: Some(PolicyValue::text(words.next())),
+            priority: Some(PolicyValue::from(&parse_value(words.next()))),
+            definition: Some(PolicyValue::from(&entries)),
         }
     }
 
-    fn policy(&self, scope: PolicyScope, words: &mut Words<'_>) -> MetadataChange {
+    fn policy(&self, scope: PolicyScope, words: &mut CommandLine<'_>) -> MetadataChange {
         let vhost = Self::vhost_name(words);
         MetadataChange::SetPolicy {
             vhost,
@@ -452,7 +452,7 @@ impl Stage {
     }
 
     /// Replaces the file policies with one policy, or with none.
-    fn file_policies(&self, words: &mut Words<'_>) -> MetadataChange {
+    fn file_policies(&self, words: &mut CommandLine<'_>) -> MetadataChange {
         if words.plain.is_empty() {
             return MetadataChange::ReplaceFilePolicies {
                 policies: Vec::new(),
@@ -472,8 +472,8 @@ impl Stage {
     }
 
     /// `route EXCHANGE KEY [cc KEY] header=value…`
-    fn route(&self, words: &mut Words<'_>) -> String {
-        let mut routed = Routed::default();
+    fn route(&self, words: &mut CommandLine<'_>) -> String {
+        let mut routed = RouteResult::default();
         let outcome = self.with_request(words, |vhost, request| vhost.route(request, &mut routed));
         if let Err(refusal) = outcome {
             return show_refusal(&refusal);
@@ -497,21 +497,21 @@ impl Stage {
         }
     }
 
-    fn explain(&self, words: &mut Words<'_>) -> String {
+    fn explain(&self, words: &mut CommandLine<'_>) -> String {
         let steps = self
             .with_request(words, |vhost, request| vhost.explain(request))
             .unwrap();
         let shown: Vec<String> = steps
             .iter()
             .map(|step| match &step.via {
-                crate::router::Via::Binding(binding) => show_binding(binding),
-                crate::router::Via::QueueName(id) => {
+                crate::router::RouteVia::Binding(binding) => show_binding(binding),
+                crate::router::RouteVia::QueueName(id) => {
                     format!("name {}", self.metadata.queue_by_id(*id).unwrap().name)
                 }
-                crate::router::Via::AlternateExchange(name) => {
+                crate::router::RouteVia::AlternateExchange(name) => {
                     format!("{} alternate {name}", step.exchange)
                 }
-                crate::router::Via::Delay { delay_ms } => {
+                crate::router::RouteVia::Delay { delay_ms } => {
                     format!("{} delay {delay_ms}", step.exchange)
                 }
             })
@@ -525,13 +525,13 @@ impl Stage {
 
     fn with_request<T>(
         &self,
-        words: &mut Words<'_>,
+        words: &mut CommandLine<'_>,
         ask: impl FnOnce(&Vhost, &RouteRequest<'_>) -> T,
     ) -> T {
         let vhost = self.metadata.vhost(&Self::vhost_name(words)).unwrap();
-        let from_publisher = !words.has("by-broker");
+        let from_publisher = !words.take_flag("by-broker");
         let extra: Vec<&str> = words
-            .after("cc")
+            .take_option("cc")
             .map(|keys| keys.split(',').collect())
             .unwrap_or_default();
         let extra: Vec<&[u8]> = extra.iter().map(|key| key.as_bytes()).collect();
@@ -545,13 +545,13 @@ impl Stage {
         ask(vhost, &request)
     }
 
-    fn record(&self, words: &mut Words<'_>) -> &QueueRecord {
+    fn record(&self, words: &mut CommandLine<'_>) -> &QueueRecord {
         let vhost = self.metadata.vhost(&Self::vhost_name(words)).unwrap();
         vhost.queue(words.next()).unwrap()
     }
 
     /// Lists the settings that are set for a queue, each with its origin.
-    fn settings(&self, words: &mut Words<'_>) -> String {
+    fn settings(&self, words: &mut CommandLine<'_>) -> String {
         let record = self.record(words);
         let explained = self.metadata.explain_settings(record).unwrap();
         assert_eq!(explained.settings, *record.settings);
@@ -560,7 +560,7 @@ impl Stage {
             .iter()
             .map(|source| {
                 let value = match &source.value {
-                    Term::Text(text) => text.to_string(),
+                    PolicyValue::Text(text) => text.to_string(),
                     other => other.to_string(),
                 };
                 format!("{}={value}({})", source.key, show_origin(&source.origin))
@@ -574,7 +574,7 @@ impl Stage {
         }
     }
 
-    fn policies_of(&self, words: &mut Words<'_>) -> String {
+    fn policies_of(&self, words: &mut CommandLine<'_>) -> String {
         let record = self.record(words);
         let definition = self.metadata.queue_policy_definition(record);
         let shown: BTreeMap<_, _> = definition
@@ -636,36 +636,36 @@ impl Stage {
         all.join("; ")
     }
 
-    fn arguments(&self, words: &mut Words<'_>) -> String {
+    fn arguments(&self, words: &mut CommandLine<'_>) -> String {
         show_table(&self.record(words).arguments)
     }
 
-    fn connect(&self, words: &mut Words<'_>) -> String {
+    fn connect(&self, words: &mut CommandLine<'_>) -> String {
         let (in_vhost, by_user) = (words.number("in-vhost"), words.number("by-user"));
         let vhost = Self::vhost_name(words);
         let user = UserName::new(words.next());
-        show_verdict(self.metadata.check_connection(
+        show_result(self.metadata.check_connection(
             &user,
             &vhost,
             TenantCounts { in_vhost, by_user },
         ))
     }
 
-    fn open_channel(&self, words: &mut Words<'_>) -> String {
+    fn open_channel(&self, words: &mut CommandLine<'_>) -> String {
         let open = TenantCounts {
             by_user: words.number("open"),
             in_vhost: words.number("in-vhost"),
         };
         let vhost = Self::vhost_name(words);
         let user = UserName::new(words.next());
-        show_verdict(self.metadata.check_channel(&user, &vhost, open))
+        show_result(self.metadata.check_channel(&user, &vhost, open))
     }
 
-    fn use_queue(&self, words: &mut Words<'_>) -> String {
+    fn use_queue(&self, words: &mut CommandLine<'_>) -> String {
         let connection = words.connection();
         let vhost = Self::vhost_name(words);
         let found = self.metadata.usable_queue(&vhost, words.next(), connection);
-        show_verdict(found.map(|_| ()))
+        show_result(found.map(|_| ()))
     }
 
     fn check_stored_form(&self) {
@@ -696,7 +696,7 @@ impl Stage {
     }
 }
 
-fn show_verdict(verdict: crate::refusal::Result<()>) -> String {
+fn show_result(verdict: crate::refusal::Result<()>) -> String {
     match verdict {
         Ok(()) => "ok".into(),
         Err(refusal) => show_refusal(&refusal),
@@ -711,13 +711,13 @@ fn show_refusal(refusal: &crate::Refusal) -> String {
     )
 }
 
-fn show_origin(origin: &Origin) -> String {
+fn show_origin(origin: &SettingOrigin) -> String {
     match origin {
-        Origin::Argument => "argument".into(),
-        Origin::Default => "default".into(),
-        Origin::OperatorPolicy(name) => format!("operator:{name}"),
-        Origin::Policy(name) => format!("policy:{name}"),
-        Origin::VhostDefault => "vhost".into(),
+        SettingOrigin::Argument => "argument".into(),
+        SettingOrigin::Default => "default".into(),
+        SettingOrigin::OperatorPolicy(name) => format!("operator:{name}"),
+        SettingOrigin::Policy(name) => format!("policy:{name}"),
+        SettingOrigin::VhostDefault => "vhost".into(),
     }
 }
 
@@ -725,7 +725,7 @@ fn show_table(table: &Table) -> String {
     let shown: Vec<String> = table
         .iter()
         .map(|(key, value)| {
-            let value = crate::arguments::show_value(value);
+            let value = crate::arguments::render_value(value);
             format!("{}={value}", key.as_str().unwrap())
         })
         .collect();

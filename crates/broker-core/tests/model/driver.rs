@@ -2,8 +2,8 @@
 
 use broker_core::names::ConsumerTag;
 use broker_core::queue::{
-    Consumer, ConsumerId, DiscardCause, DispatchBudget, DispatchEnd, Effect, Effects, Entry,
-    EntryId, EntryState, HolderId, Pause, QueueMachine, ReturnCause, Settlement,
+    ChannelId, Consumer, ConsumerId, DiscardCause, DispatchBudget, DispatchEnd, Effect, Effects,
+    Entry, EntryId, EntryState, Pause, QueueMachine, ReturnCause, Settlement,
 };
 use broker_core::settings::{Overflow, QueueKind, QueueSettings};
 use broker_core::time::{Millis, Timestamp};
@@ -104,7 +104,7 @@ impl Play {
         }
         // At the end everybody goes and all is purged: nothing may be left.
         for holder in 0..4 {
-            self.detach(HolderId(holder), ReturnCause::ConnectionLost);
+            self.detach(ChannelId(holder), ReturnCause::ConnectionLost);
         }
         while self.queue.purge(3, &mut self.out) == 3 {}
         self.judge(&Call::Purge);
@@ -140,7 +140,7 @@ impl Play {
                 cancel_notify,
             } => {
                 let (window, flow, late) = (false, false, false);
-                let holder = HolderId(holder);
+                let holder = ChannelId(holder);
                 self.consume(Client {
                     holder,
                     prefetch,
@@ -161,10 +161,10 @@ impl Play {
                     ReturnCause::ConnectionLost,
                     ReturnCause::NodeDown,
                 ];
-                self.detach(HolderId(holder), causes[usize::from(cause)]);
+                self.detach(ChannelId(holder), causes[usize::from(cause)]);
             }
             Op::Settle { which, how } => self.settle(&which, how),
-            Op::Get { holder, no_ack } => self.get(HolderId(holder), no_ack),
+            Op::Get { holder, no_ack } => self.get(ChannelId(holder), no_ack),
             Op::Advance(span_ms) => self.advance(span_ms),
             Op::Purge(max) => self.purge(max),
             Op::Reconfigure {
@@ -179,7 +179,7 @@ impl Play {
             }
             Op::DeadLetterDone { which, stored } => self.dead_letter_done(which, stored),
             Op::Forget(which) => self.forget(&which),
-            Op::HoldAgain { holder, which } => self.hold_again(HolderId(holder), &which),
+            Op::HoldAgain { holder, which } => self.hold_again(ChannelId(holder), &which),
             Op::LoggedReturn { which, delay_ms } => self.logged_return(&which, delay_ms),
             Op::Touch { which, extend } => self.touch(which, extend),
         }
@@ -328,7 +328,7 @@ impl Play {
         self.judge(&Call::Other);
     }
 
-    fn detach(&mut self, holder: HolderId, cause: ReturnCause) {
+    fn detach(&mut self, holder: ChannelId, cause: ReturnCause) {
         let of_channel: Vec<ConsumerId> = self
             .naive
             .clients
@@ -352,7 +352,7 @@ impl Play {
     }
 
     fn settle(&mut self, which: &[Index], how: u8) {
-        let held: Vec<(EntryId, HolderId)> = self
+        let held: Vec<(EntryId, ChannelId)> = self
             .naive
             .items
             .iter()
@@ -410,14 +410,17 @@ impl Play {
         }
     }
 
-    fn get(&mut self, holder: HolderId, no_ack: bool) {
+    fn get(&mut self, holder: ChannelId, no_ack: bool) {
         match self
             .queue
             .get(self.naive.now, holder, no_ack, &mut self.out)
         {
             Ok(Some(got)) => {
                 self.judge(&Call::Get);
-                assert_eq!((got.delivery.holder, got.delivery.no_ack), (holder, no_ack));
+                assert_eq!(
+                    (got.delivery.channel, got.delivery.no_ack),
+                    (holder, no_ack)
+                );
                 self.naive.delivered(&Call::Get, &got.delivery);
                 assert_eq!(got.ready_left, self.naive.ready().0);
             }
@@ -476,7 +479,7 @@ impl Play {
         }
         let id = *which.get(&self.naive.sent);
         match stored {
-            true => self.queue.dead_lettered(&[id], &mut self.out),
+            true => self.queue.dead_letter_confirmed(&[id], &mut self.out),
             false => {
                 self.naive.sent.retain(|sent| *sent != id);
                 self.naive.resting.insert(id, self.naive.now);
@@ -508,7 +511,7 @@ impl Play {
     fn forget(&mut self, which: &[Index]) {
         let ids = self.pick_entries(which, |_| true);
         let mut gone = Vec::new();
-        self.queue.forget(&ids, &mut gone);
+        self.queue.remove_entries(&ids, &mut gone);
         assert_eq!(gone, ids.iter().map(|id| id.0).collect::<Vec<_>>());
         for id in ids {
             self.naive.items.remove(&id);
@@ -517,10 +520,12 @@ impl Play {
         }
     }
 
-    fn hold_again(&mut self, holder: HolderId, which: &[Index]) {
+    fn hold_again(&mut self, holder: ChannelId, which: &[Index]) {
         let is_ready = |place| matches!(place, Where::Ready | Where::Returned(_));
         let ids = self.pick_entries(which, is_ready);
-        let held = self.queue.hold_again(self.naive.now, holder, None, &ids);
+        let held = self
+            .queue
+            .restore_unacked(self.naive.now, holder, None, &ids);
         assert_eq!(held as usize, ids.len());
         for id in ids {
             let (consumer, since) = (None, self.naive.now);
@@ -541,7 +546,7 @@ impl Play {
         for id in self.pick_entries(which, waits) {
             let item = &self.naive.items[&id];
             let (delivered, acquired) = (item.delivery_count, item.acquired_count);
-            assert!(self.queue.returned(id, delivered, acquired, until));
+            assert!(self.queue.restore_returned(id, delivered, acquired, until));
             if until.is_some() || !matches!(item.place, Where::Returned(_)) {
                 self.naive.come_back(id, until);
             }
@@ -554,12 +559,12 @@ impl Play {
         if let (Some(id), true) = (held.first(), extend) {
             let item = self.naive.items.get_mut(id).expect("picked");
             if let Where::Held { holder, since, .. } = &mut item.place {
-                assert!(self.queue.extend(now, *holder, *id));
+                assert!(self.queue.extend_timeout(now, *holder, *id));
                 *since = now;
             }
         }
         if let Some(id) = self.pick_entries(&[which], |_| true).first() {
-            assert_eq!(self.queue.moved(*id, id.0), Some(id.0));
+            assert_eq!(self.queue.replace_content(*id, id.0), Some(id.0));
         }
     }
 
@@ -618,7 +623,7 @@ fn is_state(state: EntryState, place: Where) -> bool {
         (EntryState::DeadLettering { .. }, Where::Dead) => true,
         (
             EntryState::Unacked {
-                holder,
+                channel: holder,
                 consumer,
                 since,
             },

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use broker_core::dead_letter::DeathReason;
 use broker_core::queue::{
-    ConsumerId, DEAD_LETTERS_IN_FLIGHT_MAX, Delivery, Effect, EntryId, Gone, HolderId,
-    QUORUM_UNLIMITED_PREFETCH, RefusedBecause, ReturnCause, TimeoutAction,
+    ChannelId, ConsumerId, DEAD_LETTERS_IN_FLIGHT_MAX, Delivery, Effect, EnqueueRefusal, EntryId,
+    QUORUM_UNLIMITED_PREFETCH, RemovalReason, ReturnCause, TimeoutAction,
 };
 use broker_core::settings::{
     ConsumerTimeoutAction, DeadLetterStrategy, DelayedRetryKind, DeliveryLimitCounts, Overflow,
@@ -19,7 +19,7 @@ pub(crate) enum Where {
     /// The how-manyth return of the queue it was.
     Returned(u64),
     Held {
-        holder: HolderId,
+        holder: ChannelId,
         consumer: Option<ConsumerId>,
         since: Timestamp,
     },
@@ -28,7 +28,7 @@ pub(crate) enum Where {
 }
 
 /// A channel and the consumer on it, if it was one.
-pub(crate) type Giver = (HolderId, Option<ConsumerId>);
+pub(crate) type Giver = (ChannelId, Option<ConsumerId>);
 
 #[derive(Clone, Debug)]
 pub(crate) struct Item {
@@ -48,7 +48,7 @@ pub(crate) struct Item {
 
 #[derive(Clone, Debug)]
 pub(crate) struct Client {
-    pub(crate) holder: HolderId,
+    pub(crate) holder: ChannelId,
     pub(crate) prefetch: u16,
     pub(crate) priority: i64,
     pub(crate) no_ack: bool,
@@ -67,7 +67,7 @@ pub(crate) enum Call {
     Ack(Vec<EntryId>),
     Discard(Vec<EntryId>, bool),
     Requeue(Vec<EntryId>, ReturnCause),
-    Detach(HolderId, ReturnCause),
+    Detach(ChannelId, ReturnCause),
     Deadline,
     Purge,
     Reconfigure,
@@ -83,7 +83,7 @@ pub(crate) struct Naive {
     pub(crate) clients: BTreeMap<ConsumerId, Client>,
     pub(crate) active: Option<ConsumerId>,
     /// Channels that are to be closed for a late delivery.
-    pub(crate) closing: BTreeSet<HolderId>,
+    pub(crate) closing: BTreeSet<ChannelId>,
     returns: u64,
     /// Dead letters that were published and not answered.
     pub(crate) sent: Vec<EntryId>,
@@ -257,11 +257,11 @@ impl Naive {
             Effect::Refused { id, why, .. } => {
                 assert_eq!(
                     (call, *why),
-                    (&Call::Enqueue(*id), RefusedBecause::Overflow)
+                    (&Call::Enqueue(*id), EnqueueRefusal::Overflow)
                 );
                 assert!(!self.drops_heads() && self.settings.overflow != Overflow::FlowControl);
             }
-            Effect::Forget { id, content, why } => {
+            Effect::Removed { id, content, why } => {
                 assert_eq!(id.0, *content);
                 self.gone(call, *id, *why);
             }
@@ -276,7 +276,7 @@ impl Naive {
                 let counts = (*delivery_count, *acquired_count);
                 self.dead_lettered(call, *id, *reason, counts, *kept);
             }
-            Effect::KeptDead {
+            Effect::DeadLetterPending {
                 id,
                 reason,
                 delivery_count,
@@ -293,7 +293,7 @@ impl Naive {
             }
             Effect::PoisonLoop {
                 id,
-                holder,
+                channel: holder,
                 returns,
                 ..
             } => {
@@ -311,7 +311,9 @@ impl Naive {
                 self.returned(call, *id, (*delivery_count, *acquired_count), *until);
             }
             Effect::ConsumerCancelled {
-                consumer, holder, ..
+                consumer,
+                channel: holder,
+                ..
             } => {
                 assert_eq!(*call, Call::Deadline);
                 let client = self.end_consumer(*consumer);
@@ -325,11 +327,11 @@ impl Naive {
             Effect::TimedOut(late) => {
                 assert_eq!(*call, Call::Deadline);
                 if late.action == TimeoutAction::CloseChannel {
-                    self.closing.insert(late.holder);
+                    self.closing.insert(late.channel);
                     let of_channel = self
                         .clients
                         .values_mut()
-                        .filter(|c| c.holder == late.holder);
+                        .filter(|c| c.holder == late.channel);
                     of_channel.for_each(|client| client.late = true);
                 }
             }
@@ -387,7 +389,7 @@ impl Naive {
                 let client = &self.clients[&consumer];
                 assert_eq!(
                     (client.holder, client.no_ack),
-                    (delivery.holder, delivery.no_ack)
+                    (delivery.channel, delivery.no_ack)
                 );
                 let highest = open.iter().map(|id| self.clients[id].priority).max();
                 assert_eq!(
@@ -401,7 +403,7 @@ impl Naive {
             self.items.remove(&id);
             return;
         }
-        let (holder, consumer, since) = (delivery.holder, delivery.consumer, self.now);
+        let (holder, consumer, since) = (delivery.channel, delivery.consumer, self.now);
         let item = self.items.get_mut(&id).expect("live");
         item.giver = Some((holder, consumer));
         item.place = Where::Held {
@@ -415,32 +417,32 @@ impl Naive {
         matches!(self.items[&id].place, Where::Held { .. })
     }
 
-    fn gone(&mut self, call: &Call, id: EntryId, why: Gone) {
+    fn gone(&mut self, call: &Call, id: EntryId, why: RemovalReason) {
         let reason = match why {
-            Gone::Acked => {
+            RemovalReason::Acked => {
                 assert!(matches!(call, Call::Ack(ids) if ids.contains(&id)));
                 assert!(self.is_held(id));
                 None
             }
-            Gone::Purged => {
+            RemovalReason::Purged => {
                 assert_eq!(*call, Call::Purge);
                 assert!(!self.is_held(id));
                 None
             }
-            Gone::DeadLettered => {
+            RemovalReason::DeadLettered => {
                 assert_eq!(*call, Call::DeadLetterDone(id));
                 assert_eq!(self.items[&id].place, Where::Dead);
                 None
             }
-            Gone::DeadLetterDropped => {
+            RemovalReason::DeadLetterDropped => {
                 assert_eq!(*call, Call::Reconfigure);
                 assert_eq!(self.items[&id].place, Where::Dead);
                 None
             }
-            Gone::Discarded => Some(DeathReason::Rejected),
-            Gone::Expired => Some(DeathReason::Expired),
-            Gone::MaxLength => Some(DeathReason::MaxLength),
-            Gone::DeliveryLimit => Some(DeathReason::DeliveryLimit),
+            RemovalReason::Discarded => Some(DeathReason::Rejected),
+            RemovalReason::Expired => Some(DeathReason::Expired),
+            RemovalReason::MaxLength => Some(DeathReason::MaxLength),
+            RemovalReason::DeliveryLimit => Some(DeathReason::DeliveryLimit),
         };
         if let Some(reason) = reason {
             assert_eq!(self.settings.dead_letter_exchange, None);

@@ -18,16 +18,16 @@ use tokio::time::Instant;
 
 use crate::base::clock;
 use crate::broker::Broker;
-use crate::engine::backup_source::{Reply, Step};
-use crate::format::backup_archive::{self, Description};
+use crate::engine::backup_source::{BackupReply, BackupStep};
+use crate::format::backup_archive::{self, BackupDescription};
 use crate::session::node::Node;
 
 /// How long a backup that skips nodes waits for the remaining ones to elect leaders.
 const ELECTION_WAIT_MAX: Duration = Duration::from_secs(15);
-const ELECTION_CHECK_EVERY: Duration = Duration::from_millis(100);
+const ELECTION_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The interval of the keep-alives to the nodes whose files are still to be read.
-const KEEP_ALIVE_EVERY: Duration = Duration::from_secs(10);
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Why a backup could not start or did not complete.
 #[derive(Debug, thiserror::Error)]
@@ -75,7 +75,7 @@ impl Broker {
     pub async fn begin_backup(&self, skip_unreachable: bool) -> Result<Backup, BackupError> {
         let node = self.node();
         let (skipped, reachable): (Vec<NodeId>, Vec<NodeId>) =
-            (node.other_nodes().into_iter()).partition(|other| node.is_gone(*other));
+            (node.other_nodes().into_iter()).partition(|other| node.is_unreachable(*other));
         match skipped.first() {
             Some(down) if !skip_unreachable => return Err(BackupError::Unreachable(down.0)),
             Some(_) if !await_leaders_without(node, &skipped).await => {
@@ -84,9 +84,9 @@ impl Broker {
             _ => {}
         }
         let mut nodes = Vec::from_iter(reachable.iter().map(|other| other.0));
-        nodes.push(node.core_node().0);
+        nodes.push(node.node_id().0);
         nodes.sort_unstable();
-        let description = Description {
+        let description = BackupDescription {
             format: backup_archive::FORMAT,
             id: UniqueId::random(),
             release: env!("CARGO_PKG_VERSION").to_owned(),
@@ -104,9 +104,9 @@ impl Broker {
             tail: Some(Bytes::from_static(&backup_archive::END)),
             kept_alive_at: Instant::now(),
         };
-        backup.on_all(Step::Pause).await?;
-        for reply in backup.on_all(Step::Resume).await? {
-            if let Reply::Size(bytes) = reply {
+        backup.run_on_all(BackupStep::Pause).await?;
+        for reply in backup.run_on_all(BackupStep::Resume).await? {
+            if let BackupReply::Size(bytes) = reply {
                 backup.total_bytes = backup.total_bytes.saturating_add(bytes);
             }
         }
@@ -120,7 +120,7 @@ async fn await_leaders_without(node: &Node, missing: &[NodeId]) -> bool {
         if Instant::now() >= deadline {
             return false;
         }
-        tokio::time::sleep(ELECTION_CHECK_EVERY).await;
+        tokio::time::sleep(ELECTION_POLL_INTERVAL).await;
     }
     true
 }
@@ -132,8 +132,8 @@ fn has_leaders_without(node: &Node, missing: &[NodeId]) -> bool {
     let Some(replication) = &node.replication else {
         return true;
     };
-    let queue_groups = replication.groups().map(|group| group.status());
-    let mut groups = queue_groups.chain(replication.metadata().map(|group| group.status()));
+    let queue_groups = replication.queue_groups().map(|group| group.status());
+    let mut groups = queue_groups.chain(replication.metadata_group().map(|group| group.status()));
     groups.all(|group| {
         let present = group.members.iter().filter(|node| !missing.contains(node));
         present.count() * 2 > group.members.len()
@@ -157,20 +157,20 @@ impl Backup {
         if let Some(head) = self.head.take() {
             return Ok(Some(head));
         }
-        if self.kept_alive_at.elapsed() >= KEEP_ALIVE_EVERY {
+        if self.kept_alive_at.elapsed() >= KEEP_ALIVE_INTERVAL {
             self.kept_alive_at = Instant::now();
-            self.on_all(Step::KeepAlive).await?;
+            self.run_on_all(BackupStep::KeepAlive).await?;
         }
         while let Some(current) = self.remaining.front() {
-            match run_step(&self.node, *current, self.id, Step::Read).await? {
-                Reply::Chunk(chunk) => return Ok(Some(chunk)),
+            match run_step(&self.node, *current, self.id, BackupStep::Read).await? {
+                BackupReply::Chunk(chunk) => return Ok(Some(chunk)),
                 _ => self.remaining.pop_front(),
             };
         }
         Ok(self.tail.take())
     }
 
-    async fn on_all(&self, step: Step) -> Result<Vec<Reply>, BackupError> {
+    async fn run_on_all(&self, step: BackupStep) -> Result<Vec<BackupReply>, BackupError> {
         let steps = self.remaining.iter();
         let steps = steps.map(|number| run_step(&self.node, *number, self.id, step));
         join_all(steps).await.into_iter().collect()
@@ -185,15 +185,24 @@ impl Drop for Backup {
         for number in self.remaining.drain(..) {
             let (node, id) = (self.node.clone(), self.id);
             // A node that misses the cancellation releases its files after a timeout.
-            runtime.spawn(async move { run_step(&node, number, id, Step::Cancel).await.is_ok() });
+            runtime.spawn(async move {
+                run_step(&node, number, id, BackupStep::Cancel)
+                    .await
+                    .is_ok()
+            });
         }
     }
 }
 
-async fn run_step(node: &Node, on: u64, id: u64, step: Step) -> Result<Reply, BackupError> {
+async fn run_step(
+    node: &Node,
+    on: u64,
+    id: u64,
+    step: BackupStep,
+) -> Result<BackupReply, BackupError> {
     let reply = match &node.replication {
-        Some(replication) if on != node.core_node().0 => {
-            replication.backup_step_on(NodeId(on), id, step).await
+        Some(replication) if on != node.node_id().0 => {
+            replication.call_backup_step(NodeId(on), id, step).await
         }
         _ => node.backup.run(&node.engine, id, step).await,
     };

@@ -11,20 +11,20 @@ use broker_core::{Refusal, UserName, VhostName};
 
 use super::flow::HoldView;
 use crate::broker::Broker;
-use crate::client::channel_state::Holder;
-use crate::client::connection_state::{SessionShared, TlsDetails};
-use crate::client::outbox::Sent;
+use crate::client::channel_state::ChannelState;
+use crate::client::connection_state::{ConnectionState, TlsDetails};
+use crate::client::outbox::OutboxStats;
 use crate::client::signals::Signal;
 use crate::engine::Engine;
-use crate::stats::channel::SentView;
+use crate::stats::channel::ExchangePublishView;
 use crate::stats::traffic::TrafficCounts;
 
 /// An open connection.
 #[derive(Clone)]
-pub struct ConnectionView(Arc<SessionShared>, Weak<Engine>);
+pub struct ConnectionView(Arc<ConnectionState>, Weak<Engine>);
 
 impl ConnectionView {
-    pub(super) fn new(engine: &Engine, session: Arc<SessionShared>) -> Self {
+    pub(super) fn new(engine: &Engine, session: Arc<ConnectionState>) -> Self {
         Self(session, engine.weak_engine.clone())
     }
 
@@ -101,13 +101,13 @@ impl ConnectionView {
 
     /// Returns whether flow control has stopped reading from the socket because the connection's
     /// publishers must wait.
-    pub fn is_held(&self) -> bool {
-        self.0.flow.must_not_be_read()
+    pub fn is_reading_stopped(&self) -> bool {
+        self.0.flow.is_read_paused()
     }
 
     /// Returns the user or vhost rate limit that currently pauses reading from the socket.
-    pub fn paced_by(&self) -> Option<Refusal> {
-        self.0.pause().map(|(_, why)| why)
+    pub fn rate_limited_by(&self) -> Option<Refusal> {
+        self.0.throttle_remaining().map(|(_, why)| why)
     }
 
     /// Returns the number of bytes read from the client, and the number of reads.
@@ -116,7 +116,7 @@ impl ConnectionView {
     }
 
     /// Returns the counts of what was written to the client.
-    pub fn sent(&self) -> Sent {
+    pub fn sent(&self) -> OutboxStats {
         self.0.options.outbox.sent()
     }
 
@@ -156,10 +156,10 @@ impl ConnectionView {
 
 /// An open channel.
 #[derive(Clone)]
-pub struct ChannelView(Arc<Holder>, Weak<Engine>);
+pub struct ChannelView(Arc<ChannelState>, Weak<Engine>);
 
 impl ChannelView {
-    pub(super) fn new(engine: &Engine, holder: Arc<Holder>) -> Self {
+    pub(super) fn new(engine: &Engine, holder: Arc<ChannelState>) -> Self {
         Self(holder, engine.weak_engine.clone())
     }
 
@@ -177,7 +177,7 @@ impl ChannelView {
 
     /// Returns the channel's connection.
     pub fn connection(&self) -> ConnectionView {
-        ConnectionView(self.0.session.clone(), self.1.clone())
+        ConnectionView(self.0.connection.clone(), self.1.clone())
     }
 
     /// Returns the number of unacknowledged deliveries.
@@ -227,13 +227,13 @@ impl ChannelView {
 
     /// Returns the channel's delivery and ack counts by queue. Some of the queues may have been
     /// deleted.
-    pub fn taken(&self) -> Vec<(QueueId, TrafficCounts)> {
-        self.0.deliveries.lock().taken.by_queue()
+    pub fn traffic_by_queue(&self) -> Vec<(QueueId, TrafficCounts)> {
+        self.0.deliveries.lock().stats.by_queue()
     }
 
     /// Returns the channel's publish counts by exchange.
-    pub fn sent(&self) -> Vec<SentView> {
-        self.0.sent()
+    pub fn traffic_by_exchange(&self) -> Vec<ExchangePublishView> {
+        self.0.publish_stats()
     }
 
     /// Returns why flow control holds the channel's publisher, or `None` if it does not.
@@ -241,21 +241,21 @@ impl ChannelView {
         HoldView::of(&*self.1.upgrade()?, &self.0)
     }
 
-    pub(super) fn holder(&self) -> &Holder {
+    pub(super) fn state(&self) -> &ChannelState {
         &self.0
     }
 }
 
 /// The longest wait for `connection.close` to be written to the clients.
-const END_TOLD_MAX: Duration = Duration::from_secs(1);
+const CLOSE_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// The interval at which that wait checks the connections.
-const END_LOOK: Duration = Duration::from_millis(1);
+const CLOSE_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 impl Broker {
     /// Returns the open client connections, oldest first.
     pub fn connections(&self) -> Vec<ConnectionView> {
-        let sessions = &self.node().sessions;
+        let sessions = &self.node().connections;
         let mut connections: Vec<_> = sessions
             .iter()
             .filter(|session| !session.is_internal())
@@ -267,7 +267,7 @@ impl Broker {
 
     /// Returns a connection, if it is open.
     pub fn connection(&self, id: ConnectionId) -> Option<ConnectionView> {
-        let session = self.node().sessions.get(&id)?.value().clone();
+        let session = self.node().connections.get(&id)?.value().clone();
         Some(ConnectionView::new(self.node(), session))
     }
 
@@ -277,22 +277,22 @@ impl Broker {
     pub async fn close_connections_of(&self, ids: &[ConnectionId], refusal: &Refusal) {
         let ended: Vec<_> = ids
             .iter()
-            .filter_map(|id| self.end_connection(*id, refusal))
+            .filter_map(|id| self.begin_close(*id, refusal))
             .collect();
         let all_told = async {
             for session in ended {
-                while !session.was_told_the_end() {
-                    tokio::time::sleep(END_LOOK).await;
+                while !session.is_close_flushed() {
+                    tokio::time::sleep(CLOSE_POLL_INTERVAL).await;
                 }
             }
         };
-        let _ = tokio::time::timeout(END_TOLD_MAX, all_told).await;
+        let _ = tokio::time::timeout(CLOSE_WAIT_MAX, all_told).await;
     }
 
-    fn end_connection(&self, id: ConnectionId, refusal: &Refusal) -> Option<Arc<SessionShared>> {
+    fn begin_close(&self, id: ConnectionId, refusal: &Refusal) -> Option<Arc<ConnectionState>> {
         // Remove the connection from listings at once: tools close connections and then wait for
         // new ones to appear.
-        let (_, session) = self.node().sessions.remove(&id)?;
+        let (_, session) = self.node().connections.remove(&id)?;
         session.record_close(&self.node().stats);
         let refusal = refusal.clone();
         session.signals.send(Signal::CloseConnection { refusal });
@@ -301,6 +301,6 @@ impl Broker {
 
     /// Returns the number of consumers on a channel.
     pub fn consumer_count(&self, channel: &ChannelView) -> usize {
-        self.node().consumers_of(channel.holder())
+        self.node().channel_consumer_count(channel.state())
     }
 }

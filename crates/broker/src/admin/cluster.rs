@@ -6,7 +6,7 @@ use broker_core::settings::QueueKind;
 use cluster::{GroupStatus, NodeId, Role};
 
 use crate::broker::Broker;
-use crate::replication::rpc::Place;
+use crate::replication::rpc::Leader;
 
 /// A node of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -46,7 +46,7 @@ impl GroupView {
 
     /// Explains why the group cannot confirm publishes now. Returns `None` if it has a leader and a
     /// majority.
-    pub fn why(&self) -> Option<String> {
+    pub fn unavailable_reason(&self) -> Option<String> {
         if self.leader.is_some() && self.has_majority() {
             return None;
         }
@@ -104,13 +104,17 @@ impl Broker {
 
     /// Returns the replica group that holds users, policies and topology.
     pub fn metadata_group(&self) -> Option<GroupView> {
-        let group = self.node().replication.as_ref()?.metadata()?;
+        let group = self.node().replication.as_ref()?.metadata_group()?;
         Some(self.group_view(0, cluster::ReplicaGroup::status(&**group)))
     }
 
     /// Returns the replica groups of the quorum queues.
     pub fn queue_groups(&self) -> Vec<GroupView> {
-        let groups = self.node().replication.iter().flat_map(|own| own.groups());
+        let groups = self
+            .node()
+            .replication
+            .iter()
+            .flat_map(|own| own.queue_groups());
         (1..)
             .zip(groups)
             .map(|(number, group)| self.group_view(number, cluster::ReplicaGroup::status(&**group)))
@@ -119,7 +123,7 @@ impl Broker {
 
     /// Returns a queue's replica group, or `None` if the queue is not replicated.
     pub fn group_of(&self, queue: QueueId) -> Option<GroupView> {
-        let number = self.node().queue(queue)?.lane.group()?;
+        let number = self.node().queue(queue)?.driver.group()?;
         let group = self.node().replication.as_ref()?.group(number)?;
         Some(self.group_view(number, cluster::ReplicaGroup::status(&**group)))
     }
@@ -154,29 +158,29 @@ impl Broker {
             return;
         };
         for node in replication.other_nodes() {
-            replication.ask_to_rebalance(node);
+            replication.request_rebalance(node);
         }
-        replication.balance_now();
+        replication.rebalance_now();
     }
 
     /// Returns whether the queue is a classic queue whose home node is unreachable.
-    pub fn is_down(&self, record: &QueueRecord) -> bool {
-        record.kind == QueueKind::Classic && self.node().is_gone(NodeId(record.home.0))
+    pub fn is_queue_down(&self, record: &QueueRecord) -> bool {
+        record.kind == QueueKind::Classic && self.node().is_unreachable(NodeId(record.home.0))
     }
 
     /// Returns whether this node runs the queue, as opposed to forwarding to another node. Sums
     /// over all nodes use this to count each queue once.
-    pub fn decides_in(&self, queue: QueueId) -> bool {
+    pub fn leads_queue(&self, queue: QueueId) -> bool {
         let queue = self.node().queue(queue);
-        queue.is_some_and(|queue| !self.node().is_away(&queue))
+        queue.is_some_and(|queue| !self.node().is_remote(&queue))
     }
 
     /// Returns the queue's leader if that is another node.
-    pub fn decided_at(&self, queue: QueueId) -> Option<u64> {
+    pub fn remote_leader_of(&self, queue: QueueId) -> Option<u64> {
         let queue = self.node().queue(queue)?;
-        match self.node().replication.as_ref()?.place(&queue) {
-            Place::At(node) => Some(node.0),
-            Place::Here | Place::Nowhere => None,
+        match self.node().replication.as_ref()?.queue_leader(&queue) {
+            Leader::Remote(node) => Some(node.0),
+            Leader::Local | Leader::Unknown => None,
         }
     }
 
@@ -219,20 +223,22 @@ mod tests {
 
     #[test]
     fn a_group_with_a_leader_and_a_majority_has_nothing_to_explain() {
-        assert_eq!(group(&[1, 3], Some(3)).why(), None);
+        assert_eq!(group(&[1, 3], Some(3)).unavailable_reason(), None);
     }
 
     #[test]
     fn a_group_without_a_majority_names_who_is_missing() {
         // The leader has not noticed the lost majority yet.
-        let why = group(&[2], Some(2)).why().expect("nothing is confirmed");
+        let why = group(&[2], Some(2))
+            .unavailable_reason()
+            .expect("nothing is confirmed");
         assert!(why.starts_with("1 of 3 members"), "{why}");
         assert!(why.contains("unreachable: node 1, node 3)"), "{why}");
     }
 
     #[test]
     fn a_group_that_elects_says_so() {
-        let why = group(&[1, 2, 3], None).why();
+        let why = group(&[1, 2, 3], None).unavailable_reason();
         assert_eq!(why.as_deref(), Some("its members are electing a leader"));
     }
 }

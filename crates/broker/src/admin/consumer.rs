@@ -14,7 +14,7 @@ use rustc_hash::FxHashMap;
 
 use super::client::ChannelView;
 use crate::broker::Broker;
-use crate::client::channel_state::Holder;
+use crate::client::channel_state::ChannelState;
 use crate::engine::Engine;
 use crate::queue::{Queue, QueueState};
 use crate::replication::Replication;
@@ -43,7 +43,7 @@ pub struct ConsumerInfo {
 
 /// The current state of a consumer in its queue.
 #[derive(Clone, Debug)]
-pub struct ConsumerStanding {
+pub struct ConsumerStatus {
     /// The state that the queue has assigned to the consumer.
     pub state: ConsumerState,
     /// The number of unacknowledged deliveries.
@@ -54,7 +54,7 @@ pub struct ConsumerStanding {
 
 /// What this node knows about a consumer.
 #[derive(Clone)]
-pub struct ConsumerSight {
+pub struct ConsumerSnapshot {
     /// The consumer's id, unique in the cluster.
     pub id: u64,
     /// The consumer's queue.
@@ -62,18 +62,18 @@ pub struct ConsumerSight {
     /// The consumer's settings, or `None` if its client is connected to another node.
     pub info: Option<ConsumerInfo>,
     /// The consumer's state, or `None` if another node leads its queue.
-    pub standing: Option<ConsumerStanding>,
+    pub status: Option<ConsumerStatus>,
 }
 
 impl ConsumerInfo {
     fn attached(engine: &Engine, own: AttachedConsumer) -> Self {
-        Self::new(engine, &own.consumer, &own.holder, own.arguments)
+        Self::new(engine, &own.consumer, &own.channel, own.arguments)
     }
 
     pub(crate) fn new(
         engine: &Engine,
         consumer: &Consumer,
-        holder: &Arc<Holder>,
+        holder: &Arc<ChannelState>,
         arguments: Table,
     ) -> Self {
         Self {
@@ -88,19 +88,24 @@ impl ConsumerInfo {
         }
     }
 
-    fn of(engine: &Engine, state: &QueueState, consumer: &Consumer, holder: &Arc<Holder>) -> Self {
+    fn of(
+        engine: &Engine,
+        state: &QueueState,
+        consumer: &Consumer,
+        holder: &Arc<ChannelState>,
+    ) -> Self {
         let arguments = state.clients.arguments.get(&consumer.id).cloned();
         Self::new(engine, consumer, holder, arguments.unwrap_or_default())
     }
 }
 
-impl ConsumerStanding {
-    fn of(view: &ConsumerView<'_>, holder: &Holder) -> Self {
+impl ConsumerStatus {
+    fn of(view: &ConsumerView<'_>, holder: &ChannelState) -> Self {
         let is_held = view.paused.contains(Pause::TENANT);
         Self {
             state: view.state,
             unacked: view.unacked,
-            held_by: is_held.then(|| holder.full_hands()).flatten(),
+            held_by: is_held.then(|| holder.exhausted_quota()).flatten(),
         }
     }
 }
@@ -108,17 +113,19 @@ impl ConsumerStanding {
 impl Broker {
     /// Returns what this node knows about the consumers of these queues. Those of a queue that this
     /// node leads are in the order in which they subscribed.
-    pub fn consumers_of(&self, records: &[Arc<QueueRecord>]) -> Vec<ConsumerSight> {
+    pub fn consumers_of(&self, records: &[Arc<QueueRecord>]) -> Vec<ConsumerSnapshot> {
         let mut seen = Vec::new();
         for record in records {
             if let Some(queue) = self.node().queue(record.id) {
-                seen.extend(decided_here(self.node(), &queue, record));
+                seen.extend(local_consumers(self.node(), &queue, record));
             }
         }
         // In a cluster, a queue loses its consumers' arguments when its leader changes, so take
         // them from the client's side.
         let replication = self.node().replication.as_deref();
-        let mut attached = replication.map(Replication::attached).unwrap_or_default();
+        let mut attached = replication
+            .map(Replication::list_attached)
+            .unwrap_or_default();
         for sight in &mut seen {
             if let Some(own) = attached.remove(&sight.id) {
                 sight.info = Some(ConsumerInfo::attached(self.node(), own));
@@ -127,11 +134,11 @@ impl Broker {
         let by_id: FxHashMap<QueueId, &Arc<QueueRecord>> =
             records.iter().map(|record| (record.id, record)).collect();
         let elsewhere = attached.into_iter().filter_map(|(id, own)| {
-            Some(ConsumerSight {
+            Some(ConsumerSnapshot {
                 id,
                 queue: (*by_id.get(&own.queue)?).clone(),
                 info: Some(ConsumerInfo::attached(self.node(), own)),
-                standing: None,
+                status: None,
             })
         });
         seen.extend(elsewhere);
@@ -139,17 +146,21 @@ impl Broker {
     }
 }
 
-fn decided_here(engine: &Engine, queue: &Queue, record: &Arc<QueueRecord>) -> Vec<ConsumerSight> {
+fn local_consumers(
+    engine: &Engine,
+    queue: &Queue,
+    record: &Arc<QueueRecord>,
+) -> Vec<ConsumerSnapshot> {
     queue.with_state(|state| {
         let views = state.machine.consumers();
         let seen = views.filter_map(|view| {
-            let holder = state.clients.holders.get(&view.consumer.holder)?;
-            let is_own = !holder.session.is_guest();
-            Some(ConsumerSight {
+            let holder = state.clients.channels.get(&view.consumer.channel)?;
+            let is_own = !holder.connection.is_remote();
+            Some(ConsumerSnapshot {
                 id: view.consumer.id.0,
                 queue: record.clone(),
                 info: is_own.then(|| ConsumerInfo::of(engine, state, view.consumer, holder)),
-                standing: Some(ConsumerStanding::of(&view, holder)),
+                status: Some(ConsumerStatus::of(&view, holder)),
             })
         });
         seen.collect()

@@ -106,7 +106,7 @@ async fn flush_journal(options: &BrokerOptions) -> Result<Vec<(StreamId, u64)>, 
             why = broker.failed() => return Err(ConvertError::Failed(why)),
         }
         broker.shutdown().await?;
-        if node.files.is_empty() {
+        if node.journal_index.is_empty() {
             return last_indexes(node);
         }
     }

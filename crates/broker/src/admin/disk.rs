@@ -14,7 +14,7 @@ use storage::{SegmentUsage, Tier};
 use super::messages::{MessageState, state_of};
 use crate::broker::Broker;
 use crate::format::ids::{index_of, stream_of};
-use crate::format::message_ref::Content;
+use crate::format::message_ref::MessageRef;
 use crate::queue::{Queue, QueueState};
 use crate::resources::disk_space::Forecast;
 use crate::session::node::Node;
@@ -44,12 +44,12 @@ pub struct DiskReport {
     /// The projected growth, or `None` in the first seconds after startup.
     pub forecast: Option<Forecast>,
     /// The queues that have data on disk.
-    pub queues: Vec<QueueDisk>,
+    pub queues: Vec<QueueDiskUsage>,
 }
 
 /// The disk usage of one queue.
 #[derive(Clone, Debug)]
-pub struct QueueDisk {
+pub struct QueueDiskUsage {
     /// The queue's id.
     pub queue: QueueId,
     /// The queue's vhost.
@@ -58,7 +58,7 @@ pub struct QueueDisk {
     pub name: QueueName,
     /// Whether the queue's segments have been loaded since startup. If not, its messages are not
     /// scanned, so `journal_bytes` is 0 and `pins` is empty.
-    pub recovered: bool,
+    pub is_loaded: bool,
     /// The number of segment files.
     pub segments: u64,
     /// Bytes of live messages in segments.
@@ -70,12 +70,12 @@ pub struct QueueDisk {
     /// Bytes of the files with paged-out messages that do not survive a restart.
     pub paged_bytes: u64,
     /// The segments and the messages that pin them, those with the most dead bytes first.
-    pub pins: Vec<Pin>,
+    pub pins: Vec<PinnedSegment>,
 }
 
 /// A segment and its oldest live message, which prevents it from being deleted.
 #[derive(Clone)]
-pub struct Pin {
+pub struct PinnedSegment {
     /// Whether the segment survives a restart.
     pub tier: Tier,
     /// The segment and its usage.
@@ -89,7 +89,7 @@ pub struct Pin {
     pub state: MessageState,
 }
 
-impl std::fmt::Debug for Pin {
+impl std::fmt::Debug for PinnedSegment {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Pin")
             .field("tier", &self.tier)
@@ -106,7 +106,7 @@ impl Broker {
         let node = self.node();
         let usage = node.storage.disk_usage();
         let queues = node.all_queues();
-        let queues = queues.iter().map(|queue| QueueDisk::of(node, queue));
+        let queues = queues.iter().map(|queue| QueueDiskUsage::of(node, queue));
         DiskReport {
             journal_bytes: usage.journal_bytes,
             segment_bytes: usage.segment_bytes,
@@ -116,14 +116,14 @@ impl Broker {
             free_limit_bytes: node.flow.alarms.disk_free_limit(),
             is_low: node.flow.alarms.is_low_on_disk(),
             forecast: node.disk_space.forecast(node.flow.alarms.disk_free_limit()),
-            queues: queues.filter(QueueDisk::is_anything).collect(),
+            queues: queues.filter(QueueDiskUsage::uses_disk).collect(),
         }
     }
 
     /// Returns one queue's disk usage, or `None` if the queue no longer exists.
-    pub fn disk_report_of(&self, queue: QueueId) -> Option<QueueDisk> {
+    pub fn disk_report_of(&self, queue: QueueId) -> Option<QueueDiskUsage> {
         let node = self.node();
-        Some(QueueDisk::of(node, &*node.queue(queue)?))
+        Some(QueueDiskUsage::of(node, &*node.queue(queue)?))
     }
 
     /// Returns whether publishers are blocked because the disk is almost full.
@@ -134,27 +134,27 @@ impl Broker {
 
 /// The results of a scan over a queue's live messages.
 #[derive(Default)]
-struct Walk {
+struct QueueScan {
     journal_bytes: u64,
     /// The oldest live message of each segment.
     oldest: BTreeMap<(Tier, u32), (u64, MessageState)>,
 }
 
-impl QueueDisk {
+impl QueueDiskUsage {
     fn of(node: &Node, queue: &Queue) -> Self {
-        let recovered = !queue.while_cold(|state| state.is_cold());
-        let mut walk = Walk::default();
+        let recovered = !queue.with_state_unloaded(|state| state.is_unloaded());
+        let mut walk = QueueScan::default();
         let mut from = recovered.then_some(EntryId(0));
         while let Some(first) = from {
-            from = queue.with_state(|state| walk.slice(node, state, first));
+            from = queue.with_state(|state| walk.scan_slice(node, state, first));
         }
         let store = queue.store();
         let usage = node.storage.segments().usage(store);
-        let mut pins: Vec<Pin> = Vec::new();
+        let mut pins: Vec<PinnedSegment> = Vec::new();
         for tier in [Tier::Durable, Tier::Paged] {
             for usage in node.storage.tier(tier).segments_of(store) {
                 let oldest = walk.oldest.remove(&(tier, usage.segment));
-                pins.extend(oldest.map(|(entry, state)| Pin {
+                pins.extend(oldest.map(|(entry, state)| PinnedSegment {
                     tier,
                     usage,
                     entry,
@@ -169,7 +169,7 @@ impl QueueDisk {
             queue: queue.id,
             vhost: queue.vhost.clone(),
             name: queue.name.clone(),
-            recovered,
+            is_loaded: recovered,
             segments: usage.segments,
             live_bytes: usage.live_bytes,
             dead_bytes: usage.dead_bytes,
@@ -179,32 +179,34 @@ impl QueueDisk {
         }
     }
 
-    fn is_anything(&self) -> bool {
+    fn uses_disk(&self) -> bool {
         self.segments > 0 || self.journal_bytes > 0 || self.paged_bytes > 0
     }
 }
 
 fn published_ms(node: &Node, queue: &Queue, entry: u64) -> Option<u64> {
-    let group = queue.lane.group()?;
+    let group = queue.driver.group()?;
     let index = index_of(EntryId(entry));
-    node.ages.written_at(stream_of(group), index).map(|at| at.0)
+    node.age_index
+        .written_at(stream_of(group), index)
+        .map(|at| at.0)
 }
 
-impl Walk {
+impl QueueScan {
     /// Scans one slice. Returns the start of the next one, or `None` at the end of the queue.
-    fn slice(&mut self, node: &Node, state: &QueueState, from: EntryId) -> Option<EntryId> {
+    fn scan_slice(&mut self, node: &Node, state: &QueueState, from: EntryId) -> Option<EntryId> {
         let mut seen = 0;
         let mut last = None;
         for entry in state.machine.live_from(from).take(SLICE) {
             seen += 1;
             last = Some(entry.id);
-            if let Content::Resident { len, .. } = &*entry.content {
+            if let MessageRef::Resident { len, .. } = &*entry.content {
                 self.journal_bytes += match entry.content.is_logged() {
                     true => u64::from(*len),
                     false => 0,
                 };
             }
-            if let Some((tier, location)) = entry.content.place() {
+            if let Some((tier, location)) = entry.content.segment_location() {
                 let key = (tier, location.segment);
                 self.oldest
                     .entry(key)

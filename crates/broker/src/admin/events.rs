@@ -1,19 +1,19 @@
 //! Subscribes to the node's events, and lists its recent incidents.
 
 use crate::broker::Broker;
-use crate::stats::events::{EventListener, FilesEvent};
+use crate::stats::events::{EventListener, ReloadEvent};
 use crate::stats::incidents::Incident;
 
 impl Broker {
     /// Emits an event with the result of reloading the configuration, policy or certificate files.
-    pub fn tell_files(&self, what: FilesEvent, about: &str) {
+    pub fn emit_reload_event(&self, what: ReloadEvent, about: &str) {
         let events = &self.node().stats.events;
-        events.tell(what.name(), None, || about.to_owned());
+        events.emit(what.name(), None, || about.to_owned());
     }
 
     /// Subscribes to the events that occur from now on.
-    pub fn listen(&self) -> EventListener {
-        self.node().stats.events.listen()
+    pub fn subscribe_events(&self) -> EventListener {
+        self.node().stats.events.subscribe()
     }
 
     /// Returns the most recent incidents of all queues, oldest first. At most

@@ -5,20 +5,20 @@
 //! queue's capacity, a memory limit or an alarm. Its messages are then *parked*: they wait outside
 //! the queue, in memory or spilled to disk.
 
-use broker_core::flow::{CapacityLimits, Levers, Meter, Stage};
+use broker_core::flow::{CapacityLimits, FlowPolicy, HoldState, Meter};
 use broker_core::metadata::QueueId;
 use broker_core::{QueueName, VhostName};
 
 use super::client::ChannelView;
 use crate::base::clock;
 use crate::broker::Broker;
-use crate::client::channel_state::Holder;
+use crate::client::channel_state::ChannelState;
 use crate::engine::Engine;
 use crate::stats::flow::FlowCounts;
 
 /// A queue that holds a channel, and the reason.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct HeldBy {
+pub struct HoldCause {
     /// The queue's name.
     pub queue: QueueName,
     /// The queue's vhost.
@@ -33,9 +33,9 @@ pub struct HeldBy {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HoldView {
     /// How far flow control has escalated.
-    pub stage: Stage,
+    pub stage: HoldState,
     /// The queues that hold the channel, starting with the earliest.
-    pub held_by: Vec<HeldBy>,
+    pub held_by: Vec<HoldCause>,
     /// When the hold began, in milliseconds since the epoch.
     pub since_ms: u64,
     /// The number of parked messages.
@@ -67,7 +67,7 @@ pub struct HeldChannel {
 
 /// The flow-control state of a queue.
 #[derive(Clone)]
-pub struct QueueFlow {
+pub struct QueueFlowView {
     /// The queue's capacity, or `None` if it has none.
     pub limits: Option<CapacityLimits>,
     /// When the queue became overfull, in milliseconds since the epoch. `None` if it is not
@@ -146,7 +146,7 @@ pub struct AlarmView {
 
 impl AlarmView {
     /// Returns the names of the resources with a raised alarm. An alarm blocks all publishers.
-    pub fn short_of(&self) -> impl Iterator<Item = &'static str> {
+    pub fn alarmed_resources(&self) -> impl Iterator<Item = &'static str> {
         let known = [(self.memory, "memory"), (self.disk, "disk space")];
         known
             .into_iter()
@@ -156,8 +156,8 @@ impl AlarmView {
 }
 
 impl HoldView {
-    pub(super) fn of(engine: &Engine, holder: &Holder) -> Option<Self> {
-        let session = &holder.session;
+    pub(super) fn of(engine: &Engine, holder: &ChannelState) -> Option<Self> {
+        let session = &holder.connection;
         let flow = holder.flow.lock();
         let since = flow.hold.since()?;
         let causes = flow.hold.causes().filter_map(|(id, since)| {
@@ -166,16 +166,16 @@ impl HoldView {
         });
         let causes: Vec<_> = causes.collect();
         let mut view = Self {
-            stage: flow.hold.stage(),
+            stage: flow.hold.state(),
             held_by: Vec::new(),
             since_ms: since.0,
             parked_messages: flow.hold.parked_messages(),
             parked_bytes: flow.hold.memory_bytes(),
             spilled_bytes: flow.hold.spilled_bytes(),
             flow_sent: flow.hold.is_asked_to_pause(),
-            reading_stopped: session.flow.must_not_be_read(),
+            reading_stopped: session.flow.is_read_paused(),
             blocked_sent: session.flow.is_blocked(),
-            confirms_withheld: !holder.publishes_plainly() && flow.hold.parked_messages() > 0,
+            confirms_withheld: !holder.is_fire_and_forget() && flow.hold.parked_messages() > 0,
         };
         // Lock order: a queue's admission control is locked before a channel's flow state.
         drop(flow);
@@ -183,11 +183,11 @@ impl HoldView {
             let queue = engine.queue(queue)?;
 
             // The cause may have changed since the hold began.
-            let now = queue.gate.with_state(|state| {
+            let now = queue.admission.with_state(|state| {
                 let cause = state.cause(&queue.name);
                 cause.map(|cause| cause.to_string())
             });
-            Some(HeldBy {
+            Some(HoldCause {
                 queue: queue.name.clone(),
                 vhost: queue.vhost.clone(),
                 cause: now.unwrap_or(cause),
@@ -202,19 +202,19 @@ impl HoldView {
 impl Broker {
     /// Returns the flow-control counters since the node started.
     pub fn flow_counts(&self) -> FlowCounts {
-        self.node().flow.tally.counts()
+        self.node().flow.counters.counts()
     }
 
     /// Returns how often clients ignored a request to pause or had a channel closed by flow
     /// control, by the `product` in their client properties.
     pub fn flow_ignored_by_product(&self) -> Vec<(Box<str>, u64)> {
-        self.node().flow.tally.ignored_by_product()
+        self.node().flow.counters.ignored_by_product()
     }
 
     /// Returns the number of connections that flow control has stopped reading from.
-    pub fn unread_connections(&self) -> u64 {
-        let sessions = self.node().sessions.iter();
-        let unread = sessions.filter(|session| session.flow.must_not_be_read());
+    pub fn connections_with_reading_stopped(&self) -> u64 {
+        let sessions = self.node().connections.iter();
+        let unread = sessions.filter(|session| session.flow.is_read_paused());
         unread.count() as u64
     }
 
@@ -225,8 +225,8 @@ impl Broker {
 
     /// Returns the number of queues whose consumers are each limited to a share of the consumer
     /// memory.
-    pub fn rationed_queues(&self) -> usize {
-        self.node().flow.rationed.lock().len()
+    pub fn byte_limited_queues(&self) -> usize {
+        self.node().flow.byte_limited.lock().len()
     }
 
     /// Returns the held channels, in no particular order.
@@ -238,7 +238,7 @@ impl Broker {
     }
 
     /// Returns a queue's flow-control state, or `None` if the queue no longer exists.
-    pub fn queue_flow(&self, queue: QueueId) -> Option<QueueFlow> {
+    pub fn queue_flow(&self, queue: QueueId) -> Option<QueueFlowView> {
         let queue = self.node().queue(queue)?;
         let now = clock::now();
         let (resident_bytes, paged_messages) = queue.with_state(|state| {
@@ -246,14 +246,14 @@ impl Broker {
             let paged = messages.saturating_sub(state.memory.resident_messages());
             (state.memory.resident_bytes(), paged)
         });
-        Some(queue.gate.with_state(|state| {
+        Some(queue.admission.with_state(|state| {
             let held = state.held().map(|(holder, messages, bytes)| HeldChannel {
                 channel: ChannelView::new(self.node(), holder.clone()),
                 parked_messages: messages,
                 parked_bytes: bytes,
             });
             let held_channels: Vec<HeldChannel> = held.collect();
-            QueueFlow {
+            QueueFlowView {
                 limits: state.fullness.limits(),
                 overfull_since_ms: state.fullness.overfull_since().map(|since| since.0),
                 overfull_total: state.fullness.times_overfull(),
@@ -281,12 +281,12 @@ impl Broker {
         };
         let vhosts = tree.vhosts().into_iter();
         MemoryView {
-            main: of(&tree.main),
+            main: of(&tree.root),
             producers: of(&tree.producers),
             consumers: of(&tree.consumers),
             parked: tree.parked.used(),
             ingest: tree.ingest.used(),
-            staged: node.pressure.staged_bytes(),
+            staged: node.write_backlog.staged_bytes(),
             vhosts: vhosts
                 .map(|(vhost, memory)| (vhost, of(&memory.pool.meter)))
                 .collect(),
@@ -313,8 +313,8 @@ impl Broker {
 
     /// Returns the other nodes whose alarms block this node's publishers, each with its memory
     /// alarm and its disk alarm.
-    pub fn alarms_elsewhere(&self) -> Vec<(u64, (bool, bool))> {
-        self.node().flow.alarms.elsewhere()
+    pub fn remote_alarms(&self) -> Vec<(u64, (bool, bool))> {
+        self.node().flow.alarms.remote()
     }
 
     /// Sets the memory watermark, above which publishers are blocked. `None` removes the limit.
@@ -322,28 +322,28 @@ impl Broker {
     pub fn set_memory_limit(&self, bytes: Option<u64>) {
         self.node().flow.alarms.set_memory_limit(bytes);
         self.node().flow.memory.set_limit(bytes);
-        self.node().look_at_machine();
+        self.node().check_resources();
     }
 
     /// Raises or clears a simulated memory or disk alarm, so that operators and tests can see how
     /// clients react. The alarm stays raised until it is cleared here, regardless of the
     /// measurements. `None` leaves an alarm unchanged.
     // rabbitmqctl eval rabbit_alarm:set_alarm
-    pub fn drill_alarms(&self, memory: Option<bool>, disk: Option<bool>) {
-        self.node().flow.alarms.drill(memory, disk);
-        self.node().look_at_machine();
+    pub fn simulate_alarms(&self, memory: Option<bool>, disk: Option<bool>) {
+        self.node().flow.alarms.set_manual(memory, disk);
+        self.node().check_resources();
     }
 
     /// Sets the flow policy for new connections. Open connections keep their policy, because a
     /// client that was asked to pause must also receive the signal to resume.
-    pub fn set_levers(&self, levers: Levers) {
-        *self.node().flow.levers.write() = levers;
+    pub fn set_flow_policy(&self, levers: FlowPolicy) {
+        *self.node().flow.policy.write() = levers;
     }
 
     /// Sets the free disk space below which publishers are blocked.
     // rabbitmqctl: set_disk_free_limit
     pub fn set_disk_free_limit(&self, bytes: u64) {
         self.node().flow.alarms.set_disk_free_limit(bytes);
-        self.node().look_at_machine();
+        self.node().check_resources();
     }
 }

@@ -4,7 +4,7 @@ use broker_core::metadata::QueueId;
 
 use crate::broker::Broker;
 
-pub use storage::{SYNC_CLASSES_US, SyncTimes};
+pub use storage::{SYNC_BUCKETS_US, SyncTimes};
 
 /// Statistics of the journal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -17,7 +17,7 @@ pub struct JournalView {
 
 /// Statistics of the segments, which hold the messages that outlived their journal file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct StoredView {
+pub struct SegmentsView {
     /// The number of segment files. Those not loaded since startup count here, but not in the byte
     /// totals.
     pub segments: u64,
@@ -39,7 +39,7 @@ pub struct LogView {
     /// The index of the last entry that is committed and applied on this node.
     pub applied_index: u64,
     /// The index of the last entry covered by the queue's checkpoint, or 0 if there is none yet.
-    pub saved_index: u64,
+    pub checkpoint_index: u64,
     /// The number of the queue's segment files.
     pub segments: u64,
 }
@@ -55,9 +55,9 @@ impl Broker {
     }
 
     /// Returns the totals over all segments.
-    pub fn stored(&self) -> StoredView {
+    pub fn segment_usage(&self) -> SegmentsView {
         let usage = self.node().storage.segments().usage_of_all();
-        StoredView {
+        SegmentsView {
             segments: usage.segments,
             live_bytes: usage.live_bytes,
             dead_bytes: usage.dead_bytes,
@@ -69,7 +69,7 @@ impl Broker {
     pub fn log_of(&self, queue: QueueId) -> Option<LogView> {
         let node = self.node();
         let queue = node.queue(queue)?;
-        let group = queue.lane.group()?;
+        let group = queue.driver.group()?;
         let status = node.groups.status(group)?;
         let (storage, store) = (&node.storage, queue.store());
         Some(LogView {
@@ -77,7 +77,7 @@ impl Broker {
             last_index: status.last_index,
             commit_index: node.groups.commit_index(group)?.min(status.last_index),
             applied_index: status.applied_index,
-            saved_index: storage.checkpoints().covered(store).unwrap_or(0),
+            checkpoint_index: storage.checkpoints().covered(store).unwrap_or(0),
             segments: storage.segments().usage(store).segments,
         })
     }

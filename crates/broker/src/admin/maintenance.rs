@@ -11,13 +11,16 @@ const REASON: &str = "Node was put into maintenance mode";
 impl Broker {
     /// Returns a watch of whether new clients are accepted. The listeners close their sockets while
     /// it is false.
-    pub fn admission(&self) -> watch::Receiver<bool> {
-        self.node().maintenance.admission.subscribe()
+    pub fn watch_accepting(&self) -> watch::Receiver<bool> {
+        self.node().maintenance.accepts_clients.subscribe()
     }
 
     /// Starts or stops accepting new clients. Open connections are not affected.
-    pub fn admit(&self, clients: bool) {
-        self.node().maintenance.admission.send_replace(clients);
+    pub fn set_accepting(&self, clients: bool) {
+        self.node()
+            .maintenance
+            .accepts_clients
+            .send_replace(clients);
     }
 
     /// Returns whether the node is in maintenance mode.
@@ -37,9 +40,9 @@ impl Broker {
         let reason = REASON.into();
         let refusal = Refusal::ClosedByOperator { reason };
         self.node()
-            .close_sessions(refusal, |session| !session.is_internal());
+            .close_connections(refusal, |session| !session.is_internal());
         if let Some(replication) = &self.node().replication {
-            replication.hand_over().await;
+            replication.transfer_all_groups().await;
         }
     }
 
@@ -53,7 +56,7 @@ impl Broker {
         self.node().maintenance.set_drained(is_drained);
         if let Some(replication) = &self.node().replication {
             for node in replication.other_nodes() {
-                replication.tell_maintenance(node);
+                replication.send_maintenance(node);
             }
         }
     }

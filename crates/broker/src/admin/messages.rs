@@ -10,7 +10,7 @@ use broker_core::queue::{EntryId, EntryState, EntryView};
 use super::client::ChannelView;
 use crate::broker::Broker;
 use crate::engine::Engine;
-use crate::format::message_ref::{Content, LoadedBlob};
+use crate::format::message_ref::{LoadedBlob, MessageRef};
 use crate::format::message_view::MessageView;
 use crate::queue::QueueState;
 
@@ -19,7 +19,7 @@ const SLICE: usize = 4_096;
 
 /// Selects which messages of a queue are listed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Which {
+pub enum MessageStateFilter {
     /// All messages, in publish order.
     All,
     /// Messages that are delivered and not yet acknowledged.
@@ -91,9 +91,9 @@ impl Broker {
         let first = queue.with_state(|state| {
             let first = state.machine.live_from(EntryId(0)).next()?;
             let content = first.content.into_owned();
-            matches!(content, Content::Resident { .. }).then_some(content)
+            matches!(content, MessageRef::Resident { .. }).then_some(content)
         })?;
-        let loaded = self.node().load(queue.store(), &first)?;
+        let loaded = self.node().load_blob(queue.store(), &first)?;
         let blob = loaded.blob()?;
         Properties::trusted(blob.view(loaded.owner()).properties).timestamp()
     }
@@ -103,7 +103,7 @@ impl Broker {
     pub fn messages(
         &self,
         queue: QueueId,
-        which: Which,
+        which: MessageStateFilter,
         offset: usize,
         count: usize,
     ) -> Vec<QueuedMessage> {
@@ -115,7 +115,7 @@ impl Broker {
     pub fn messages_from(
         &self,
         queue: QueueId,
-        which: Which,
+        which: MessageStateFilter,
         first: u64,
         offset: usize,
         count: usize,
@@ -137,7 +137,7 @@ impl Broker {
                 let entry = state.machine.entry(EntryId(message.entry))?;
                 Some(entry.content.into_owned())
             });
-            self.node().load(queue.store(), &content?)
+            self.node().load_blob(queue.store(), &content?)
         });
         QueuedMessage { loaded, ..message }
     }
@@ -146,7 +146,7 @@ impl Broker {
     pub fn list_messages(
         &self,
         queue: QueueId,
-        which: Which,
+        which: MessageStateFilter,
         first: u64,
         offset: usize,
         count: usize,
@@ -164,7 +164,7 @@ impl Broker {
                 for entry in state.machine.live_from(from).take(SLICE) {
                     seen += 1;
                     last = Some(entry.id);
-                    if !is_wanted(&entry, which) {
+                    if !is_selected(&entry, which) {
                         continue;
                     }
                     if to_skip > 0 {
@@ -174,7 +174,7 @@ impl Broker {
                     if found.len() == count {
                         return None;
                     }
-                    found.push(message(self.node(), state, &entry));
+                    found.push(queued_message(self.node(), state, &entry));
                 }
                 last.filter(|_| seen == SLICE).map(|id| EntryId(id.0 + 1))
             });
@@ -187,10 +187,10 @@ impl Broker {
     }
 }
 
-fn is_wanted(entry: &EntryView<'_, Content>, which: Which) -> bool {
+fn is_selected(entry: &EntryView<'_, MessageRef>, which: MessageStateFilter) -> bool {
     match which {
-        Which::All => true,
-        Which::Unacked => matches!(entry.state, EntryState::Unacked { .. }),
+        MessageStateFilter::All => true,
+        MessageStateFilter::Unacked => matches!(entry.state, EntryState::Unacked { .. }),
     }
 }
 
@@ -198,20 +198,20 @@ fn is_wanted(entry: &EntryView<'_, Content>, which: Which) -> bool {
 pub(super) fn state_of(
     engine: &Engine,
     state: &QueueState,
-    entry: &EntryView<'_, Content>,
+    entry: &EntryView<'_, MessageRef>,
 ) -> MessageState {
     match entry.state {
         EntryState::Ready => MessageState::Ready,
         EntryState::Delayed { until } => MessageState::Delayed { until_ms: until.0 },
         EntryState::DeadLettering { reason } => MessageState::DeadLettering { reason },
         EntryState::Unacked {
-            holder,
+            channel: holder,
             consumer,
             since,
         } => MessageState::Unacked {
             channel: state
                 .clients
-                .holders
+                .channels
                 .get(&holder)
                 .map(|holder| ChannelView::new(engine, holder.clone())),
             consumer: consumer.and_then(|consumer| state.machine.tag_of(consumer).cloned()),
@@ -220,7 +220,11 @@ pub(super) fn state_of(
     }
 }
 
-fn message(engine: &Engine, state: &QueueState, entry: &EntryView<'_, Content>) -> QueuedMessage {
+fn queued_message(
+    engine: &Engine,
+    state: &QueueState,
+    entry: &EntryView<'_, MessageRef>,
+) -> QueuedMessage {
     QueuedMessage {
         entry: entry.id.0,
         state: state_of(engine, state, entry),

@@ -9,7 +9,7 @@ use crate::replication::NODES_MAX;
 
 /// Why a node was not added to the cluster or removed from it.
 #[derive(Debug, PartialEq, thiserror::Error)]
-pub enum RosterFault {
+pub enum NodeMembershipError {
     /// This is a standalone node.
     #[error(
         "this is a standalone node: to form a cluster, set cluster.nodes, cluster.node and cluster.secret first"
@@ -26,7 +26,7 @@ pub enum RosterFault {
     Malformed,
     /// Some node runs an older release or has not been reached yet.
     #[error("a node has not been reached yet or runs an older version: start or upgrade it first")]
-    OlderProgram,
+    OlderRelease,
     /// The metadata change was refused or could not be committed.
     #[error(transparent)]
     Refused(#[from] Refusal),
@@ -39,18 +39,18 @@ impl Broker {
     /// # Errors
     /// This node is standalone, the number or address is invalid, another node may run an older
     /// release, or there is no majority.
-    pub async fn join_node(&self, node: u64, address: &str) -> Result<(), RosterFault> {
+    pub async fn join_node(&self, node: u64, address: &str) -> Result<(), NodeMembershipError> {
         let Some(replication) = &self.node().replication else {
-            return Err(RosterFault::NoCluster);
+            return Err(NodeMembershipError::NoCluster);
         };
         let host_and_port = address.rsplit_once(':');
         let sound = host_and_port
             .is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok());
         if !sound || !(1..=NODES_MAX).contains(&node) {
-            return Err(RosterFault::Malformed);
+            return Err(NodeMembershipError::Malformed);
         }
-        if !replication.all_know_joining(NodeId(node)) {
-            return Err(RosterFault::OlderProgram);
+        if !replication.all_support_joining(NodeId(node)) {
+            return Err(NodeMembershipError::OlderRelease);
         }
         let change = MetadataChange::JoinNode {
             node: CoreNodeId(node),
@@ -68,18 +68,18 @@ impl Broker {
     /// This node is standalone, the node is unknown or running, another node may run an older
     /// release, or there is no majority.
     // rabbitmq: forget_cluster_node
-    pub async fn forget_node(&self, node: u64) -> Result<(), RosterFault> {
+    pub async fn forget_node(&self, node: u64) -> Result<(), NodeMembershipError> {
         let Some(replication) = &self.node().replication else {
-            return Err(RosterFault::NoCluster);
+            return Err(NodeMembershipError::NoCluster);
         };
         if replication.nodes.address(NodeId(node)).is_none() {
-            return Err(RosterFault::Unknown(node));
+            return Err(NodeMembershipError::Unknown(node));
         }
         if self.is_up(NodeId(node)) {
-            return Err(RosterFault::Running(node));
+            return Err(NodeMembershipError::Running(node));
         }
-        if !replication.all_know_joining(NodeId(node)) {
-            return Err(RosterFault::OlderProgram);
+        if !replication.all_support_joining(NodeId(node)) {
+            return Err(NodeMembershipError::OlderRelease);
         }
         let node = CoreNodeId(node);
         self.apply(&MetadataChange::ForgetNode { node }).await?;

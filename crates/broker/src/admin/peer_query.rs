@@ -7,34 +7,34 @@ use bytes::Bytes;
 use cluster::NodeId;
 use futures::future::join_all;
 
-use crate::base::limits::ENQUIRY_MS_MAX;
+use crate::base::limits::PEER_QUERY_MS_MAX;
 use crate::broker::Broker;
-use crate::replication::peer_query::Informant;
+use crate::replication::peer_query::QueryHandler;
 
 impl Broker {
     /// Installs the handler for queries from other nodes. Only the first call has an effect.
-    pub fn inform_through(&self, informant: Arc<dyn Informant>) {
+    pub fn set_query_handler(&self, informant: Arc<dyn QueryHandler>) {
         if let Some(replication) = &self.node().replication {
-            replication.set_informant(informant);
+            replication.set_query_handler(informant);
         }
     }
 
     /// Sends a query to all other reachable nodes and returns their responses. Nodes that do not
     /// respond in time are left out.
-    pub async fn ask_others(&self, question: Bytes) -> Vec<Bytes> {
+    pub async fn query_peers(&self, question: Bytes) -> Vec<Bytes> {
         let others = self.node().other_nodes().into_iter();
-        let asking = others.map(|node| self.ask_node(node.0, question.clone()));
+        let asking = others.map(|node| self.query_peer(node.0, question.clone()));
         join_all(asking).await.into_iter().flatten().collect()
     }
 
     /// Sends a query to one other node. Returns `None` if it does not respond in time.
-    pub async fn ask_node(&self, node: u64, question: Bytes) -> Option<Bytes> {
-        self.ask_node_within(node, question, Duration::from_millis(ENQUIRY_MS_MAX))
+    pub async fn query_peer(&self, node: u64, question: Bytes) -> Option<Bytes> {
+        self.query_peer_with_timeout(node, question, Duration::from_millis(PEER_QUERY_MS_MAX))
             .await
     }
 
     /// Like `query_peer`, with a timeout chosen by the caller, for queries that take long.
-    pub async fn ask_node_within(
+    pub async fn query_peer_with_timeout(
         &self,
         node: u64,
         question: Bytes,

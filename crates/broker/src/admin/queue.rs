@@ -14,7 +14,7 @@ use crate::broker::Broker;
 use crate::queue::Queue;
 use crate::queue::resident::ResidentCounts;
 use crate::stats::deaths::QueueDeaths;
-use crate::stats::incidents::HeldBecause;
+use crate::stats::incidents::DeadLetterFailure;
 use crate::stats::traffic::QueueTraffic;
 
 /// A snapshot of a queue's state.
@@ -41,7 +41,7 @@ pub struct QueueView {
     pub deaths: QueueDeaths,
     /// Why the queue cannot deliver its dead letters, and since when (milliseconds since the
     /// epoch).
-    pub dead_letters_held: Option<(HeldBecause, u64)>,
+    pub dead_letters_held: Option<(DeadLetterFailure, u64)>,
     /// When the first and the last of the delayed messages become ready (milliseconds since the
     /// epoch).
     pub delayed_until_ms: Option<(u64, u64)>,
@@ -82,7 +82,7 @@ impl QueueView {
                 exclusive_consumer: tag_where(|view| view.consumer.exclusive),
                 traffic: state.clients.traffic,
                 deaths: state.deaths.as_deref().copied().unwrap_or_default(),
-                dead_letters_held: state.letters.as_ref().and_then(|letters| letters.held),
+                dead_letters_held: state.dead_letters.as_ref().and_then(|letters| letters.held),
                 delayed_until_ms: machine
                     .delayed_until()
                     .map(|(first, last)| (first.0, last.0)),
@@ -94,7 +94,7 @@ impl QueueView {
 
 /// The entry ids of a queue's oldest and newest message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct QueueEnds {
+pub struct QueueIdRange {
     /// The id of the oldest message that is still in the queue.
     pub oldest: u64,
     /// The id of the newest message ever enqueued, which may have left the queue.
@@ -111,16 +111,16 @@ pub struct UnackedAge {
 }
 
 /// The maximum number of messages that [`Broker::unacked_ages`] scans.
-const AGES_SEEN_MAX: usize = 100_000;
+const AGES_SCANNED_MAX: usize = 100_000;
 
 impl Broker {
     /// Returns the ids of a queue's oldest and newest message, or `None` if the queue is empty or
     /// no longer exists.
-    pub fn queue_ends(&self, queue: QueueId) -> Option<QueueEnds> {
+    pub fn queue_id_range(&self, queue: QueueId) -> Option<QueueIdRange> {
         self.node().queue(queue)?.with_state(|state| {
             let oldest = state.machine.live_from(EntryId(0)).next()?.id.0;
             let newest = state.machine.last_id()?.0;
-            Some(QueueEnds { oldest, newest })
+            Some(QueueIdRange { oldest, newest })
         })
     }
 
@@ -128,7 +128,7 @@ impl Broker {
     /// last one. Returns `None` if there were none or the queue no longer exists.
     pub fn refused_publishes(&self, queue: QueueId) -> Option<(u64, Timestamp)> {
         let queue = self.node().queue(queue)?;
-        queue.with_state(|state| state.storms.as_ref()?.refusals.so_far())
+        queue.with_state(|state| state.throttles.as_ref()?.refusals.total_and_last())
     }
 
     /// Returns how often a queue failed to read a message from this node's disk when it was needed,
@@ -136,7 +136,7 @@ impl Broker {
     /// exists.
     pub fn unreadable_messages(&self, queue: QueueId) -> Option<(u64, Timestamp)> {
         let queue = self.node().queue(queue)?;
-        queue.with_state(|state| state.storms.as_ref()?.unreadable.so_far())
+        queue.with_state(|state| state.throttles.as_ref()?.unreadable.total_and_last())
     }
 
     /// Returns the number of unreadable messages that are waiting for a retry. Messages delayed for
@@ -147,8 +147,8 @@ impl Broker {
         };
         let now = clock::now();
         queue.with_state(|state| {
-            let storms = state.storms.as_ref();
-            let waiting = storms.map_or(0, |storms| storms.set_aside.waiting(now));
+            let storms = state.throttles.as_ref();
+            let waiting = storms.map_or(0, |storms| storms.retries.waiting(now));
             waiting.min(state.machine.counts().delayed)
         })
     }
@@ -161,9 +161,9 @@ impl Broker {
         };
         let mut ages = queue.with_state(|state| {
             let mut ages = FxHashMap::default();
-            for entry in state.machine.live_from(EntryId(0)).take(AGES_SEEN_MAX) {
+            for entry in state.machine.live_from(EntryId(0)).take(AGES_SCANNED_MAX) {
                 let EntryState::Unacked {
-                    holder,
+                    channel: holder,
                     consumer,
                     since,
                 } = entry.state
@@ -185,7 +185,7 @@ impl Broker {
     /// Returns a queue's counts, or `None` if the queue no longer exists.
     pub fn queue_counts(&self, queue: QueueId) -> Option<QueueCounts> {
         let queue = self.node().queue(queue)?;
-        let elsewhere = self.figures_elsewhere(&queue);
+        let elsewhere = self.remote_stats(&queue);
         Some(elsewhere.map_or_else(|| queue.counts(), |(counts, ..)| counts))
     }
 
@@ -193,7 +193,7 @@ impl Broker {
     pub fn queue_view(&self, record: &Arc<QueueRecord>) -> Option<QueueView> {
         let queue = self.node().queue(record.id)?;
         let mut view = QueueView::of(&queue, record.clone());
-        if let Some(figures) = self.figures_elsewhere(&queue) {
+        if let Some(figures) = self.remote_stats(&queue) {
             (view.counts, view.traffic, view.resident) = figures;
         }
         Some(view)
@@ -201,9 +201,9 @@ impl Broker {
 
     /// Calls `look` with the counts of every queue, locking each queue briefly. The stores of
     /// delayed exchanges are skipped.
-    pub fn each_queue(&self, mut look: impl FnMut(QueueId, &QueueCounts, &QueueTraffic)) {
+    pub fn for_each_queue(&self, mut look: impl FnMut(QueueId, &QueueCounts, &QueueTraffic)) {
         let queues = self.node().all_queues().into_iter();
-        for queue in queues.filter(|queue| queue.holds_for.is_none()) {
+        for queue in queues.filter(|queue| queue.delayed_exchange.is_none()) {
             let (counts, traffic) =
                 queue.with_state(|state| (state.machine.counts(), state.clients.traffic));
             look(queue.id, &counts, &traffic);
@@ -225,10 +225,7 @@ impl Broker {
     }
 
     /// Returns the statistics that the queue's leader sent, if the leader is another node.
-    fn figures_elsewhere(
-        &self,
-        queue: &Queue,
-    ) -> Option<(QueueCounts, QueueTraffic, ResidentCounts)> {
-        self.node().replication.as_ref()?.figures_elsewhere(queue)
+    fn remote_stats(&self, queue: &Queue) -> Option<(QueueCounts, QueueTraffic, ResidentCounts)> {
+        self.node().replication.as_ref()?.stats_from_leader(queue)
     }
 }

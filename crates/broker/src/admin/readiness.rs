@@ -42,7 +42,7 @@ impl Broker {
         if self.is_drained() {
             return Err(NotReady::Drained);
         }
-        if !*self.admission().borrow() {
+        if !*self.watch_accepting().borrow() {
             return Err(NotReady::ListenersSuspended);
         }
         let Some(replication) = &self.node().replication else {
@@ -52,8 +52,8 @@ impl Broker {
         if self.is_cut_off() || metadata.is_some_and(|group| !group.has_majority()) {
             return Err(NotReady::NoMajority);
         }
-        let metadata = replication.metadata().map(|group| group.status());
-        let queues = replication.groups().map(|group| group.status());
+        let metadata = replication.metadata_group().map(|group| group.status());
+        let queues = replication.queue_groups().map(|group| group.status());
         for (group, status) in (0..).zip(metadata.into_iter().chain(queues)) {
             let is_member = status.members.contains(&replication.me());
             // Every node joins the metadata group. A node with an empty log learns from the leader

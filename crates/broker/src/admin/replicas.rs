@@ -8,7 +8,7 @@ use cluster::{MemberChange, MemberError, NodeId, ReplicaGroup};
 use tokio::time::{Instant, sleep};
 
 use crate::broker::Broker;
-use crate::replication::membership::replicas::CopyView;
+use crate::replication::membership::replicas::ReplicaStatus;
 use crate::replication::queue_group::ReplicatedGroup;
 
 /// The timeout for a membership change or a leadership transfer. It allows time for a new member to
@@ -16,11 +16,11 @@ use crate::replication::queue_group::ReplicatedGroup;
 const CHANGE_TIME_MAX: Duration = Duration::from_secs(20);
 
 /// The interval at which a leadership transfer is requested again.
-const TRANSFER_AGAIN: Duration = Duration::from_secs(2);
+const TRANSFER_RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
-const CHANGE_AGAIN: Duration = Duration::from_millis(400);
+const CHANGE_RETRY_INTERVAL: Duration = Duration::from_millis(400);
 
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A member of a queue's replica group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,14 +28,14 @@ pub struct MemberView {
     /// The member's node number.
     pub node: u64,
     /// Whether the member is the leader.
-    pub leads: bool,
+    pub is_leader: bool,
     /// The state that the member reports, or `None` if it does not respond.
-    pub copy: Option<CopyView>,
+    pub replica: Option<ReplicaStatus>,
 }
 
 /// Why a membership change or a leadership transfer failed.
 #[derive(Debug, PartialEq, thiserror::Error)]
-pub enum MembersFault {
+pub enum ReplicaChangeError {
     /// The queue no longer exists or is not replicated.
     #[error("the queue is not replicated")]
     NotReplicated,
@@ -66,11 +66,15 @@ impl Broker {
         let mut members = Vec::new();
         for node in group.members {
             let copy = match group.online.contains(&node) {
-                true => replication.copy_at(NodeId(node), &queue).await,
+                true => replication.replica_status(NodeId(node), &queue).await,
                 false => None,
             };
             let leads = group.leader == Some(node);
-            members.push(MemberView { node, leads, copy });
+            members.push(MemberView {
+                node,
+                is_leader: leads,
+                replica: copy,
+            });
         }
         members
     }
@@ -80,9 +84,9 @@ impl Broker {
     ///
     /// # Errors
     /// The change is refused or times out.
-    pub async fn add_member(&self, number: u32, node: u64) -> Result<(), MembersFault> {
+    pub async fn add_member(&self, number: u32, node: u64) -> Result<(), ReplicaChangeError> {
         if !self.is_up(NodeId(node)) {
-            return Err(MembersFault::NodeNotRunning(node));
+            return Err(ReplicaChangeError::NodeNotRunning(node));
         }
         // rabbitmq: adding a node that is already a member succeeds.
         self.change_members(number, MemberChange::Add(NodeId(node)))
@@ -93,7 +97,7 @@ impl Broker {
     ///
     /// # Errors
     /// The change is refused or times out.
-    pub async fn remove_member(&self, number: u32, node: u64) -> Result<(), MembersFault> {
+    pub async fn remove_member(&self, number: u32, node: u64) -> Result<(), ReplicaChangeError> {
         let group = self.replica_group(number)?;
         let status = group.status();
         // Transfer the leadership first. Otherwise the remaining members would have no leader until
@@ -107,7 +111,11 @@ impl Broker {
             .await
     }
 
-    async fn change_members(&self, number: u32, change: MemberChange) -> Result<(), MembersFault> {
+    async fn change_members(
+        &self,
+        number: u32,
+        change: MemberChange,
+    ) -> Result<(), ReplicaChangeError> {
         let group = self.replica_group(number)?;
         let (node, wanted) = match change {
             MemberChange::Add(node) => (node, true),
@@ -127,23 +135,28 @@ impl Broker {
         // Repeat the request: a leader accepts one change at a time, and a new leader does not know
         // what its predecessor was asked.
         let is_done = || group.status().members.contains(&node) == wanted;
-        insist(CHANGE_AGAIN, || group.change_members(change), is_done).await
+        retry_until(
+            CHANGE_RETRY_INTERVAL,
+            || group.change_members(change),
+            is_done,
+        )
+        .await
     }
 
     /// Transfers the leadership of a replica group to another member.
     ///
     /// # Errors
     /// The transfer is refused or times out.
-    pub async fn transfer_leader(&self, number: u32, to: u64) -> Result<(), MembersFault> {
+    pub async fn transfer_leader(&self, number: u32, to: u64) -> Result<(), ReplicaChangeError> {
         if !self.is_up(NodeId(to)) {
-            return Err(MembersFault::NodeNotRunning(to));
+            return Err(ReplicaChangeError::NodeNotRunning(to));
         }
         let group = self.replica_group(number)?;
         let to = NodeId(to);
         // A member whose log is behind loses the election. It will have caught up by the next
         // attempt.
-        insist(
-            TRANSFER_AGAIN,
+        retry_until(
+            TRANSFER_RETRY_INTERVAL,
             || group.transfer_leader(to),
             || group.status().leader == Some(to),
         )
@@ -153,27 +166,27 @@ impl Broker {
     fn replica_group(
         &self,
         number: u32,
-    ) -> Result<std::sync::Arc<cluster::RaftGroup<ReplicatedGroup>>, MembersFault> {
+    ) -> Result<std::sync::Arc<cluster::RaftGroup<ReplicatedGroup>>, ReplicaChangeError> {
         let replication = self.node().replication.as_ref();
         replication
             .and_then(|own| own.group(number))
             .cloned()
-            .ok_or(MembersFault::NotReplicated)
+            .ok_or(ReplicaChangeError::NotReplicated)
     }
 }
 
 /// Repeats a request at an interval until `is_done` returns true, for at most [`CHANGE_TIME_MAX`].
-async fn insist(
+async fn retry_until(
     every: Duration,
     ask: impl Fn() -> Result<(), MemberError>,
     is_done: impl Fn() -> bool,
-) -> Result<(), MembersFault> {
+) -> Result<(), ReplicaChangeError> {
     let mut next = Instant::now();
     let end = next + CHANGE_TIME_MAX;
     while !is_done() {
         let now = Instant::now();
         if now >= end {
-            return Err(MembersFault::TimedOut);
+            return Err(ReplicaChangeError::TimedOut);
         }
         if now >= next {
             next = now + every;
@@ -183,7 +196,7 @@ async fn insist(
                 return Err(refused.into());
             }
         }
-        sleep(LOOK_EVERY).await;
+        sleep(POLL_INTERVAL).await;
     }
     Ok(())
 }

@@ -3,18 +3,18 @@
 
 use amqp::Table;
 use broker_core::metadata::Destination;
-use broker_core::router::{RouteRequest, Routed, Via};
+use broker_core::router::{RouteRequest, RouteResult, RouteVia};
 use broker_core::{QueueName, Refusal, VhostName};
 
 use crate::broker::Broker;
 
 /// A queue that a message would reach.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Reached {
+pub struct RoutedQueue {
     /// The queue's name.
     pub queue: QueueName,
     /// A description of the exchanges and bindings on the route.
-    pub why: String,
+    pub route: String,
 }
 
 impl Broker {
@@ -23,17 +23,17 @@ impl Broker {
     ///
     /// # Errors
     /// The vhost or the exchange does not exist.
-    pub fn route_of(
+    pub fn explain_route(
         &self,
         vhost: &VhostName,
         exchange: &str,
         routing_key: &[u8],
         headers: &Table,
-    ) -> Result<Vec<Reached>, Refusal> {
+    ) -> Result<Vec<RoutedQueue>, Refusal> {
         let request = RouteRequest::publish(exchange, routing_key, headers);
         let metadata = self.metadata();
         let vhost = metadata.vhost(vhost)?;
-        let mut routed = Routed::default();
+        let mut routed = RouteResult::default();
         vhost.route(&request, &mut routed)?;
         let steps = vhost.explain(&request)?;
         let reached = routed.queues.iter().filter_map(|id| {
@@ -42,42 +42,44 @@ impl Broker {
                 .iter()
                 .filter(|step| leads_to(&step.via, *id, record.name.as_str()));
             let why: Vec<String> = why
-                .map(|step| in_words(step.exchange.as_str(), &step.via))
+                .map(|step| describe_step(step.exchange.as_str(), &step.via))
                 .collect();
-            Some(Reached {
+            Some(RoutedQueue {
                 queue: record.name.clone(),
-                why: why.join("; "),
+                route: why.join("; "),
             })
         });
         Ok(reached.collect())
     }
 }
 
-fn leads_to(via: &Via, id: broker_core::metadata::QueueId, name: &str) -> bool {
+fn leads_to(via: &RouteVia, id: broker_core::metadata::QueueId, name: &str) -> bool {
     match via {
-        Via::QueueName(queue) => *queue == id,
-        Via::Binding(binding) => match &binding.destination {
+        RouteVia::QueueName(queue) => *queue == id,
+        RouteVia::Binding(binding) => match &binding.destination {
             Destination::Queue(queue) => queue.as_str() == name,
             // An exchange-to-exchange binding is on the route to every queue behind its
             // destination.
             Destination::Exchange(_) => true,
         },
-        Via::AlternateExchange(_) | Via::Delay { .. } => true,
+        RouteVia::AlternateExchange(_) | RouteVia::Delay { .. } => true,
     }
 }
 
-fn in_words(exchange: &str, via: &Via) -> String {
+fn describe_step(exchange: &str, via: &RouteVia) -> String {
     match via {
-        Via::QueueName(_) => {
+        RouteVia::QueueName(_) => {
             "the default exchange routes to the queue named by the routing key".into()
         }
-        Via::AlternateExchange(alternate) => {
+        RouteVia::AlternateExchange(alternate) => {
             format!(
                 "no binding of '{exchange}' matched; routed to its alternate exchange '{alternate}'"
             )
         }
-        Via::Delay { delay_ms } => format!("'{exchange}' delays the message for {delay_ms} ms"),
-        Via::Binding(binding) => {
+        RouteVia::Delay { delay_ms } => {
+            format!("'{exchange}' delays the message for {delay_ms} ms")
+        }
+        RouteVia::Binding(binding) => {
             let destination = binding.destination.name();
             match binding.arguments.is_empty() {
                 true => format!("'{exchange}' -> '{destination}' by key '{}'", binding.key),

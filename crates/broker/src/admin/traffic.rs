@@ -6,27 +6,30 @@ use std::sync::atomic::Ordering;
 use broker_core::VhostName;
 use broker_core::settings::QueueKind;
 
-use super::{ChurnCounts, DeathCounts, Octets, QueueTraffic, Reach, SizeCounts, TrafficCounts};
+use super::{
+    ChurnCounts, DeathCounts, ExchangeOutcomes, QueueTraffic, SizeCounts, SocketCounts,
+    TrafficCounts,
+};
 use crate::broker::Broker;
 
 impl Broker {
     /// Returns the socket traffic since the node started, including that of closed connections.
-    pub fn octets(&self) -> Octets {
-        let mut sum = self.node().stats.traffic.octets();
-        for session in &self.node().sessions {
+    pub fn socket_counts(&self) -> SocketCounts {
+        let mut sum = self.node().stats.traffic.socket_counts();
+        for session in &self.node().connections {
             let (received, reads) = session.received();
             let sent = session.options.outbox.sent();
             sum.received += received;
             sum.reads += reads;
-            sum.sent += sent.octets;
+            sum.sent += sent.bytes;
             sum.writes += sent.writes;
         }
         sum
     }
 
     /// Counts a successful or failed AMQP login.
-    pub fn note_login(&self, let_in: bool) {
-        self.node().stats.traffic.login(let_in);
+    pub fn record_login(&self, let_in: bool) {
+        self.node().stats.traffic.record_login(let_in);
     }
 
     /// Returns the numbers of successful and of failed AMQP logins.
@@ -42,9 +45,9 @@ impl Broker {
 
     /// Returns the message counts since the node started: for each existing vhost, and in total.
     pub fn traffic(&self) -> (HashMap<VhostName, TrafficCounts>, TrafficCounts) {
-        let (closed, mut total) = self.node().stats.traffic.closed();
+        let (closed, mut total) = self.node().stats.traffic.closed_channel_totals();
         let mut by_vhost: HashMap<VhostName, TrafficCounts> = closed.into_iter().collect();
-        for session in &self.node().sessions {
+        for session in &self.node().connections {
             let channels = session.channels.lock().clone();
             for channel in channels {
                 if session.is_vhost_deleted.load(Ordering::Acquire) {
@@ -72,7 +75,7 @@ impl Broker {
 
     /// Returns the summed message counts of the deleted queues of a type.
     pub fn traffic_of_deleted_queues(&self, kind: QueueKind) -> QueueTraffic {
-        self.node().stats.traffic.of_deleted_queues(kind)
+        self.node().stats.traffic.deleted_queue_totals(kind)
     }
 
     /// Returns how many messages were dead-lettered or dropped in queues of a type.
@@ -83,7 +86,7 @@ impl Broker {
     /// Returns the histogram of the sizes of published messages.
     pub fn message_sizes(&self) -> SizeCounts {
         let mut sizes = self.node().stats.traffic.sizes();
-        for session in &self.node().sessions {
+        for session in &self.node().connections {
             for channel in session.channels.lock().iter() {
                 sizes += channel.traffic.sizes.counts();
             }
@@ -107,7 +110,7 @@ impl Broker {
     /// Returns the number of messages published to exchanges that have since been deleted, and of
     /// copies that they routed to queues.
     pub fn traffic_of_deleted_exchanges(&self) -> (u64, u64) {
-        self.node().stats.traffic.exchanges.of_deleted()
+        self.node().stats.traffic.exchanges.deleted_totals()
     }
 
     /// Returns the numbers of returned and of dropped unroutable messages of an exchange.
@@ -118,15 +121,15 @@ impl Broker {
 
     /// Returns the confirms and the per-queue routing counts of each exchange that was published
     /// to, by vhost and name.
-    pub fn exchange_reach(&self) -> HashMap<(VhostName, Box<str>), Reach> {
+    pub fn exchange_outcomes(&self) -> HashMap<(VhostName, Box<str>), ExchangeOutcomes> {
         let exchanges = &self.node().stats.traffic.exchanges.by_name;
         let each = exchanges
             .iter()
-            .map(|entry| (entry.key().clone(), entry.value().of_closed()));
+            .map(|entry| (entry.key().clone(), entry.value().closed_channel_totals()));
         let mut reach: HashMap<_, _> = each.collect();
-        for session in &self.node().sessions {
+        for session in &self.node().connections {
             let channels = session.channels.lock().clone();
-            for sent in channels.iter().flat_map(|channel| channel.sent()) {
+            for sent in channels.iter().flat_map(|channel| channel.publish_stats()) {
                 let key = (session.options.vhost.clone(), sent.exchange().into());
                 // Skip exchanges that have been deleted since.
                 if let Some(reach) = reach.get_mut(&key) {

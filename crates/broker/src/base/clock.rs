@@ -29,15 +29,15 @@ pub(crate) fn now() -> Timestamp {
 const JUMP_MS_MIN: u64 = 2_000;
 
 /// Detects jumps of the wall clock by comparing it with the monotonic clock.
-pub(crate) struct Watch(Instant, Timestamp);
+pub(crate) struct JumpDetector(Instant, Timestamp);
 
-impl Watch {
+impl JumpDetector {
     pub(crate) fn new() -> Self {
         Self(Instant::now(), now())
     }
 
     /// Returns the current time, and whether the clock has jumped since the last poll.
-    pub(crate) fn look(&mut self) -> (Timestamp, bool) {
+    pub(crate) fn poll(&mut self) -> (Timestamp, bool) {
         let Self(then, before) = std::mem::replace(self, Self::new());
         let expected = before.0 + (self.0 - then).as_millis() as u64;
         (self.1, expected.abs_diff(self.1.0) >= JUMP_MS_MIN)

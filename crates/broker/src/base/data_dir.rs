@@ -15,13 +15,13 @@ pub(crate) const RESTORED: &str = "restored";
 pub(crate) const RESTORING: &str = "restoring";
 
 /// Creates an empty marker file, durably.
-pub(crate) fn mark(dir: &Path, marker: &str) -> io::Result<()> {
+pub(crate) fn create_marker(dir: &Path, marker: &str) -> io::Result<()> {
     File::create(dir.join(marker))?.sync_all()?;
     sync(dir)
 }
 
 /// Removes a marker file, durably.
-pub(crate) fn unmark(dir: &Path, marker: &str) -> io::Result<()> {
+pub(crate) fn remove_marker(dir: &Path, marker: &str) -> io::Result<()> {
     remove(&dir.join(marker))?;
     sync(dir)
 }

@@ -58,7 +58,7 @@ pub enum OpenError {
     },
     /// The log of a replica group is inconsistent.
     #[error(transparent)]
-    Log(#[from] cluster::LogFault),
+    Log(#[from] cluster::LogError),
     /// A replica group failed to start.
     #[error("failed to start the replica group of journal stream {stream}: {why}")]
     Group {

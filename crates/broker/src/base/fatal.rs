@@ -6,15 +6,15 @@ use broker_core::Refusal;
 use tokio::sync::Notify;
 
 #[derive(Debug, Default)]
-pub(crate) struct Failure {
-    why: OnceLock<String>,
+pub(crate) struct NodeFailure {
+    reason: OnceLock<String>,
     failed: Notify,
 }
 
-impl Failure {
+impl NodeFailure {
     /// Marks the node as failed. Only the first reason is kept.
     pub(crate) fn fail(&self, why: &str) {
-        if self.why.set(why.to_owned()).is_ok() {
+        if self.reason.set(why.to_owned()).is_ok() {
             tracing::error!(why, "the node failed and no longer accepts work");
         }
         self.failed.notify_waiters();
@@ -24,7 +24,7 @@ impl Failure {
     pub(crate) async fn failed(&self) -> String {
         loop {
             let failed = self.failed.notified();
-            if let Some(why) = self.why.get() {
+            if let Some(why) = self.reason.get() {
                 return why.clone();
             }
             failed.await;
@@ -34,7 +34,7 @@ impl Failure {
     /// Returns the refusal that clients receive.
     pub(crate) fn refusal(&self) -> Refusal {
         let why = self
-            .why
+            .reason
             .get()
             .map_or("the node is stopping", String::as_str);
         Refusal::Broken { what: why.into() }

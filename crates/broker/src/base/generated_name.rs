@@ -26,7 +26,7 @@ pub(crate) fn suffix_of_node(node: u64) -> String {
 }
 
 /// Returns the number of the node that generated this suffix.
-pub(crate) fn node_in(suffix: &str) -> Option<u64> {
+pub(crate) fn node_of_suffix(suffix: &str) -> Option<u64> {
     let digits = suffix.as_bytes().get(..NODE_CHARACTERS)?;
     (0..).zip(digits).try_fold(0, |node, (place, digit)| {
         let digit = ALPHABET.iter().position(|known| known == digit)?;
@@ -53,8 +53,8 @@ mod tests {
         for node in [0, 1, 63, 64, 1 << 15] {
             let suffix = suffix_of_node(node);
             assert_eq!(suffix.len(), 22);
-            assert_eq!(node_in(&suffix), Some(node));
+            assert_eq!(node_of_suffix(&suffix), Some(node));
         }
-        assert_eq!(node_in("=="), None);
+        assert_eq!(node_of_suffix("=="), None);
     }
 }

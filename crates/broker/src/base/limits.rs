@@ -14,7 +14,7 @@ pub(crate) const STAGED_BYTES_MAX: usize = 64 << 20;
 /// limit: the staged bytes, plus the turns of the connections that run concurrently. Only the check
 /// of the memory limit in debug builds uses this.
 #[cfg(debug_assertions)]
-pub(crate) const UNSEEN_BYTES_MAX: u64 = 2 * STAGED_BYTES_MAX as u64;
+pub(crate) const UNCHECKED_BYTES_MAX: u64 = 2 * STAGED_BYTES_MAX as u64;
 
 /// Maximum deliveries in one dispatch slice. A slice bounds how long the queue's lock is held, and
 /// how far an outbox can exceed its high-water mark.
@@ -39,7 +39,7 @@ pub(crate) const INCOMING_DISK_BYTES_MAX: u64 = 4 << 30;
 
 /// Partially received messages, open transactions and staged messages may each use the memory
 /// watermark divided by this. The result is called the buffer share.
-pub(crate) const BUFFER_PART: u64 = 8;
+pub(crate) const BUFFER_SHARE_DIVISOR: u64 = 8;
 
 /// The bounds of the buffer share. They apply however low the watermark is, and also without one.
 pub(crate) const BUFFER_SHARE_BYTES: RangeInclusive<u64> = 4 << 20..=1 << 30;
@@ -49,10 +49,10 @@ pub(crate) const CONNECTION_RATES_MAX: usize = 10_000;
 
 /// The number of consumers waiting for an unacked quota at which those of deleted queues are first
 /// removed.
-pub(crate) const WAITING_KEPT: usize = 1_024;
+pub(crate) const QUOTA_WAITERS_SWEEP_MIN: usize = 1_024;
 
 /// How long a listing waits for the replies of other nodes.
-pub(crate) const ENQUIRY_MS_MAX: u64 = 2_000;
+pub(crate) const PEER_QUERY_MS_MAX: u64 = 2_000;
 
 /// How long a client's operation on a remote queue waits for that node, or for a leader.
 pub(crate) const REMOTE_CALL_MS_MAX: u64 = 15_000;

@@ -19,7 +19,11 @@ pub(crate) fn in_place<T>(messages: u64, work: impl FnOnce() -> T) -> T {
 }
 
 /// Runs `work` whose result the caller does not need. If it is long, it runs on the blocking pool.
-pub(crate) fn aside(runtime: Option<&Handle>, messages: u64, work: impl FnOnce() + Send + 'static) {
+pub(crate) fn in_background(
+    runtime: Option<&Handle>,
+    messages: u64,
+    work: impl FnOnce() + Send + 'static,
+) {
     match runtime.filter(|_| messages >= MANY_MESSAGES) {
         Some(runtime) => drop(runtime.spawn_blocking(work)),
         None => work(),

@@ -10,22 +10,22 @@ use std::sync::atomic::Ordering;
 
 use amqp::Value;
 use broker_core::flow::{
-    ChannelHold, ChannelSubject, Delayed, Enforced, HoldEffect, HoldEffects, Ignored, Place,
-    Removed,
+    ChannelHold, ChannelSubject, FlowEnforcedLine, FlowIgnoredLine, FlowRemovedLine, HoldEffect,
+    HoldEffects, ParkLocation, SendDelayedLine,
 };
 use broker_core::metadata::QueueId;
 use broker_core::{QueueName, Refusal, Timestamp, VhostName};
 
-use super::channel_state::Holder;
-use super::flow::Flow;
+use super::channel_state::ChannelState;
+use super::flow::FlowControl;
 use super::signals::Signal;
 use crate::base::clock;
-use crate::resources::write_backlog::Pressure;
+use crate::resources::write_backlog::WriteBacklog;
 use crate::stats::flow::count;
 
 /// Why a queue holds a channel. The `Display` form appears in the log.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Cause<'a> {
+pub(crate) enum HoldReason<'a> {
     /// The queue is overfull, or other channels are already waiting for it.
     Capacity(&'a QueueName),
     /// The queue has reached its own memory limit, or its share of a full memory pool.
@@ -34,48 +34,48 @@ pub(crate) enum Cause<'a> {
     Alarm(&'static str),
 }
 
-impl Cause<'_> {
-    /// Returns the index of this cause's counter in `FlowTally::holds`.
-    fn kind(&self) -> usize {
+impl HoldReason<'_> {
+    /// Returns the index of this cause's counter in `FlowCounters::holds`.
+    fn counter_index(&self) -> usize {
         match self {
-            Cause::Capacity(_) => 0,
-            Cause::Memory(_) => 1,
-            Cause::Alarm(_) => 2,
+            HoldReason::Capacity(_) => 0,
+            HoldReason::Memory(_) => 1,
+            HoldReason::Alarm(_) => 2,
         }
     }
 }
 
-impl Display for Cause<'_> {
+impl Display for HoldReason<'_> {
     fn fmt(&self, f: &mut Formatter<'_>) -> std::fmt::Result {
         match self {
-            Cause::Capacity(queue) => write!(f, "Queue {queue}"),
-            Cause::Memory(queue) => write!(f, "Queue {queue}, memory"),
-            Cause::Alarm(reason) => write!(f, "Broker {reason}"),
+            HoldReason::Capacity(queue) => write!(f, "Queue {queue}"),
+            HoldReason::Memory(queue) => write!(f, "Queue {queue}, memory"),
+            HoldReason::Alarm(reason) => write!(f, "Broker {reason}"),
         }
     }
 }
 
 /// The flow-control state of a channel, guarded by `ChannelState::flow`.
-pub(crate) struct HolderFlow {
+pub(crate) struct ChannelFlow {
     pub(crate) hold: ChannelHold<QueueId>,
     /// The queues that hold the channel, each with the text of its cause for the log.
     pub(crate) queues: Vec<(QueueId, String)>,
     /// Whether this channel has blocked its connection.
-    pub(crate) pressed: bool,
+    pub(crate) blocks_connection: bool,
     /// When the first publish was refused that the client could not be notified of.
     pub(crate) refused_since: Option<Timestamp>,
     /// Whether the channel is closing or closed. It can then no longer be held.
-    pub(crate) ended: bool,
+    pub(crate) is_closed: bool,
 }
 
-impl HolderFlow {
+impl ChannelFlow {
     pub(crate) fn new(hold: ChannelHold<QueueId>) -> Self {
         Self {
             hold,
             queues: Vec::new(),
-            pressed: false,
+            blocks_connection: false,
             refused_since: None,
-            ended: false,
+            is_closed: false,
         }
     }
 
@@ -84,11 +84,11 @@ impl HolderFlow {
     }
 }
 
-impl Holder {
+impl ChannelState {
     fn subject(&self) -> ChannelSubject<'_> {
-        let options = &self.session.options;
+        let options = &self.connection.options;
         ChannelSubject {
-            connection: self.session.id.0,
+            connection: self.connection.id.0,
             user: options.user.as_str(),
             peer: options.peer,
             vhost: &options.vhost,
@@ -100,46 +100,46 @@ impl Holder {
     /// under the queue's admission lock.
     pub(crate) fn hold(
         self: &Arc<Self>,
-        node_flow: &Flow,
+        node_flow: &FlowControl,
         queue: QueueId,
-        cause: Cause<'_>,
+        cause: HoldReason<'_>,
     ) -> bool {
         let now = clock::now();
         let mut flow = self.flow.lock();
-        if flow.ended {
+        if flow.is_closed {
             return false;
         }
         if !flow.queues.iter().any(|(held_by, _)| *held_by == queue) {
             flow.queues.push((queue, cause.to_string()));
-            count(&node_flow.tally.holds[cause.kind()], 1);
+            count(&node_flow.counters.holds[cause.counter_index()], 1);
         }
         let effects = flow.hold.hold(now, queue);
-        self.carry_out(node_flow, &mut flow, effects);
-        let effects = flow.hold.published(now);
-        self.carry_out(node_flow, &mut flow, effects);
+        self.execute_effects(node_flow, &mut flow, effects);
+        let effects = flow.hold.on_publish(now);
+        self.execute_effects(node_flow, &mut flow, effects);
         true
     }
 
     /// Ends the queue's hold on this channel. Called under the queue's admission lock.
-    pub(crate) fn let_go(self: &Arc<Self>, node_flow: &Flow, queue: QueueId) {
+    pub(crate) fn release_hold(self: &Arc<Self>, node_flow: &FlowControl, queue: QueueId) {
         let mut flow = self.flow.lock();
         let effects = flow.hold.release(queue);
-        self.carry_out(node_flow, &mut flow, effects);
+        self.execute_effects(node_flow, &mut flow, effects);
         flow.queues.retain(|(held_by, _)| *held_by != queue);
     }
 
     /// Records that the channel has waited too long for the queue. Called under the queue's
     /// admission lock.
-    pub(crate) fn time_out(self: &Arc<Self>, node_flow: &Flow, queue: QueueId) {
+    pub(crate) fn time_out_hold(self: &Arc<Self>, node_flow: &FlowControl, queue: QueueId) {
         let mut flow = self.flow.lock();
         let effects = flow.hold.time_out(queue);
-        self.carry_out(node_flow, &mut flow, effects);
+        self.execute_effects(node_flow, &mut flow, effects);
     }
 
-    pub(crate) fn tick(self: &Arc<Self>, node_flow: &Flow) {
+    pub(crate) fn tick_hold(self: &Arc<Self>, node_flow: &FlowControl) {
         let mut flow = self.flow.lock();
         let effects = flow.hold.tick(clock::now());
-        self.carry_out(node_flow, &mut flow, effects);
+        self.execute_effects(node_flow, &mut flow, effects);
     }
 
     /// Returns whether this channel's publishes to the queue are refused.
@@ -148,30 +148,30 @@ impl Holder {
     }
 
     /// Chooses where to park a message of `len` bytes, and counts it there.
-    pub(crate) fn find_place(
+    pub(crate) fn reserve_parking(
         self: &Arc<Self>,
-        node_flow: &Flow,
-        pressure: &Pressure,
+        node_flow: &FlowControl,
+        pressure: &WriteBacklog,
         len: u64,
         is_of_commit: bool,
-    ) -> Place {
-        let room = node_flow.has_disk(len)
+    ) -> ParkLocation {
+        let room = node_flow.can_park_on_disk(len)
             && self.spill.lock().len() + len <= 2 * node_flow.options.bounds.spill_bytes;
-        let memory = node_flow.has_memory(len, pressure.staged_bytes());
+        let memory = node_flow.can_park_in_memory(len, pressure.staged_bytes());
         let mut flow = self.flow.lock();
         let (place, effects) = match is_of_commit {
             true => flow.hold.park_beyond_bounds(len, memory),
             false => flow.hold.park(len, memory, room),
         };
-        self.carry_out(node_flow, &mut flow, effects);
+        self.execute_effects(node_flow, &mut flow, effects);
         place
     }
 
     /// Records that a message is no longer parked.
-    pub(crate) fn unpark(self: &Arc<Self>, node_flow: &Flow, len: u64, place: Place) {
+    pub(crate) fn unpark(self: &Arc<Self>, node_flow: &FlowControl, len: u64, place: ParkLocation) {
         let mut flow = self.flow.lock();
         let effects = flow.hold.unpark(len, place);
-        self.carry_out(node_flow, &mut flow, effects);
+        self.execute_effects(node_flow, &mut flow, effects);
     }
 
     /// Ends all holds because the channel has closed, and decides what happens to its parked
@@ -185,22 +185,28 @@ impl Holder {
     ///
     /// `leave` is called for each queue that held the channel, with whether its parked messages
     /// stay.
-    pub(crate) fn end_hold(self: &Arc<Self>, node_flow: &Flow, leave: impl Fn(QueueId, bool)) {
+    pub(crate) fn end_hold(
+        self: &Arc<Self>,
+        node_flow: &FlowControl,
+        leave: impl Fn(QueueId, bool),
+    ) {
         let (queues, was_refused) = {
             let mut flow = self.flow.lock();
-            let was_refused = std::mem::replace(&mut flow.ended, true);
+            let was_refused = std::mem::replace(&mut flow.is_closed, true);
             (std::mem::take(&mut flow.queues), was_refused)
         };
         for (queue, _) in queues {
             let is_transactional = self.facts.transactional.load(Ordering::Relaxed);
             leave(
                 queue,
-                is_transactional || self.publishes_plainly() && !was_refused,
+                is_transactional || self.is_fire_and_forget() && !was_refused,
             );
         }
         let mut flow = self.flow.lock();
-        if std::mem::take(&mut flow.pressed) {
-            self.session.flow.ease(&self.session.signals);
+        if std::mem::take(&mut flow.blocks_connection) {
+            self.connection
+                .flow
+                .unblock_for_channel(&self.connection.signals);
         }
         drop(flow);
         node_flow.channel_released(self);
@@ -208,106 +214,108 @@ impl Holder {
 
     /// Handles the refusal of a publish without confirms. Such publishes are dropped during the
     /// grace period after the first one. After that, the channel is closed.
-    pub(crate) fn refused_plainly(
+    pub(crate) fn on_unconfirmed_refusal(
         self: &Arc<Self>,
-        node_flow: &Flow,
+        node_flow: &FlowControl,
         vhost: &VhostName,
         queue: &QueueName,
     ) {
         let now = clock::now();
         let since = *self.flow.lock().refused_since.get_or_insert(now);
         if now.since(since).0 >= node_flow.options.bounds.grace_ms {
-            self.close_for(node_flow, vhost, queue);
+            self.close_for_refusal(node_flow, vhost, queue);
         }
     }
 
     /// Closes the channel, which is the only way to report a refusal to a publisher without
     /// confirms.
-    pub(crate) fn close_for(
+    pub(crate) fn close_for_refusal(
         self: &Arc<Self>,
-        node_flow: &Flow,
+        node_flow: &FlowControl,
         vhost: &VhostName,
         queue: &QueueName,
     ) {
         let mut flow = self.flow.lock();
-        if std::mem::replace(&mut flow.ended, true) {
+        if std::mem::replace(&mut flow.is_closed, true) {
             return;
         }
         drop(flow);
-        tracing::warn!("{} {Ignored}", self.subject());
+        tracing::warn!("{} {FlowIgnoredLine}", self.subject());
         let refusal = Refusal::HeldTooLong {
             queue: queue.clone(),
             vhost: vhost.clone(),
         };
-        self.session.signals.send(Signal::CloseChannel {
+        self.connection.signals.send(Signal::CloseChannel {
             number: self.number,
             refusal,
         });
-        node_flow.tally.ignored(self.product());
+        node_flow.counters.count_ignored(self.product());
     }
 
     /// Returns the `product` client property, which names the client library.
     fn product(&self) -> &str {
-        let product = self.session.options.client_properties.get("product");
+        let product = self.connection.options.client_properties.get("product");
         product.and_then(Value::as_str).unwrap_or_default()
     }
 
-    fn carry_out(
+    fn execute_effects(
         self: &Arc<Self>,
-        node_flow: &Flow,
-        flow: &mut HolderFlow,
+        node_flow: &FlowControl,
+        flow: &mut ChannelFlow,
         effects: HoldEffects<QueueId>,
     ) {
-        if flow.ended {
+        if flow.is_closed {
             // Another channel may be using the same number by now.
             return;
         }
         for effect in effects {
-            self.carry_out_one(node_flow, flow, effect);
+            self.execute_effect(node_flow, flow, effect);
         }
     }
 
-    fn carry_out_one(
+    fn execute_effect(
         self: &Arc<Self>,
-        node_flow: &Flow,
-        flow: &mut HolderFlow,
+        node_flow: &FlowControl,
+        flow: &mut ChannelFlow,
         effect: HoldEffect<QueueId>,
     ) {
-        let session = &self.session;
+        let session = &self.connection;
         match effect {
             HoldEffect::Enforced(queue) => {
                 let cause = flow.queues.iter().find(|(held_by, _)| *held_by == queue);
                 let cause = cause.map_or("", |(_, cause)| cause);
-                tracing::info!("{} {}", self.subject(), Enforced(cause));
+                tracing::info!("{} {}", self.subject(), FlowEnforcedLine(cause));
                 node_flow.channel_held(self);
             }
             HoldEffect::Removed => {
-                tracing::info!("{} {Removed}", self.subject());
+                tracing::info!("{} {FlowRemovedLine}", self.subject());
                 node_flow.channel_released(self);
             }
             HoldEffect::Flow(active) => {
-                count(&node_flow.tally.flow_frames, 1);
+                count(&node_flow.counters.flow_frames, 1);
                 session.signals.send(Signal::Flow {
                     channel: self.number,
                     active,
                 });
             }
-            HoldEffect::Press => {
-                flow.pressed = true;
-                count(&node_flow.tally.readings_stopped, 1);
-                session.flow.press(&session.signals, flow.cause());
+            HoldEffect::Block => {
+                flow.blocks_connection = true;
+                count(&node_flow.counters.read_stops, 1);
+                session
+                    .flow
+                    .block_for_channel(&session.signals, flow.cause());
             }
-            HoldEffect::Ease => {
-                if std::mem::take(&mut flow.pressed) {
-                    session.flow.ease(&session.signals);
+            HoldEffect::Unblock => {
+                if std::mem::take(&mut flow.blocks_connection) {
+                    session.flow.unblock_for_channel(&session.signals);
                 }
             }
             HoldEffect::Delayed { seconds } => {
                 let cause = flow.cause();
-                tracing::info!("{} {}", self.subject(), Delayed { cause, seconds });
+                tracing::info!("{} {}", self.subject(), SendDelayedLine { cause, seconds });
             }
             HoldEffect::Ignored => {
-                node_flow.tally.ignored(self.product());
+                node_flow.counters.count_ignored(self.product());
                 tracing::warn!(
                     "{} the client kept publishing after channel.flow; it will not be sent channel.flow again",
                     self.subject()
@@ -325,7 +333,7 @@ impl Holder {
 
     /// Returns whether the channel uses neither confirms nor transactions. Only closing it can then
     /// report a refused publish.
-    pub(crate) fn publishes_plainly(&self) -> bool {
+    pub(crate) fn is_fire_and_forget(&self) -> bool {
         let facts = &self.facts;
         !facts.confirm.load(Ordering::Relaxed) && !facts.transactional.load(Ordering::Relaxed)
     }

@@ -11,49 +11,49 @@ use crate::base::wait::until;
 
 /// The flow-control state of a connection.
 #[derive(Debug)]
-pub(crate) struct SessionFlow {
+pub(crate) struct ConnectionFlow {
     pub(crate) client: ClientFlow,
     /// The number of channels that have parked so much that they block the connection.
-    pressed: AtomicU32,
+    blocking_channels: AtomicU32,
     /// Whether the connection has published during the current alarm.
     alarmed: AtomicBool,
     /// Whether the connection has ever consumed or fetched a message. Reading from it may then free
     /// memory.
     consumes: AtomicBool,
-    blocked: Mutex<Blocked>,
-    may_read: Notify,
+    blocked: Mutex<BlockedState>,
+    readable: Notify,
 }
 
 /// The causes that block a connection, and whether the client has been notified.
 #[derive(Debug, Default)]
-struct Blocked {
+struct BlockedState {
     channels: u32,
     alarm: bool,
-    told: bool,
+    notified: bool,
 }
 
-impl Blocked {
-    fn is_due(&self) -> bool {
+impl BlockedState {
+    fn has_cause(&self) -> bool {
         self.channels > 0 || self.alarm
     }
 }
 
-impl SessionFlow {
+impl ConnectionFlow {
     pub(crate) fn new(client: ClientFlow) -> Self {
         Self {
             client,
-            pressed: AtomicU32::new(0),
+            blocking_channels: AtomicU32::new(0),
             alarmed: AtomicBool::new(false),
             consumes: AtomicBool::new(false),
             blocked: Mutex::default(),
-            may_read: Notify::new(),
+            readable: Notify::new(),
         }
     }
 
     /// Records that the connection consumes. From now on its socket is always read.
-    pub(crate) fn note_consumes(&self) {
+    pub(crate) fn set_consumes(&self) {
         if !self.consumes.swap(true, Ordering::AcqRel) {
-            self.may_read.notify_waiters();
+            self.readable.notify_waiters();
         }
     }
 
@@ -62,39 +62,40 @@ impl SessionFlow {
     }
 
     /// Returns whether the socket must not be read.
-    pub(crate) fn must_not_be_read(&self) -> bool {
-        let held = self.pressed.load(Ordering::Acquire) > 0 || self.alarmed.load(Ordering::Acquire);
+    pub(crate) fn is_read_paused(&self) -> bool {
+        let held = self.blocking_channels.load(Ordering::Acquire) > 0
+            || self.alarmed.load(Ordering::Acquire);
         held && !self.consumes()
     }
 
     /// Waits until the socket may be read again.
-    pub(crate) async fn may_be_read(&self) {
-        until(&self.may_read, || !self.must_not_be_read()).await;
+    pub(crate) async fn wait_readable(&self) {
+        until(&self.readable, || !self.is_read_paused()).await;
     }
 
     /// Blocks the connection because a channel's parked messages no longer fit in memory.
-    pub(crate) fn press(&self, signals: &Signals, reason: &str) {
-        self.pressed.fetch_add(1, Ordering::AcqRel);
+    pub(crate) fn block_for_channel(&self, signals: &Signals, reason: &str) {
+        self.blocking_channels.fetch_add(1, Ordering::AcqRel);
         self.block(signals, reason, |blocked| blocked.channels += 1);
     }
 
     /// Undoes one `block_for_channel`.
-    pub(crate) fn ease(&self, signals: &Signals) {
-        self.pressed.fetch_sub(1, Ordering::AcqRel);
+    pub(crate) fn unblock_for_channel(&self, signals: &Signals) {
+        self.blocking_channels.fetch_sub(1, Ordering::AcqRel);
         self.unblock(signals, |blocked| {
             blocked.channels = blocked.channels.saturating_sub(1);
         });
     }
 
     /// Blocks the connection because it published during an alarm.
-    pub(crate) fn alarm(&self, signals: &Signals, reason: &str) {
+    pub(crate) fn block_for_alarm(&self, signals: &Signals, reason: &str) {
         if !self.alarmed.swap(true, Ordering::AcqRel) {
             self.block(signals, reason, |blocked| blocked.alarm = true);
         }
     }
 
     /// Undoes `block_for_alarm` after the last alarm has cleared.
-    pub(crate) fn alarm_over(&self, signals: &Signals) {
+    pub(crate) fn unblock_for_alarm(&self, signals: &Signals) {
         if self.alarmed.swap(false, Ordering::AcqRel) {
             self.unblock(signals, |blocked| blocked.alarm = false);
         }
@@ -102,26 +103,26 @@ impl SessionFlow {
 
     /// Returns whether a `connection.blocked` is in effect.
     pub(crate) fn is_blocked(&self) -> bool {
-        self.blocked.lock().told
+        self.blocked.lock().notified
     }
 
-    fn block(&self, signals: &Signals, reason: &str, note: impl FnOnce(&mut Blocked)) {
+    fn block(&self, signals: &Signals, reason: &str, note: impl FnOnce(&mut BlockedState)) {
         let mut blocked = self.blocked.lock();
         note(&mut blocked);
-        if !blocked.told && self.client.may_hear_blocked(self.consumes()) {
-            blocked.told = true;
+        if !blocked.notified && self.client.may_send_blocked(self.consumes()) {
+            blocked.notified = true;
             signals.send(Signal::Blocked(reason.to_owned()));
         }
     }
 
-    fn unblock(&self, signals: &Signals, note: impl FnOnce(&mut Blocked)) {
+    fn unblock(&self, signals: &Signals, note: impl FnOnce(&mut BlockedState)) {
         let mut blocked = self.blocked.lock();
         note(&mut blocked);
-        if blocked.told && !blocked.is_due() {
-            blocked.told = false;
+        if blocked.notified && !blocked.has_cause() {
+            blocked.notified = false;
             signals.send(Signal::Unblocked);
         }
         drop(blocked);
-        self.may_read.notify_waiters();
+        self.readable.notify_waiters();
     }
 }

@@ -14,15 +14,15 @@ use broker_core::{Refusal, UserName, VhostName};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use super::channel_state::Holder;
-use super::connection_block::SessionFlow;
-use super::outbox::{OUTBOX_MARK, Outbox};
-use super::rate_limit::Paced;
+use super::channel_state::ChannelState;
+use super::connection_block::ConnectionFlow;
+use super::outbox::{OUTBOX_HIGH_WATER, Outbox};
+use super::rate_limit::Throttle;
 use super::signals::Signals;
 use crate::base::wait::until;
 use crate::resources::memory::ConnectionMemory;
 use crate::stats::Stats;
-use crate::stats::traffic::Octets;
+use crate::stats::traffic::SocketCounts;
 
 /// The SASL mechanism of sessions that are opened within the process. They are not listed as
 /// connections.
@@ -33,7 +33,7 @@ pub const INTERNAL_MECHANISM: &str = "";
 pub const OPERATOR_MECHANISM: &str = "(operator key)";
 
 /// The SASL mechanism of sessions that represent a channel of another node.
-pub(crate) const GUEST_MECHANISM: &str = "(another node)";
+pub(crate) const REMOTE_MECHANISM: &str = "(another node)";
 
 /// The parameters of a connection, which are fixed when it opens.
 pub struct SessionOptions {
@@ -89,7 +89,7 @@ pub struct TlsDetails {
 const CLIENT_NAME_BYTES_MAX: usize = 255;
 
 /// The part of a session that queues, channels and listings share.
-pub(crate) struct SessionShared {
+pub(crate) struct ConnectionState {
     pub(crate) id: ConnectionId,
     pub(crate) options: SessionOptions,
     pub(crate) connected_at_ms: u64,
@@ -99,26 +99,26 @@ pub(crate) struct SessionShared {
     /// The number of messages that were published on this connection and are not yet in their
     /// queues.
     in_flight: AtomicU64,
-    landed: Notify,
+    all_completed: Notify,
     /// Consumers that are paused until the outbox drains.
-    waiting: Mutex<VecDeque<(QueueId, ConsumerId)>>,
+    paused_consumers: Mutex<VecDeque<(QueueId, ConsumerId)>>,
     /// Whether the connection ever declared an exclusive queue.
     pub(crate) owns_exclusive: AtomicBool,
     /// Whether the connection's vhost was deleted. Its counters must then not be added to a new
     /// vhost of the same name.
     pub(crate) is_vhost_deleted: AtomicBool,
     /// Sorted by id.
-    pub(crate) channels: Mutex<Vec<Arc<Holder>>>,
-    pub(crate) flow: SessionFlow,
+    pub(crate) channels: Mutex<Vec<Arc<ChannelState>>>,
+    pub(crate) flow: ConnectionFlow,
     pub(crate) memory: ConnectionMemory,
     /// Set while the connection is paused because its user or vhost has reached a publish rate
     /// limit.
-    paced: Mutex<Option<Paced>>,
-    is_paced: AtomicBool,
+    throttle: Mutex<Option<Throttle>>,
+    is_throttled: AtomicBool,
     /// The bytes read from the client, and the number of reads.
     pub(crate) received: (AtomicU64, AtomicU64),
     /// Whether the connection is closing. Any final close frame is already in the outbox.
-    pub(crate) ending: AtomicBool,
+    pub(crate) is_closing: AtomicBool,
 }
 
 /// Converts an IPv4-mapped address, which an IPv6 listener reports for an IPv4 client, to IPv4.
@@ -126,7 +126,7 @@ fn unmapped(address: SocketAddr) -> SocketAddr {
     SocketAddr::new(address.ip().to_canonical(), address.port())
 }
 
-impl SessionShared {
+impl ConnectionState {
     /// Returns the client-provided connection name, or else the result of `name`.
     pub(crate) fn client_name(&self) -> String {
         let named = self.options.client_properties.get("connection_name");
@@ -159,24 +159,24 @@ impl SessionShared {
             cancel_notify,
             signals: Signals::default(),
             in_flight: AtomicU64::new(0),
-            landed: Notify::new(),
-            waiting: Mutex::default(),
+            all_completed: Notify::new(),
+            paused_consumers: Mutex::default(),
             owns_exclusive: AtomicBool::new(false),
             is_vhost_deleted: AtomicBool::new(false),
             channels: Mutex::default(),
-            flow: SessionFlow::new(client),
+            flow: ConnectionFlow::new(client),
             memory,
-            paced: Mutex::default(),
-            is_paced: AtomicBool::new(false),
+            throttle: Mutex::default(),
+            is_throttled: AtomicBool::new(false),
             received: Default::default(),
-            ending: AtomicBool::new(false),
+            is_closing: AtomicBool::new(false),
         }
     }
 
     /// Returns whether the connection is closing and its outbox is empty: the close was written, or
     /// the client is gone.
-    pub(crate) fn was_told_the_end(&self) -> bool {
-        self.ending.load(Ordering::Acquire) && self.options.outbox.sent().pending_octets == 0
+    pub(crate) fn is_close_flushed(&self) -> bool {
+        self.is_closing.load(Ordering::Acquire) && self.options.outbox.sent().pending_bytes == 0
     }
 
     /// Returns the bytes read from the client, and the number of reads.
@@ -190,33 +190,33 @@ impl SessionShared {
 
     /// Returns how much longer a publish rate limit pauses the connection, and which limit it is.
     #[inline]
-    pub(crate) fn pause(&self) -> Option<(Duration, Refusal)> {
-        self.is_paced
+    pub(crate) fn throttle_remaining(&self) -> Option<(Duration, Refusal)> {
+        self.is_throttled
             .load(Ordering::Acquire)
-            .then(|| self.pause_left())?
+            .then(|| self.throttle_remaining_slow())?
     }
 
     #[cold]
-    fn pause_left(&self) -> Option<(Duration, Refusal)> {
-        let mut paced = self.paced.lock();
-        let left = paced.as_ref().and_then(Paced::left);
+    fn throttle_remaining_slow(&self) -> Option<(Duration, Refusal)> {
+        let mut paced = self.throttle.lock();
+        let left = paced.as_ref().and_then(Throttle::remaining);
         if left.is_none() {
             *paced = None;
-            self.is_paced.store(false, Ordering::Release);
+            self.is_throttled.store(false, Ordering::Release);
         }
         left
     }
 
     /// Stops processing the client's input until the throttle expires.
-    pub(crate) fn pace(&self, paced: Paced) {
-        let mut current = self.paced.lock();
+    pub(crate) fn set_throttle(&self, paced: Throttle) {
+        let mut current = self.throttle.lock();
         *current = Some(paced);
-        self.is_paced.store(true, Ordering::Release);
+        self.is_throttled.store(true, Ordering::Release);
     }
 
     /// Returns whether the session represents a channel of another node.
-    pub(crate) fn is_guest(&self) -> bool {
-        self.options.mechanism == GUEST_MECHANISM
+    pub(crate) fn is_remote(&self) -> bool {
+        self.options.mechanism == REMOTE_MECHANISM
     }
 
     /// Returns whether the session was opened within the process, for the HTTP API.
@@ -224,13 +224,13 @@ impl SessionShared {
         self.options.mechanism == INTERNAL_MECHANISM || self.options.is_operator()
     }
 
-    pub(crate) fn departed(&self, messages: u64) {
+    pub(crate) fn submit(&self, messages: u64) {
         self.in_flight.fetch_add(messages, Ordering::AcqRel);
     }
 
-    pub(crate) fn landed(&self, messages: u64) {
+    pub(crate) fn complete(&self, messages: u64) {
         if self.in_flight.fetch_sub(messages, Ordering::AcqRel) == messages {
-            self.landed.notify_waiters();
+            self.all_completed.notify_waiters();
         }
     }
 
@@ -239,8 +239,8 @@ impl SessionShared {
     }
 
     /// Waits until all messages that were published before are in their queues.
-    pub(crate) async fn all_landed(&self) {
-        until(&self.landed, || !self.has_in_flight()).await;
+    pub(crate) async fn wait_all_completed(&self) {
+        until(&self.all_completed, || !self.has_in_flight()).await;
     }
 
     /// Returns the pause reason for consumers whose outbox is full.
@@ -248,30 +248,30 @@ impl SessionShared {
     /// The outbox of a remote channel is the cluster link. The channel's own node reports
     /// separately whether the client's outbox is full, and lifting one reason must not lift the
     /// other.
-    pub(crate) fn lack_of_room(&self) -> Pause {
-        match self.is_guest() {
+    pub(crate) fn outbox_pause(&self) -> Pause {
+        match self.is_remote() {
             true => Pause::LINK,
             false => Pause::WINDOW,
         }
     }
 
     /// Registers a consumer that was paused for [`ConnectionState::outbox_pause`].
-    pub(crate) fn wait_for_room(&self, queue: QueueId, consumer: ConsumerId) {
-        self.waiting.lock().push_back((queue, consumer));
+    pub(crate) fn wait_for_outbox(&self, queue: QueueId, consumer: ConsumerId) {
+        self.paused_consumers.lock().push_back((queue, consumer));
     }
 
     /// Resumes the paused consumers in order until the outbox is full again, because each of
     /// thousands may add a dispatch slice. The remaining ones go first the next time it drains.
     pub(crate) fn resume_waiting(&self, resume: impl Fn(QueueId, ConsumerId, Pause)) {
-        let waiting = self.waiting.lock().len();
+        let waiting = self.paused_consumers.lock().len();
         for _ in 0..waiting {
-            if self.options.outbox.waiting_bytes() > OUTBOX_MARK {
+            if self.options.outbox.waiting_bytes() > OUTBOX_HIGH_WATER {
                 return;
             }
-            let Some((queue, consumer)) = self.waiting.lock().pop_front() else {
+            let Some((queue, consumer)) = self.paused_consumers.lock().pop_front() else {
                 return;
             };
-            resume(queue, consumer, self.lack_of_room());
+            resume(queue, consumer, self.outbox_pause());
         }
     }
 
@@ -290,10 +290,10 @@ impl SessionShared {
         }
         let (received, reads) = self.received();
         let sent = self.options.outbox.sent();
-        stats.traffic.connection_closed(Octets {
+        stats.traffic.connection_closed(SocketCounts {
             received,
             reads,
-            sent: sent.octets,
+            sent: sent.bytes,
             writes: sent.writes,
         });
         self.send_event(stats, false);

@@ -43,18 +43,18 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use broker_core::Refusal;
-use broker_core::flow::{HoldBounds, Levers};
+use broker_core::flow::{FlowPolicy, HoldBounds};
 use broker_core::metadata::QueueId;
-use broker_core::queue::HolderId;
+use broker_core::queue::ChannelId;
 use parking_lot::{Mutex, RwLock};
 use rustc_hash::{FxHashMap, FxHashSet};
 
-use super::channel_state::Holder;
-use super::connection_state::SessionShared;
+use super::channel_state::ChannelState;
+use super::connection_state::ConnectionState;
 use crate::resources::alarm::Alarms;
 use crate::resources::memory::MemoryTree;
-use crate::resources::trim::FreedMemory;
-use crate::stats::flow::FlowTally;
+use crate::resources::trim::TrimSchedule;
+use crate::stats::flow::FlowCounters;
 
 /// The options of flow control. Sizes are in bytes and times in milliseconds.
 #[derive(Clone, Copy, Debug)]
@@ -100,40 +100,40 @@ impl Default for FlowOptions {
 }
 
 /// The node-wide state of flow control.
-pub(crate) struct Flow {
+pub(crate) struct FlowControl {
     pub(crate) options: FlowOptions,
     /// The policy that chooses the flow signals for new connections.
-    pub(crate) levers: RwLock<Levers>,
+    pub(crate) policy: RwLock<FlowPolicy>,
     pub(crate) alarms: Alarms,
-    pub(crate) freed: Arc<Mutex<FreedMemory>>,
-    pub(crate) tally: FlowTally,
+    pub(crate) trim: Arc<Mutex<TrimSchedule>>,
+    pub(crate) counters: FlowCounters,
     pub(crate) memory: MemoryTree,
     pub(crate) parked_disk_bytes: AtomicU64,
     pub(crate) incoming_disk_bytes: AtomicU64,
     pub(crate) uncommitted_disk_bytes: AtomicU64,
     /// Queues that hold their publishers because they exceed their share of a full memory pool.
     /// Bounded by the number of queues.
-    pub(crate) guilty: Mutex<FxHashSet<QueueId>>,
+    pub(crate) over_share: Mutex<FxHashSet<QueueId>>,
     /// Queues whose consumers are limited to their share of the consumers' memory. Bounded by the
     /// number of queues.
-    pub(crate) rationed: Mutex<FxHashSet<QueueId>>,
+    pub(crate) byte_limited: Mutex<FxHashSet<QueueId>>,
     /// Queues with parked messages or an unreported overfull/underfull change. Bounded by the
     /// number of queues.
     pub(crate) watched: Mutex<FxHashSet<QueueId>>,
     /// Whether any connection was blocked by an alarm and has not been unblocked yet.
-    pub(crate) sessions_alarmed: AtomicBool,
+    pub(crate) connections_alarmed: AtomicBool,
     /// The held channels. Bounded by the number of channels.
-    held: Mutex<FxHashMap<HolderId, Arc<Holder>>>,
+    held: Mutex<FxHashMap<ChannelId, Arc<ChannelState>>>,
 }
 
-impl Flow {
-    pub(crate) fn new(options: FlowOptions, levers: Levers) -> Self {
+impl FlowControl {
+    pub(crate) fn new(options: FlowOptions, levers: FlowPolicy) -> Self {
         Self {
             options,
-            levers: RwLock::new(levers),
+            policy: RwLock::new(levers),
             alarms: Alarms::new(options.memory_limit_bytes, options.disk_free_limit_bytes),
-            freed: Arc::default(),
-            tally: FlowTally::default(),
+            trim: Arc::default(),
+            counters: FlowCounters::default(),
             memory: MemoryTree::new(
                 options.memory_limit_bytes,
                 options.producer_percent,
@@ -145,10 +145,10 @@ impl Flow {
             parked_disk_bytes: AtomicU64::new(0),
             incoming_disk_bytes: AtomicU64::new(0),
             uncommitted_disk_bytes: AtomicU64::new(0),
-            guilty: Mutex::default(),
-            rationed: Mutex::default(),
+            over_share: Mutex::default(),
+            byte_limited: Mutex::default(),
             watched: Mutex::default(),
-            sessions_alarmed: AtomicBool::new(false),
+            connections_alarmed: AtomicBool::new(false),
             held: Mutex::default(),
         }
     }
@@ -159,33 +159,33 @@ impl Flow {
     }
 
     /// Called when a connection publishes. During an alarm, blocks the connection until it clears.
-    pub(crate) fn note_alarm(&self, session: &SessionShared) {
+    pub(crate) fn block_if_alarmed(&self, session: &ConnectionState) {
         if let Some(reason) = self.alarms.reason() {
-            session.flow.alarm(&session.signals, reason);
-            self.sessions_alarmed.store(true, Ordering::Release);
+            session.flow.block_for_alarm(&session.signals, reason);
+            self.connections_alarmed.store(true, Ordering::Release);
         }
     }
 
-    pub(crate) fn channel_held(&self, holder: &Arc<Holder>) {
+    pub(crate) fn channel_held(&self, holder: &Arc<ChannelState>) {
         self.held.lock().insert(holder.id, holder.clone());
     }
 
-    pub(crate) fn channel_released(&self, holder: &Holder) {
+    pub(crate) fn channel_released(&self, holder: &ChannelState) {
         self.held.lock().remove(&holder.id);
     }
 
-    pub(crate) fn held_channels(&self) -> Vec<Arc<Holder>> {
+    pub(crate) fn held_channels(&self) -> Vec<Arc<ChannelState>> {
         self.held.lock().values().cloned().collect()
     }
 
     /// Returns whether the node can park a message in memory, in addition to `staged_bytes`.
-    pub(super) fn has_memory(&self, bytes: u64, staged_bytes: u64) -> bool {
+    pub(super) fn can_park_in_memory(&self, bytes: u64, staged_bytes: u64) -> bool {
         self.memory.parked.used() + bytes <= self.options.parked_memory_max_bytes
-            && self.memory.lets_wait(bytes + staged_bytes)
+            && self.memory.can_park(bytes + staged_bytes)
     }
 
     /// Returns whether the node can park a message on disk.
-    pub(super) fn has_disk(&self, bytes: u64) -> bool {
+    pub(super) fn can_park_on_disk(&self, bytes: u64) -> bool {
         !self.alarms.is_low_on_disk()
             && self.parked_disk_bytes.load(Ordering::Relaxed) + bytes
                 <= self.options.parked_disk_max_bytes
@@ -193,7 +193,7 @@ impl Flow {
 
     /// Refuses a commit that might have to be parked while earlier commits have already exceeded
     /// the disk limit for parked messages.
-    pub(crate) fn check_room_for_commit(&self) -> Result<(), Refusal> {
+    pub(crate) fn check_commit_capacity(&self) -> Result<(), Refusal> {
         let limit = self.options.parked_disk_max_bytes;
         if self.parked_disk_bytes.load(Ordering::Relaxed) <= limit {
             return Ok(());

@@ -13,10 +13,10 @@ use crate::format::message_view::MessageView;
 
 /// The most outboxes that a thread flushes itself at the end of a turn. With more, it wakes their
 /// writer tasks, which run in parallel.
-const WRITTEN_HERE_MAX: usize = 4;
+const INLINE_FLUSH_MAX: usize = 4;
 
 /// The pending bytes in an outbox above which no more deliveries are dispatched to its connection.
-pub const OUTBOX_MARK: usize = 1 << 20;
+pub const OUTBOX_HIGH_WATER: usize = 1 << 20;
 
 /// One method that the broker sends on a channel.
 #[derive(Clone, Copy, Debug)]
@@ -69,13 +69,13 @@ pub enum Outgoing<'a> {
 
 /// The write counters of a connection since it was opened.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Sent {
+pub struct OutboxStats {
     /// The bytes written.
-    pub octets: u64,
+    pub bytes: u64,
     /// The number of writes.
     pub writes: u64,
     /// The bytes that wait to be written.
-    pub pending_octets: u64,
+    pub pending_bytes: u64,
 }
 
 /// A connection's write side.
@@ -89,64 +89,64 @@ pub trait Outbox: Send + Sync {
     }
 
     /// Returns the write counters. They are zero if the implementation keeps none.
-    fn sent(&self) -> Sent {
-        Sent::default()
+    fn sent(&self) -> OutboxStats {
+        OutboxStats::default()
     }
 }
 
 /// An outbox that the calling thread can flush without waking its writer task.
-pub trait Fillable: Send + Sync {
+pub trait InlineFlush: Send + Sync {
     /// Writes as much as possible without blocking, and leaves the rest to the writer task.
-    fn write_now(&self);
+    fn flush_now(&self);
 
     /// Returns whether so much is pending that writing it takes a while.
-    fn is_bulky(&self) -> bool;
+    fn is_large(&self) -> bool;
 
     /// Leaves all pending bytes to the writer task.
     fn wake_writer(&self);
 }
 
-type Filled = Vec<Arc<dyn Fillable>>;
+type PendingFlushes = Vec<Arc<dyn InlineFlush>>;
 
 thread_local! {
     /// The outboxes that this thread has filled in its current turn. `None` between turns.
-    static FILLED: RefCell<Option<Filled>> = const { RefCell::new(None) };
+    static PENDING_FLUSHES: RefCell<Option<PendingFlushes>> = const { RefCell::new(None) };
 }
 
 /// Ends the turn when dropped, even if the work panics.
-struct Turn;
+struct TurnGuard;
 
-impl Drop for Turn {
+impl Drop for TurnGuard {
     fn drop(&mut self) {
-        let mut filled = FILLED.take().unwrap_or_default();
-        if filled.len() > WRITTEN_HERE_MAX {
+        let mut filled = PENDING_FLUSHES.take().unwrap_or_default();
+        if filled.len() > INLINE_FLUSH_MAX {
             return filled.iter().for_each(|outbox| outbox.wake_writer());
         }
         // Flush the small outboxes first, so that a confirm unblocks its publisher while deliveries
         // are still being written.
-        let slight = filled.extract_if(.., |outbox| !outbox.is_bulky());
-        slight.for_each(|outbox| outbox.write_now());
-        filled.iter().for_each(|outbox| outbox.write_now());
+        let slight = filled.extract_if(.., |outbox| !outbox.is_large());
+        slight.for_each(|outbox| outbox.flush_now());
+        filled.iter().for_each(|outbox| outbox.flush_now());
     }
 }
 
 /// Runs `work` as a turn, and then flushes each outbox that it filled once. A small reply thus
 /// needs no other thread to wake up. The caller must not hold a lock.
 pub fn turn(work: impl FnOnce()) {
-    let is_outermost = FILLED.with_borrow_mut(|filled| {
+    let is_outermost = PENDING_FLUSHES.with_borrow_mut(|filled| {
         let is_outermost = filled.is_none();
         filled.get_or_insert_default();
         is_outermost
     });
     // Create the guard only in the outermost call, because dropping one ends the turn.
-    let _turn = if is_outermost { Some(Turn) } else { None };
+    let _turn = if is_outermost { Some(TurnGuard) } else { None };
     work();
 }
 
 /// Called when an empty outbox receives data. Returns true if its flush is deferred to the end of
 /// the current turn.
-pub fn is_left_to_turn(outbox: impl FnOnce() -> Option<Arc<dyn Fillable>>) -> bool {
-    FILLED.with_borrow_mut(|filled| match filled {
+pub fn defer_flush(outbox: impl FnOnce() -> Option<Arc<dyn InlineFlush>>) -> bool {
+    PENDING_FLUSHES.with_borrow_mut(|filled| match filled {
         Some(filled) => outbox().map(|outbox| filled.push(outbox)).is_some(),
         None => false,
     })

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use broker_core::Refusal;
-use broker_core::rate::RateGate;
-use broker_core::refusal::{Tenant, TenantThing};
+use broker_core::rate::RateLimiter;
+use broker_core::refusal::{Tenant, TenantLimitKind};
 use parking_lot::Mutex;
 
-use super::connection_state::SessionShared;
+use super::connection_state::ConnectionState;
 use crate::base::clock;
 use crate::base::limits::{CONNECTION_RATES_MAX, PUBLISH_RATES_MAX};
 
@@ -20,17 +20,17 @@ const CONNECTION_WAIT_MS_MAX: u64 = 5_000;
 
 /// The connection rate limiters of the users and vhosts that have a limit.
 #[derive(Debug, Default)]
-pub(crate) struct ConnectionRates(Mutex<HashMap<Tenant, RateGate>>);
+pub(crate) struct ConnectionRates(Mutex<HashMap<Tenant, RateLimiter>>);
 
 impl ConnectionRates {
-    pub(crate) fn forget(&self, tenant: &Tenant) {
+    pub(crate) fn remove(&self, tenant: &Tenant) {
         self.0.lock().remove(tenant);
     }
 
     /// Reserves a slot in a tenant's connection rate. Returns how long the connection must wait.
-    pub(crate) fn enter(&self, tenant: &Tenant, per_second: u64) -> Result<Duration, Refusal> {
+    pub(crate) fn reserve(&self, tenant: &Tenant, per_second: u64) -> Result<Duration, Refusal> {
         let refused = || Refusal::TenantLimit {
-            what: TenantThing::ConnectionRate,
+            what: TenantLimitKind::ConnectionRate,
             holder: tenant.clone(),
             limit: per_second,
         };
@@ -38,10 +38,10 @@ impl ConnectionRates {
         let now_us = clock::now_us();
         let mut gates = self.0.lock();
         if gates.len() >= CONNECTION_RATES_MAX {
-            gates.retain(|_, gate| !gate.is_at_rest(now_us));
+            gates.retain(|_, gate| !gate.is_idle(now_us));
         }
         let gate = gates.entry(tenant.clone()).or_default();
-        let wait_us = gate.enter(now_us, per_second, CONNECTION_WAIT_MS_MAX * 1_000);
+        let wait_us = gate.reserve(now_us, per_second, CONNECTION_WAIT_MS_MAX * 1_000);
         wait_us.map(Duration::from_micros).ok_or_else(refused)
     }
 }
@@ -51,27 +51,27 @@ impl ConnectionRates {
 const PUBLISH_WAIT_US_MAX: u64 = 60_000_000;
 
 /// A publish rate limit that applies to a channel. All channels of the tenant share its limiter.
-pub(crate) struct Pace {
-    pub(crate) what: TenantThing,
-    pub(crate) holder: Tenant,
+pub(crate) struct PublishLimit {
+    pub(crate) what: TenantLimitKind,
+    pub(crate) tenant: Tenant,
     pub(crate) per_second: NonZeroU64,
-    pub(crate) gate: Arc<Mutex<RateGate>>,
+    pub(crate) limiter: Arc<Mutex<RateLimiter>>,
 }
 
-impl Pace {
+impl PublishLimit {
     /// Charges a publish. Returns a throttle if its connection must wait.
-    fn charge(&self, now_us: u64, body_bytes: usize) -> Option<Paced> {
+    fn charge(&self, now_us: u64, body_bytes: usize) -> Option<Throttle> {
         let amount = match self.what {
-            TenantThing::PublishBytesRate => body_bytes as u64,
+            TenantLimitKind::PublishBytesRate => body_bytes as u64,
             _ => 1,
         };
-        let mut gate = self.gate.lock();
+        let mut gate = self.limiter.lock();
         let wait_us = gate.charge(now_us, self.per_second, amount, PUBLISH_WAIT_US_MAX);
-        (wait_us > 0).then(|| Paced {
+        (wait_us > 0).then(|| Throttle {
             until_us: now_us + wait_us,
-            why: Refusal::TenantLimit {
+            reason: Refusal::TenantLimit {
                 what: self.what,
-                holder: self.holder.clone(),
+                holder: self.tenant.clone(),
                 limit: self.per_second.get(),
             },
         })
@@ -80,49 +80,49 @@ impl Pace {
 
 /// A pause of a connection whose tenant has reached a publish rate limit.
 #[derive(Clone, Debug)]
-pub(crate) struct Paced {
+pub(crate) struct Throttle {
     /// The end of the pause, in microseconds since the Unix epoch.
     until_us: u64,
     /// The limit, in the form of a refusal.
-    why: Refusal,
+    reason: Refusal,
 }
 
-impl Paced {
+impl Throttle {
     /// Returns the remaining time and the reason, or `None` if the pause is over.
-    pub(crate) fn left(&self) -> Option<(Duration, Refusal)> {
+    pub(crate) fn remaining(&self) -> Option<(Duration, Refusal)> {
         let left_us = self.until_us.checked_sub(clock::now_us())?;
-        Some((Duration::from_micros(left_us.max(1)), self.why.clone()))
+        Some((Duration::from_micros(left_us.max(1)), self.reason.clone()))
     }
 }
 
 /// Charges a publish to all of its limits, and throttles the connection for the longest delay.
-pub(crate) fn charge(paces: &[Pace], session: &SessionShared, body_bytes: usize) {
+pub(crate) fn charge(paces: &[PublishLimit], session: &ConnectionState, body_bytes: usize) {
     let now_us = clock::now_us();
     let waits = paces
         .iter()
         .filter_map(|pace| pace.charge(now_us, body_bytes));
     if let Some(longest) = waits.max_by_key(|paced| paced.until_us) {
-        session.pace(longest);
+        session.set_throttle(longest);
     }
 }
 
 /// The publish rate limiters of the users and vhosts that have a limit.
 #[derive(Debug, Default)]
-pub(crate) struct PublishRates(Mutex<HashMap<(TenantThing, Tenant), SharedGate>>);
+pub(crate) struct PublishRates(Mutex<HashMap<(TenantLimitKind, Tenant), SharedLimiter>>);
 
 /// A limiter that all channels of a tenant share.
-type SharedGate = Arc<Mutex<RateGate>>;
+type SharedLimiter = Arc<Mutex<RateLimiter>>;
 
 impl PublishRates {
-    pub(crate) fn forget(&self, tenant: &Tenant) {
+    pub(crate) fn remove(&self, tenant: &Tenant) {
         self.0.lock().retain(|(_, holder), _| holder != tenant);
     }
 
-    pub(crate) fn gate(&self, what: TenantThing, holder: &Tenant) -> SharedGate {
+    pub(crate) fn limiter(&self, what: TenantLimitKind, holder: &Tenant) -> SharedLimiter {
         let mut gates = self.0.lock();
         if gates.len() >= PUBLISH_RATES_MAX {
             let now_us = clock::now_us();
-            gates.retain(|_, gate| Arc::strong_count(gate) > 1 || !gate.lock().is_at_rest(now_us));
+            gates.retain(|_, gate| Arc::strong_count(gate) > 1 || !gate.lock().is_idle(now_us));
         }
         gates.entry((what, holder.clone())).or_default().clone()
     }
@@ -139,12 +139,12 @@ mod tests {
         let tenants = ["gone", "stays"].map(|name| Tenant::Vhost(VhostName::new(name)));
         let (connections, publishes) = (ConnectionRates::default(), PublishRates::default());
         for tenant in &tenants {
-            assert!(connections.enter(tenant, 1).is_ok());
-            publishes.gate(TenantThing::PublishBytesRate, tenant);
+            assert!(connections.reserve(tenant, 1).is_ok());
+            publishes.limiter(TenantLimitKind::PublishBytesRate, tenant);
         }
         let [gone, stays] = tenants;
-        connections.forget(&gone);
-        publishes.forget(&gone);
+        connections.remove(&gone);
+        publishes.remove(&gone);
         let connecting: Vec<Tenant> = connections.0.lock().keys().cloned().collect();
         let publishing: Vec<Tenant> = publishes.0.lock().keys().map(|key| key.1.clone()).collect();
         assert_eq!(connecting, publishing);

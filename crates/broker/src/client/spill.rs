@@ -12,7 +12,7 @@ use bytes::Bytes;
 
 /// The position of a message in a spill file.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Spot {
+pub(crate) struct SpillSpan {
     at: u64,
     len: u32,
 }
@@ -33,7 +33,7 @@ impl SpillFile {
     }
 
     /// Appends a message, which is the concatenation of `parts`.
-    pub(crate) fn write(&mut self, dir: &Path, parts: &[&[u8]]) -> io::Result<Spot> {
+    pub(crate) fn write(&mut self, dir: &Path, parts: &[&[u8]]) -> io::Result<SpillSpan> {
         let file = match &self.file {
             Some(file) => file,
             None => self.file.insert(tempfile::tempfile_in(dir)?),
@@ -43,7 +43,7 @@ impl SpillFile {
             file.write_all_at(part, self.end + len)?;
             len += part.len() as u64;
         }
-        let spot = Spot {
+        let spot = SpillSpan {
             at: self.end,
             len: len as u32,
         };
@@ -52,7 +52,7 @@ impl SpillFile {
         Ok(spot)
     }
 
-    pub(crate) fn read(&self, spot: Spot) -> io::Result<Bytes> {
+    pub(crate) fn read(&self, spot: SpillSpan) -> io::Result<Bytes> {
         let file = self.file.as_ref().ok_or(io::ErrorKind::NotFound)?;
         let mut bytes = vec![0; spot.len as usize];
         file.read_exact_at(&mut bytes, spot.at)?;
@@ -60,7 +60,7 @@ impl SpillFile {
     }
 
     /// Releases a message that is no longer needed.
-    pub(crate) fn release(&mut self, spot: Spot) {
+    pub(crate) fn release(&mut self, spot: SpillSpan) {
         self.live -= u64::from(spot.len);
         if self.live == 0 {
             self.file = None;

@@ -11,8 +11,8 @@ use broker_core::router::carbon_copy_keys;
 use bytes::Bytes;
 use parking_lot::RwLock;
 
-use super::channel_state::Holder;
-use crate::format::blind_copies::BLIND_COPIES;
+use super::channel_state::ChannelState;
+use crate::format::blind_copies::BCC_HEADER;
 use crate::format::message_view::MessageView;
 
 /// The exchange to which trace copies are published.
@@ -40,12 +40,12 @@ impl Firehose {
     }
 
     /// Returns whether the vhost is traced.
-    pub(crate) fn runs_in(&self, vhost: &VhostName) -> bool {
+    pub(crate) fn is_tracing(&self, vhost: &VhostName) -> bool {
         self.any.load(Ordering::Relaxed) && self.vhosts.read().contains(vhost)
     }
 
     /// Updates the set of traced vhosts from the metadata.
-    pub(crate) fn adjust(&self, metadata: &Metadata) {
+    pub(crate) fn update(&self, metadata: &Metadata) {
         let traced = metadata.vhosts().filter(|vhost| vhost.record().tracing);
         let traced: Vec<VhostName> = traced.map(|vhost| vhost.name().clone()).collect();
         let mut vhosts = self.vhosts.write();
@@ -66,7 +66,7 @@ impl TraceCopy {
     /// Creates the copy of a published message. `queues` are the queues that it was routed to.
     pub(crate) fn published(
         firehose: &Firehose,
-        holder: &Holder,
+        holder: &ChannelState,
         message: &MessageView<'_>,
         queues: Vec<String>,
     ) -> Option<Self> {
@@ -84,7 +84,7 @@ impl TraceCopy {
     /// Creates the copy of a delivered message.
     pub(crate) fn delivered(
         firehose: &Firehose,
-        holder: &Holder,
+        holder: &ChannelState,
         message: &MessageView<'_>,
         queue: &str,
         redelivered: bool,
@@ -97,7 +97,7 @@ impl TraceCopy {
     /// Returns `None` for a message that is itself a trace copy, or the dead letter of one.
     fn of(
         firehose: &Firehose,
-        holder: &Holder,
+        holder: &ChannelState,
         message: &MessageView<'_>,
         mut key: String,
         (about, told): (&str, Value),
@@ -107,15 +107,15 @@ impl TraceCopy {
             return None;
         }
         key.truncate(key.floor_char_boundary(KEY_BYTES_MAX));
-        let options = &holder.session.options;
+        let options = &holder.connection.options;
         let mut headers = Table::new();
         headers.push("exchange_name", message.exchange);
         headers.push("routing_keys", routing_keys(message));
-        headers.push("properties", told_properties(properties));
+        headers.push("properties", properties_table(properties));
         headers.push("node", firehose.node_name.as_str());
         headers.push(about, told);
         headers.push("vhost", options.vhost.as_str());
-        headers.push("connection", holder.session.name());
+        headers.push("connection", holder.connection.name());
         headers.push("channel", i32::from(holder.number));
         headers.push("user", options.user.as_str());
         headers.sort();
@@ -142,31 +142,34 @@ fn routing_keys(message: &MessageView<'_>) -> Vec<Value> {
     let headers = headers.ok().flatten().unwrap_or_default();
     let copies = carbon_copy_keys(&headers).unwrap_or_default();
     let keys = std::iter::once(&*key).chain(copies);
-    keys.map(text).collect()
+    keys.map(long_string).collect()
 }
 
-fn text(octets: &[u8]) -> Value {
+fn long_string(octets: &[u8]) -> Value {
     Value::LongString(octets.into())
 }
 
 /// Returns the properties that are set as a table, in reverse wire order.
 // rabbitmq: rabbit_trace
-fn told_properties(properties: Properties<'_>) -> Table {
+fn properties_table(properties: Properties<'_>) -> Table {
     let headers = properties.headers().ok().flatten().map(|mut headers| {
-        headers.remove(BLIND_COPIES);
+        headers.remove(BCC_HEADER);
         Value::Table(headers)
     });
     let number = |number: u64| i32::try_from(number).map_or(Value::I64(number as i64), Value::I32);
     let fields = [
-        ("cluster_id", properties.cluster_id().map(text)),
-        ("app_id", properties.app_id().map(text)),
-        ("user_id", properties.user_id().map(text)),
-        ("type", properties.type_().map(text)),
+        ("cluster_id", properties.cluster_id().map(long_string)),
+        ("app_id", properties.app_id().map(long_string)),
+        ("user_id", properties.user_id().map(long_string)),
+        ("type", properties.type_().map(long_string)),
         ("timestamp", properties.timestamp().map(number)),
-        ("message_id", properties.message_id().map(text)),
-        ("expiration", properties.expiration().map(text)),
-        ("reply_to", properties.reply_to().map(text)),
-        ("correlation_id", properties.correlation_id().map(text)),
+        ("message_id", properties.message_id().map(long_string)),
+        ("expiration", properties.expiration().map(long_string)),
+        ("reply_to", properties.reply_to().map(long_string)),
+        (
+            "correlation_id",
+            properties.correlation_id().map(long_string),
+        ),
         (
             "priority",
             properties.priority().map(|at| number(at.into())),
@@ -176,8 +179,11 @@ fn told_properties(properties: Properties<'_>) -> Table {
             properties.delivery_mode().map(|mode| number(mode.into())),
         ),
         ("headers", headers),
-        ("content_encoding", properties.content_encoding().map(text)),
-        ("content_type", properties.content_type().map(text)),
+        (
+            "content_encoding",
+            properties.content_encoding().map(long_string),
+        ),
+        ("content_type", properties.content_type().map(long_string)),
     ];
     let mut table = Table::new();
     for (name, value) in fields {
@@ -204,7 +210,7 @@ mod tests {
             .delivery_mode(2)
             .headers(&headers)
             .build();
-        let told = told_properties(Properties::trusted(&block));
+        let told = properties_table(Properties::trusted(&block));
         let names: Vec<&str> = told.iter().filter_map(|(name, _)| name.as_str()).collect();
         assert_eq!(names, ["delivery_mode", "headers", "content_type"]);
         assert_eq!(told.get("delivery_mode"), Some(&Value::I32(2)));

@@ -8,20 +8,21 @@ use std::collections::BTreeSet;
 use broker_core::metadata::QueueId;
 
 /// The smallest size at which the set is swept.
-const SWEPT_FROM: usize = 32;
+const SWEEP_MIN: usize = 32;
 
 /// Holds at most [`SWEEP_MIN`] queues, or twice as many as the last sweep left.
 #[derive(Debug, Default)]
-pub(crate) struct Touched {
+pub(crate) struct UsedQueues {
     queues: BTreeSet<QueueId>,
-    existed: usize,
+    len_after_sweep: usize,
 }
 
-impl Touched {
+impl UsedQueues {
     pub(crate) fn add(&mut self, queue: QueueId, exists: impl Fn(QueueId) -> bool) {
-        if self.queues.insert(queue) && self.queues.len() >= SWEPT_FROM.max(2 * self.existed) {
+        if self.queues.insert(queue) && self.queues.len() >= SWEEP_MIN.max(2 * self.len_after_sweep)
+        {
             self.queues.retain(|queue| exists(*queue));
-            self.existed = self.queues.len();
+            self.len_after_sweep = self.queues.len();
         }
     }
 
@@ -37,7 +38,7 @@ mod tests {
 
     #[test]
     fn queues_that_are_gone_do_not_pile_up_and_the_others_stay() {
-        let mut touched = Touched::default();
+        let mut touched = UsedQueues::default();
         let lasts = |queue: QueueId| queue.0.is_multiple_of(100);
         for newest in (0..10_000).map(QueueId) {
             touched.add(newest, |queue| queue == newest || lasts(queue));

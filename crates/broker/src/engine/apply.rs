@@ -12,86 +12,89 @@ use std::ops::Range;
 use std::sync::atomic::AtomicU32;
 use std::sync::{Arc, Weak};
 
-use broker_core::channel::Verdict;
+use broker_core::channel::PublishOutcome;
 use broker_core::in_place;
 use broker_core::metadata::QueueId;
 use bytes::Bytes;
 use cluster::{Abandoned, CommittedEntry, ReplicaGroup, Staging, StateMachine};
 use storage::{ReplayedRecord, StreamId};
 
-use super::route::keeps;
+use super::route::is_persisted;
 use super::{Engine, complete};
 use crate::base::clock;
-use crate::format::batch::{BlobPlace, Command, Commands, EntryMeta, Ids, message_bytes};
+use crate::format::batch::{
+    BatchCommand, BatchCommands, BlobSpan, EntryMeta, IdList, message_bytes,
+};
 use crate::format::ids::{entry_id, group_of, ordinal};
-use crate::format::message_ref::Batch;
-use crate::format::placements::Placements;
-use crate::log::completion::{self, Origin};
-use crate::queue::{After, Arrivals, Queue};
+use crate::format::message_ref::ResidentBatch;
+use crate::format::placements::MessagesByQueue;
+use crate::log::completion::{self, Completion};
+use crate::queue::{Deferred, IncomingRun, Queue};
 
 /// Consecutive messages of a batch that have the same target queues and the same `EntryMeta`.
-struct Published {
+struct PublishedRun {
     ordinals: Range<usize>,
     meta: EntryMeta,
 }
 
 /// The parsed contents of a committed batch.
-struct Contents<'a> {
-    placements: Placements<'a, Published>,
+struct BatchContents<'a> {
+    placements: MessagesByQueue<'a, PublishedRun>,
     /// The location of each message in the batch, indexed by ordinal.
-    blobs: Vec<BlobPlace>,
+    blobs: Vec<BlobSpan>,
     /// The total size of the messages.
     bytes: usize,
     /// The offset and a reference count for each message that goes to several queues.
     shared: Vec<(u32, AtomicU32)>,
     /// Delivery watermarks: the log index up to which each queue may deliver messages.
-    marks: Vec<(QueueId, u64)>,
+    delivery_watermarks: Vec<(QueueId, u64)>,
 }
 
-impl<'a> Contents<'a> {
+impl<'a> BatchContents<'a> {
     /// Adds the message whose offset and length are `blob`, and the following ones with the same
     /// meta and targets. Stops at a damaged message.
     fn add(
         &mut self,
         batch: &[u8],
-        (meta, targets): (EntryMeta, Ids<'a>),
+        (meta, targets): (EntryMeta, IdList<'a>),
         mut blob: (u32, u32),
-        commands: &mut Commands<'a>,
+        commands: &mut BatchCommands<'a>,
     ) {
         let first = self.blobs.len();
         let is_shared = targets.iter().len() > 1;
         let end = loop {
             let (at, len) = blob;
             self.bytes += len as usize;
-            let Some(place) = BlobPlace::of(batch, at, len) else {
+            let Some(place) = BlobSpan::of(batch, at, len) else {
                 // A damaged message still uses up its ordinal.
-                self.blobs.push(BlobPlace::default());
+                self.blobs.push(BlobSpan::default());
                 break self.blobs.len() - 1;
             };
             in_place::push(&mut self.blobs, || place);
             if is_shared {
                 self.shared.push((at, AtomicU32::new(0)));
             }
-            match commands.next_alike() {
+            match commands.next_similar_publish() {
                 Some(next) => blob = next,
                 None => break self.blobs.len(),
             }
         };
         if first < end {
             let ordinals = first..end;
-            self.placements.add(targets, Published { ordinals, meta });
+            self.placements
+                .add(targets, PublishedRun { ordinals, meta });
         }
     }
 }
 
 /// The state machine of one replica group, which consists of the group's queues. It always acts as
 /// the leader. A cluster member wraps it for its replicated groups.
-pub(crate) struct QueueGroup {
+pub(crate) struct QueueGroupMachine {
     engine: Weak<Engine>,
     stream: StreamId,
 }
 
-impl QueueGroup {
+impl QueueGroupMachine {
     pub(crate) fn new(engine: &Engine, stream: StreamId) -> Self {
         Self {
             engine: engine.weak_engine.clone(),
@@ -104,26 +107,26 @@ impl QueueGroup {
     }
 }
 
-impl StateMachine for QueueGroup {
-    type Context = Origin;
+impl StateMachine for QueueGroupMachine {
+    type Context = Completion;
 
     /// Returns false until all queues are loaded, because applying an entry to an unloaded queue
     /// may have to read from disk.
-    fn is_brief(&self) -> bool {
+    fn can_apply_inline(&self) -> bool {
         self.engine
             .upgrade()
-            .is_some_and(|engine| engine.warming.is_over())
+            .is_some_and(|engine| engine.preload.is_finished())
     }
 
-    fn apply(&self, entry: CommittedEntry, origins: Vec<Origin>) -> Bytes {
+    fn apply(&self, entry: CommittedEntry, origins: Vec<Completion>) -> Bytes {
         if let Some(engine) = self.engine.upgrade() {
-            engine.note_committed(self.stream, &origins);
+            engine.mark_removals_committed(self.stream, &origins);
             engine.apply_batch(self.stream, &entry, &origins, |_| {});
         }
         Bytes::new()
     }
 
-    fn abandon(&self, payload: Bytes, origins: Vec<Origin>, why: Abandoned) {
+    fn abandon(&self, payload: Bytes, origins: Vec<Completion>, why: Abandoned) {
         if let Some(engine) = self.engine.upgrade() {
             engine.abandon_batch(self.stream, &payload, &origins, why, || {});
         }
@@ -139,33 +142,33 @@ impl StateMachine for QueueGroup {
 impl Engine {
     /// Creates the staging buffer of a group. If the group refuses a batch, its publishes are
     /// rejected.
-    pub(crate) fn staging_of(
+    pub(crate) fn new_staging(
         &self,
         number: u32,
-        group: Arc<dyn ReplicaGroup<Origin>>,
-    ) -> Arc<Staging<Origin>> {
+        group: Arc<dyn ReplicaGroup<Completion>>,
+    ) -> Arc<Staging<Completion>> {
         let engine = self.weak_engine.clone();
         Staging::new(group, move |batch, why| {
-            let waiting = completion::messages(&batch.contexts);
+            let waiting = completion::message_count(&batch.contexts);
             tracing::error!(
                 waiting,
                 why,
                 "failed to write a batch: its replica group rejected it"
             );
             if let Some(engine) = engine.upgrade() {
-                engine.pressure.remove(message_bytes(&batch.payload));
+                engine.write_backlog.remove(message_bytes(&batch.payload));
                 engine
                     .groups
-                    .forget_again(number, &batch.payload, &batch.contexts);
-                complete::tell(&engine, &batch.contexts, |_| Verdict::Rejected);
+                    .retry_abandoned(number, &batch.payload, &batch.contexts);
+                complete::report_outcomes(&engine, &batch.contexts, |_| PublishOutcome::Rejected);
             }
         })
     }
 
     /// Records that the removals in the batch with these completions are committed.
-    pub(crate) fn note_committed(&self, stream: StreamId, origins: &[Origin]) {
+    pub(crate) fn mark_removals_committed(&self, stream: StreamId, origins: &[Completion]) {
         if let Some(group) = group_of(stream) {
-            self.groups.committed(group, origins);
+            self.groups.on_committed(group, origins);
         }
     }
 
@@ -175,43 +178,45 @@ impl Engine {
         &self,
         stream: StreamId,
         entry: &CommittedEntry,
-        origins: &[Origin],
+        origins: &[Completion],
         enqueued: impl Fn(&Queue),
     ) -> Vec<usize> {
         let now = clock::now();
-        self.ages.note(stream, entry.index, now);
-        let Contents {
+        self.age_index.record(stream, entry.index, now);
+        let BatchContents {
             mut placements,
             blobs,
             bytes,
             shared,
-            marks,
-        } = self.read_batch(stream, entry, completion::messages(origins));
+            delivery_watermarks: marks,
+        } = self.read_batch(stream, entry, completion::message_count(origins));
         for (queue, up_to_index) in marks {
             if let Some(queue) = self.queue(queue) {
-                self.with_queue(&queue, |after| queue.marked(self, up_to_index, after));
+                self.with_queue(&queue, |after| {
+                    queue.on_watermark_committed(self, up_to_index, after)
+                });
             }
         }
-        let batch = Arc::new(Batch {
+        let batch = Arc::new(ResidentBatch {
             bytes: entry.payload.clone(),
-            at: entry.at,
+            position: entry.at,
             shared: shared.into(),
         });
         let mut rejected: Vec<usize> = Vec::new();
         for (queue, run) in placements.by_queue() {
             let id = QueueId(queue);
-            self.files.note(entry.at, stream, entry.index, id);
+            self.journal_index.record(entry.at, stream, entry.index, id);
             let Some(queue) = self
                 .queue(id)
                 .or_else(|| self.defer_batch(stream, entry, id))
             else {
-                if self.ended_empty.has(id) {
+                if self.tombstones.contains(id) {
                     rejected.extend(run.flat_map(|new| new.ordinals.clone()));
                 }
                 continue;
             };
-            let mut after = After::default();
-            let rows = run.clone().map(|new| Arrivals {
+            let mut after = Deferred::default();
+            let rows = run.clone().map(|new| IncomingRun {
                 first_id: Some(entry_id(entry.index, new.ordinals.start)),
                 meta: &new.meta,
                 blobs: &blobs[new.ordinals.clone()],
@@ -221,23 +226,23 @@ impl Engine {
             let mut ids = ordinals.map(|ordinal| entry_id(entry.index, ordinal));
             if run
                 .clone()
-                .any(|new| !keeps(queue.kind, new.meta.persistent))
+                .any(|new| !is_persisted(queue.kind, new.meta.persistent))
                 && let Some(first) = ids.next()
             {
                 let last = ids.next_back().unwrap_or(first);
-                self.leftovers.note(&batch, queue.id, first, last, now);
+                self.unpinner.track(&batch, queue.id, first, last, now);
             }
             rejected.extend(after.refused.drain(..).map(ordinal));
-            self.carry_out(&queue, after);
+            self.run_deferred(&queue, after);
             enqueued(&queue);
         }
         rejected.sort_unstable();
         if !origins.is_empty() {
-            self.pressure.remove(bytes);
-            complete::tell(self, origins, |publish| {
+            self.write_backlog.remove(bytes);
+            complete::report_outcomes(self, origins, |publish| {
                 match rejected.binary_search(&publish) {
-                    Ok(_) => Verdict::Rejected,
-                    Err(_) => Verdict::Stored,
+                    Ok(_) => PublishOutcome::Rejected,
+                    Err(_) => PublishOutcome::Stored,
                 }
             });
         }
@@ -250,26 +255,26 @@ impl Engine {
         &self,
         stream: StreamId,
         payload: &[u8],
-        origins: &[Origin],
+        origins: &[Completion],
         why: Abandoned,
         before_rejecting: impl FnOnce(),
     ) {
         if why == Abandoned::LeadershipLost
             && let Some(group) = group_of(stream)
         {
-            self.groups.forget_again(group, payload, origins);
+            self.groups.retry_abandoned(group, payload, origins);
         }
-        if completion::messages(origins) == 0 {
+        if completion::message_count(origins) == 0 {
             return;
         }
-        self.pressure.remove(message_bytes(payload));
+        self.write_backlog.remove(message_bytes(payload));
         before_rejecting();
         tracing::warn!(
-            publishes = completion::messages(origins),
+            publishes = completion::message_count(origins),
             ?why,
             "rejected pending publishes: the replica group did not confirm their commit"
         );
-        complete::tell(self, origins, |_| Verdict::Rejected);
+        complete::report_outcomes(self, origins, |_| PublishOutcome::Rejected);
     }
 
     /// Keeps a batch for a queue that is not declared yet. In a cluster, a declaration comes
@@ -287,7 +292,7 @@ impl Engine {
             index: entry.index,
             payload: entry.payload.clone(),
         };
-        self.cluster()?.early(queue, &record)
+        self.cluster()?.keep_early_batch(queue, &record)
     }
 
     /// Parses a batch, and records in the journal index the stores that its other commands touch.
@@ -297,15 +302,15 @@ impl Engine {
         stream: StreamId,
         entry: &'a CommittedEntry,
         publishes: usize,
-    ) -> Contents<'a> {
-        let mut contents = Contents {
-            placements: Placements::default(),
+    ) -> BatchContents<'a> {
+        let mut contents = BatchContents {
+            placements: MessagesByQueue::default(),
             blobs: Vec::with_capacity(publishes),
             bytes: 0,
             shared: Vec::new(),
-            marks: Vec::new(),
+            delivery_watermarks: Vec::new(),
         };
-        let mut commands = match Commands::of(&entry.payload) {
+        let mut commands = match BatchCommands::of(&entry.payload) {
             Ok(commands) => commands,
             Err(fault) => {
                 tracing::error!(index = entry.index, %fault, "failed to read a committed batch");
@@ -315,7 +320,7 @@ impl Engine {
         let is_replicated = group_of(stream).is_some_and(|group| self.replicates(group));
         while let Some(command) = commands.next() {
             match command {
-                Ok(Command::Publish {
+                Ok(BatchCommand::Publish {
                     meta,
                     targets,
                     blob_at,
@@ -324,17 +329,19 @@ impl Engine {
                     let blob = (blob_at, blob_len);
                     contents.add(&entry.payload, (meta, targets), blob, &mut commands);
                 }
-                Ok(Command::HandedOut { queue, up_to_index }) => {
-                    self.files
-                        .note(entry.at, stream, entry.index, QueueId(queue));
+                Ok(BatchCommand::Watermark { queue, up_to_index }) => {
+                    self.journal_index
+                        .record(entry.at, stream, entry.index, QueueId(queue));
                     // In an unreplicated group, a watermark takes effect when it is staged.
                     if is_replicated {
-                        contents.marks.push((QueueId(queue), up_to_index));
+                        contents
+                            .delivery_watermarks
+                            .push((QueueId(queue), up_to_index));
                     }
                 }
-                Ok(Command::Forget { queue, .. } | Command::Returned { queue, .. }) => {
-                    self.files
-                        .note(entry.at, stream, entry.index, QueueId(queue));
+                Ok(BatchCommand::Remove { queue, .. } | BatchCommand::Returned { queue, .. }) => {
+                    self.journal_index
+                        .record(entry.at, stream, entry.index, QueueId(queue));
                 }
                 Err(fault) => {
                     tracing::error!(index = entry.index, %fault, "failed to read a committed batch");

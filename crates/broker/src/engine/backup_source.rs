@@ -31,7 +31,7 @@ const CHUNK_BYTES: usize = 1 << 20;
 
 /// A request from the backup's coordinator to a node. Part of the link protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Step {
+pub(crate) enum BackupStep {
     /// Pause the journal and capture the files.
     Pause,
     /// Resume the journal. The reply is the total size of the node's tar entries.
@@ -44,18 +44,18 @@ pub(crate) enum Step {
 
 /// The result of a [`BackupStep`]. Part of the link protocol.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) enum Reply {
+pub(crate) enum BackupReply {
     Done,
     Size(u64),
     Chunk(Bytes),
 }
 
-type ReplyTo = oneshot::Sender<Result<Reply, String>>;
-type Request = (Step, ReplyTo);
+type ReplyTo = oneshot::Sender<Result<BackupReply, String>>;
+type BackupRequest = (BackupStep, ReplyTo);
 
 /// The id and request channel of the backup that this node is taking part in, if any.
 #[derive(Default)]
-pub(crate) struct BackupSource(Mutex<Option<(u64, mpsc::Sender<Request>)>>);
+pub(crate) struct BackupSource(Mutex<Option<(u64, mpsc::Sender<BackupRequest>)>>);
 
 impl BackupSource {
     /// Runs one step of the backup with this id.
@@ -63,12 +63,12 @@ impl BackupSource {
         &self,
         engine: &Arc<Engine>,
         id: u64,
-        step: Step,
-    ) -> Result<Reply, String> {
+        step: BackupStep,
+    ) -> Result<BackupReply, String> {
         const ABANDONED: &str = "the node waited too long for the next request and gave up; \
                                  run the backup again";
         let (reply_to, reply) = oneshot::channel();
-        if step == Step::Pause {
+        if step == BackupStep::Pause {
             self.begin(engine, id, reply_to)?;
         } else if let Some((_, requests)) = self.0.lock().as_ref().filter(|own| own.0 == id) {
             // If the thread has ended, `reply_to` is dropped and the await below fails.
@@ -106,8 +106,8 @@ impl BackupSource {
 fn serve(
     engine: &Engine,
     paused: ReplyTo,
-    requests: &mpsc::Receiver<Request>,
-) -> Option<(ReplyTo, Result<Reply, String>)> {
+    requests: &mpsc::Receiver<BackupRequest>,
+) -> Option<(ReplyTo, Result<BackupReply, String>)> {
     if !await_recovery(engine) {
         let why = "it is still indexing its queues after a start; try again shortly";
         return Some((paused, Err(why.to_owned())));
@@ -115,32 +115,34 @@ fn serve(
     let (mut paused, mut next) = (Some(paused), None);
     let image = engine.storage.capture_backup(|| {
         if let Some(paused) = paused.take() {
-            let _ = paused.send(Ok(Reply::Done));
+            let _ = paused.send(Ok(BackupReply::Done));
         }
         next = requests.recv_timeout(PAUSE_MAX).ok();
     });
     let resumed = match next {
-        Some((Step::Resume, reply_to)) => reply_to,
-        Some((_, reply_to)) => return Some((reply_to, Ok(Reply::Done))),
+        Some((BackupStep::Resume, reply_to)) => reply_to,
+        Some((_, reply_to)) => return Some((reply_to, Ok(BackupReply::Done))),
         None => return paused.zip(image.err().map(|error| Err(error.to_string()))),
     };
-    let mut entries = match image.and_then(|image| Entries::new(engine, image)) {
+    let mut entries = match image.and_then(|image| TarStream::new(engine, image)) {
         Ok(entries) => entries,
         Err(error) => return Some((resumed, Err(error.to_string()))),
     };
     let bytes = entries.total_bytes();
     tracing::info!(bytes, "captured this node's files for a backup");
-    let _ = resumed.send(Ok(Reply::Size(bytes)));
+    let _ = resumed.send(Ok(BackupReply::Size(bytes)));
     loop {
         let (step, reply_to) = requests.recv_timeout(IDLE_MAX).ok()?;
         let reply = match step {
-            Step::KeepAlive => Reply::Done,
-            Step::Read => match entries.next_chunk() {
-                Ok(chunk) if !chunk.is_empty() => Reply::Chunk(chunk.into()),
-                Ok(_) => return Some((reply_to, Ok(Reply::Done))),
+            BackupStep::KeepAlive => BackupReply::Done,
+            BackupStep::Read => match entries.next_chunk() {
+                Ok(chunk) if !chunk.is_empty() => BackupReply::Chunk(chunk.into()),
+                Ok(_) => return Some((reply_to, Ok(BackupReply::Done))),
                 Err(error) => return Some((reply_to, Err(error.to_string()))),
             },
-            Step::Pause | Step::Resume | Step::Cancel => return Some((reply_to, Ok(Reply::Done))),
+            BackupStep::Pause | BackupStep::Resume | BackupStep::Cancel => {
+                return Some((reply_to, Ok(BackupReply::Done)));
+            }
         };
         let _ = reply_to.send(Ok(reply));
     }
@@ -150,21 +152,21 @@ fn serve(
 /// know where a segment ends until it has been indexed.
 fn await_recovery(engine: &Engine) -> bool {
     let deadline = std::time::Instant::now() + RECOVERY_WAIT_MAX;
-    while !engine.warming.is_over() && std::time::Instant::now() < deadline {
+    while !engine.preload.is_finished() && std::time::Instant::now() < deadline {
         std::thread::sleep(RECOVERY_POLL);
     }
-    engine.warming.is_over()
+    engine.preload.is_finished()
 }
 
 /// Encodes a node's files as a stream of tar entries.
-struct Entries {
+struct TarStream {
     directory: String,
     files: VecDeque<BackupFile>,
     /// The number of bytes read from the first file, or `None` before its header is written.
     offset: Option<u64>,
 }
 
-impl Entries {
+impl TarStream {
     fn new(engine: &Engine, mut image: storage::BackupImage) -> Result<Self, StorageError> {
         let mut files = VecDeque::new();
         if engine.is_clustered() {
@@ -189,7 +191,7 @@ impl Entries {
         }
         files.extend(std::iter::from_fn(|| image.take_next()));
         Ok(Self {
-            directory: backup_archive::directory_of(engine.core_node().0),
+            directory: backup_archive::directory_of(engine.node_id().0),
             files,
             offset: None,
         })

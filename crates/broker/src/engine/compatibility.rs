@@ -17,7 +17,7 @@ impl Engine {
 
     /// Like [`Engine::escaped_key`], but truncates the result to fit. Used for messages that the
     /// broker publishes itself and cannot refuse.
-    pub(super) fn escaped_own_key(&self, key: &[u8]) -> Option<String> {
+    pub(super) fn escaped_key_truncated(&self, key: &[u8]) -> Option<String> {
         let mut escaped = self.escaped_key(key)?;
         escaped.truncate(escaped.floor_char_boundary(SHORT_STRING_BYTES_MAX));
         Some(escaped)

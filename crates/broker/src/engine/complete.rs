@@ -5,54 +5,63 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use broker_core::Refusal;
-use broker_core::channel::Verdict;
+use broker_core::channel::PublishOutcome;
 
 use super::Engine;
-use crate::client::channel_state::Holder;
+use crate::client::channel_state::ChannelState;
 use crate::client::outbox::Outgoing;
 use crate::client::signals::Signal;
-use crate::log::completion::{CommitReceipt, DeadLetterReceipt, Origin, messages};
-use crate::stats::incidents::HeldBecause;
+use crate::log::completion::{CommitReceipt, Completion, DeadLetterReceipt, message_count};
+use crate::stats::incidents::DeadLetterFailure;
 
 /// Reports an outcome to each completion. Confirms for consecutive completions of one channel are
 /// sent together. `verdict_of` receives the position of a message among the messages of all
 /// `origins`.
-pub(crate) fn tell(engine: &Engine, origins: &[Origin], verdict_of: impl Fn(usize) -> Verdict) {
+pub(crate) fn report_outcomes(
+    engine: &Engine,
+    origins: &[Completion],
+    verdict_of: impl Fn(usize) -> PublishOutcome,
+) {
     let mut at = 0;
-    for run in origins.chunk_by(are_of_one_channel) {
+    for run in origins.chunk_by(is_same_channel) {
         match &run[0] {
-            Origin::Channel { holder, .. } => tell_channel(holder, run, at, &verdict_of),
-            Origin::Commit { holder, receipt } => {
-                if verdict_of(at) == Verdict::Rejected {
+            Completion::Channel {
+                channel: holder, ..
+            } => confirm_channel(holder, run, at, &verdict_of),
+            Completion::Commit {
+                channel: holder,
+                receipt,
+            } => {
+                if verdict_of(at) == PublishOutcome::Rejected {
                     receipt.refused.store(true, Ordering::Release);
                 }
-                if receipt.settled() {
-                    answer_late(holder, receipt);
+                if receipt.complete_part() {
+                    finish_parked_commit(holder, receipt);
                 }
-                holder.session.landed(1);
+                holder.connection.complete(1);
             }
-            Origin::DeadLetter { receipt, targets } => {
-                if receipt.add_verdict(targets, verdict_of(at)) {
+            Completion::DeadLetter { receipt, targets } => {
+                if receipt.add_outcome(targets, verdict_of(at)) {
                     complete_dead_letter(engine, receipt);
                 }
             }
-            Origin::Peer(receipt, position) => receipt.complete(*position, verdict_of(at)),
-            Origin::Letter => {
-                engine.letters.landed();
+            Completion::Peer(receipt, position) => receipt.complete(*position, verdict_of(at)),
+            Completion::AtMostOnceDeadLetter => {
+                engine.dead_letters_in_flight.complete();
             }
-            Origin::Ends(_) | Origin::Nobody => {}
+            Completion::Removals(_) | Completion::Ignored => {}
         }
-        at += messages(run);
+        at += message_count(run);
     }
 }
 
 /// Answers a `tx.commit` whose last parked message has completed.
-fn answer_late(holder: &Holder, receipt: &CommitReceipt) {
+fn finish_parked_commit(holder: &ChannelState, receipt: &CommitReceipt) {
     // The channel has closed, and a new one may be using its number.
-    if holder.flow.lock().ended {
+    if holder.flow.lock().is_closed {
         return;
     }
-    let session = &holder.session;
+    let session = &holder.connection;
     match receipt.was_refused() {
         false => {
             session
@@ -67,9 +76,9 @@ fn answer_late(holder: &Holder, receipt: &CommitReceipt) {
     }
 }
 
-fn are_of_one_channel(one: &Origin, other: &Origin) -> bool {
+fn is_same_channel(one: &Completion, other: &Completion) -> bool {
     match (one, other) {
-        (Origin::Channel { holder: one, .. }, Origin::Channel { holder: other, .. }) => {
+        (Completion::Channel { channel: one, .. }, Completion::Channel { channel: other, .. }) => {
             Arc::ptr_eq(one, other)
         }
         _ => false,
@@ -78,19 +87,19 @@ fn are_of_one_channel(one: &Origin, other: &Origin) -> bool {
 
 /// Confirms the publishes of one channel, merging consecutive sequence numbers with the same
 /// outcome into ranges.
-fn tell_channel(
-    holder: &Arc<Holder>,
-    origins: &[Origin],
+fn confirm_channel(
+    holder: &Arc<ChannelState>,
+    origins: &[Completion],
     first: usize,
-    verdict_of: &impl Fn(usize) -> Verdict,
+    verdict_of: &impl Fn(usize) -> PublishOutcome,
 ) {
-    let mut open: Option<(u64, u64, Verdict)> = None;
+    let mut open: Option<(u64, u64, PublishOutcome)> = None;
     let mut end = first;
     for origin in origins {
-        let places = end..end + origin.messages();
+        let places = end..end + origin.message_count();
         end = places.end;
-        let Origin::Channel {
-            number: Some(first_number),
+        let Completion::Channel {
+            first_seq: Some(first_number),
             ..
         } = origin
         else {
@@ -103,7 +112,7 @@ fn tell_channel(
                 }
                 previous => {
                     if let Some((from, to, verdict)) = previous {
-                        holder.confirmed(from..=to, verdict);
+                        holder.complete_publishes(from..=to, verdict);
                     }
                     Some((number, number, verdict))
                 }
@@ -111,10 +120,10 @@ fn tell_channel(
         }
     }
     if let Some((from, to, verdict)) = open {
-        holder.confirmed(from..=to, verdict);
+        holder.complete_publishes(from..=to, verdict);
         holder.send_confirms();
     }
-    holder.session.landed((end - first) as u64);
+    holder.connection.complete((end - first) as u64);
 }
 
 /// Reports to the source queue of a dead letter whether all targets have accepted it.
@@ -123,9 +132,9 @@ fn complete_dead_letter(engine: &Engine, receipt: &DeadLetterReceipt) {
         return;
     };
     let Some(taken) = receipt.take_partial_result() else {
-        return engine.dead_lettered(&queue, receipt.entry, Ok(()));
+        return engine.finish_dead_letter(&queue, receipt.entry, Ok(()));
     };
     // Record the progress first, because the retry may start at once.
-    queue.note_progress(engine, receipt.entry, receipt.progress.clone(), &taken);
-    engine.dead_lettered(&queue, receipt.entry, Err(HeldBecause::Refused));
+    queue.record_progress(engine, receipt.entry, receipt.progress.clone(), &taken);
+    engine.finish_dead_letter(&queue, receipt.entry, Err(DeadLetterFailure::Refused));
 }

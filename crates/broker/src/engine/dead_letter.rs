@@ -17,32 +17,32 @@ use amqp::{Properties, Table};
 use broker_core::dead_letter::{self, Death};
 use broker_core::metadata::QueueId;
 use broker_core::queue::EntryId;
-use broker_core::router::{RouteRequest, Routed, carbon_copy_keys};
+use broker_core::router::{RouteRequest, RouteResult, carbon_copy_keys};
 use broker_core::{ExchangeName, VhostName};
 
 use super::route::Route;
-use super::transient::InlineTurn;
+use super::transient::TransientBatch;
 use super::{Engine, delayed};
 use crate::base::clock;
 use crate::format::batch::{EntryMeta, NewMessage};
 use crate::format::routing_key::{self, RoutingKey};
-use crate::log::completion::{DeadLetterReceipt, Origin};
-use crate::log::republish_progress::Progress;
+use crate::log::completion::{Completion, DeadLetterReceipt};
+use crate::log::republish_progress::RepublishProgress;
 use crate::queue::Queue;
 use crate::queue::dead_letter::DeadLetterJob;
 use crate::stats::deaths::DeathStrategy;
-use crate::stats::incidents::HeldBecause;
+use crate::stats::incidents::DeadLetterFailure;
 
 thread_local! {
     /// The queues whose dead letters this thread has yet to publish. `None` while the thread is not
     /// inside `publish_pending`.
-    static WAITING: RefCell<Option<VecDeque<Arc<Queue>>>> = const { RefCell::new(None) };
+    static PENDING_QUEUES: RefCell<Option<VecDeque<Arc<Queue>>>> = const { RefCell::new(None) };
 }
 
 /// Publishes the pending dead letters of a queue. A nested call only adds the queue to the list
 /// that the outermost call works through.
 pub(super) fn publish_pending(engine: &Engine, queue: &Arc<Queue>) {
-    let outermost = WAITING.with_borrow_mut(|waiting| {
+    let outermost = PENDING_QUEUES.with_borrow_mut(|waiting| {
         let outermost = waiting.is_none();
         waiting.get_or_insert_default().push_back(queue.clone());
         outermost
@@ -51,75 +51,77 @@ pub(super) fn publish_pending(engine: &Engine, queue: &Arc<Queue>) {
         return;
     }
     while let Some(queue) =
-        WAITING.with_borrow_mut(|waiting| waiting.as_mut().and_then(VecDeque::pop_front))
+        PENDING_QUEUES.with_borrow_mut(|waiting| waiting.as_mut().and_then(VecDeque::pop_front))
     {
         publish_all(engine, &queue);
     }
-    WAITING.set(None);
+    PENDING_QUEUES.set(None);
 }
 
 fn publish_all(engine: &Engine, queue: &Arc<Queue>) {
     let next = |is_at_it| {
         queue.with_state(|state| {
-            let letters = state.letters.as_deref_mut();
-            letters.and_then(|letters| letters.next(is_at_it))
+            let letters = state.dead_letters.as_deref_mut();
+            letters.and_then(|letters| letters.take_batch(is_at_it))
         })
     };
     let mut jobs = next(false);
     while let Some(batch) = jobs {
         for job in &batch {
             publish(engine, queue, job);
-            engine.letters.landed();
+            engine.dead_letters_in_flight.complete();
         }
         jobs = next(true);
     }
 }
 
 fn publish(engine: &Engine, queue: &Arc<Queue>, job: &DeadLetterJob) {
-    let sent = match &queue.holds_for {
+    let sent = match &queue.delayed_exchange {
         Some(exchange) => delayed::release(engine, queue, exchange, job),
         None => try_publish(engine, queue, job),
     };
     match (sent, job.kept) {
-        (Err(why), true) => engine.dead_lettered(queue, job.entry, Err(why)),
+        (Err(why), true) => engine.finish_dead_letter(queue, job.entry, Err(why)),
         // An at-least-once dead letter was already counted when it was dead-lettered.
         (_, true) => {}
         // rabbitmq: if the dead-letter exchange does not exist, the queue counts as having none
-        (Err(HeldBecause::ExchangeMissing), false) => {
-            queue.letter_left(engine, job.reason, DeathStrategy::Disabled);
+        (Err(DeadLetterFailure::ExchangeMissing), false) => {
+            queue.finish_dead_letter(engine, job.reason, DeathStrategy::Disabled);
         }
-        (_, false) => queue.letter_left(engine, job.reason, DeathStrategy::AtMostOnce),
+        (_, false) => queue.finish_dead_letter(engine, job.reason, DeathStrategy::AtMostOnce),
     }
 }
 
 /// Sends a message to these parts of its route while the source queue keeps it. The outcome is
 /// reported to the source.
-pub(super) fn send_kept(
+pub(super) fn send_at_least_once(
     engine: &Engine,
     source: &Arc<Queue>,
     entry: EntryId,
-    progress: Progress,
+    progress: RepublishProgress,
     parts: &[Arc<Route>],
     meta: &EntryMeta,
     message: &NewMessage<'_>,
 ) {
     if parts.is_empty() {
         // The queues that refused it earlier are no longer targets.
-        return engine.dead_lettered(source, entry, Ok(()));
+        return engine.finish_dead_letter(source, entry, Ok(()));
     }
-    let verdicts: u32 = parts.iter().map(|part| part.verdicts()).sum();
+    let verdicts: u32 = parts.iter().map(|part| part.outcome_count()).sum();
     let receipt = Arc::new(DeadLetterReceipt::new(source.id, entry, progress, verdicts));
-    let mut turn = InlineTurn::default();
+    let mut turn = TransientBatch::default();
     for part in parts {
-        part.send(engine, meta, message, &mut turn, || Origin::DeadLetter {
-            receipt: receipt.clone(),
-            targets: part.targets().into(),
+        part.send(engine, meta, message, &mut turn, || {
+            Completion::DeadLetter {
+                receipt: receipt.clone(),
+                targets: part.targets().into(),
+            }
         });
         if turn.is_full() {
-            turn.end(engine);
+            turn.flush(engine);
         }
     }
-    turn.end(engine);
+    turn.flush(engine);
 }
 
 /// Adds the death headers to a dead letter, routes it and sends it. Fails if the message is
@@ -128,13 +130,13 @@ fn try_publish(
     engine: &Engine,
     queue: &Arc<Queue>,
     job: &DeadLetterJob,
-) -> Result<(), HeldBecause> {
+) -> Result<(), DeadLetterFailure> {
     let record = engine.metadata.read().queue_by_id(queue.id).cloned();
-    let record = record.ok_or(HeldBecause::NoRoute)?;
+    let record = record.ok_or(DeadLetterFailure::NoRoute)?;
     let exchange = record.settings.dead_letter_exchange.as_ref();
-    let exchange = exchange.ok_or(HeldBecause::ExchangeMissing)?;
-    let loaded = job.loaded.as_ref().ok_or(HeldBecause::Unreadable)?;
-    let blob = loaded.blob().ok_or(HeldBecause::Unreadable)?;
+    let exchange = exchange.ok_or(DeadLetterFailure::ExchangeMissing)?;
+    let loaded = job.loaded.as_ref().ok_or(DeadLetterFailure::Unreadable)?;
+    let blob = loaded.blob().ok_or(DeadLetterFailure::Unreadable)?;
     let own_key = blob.routing_key.bytes();
     let death = Death {
         queue: queue.name.as_str(),
@@ -142,12 +144,12 @@ fn try_publish(
         at: clock::now(),
         exchange: blob.exchange,
         routing_key: &own_key,
-        copies_count: !blob.keys_replaced,
-        past: job.past.as_deref(),
+        include_cc: !blob.keys_replaced,
+        history: job.history.as_deref(),
     };
     let original = Properties::trusted(blob.properties);
-    let properties = dead_letter::bury(original, blob.dead_lettered, &death)
-        .map_err(|_| HeldBecause::Unreadable)?;
+    let properties = dead_letter::record_death(original, blob.dead_lettered, &death)
+        .map_err(|_| DeadLetterFailure::Unreadable)?;
     let headers = Properties::trusted(&properties)
         .headers()
         .ok()
@@ -155,8 +157,8 @@ fn try_publish(
         .unwrap_or_default();
     // rabbitmq docs: dead letter exchanges, routing
     let new_key = record.dead_letter_routing_key().map(routing_key::truncated);
-    let escaped_key = new_key.and_then(|key| engine.escaped_own_key(key));
-    let letter = Letter {
+    let escaped_key = new_key.and_then(|key| engine.escaped_key_truncated(key));
+    let letter = DeadLetterRouting {
         routing_key: new_key.unwrap_or(&own_key),
         keys_replaced: blob.keys_replaced || new_key.is_some(),
         headers: &headers,
@@ -164,7 +166,7 @@ fn try_publish(
     };
     let route = Arc::new(letter.route(engine, queue, exchange)?);
     if route.is_empty() && !route.has_replies() {
-        return Err(HeldBecause::NoRoute);
+        return Err(DeadLetterFailure::NoRoute);
     }
     let message = NewMessage {
         exchange: exchange.as_str(),
@@ -194,37 +196,37 @@ fn try_publish(
         for part in &parts {
             part.admit_internal(engine, &message);
         }
-        send_kept(engine, queue, job.entry, progress, &parts, &meta, &message);
+        send_at_least_once(engine, queue, job.entry, progress, &parts, &meta, &message);
     } else {
         route.send_replies(engine, &message);
         route.admit_internal(engine, &message);
-        let mut turn = InlineTurn::default();
+        let mut turn = TransientBatch::default();
         route.send(engine, &meta, &message, &mut turn, || {
-            engine.letters.departed();
-            Origin::Letter
+            engine.dead_letters_in_flight.submit();
+            Completion::AtMostOnceDeadLetter
         });
-        turn.end(engine);
+        turn.flush(engine);
     }
     engine.stats.counters.dead_lettered();
     Ok(())
 }
 
 /// The parts of a dead letter that determine its route.
-struct Letter<'a> {
+struct DeadLetterRouting<'a> {
     routing_key: &'a [u8],
     keys_replaced: bool,
     headers: &'a Table,
     seed: u64,
 }
 
-impl Letter<'_> {
+impl DeadLetterRouting<'_> {
     /// Returns the dead letter's route, without the queues that would form a cycle.
     fn route(
         &self,
         engine: &Engine,
         from: &Queue,
         exchange: &ExchangeName,
-    ) -> Result<Route, HeldBecause> {
+    ) -> Result<Route, DeadLetterFailure> {
         // A dead-letter routing key permanently replaces all keys. Until that happens, the `CC` and
         // `BCC` keys are routed again.
         let extra_keys = match self.keys_replaced {
@@ -237,21 +239,21 @@ impl Letter<'_> {
             from_publisher: false,
             ..RouteRequest::publish(exchange.as_str(), self.routing_key, self.headers)
         };
-        let mut routed = Routed::default();
+        let mut routed = RouteResult::default();
         engine
             .metadata
             .read()
             .vhost(&from.vhost)
             .and_then(|vhost| vhost.route(&request, &mut routed))
-            .map_err(|_| HeldBecause::ExchangeMissing)?;
+            .map_err(|_| DeadLetterFailure::ExchangeMissing)?;
         routed.queues.retain(|id| {
             let to = engine.queue(*id);
-            to.is_some_and(|to| !self.goes_round(from, &to))
+            to.is_some_and(|to| !self.forms_cycle(from, &to))
         });
-        Ok(Route::routed(engine, &from.vhost, &routed))
+        Ok(Route::resolve(engine, &from.vhost, &routed))
     }
 
-    fn goes_round(&self, from: &Queue, to: &Queue) -> bool {
+    fn forms_cycle(&self, from: &Queue, to: &Queue) -> bool {
         let cycle = dead_letter::is_cycle(self.headers, to.name.as_str());
         if cycle {
             tracing::warn!(vhost = %from.vhost, from = %from.name, to = %to.name,

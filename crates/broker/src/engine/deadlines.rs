@@ -13,12 +13,12 @@ const SLEEP_MAX: Duration = Duration::from_secs(1);
 /// Runs queues as they become due, until the engine is dropped. The task holds no strong reference
 /// to the engine while it sleeps.
 pub(crate) async fn run(timers: Arc<Timers>, engine: Weak<Engine>) {
-    let mut watch = clock::Watch::new();
+    let mut watch = clock::JumpDetector::new();
     loop {
         let Some(alive) = engine.upgrade() else {
             return;
         };
-        let (now, has_jumped) = watch.look();
+        let (now, has_jumped) = watch.poll();
         if has_jumped {
             tracing::warn!(
                 "the system clock changed: restarted consumer timeouts and queue expiry timers; \
@@ -27,9 +27,9 @@ pub(crate) async fn run(timers: Arc<Timers>, engine: Weak<Engine>) {
             alive
                 .all_queues()
                 .iter()
-                .for_each(|queue| queue.clock_was_set(&alive));
+                .for_each(|queue| queue.on_clock_jump(&alive));
         }
-        for id in timers.due(now) {
+        for id in timers.take_due(now) {
             if let Some(queue) = alive.queue(id) {
                 alive.with_queue(&queue, |after| queue.on_deadline(&alive, after));
             }
@@ -38,11 +38,11 @@ pub(crate) async fn run(timers: Arc<Timers>, engine: Weak<Engine>) {
         // A queue with many messages to expire or drop is due again at once. Without this yield,
         // the runtime would never poll its sockets.
         tokio::task::yield_now().await;
-        let wait = timers.next().map_or(SLEEP_MAX, |at| {
+        let wait = timers.next_deadline().map_or(SLEEP_MAX, |at| {
             Duration::from_millis(at.since(clock::now()).0).min(SLEEP_MAX)
         });
         tokio::select! {
-            () = timers.earlier.notified() => {}
+            () = timers.earliest_changed.notified() => {}
             () = tokio::time::sleep(wait) => {}
         }
     }

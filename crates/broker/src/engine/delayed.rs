@@ -10,18 +10,18 @@ use std::sync::Arc;
 
 use amqp::{Properties, PropertiesBuilder, Value};
 use broker_core::metadata::{ExchangeRecord, Metadata, QueueRecord, Vhost};
-use broker_core::router::{RouteRequest, Routed, carbon_copy_keys};
+use broker_core::router::{RouteRequest, RouteResult, carbon_copy_keys};
 use broker_core::settings::{DeadLetterStrategy, QueueKind, QueueSettings};
 use broker_core::{ExchangeName, QueueName, expiration};
 
 use super::Engine;
-use super::dead_letter::send_kept;
+use super::dead_letter::send_at_least_once;
 use super::route::Route;
 use crate::base::clock;
 use crate::format::batch::{EntryMeta, NewMessage};
 use crate::queue::Queue;
 use crate::queue::dead_letter::DeadLetterJob;
-use crate::stats::incidents::HeldBecause;
+use crate::stats::incidents::DeadLetterFailure;
 
 const DELAY_HEADER: &str = "x-delay";
 
@@ -37,7 +37,7 @@ pub(crate) fn exchanges(metadata: &Metadata) -> Vec<Arc<ExchangeRecord>> {
 /// Creates the store of a delayed exchange. Returns `None` for other exchanges.
 pub(crate) fn store(engine: &Engine, exchange: &ExchangeRecord) -> Option<Queue> {
     let record = record(exchange)?;
-    Some(engine.new_store(&record, exchange.name.clone()))
+    Some(engine.new_delay_store(&record, exchange.name.clone()))
 }
 
 /// Returns the queue settings of this exchange's store.
@@ -83,10 +83,11 @@ pub(crate) fn release(
     store: &Arc<Queue>,
     exchange: &ExchangeName,
     job: &DeadLetterJob,
-) -> Result<(), HeldBecause> {
-    let loaded = job.loaded.as_ref().ok_or(HeldBecause::Unreadable)?;
-    let blob = loaded.blob().ok_or(HeldBecause::Unreadable)?;
-    let properties = over(Properties::trusted(blob.properties)).ok_or(HeldBecause::Unreadable)?;
+) -> Result<(), DeadLetterFailure> {
+    let loaded = job.loaded.as_ref().ok_or(DeadLetterFailure::Unreadable)?;
+    let blob = loaded.blob().ok_or(DeadLetterFailure::Unreadable)?;
+    let properties = with_negated_delay(Properties::trusted(blob.properties))
+        .ok_or(DeadLetterFailure::Unreadable)?;
     let scan = Properties::trusted(&properties).scan();
     let headers = Properties::trusted(&properties)
         .headers()
@@ -104,7 +105,7 @@ pub(crate) fn release(
         from_publisher: false,
         ..RouteRequest::publish(exchange.as_str(), &key, &headers)
     };
-    let mut routed = Routed::default();
+    let mut routed = RouteResult::default();
     let metadata = engine.metadata.read();
     // The vhost and exchange names may now belong to a newer exchange with another store.
     let vhost = metadata.vhost(&store.vhost).ok().filter(|vhost| {
@@ -113,7 +114,7 @@ pub(crate) fn release(
     });
     vhost
         .and_then(|vhost| vhost.route(&request, &mut routed).ok())
-        .ok_or(HeldBecause::ExchangeMissing)?;
+        .ok_or(DeadLetterFailure::ExchangeMissing)?;
     drop(metadata);
     let message = NewMessage {
         exchange: blob.exchange,
@@ -128,16 +129,16 @@ pub(crate) fn release(
     if !progress.in_histories {
         for history in &routed.histories {
             engine
-                .histories
-                .remember(engine, &store.vhost, history, &message);
+                .recent_histories
+                .record(engine, &store.vhost, history, &message);
         }
         progress.in_histories = !routed.histories.is_empty();
     }
-    let route = Route::routed(engine, &store.vhost, &routed);
+    let route = Route::resolve(engine, &store.vhost, &routed);
     route.send_replies_once(engine, &message, &mut progress);
     if route.is_empty() && !route.has_replies() {
         tracing::debug!(vhost = %store.vhost, %exchange, "dropped an unroutable delayed message");
-        engine.dead_lettered(store, job.entry, Ok(()));
+        engine.finish_dead_letter(store, job.entry, Ok(()));
         return Ok(());
     }
     let now = clock::now();
@@ -153,14 +154,14 @@ pub(crate) fn release(
         acquired_count: 0,
     };
     let parts = route.parts(engine, &progress);
-    send_kept(engine, store, job.entry, progress, &parts, &meta, &message);
+    send_at_least_once(engine, store, job.entry, progress, &parts, &meta, &message);
     Ok(())
 }
 
 /// Returns the property block with `x-delay` negated, so that another delayed exchange downstream
 /// does not delay the message again. Returns `None` if the headers cannot be read.
 // rabbitmq: delayed message exchange plugin
-fn over(properties: Properties<'_>) -> Option<Vec<u8>> {
+fn with_negated_delay(properties: Properties<'_>) -> Option<Vec<u8>> {
     let edited = PropertiesBuilder::from(properties).edit_headers(|headers| {
         if let Some(delay) = headers.get(DELAY_HEADER).and_then(negated) {
             headers.insert(DELAY_HEADER, delay);

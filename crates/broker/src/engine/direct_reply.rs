@@ -17,11 +17,11 @@ use dashmap::DashMap;
 use super::hooks::ClusterHooks;
 use super::{Engine, firehose};
 use crate::base::generated_name;
-use crate::client::channel_state::Holder;
+use crate::client::channel_state::ChannelState;
 use crate::client::outbox::Outgoing;
 use crate::client::trace::TraceCopy;
 use crate::format::batch::NewMessage;
-use crate::format::blind_copies::without_blind_copies;
+use crate::format::blind_copies::without_bcc;
 use crate::format::message_view::MessageView;
 
 /// The pseudo-queue that requesters consume from and name in `reply_to`.
@@ -30,12 +30,12 @@ pub(crate) const REPLY_QUEUE: &str = "amq.rabbitmq.reply-to";
 /// This node's requesters, by the name that replies are published to. A channel has at most one
 /// entry.
 #[derive(Default)]
-pub(crate) struct Replies {
+pub(crate) struct DirectReplies {
     requesters: DashMap<Box<str>, Requester>,
 }
 
 struct Requester {
-    holder: Arc<Holder>,
+    channel: Arc<ChannelState>,
     consumer_tag: ConsumerTag,
 }
 
@@ -58,12 +58,12 @@ impl ReplyName {
     }
 }
 
-impl Replies {
+impl DirectReplies {
     /// Registers a local channel as a requester. Returns the name that replies are published to.
-    pub(crate) fn open(
+    pub(crate) fn register(
         &self,
         node: broker_core::metadata::NodeId,
-        holder: &Arc<Holder>,
+        holder: &Arc<ChannelState>,
         consumer_tag: &ConsumerTag,
     ) -> QueueName {
         // rabbitmq: two base64 words, the second one padded. The test suites of client libraries
@@ -74,27 +74,27 @@ impl Replies {
         );
         let name = QueueName::new(format!("{REPLY_PREFIX}{requester}.{key}=="));
         let requester = Requester {
-            holder: holder.clone(),
+            channel: holder.clone(),
             consumer_tag: consumer_tag.clone(),
         };
         self.requesters.insert(name.as_str().into(), requester);
         name
     }
 
-    pub(crate) fn close(&self, name: &QueueName) {
+    pub(crate) fn unregister(&self, name: &QueueName) {
         self.requesters.remove(name.as_str());
     }
 
     /// Returns whether a requester with this name exists. A requester on another reachable node is
     /// assumed to exist.
-    pub(crate) fn is_open(&self, engine: &Engine, name: &str) -> bool {
-        self.requesters.contains_key(name) || home_of(engine, name).is_some()
+    pub(crate) fn has_requester(&self, engine: &Engine, name: &str) -> bool {
+        self.requesters.contains_key(name) || remote_requester_node(engine, name).is_some()
     }
 
     /// Delivers a reply to those of the named requesters that still exist, on any node.
     pub(crate) fn deliver(&self, engine: &Engine, names: &[QueueName], message: &NewMessage<'_>) {
         let shown = match message.has_bcc {
-            true => without_blind_copies(Properties::trusted(message.properties)),
+            true => without_bcc(Properties::trusted(message.properties)),
             false => None,
         };
         let reply = NewMessage {
@@ -102,15 +102,15 @@ impl Replies {
             ..*message
         };
         for name in names.iter().map(QueueName::as_str) {
-            match home_of(engine, name) {
+            match remote_requester_node(engine, name) {
                 Some((cluster, home)) => cluster.forward_reply(home, name, &reply),
-                None => self.deliver_here(engine, name, &reply),
+                None => self.deliver_local(engine, name, &reply),
             }
         }
     }
 
     /// Delivers a reply to the requester with this name on this node.
-    pub(crate) fn deliver_here(&self, engine: &Engine, name: &str, reply: &NewMessage<'_>) {
+    pub(crate) fn deliver_local(&self, engine: &Engine, name: &str, reply: &NewMessage<'_>) {
         let Some((holder, consumer_tag)) = self.requester(name) else {
             return;
         };
@@ -128,30 +128,32 @@ impl Replies {
         }
         let deliver = Outgoing::Deliver {
             consumer_tag: consumer_tag.as_str(),
-            delivery_tag: deliveries.unacked.pass().0,
+            delivery_tag: deliveries.unacked.next_tag().0,
             redelivered: false,
             message,
         };
-        let options = &holder.session.options;
+        let options = &holder.connection.options;
         options.outbox.push(holder.number, &[deliver]);
         drop(deliveries);
-        if engine.firehose.runs_in(&options.vhost) {
+        if engine.firehose.is_tracing(&options.vhost) {
             let copy = TraceCopy::delivered(&engine.firehose, &holder, &message, name, false);
             firehose::publish(engine, &options.vhost, copy);
         }
     }
 
-    fn requester(&self, name: &str) -> Option<(Arc<Holder>, ConsumerTag)> {
+    fn requester(&self, name: &str) -> Option<(Arc<ChannelState>, ConsumerTag)> {
         let requester = self.requesters.get(name)?;
-        Some((requester.holder.clone(), requester.consumer_tag.clone()))
+        Some((requester.channel.clone(), requester.consumer_tag.clone()))
     }
 }
 
 /// Returns the cluster hooks and the node that generated the name, if that is another node and it
 /// is reachable.
-fn home_of(engine: &Engine, name: &str) -> Option<(Arc<dyn ClusterHooks>, NodeId)> {
+fn remote_requester_node(engine: &Engine, name: &str) -> Option<(Arc<dyn ClusterHooks>, NodeId)> {
     let cluster = engine.cluster()?;
-    let home = NodeId(generated_name::node_in(name.strip_prefix(REPLY_PREFIX)?)?);
+    let home = NodeId(generated_name::node_of_suffix(
+        name.strip_prefix(REPLY_PREFIX)?,
+    )?);
     cluster.is_linked_peer(home).then_some((cluster, home))
 }
 

@@ -12,16 +12,16 @@ use std::sync::Arc;
 
 use amqp::PropertiesBuilder;
 use broker_core::VhostName;
-use broker_core::router::{RouteRequest, Routed};
+use broker_core::router::{RouteRequest, RouteResult};
 
 use super::Engine;
 use super::route::Route;
-use super::transient::InlineTurn;
+use super::transient::TransientBatch;
 use crate::base::clock;
 use crate::client::trace::{TRACE_EXCHANGE, TraceCopy};
 use crate::format::batch::{EntryMeta, NewMessage};
 use crate::format::routing_key::RoutingKey;
-use crate::log::completion::Origin;
+use crate::log::completion::Completion;
 
 /// Publishes trace copies in order. Must be called with no lock held.
 pub(crate) fn publish(
@@ -29,14 +29,14 @@ pub(crate) fn publish(
     vhost: &VhostName,
     copies: impl IntoIterator<Item = TraceCopy>,
 ) {
-    let mut turn = InlineTurn::default();
+    let mut turn = TransientBatch::default();
     for copy in copies {
         let request = RouteRequest {
             seed: rand::random(),
             from_publisher: false,
             ..RouteRequest::publish(TRACE_EXCHANGE, copy.key.as_bytes(), &copy.headers)
         };
-        let mut routed = Routed::default();
+        let mut routed = RouteResult::default();
         let found = engine
             .metadata
             .read()
@@ -46,7 +46,7 @@ pub(crate) fn publish(
             continue;
         }
         let properties = PropertiesBuilder::new().headers(&copy.headers).build();
-        let escaped_key = engine.escaped_own_key(copy.key.as_bytes());
+        let escaped_key = engine.escaped_key_truncated(copy.key.as_bytes());
         let message = NewMessage {
             exchange: TRACE_EXCHANGE,
             routing_key: RoutingKey::with_escaped(copy.key.as_bytes(), escaped_key.as_deref()),
@@ -55,18 +55,20 @@ pub(crate) fn publish(
             ..NewMessage::EMPTY
         };
         for history in &routed.histories {
-            engine.histories.remember(engine, vhost, history, &message);
+            engine
+                .recent_histories
+                .record(engine, vhost, history, &message);
         }
-        let route = Arc::new(Route::routed(engine, vhost, &routed));
+        let route = Arc::new(Route::resolve(engine, vhost, &routed));
         route.admit_internal(engine, &message);
         let meta = EntryMeta {
             published_at: clock::now(),
             ..EntryMeta::default()
         };
-        route.send(engine, &meta, &message, &mut turn, || Origin::Nobody);
+        route.send(engine, &meta, &message, &mut turn, || Completion::Ignored);
         if turn.is_full() {
-            turn.end(engine);
+            turn.flush(engine);
         }
     }
-    turn.end(engine);
+    turn.flush(engine);
 }

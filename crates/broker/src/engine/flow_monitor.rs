@@ -15,15 +15,15 @@ use super::Engine;
 use crate::base::clock;
 
 /// The time between two ticks.
-const ROUND: Duration = Duration::from_millis(250);
+const TICK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Runs the monitor until the engine is dropped.
 pub(crate) async fn run(engine: Weak<Engine>) {
-    let mut rounds = tokio::time::interval(ROUND);
+    let mut rounds = tokio::time::interval(TICK_INTERVAL);
     rounds.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let Some(step_stored) = engine
         .upgrade()
-        .map(|engine| engine.pressure.step_stored.clone())
+        .map(|engine| engine.write_backlog.step_stored.clone())
     else {
         return;
     };
@@ -37,19 +37,19 @@ pub(crate) async fn run(engine: Weak<Engine>) {
             return;
         };
         if is_round {
-            engine.look_at_machine();
-            engine.patrol();
+            engine.check_resources();
+            engine.tick_flow_control();
         } else {
-            engine.flow.alarms.look_at_memory();
+            engine.flow.alarms.check_memory();
             engine.page_out_near_watermark(0);
         }
     }
 }
 
 impl Engine {
-    fn patrol(&self) {
+    fn tick_flow_control(&self) {
         let now = clock::now();
-        self.police_memory(now);
+        self.enforce_memory_limits(now);
         self.page_out_near_watermark(0);
         let watched: Vec<_> = self.flow.watched.lock().iter().copied().collect();
         for id in watched {
@@ -67,23 +67,23 @@ impl Engine {
             self.release_parked(&queue);
         }
         for holder in self.flow.held_channels() {
-            holder.tick(&self.flow);
+            holder.tick_hold(&self.flow);
         }
     }
 
     /// Checks memory and disk space, and raises or clears their alarms.
-    pub(crate) fn look_at_machine(&self) {
-        self.flow.alarms.look_at_memory();
-        self.give_back_memory(clock::now());
+    pub(crate) fn check_resources(&self) {
+        self.flow.alarms.check_memory();
+        self.trim_memory(clock::now());
         self.check_disk_space(clock::now());
-        self.tell_alarms_over();
+        self.notify_alarms_cleared();
     }
 
     /// Returns freed memory to the operating system, if that is due.
-    fn give_back_memory(&self, now: Timestamp) {
+    fn trim_memory(&self, now: Timestamp) {
         let alarms = &self.flow.alarms;
-        let (used, explained) = (alarms.memory_used(), self.flow.memory.main.used());
-        let freed = &self.flow.freed;
+        let (used, explained) = (alarms.memory_used(), self.flow.memory.root.used());
+        let freed = &self.flow.trim;
         if !freed
             .lock()
             .is_due(now, used, explained, alarms.is_low_on_memory())
@@ -94,15 +94,15 @@ impl Engine {
         // The allocator call blocks, so it must not run on this task.
         tokio::task::spawn_blocking(move || {
             let began = Instant::now();
-            storage::give_back_freed_memory();
+            storage::trim_heap();
             let elapsed_ms = began.elapsed().as_millis() as u64;
             let Some(engine) = engine.upgrade() else {
                 return;
             };
-            engine.flow.alarms.look_at_memory();
+            engine.flow.alarms.check_memory();
             let left = engine.flow.alarms.memory_used();
-            freed.lock().gave_back(used, left);
-            engine.tell_alarms_over();
+            freed.lock().record_trim(used, left);
+            engine.notify_alarms_cleared();
             tracing::debug!(
                 used,
                 left,
@@ -114,10 +114,10 @@ impl Engine {
 
     // Unblocks the alarmed connections once no alarm is active. The messages that were parked
     // during the alarm are released by the next tick.
-    pub(crate) fn tell_alarms_over(&self) {
-        if !self.flow.alarms.any() && self.flow.sessions_alarmed.swap(false, Ordering::AcqRel) {
-            for session in &self.sessions {
-                session.flow.alarm_over(&session.signals);
+    pub(crate) fn notify_alarms_cleared(&self) {
+        if !self.flow.alarms.any() && self.flow.connections_alarmed.swap(false, Ordering::AcqRel) {
+            for session in &self.connections {
+                session.flow.unblock_for_alarm(&session.signals);
             }
         }
     }
@@ -125,7 +125,7 @@ impl Engine {
     /// Sets or clears the disk alarm. Low disk space blocks publishers only after this is called.
     pub(crate) fn check_disk_space(&self, now: Timestamp) {
         match self.disk_space.check(&self.storage, &self.flow.alarms) {
-            Ok(true) => self.tell_alarms_over(),
+            Ok(true) => self.notify_alarms_cleared(),
             Ok(false) => {}
             Err(error) => self.fail(&error.to_string()),
         }

@@ -4,20 +4,20 @@
 use std::sync::{Arc, Weak};
 
 use broker_core::metadata::{ConnectionId, QueueId};
-use broker_core::queue::{ConsumerId, EntryId, HolderId, Pause, ReturnCause, Settlement};
+use broker_core::queue::{ChannelId, ConsumerId, EntryId, Pause, ReturnCause, Settlement};
 use cluster::{NodeId, ReplicaGroup};
 use smallvec::SmallVec;
 use storage::ReplayedRecord;
 
-use crate::client::channel_state::Holder;
+use crate::client::channel_state::ChannelState;
 use crate::format::batch::NewMessage;
-use crate::log::completion::Origin;
+use crate::log::completion::Completion;
 use crate::queue::Queue;
 use crate::queue::peer_events::PeerEvents;
-use crate::queue::remote_wait_list::{Grant, Report};
+use crate::queue::remote_wait_list::{CapacityGrant, ParkedReport};
 
 /// Connects an engine to its cluster.
-pub(crate) struct ClusterLink {
+pub(crate) struct ClusterHandles {
     /// This node's id.
     pub(crate) node: u64,
     pub(crate) hooks: Weak<dyn ClusterHooks>,
@@ -29,46 +29,46 @@ pub(crate) struct ClusterLink {
 /// Unlike those of [`PeerEvents`], these methods are called with no queue lock held.
 pub(crate) trait ClusterHooks: Send + Sync {
     /// Forwards settlements to the queue's leader. Returns false if they are kept to be sent later.
-    fn settle_away(
+    fn settle_remote(
         &self,
         queue: &Queue,
-        holder: HolderId,
+        holder: ChannelId,
         entries: &[EntryId],
         how: Settlement,
     ) -> bool;
 
     /// Records why a consumer is paused, so that the reason survives a change of leader.
-    fn note_pause(&self, consumer: ConsumerId, why: Pause, paused: bool);
+    fn record_pause(&self, consumer: ConsumerId, why: Pause, paused: bool);
 
     /// Pauses a consumer at the queue's leader.
-    fn pause_away(&self, queue: &Queue, consumer: ConsumerId, why: Pause);
+    fn pause_remote(&self, queue: &Queue, consumer: ConsumerId, why: Pause);
 
     /// Resumes a consumer at the queue's leader.
-    fn resume_away(&self, queue: &Queue, consumer: ConsumerId, why: Pause);
+    fn resume_remote(&self, queue: &Queue, consumer: ConsumerId, why: Pause);
 
     /// Pauses all consumers that a connection has on remote queues.
-    fn silence_away(&self, connection: ConnectionId);
+    fn pause_remote_consumers(&self, connection: ConnectionId);
 
     /// Forgets the consumers that a closing channel has on a queue.
-    fn forget_channel(&self, queue: &Queue, holder: HolderId);
+    fn forget_channel(&self, queue: &Queue, holder: ChannelId);
 
     /// Notifies the queue's leader that a channel has closed.
-    fn detach_away(&self, queue: &Queue, holder: HolderId, cause: ReturnCause);
+    fn detach_remote(&self, queue: &Queue, holder: ChannelId, cause: ReturnCause);
 
     /// Cancels this node's consumers of a deleted queue.
     fn cancel_attached(&self, queue: QueueId);
 
     /// Returns the consumers of a channel, wherever their queues are led.
-    fn attached_consumers(&self, holder: &Holder) -> SmallVec<[ConsumerId; 4]>;
+    fn attached_consumers(&self, holder: &ChannelState) -> SmallVec<[ConsumerId; 4]>;
 
     /// Returns the node that grants the queue's capacity to publishers, if it is another node.
     fn capacity_leader(&self, queue: &Queue) -> Option<NodeId>;
 
     /// Reports this node's blocked channels to the queue's leader.
-    fn send_reports(&self, queue: QueueId, leader: NodeId, reports: Vec<Report>);
+    fn send_reports(&self, queue: QueueId, leader: NodeId, reports: Vec<ParkedReport>);
 
     /// Sends capacity grants. Each is paired with the id of the node that it is for.
-    fn spread_grants(&self, queue: &Queue, grants: Vec<(u64, Grant)>);
+    fn distribute_grants(&self, queue: &Queue, grants: Vec<(u64, CapacityGrant)>);
 
     /// Returns whether `node` is another node whose link to this one is up.
     fn is_linked_peer(&self, node: NodeId) -> bool;
@@ -77,14 +77,14 @@ pub(crate) trait ClusterHooks: Send + Sync {
     fn forward_reply(&self, to: NodeId, name: &str, reply: &NewMessage<'_>);
 
     /// Returns a group that forwards its batches to the classic queues of another node.
-    fn away_lane(&self, to: NodeId) -> Arc<dyn ReplicaGroup<Origin>>;
+    fn remote_group(&self, to: NodeId) -> Arc<dyn ReplicaGroup<Completion>>;
 
     /// Restores the data that arrived for a queue before its declaration, and registers the queue.
-    fn publish_declared(&self, queue: &Arc<Queue>);
+    fn register_declared(&self, queue: &Arc<Queue>);
 
     /// Keeps a batch whose queue is not declared yet. Returns the queue if it has been declared in
     /// the meantime.
-    fn early(&self, queue: QueueId, record: &ReplayedRecord) -> Option<Arc<Queue>>;
+    fn keep_early_batch(&self, queue: QueueId, record: &ReplayedRecord) -> Option<Arc<Queue>>;
 
     /// Reloads the list of nodes from the metadata.
     fn refresh_nodes(&self);

@@ -12,14 +12,14 @@ use tokio::sync::watch;
 /// The maintenance state that an operator has requested.
 pub(crate) struct Maintenance {
     /// Whether new client connections are accepted.
-    pub(crate) admission: watch::Sender<bool>,
+    pub(crate) accepts_clients: watch::Sender<bool>,
     is_drained: AtomicBool,
 }
 
 impl Default for Maintenance {
     fn default() -> Self {
         Self {
-            admission: watch::Sender::new(true),
+            accepts_clients: watch::Sender::new(true),
             is_drained: AtomicBool::new(false),
         }
     }
@@ -32,6 +32,6 @@ impl Maintenance {
 
     pub(crate) fn set_drained(&self, is_drained: bool) {
         self.is_drained.store(is_drained, Ordering::Relaxed);
-        self.admission.send_replace(!is_drained);
+        self.accepts_clients.send_replace(!is_drained);
     }
 }

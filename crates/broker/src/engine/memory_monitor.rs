@@ -17,18 +17,18 @@
 
 use std::sync::Arc;
 
-use broker_core::flow::guilty;
+use broker_core::flow::fair_share;
 use broker_core::metadata::QueueId;
 use broker_core::{Millis, Timestamp, VhostName};
 use rustc_hash::FxHashSet;
 
 use super::Engine;
 use crate::queue::Queue;
-use crate::resources::memory::{Pool, QueueMemory};
+use crate::resources::memory::{MemoryPool, QueueMemory};
 
 /// How long blocking the publishers of over-share queues may take to free memory, before all
 /// publishers are blocked.
-const HELP_WITHIN: Millis = Millis(1_000);
+const BLOCK_ALL_AFTER: Millis = Millis(1_000);
 
 /// A queue that exceeds its paging target by less than this is not paged out. The largest queues go
 /// first, and small amounts are not worth a file.
@@ -44,22 +44,25 @@ const KEPT_NEAR_WATERMARK_PERCENT: u64 = 15;
 impl Engine {
     /// Checks every memory pool. While one is full, the publishers of queues above their fair share
     /// are blocked. If that does not help within a second, all publishers are blocked.
-    pub(super) fn police_memory(&self, now: Timestamp) {
+    pub(super) fn enforce_memory_limits(&self, now: Timestamp) {
         let memory = &self.flow.memory;
         let mut guilty = FxHashSet::default();
-        let (mut is_tight, exhausted) = self.police(now, memory.pool(), None, &mut guilty);
+        let (mut is_tight, exhausted) =
+            self.enforce_pool_limit(now, memory.producer_pool(), None, &mut guilty);
         self.flow.alarms.set_pool_full(exhausted);
-        is_tight |= memory.whole().is_almost_full();
+        is_tight |= memory.node_pool().is_almost_full();
         for (name, vhost) in memory.vhosts() {
             let limit = self.metadata.read().memory_limit(&name);
             vhost.pool.meter.set_limit(limit.unwrap_or(0));
-            is_tight |= self.police(now, &vhost.pool, Some(&name), &mut guilty).0;
+            is_tight |= self
+                .enforce_pool_limit(now, &vhost.pool, Some(&name), &mut guilty)
+                .0;
         }
-        memory.set_tight(is_tight);
-        self.hold_guilty(guilty);
-        self.spare_consumers();
+        memory.set_near_limit(is_tight);
+        self.block_over_share(guilty);
+        self.limit_unacked_memory();
         #[cfg(debug_assertions)]
-        memory.check(crate::base::limits::UNSEEN_BYTES_MAX);
+        memory.check_invariants(crate::base::limits::UNCHECKED_BYTES_MAX);
     }
 
     /// Pages messages out early when the process is close to its watermark. This is needed because
@@ -88,15 +91,15 @@ impl Engine {
     /// Checks the pool of the node or of a vhost, and adds the queues whose publishers must be
     /// blocked to `guilty`. Returns whether the pool is almost full, and whether blocking those
     /// publishers has failed to free memory.
-    fn police(
+    fn enforce_pool_limit(
         &self,
         now: Timestamp,
-        pool: &Pool,
+        pool: &MemoryPool,
         vhost: Option<&VhostName>,
         guilty: &mut FxHashSet<QueueId>,
     ) -> (bool, bool) {
         let Some(limit) = pool.meter.limit() else {
-            self.note_room(pool, vhost);
+            self.clear_pool_full(pool, vhost);
             return (false, false);
         };
         let used = pool.meter.used();
@@ -105,14 +108,14 @@ impl Engine {
             self.page_out_beyond_shares(mark, vhost);
         }
         if !pool.is_almost_full() {
-            self.note_room(pool, vhost);
+            self.clear_pool_full(pool, vhost);
             return (false, false);
         }
-        let (queues, share) = self.shares_of(limit, vhost, QueueMemory::resident_bytes);
+        let (queues, share) = self.usage_and_fair_share(limit, vhost, QueueMemory::resident_bytes);
         pool.set_share(share);
-        let full = pool.note_full(now, HELP_WITHIN.0);
+        let full = pool.update_full(now, BLOCK_ALL_AFTER.0);
         let (holds, exhausted) = (full.is_full, full.is_exhausted);
-        if let Some(vhost) = vhost.filter(|_| full.is_news) {
+        if let Some(vhost) = vhost.filter(|_| full.became_full) {
             tracing::warn!(%vhost, used, limit,
                 "vhost memory limit reached: publishers to the queues that use the most memory are blocked");
         }
@@ -124,8 +127,8 @@ impl Engine {
         (true, exhausted)
     }
 
-    fn note_room(&self, pool: &Pool, vhost: Option<&VhostName>) {
-        let was_full = pool.note_room();
+    fn clear_pool_full(&self, pool: &MemoryPool, vhost: Option<&VhostName>) {
+        let was_full = pool.clear_full();
         if let Some(vhost) = vhost.filter(|_| was_full) {
             tracing::info!(%vhost, "vhost memory use is below its limit again");
         }
@@ -133,15 +136,17 @@ impl Engine {
 
     /// Blocks the publishers of exactly these queues for their memory use, and lifts that block
     /// from all other queues.
-    fn hold_guilty(&self, guilty: FxHashSet<QueueId>) {
-        let before = std::mem::replace(&mut *self.flow.guilty.lock(), guilty.clone());
+    fn block_over_share(&self, guilty: FxHashSet<QueueId>) {
+        let before = std::mem::replace(&mut *self.flow.over_share.lock(), guilty.clone());
         for id in before.symmetric_difference(&guilty) {
             if let Some(queue) = self.queue(*id) {
-                queue.gate.set_guilty(self, &queue, guilty.contains(id));
+                queue
+                    .admission
+                    .set_over_share(self, &queue, guilty.contains(id));
             }
         }
         if !self.flow.alarms.any() {
-            self.tell_alarms_over();
+            self.notify_alarms_cleared();
         }
     }
 
@@ -151,15 +156,15 @@ impl Engine {
     /// back from disk if they are requeued. Unacked messages are at the head of their queue, so the
     /// rest of the queue is paged out with them. Meanwhile, a consumer above its share gets no more
     /// deliveries.
-    fn spare_consumers(&self) {
+    fn limit_unacked_memory(&self) {
         let part = &self.flow.memory.consumers;
         let Some(mark) = part.high_water().filter(|mark| part.used() >= *mark) else {
-            return self.end_rations();
+            return self.clear_byte_limits();
         };
-        let (queues, share) = self.shares_of(mark, None, QueueMemory::handed_out_bytes);
+        let (queues, share) = self.usage_and_fair_share(mark, None, QueueMemory::unacked_bytes);
         let holding = queues.into_iter().filter(|(_, bytes)| *bytes > 0);
         let holding: Vec<_> = holding.collect();
-        self.ration(&holding, mark);
+        self.set_byte_limits(&holding, mark);
         for (queue, handed_out) in holding {
             if handed_out > share / 2 {
                 self.page_out(&queue, 0);
@@ -168,15 +173,15 @@ impl Engine {
     }
 
     /// Limits each consumer of these queues to an equal share of `bytes`.
-    fn ration(&self, queues: &[(Arc<Queue>, u64)], bytes: u64) {
+    fn set_byte_limits(&self, queues: &[(Arc<Queue>, u64)], bytes: u64) {
         let consumers = queues.iter().map(|(queue, _)| {
-            queue.while_cold(|state| {
+            queue.with_state_unloaded(|state| {
                 let consumers = state.machine.consumers();
                 consumers.filter(|view| view.unacked > 0).count() as u64
             })
         });
-        let share = guilty(bytes, consumers.sum());
-        let mut rationed = self.flow.rationed.lock();
+        let share = fair_share(bytes, consumers.sum());
+        let mut rationed = self.flow.byte_limited.lock();
         rationed.extend(queues.iter().map(|(queue, _)| queue.id));
         drop(rationed);
         for (queue, _) in queues {
@@ -186,8 +191,8 @@ impl Engine {
         }
     }
 
-    fn end_rations(&self) {
-        let rationed = std::mem::take(&mut *self.flow.rationed.lock());
+    fn clear_byte_limits(&self) {
+        let rationed = std::mem::take(&mut *self.flow.byte_limited.lock());
         for queue in rationed.into_iter().filter_map(|id| self.queue(id)) {
             self.with_queue(&queue, |after| queue.set_byte_credit(self, None, after));
         }
@@ -195,7 +200,7 @@ impl Engine {
 
     /// Returns the queues of the node or of a vhost, each with its usage as measured by `taken`,
     /// and the fair share of `bytes` per queue.
-    fn shares_of(
+    fn usage_and_fair_share(
         &self,
         bytes: u64,
         vhost: Option<&VhostName>,
@@ -205,18 +210,18 @@ impl Engine {
         let queues = queues.filter(|queue| vhost.is_none_or(|vhost| queue.vhost == *vhost));
         let queues: Vec<_> = queues
             .map(|queue| {
-                let bytes = queue.while_cold(|state| taken(&state.memory));
+                let bytes = queue.with_state_unloaded(|state| taken(&state.memory));
                 (queue, bytes)
             })
             .collect();
         let holding = queues.iter().filter(|(_, bytes)| *bytes > 0).count();
-        (queues, guilty(bytes, holding as u64))
+        (queues, fair_share(bytes, holding as u64))
     }
 
     /// Pages out, in the background, what each queue keeps in memory beyond half of its fair share
     /// of `bytes`.
     fn page_out_beyond_shares(&self, bytes: u64, vhost: Option<&VhostName>) {
-        let (queues, share) = self.shares_of(bytes, vhost, QueueMemory::resident_bytes);
+        let (queues, share) = self.usage_and_fair_share(bytes, vhost, QueueMemory::resident_bytes);
         let small = PAGE_OUT_BYTES_MIN.min(share / 2);
         for (queue, resident) in queues {
             if resident > share / 2 + small {

@@ -20,7 +20,7 @@ impl Engine {
                     created: true,
                 } => {
                     // This starts the queue's expiry timer (`x-expires`).
-                    self.awake(&self.declared(self.new_queue(record)));
+                    self.activate_queue(&self.add_declared_queue(self.new_queue(record)));
                     self.retry_dead_letters(&record.vhost);
                 }
                 MetadataEvent::QueueDeleted { record, .. } => self.remove_queue(record.id),
@@ -35,7 +35,7 @@ impl Engine {
                     binding,
                     created: true,
                 } => {
-                    self.histories.tell(self, vhost, binding);
+                    self.recent_histories.replay(self, vhost, binding);
                     self.retry_dead_letters(vhost);
                 }
                 MetadataEvent::ExchangeDeclared {
@@ -43,12 +43,12 @@ impl Engine {
                     created: true,
                 } => {
                     if let Some(store) = delayed::store(self, record) {
-                        self.awake(&self.declared(store));
+                        self.activate_queue(&self.add_declared_queue(store));
                     }
                     self.retry_dead_letters(&record.vhost);
                 }
                 MetadataEvent::ExchangeDeleted { record, .. } => {
-                    self.histories.forget(&record.vhost, &record.name);
+                    self.recent_histories.remove(&record.vhost, &record.name);
                     if let Some(store) = record.delay_store {
                         self.remove_queue(store);
                     }
@@ -62,17 +62,17 @@ impl Engine {
                 }
                 MetadataEvent::UserDeleted { user } => {
                     let refusal = Refusal::UserDeleted { user: user.clone() };
-                    self.close_sessions(refusal, |session| session.options.user == *user);
+                    self.close_connections(refusal, |session| session.options.user == *user);
                     self.forget_tenant(&Tenant::User(user.clone()));
                 }
                 MetadataEvent::UserLimitsChanged { user } => {
-                    self.in_hand_limits_changed(&Tenant::User(user.clone()));
+                    self.on_unacked_limit_changed(&Tenant::User(user.clone()));
                 }
                 MetadataEvent::VhostLimitsChanged { vhost } => {
-                    self.in_hand_limits_changed(&Tenant::Vhost(vhost.clone()));
+                    self.on_unacked_limit_changed(&Tenant::Vhost(vhost.clone()));
                 }
                 MetadataEvent::VhostTracing { .. } => {
-                    self.firehose.adjust(&self.metadata.read());
+                    self.firehose.update(&self.metadata.read());
                 }
                 MetadataEvent::VhostDeleted { vhost } => self.forget_vhost(vhost),
                 _ => {}
@@ -83,27 +83,27 @@ impl Engine {
     /// Drops the state that the node keeps for a deleted vhost, and closes its connections. Its
     /// queues and exchanges have already been deleted.
     fn forget_vhost(&self, vhost: &VhostName) {
-        self.firehose.adjust(&self.metadata.read());
-        self.flow.memory.forget_vhost(vhost);
-        for session in &self.sessions {
+        self.firehose.update(&self.metadata.read());
+        self.flow.memory.remove_vhost(vhost);
+        for session in &self.connections {
             if session.options.vhost == *vhost {
                 session.is_vhost_deleted.store(true, Ordering::Release);
             }
         }
         self.stats.traffic.vhost_deleted(vhost);
-        self.stats.incidents.forget_vhost(vhost);
+        self.stats.incidents.remove_vhost(vhost);
         let refusal = Refusal::VhostDeleted {
             vhost: vhost.clone(),
         };
-        self.close_sessions(refusal, |session| session.options.vhost == *vhost);
+        self.close_connections(refusal, |session| session.options.vhost == *vhost);
         self.forget_tenant(&Tenant::Vhost(vhost.clone()));
     }
 
     /// Drops the usage of a deleted user or vhost, so that a new one with the same name is not
     /// throttled for it.
     fn forget_tenant(&self, tenant: &Tenant) {
-        self.connection_rates.forget(tenant);
-        self.publish_rates.forget(tenant);
-        self.in_hand_limits_changed(tenant);
+        self.connection_rates.remove(tenant);
+        self.publish_rates.remove(tenant);
+        self.on_unacked_limit_changed(tenant);
     }
 }

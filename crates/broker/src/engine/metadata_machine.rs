@@ -8,7 +8,7 @@ use cluster::{Abandoned, CommittedEntry, StateMachine};
 
 use super::Engine;
 use crate::format::ids::{METADATA_STORE, METADATA_STREAM};
-use crate::metadata::Waiting;
+use crate::metadata::ProposalWaiter;
 
 /// The state machine of the metadata group. A cluster member wraps it.
 pub(crate) struct MetadataMachine {
@@ -24,9 +24,9 @@ impl MetadataMachine {
 }
 
 impl StateMachine for MetadataMachine {
-    type Context = Waiting;
+    type Context = ProposalWaiter;
 
-    fn apply(&self, entry: CommittedEntry, waiting: Vec<Waiting>) -> Bytes {
+    fn apply(&self, entry: CommittedEntry, waiting: Vec<ProposalWaiter>) -> Bytes {
         if let Some(engine) = self.engine.upgrade() {
             engine.index_metadata_entry(&entry);
             engine.apply_metadata_entry(&entry, waiting);
@@ -40,14 +40,14 @@ impl StateMachine for MetadataMachine {
         }
     }
 
-    fn abandon(&self, _payload: Bytes, waiting: Vec<Waiting>, why: Abandoned) {
+    fn abandon(&self, _payload: Bytes, waiting: Vec<ProposalWaiter>, why: Abandoned) {
         tracing::warn!(
             changes = waiting.len(),
             ?why,
             "abandoned pending metadata changes: the metadata group did not confirm their commit"
         );
         if let Some(engine) = self.engine.upgrade() {
-            engine.metadata.give_up(&waiting);
+            engine.metadata.on_abandoned(&waiting);
         }
     }
 }
@@ -55,8 +55,8 @@ impl StateMachine for MetadataMachine {
 impl Engine {
     /// Records which journal file contains the entry.
     pub(crate) fn index_metadata_entry(&self, entry: &CommittedEntry) {
-        self.files
-            .note_store(entry.at, METADATA_STREAM, entry.index, METADATA_STORE);
+        self.journal_index
+            .record_store(entry.at, METADATA_STREAM, entry.index, METADATA_STORE);
     }
 
     /// Applies the changes in an entry and sends each outcome to its proposer. Returns whether the
@@ -64,7 +64,7 @@ impl Engine {
     pub(crate) fn apply_metadata_entry(
         &self,
         entry: &CommittedEntry,
-        waiting: Vec<Waiting>,
+        waiting: Vec<ProposalWaiter>,
     ) -> bool {
         let mut waiting = waiting.into_iter();
         let mut reconfigures = false;
@@ -78,9 +78,11 @@ impl Engine {
                         .any(|event| matches!(event, MetadataEvent::QueueReconfigured { .. }));
                 }
                 match (asked, waiting.next()) {
-                    (Some(asker), _) => self.metadata.tell(asker, (entry.index, outcome)),
+                    (Some(asker), _) => self
+                        .metadata
+                        .complete_proposal(asker, (entry.index, outcome)),
                     // The proposer may have stopped waiting.
-                    (None, Some(Waiting::Here(answer))) => {
+                    (None, Some(ProposalWaiter::Local(answer))) => {
                         drop(answer.send((entry.index, outcome)))
                     }
                     (None, _) => {}

@@ -13,7 +13,7 @@ impl Engine {
     ///
     /// `groups_for` returns the number of groups to spread queues over, and the group if one is
     /// chosen.
-    pub(crate) fn placed(
+    pub(crate) fn with_placement(
         &self,
         change: &MetadataChange,
         groups_for: impl FnOnce(&QueueDeclaration) -> (u32, Option<u32>),
@@ -25,7 +25,7 @@ impl Engine {
         let is_homeless = wanted.node == NodeId::default();
         Some(MetadataChange::DeclareQueue(QueueDeclaration {
             node: match is_homeless {
-                true => self.core_node(),
+                true => self.node_id(),
                 false => wanted.node,
             },
             groups,

@@ -1,16 +1,16 @@
 //! Proposes metadata changes and waits for their outcome.
 
-use broker_core::metadata::{MetadataChange, Outcome};
+use broker_core::metadata::{MetadataChange, MetadataOutcome};
 use broker_core::{Refusal, UserName};
 use tokio::sync::oneshot;
 
 use super::Engine;
-use crate::metadata::Answered;
+use crate::metadata::ProposalResult;
 
 impl Engine {
     /// Proposes a change that the broker makes itself. The result arrives when the change is
     /// durable and applied.
-    pub(crate) fn propose(&self, change: &MetadataChange) -> oneshot::Receiver<Answered> {
+    pub(crate) fn propose(&self, change: &MetadataChange) -> oneshot::Receiver<ProposalResult> {
         self.propose_as(change, None)
     }
 
@@ -18,7 +18,7 @@ impl Engine {
         &self,
         change: &MetadataChange,
         author: Option<&UserName>,
-    ) -> oneshot::Receiver<Answered> {
+    ) -> oneshot::Receiver<ProposalResult> {
         let is_up_to_date = || {
             self.cluster()
                 .is_some_and(|cluster| cluster.is_up_to_date())
@@ -32,7 +32,7 @@ impl Engine {
         &self,
         change: &MetadataChange,
         author: Option<&UserName>,
-    ) -> Result<(u64, Outcome), Refusal> {
+    ) -> Result<(u64, MetadataOutcome), Refusal> {
         let answered = self.propose_as(change, author).await;
         let (index, outcome) = answered.map_err(|_| self.failure.refusal())?;
         Ok((index, outcome?))
@@ -43,11 +43,11 @@ impl Engine {
         &self,
         change: &MetadataChange,
         author: Option<&UserName>,
-    ) -> Result<Outcome, Refusal> {
+    ) -> Result<MetadataOutcome, Refusal> {
         self.metadata.check_patterns(change).await?;
         // Groups exist to spread leadership over nodes. A standalone node uses one, because more
         // would only cost a copy of a message for each group that it is routed to.
-        let placed = self.placed(change, |wanted| (1, wanted.group));
+        let placed = self.with_placement(change, |wanted| (1, wanted.group));
         let (_, outcome) = self
             .commit(placed.as_ref().unwrap_or(change), author)
             .await?;

@@ -4,14 +4,14 @@
 use std::sync::Arc;
 
 use broker_core::metadata::QueueId;
-use broker_core::queue::{ConsumerId, EntryId, HolderId, Pause, ReturnCause, Settlement};
+use broker_core::queue::{ChannelId, ConsumerId, EntryId, Pause, ReturnCause, Settlement};
 use broker_core::settings::QueueSettings;
 
 use super::Engine;
 use crate::base::{clock, offload};
-use crate::client::connection_state::SessionShared;
-use crate::queue::{After, Queue};
-use crate::stats::incidents::HeldBecause;
+use crate::client::connection_state::ConnectionState;
+use crate::queue::{Deferred, Queue};
+use crate::stats::incidents::DeadLetterFailure;
 
 impl Engine {
     /// Settles deliveries of a local channel. Returns false if the settlement has to wait for a
@@ -19,27 +19,27 @@ impl Engine {
     pub(crate) fn settle(
         &self,
         queue: &Arc<Queue>,
-        holder: HolderId,
+        holder: ChannelId,
         entries: &[EntryId],
         how: Settlement,
-        after: &mut After,
+        after: &mut Deferred,
     ) -> bool {
         // During a resync, the state machine may not know yet which channel holds them.
-        if self.is_away(queue) || self.calls_roll(queue.lane) {
+        if self.is_remote(queue) || self.is_resyncing(queue.driver) {
             return self
                 .cluster()
-                .is_some_and(|cluster| cluster.settle_away(queue, holder, entries, how));
+                .is_some_and(|cluster| cluster.settle_remote(queue, holder, entries, how));
         }
-        queue.settle_here(self, holder, entries, how, after);
+        queue.settle_local(self, holder, entries, how, after);
         true
     }
 
     /// Pauses a consumer, wherever its queue is led.
     pub(crate) fn pause(&self, queue: &Queue, consumer: ConsumerId, pause: Pause) {
         if let Some(cluster) = self.cluster() {
-            cluster.note_pause(consumer, pause, true);
-            if self.is_away(queue) {
-                return cluster.pause_away(queue, consumer, pause);
+            cluster.record_pause(consumer, pause, true);
+            if self.is_remote(queue) {
+                return cluster.pause_remote(queue, consumer, pause);
             }
         }
         queue.pause(consumer, pause);
@@ -48,9 +48,9 @@ impl Engine {
     /// Clears one reason for a consumer's pause, wherever its queue is led.
     pub(crate) fn resume(&self, queue: &Arc<Queue>, consumer: ConsumerId, pause: Pause) {
         if let Some(cluster) = self.cluster() {
-            cluster.note_pause(consumer, pause, false);
-            if self.is_away(queue) {
-                return cluster.resume_away(queue, consumer, pause);
+            cluster.record_pause(consumer, pause, false);
+            if self.is_remote(queue) {
+                return cluster.resume_remote(queue, consumer, pause);
             }
         }
         self.with_queue(queue, |after| queue.resume(self, consumer, pause, after));
@@ -65,7 +65,7 @@ impl Engine {
     }
 
     /// Resumes the consumers that wait for space in a connection's outbox.
-    pub(crate) fn resume_waiting(&self, session: &SessionShared) {
+    pub(crate) fn resume_waiting(&self, session: &ConnectionState) {
         session.resume_waiting(|queue, consumer, pause| self.resume_by_id(queue, consumer, pause));
     }
 
@@ -74,12 +74,12 @@ impl Engine {
         &self,
         queue: &Arc<Queue>,
         consumer: ConsumerId,
-        after: &mut After,
+        after: &mut Deferred,
     ) {
         if let Some(peers) = self.peers() {
-            peers.remove_attachment(queue, consumer);
+            peers.consumer_removed(queue, consumer);
         }
-        if !self.is_away(queue) {
+        if !self.is_remote(queue) {
             queue.remove_consumer(self, consumer, after);
         }
     }
@@ -89,21 +89,21 @@ impl Engine {
     pub(crate) fn detach_from(
         &self,
         queue: &Arc<Queue>,
-        holder: HolderId,
+        holder: ChannelId,
         cause: ReturnCause,
-        after: &mut After,
+        after: &mut Deferred,
     ) {
         if let Some(cluster) = self.cluster() {
             cluster.forget_channel(queue, holder);
-            if self.is_away(queue) {
-                return cluster.detach_away(queue, holder, cause);
+            if self.is_remote(queue) {
+                return cluster.detach_remote(queue, holder, cause);
             }
         }
         queue.detach(self, holder, cause, after);
     }
 
     /// Removes the ready messages of a queue that this node leads. Returns how many.
-    pub(crate) fn purge_here(&self, queue: &Arc<Queue>) -> u64 {
+    pub(crate) fn purge_local(&self, queue: &Arc<Queue>) -> u64 {
         offload::in_place(queue.counts().messages(), || {
             self.with_queue(queue, |after| queue.purge(self, after))
         })
@@ -111,9 +111,9 @@ impl Engine {
 
     /// Applies new settings to a queue.
     pub(crate) fn reconfigure(&self, queue: &Arc<Queue>, settings: &QueueSettings) {
-        queue.gate.reconfigure(self, queue, settings);
+        queue.admission.reconfigure(self, queue, settings);
         if let Some(peers) = self.peers() {
-            peers.note_limits(queue);
+            peers.limits_changed(queue);
         }
         // Followers need the rules too: they use them to compute the expiry of messages, and may
         // become the leader.
@@ -124,27 +124,27 @@ impl Engine {
 
     /// Starts the deliveries and timers of a queue that this node begins to lead, and runs the
     /// deferred work.
-    pub(crate) fn awake(&self, queue: &Arc<Queue>) {
-        self.with_queue(queue, |after| queue.awake(self, after));
+    pub(crate) fn activate_queue(&self, queue: &Arc<Queue>) {
+        self.with_queue(queue, |after| queue.start_leading(self, after));
     }
 
     /// Reports the outcome of an at-least-once dead letter to its source queue, and runs the
     /// deferred work.
-    pub(super) fn dead_lettered(
+    pub(super) fn finish_dead_letter(
         &self,
         queue: &Arc<Queue>,
         entry: EntryId,
-        outcome: Result<(), HeldBecause>,
+        outcome: Result<(), DeadLetterFailure>,
     ) {
         self.with_queue(queue, |after| {
-            queue.dead_lettered(self, entry, outcome, after)
+            queue.complete_dead_letter(self, entry, outcome, after)
         });
     }
 
     /// Updates the memory accounting and the admission control of a queue whose contents were changed
     /// by another node's decisions, and releases the parked messages that fit now.
     pub(crate) fn refresh_size(&self, queue: &Arc<Queue>) {
-        if queue.with_state(|state| queue.tell_size(self, clock::now(), state)) {
+        if queue.with_state(|state| queue.report_size(self, clock::now(), state)) {
             self.release_parked(queue);
         }
     }

@@ -10,16 +10,18 @@ use std::sync::Arc;
 use amqp::Properties;
 use broker_core::exchange::{RECENT_HISTORY_LENGTH_DEFAULT, recent_history_length};
 use broker_core::metadata::{Binding, Destination};
-use broker_core::router::{LazyMessage, MessageView as _, RouteRequest, Routed, carbon_copy_keys};
+use broker_core::router::{
+    LazyMessage, MessageView as _, RouteRequest, RouteResult, carbon_copy_keys,
+};
 use broker_core::{ExchangeName, VhostName};
 use dashmap::DashMap;
 
 use super::Engine;
 use super::route::Route;
-use super::transient::InlineTurn;
+use super::transient::TransientBatch;
 use crate::base::clock;
 use crate::format::batch::{self, Blob, EntryMeta, NewMessage};
-use crate::log::completion::Origin;
+use crate::log::completion::Completion;
 
 /// The most bytes that one exchange caches, regardless of its configured length.
 const HISTORY_BYTES_MAX: usize = 16 << 20;
@@ -27,20 +29,20 @@ const HISTORY_BYTES_MAX: usize = 16 << 20;
 /// The history of each exchange. It is bounded in length (`RECENT_HISTORY_LENGTH_MAX`) and in
 /// bytes.
 #[derive(Default)]
-pub(crate) struct Histories {
-    by_exchange: DashMap<(VhostName, ExchangeName), History>,
+pub(crate) struct RecentHistories {
+    by_exchange: DashMap<(VhostName, ExchangeName), RecentHistory>,
 }
 
 #[derive(Default)]
-struct History {
+struct RecentHistory {
     messages: VecDeque<Arc<[u8]>>,
     bytes: usize,
 }
 
-impl Histories {
+impl RecentHistories {
     /// Appends a message to the history of an exchange, and evicts the oldest ones beyond its
     /// bounds.
-    pub(crate) fn remember(
+    pub(crate) fn record(
         &self,
         engine: &Engine,
         vhost: &VhostName,
@@ -77,25 +79,25 @@ impl Histories {
     }
 
     /// Drops the history of a deleted exchange.
-    pub(crate) fn forget(&self, vhost: &VhostName, exchange: &ExchangeName) {
+    pub(crate) fn remove(&self, vhost: &VhostName, exchange: &ExchangeName) {
         self.by_exchange.remove(&(vhost.clone(), exchange.clone()));
     }
 
     /// Drops all histories. Used when the node has missed metadata changes, because any exchange
     /// may have been replaced by a new one with the same name.
-    pub(crate) fn forget_all(&self) {
+    pub(crate) fn clear(&self) {
         self.by_exchange.clear();
     }
 
     /// Replays the history of a new binding's source to its destination.
-    pub(crate) fn tell(&self, engine: &Engine, vhost: &VhostName, binding: &Binding) {
+    pub(crate) fn replay(&self, engine: &Engine, vhost: &VhostName, binding: &Binding) {
         let key = (vhost.clone(), binding.source.clone());
         let Some(history) = self.by_exchange.get(&key) else {
             return;
         };
         let messages: Vec<Arc<[u8]>> = history.messages.iter().cloned().collect();
         drop(history);
-        let mut turn = InlineTurn::default();
+        let mut turn = TransientBatch::default();
         for blob in messages.iter().filter_map(|bytes| Blob::parse(bytes)) {
             let scan = Properties::trusted(blob.properties).scan();
             let meta = EntryMeta {
@@ -104,21 +106,21 @@ impl Histories {
                 published_at: clock::now(),
                 ..EntryMeta::default()
             };
-            let message = blob.again();
+            let message = blob.as_new_message();
             let Some(routed) = replay_targets(engine, vhost, binding, &blob) else {
                 break;
             };
             for exchange in &routed.histories {
-                self.remember(engine, vhost, exchange, &message);
+                self.record(engine, vhost, exchange, &message);
             }
-            let route = Arc::new(Route::routed(engine, vhost, &routed));
+            let route = Arc::new(Route::resolve(engine, vhost, &routed));
             route.send_replies(engine, &message);
-            route.send(engine, &meta, &message, &mut turn, || Origin::Nobody);
+            route.send(engine, &meta, &message, &mut turn, || Completion::Ignored);
             if turn.is_full() {
-                turn.end(engine);
+                turn.flush(engine);
             }
         }
-        turn.end(engine);
+        turn.flush(engine);
     }
 }
 
@@ -129,10 +131,10 @@ fn replay_targets(
     vhost: &VhostName,
     binding: &Binding,
     blob: &Blob<'_>,
-) -> Option<Routed> {
+) -> Option<RouteResult> {
     let metadata = engine.metadata.read();
     let vhost = metadata.vhost(vhost).ok()?;
-    let mut routed = Routed::default();
+    let mut routed = RouteResult::default();
     match &binding.destination {
         Destination::Queue(queue) => routed.queues.push(vhost.queue(queue.as_str())?.id),
         Destination::Exchange(exchange) => {

@@ -4,17 +4,17 @@
 
 use std::sync::Arc;
 
-use broker_core::channel::Verdict;
+use broker_core::channel::PublishOutcome;
 use broker_core::{Millis, Timestamp};
 
 use super::route::Route;
-use super::transient::InlineTurn;
+use super::transient::TransientBatch;
 use super::{Engine, complete};
 use crate::format::batch::Blob;
-use crate::log::completion::Origin;
+use crate::log::completion::Completion;
 use crate::queue::Queue;
-use crate::queue::admission::Released;
-use crate::queue::parked::Parked;
+use crate::queue::admission::ReleasedBatch;
+use crate::queue::parked::ParkedPublish;
 use crate::stats::flow::count;
 use crate::stats::incidents::IncidentKind;
 
@@ -27,21 +27,21 @@ impl Engine {
             .as_ref()
             .and_then(|cluster| cluster.capacity_leader(queue));
         loop {
-            let Released {
+            let ReleasedBatch {
                 messages,
                 grants,
                 reports,
-            } = queue.gate.next_batch(self, queue, leader.is_some());
+            } = queue.admission.next_batch(self, queue, leader.is_some());
             let is_last = messages.is_empty() && grants.is_empty();
             if let Some(cluster) = &cluster {
-                cluster.spread_grants(queue, grants);
+                cluster.distribute_grants(queue, grants);
                 if let Some(leader) = leader.filter(|_| !reports.is_empty()) {
                     cluster.send_reports(queue.id, leader, reports);
                 }
             }
             if !messages.is_empty() {
                 self.publish_parked(queue, messages);
-                queue.gate.end_batch();
+                queue.admission.end_batch();
             }
             if is_last {
                 return;
@@ -49,56 +49,60 @@ impl Engine {
         }
     }
 
-    fn publish_parked(&self, queue: &Arc<Queue>, batch: Vec<Parked>) {
-        let ttl_ms = queue.gate.message_ttl_ms();
+    fn publish_parked(&self, queue: &Arc<Queue>, batch: Vec<ParkedPublish>) {
+        let ttl_ms = queue.admission.message_ttl_ms();
         let route = Arc::new(Route::of(std::iter::once(queue.clone())));
-        let mut turn = InlineTurn::default();
+        let mut turn = TransientBatch::default();
         for parked in batch {
             let bytes = parked.message.blob();
             let Some(blob) = bytes.as_deref().and_then(Blob::parse) else {
-                tell_parked(self, vec![parked], Verdict::Rejected);
+                complete_parked(self, vec![parked], PublishOutcome::Rejected);
                 continue;
             };
-            let message = blob.again();
+            let message = blob.as_new_message();
             let mut meta = parked.message.meta;
             // The time spent parked counts towards the queue's message TTL.
             let by_queue = ttl_ms.map(|ttl_ms| meta.published_at + Millis(ttl_ms));
             meta.expires_at = meta.expires_at.into_iter().chain(by_queue).min();
-            parked.origin.departs();
-            let mut origin = Some(parked.origin);
+            parked.completion.mark_submitted();
+            let mut origin = Some(parked.completion);
             route.send(self, &meta, &message, &mut turn, || {
-                origin.take().unwrap_or(Origin::Nobody)
+                origin.take().unwrap_or(Completion::Ignored)
             });
         }
-        turn.end(self);
+        turn.flush(self);
     }
 
     /// Rejects the messages that have waited too long for a queue. Returns whether the queue needs
     /// another check.
     pub(super) fn expire_parked(&self, queue: &Queue, now: Timestamp) -> bool {
-        let expired = queue.gate.patrol(self, queue, now);
+        let expired = queue.admission.poll(self, queue, now);
         if !expired.messages.is_empty() {
             let messages = expired.messages.len() as u64;
-            count(&self.flow.tally.timed_out, messages);
-            self.incident(queue, IncidentKind::WaitedTooLong { messages });
-            tell_parked(self, expired.messages, Verdict::Rejected);
+            count(&self.flow.counters.timed_out, messages);
+            self.report_incident(queue, IncidentKind::WaitedTooLong { messages });
+            complete_parked(self, expired.messages, PublishOutcome::Rejected);
         }
         for holder in expired
             .channels
             .iter()
-            .filter(|holder| holder.publishes_plainly())
+            .filter(|holder| holder.is_fire_and_forget())
         {
-            holder.close_for(&self.flow, &queue.vhost, &queue.name);
+            holder.close_for_refusal(&self.flow, &queue.vhost, &queue.name);
         }
         expired.needs_another_check
     }
 }
 
 /// Reports an outcome to the publishers of parked messages that will not be enqueued.
-pub(crate) fn tell_parked(engine: &Engine, parked: Vec<Parked>, verdict: Verdict) {
-    let origins: Vec<Origin> = parked.into_iter().map(|parked| parked.origin).collect();
+pub(crate) fn complete_parked(
+    engine: &Engine,
+    parked: Vec<ParkedPublish>,
+    verdict: PublishOutcome,
+) {
+    let origins: Vec<Completion> = parked.into_iter().map(|parked| parked.completion).collect();
     for origin in &origins {
-        origin.departs();
+        origin.mark_submitted();
     }
-    complete::tell(engine, &origins, |_| verdict);
+    complete::report_outcomes(engine, &origins, |_| verdict);
 }

@@ -7,29 +7,29 @@ use broker_core::queue::{Entry, EntryId};
 use storage::{ReplayedRecord, StorageError};
 
 use super::Engine;
-use super::route::keeps;
+use super::route::is_persisted;
 use crate::base::error::OpenError;
-use crate::format::batch::{Blob, Command, Commands};
-use crate::format::checkpoint::Checkpoint;
+use crate::format::batch::{BatchCommand, BatchCommands, Blob};
+use crate::format::checkpoint::QueueCheckpoint;
 use crate::format::ids::entry_id;
-use crate::format::message_ref::{Batch, Content};
+use crate::format::message_ref::{MessageRef, ResidentBatch};
 use crate::queue::admission::Load;
 use crate::queue::{Queue, QueueState, resident};
 
 /// Restores a queue from its checkpoint. Its segments are loaded only when they are needed. Must be
 /// called before the queue is registered.
-pub(crate) fn restore_queue(engine: &Engine, queue: &Queue, checkpoint: Checkpoint) {
-    if queue.lane.group().is_none() {
+pub(crate) fn restore_queue(engine: &Engine, queue: &Queue, checkpoint: QueueCheckpoint) {
+    if queue.driver.group().is_none() {
         return;
     }
-    queue.while_cold(|state| state.cool(engine, queue, checkpoint));
+    queue.with_state_unloaded(|state| state.set_unloaded(engine, queue, checkpoint));
 }
 
-fn restore_entry(queue: &Queue, state: &mut QueueState, entry: Entry<Content>) {
+fn restore_entry(queue: &Queue, state: &mut QueueState, entry: Entry<MessageRef>) {
     let (id, bytes) = (entry.id, entry.bytes);
     let content = entry.content.clone();
     if state.machine.restore(entry) {
-        state.memory.enters(&content);
+        state.memory.add(&content);
         state.arrived.add(Load::of(bytes, content.resident_len()));
     } else {
         tracing::debug!(queue = %queue.name, entry = id.0, "skipped a message that was already restored");
@@ -52,12 +52,13 @@ pub(crate) fn restore_batch(
             record.at.file, record.at.offset
         ),
     };
-    let batch = Arc::new(Batch {
+    let batch = Arc::new(ResidentBatch {
         bytes: record.payload.clone(),
-        at: Some(record.at),
+        position: Some(record.at),
         shared: Box::default(),
     });
-    let commands = Commands::of(&record.payload).map_err(|fault| unreadable(&fault.to_string()))?;
+    let commands =
+        BatchCommands::of(&record.payload).map_err(|fault| unreadable(&fault.to_string()))?;
     let mut publishes = 0;
     // Most batches concern a single queue, so the last lookup is cached.
     let mut last: Option<(u64, Option<Arc<Queue>>)> = None;
@@ -71,7 +72,7 @@ pub(crate) fn restore_batch(
     };
     for command in commands {
         match command.map_err(|fault| unreadable(&fault.to_string()))? {
-            Command::Publish {
+            BatchCommand::Publish {
                 meta,
                 targets,
                 blob_at,
@@ -79,8 +80,8 @@ pub(crate) fn restore_batch(
             } => {
                 if publishes == 0 {
                     engine
-                        .ages
-                        .note(record.stream, record.index, meta.published_at);
+                        .age_index
+                        .record(record.stream, record.index, meta.published_at);
                 }
                 let id = entry_id(record.index, publishes);
                 publishes += 1;
@@ -88,7 +89,7 @@ pub(crate) fn restore_batch(
                     let Some(queue) = live(target) else {
                         continue;
                     };
-                    if !keeps(queue.kind, meta.persistent) {
+                    if !is_persisted(queue.kind, meta.persistent) {
                         continue;
                     }
                     let bytes = &batch.bytes[blob_at as usize..][..blob_len as usize];
@@ -104,41 +105,41 @@ pub(crate) fn restore_batch(
                         delivery_count: meta.delivery_count,
                         acquired_count: meta.acquired_count,
                     };
-                    queue.while_cold(|state| {
+                    queue.with_state_unloaded(|state| {
                         entry.expires_at = state.machine.expiry(meta.published_at, expiration);
                         // Load up to and including this id: if the message was paged out, it is in
                         // a segment too.
-                        state.take_in(id.0 + 1)?;
+                        state.load_below(id.0 + 1)?;
                         restore_entry(&queue, state, entry);
                         Ok::<_, StorageError>(())
                     })?;
                 }
             }
-            Command::Forget { queue, entries } => {
+            BatchCommand::Remove { queue, entries } => {
                 let Some(queue) = live(queue) else {
                     continue;
                 };
-                forget(engine, &queue, entries.iter())?;
+                restore_removals(engine, &queue, entries.iter())?;
             }
-            Command::HandedOut { queue, up_to_index } => {
+            BatchCommand::Watermark { queue, up_to_index } => {
                 let Some(queue) = live(queue) else {
                     continue;
                 };
-                queue.while_cold(|state| state.ledger.restore_mark(up_to_index));
+                queue.with_state_unloaded(|state| state.checkpoint.restore_watermark(up_to_index));
             }
-            Command::Returned {
+            BatchCommand::Returned {
                 queue,
                 entry,
-                counted,
+                delivery_state: counted,
             } => {
                 let Some(queue) = live(queue) else {
                     continue;
                 };
-                queue.while_cold(|state| {
+                queue.with_state_unloaded(|state| {
                     let id = EntryId(entry);
-                    state.take_in(entry.saturating_add(1))?;
+                    state.load_below(entry.saturating_add(1))?;
                     if counted.restore(&mut state.machine, id) {
-                        state.ledger.returned(id, counted);
+                        state.checkpoint.record_return(id, counted);
                     }
                     Ok::<_, StorageError>(())
                 })?;
@@ -148,21 +149,21 @@ pub(crate) fn restore_batch(
     Ok(())
 }
 
-fn forget(
+fn restore_removals(
     engine: &Engine,
     queue: &Queue,
     entries: impl Iterator<Item = u64>,
 ) -> Result<(), StorageError> {
-    queue.while_cold(|state| {
+    queue.with_state_unloaded(|state| {
         for id in entries.map(EntryId) {
-            state.take_in(id.0.saturating_add(1))?;
+            state.load_below(id.0.saturating_add(1))?;
             let mut gone = Vec::new();
-            state.machine.forget(&[id], &mut gone);
+            state.machine.remove_entries(&[id], &mut gone);
             let Some(content) = gone.pop() else { continue };
-            state.memory.leaves(&content);
-            let stored = matches!(content, Content::Stored(_));
-            state.ledger.ended(id, stored);
-            if let Some((tier, location)) = content.place() {
+            state.memory.remove(&content);
+            let stored = matches!(content, MessageRef::Stored(_));
+            state.checkpoint.record_removal(id, stored);
+            if let Some((tier, location)) = content.segment_location() {
                 engine
                     .storage
                     .tier(tier)

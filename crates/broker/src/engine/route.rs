@@ -8,27 +8,27 @@
 use std::sync::Arc;
 
 use broker_core::metadata::QueueId;
-use broker_core::router::Routed;
+use broker_core::router::RouteResult;
 use broker_core::settings::{Overflow, QueueKind};
 use broker_core::time::Millis;
 use broker_core::{QueueName, VhostName};
 use smallvec::SmallVec;
 
 use super::Engine;
-use super::transient::InlineTurn;
+use super::transient::TransientBatch;
 use crate::format::batch::{EntryMeta, NewMessage};
-use crate::log::completion::Origin;
-use crate::log::republish_progress::Progress;
-use crate::log::{self, Publication};
+use crate::log::completion::Completion;
+use crate::log::republish_progress::RepublishProgress;
+use crate::log::{self, PublishCommand};
 use crate::queue::admission::Load;
-use crate::queue::{Lane, Queue};
+use crate::queue::{Queue, QueueDriver};
 use crate::stats::exchange::ExchangeTraffic;
 
 /// The targets of one routing decision, grouped by how they are reached.
 #[derive(Default)]
 pub(crate) struct Route {
     /// The transient queues.
-    pub(super) inline: SmallVec<[Arc<Queue>; 2]>,
+    pub(super) transient: SmallVec<[Arc<Queue>; 2]>,
     /// The ids of the other queues, by group.
     groups: SmallVec<[(u32, SmallVec<[u64; 4]>); 2]>,
     /// The queues that `groups` refers to.
@@ -45,9 +45,11 @@ impl Route {
     pub(crate) fn of(queues: impl Iterator<Item = Arc<Queue>>) -> Self {
         let mut route = Self::default();
         for queue in queues {
-            match queue.lane {
-                Lane::Inline => route.inline.push(queue),
-                Lane::Group(group) | Lane::Replicated(group) | Lane::Away(group) => {
+            match queue.driver {
+                QueueDriver::Transient => route.transient.push(queue),
+                QueueDriver::Logged(group)
+                | QueueDriver::Replicated(group)
+                | QueueDriver::Remote(group) => {
                     route.add_to_group(group, queue.id.0);
                     route.grouped.push(queue);
                 }
@@ -57,11 +59,11 @@ impl Route {
     }
 
     /// Resolves a routing decision to live queues and to the stores of delayed exchanges.
-    pub(crate) fn routed(engine: &Engine, vhost: &VhostName, routed: &Routed) -> Self {
+    pub(crate) fn resolve(engine: &Engine, vhost: &VhostName, routed: &RouteResult) -> Self {
         let queues = routed.queues.iter().filter_map(|id| engine.queue(*id));
         let mut route = Self::of(queues);
         if !routed.delays.is_empty() {
-            route.delays = delays(engine, vhost, routed);
+            route.delays = delay_stores(engine, vhost, routed);
         }
         if !routed.replies.is_empty() {
             route.replies.clone_from(&routed.replies);
@@ -97,7 +99,9 @@ impl Route {
     #[inline]
     pub(crate) fn send_replies(&self, engine: &Engine, message: &NewMessage<'_>) {
         if self.has_replies() {
-            engine.replies.deliver(engine, &self.replies, message);
+            engine
+                .direct_replies
+                .deliver(engine, &self.replies, message);
         }
     }
 
@@ -106,7 +110,7 @@ impl Route {
         &self,
         engine: &Engine,
         message: &NewMessage<'_>,
-        progress: &mut Progress,
+        progress: &mut RepublishProgress,
     ) {
         if !progress.replied {
             self.send_replies(engine, message);
@@ -115,7 +119,7 @@ impl Route {
     }
 
     /// Returns this route with the counters of the exchange that its publishes are counted for.
-    pub(crate) fn through_exchange(self, exchange: Arc<ExchangeTraffic>) -> Self {
+    pub(crate) fn with_exchange(self, exchange: Arc<ExchangeTraffic>) -> Self {
         Self {
             exchange: Some(exchange),
             ..self
@@ -127,13 +131,13 @@ impl Route {
     }
 
     /// Returns the number of target queues.
-    pub(crate) fn copies(&self) -> u64 {
-        (self.inline.len() + self.grouped.len()) as u64
+    pub(crate) fn queue_count(&self) -> u64 {
+        (self.transient.len() + self.grouped.len()) as u64
     }
 
     /// Returns the target queues.
     pub(crate) fn queues(&self) -> impl Iterator<Item = &Arc<Queue>> {
-        self.inline.iter().chain(&self.grouped)
+        self.transient.iter().chain(&self.grouped)
     }
 
     /// Returns the ids of the target queues and delay stores.
@@ -148,24 +152,30 @@ impl Route {
     /// An outcome does not say which queue refused the message. A queue that can refuse or park a
     /// message on its own therefore gets a separate part. The other queues with the same driver
     /// succeed or fail together, and share one copy.
-    pub(crate) fn parts(&self, engine: &Engine, progress: &Progress) -> Vec<Arc<Route>> {
+    pub(crate) fn parts(&self, engine: &Engine, progress: &RepublishProgress) -> Vec<Arc<Route>> {
         let mut parts: Vec<Route> = Vec::new();
-        let mut lanes: Vec<(Lane, Vec<Arc<Queue>>)> = Vec::new();
-        for queue in self.queues().filter(|queue| !progress.has(queue.id)) {
+        let mut lanes: Vec<(QueueDriver, Vec<Arc<Queue>>)> = Vec::new();
+        for queue in self
+            .queues()
+            .filter(|queue| !progress.is_accepted_by(queue.id))
+        {
             if can_refuse(engine, queue) {
                 parts.push(Route::of(std::iter::once(queue.clone())));
                 continue;
             }
-            match lanes.iter_mut().find(|(lane, _)| *lane == queue.lane) {
+            match lanes.iter_mut().find(|(lane, _)| *lane == queue.driver) {
                 Some((_, queues)) => queues.push(queue.clone()),
-                None => lanes.push((queue.lane, vec![queue.clone()])),
+                None => lanes.push((queue.driver, vec![queue.clone()])),
             }
         }
         for (_, queues) in lanes {
             parts.push(Route::of(queues.into_iter()));
         }
         for (store, delay_ms) in &self.delays {
-            if !store.queues().any(|store| progress.has(store.id)) {
+            if !store
+                .queues()
+                .any(|store| progress.is_accepted_by(store.id))
+            {
                 parts.push(Route {
                     delays: SmallVec::from_buf([(store.clone(), *delay_ms)]),
                     ..Route::default()
@@ -183,7 +193,7 @@ impl Route {
     pub(crate) fn queue_names(&self, engine: &Engine) -> Vec<String> {
         let grouped = self.groups.iter().flat_map(|(_, queues)| queues);
         let grouped = grouped.filter_map(|id| engine.queue(QueueId(*id)));
-        let queues = self.inline.iter().cloned().chain(grouped);
+        let queues = self.transient.iter().cloned().chain(grouped);
         let names = queues.map(|queue| queue.name.as_str().to_owned());
         names
             .chain(self.replies.iter().map(QueueName::to_string))
@@ -191,22 +201,22 @@ impl Route {
     }
 
     /// Returns whether a publish of this size can skip the admission control of its queues.
-    pub(crate) fn is_free(&self, engine: &Engine, body_bytes: usize) -> bool {
+    pub(crate) fn skips_admission(&self, engine: &Engine, body_bytes: usize) -> bool {
         !engine.flow.alarms.any()
-            && !engine.flow.memory.must_look(body_bytes as u64)
-            && self.queues().all(|queue| queue.gate.is_free())
+            && !engine.flow.memory.needs_check(body_bytes as u64)
+            && self.queues().all(|queue| queue.admission.is_unrestricted())
     }
 
     /// Admits a message that the broker publishes itself into its queues, however full they are.
     pub(crate) fn admit_internal(&self, engine: &Engine, message: &NewMessage<'_>) {
-        if self.is_free(engine, message.body.len()) {
+        if self.skips_admission(engine, message.body.len()) {
             return;
         }
         for queue in self.queues() {
             let bytes = queue.logical_bytes(message.lengths());
             let load = Load::of(bytes, message.blob_len() as u64);
-            engine.flow.memory.excuse(load.memory_bytes);
-            queue.gate.admit_internal(engine, queue, load);
+            engine.flow.memory.allow_excess(load.memory_bytes);
+            queue.admission.admit_internal(engine, queue, load);
         }
     }
 
@@ -219,14 +229,14 @@ impl Route {
 
     /// Returns whether no queue or store receives the message. It may still be a direct reply.
     pub(crate) fn is_empty(&self) -> bool {
-        self.inline.is_empty() && self.groups.is_empty() && self.delays.is_empty()
+        self.transient.is_empty() && self.groups.is_empty() && self.delays.is_empty()
     }
 
     /// Returns the group and its queue ids if that group is the route's only target.
     pub(crate) fn sole_group(&self) -> Option<(u32, &[u64])> {
         match &self.groups[..] {
             [(group, queues)]
-                if self.inline.is_empty() && self.delays.is_empty() && !self.has_replies() =>
+                if self.transient.is_empty() && self.delays.is_empty() && !self.has_replies() =>
             {
                 Some((*group, queues))
             }
@@ -235,9 +245,9 @@ impl Route {
     }
 
     /// Returns the number of outcomes that a publish on this route waits for.
-    pub(crate) fn verdicts(&self) -> u32 {
+    pub(crate) fn outcome_count(&self) -> u32 {
         let (groups, stores) = (self.groups.len() as u32, self.delays.len() as u32);
-        groups + stores + u32::from(!self.inline.is_empty())
+        groups + stores + u32::from(!self.transient.is_empty())
     }
 
     /// Sends a message to all queues and delay stores. `origin` is called once for each expected
@@ -247,8 +257,8 @@ impl Route {
         engine: &Engine,
         meta: &EntryMeta,
         message: &NewMessage<'_>,
-        turn: &mut InlineTurn,
-        mut origin: impl FnMut() -> Origin,
+        turn: &mut TransientBatch,
+        mut origin: impl FnMut() -> Completion,
     ) {
         self.send_to_queues(engine, meta, message, turn, &mut origin);
         for (store, delay_ms) in &self.delays {
@@ -265,11 +275,11 @@ impl Route {
         engine: &Engine,
         meta: &EntryMeta,
         message: &NewMessage<'_>,
-        turn: &mut InlineTurn,
-        origin: &mut impl FnMut() -> Origin,
+        turn: &mut TransientBatch,
+        origin: &mut impl FnMut() -> Completion,
     ) {
         for (group, queues) in &self.groups {
-            let publication = Publication {
+            let publication = PublishCommand {
                 queues,
                 meta,
                 message,
@@ -277,9 +287,9 @@ impl Route {
             };
             engine
                 .groups
-                .publish(*group, &engine.pressure, &publication, origin());
+                .publish(*group, &engine.write_backlog, &publication, origin());
         }
-        if !self.inline.is_empty() {
+        if !self.transient.is_empty() {
             turn.add(self, meta, message, origin());
         }
     }
@@ -294,11 +304,15 @@ fn can_refuse(engine: &Engine, queue: &Queue) -> bool {
         settings.overflow,
         Overflow::RejectPublish | Overflow::RejectPublishDlx
     );
-    (is_limited && refuses) || !queue.gate.is_free()
+    (is_limited && refuses) || !queue.admission.is_unrestricted()
 }
 
 /// Returns the stores of the delayed exchanges that a message was routed to, each with its delay.
-fn delays(engine: &Engine, vhost: &VhostName, routed: &Routed) -> SmallVec<[(Arc<Route>, u64); 1]> {
+fn delay_stores(
+    engine: &Engine,
+    vhost: &VhostName,
+    routed: &RouteResult,
+) -> SmallVec<[(Arc<Route>, u64); 1]> {
     let metadata = engine.metadata.read();
     let Ok(vhost) = metadata.vhost(vhost) else {
         return SmallVec::new();
@@ -313,6 +327,6 @@ fn delays(engine: &Engine, vhost: &VhostName, routed: &Routed) -> SmallVec<[(Arc
 
 /// Returns whether a queue of this kind keeps a message with this persistence across a restart.
 // rabbitmq: quorum queues store every message, whatever its delivery mode.
-pub(crate) fn keeps(kind: QueueKind, persistent: bool) -> bool {
+pub(crate) fn is_persisted(kind: QueueKind, persistent: bool) -> bool {
     kind == QueueKind::Quorum || persistent
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use amqp::Properties;
 use broker_core::router::{
-    LazyMessage, MessageView as _, RouteRequest, Routed, carbon_copy_keys, has_carbon_copies,
+    LazyMessage, MessageView as _, RouteRequest, RouteResult, carbon_copy_keys, has_carbon_copies,
 };
 use broker_core::{ExchangeName, Refusal, VhostName};
 use smallvec::SmallVec;
@@ -28,7 +28,7 @@ pub(crate) struct RouteCache {
     /// The route that was last found in the cache or inserted into it.
     last: Option<Arc<Route>>,
     last_counters: Option<(Box<str>, Arc<ExchangeTraffic>)>,
-    routed: Routed,
+    routed: RouteResult,
 }
 
 impl RouteCache {
@@ -44,7 +44,7 @@ impl RouteCache {
         routing_key: &[u8],
         properties: Properties<'_>,
     ) -> Result<Arc<Route>, Refusal> {
-        self.forget_if_outdated(engine);
+        self.clear_if_outdated(engine);
         let message = LazyMessage::new(properties);
         let headers = has_carbon_copies(properties).then(|| message.headers());
         let extra_keys = match headers.flatten() {
@@ -74,16 +74,16 @@ impl RouteCache {
         let route = self.find(engine, vhost, &request)?;
         // A queue appears in the metadata shortly before it is registered, and registering does not
         // change the metadata version. A route that lacks such a queue must not be cached.
-        let is_whole = route.copies() == self.routed.queues.len() as u64;
+        let is_whole = route.queue_count() == self.routed.queues.len() as u64;
         if self.routed.cacheable && is_whole && extra_keys.is_empty() {
-            self.remember(exchange, routing_key, &route);
+            self.insert(exchange, routing_key, &route);
         }
         Ok(route)
     }
 
     /// Returns whether the route just returned by [`RouteCache::route`] is cached, and therefore
     /// valid for all messages with the same exchange and key.
-    pub(crate) fn is_remembered(&self, route: &Arc<Route>) -> bool {
+    pub(crate) fn is_cached(&self, route: &Arc<Route>) -> bool {
         self.last
             .as_ref()
             .is_some_and(|last| Arc::ptr_eq(last, route))
@@ -105,8 +105,8 @@ impl RouteCache {
         metadata.vhost(vhost)?.route(request, &mut self.routed)?;
         drop(metadata);
         let exchange = self.counters(engine, vhost, request.exchange);
-        let route = Route::routed(engine, vhost, &self.routed);
-        Ok(Arc::new(route.through_exchange(exchange)))
+        let route = Route::resolve(engine, vhost, &self.routed);
+        Ok(Arc::new(route.with_exchange(exchange)))
     }
 
     /// Returns the counters of an exchange. Those of the last exchange are cached.
@@ -121,12 +121,16 @@ impl RouteCache {
         {
             return counters.clone();
         }
-        let counters = engine.stats.traffic.exchanges.of(vhost, exchange);
+        let counters = engine
+            .stats
+            .traffic
+            .exchanges
+            .get_or_insert(vhost, exchange);
         self.last_counters = Some((exchange.into(), counters.clone()));
         counters
     }
 
-    fn forget_if_outdated(&mut self, engine: &Engine) {
+    fn clear_if_outdated(&mut self, engine: &Engine) {
         let version = engine.metadata.version();
         if self.version != version {
             self.clear();
@@ -147,7 +151,7 @@ impl RouteCache {
         Some(route)
     }
 
-    fn remember(&mut self, exchange: &str, routing_key: &[u8], route: &Arc<Route>) {
+    fn insert(&mut self, exchange: &str, routing_key: &[u8], route: &Arc<Route>) {
         if self.count >= ROUTES_CACHED_MAX {
             self.clear();
         }

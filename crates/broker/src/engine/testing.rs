@@ -4,8 +4,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use amqp::Table;
-use broker_core::flow::Levers;
-use broker_core::metadata::{Defaults, NodeId, QueueId, QueueRecord};
+use broker_core::flow::FlowPolicy;
+use broker_core::metadata::{ClusterDefaults, NodeId, QueueId, QueueRecord};
 use broker_core::settings::QueueKind;
 use broker_core::{QueueName, VhostName};
 use storage::Storage;
@@ -21,9 +21,9 @@ pub(crate) fn engine(dir: &Path) -> Arc<Engine> {
         name: String::new(),
         data_dir: dir.to_owned(),
         group_count: 1,
-        defaults: Defaults::default(),
+        defaults: ClusterDefaults::default(),
         flow: FlowOptions::default(),
-        levers: Levers::default(),
+        flow_policy: FlowPolicy::default(),
     };
     Engine::new(options, storage, None)
 }

@@ -12,9 +12,9 @@ use parking_lot::Mutex;
 const QUEUES_MAX: usize = 256;
 
 #[derive(Default)]
-pub(crate) struct EndedEmpty(Mutex<VecDeque<QueueId>>);
+pub(crate) struct Tombstones(Mutex<VecDeque<QueueId>>);
 
-impl EndedEmpty {
+impl Tombstones {
     pub(crate) fn add(&self, queue: QueueId) {
         let mut queues = self.0.lock();
         if queues.len() == QUEUES_MAX {
@@ -23,7 +23,7 @@ impl EndedEmpty {
         queues.push_back(queue);
     }
 
-    pub(crate) fn has(&self, queue: QueueId) -> bool {
+    pub(crate) fn contains(&self, queue: QueueId) -> bool {
         self.0.lock().contains(&queue)
     }
 }

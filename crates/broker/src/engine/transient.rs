@@ -4,30 +4,30 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU32;
 
-use broker_core::channel::Verdict;
+use broker_core::channel::PublishOutcome;
 use broker_core::queue::EntryId;
 
 use super::route::Route;
 use super::{Engine, complete};
 use crate::base::clock;
-use crate::format::batch::{self, BlobPlace, EntryMeta, NewMessage};
-use crate::format::message_ref::Batch;
-use crate::log::completion::Origin;
-use crate::queue::{After, Arrivals};
+use crate::format::batch::{self, BlobSpan, EntryMeta, NewMessage};
+use crate::format::message_ref::ResidentBatch;
+use crate::log::completion::Completion;
+use crate::queue::{Deferred, IncomingRun};
 
 /// The messages of one turn for transient queues. Batching takes each queue's lock once and copies
 /// each message once.
 #[derive(Default)]
-pub(crate) struct InlineTurn {
+pub(crate) struct TransientBatch {
     bytes: Vec<u8>,
-    rows: Vec<InlineRow>,
+    runs: Vec<TransientRun>,
     /// The location of each message in `bytes`.
-    blobs: Vec<BlobPlace>,
-    origins: Vec<Origin>,
+    blobs: Vec<BlobSpan>,
+    completions: Vec<Completion>,
 }
 
 /// Consecutive messages with the same route and the same `EntryMeta`.
-struct InlineRow {
+struct TransientRun {
     route: Arc<Route>,
     meta: EntryMeta,
     messages: Range<usize>,
@@ -35,31 +35,31 @@ struct InlineRow {
 
 /// A batch is flushed early at this size, which bounds the memory that one unconsumed message can
 /// pin.
-const INLINE_TURN_BYTES_MAX: usize = 256 << 10;
+const TRANSIENT_BATCH_BYTES_MAX: usize = 256 << 10;
 
-impl InlineTurn {
+impl TransientBatch {
     pub(super) fn add(
         &mut self,
         route: &Arc<Route>,
         meta: &EntryMeta,
         message: &NewMessage<'_>,
-        origin: Origin,
+        origin: Completion,
     ) {
         let at = self.bytes.len();
         batch::put_blob(&mut self.bytes, message);
-        self.blobs.push(BlobPlace {
+        self.blobs.push(BlobSpan {
             at: at as u32,
             len: (self.bytes.len() - at) as u32,
             lengths: message.lengths(),
             dead_lettered: message.dead_lettered,
         });
-        self.origins.push(origin);
+        self.completions.push(origin);
         let end = self.blobs.len();
-        match self.rows.last_mut() {
+        match self.runs.last_mut() {
             Some(row) if Arc::ptr_eq(&row.route, route) && row.meta == *meta => {
                 row.messages.end = end
             }
-            _ => self.rows.push(InlineRow {
+            _ => self.runs.push(TransientRun {
                 route: route.clone(),
                 meta: *meta,
                 messages: end - 1..end,
@@ -68,28 +68,28 @@ impl InlineTurn {
     }
 
     pub(crate) fn is_full(&self) -> bool {
-        self.bytes.len() >= INLINE_TURN_BYTES_MAX
+        self.bytes.len() >= TRANSIENT_BATCH_BYTES_MAX
     }
 
     /// Enqueues the messages and reports the outcomes to their publishers.
-    pub(crate) fn end(&mut self, engine: &Engine) {
-        if self.rows.is_empty() {
+    pub(crate) fn flush(&mut self, engine: &Engine) {
+        if self.runs.is_empty() {
             return;
         }
         let now = clock::now();
-        let shared = self.rows.iter().filter(|row| row.route.inline.len() > 1);
+        let shared = self.runs.iter().filter(|row| row.route.transient.len() > 1);
         let shared = shared.flat_map(|row| &self.blobs[row.messages.clone()]);
-        let batch = Arc::new(Batch {
+        let batch = Arc::new(ResidentBatch {
             bytes: std::mem::take(&mut self.bytes).into(),
-            at: None,
+            position: None,
             shared: shared.map(|blob| (blob.at, AtomicU32::new(0))).collect(),
         });
         let mut rejected: Vec<usize> = Vec::new();
-        for run in self.rows.chunk_by(|a, b| Arc::ptr_eq(&a.route, &b.route)) {
+        for run in self.runs.chunk_by(|a, b| Arc::ptr_eq(&a.route, &b.route)) {
             let (first, end) = (run[0].messages.start, run[run.len() - 1].messages.end);
-            for queue in &run[0].route.inline {
-                let mut after = After::default();
-                let rows = run.iter().map(|row| Arrivals {
+            for queue in &run[0].route.transient {
+                let mut after = Deferred::default();
+                let rows = run.iter().map(|row| IncomingRun {
                     first_id: None,
                     meta: &row.meta,
                     blobs: &self.blobs[row.messages.clone()],
@@ -97,22 +97,22 @@ impl InlineTurn {
                 let base = queue.enqueue(engine, now, &batch, rows, &mut after);
                 let last = EntryId(base + (end - first) as u64 - 1);
                 engine
-                    .leftovers
-                    .note(&batch, queue.id, EntryId(base), last, now);
+                    .unpinner
+                    .track(&batch, queue.id, EntryId(base), last, now);
                 let refused = after.refused.iter();
                 rejected.extend(refused.map(|id| first + (id.0 - base) as usize));
-                engine.carry_out(queue, after);
+                engine.run_deferred(queue, after);
             }
         }
         rejected.sort_unstable();
-        self.rows.clear();
+        self.runs.clear();
         self.blobs.clear();
-        complete::tell(engine, &self.origins, |at| {
+        complete::report_outcomes(engine, &self.completions, |at| {
             match rejected.binary_search(&at) {
-                Ok(_) => Verdict::Rejected,
-                Err(_) => Verdict::Stored,
+                Ok(_) => PublishOutcome::Rejected,
+                Err(_) => PublishOutcome::Stored,
             }
         });
-        self.origins.clear();
+        self.completions.clear();
     }
 }

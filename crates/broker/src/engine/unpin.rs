@@ -16,7 +16,7 @@ use broker_core::queue::EntryId;
 use parking_lot::Mutex;
 
 use super::Engine;
-use crate::format::message_ref::{Batch, Content};
+use crate::format::message_ref::{MessageRef, ResidentBatch};
 use crate::queue::QueueState;
 
 /// Smaller batches are not worth tracking.
@@ -24,29 +24,29 @@ const BATCH_BYTES_MIN: usize = 4 << 10;
 /// The most batches that are tracked. Beyond this, the oldest are no longer checked.
 const BATCHES_MAX: usize = 1 << 16;
 /// The number of batches checked in one tick.
-const SLICE: usize = 64;
+const BATCHES_PER_TICK: usize = 64;
 /// The age at which a batch is checked. Most messages are consumed sooner, and their batch then
 /// needs no work.
 const AGE_MIN_MS: u64 = 5_000;
 
 #[derive(Debug, Default)]
-pub(crate) struct Leftovers(Mutex<VecDeque<Watched>>);
+pub(crate) struct Unpinner(Mutex<VecDeque<PinnedBatch>>);
 
 #[derive(Debug)]
-struct Watched {
-    batch: Weak<Batch>,
+struct PinnedBatch {
+    batch: Weak<ResidentBatch>,
     queue: QueueId,
     first: EntryId,
     last: EntryId,
     due: Timestamp,
 }
 
-impl Leftovers {
+impl Unpinner {
     /// Tracks a batch whose messages entered a queue with the ids `first` to `last` and exist only
     /// in memory.
-    pub(crate) fn note(
+    pub(crate) fn track(
         &self,
-        batch: &Arc<Batch>,
+        batch: &Arc<ResidentBatch>,
         queue: QueueId,
         first: EntryId,
         last: EntryId,
@@ -59,7 +59,7 @@ impl Leftovers {
         if watched.len() == BATCHES_MAX {
             watched.pop_front();
         }
-        watched.push_back(Watched {
+        watched.push_back(PinnedBatch {
             batch: Arc::downgrade(batch),
             queue,
             first,
@@ -70,10 +70,10 @@ impl Leftovers {
 
     /// Checks a bounded number of the batches that are due.
     pub(crate) fn sweep(&self, engine: &Engine, now: Timestamp) {
-        for _ in 0..SLICE {
+        for _ in 0..BATCHES_PER_TICK {
             let next = self.0.lock().pop_front_if(|next| next.due <= now);
             let Some(mut next) = next else { return };
-            if next.detach(engine) {
+            if next.try_unpin(engine) {
                 next.due = Timestamp(now.0 + AGE_MIN_MS);
                 self.0.lock().push_back(next);
             }
@@ -81,10 +81,10 @@ impl Leftovers {
     }
 }
 
-impl Watched {
+impl PinnedBatch {
     /// Copies the remaining messages out of the batch if they use at most half of it. Returns
     /// whether the batch must be checked again later.
-    fn detach(&self, engine: &Engine) -> bool {
+    fn try_unpin(&self, engine: &Engine) -> bool {
         let Some(batch) = self.batch.upgrade() else {
             return false;
         };
@@ -101,22 +101,22 @@ impl Watched {
                 let QueueState {
                     machine, memory, ..
                 } = state;
-                let detached = machine.entry(id).map(|entry| entry.content.detached());
+                let detached = machine.entry(id).map(|entry| entry.content.copied_out());
                 let Some(detached) = detached else { continue };
-                memory.enters(&detached);
-                if let Some(before) = machine.moved(id, detached) {
-                    memory.leaves(&before);
+                memory.add(&detached);
+                if let Some(before) = machine.replace_content(id, detached) {
+                    memory.remove(&before);
                 }
             }
             false
         })
     }
 
-    fn survivors(&self, state: &QueueState, batch: &Arc<Batch>) -> Vec<(EntryId, usize)> {
+    fn survivors(&self, state: &QueueState, batch: &Arc<ResidentBatch>) -> Vec<(EntryId, usize)> {
         let live = state.machine.live_from(self.first);
         let live = live.take_while(|entry| entry.id <= self.last);
         live.filter_map(|entry| match &*entry.content {
-            Content::Resident {
+            MessageRef::Resident {
                 batch: held, len, ..
             } if Arc::ptr_eq(held, batch) => Some((entry.id, *len as usize)),
             _ => None,
@@ -129,8 +129,8 @@ impl Watched {
 mod tests {
     use super::*;
     use crate::engine::testing::{self, transient_queue};
-    use crate::format::batch::{BlobPlace, EntryMeta};
-    use crate::queue::{After, Arrivals};
+    use crate::format::batch::{BlobSpan, EntryMeta};
+    use crate::queue::{Deferred, IncomingRun};
 
     const BODY_BYTES: u32 = 1 << 10;
 
@@ -138,20 +138,20 @@ mod tests {
     fn few_survivors_of_a_batch_give_it_back_and_many_do_not() {
         let dir = tempfile::tempdir().expect("a folder");
         let engine = &testing::engine(dir.path());
-        let queue = engine.declared(engine.new_queue(&transient_queue()));
-        let batch = Arc::new(Batch {
+        let queue = engine.add_declared_queue(engine.new_queue(&transient_queue()));
+        let batch = Arc::new(ResidentBatch {
             bytes: (0..64 * BODY_BYTES)
                 .map(|n| (n / BODY_BYTES) as u8)
                 .collect(),
-            at: None,
+            position: None,
             shared: Box::default(),
         });
-        let blobs = Vec::from_iter((0..64).map(|n| BlobPlace {
+        let blobs = Vec::from_iter((0..64).map(|n| BlobSpan {
             at: n * BODY_BYTES,
             len: BODY_BYTES,
-            ..BlobPlace::default()
+            ..BlobSpan::default()
         }));
-        let arrivals = Arrivals {
+        let arrivals = IncomingRun {
             first_id: None,
             meta: &EntryMeta::default(),
             blobs: &blobs,
@@ -162,18 +162,18 @@ mod tests {
             now,
             &batch,
             [arrivals].into_iter(),
-            &mut After::default(),
+            &mut Deferred::default(),
         );
         let (first, last) = (EntryId(base), EntryId(base + 63));
-        engine.leftovers.note(&batch, queue.id, first, last, now);
+        engine.unpinner.track(&batch, queue.id, first, last, now);
         let weak = Arc::downgrade(&batch);
         drop(batch);
         let forget = |ids: std::ops::Range<u64>| {
             let ids: Vec<EntryId> = ids.map(|n| EntryId(base + n)).collect();
-            queue.with_state(|state| state.machine.forget(&ids, &mut Vec::new()));
+            queue.with_state(|state| state.machine.remove_entries(&ids, &mut Vec::new()));
         };
         forget(0..10);
-        let sweep = |at_ms: u64| engine.leftovers.sweep(engine, Timestamp(1_000 + at_ms));
+        let sweep = |at_ms: u64| engine.unpinner.sweep(engine, Timestamp(1_000 + at_ms));
         sweep(AGE_MIN_MS - 1);
         sweep(AGE_MIN_MS);
         assert_eq!(weak.strong_count(), 54, "more than half of it lives");
@@ -189,7 +189,7 @@ mod tests {
                 .map(|entry| entry.content.into_owned());
             kept.expect("the last one lives")
         });
-        let Content::Resident { batch, at: 0, len } = kept else {
+        let MessageRef::Resident { batch, at: 0, len } = kept else {
             panic!("it has bytes of its own: {kept:?}");
         };
         assert_eq!(batch.bytes[..len as usize], [63; BODY_BYTES as usize]);

@@ -13,18 +13,18 @@ const SAMPLES_MAX: usize = 1_024;
 const SAMPLE_EVERY_MS: u64 = 1_000;
 
 #[derive(Debug, Default)]
-pub(crate) struct Ages {
+pub(crate) struct AgeIndex {
     /// Bounded by the number of groups.
-    streams: Mutex<BTreeMap<StreamId, Samples>>,
+    streams: Mutex<BTreeMap<StreamId, AgeSamples>>,
 }
 
 #[derive(Debug)]
-struct Samples {
+struct AgeSamples {
     taken: Vec<(u64, Timestamp)>,
     every_ms: u64,
 }
 
-impl Default for Samples {
+impl Default for AgeSamples {
     fn default() -> Self {
         Self {
             taken: Vec::new(),
@@ -33,9 +33,9 @@ impl Default for Samples {
     }
 }
 
-impl Ages {
+impl AgeIndex {
     /// Records that the entry at `index` was written at time `at`. Indexes must increase.
-    pub(crate) fn note(&self, stream: StreamId, index: u64, at: Timestamp) {
+    pub(crate) fn record(&self, stream: StreamId, index: u64, at: Timestamp) {
         let mut streams = self.streams.lock();
         let samples = streams.entry(stream).or_default();
         let last = samples.taken.last().map(|(_, at)| at.0);
@@ -69,10 +69,10 @@ mod tests {
 
     #[test]
     fn an_entry_is_as_old_as_the_sample_before_it() {
-        let ages = Ages::default();
+        let ages = AgeIndex::default();
         let stream = StreamId(1);
         for index in 5..100_000 {
-            ages.note(stream, index, Timestamp(index * 100));
+            ages.record(stream, index, Timestamp(index * 100));
         }
         assert_eq!(ages.written_at(stream, 4), None);
         assert_eq!(ages.written_at(StreamId(2), 9), None);

@@ -33,7 +33,7 @@ impl Attributes {
     }
 
     /// Returns whether two packed attributes differ only in size and have no expiry.
-    pub(crate) fn wait_alike(packed: u64, other: u64) -> bool {
+    pub(crate) fn can_pack_together(packed: u64, other: u64) -> bool {
         let without_head = (1 << 48) - 1;
         packed & EXPIRY_MASK == 0 && (packed ^ other) & without_head == 0
     }

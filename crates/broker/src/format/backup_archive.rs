@@ -14,7 +14,7 @@ pub(crate) const END: [u8; 2 * BLOCK_BYTES as usize] = [0; 2 * BLOCK_BYTES as us
 
 /// The contents of `backup.json`.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Description {
+pub(crate) struct BackupDescription {
     pub(crate) format: u32,
     pub(crate) id: UniqueId,
     pub(crate) release: String,
@@ -25,7 +25,7 @@ pub(crate) struct Description {
     pub(crate) skipped_nodes: Vec<u64>,
 }
 
-impl Description {
+impl BackupDescription {
     /// Returns the first entry of the archive.
     pub(crate) fn to_entry(&self) -> Vec<u8> {
         let json = serde_json::to_vec_pretty(self).expect("numbers and strings can be encoded");

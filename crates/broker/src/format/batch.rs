@@ -26,7 +26,7 @@ use amqp::Properties;
 use broker_core::{Timestamp, dead_letter};
 use bytes::{Buf, BufMut, Bytes};
 
-use super::delivery_state::{COUNTED_BYTES, Counted, Standing};
+use super::delivery_state::{DELIVERY_STATE_BYTES, DeliveryState, RequeueState};
 use super::message_view::MessageView;
 use super::routing_key::RoutingKey;
 use crate::base::names::is_same_name;
@@ -35,10 +35,10 @@ use crate::base::names::is_same_name;
 pub(crate) const BATCH_VERSION: u8 = 1;
 
 const PUBLISH: u8 = 1;
-const FORGET: u8 = 2;
+const REMOVE: u8 = 2;
 const RETURNED: u8 = 3;
-const HANDED_OUT: u8 = 4;
-const STANDS: u8 = 5;
+const WATERMARK: u8 = 4;
+const RETURNED_WITH_STATE: u8 = 5;
 
 /// The size of a publish command's `meta` and its number of targets.
 const PUBLISH_HEAD_BYTES: usize = 28;
@@ -99,8 +99,8 @@ impl NewMessage<'_> {
     };
 
     /// Returns the lengths that queue limits may count.
-    pub(crate) fn lengths(&self) -> Lengths {
-        Lengths::of(self.properties, self.body.len(), self.dead_lettered)
+    pub(crate) fn lengths(&self) -> MessageLengths {
+        MessageLengths::of(self.properties, self.body.len(), self.dead_lettered)
     }
 
     /// Returns the length of the message's blob.
@@ -161,7 +161,7 @@ pub(crate) fn put_publish(
     meta: &EntryMeta,
     targets: impl ExactSizeIterator<Item = u64>,
     message: &NewMessage<'_>,
-) -> PutPublish {
+) -> EncodedPublish {
     out.reserve(1 + PUBLISH_HEAD_BYTES + 8 * targets.len() + 4 + message.blob_len());
     let at = out.len();
     let mut flags = 0;
@@ -189,7 +189,7 @@ pub(crate) fn put_publish(
     out.extend_from_slice(&(message.blob_len() as u32).to_le_bytes());
     put_blob(out, message);
     let body_at = out.len() - message.body.len();
-    PutPublish {
+    EncodedPublish {
         head: at..body_at,
         blob_len_at,
         properties_bytes: message.properties.len(),
@@ -198,7 +198,7 @@ pub(crate) fn put_publish(
 
 /// The position of a publish command in its batch. It is the template for further publishes that
 /// differ only in properties and body.
-pub(crate) struct PutPublish {
+pub(crate) struct EncodedPublish {
     /// The whole command except the body.
     head: Range<usize>,
     /// The offset of the blob length from the start of the command.
@@ -206,11 +206,16 @@ pub(crate) struct PutPublish {
     properties_bytes: usize,
 }
 
-impl PutPublish {
+impl EncodedPublish {
     /// Appends a copy of the command to the same batch, with another body and, if given, other
     /// properties. Returns the length of the new blob.
     #[inline(always)]
-    pub(crate) fn again(&self, out: &mut Vec<u8>, properties: Option<&[u8]>, body: &[u8]) -> usize {
+    pub(crate) fn append_similar(
+        &self,
+        out: &mut Vec<u8>,
+        properties: Option<&[u8]>,
+        body: &[u8],
+    ) -> usize {
         let blob_at = out.len() + self.blob_len_at + 4;
         match properties {
             None => out.extend_from_within(self.head.clone()),
@@ -227,17 +232,21 @@ impl PutPublish {
 }
 
 /// Appends a remove command: these entries have left the queue permanently.
-pub(crate) fn put_forget(out: &mut Vec<u8>, queue: u64, entries: &[u64]) {
-    out.push(FORGET);
+pub(crate) fn put_remove(out: &mut Vec<u8>, queue: u64, entries: &[u64]) {
+    out.push(REMOVE);
     out.extend_from_slice(&queue.to_le_bytes());
     out.extend_from_slice(&(entries.len() as u32).to_le_bytes());
     out.extend(entries.iter().flat_map(|entry| entry.to_le_bytes()));
 }
 
 /// Appends a returned command: the entry is back in its queue, with this delivery state.
-pub(crate) fn put_returned(out: &mut Vec<u8>, queue: u64, entry: u64, counted: &Counted) {
-    let is_in_line = counted.standing == Standing::InLine;
-    out.push(if is_in_line { RETURNED } else { STANDS });
+pub(crate) fn put_returned(out: &mut Vec<u8>, queue: u64, entry: u64, counted: &DeliveryState) {
+    let is_in_line = counted.requeue_state == RequeueState::Ready;
+    out.push(if is_in_line {
+        RETURNED
+    } else {
+        RETURNED_WITH_STATE
+    });
     out.extend_from_slice(&queue.to_le_bytes());
     out.extend_from_slice(&entry.to_le_bytes());
     if is_in_line {
@@ -250,31 +259,31 @@ pub(crate) fn put_returned(out: &mut Vec<u8>, queue: u64, entry: u64, counted: &
 
 /// Appends a delivery watermark: the queue's messages up to this log index may have been delivered.
 /// An index of 0 clears the earlier watermarks.
-pub(crate) fn put_handed_out(out: &mut Vec<u8>, queue: u64, up_to_index: u64) {
-    out.push(HANDED_OUT);
+pub(crate) fn put_watermark(out: &mut Vec<u8>, queue: u64, up_to_index: u64) {
+    out.push(WATERMARK);
     out.extend_from_slice(&queue.to_le_bytes());
     out.extend_from_slice(&up_to_index.to_le_bytes());
 }
 
 /// One command of a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Command<'a> {
+pub(crate) enum BatchCommand<'a> {
     Publish {
         meta: EntryMeta,
-        targets: Ids<'a>,
+        targets: IdList<'a>,
         blob_at: u32,
         blob_len: u32,
     },
-    Forget {
+    Remove {
         queue: u64,
-        entries: Ids<'a>,
+        entries: IdList<'a>,
     },
     Returned {
         queue: u64,
         entry: u64,
-        counted: Counted,
+        delivery_state: DeliveryState,
     },
-    HandedOut {
+    Watermark {
         queue: u64,
         up_to_index: u64,
     },
@@ -282,9 +291,9 @@ pub(crate) enum Command<'a> {
 
 /// Little-endian `u64` ids, borrowed from a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Ids<'a>(&'a [u8]);
+pub(crate) struct IdList<'a>(&'a [u8]);
 
-impl Ids<'_> {
+impl IdList<'_> {
     pub(crate) const NONE: Self = Self(&[]);
 
     pub(crate) fn iter(&self) -> impl ExactSizeIterator<Item = u64> + '_ {
@@ -296,42 +305,42 @@ impl Ids<'_> {
 
 /// The batch is damaged, or was not written by this version of the broker.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
-pub(crate) enum BatchFault {
+pub(crate) enum BatchError {
     #[error("unknown batch version {0}")]
     Version(u8),
     #[error("batch is truncated at byte {0}")]
     Truncated(usize),
     #[error("unknown message state at byte {0}")]
-    Standing(usize),
+    UnknownState(usize),
     #[error("unknown command {command} at byte {at}")]
     UnknownCommand { command: u8, at: usize },
 }
 
 /// Reads the commands of a batch in order.
-pub(crate) struct Commands<'a> {
+pub(crate) struct BatchCommands<'a> {
     batch: &'a [u8],
     at: usize,
     /// The bytes of the last publish command, up to but excluding its blob length.
     publish_head: &'a [u8],
 }
 
-impl<'a> Commands<'a> {
-    pub(crate) fn of(batch: &'a [u8]) -> Result<Self, BatchFault> {
+impl<'a> BatchCommands<'a> {
+    pub(crate) fn of(batch: &'a [u8]) -> Result<Self, BatchError> {
         match batch.first() {
             Some(&BATCH_VERSION) => Ok(Self {
                 batch,
                 at: 1,
                 publish_head: &[],
             }),
-            Some(&version) => Err(BatchFault::Version(version)),
-            None => Err(BatchFault::Truncated(0)),
+            Some(&version) => Err(BatchError::Version(version)),
+            None => Err(BatchError::Truncated(0)),
         }
     }
 
     /// If the next command is a publish with the same meta and targets as the last one, consumes it
     /// and returns the offset and length of its blob.
     #[inline(always)]
-    pub(crate) fn next_alike(&mut self) -> Option<(u32, u32)> {
+    pub(crate) fn next_similar_publish(&mut self) -> Option<(u32, u32)> {
         let head = Some(self.publish_head).filter(|head| !head.is_empty())?;
         let rest = self.batch.get(self.at..)?.strip_prefix(head)?;
         let (len, rest) = rest.split_first_chunk()?;
@@ -340,31 +349,31 @@ impl<'a> Commands<'a> {
         Some((at as u32, len))
     }
 
-    fn take(&mut self, len: usize) -> Result<&'a [u8], BatchFault> {
+    fn take(&mut self, len: usize) -> Result<&'a [u8], BatchError> {
         let rest = self.batch.get(self.at..).unwrap_or_default();
-        let slice = rest.get(..len).ok_or(BatchFault::Truncated(self.at))?;
+        let slice = rest.get(..len).ok_or(BatchError::Truncated(self.at))?;
         self.at += len;
         Ok(slice)
     }
 
-    fn u8(&mut self) -> Result<u8, BatchFault> {
+    fn u8(&mut self) -> Result<u8, BatchError> {
         Ok(self.take(1)?[0])
     }
 
-    fn u32(&mut self) -> Result<u32, BatchFault> {
+    fn u32(&mut self) -> Result<u32, BatchError> {
         Ok(u32::from_le_bytes(
             self.take(4)?.try_into().expect("took four octets"),
         ))
     }
 
-    fn u64(&mut self) -> Result<u64, BatchFault> {
+    fn u64(&mut self) -> Result<u64, BatchError> {
         Ok(u64::from_le_bytes(
             self.take(8)?.try_into().expect("took eight octets"),
         ))
     }
 
     #[inline(always)]
-    fn publish(&mut self, began_at: usize) -> Result<Command<'a>, BatchFault> {
+    fn publish(&mut self, began_at: usize) -> Result<BatchCommand<'a>, BatchError> {
         let mut head = self.take(PUBLISH_HEAD_BYTES)?;
         let (flags, priority) = (head.get_u8(), head.get_u8());
         let published_at = Timestamp(head.get_u64_le());
@@ -378,12 +387,12 @@ impl<'a> Commands<'a> {
             acquired_count: head.get_u32_le(),
         };
         let targets = usize::from(head.get_u16_le());
-        let targets = Ids(self.take(8 * targets)?);
+        let targets = IdList(self.take(8 * targets)?);
         self.publish_head = &self.batch[began_at..self.at];
         let blob_len = self.u32()?;
         let blob_at = self.at as u32;
         self.take(blob_len as usize)?;
-        Ok(Command::Publish {
+        Ok(BatchCommand::Publish {
             meta,
             targets,
             blob_at,
@@ -392,45 +401,45 @@ impl<'a> Commands<'a> {
     }
 
     #[inline(always)]
-    fn command(&mut self) -> Result<Command<'a>, BatchFault> {
+    fn command(&mut self) -> Result<BatchCommand<'a>, BatchError> {
         let at = self.at;
         match self.u8()? {
             PUBLISH => self.publish(at),
-            FORGET => {
+            REMOVE => {
                 let queue = self.u64()?;
                 let count = self.u32()? as usize;
-                let len = count.checked_mul(8).ok_or(BatchFault::Truncated(self.at))?;
-                Ok(Command::Forget {
+                let len = count.checked_mul(8).ok_or(BatchError::Truncated(self.at))?;
+                Ok(BatchCommand::Remove {
                     queue,
-                    entries: Ids(self.take(len)?),
+                    entries: IdList(self.take(len)?),
                 })
             }
-            RETURNED => Ok(Command::Returned {
+            RETURNED => Ok(BatchCommand::Returned {
                 queue: self.u64()?,
                 entry: self.u64()?,
-                counted: Counted {
+                delivery_state: DeliveryState {
                     delivery_count: self.u32()?,
                     acquired_count: self.u32()?,
-                    standing: Standing::InLine,
+                    requeue_state: RequeueState::Ready,
                 },
             }),
-            STANDS => Ok(Command::Returned {
+            RETURNED_WITH_STATE => Ok(BatchCommand::Returned {
                 queue: self.u64()?,
                 entry: self.u64()?,
-                counted: Counted::read(self.take(COUNTED_BYTES)?)
-                    .ok_or(BatchFault::Standing(at))?,
+                delivery_state: DeliveryState::read(self.take(DELIVERY_STATE_BYTES)?)
+                    .ok_or(BatchError::UnknownState(at))?,
             }),
-            HANDED_OUT => Ok(Command::HandedOut {
+            WATERMARK => Ok(BatchCommand::Watermark {
                 queue: self.u64()?,
                 up_to_index: self.u64()?,
             }),
-            command => Err(BatchFault::UnknownCommand { command, at }),
+            command => Err(BatchError::UnknownCommand { command, at }),
         }
     }
 }
 
-impl<'a> Iterator for Commands<'a> {
-    type Item = Result<Command<'a>, BatchFault>;
+impl<'a> Iterator for BatchCommands<'a> {
+    type Item = Result<BatchCommand<'a>, BatchError>;
 
     #[inline(always)]
     fn next(&mut self) -> Option<Self::Item> {
@@ -468,7 +477,7 @@ impl<'a> Blob<'a> {
     #[inline(always)]
     pub(crate) fn parse_expecting(bytes: &'a [u8], names: (&'a str, &'a [u8])) -> Option<Self> {
         let (&flags, rest) = bytes.split_first()?;
-        let (exchange, rest) = short(rest, names.0)?;
+        let (exchange, rest) = short_str(rest, names.0)?;
         let (key, rest) = short_bytes(rest)?;
         let routing_key = RoutingKey {
             stored: if is_same_name(key, names.1) {
@@ -494,12 +503,12 @@ impl<'a> Blob<'a> {
     }
 
     /// Returns the lengths that queue limits may count.
-    pub(crate) fn lengths(&self) -> Lengths {
-        Lengths::of(self.properties, self.body.len(), self.dead_lettered)
+    pub(crate) fn lengths(&self) -> MessageLengths {
+        MessageLengths::of(self.properties, self.body.len(), self.dead_lettered)
     }
 
     /// Returns the message in the form in which it can be stored again.
-    pub(crate) fn again(&self) -> NewMessage<'a> {
+    pub(crate) fn as_new_message(&self) -> NewMessage<'a> {
         NewMessage {
             exchange: self.exchange,
             routing_key: self.routing_key,
@@ -524,7 +533,7 @@ impl<'a> Blob<'a> {
 }
 
 #[inline]
-fn short<'a>(bytes: &'a [u8], expected: &'a str) -> Option<(&'a str, &'a [u8])> {
+fn short_str<'a>(bytes: &'a [u8], expected: &'a str) -> Option<(&'a str, &'a [u8])> {
     let (text, rest) = short_bytes(bytes)?;
     let text = match text {
         [] => "",
@@ -541,14 +550,14 @@ fn short_bytes(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
 
 /// The bytes of a message that the length limits of queues may count.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Lengths {
+pub(crate) struct MessageLengths {
     /// Excludes a death history that a broker wrote, so dead-lettering does not increase the size.
     // rabbitmq: quorum queues count no annotations.
     pub(crate) properties: u32,
     pub(crate) body: u32,
 }
 
-impl Lengths {
+impl MessageLengths {
     fn of(properties: &[u8], body: usize, dead_lettered: bool) -> Self {
         let history = match dead_lettered {
             true => dead_letter::history_bytes(Properties::trusted(properties)),
@@ -563,14 +572,14 @@ impl Lengths {
 
 /// The position of a blob in its batch, and the lengths that queues count.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct BlobPlace {
+pub(crate) struct BlobSpan {
     pub(crate) at: u32,
     pub(crate) len: u32,
-    pub(crate) lengths: Lengths,
+    pub(crate) lengths: MessageLengths,
     pub(crate) dead_lettered: bool,
 }
 
-impl BlobPlace {
+impl BlobSpan {
     /// Returns `None` if these bytes of the batch are not a valid blob.
     #[inline(always)]
     pub(crate) fn of(batch: &[u8], at: u32, len: u32) -> Option<Self> {
@@ -586,13 +595,13 @@ impl BlobPlace {
 
 /// Returns the lengths of a blob's properties and body, without validating its names.
 #[inline(always)]
-pub(crate) fn blob_lengths(bytes: &[u8]) -> Option<Lengths> {
+pub(crate) fn blob_lengths(bytes: &[u8]) -> Option<MessageLengths> {
     let (&flags, rest) = bytes.split_first()?;
     let (_, rest) = short_bytes(rest)?;
     let (_, rest) = short_bytes(rest)?;
     let (len, rest) = rest.split_first_chunk::<4>()?;
     let (properties, body) = rest.split_at_checked(u32::from_le_bytes(*len) as usize)?;
-    Some(Lengths::of(
+    Some(MessageLengths::of(
         properties,
         body.len(),
         flags & BLOB_DEAD_LETTERED != 0,
@@ -601,10 +610,10 @@ pub(crate) fn blob_lengths(bytes: &[u8]) -> Option<Lengths> {
 
 /// Returns the bytes of the messages in a batch, as `WriteBacklog` counts them.
 pub(crate) fn message_bytes(payload: &[u8]) -> usize {
-    let commands = Commands::of(payload).into_iter().flatten();
+    let commands = BatchCommands::of(payload).into_iter().flatten();
     commands
         .map(|command| match command {
-            Ok(Command::Publish { blob_len, .. }) => blob_len as usize,
+            Ok(BatchCommand::Publish { blob_len, .. }) => blob_len as usize,
             _ => 0,
         })
         .sum()
@@ -635,21 +644,26 @@ mod tests {
         }
     }
 
-    fn counted(standing: Standing) -> Counted {
-        Counted {
+    fn counted(standing: RequeueState) -> DeliveryState {
+        DeliveryState {
             delivery_count: 1,
             acquired_count: 2,
-            standing,
+            requeue_state: standing,
         }
     }
 
     fn batch() -> Vec<u8> {
         let mut batch = vec![BATCH_VERSION];
         put_publish(&mut batch, &meta(), [7, 9].into_iter(), &MESSAGE);
-        put_forget(&mut batch, 7, &[1, 2, 3]);
-        put_returned(&mut batch, 9, 5, &counted(Standing::InLine));
-        put_handed_out(&mut batch, 9, 77);
-        put_returned(&mut batch, 9, 5, &counted(Standing::HeldBack(Timestamp(7))));
+        put_remove(&mut batch, 7, &[1, 2, 3]);
+        put_returned(&mut batch, 9, 5, &counted(RequeueState::Ready));
+        put_watermark(&mut batch, 9, 77);
+        put_returned(
+            &mut batch,
+            9,
+            5,
+            &counted(RequeueState::Delayed(Timestamp(7))),
+        );
         batch
     }
 
@@ -677,16 +691,16 @@ mod tests {
                     ..MESSAGE
                 },
             );
-            let len = first.again(&mut alike, own, body);
+            let len = first.append_similar(&mut alike, own, body);
             blobs.push(((alike.len() - len) as u32, len as u32));
         }
         assert_eq!(alike, each);
         put(&mut alike, 8, &MESSAGE);
-        let mut commands = Commands::of(&alike).unwrap();
-        assert_eq!(commands.next_alike(), None);
+        let mut commands = BatchCommands::of(&alike).unwrap();
+        assert_eq!(commands.next_similar_publish(), None);
         commands.next();
         assert_eq!(
-            Vec::from_iter(std::iter::from_fn(|| commands.next_alike())),
+            Vec::from_iter(std::iter::from_fn(|| commands.next_similar_publish())),
             blobs
         );
         assert_eq!(commands.map(Result::unwrap).count(), 1);
@@ -695,8 +709,11 @@ mod tests {
     #[test]
     fn a_batch_reads_back_as_it_was_written() {
         let batch = batch();
-        let commands: Vec<_> = Commands::of(&batch).unwrap().map(Result::unwrap).collect();
-        let Command::Publish {
+        let commands: Vec<_> = BatchCommands::of(&batch)
+            .unwrap()
+            .map(Result::unwrap)
+            .collect();
+        let BatchCommand::Publish {
             meta: read,
             targets,
             blob_at,
@@ -710,7 +727,7 @@ mod tests {
         let blob = &batch[blob_at as usize..][..blob_len as usize];
         assert_eq!(blob_lengths(blob), Some(MESSAGE.lengths()));
         let (properties, body) = (3, 5);
-        assert_eq!(MESSAGE.lengths(), Lengths { properties, body });
+        assert_eq!(MESSAGE.lengths(), MessageLengths { properties, body });
         let blob = Blob::parse(blob).unwrap();
         assert!(blob.dead_lettered);
         assert_eq!(blob.exchange, "orders");
@@ -719,25 +736,25 @@ mod tests {
             (blob.properties, blob.body),
             (&[0x10, 0, 2][..], &b"hello"[..])
         );
-        let Command::Forget { queue: 7, entries } = commands[1] else {
+        let BatchCommand::Remove { queue: 7, entries } = commands[1] else {
             panic!("expected a forget, got {:?}", commands[1]);
         };
         assert_eq!(entries.iter().collect::<Vec<_>>(), [1, 2, 3]);
-        let returned = Command::Returned {
+        let returned = BatchCommand::Returned {
             queue: 9,
             entry: 5,
-            counted: counted(Standing::InLine),
+            delivery_state: counted(RequeueState::Ready),
         };
         assert_eq!(commands[2], returned);
-        let held_back = Command::Returned {
+        let held_back = BatchCommand::Returned {
             queue: 9,
             entry: 5,
-            counted: counted(Standing::HeldBack(Timestamp(7))),
+            delivery_state: counted(RequeueState::Delayed(Timestamp(7))),
         };
         assert_eq!(commands[4], held_back);
         assert_eq!(
             commands[3],
-            Command::HandedOut {
+            BatchCommand::Watermark {
                 queue: 9,
                 up_to_index: 77
             }
@@ -748,7 +765,7 @@ mod tests {
     fn every_cut_of_a_batch_is_a_fault_or_fewer_commands() {
         let batch = batch();
         for len in 0..batch.len() {
-            let Ok(commands) = Commands::of(&batch[..len]) else {
+            let Ok(commands) = BatchCommands::of(&batch[..len]) else {
                 continue;
             };
             let whole = commands.take_while(Result::is_ok).count();
@@ -777,12 +794,12 @@ mod tests {
         let blob = Blob::parse(old).unwrap();
         assert_eq!(blob.routing_key.bytes(), &b"caf\xe9"[..]);
         let mut again = Vec::new();
-        put_blob(&mut again, &blob.again());
+        put_blob(&mut again, &blob.as_new_message());
         assert_eq!(again, old);
     }
 
     #[test]
     fn an_unknown_version_is_refused() {
-        assert_eq!(Commands::of(&[9]).err(), Some(BatchFault::Version(9)));
+        assert_eq!(BatchCommands::of(&[9]).err(), Some(BatchError::Version(9)));
     }
 }

@@ -55,201 +55,201 @@ use std::collections::BTreeMap;
 
 use broker_core::queue::EntryId;
 
-use self::ranges::Ranges;
-use super::delivery_state::{COUNTED_BYTES, Counted};
+use self::ranges::IdRanges;
+use super::delivery_state::{DELIVERY_STATE_BYTES, DeliveryState};
 
 const VERSION: u8 = 3;
 /// This version lists removed entries one by one.
 const VERSION_WITHOUT_RANGES: u8 = 2;
 /// This version also lacks the requeue state.
-const VERSION_WITHOUT_STANDING: u8 = 1;
+const VERSION_WITHOUT_REQUEUE_STATE: u8 = 1;
 
 /// The data that a queue keeps for its next checkpoint.
 #[derive(Debug, Default)]
-pub(crate) struct Ledger {
+pub(crate) struct CheckpointState {
     /// Removed entries whose bytes are still in a segment. The number of ranges is bounded by the
     /// live entries: ranges are merged across gaps without a live entry, and pruned below the floor
     /// at every checkpoint.
-    dead: Ranges,
+    removed: IdRanges,
     /// The delivery state of live entries that were requeued or are being dead-lettered.
-    counted: BTreeMap<u64, Counted>,
+    delivery_states: BTreeMap<u64, DeliveryState>,
     /// Messages up to this log index may have been delivered. A crash loses the exact set.
-    handed_out_index: u64,
+    watermark: u64,
     /// Whether a watermark was logged since the node started.
-    marked: bool,
+    has_logged_watermark: bool,
 }
 
 /// How many log entries a new watermark is ahead of the delivery that caused it. One watermark thus
 /// serves dozens of batches, and after a crash the messages of at most this many entries are marked
 /// `redelivered` without having been delivered. A replicated queue adds to that (see
 /// `queue::delivery_watermark`).
-pub(crate) const MARK_AHEAD: u64 = 64;
+pub(crate) const WATERMARK_AHEAD: u64 = 64;
 /// The next watermark is logged when a delivery comes within this many log entries of the last.
-pub(crate) const MARK_REST: u64 = 32;
+pub(crate) const WATERMARK_MARGIN: u64 = 32;
 
 /// A parsed checkpoint.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Checkpoint {
+pub(crate) struct QueueCheckpoint {
     /// All entries with a lower id are removed.
     pub(crate) floor: u64,
-    pub(crate) dead: Ranges,
-    pub(crate) counted: BTreeMap<u64, Counted>,
+    pub(crate) removed: IdRanges,
+    pub(crate) delivery_states: BTreeMap<u64, DeliveryState>,
     /// Messages up to this log index may have been delivered.
-    pub(crate) handed_out_index: u64,
+    pub(crate) watermark: u64,
 }
 
-impl Ledger {
+impl CheckpointState {
     #[inline]
-    pub(crate) fn ended(&mut self, id: EntryId, stored: bool) {
-        if !self.counted.is_empty() {
-            self.counted.remove(&id.0);
+    pub(crate) fn record_removal(&mut self, id: EntryId, stored: bool) {
+        if !self.delivery_states.is_empty() {
+            self.delivery_states.remove(&id.0);
         }
         if stored {
-            self.dead.insert(id.0);
+            self.removed.insert(id.0);
         }
     }
 
-    pub(crate) fn returned(&mut self, id: EntryId, counted: Counted) {
-        self.counted.insert(id.0, counted);
+    pub(crate) fn record_return(&mut self, id: EntryId, counted: DeliveryState) {
+        self.delivery_states.insert(id.0, counted);
     }
 
     /// Returns the live entries that were requeued or are being dead-lettered, with their state.
-    pub(crate) fn counted(&self) -> impl Iterator<Item = (EntryId, Counted)> {
-        let counted = self.counted.iter();
+    pub(crate) fn delivery_states(&self) -> impl Iterator<Item = (EntryId, DeliveryState)> {
+        let counted = self.delivery_states.iter();
         counted.map(|(id, counted)| (EntryId(*id), *counted))
     }
 
     /// Returns a copy that has only the removed ranges.
-    pub(crate) fn dead_only(&self) -> Self {
+    pub(crate) fn removed_only(&self) -> Self {
         Self {
-            dead: self.dead.clone(),
+            removed: self.removed.clone(),
             ..Self::default()
         }
     }
 
     /// Restores the state from a checkpoint.
-    pub(crate) fn resume(checkpoint: Checkpoint) -> Self {
+    pub(crate) fn from_checkpoint(checkpoint: QueueCheckpoint) -> Self {
         Self {
-            dead: checkpoint.dead,
-            counted: checkpoint.counted,
-            handed_out_index: checkpoint.handed_out_index,
-            marked: false,
+            removed: checkpoint.removed,
+            delivery_states: checkpoint.delivery_states,
+            watermark: checkpoint.watermark,
+            has_logged_watermark: false,
         }
     }
 
     /// Records the delivery of a message from this log entry. Returns a new watermark if one must
     /// be logged.
-    pub(crate) fn hand_out(&mut self, index: u64) -> Option<u64> {
-        if self.marked && index + MARK_REST <= self.handed_out_index {
+    pub(crate) fn record_delivery(&mut self, index: u64) -> Option<u64> {
+        if self.has_logged_watermark && index + WATERMARK_MARGIN <= self.watermark {
             return None;
         }
-        self.marked = true;
-        self.handed_out_index = self.handed_out_index.max(index + MARK_AHEAD);
-        Some(self.handed_out_index)
+        self.has_logged_watermark = true;
+        self.watermark = self.watermark.max(index + WATERMARK_AHEAD);
+        Some(self.watermark)
     }
 
     /// Raises the watermark to one that is being logged.
-    pub(crate) fn mark(&mut self, up_to_index: u64) {
-        self.handed_out_index = self.handed_out_index.max(up_to_index);
+    pub(crate) fn raise_watermark(&mut self, up_to_index: u64) {
+        self.watermark = self.watermark.max(up_to_index);
     }
 
     /// Returns whether the node has logged a watermark for the queue since it started.
-    pub(crate) fn is_marked(&self) -> bool {
-        self.marked
+    pub(crate) fn has_logged_watermark(&self) -> bool {
+        self.has_logged_watermark
     }
 
     /// Applies a watermark that is replayed from the log. Zero clears it.
-    pub(crate) fn restore_mark(&mut self, up_to_index: u64) {
-        self.handed_out_index = match up_to_index {
+    pub(crate) fn restore_watermark(&mut self, up_to_index: u64) {
+        self.watermark = match up_to_index {
             0 => 0,
-            index => self.handed_out_index.max(index),
+            index => self.watermark.max(index),
         };
     }
 
     /// Returns the last log index whose messages may have been delivered.
-    pub(crate) fn handed_out_index(&self) -> u64 {
-        self.handed_out_index
+    pub(crate) fn watermark(&self) -> u64 {
+        self.watermark
     }
 
     /// Records that an entry was copied to a segment but is no longer live.
-    pub(crate) fn dead_in_segment(&mut self, id: EntryId) {
-        self.dead.insert(id.0);
+    pub(crate) fn mark_removed(&mut self, id: EntryId) {
+        self.removed.insert(id.0);
     }
 
     /// Marks an entry as live again. This node may have removed it as a leader that was deposed
     /// before the removal was logged.
-    pub(crate) fn lives(&mut self, id: EntryId) {
-        self.dead.remove(id.0);
+    pub(crate) fn mark_live(&mut self, id: EntryId) {
+        self.removed.remove(id.0);
     }
 
     /// Returns whether an entry whose bytes are in a segment is removed.
-    pub(crate) fn is_dead(&self, id: u64) -> bool {
-        self.dead.contains(id)
+    pub(crate) fn is_removed(&self, id: u64) -> bool {
+        self.removed.contains(id)
     }
 
     /// Returns the delivery state of a live entry that is loaded from a segment, or `None` if none
     /// is recorded.
-    pub(crate) fn counted_of(&self, id: u64) -> Option<Counted> {
-        self.counted.get(&id).copied()
+    pub(crate) fn delivery_state_of(&self, id: u64) -> Option<DeliveryState> {
+        self.delivery_states.get(&id).copied()
     }
 
     /// Returns the first live entry at or after `from` that has a delivery state.
-    pub(crate) fn next_counted(&self, from: u64) -> Option<u64> {
-        self.counted.range(from..).next().map(|(id, _)| *id)
+    pub(crate) fn next_with_state(&self, from: u64) -> Option<u64> {
+        self.delivery_states.range(from..).next().map(|(id, _)| *id)
     }
 
     /// Returns whether there are enough removed ranges to make merging worthwhile.
-    pub(crate) fn wants_joining(&self) -> bool {
-        self.dead.wants_joining()
+    pub(crate) fn needs_merge(&self) -> bool {
+        self.removed.needs_merge()
     }
 
     /// Merges the removed ranges. `next_live` returns the first live entry at or after an id.
-    pub(crate) fn join(&mut self, next_live: impl FnMut(u64) -> Option<u64>) {
-        self.dead.join(next_live);
+    pub(crate) fn merge_ranges(&mut self, next_live: impl FnMut(u64) -> Option<u64>) {
+        self.removed.merge(next_live);
     }
 
     /// Writes the checkpoint of a queue whose first live entry is `floor`.
     pub(crate) fn write(&mut self, floor: u64, out: &mut Vec<u8>) {
-        self.write_sparing(floor, Vec::new(), out);
+        self.write_with_pending(floor, Vec::new(), out);
     }
 
     /// Like `write`, but records the entries in `open` as live. These are inclusive ranges of ids
     /// whose removal is not yet committed.
-    pub(crate) fn write_sparing(
+    pub(crate) fn write_with_pending(
         &mut self,
         floor: u64,
         mut open: Vec<(u64, u64)>,
         out: &mut Vec<u8>,
     ) {
-        self.dead.forget_below(floor);
+        self.removed.remove_below(floor);
         open.sort_unstable();
         let lowest = open.first().map_or(floor, |(first, _)| floor.min(*first));
         let below = (lowest < floor).then(|| (lowest, floor - 1));
-        let dead = ranges::without(below.into_iter().chain(self.dead.iter()), &open);
+        let dead = ranges::subtract(below.into_iter().chain(self.removed.iter()), &open);
         out.push(VERSION);
         out.extend_from_slice(&lowest.to_le_bytes());
-        out.extend_from_slice(&self.handed_out_index.to_le_bytes());
+        out.extend_from_slice(&self.watermark.to_le_bytes());
         out.extend_from_slice(&(dead.len() as u32).to_le_bytes());
         for (first, last) in dead {
             out.extend_from_slice(&first.to_le_bytes());
             out.extend_from_slice(&last.to_le_bytes());
         }
-        out.extend_from_slice(&(self.counted.len() as u32).to_le_bytes());
-        for (id, counted) in &self.counted {
+        out.extend_from_slice(&(self.delivery_states.len() as u32).to_le_bytes());
+        for (id, counted) in &self.delivery_states {
             out.extend_from_slice(&id.to_le_bytes());
             counted.put(out);
         }
     }
 }
 
-impl Checkpoint {
+impl QueueCheckpoint {
     /// Parses a checkpoint. Returns `None` if it is damaged or has an unknown version.
     pub(crate) fn read(bytes: &[u8]) -> Option<Self> {
         let (&version, rest) = bytes.split_first()?;
         let (dead_bytes, counted_bytes) = match version {
-            VERSION => (16, 8 + COUNTED_BYTES),
-            VERSION_WITHOUT_RANGES => (8, 8 + COUNTED_BYTES),
-            VERSION_WITHOUT_STANDING => (8, 16),
+            VERSION => (16, 8 + DELIVERY_STATE_BYTES),
+            VERSION_WITHOUT_RANGES => (8, 8 + DELIVERY_STATE_BYTES),
+            VERSION_WITHOUT_REQUEUE_STATE => (8, 16),
             _ => return None,
         };
         let (floor, rest) = rest.split_first_chunk::<8>()?;
@@ -267,8 +267,8 @@ impl Checkpoint {
         let counted = counted.chunks_exact(counted_bytes).map(|chunk| {
             let (at, counts) = chunk.split_at(8);
             let counted = match version {
-                VERSION_WITHOUT_STANDING => Counted::read(&[counts, &[0; 9]].concat())?,
-                _ => Counted::read(counts)?,
+                VERSION_WITHOUT_REQUEUE_STATE => DeliveryState::read(&[counts, &[0; 9]].concat())?,
+                _ => DeliveryState::read(counts)?,
             };
             Some((id(at), counted))
         });
@@ -279,15 +279,15 @@ impl Checkpoint {
             .collect();
         Some(Self {
             floor: u64::from_le_bytes(*floor),
-            handed_out_index: u64::from_le_bytes(*handed_out),
-            dead: dead_ranges,
-            counted: counted.collect::<Option<_>>()?,
+            watermark: u64::from_le_bytes(*handed_out),
+            removed: dead_ranges,
+            delivery_states: counted.collect::<Option<_>>()?,
         })
     }
 
     /// Returns whether the entry was removed when the checkpoint was written.
-    pub(crate) fn is_dead(&self, id: u64) -> bool {
-        id < self.floor || self.dead.contains(id)
+    pub(crate) fn is_removed(&self, id: u64) -> bool {
+        id < self.floor || self.removed.contains(id)
     }
 }
 
@@ -296,12 +296,12 @@ mod tests {
     use broker_core::Timestamp;
 
     use super::*;
-    use crate::format::delivery_state::Standing;
+    use crate::format::delivery_state::RequeueState;
 
-    const COUNTED: Counted = Counted {
+    const COUNTED: DeliveryState = DeliveryState {
         delivery_count: 1,
         acquired_count: 2,
-        standing: Standing::HeldBack(Timestamp(99)),
+        requeue_state: RequeueState::Delayed(Timestamp(99)),
     };
 
     #[test]
@@ -321,45 +321,47 @@ mod tests {
             first.extend_from_slice(&count.to_le_bytes());
         }
         COUNTED.put(&mut second);
-        let in_line = Counted {
-            standing: Standing::InLine,
+        let in_line = DeliveryState {
+            requeue_state: RequeueState::Ready,
             ..COUNTED
         };
         for (bytes, counted) in [(first, in_line), (second, COUNTED)] {
-            let read = Checkpoint::read(&bytes).unwrap();
-            assert_eq!(read.dead.iter().collect::<Vec<_>>(), [(5, 5), (9, 9)]);
-            assert_eq!(read.counted[&7], counted);
+            let read = QueueCheckpoint::read(&bytes).unwrap();
+            assert_eq!(read.removed.iter().collect::<Vec<_>>(), [(5, 5), (9, 9)]);
+            assert_eq!(read.delivery_states[&7], counted);
         }
     }
 
     #[test]
     fn a_checkpoint_keeps_exceptions_above_the_floor_only() {
-        let mut ledger = Ledger::default();
+        let mut ledger = CheckpointState::default();
         for id in [1, 2, 5, 9] {
-            ledger.ended(EntryId(id), true);
+            ledger.record_removal(EntryId(id), true);
         }
-        ledger.ended(EntryId(6), false);
-        ledger.returned(EntryId(7), COUNTED);
+        ledger.record_removal(EntryId(6), false);
+        ledger.record_return(EntryId(7), COUNTED);
         let mut bytes = Vec::new();
         ledger.write(4, &mut bytes);
-        let read = Checkpoint::read(&bytes).unwrap();
+        let read = QueueCheckpoint::read(&bytes).unwrap();
         assert_eq!(read.floor, 4);
-        assert_eq!(read.dead.iter().collect::<Vec<_>>(), [(5, 5), (9, 9)]);
-        assert_eq!(read.counted[&7], COUNTED);
-        assert!(read.is_dead(1) && read.is_dead(5) && !read.is_dead(6) && !read.is_dead(7));
+        assert_eq!(read.removed.iter().collect::<Vec<_>>(), [(5, 5), (9, 9)]);
+        assert_eq!(read.delivery_states[&7], COUNTED);
+        assert!(
+            read.is_removed(1) && read.is_removed(5) && !read.is_removed(6) && !read.is_removed(7)
+        );
     }
 
     #[test]
     fn a_checkpoint_says_that_entries_live_whose_ends_are_not_committed() {
-        let mut ledger = Ledger::default();
+        let mut ledger = CheckpointState::default();
         (1..=20)
             .filter(|id| *id != 10)
-            .for_each(|id| ledger.ended(EntryId(id), true));
+            .for_each(|id| ledger.record_removal(EntryId(id), true));
         let mut living = |open| {
             let mut bytes = Vec::new();
-            ledger.write_sparing(10, open, &mut bytes);
-            let read = Checkpoint::read(&bytes).unwrap();
-            Vec::from_iter((1..=20).filter(|id| !read.is_dead(*id)))
+            ledger.write_with_pending(10, open, &mut bytes);
+            let read = QueueCheckpoint::read(&bytes).unwrap();
+            Vec::from_iter((1..=20).filter(|id| !read.is_removed(*id)))
         };
         assert_eq!(
             living(vec![(14, 15), (3, 4), (9, 9), (20, 20)]),
@@ -370,14 +372,14 @@ mod tests {
 
     #[test]
     fn the_counts_of_an_entry_end_with_it() {
-        let mut ledger = Ledger::default();
-        ledger.returned(EntryId(7), COUNTED);
-        ledger.ended(EntryId(7), true);
+        let mut ledger = CheckpointState::default();
+        ledger.record_return(EntryId(7), COUNTED);
+        ledger.record_removal(EntryId(7), true);
         let mut bytes = Vec::new();
         ledger.write(8, &mut bytes);
         assert_eq!(
-            Checkpoint::read(&bytes).unwrap(),
-            Checkpoint {
+            QueueCheckpoint::read(&bytes).unwrap(),
+            QueueCheckpoint {
                 floor: 8,
                 ..Default::default()
             }
@@ -386,26 +388,26 @@ mod tests {
 
     #[test]
     fn a_mark_is_due_at_first_and_then_once_in_dozens_of_entries() {
-        let mut ledger = Ledger::default();
+        let mut ledger = CheckpointState::default();
         let marks: Vec<u64> = (1..=10_000)
-            .filter_map(|index| ledger.hand_out(index))
+            .filter_map(|index| ledger.record_delivery(index))
             .collect();
         assert!(marks.len() <= 10_000 / 32, "{} marks", marks.len());
         assert!(marks.windows(2).all(|pair| pair[0] < pair[1]));
         let mut bytes = Vec::new();
         ledger.write(1, &mut bytes);
-        let read = Checkpoint::read(&bytes).unwrap();
-        assert!(read.handed_out_index >= 10_000);
+        let read = QueueCheckpoint::read(&bytes).unwrap();
+        assert!(read.watermark >= 10_000);
     }
 
     #[test]
     fn a_cut_checkpoint_is_none() {
         let mut bytes = Vec::new();
-        let mut ledger = Ledger::default();
-        ledger.returned(EntryId(7), COUNTED);
+        let mut ledger = CheckpointState::default();
+        ledger.record_return(EntryId(7), COUNTED);
         ledger.write(3, &mut bytes);
         for len in 0..bytes.len() {
-            assert_eq!(Checkpoint::read(&bytes[..len]), None, "cut at {len}");
+            assert_eq!(QueueCheckpoint::read(&bytes[..len]), None, "cut at {len}");
         }
     }
 }

@@ -9,34 +9,34 @@
 
 use broker_core::Timestamp;
 use broker_core::dead_letter::DeathReason;
-use broker_core::queue::{EntryId, Handle, QueueMachine};
+use broker_core::queue::{ContentHandle, EntryId, QueueMachine};
 
 /// What a requeued or dead-lettered message waits for.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Standing {
+pub(crate) enum RequeueState {
     /// Ready for delivery.
     #[default]
-    InLine,
+    Ready,
     /// Not deliverable until this time (delayed retry).
-    HeldBack(Timestamp),
+    Delayed(Timestamp),
     /// Kept until all targets have confirmed its dead letter.
-    Dead(DeathReason),
+    DeadLetterPending(DeathReason),
 }
 
 /// A message's delivery counts and requeue state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Counted {
+pub(crate) struct DeliveryState {
     pub(crate) delivery_count: u32,
     pub(crate) acquired_count: u32,
-    pub(crate) standing: Standing,
+    pub(crate) requeue_state: RequeueState,
 }
 
 /// The encoded size of a [`DeliveryState`].
-pub(crate) const COUNTED_BYTES: usize = 17;
+pub(crate) const DELIVERY_STATE_BYTES: usize = 17;
 
-const IN_LINE: u8 = 0;
-const HELD_BACK: u8 = 1;
-const DEAD: u8 = 2;
+const READY: u8 = 0;
+const DELAYED: u8 = 1;
+const DEAD_LETTER_PENDING: u8 = 2;
 
 const REASONS: [DeathReason; 4] = [
     DeathReason::Rejected,
@@ -45,14 +45,14 @@ const REASONS: [DeathReason; 4] = [
     DeathReason::DeliveryLimit,
 ];
 
-impl Counted {
+impl DeliveryState {
     pub(crate) fn put(&self, out: &mut Vec<u8>) {
-        let (kind, value) = match self.standing {
-            Standing::InLine => (IN_LINE, 0),
-            Standing::HeldBack(until) => (HELD_BACK, until.0),
-            Standing::Dead(reason) => {
+        let (kind, value) = match self.requeue_state {
+            RequeueState::Ready => (READY, 0),
+            RequeueState::Delayed(until) => (DELAYED, until.0),
+            RequeueState::DeadLetterPending(reason) => {
                 let code = REASONS.iter().position(|known| *known == reason);
-                (DEAD, code.unwrap_or_default() as u64)
+                (DEAD_LETTER_PENDING, code.unwrap_or_default() as u64)
             }
         };
         out.extend_from_slice(&self.delivery_count.to_le_bytes());
@@ -69,25 +69,35 @@ impl Counted {
         let (value, rest) = rest.split_first_chunk::<8>()?;
         let value = u64::from_le_bytes(*value);
         let standing = match *kind {
-            IN_LINE => Standing::InLine,
-            HELD_BACK => Standing::HeldBack(Timestamp(value)),
-            DEAD => Standing::Dead(*REASONS.get(usize::try_from(value).ok()?)?),
+            READY => RequeueState::Ready,
+            DELAYED => RequeueState::Delayed(Timestamp(value)),
+            DEAD_LETTER_PENDING => {
+                RequeueState::DeadLetterPending(*REASONS.get(usize::try_from(value).ok()?)?)
+            }
             _ => return None,
         };
         rest.is_empty().then_some(Self {
             delivery_count: u32::from_le_bytes(*delivery),
             acquired_count: u32::from_le_bytes(*acquired),
-            standing,
+            requeue_state: standing,
         })
     }
 
     /// Applies this state to an entry of `machine`. Returns whether the entry exists.
-    pub(crate) fn restore<C: Handle>(&self, machine: &mut QueueMachine<C>, id: EntryId) -> bool {
+    pub(crate) fn restore<C: ContentHandle>(
+        &self,
+        machine: &mut QueueMachine<C>,
+        id: EntryId,
+    ) -> bool {
         let (delivered, acquired) = (self.delivery_count, self.acquired_count);
-        match self.standing {
-            Standing::InLine => machine.returned(id, delivered, acquired, None),
-            Standing::HeldBack(until) => machine.returned(id, delivered, acquired, Some(until)),
-            Standing::Dead(reason) => machine.restore_dead_letter(id, reason, delivered, acquired),
+        match self.requeue_state {
+            RequeueState::Ready => machine.restore_returned(id, delivered, acquired, None),
+            RequeueState::Delayed(until) => {
+                machine.restore_returned(id, delivered, acquired, Some(until))
+            }
+            RequeueState::DeadLetterPending(reason) => {
+                machine.restore_dead_letter(id, reason, delivered, acquired)
+            }
         }
     }
 }
@@ -98,20 +108,20 @@ mod tests {
 
     #[test]
     fn every_standing_comes_back_as_it_went() {
-        let dead = REASONS.map(Standing::Dead);
-        let others = [Standing::InLine, Standing::HeldBack(Timestamp(77))];
+        let dead = REASONS.map(RequeueState::DeadLetterPending);
+        let others = [RequeueState::Ready, RequeueState::Delayed(Timestamp(77))];
         for standing in dead.into_iter().chain(others) {
-            let counted = Counted {
+            let counted = DeliveryState {
                 delivery_count: 3,
                 acquired_count: 4,
-                standing,
+                requeue_state: standing,
             };
             let mut bytes = Vec::new();
             counted.put(&mut bytes);
-            assert_eq!(bytes.len(), COUNTED_BYTES);
-            assert_eq!(Counted::read(&bytes), Some(counted));
+            assert_eq!(bytes.len(), DELIVERY_STATE_BYTES);
+            assert_eq!(DeliveryState::read(&bytes), Some(counted));
             for len in 0..bytes.len() {
-                assert_eq!(Counted::read(&bytes[..len]), None, "cut at {len}");
+                assert_eq!(DeliveryState::read(&bytes[..len]), None, "cut at {len}");
             }
         }
     }

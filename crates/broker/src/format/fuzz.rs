@@ -5,9 +5,9 @@ use broker_core::Timestamp;
 use broker_core::dead_letter::DeathReason;
 use broker_core::queue::EntryId;
 
-use super::batch::{self, Blob, BlobPlace, Command, Commands, EntryMeta, NewMessage};
-use super::checkpoint::{Checkpoint, Ledger};
-use super::delivery_state::{Counted, Standing};
+use super::batch::{self, BatchCommand, BatchCommands, Blob, BlobSpan, EntryMeta, NewMessage};
+use super::checkpoint::{CheckpointState, QueueCheckpoint};
+use super::delivery_state::{DeliveryState, RequeueState};
 use super::ids::first_id_after;
 use super::routing_key::RoutingKey;
 
@@ -22,75 +22,75 @@ pub fn run(input: &[u8]) -> bool {
 
 /// Returns whether the whole batch is valid.
 pub(crate) fn read_batch(batch: &[u8]) -> bool {
-    let Ok(commands) = Commands::of(batch) else {
+    let Ok(commands) = BatchCommands::of(batch) else {
         return false;
     };
     let mut blobs = Vec::new();
     let mut is_valid = true;
     for command in commands {
         match command {
-            Ok(Command::Publish {
+            Ok(BatchCommand::Publish {
                 blob_at, blob_len, ..
             }) => {
                 blobs.push((blob_at, blob_len));
                 is_valid &= read_blob(batch, blob_at, blob_len);
             }
-            Ok(Command::HandedOut { up_to_index, .. }) => {
+            Ok(BatchCommand::Watermark { up_to_index, .. }) => {
                 assert!(first_id_after(up_to_index) >= up_to_index);
             }
-            Ok(Command::Forget { .. } | Command::Returned { .. }) => {}
+            Ok(BatchCommand::Remove { .. } | BatchCommand::Returned { .. }) => {}
             Err(_) => is_valid = false,
         }
     }
-    assert_eq!(blobs_as_the_leader_finds_them(batch), blobs);
+    assert_eq!(blobs_by_fast_path(batch), blobs);
     is_valid
 }
 
 /// Reads the blobs with the leader's fast path for similar publishes, which must number them as the
 /// followers do.
-fn blobs_as_the_leader_finds_them(batch: &[u8]) -> Vec<(u32, u32)> {
-    let mut commands = Commands::of(batch).expect("the caller has checked the version");
+fn blobs_by_fast_path(batch: &[u8]) -> Vec<(u32, u32)> {
+    let mut commands = BatchCommands::of(batch).expect("the caller has checked the version");
     let mut blobs = Vec::new();
     while let Some(Ok(command)) = commands.next() {
-        if let Command::Publish {
+        if let BatchCommand::Publish {
             blob_at, blob_len, ..
         } = command
         {
             blobs.push((blob_at, blob_len));
-            blobs.extend(std::iter::from_fn(|| commands.next_alike()));
+            blobs.extend(std::iter::from_fn(|| commands.next_similar_publish()));
         }
     }
     blobs
 }
 
 fn read_blob(batch: &[u8], at: u32, len: u32) -> bool {
-    let place = BlobPlace::of(batch, at, len);
+    let place = BlobSpan::of(batch, at, len);
     let bytes = &batch[at as usize..][..len as usize];
     let Some(blob) = Blob::parse(bytes) else {
         return false;
     };
     assert_eq!(place.map(|place| place.lengths), Some(blob.lengths()));
     let mut again = Vec::new();
-    batch::put_blob(&mut again, &blob.again());
+    batch::put_blob(&mut again, &blob.as_new_message());
     // The first byte may have had unknown flags.
     assert_eq!(again[1..], bytes[1..]);
     true
 }
 
 fn read_checkpoint(bytes: &[u8]) -> bool {
-    let Some(checkpoint) = Checkpoint::read(bytes) else {
+    let Some(checkpoint) = QueueCheckpoint::read(bytes) else {
         return false;
     };
     let floor = checkpoint.floor;
     let ends = checkpoint
-        .dead
+        .removed
         .iter()
         .flat_map(|(first, last)| [first, last]);
     let near = ends
         .chain([floor])
         .flat_map(|id| [id.wrapping_sub(1), id, id.wrapping_add(1)]);
-    let probes = Vec::from_iter(near.map(|id| (id, checkpoint.is_dead(id))));
-    let mut ledger = Ledger::resume(checkpoint);
+    let probes = Vec::from_iter(near.map(|id| (id, checkpoint.is_removed(id))));
+    let mut ledger = CheckpointState::from_checkpoint(checkpoint);
     // Joining must keep every live entry alive.
     let live = Vec::from_iter(
         probes
@@ -98,21 +98,21 @@ fn read_checkpoint(bytes: &[u8]) -> bool {
             .filter(|(_, is_dead)| !is_dead)
             .map(|(id, _)| *id),
     );
-    ledger.join(|from| live.iter().copied().filter(|id| *id >= from).min());
+    ledger.merge_ranges(|from| live.iter().copied().filter(|id| *id >= from).min());
     let mut written = Vec::new();
     ledger.write(floor, &mut written);
-    let again = Checkpoint::read(&written).expect("a written checkpoint can be read");
+    let again = QueueCheckpoint::read(&written).expect("a written checkpoint can be read");
     for (id, is_dead) in probes {
-        assert_eq!(again.is_dead(id), is_dead, "entry {id}");
+        assert_eq!(again.is_removed(id), is_dead, "entry {id}");
     }
     true
 }
 
-fn counted(standing: Standing) -> Counted {
-    Counted {
+fn sample_state(standing: RequeueState) -> DeliveryState {
+    DeliveryState {
         delivery_count: 1,
         acquired_count: 2,
-        standing,
+        requeue_state: standing,
     }
 }
 
@@ -138,26 +138,29 @@ pub(crate) fn valid_batch() -> Vec<u8> {
     };
     let mut batch = vec![batch::BATCH_VERSION];
     let first = batch::put_publish(&mut batch, &meta, [1_u64, 2].into_iter(), &message);
-    first.again(&mut batch, None, b"another body");
-    batch::put_forget(&mut batch, 1, &[3, 4]);
+    first.append_similar(&mut batch, None, b"another body");
+    batch::put_remove(&mut batch, 1, &[3, 4]);
     for standing in [
-        Standing::InLine,
-        Standing::HeldBack(Timestamp(5)),
-        Standing::Dead(DeathReason::Expired),
+        RequeueState::Ready,
+        RequeueState::Delayed(Timestamp(5)),
+        RequeueState::DeadLetterPending(DeathReason::Expired),
     ] {
-        batch::put_returned(&mut batch, 1, 5, &counted(standing));
+        batch::put_returned(&mut batch, 1, 5, &sample_state(standing));
     }
-    batch::put_handed_out(&mut batch, 1, 64);
+    batch::put_watermark(&mut batch, 1, 64);
     batch
 }
 
 /// Returns valid inputs: a batch and a checkpoint.
 pub fn seeds() -> Vec<Vec<u8>> {
-    let mut ledger = Ledger::default();
+    let mut ledger = CheckpointState::default();
     for id in [3, 4, 9, 20] {
-        ledger.ended(EntryId(id), true);
+        ledger.record_removal(EntryId(id), true);
     }
-    ledger.returned(EntryId(7), counted(Standing::HeldBack(Timestamp(5))));
+    ledger.record_return(
+        EntryId(7),
+        sample_state(RequeueState::Delayed(Timestamp(5))),
+    );
     let mut checkpoint = Vec::new();
     ledger.write(2, &mut checkpoint);
     vec![valid_batch(), checkpoint]

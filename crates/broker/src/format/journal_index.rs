@@ -14,11 +14,11 @@ use storage::{FileId, Position, StoreId, StreamId};
 use super::ids::{METADATA_STORE, stream_of_control};
 
 #[derive(Debug, Default)]
-pub(crate) struct Files {
+pub(crate) struct JournalIndex {
     /// Bounded by the number of journal files.
-    notes: Mutex<BTreeMap<FileId, Notes>>,
+    summaries: Mutex<BTreeMap<FileId, FileSummary>>,
     /// Includes the file that is being flushed, which is the last one passed to `begin_flush`.
-    flushing: Mutex<FlushedUpTo>,
+    flushed_up_to: Mutex<FlushedUpTo>,
 }
 
 /// The last index of each stream in the files that are flushed or being flushed.
@@ -28,19 +28,25 @@ struct FlushedUpTo {
 }
 
 #[derive(Debug, Default)]
-struct Notes {
+struct FileSummary {
     stores: FxHashSet<u64>,
     /// The first and last index of each stream in the file.
     indexes: BTreeMap<StreamId, (u64, u64)>,
 }
 
-impl Files {
+impl JournalIndex {
     /// Records that the batch at this position has commands for the queue.
-    pub(crate) fn note(&self, at: Option<Position>, stream: StreamId, index: u64, queue: QueueId) {
-        self.note_store(at, stream, index, StoreId(queue.0));
+    pub(crate) fn record(
+        &self,
+        at: Option<Position>,
+        stream: StreamId,
+        index: u64,
+        queue: QueueId,
+    ) {
+        self.record_store(at, stream, index, StoreId(queue.0));
     }
 
-    pub(crate) fn note_store(
+    pub(crate) fn record_store(
         &self,
         at: Option<Position>,
         stream: StreamId,
@@ -48,7 +54,7 @@ impl Files {
         store: StoreId,
     ) {
         let Some(at) = at else { return };
-        let mut notes = self.notes.lock();
+        let mut notes = self.summaries.lock();
         let notes = notes.entry(at.file).or_default();
         notes.stores.insert(store.0);
         let (first, last) = notes.indexes.entry(stream).or_insert((index, index));
@@ -60,7 +66,7 @@ impl Files {
     /// reused for entries in later files, so a flush of the existing files must not claim to cover
     /// them.
     pub(crate) fn truncate(&self, stream: StreamId, last_index: u64) {
-        for notes in self.notes.lock().values_mut() {
+        for notes in self.summaries.lock().values_mut() {
             if let Some((_, last)) = notes.indexes.get_mut(&stream) {
                 *last = last_index.min(*last);
             }
@@ -69,7 +75,7 @@ impl Files {
 
     /// Returns the most recently declared queue that has commands in the file.
     pub(crate) fn newest_queue(&self, file: FileId) -> Option<QueueId> {
-        let notes = self.notes.lock();
+        let notes = self.summaries.lock();
         let stores = notes.get(&file)?.stores.iter().copied().map(StoreId);
         let queues =
             stores.filter(|store| *store != METADATA_STORE && stream_of_control(*store).is_none());
@@ -78,12 +84,12 @@ impl Files {
 
     /// Records that the file is being flushed. Returns the stores with commands in it, sorted by
     /// id.
-    pub(crate) fn flushing(&self, file: FileId) -> Vec<StoreId> {
-        let notes = self.notes.lock();
+    pub(crate) fn begin_flush(&self, file: FileId) -> Vec<StoreId> {
+        let notes = self.summaries.lock();
         let Some(notes) = notes.get(&file) else {
             return Vec::new();
         };
-        let mut flushing = self.flushing.lock();
+        let mut flushing = self.flushed_up_to.lock();
         for (stream, (_, last)) in &notes.indexes {
             let flushed = flushing.indexes.entry(*stream).or_default();
             *flushed = (*flushed).max(*last);
@@ -94,8 +100,8 @@ impl Files {
     }
 
     /// Returns the stream's last index in the files flushed so far, including the current one.
-    pub(crate) fn flushed(&self, stream: StreamId) -> u64 {
-        self.flushing
+    pub(crate) fn flushed_index(&self, stream: StreamId) -> u64 {
+        self.flushed_up_to
             .lock()
             .indexes
             .get(&stream)
@@ -104,17 +110,22 @@ impl Files {
     }
 
     /// Returns the first and last index of a stream in the file.
-    pub(crate) fn indexes(&self, file: FileId, stream: StreamId) -> Option<(u64, u64)> {
-        self.notes.lock().get(&file)?.indexes.get(&stream).copied()
+    pub(crate) fn index_range(&self, file: FileId, stream: StreamId) -> Option<(u64, u64)> {
+        self.summaries
+            .lock()
+            .get(&file)?
+            .indexes
+            .get(&stream)
+            .copied()
     }
 
     /// Returns whether no journal file holds a record that a queue or the metadata depends on.
     pub(crate) fn is_empty(&self) -> bool {
-        self.notes.lock().is_empty()
+        self.summaries.lock().is_empty()
     }
 
-    pub(crate) fn forget(&self, file: FileId) {
-        self.notes.lock().remove(&file);
+    pub(crate) fn remove(&self, file: FileId) {
+        self.summaries.lock().remove(&file);
     }
 }
 
@@ -132,43 +143,43 @@ mod tests {
 
     #[test]
     fn a_file_does_not_stand_for_entries_that_were_replaced_by_those_of_a_later_one() {
-        let (files, stream) = (Files::default(), StreamId(2));
-        files.note(in_file(1), stream, 100, QueueId(7));
+        let (files, stream) = (JournalIndex::default(), StreamId(2));
+        files.record(in_file(1), stream, 100, QueueId(7));
         files.truncate(stream, 89);
-        files.note(in_file(2), stream, 95, QueueId(7));
+        files.record(in_file(2), stream, 95, QueueId(7));
         for (file, flushed) in [(1, 89), (2, 95)] {
-            files.flushing(FileId(file));
-            assert_eq!(files.flushed(stream), flushed);
+            files.begin_flush(FileId(file));
+            assert_eq!(files.flushed_index(stream), flushed);
         }
     }
 
     #[test]
     fn stores_of_metadata_and_groups_are_no_queues() {
-        let (files, stream) = (Files::default(), StreamId(2));
+        let (files, stream) = (JournalIndex::default(), StreamId(2));
         for store in [
             METADATA_STORE,
             StoreId(7),
             crate::format::ids::control_store(stream),
             StoreId(3),
         ] {
-            files.note_store(in_file(1), stream, 1, store);
+            files.record_store(in_file(1), stream, 1, store);
         }
         assert_eq!(files.newest_queue(FileId(1)), Some(QueueId(7)));
     }
 
     #[test]
     fn a_file_knows_its_stores_and_how_far_each_stream_goes() {
-        let files = Files::default();
+        let files = JournalIndex::default();
         let at = in_file(3);
-        files.note(at, StreamId(1), 5, QueueId(10));
-        files.note(at, StreamId(1), 8, QueueId(11));
-        files.note(at, StreamId(2), 6, QueueId(10));
-        files.note(None, StreamId(1), 9, QueueId(12));
-        assert_eq!(files.flushing(FileId(3)), [StoreId(10), StoreId(11)]);
-        assert_eq!(files.flushed(StreamId(1)), 8);
-        assert_eq!(files.indexes(FileId(3), StreamId(1)), Some((5, 8)));
-        files.forget(FileId(3));
-        assert!(files.flushing(FileId(3)).is_empty());
-        assert_eq!(files.flushed(StreamId(1)), 8);
+        files.record(at, StreamId(1), 5, QueueId(10));
+        files.record(at, StreamId(1), 8, QueueId(11));
+        files.record(at, StreamId(2), 6, QueueId(10));
+        files.record(None, StreamId(1), 9, QueueId(12));
+        assert_eq!(files.begin_flush(FileId(3)), [StoreId(10), StoreId(11)]);
+        assert_eq!(files.flushed_index(StreamId(1)), 8);
+        assert_eq!(files.index_range(FileId(3), StreamId(1)), Some((5, 8)));
+        files.remove(FileId(3));
+        assert!(files.begin_flush(FileId(3)).is_empty());
+        assert_eq!(files.flushed_index(StreamId(1)), 8);
     }
 }

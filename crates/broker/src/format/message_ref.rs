@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::sync::atomic::AtomicU32;
 
-use broker_core::queue::Handle;
+use broker_core::queue::ContentHandle;
 use bytes::Bytes;
 use storage::{FileId, Location, Position, Tier};
 
@@ -12,19 +12,19 @@ use super::batch::Blob;
 
 /// A batch in memory. The journal and all deliveries share the same bytes.
 #[derive(Debug)]
-pub(crate) struct Batch {
+pub(crate) struct ResidentBatch {
     pub(crate) bytes: Bytes,
     /// The batch's position in the journal, or `None` if it is not logged.
-    pub(crate) at: Option<Position>,
+    pub(crate) position: Option<Position>,
     /// For each message that several queues share: its offset, and the number of queues that have
     /// it in memory. Sorted by offset, and usually empty.
     pub(crate) shared: Box<[(u32, AtomicU32)]>,
 }
 
-impl Batch {
+impl ResidentBatch {
     /// Converts an offset in the batch to an offset in its journal file.
     pub(crate) fn offset_in_file(&self, at: u32) -> Option<u32> {
-        self.at?.offset.checked_add(at)
+        self.position?.offset.checked_add(at)
     }
 
     /// Returns the number of queues that have the message at offset `at` in memory, or `None` if
@@ -48,10 +48,10 @@ impl Batch {
 
 /// The handle that the queue's state machine stores for each message.
 #[derive(Clone, Debug)]
-pub(crate) enum Content {
+pub(crate) enum MessageRef {
     /// The blob is in a batch in memory.
     Resident {
-        batch: Arc<Batch>,
+        batch: Arc<ResidentBatch>,
         at: u32,
         len: u32,
     },
@@ -61,57 +61,57 @@ pub(crate) enum Content {
     Paged(Location),
 }
 
-impl Content {
+impl MessageRef {
     /// Returns whether a restart would recover the message. If so, its removal must be logged too.
     pub(crate) fn is_logged(&self) -> bool {
         match self {
-            Content::Resident { batch, .. } => batch.at.is_some(),
-            Content::Stored(_) => true,
-            Content::Paged(_) => false,
+            MessageRef::Resident { batch, .. } => batch.position.is_some(),
+            MessageRef::Stored(_) => true,
+            MessageRef::Paged(_) => false,
         }
     }
 
     /// Returns the bytes that the blob takes in memory.
     pub(crate) fn resident_len(&self) -> u64 {
         match self {
-            Content::Resident { len, .. } => u64::from(*len),
-            Content::Stored(_) | Content::Paged(_) => 0,
+            MessageRef::Resident { len, .. } => u64::from(*len),
+            MessageRef::Stored(_) | MessageRef::Paged(_) => 0,
         }
     }
 
     /// Returns the journal file that contains a resident blob.
     pub(crate) fn file(&self) -> Option<FileId> {
         match self {
-            Content::Resident { batch, .. } => batch.at.map(|record| record.file),
-            Content::Stored(_) | Content::Paged(_) => None,
+            MessageRef::Resident { batch, .. } => batch.position.map(|record| record.file),
+            MessageRef::Stored(_) | MessageRef::Paged(_) => None,
         }
     }
 
     /// Returns the blob's tier and location if it is in a segment.
-    pub(crate) fn place(&self) -> Option<(Tier, &Location)> {
+    pub(crate) fn segment_location(&self) -> Option<(Tier, &Location)> {
         match self {
-            Content::Resident { .. } => None,
-            Content::Stored(location) => Some((Tier::Durable, location)),
-            Content::Paged(location) => Some((Tier::Paged, location)),
+            MessageRef::Resident { .. } => None,
+            MessageRef::Stored(location) => Some((Tier::Durable, location)),
+            MessageRef::Paged(location) => Some((Tier::Paged, location)),
         }
     }
 
     /// Returns a reference to a copy of the blob, which does not keep the rest of its batch in
     /// memory.
-    pub(crate) fn detached(&self) -> Self {
-        let Content::Resident { batch, at, len } = self else {
+    pub(crate) fn copied_out(&self) -> Self {
+        let MessageRef::Resident { batch, at, len } = self else {
             return self.clone();
         };
         let Some(blob) = batch.bytes.get(*at as usize..(*at + *len) as usize) else {
             return self.clone();
         };
-        let record = batch.at.zip(batch.offset_in_file(*at));
-        let own = Batch {
+        let record = batch.position.zip(batch.offset_in_file(*at));
+        let own = ResidentBatch {
             bytes: Bytes::copy_from_slice(blob),
-            at: record.map(|(record, offset)| Position { offset, ..record }),
+            position: record.map(|(record, offset)| Position { offset, ..record }),
             shared: Box::default(),
         };
-        Content::Resident {
+        MessageRef::Resident {
             batch: Arc::new(own),
             at: 0,
             len: *len,
@@ -124,18 +124,18 @@ impl Content {
 const PAGED_BIT: u32 = 1 << 31;
 
 /// Returns the packed form of a `Stored` handle.
-pub(crate) fn stored_at_rest(place: Location) -> Location {
+pub(crate) fn pack_stored(place: Location) -> Location {
     debug_assert!(place.segment < PAGED_BIT);
     place
 }
 
-impl Handle for Content {
-    type AtRest = Location;
+impl ContentHandle for MessageRef {
+    type Packed = Location;
 
-    fn at_rest(&self) -> Option<Location> {
-        match self.place()? {
+    fn pack(&self) -> Option<Location> {
+        match self.segment_location()? {
             (_, place) if place.segment >= PAGED_BIT => None,
-            (Tier::Durable, place) => Some(stored_at_rest(*place)),
+            (Tier::Durable, place) => Some(pack_stored(*place)),
             (Tier::Paged, place) => Some(Location {
                 segment: place.segment | PAGED_BIT,
                 ..*place
@@ -143,14 +143,14 @@ impl Handle for Content {
         }
     }
 
-    fn taken_up(rest: Location) -> Self {
+    fn unpack(rest: Location) -> Self {
         let place = Location {
             segment: rest.segment & !PAGED_BIT,
             ..rest
         };
         match rest.segment & PAGED_BIT {
-            0 => Content::Stored(place),
-            _ => Content::Paged(place),
+            0 => MessageRef::Stored(place),
+            _ => MessageRef::Paged(place),
         }
     }
 }
@@ -164,7 +164,7 @@ pub(crate) struct LoadedBlob {
 }
 
 impl LoadedBlob {
-    pub(crate) fn resident(batch: &Batch, at: u32, len: u32) -> Self {
+    pub(crate) fn resident(batch: &ResidentBatch, at: u32, len: u32) -> Self {
         Self {
             owner: batch.bytes.clone(),
             at: at as usize,
@@ -209,15 +209,15 @@ mod tests {
             offset: 1 << 31 | 5,
             len: 9,
         };
-        for content in [Content::Stored(place), Content::Paged(place)] {
-            let rest = content.at_rest().expect("it owns nothing");
-            let again = Content::taken_up(rest);
-            assert_eq!(again.place(), content.place());
+        for content in [MessageRef::Stored(place), MessageRef::Paged(place)] {
+            let rest = content.pack().expect("it owns nothing");
+            let again = MessageRef::unpack(rest);
+            assert_eq!(again.segment_location(), content.segment_location());
         }
         let beyond = Location {
             segment: PAGED_BIT,
             ..place
         };
-        assert!(Content::Stored(beyond).at_rest().is_none());
+        assert!(MessageRef::Stored(beyond).pack().is_none());
     }
 }

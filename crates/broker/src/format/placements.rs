@@ -7,31 +7,31 @@ use std::ops::Range;
 
 use broker_core::in_place;
 
-use super::batch::Ids;
+use super::batch::IdList;
 
 /// The messages of a batch in order, and the ranges of them that each queue receives.
-pub(crate) struct Placements<'a, M> {
+pub(crate) struct MessagesByQueue<'a, M> {
     messages: Vec<M>,
     ranges: Vec<(u64, Range<usize>)>,
     /// The targets of the latest messages, which are not in a range yet.
-    targets: Ids<'a>,
-    ranged: usize,
+    targets: IdList<'a>,
+    range_start: usize,
 }
 
-impl<M> Default for Placements<'_, M> {
+impl<M> Default for MessagesByQueue<'_, M> {
     fn default() -> Self {
         Self {
             messages: Vec::new(),
             ranges: Vec::new(),
-            targets: Ids::NONE,
-            ranged: 0,
+            targets: IdList::NONE,
+            range_start: 0,
         }
     }
 }
 
-impl<'a, M> Placements<'a, M> {
+impl<'a, M> MessagesByQueue<'a, M> {
     #[inline(always)]
-    pub(crate) fn add(&mut self, targets: Ids<'a>, message: M) {
+    pub(crate) fn add(&mut self, targets: IdList<'a>, message: M) {
         if !targets.iter().eq(self.targets.iter()) {
             self.end_range();
             self.targets = targets;
@@ -40,8 +40,8 @@ impl<'a, M> Placements<'a, M> {
     }
 
     fn end_range(&mut self) {
-        let range = self.ranged..self.messages.len();
-        self.ranged = range.end;
+        let range = self.range_start..self.messages.len();
+        self.range_start = range.end;
         let each = self.targets.iter().map(|queue| (queue, range.clone()));
         self.ranges.extend(each);
     }
@@ -65,7 +65,9 @@ impl<'a, M> Placements<'a, M> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::format::batch::{self, BATCH_VERSION, Command, Commands, EntryMeta, NewMessage};
+    use crate::format::batch::{
+        self, BATCH_VERSION, BatchCommand, BatchCommands, EntryMeta, NewMessage,
+    };
 
     #[test]
     fn each_queue_gets_its_own_messages_in_order_however_the_routes_alternate() {
@@ -75,9 +77,9 @@ mod tests {
             let (meta, queues) = (EntryMeta::default(), queues.iter().copied());
             batch::put_publish(&mut batch, &meta, queues, &NewMessage::EMPTY);
         }
-        let mut placements = Placements::default();
-        for (number, command) in Commands::of(&batch).unwrap().enumerate() {
-            if let Ok(Command::Publish { targets, .. }) = command {
+        let mut placements = MessagesByQueue::default();
+        for (number, command) in BatchCommands::of(&batch).unwrap().enumerate() {
+            if let Ok(BatchCommand::Publish { targets, .. }) = command {
                 placements.add(targets, number);
             }
         }

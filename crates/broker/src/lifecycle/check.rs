@@ -14,17 +14,17 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use broker_core::metadata::QueueId;
 use serde::Serialize;
-use storage::{Checked, Found, StorageError, StreamId};
+use storage::{DirectoryReport, ScannedData, StorageError, StreamId};
 
 use super::data_loss;
 use super::stored_state::StoredState;
 use crate::base::error::OpenError;
-use crate::engine::route::keeps;
-use crate::format::batch::{Blob, Command, Commands};
+use crate::engine::route::is_persisted;
+use crate::format::batch::{BatchCommand, BatchCommands, Blob};
 use crate::format::ids::{METADATA_STREAM, entry_id};
 
 /// The maximum number of salvage files that are open at once.
-const OPEN_MAX: usize = 128;
+const OPEN_FILES_MAX: usize = 128;
 
 /// Why a data directory cannot be checked.
 #[derive(Debug, thiserror::Error)]
@@ -46,12 +46,12 @@ pub enum CheckError {
 #[derive(Debug)]
 pub struct DataReport {
     /// The files that were checked, and the damage found in them.
-    pub checked: Checked,
+    pub checked: DirectoryReport,
     /// Whether vhosts, users and queues can be read. If not, queues are identified only by their
     /// ids.
     pub metadata_readable: bool,
     /// The queues that have messages, ordered by id.
-    pub queues: Vec<QueueFound>,
+    pub queues: Vec<QueueReport>,
     /// One sentence for each lost file, and for each checkpoint or store that would prevent a
     /// start.
     pub problems: Vec<String>,
@@ -66,7 +66,7 @@ impl DataReport {
 
 /// The messages found on disk for one queue.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct QueueFound {
+pub struct QueueReport {
     /// The queue's id.
     pub queue: QueueId,
     /// The queue's `vhost/name`, or `None` if the metadata cannot be read.
@@ -89,19 +89,19 @@ pub struct QueueFound {
 pub fn check_data(dir: &Path, salvage: Option<&Path>) -> Result<DataReport, CheckError> {
     let (known, _) = StoredState::read(dir, None)?;
     if let Some(folder) = salvage {
-        std::fs::create_dir_all(folder).map_err(writing(folder))?;
+        std::fs::create_dir_all(folder).map_err(write_error(folder))?;
     }
-    let mut saving = Saving {
-        known: &known,
-        folder: salvage,
+    let mut saving = MessageScanner {
+        stored: &known,
+        salvage_dir: salvage,
         queues: BTreeMap::new(),
         seen: HashSet::new(),
-        open: HashMap::new(),
-        failed: None,
+        open_files: HashMap::new(),
+        error: None,
     };
-    let checked = storage::check(dir, |found| saving.look(&found))?;
+    let checked = storage::check(dir, |found| saving.visit(&found))?;
     saving.close();
-    if let Some(failed) = saving.failed {
+    if let Some(failed) = saving.error {
         return Err(failed);
     }
     let queues = saving.queues.into_values().collect();
@@ -113,9 +113,9 @@ pub fn check_data(dir: &Path, salvage: Option<&Path>) -> Result<DataReport, Chec
     })
 }
 
-fn problems(known: &StoredState, checked: &Checked) -> Vec<String> {
-    let mut problems = data_loss::describe(known, &checked.losses);
-    for store in &known.unreadable_states {
+fn problems(known: &StoredState, checked: &DirectoryReport) -> Vec<String> {
+    let mut problems = data_loss::describe_losses(known, &checked.losses);
+    for store in &known.unreadable_checkpoints {
         let what = format!("queue store {store}");
         problems.push(OpenError::Unreadable { what }.to_string());
     }
@@ -129,17 +129,17 @@ fn problems(known: &StoredState, checked: &Checked) -> Vec<String> {
 
 /// The second pass over the directory, which counts and salvages the live messages. The first pass
 /// is [`StoredState::read`].
-struct Saving<'a> {
-    known: &'a StoredState,
-    folder: Option<&'a Path>,
-    queues: BTreeMap<u64, QueueFound>,
+struct MessageScanner<'a> {
+    stored: &'a StoredState,
+    salvage_dir: Option<&'a Path>,
+    queues: BTreeMap<u64, QueueReport>,
     seen: HashSet<(u64, u64)>,
-    open: HashMap<u64, BufWriter<File>>,
-    failed: Option<CheckError>,
+    open_files: HashMap<u64, BufWriter<File>>,
+    error: Option<CheckError>,
 }
 
 #[derive(Serialize)]
-struct Line<'a> {
+struct SalvagedMessage<'a> {
     entry: u64,
     exchange: &'a str,
     routing_key: Cow<'a, str>,
@@ -150,33 +150,33 @@ struct Line<'a> {
     body: String,
 }
 
-impl Saving<'_> {
-    fn look(&mut self, found: &Found) {
+impl MessageScanner<'_> {
+    fn visit(&mut self, found: &ScannedData) {
         match found {
-            Found::State(..) => {}
-            Found::Record {
+            ScannedData::Checkpoint(..) => {}
+            ScannedData::Record {
                 stream,
                 index,
                 payload,
-            } => self.look_at_batch(*stream, *index, payload),
-            Found::Item {
+            } => self.visit_batch(*stream, *index, payload),
+            ScannedData::Item {
                 store, id, bytes, ..
             } => {
-                let state = self.known.states.get(&store.0);
-                if state.is_none_or(|(_, state)| !state.is_dead(*id)) {
-                    self.message(store.0, *id, true, bytes);
+                let state = self.stored.checkpoints.get(&store.0);
+                if state.is_none_or(|(_, state)| !state.is_removed(*id)) {
+                    self.visit_message(store.0, *id, true, bytes);
                 }
             }
         }
     }
 
-    fn look_at_batch(&mut self, stream: StreamId, index: u64, payload: &[u8]) {
+    fn visit_batch(&mut self, stream: StreamId, index: u64, payload: &[u8]) {
         if stream == METADATA_STREAM {
             return;
         }
         let mut publishes = 0;
-        for command in Commands::of(payload).into_iter().flatten().flatten() {
-            let Command::Publish {
+        for command in BatchCommands::of(payload).into_iter().flatten().flatten() {
+            let BatchCommand::Publish {
                 meta,
                 targets,
                 blob_at,
@@ -190,34 +190,34 @@ impl Saving<'_> {
             let blob = &payload[blob_at as usize..][..blob_len as usize];
             for queue in targets.iter() {
                 // A message that the checkpoint covers is either in a segment or dead.
-                let state = self.known.states.get(&queue);
+                let state = self.stored.checkpoints.get(&queue);
                 if state.is_none_or(|(covered, _)| *covered < index) {
-                    self.message(queue, id, meta.persistent, blob);
+                    self.visit_message(queue, id, meta.persistent, blob);
                 }
             }
         }
     }
 
-    fn message(&mut self, queue: u64, id: u64, persistent: bool, bytes: &[u8]) {
-        let Some((name, kind)) = self.known.queue(queue) else {
+    fn visit_message(&mut self, queue: u64, id: u64, persistent: bool, bytes: &[u8]) {
+        let Some((name, kind)) = self.stored.name_and_kind(queue) else {
             return;
         };
-        let is_wanted = keeps(kind, persistent)
-            && !self.known.forgotten.contains(&(queue, id))
+        let is_wanted = is_persisted(kind, persistent)
+            && !self.stored.removed.contains(&(queue, id))
             && self.seen.insert((queue, id));
         let Some(blob) = Blob::parse(bytes).filter(|_| is_wanted) else {
             return;
         };
         let saved_to = self
-            .folder
+            .salvage_dir
             .map(|folder| folder.join(file_name(queue, name.as_deref())));
         if let Some(path) = &saved_to
-            && self.failed.is_none()
+            && self.error.is_none()
             && let Err(source) = self.save(queue, path, id, &blob)
         {
-            self.failed = Some(writing(path)(source));
+            self.error = Some(write_error(path)(source));
         }
-        let found = self.queues.entry(queue).or_insert_with(|| QueueFound {
+        let found = self.queues.entry(queue).or_insert_with(|| QueueReport {
             queue: QueueId(queue),
             name,
             messages: 0,
@@ -229,9 +229,9 @@ impl Saving<'_> {
     }
 
     fn save(&mut self, queue: u64, path: &Path, id: u64, blob: &Blob<'_>) -> io::Result<()> {
-        if !self.open.contains_key(&queue) {
-            if self.open.len() >= OPEN_MAX {
-                self.open
+        if !self.open_files.contains_key(&queue) {
+            if self.open_files.len() >= OPEN_FILES_MAX {
+                self.open_files
                     .drain()
                     .try_for_each(|(_, mut file)| file.flush())?;
             }
@@ -242,13 +242,14 @@ impl Saving<'_> {
                 true => options.append(true),
                 false => options.write(true).create_new(true),
             };
-            self.open.insert(queue, BufWriter::new(options.open(path)?));
+            self.open_files
+                .insert(queue, BufWriter::new(options.open(path)?));
         }
-        let Some(file) = self.open.get_mut(&queue) else {
+        let Some(file) = self.open_files.get_mut(&queue) else {
             return Ok(());
         };
         let key = blob.routing_key.bytes();
-        let line = Line {
+        let line = SalvagedMessage {
             entry: id,
             exchange: blob.exchange,
             routing_key: String::from_utf8_lossy(&key),
@@ -261,14 +262,13 @@ impl Saving<'_> {
     }
 
     fn close(&mut self) {
-        for (queue, mut file) in self.open.drain() {
+        for (queue, mut file) in self.open_files.drain() {
             let path = self
                 .queues
                 .get(&queue)
                 .and_then(|found| found.saved_to.clone());
             if let (Err(source), Some(path)) = (file.flush(), path) {
-                self.failed
-                    .get_or_insert(CheckError::Write { path, source });
+                self.error.get_or_insert(CheckError::Write { path, source });
             }
         }
     }
@@ -292,7 +292,7 @@ fn file_name(queue: u64, name: Option<&str>) -> String {
     format!("{queue}-{name}.jsonl")
 }
 
-fn writing(path: &Path) -> impl FnOnce(io::Error) -> CheckError {
+fn write_error(path: &Path) -> impl FnOnce(io::Error) -> CheckError {
     let path = path.to_path_buf();
     move |source| CheckError::Write { path, source }
 }

@@ -9,7 +9,9 @@ use std::path::{Path, PathBuf};
 
 use broker_core::metadata::{Metadata, QueueId, QueueRecord};
 use broker_core::queue::EntryId;
-use storage::{Checked, Found, Loss, LostFile, Recovery, Repair, Storage, StorageError, StoreId};
+use storage::{
+    DirectoryReport, Loss, LostFile, Recovery, Repair, ScannedData, Storage, StorageError, StoreId,
+};
 
 use super::member_repair;
 use super::stored_state::StoredState;
@@ -21,11 +23,11 @@ use crate::options::BrokerOptions;
 use crate::replication::membership::identity;
 
 /// The maximum number of queues listed for one file, and of files listed in one error.
-const NAMED_MAX: usize = 10;
+const LISTED_MAX: usize = 10;
 
 /// Why a loss cannot be accepted.
 #[derive(Debug, thiserror::Error)]
-pub enum AcceptError {
+pub enum AcceptLossError {
     /// The directory is in use, cannot be read or written, or is damaged in another way.
     #[error(transparent)]
     Storage(#[from] StorageError),
@@ -53,20 +55,20 @@ pub struct AcceptedLoss {
 ///
 /// # Errors
 /// See `AcceptLossError`.
-pub fn accept_loss(dir: &Path) -> Result<AcceptedLoss, AcceptError> {
+pub fn accept_loss(dir: &Path) -> Result<AcceptedLoss, AcceptLossError> {
     let (known, checked) = StoredState::read(dir, None)?;
     if known.is_clustered {
         return accept_on_member(dir, &known, &checked);
     }
     if !known.metadata_readable {
-        return Err(AcceptError::Metadata);
+        return Err(AcceptLossError::Metadata);
     }
     if checked.losses.is_empty() {
         return Ok(AcceptedLoss::default());
     }
     let repair = plan_repair(dir, &known, &checked)?;
     Ok(AcceptedLoss {
-        lost: describe(&known, &checked.losses),
+        lost: describe_losses(&known, &checked.losses),
         set_aside: storage::accept_loss(dir, &repair)?,
     })
 }
@@ -74,19 +76,19 @@ pub fn accept_loss(dir: &Path) -> Result<AcceptedLoss, AcceptError> {
 fn accept_on_member(
     dir: &Path,
     known: &StoredState,
-    checked: &Checked,
-) -> Result<AcceptedLoss, AcceptError> {
-    let mut lost = describe(known, &checked.losses);
+    checked: &DirectoryReport,
+) -> Result<AcceptedLoss, AcceptLossError> {
+    let mut lost = describe_losses(known, &checked.losses);
     let damage = storage::check(dir, |_| {})?.damage.into_iter();
     lost.extend(damage.map(|damage| format!("{}: {}", damage.path.display(), damage.what)));
-    if !known.metadata_readable || !known.unreadable_states.is_empty() {
+    if !known.metadata_readable || !known.unreadable_checkpoints.is_empty() {
         lost.push("stored definitions or queue states cannot be read".to_owned());
     }
     if lost.is_empty() {
         return Ok(AcceptedLoss::default());
     }
     if known.is_only_member() {
-        return Err(AcceptError::Clustered);
+        return Err(AcceptLossError::Clustered);
     }
     let set_aside = Vec::from_iter(member_repair::repair(dir, known, checked)?);
     Ok(AcceptedLoss { lost, set_aside })
@@ -101,9 +103,12 @@ pub(crate) fn open_storage(options: &BrokerOptions) -> Result<(Storage, Recovery
     member_repair::finish(dir)?;
     let error = match Storage::open(dir, options.storage.clone()) {
         Ok(opened) => return Ok(opened),
-        Err(error) => explain(dir, error),
+        Err(error) => with_affected_queues(dir, error),
     };
-    let member = options.cluster.as_ref().filter(|cluster| !cluster.alone);
+    let member = options
+        .cluster
+        .as_ref()
+        .filter(|cluster| !cluster.force_new_cluster);
     let (Some(member), OpenError::Lost { .. }) = (member, &error) else {
         return Err(error);
     };
@@ -125,12 +130,16 @@ pub(crate) fn open_storage(options: &BrokerOptions) -> Result<(Storage, Recovery
 /// Queue ids are assigned in the order of declaration. After a lost declaration, later records
 /// would be applied to the wrong queues, so in that case the journal is cut off at the first lost
 /// file.
-fn plan_repair(dir: &Path, known: &StoredState, checked: &Checked) -> Result<Repair, AcceptError> {
+fn plan_repair(
+    dir: &Path,
+    known: &StoredState,
+    checked: &DirectoryReport,
+) -> Result<Repair, AcceptLossError> {
     let mut repair = Repair::default();
     let lacks_declarations = known.lacks_declarations();
     let mut unknown_stores = known.unknown_stores(checked);
     if has_lost_checkpoints(checked) && (lacks_declarations || !unknown_stores.is_empty()) {
-        return Err(AcceptError::Metadata);
+        return Err(AcceptLossError::Metadata);
     }
     let first_lost = checked.losses.iter().find_map(|loss| match loss.file {
         LostFile::Journal(file) => Some(file),
@@ -148,7 +157,7 @@ fn plan_repair(dir: &Path, known: &StoredState, checked: &Checked) -> Result<Rep
     // assigned to a new message.
     let mut last_index = 0;
     storage::check(dir, |found| {
-        if let Found::Item { id, .. } = found {
+        if let ScannedData::Item { id, .. } = found {
             last_index = index_of(EntryId(id)).max(last_index);
         }
     })?;
@@ -160,13 +169,13 @@ fn plan_repair(dir: &Path, known: &StoredState, checked: &Checked) -> Result<Rep
     Ok(repair)
 }
 
-fn has_lost_checkpoints(checked: &Checked) -> bool {
+fn has_lost_checkpoints(checked: &DirectoryReport) -> bool {
     let mut losses = checked.losses.iter();
     losses.any(|loss| loss.file == LostFile::Checkpoints)
 }
 
 /// Adds the affected queues to an error about lost files. Other errors are passed through.
-fn explain(dir: &Path, error: StorageError) -> OpenError {
+fn with_affected_queues(dir: &Path, error: StorageError) -> OpenError {
     let StorageError::Lost(losses) = &error else {
         return OpenError::Storage(error);
     };
@@ -178,8 +187,8 @@ fn explain(dir: &Path, error: StorageError) -> OpenError {
     {
         return OpenError::OldMetadata { queue: store.0 };
     }
-    let (named, others) = losses.split_at(losses.len().min(NAMED_MAX));
-    let mut files = describe(&known, named);
+    let (named, others) = losses.split_at(losses.len().min(LISTED_MAX));
+    let mut files = describe_losses(&known, named);
     if !others.is_empty() {
         let noun = if others.len() == 1 { "file" } else { "files" };
         files.push(format!("and {} more {noun}", others.len()));
@@ -188,12 +197,12 @@ fn explain(dir: &Path, error: StorageError) -> OpenError {
 }
 
 /// Returns one sentence for each loss, naming the queues that it affects.
-pub(crate) fn describe(known: &StoredState, losses: &[Loss]) -> Vec<String> {
+pub(crate) fn describe_losses(known: &StoredState, losses: &[Loss]) -> Vec<String> {
     let metadata = known.metadata.read();
     let sentences = losses.iter().map(|loss| {
         let affected = match loss.file {
-            LostFile::Segment(store, _) => owner_of(&metadata, store),
-            LostFile::Journal(_) | LostFile::Checkpoints => any_queue(&metadata),
+            LostFile::Segment(store, _) => describe_store(&metadata, store),
+            LostFile::Journal(_) | LostFile::Checkpoints => describe_durable_queues(&metadata),
             LostFile::Manifest => "the detection of other lost files".to_owned(),
         };
         format!("{loss} (affected: {affected})")
@@ -201,10 +210,10 @@ pub(crate) fn describe(known: &StoredState, losses: &[Loss]) -> Vec<String> {
     sentences.collect()
 }
 
-fn owner_of(metadata: &Metadata, store: StoreId) -> String {
+fn describe_store(metadata: &Metadata, store: StoreId) -> String {
     let id = QueueId(store.0);
     if let Some(queue) = metadata.queue_by_id(id) {
-        return name_of(queue);
+        return describe_queue(queue);
     }
     let exchanges = delayed::exchanges(metadata);
     match exchanges.iter().find(|found| found.delay_store == Some(id)) {
@@ -219,12 +228,12 @@ fn owner_of(metadata: &Metadata, store: StoreId) -> String {
 
 /// Lists the durable queues. Any of them may be affected by a lost journal or checkpoint file,
 /// because all queues share those files and nothing else records what they held.
-fn any_queue(metadata: &Metadata) -> String {
+fn describe_durable_queues(metadata: &Metadata) -> String {
     let durable = metadata.queues().filter(|queue| queue.durable);
-    let mut names: Vec<String> = durable.map(|queue| name_of(queue)).collect();
+    let mut names: Vec<String> = durable.map(|queue| describe_queue(queue)).collect();
     names.sort_unstable();
-    let others = names.len().saturating_sub(NAMED_MAX);
-    names.truncate(NAMED_MAX);
+    let others = names.len().saturating_sub(LISTED_MAX);
+    names.truncate(LISTED_MAX);
     if others > 0 {
         let noun = if others == 1 { "queue" } else { "queues" };
         names.push(format!("{others} more {noun}"));
@@ -233,7 +242,7 @@ fn any_queue(metadata: &Metadata) -> String {
     names.join(", ")
 }
 
-fn name_of(queue: &QueueRecord) -> String {
+fn describe_queue(queue: &QueueRecord) -> String {
     let (name, vhost) = (queue.name.as_str(), queue.vhost.as_str());
     format!("queue '{name}' in vhost '{vhost}'")
 }

@@ -52,15 +52,15 @@ use amqp::Properties;
 use broker_core::metadata::QueueId;
 use broker_core::queue::{EntryId, EntryView};
 use cluster::CommitShards;
-use storage::{Ends, FileId, LiveItem, Location, Owner, StoreId, StreamId, Tier};
+use storage::{FileId, LiveItem, Location, Owner, RemovalCommitCheck, StoreId, StreamId, Tier};
 
 use crate::base::clock;
-use crate::engine::route::keeps;
+use crate::engine::route::is_persisted;
 use crate::format::attributes::{Attributes, uncounted};
 use crate::format::batch::Blob;
 use crate::format::ids::{METADATA_STORE, entry_id, first_id_after, stream_of, stream_of_control};
-use crate::format::message_ref::{Content, LoadedBlob};
-use crate::log::Commitment;
+use crate::format::message_ref::{LoadedBlob, MessageRef};
+use crate::log::CommitStatus;
 use crate::queue::Queue;
 use crate::resources::memory::ENTRY_BYTES;
 use crate::session::node::{Node, WeakNode};
@@ -85,8 +85,8 @@ impl StoreOwner {
 
 /// Converts a queue entry into an item for a segment. Returns `None` if the message is not in
 /// memory, which means that it is in a segment already.
-fn live_item(entry: &EntryView<'_, Content>) -> Option<LiveItem> {
-    let Content::Resident { batch, at, len } = &*entry.content else {
+fn live_item(entry: &EntryView<'_, MessageRef>) -> Option<LiveItem> {
+    let MessageRef::Resident { batch, at, len } = &*entry.content else {
         return None;
     };
     let bytes = LoadedBlob::resident(batch, *at, *len).bytes();
@@ -105,8 +105,8 @@ fn live_item(entry: &EntryView<'_, Content>) -> Option<LiveItem> {
 
 /// Like [`live_item`], for a message whose removal is not committed yet. The item has no expiry
 /// time, because the queue no longer knows it.
-fn ended_item(queue: &Queue, id: EntryId, content: &Content) -> Option<LiveItem> {
-    let Content::Resident { batch, at, len } = content else {
+fn pending_removal_item(queue: &Queue, id: EntryId, content: &MessageRef) -> Option<LiveItem> {
+    let MessageRef::Resident { batch, at, len } = content else {
         return None;
     };
     let bytes = LoadedBlob::resident(batch, *at, *len).bytes();
@@ -126,23 +126,26 @@ fn ended_item(queue: &Queue, id: EntryId, content: &Content) -> Option<LiveItem>
 
 /// Adds the messages with pending removals to the live items, keeping id order. If this node fails
 /// before the commit, those messages are still live.
-fn add_ended(
+fn add_pending_removals(
     node: &Node,
     queue: &Queue,
     ids: Range<u64>,
     file: Option<FileId>,
     out: &mut Vec<LiveItem>,
 ) {
-    let Some(group) = queue.lane.group() else {
+    let Some(group) = queue.driver.group() else {
         return;
     };
     let live = out.len();
-    node.groups.each_open_end(group, queue.id, |ended| {
-        let wanted = ended.residents.iter().filter(|(id, content)| {
-            ids.contains(&id.0) && (file.is_none() || content.file() == file)
+    node.groups
+        .for_each_pending_removal(group, queue.id, |ended| {
+            let wanted = ended.residents.iter().filter(|(id, content)| {
+                ids.contains(&id.0) && (file.is_none() || content.file() == file)
+            });
+            out.extend(
+                wanted.filter_map(|(id, content)| pending_removal_item(queue, *id, content)),
+            );
         });
-        out.extend(wanted.filter_map(|(id, content)| ended_item(queue, *id, content)));
-    });
     if out.len() > live {
         out.sort_unstable_by_key(|item| item.id);
     }
@@ -162,39 +165,39 @@ impl Owner for StoreOwner {
                 .is_none_or(|replication| replication.has_applied(file))
     }
 
-    fn applies_by_writing(&self) -> bool {
+    fn applying_needs_writes(&self) -> bool {
         self.node
             .upgrade()
             .is_some_and(|node| node.replication.is_some())
     }
 
-    fn open_ends(&self, store: StoreId) -> Option<Ends> {
+    fn pending_removals(&self, store: StoreId) -> Option<RemovalCommitCheck> {
         let Some(node) = self.node.upgrade() else {
             return Some(Box::new(|| false));
         };
         let queue = self
             .queue(store)
-            .filter(|queue| queue.lane.is_replicated())?;
-        let group = queue.lane.group()?;
+            .filter(|queue| queue.driver.is_replicated())?;
+        let group = queue.driver.group()?;
         // A thread that holds the queue's lock may have released a segment location without having
         // passed the removal to the group yet.
-        queue.while_cold(|state| queue.tell_gone(&node, state));
-        let (lot, node) = (node.groups.open_ends(group)?, self.node.clone());
+        queue.with_state_unloaded(|state| queue.log_removals(&node, state));
+        let (lot, node) = (node.groups.flush_removals(group)?, self.node.clone());
         let is_committed =
-            move |node: Node| node.groups.commitment(group, lot) == Commitment::Committed;
+            move |node: Node| node.groups.commit_status(group, lot) == CommitStatus::Committed;
         Some(Box::new(move || node.upgrade().is_some_and(is_committed)))
     }
 
-    fn overdrawn(&self, is_overdrawn: bool) {
+    fn set_cap_exceeded(&self, is_overdrawn: bool) {
         if let Some(node) = self.node.upgrade() {
-            node.pressure.set_overdrawn(is_overdrawn);
+            node.write_backlog.set_journal_over_cap(is_overdrawn);
         }
     }
 
     fn touched(&self, file: FileId) -> Vec<StoreId> {
         self.node
             .upgrade()
-            .map_or_else(Vec::new, |node| node.files.flushing(file))
+            .map_or_else(Vec::new, |node| node.journal_index.begin_flush(file))
     }
 
     fn live_items(&self, store: StoreId, file: FileId, from: u64, out: &mut Vec<LiveItem>) {
@@ -204,10 +207,10 @@ impl Owner for StoreOwner {
         let Some(queue) = self.queue(store) else {
             return;
         };
-        let Some(group) = queue.lane.group() else {
+        let Some(group) = queue.driver.group() else {
             return;
         };
-        let Some((first, last)) = node.files.indexes(file, stream_of(group)) else {
+        let Some((first, last)) = node.journal_index.index_range(file, stream_of(group)) else {
             return;
         };
         let from = from.max(entry_id(first, 0).0);
@@ -218,14 +221,14 @@ impl Owner for StoreOwner {
                 .live_from(EntryId(from))
                 .take_while(|entry| entry.id.0 < end);
             let in_file = live.filter(|entry| {
-                entry.content.file() == Some(file) && keeps(queue.kind, entry.persistent)
+                entry.content.file() == Some(file) && is_persisted(queue.kind, entry.persistent)
             });
             out.extend(
                 in_file
                     .filter_map(|entry| live_item(&entry))
                     .take(LIVE_ITEMS_SLICE),
             );
-            add_ended(
+            add_pending_removals(
                 &node,
                 &queue,
                 from..out.last().map_or(end, |last| last.id),
@@ -249,11 +252,11 @@ impl Owner for StoreOwner {
                     continue;
                 }
                 if tier == Tier::Durable {
-                    state.ledger.dead_in_segment(EntryId(*id));
+                    state.checkpoint.mark_removed(EntryId(*id));
                 }
                 unwanted.push(*location);
             }
-            let room = queue.tell_size(&node, clock::now(), state);
+            let room = queue.report_size(&node, clock::now(), state);
             (unwanted, room)
         });
         if room {
@@ -262,7 +265,7 @@ impl Owner for StoreOwner {
         unwanted
     }
 
-    fn living(&self, tier: Tier, store: StoreId, items: &mut Vec<(u64, Location)>) {
+    fn retain_live(&self, tier: Tier, store: StoreId, items: &mut Vec<(u64, Location)>) {
         let Some(queue) = self.queue(store) else {
             items.clear();
             return;
@@ -270,20 +273,21 @@ impl Owner for StoreOwner {
         queue.with_state(|state| {
             items.retain(|(id, location)| {
                 let entry = state.machine.entry(EntryId(*id));
-                entry.is_some_and(|entry| entry.content.place() == Some((tier, location)))
+                entry
+                    .is_some_and(|entry| entry.content.segment_location() == Some((tier, location)))
             });
         });
     }
 
-    fn paging_starts(&self, store: StoreId, keep_bytes: u64) -> u64 {
+    fn first_pageable_id(&self, store: StoreId, keep_bytes: u64) -> u64 {
         let Some(queue) = self.queue(store) else {
             return 0;
         };
-        let is_replicated = queue.lane.is_replicated();
+        let is_replicated = queue.driver.is_replicated();
         queue.with_state(|state| {
             let mut kept_bytes = 0;
             let first = state.machine.live_from(EntryId(0)).find(|entry| {
-                if let Content::Resident { len, .. } = &*entry.content {
+                if let MessageRef::Resident { len, .. } = &*entry.content {
                     kept_bytes += u64::from(*len) + ENTRY_BYTES;
                 }
                 kept_bytes > keep_bytes
@@ -305,7 +309,8 @@ impl Owner for StoreOwner {
         queue.with_state(|state| {
             let live = state.machine.live_from(EntryId(from));
             let leaving = live.filter(|entry| {
-                let survives = entry.content.is_logged() && keeps(queue.kind, entry.persistent);
+                let survives =
+                    entry.content.is_logged() && is_persisted(queue.kind, entry.persistent);
                 survives == (tier == Tier::Durable)
             });
             out.extend(
@@ -314,7 +319,7 @@ impl Owner for StoreOwner {
                     .take(LIVE_ITEMS_SLICE),
             );
             if let (Some(node), Some(last)) = (self.node.upgrade(), out.last()) {
-                add_ended(&node, &queue, from..last.id, None, out);
+                add_pending_removals(&node, &queue, from..last.id, None, out);
             }
         });
     }
@@ -330,10 +335,10 @@ impl Owner for StoreOwner {
             return replication.checkpoint(store, out);
         }
         let queue = self.queue(store)?;
-        let group = queue.lane.group()?;
+        let group = queue.driver.group()?;
         // The checkpoint covers the log up to the end of the file being flushed. Recovery replays
         // later records from their own files.
-        let covered = node.files.flushed(stream_of(group));
+        let covered = node.journal_index.flushed_index(stream_of(group));
         queue.with_state(|state| {
             if state.is_deleted() {
                 return None;
@@ -344,20 +349,20 @@ impl Owner for StoreOwner {
                 .next()
                 .map(|entry| entry.id.0);
             let floor = first_live.unwrap_or_else(|| first_id_after(covered));
-            state.join_ledger();
+            state.merge_removed_ranges();
             let mut open = Vec::new();
             node.groups
-                .each_open_end(group, queue.id, |ended| open.extend(&ended.ranges));
-            state.ledger.write_sparing(floor, open, out);
+                .for_each_pending_removal(group, queue.id, |ended| open.extend(&ended.ranges));
+            state.checkpoint.write_with_pending(floor, open, out);
             Some(covered)
         })
     }
 
     fn released(&self, file: FileId) {
         if let Some(node) = self.node.upgrade() {
-            node.files.forget(file);
+            node.journal_index.remove(file);
             if let Some(replication) = &node.replication {
-                replication.released();
+                replication.on_file_released();
             }
         }
     }
@@ -381,10 +386,10 @@ mod tests {
         };
         let mut checkpoint = Vec::new();
         queue.with_state(|state| {
-            state.ledger.dead_in_segment(id);
+            state.checkpoint.mark_removed(id);
             state.machine.restore(broker_core::queue::Entry {
                 id,
-                content: Content::Stored(location(32)),
+                content: MessageRef::Stored(location(32)),
                 bytes: 8,
                 priority: None,
                 persistent: true,
@@ -393,10 +398,10 @@ mod tests {
                 acquired_count: 0,
             });
             assert!(state.relocate(Tier::Durable, id, location(72)));
-            state.ledger.write(id.0, &mut checkpoint);
+            state.checkpoint.write(id.0, &mut checkpoint);
         });
         let checkpoint =
-            crate::format::checkpoint::Checkpoint::read(&checkpoint).expect("it reads back");
-        assert!(!checkpoint.is_dead(id.0));
+            crate::format::checkpoint::QueueCheckpoint::read(&checkpoint).expect("it reads back");
+        assert!(!checkpoint.is_removed(id.0));
     }
 }

@@ -15,17 +15,17 @@ use std::{fs, io};
 use broker_core::metadata::QueueId;
 use broker_core::queue::EntryId;
 use broker_core::settings::QueueKind;
-use storage::{Checked, DURABLE_ENTRIES, LostFile, Selection, StorageError, StoreId};
+use storage::{DURABLE_ENTRIES, DirectoryReport, LostFile, Selection, StorageError, StoreId};
 
 use super::stored_state::StoredState;
 use crate::base::data_dir::{self, RESTORED};
 use crate::format::ids::{index_of, stream_of};
-use crate::log::LOCAL_LANE;
+use crate::log::LOCAL_GROUP;
 
-const BUILDING: &str = "refetch.tmp";
-const COMMITTED: &str = "refetch";
+const BUILDING_DIR: &str = "refetch.tmp";
+const COMMITTED_DIR: &str = "refetch";
 /// The subdirectory of `refetch/` that collects the old files.
-const OLD: &str = "old";
+const OLD_DIR: &str = "old";
 
 /// Repairs the directory if the other nodes have everything that was lost. Returns the directory
 /// with the old files, or `None` if an operator has to accept a loss.
@@ -50,10 +50,10 @@ pub(crate) fn repair_if_lossless(dir: &Path, node: u64) -> Result<Option<PathBuf
     }
     let has_damage = build(dir, &selection)?;
     if has_damage && has_classic_queues {
-        data_dir::remove(&dir.join(BUILDING)).map_err(failed(dir))?;
+        data_dir::remove(&dir.join(BUILDING_DIR)).map_err(io_error(dir))?;
         return Ok(None);
     }
-    commit(dir).map_err(failed(dir))
+    commit(dir).map_err(io_error(dir))
 }
 
 /// Repairs the directory, keeping what is left of its classic queues. Returns the directory with
@@ -61,15 +61,15 @@ pub(crate) fn repair_if_lossless(dir: &Path, node: u64) -> Result<Option<PathBuf
 pub(crate) fn repair(
     dir: &Path,
     known: &StoredState,
-    checked: &Checked,
+    checked: &DirectoryReport,
 ) -> Result<Option<PathBuf>, StorageError> {
     build(dir, &classic_queues(known, checked))?;
-    commit(dir).map_err(failed(dir))
+    commit(dir).map_err(io_error(dir))
 }
 
 /// Finishes a committed repair, if there is one, and returns the directory with the old files.
 pub(crate) fn finish(dir: &Path) -> Result<Option<PathBuf>, StorageError> {
-    exchange_files(dir).map_err(failed(dir))
+    swap_files(dir).map_err(io_error(dir))
 }
 
 fn is_classic(known: &StoredState, store: StoreId) -> bool {
@@ -78,13 +78,13 @@ fn is_classic(known: &StoredState, store: StoreId) -> bool {
     queue.is_some_and(|queue| queue.kind == QueueKind::Classic)
 }
 
-fn classic_queues(known: &StoredState, checked: &Checked) -> Selection {
+fn classic_queues(known: &StoredState, checked: &DirectoryReport) -> Selection {
     let mut stores = checked.segment_stores.clone();
-    stores.extend(known.states.keys().copied().map(StoreId));
+    stores.extend(known.checkpoints.keys().copied().map(StoreId));
     stores.retain(|store| is_classic(known, *store));
     Selection {
         stores,
-        stream: stream_of(LOCAL_LANE),
+        stream: stream_of(LOCAL_GROUP),
         index_of_item: |id| index_of(EntryId(id)),
     }
 }
@@ -92,26 +92,26 @@ fn classic_queues(known: &StoredState, checked: &Checked) -> Selection {
 /// Copies the selection into new storage files. Returns whether part of it may have been
 /// unreadable.
 fn build(dir: &Path, selection: &Selection) -> Result<bool, StorageError> {
-    let building = dir.join(BUILDING);
-    data_dir::remove(&building).map_err(failed(dir))?;
+    let building = dir.join(BUILDING_DIR);
+    data_dir::remove(&building).map_err(io_error(dir))?;
     Ok(!storage::extract(dir, &building, selection)?.is_empty())
 }
 
 fn commit(dir: &Path) -> io::Result<Option<PathBuf>> {
-    fs::create_dir(dir.join(BUILDING).join(OLD))?;
-    platform::sync_tree(&dir.join(BUILDING))?;
-    fs::rename(dir.join(BUILDING), dir.join(COMMITTED))?;
+    fs::create_dir(dir.join(BUILDING_DIR).join(OLD_DIR))?;
+    platform::sync_tree(&dir.join(BUILDING_DIR))?;
+    fs::rename(dir.join(BUILDING_DIR), dir.join(COMMITTED_DIR))?;
     data_dir::sync(dir)?;
-    exchange_files(dir)
+    swap_files(dir)
 }
 
-fn exchange_files(dir: &Path) -> io::Result<Option<PathBuf>> {
-    let new = dir.join(COMMITTED);
-    let old = new.join(OLD);
+fn swap_files(dir: &Path) -> io::Result<Option<PathBuf>> {
+    let new = dir.join(COMMITTED_DIR);
+    let old = new.join(OLD_DIR);
     if !old.exists() {
         return data_dir::remove(&new).map(|()| None);
     }
-    data_dir::mark(dir, RESTORED)?;
+    data_dir::create_marker(dir, RESTORED)?;
     for name in DURABLE_ENTRIES {
         if !new.join(name).exists() {
             continue;
@@ -126,11 +126,11 @@ fn exchange_files(dir: &Path) -> io::Result<Option<PathBuf>> {
     let mut names = (1_u64..).map(|number| dir.join(format!("set-aside-{number}")));
     let set_aside = names.find(|path| !path.exists()).unwrap_or_default();
     fs::rename(&old, &set_aside)?;
-    data_dir::unmark(dir, COMMITTED)?;
+    data_dir::remove_marker(dir, COMMITTED_DIR)?;
     Ok(Some(set_aside))
 }
 
-fn failed(dir: &Path) -> impl FnOnce(io::Error) -> StorageError {
+fn io_error(dir: &Path) -> impl FnOnce(io::Error) -> StorageError {
     let path = dir.to_path_buf();
     move |source| StorageError::Io {
         doing: "replace the files in",
@@ -146,11 +146,11 @@ mod tests {
     #[test]
     fn an_interrupted_exchange_is_finished_without_losing_an_old_file() {
         let dir = tempfile::tempdir().expect("a directory");
-        let (dir, new) = (dir.path(), dir.path().join(COMMITTED));
-        fs::create_dir_all(new.join(OLD)).expect("created");
+        let (dir, new) = (dir.path(), dir.path().join(COMMITTED_DIR));
+        fs::create_dir_all(new.join(OLD_DIR)).expect("created");
         // The first entry is swapped, the second is half swapped, and the others are untouched.
         for (step, name) in DURABLE_ENTRIES.into_iter().enumerate() {
-            let old_dir = if step < 2 { &new.join(OLD) } else { dir };
+            let old_dir = if step < 2 { &new.join(OLD_DIR) } else { dir };
             let new_dir = if step < 1 { dir } else { &new };
             fs::write(old_dir.join(name), "old").expect("written");
             fs::write(new_dir.join(name), "new").expect("written");

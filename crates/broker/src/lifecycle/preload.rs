@@ -26,7 +26,7 @@ impl Preloader {
         let node = node.clone();
         let thread = std::thread::Builder::new()
             .name("recovery".to_owned())
-            .spawn(move || warm(&node, &stop))?;
+            .spawn(move || load_queues(&node, &stop))?;
         *self.thread.lock() = Some(thread);
         Ok(())
     }
@@ -42,19 +42,19 @@ impl Preloader {
     }
 }
 
-fn warm(node: &Node, stop: &AtomicBool) {
+fn load_queues(node: &Node, stop: &AtomicBool) {
     let queues: Vec<Arc<Queue>> = node.all_queues();
     let started = Instant::now();
     for queue in &queues {
         // Load in pieces, so that a caller that needs the queue meanwhile waits only for the
         // remainder.
-        while !stop.load(Ordering::Acquire) && queue.take_in_some() {}
+        while !stop.load(Ordering::Acquire) && queue.load_some() {}
         if stop.load(Ordering::Acquire) {
             return;
         }
-        node.with_queue(queue, |after| queue.warm_up(node, after));
+        node.with_queue(queue, |after| queue.finish_loading(node, after));
     }
-    node.warming.end();
+    node.preload.finish();
     let elapsed_ms = started.elapsed().as_millis() as u64;
     tracing::info!(queues = queues.len(), elapsed_ms, "queues recovered");
 }

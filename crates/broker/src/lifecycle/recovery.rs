@@ -37,20 +37,20 @@ use storage::{Recovery, Replayed, ReplayedRecord, StoreId};
 use crate::base::error::OpenError;
 use crate::engine::delayed;
 use crate::engine::restore::{restore_batch, restore_queue};
-use crate::format::checkpoint::Checkpoint;
+use crate::format::checkpoint::QueueCheckpoint;
 use crate::format::ids::{METADATA_STORE, METADATA_STREAM, control_store, stream_of_control};
 use crate::queue::Queue;
 use crate::session::node::Node;
 
 /// The queue checkpoints, read before the journal is replayed, and the work left for after the
 /// replay.
-struct Stores {
-    checkpoints: FxHashMap<StoreId, (u64, Checkpoint)>,
+struct RecoveredStores {
+    checkpoints: FxHashMap<StoreId, (u64, QueueCheckpoint)>,
     /// Queues whose settings changed during the replay.
     reconfigured: FxHashSet<QueueId>,
 }
 
-impl Stores {
+impl RecoveredStores {
     fn read(recovery: &Recovery) -> Result<Self, OpenError> {
         let mut checkpoints = FxHashMap::default();
         for store in recovery.stores() {
@@ -58,10 +58,11 @@ impl Stores {
                 continue;
             }
             if let Some(checkpoint) = recovery.checkpoint(store)? {
-                let read =
-                    Checkpoint::read(&checkpoint.blob).ok_or_else(|| OpenError::Unreadable {
+                let read = QueueCheckpoint::read(&checkpoint.blob).ok_or_else(|| {
+                    OpenError::Unreadable {
                         what: format!("queue store {store}"),
-                    })?;
+                    }
+                })?;
                 checkpoints.insert(store, (checkpoint.covered, read));
             }
         }
@@ -72,14 +73,14 @@ impl Stores {
     }
 
     /// Takes the store's checkpoint, or returns an empty one if it has none.
-    fn take(&mut self, store: StoreId) -> Checkpoint {
+    fn take_checkpoint(&mut self, store: StoreId) -> QueueCheckpoint {
         let kept = self.checkpoints.get_mut(&store);
         kept.map(|(_, checkpoint)| std::mem::take(checkpoint))
             .unwrap_or_default()
     }
 
     /// Returns the highest index of the store's stream whose effects are in its checkpoint.
-    fn covered(&self, store: StoreId) -> u64 {
+    fn covered_index(&self, store: StoreId) -> u64 {
         self.checkpoints
             .get(&store)
             .map_or(0, |(covered, _)| *covered)
@@ -92,7 +93,7 @@ pub(crate) fn recover(node: &Node, recovery: Recovery) -> Result<Replayed, OpenE
     let control = recovery.checkpoint(control_store(METADATA_STREAM))?;
     match &node.replication {
         None if control.is_some() => return Err(OpenError::Clustered),
-        Some(replication) => replication.prepare(&recovery)?,
+        Some(replication) => replication.prepare_replay(&recovery)?,
         None => {}
     }
     let has_metadata = checkpoint.is_some();
@@ -102,31 +103,31 @@ pub(crate) fn recover(node: &Node, recovery: Recovery) -> Result<Replayed, OpenE
             replication.refresh_nodes();
         }
     }
-    node.warming.begin(node.storage.segments().segment_count());
-    let mut stores = Stores::read(&recovery)?;
+    node.preload.begin(node.storage.segments().segment_count());
+    let mut stores = RecoveredStores::read(&recovery)?;
     let on_disk = recovery.stores();
     let records: Vec<Arc<QueueRecord>> = node.metadata.read().queues().cloned().collect();
     let delaying: Vec<Arc<ExchangeRecord>> = delayed::exchanges(&node.metadata.read());
     for record in records {
-        in_a_group_of_ours(node, &record)?;
+        check_group_exists(node, &record)?;
         let queue = Arc::new(node.new_queue(&record));
-        let checkpoint = stores.take(queue.store());
+        let checkpoint = stores.take_checkpoint(queue.store());
         restore_queue(node, &queue, checkpoint);
-        node.publish_queue(queue);
+        node.register_queue(queue);
     }
     for record in delaying {
         if let Some(queue) = delayed::store(node, &record).map(Arc::new) {
-            let checkpoint = stores.take(queue.store());
+            let checkpoint = stores.take_checkpoint(queue.store());
             restore_queue(node, &queue, checkpoint);
-            node.publish_queue(queue);
+            node.register_queue(queue);
         }
     }
     // A queue below this id that does not exist now has been deleted.
-    let next = node.metadata.read().next_queue();
-    node.heard_of_queues_below(next.0);
+    let next = node.metadata.read().next_queue_id();
+    node.mark_queues_known_below(next.0);
     let replayed =
         recovery.replay::<OpenError>(|record| replay_record(node, &mut stores, record))?;
-    node.firehose.adjust(&node.metadata.read());
+    node.firehose.update(&node.metadata.read());
     for id in &stores.reconfigured {
         let record = node.metadata.read().queue_by_id(*id).cloned();
         if let (Some(queue), Some(record)) = (node.queue(*id), record) {
@@ -141,10 +142,12 @@ pub(crate) fn recover(node: &Node, recovery: Recovery) -> Result<Replayed, OpenE
         }
         node.drop_deleted_stores(on_disk);
         let checkpoints = stores.checkpoints.into_iter();
-        replication.keep_unclaimed(checkpoints.map(|(store, (_, checkpoint))| (store, checkpoint)));
+        replication.keep_unclaimed_checkpoints(
+            checkpoints.map(|(store, (_, checkpoint))| (store, checkpoint)),
+        );
         return Ok(replayed);
     }
-    let next = node.metadata.read().next_queue();
+    let next = node.metadata.read().next_queue_id();
     for store in on_disk {
         if store == METADATA_STORE || node.queue(QueueId(store.0)).is_some() {
             continue;
@@ -160,7 +163,7 @@ pub(crate) fn recover(node: &Node, recovery: Recovery) -> Result<Replayed, OpenE
 
 /// Fails if the queue belongs to a replica group that this node does not run. Such a queue would
 /// otherwise be lost silently.
-fn in_a_group_of_ours(node: &Node, record: &QueueRecord) -> Result<(), OpenError> {
+fn check_group_exists(node: &Node, record: &QueueRecord) -> Result<(), OpenError> {
     if record.kind == QueueKind::Quorum && record.group >= node.group_count {
         return Err(OpenError::FewerGroups {
             configured: node.group_count,
@@ -172,11 +175,11 @@ fn in_a_group_of_ours(node: &Node, record: &QueueRecord) -> Result<(), OpenError
 
 fn replay_record(
     node: &Node,
-    stores: &mut Stores,
+    stores: &mut RecoveredStores,
     record: ReplayedRecord,
 ) -> Result<(), OpenError> {
     if let Some(replication) = &node.replication
-        && replication.replay(&record)?
+        && replication.replay_record(&record)?
     {
         return Ok(());
     }
@@ -187,34 +190,39 @@ fn replay_record(
         return replay_metadata(node, stores, &record);
     }
     restore_batch(node, &record, &mut |queue| {
-        live(node, stores, &record, queue)
+        replay_target(node, stores, &record, queue)
     })
 }
 
 /// Returns the queue that a command must be applied to. Returns `None` if the queue does not exist,
 /// or if its checkpoint already covers the record.
-fn live(node: &Node, stores: &Stores, record: &ReplayedRecord, queue: u64) -> Option<Arc<Queue>> {
+fn replay_target(
+    node: &Node,
+    stores: &RecoveredStores,
+    record: &ReplayedRecord,
+    queue: u64,
+) -> Option<Arc<Queue>> {
     let id = QueueId(queue);
     let found = node.queue(id);
     if found.is_none() && node.replication.is_none() {
         return None;
     }
-    node.files
-        .note(Some(record.at), record.stream, record.index, id);
+    node.journal_index
+        .record(Some(record.at), record.stream, record.index, id);
     match found {
-        _ if record.index <= stores.covered(StoreId(queue)) => None,
+        _ if record.index <= stores.covered_index(StoreId(queue)) => None,
         // In a cluster, the queue's declaration may be in an entry that is not applied yet.
-        None => node.replication.as_ref()?.early(id, record),
+        None => node.replication.as_ref()?.keep_early_batch(id, record),
         found => found,
     }
 }
 
 fn replay_metadata(
     node: &Node,
-    stores: &mut Stores,
+    stores: &mut RecoveredStores,
     record: &ReplayedRecord,
 ) -> Result<(), OpenError> {
-    node.files.note_store(
+    node.journal_index.record_store(
         Some(record.at),
         METADATA_STREAM,
         record.index,
@@ -234,20 +242,20 @@ fn replay_metadata(
                 record,
                 created: true,
             } => {
-                in_a_group_of_ours(node, &record)?;
+                check_group_exists(node, &record)?;
                 let queue = Arc::new(node.new_queue(&record));
-                let checkpoint = stores.take(queue.store());
+                let checkpoint = stores.take_checkpoint(queue.store());
                 restore_queue(node, &queue, checkpoint);
-                node.publish_queue(queue);
+                node.register_queue(queue);
             }
             MetadataEvent::ExchangeDeclared {
                 record,
                 created: true,
             } => {
                 if let Some(queue) = delayed::store(node, &record).map(Arc::new) {
-                    let checkpoint = stores.take(queue.store());
+                    let checkpoint = stores.take_checkpoint(queue.store());
                     restore_queue(node, &queue, checkpoint);
-                    node.publish_queue(queue);
+                    node.register_queue(queue);
                 }
             }
             MetadataEvent::ExchangeDeleted { record, .. } => {

@@ -10,7 +10,7 @@ use storage::DURABLE_ENTRIES;
 
 use super::check::{DataReport, check_data};
 use crate::base::data_dir::{self, IDENTITY, PEERS, RESTORED, RESTORING};
-use crate::format::backup_archive::{self, Description};
+use crate::format::backup_archive::{self, BackupDescription};
 use crate::replication::membership::identity;
 
 const DESCRIPTION_BYTES_MAX: u64 = 1 << 20;
@@ -90,15 +90,15 @@ pub fn restore(
     role: &RestoreAs,
 ) -> Result<DataReport, RestoreError> {
     let mut archive = tar::Archive::new(backup);
-    let mut entries = archive.entries().map_err(invalid)?;
+    let mut entries = archive.entries().map_err(invalid_backup)?;
     let description = read_description(entries.next().and_then(Result::ok))?;
     let node = check_role(&description, role)?;
     prepare_directory(dir)?;
 
     let prefix = backup_archive::directory_of(node);
     for entry in entries {
-        let mut entry = entry.map_err(invalid)?;
-        let path = entry.path().map_err(invalid)?.into_owned();
+        let mut entry = entry.map_err(invalid_backup)?;
+        let path = entry.path().map_err(invalid_backup)?.into_owned();
         let Ok(name) = path.strip_prefix(&prefix) else {
             continue;
         };
@@ -106,32 +106,35 @@ pub fn restore(
             continue;
         }
         if !entry.header().entry_type().is_file() || !is_data_file(name) {
-            return Err(invalid(format!("unexpected entry {path:?}")));
+            return Err(invalid_backup(format!("unexpected entry {path:?}")));
         }
         let (target, expected_bytes) = (dir.join(name), entry.size());
-        if unpack(&mut entry, &target).map_err(writing(&target))? != expected_bytes {
-            return Err(invalid("the archive is truncated"));
+        if unpack(&mut entry, &target).map_err(write_error(&target))? != expected_bytes {
+            return Err(invalid_backup("the archive is truncated"));
         }
     }
     let report = verify(dir, node)?;
     if let RestoreAs::NewCluster { label, .. } = role {
         let id = derive_cluster_id(&description, label);
-        identity::replace_cluster_id(dir, node, id).map_err(invalid)?;
+        identity::replace_cluster_id(dir, node, id).map_err(invalid_backup)?;
         if description.nodes.len() + description.skipped_nodes.len() == 1 {
-            data_dir::remove(&dir.join(RESTORED)).map_err(writing(dir))?;
+            data_dir::remove(&dir.join(RESTORED)).map_err(write_error(dir))?;
         }
     }
-    platform::sync_tree(dir).map_err(writing(dir))?;
-    data_dir::unmark(dir, RESTORING).map_err(writing(dir))?;
+    platform::sync_tree(dir).map_err(write_error(dir))?;
+    data_dir::remove_marker(dir, RESTORING).map_err(write_error(dir))?;
     Ok(report)
 }
 
-fn read_description(entry: Option<tar::Entry<'_, impl Read>>) -> Result<Description, RestoreError> {
+fn read_description(
+    entry: Option<tar::Entry<'_, impl Read>>,
+) -> Result<BackupDescription, RestoreError> {
     let entry =
         entry.filter(|entry| *entry.path_bytes() == *backup_archive::DESCRIPTION_NAME.as_bytes());
-    let entry = entry.ok_or_else(|| invalid("it is not an archive of `sluicectl backup`"))?;
+    let entry =
+        entry.ok_or_else(|| invalid_backup("it is not an archive of `sluicectl backup`"))?;
     let json = entry.take(DESCRIPTION_BYTES_MAX);
-    let description: Description = serde_json::from_reader(json).map_err(invalid)?;
+    let description: BackupDescription = serde_json::from_reader(json).map_err(invalid_backup)?;
     match description.format > backup_archive::FORMAT {
         true => Err(RestoreError::NewerFormat(description.release)),
         false => Ok(description),
@@ -139,7 +142,7 @@ fn read_description(entry: Option<tar::Entry<'_, impl Read>>) -> Result<Descript
 }
 
 /// Checks that the role fits the backup. Returns the number of the node whose files are restored.
-fn check_role(description: &Description, role: &RestoreAs) -> Result<u64, RestoreError> {
+fn check_role(description: &BackupDescription, role: &RestoreAs) -> Result<u64, RestoreError> {
     let is_standalone = description.nodes == [0];
     let is_only_member = description.nodes.len() + description.skipped_nodes.len() == 1;
     match *role {
@@ -170,10 +173,10 @@ fn prepare_directory(dir: &Path) -> Result<(), RestoreError> {
     }
     let prepare = || {
         fs::create_dir_all(dir)?;
-        data_dir::mark(dir, RESTORING)?;
+        data_dir::create_marker(dir, RESTORING)?;
         restored_entries().try_for_each(|name| data_dir::remove(&dir.join(name)))
     };
-    prepare().map_err(writing(dir))
+    prepare().map_err(write_error(dir))
 }
 
 /// Returns whether the path names a known data file, and so cannot escape the directory.
@@ -190,7 +193,7 @@ fn unpack(content: &mut impl Read, target: &Path) -> io::Result<u64> {
 }
 
 fn verify(dir: &Path, node: u64) -> Result<DataReport, RestoreError> {
-    let report = check_data(dir, None).map_err(invalid)?;
+    let report = check_data(dir, None).map_err(invalid_backup)?;
     let has_markers = node == 0
         || [IDENTITY, RESTORED]
             .iter()
@@ -201,20 +204,22 @@ fn verify(dir: &Path, node: u64) -> Result<DataReport, RestoreError> {
     let damage = report.checked.damage.first();
     let damage = damage.map(|damage| format!("{}: {}", damage.path.display(), damage.what));
     let problem = report.problems.into_iter().next().or(damage);
-    Err(invalid(problem.as_deref().unwrap_or("files are missing")))
+    Err(invalid_backup(
+        problem.as_deref().unwrap_or("files are missing"),
+    ))
 }
 
-fn derive_cluster_id(description: &Description, label: &str) -> UniqueId {
+fn derive_cluster_id(description: &BackupDescription, label: &str) -> UniqueId {
     let digest = Sha256::digest(format!("{}/{label}", description.id));
     let first = digest.first_chunk().expect("a digest has 32 bytes");
     UniqueId::from_bytes(*first)
 }
 
-fn invalid(why: impl ToString) -> RestoreError {
+fn invalid_backup(why: impl ToString) -> RestoreError {
     RestoreError::Invalid(why.to_string())
 }
 
-fn writing(path: &Path) -> impl FnOnce(io::Error) -> RestoreError {
+fn write_error(path: &Path) -> impl FnOnce(io::Error) -> RestoreError {
     let path = path.to_path_buf();
     move |source| RestoreError::Write { path, source }
 }

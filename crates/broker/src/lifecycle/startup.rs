@@ -9,7 +9,7 @@ use crate::session::node::{Node, WeakNode};
 pub struct Startup(Arc<OnceLock<WeakNode>>);
 
 impl Startup {
-    pub(crate) fn recovered(&self, node: &Node) {
+    pub(crate) fn mark_recovered(&self, node: &Node) {
         self.0.get_or_init(|| node.downgrade());
     }
 

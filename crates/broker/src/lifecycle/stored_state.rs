@@ -7,11 +7,11 @@ use std::path::Path;
 
 use broker_core::metadata::QueueId;
 use broker_core::settings::QueueKind;
-use storage::{Checked, FileId, Found, StorageError, StoreId, StreamId};
+use storage::{DirectoryReport, FileId, ScannedData, StorageError, StoreId, StreamId};
 
 use crate::base::data_dir::IDENTITY;
-use crate::format::batch::{Command, Commands};
-use crate::format::checkpoint::Checkpoint;
+use crate::format::batch::{BatchCommand, BatchCommands};
+use crate::format::checkpoint::QueueCheckpoint;
 use crate::format::ids::{METADATA_STORE, METADATA_STREAM, stream_of_control};
 use crate::metadata::MetadataStore;
 use crate::options::BrokerOptions;
@@ -30,10 +30,10 @@ pub(crate) struct StoredState {
     metadata_index: u64,
     has_metadata_gap: bool,
     /// The highest queue id that a message in the journal is addressed to.
-    last_target: Option<u64>,
-    pub(crate) unreadable_states: Vec<StoreId>,
-    pub(crate) states: HashMap<u64, (u64, Checkpoint)>,
-    pub(crate) forgotten: HashSet<(u64, u64)>,
+    max_target_queue: Option<u64>,
+    pub(crate) unreadable_checkpoints: Vec<StoreId>,
+    pub(crate) checkpoints: HashMap<u64, (u64, QueueCheckpoint)>,
+    pub(crate) removed: HashSet<(u64, u64)>,
 }
 
 impl StoredState {
@@ -47,10 +47,10 @@ impl StoredState {
             voters: HashMap::new(),
             metadata_index: 0,
             has_metadata_gap: false,
-            last_target: None,
-            unreadable_states: Vec::new(),
-            states: HashMap::new(),
-            forgotten: HashSet::new(),
+            max_target_queue: None,
+            unreadable_checkpoints: Vec::new(),
+            checkpoints: HashMap::new(),
+            removed: HashSet::new(),
         }
     }
 
@@ -58,11 +58,11 @@ impl StoredState {
     pub(crate) fn read(
         dir: &Path,
         last_journal_file: Option<FileId>,
-    ) -> Result<(Self, Checked), StorageError> {
+    ) -> Result<(Self, DirectoryReport), StorageError> {
         let mut known = Self::new(dir);
         let checked =
-            storage::check_without_items(dir, last_journal_file, |found| known.learn(&found))?;
-        known.metadata_readable &= checked.has_states();
+            storage::check_without_items(dir, last_journal_file, |found| known.visit(&found))?;
+        known.metadata_readable &= checked.has_checkpoints();
         Ok((known, checked))
     }
 
@@ -79,49 +79,49 @@ impl StoredState {
 
     /// Returns whether the journal may depend on queue declarations that are missing from it.
     pub(crate) fn lacks_declarations(&self) -> bool {
-        let next = self.metadata.read().next_queue().0;
-        self.has_metadata_gap || self.last_target.is_some_and(|queue| queue >= next)
+        let next = self.metadata.read().next_queue_id().0;
+        self.has_metadata_gap || self.max_target_queue.is_some_and(|queue| queue >= next)
     }
 
     /// Returns the stores of queues that the metadata has never contained. Always empty for a
     /// cluster member, which may still receive their declarations.
-    pub(crate) fn unknown_stores(&self, checked: &Checked) -> Vec<StoreId> {
+    pub(crate) fn unknown_stores(&self, checked: &DirectoryReport) -> Vec<StoreId> {
         if self.is_clustered {
             return Vec::new();
         }
-        let next = self.metadata.read().next_queue().0;
+        let next = self.metadata.read().next_queue_id().0;
         let mut stores = checked.segment_stores.clone();
-        stores.extend(self.states.keys().copied().map(StoreId));
+        stores.extend(self.checkpoints.keys().copied().map(StoreId));
         stores.into_iter().filter(|store| store.0 >= next).collect()
     }
 
-    fn learn(&mut self, found: &Found) {
+    fn visit(&mut self, found: &ScannedData) {
         match found {
-            Found::State(store, state) if *store == METADATA_STORE => {
+            ScannedData::Checkpoint(store, state) if *store == METADATA_STORE => {
                 self.metadata_readable &= self.metadata.restore(&state.blob).is_ok();
                 self.metadata_index = state.covered;
             }
-            Found::State(store, state) if stream_of_control(*store).is_some() => {
+            ScannedData::Checkpoint(store, state) if stream_of_control(*store).is_some() => {
                 self.is_clustered = true;
                 let stream = stream_of_control(*store).map(cluster::control_stream);
                 self.voters
                     .extend(stream.zip(cluster::voters_in_state(&state.blob)));
             }
-            Found::State(store, state) => match Checkpoint::read(&state.blob) {
+            ScannedData::Checkpoint(store, state) => match QueueCheckpoint::read(&state.blob) {
                 Some(read) => {
-                    self.states.insert(store.0, (state.covered, read));
+                    self.checkpoints.insert(store.0, (state.covered, read));
                 }
-                None => self.unreadable_states.push(*store),
+                None => self.unreadable_checkpoints.push(*store),
             },
             // A record in the control stream of a replica group.
-            Found::Record {
+            ScannedData::Record {
                 stream, payload, ..
             } if stream.0 >= 1 << 30 => {
                 self.is_clustered = true;
                 let voters = cluster::voters_in_record(payload);
                 self.voters.extend(voters.map(|voters| (*stream, voters)));
             }
-            Found::Record {
+            ScannedData::Record {
                 stream,
                 index,
                 payload,
@@ -132,27 +132,27 @@ impl StoredState {
                     self.metadata.apply_entry(*index, payload, |_, _, _| {});
                 }
             }
-            Found::Record { payload, .. } => {
-                for command in Commands::of(payload).into_iter().flatten().flatten() {
+            ScannedData::Record { payload, .. } => {
+                for command in BatchCommands::of(payload).into_iter().flatten().flatten() {
                     match command {
-                        Command::Forget { queue, entries } => {
-                            self.forgotten
+                        BatchCommand::Remove { queue, entries } => {
+                            self.removed
                                 .extend(entries.iter().map(|entry| (queue, entry)));
                         }
-                        Command::Publish { targets, .. } => {
-                            self.last_target = self.last_target.max(targets.iter().max());
+                        BatchCommand::Publish { targets, .. } => {
+                            self.max_target_queue = self.max_target_queue.max(targets.iter().max());
                         }
                         _ => {}
                     }
                 }
             }
-            Found::Item { .. } => {}
+            ScannedData::Item { .. } => {}
         }
     }
 
     /// Returns the queue's `vhost/name`, if it is known, and its type. Returns `None` if the queue
     /// was deleted.
-    pub(crate) fn queue(&self, queue: u64) -> Option<(Option<String>, QueueKind)> {
+    pub(crate) fn name_and_kind(&self, queue: u64) -> Option<(Option<String>, QueueKind)> {
         let metadata = self.metadata.read();
         match metadata.queue_by_id(QueueId(queue)) {
             Some(record) => {
@@ -161,7 +161,7 @@ impl StoredState {
             }
             // Without metadata it is unknown which queues were deleted. Treat this one as a quorum
             // queue, which keeps all messages: reporting too many is better than too few.
-            None if !self.metadata_readable || metadata.next_queue().0 <= queue => {
+            None if !self.metadata_readable || metadata.next_queue_id().0 <= queue => {
                 Some((None, QueueKind::Quorum))
             }
             None => None,

@@ -3,27 +3,27 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
-use broker_core::channel::Verdict;
+use broker_core::channel::PublishOutcome;
 use broker_core::metadata::QueueId;
 use broker_core::queue::EntryId;
 use parking_lot::Mutex;
 
-use super::Lot;
-use super::republish_progress::Progress;
-use crate::client::channel_state::Holder;
+use super::RemovalBatchId;
+use super::republish_progress::RepublishProgress;
+use crate::client::channel_state::ChannelState;
 
 /// Identifies who is notified of the outcome of a staged message.
-pub(crate) enum Origin {
+pub(crate) enum Completion {
     /// Consecutive publishes of one client channel.
     Channel {
-        holder: Arc<Holder>,
+        channel: Arc<ChannelState>,
         /// The sequence number of the first publish, if the channel is in confirm mode.
-        number: Option<u64>,
+        first_seq: Option<u64>,
         count: u32,
     },
     /// A publish of a transaction that is being committed.
     Commit {
-        holder: Arc<Holder>,
+        channel: Arc<ChannelState>,
         receipt: Arc<CommitReceipt>,
     },
     /// An at-least-once dead letter, which its source queue keeps until the targets have stored it.
@@ -35,68 +35,73 @@ pub(crate) enum Origin {
     /// A request from a cluster member, and the position of the message in that request.
     Peer(Arc<dyn PeerReceipt>, u32),
     /// A batch of removals. It stands for no message.
-    Ends(Lot),
+    Removals(RemovalBatchId),
     /// A dead letter that has already left its source queue.
-    Letter,
+    AtMostOnceDeadLetter,
     /// Nothing waits for the outcome.
-    Nobody,
+    Ignored,
 }
 
 /// Collects the outcomes that a cluster member waits for.
 pub(crate) trait PeerReceipt: Send + Sync {
     /// Records the outcome of the message at this position of the request.
-    fn complete(&self, position: u32, verdict: Verdict);
+    fn complete(&self, position: u32, verdict: PublishOutcome);
 }
 
-impl Origin {
+impl Completion {
     /// Returns the completion of a client's publish. `receipt` is set if the publish is part of a
     /// transaction commit.
     pub(crate) fn publish(
-        holder: &Arc<Holder>,
+        holder: &Arc<ChannelState>,
         number: Option<u64>,
         receipt: Option<&Arc<CommitReceipt>>,
     ) -> Self {
         match receipt {
-            None => Origin::Channel {
-                holder: holder.clone(),
-                number,
+            None => Completion::Channel {
+                channel: holder.clone(),
+                first_seq: number,
                 count: 1,
             },
-            Some(receipt) => Origin::commit(holder, receipt),
+            Some(receipt) => Completion::commit(holder, receipt),
         }
     }
 
     /// Returns how many messages this completion stands for.
-    pub(crate) fn messages(&self) -> usize {
+    pub(crate) fn message_count(&self) -> usize {
         match self {
-            Origin::Channel { count, .. } => *count as usize,
-            Origin::Ends(_) => 0,
+            Completion::Channel { count, .. } => *count as usize,
+            Completion::Removals(_) => 0,
             _ => 1,
         }
     }
 
     /// Returns the completion of one more part of a transaction commit, and counts that part as
     /// pending.
-    fn commit(holder: &Arc<Holder>, receipt: &Arc<CommitReceipt>) -> Self {
-        receipt.open.fetch_add(1, Ordering::AcqRel);
-        Origin::Commit {
-            holder: holder.clone(),
+    fn commit(holder: &Arc<ChannelState>, receipt: &Arc<CommitReceipt>) -> Self {
+        receipt.pending.fetch_add(1, Ordering::AcqRel);
+        Completion::Commit {
+            channel: holder.clone(),
             receipt: receipt.clone(),
         }
     }
 
     /// Records that a parked message has been submitted, so that its connection waits for it to
     /// complete.
-    pub(crate) fn departs(&self) {
+    pub(crate) fn mark_submitted(&self) {
         match self {
-            Origin::Channel { holder, .. } | Origin::Commit { holder, .. } => {
-                holder.session.departed(self.messages() as u64);
+            Completion::Channel {
+                channel: holder, ..
             }
-            Origin::DeadLetter { .. }
-            | Origin::Peer(..)
-            | Origin::Ends(_)
-            | Origin::Letter
-            | Origin::Nobody => {}
+            | Completion::Commit {
+                channel: holder, ..
+            } => {
+                holder.connection.submit(self.message_count() as u64);
+            }
+            Completion::DeadLetter { .. }
+            | Completion::Peer(..)
+            | Completion::Removals(_)
+            | Completion::AtMostOnceDeadLetter
+            | Completion::Ignored => {}
         }
     }
 }
@@ -108,14 +113,14 @@ impl Origin {
 pub(crate) struct CommitReceipt {
     pub(crate) refused: AtomicBool,
     /// The parts without an outcome, plus one until the channel has submitted all parts.
-    open: AtomicU32,
+    pending: AtomicU32,
 }
 
 impl Default for CommitReceipt {
     fn default() -> Self {
         Self {
             refused: AtomicBool::new(false),
-            open: AtomicU32::new(1),
+            pending: AtomicU32::new(1),
         }
     }
 }
@@ -127,8 +132,8 @@ impl CommitReceipt {
 
     /// Records that a part has completed, or that the channel has submitted all parts. Returns
     /// whether nothing is pending any more.
-    pub(crate) fn settled(&self) -> bool {
-        self.open.fetch_sub(1, Ordering::AcqRel) == 1
+    pub(crate) fn complete_part(&self) -> bool {
+        self.pending.fetch_sub(1, Ordering::AcqRel) == 1
     }
 }
 
@@ -137,50 +142,55 @@ pub(crate) struct DeadLetterReceipt {
     pub(crate) queue: QueueId,
     pub(crate) entry: EntryId,
     /// The progress of earlier attempts.
-    pub(crate) progress: Progress,
+    pub(crate) progress: RepublishProgress,
     /// The targets that have accepted the message in this attempt.
-    taken: Mutex<Vec<QueueId>>,
-    open: AtomicU32,
+    accepted: Mutex<Vec<QueueId>>,
+    pending: AtomicU32,
     rejected: AtomicBool,
 }
 
 impl DeadLetterReceipt {
-    pub(crate) fn new(queue: QueueId, entry: EntryId, progress: Progress, verdicts: u32) -> Self {
+    pub(crate) fn new(
+        queue: QueueId,
+        entry: EntryId,
+        progress: RepublishProgress,
+        verdicts: u32,
+    ) -> Self {
         Self {
             queue,
             entry,
             progress,
-            taken: Mutex::default(),
-            open: AtomicU32::new(verdicts),
+            accepted: Mutex::default(),
+            pending: AtomicU32::new(verdicts),
             rejected: AtomicBool::new(false),
         }
     }
 
     /// Records the outcome for these targets. Returns whether it was the last pending outcome.
-    pub(crate) fn add_verdict(&self, targets: &[QueueId], verdict: Verdict) -> bool {
+    pub(crate) fn add_outcome(&self, targets: &[QueueId], verdict: PublishOutcome) -> bool {
         match verdict {
-            Verdict::Stored => self.taken.lock().extend_from_slice(targets),
-            Verdict::Rejected => self.rejected.store(true, Ordering::Release),
+            PublishOutcome::Stored => self.accepted.lock().extend_from_slice(targets),
+            PublishOutcome::Rejected => self.rejected.store(true, Ordering::Release),
         }
-        self.open.fetch_sub(1, Ordering::AcqRel) <= 1
+        self.pending.fetch_sub(1, Ordering::AcqRel) <= 1
     }
 
     /// If any target rejected the message, returns those that accepted it.
     pub(crate) fn take_partial_result(&self) -> Option<Vec<QueueId>> {
         let is_rejected = self.rejected.load(Ordering::Acquire);
-        is_rejected.then(|| std::mem::take(&mut *self.taken.lock()))
+        is_rejected.then(|| std::mem::take(&mut *self.accepted.lock()))
     }
 }
 
 /// Returns how many messages these completions stand for.
-pub(crate) fn messages(origins: &[Origin]) -> usize {
-    origins.iter().map(Origin::messages).sum()
+pub(crate) fn message_count(origins: &[Completion]) -> usize {
+    origins.iter().map(Completion::message_count).sum()
 }
 
 /// Returns the removal batches among these completions.
-pub(crate) fn lots(origins: &[Origin]) -> impl Iterator<Item = Lot> {
+pub(crate) fn removal_batches(origins: &[Completion]) -> impl Iterator<Item = RemovalBatchId> {
     origins.iter().filter_map(|origin| match origin {
-        Origin::Ends(lot) => Some(*lot),
+        Completion::Removals(lot) => Some(*lot),
         _ => None,
     })
 }

@@ -25,14 +25,14 @@ pub(crate) trait Leadership: Send + Sync {
 
 /// The replicated groups by their numbers, which start at 1.
 #[derive(Default)]
-pub(crate) struct Leaders {
+pub(crate) struct GroupLeadership {
     groups: OnceLock<Vec<Arc<dyn Leadership>>>,
     /// Groups in which a queue did not deliver for lack of a quorum lease. No other event would run
     /// those queues again.
     fenced: Mutex<BTreeSet<u32>>,
 }
 
-impl Leaders {
+impl GroupLeadership {
     /// Installs the groups. Until then this node leads none of them.
     pub(crate) fn open(&self, groups: Vec<Arc<dyn Leadership>>) {
         let opened = self.groups.set(groups);
@@ -52,7 +52,7 @@ impl Leaders {
     }
 
     /// Whether the group's queues must not deliver now. A group that lacks only its lease is
-    /// remembered for [`Leaders::take_fenced`].
+    /// remembered for [`GroupLeadership::take_fenced`].
     pub(crate) fn is_fenced(&self, number: u32) -> bool {
         let Some(group) = self.group(number) else {
             return false;

@@ -14,18 +14,18 @@ use std::time::{Duration, Instant};
 use broker_core::metadata::QueueId;
 use broker_core::queue::EntryId;
 
-use crate::format::message_ref::Content;
+use crate::format::message_ref::MessageRef;
 
 /// Longer than the normal time between two commits, even with a leader change in between.
 const OVERDUE_AFTER: Duration = Duration::from_secs(2);
 
 /// Identifies the removals that are in one log batch. Later batches have greater ids.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Lot(u64);
+pub(crate) struct RemovalBatchId(u64);
 
 /// The commit status of removals.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Commitment {
+pub(crate) enum CommitStatus {
     Committed,
     Pending,
     /// The removals are not committed, and the group has made no progress for [`OVERDUE_AFTER`].
@@ -34,98 +34,98 @@ pub(crate) enum Commitment {
 
 /// Messages that were removed from one queue, in the order of their removal.
 #[derive(Debug, Default)]
-pub(crate) struct Ended {
+pub(crate) struct RemovedMessages {
     /// The first and last id of each run of consecutive ids.
     pub(crate) ranges: Vec<(u64, u64)>,
     /// The removed messages that are not in any segment.
-    pub(crate) residents: Vec<(EntryId, Content)>,
+    pub(crate) residents: Vec<(EntryId, MessageRef)>,
 }
 
-impl Ended {
-    pub(crate) fn add(&mut self, id: EntryId, content: &Content) {
+impl RemovedMessages {
+    pub(crate) fn add(&mut self, id: EntryId, content: &MessageRef) {
         match self.ranges.last_mut() {
             Some((_, last)) if *last + 1 == id.0 => *last = id.0,
             _ => self.ranges.push((id.0, id.0)),
         }
-        if content.place().is_none() {
+        if content.segment_location().is_none() {
             self.residents.push((id, content.clone()));
         }
     }
 }
 
-struct Open {
+struct RemovalBatch {
     since: Instant,
-    ended: Vec<(QueueId, Ended)>,
+    removed: Vec<(QueueId, RemovedMessages)>,
 }
 
 #[derive(Default)]
-pub(super) struct OpenEnds {
+pub(super) struct PendingRemovals {
     /// The uncommitted removal batches. Bounded by the log batches that are staged or in flight.
-    lots: BTreeMap<Lot, Open>,
+    batches: BTreeMap<RemovalBatchId, RemovalBatch>,
     /// The removal batch that is still being collected and is not in a log batch yet.
-    gathering: Option<Lot>,
-    last: Lot,
+    current: Option<RemovalBatchId>,
+    last_id: RemovalBatchId,
     last_commit: Option<Instant>,
 }
 
-impl OpenEnds {
+impl PendingRemovals {
     /// Adds removals to the current removal batch.
-    pub(super) fn gather(&mut self, queue: QueueId, ended: Ended) {
-        let lot = self.gathering.get_or_insert_with(|| {
-            self.last.0 += 1;
-            self.last
+    pub(super) fn add(&mut self, queue: QueueId, ended: RemovedMessages) {
+        let lot = self.current.get_or_insert_with(|| {
+            self.last_id.0 += 1;
+            self.last_id
         });
-        let open = self.lots.entry(*lot).or_insert_with(|| Open {
+        let open = self.batches.entry(*lot).or_insert_with(|| RemovalBatch {
             since: Instant::now(),
-            ended: Vec::new(),
+            removed: Vec::new(),
         });
-        open.ended.push((queue, ended));
+        open.removed.push((queue, ended));
     }
 
     /// Returns the pending removals of one queue. Scans the pending removals of all queues.
-    pub(super) fn of(&self, queue: QueueId) -> impl Iterator<Item = &Ended> {
-        let all = self.lots.values().flat_map(|open| &open.ended);
+    pub(super) fn of_queue(&self, queue: QueueId) -> impl Iterator<Item = &RemovedMessages> {
+        let all = self.batches.values().flat_map(|open| &open.removed);
         all.filter(move |(own, _)| *own == queue)
             .map(|(_, ended)| ended)
     }
 
     /// Closes the current removal batch, which is about to be staged, and returns its id.
-    pub(super) fn depart(&mut self) -> Option<Lot> {
-        self.gathering.take()
+    pub(super) fn submit(&mut self) -> Option<RemovalBatchId> {
+        self.current.take()
     }
 
     /// Reopens a removal batch whose log batch was abandoned. It is merged with the current removal
     /// batch, and the older of the two ids then stands for both.
-    pub(super) fn come_back(&mut self, lot: Lot) {
-        if let Some(other) = self.gathering.replace(lot) {
-            self.gathering = Some(lot.min(other));
-            if let Some(newer) = self.lots.remove(&lot.max(other))
-                && let Some(older) = self.lots.get_mut(&lot.min(other))
+    pub(super) fn reopen(&mut self, lot: RemovalBatchId) {
+        if let Some(other) = self.current.replace(lot) {
+            self.current = Some(lot.min(other));
+            if let Some(newer) = self.batches.remove(&lot.max(other))
+                && let Some(older) = self.batches.get_mut(&lot.min(other))
             {
-                older.ended.extend(newer.ended);
+                older.removed.extend(newer.removed);
             }
         }
     }
 
-    pub(super) fn committed(&mut self, lot: Lot) {
-        self.lots.remove(&lot);
+    pub(super) fn on_committed(&mut self, lot: RemovalBatchId) {
+        self.batches.remove(&lot);
         self.last_commit = Some(Instant::now());
     }
 
     /// Returns the id to wait for to cover all removals so far, or `None` if they are all
     /// committed.
-    pub(super) fn last(&self) -> Option<Lot> {
-        (!self.lots.is_empty()).then_some(self.last)
+    pub(super) fn last_pending(&self) -> Option<RemovalBatchId> {
+        (!self.batches.is_empty()).then_some(self.last_id)
     }
 
-    pub(super) fn commitment(&self, up_to: Lot, now: Instant) -> Commitment {
+    pub(super) fn commit_status(&self, up_to: RemovalBatchId, now: Instant) -> CommitStatus {
         let is_recent = |moment: Instant| now < moment + OVERDUE_AFTER;
-        match self.lots.range(..=up_to).next() {
-            None => Commitment::Committed,
+        match self.batches.range(..=up_to).next() {
+            None => CommitStatus::Committed,
             Some((_, open)) if is_recent(open.since) || self.last_commit.is_some_and(is_recent) => {
-                Commitment::Pending
+                CommitStatus::Pending
             }
-            Some(_) => Commitment::Overdue,
+            Some(_) => CommitStatus::Overdue,
         }
     }
 }
@@ -134,38 +134,38 @@ impl OpenEnds {
 mod tests {
     use super::*;
 
-    fn send(ends: &mut OpenEnds) -> Lot {
-        ends.gather(QueueId(1), Ended::default());
-        ends.depart().unwrap()
+    fn send(ends: &mut PendingRemovals) -> RemovalBatchId {
+        ends.add(QueueId(1), RemovedMessages::default());
+        ends.submit().unwrap()
     }
 
     #[test]
     fn earlier_lots_are_waited_for_and_later_ones_are_not() {
-        let (mut ends, now) = (OpenEnds::default(), Instant::now());
+        let (mut ends, now) = (PendingRemovals::default(), Instant::now());
         let [first, second, _] = [(); 3].map(|()| send(&mut ends));
-        ends.committed(second);
-        assert_eq!(ends.commitment(second, now), Commitment::Pending);
+        ends.on_committed(second);
+        assert_eq!(ends.commit_status(second, now), CommitStatus::Pending);
         assert_eq!(
-            ends.commitment(second, Instant::now() + OVERDUE_AFTER),
-            Commitment::Overdue
+            ends.commit_status(second, Instant::now() + OVERDUE_AFTER),
+            CommitStatus::Overdue
         );
-        ends.committed(first);
-        assert_eq!(ends.commitment(second, now), Commitment::Committed);
+        ends.on_committed(first);
+        assert_eq!(ends.commit_status(second, now), CommitStatus::Committed);
     }
 
     #[test]
     fn lots_that_come_back_stay_open_until_their_next_batch_is_committed() {
-        let (mut ends, now) = (OpenEnds::default(), Instant::now());
+        let (mut ends, now) = (PendingRemovals::default(), Instant::now());
         let lots = [(); 2].map(|()| send(&mut ends));
-        ends.gather(QueueId(2), Ended::default());
-        lots.iter().for_each(|lot| ends.come_back(*lot));
+        ends.add(QueueId(2), RemovedMessages::default());
+        lots.iter().for_each(|lot| ends.reopen(*lot));
         let again = send(&mut ends);
         assert_eq!(
-            lots.map(|lot| ends.commitment(lot, now)),
-            [Commitment::Pending; 2]
+            lots.map(|lot| ends.commit_status(lot, now)),
+            [CommitStatus::Pending; 2]
         );
-        assert_eq!(ends.of(QueueId(1)).count(), 3);
-        ends.committed(again);
-        assert_eq!(ends.last(), None);
+        assert_eq!(ends.of_queue(QueueId(1)).count(), 3);
+        ends.on_committed(again);
+        assert_eq!(ends.last_pending(), None);
     }
 }

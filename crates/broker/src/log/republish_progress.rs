@@ -16,7 +16,7 @@ use broker_core::queue::EntryId;
 
 /// Where a message is republished to. Progress towards one destination does not count for another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Destination {
+pub(crate) enum RepublishDestination {
     /// The dead-letter exchange of the message's queue, or the delayed exchange that owns its
     /// store.
     Configured,
@@ -24,7 +24,7 @@ pub(crate) enum Destination {
     Chosen(u64),
 }
 
-impl Destination {
+impl RepublishDestination {
     pub(crate) fn chosen(exchange: &str, routing_key: &[u8]) -> Self {
         let mut hasher = DefaultHasher::new();
         (exchange, routing_key).hash(&mut hasher);
@@ -34,8 +34,8 @@ impl Destination {
 
 /// What earlier attempts to republish one message have achieved.
 #[derive(Clone, Debug)]
-pub(crate) struct Progress {
-    destination: Destination,
+pub(crate) struct RepublishProgress {
+    destination: RepublishDestination,
     /// The router's random seed. It is reused so that a random exchange does not pick a second
     /// queue on a retry.
     pub(crate) seed: u64,
@@ -45,65 +45,69 @@ pub(crate) struct Progress {
     pub(crate) replied: bool,
     /// The targets that have accepted the message, sorted. Bounded by the number of existing
     /// queues.
-    taken: Arc<[QueueId]>,
+    accepted: Arc<[QueueId]>,
 }
 
-impl Progress {
-    fn new(destination: Destination) -> Self {
+impl RepublishProgress {
+    fn new(destination: RepublishDestination) -> Self {
         Self {
             destination,
             seed: rand::random(),
             in_histories: false,
             replied: false,
-            taken: Arc::default(),
+            accepted: Arc::default(),
         }
     }
 
     /// Returns whether this queue, or this store of a delayed exchange, has accepted the message.
-    pub(crate) fn has(&self, target: QueueId) -> bool {
-        self.taken.binary_search(&target).is_ok()
+    pub(crate) fn is_accepted_by(&self, target: QueueId) -> bool {
+        self.accepted.binary_search(&target).is_ok()
     }
 
     /// Adds targets that have accepted the message, and drops those that no longer exist.
     pub(crate) fn add(&mut self, targets: &[QueueId], exists: impl Fn(QueueId) -> bool) {
-        let all = self.taken.iter().chain(targets).copied();
+        let all = self.accepted.iter().chain(targets).copied();
         let mut taken: Vec<QueueId> = all.filter(|target| exists(*target)).collect();
         taken.sort_unstable();
         taken.dedup();
-        self.taken = taken.into();
+        self.accepted = taken.into();
     }
 }
 
 /// The progress of the messages of one queue. A message has at most one row, which exists from a
 /// partly successful attempt until the message leaves the queue.
 #[derive(Debug, Default)]
-pub(crate) struct ProgressTable(BTreeMap<EntryId, Progress>);
+pub(crate) struct ProgressTable(BTreeMap<EntryId, RepublishProgress>);
 
 impl ProgressTable {
     /// Returns the progress that the next attempt starts from.
-    pub(crate) fn of(&self, entry: EntryId, destination: Destination) -> Progress {
+    pub(crate) fn get_or_new(
+        &self,
+        entry: EntryId,
+        destination: RepublishDestination,
+    ) -> RepublishProgress {
         match self.0.get(&entry) {
             Some(known) if known.destination == destination => known.clone(),
-            _ => Progress::new(destination),
+            _ => RepublishProgress::new(destination),
         }
     }
 
     /// Stores the result of an attempt, unless it made no progress.
-    pub(crate) fn note(&mut self, entry: EntryId, mut progress: Progress) {
-        if progress.taken.is_empty() && !progress.in_histories && !progress.replied {
+    pub(crate) fn record(&mut self, entry: EntryId, mut progress: RepublishProgress) {
+        if progress.accepted.is_empty() && !progress.in_histories && !progress.replied {
             return;
         }
         // Adjacent messages usually have the same targets, so they share one list.
         if let Some((_, before)) = self.0.range(..entry).next_back()
-            && before.taken == progress.taken
+            && before.accepted == progress.accepted
         {
-            progress.taken = before.taken.clone();
+            progress.accepted = before.accepted.clone();
         }
         self.0.insert(entry, progress);
     }
 
     /// Removes the row of a message that has left its queue.
-    pub(crate) fn forget(&mut self, entry: EntryId) {
+    pub(crate) fn remove(&mut self, entry: EntryId) {
         self.0.remove(&entry);
     }
 }
@@ -112,8 +116,8 @@ impl ProgressTable {
 mod tests {
     use super::*;
 
-    fn taken_by(targets: &[QueueId]) -> Progress {
-        let mut progress = Progress::new(Destination::Configured);
+    fn taken_by(targets: &[QueueId]) -> RepublishProgress {
+        let mut progress = RepublishProgress::new(RepublishDestination::Configured);
         progress.add(targets, |_| true);
         progress
     }
@@ -122,28 +126,36 @@ mod tests {
     fn targets_accumulate_and_deleted_ones_are_forgotten() {
         let mut progress = taken_by(&[QueueId(9), QueueId(3)]);
         progress.add(&[QueueId(5), QueueId(9)], |target| target != QueueId(3));
-        assert_eq!(progress.taken.to_vec(), [QueueId(5), QueueId(9)]);
+        assert_eq!(progress.accepted.to_vec(), [QueueId(5), QueueId(9)]);
     }
 
     #[test]
     fn a_row_counts_for_its_destination_until_the_message_leaves() {
         let (entry, target) = (EntryId(1), QueueId(7));
         let mut table = ProgressTable::default();
-        table.note(entry, taken_by(&[target]));
-        assert!(table.of(entry, Destination::Configured).has(target));
-        assert!(!table.of(entry, Destination::chosen("x", b"k")).has(target));
-        table.forget(entry);
+        table.record(entry, taken_by(&[target]));
+        assert!(
+            table
+                .get_or_new(entry, RepublishDestination::Configured)
+                .is_accepted_by(target)
+        );
+        assert!(
+            !table
+                .get_or_new(entry, RepublishDestination::chosen("x", b"k"))
+                .is_accepted_by(target)
+        );
+        table.remove(entry);
         assert!(table.0.is_empty());
     }
 
     #[test]
     fn a_failed_attempt_takes_no_row_and_equal_neighbours_share_their_list() {
         let mut table = ProgressTable::default();
-        table.note(EntryId(1), taken_by(&[]));
-        table.note(EntryId(2), taken_by(&[QueueId(7)]));
-        table.note(EntryId(3), taken_by(&[QueueId(7)]));
-        let rows: Vec<&Progress> = table.0.values().collect();
+        table.record(EntryId(1), taken_by(&[]));
+        table.record(EntryId(2), taken_by(&[QueueId(7)]));
+        table.record(EntryId(3), taken_by(&[QueueId(7)]));
+        let rows: Vec<&RepublishProgress> = table.0.values().collect();
         assert_eq!(rows.len(), 2);
-        assert!(Arc::ptr_eq(&rows[0].taken, &rows[1].taken));
+        assert!(Arc::ptr_eq(&rows[0].accepted, &rows[1].accepted));
     }
 }

@@ -16,89 +16,89 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use broker_core::Refusal;
-use broker_core::metadata::{MetadataChange, QueueGone, QueueId};
+use broker_core::metadata::{MetadataChange, QueueDeleteReason, QueueId};
 use cluster::Staging;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::time::{sleep, timeout};
 
-use super::{Answer, Answered, Waiting, stage_asked};
+use super::{ProposalResult, ProposalWaiter, ResultSender, stage_with_ticket};
 use crate::base::limits::METADATA_MS_MAX;
 
 /// The delay before a probe that was not applied is staged again.
-const ASK_AGAIN_AFTER: Duration = Duration::from_millis(100);
+const PROBE_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// A change that has no effect in any release.
 const PROBE: MetadataChange = MetadataChange::RemoveQueue {
     queue: QueueId(u64::MAX),
-    why: QueueGone::Expired,
+    why: QueueDeleteReason::Expired,
 };
 
 /// What this node has learned about an attempt.
-pub(crate) enum Fate {
-    Applied(Answered),
+pub(crate) enum AttemptEvent {
+    Applied(ProposalResult),
     /// The attempt's batch was abandoned. It may still be applied.
-    GivenUp,
+    Abandoned,
     /// A snapshot from another member was installed. It may contain the change.
-    Skipped,
+    SnapshotInstalled,
 }
 
-pub(crate) struct Asking {
+pub(crate) struct MetadataProposer {
     /// This node's id.
     pub(super) node: u64,
     /// The pending attempts by ticket. Each waiting proposal has at most two: the change and a
     /// probe.
-    open: Mutex<HashMap<u64, UnboundedSender<Fate>>>,
+    attempts: Mutex<HashMap<u64, UnboundedSender<AttemptEvent>>>,
     runtime: Option<Handle>,
 }
 
 /// One staging of a change or a probe.
-struct Attempt {
-    asking: Arc<Asking>,
+struct ProposalAttempt {
+    proposer: Arc<MetadataProposer>,
     ticket: u64,
-    fates: UnboundedReceiver<Fate>,
+    events: UnboundedReceiver<AttemptEvent>,
 }
 
-impl Drop for Attempt {
+impl Drop for ProposalAttempt {
     fn drop(&mut self) {
-        self.asking.open.lock().remove(&self.ticket);
+        self.proposer.attempts.lock().remove(&self.ticket);
     }
 }
 
-struct Request {
-    asking: Arc<Asking>,
-    staging: Arc<Staging<Waiting>>,
+struct Proposal {
+    proposer: Arc<MetadataProposer>,
+    staging: Arc<Staging<ProposalWaiter>>,
     change: Vec<u8>,
     /// Whether repeating the change could delete the messages of a new queue with the same name.
-    destroys: bool,
+    is_destructive: bool,
     was_sent: bool,
 }
 
-impl Asking {
+impl MetadataProposer {
     pub(super) fn new(node: u64) -> Self {
         Self {
             node,
-            open: Mutex::default(),
+            attempts: Mutex::default(),
             runtime: Handle::try_current().ok(),
         }
     }
 
     /// Proposes a change, given together with its encoded form. Sends the result to `answer` within
     /// [`METADATA_MS_MAX`].
-    pub(super) fn ask(
+    pub(super) fn propose(
         self: &Arc<Self>,
-        staging: &Arc<Staging<Waiting>>,
+        staging: &Arc<Staging<ProposalWaiter>>,
         (change, written): (&MetadataChange, Vec<u8>),
         has_majority: bool,
-        answer: Answer,
+        answer: ResultSender,
     ) {
         let Some(runtime) = &self.runtime else { return };
-        let mut request = Request {
-            asking: self.clone(),
+        let mut request = Proposal {
+            proposer: self.clone(),
             staging: staging.clone(),
             change: written,
-            destroys: matches!(
+            is_destructive: matches!(
                 change,
                 MetadataChange::DeleteQueue(_) | MetadataChange::DeleteVhost { .. }
             ),
@@ -107,7 +107,7 @@ impl Asking {
 
         runtime.spawn(async move {
             let patience = Duration::from_millis(METADATA_MS_MAX);
-            let answered = timeout(patience, request.pursue(has_majority))
+            let answered = timeout(patience, request.run(has_majority))
                 .await
                 .ok()
                 .flatten();
@@ -116,22 +116,22 @@ impl Asking {
         });
     }
 
-    pub(crate) fn tell(&self, ticket: u64, fate: Fate) {
-        if let Some(open) = self.open.lock().get(&ticket) {
+    pub(crate) fn notify(&self, ticket: u64, fate: AttemptEvent) {
+        if let Some(open) = self.attempts.lock().get(&ticket) {
             let _ = open.send(fate);
         }
     }
 
-    pub(super) fn skipped(&self) {
-        for open in self.open.lock().values() {
-            let _ = open.send(Fate::Skipped);
+    pub(super) fn on_snapshot_installed(&self) {
+        for open in self.attempts.lock().values() {
+            let _ = open.send(AttemptEvent::SnapshotInstalled);
         }
     }
 }
 
-impl Request {
+impl Proposal {
     /// Stages the change until it is applied. Returns `None` if its outcome cannot be determined.
-    async fn pursue(&mut self, has_majority: bool) -> Option<Answered> {
+    async fn run(&mut self, has_majority: bool) -> Option<ProposalResult> {
         if !has_majority {
             // Probe first. A staged change waits for a leader, so it could be applied long after
             // the caller was told that it failed.
@@ -140,19 +140,19 @@ impl Request {
         self.was_sent = true;
         loop {
             let mut attempt = self.stage(&self.change);
-            let first = attempt.fates.recv().await?;
-            if !matches!(first, Fate::Applied(_)) {
+            let first = attempt.events.recv().await?;
+            if !matches!(first, AttemptEvent::Applied(_)) {
                 self.probe().await?;
             }
             let mut is_unknown = false;
-            for fate in std::iter::successors(Some(first), |_| attempt.fates.try_recv().ok()) {
+            for fate in std::iter::successors(Some(first), |_| attempt.events.try_recv().ok()) {
                 match fate {
-                    Fate::Applied(answered) => return Some(answered),
-                    Fate::Skipped => is_unknown = true,
-                    Fate::GivenUp => {}
+                    AttemptEvent::Applied(answered) => return Some(answered),
+                    AttemptEvent::SnapshotInstalled => is_unknown = true,
+                    AttemptEvent::Abandoned => {}
                 }
             }
-            if is_unknown && self.destroys {
+            if is_unknown && self.is_destructive {
                 return None;
             }
         }
@@ -162,21 +162,24 @@ impl Request {
     /// will be.
     async fn probe(&self) -> Option<()> {
         let probe = serde_json::to_vec(&PROBE).ok()?;
-        while !matches!(self.stage(&probe).fates.recv().await?, Fate::Applied(_)) {
-            sleep(ASK_AGAIN_AFTER).await;
+        while !matches!(
+            self.stage(&probe).events.recv().await?,
+            AttemptEvent::Applied(_)
+        ) {
+            sleep(PROBE_RETRY_DELAY).await;
         }
         Some(())
     }
 
-    fn stage(&self, change: &[u8]) -> Attempt {
-        let (asking, ticket) = (self.asking.clone(), rand::random());
+    fn stage(&self, change: &[u8]) -> ProposalAttempt {
+        let (asking, ticket) = (self.proposer.clone(), rand::random());
         let (teller, fates) = unbounded_channel();
-        asking.open.lock().insert(ticket, teller);
-        stage_asked(&self.staging, asking.node, ticket, change);
-        Attempt {
-            asking,
+        asking.attempts.lock().insert(ticket, teller);
+        stage_with_ticket(&self.staging, asking.node, ticket, change);
+        ProposalAttempt {
+            proposer: asking,
             ticket,
-            fates,
+            events: fates,
         }
     }
 

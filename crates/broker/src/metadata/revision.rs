@@ -12,12 +12,15 @@ use serde::Deserialize;
 const REVISION: u32 = 2;
 
 #[derive(Deserialize)]
-struct Logged {
+struct LoggedRevision {
     revision: u32,
 }
 
 /// Returns the revision to log with a change, if it needs one and all nodes understand it.
-pub(super) fn of(change: &MetadataChange, is_upgraded: impl FnOnce() -> bool) -> Option<u32> {
+pub(super) fn for_change(
+    change: &MetadataChange,
+    is_upgraded: impl FnOnce() -> bool,
+) -> Option<u32> {
     let MetadataChange::DeclareQueue(wanted) = change else {
         return None;
     };
@@ -37,8 +40,8 @@ pub(super) fn check(
     let Some(argument) = refused_by_first_release(&wanted.arguments) else {
         return Ok(());
     };
-    let is_revised =
-        serde_json::from_slice::<Logged>(json).is_ok_and(|logged| logged.revision >= REVISION);
+    let is_revised = serde_json::from_slice::<LoggedRevision>(json)
+        .is_ok_and(|logged| logged.revision >= REVISION);
     let vhost = metadata.vhost(&wanted.vhost)?;
     if is_revised || vhost.queue(wanted.queue.as_str()).is_some() {
         return Ok(());
@@ -92,10 +95,10 @@ mod tests {
             (declaration("x-dead-letter-routing-key", binary), true),
             (declaration("x-dead-letter-routing-key", "k".into()), false),
         ] {
-            let old = write_change(&change, None, of(&change, || false)).unwrap();
+            let old = write_change(&change, None, for_change(&change, || false)).unwrap();
             assert_eq!(old, serde_json::to_vec(&change).unwrap());
             assert_eq!(check(&metadata, &change, &old).is_err(), was_refused);
-            let new = write_change(&change, None, of(&change, || true)).unwrap();
+            let new = write_change(&change, None, for_change(&change, || true)).unwrap();
             assert_eq!(read_change(&new).unwrap(), change);
             assert!(check(&metadata, &change, &new).is_ok());
         }

@@ -2,34 +2,34 @@
 
 use std::sync::Arc;
 
-use broker_core::queue::{Effect, Effects, EntryId, HolderId, TimedOut, TimeoutAction};
+use broker_core::queue::{ChannelId, Effect, Effects, EntryId, TimedOut, TimeoutAction};
 
 use super::context::QueueContext;
-use super::{After, Queue, QueueState};
-use crate::client::channel_state::Holder;
-use crate::format::message_ref::Content;
+use super::{Deferred, Queue, QueueState};
+use crate::client::channel_state::ChannelState;
+use crate::format::message_ref::MessageRef;
 use crate::stats::incidents::IncidentKind;
 
 impl Queue {
     /// Invalidates the tags of deliveries that have timed out. This must happen before the same
     /// messages are redelivered with new tags.
-    pub(super) fn withdraw_late(
+    pub(super) fn withdraw_timed_out(
         &self,
         context: &QueueContext,
         state: &QueueState,
-        effects: &Effects<Content>,
+        effects: &Effects<MessageRef>,
     ) {
         for effect in effects {
             let Effect::TimedOut(late) = effect else {
                 continue;
             };
             if let Some(peers) = context.peers() {
-                peers.tell_late(self.id, late);
+                peers.deliveries_timed_out(self.id, late);
             }
             if late.action == TimeoutAction::CloseChannel {
                 continue;
             }
-            if let Some(holder) = state.clients.holders.get(&late.holder) {
+            if let Some(holder) = state.clients.channels.get(&late.channel) {
                 holder.withdraw(self.id, &late.entries);
             }
         }
@@ -37,21 +37,21 @@ impl Queue {
 
     /// Builds the incidents for deliveries that have timed out. Call this before their tags are
     /// withdrawn, because each incident names a tag.
-    pub(super) fn about_late(
+    pub(super) fn timeout_incidents(
         &self,
         state: &QueueState,
-        effects: &Effects<Content>,
-    ) -> Vec<(Arc<Holder>, TimedOut, IncidentKind)> {
+        effects: &Effects<MessageRef>,
+    ) -> Vec<(Arc<ChannelState>, TimedOut, IncidentKind)> {
         let late = effects.iter().filter_map(|effect| match effect {
             Effect::TimedOut(late) => Some(&**late),
             _ => None,
         });
         let told = late.filter_map(|late| {
-            let holder = state.clients.holders.get(&late.holder)?;
+            let holder = state.clients.channels.get(&late.channel)?;
             let tag = holder.deliveries.lock().unacked.tag_of(self.id, late.entry);
             let kind = IncidentKind::DeliveryTimedOut {
                 consumer: late.tag.clone(),
-                client: holder.session.client_name(),
+                client: holder.connection.client_name(),
                 channel: holder.number,
                 delivery_tag: tag.map(|tag| tag.0),
                 timeout_ms: late.timeout_ms,
@@ -63,16 +63,16 @@ impl Queue {
     }
 
     /// Extends the deadline of a delivery. Returns whether the channel has that delivery.
-    pub(crate) fn extend(
+    pub(crate) fn extend_timeout(
         self: &Arc<Self>,
         context: &QueueContext,
-        holder: HolderId,
+        holder: ChannelId,
         entry: EntryId,
-        after: &mut After,
+        after: &mut Deferred,
     ) -> bool {
         let mut extended = false;
-        self.act(context, after, |machine, now, _| {
-            extended = machine.extend(now, holder, entry);
+        self.with_machine(context, after, |machine, now, _| {
+            extended = machine.extend_timeout(now, holder, entry);
         });
         extended
     }

@@ -17,28 +17,30 @@ mod round_robin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 
-use broker_core::flow::{CapacityLimits, Fullness, Overfull, QueueSubject, Turn, Underfull};
+use broker_core::flow::{
+    CapacityLimits, Fullness, FullnessChange, OverfullLine, QueueSubject, UnderfullLine,
+};
 use broker_core::metadata::QueueId;
 use broker_core::queue::QueueCounts;
 use broker_core::settings::{Overflow, QueueSettings};
 use broker_core::{Millis, QueueName, Timestamp};
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 
-use self::round_robin::Turns;
+use self::round_robin::RoundRobinState;
 use super::Queue;
 use super::context::QueueContext;
 use super::memory_limit::MemoryLimit;
-use super::parked::Parked;
-use super::size_estimate::KnownSize;
-use super::wait_list::Lines;
+use super::parked::ParkedPublish;
+use super::size_estimate::SizeEstimate;
+use super::wait_list::WaitList;
 use crate::base::clock;
-use crate::client::channel_block::Cause;
-use crate::client::channel_state::Holder;
+use crate::client::channel_block::HoldReason;
+use crate::client::channel_state::ChannelState;
 use crate::resources::memory::ENTRY_BYTES;
 use crate::stats::flow::count;
 use crate::stats::incidents::IncidentKind;
 
-pub(crate) use self::round_robin::{LeaderState, Released};
+pub(crate) use self::round_robin::{LeaderState, ReleasedBatch};
 
 /// Flag: the queue has a capacity or a memory limit.
 const LIMITED: u8 = 1;
@@ -51,15 +53,15 @@ const BATCH_MESSAGES_MAX: usize = 256;
 const BATCH_BYTES_MAX: u64 = 1 << 20;
 
 /// Messages in flight that have not arrived after this many milliseconds are considered lost.
-const UNDER_WAY_MAX_MS: u64 = 30_000;
+const IN_FLIGHT_MAX_MS: u64 = 30_000;
 
 /// The admission control of one queue.
-pub(crate) struct Gate {
+pub(crate) struct AdmissionControl {
     flags: AtomicU8,
     /// The queue's resident bytes. Kept up to date even while `state` is `None`.
     resident_bytes: AtomicU64,
     /// Allocated on first use, because most queues have no limits and never hold a channel.
-    state: Mutex<Option<Box<GateState>>>,
+    state: Mutex<Option<Box<AdmissionState>>>,
 }
 
 /// The number and size of messages that are in flight to a queue, or have just been enqueued.
@@ -88,7 +90,7 @@ impl Load {
         self.memory_bytes += more.memory_bytes;
     }
 
-    pub(super) fn take_off(&mut self, less: Load) {
+    pub(super) fn subtract(&mut self, less: Load) {
         self.messages = self.messages.saturating_sub(less.messages);
         self.bytes = self.bytes.saturating_sub(less.bytes);
         self.memory_bytes = self.memory_bytes.saturating_sub(less.memory_bytes);
@@ -96,17 +98,17 @@ impl Load {
 }
 
 /// The state that the admission lock guards.
-pub(crate) struct GateState {
+pub(crate) struct AdmissionState {
     pub(crate) fullness: Fullness,
-    known: KnownSize,
+    estimate: SizeEstimate,
     /// When a message was last admitted.
-    under_way_at: Timestamp,
+    last_admitted_at: Timestamp,
     /// The channels that the queue holds: those with parked messages, and those that only made it
     /// overfull.
-    lines: Lines<Arc<Holder>, Parked>,
-    turns: Turns,
+    wait_list: WaitList<Arc<ChannelState>, ParkedPublish>,
+    round_robin: RoundRobinState,
     /// Whether a memory pool is full and the queue exceeds its share of it.
-    guilty: bool,
+    over_share: bool,
     /// Whether the last message that was checked did not fit in memory.
     is_out_of_memory: bool,
     /// The queue's own memory limit. If the overflow mode holds no publishers at the capacity, it
@@ -130,22 +132,22 @@ pub(crate) struct QueueSize<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Admission {
     /// The message may be enqueued.
-    In,
+    Admit,
     /// The message must be parked, or refused if that is not possible.
-    Wait,
+    Park,
 }
 
 /// The messages and channels that have waited too long for a queue.
-pub(crate) struct Expired {
+pub(crate) struct ExpiredWaits {
     /// The caller rejects them.
-    pub(crate) messages: Vec<Parked>,
-    pub(crate) channels: Vec<Arc<Holder>>,
+    pub(crate) messages: Vec<ParkedPublish>,
+    pub(crate) channels: Vec<Arc<ChannelState>>,
     /// Whether the queue must be polled again.
     pub(crate) needs_another_check: bool,
 }
 
 /// Returns whether none of these settings matters to admission control.
-fn is_plain(settings: &QueueSettings) -> bool {
+fn needs_no_state(settings: &QueueSettings) -> bool {
     CapacityLimits::of(settings).is_none()
         && settings.memory_limit_bytes.is_none()
         && settings.overflow != Overflow::FlowToDisk
@@ -153,15 +155,15 @@ fn is_plain(settings: &QueueSettings) -> bool {
         && settings.message_ttl_ms.is_none()
 }
 
-impl GateState {
+impl AdmissionState {
     fn new(settings: &QueueSettings) -> Self {
         Self {
             fullness: Fullness::new(CapacityLimits::of(settings)),
-            known: KnownSize::default(),
-            under_way_at: Timestamp::default(),
-            lines: Lines::default(),
-            turns: Turns::default(),
-            guilty: false,
+            estimate: SizeEstimate::default(),
+            last_admitted_at: Timestamp::default(),
+            wait_list: WaitList::default(),
+            round_robin: RoundRobinState::default(),
+            over_share: false,
             is_out_of_memory: false,
             memory: MemoryLimit::of(settings),
             hold_timeout_ms: settings.hold_timeout_ms,
@@ -173,10 +175,10 @@ impl GateState {
 
     /// Returns the held channels, each with the number and bytes of the messages it has parked
     /// here.
-    pub(crate) fn held(&self) -> impl Iterator<Item = (&Arc<Holder>, u64, u64)> {
-        self.lines.iter().map(|line| {
+    pub(crate) fn held(&self) -> impl Iterator<Item = (&Arc<ChannelState>, u64, u64)> {
+        self.wait_list.iter().map(|line| {
             let bytes = line.parked.iter().map(|parked| u64::from(parked.bytes));
-            (&line.holder, line.parked.len() as u64, bytes.sum())
+            (&line.channel, line.parked.len() as u64, bytes.sum())
         })
     }
 
@@ -184,7 +186,7 @@ impl GateState {
     pub(crate) fn memory_limit(&self) -> Option<(u64, u64)> {
         let MemoryLimit {
             limit_bytes,
-            mark_bytes,
+            high_water_bytes: mark_bytes,
             ..
         } = self.memory;
         Some((limit_bytes?, mark_bytes))
@@ -192,40 +194,41 @@ impl GateState {
 
     /// Returns whether the queue holds its publishers because of its memory use.
     pub(crate) fn lacks_memory(&self) -> bool {
-        self.guilty || self.memory.is_full
+        self.over_share || self.memory.is_full
     }
 
     /// Returns why the queue holds its publishers, or `None` if it has no cause of its own, as
     /// during an alarm.
-    pub(crate) fn cause<'a>(&self, queue: &'a QueueName) -> Option<Cause<'a>> {
+    pub(crate) fn cause<'a>(&self, queue: &'a QueueName) -> Option<HoldReason<'a>> {
         if self.lacks_memory() || self.is_out_of_memory {
-            return Some(Cause::Memory(queue));
+            return Some(HoldReason::Memory(queue));
         }
         let overfull = self.fullness.is_overfull();
-        overfull.then_some(Cause::Capacity(queue))
+        overfull.then_some(HoldReason::Capacity(queue))
     }
 
     fn size(&self) -> (u64, u64) {
-        let ((bytes, messages), reserved) = (self.known.total(), self.turns.remote.reserved());
+        let ((bytes, messages), reserved) =
+            (self.estimate.total(), self.round_robin.remote.reserved());
         (bytes + reserved.bytes, messages + reserved.messages)
     }
 
-    fn is_closed_for_new(&self, context: &QueueContext, now: Timestamp) -> bool {
+    fn must_park(&self, context: &QueueContext, now: Timestamp) -> bool {
         self.fullness.is_overfull()
-            || self.lines.any_parked()
-            || self.turns.is_contended(now)
+            || self.wait_list.any_parked()
+            || self.round_robin.is_contended(now)
             || self.releasing
             || self.lacks_memory()
             || context.flow.alarms.any()
     }
 
-    fn depart(&mut self, now: Timestamp, load: Load) {
-        if self.memory.resident_bytes + self.known.under_way().memory_bytes == 0 {
+    fn add_in_flight(&mut self, now: Timestamp, load: Load) {
+        if self.memory.resident_bytes + self.estimate.in_flight().memory_bytes == 0 {
             // An empty queue admits even a message that is larger than the limit.
-            self.memory.beyond_bytes += load.memory_bytes;
+            self.memory.excess_bytes += load.memory_bytes;
         }
-        self.known.depart(load);
-        self.under_way_at = now;
+        self.estimate.add_in_flight(load);
+        self.last_admitted_at = now;
     }
 
     /// Returns whether a published message fits in memory. If it exceeds the queue's own limit,
@@ -233,7 +236,7 @@ impl GateState {
     fn has_memory(&mut self, context: &QueueContext, queue: &Queue, load: Load) -> bool {
         let own = self
             .memory
-            .takes(self.known.under_way().memory_bytes, load.memory_bytes);
+            .admits(self.estimate.in_flight().memory_bytes, load.memory_bytes);
         if !own {
             self.memory.is_full = true;
             if let Some(keep_bytes) = self.memory.page_out_for(load.memory_bytes) {
@@ -243,7 +246,7 @@ impl GateState {
         let has = own
             && context.has_memory_for(
                 queue,
-                queue.gate.resident_bytes.load(Ordering::Relaxed),
+                queue.admission.resident_bytes.load(Ordering::Relaxed),
                 load.memory_bytes,
             );
         self.is_out_of_memory = !has;
@@ -251,57 +254,60 @@ impl GateState {
     }
 
     /// Returns whether channels without parked messages may be released.
-    fn holds_nobody(&self, context: &QueueContext) -> bool {
+    fn is_open(&self, context: &QueueContext) -> bool {
         !self.fullness.is_overfull()
-            && !self.fullness.is_told_overfull()
+            && !self.fullness.is_reported_overfull()
             && !self.lacks_memory()
             && !context.flow.alarms.any()
     }
 }
 
-impl Gate {
+impl AdmissionControl {
     pub(crate) fn new(settings: &QueueSettings) -> Self {
         let gate = Self {
             flags: AtomicU8::new(0),
             resident_bytes: AtomicU64::new(0),
             state: Mutex::new(None),
         };
-        if !is_plain(settings) {
-            let state = GateState::new(settings);
+        if !needs_no_state(settings) {
+            let state = AdmissionState::new(settings);
             gate.set_flags(&state);
             *gate.state.lock() = Some(Box::new(state));
         }
         gate
     }
 
-    fn state(&self) -> MappedMutexGuard<'_, GateState> {
+    fn state(&self) -> MappedMutexGuard<'_, AdmissionState> {
         MutexGuard::map(self.state.lock(), |state| {
-            &mut **state.get_or_insert_with(|| Box::new(GateState::new(&QueueSettings::default())))
+            &mut **state
+                .get_or_insert_with(|| Box::new(AdmissionState::new(&QueueSettings::default())))
         })
     }
 
     /// Returns whether publishers may skip admission control.
-    pub(crate) fn is_free(&self) -> bool {
+    pub(crate) fn is_unrestricted(&self) -> bool {
         self.flags.load(Ordering::Relaxed) == 0
     }
 
     /// Records the bytes that the queue has in memory.
-    pub(crate) fn note_resident(&self, bytes: u64) {
+    pub(crate) fn set_resident_bytes(&self, bytes: u64) {
         self.resident_bytes.store(bytes, Ordering::Relaxed);
     }
 
-    fn set_flags(&self, state: &GateState) {
+    fn set_flags(&self, state: &AdmissionState) {
         let limited = state.fullness.limits().is_some() || state.memory.limit_bytes.is_some();
-        let busy = state.lacks_memory() || !state.lines.is_empty() || state.fullness.owes_a_turn();
+        let busy = state.lacks_memory()
+            || !state.wait_list.is_empty()
+            || state.fullness.has_unreported_change();
         let flags = (u8::from(limited) * LIMITED) | (u8::from(busy) * BUSY);
         self.flags.store(flags, Ordering::Relaxed);
     }
 
     /// Reads the state, for listings.
-    pub(crate) fn with_state<R>(&self, look: impl FnOnce(&GateState) -> R) -> R {
+    pub(crate) fn with_state<R>(&self, look: impl FnOnce(&AdmissionState) -> R) -> R {
         match &*self.state.lock() {
             Some(state) => look(state),
-            None => look(&GateState::new(&QueueSettings::default())),
+            None => look(&AdmissionState::new(&QueueSettings::default())),
         }
     }
 
@@ -311,25 +317,25 @@ impl Gate {
         &self,
         context: &QueueContext,
         queue: &Arc<Queue>,
-        holder: &Arc<Holder>,
+        holder: &Arc<ChannelState>,
         load: Load,
     ) -> Admission {
         let now = clock::now();
         let mut state = self.state();
         if state.closed {
-            return Admission::In;
+            return Admission::Admit;
         }
-        if state.is_closed_for_new(context, now) || !state.has_memory(context, queue, load) {
+        if state.must_park(context, now) || !state.has_memory(context, queue, load) {
             self.hold(context, queue, &mut state, holder);
-            return Admission::Wait;
+            return Admission::Park;
         }
-        state.depart(now, load);
-        state.turns.note_admitted(now);
-        self.note(context, queue, now, &mut state);
+        state.add_in_flight(now, load);
+        state.round_robin.record_admitted(now);
+        self.update_fullness(context, queue, now, &mut state);
         if state.fullness.is_overfull() {
             self.hold(context, queue, &mut state, holder);
         }
-        Admission::In
+        Admission::Admit
     }
 
     /// Admits one of the broker's own messages, such as a dead letter, regardless of the queue's
@@ -337,11 +343,11 @@ impl Gate {
     pub(crate) fn admit_internal(&self, context: &QueueContext, queue: &Arc<Queue>, load: Load) {
         let now = clock::now();
         let mut state = self.state();
-        state.memory.beyond_bytes += load.memory_bytes;
-        state.depart(now, load);
-        self.note(context, queue, now, &mut state);
+        state.memory.excess_bytes += load.memory_bytes;
+        state.add_in_flight(now, load);
+        self.update_fullness(context, queue, now, &mut state);
         if state.fullness.is_overfull() {
-            let overshoot = &context.flow.tally.internal_overshoot_bytes;
+            let overshoot = &context.flow.counters.internal_overshoot_bytes;
             count(overshoot, load.bytes);
         }
     }
@@ -350,19 +356,19 @@ impl Gate {
         &self,
         context: &QueueContext,
         queue: &Arc<Queue>,
-        state: &mut GateState,
-        holder: &Arc<Holder>,
+        state: &mut AdmissionState,
+        holder: &Arc<ChannelState>,
     ) -> bool {
         let cause = match context.flow.alarms.reason() {
-            Some(reason) if !state.fullness.is_overfull() => Cause::Alarm(reason),
+            Some(reason) if !state.fullness.is_overfull() => HoldReason::Alarm(reason),
             // Without another cause, the channel is held because others are waiting for capacity.
             _ => state
                 .cause(&queue.name)
-                .unwrap_or(Cause::Capacity(&queue.name)),
+                .unwrap_or(HoldReason::Capacity(&queue.name)),
         };
         let held = holder.hold(&context.flow, queue.id, cause);
         if held {
-            state.lines.hold(holder.id, holder.clone());
+            state.wait_list.hold(holder.id, holder.clone());
             context.flow.watch(queue.id);
             self.set_flags(state);
         }
@@ -374,17 +380,17 @@ impl Gate {
         &self,
         context: &QueueContext,
         queue: &Arc<Queue>,
-        holder: &Arc<Holder>,
-        mut parked: Parked,
-    ) -> Option<Parked> {
+        holder: &Arc<ChannelState>,
+        mut parked: ParkedPublish,
+    ) -> Option<ParkedPublish> {
         let mut state = self.state();
         // Hold the channel again, because it may have been released since `admit`.
         if state.closed || !self.hold(context, queue, &mut state, holder) {
             return Some(parked);
         }
-        let waiting = state.lines.parked_of(holder.id).len();
-        parked.ticket = state.turns.issue_ticket(holder.id, waiting);
-        state.lines.park(holder.id, parked)
+        let waiting = state.wait_list.parked_of(holder.id).len();
+        parked.ticket = state.round_robin.issue_ticket(holder.id, waiting);
+        state.wait_list.park(holder.id, parked)
     }
 
     /// Updates the queue's size. `arrived` was enqueued since the last call. Returns whether parked
@@ -406,31 +412,35 @@ impl Gate {
         // Growth beyond what was admitted here comes from other nodes or from recovery.
         let let_in = arrived
             .memory_bytes
-            .min(state.known.under_way().memory_bytes);
-        state.memory.beyond_bytes +=
+            .min(state.estimate.in_flight().memory_bytes);
+        state.memory.excess_bytes +=
             resident_bytes.saturating_sub(state.memory.resident_bytes + let_in);
         let from_other_nodes = arrived
             .messages
-            .saturating_sub(state.known.under_way().messages);
-        state.turns.remote.arrived(from_other_nodes);
-        state.known.landed(arrived);
+            .saturating_sub(state.estimate.in_flight().messages);
+        state
+            .round_robin
+            .remote
+            .release_reservations(from_other_nodes);
+        state.estimate.remove_in_flight(arrived);
         state
             .memory
-            .note(resident_bytes, state.known.under_way().memory_bytes);
-        state.known.set(counts.messages(), counts.bytes());
+            .update(resident_bytes, state.estimate.in_flight().memory_bytes);
+        state.estimate.set_local(counts.messages(), counts.bytes());
         if let Some(keep_bytes) = state.memory.page_out() {
             context.page_out(queue, keep_bytes);
             context.flow.watch(queue.id);
         }
-        self.note(context, queue, now, state);
-        let is_awaited = !state.lines.is_empty() || state.turns.remote.waiting_channels() > 0;
+        self.update_fullness(context, queue, now, state);
+        let is_awaited =
+            !state.wait_list.is_empty() || state.round_robin.remote.waiting_channels() > 0;
         let has_capacity = !state.fullness.is_overfull() && !state.lacks_memory();
         is_awaited && has_capacity || state.has_delayed_reports()
     }
 
     /// Like `size_changed`, for a queue on another node. That node reports its size as (messages,
     /// bytes), or that messages have arrived.
-    pub(crate) fn told(
+    pub(crate) fn remote_size_changed(
         &self,
         context: &QueueContext,
         queue: &Queue,
@@ -439,44 +449,50 @@ impl Gate {
         arrived: Load,
     ) {
         let mut state = self.state();
-        state.known.landed(arrived);
-        let under_way_bytes = state.known.under_way().memory_bytes;
-        state.memory.note(0, under_way_bytes);
+        state.estimate.remove_in_flight(arrived);
+        let under_way_bytes = state.estimate.in_flight().memory_bytes;
+        state.memory.update(0, under_way_bytes);
         if let Some((messages, bytes)) = size {
-            state.known.told(messages, bytes);
+            state.estimate.set_remote(messages, bytes);
         }
-        self.note(context, queue, now, &mut state);
+        self.update_fullness(context, queue, now, &mut state);
     }
 
-    fn note(&self, context: &QueueContext, queue: &Queue, now: Timestamp, state: &mut GateState) {
+    fn update_fullness(
+        &self,
+        context: &QueueContext,
+        queue: &Queue,
+        now: Timestamp,
+        state: &mut AdmissionState,
+    ) {
         let (bytes, messages) = state.size();
-        let turn = state.fullness.note(now, bytes, messages);
+        let turn = state.fullness.update(now, bytes, messages);
         let subject = QueueSubject {
             vhost: &queue.vhost,
             queue: &queue.name,
         };
         match (turn, state.fullness.limits()) {
-            (Some(Turn::Overfull), Some(limits)) => {
-                let line = Overfull {
+            (Some(FullnessChange::Overfull), Some(limits)) => {
+                let line = OverfullLine {
                     bytes,
                     messages,
                     limits,
                 };
                 tracing::info!("{subject} {line}");
-                context.incident(queue, IncidentKind::QueueOverfull { bytes, messages });
+                context.report_incident(queue, IncidentKind::QueueOverfull { bytes, messages });
             }
-            (Some(Turn::Underfull), limits) => {
-                let line = Underfull {
+            (Some(FullnessChange::Underfull), limits) => {
+                let line = UnderfullLine {
                     bytes,
                     messages,
                     limits,
                 };
                 tracing::info!("{subject} {line}");
-                context.incident(queue, IncidentKind::QueueUnderfull { bytes, messages });
+                context.report_incident(queue, IncidentKind::QueueUnderfull { bytes, messages });
             }
             _ => {}
         }
-        if state.fullness.owes_a_turn() {
+        if state.fullness.has_unreported_change() {
             context.flow.watch(queue.id);
         }
         self.set_flags(state);
@@ -490,12 +506,12 @@ impl Gate {
         queue: &Queue,
         settings: &QueueSettings,
     ) {
-        if is_plain(settings) && self.state.lock().is_none() {
+        if needs_no_state(settings) && self.state.lock().is_none() {
             return;
         }
         let mut state = self.state();
         state.fullness.set_limits(CapacityLimits::of(settings));
-        let under_way_bytes = state.known.under_way().memory_bytes;
+        let under_way_bytes = state.estimate.in_flight().memory_bytes;
         // The state is not updated while the queue is unrestricted.
         state.memory.resident_bytes = self.resident_bytes.load(Ordering::Relaxed);
         state.memory.reconfigure(settings, under_way_bytes);
@@ -504,33 +520,33 @@ impl Gate {
         }
         state.hold_timeout_ms = settings.hold_timeout_ms;
         state.message_ttl_ms = settings.message_ttl_ms;
-        self.note(context, queue, clock::now(), &mut state);
+        self.update_fullness(context, queue, clock::now(), &mut state);
     }
 
     /// Sets whether the queue exceeds its share of a full memory pool.
-    pub(crate) fn set_guilty(&self, context: &QueueContext, queue: &Queue, guilty: bool) {
+    pub(crate) fn set_over_share(&self, context: &QueueContext, queue: &Queue, guilty: bool) {
         let mut state = self.state();
         // A queue without flow control accepts everything and pages out instead.
-        let guilty = guilty && state.memory.holds;
-        if state.guilty != guilty {
-            state.guilty = guilty;
+        let guilty = guilty && state.memory.holds_publishers;
+        if state.over_share != guilty {
+            state.over_share = guilty;
             self.set_flags(&state);
             context.flow.watch(queue.id);
         }
     }
 
     /// Handles a closed channel whose parked messages are still to be enqueued.
-    pub(crate) fn outlive(&self, holder: &Holder) {
+    pub(crate) fn keep_parked(&self, holder: &ChannelState) {
         let mut state = self.state();
-        state.lines.end(holder.id);
+        state.wait_list.close_channel(holder.id);
         self.set_flags(&state);
     }
 
     /// Discards the parked messages of a closed channel.
-    pub(crate) fn forget(&self, holder: &Holder) {
+    pub(crate) fn discard_parked(&self, holder: &ChannelState) {
         let gone = {
             let mut state = self.state();
-            let gone = state.lines.forget(holder.id);
+            let gone = state.wait_list.remove(holder.id);
             self.set_flags(&state);
             gone
         };
@@ -542,20 +558,23 @@ impl Gate {
     /// enqueued.
     ///
     /// Returns the parked messages of each channel, which the caller completes.
-    pub(crate) fn close(&self, context: &QueueContext, queue: &Queue) -> Vec<Vec<Parked>> {
+    pub(crate) fn close(&self, context: &QueueContext, queue: &Queue) -> Vec<Vec<ParkedPublish>> {
         let lines = {
             let mut state = self.state();
             state.closed = true;
-            let lines = std::mem::take(&mut state.lines);
-            state.turns = Turns::default();
+            let lines = std::mem::take(&mut state.wait_list);
+            state.round_robin = RoundRobinState::default();
             state.fullness.set_limits(None);
             self.set_flags(&state);
             for line in lines.iter() {
-                line.holder.let_go(&context.flow, queue.id);
+                line.channel.release_hold(&context.flow, queue.id);
             }
             lines
         };
-        lines.into_lines().map(|line| line.parked.into()).collect()
+        lines
+            .into_channels()
+            .map(|line| line.parked.into())
+            .collect()
     }
 
     /// Takes the parked messages that may be enqueued now, in order. No other thread gets a batch
@@ -565,8 +584,8 @@ impl Gate {
         context: &QueueContext,
         queue: &Queue,
         has_leader: bool,
-    ) -> Released {
-        let (now, mut released) = (clock::now(), Released::default());
+    ) -> ReleasedBatch {
+        let (now, mut released) = (clock::now(), ReleasedBatch::default());
         let mut state = self.state();
         if state.releasing || state.closed {
             return released;
@@ -574,7 +593,7 @@ impl Gate {
         let can_publish = !state.lacks_memory() && !context.flow.alarms.any();
         let needs_grants = has_leader && state.fullness.limits().is_some();
         if !needs_grants {
-            state.forget_leader();
+            state.clear_grants();
         }
         if can_publish && needs_grants {
             state.take_granted(context, queue, now, &mut released);
@@ -584,7 +603,7 @@ impl Gate {
         }
         state.releasing = !released.messages.is_empty();
         if released.messages.is_empty() {
-            self.let_go(context, queue, &mut state);
+            self.release_idle(context, queue, &mut state);
         }
         released
     }
@@ -595,43 +614,48 @@ impl Gate {
 
     /// Releases the channels without parked messages, unless the queue still has a cause to hold
     /// them.
-    fn let_go(&self, context: &QueueContext, queue: &Queue, state: &mut GateState) {
-        if state.holds_nobody(context) {
-            let let_go = |holder: &Arc<Holder>| holder.let_go(&context.flow, queue.id);
-            state.lines.let_go_idle(let_go);
+    fn release_idle(&self, context: &QueueContext, queue: &Queue, state: &mut AdmissionState) {
+        if state.is_open(context) {
+            let let_go = |holder: &Arc<ChannelState>| holder.release_hold(&context.flow, queue.id);
+            state.wait_list.release_idle(let_go);
         }
         self.set_flags(state);
     }
 
     /// Runs the checks that depend only on time, and removes the messages that have waited too
     /// long.
-    pub(crate) fn patrol(&self, context: &QueueContext, queue: &Queue, now: Timestamp) -> Expired {
+    pub(crate) fn poll(
+        &self,
+        context: &QueueContext,
+        queue: &Queue,
+        now: Timestamp,
+    ) -> ExpiredWaits {
         let mut state = self.state();
-        if now.since(state.under_way_at) > Millis(UNDER_WAY_MAX_MS) {
-            let lost = state.known.under_way();
-            state.known.landed(lost);
+        if now.since(state.last_admitted_at) > Millis(IN_FLIGHT_MAX_MS) {
+            let lost = state.estimate.in_flight();
+            state.estimate.remove_in_flight(lost);
             let resident_bytes = state.memory.resident_bytes;
-            state.memory.note(resident_bytes, 0);
+            state.memory.update(resident_bytes, 0);
         }
-        state.turns.remote.expire(now);
+        state.round_robin.remote.expire(now);
         state.repeat_reports();
-        self.note(context, queue, now, &mut state);
+        self.update_fullness(context, queue, now, &mut state);
         let rest = state.memory.page_out_rest();
         if let Some(keep_bytes) = rest {
             context.page_out(queue, keep_bytes);
         }
-        let (overdue, late) = state.overdue(context, queue.id, now);
+        let (overdue, late) = state.take_overdue(context, queue.id, now);
         for holder in &late {
             // This resumes a client that obeys `channel.flow`, before its publishes are refused.
-            holder.time_out(&context.flow, queue.id);
+            holder.time_out_hold(&context.flow, queue.id);
         }
         self.set_flags(&state);
-        let again = !state.lines.is_empty()
-            || state.fullness.owes_a_turn()
-            || !state.turns.remote.is_empty()
-            || state.guilty
+        let again = !state.wait_list.is_empty()
+            || state.fullness.has_unreported_change()
+            || !state.round_robin.remote.is_empty()
+            || state.over_share
             || rest.is_some();
-        Expired {
+        ExpiredWaits {
             messages: overdue,
             channels: late,
             needs_another_check: again,
@@ -644,14 +668,14 @@ impl Gate {
     }
 }
 
-impl GateState {
+impl AdmissionState {
     /// Removes the messages that have waited too long. Returns them, and the channels that have.
-    fn overdue(
+    fn take_overdue(
         &mut self,
         context: &QueueContext,
         queue: QueueId,
         now: Timestamp,
-    ) -> (Vec<Parked>, Vec<Arc<Holder>>) {
+    ) -> (Vec<ParkedPublish>, Vec<Arc<ChannelState>>) {
         let timeout_ms = self
             .hold_timeout_ms
             .unwrap_or(context.flow.options.hold_timeout_ms);
@@ -661,17 +685,17 @@ impl GateState {
             // clears, and their timeout starts then.
             return (Vec::new(), Vec::new());
         }
-        let over_since = alarms.over_since();
+        let over_since = alarms.cleared_at();
         let is_late = |since: Timestamp| now.since(since.max(over_since)) >= Millis(timeout_ms);
         // Only the queue's own capacity may time out a part of a commit. A memory shortage ends by
         // paging.
         let is_for_memory = !self.fullness.is_overfull()
             && (self.lacks_memory() || self.is_out_of_memory || alarms.any());
-        let may_time_out = |head: &Parked| !(is_for_memory && head.is_of_commit());
+        let may_time_out = |head: &ParkedPublish| !(is_for_memory && head.is_transactional());
         let overdue = self
-            .lines
+            .wait_list
             .take_heads(|head| is_late(head.since) && may_time_out(head));
-        let late = self.lines.iter().map(|line| &line.holder);
+        let late = self.wait_list.iter().map(|line| &line.channel);
         let late = late.filter(|holder| holder.held_since(queue).is_some_and(is_late));
         (overdue, late.cloned().collect())
     }

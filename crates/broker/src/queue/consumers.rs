@@ -8,20 +8,20 @@ use std::sync::{Arc, LazyLock};
 
 use amqp::Table;
 use broker_core::ConsumerTag;
-use broker_core::metadata::QueueGone;
-use broker_core::queue::{Consumer, ConsumerId, HolderId, Pause, QueueFault, ReturnCause};
+use broker_core::metadata::QueueDeleteReason;
+use broker_core::queue::{ChannelId, Consumer, ConsumerId, Pause, QueueError, ReturnCause};
 use rustc_hash::FxHashMap;
 
 use super::context::QueueContext;
-use super::{After, Queue, QueueState};
+use super::{Deferred, Queue, QueueState};
 use crate::base::clock;
-use crate::client::channel_state::Holder;
+use crate::client::channel_state::ChannelState;
 use crate::stats::traffic::QueueTraffic;
 
 /// The channels and consumers that use a queue.
 #[derive(Default)]
-pub(crate) struct Clients {
-    pub(crate) holders: FxHashMap<HolderId, Arc<Holder>>,
+pub(crate) struct QueueClients {
+    pub(crate) channels: FxHashMap<ChannelId, Arc<ChannelState>>,
     /// The tag that the outbox uses for each consumer. For a remote channel, it is the consumer's
     /// id.
     pub(crate) tags: FxHashMap<ConsumerId, ConsumerTag>,
@@ -31,18 +31,23 @@ pub(crate) struct Clients {
     pub(crate) traffic: QueueTraffic,
 }
 
-impl Clients {
-    pub(super) fn add_consumer(&mut self, holder: &Arc<Holder>, id: ConsumerId, tag: ConsumerTag) {
+impl QueueClients {
+    pub(super) fn add_consumer(
+        &mut self,
+        holder: &Arc<ChannelState>,
+        id: ConsumerId,
+        tag: ConsumerTag,
+    ) {
         self.tags.insert(id, tag);
-        self.add_holder(holder);
+        self.add_channel(holder);
     }
 
-    pub(super) fn add_holder(&mut self, holder: &Arc<Holder>) {
-        self.holders.insert(holder.id, holder.clone());
+    pub(super) fn add_channel(&mut self, holder: &Arc<ChannelState>) {
+        self.channels.insert(holder.id, holder.clone());
     }
 
     /// Removes a consumer and returns its tag.
-    pub(super) fn forget_consumer(&mut self, consumer: ConsumerId) -> Option<ConsumerTag> {
+    pub(super) fn remove_consumer(&mut self, consumer: ConsumerId) -> Option<ConsumerTag> {
         self.arguments.remove(&consumer);
         self.tags.remove(&consumer)
     }
@@ -50,13 +55,13 @@ impl Clients {
 
 /// [`QueueClients`] that are allocated on the first write.
 #[derive(Default)]
-pub(crate) struct LazyClients(Option<Box<Clients>>);
+pub(crate) struct LazyClients(Option<Box<QueueClients>>);
 
 impl LazyClients {
     /// Removes and returns all clients. The message counters are kept.
-    pub(super) fn send_away(&mut self) -> Clients {
+    pub(super) fn take_all(&mut self) -> QueueClients {
         let Some(clients) = &mut self.0 else {
-            return Clients::default();
+            return QueueClients::default();
         };
         let were = std::mem::take(&mut **clients);
         clients.traffic = were.traffic;
@@ -65,18 +70,18 @@ impl LazyClients {
 }
 
 impl Deref for LazyClients {
-    type Target = Clients;
+    type Target = QueueClients;
 
     #[inline]
-    fn deref(&self) -> &Clients {
-        static NOBODY: LazyLock<Clients> = LazyLock::new(Clients::default);
+    fn deref(&self) -> &QueueClients {
+        static NOBODY: LazyLock<QueueClients> = LazyLock::new(QueueClients::default);
         self.0.as_deref().unwrap_or_else(|| &NOBODY)
     }
 }
 
 impl DerefMut for LazyClients {
     #[inline]
-    fn deref_mut(&mut self) -> &mut Clients {
+    fn deref_mut(&mut self) -> &mut QueueClients {
         self.0.get_or_insert_default()
     }
 }
@@ -86,14 +91,14 @@ impl Queue {
     pub(crate) fn add_consumer(
         self: &Arc<Self>,
         context: &QueueContext,
-        holder: &Arc<Holder>,
+        holder: &Arc<ChannelState>,
         consumer: Consumer,
-        after: &mut After,
-    ) -> Result<(), QueueFault> {
+        after: &mut Deferred,
+    ) -> Result<(), QueueError> {
         let now = clock::now();
         let mut state = self.state.lock();
-        if state.is_ending(now) {
-            return Err(QueueFault::BeingDeleted);
+        if state.is_deleting(now) {
+            return Err(QueueError::BeingDeleted);
         }
         if self.has_stepped_down(context, &state) {
             return Ok(());
@@ -107,7 +112,7 @@ impl Queue {
     }
 
     /// Stores a consumer's arguments for listings.
-    pub(crate) fn note_arguments(&self, consumer: ConsumerId, arguments: Table) {
+    pub(crate) fn set_consumer_arguments(&self, consumer: ConsumerId, arguments: Table) {
         let mut state = self.state.lock();
         if state.clients.tags.contains_key(&consumer) {
             state.clients.arguments.insert(consumer, arguments);
@@ -125,9 +130,9 @@ impl Queue {
         context: &QueueContext,
         consumer: ConsumerId,
         pause: Pause,
-        after: &mut After,
+        after: &mut Deferred,
     ) {
-        self.act(context, after, |machine, _, _| {
+        self.with_machine(context, after, |machine, _, _| {
             machine.resume(consumer, pause);
         });
     }
@@ -142,7 +147,7 @@ impl Queue {
         self: &Arc<Self>,
         context: &QueueContext,
         bytes: Option<u64>,
-        after: &mut After,
+        after: &mut Deferred,
     ) {
         let now = clock::now();
         let mut state = self.state.lock();
@@ -156,17 +161,17 @@ impl Queue {
         self: &Arc<Self>,
         context: &QueueContext,
         consumer: ConsumerId,
-        after: &mut After,
+        after: &mut Deferred,
     ) {
         let now = clock::now();
         let mut state = self.state.lock();
         let (machine, effects) = state.machine_and_effects();
         let removed = machine.remove_consumer(now, consumer, effects);
-        state.clients.forget_consumer(consumer);
+        state.clients.remove_consumer(consumer);
         self.run(context, now, &mut state, after);
-        if removed && self.is_abandoned(&state) {
-            state.ending_since = Some(now);
-            after.gone = Some(QueueGone::AutoDeleted);
+        if removed && self.should_auto_delete(&state) {
+            state.deleting_since = Some(now);
+            after.delete_reason = Some(QueueDeleteReason::AutoDeleted);
         }
     }
 
@@ -174,9 +179,9 @@ impl Queue {
     pub(crate) fn detach(
         self: &Arc<Self>,
         context: &QueueContext,
-        holder: HolderId,
+        holder: ChannelId,
         cause: ReturnCause,
-        after: &mut After,
+        after: &mut Deferred,
     ) {
         let now = clock::now();
         let mut state = self.state.lock();
@@ -186,23 +191,23 @@ impl Queue {
         let consumers = Vec::from_iter(state.machine.consumers_of(holder));
         let (machine, effects) = state.machine_and_effects();
         machine.detach(now, holder, cause, effects);
-        state.clients.holders.remove(&holder);
+        state.clients.channels.remove(&holder);
         self.run(context, now, &mut state, after);
         for consumer in &consumers {
-            state.clients.forget_consumer(*consumer);
+            state.clients.remove_consumer(*consumer);
         }
-        if !consumers.is_empty() && self.is_abandoned(&state) {
-            state.ending_since = Some(now);
-            after.gone = Some(QueueGone::AutoDeleted);
+        if !consumers.is_empty() && self.should_auto_delete(&state) {
+            state.deleting_since = Some(now);
+            after.delete_reason = Some(QueueDeleteReason::AutoDeleted);
         }
     }
 
     /// Stops all deliveries to a channel that is about to be detached.
-    pub(crate) fn silence(&self, holder: HolderId) {
-        self.state.lock().machine.silence(holder);
+    pub(crate) fn stop_deliveries(&self, holder: ChannelId) {
+        self.state.lock().machine.stop_deliveries(holder);
     }
 
-    fn is_abandoned(&self, state: &QueueState) -> bool {
+    fn should_auto_delete(&self, state: &QueueState) -> bool {
         self.auto_delete && !state.deleted && state.machine.counts().consumers == 0
     }
 }

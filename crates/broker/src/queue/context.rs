@@ -14,24 +14,24 @@ use broker_core::metadata::{ConnectionId, QueueId};
 use dashmap::DashMap;
 use parking_lot::Mutex;
 use rustc_hash::FxHashSet;
-use storage::{Location, Run, Storage, StoreId, Tier};
+use storage::{Location, SegmentBuffer, Storage, StoreId, Tier};
 use tokio::runtime::Handle;
 
-use super::dead_letter::LettersUnderWay;
+use super::dead_letter::DeadLettersInFlight;
 use super::peer_events::PeerEvents;
-use super::preload_progress::Warming;
+use super::preload_progress::PreloadProgress;
 use super::timers::Timers;
-use super::{Lane, Queue};
-use crate::base::fatal::Failure;
-use crate::client::connection_state::SessionShared;
-use crate::client::flow::Flow;
+use super::{Queue, QueueDriver};
+use crate::base::fatal::NodeFailure;
+use crate::client::connection_state::ConnectionState;
+use crate::client::flow::FlowControl;
 use crate::client::signals::Signal;
 use crate::client::trace::Firehose;
-use crate::client::unacked_quota::InHandLimits;
-use crate::format::message_ref::{Content, LoadedBlob};
-use crate::log::Groups;
-use crate::log::leadership::Leaders;
-use crate::resources::write_backlog::Pressure;
+use crate::client::unacked_quota::UnackedQuotas;
+use crate::format::message_ref::{LoadedBlob, MessageRef};
+use crate::log::GroupLogs;
+use crate::log::leadership::GroupLeadership;
+use crate::resources::write_backlog::WriteBacklog;
 use crate::stats::Stats;
 use crate::stats::incidents::{Incident, IncidentKind};
 
@@ -42,21 +42,21 @@ const READ_AHEAD_BYTES: usize = 256 << 10;
 pub(crate) struct QueueContext {
     /// Declared first, so that its threads have stopped before the other fields are dropped.
     pub(crate) storage: Storage,
-    pub(crate) groups: Groups,
-    pub(crate) leaders: Leaders,
+    pub(crate) groups: GroupLogs,
+    pub(crate) leaders: GroupLeadership,
     pub(crate) queues: DashMap<QueueId, Arc<Queue>>,
-    pub(crate) sessions: DashMap<ConnectionId, Arc<SessionShared>>,
-    pub(crate) in_hand: InHandLimits,
-    pub(crate) pressure: Pressure,
-    pub(crate) flow: Flow,
+    pub(crate) connections: DashMap<ConnectionId, Arc<ConnectionState>>,
+    pub(crate) unacked_quotas: UnackedQuotas,
+    pub(crate) write_backlog: WriteBacklog,
+    pub(crate) flow: FlowControl,
     pub(crate) timers: Arc<Timers>,
     pub(crate) firehose: Firehose,
-    pub(crate) failure: Failure,
-    pub(crate) letters: LettersUnderWay,
+    pub(crate) failure: NodeFailure,
+    pub(crate) dead_letters_in_flight: DeadLettersInFlight,
     pub(crate) stats: Stats,
     /// Queues with dead letters that could not be published yet.
     pub(crate) holding_dead_letters: Mutex<FxHashSet<QueueId>>,
-    pub(crate) warming: Warming,
+    pub(crate) preload: PreloadProgress,
     pub(crate) data_dir: PathBuf,
     /// Lets threads outside Tokio spawn tasks.
     pub(super) runtime: Option<Handle>,
@@ -70,26 +70,26 @@ impl QueueContext {
     pub(crate) fn new(
         storage: Storage,
         data_dir: PathBuf,
-        flow: Flow,
+        flow: FlowControl,
         firehose: Firehose,
         peers: Option<Weak<dyn PeerEvents>>,
     ) -> Arc<Self> {
         Arc::new_cyclic(|weak_context| Self {
             storage,
-            groups: Groups::default(),
-            leaders: Leaders::default(),
+            groups: GroupLogs::default(),
+            leaders: GroupLeadership::default(),
             queues: DashMap::new(),
-            sessions: DashMap::new(),
-            in_hand: InHandLimits::default(),
-            pressure: Pressure::new(flow.options.memory_limit_bytes),
+            connections: DashMap::new(),
+            unacked_quotas: UnackedQuotas::default(),
+            write_backlog: WriteBacklog::new(flow.options.memory_limit_bytes),
             flow,
             timers: Arc::default(),
             firehose,
-            failure: Failure::default(),
-            letters: LettersUnderWay::default(),
+            failure: NodeFailure::default(),
+            dead_letters_in_flight: DeadLettersInFlight::default(),
             stats: Stats::default(),
             holding_dead_letters: Mutex::default(),
-            warming: Warming::default(),
+            preload: PreloadProgress::default(),
             data_dir,
             runtime: Handle::try_current().ok(),
             weak_context: weak_context.clone(),
@@ -125,31 +125,31 @@ impl QueueContext {
 
     /// Returns whether this node runs the rules of queues with this driver.
     #[inline]
-    pub(crate) fn leads(&self, lane: Lane) -> bool {
+    pub(crate) fn leads(&self, lane: QueueDriver) -> bool {
         match lane {
-            Lane::Inline | Lane::Group(_) => true,
-            Lane::Replicated(group) => self.leaders.is_leading(group),
-            Lane::Away(_) => false,
+            QueueDriver::Transient | QueueDriver::Logged(_) => true,
+            QueueDriver::Replicated(group) => self.leaders.is_leading(group),
+            QueueDriver::Remote(_) => false,
         }
     }
 
     /// Returns whether the queue is led by another node, or has no leader.
     #[inline]
-    pub(crate) fn is_away(&self, queue: &Queue) -> bool {
-        !self.leads(queue.lane)
+    pub(crate) fn is_remote(&self, queue: &Queue) -> bool {
+        !self.leads(queue.driver)
     }
 
     /// Returns whether queues with this driver wait for the resync that follows a change of leader.
     #[inline]
-    pub(crate) fn calls_roll(&self, lane: Lane) -> bool {
-        matches!(lane, Lane::Replicated(group) if self.leaders.is_resyncing(group))
+    pub(crate) fn is_resyncing(&self, lane: QueueDriver) -> bool {
+        matches!(lane, QueueDriver::Replicated(group) if self.leaders.is_resyncing(group))
     }
 
     /// Returns whether queues with this driver must not deliver or remove messages now. They are
     /// run again when the fence is lifted.
     #[inline]
-    pub(crate) fn withholds(&self, lane: Lane) -> bool {
-        matches!(lane, Lane::Replicated(group) if self.leaders.is_fenced(group))
+    pub(crate) fn is_fenced(&self, lane: QueueDriver) -> bool {
+        matches!(lane, QueueDriver::Replicated(group) if self.leaders.is_fenced(group))
     }
 
     pub(crate) fn has_queue(&self, id: QueueId) -> bool {
@@ -169,7 +169,7 @@ impl QueueContext {
     }
 
     /// Records whether a queue has dead letters that could not be published yet.
-    pub(crate) fn dead_letters_held(&self, queue: QueueId, held: bool) {
+    pub(crate) fn set_dead_letters_held(&self, queue: QueueId, held: bool) {
         let mut holding = self.holding_dead_letters.lock();
         match held {
             true => holding.insert(queue),
@@ -178,21 +178,25 @@ impl QueueContext {
     }
 
     /// Reports an event in a queue that an operator may want to investigate.
-    pub(crate) fn incident(&self, queue: &Queue, kind: IncidentKind) {
+    pub(crate) fn report_incident(&self, queue: &Queue, kind: IncidentKind) {
         let incident = Incident::new(&queue.vhost, &queue.name, kind);
         self.stats.events.incident(&incident);
-        self.stats.incidents.happened(incident);
+        self.stats.incidents.record(incident);
     }
 
     /// Fails the node after a storage error. It accepts no more work and closes all connections.
     pub(crate) fn fail(&self, why: &str) {
         self.failure.fail(why);
-        self.close_sessions(self.failure.refusal(), |_| true);
+        self.close_connections(self.failure.refusal(), |_| true);
     }
 
     /// Asks the connections that `which` selects to close.
-    pub(crate) fn close_sessions(&self, refusal: Refusal, which: impl Fn(&SessionShared) -> bool) {
-        for session in &self.sessions {
+    pub(crate) fn close_connections(
+        &self,
+        refusal: Refusal,
+        which: impl Fn(&ConnectionState) -> bool,
+    ) {
+        for session in &self.connections {
             if which(session.value()) {
                 session.signals.send(Signal::CloseConnection {
                     refusal: refusal.clone(),
@@ -205,9 +209,9 @@ impl QueueContext {
     /// `resident_bytes`.
     pub(crate) fn has_memory_for(&self, queue: &Queue, resident_bytes: u64, bytes: u64) -> bool {
         let memory = &self.flow.memory;
-        let coming_bytes = bytes + self.pressure.staged_bytes();
-        let must_look = memory.must_look(bytes) || self.pressure.is_high();
-        !must_look || memory.takes(&queue.vhost, resident_bytes, coming_bytes)
+        let coming_bytes = bytes + self.write_backlog.staged_bytes();
+        let must_look = memory.needs_check(bytes) || self.write_backlog.is_high();
+        !must_look || memory.admits(&queue.vhost, resident_bytes, coming_bytes)
     }
 
     /// Requests that all but the first `keep_bytes` of a queue's messages are paged out. Returns at
@@ -222,7 +226,7 @@ impl QueueContext {
         store: StoreId,
         tier: Tier,
         location: &Location,
-        ahead: &mut Option<Run>,
+        ahead: &mut Option<SegmentBuffer>,
     ) -> Option<LoadedBlob> {
         if let Some(bytes) = ahead.as_ref().and_then(|run| run.get(location)) {
             return Some(LoadedBlob::read(bytes));
@@ -230,7 +234,7 @@ impl QueueContext {
         match self
             .storage
             .tier(tier)
-            .read_run(store, location, READ_AHEAD_BYTES)
+            .read_ahead(store, location, READ_AHEAD_BYTES)
         {
             Ok(run) => {
                 let bytes = run.get(location);
@@ -243,8 +247,8 @@ impl QueueContext {
     }
 
     /// Reads an unreadable message again to get the text of the error.
-    pub(crate) fn why_unreadable(&self, store: StoreId, content: &Content) -> String {
-        let Some((tier, location)) = content.place() else {
+    pub(crate) fn why_unreadable(&self, store: StoreId, content: &MessageRef) -> String {
+        let Some((tier, location)) = content.segment_location() else {
             return "the stored bytes are not a valid message".to_owned();
         };
         match self.storage.tier(tier).read(store, location) {
@@ -254,11 +258,11 @@ impl QueueContext {
     }
 
     /// Loads the blob of one message, without read-ahead. Used outside of a dispatch.
-    pub(crate) fn load(&self, store: StoreId, content: &Content) -> Option<LoadedBlob> {
-        if let Content::Resident { batch, at, len } = content {
+    pub(crate) fn load_blob(&self, store: StoreId, content: &MessageRef) -> Option<LoadedBlob> {
+        if let MessageRef::Resident { batch, at, len } = content {
             return Some(LoadedBlob::resident(batch, *at, *len));
         }
-        let (tier, location) = content.place()?;
+        let (tier, location) = content.segment_location()?;
         match self.storage.tier(tier).read(store, location) {
             Ok(bytes) => Some(LoadedBlob::read(bytes)),
             Err(error) => {

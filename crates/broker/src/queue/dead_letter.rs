@@ -8,77 +8,82 @@ use std::time::Duration;
 
 use broker_core::dead_letter::DeathReason;
 use broker_core::metadata::QueueId;
-use broker_core::queue::{EntryId, HolderId, Past};
+use broker_core::queue::{ChannelId, DeliveryHistory, EntryId};
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
 use super::context::QueueContext;
-use super::{After, Queue, QueueState};
+use super::{Deferred, Queue, QueueState};
 use crate::base::clock;
 use crate::base::wait::until;
-use crate::format::message_ref::{Content, LoadedBlob};
-use crate::log::republish_progress::{Destination, Progress, ProgressTable};
+use crate::format::message_ref::{LoadedBlob, MessageRef};
+use crate::log::republish_progress::{ProgressTable, RepublishDestination, RepublishProgress};
 use crate::stats::deaths::DeathStrategy;
-use crate::stats::incidents::{HeldBecause, IncidentKind};
+use crate::stats::incidents::{DeadLetterFailure, IncidentKind};
 
 /// A dead letter that the state machine has asked to publish.
-pub(super) struct Letter {
+pub(super) struct DeadLetterEffect {
     pub(super) id: EntryId,
-    pub(super) content: Content,
+    pub(super) content: MessageRef,
     pub(super) reason: DeathReason,
     pub(super) delivery_count: u32,
     pub(super) acquired_count: u32,
     pub(super) kept: bool,
-    pub(super) past: Option<Box<Past>>,
+    pub(super) history: Option<Box<DeliveryHistory>>,
 }
 
 impl Queue {
     /// Counts a dead-lettered message. The store of a delayed exchange counts nothing, because its
     /// messages leave when they are due.
-    pub(super) fn died(
+    pub(super) fn record_death(
         &self,
         context: &QueueContext,
         state: &mut QueueState,
         reason: DeathReason,
         strategy: DeathStrategy,
     ) {
-        if self.holds_for.is_some() {
+        if self.delayed_exchange.is_some() {
             return;
         }
         let deaths = state.deaths.get_or_insert_default();
-        deaths.died(reason, strategy);
-        context.stats.traffic.died(self.kind, reason, strategy);
+        deaths.record(reason, strategy);
+        context
+            .stats
+            .traffic
+            .record_death(self.kind, reason, strategy);
         let queue = (self.id, &self.vhost, &self.name);
-        context.stats.death_log.died(queue, reason, strategy);
+        context.stats.death_log.record(queue, reason, strategy);
     }
 
     /// Counts a dead letter that the queue did not keep, after it was published or dropped.
-    pub(crate) fn letter_left(
+    pub(crate) fn finish_dead_letter(
         &self,
         context: &QueueContext,
         reason: DeathReason,
         strategy: DeathStrategy,
     ) {
-        self.with_state(|state| self.died(context, state, reason, strategy));
+        self.with_state(|state| self.record_death(context, state, reason, strategy));
     }
 
-    pub(super) fn send_letter(
+    pub(super) fn enqueue_dead_letter(
         &self,
         context: &QueueContext,
         state: &mut QueueState,
-        letter: Letter,
-        after: &mut After,
+        letter: DeadLetterEffect,
+        after: &mut Deferred,
     ) {
         // Load the message before its storage is released.
-        let loaded = context.load(self.store(), &letter.content);
+        let loaded = context.load_blob(self.store(), &letter.content);
         if !letter.kept {
-            state.memory.dead_letter_leaves(letter.id, &letter.content);
-            self.ended(context, state, letter.id, &letter.content);
+            state.memory.remove_dead_letter(letter.id, &letter.content);
+            self.record_removal(context, state, letter.id, &letter.content);
         }
-        context.letters.departed();
-        after.has_letters = true;
-        let letters = state.letters.get_or_insert_default();
-        let progress = letters.progress.of(letter.id, Destination::Configured);
+        context.dead_letters_in_flight.submit();
+        after.has_dead_letters = true;
+        let letters = state.dead_letters.get_or_insert_default();
+        let progress = letters
+            .progress
+            .get_or_new(letter.id, RepublishDestination::Configured);
         letters.push(DeadLetterJob {
             entry: letter.id,
             loaded,
@@ -86,26 +91,30 @@ impl Queue {
             delivery_count: letter.delivery_count,
             acquired_count: letter.acquired_count,
             kept: letter.kept,
-            past: letter.past,
+            history: letter.history,
             progress,
         });
     }
 
     /// Returns the progress of earlier attempts to republish a message to this destination.
-    pub(crate) fn progress_of(&self, entry: EntryId, destination: Destination) -> Progress {
+    pub(crate) fn progress_of(
+        &self,
+        entry: EntryId,
+        destination: RepublishDestination,
+    ) -> RepublishProgress {
         self.with_state(|state| {
-            let letters = state.letters.get_or_insert_default();
-            letters.progress.of(entry, destination)
+            let letters = state.dead_letters.get_or_insert_default();
+            letters.progress.get_or_new(entry, destination)
         })
     }
 
     /// Records which targets a partly failed republish has reached, so that the next attempt skips
     /// them.
-    pub(crate) fn note_progress(
+    pub(crate) fn record_progress(
         &self,
         context: &QueueContext,
         entry: EntryId,
-        mut progress: Progress,
+        mut progress: RepublishProgress,
         taken: &[QueueId],
     ) {
         progress.add(taken, |target| context.queue(target).is_some());
@@ -113,46 +122,50 @@ impl Queue {
         // Record it only for a live entry on the leader, because nothing else would remove the
         // record.
         if !self.has_stepped_down(context, &state) && state.machine.entry(entry).is_some() {
-            let letters = state.letters.get_or_insert_default();
-            letters.progress.note(entry, progress);
+            let letters = state.dead_letters.get_or_insert_default();
+            letters.progress.record(entry, progress);
         }
     }
 
     /// Completes an at-least-once dead letter: either all targets have it, or `outcome` says why
     /// not.
-    pub(crate) fn dead_lettered(
+    pub(crate) fn complete_dead_letter(
         self: &Arc<Self>,
         context: &QueueContext,
         entry: EntryId,
-        outcome: Result<(), HeldBecause>,
-        after: &mut After,
+        outcome: Result<(), DeadLetterFailure>,
+        after: &mut Deferred,
     ) {
-        self.act(context, after, |machine, now, effects| match outcome {
-            Ok(()) => machine.dead_lettered(&[entry], effects),
+        self.with_machine(context, after, |machine, now, effects| match outcome {
+            Ok(()) => machine.dead_letter_confirmed(&[entry], effects),
             Err(_) => machine.dead_letter_failed(now, &[entry], effects),
         });
         // One success does not mean that the other dead letters are no longer held.
-        if outcome.is_err() || !self.with_state(|state| state.machine.has_held_dead_letters()) {
-            self.note_held(context, outcome.err());
+        if outcome.is_err() || !self.with_state(|state| state.machine.has_failed_dead_letters()) {
+            self.report_held(context, outcome.err());
         }
     }
 
     /// Retries the held dead letters after the topology has changed.
-    pub(crate) fn retry_dead_letters(self: &Arc<Self>, context: &QueueContext, after: &mut After) {
-        self.act(context, after, |machine, _, effects| {
+    pub(crate) fn retry_dead_letters(
+        self: &Arc<Self>,
+        context: &QueueContext,
+        after: &mut Deferred,
+    ) {
+        self.with_machine(context, after, |machine, _, effects| {
             machine.retry_dead_letters(effects);
         });
     }
 
     /// Reports one incident when dead letters begin to be held or the reason changes, and one when
     /// they are released.
-    fn note_held(&self, context: &QueueContext, why: Option<HeldBecause>) {
+    fn report_held(&self, context: &QueueContext, why: Option<DeadLetterFailure>) {
         let before = self.with_state(|state| {
             // Report nothing for a queue that was deleted meanwhile.
             if state.deleted {
                 return why;
             }
-            let letters = state.letters.get_or_insert_default();
+            let letters = state.dead_letters.get_or_insert_default();
             let before = letters.held.map(|(why, _)| why);
             if before != why {
                 letters.held = why.map(|why| (why, clock::now().0));
@@ -162,18 +175,23 @@ impl Queue {
         if before == why {
             return;
         }
-        context.dead_letters_held(self.id, why.is_some());
+        context.set_dead_letters_held(self.id, why.is_some());
         let kind = match why {
             Some(why) => IncidentKind::DeadLettersHeld { why },
             None => IncidentKind::DeadLettersReleased,
         };
-        context.incident(self, kind);
+        context.report_incident(self, kind);
     }
 
     /// Stores an application's reason for rejecting a delivery. Returns whether the channel has
     /// that delivery.
-    pub(crate) fn note_reason(&self, holder: HolderId, entry: EntryId, reason: &str) -> bool {
-        self.with_state(|state| state.machine.note_reason(holder, entry, reason))
+    pub(crate) fn set_application_reason(
+        &self,
+        holder: ChannelId,
+        entry: EntryId,
+        reason: &str,
+    ) -> bool {
+        self.with_state(|state| state.machine.set_application_reason(holder, entry, reason))
     }
 }
 
@@ -189,70 +207,70 @@ pub(crate) struct DeadLetterJob {
     /// Whether the queue keeps the message until every target has confirmed it.
     pub(crate) kept: bool,
     /// The message's delivery history, if one was recorded.
-    pub(crate) past: Option<Box<Past>>,
+    pub(crate) history: Option<Box<DeliveryHistory>>,
     /// The progress of earlier attempts.
-    pub(crate) progress: Progress,
+    pub(crate) progress: RepublishProgress,
 }
 
 /// The dead letters of a queue that are not published yet. Only one thread at a time publishes
 /// them, including those that other threads add meanwhile, so they keep their order.
 #[derive(Default)]
-pub(crate) struct Departing {
+pub(crate) struct OutgoingDeadLetters {
     waiting: Vec<DeadLetterJob>,
-    is_served: bool,
+    is_publishing: bool,
     /// Why dead letters are held, and since when (milliseconds since the Unix epoch).
-    pub(crate) held: Option<(HeldBecause, u64)>,
+    pub(crate) held: Option<(DeadLetterFailure, u64)>,
     /// For each message that some targets refused, the targets that have it.
     pub(crate) progress: ProgressTable,
 }
 
-impl Departing {
+impl OutgoingDeadLetters {
     pub(crate) fn push(&mut self, job: DeadLetterJob) {
         self.waiting.push(job);
     }
 
     /// Takes the next dead letters to publish. Returns `None` if there are none, or if another
     /// thread is publishing. `is_at_it` is true if the caller is already the publishing thread.
-    pub(crate) fn next(&mut self, is_at_it: bool) -> Option<Vec<DeadLetterJob>> {
-        if self.is_served && !is_at_it {
+    pub(crate) fn take_batch(&mut self, is_at_it: bool) -> Option<Vec<DeadLetterJob>> {
+        if self.is_publishing && !is_at_it {
             return None;
         }
-        self.is_served = !self.waiting.is_empty();
-        self.is_served.then(|| mem::take(&mut self.waiting))
+        self.is_publishing = !self.waiting.is_empty();
+        self.is_publishing.then(|| mem::take(&mut self.waiting))
     }
 }
 
 /// The longest time that a reply waits for dead letters in flight.
-const LETTERS_WITHIN: Duration = Duration::from_millis(100);
+const DEAD_LETTER_WAIT_MAX: Duration = Duration::from_millis(100);
 
 /// Counts the dead letters in flight, so that a client that rejects a message finds it in the
 /// target queue with its next request.
 #[derive(Default)]
-pub(crate) struct LettersUnderWay {
-    departed: AtomicU64,
-    landed: AtomicU64,
-    news: Notify,
+pub(crate) struct DeadLettersInFlight {
+    submitted: AtomicU64,
+    completed: AtomicU64,
+    changed: Notify,
 }
 
-impl LettersUnderWay {
-    pub(crate) fn departed(&self) {
-        self.departed.fetch_add(1, Ordering::AcqRel);
+impl DeadLettersInFlight {
+    pub(crate) fn submit(&self) {
+        self.submitted.fetch_add(1, Ordering::AcqRel);
     }
 
-    pub(crate) fn landed(&self) {
-        self.landed.fetch_add(1, Ordering::AcqRel);
-        self.news.notify_waiters();
+    pub(crate) fn complete(&self) {
+        self.completed.fetch_add(1, Ordering::AcqRel);
+        self.changed.notify_waiters();
     }
 
     /// Waits until as many dead letters have completed as were submitted before the call. The wait
     /// has a short timeout, because a target queue may have lost its majority.
-    pub(crate) async fn all_landed(&self) {
-        let departed = self.departed.load(Ordering::Acquire);
-        let have_landed = || self.landed.load(Ordering::Acquire) >= departed;
+    pub(crate) async fn wait_all_completed(&self) {
+        let departed = self.submitted.load(Ordering::Acquire);
+        let have_landed = || self.completed.load(Ordering::Acquire) >= departed;
         if have_landed() {
             return;
         }
         // A timeout is not an error for the caller.
-        let _ = timeout(LETTERS_WITHIN, until(&self.news, have_landed)).await;
+        let _ = timeout(DEAD_LETTER_WAIT_MAX, until(&self.changed, have_landed)).await;
     }
 }

@@ -12,23 +12,23 @@ use rustc_hash::FxHashMap;
 use smallvec::SmallVec;
 
 use super::context::QueueContext;
-use super::{Queue, QueueState, Unreadable};
-use crate::client::channel_state::Holder;
-use crate::client::outbox::{OUTBOX_MARK, Outgoing};
+use super::{Queue, QueueState, UnreadableDelivery};
+use crate::client::channel_state::ChannelState;
+use crate::client::outbox::{OUTBOX_HIGH_WATER, Outgoing};
 use crate::client::trace::TraceCopy;
 use crate::format::batch::Blob;
-use crate::format::blind_copies::BLIND_COPIES;
-use crate::format::message_ref::{Content, LoadedBlob};
+use crate::format::blind_copies::BCC_HEADER;
+use crate::format::message_ref::{LoadedBlob, MessageRef};
 use crate::stats::traffic::QueueTraffic;
 
 /// Deliveries whose blobs are loaded.
-struct Ready<'a> {
-    deliveries: Vec<&'a Delivery<Content>>,
+struct PreparedDeliveries<'a> {
+    deliveries: Vec<&'a Delivery<MessageRef>>,
     /// One for each delivery, still without its delivery tag.
     out: Vec<Outgoing<'a>>,
     /// Property blocks that differ from the stored ones, with their index in `out`.
     edited: Vec<(usize, Vec<u8>)>,
-    unreadable: Vec<Unreadable>,
+    unreadable: Vec<UnreadableDelivery>,
 }
 
 /// Executes the deliveries among `effects` in order. Adds their firehose copies to `copies`, to be
@@ -37,9 +37,9 @@ pub(crate) fn deliver(
     queue: &Arc<Queue>,
     context: &QueueContext,
     state: &mut QueueState,
-    effects: &[Effect<Content>],
+    effects: &[Effect<MessageRef>],
     copies: &mut Vec<TraceCopy>,
-) -> Vec<Unreadable> {
+) -> Vec<UnreadableDelivery> {
     let deliveries = effects.iter().filter_map(|effect| match effect {
         Effect::Deliver(delivery) => Some(delivery),
         _ => None,
@@ -51,18 +51,18 @@ pub(crate) fn deliver(
     let mut count = 0;
     for delivery in deliveries.clone() {
         // Read the message before its storage is released.
-        if let Some((tier, location)) = delivery.content.place() {
+        if let Some((tier, location)) = delivery.content.segment_location() {
             let ahead = state.read_ahead.get_or_insert_default();
             read.push(context.read_ahead(queue.store(), tier, location, ahead.of(tier)));
         }
-        queue.leaves(context, state, delivery);
+        queue.before_delivery(context, state, delivery);
         count += 1;
     }
     // Pass the removals of no-ack deliveries to the log first. A client that receives one may
     // immediately wait for its removal to be logged.
-    queue.tell_gone(context, state);
+    queue.log_removals(context, state);
     let clients = &mut *state.clients;
-    let Ready {
+    let PreparedDeliveries {
         deliveries,
         mut out,
         edited,
@@ -73,31 +73,33 @@ pub(crate) fn deliver(
             message.properties = properties;
         }
     }
-    let is_traced = context.firehose.runs_in(&queue.vhost);
+    let is_traced = context.firehose.is_tracing(&queue.vhost);
     let mut rest = &mut out[..];
-    for run in deliveries.chunk_by(|a, b| a.holder == b.holder) {
+    for run in deliveries.chunk_by(|a, b| a.channel == b.channel) {
         let out = rest.split_off_mut(..run.len()).unwrap_or_default();
-        let Some(holder) = clients.holders.get(&run[0].holder) else {
+        let Some(holder) = clients.channels.get(&run[0].channel) else {
             continue;
         };
         // The deliveries of a remote channel are traced on its own node.
-        if is_traced && !holder.session.is_guest() {
+        if is_traced && !holder.connection.is_remote() {
             copies.extend(
                 out.iter()
                     .filter_map(|one| trace(context, holder, queue, one)),
             );
         }
-        if hand_over(context, queue, holder, run, out, &mut clients.traffic) > OUTBOX_MARK {
+        if push_to_channel(context, queue, holder, run, out, &mut clients.traffic)
+            > OUTBOX_HIGH_WATER
+        {
             pause_until_drained(queue, &mut state.machine, holder, run);
         }
-        keep_taken(queue, context, run);
+        record_no_ack(queue, context, run);
     }
     unreadable
 }
 
 fn trace(
     context: &QueueContext,
-    holder: &Holder,
+    holder: &ChannelState,
     queue: &Queue,
     out: &Outgoing<'_>,
 ) -> Option<TraceCopy> {
@@ -120,8 +122,8 @@ fn trace(
 
 /// Records no-ack deliveries as settled when they are sent. This includes those for clients of
 /// other nodes, which accept them even if they arrive after a change of leader.
-fn keep_taken(queue: &Queue, context: &QueueContext, run: &[&Delivery<Content>]) {
-    if !queue.lane.is_replicated() {
+fn record_no_ack(queue: &Queue, context: &QueueContext, run: &[&Delivery<MessageRef>]) {
+    if !queue.driver.is_replicated() {
         return;
     }
     let taken = run.iter().filter(|delivery| delivery.no_ack);
@@ -129,7 +131,7 @@ fn keep_taken(queue: &Queue, context: &QueueContext, run: &[&Delivery<Content>])
     if !taken.is_empty()
         && let Some(peers) = context.peers()
     {
-        peers.taken_for_good(queue, &taken);
+        peers.delivered_no_ack(queue, &taken);
     }
 }
 
@@ -137,10 +139,10 @@ fn keep_taken(queue: &Queue, context: &QueueContext, run: &[&Delivery<Content>])
 fn prepare<'a>(
     kind: QueueKind,
     tags: &'a FxHashMap<ConsumerId, ConsumerTag>,
-    (deliveries, count): (impl Iterator<Item = &'a Delivery<Content>>, usize),
+    (deliveries, count): (impl Iterator<Item = &'a Delivery<MessageRef>>, usize),
     read: &'a [Option<LoadedBlob>],
-) -> Ready<'a> {
-    let mut ready = Ready {
+) -> PreparedDeliveries<'a> {
+    let mut ready = PreparedDeliveries {
         deliveries: Vec::with_capacity(count),
         out: Vec::with_capacity(count),
         edited: Vec::new(),
@@ -151,7 +153,7 @@ fn prepare<'a>(
     let (mut names, mut consumer, mut tag) = (("", &b""[..]), None, None);
     for delivery in deliveries {
         let Some((blob, owner)) = find_blob(&delivery.content, &mut read, names) else {
-            ready.unreadable.push(Unreadable::of(delivery));
+            ready.unreadable.push(UnreadableDelivery::of(delivery));
             continue;
         };
         names = (blob.exchange, blob.routing_key.stored);
@@ -162,7 +164,7 @@ fn prepare<'a>(
         let Some(consumer_tag) = tag else {
             continue;
         };
-        if let Some(properties) = shown_properties(kind, delivery, &blob) {
+        if let Some(properties) = delivery_properties(kind, delivery, &blob) {
             ready.edited.push((ready.out.len(), properties));
         }
         ready.deliveries.push(delivery);
@@ -179,16 +181,16 @@ fn prepare<'a>(
 /// Returns a message and the buffer that contains it, or `None` if it cannot be read.
 #[inline(always)]
 fn find_blob<'a>(
-    content: &'a Content,
+    content: &'a MessageRef,
     read: &mut impl Iterator<Item = &'a Option<LoadedBlob>>,
     names: (&'a str, &'a [u8]),
 ) -> Option<(Blob<'a>, &'a Bytes)> {
     let (bytes, owner) = match content {
-        Content::Resident { batch, at, len } => (
+        MessageRef::Resident { batch, at, len } => (
             batch.bytes.get(*at as usize..(*at + *len) as usize)?,
             &batch.bytes,
         ),
-        Content::Stored(_) | Content::Paged(_) => {
+        MessageRef::Stored(_) | MessageRef::Paged(_) => {
             let read = read.next()?.as_ref()?;
             (read.slice()?, read.owner())
         }
@@ -200,9 +202,9 @@ fn find_blob<'a>(
 /// header, and with the counters that quorum queues add to redeliveries.
 // rabbitmq: x-delivery-count and x-acquired-count are present on redeliveries only.
 #[inline]
-pub(crate) fn shown_properties(
+pub(crate) fn delivery_properties(
     kind: QueueKind,
-    delivery: &Delivery<Content>,
+    delivery: &Delivery<MessageRef>,
     blob: &Blob<'_>,
 ) -> Option<Vec<u8>> {
     let counts = kind == QueueKind::Quorum && delivery.acquired_count > 0;
@@ -219,14 +221,14 @@ pub(crate) fn shown_properties(
 
 #[inline(never)]
 fn edited_properties(
-    delivery: &Delivery<Content>,
+    delivery: &Delivery<MessageRef>,
     properties: Properties<'_>,
     has_bcc: bool,
     counts: bool,
 ) -> Option<Vec<u8>> {
     let edited = PropertiesBuilder::from(properties).edit_headers(|headers| {
         if has_bcc {
-            headers.remove(BLIND_COPIES);
+            headers.remove(BCC_HEADER);
         }
         if counts {
             headers.insert(
@@ -246,11 +248,11 @@ fn edited_properties(
 
 /// Assigns tags to consecutive deliveries of one channel and pushes them, under the channel's lock.
 /// Returns the pending bytes of its outbox.
-fn hand_over(
+fn push_to_channel(
     context: &QueueContext,
     queue: &Queue,
-    holder: &Holder,
-    run: &[&Delivery<Content>],
+    holder: &ChannelState,
+    run: &[&Delivery<MessageRef>],
     out: &mut [Outgoing<'_>],
     of_queue: &mut QueueTraffic,
 ) -> usize {
@@ -259,8 +261,8 @@ fn hand_over(
         // The channel is about to be detached from this queue, which requeues these deliveries.
         return 0;
     }
-    deliveries.touch(queue.id, |id| context.has_queue(id));
-    let is_guest = holder.session.is_guest();
+    deliveries.record_queue(queue.id, |id| context.has_queue(id));
+    let is_guest = holder.connection.is_remote();
     let mut had_places = 0;
     let mut traffic = QueueTraffic::default();
     for (delivery, out) in run.iter().zip(&mut *out) {
@@ -273,37 +275,37 @@ fn hand_over(
             // The channel's own node assigns and tracks the tag.
             delivery.entry.0
         } else if delivery.no_ack {
-            unacked.pass().0
+            unacked.next_tag().0
         } else {
             had_places += 1;
             unacked.push(queue.id, delivery.entry, delivery.consumer).0
         };
     }
     *of_queue += traffic;
-    deliveries.arrived(had_places);
-    deliveries.taken.add(queue.id, traffic);
-    holder.session.options.outbox.push(holder.number, out)
+    deliveries.use_reservations(had_places);
+    deliveries.stats.add(queue.id, traffic);
+    holder.connection.options.outbox.push(holder.number, out)
 }
 
 /// Pauses the consumers of these deliveries until the connection's writer has drained the outbox.
 fn pause_until_drained(
     queue: &Arc<Queue>,
-    machine: &mut QueueMachine<Content>,
-    holder: &Holder,
-    run: &[&Delivery<Content>],
+    machine: &mut QueueMachine<MessageRef>,
+    holder: &ChannelState,
+    run: &[&Delivery<MessageRef>],
 ) {
     let each = run.chunk_by(|a, b| a.consumer == b.consumer);
     let consumers: SmallVec<[ConsumerId; 4]> = each.filter_map(|own| own[0].consumer).collect();
-    let session = &holder.session;
+    let session = &holder.connection;
     for consumer in &consumers {
-        machine.pause(*consumer, session.lack_of_room());
-        session.wait_for_room(queue.id, *consumer);
+        machine.pause(*consumer, session.outbox_pause());
+        session.wait_for_outbox(queue.id, *consumer);
     }
     // The writer may have drained the outbox between the push and the registration. It would not
     // notify again.
-    if session.options.outbox.waiting_bytes() <= OUTBOX_MARK / 2 {
+    if session.options.outbox.waiting_bytes() <= OUTBOX_HIGH_WATER / 2 {
         for consumer in consumers {
-            machine.resume(consumer, session.lack_of_room());
+            machine.resume(consumer, session.outbox_pause());
         }
     }
 }

@@ -17,24 +17,24 @@ use std::sync::Arc;
 use broker_core::queue::{EntryId, QueueMachine};
 
 use super::context::QueueContext;
-use super::{After, Queue, QueueState};
-use crate::format::checkpoint::{MARK_AHEAD, MARK_REST};
+use super::{Deferred, Queue, QueueState};
+use crate::format::checkpoint::{WATERMARK_AHEAD, WATERMARK_MARGIN};
 use crate::format::ids::{first_id_after, index_of};
-use crate::format::message_ref::Content;
-use crate::log::Ended;
+use crate::format::message_ref::MessageRef;
+use crate::log::RemovedMessages;
 
 /// The least number of messages that a new watermark covers, however far apart they are in the log.
 /// At least this many can be delivered per commit.
-const MARK_AHEAD_MESSAGES: usize = 256;
+const WATERMARK_AHEAD_MESSAGES: usize = 256;
 
 #[derive(Debug, Default)]
-pub(super) struct Uncommitted {
+pub(super) struct UncommittedState {
     /// Removals that have not been passed to the group yet. That happens at the end of the turn.
-    pub(super) ended: Ended,
+    pub(super) removals: RemovedMessages,
     /// The last watermark that was staged under this leadership.
-    asked_index: u64,
+    staged_watermark: u64,
     /// The last watermark that was committed.
-    allowed_index: u64,
+    committed_watermark: u64,
     /// The reach of the committed watermark. It is fixed once a message follows the watermark.
     reach_index: u64,
     /// Whether the messages that earlier leaders may have delivered are marked as redelivered.
@@ -43,14 +43,14 @@ pub(super) struct Uncommitted {
 
 impl QueueState {
     /// Returns the first entry id that the committed watermark does not cover.
-    pub(super) fn unmarked(&mut self) -> EntryId {
+    pub(super) fn first_uncovered(&mut self) -> EntryId {
         let Some(own) = self.uncommitted.as_deref_mut() else {
             return EntryId(first_id_after(0));
         };
         // Compute the reach only once. A message that is removed here afterwards may still be live
         // for the next leader.
-        if own.reach_index <= own.allowed_index {
-            own.reach_index = reach_of(own.allowed_index, &self.machine);
+        if own.reach_index <= own.committed_watermark {
+            own.reach_index = reach_of(own.committed_watermark, &self.machine);
         }
         EntryId(first_id_after(own.reach_index))
     }
@@ -58,7 +58,7 @@ impl QueueState {
     /// Marks the messages that an earlier leader may have delivered as redelivered. Called when
     /// this node becomes the leader.
     pub(super) fn take_over(&mut self) {
-        self.return_up_to(reach_of(self.ledger.handed_out_index(), &self.machine));
+        self.mark_redelivered_up_to(reach_of(self.checkpoint.watermark(), &self.machine));
         self.uncommitted.get_or_insert_default().has_taken_over = true;
     }
 
@@ -76,20 +76,20 @@ impl QueueState {
 /// Returns the last log index whose messages may be delivered under a committed watermark. A later
 /// leader computes no less, because its first live message after the watermark is the same or a
 /// later one.
-fn reach_of(mark_index: u64, machine: &QueueMachine<Content>) -> u64 {
+fn reach_of(mark_index: u64, machine: &QueueMachine<MessageRef>) -> u64 {
     if mark_index == 0 {
         return 0;
     }
     let mut behind = machine.live_from(EntryId(first_id_after(mark_index)));
     behind
         .next()
-        .map_or(mark_index, |first| index_of(first.id) + MARK_REST)
+        .map_or(mark_index, |first| index_of(first.id) + WATERMARK_MARGIN)
 }
 
 impl Queue {
     /// Stages the next watermark if one is due. `entry` is being delivered, or waits for a
     /// watermark.
-    pub(super) fn mark_ahead(
+    pub(super) fn advance_watermark(
         &self,
         context: &QueueContext,
         state: &mut QueueState,
@@ -97,51 +97,53 @@ impl Queue {
     ) {
         let own = state.uncommitted.get_or_insert_default();
         let (Some(group), true) = (
-            self.lane.group(),
-            index_of(entry) + MARK_REST > own.asked_index,
+            self.driver.group(),
+            index_of(entry) + WATERMARK_MARGIN > own.staged_watermark,
         ) else {
             return;
         };
-        if !context.leads(self.lane) {
+        if !context.leads(self.driver) {
             // A watermark staged now would count as staged under this node's next leadership.
             return;
         }
         let ahead = state
             .machine
             .live_from(entry)
-            .take(MARK_AHEAD_MESSAGES)
+            .take(WATERMARK_AHEAD_MESSAGES)
             .last();
-        own.asked_index = index_of(ahead.map_or(entry, |last| last.id)) + MARK_AHEAD;
-        state.ledger.mark(own.asked_index);
-        context.groups.handed_out(group, self.id, own.asked_index);
-        context.groups.hurry(group);
+        own.staged_watermark = index_of(ahead.map_or(entry, |last| last.id)) + WATERMARK_AHEAD;
+        state.checkpoint.raise_watermark(own.staged_watermark);
+        context
+            .groups
+            .log_delivery_watermark(group, self.id, own.staged_watermark);
+        context.groups.flush_group(group);
     }
 
     /// Stages a watermark for the head of the queue if one is due, before a client takes messages.
     /// Returns whether the committed watermark does not cover the head yet.
-    pub(super) fn mark_head(&self, context: &QueueContext, group: u32) -> bool {
+    pub(super) fn cover_head(&self, context: &QueueContext, group: u32) -> bool {
         let next = context
             .groups
             .status(group)
             .map_or(0, |status| first_id_after(status.last_index));
         let mut state = self.state.lock();
         let head = state.machine.next_ready().unwrap_or(EntryId(next));
-        self.mark_ahead(context, &mut state, head);
-        head >= state.unmarked()
+        self.advance_watermark(context, &mut state, head);
+        head >= state.first_uncovered()
     }
 
     /// Records a committed watermark, and dispatches the messages that it covers.
-    pub(crate) fn marked(
+    pub(crate) fn on_watermark_committed(
         self: &Arc<Self>,
         context: &QueueContext,
         up_to_index: u64,
-        after: &mut After,
+        after: &mut Deferred,
     ) {
         self.with_state(|state| {
-            state.ledger.mark(up_to_index);
+            state.checkpoint.raise_watermark(up_to_index);
             let own = state.uncommitted.get_or_insert_default();
-            own.allowed_index = own.allowed_index.max(up_to_index);
+            own.committed_watermark = own.committed_watermark.max(up_to_index);
         });
-        self.act(context, after, |_, _, _| {});
+        self.with_machine(context, after, |_, _, _| {});
     }
 }

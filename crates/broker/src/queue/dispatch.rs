@@ -4,14 +4,14 @@
 use std::sync::Arc;
 
 use broker_core::Timestamp;
-use broker_core::queue::{ConsumerId, DispatchBudget, DispatchEnd, HolderId, Row};
+use broker_core::queue::{ChannelId, ConsumerId, DispatchBudget, DispatchEnd, EnqueueRun};
 use rustc_hash::FxHashMap;
 
 use super::context::QueueContext;
-use super::{After, Queue, QueueState};
-use crate::client::channel_state::Holder;
-use crate::client::unacked_quota::{self, Counts};
-use crate::format::message_ref::Content;
+use super::{Deferred, Queue, QueueState};
+use crate::client::channel_state::ChannelState;
+use crate::client::unacked_quota::{self, Quotas};
+use crate::format::message_ref::MessageRef;
 
 impl Queue {
     /// Suspends the machine while the node is fenced or starting, and otherwise resumes it. Returns
@@ -20,10 +20,10 @@ impl Queue {
     /// No message may leave the queue until the node knows that it leads, which messages the
     /// clients hold, and where dead letters are routed.
     #[inline]
-    pub(super) fn suspend_if_unsure(&self, context: &QueueContext, state: &mut QueueState) -> bool {
-        let is_unsure = context.withholds(self.lane) || context.is_starting();
-        state.machine.suspend(is_unsure);
-        if !is_unsure && self.lane.is_replicated() {
+    pub(super) fn suspend_if_fenced(&self, context: &QueueContext, state: &mut QueueState) -> bool {
+        let is_unsure = context.is_fenced(self.driver) || context.is_starting();
+        state.machine.set_suspended(is_unsure);
+        if !is_unsure && self.driver.is_replicated() {
             state.take_over_once();
         }
         is_unsure
@@ -31,17 +31,21 @@ impl Queue {
 
     /// Enqueues a run of messages.
     #[inline(always)]
-    pub(super) fn take_in(
+    pub(super) fn enqueue_run(
         self: &Arc<Self>,
         context: &QueueContext,
         now: Timestamp,
         state: &mut QueueState,
-        (row, messages): (Row, impl ExactSizeIterator<Item = (Content, u32)>),
-        after: &mut After,
+        (row, messages): (EnqueueRun, impl ExactSizeIterator<Item = (MessageRef, u32)>),
+        after: &mut Deferred,
     ) {
-        let mut ask = self.ask(context, &state.clients.holders, &mut after.full_hands);
+        let mut ask = self.quota_check(
+            context,
+            &state.clients.channels,
+            &mut after.exhausted_quotas,
+        );
         let (machine, effects) = (&mut state.machine, state.scratch.effects());
-        machine.enqueue_row(now, row, messages, effects, &mut ask);
+        machine.enqueue_run(now, row, messages, effects, &mut ask);
     }
 
     /// Dispatches ready messages to consumers, within `budget`.
@@ -51,32 +55,36 @@ impl Queue {
         now: Timestamp,
         state: &mut QueueState,
         budget: &mut DispatchBudget,
-        after: &mut After,
+        after: &mut Deferred,
     ) -> DispatchEnd {
-        if self.suspend_if_unsure(context, state) {
+        if self.suspend_if_fenced(context, state) {
             return DispatchEnd::NoCredit;
         }
-        let unmarked = self.lane.is_replicated().then(|| state.unmarked());
-        let mut ask = self.ask(context, &state.clients.holders, &mut after.full_hands);
+        let unmarked = self.driver.is_replicated().then(|| state.first_uncovered());
+        let mut ask = self.quota_check(
+            context,
+            &state.clients.channels,
+            &mut after.exhausted_quotas,
+        );
         let (machine, effects) = (&mut state.machine, state.scratch.effects());
         let Some(unmarked) = unmarked else {
-            return machine.dispatch_asking(now, budget, effects, &mut ask);
+            return machine.dispatch_with_quota(now, budget, effects, &mut ask);
         };
         let end = machine.dispatch_below(unmarked, now, budget, effects, &mut ask);
         drop(ask);
         end.unwrap_or_else(|next| {
-            self.mark_ahead(context, state, next);
+            self.advance_watermark(context, state, next);
             DispatchEnd::NoCredit
         })
     }
 
-    fn ask<'a>(
+    fn quota_check<'a>(
         self: &'a Arc<Self>,
         context: &'a QueueContext,
-        holders: &'a FxHashMap<HolderId, Arc<Holder>>,
-        looked_at: &'a mut Counts,
-    ) -> impl FnMut(ConsumerId, HolderId) -> bool + 'a {
-        let is_limited = context.in_hand.any();
+        holders: &'a FxHashMap<ChannelId, Arc<ChannelState>>,
+        looked_at: &'a mut Quotas,
+    ) -> impl FnMut(ConsumerId, ChannelId) -> bool + 'a {
+        let is_limited = context.unacked_quotas.any();
         move |consumer, holder| {
             if !is_limited {
                 return true;
@@ -84,7 +92,7 @@ impl Queue {
             let Some(holder) = holders.get(&holder) else {
                 return true;
             };
-            unacked_quota::may_take(self.id, (holder, consumer), looked_at, |id| {
+            unacked_quota::reserve_or_wait(self.id, (holder, consumer), looked_at, |id| {
                 context.has_queue(id)
             })
         }

@@ -4,40 +4,42 @@ use std::sync::Arc;
 
 use broker_core::ConsumerTag;
 use broker_core::dead_letter::DeathReason;
-use broker_core::metadata::QueueGone;
-use broker_core::queue::{Effect, EntryId, Gone, HolderId, RefusedBecause};
+use broker_core::metadata::QueueDeleteReason;
+use broker_core::queue::{ChannelId, Effect, EnqueueRefusal, EntryId, RemovalReason};
 
 use super::context::QueueContext;
-use super::dead_letter::Letter;
+use super::dead_letter::DeadLetterEffect;
 use super::deliver::deliver;
-use super::{After, Queue, QueueState, Unreadable};
+use super::{Deferred, Queue, QueueState, UnreadableDelivery};
 use crate::base::clock;
-use crate::format::delivery_state::Standing;
-use crate::format::message_ref::Content;
+use crate::format::delivery_state::RequeueState;
+use crate::format::message_ref::MessageRef;
 use crate::stats::deaths::DeathStrategy;
 use crate::stats::incidents::IncidentKind;
 
 impl Queue {
     /// Executes the pending effects in order, with the deliveries first and batched by channel.
     /// Returns the deliveries whose message cannot be read.
-    pub(super) fn perform(
+    pub(super) fn execute_effects(
         self: &Arc<Self>,
         context: &QueueContext,
         state: &mut QueueState,
-        after: &mut After,
-    ) -> Vec<Unreadable> {
+        after: &mut Deferred,
+    ) -> Vec<UnreadableDelivery> {
         if state.scratch.effects().is_empty() {
             return Vec::new();
         }
         let mut effects = std::mem::take(state.scratch.effects());
         if effects.iter().any(|one| matches!(one, Effect::TimedOut(_))) {
-            after.timed_out.extend(self.about_late(state, &effects));
-            self.withdraw_late(context, state, &effects);
+            after
+                .timed_out
+                .extend(self.timeout_incidents(state, &effects));
+            self.withdraw_timed_out(context, state, &effects);
         }
         let unreadable = deliver(self, context, state, &effects, &mut after.trace_copies);
         let acked_before = state.clients.traffic.ack;
         for effect in effects.drain(..) {
-            self.perform_one(context, state, effect, after);
+            self.execute_effect(context, state, effect, after);
         }
         context
             .stats
@@ -45,44 +47,44 @@ impl Queue {
             .acked(state.clients.traffic.ack - acked_before);
         // Put the list back to keep its capacity.
         *state.scratch.effects() = effects;
-        if state.ledger.wants_joining() {
-            state.join_ledger();
+        if state.checkpoint.needs_merge() {
+            state.merge_removed_ranges();
         }
         unreadable
     }
 
-    fn perform_one(
+    fn execute_effect(
         &self,
         context: &QueueContext,
         state: &mut QueueState,
-        effect: Effect<Content>,
-        after: &mut After,
+        effect: Effect<MessageRef>,
+        after: &mut Deferred,
     ) {
         match effect {
             // `deliver` has already sent it.
             Effect::Deliver(delivery) => drop(delivery),
             Effect::Refused { id, content, why } => {
-                state.memory.refused(id, &content);
-                if why == RefusedBecause::Overflow {
-                    self.ended(context, state, id, &content);
-                    let storm = &mut state.storms.get_or_insert_default().refusals;
+                state.memory.remove_refused(id, &content);
+                if why == EnqueueRefusal::Overflow {
+                    self.record_removal(context, state, id, &content);
+                    let storm = &mut state.throttles.get_or_insert_default().refusals;
                     if let Some(messages) = storm.add(clock::now(), 1) {
-                        context.incident(self, IncidentKind::PublishesRefused { messages });
+                        context.report_incident(self, IncidentKind::PublishesRefused { messages });
                     }
                 }
                 after.refused.push(id);
             }
-            Effect::Forget { id, content, why } => {
-                state.memory.leaves(&content);
-                context.stats.counters.forgotten(why);
-                state.clients.traffic.ack += u64::from(why == Gone::Acked);
-                if let Some(reason) = death_of(why) {
-                    self.died(context, state, reason, DeathStrategy::Disabled);
+            Effect::Removed { id, content, why } => {
+                state.memory.remove(&content);
+                context.stats.counters.count_removal(why);
+                state.clients.traffic.ack += u64::from(why == RemovalReason::Acked);
+                if let Some(reason) = death_reason(why) {
+                    self.record_death(context, state, reason, DeathStrategy::Disabled);
                 }
-                if why == Gone::DeadLettered && self.holds_for.is_none() {
+                if why == RemovalReason::DeadLettered && self.delayed_exchange.is_none() {
                     context.stats.traffic.dead_letter_confirmed(self.kind);
                 }
-                self.ended(context, state, id, &content);
+                self.record_removal(context, state, id, &content);
             }
             Effect::DeadLetter {
                 id,
@@ -91,93 +93,104 @@ impl Queue {
                 delivery_count,
                 acquired_count,
                 kept,
-                past,
+                history: past,
             } => {
-                let letter = Letter {
+                let letter = DeadLetterEffect {
                     id,
                     content,
                     reason,
                     delivery_count,
                     acquired_count,
                     kept,
-                    past,
+                    history: past,
                 };
-                self.send_letter(context, state, letter, after);
+                self.enqueue_dead_letter(context, state, letter, after);
             }
-            Effect::KeptDead {
+            Effect::DeadLetterPending {
                 id,
                 reason,
                 delivery_count,
                 acquired_count,
             } => {
-                self.died(context, state, reason, DeathStrategy::AtLeastOnce);
+                self.record_death(context, state, reason, DeathStrategy::AtLeastOnce);
                 let counts = (delivery_count, acquired_count);
-                self.stands(context, state, id, counts, Standing::Dead(reason));
+                self.record_requeue(
+                    context,
+                    state,
+                    id,
+                    counts,
+                    RequeueState::DeadLetterPending(reason),
+                );
             }
             Effect::PoisonLoop {
                 id,
-                holder,
+                channel: holder,
                 consumer,
                 returns,
-            } => self.poison_loop(context, state, id, (holder, consumer), returns),
+            } => self.report_poison_loop(context, state, id, (holder, consumer), returns),
             Effect::Returned {
                 id,
                 delivery_count,
                 acquired_count,
                 until,
             } => {
-                let standing = until.map_or(Standing::InLine, Standing::HeldBack);
+                let standing = until.map_or(RequeueState::Ready, RequeueState::Delayed);
                 let counts = (delivery_count, acquired_count);
-                self.stands(context, state, id, counts, standing);
+                self.record_requeue(context, state, id, counts, standing);
             }
             Effect::ConsumerCancelled {
-                consumer, holder, ..
+                consumer,
+                channel: holder,
+                ..
             } => {
                 if let Some(peers) = context.peers() {
-                    peers.remove_attachment(self, consumer);
+                    peers.consumer_removed(self, consumer);
                 }
-                let tag = state.clients.forget_consumer(consumer);
-                if let (Some(tag), Some(holder)) = (tag, state.clients.holders.get(&holder)) {
+                let tag = state.clients.remove_consumer(consumer);
+                if let (Some(tag), Some(holder)) = (tag, state.clients.channels.get(&holder)) {
                     holder.consumer_cancelled(&tag);
                 }
             }
             Effect::TimedOut(_) => {}
             Effect::ActiveConsumer { .. } => {}
             Effect::QueueExpired => {
-                state.ending_since = Some(clock::now());
-                after.gone = Some(QueueGone::Expired);
+                state.deleting_since = Some(clock::now());
+                after.delete_reason = Some(QueueDeleteReason::Expired);
             }
         }
     }
 
-    fn poison_loop(
+    fn report_poison_loop(
         &self,
         context: &QueueContext,
         state: &QueueState,
         id: EntryId,
-        giver: (HolderId, Option<ConsumerTag>),
+        giver: (ChannelId, Option<ConsumerTag>),
         returns: u32,
     ) {
-        let holder = state.clients.holders.get(&giver.0);
-        let client = holder.map_or_else(String::new, |holder| holder.session.client_name());
+        let holder = state.clients.channels.get(&giver.0);
+        let client = holder.map_or_else(String::new, |holder| holder.connection.client_name());
         let kind = IncidentKind::PoisonLoop {
             consumer: giver.1,
             client,
             entry: id.0,
             returns,
         };
-        context.incident(self, kind);
+        context.report_incident(self, kind);
     }
 }
 
 /// Returns the death reason of a message that was removed without being dead-lettered.
 #[inline]
-fn death_of(why: Gone) -> Option<DeathReason> {
+fn death_reason(why: RemovalReason) -> Option<DeathReason> {
     match why {
-        Gone::Discarded => Some(DeathReason::Rejected),
-        Gone::Expired => Some(DeathReason::Expired),
-        Gone::MaxLength => Some(DeathReason::MaxLength),
-        Gone::DeliveryLimit => Some(DeathReason::DeliveryLimit),
-        Gone::Acked | Gone::Purged | Gone::DeadLettered | Gone::DeadLetterDropped => None,
+        RemovalReason::Discarded => Some(DeathReason::Rejected),
+        RemovalReason::Expired => Some(DeathReason::Expired),
+        RemovalReason::MaxLength => Some(DeathReason::MaxLength),
+        RemovalReason::DeliveryLimit => Some(DeathReason::DeliveryLimit),
+        RemovalReason::Acked
+        | RemovalReason::Purged
+        | RemovalReason::DeadLettered
+        | RemovalReason::DeadLetterDropped => None,
     }
 }

@@ -3,34 +3,34 @@
 
 use std::sync::Arc;
 
-use broker_core::queue::{EntryId, Row};
+use broker_core::queue::{EnqueueRun, EntryId};
 use broker_core::settings::QueueKind;
 use broker_core::{Millis, Timestamp};
 
 use super::admission::Load;
 use super::context::QueueContext;
-use super::{After, Queue, QueueState, resident};
-use crate::format::batch::{BlobPlace, EntryMeta};
-use crate::format::message_ref::Batch;
+use super::{Deferred, Queue, QueueState, resident};
+use crate::format::batch::{BlobSpan, EntryMeta};
+use crate::format::message_ref::ResidentBatch;
 
 /// A run of messages to be enqueued.
-pub(crate) struct Arrivals<'a> {
+pub(crate) struct IncomingRun<'a> {
     /// The id of the first message, which the others follow. `None` if the queue assigns the ids.
     pub(crate) first_id: Option<EntryId>,
     pub(crate) meta: &'a EntryMeta,
-    pub(crate) blobs: &'a [BlobPlace],
+    pub(crate) blobs: &'a [BlobSpan],
 }
 
-impl Arrivals<'_> {
+impl IncomingRun<'_> {
     /// Converts the run for the state machine. Without ids of its own, it takes them from
     /// `next_id`.
-    fn row(&self, next_id: &mut u64) -> Row {
+    fn to_enqueue_run(&self, next_id: &mut u64) -> EnqueueRun {
         let first_id = self.first_id.unwrap_or_else(|| {
             let first_id = EntryId(*next_id);
             *next_id += self.blobs.len() as u64;
             first_id
         });
-        Row {
+        EnqueueRun {
             first_id,
             priority: self.meta.priority,
             persistent: self.meta.persistent,
@@ -48,19 +48,19 @@ impl Queue {
         self: &Arc<Self>,
         context: &QueueContext,
         now: Timestamp,
-        batch: &Arc<Batch>,
-        rows: impl Iterator<Item = Arrivals<'a>>,
-        after: &mut After,
+        batch: &Arc<ResidentBatch>,
+        rows: impl Iterator<Item = IncomingRun<'a>>,
+        after: &mut Deferred,
     ) -> u64 {
         let mut state = self.state.lock();
-        let first_inline_id = state.next_inline_id;
+        let first_inline_id = state.next_transient_id;
         if !state.deleted {
-            self.suspend_if_unsure(context, &mut state);
+            self.suspend_if_fenced(context, &mut state);
         }
         let mut priority = None;
         for arrivals in rows {
-            let row = arrivals.row(&mut state.next_inline_id);
-            if state.ends_empty && state.is_ending(now) {
+            let row = arrivals.to_enqueue_run(&mut state.next_transient_id);
+            if state.is_deleting_if_empty && state.is_deleting(now) {
                 let ids = (row.first_id.0..).take(arrivals.blobs.len());
                 after.refused.extend(ids.map(EntryId));
             }
@@ -72,10 +72,11 @@ impl Queue {
             // Dispatch before the priority changes. Waiting consumers get messages in order of
             // arrival, and priorities order only the backlog.
             let before = priority.replace(row.priority);
-            if before.is_some_and(|before| !state.machine.rank_alike(before, row.priority)) {
+            if before.is_some_and(|before| !state.machine.same_priority_level(before, row.priority))
+            {
                 self.run(context, now, &mut state, after);
             }
-            self.enter_row(
+            self.count_and_enqueue(
                 context,
                 now,
                 &mut state,
@@ -85,23 +86,23 @@ impl Queue {
         }
         if !state.deleted {
             self.run(context, now, &mut state, after);
-            self.end_at_once(context, now, &mut state, after);
+            self.expire_zero_ttl(context, now, &mut state, after);
         }
         first_inline_id
     }
 
     /// Counts a run in the memory accounting and the statistics, and passes it to the machine.
-    fn enter_row(
+    fn count_and_enqueue(
         self: &Arc<Self>,
         context: &QueueContext,
         now: Timestamp,
         state: &mut QueueState,
-        (batch, row, blobs): (&Arc<Batch>, Row, &[BlobPlace]),
-        after: &mut After,
+        (batch, row, blobs): (&Arc<ResidentBatch>, EnqueueRun, &[BlobSpan]),
+        after: &mut Deferred,
     ) {
         let (mut arrived, mut published) = (Load::default(), 0);
         for blob in blobs {
-            state.memory.enters_at(batch, blob.at, blob.len);
+            state.memory.add_at(batch, blob.at, blob.len);
             arrived.add(Load::of(self.logical_bytes(blob.lengths), blob.len.into()));
             // rabbitmq: dead letters do not count as publishes
             published += u64::from(!blob.dead_lettered);
@@ -112,18 +113,18 @@ impl Queue {
             let bytes = self.logical_bytes(blob.lengths);
             (resident(batch, blob.at, blob.len), bytes)
         });
-        self.take_in(context, now, state, (row, messages), after);
+        self.enqueue_run(context, now, state, (row, messages), after);
     }
 
     /// Expires the messages that are due on arrival. Any consumer that was ready has already
     /// received them.
     // rabbitmq: classic queues, a time to live of 0
-    fn end_at_once(
+    fn expire_zero_ttl(
         self: &Arc<Self>,
         context: &QueueContext,
         now: Timestamp,
         state: &mut QueueState,
-        after: &mut After,
+        after: &mut Deferred,
     ) {
         let soon = now + Millis(1);
         let is_due = |next: Timestamp| next <= soon;

@@ -2,18 +2,18 @@
 
 use std::sync::Arc;
 
-use broker_core::queue::{EntryId, EntryState, Got, QueueFault};
+use broker_core::queue::{EntryId, EntryState, FetchedMessage, QueueError};
 
 use super::context::QueueContext;
-use super::{After, Queue, Unreadable};
+use super::{Deferred, Queue, UnreadableDelivery};
 use crate::base::clock;
 use crate::base::limits::DISPATCH_SLICE;
-use crate::client::channel_state::Holder;
-use crate::format::message_ref::{Content, LoadedBlob};
+use crate::client::channel_state::ChannelState;
+use crate::format::message_ref::{LoadedBlob, MessageRef};
 
 /// A message taken by `basic.get`.
 pub(crate) struct Fetched {
-    pub(crate) got: Got<Content>,
+    pub(crate) got: FetchedMessage<MessageRef>,
     pub(crate) loaded: LoadedBlob,
 }
 
@@ -22,19 +22,19 @@ impl Queue {
     pub(crate) fn get(
         self: &Arc<Self>,
         context: &QueueContext,
-        holder: &Arc<Holder>,
+        holder: &Arc<ChannelState>,
         no_ack: bool,
-        after: &mut After,
-    ) -> Result<Option<Fetched>, QueueFault> {
+        after: &mut Deferred,
+    ) -> Result<Option<Fetched>, QueueError> {
         let now = clock::now();
         let mut state = self.state.lock();
-        if state.is_ending(now) {
-            return Err(QueueFault::BeingDeleted);
+        if state.is_deleting(now) {
+            return Err(QueueError::BeingDeleted);
         }
         if self.has_stepped_down(context, &state) {
             return Ok(None);
         }
-        self.suspend_if_unsure(context, &mut state);
+        self.suspend_if_fenced(context, &mut state);
         let mut fetched = None;
         for _ in 0..DISPATCH_SLICE {
             let (machine, effects) = state.machine_and_effects();
@@ -45,17 +45,25 @@ impl Queue {
             machine.expire(now, effects);
             got.ready_left = machine.counts().ready;
             // Load the message before its storage is released.
-            let loaded = context.load(self.store(), &got.delivery.content);
-            self.leaves(context, &mut state, &got.delivery);
+            let loaded = context.load_blob(self.store(), &got.delivery.content);
+            self.before_delivery(context, &mut state, &got.delivery);
             if let Some(loaded) = loaded {
                 fetched = Some(Fetched { got, loaded });
                 break;
             }
-            self.set_aside(context, &mut state, now, &[Unreadable::of(&got.delivery)]);
+            self.delay_unreadable(
+                context,
+                &mut state,
+                now,
+                &[UnreadableDelivery::of(&got.delivery)],
+            );
         }
         if let Some(Fetched { got, .. }) = &fetched {
-            state.clients.add_holder(holder);
-            state.clients.traffic.got(no_ack, got.delivery.redelivered);
+            state.clients.add_channel(holder);
+            state
+                .clients
+                .traffic
+                .fetched(no_ack, got.delivery.redelivered);
         } else {
             state.clients.traffic.get_empty += 1;
         }
@@ -65,23 +73,23 @@ impl Queue {
 
     /// Assigns those of `entries` that are ready to this channel as unacked. Returns the entries
     /// that the channel then has.
-    pub(crate) fn hold_chosen(
+    pub(crate) fn reserve_entries(
         &self,
         context: &QueueContext,
-        holder: &Arc<Holder>,
+        holder: &Arc<ChannelState>,
         entries: &[EntryId],
     ) -> Vec<EntryId> {
         let mut state = self.state.lock();
         if state.deleted || self.has_stepped_down(context, &state) {
             return Vec::new();
         }
-        state.clients.add_holder(holder);
+        state.clients.add_channel(holder);
         let machine = &mut state.machine;
-        machine.hold_again(clock::now(), holder.id, None, entries);
+        machine.restore_unacked(clock::now(), holder.id, None, entries);
         let is_held = |id: &&EntryId| {
             let entry = machine.entry(**id);
             entry.is_some_and(|entry| {
-                matches!(entry.state, EntryState::Unacked { holder: by, .. } if by == holder.id)
+                matches!(entry.state, EntryState::Unacked { channel: by, .. } if by == holder.id)
             })
         };
         entries.iter().filter(is_held).copied().collect()

@@ -21,11 +21,11 @@ use parking_lot::{Mutex, MutexGuard};
 use storage::{RecoveredItem, SegmentSpan, SegmentStore, StorageError, StoreId};
 
 use super::context::QueueContext;
-use super::{Lane, Queue, QueueState};
+use super::{Queue, QueueDriver, QueueState};
 use crate::format::attributes::Attributes;
-use crate::format::checkpoint::{Checkpoint, Ledger};
+use crate::format::checkpoint::{CheckpointState, QueueCheckpoint};
 use crate::format::ids::first_id_after;
-use crate::format::message_ref::{Content, stored_at_rest};
+use crate::format::message_ref::{MessageRef, pack_stored};
 
 /// The lock around a queue's state. `lock` always returns a fully loaded queue.
 pub(crate) struct StateLock(Mutex<QueueState>);
@@ -38,50 +38,53 @@ impl StateLock {
     /// Takes the lock. The first call after a start blocks until the queue's segments are loaded.
     pub(crate) fn lock(&self) -> MutexGuard<'_, QueueState> {
         let mut state = self.0.lock();
-        if state.cold.is_some() {
-            warm(&mut state);
+        if state.unloaded.is_some() {
+            load_all(&mut state);
         }
         state
     }
 
     /// Takes the lock without loading the segments, for a queue that may not be needed yet.
-    pub(crate) fn lock_cold(&self) -> impl DerefMut<Target = QueueState> + '_ {
+    pub(crate) fn lock_unloaded(&self) -> impl DerefMut<Target = QueueState> + '_ {
         self.0.lock()
     }
 }
 
 /// Loads all segments. A read error fails the node, so that no message is dropped silently.
 #[cold]
-fn warm(state: &mut QueueState) {
-    let failing = state.cold.as_ref().and_then(|cold| cold.context.upgrade());
-    if let Err(error) = state.take_in(u64::MAX) {
+fn load_all(state: &mut QueueState) {
+    let failing = state
+        .unloaded
+        .as_ref()
+        .and_then(|cold| cold.context.upgrade());
+    if let Err(error) = state.load_below(u64::MAX) {
         tracing::error!(%error, "failed to read the segment files of a queue");
         if let Some(context) = &failing {
             context.fail(&error.to_string());
         }
     }
-    let lane = state.cold.take().map(|cold| cold.lane);
+    let lane = state.unloaded.take().map(|cold| cold.lane);
     // Only the leader runs queue rules. A follower does this when it becomes the leader.
     let leads = failing
         .zip(lane)
         .is_some_and(|(context, lane)| context.leads(lane));
     if leads {
-        state.return_handed_out();
+        state.mark_redelivered();
     }
 }
 
 /// The progress of loading one queue's segments.
-pub(crate) struct Cold {
+pub(crate) struct Unloaded {
     context: Weak<QueueContext>,
     store: StoreId,
-    lane: Lane,
+    lane: QueueDriver,
     segments: Arc<SegmentStore>,
     /// The checkpoint's floor: all entries with a lower id are removed.
     floor: u64,
     /// The items that were read last, sorted by id, and how many of them are already in the
     /// machine.
     items: Vec<RecoveredItem>,
-    taken: usize,
+    loaded: usize,
     /// A reusable buffer for reading segments.
     table: Vec<u8>,
     /// The unread segments, newest first, in groups whose id ranges do not overlap each other.
@@ -91,62 +94,67 @@ pub(crate) struct Cold {
 
 impl QueueState {
     /// Restores the checkpoint and marks the queue as unloaded. Its segments are loaded later.
-    pub(crate) fn cool(&mut self, context: &QueueContext, queue: &Queue, checkpoint: Checkpoint) {
-        self.cold = Some(Box::new(Cold {
+    pub(crate) fn set_unloaded(
+        &mut self,
+        context: &QueueContext,
+        queue: &Queue,
+        checkpoint: QueueCheckpoint,
+    ) {
+        self.unloaded = Some(Box::new(Unloaded {
             context: context.weak_context.clone(),
             store: queue.store(),
-            lane: queue.lane,
+            lane: queue.driver,
             segments: Arc::clone(context.storage.segments()),
             floor: checkpoint.floor,
             items: Vec::new(),
-            taken: 0,
+            loaded: 0,
             table: Vec::new(),
             groups: None,
         }));
-        self.ledger = Ledger::resume(checkpoint);
+        self.checkpoint = CheckpointState::from_checkpoint(checkpoint);
     }
 
     /// Loads the stored messages whose ids are less than `below`.
-    pub(crate) fn take_in(&mut self, below: u64) -> Result<(), StorageError> {
-        let Some(mut cold) = self.cold.take() else {
+    pub(crate) fn load_below(&mut self, below: u64) -> Result<(), StorageError> {
+        let Some(mut cold) = self.unloaded.take() else {
             return Ok(());
         };
-        let taken = self.take_in_from(&mut cold, below, usize::MAX);
-        self.cold = Some(cold);
+        let taken = self.load_groups(&mut cold, below, usize::MAX);
+        self.unloaded = Some(cold);
         taken.map(|_| ())
     }
 
     /// Loads about one segment. Returns whether there may be more.
-    pub(crate) fn take_in_some(&mut self) -> Result<bool, StorageError> {
-        let Some(mut cold) = self.cold.take() else {
+    pub(crate) fn load_some(&mut self) -> Result<bool, StorageError> {
+        let Some(mut cold) = self.unloaded.take() else {
             return Ok(false);
         };
-        let taken = self.take_in_from(&mut cold, u64::MAX, 1);
-        self.cold = Some(cold);
+        let taken = self.load_groups(&mut cold, u64::MAX, 1);
+        self.unloaded = Some(cold);
         taken
     }
 
     /// Loads the messages with ids less than `below`, reading at most `groups_max` groups of
     /// segments. Returns whether there may be more.
-    fn take_in_from(
+    fn load_groups(
         &mut self,
-        cold: &mut Cold,
+        cold: &mut Unloaded,
         below: u64,
         groups_max: usize,
     ) -> Result<bool, StorageError> {
         let mut groups_taken = 0;
         loop {
-            while let Some(items) = cold.next_alike(below, &self.ledger) {
+            while let Some(items) = cold.next_run(below, &self.checkpoint) {
                 match items {
                     [item] => self.restore_stored(cold, item),
-                    items => self.restore_alike(cold, items),
+                    items => self.restore_run(cold, items),
                 }
-                cold.taken += items.len();
+                cold.loaded += items.len();
             }
-            if cold.taken < cold.items.len() || groups_taken >= groups_max {
+            if cold.loaded < cold.items.len() || groups_taken >= groups_max {
                 return Ok(true);
             }
-            if !cold.read_next_group(below, &self.ledger)? {
+            if !cold.read_next_group(below, &self.checkpoint)? {
                 return Ok(false);
             }
             groups_taken += 1;
@@ -155,7 +163,7 @@ impl QueueState {
 
     /// Restores a run of items that differ only in size and have neither an expiry nor a delivery
     /// state.
-    fn restore_alike(&mut self, cold: &Cold, items: &[RecoveredItem]) {
+    fn restore_run(&mut self, cold: &Unloaded, items: &[RecoveredItem]) {
         let is_in_order = |first: &RecoveredItem| {
             let last = self.machine.last_id();
             last.is_none_or(|last| last.0 < first.id)
@@ -168,18 +176,18 @@ impl QueueState {
         };
         let priority = Attributes::unpack(first.attributes).priority;
         let messages = items.iter().map(|item| {
-            let handle = stored_at_rest(item.location);
-            (EntryId(item.id), handle, Cold::bytes_of(item))
+            let handle = pack_stored(item.location);
+            (EntryId(item.id), handle, Unloaded::bytes_of(item))
         });
-        self.machine.restore_waiting(priority, true, messages);
+        self.machine.restore_packed(priority, true, messages);
     }
 
-    fn restore_stored(&mut self, cold: &Cold, item: &RecoveredItem) {
+    fn restore_stored(&mut self, cold: &Unloaded, item: &RecoveredItem) {
         let attributes = Attributes::unpack(item.attributes);
         let entry = Entry {
             id: EntryId(item.id),
-            content: Content::Stored(item.location),
-            bytes: Cold::bytes_of(item),
+            content: MessageRef::Stored(item.location),
+            bytes: Unloaded::bytes_of(item),
             priority: attributes.priority,
             persistent: true,
             expires_at: attributes.expires_at,
@@ -190,19 +198,19 @@ impl QueueState {
             tracing::error!(store = %cold.store, entry = item.id, "skipped a stored message that is out of order in its segment file");
             return;
         }
-        if let Some(counted) = self.ledger.counted_of(item.id) {
+        if let Some(counted) = self.checkpoint.delivery_state_of(item.id) {
             counted.restore(&mut self.machine, EntryId(item.id));
         }
     }
 
     /// Marks the messages up to the delivery watermark as redelivered, because they may have been
     /// delivered before the restart.
-    pub(super) fn return_handed_out(&mut self) {
-        self.return_up_to(self.ledger.handed_out_index());
+    pub(super) fn mark_redelivered(&mut self) {
+        self.mark_redelivered_up_to(self.checkpoint.watermark());
     }
 
     /// Marks the messages up to this log index as redelivered.
-    pub(super) fn return_up_to(&mut self, handed_out_index: u64) {
+    pub(super) fn mark_redelivered_up_to(&mut self, handed_out_index: u64) {
         if handed_out_index == 0 {
             return;
         }
@@ -215,20 +223,23 @@ impl QueueState {
             .map(|entry| entry.id)
             .collect();
         for id in handed_out {
-            self.machine.maybe_acquired(id);
+            self.machine.mark_maybe_delivered(id);
         }
     }
 }
 
-impl Cold {
+impl Unloaded {
     /// Returns the next items with ids less than `below` that can be restored together: a single
     /// item, or a run for `restore_run`.
-    fn next_alike(&self, below: u64, ledger: &Ledger) -> Option<&[RecoveredItem]> {
-        let left = &self.items[self.taken..];
+    fn next_run(&self, below: u64, ledger: &CheckpointState) -> Option<&[RecoveredItem]> {
+        let left = &self.items[self.loaded..];
         let first = left.first().filter(|first| first.id < below)?;
-        let end = ledger.next_counted(first.id).unwrap_or(u64::MAX).min(below);
+        let end = ledger
+            .next_with_state(first.id)
+            .unwrap_or(u64::MAX)
+            .min(below);
         let alike = left.iter().take_while(|item| {
-            item.id < end && Attributes::wait_alike(item.attributes, first.attributes)
+            item.id < end && Attributes::can_pack_together(item.attributes, first.attributes)
         });
         Some(&left[..alike.count().max(1)])
     }
@@ -243,17 +254,23 @@ impl Cold {
 
     /// Reads the next group of segments, if it may contain an id less than `below`. Returns whether
     /// it read one.
-    fn read_next_group(&mut self, below: u64, ledger: &Ledger) -> Result<bool, StorageError> {
+    fn read_next_group(
+        &mut self,
+        below: u64,
+        ledger: &CheckpointState,
+    ) -> Result<bool, StorageError> {
         let mut groups = match self.groups.take() {
             Some(groups) => groups,
-            None => groups_of(self.segments.spans(self.store)?),
+            None => overlapping_groups(self.segments.spans(self.store)?),
         };
         let begins_below = |group: &Vec<SegmentSpan>| {
             let first = group.first();
             first.is_some_and(|span| span.first_id < below)
         };
         let next = groups.pop_if(|group| begins_below(group));
-        let read = next.as_ref().map(|group| self.load_alive(group, ledger));
+        let read = next
+            .as_ref()
+            .map(|group| self.read_live_items(group, ledger));
         // Put an unreadable group back, so that later calls cannot skip it and treat the queue as
         // complete.
         if matches!(read, Some(Err(_))) {
@@ -264,16 +281,20 @@ impl Cold {
             return Ok(false);
         };
         if let Some(context) = self.context.upgrade() {
-            context.warming.segments_taken_in(group.len() as u64);
+            context.preload.add_loaded(group.len() as u64);
         }
         Ok(true)
     }
 
     /// Reads the items of a group that are live according to the checkpoint, and releases the
     /// others.
-    fn load_alive(&mut self, group: &[SegmentSpan], ledger: &Ledger) -> Result<(), StorageError> {
+    fn read_live_items(
+        &mut self,
+        group: &[SegmentSpan],
+        ledger: &CheckpointState,
+    ) -> Result<(), StorageError> {
         self.items.clear();
-        self.taken = 0;
+        self.loaded = 0;
         let table = std::mem::take(&mut self.table);
         let mut found = self.segments.items_of_spans(self.store, group, table);
         let read = found.try_for_each(|item| {
@@ -290,7 +311,8 @@ impl Cold {
         let mut last = None;
         self.items.retain(|item| {
             // A duplicate that a crash left next to a complete copy is released too.
-            let alive = item.id >= self.floor && !ledger.is_dead(item.id) && last != Some(item.id);
+            let alive =
+                item.id >= self.floor && !ledger.is_removed(item.id) && last != Some(item.id);
             last = Some(item.id);
             if !alive {
                 dead.push(item.location);
@@ -304,7 +326,7 @@ impl Cold {
 
 /// Groups the segments whose id ranges overlap, which happens after compaction and with copies that
 /// a crash left. The newest group comes first. Within a group, the lowest id comes first.
-fn groups_of(mut spans: Vec<SegmentSpan>) -> Vec<Vec<SegmentSpan>> {
+fn overlapping_groups(mut spans: Vec<SegmentSpan>) -> Vec<Vec<SegmentSpan>> {
     spans.sort_unstable_by_key(|span| span.first_id);
     let mut groups: Vec<Vec<SegmentSpan>> = Vec::new();
     let mut last_id = 0;

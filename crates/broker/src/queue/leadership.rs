@@ -6,16 +6,16 @@ use std::sync::Arc;
 
 use broker_core::ConsumerTag;
 use broker_core::queue::{
-    Consumer, Entry, EntryId, EntryState, Pause, QueueFault, QueueMachine, ReturnCause, Settlement,
+    Consumer, Entry, EntryId, EntryState, Pause, QueueError, QueueMachine, ReturnCause, Settlement,
 };
 use broker_core::settings::QueueSettings;
 
 use super::context::QueueContext;
-use super::{After, Queue, QueueState};
+use super::{Deferred, Queue, QueueState};
 use crate::base::clock;
-use crate::client::channel_state::Holder;
-use crate::format::delivery_state::Counted;
-use crate::format::message_ref::Content;
+use crate::client::channel_state::ChannelState;
+use crate::format::delivery_state::DeliveryState;
+use crate::format::message_ref::MessageRef;
 
 impl Queue {
     /// Drops all consumers and deliveries, which now belong to the new leader. The messages stay as
@@ -36,7 +36,7 @@ impl Queue {
             for entry in entries {
                 machine.restore(entry);
             }
-            state.replace(machine);
+            state.replace_machine(machine);
         });
     }
 
@@ -47,17 +47,17 @@ impl Queue {
     /// no messages, and its consumers are attached again. Otherwise its close would reach only the
     /// next leader, and it would hold messages here forever once this node leads again.
     pub(super) fn has_stepped_down(&self, context: &QueueContext, _locked: &QueueState) -> bool {
-        !context.leads(self.lane)
+        !context.leads(self.driver)
     }
 
     /// Applies a requeue that an earlier leader handled, unless this leader has acted on the
     /// message since.
-    pub(crate) fn returned_before(
+    pub(crate) fn restore_returned(
         self: &Arc<Self>,
         context: &QueueContext,
         id: EntryId,
-        counted: Counted,
-        after: &mut After,
+        counted: DeliveryState,
+        after: &mut Deferred,
     ) {
         self.with_state(|state| {
             let is_news = state.machine.entry(id).is_some_and(|entry| {
@@ -65,7 +65,7 @@ impl Queue {
                     && entry.acquired_count <= counted.acquired_count
             });
             if is_news && counted.restore(&mut state.machine, id) {
-                state.ledger.returned(id, counted);
+                state.checkpoint.record_return(id, counted);
             }
         });
         self.enforce_rules(context, after);
@@ -75,27 +75,27 @@ impl Queue {
     ///
     /// If the consumer already exists, it is kept. Its deliveries that are not in `held` are
     /// requeued, because either the delivery or its ack was lost.
-    pub(crate) fn take_back(
+    pub(crate) fn reattach_consumer(
         self: &Arc<Self>,
         context: &QueueContext,
-        holder: &Arc<Holder>,
+        holder: &Arc<ChannelState>,
         consumer: Consumer,
         held: &[EntryId],
-        after: &mut After,
-    ) -> Result<(), QueueFault> {
+        after: &mut Deferred,
+    ) -> Result<(), QueueError> {
         let now = clock::now();
         let id = consumer.id;
         let mut state = self.state.lock();
         if self.has_stepped_down(context, &state) {
             return Ok(());
         }
-        let is_ending = state.is_ending(now);
+        let is_ending = state.is_deleting(now);
         let (machine, effects) = state.machine_and_effects();
-        let tag = match holder.session.is_guest() {
+        let tag = match holder.connection.is_remote() {
             true => ConsumerTag::new(id.0.to_string()),
             false => consumer.tag.clone(),
         };
-        match machine.held_of(id) {
+        match machine.unacked_of(id) {
             Some(given) => {
                 let kept: BTreeSet<EntryId> = held.iter().copied().collect();
                 let given = given.into_iter();
@@ -105,10 +105,10 @@ impl Queue {
                 machine.resume(id, Pause::from_bits(u8::MAX));
                 machine.pause(id, consumer.paused);
             }
-            None if is_ending => return Err(QueueFault::BeingDeleted),
+            None if is_ending => return Err(QueueError::BeingDeleted),
             None => machine.add_consumer(now, consumer, effects)?,
         }
-        machine.hold_again(now, holder.id, Some(id), held);
+        machine.restore_unacked(now, holder.id, Some(id), held);
         state.clients.add_consumer(holder, id, tag);
         self.run(context, now, &mut state, after);
         Ok(())
@@ -118,17 +118,17 @@ impl Queue {
 impl QueueState {
     /// Replaces the state machine with one that has no consumers or unacked deliveries, and applies
     /// the recorded delivery states to it.
-    pub(crate) fn replace(&mut self, machine: QueueMachine<Content>) {
+    pub(crate) fn replace_machine(&mut self, machine: QueueMachine<MessageRef>) {
         self.machine = machine;
-        for (id, counted) in self.ledger.counted() {
+        for (id, counted) in self.checkpoint.delivery_states() {
             counted.restore(&mut self.machine, id);
         }
         self.scratch.effects().clear();
-        self.scratch.give_back();
-        self.clients.send_away();
+        self.scratch.release();
+        self.clients.take_all();
         self.deadline = None;
         self.read_ahead = None;
         self.uncommitted = None;
-        self.forget_progress();
+        self.clear_republish_progress();
     }
 }

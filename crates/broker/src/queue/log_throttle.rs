@@ -3,50 +3,50 @@
 
 use broker_core::{Millis, Timestamp};
 
-use super::unreadable::SetAside;
+use super::unreadable::UnreadableRetries;
 
 /// The shortest interval between two events of one kind in one queue.
-const TELL_EVERY: Millis = Millis(60_000);
+const REPORT_INTERVAL: Millis = Millis(60_000);
 
 /// A queue's throttles, one for each kind of incident.
 #[derive(Debug, Default)]
-pub(crate) struct Storms {
+pub(crate) struct LogThrottles {
     /// Publishes that the queue refused because it was full.
-    pub(crate) refusals: Storm,
+    pub(crate) refusals: LogThrottle,
     /// Messages that could not be read from disk.
-    pub(crate) unreadable: Storm,
+    pub(crate) unreadable: LogThrottle,
     /// The unreadable messages that wait for a retry.
-    pub(crate) set_aside: SetAside,
+    pub(crate) retries: UnreadableRetries,
 }
 
 /// Counts and throttles one kind of incident. Guarded by the queue's lock.
 #[derive(Debug, Default)]
-pub(crate) struct Storm {
+pub(crate) struct LogThrottle {
     /// The occurrences since the queue was created or recovered on this node.
     total: u64,
     last_at: Option<Timestamp>,
-    told_at: Option<Timestamp>,
-    untold: u64,
+    reported_at: Option<Timestamp>,
+    unreported: u64,
 }
 
-impl Storm {
+impl LogThrottle {
     /// Counts `more` occurrences. If an event is due, returns the number that it must report.
     pub(crate) fn add(&mut self, now: Timestamp, more: u64) -> Option<u64> {
         self.total += more;
-        self.untold += more;
+        self.unreported += more;
         self.last_at = Some(now);
         if self
-            .told_at
-            .is_some_and(|told| now.since(told) < TELL_EVERY)
+            .reported_at
+            .is_some_and(|told| now.since(told) < REPORT_INTERVAL)
         {
             return None;
         }
-        self.told_at = Some(now);
-        Some(std::mem::take(&mut self.untold))
+        self.reported_at = Some(now);
+        Some(std::mem::take(&mut self.unreported))
     }
 
     /// Returns the total number of occurrences, and the time of the last one.
-    pub(crate) fn so_far(&self) -> Option<(u64, Timestamp)> {
+    pub(crate) fn total_and_last(&self) -> Option<(u64, Timestamp)> {
         Some((self.total, self.last_at?))
     }
 }
@@ -57,7 +57,7 @@ mod tests {
 
     #[test]
     fn a_storm_is_told_once_a_minute_and_counted_in_full() {
-        let mut storm = Storm::default();
+        let mut storm = LogThrottle::default();
         assert_eq!(storm.add(Timestamp(5), 1), Some(1));
         for at in 0..1_000 {
             assert_eq!(storm.add(Timestamp(6 + at), 1), None);

@@ -5,15 +5,15 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
 use broker_core::Timestamp;
-use broker_core::flow::Place;
+use broker_core::flow::ParkLocation;
 use bytes::Bytes;
 
 use super::admission::Load;
 use super::context::QueueContext;
-use crate::client::channel_state::Holder;
-use crate::client::spill::Spot;
+use crate::client::channel_state::ChannelState;
+use crate::client::spill::SpillSpan;
 use crate::format::batch::{self, EntryMeta, NewMessage};
-use crate::log::completion::Origin;
+use crate::log::completion::Completion;
 
 /// The content of a parked message, shared by all queues that it waits for. Its bytes are counted
 /// until the last of them has taken it.
@@ -21,13 +21,13 @@ pub(crate) struct ParkedMessage {
     bytes: ParkedBytes,
     len: u64,
     pub(crate) meta: EntryMeta,
-    holder: Arc<Holder>,
+    channel: Arc<ChannelState>,
     context: Weak<QueueContext>,
 }
 
 enum ParkedBytes {
     Memory(Bytes),
-    Disk(Spot),
+    Disk(SpillSpan),
 }
 
 impl ParkedMessage {
@@ -36,22 +36,23 @@ impl ParkedMessage {
     /// may already be enqueued.
     pub(crate) fn new(
         context: &QueueContext,
-        holder: &Arc<Holder>,
+        holder: &Arc<ChannelState>,
         meta: EntryMeta,
         message: &NewMessage<'_>,
         is_of_commit: bool,
     ) -> Option<Arc<Self>> {
         let len = message.blob_len() as u64;
-        let place = holder.find_place(&context.flow, &context.pressure, len, is_of_commit);
+        let place =
+            holder.reserve_parking(&context.flow, &context.write_backlog, len, is_of_commit);
         let mut blob = Vec::with_capacity(len as usize);
         let bytes = match place {
-            Place::Nowhere => return None,
-            Place::Memory => {
+            ParkLocation::Rejected => return None,
+            ParkLocation::Memory => {
                 batch::put_blob(&mut blob, message);
-                holder.session.memory.parked.add(len);
+                holder.connection.memory.parked.add(len);
                 ParkedBytes::Memory(blob.into())
             }
-            Place::Disk => {
+            ParkLocation::Disk => {
                 batch::put_blob(&mut blob, message);
                 match holder.spill.lock().write(&context.data_dir, &[&blob]) {
                     Ok(spot) => {
@@ -63,7 +64,7 @@ impl ParkedMessage {
                     }
                     Err(error) => {
                         tracing::error!(%error, "failed to write a blocked publisher's message to disk");
-                        holder.unpark(&context.flow, len, Place::Disk);
+                        holder.unpark(&context.flow, len, ParkLocation::Disk);
                         return None;
                     }
                 }
@@ -73,7 +74,7 @@ impl ParkedMessage {
             bytes,
             len,
             meta,
-            holder: holder.clone(),
+            channel: holder.clone(),
             context: context.weak_context.clone(),
         }))
     }
@@ -82,7 +83,7 @@ impl ParkedMessage {
     pub(crate) fn blob(&self) -> Option<Bytes> {
         match &self.bytes {
             ParkedBytes::Memory(bytes) => Some(bytes.clone()),
-            ParkedBytes::Disk(spot) => match self.holder.spill.lock().read(*spot) {
+            ParkedBytes::Disk(spot) => match self.channel.spill.lock().read(*spot) {
                 Ok(bytes) => Some(bytes),
                 Err(error) => {
                     tracing::error!(%error, "failed to read a blocked publisher's message from disk");
@@ -101,36 +102,36 @@ impl Drop for ParkedMessage {
         };
         let place = match &self.bytes {
             ParkedBytes::Memory(_) => {
-                self.holder.session.memory.parked.sub(self.len);
-                Place::Memory
+                self.channel.connection.memory.parked.sub(self.len);
+                ParkLocation::Memory
             }
             ParkedBytes::Disk(spot) => {
                 let parked = &context.flow.parked_disk_bytes;
                 parked.fetch_sub(self.len, Ordering::Relaxed);
-                self.holder.spill.lock().release(*spot);
-                Place::Disk
+                self.channel.spill.lock().release(*spot);
+                ParkLocation::Disk
             }
         };
-        self.holder.unpark(&context.flow, self.len, place);
+        self.channel.unpark(&context.flow, self.len, place);
     }
 }
 
 /// A message that is parked for one queue.
-pub(crate) struct Parked {
+pub(crate) struct ParkedPublish {
     pub(crate) message: Arc<ParkedMessage>,
     /// The bytes that the queue's limits count.
     pub(crate) bytes: u32,
-    pub(crate) origin: Origin,
+    pub(crate) completion: Completion,
     pub(crate) since: Timestamp,
     /// The message's sequence number among those parked for the queue on this node. Admission
     /// control assigns it.
     pub(crate) ticket: u64,
 }
 
-impl Parked {
+impl ParkedPublish {
     /// Returns whether the message belongs to a transaction that is being committed.
-    pub(crate) fn is_of_commit(&self) -> bool {
-        matches!(self.origin, Origin::Commit { .. })
+    pub(crate) fn is_transactional(&self) -> bool {
+        matches!(self.completion, Completion::Commit { .. })
     }
 
     pub(crate) fn load(&self) -> Load {

@@ -11,17 +11,17 @@ use super::Queue;
 /// under a queue's lock, so they must not lock a queue.
 pub(crate) trait PeerEvents: Send + Sync {
     /// The statistics of a queue have changed.
-    fn note_news(&self, queue: QueueId);
+    fn stats_changed(&self, queue: QueueId);
 
     /// A queue was created, or its limits have changed.
-    fn note_limits(&self, queue: &Queue);
+    fn limits_changed(&self, queue: &Queue);
 
     /// A consumer has left its queue.
-    fn remove_attachment(&self, queue: &Queue, consumer: ConsumerId);
+    fn consumer_removed(&self, queue: &Queue, consumer: ConsumerId);
 
     /// Deliveries have timed out. Called before they are delivered again.
-    fn tell_late(&self, queue: QueueId, late: &TimedOut);
+    fn deliveries_timed_out(&self, queue: QueueId, late: &TimedOut);
 
     /// A queue that this node leads has sent no-ack deliveries.
-    fn taken_for_good(&self, queue: &Queue, entries: &[EntryId]);
+    fn delivered_no_ack(&self, queue: &Queue, entries: &[EntryId]);
 }

@@ -11,28 +11,28 @@ const PROGRESS_EVERY: Duration = Duration::from_secs(1);
 
 /// The progress of loading, over all queues.
 #[derive(Default)]
-pub(crate) struct Warming {
+pub(crate) struct PreloadProgress {
     /// The number of segments at the start.
     segments: AtomicU64,
     /// The number of segments loaded so far.
-    taken_in: AtomicU64,
+    loaded: AtomicU64,
     /// When progress was last logged. `None` before `begin` and after `finish`.
-    told: Mutex<Option<Instant>>,
-    is_over: AtomicBool,
+    logged_at: Mutex<Option<Instant>>,
+    is_finished: AtomicBool,
 }
 
-impl Warming {
+impl PreloadProgress {
     /// Starts reporting progress towards this number of segments.
     pub(crate) fn begin(&self, segments: u64) {
         self.segments.store(segments, Ordering::Relaxed);
-        *self.told.lock() = Some(Instant::now());
+        *self.logged_at.lock() = Some(Instant::now());
     }
 
     /// Counts segments that the preload thread, the journal replay or a client has loaded.
-    pub(crate) fn segments_taken_in(&self, count: u64) {
-        let taken_in = self.taken_in.fetch_add(count, Ordering::Relaxed) + count;
+    pub(crate) fn add_loaded(&self, count: u64) {
+        let taken_in = self.loaded.fetch_add(count, Ordering::Relaxed) + count;
         let of = self.segments.load(Ordering::Relaxed).max(taken_in);
-        let mut told = self.told.lock();
+        let mut told = self.logged_at.lock();
         if told.is_some_and(|told| told.elapsed() >= PROGRESS_EVERY) {
             *told = Some(Instant::now());
             let percent = taken_in * 100 / of;
@@ -40,13 +40,13 @@ impl Warming {
         }
     }
 
-    pub(crate) fn end(&self) {
-        *self.told.lock() = None;
-        self.is_over.store(true, Ordering::Release);
+    pub(crate) fn finish(&self) {
+        *self.logged_at.lock() = None;
+        self.is_finished.store(true, Ordering::Release);
     }
 
     /// Returns whether all segments that existed at the start are loaded.
-    pub(crate) fn is_over(&self) -> bool {
-        self.is_over.load(Ordering::Acquire)
+    pub(crate) fn is_finished(&self) -> bool {
+        self.is_finished.load(Ordering::Acquire)
     }
 }

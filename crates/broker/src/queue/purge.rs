@@ -3,23 +3,23 @@
 
 use std::sync::Arc;
 
-use broker_core::queue::{EntryId, HolderId, QueueMachine};
+use broker_core::queue::{ChannelId, EntryId, QueueMachine};
 use broker_core::settings::QueueSettings;
 use broker_core::{ConsumerTag, Timestamp};
 
 use super::context::QueueContext;
-use super::{After, Queue};
+use super::{Deferred, Queue};
 use crate::base::limits::DISPATCH_SLICE;
 use crate::base::{clock, offload};
-use crate::format::message_ref::Content;
+use crate::format::message_ref::MessageRef;
 
 impl Queue {
     /// Removes the ready messages and returns their number.
-    pub(crate) fn purge(self: &Arc<Self>, context: &QueueContext, after: &mut After) -> u64 {
+    pub(crate) fn purge(self: &Arc<Self>, context: &QueueContext, after: &mut Deferred) -> u64 {
         let mut purged = 0;
         loop {
             let mut slice = 0;
-            self.act(context, after, |machine, _, effects| {
+            self.with_machine(context, after, |machine, _, effects| {
                 slice = machine.purge(DISPATCH_SLICE as u32, effects);
             });
             purged += u64::from(slice);
@@ -33,62 +33,62 @@ impl Queue {
     pub(crate) fn close(self: &Arc<Self>, context: &QueueContext) {
         let mut state = self.state.lock();
         state.deleted = true;
-        state.forget_progress();
-        let consumers: Vec<(HolderId, ConsumerTag)> = state
+        state.clear_republish_progress();
+        let consumers: Vec<(ChannelId, ConsumerTag)> = state
             .machine
             .consumers()
             .filter_map(|view| {
                 Some((
-                    view.consumer.holder,
+                    view.consumer.channel,
                     state.clients.tags.get(&view.consumer.id)?.clone(),
                 ))
             })
             .collect();
-        let clients = state.clients.send_away();
+        let clients = state.clients.take_all();
         if let Some(peers) = context.peers() {
             for consumer in clients.tags.keys() {
-                peers.remove_attachment(self, *consumer);
+                peers.consumer_removed(self, *consumer);
             }
         }
         let empty = QueueMachine::new(self.kind, &QueueSettings::default(), Timestamp::default());
         let machine = std::mem::replace(&mut state.machine, empty);
         drop(state);
         let (this, messages) = (self.clone(), machine.counts().messages());
-        offload::aside(context.runtime.as_ref(), messages, move || {
-            this.give_back(&machine)
+        offload::in_background(context.runtime.as_ref(), messages, move || {
+            this.release_memory(&machine)
         });
         for (holder, tag) in consumers {
-            if let Some(holder) = clients.holders.get(&holder) {
+            if let Some(holder) = clients.channels.get(&holder) {
                 holder.consumer_cancelled(&tag);
             }
         }
     }
 
     /// Removes the messages of a deleted queue from the memory accounting.
-    fn give_back(&self, machine: &QueueMachine<Content>) {
+    fn release_memory(&self, machine: &QueueMachine<MessageRef>) {
         let contents = machine.live_from(EntryId(0)).map(|entry| entry.content);
-        for resident in contents.filter(|content| content.place().is_none()) {
-            self.state.lock().memory.leaves(&resident);
+        for resident in contents.filter(|content| content.segment_location().is_none()) {
+            self.state.lock().memory.remove(&resident);
         }
-        self.state.lock().memory.tell(&Default::default());
+        self.state.lock().memory.report(&Default::default());
     }
 
     /// Starts a deletion if the `if-unused` and `if-empty` conditions are met. The queue then
     /// accepts no new consumers. Returns the ready messages and the consumers.
-    pub(crate) fn end_if(&self, unused: bool, empty: bool) -> (u64, u64) {
+    pub(crate) fn begin_deletion_if(&self, unused: bool, empty: bool) -> (u64, u64) {
         let mut state = self.state.lock();
         let counts = state.machine.counts();
         if (!unused || counts.consumers == 0) && (!empty || counts.ready == 0) {
-            state.ending_since = Some(clock::now());
-            state.ends_empty = empty;
+            state.deleting_since = Some(clock::now());
+            state.is_deleting_if_empty = empty;
         }
         (counts.ready, counts.consumers)
     }
 
     /// Cancels a pending deletion, so that the queue accepts consumers again.
-    pub(crate) fn stay(&self) {
+    pub(crate) fn cancel_deletion(&self) {
         let mut state = self.state.lock();
-        state.ending_since = None;
-        state.ends_empty = false;
+        state.deleting_since = None;
+        state.is_deleting_if_empty = false;
     }
 }

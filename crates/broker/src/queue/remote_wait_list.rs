@@ -12,7 +12,7 @@
 
 use std::collections::VecDeque;
 
-use broker_core::queue::HolderId;
+use broker_core::queue::ChannelId;
 use broker_core::{Millis, Timestamp};
 use rustc_hash::FxHashMap;
 use serde::{Deserialize, Serialize};
@@ -29,7 +29,7 @@ const RESERVATION_LIFETIME: Millis = Millis(2_000);
 
 /// The first parked messages of a channel that have no grant. Part of the link protocol.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Report {
+pub(crate) struct ParkedReport {
     pub(crate) channel: u64,
     /// The ticket and the size of each message, oldest first.
     pub(crate) messages: Vec<(u64, u32)>,
@@ -37,29 +37,29 @@ pub(crate) struct Report {
 
 /// Permission to publish a channel's messages up to a ticket. Part of the link protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Grant {
+pub(crate) struct CapacityGrant {
     pub(crate) channel: u64,
     pub(crate) up_to_ticket: u64,
 }
 
 #[derive(Debug, Default)]
-pub(super) struct RemoteLines {
-    channels: FxHashMap<HolderId, RemoteLine>,
+pub(super) struct RemoteWaitList {
+    channels: FxHashMap<ChannelId, RemoteWaiter>,
     /// The channels that have a message without a grant, in order of their turns.
-    turns: VecDeque<HolderId>,
+    turns: VecDeque<ChannelId>,
     reservations: VecDeque<(Timestamp, Load)>,
     reserved: Load,
 }
 
 #[derive(Debug)]
-struct RemoteLine {
+struct RemoteWaiter {
     node: u64,
     waiting: VecDeque<(u64, u32)>,
     granted_ticket: u64,
     reported_at: Timestamp,
 }
 
-impl RemoteLines {
+impl RemoteWaitList {
     /// Returns whether there are no reports and no reservations.
     pub(super) fn is_empty(&self) -> bool {
         self.channels.is_empty() && self.reservations.is_empty()
@@ -76,9 +76,14 @@ impl RemoteLines {
     }
 
     /// Records a report. Returns the last grant again if the node has not seen it.
-    pub(super) fn report(&mut self, node: u64, report: Report, now: Timestamp) -> Option<Grant> {
-        let id = HolderId(report.channel);
-        let line = self.channels.entry(id).or_insert(RemoteLine {
+    pub(super) fn report(
+        &mut self,
+        node: u64,
+        report: ParkedReport,
+        now: Timestamp,
+    ) -> Option<CapacityGrant> {
+        let id = ChannelId(report.channel);
+        let line = self.channels.entry(id).or_insert(RemoteWaiter {
             node,
             waiting: VecDeque::new(),
             granted_ticket: 0,
@@ -98,7 +103,7 @@ impl RemoteLines {
         }
         let channel = report.channel;
         let is_unseen = first.is_some_and(|(ticket, _)| ticket <= up_to_ticket);
-        is_unseen.then_some(Grant {
+        is_unseen.then_some(CapacityGrant {
             channel,
             up_to_ticket,
         })
@@ -111,7 +116,7 @@ impl RemoteLines {
     }
 
     /// Reserves capacity for the message whose turn it is. Returns its node and its grant.
-    pub(super) fn grant_next(&mut self, now: Timestamp) -> Option<(u64, Grant)> {
+    pub(super) fn grant_next(&mut self, now: Timestamp) -> Option<(u64, CapacityGrant)> {
         let id = self.turns.pop_front()?;
         let line = self.channels.get_mut(&id)?;
         let (up_to_ticket, bytes) = line.waiting.pop_front()?;
@@ -127,7 +132,7 @@ impl RemoteLines {
         self.reservations.push_back((now, load));
         self.reserved.add(load);
         let channel = id.0;
-        let grant = Grant {
+        let grant = CapacityGrant {
             channel,
             up_to_ticket,
         };
@@ -135,10 +140,10 @@ impl RemoteLines {
     }
 
     /// Releases the oldest reservations, one for each message that has arrived from another node.
-    pub(super) fn arrived(&mut self, messages: u64) {
+    pub(super) fn release_reservations(&mut self, messages: u64) {
         let count = self.reservations.len().min(messages as usize);
         for (_, load) in self.reservations.drain(..count) {
-            self.reserved.take_off(load);
+            self.reserved.subtract(load);
         }
     }
 
@@ -146,7 +151,7 @@ impl RemoteLines {
     pub(super) fn expire(&mut self, now: Timestamp) {
         let reservations = self.reservations.iter();
         let unused = reservations.take_while(|(at, _)| now.since(*at) > RESERVATION_LIFETIME);
-        self.arrived(unused.count() as u64);
+        self.release_reservations(unused.count() as u64);
         let Self {
             channels, turns, ..
         } = self;
@@ -161,32 +166,32 @@ mod tests {
 
     const NOW: Timestamp = Timestamp(10_000);
 
-    fn report(channel: u64, tickets: &[u64]) -> Report {
+    fn report(channel: u64, tickets: &[u64]) -> ParkedReport {
         let messages = tickets.iter().map(|ticket| (*ticket, 10)).collect();
-        Report { channel, messages }
+        ParkedReport { channel, messages }
     }
 
-    fn grant_all(lines: &mut RemoteLines) -> Vec<u64> {
+    fn grant_all(lines: &mut RemoteWaitList) -> Vec<u64> {
         let grants = std::iter::from_fn(|| lines.grant_next(NOW));
         grants.map(|(_, grant)| grant.up_to_ticket).collect()
     }
 
     #[test]
     fn channels_take_turns_and_a_repeated_report_reserves_nothing_twice() {
-        let mut lines = RemoteLines::default();
+        let mut lines = RemoteWaitList::default();
         lines.report(2, report(7, &[1, 2, 3]), NOW);
         lines.report(3, report(8, &[10]), NOW);
         assert_eq!(grant_all(&mut lines), [1, 10, 2, 3]);
         let repeated = lines.report(2, report(7, &[2, 3, 4]), NOW);
         assert_eq!(repeated.map(|grant| grant.up_to_ticket), Some(3));
         assert_eq!(grant_all(&mut lines), [4]);
-        lines.arrived(2);
+        lines.release_reservations(2);
         assert_eq!((lines.reserved().messages, lines.reserved().bytes), (3, 30));
     }
 
     #[test]
     fn a_silent_node_and_unused_grants_are_forgotten() {
-        let mut lines = RemoteLines::default();
+        let mut lines = RemoteWaitList::default();
         lines.report(2, report(7, &[1, 2]), NOW);
         lines.grant_next(NOW);
         lines.expire(NOW + Millis(1_000));

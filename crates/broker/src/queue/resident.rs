@@ -3,11 +3,11 @@
 //! The queue counts only their number, for flow control. The rest is derived on request, so that it
 //! costs nothing per message.
 
-use broker_core::flow::handed_out_part;
+use broker_core::flow::unacked_resident_bytes;
 use broker_core::queue::{EntryId, EntryState, QueueCounts};
 
 use super::QueueState;
-use crate::format::message_ref::Content;
+use crate::format::message_ref::MessageRef;
 use crate::resources::memory::ENTRY_BYTES;
 
 /// A queue that is partly on disk is counted message by message up to this length.
@@ -48,7 +48,7 @@ impl ResidentCounts {
     fn counted(state: &QueueState) -> Self {
         let mut resident = Self::default();
         for entry in state.machine.live_from(EntryId(0)) {
-            if matches!(*entry.content, Content::Resident { .. }) {
+            if matches!(*entry.content, MessageRef::Resident { .. }) {
                 resident.messages += 1;
                 resident.ready += u64::from(entry.state == EntryState::Ready);
                 resident.unacked += u64::from(matches!(entry.state, EntryState::Unacked { .. }));
@@ -60,7 +60,7 @@ impl ResidentCounts {
 
     /// Splits the messages as the memory accounting does. Their bytes include names and properties.
     fn estimated(counts: &QueueCounts, messages: u64, accounted_bytes: u64) -> Self {
-        let unacked = handed_out_part(messages, messages, counts.messages(), counts.unacked);
+        let unacked = unacked_resident_bytes(messages, messages, counts.messages(), counts.unacked);
         let encoded_bytes = accounted_bytes.saturating_sub(messages * ENTRY_BYTES);
         Self {
             messages,

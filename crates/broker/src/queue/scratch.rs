@@ -7,15 +7,15 @@ use std::cell::Cell;
 
 use broker_core::queue::{Effects, EntryId};
 
-use crate::format::message_ref::Content;
+use crate::format::message_ref::MessageRef;
 
 /// The capacity that a thread keeps for each list: a few prefetch windows.
 const KEPT_MAX: usize = 4_096;
 
 #[derive(Default)]
 struct Lists {
-    effects: Effects<Content>,
-    gone: Vec<EntryId>,
+    effects: Effects<MessageRef>,
+    removed: Vec<EntryId>,
 }
 
 thread_local! {
@@ -24,27 +24,27 @@ thread_local! {
 
 /// The lists that a queue has currently borrowed, if any.
 #[derive(Default)]
-pub(super) struct Scratch(Option<Box<Lists>>);
+pub(super) struct ScratchLists(Option<Box<Lists>>);
 
-impl Scratch {
+impl ScratchLists {
     /// Returns the list of effects that wait to be executed.
     #[inline]
-    pub(super) fn effects(&mut self) -> &mut Effects<Content> {
+    pub(super) fn effects(&mut self) -> &mut Effects<MessageRef> {
         &mut self.lists().effects
     }
 
     /// Returns the list of logged messages whose removal has not been passed to the log yet.
     #[inline]
-    pub(super) fn gone(&mut self) -> &mut Vec<EntryId> {
-        &mut self.lists().gone
+    pub(super) fn removed(&mut self) -> &mut Vec<EntryId> {
+        &mut self.lists().removed
     }
 
     /// Returns the lists to the thread, if they are empty.
-    pub(super) fn give_back(&mut self) {
-        let is_done = |lists: &mut Box<Lists>| lists.effects.is_empty() && lists.gone.is_empty();
+    pub(super) fn release(&mut self) {
+        let is_done = |lists: &mut Box<Lists>| lists.effects.is_empty() && lists.removed.is_empty();
         if let Some(mut lists) = self.0.take_if(is_done) {
             lists.effects.shrink_to(KEPT_MAX);
-            lists.gone.shrink_to(KEPT_MAX);
+            lists.removed.shrink_to(KEPT_MAX);
             SPARE.set(Some(lists));
         }
     }

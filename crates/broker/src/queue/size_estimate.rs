@@ -9,51 +9,51 @@
 use super::admission::Load;
 
 #[derive(Debug, Default)]
-pub(super) struct KnownSize {
-    said: Load,
+pub(super) struct SizeEstimate {
+    reported: Load,
     /// The messages that were admitted and have not arrived.
-    under_way: Load,
+    in_flight: Load,
     /// The part of `in_flight` that is assumed to be included in `reported` already.
-    counted: Load,
+    overlap: Load,
 }
 
-impl KnownSize {
+impl SizeEstimate {
     /// Returns the estimated bytes and messages, including those in flight.
     pub(super) fn total(&self) -> (u64, u64) {
-        let mut total = self.under_way;
-        total.take_off(self.counted);
-        total.add(self.said);
+        let mut total = self.in_flight;
+        total.subtract(self.overlap);
+        total.add(self.reported);
         (total.bytes, total.messages)
     }
 
-    pub(super) fn under_way(&self) -> Load {
-        self.under_way
+    pub(super) fn in_flight(&self) -> Load {
+        self.in_flight
     }
 
-    pub(super) fn depart(&mut self, load: Load) {
-        self.under_way.add(load);
+    pub(super) fn add_in_flight(&mut self, load: Load) {
+        self.in_flight.add(load);
     }
 
     /// Records that these messages are no longer in flight.
-    pub(super) fn landed(&mut self, load: Load) {
-        self.under_way.take_off(load);
-        self.counted.take_off(load);
+    pub(super) fn remove_in_flight(&mut self, load: Load) {
+        self.in_flight.subtract(load);
+        self.overlap.subtract(load);
     }
 
     /// Sets the size of a local queue, which never overlaps with the messages in flight.
-    pub(super) fn set(&mut self, messages: u64, bytes: u64) {
-        (self.said.messages, self.said.bytes) = (messages, bytes);
-        self.counted = Load::default();
+    pub(super) fn set_local(&mut self, messages: u64, bytes: u64) {
+        (self.reported.messages, self.reported.bytes) = (messages, bytes);
+        self.overlap = Load::default();
     }
 
     /// Sets the size that a remote queue reports, and attributes its growth to the messages in
     /// flight. If other nodes caused the growth, the estimate is too low by at most those messages
     /// until they arrive.
-    pub(super) fn told(&mut self, messages: u64, bytes: u64) {
+    pub(super) fn set_remote(&mut self, messages: u64, bytes: u64) {
         let Self {
-            said,
-            under_way,
-            counted,
+            reported: said,
+            in_flight: under_way,
+            overlap: counted,
         } = self;
         let grown = counted.messages + messages.saturating_sub(said.messages);
         counted.messages = grown.min(under_way.messages);
@@ -77,24 +77,24 @@ mod tests {
 
     #[test]
     fn two_batches_count_once_when_their_size_comes_before_their_answers() {
-        let mut size = KnownSize::default();
-        size.depart(load(5));
-        size.told(5, 50);
+        let mut size = SizeEstimate::default();
+        size.add_in_flight(load(5));
+        size.set_remote(5, 50);
         assert_eq!(size.total(), (50, 5));
-        size.landed(load(2));
+        size.remove_in_flight(load(2));
         assert_eq!(size.total(), (50, 5));
-        size.landed(load(3));
-        size.depart(load(1));
+        size.remove_in_flight(load(3));
+        size.add_in_flight(load(1));
         assert_eq!(size.total(), (60, 6));
     }
 
     #[test]
     fn what_others_sent_before_takes_nothing_off_what_departs_later() {
-        let mut size = KnownSize::default();
-        size.told(7, 70);
-        size.depart(load(2));
+        let mut size = SizeEstimate::default();
+        size.set_remote(7, 70);
+        size.add_in_flight(load(2));
         assert_eq!(size.total(), (90, 9));
-        size.told(1, 10);
+        size.set_remote(1, 10);
         assert_eq!(size.total(), (30, 3));
     }
 }

@@ -14,7 +14,7 @@ use tokio::sync::Notify;
 #[derive(Debug, Default)]
 pub(crate) struct Timers {
     heap: Mutex<BinaryHeap<Reverse<(Timestamp, QueueId)>>>,
-    pub(crate) earlier: Notify,
+    pub(crate) earliest_changed: Notify,
 }
 
 impl Timers {
@@ -24,11 +24,11 @@ impl Timers {
         heap.push(Reverse((at, queue)));
         drop(heap);
         if first {
-            self.earlier.notify_one();
+            self.earliest_changed.notify_one();
         }
     }
 
-    pub(crate) fn due(&self, now: Timestamp) -> Vec<QueueId> {
+    pub(crate) fn take_due(&self, now: Timestamp) -> Vec<QueueId> {
         let mut heap = self.heap.lock();
         let mut due = Vec::new();
         while let Some(Reverse((at, queue))) = heap.peek() {
@@ -41,7 +41,7 @@ impl Timers {
         due
     }
 
-    pub(crate) fn next(&self) -> Option<Timestamp> {
+    pub(crate) fn next_deadline(&self) -> Option<Timestamp> {
         self.heap.lock().peek().map(|Reverse((at, _))| *at)
     }
 }

@@ -5,28 +5,28 @@
 
 use std::collections::VecDeque;
 
-use broker_core::queue::{Delivery, EntryId, HolderId};
+use broker_core::queue::{ChannelId, Delivery, EntryId};
 use broker_core::{Millis, Timestamp};
 
 use super::context::QueueContext;
 use super::{Queue, QueueState};
-use crate::format::message_ref::Content;
+use crate::format::message_ref::MessageRef;
 use crate::stats::incidents::IncidentKind;
 
 /// How long an unreadable message is delayed. It is long because reading a failing disk is slow.
-const TRY_AGAIN_AFTER: Millis = Millis(300_000);
+const RETRY_DELAY: Millis = Millis(300_000);
 
 /// A delivery whose message could not be read.
-pub(crate) struct Unreadable {
-    holder: HolderId,
+pub(crate) struct UnreadableDelivery {
+    channel: ChannelId,
     entry: EntryId,
-    content: Content,
+    content: MessageRef,
 }
 
-impl Unreadable {
-    pub(crate) fn of(delivery: &Delivery<Content>) -> Self {
+impl UnreadableDelivery {
+    pub(crate) fn of(delivery: &Delivery<MessageRef>) -> Self {
         Self {
-            holder: delivery.holder,
+            channel: delivery.channel,
             entry: delivery.entry,
             content: delivery.content.clone(),
         }
@@ -36,14 +36,14 @@ impl Unreadable {
 /// The number of unreadable messages that are due for a retry at each time, earliest first. The
 /// queue counts them among its delayed messages. Bounded by the milliseconds in [`RETRY_DELAY`].
 #[derive(Debug, Default)]
-pub(crate) struct SetAside(VecDeque<(Timestamp, u64)>);
+pub(crate) struct UnreadableRetries(VecDeque<(Timestamp, u64)>);
 
-impl SetAside {
+impl UnreadableRetries {
     fn add(&mut self, now: Timestamp, messages: u64) {
         while self.0.front().is_some_and(|(due, _)| *due <= now) {
             self.0.pop_front();
         }
-        let due = now + TRY_AGAIN_AFTER;
+        let due = now + RETRY_DELAY;
         match self.0.back_mut() {
             Some((last, count)) if *last >= due => *count += messages,
             _ => self.0.push_back((due, messages)),
@@ -61,26 +61,32 @@ impl SetAside {
 impl Queue {
     /// Takes back the deliveries that could not be sent, and delays their messages. The message of
     /// a no-ack delivery has already left the queue and is lost.
-    pub(super) fn set_aside(
+    pub(super) fn delay_unreadable(
         &self,
         context: &QueueContext,
         state: &mut QueueState,
         now: Timestamp,
-        unreadable: &[Unreadable],
+        unreadable: &[UnreadableDelivery],
     ) {
         let Some(first) = unreadable.first() else {
             return;
         };
         let (machine, effects) = state.machine_and_effects();
         let mut kept = 0;
-        for Unreadable { holder, entry, .. } in unreadable {
-            kept += u64::from(machine.set_aside(*holder, *entry, now + TRY_AGAIN_AFTER, effects));
+        for UnreadableDelivery {
+            channel: holder,
+            entry,
+            ..
+        } in unreadable
+        {
+            kept +=
+                u64::from(machine.delay_unreadable(*holder, *entry, now + RETRY_DELAY, effects));
         }
-        let storms = state.storms.get_or_insert_default();
-        storms.set_aside.add(now, kept);
+        let storms = state.throttles.get_or_insert_default();
+        storms.retries.add(now, kept);
         if let Some(messages) = storms.unreadable.add(now, unreadable.len() as u64) {
             let why = context.why_unreadable(self.store(), &first.content);
-            context.incident(self, IncidentKind::MessagesUnreadable { messages, why });
+            context.report_incident(self, IncidentKind::MessagesUnreadable { messages, why });
         }
     }
 }
@@ -91,8 +97,8 @@ mod tests {
 
     #[test]
     fn a_message_counts_once_however_often_it_is_retried() {
-        let mut set_aside = SetAside::default();
-        let (first, retry) = (Timestamp(5), Timestamp(5) + TRY_AGAIN_AFTER);
+        let mut set_aside = UnreadableRetries::default();
+        let (first, retry) = (Timestamp(5), Timestamp(5) + RETRY_DELAY);
         set_aside.add(first, 1);
         set_aside.add(first, 2);
         assert_eq!((set_aside.waiting(first), set_aside.waiting(retry)), (3, 0));

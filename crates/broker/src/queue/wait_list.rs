@@ -6,27 +6,27 @@
 
 use std::collections::VecDeque;
 
-use broker_core::queue::HolderId;
+use broker_core::queue::ChannelId;
 use rustc_hash::FxHashMap;
 
 /// The held channels, of type `H`, and their parked messages, of type `P`.
 #[derive(Debug)]
-pub(super) struct Lines<H, P> {
-    held: FxHashMap<HolderId, Line<H, P>>,
+pub(super) struct WaitList<H, P> {
+    held: FxHashMap<ChannelId, WaitListEntry<H, P>>,
     /// The channels that have parked messages, in order of their turns.
-    turns: VecDeque<HolderId>,
+    turns: VecDeque<ChannelId>,
 }
 
 /// One held channel and its parked messages.
 #[derive(Debug)]
-pub(super) struct Line<H, P> {
-    pub(super) holder: H,
+pub(super) struct WaitListEntry<H, P> {
+    pub(super) channel: H,
     pub(super) parked: VecDeque<P>,
     /// Whether the channel is closed. It is then removed with its last message.
-    has_ended: bool,
+    is_closed: bool,
 }
 
-impl<H, P> Default for Lines<H, P> {
+impl<H, P> Default for WaitList<H, P> {
     fn default() -> Self {
         Self {
             held: FxHashMap::default(),
@@ -35,7 +35,7 @@ impl<H, P> Default for Lines<H, P> {
     }
 }
 
-impl<H, P> Lines<H, P> {
+impl<H, P> WaitList<H, P> {
     /// Returns whether no channel is held.
     pub(super) fn is_empty(&self) -> bool {
         self.held.is_empty()
@@ -52,13 +52,13 @@ impl<H, P> Lines<H, P> {
     }
 
     /// Returns a channel's parked messages, oldest first.
-    pub(super) fn parked_of(&self, id: HolderId) -> impl ExactSizeIterator<Item = &P> {
+    pub(super) fn parked_of(&self, id: ChannelId) -> impl ExactSizeIterator<Item = &P> {
         let line = self.held.get(&id);
         line.map(|line| line.parked.iter()).unwrap_or_default()
     }
 
     /// Takes a channel's first message out of turn.
-    pub(super) fn take_head_of(&mut self, id: HolderId) -> Option<P> {
+    pub(super) fn take_head_of(&mut self, id: ChannelId) -> Option<P> {
         // The leader grants in the same round robin, so the channel is usually among the first.
         let turn = self.turns.iter().position(|turn| *turn == id)?;
         self.turns.remove(turn);
@@ -66,21 +66,21 @@ impl<H, P> Lines<H, P> {
         self.take_next()
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = &Line<H, P>> {
+    pub(super) fn iter(&self) -> impl Iterator<Item = &WaitListEntry<H, P>> {
         self.held.values()
     }
 
     /// Adds a channel without parked messages, unless it is held already.
-    pub(super) fn hold(&mut self, id: HolderId, holder: H) {
-        self.held.entry(id).or_insert_with(|| Line {
-            holder,
+    pub(super) fn hold(&mut self, id: ChannelId, holder: H) {
+        self.held.entry(id).or_insert_with(|| WaitListEntry {
+            channel: holder,
             parked: VecDeque::new(),
-            has_ended: false,
+            is_closed: false,
         });
     }
 
     /// Parks a message behind the others of its channel. Gives it back if the channel is not held.
-    pub(super) fn park(&mut self, id: HolderId, parked: P) -> Option<P> {
+    pub(super) fn park(&mut self, id: ChannelId, parked: P) -> Option<P> {
         let Some(line) = self.held.get_mut(&id) else {
             return Some(parked);
         };
@@ -92,7 +92,7 @@ impl<H, P> Lines<H, P> {
     }
 
     /// Returns the message whose turn it is.
-    pub(super) fn next(&self) -> Option<&P> {
+    pub(super) fn peek(&self) -> Option<&P> {
         self.held.get(self.turns.front()?)?.parked.front()
     }
 
@@ -101,7 +101,7 @@ impl<H, P> Lines<H, P> {
         let id = self.turns.pop_front()?;
         let line = self.held.get_mut(&id)?;
         let next = line.parked.pop_front();
-        match (line.parked.is_empty(), line.has_ended) {
+        match (line.parked.is_empty(), line.is_closed) {
             (false, _) => self.turns.push_back(id),
             (true, true) => drop(self.held.remove(&id)),
             (true, false) => {}
@@ -120,7 +120,7 @@ impl<H, P> Lines<H, P> {
             while line.parked.front().is_some_and(&mut meets) {
                 taken.extend(line.parked.pop_front());
             }
-            let (waits, has_ended) = (!line.parked.is_empty(), line.has_ended);
+            let (waits, has_ended) = (!line.parked.is_empty(), line.is_closed);
             if !waits && has_ended {
                 held.remove(id);
             }
@@ -130,7 +130,7 @@ impl<H, P> Lines<H, P> {
     }
 
     /// Removes the channels that have no parked messages, and calls `let_go` for each.
-    pub(super) fn let_go_idle(&mut self, mut let_go: impl FnMut(&H)) {
+    pub(super) fn release_idle(&mut self, mut let_go: impl FnMut(&H)) {
         // A channel is in `turns` at most once, so equal lengths mean that none is idle.
         if self.held.len() == self.turns.len() {
             return;
@@ -138,22 +138,22 @@ impl<H, P> Lines<H, P> {
         self.held.retain(|_, line| {
             let waits = !line.parked.is_empty();
             if !waits {
-                let_go(&line.holder);
+                let_go(&line.channel);
             }
             waits
         });
     }
 
     /// Marks a channel as closed. Its parked messages keep their turns.
-    pub(super) fn end(&mut self, id: HolderId) {
+    pub(super) fn close_channel(&mut self, id: ChannelId) {
         match self.held.get_mut(&id) {
-            Some(line) if !line.parked.is_empty() => line.has_ended = true,
+            Some(line) if !line.parked.is_empty() => line.is_closed = true,
             _ => drop(self.held.remove(&id)),
         }
     }
 
     /// Removes a channel, and returns it with its parked messages.
-    pub(super) fn forget(&mut self, id: HolderId) -> Option<Line<H, P>> {
+    pub(super) fn remove(&mut self, id: ChannelId) -> Option<WaitListEntry<H, P>> {
         let line = self.held.remove(&id)?;
         if !line.parked.is_empty() {
             self.turns.retain(|turn| *turn != id);
@@ -161,7 +161,7 @@ impl<H, P> Lines<H, P> {
         Some(line)
     }
 
-    pub(super) fn into_lines(self) -> impl Iterator<Item = Line<H, P>> {
+    pub(super) fn into_channels(self) -> impl Iterator<Item = WaitListEntry<H, P>> {
         self.held.into_values()
     }
 }
@@ -170,13 +170,13 @@ impl<H, P> Lines<H, P> {
 mod tests {
     use super::*;
 
-    const ANN: HolderId = HolderId(1);
-    const BEN: HolderId = HolderId(2);
-    const CAT: HolderId = HolderId(3);
+    const ANN: ChannelId = ChannelId(1);
+    const BEN: ChannelId = ChannelId(2);
+    const CAT: ChannelId = ChannelId(3);
 
     /// Ann has three parked messages, Ben has one, and Cat has none.
-    fn three() -> Lines<&'static str, u32> {
-        let mut lines = Lines::default();
+    fn three() -> WaitList<&'static str, u32> {
+        let mut lines = WaitList::default();
         for (id, name) in [(ANN, "Ann"), (BEN, "Ben"), (CAT, "Cat")] {
             lines.hold(id, name);
         }
@@ -186,14 +186,14 @@ mod tests {
         lines
     }
 
-    fn rest(lines: &mut Lines<&str, u32>) -> Vec<u32> {
+    fn rest(lines: &mut WaitList<&str, u32>) -> Vec<u32> {
         std::iter::from_fn(|| lines.take_next()).collect()
     }
 
     #[test]
     fn each_channel_has_its_turn_and_keeps_its_order() {
         let mut lines = three();
-        assert_eq!(lines.next(), Some(&10));
+        assert_eq!(lines.peek(), Some(&10));
         assert_eq!(rest(&mut lines), [10, 20, 11, 12]);
         assert!(!lines.any_parked());
         assert!(!lines.is_empty());
@@ -203,11 +203,11 @@ mod tests {
     fn who_waits_is_not_let_go() {
         let mut lines = three();
         let mut gone = Vec::new();
-        lines.let_go_idle(|name| gone.push(*name));
+        lines.release_idle(|name| gone.push(*name));
         assert_eq!(gone, ["Cat"]);
         assert_eq!(lines.park(CAT, 30), Some(30), "not held any more");
         rest(&mut lines);
-        lines.let_go_idle(|name| gone.push(*name));
+        lines.release_idle(|name| gone.push(*name));
         gone.sort_unstable();
         assert_eq!(gone, ["Ann", "Ben", "Cat"]);
         assert!(lines.is_empty());
@@ -224,7 +224,7 @@ mod tests {
     fn what_an_ended_channel_has_waiting_keeps_its_turns() {
         let mut lines = three();
         for id in [ANN, BEN, CAT] {
-            lines.end(id);
+            lines.close_channel(id);
         }
         assert_eq!(lines.iter().count(), 2, "Cat has nothing waiting");
         assert_eq!(lines.take_heads(|parked| *parked == 20), [20]);
@@ -235,9 +235,9 @@ mod tests {
     #[test]
     fn who_has_gone_has_no_turn() {
         let mut lines = three();
-        let left = lines.forget(ANN).unwrap();
+        let left = lines.remove(ANN).unwrap();
         assert_eq!(left.parked, [10, 11, 12]);
-        assert!(lines.forget(ANN).is_none());
+        assert!(lines.remove(ANN).is_none());
         assert_eq!(rest(&mut lines), [20]);
     }
 }

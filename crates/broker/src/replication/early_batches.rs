@@ -11,7 +11,7 @@ use storage::{ReplayedRecord, StoreId, StreamId};
 
 use super::Replication;
 use crate::engine::restore::{restore_batch, restore_queue};
-use crate::format::checkpoint::Checkpoint;
+use crate::format::checkpoint::QueueCheckpoint;
 use crate::queue::Queue;
 
 /// The maximum number of early batches.
@@ -23,28 +23,35 @@ use crate::queue::Queue;
 const EARLY_BATCHES_MAX: usize = 16_000_000;
 
 #[derive(Default)]
-pub(super) struct Early {
+pub(super) struct EarlyBatches {
     batches: BTreeMap<QueueId, Vec<ReplayedRecord>>,
     count: usize,
 }
 
 impl Replication {
     /// Keeps the checkpoints of queues that have not been declared yet.
-    pub(crate) fn keep_unclaimed(&self, checkpoints: impl Iterator<Item = (StoreId, Checkpoint)>) {
-        self.unclaimed.lock().extend(checkpoints);
+    pub(crate) fn keep_unclaimed_checkpoints(
+        &self,
+        checkpoints: impl Iterator<Item = (StoreId, QueueCheckpoint)>,
+    ) {
+        self.unclaimed_checkpoints.lock().extend(checkpoints);
     }
 
-    fn claim(&self, store: StoreId) -> Option<Checkpoint> {
-        self.unclaimed.lock().remove(&store)
+    fn claim_checkpoint(&self, store: StoreId) -> Option<QueueCheckpoint> {
+        self.unclaimed_checkpoints.lock().remove(&store)
     }
 
     /// Handles a batch whose queue was not found. Returns the queue if it has been declared in the
     /// meantime. Otherwise keeps the batch, if the declaration is still to come.
-    pub(crate) fn early(&self, queue: QueueId, record: &ReplayedRecord) -> Option<Arc<Queue>> {
-        let mut early = self.early.lock();
+    pub(crate) fn keep_early_batch(
+        &self,
+        queue: QueueId,
+        record: &ReplayedRecord,
+    ) -> Option<Arc<Queue>> {
+        let mut early = self.early_batches.lock();
         // Look the queue up again, under the lock that is held while a new queue is registered.
         let found = self.queue(queue);
-        if found.is_some() || self.knows_of(queue) {
+        if found.is_some() || self.is_known_queue(queue) {
             return found;
         }
         let batches = early.batches.get(&queue);
@@ -68,15 +75,15 @@ impl Replication {
     }
 
     /// Returns whether any batches of this group wait for the declaration of their queue.
-    pub(super) fn has_early(&self, stream: StreamId) -> bool {
-        let early = self.early.lock();
+    pub(super) fn has_early_batches(&self, stream: StreamId) -> bool {
+        let early = self.early_batches.lock();
         let mut batches = early.batches.values().flatten();
         batches.any(|batch| batch.stream == stream)
     }
 
     /// Discards a group's early batches up to this index, because a snapshot covers them.
-    pub(super) fn forget_early(&self, stream: StreamId, up_to_index: u64) {
-        let mut early = self.early.lock();
+    pub(super) fn discard_early_batches(&self, stream: StreamId, up_to_index: u64) {
+        let mut early = self.early_batches.lock();
         for batches in early.batches.values_mut() {
             batches.retain(|batch| batch.stream != stream || batch.index > up_to_index);
         }
@@ -86,26 +93,26 @@ impl Replication {
 
     /// Discards the early batches of queues with lower ids. Any such queue that is still undeclared
     /// here was declared and deleted in changes that this node missed.
-    pub(super) fn forget_early_below(&self, queue: QueueId) {
-        let mut early = self.early.lock();
+    pub(super) fn discard_early_batches_below(&self, queue: QueueId) {
+        let mut early = self.early_batches.lock();
         early.batches.retain(|own, _| *own >= queue);
         early.count = early.batches.values().map(Vec::len).sum();
     }
 
     /// Passes a queue's early batches to `publish`, which must register the queue. The lock is held
     /// throughout, so no further batch can be kept in between.
-    fn take_early(&self, queue: QueueId, publish: impl FnOnce(Vec<ReplayedRecord>)) {
-        let mut early = self.early.lock();
+    fn take_early_batches(&self, queue: QueueId, publish: impl FnOnce(Vec<ReplayedRecord>)) {
+        let mut early = self.early_batches.lock();
         let batches = early.batches.remove(&queue).unwrap_or_default();
         early.count -= batches.len();
         publish(batches);
     }
 
     /// Restores a newly declared queue from its checkpoint and its early batches, and registers it.
-    pub(super) fn publish_declared(&self, queue: &Arc<Queue>) {
-        let checkpoint = self.claim(queue.store()).unwrap_or_default();
+    pub(super) fn register_declared(&self, queue: &Arc<Queue>) {
+        let checkpoint = self.claim_checkpoint(queue.store()).unwrap_or_default();
         restore_queue(self, queue, checkpoint);
-        self.take_early(queue.id, |batches| {
+        self.take_early_batches(queue.id, |batches| {
             for early in batches {
                 let kept = restore_batch(self, &early, &mut |target| {
                     (target == queue.id.0).then(|| queue.clone())
@@ -118,7 +125,7 @@ impl Replication {
                     );
                 }
             }
-            self.publish_queue(queue.clone());
+            self.register_queue(queue.clone());
         });
     }
 }

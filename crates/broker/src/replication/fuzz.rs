@@ -5,13 +5,14 @@ use broker_core::VhostName;
 use broker_core::refusal::Tenant;
 use bytes::Bytes;
 
-use super::gossip::queue_stats::Figures;
-use super::gossip::tenant_usage::Open;
+use super::gossip::queue_stats::WireQueueStats;
+use super::gossip::tenant_usage::TenantUsage;
 use super::protocol::{
-    self, Answer, Attach, Call, Wire, WireCause, WireConsumer, WireMessage, WireSettlement,
+    self, AttachRequest, Call, CallResponse, Wire, WireCause, WireConsumer, WireMessage,
+    WireSettlement,
 };
 use super::protocol_key::WireKey;
-use crate::engine::backup_source::{Reply, Step};
+use crate::engine::backup_source::{BackupReply, BackupStep};
 use crate::format::fuzz;
 use crate::format::routing_key::RoutingKey;
 
@@ -20,22 +21,22 @@ use crate::format::routing_key::RoutingKey;
 /// # Panics
 /// A message that was accepted changes when it is encoded again or stored.
 pub fn run(input: &[u8]) -> bool {
-    let Some(decoded) = protocol::read(input) else {
+    let Some(decoded) = protocol::decode(input) else {
         return false;
     };
-    let encoded = protocol::write(&decoded).expect("a decoded message can be encoded");
-    let again = protocol::read(&encoded).expect("an encoded message can be decoded");
-    assert_eq!(protocol::write(&again), Some(encoded));
+    let encoded = protocol::encode(&decoded).expect("a decoded message can be encoded");
+    let again = protocol::decode(&encoded).expect("an encoded message can be decoded");
+    assert_eq!(protocol::encode(&again), Some(encoded));
     match &decoded {
         Wire::Publish { batch, .. } => return fuzz::read_batch(batch),
         Wire::Deliver { message, .. }
-        | Wire::Reply { message }
-        | Wire::ReplyTo { message, .. }
-        | Wire::Answered {
-            answer: Answer::Got { message, .. },
+        | Wire::DirectReply { message }
+        | Wire::DirectReplyTo { message, .. }
+        | Wire::Response {
+            response: CallResponse::Fetched { message, .. },
             ..
         } => {
-            let loaded = message.loaded();
+            let loaded = message.to_blob();
             let blob = loaded.blob().expect("a valid message can be stored");
             assert_eq!(blob.routing_key.bytes(), message.routing_key.key().bytes());
             assert_eq!(blob.body, &message.body[..]);
@@ -63,27 +64,32 @@ pub fn seeds() -> Vec<Vec<u8>> {
         cancel_notify: true,
         paused: 0,
     };
-    let attach = Attach {
-        holder: 2,
-        channel: 1,
+    let attach = AttachRequest {
+        channel_id: 2,
+        channel_number: 1,
         consumer,
-        held: vec![3, 4],
+        unacked: vec![3, 4],
     };
     let ask = |call| Wire::Call {
         number: 1,
         queue: 2,
         call,
     };
-    let reply = |answer| Wire::Answered { number: 1, answer };
+    let reply = |answer| Wire::Response {
+        number: 1,
+        response: answer,
+    };
     let messages = [
-        ask(Call::AttachAs(attach, "tag".to_owned())),
-        ask(Call::Tell(Bytes::from_static(b"{}"))),
+        ask(Call::AttachWithTag(attach, "tag".to_owned())),
+        ask(Call::Query(Bytes::from_static(b"{}"))),
         ask(Call::Backup {
             id: 1,
-            step: Step::Read,
+            step: BackupStep::Read,
         }),
-        reply(Answer::Backup(Ok(Reply::Chunk(Bytes::from_static(b"tar"))))),
-        reply(Answer::Got {
+        reply(CallResponse::Backup(Ok(BackupReply::Chunk(
+            Bytes::from_static(b"tar"),
+        )))),
+        reply(CallResponse::Fetched {
             entry: 3,
             redelivered: true,
             ready_left: 4,
@@ -95,14 +101,14 @@ pub fn seeds() -> Vec<Vec<u8>> {
             redelivered: false,
             message: message(),
         },
-        Wire::Reply { message: message() },
-        Wire::ReplyTo {
+        Wire::DirectReply { message: message() },
+        Wire::DirectReplyTo {
             name: "amq.rabbitmq.reply-to.a".to_owned(),
             message: message(),
         },
         Wire::Settle {
             queue: 2,
-            holder: 1,
+            channel_id: 1,
             entries: vec![3, 4],
             how: WireSettlement::Requeue(WireCause::Nack),
         },
@@ -110,17 +116,20 @@ pub fn seeds() -> Vec<Vec<u8>> {
             number: 1,
             batch: fuzz::valid_batch().into(),
         },
-        Wire::Published {
+        Wire::PublishResult {
             number: 1,
-            refused: vec![0, 2],
+            rejected: vec![0, 2],
         },
-        Wire::Open(vec![(Tenant::Vhost(VhostName::new("/")), Open::default())]),
-        Wire::Figures(vec![(2, Figures::default())]),
-        Wire::ExtendedFigures(vec![(2, Figures::default(), [3, 2, 1, 300])]),
-        Wire::Excused {
+        Wire::TenantUsage(vec![(
+            Tenant::Vhost(VhostName::new("/")),
+            TenantUsage::default(),
+        )]),
+        Wire::QueueStats(vec![(2, WireQueueStats::default())]),
+        Wire::ExtendedQueueStats(vec![(2, WireQueueStats::default(), [3, 2, 1, 300])]),
+        Wire::WithoutLease {
             index: 9,
             nodes: vec![2, 3],
         },
     ];
-    messages.iter().filter_map(protocol::write).collect()
+    messages.iter().filter_map(protocol::encode).collect()
 }

@@ -5,61 +5,63 @@
 use std::sync::Arc;
 
 use broker_core::metadata::{ConnectionId, QueueId};
-use broker_core::queue::{ConsumerId, EntryId, HolderId, Pause, ReturnCause, Settlement, TimedOut};
+use broker_core::queue::{
+    ChannelId, ConsumerId, EntryId, Pause, ReturnCause, Settlement, TimedOut,
+};
 use cluster::{NodeId, ReplicaGroup};
 use smallvec::SmallVec;
 use storage::ReplayedRecord;
 
 use super::Replication;
-use super::proxy::publish::AwayLane;
-use crate::client::channel_state::Holder;
+use super::proxy::publish::RemoteGroup;
+use crate::client::channel_state::ChannelState;
 use crate::engine::hooks::ClusterHooks;
 use crate::format::batch::NewMessage;
-use crate::log::completion::Origin;
+use crate::log::completion::Completion;
 use crate::queue::Queue;
 use crate::queue::peer_events::PeerEvents;
-use crate::queue::remote_wait_list::{Grant, Report};
+use crate::queue::remote_wait_list::{CapacityGrant, ParkedReport};
 
 impl ClusterHooks for Replication {
-    fn settle_away(
+    fn settle_remote(
         &self,
         queue: &Queue,
-        holder: HolderId,
+        holder: ChannelId,
         entries: &[EntryId],
         how: Settlement,
     ) -> bool {
-        Self::settle_away(self, queue, holder, entries, how)
+        Self::settle_remote(self, queue, holder, entries, how)
     }
 
-    fn note_pause(&self, consumer: ConsumerId, why: Pause, paused: bool) {
-        Self::note_pause(self, consumer, why, paused);
+    fn record_pause(&self, consumer: ConsumerId, why: Pause, paused: bool) {
+        Self::record_pause(self, consumer, why, paused);
     }
 
-    fn pause_away(&self, queue: &Queue, consumer: ConsumerId, why: Pause) {
-        Self::pause_away(self, queue, consumer, why);
+    fn pause_remote(&self, queue: &Queue, consumer: ConsumerId, why: Pause) {
+        Self::pause_remote(self, queue, consumer, why);
     }
 
-    fn resume_away(&self, queue: &Queue, consumer: ConsumerId, why: Pause) {
-        Self::resume_away(self, queue, consumer, why);
+    fn resume_remote(&self, queue: &Queue, consumer: ConsumerId, why: Pause) {
+        Self::resume_remote(self, queue, consumer, why);
     }
 
-    fn silence_away(&self, connection: ConnectionId) {
-        Self::silence_away(self, connection);
+    fn pause_remote_consumers(&self, connection: ConnectionId) {
+        Self::pause_remote_consumers(self, connection);
     }
 
-    fn forget_channel(&self, queue: &Queue, holder: HolderId) {
+    fn forget_channel(&self, queue: &Queue, holder: ChannelId) {
         Self::forget_channel(self, queue, holder);
     }
 
-    fn detach_away(&self, queue: &Queue, holder: HolderId, cause: ReturnCause) {
-        Self::detach_away(self, queue, holder, cause);
+    fn detach_remote(&self, queue: &Queue, holder: ChannelId, cause: ReturnCause) {
+        Self::detach_remote(self, queue, holder, cause);
     }
 
     fn cancel_attached(&self, queue: QueueId) {
         Self::cancel_attached(self, queue);
     }
 
-    fn attached_consumers(&self, holder: &Holder) -> SmallVec<[ConsumerId; 4]> {
+    fn attached_consumers(&self, holder: &ChannelState) -> SmallVec<[ConsumerId; 4]> {
         self.attachments.of_channel(holder)
     }
 
@@ -67,12 +69,12 @@ impl ClusterHooks for Replication {
         Self::capacity_leader(self, queue)
     }
 
-    fn send_reports(&self, queue: QueueId, leader: NodeId, reports: Vec<Report>) {
+    fn send_reports(&self, queue: QueueId, leader: NodeId, reports: Vec<ParkedReport>) {
         Self::send_reports(self, queue, leader, reports);
     }
 
-    fn spread_grants(&self, queue: &Queue, grants: Vec<(u64, Grant)>) {
-        Self::spread_grants(self, queue, grants);
+    fn distribute_grants(&self, queue: &Queue, grants: Vec<(u64, CapacityGrant)>) {
+        Self::distribute_grants(self, queue, grants);
     }
 
     fn is_linked_peer(&self, node: NodeId) -> bool {
@@ -83,16 +85,16 @@ impl ClusterHooks for Replication {
         Self::forward_reply(self, to, name, reply);
     }
 
-    fn away_lane(&self, to: NodeId) -> Arc<dyn ReplicaGroup<Origin>> {
-        Arc::new(Arc::new(AwayLane::new(self.weak_self.clone(), to)))
+    fn remote_group(&self, to: NodeId) -> Arc<dyn ReplicaGroup<Completion>> {
+        Arc::new(Arc::new(RemoteGroup::new(self.weak_self.clone(), to)))
     }
 
-    fn publish_declared(&self, queue: &Arc<Queue>) {
-        Self::publish_declared(self, queue);
+    fn register_declared(&self, queue: &Arc<Queue>) {
+        Self::register_declared(self, queue);
     }
 
-    fn early(&self, queue: QueueId, record: &ReplayedRecord) -> Option<Arc<Queue>> {
-        Self::early(self, queue, record)
+    fn keep_early_batch(&self, queue: QueueId, record: &ReplayedRecord) -> Option<Arc<Queue>> {
+        Self::keep_early_batch(self, queue, record)
     }
 
     fn refresh_nodes(&self) {
@@ -109,23 +111,23 @@ impl ClusterHooks for Replication {
 }
 
 impl PeerEvents for Replication {
-    fn note_news(&self, queue: QueueId) {
-        Self::note_news(self, queue);
+    fn stats_changed(&self, queue: QueueId) {
+        Self::mark_stats_changed(self, queue);
     }
 
-    fn note_limits(&self, queue: &Queue) {
-        Self::note_limits(self, queue);
+    fn limits_changed(&self, queue: &Queue) {
+        Self::track_limits(self, queue);
     }
 
-    fn remove_attachment(&self, queue: &Queue, consumer: ConsumerId) {
+    fn consumer_removed(&self, queue: &Queue, consumer: ConsumerId) {
         Self::remove_attachment(self, queue, consumer);
     }
 
-    fn tell_late(&self, queue: QueueId, late: &TimedOut) {
-        Self::tell_late(self, queue, late);
+    fn deliveries_timed_out(&self, queue: QueueId, late: &TimedOut) {
+        Self::notify_timed_out(self, queue, late);
     }
 
-    fn taken_for_good(&self, queue: &Queue, entries: &[EntryId]) {
-        Self::taken_for_good(self, queue, entries, Some(self.me()));
+    fn delivered_no_ack(&self, queue: &Queue, entries: &[EntryId]) {
+        Self::record_no_ack_deliveries(self, queue, entries, Some(self.me()));
     }
 }

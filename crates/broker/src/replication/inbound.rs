@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use broker_core::metadata::QueueId;
-use broker_core::queue::{ConsumerId, EntryId, HolderId, Pause, ReturnCause};
+use broker_core::queue::{ChannelId, ConsumerId, EntryId, Pause, ReturnCause};
 use bytes::Bytes;
-use cluster::{Acquaintance, NodeId, Service};
+use cluster::{NodeId, PeerStatus, Service};
 
 use super::Replication;
 use super::protocol::{self, Wire};
@@ -14,8 +14,8 @@ use crate::queue::Queue;
 
 impl Service for Replication {
     fn message(&self, from: NodeId, message: Bytes) {
-        match protocol::read(&message) {
-            Some(message) => self.hear(from, message),
+        match protocol::decode(&message) {
+            Some(message) => self.dispatch_message(from, message),
             None => tracing::error!(
                 node = from.0,
                 "failed to decode a cluster message from another node"
@@ -23,39 +23,39 @@ impl Service for Replication {
         }
     }
 
-    fn knows(&self, node: NodeId) -> Acquaintance {
-        self.acquaintance(node)
+    fn peer_status(&self, node: NodeId) -> PeerStatus {
+        self.status_of_peer(node)
     }
 
     fn join(&self, node: NodeId, address: &str) {
-        self.heard_join(node, address);
+        self.on_join_request(node, address);
     }
 
     fn drained(&self) {
-        self.inward.resume(self);
+        self.remote_channels.resume(self);
     }
 
     fn up(&self, node: NodeId) {
-        self.introduce();
-        self.hearsay.tell_again();
-        self.elsewhere.tell_again();
-        self.unsettle(node);
-        self.say(node, &Wire::Renew);
-        self.begin_anew(node);
-        self.tell_alarms(node);
-        self.tell_maintenance(node);
+        self.announce_address();
+        self.remote_stats.resend_all();
+        self.remote_usage.resend_all();
+        self.invalidate_attachments(node);
+        self.send_to(node, &Wire::Reattach);
+        self.on_link_reset(node);
+        self.send_alarms(node);
+        self.send_maintenance(node);
     }
 
     fn down(&self, node: NodeId) {
-        self.unsettle(node);
-        self.elsewhere.forget(node);
-        self.give_up_published(node);
-        self.told.forget(node);
-        self.flow.alarms.set_elsewhere(node.0, false, false);
-        self.hearsay.forget(node);
-        let gone: BTreeSet<HolderId> = self
-            .inward
-            .holders
+        self.invalidate_attachments(node);
+        self.remote_usage.forget(node);
+        self.reject_remote_batches(node);
+        self.sent_depths.forget(node);
+        self.flow.alarms.set_remote(node.0, false, false);
+        self.remote_stats.forget(node);
+        let gone: BTreeSet<ChannelId> = self
+            .remote_channels
+            .channels
             .iter()
             .filter(|guest| guest.value().0 == node)
             .map(|guest| *guest.key())
@@ -64,41 +64,44 @@ impl Service for Replication {
             return;
         }
         for queue in self.all_queues() {
-            let own: BTreeSet<HolderId> = queue.with_state(|state| {
-                let holders = state.clients.holders.keys().copied();
+            let own: BTreeSet<ChannelId> = queue.with_state(|state| {
+                let holders = state.clients.channels.keys().copied();
                 holders.filter(|holder| gone.contains(holder)).collect()
             });
             for holder in own {
-                self.end_guest(&queue, holder, ReturnCause::NodeDown);
+                self.detach_remote_channel(&queue, holder, ReturnCause::NodeDown);
             }
         }
         for holder in gone {
-            self.inward.holders.remove(&holder);
+            self.remote_channels.channels.remove(&holder);
         }
     }
 }
 
 impl Replication {
-    fn hear(&self, from: NodeId, message: Wire) {
+    fn dispatch_message(&self, from: NodeId, message: Wire) {
         match message {
             Wire::Call {
                 number,
                 queue,
                 call,
-            } => self.called(from, number, queue, call),
-            Wire::Answered { number, answer } => self.calls.answered(number, answer),
+            } => self.on_call(from, number, queue, call),
+            Wire::Response {
+                number,
+                response: answer,
+            } => self.pending_calls.complete(number, answer),
             Wire::Cancel { queue, .. }
             | Wire::Settle { queue, .. }
             | Wire::Detach { queue, .. }
             | Wire::Pause { queue, .. }
             | Wire::Resume { queue, .. }
-            | Wire::Extend { queue, .. }
-            | Wire::Reason { queue, .. }
-            | Wire::Stay { queue }
+            | Wire::ExtendTimeout { queue, .. }
+            | Wire::SetReason { queue, .. }
+            | Wire::CancelDelete { queue }
             | Wire::Blocked { queue, .. }
-            | Wire::InHand { queue, .. } => {
+            | Wire::Unacked { queue, .. } => {
                 if let Some(queue) = self.led_queue(queue) {
-                    self.hear_as_leader(from, &queue, message);
+                    self.dispatch_to_led_queue(from, &queue, message);
                 }
             }
             Wire::Deliver {
@@ -106,20 +109,27 @@ impl Replication {
                 entry,
                 redelivered,
                 message,
-            } => self.delivered(
+            } => self.on_remote_delivery(
                 from,
                 (ConsumerId(consumer), EntryId(entry)),
                 redelivered,
                 &message,
             ),
-            Wire::Cancelled { consumer } => self.cancelled(ConsumerId(consumer)),
-            Wire::TimedOut { holder, timeout_ms } => self.close_late(HolderId(holder), timeout_ms),
+            Wire::Cancelled { consumer } => self.on_consumer_cancelled(ConsumerId(consumer)),
+            Wire::TimedOut {
+                channel_id: holder,
+                timeout_ms,
+            } => self.close_timed_out_channel(ChannelId(holder), timeout_ms),
             Wire::Withdrawn {
                 queue,
-                holder,
+                channel_id: holder,
                 entries,
             } => {
-                self.withdrawn(QueueId(queue), HolderId(holder), &entry_ids(entries));
+                self.on_deliveries_withdrawn(
+                    QueueId(queue),
+                    ChannelId(holder),
+                    &entry_ids(entries),
+                );
             }
             Wire::Granted {
                 queue,
@@ -130,56 +140,74 @@ impl Replication {
                     self.on_grants(&queue, &grants, leader);
                 }
             }
-            Wire::Renew => {
-                self.unsettle(from);
-                self.begin_anew(from);
+            Wire::Reattach => {
+                self.invalidate_attachments(from);
+                self.on_link_reset(from);
                 // The sender's link has just come up, so the publish results that it sent earlier
                 // were lost.
-                self.give_up_published(from);
+                self.reject_remote_batches(from);
             }
-            Wire::RenewGroup { stream } => self.unsettle_group(storage::StreamId(stream), from),
-            Wire::Publish { number, batch } => self.publish_for(from, number, &batch),
-            Wire::Published { number, refused } => self.away_published(number, &refused),
-            Wire::Open(open) => self.elsewhere.hear(from, open),
-            Wire::RollCall { group } => self.heard_roll_call(from, group),
-            Wire::Present { group } => self.heard_present(from, group),
-            Wire::SettledBefore {
+            Wire::ReattachGroup { stream } => {
+                self.invalidate_group_attachments(storage::StreamId(stream), from)
+            }
+            Wire::Publish { number, batch } => self.on_remote_publish(from, number, &batch),
+            Wire::PublishResult {
+                number,
+                rejected: refused,
+            } => self.on_publish_result(number, &refused),
+            Wire::TenantUsage(open) => self.remote_usage.receive(from, open),
+            Wire::ResyncRequest { group } => self.on_resync_request(from, group),
+            Wire::ResyncDone { group } => self.on_resync_done(from, group),
+            Wire::ReplaySettlements {
                 queue,
                 entries,
                 how,
             } => {
-                self.settled_before(QueueId(queue), &entry_ids(entries), how.settlement());
+                self.apply_replayed_settlements(
+                    QueueId(queue),
+                    &entry_ids(entries),
+                    how.settlement(),
+                );
             }
-            Wire::Mark { group, mark } => self.mark_log(from, group, mark),
-            Wire::Marked { group, mark } => self.settled.logged(group, mark),
-            Wire::Size {
+            Wire::BarrierRequest {
+                group,
+                barrier: mark,
+            } => self.on_barrier_request(from, group, mark),
+            Wire::BarrierCommitted {
+                group,
+                barrier: mark,
+            } => self.settlement_buffer.on_barrier_committed(group, mark),
+            Wire::QueueDepth {
                 queue,
                 messages,
                 bytes,
-            } => self.heard_size(QueueId(queue), messages, bytes),
-            Wire::Figures(figures) => self.hearsay.hear(from, figures),
-            Wire::ExtendedFigures(figures) => self.hearsay.hear_extended(from, figures),
-            Wire::Applied { index } => self.wait_no_more([from], index),
-            Wire::Excused { index, nodes } => {
-                self.wait_no_more(nodes.into_iter().map(NodeId), index)
+            } => self.on_queue_depth(QueueId(queue), messages, bytes),
+            Wire::QueueStats(figures) => self.remote_stats.receive(from, figures),
+            Wire::ExtendedQueueStats(figures) => self.remote_stats.receive_extended(from, figures),
+            Wire::MetadataApplied { index } => self.pass_apply_barrier([from], index),
+            Wire::WithoutLease { index, nodes } => {
+                self.pass_apply_barrier(nodes.into_iter().map(NodeId), index)
             }
-            Wire::HowFar { asked_ms } => self.asked_how_far(from, asked_ms),
-            Wire::SoFar {
-                asked_ms,
+            Wire::LeaseRequest {
+                requested_ms: asked_ms,
+            } => self.on_lease_request(from, asked_ms),
+            Wire::LeaseGrant {
+                requested_ms: asked_ms,
                 last_index,
-            } => self.heard_how_far(from, asked_ms, last_index),
-            Wire::Reply { message } => self.heard_reply(&message),
-            Wire::ReplyTo { name, message } => {
-                self.replies.deliver_here(self, &name, &message.published())
+            } => self.on_lease_grant(from, asked_ms, last_index),
+            Wire::DirectReply { message } => self.on_direct_reply(&message),
+            Wire::DirectReplyTo { name, message } => {
+                self.direct_replies
+                    .deliver_local(self, &name, &message.as_new_message())
             }
-            Wire::Alarms { memory, disk } => self.heard_alarms(from, memory, disk),
-            Wire::Maintenance { is_drained } => self.heard_maintenance(from, is_drained),
-            Wire::Rebalance => self.balance_now(),
+            Wire::Alarms { memory, disk } => self.on_peer_alarms(from, memory, disk),
+            Wire::Maintenance { is_drained } => self.on_peer_maintenance(from, is_drained),
+            Wire::Rebalance => self.rebalance_now(),
         }
     }
 
     /// Handles a message about a queue that this node leads.
-    fn hear_as_leader(&self, from: NodeId, queue: &Arc<Queue>, message: Wire) {
+    fn dispatch_to_led_queue(&self, from: NodeId, queue: &Arc<Queue>, message: Wire) {
         match message {
             Wire::Cancel { consumer, .. } => {
                 self.with_queue(queue, |after| {
@@ -187,49 +215,57 @@ impl Replication {
                 });
             }
             Wire::Settle {
-                holder,
+                channel_id: holder,
                 entries,
                 how,
                 ..
             } => {
-                let (holder, entries) = (HolderId(holder), entry_ids(entries));
+                let (holder, entries) = (ChannelId(holder), entry_ids(entries));
                 self.with_queue(queue, |after| {
-                    queue.settle_here(self, holder, &entries, how.settlement(), after)
+                    queue.settle_local(self, holder, &entries, how.settlement(), after)
                 });
             }
-            Wire::Detach { holder, cause, .. } => {
-                self.end_guest(queue, HolderId(holder), cause.cause())
-            }
+            Wire::Detach {
+                channel_id: holder,
+                cause,
+                ..
+            } => self.detach_remote_channel(queue, ChannelId(holder), cause.cause()),
             Wire::Pause { consumer, why, .. } => {
                 queue.pause(ConsumerId(consumer), Pause::from_bits(why))
             }
-            Wire::Resume { consumer, why, .. } => {
-                self.resume_guest(queue, ConsumerId(consumer), Pause::from_bits(why))
-            }
-            Wire::Extend { holder, entry, .. } => {
+            Wire::Resume { consumer, why, .. } => self.resume_remote_channel_consumer(
+                queue,
+                ConsumerId(consumer),
+                Pause::from_bits(why),
+            ),
+            Wire::ExtendTimeout {
+                channel_id: holder,
+                entry,
+                ..
+            } => {
                 self.with_queue(queue, |after| {
-                    queue.extend(self, HolderId(holder), EntryId(entry), after)
+                    queue.extend_timeout(self, ChannelId(holder), EntryId(entry), after)
                 });
             }
-            Wire::Reason {
-                holder,
+            Wire::SetReason {
+                channel_id: holder,
                 entry,
                 reason,
                 ..
             } => {
-                queue.note_reason(HolderId(holder), EntryId(entry), &reason);
+                queue.set_application_reason(ChannelId(holder), EntryId(entry), &reason);
             }
-            Wire::Stay { .. } => queue.stay(),
+            Wire::CancelDelete { .. } => queue.cancel_deletion(),
             Wire::Blocked { reports, .. } => self.on_blocked_channels(queue, from.0, reports),
-            Wire::InHand {
-                holder,
-                channel,
+            Wire::Unacked {
+                channel_id: holder,
+                channel_number: channel,
                 entries,
                 ..
-            } => self.guest_holds(
+            } => self.restore_remote_unacked(
                 from,
                 queue.id,
-                (HolderId(holder), channel),
+                (ChannelId(holder), channel),
                 &entry_ids(entries),
             ),
             other => debug_assert!(false, "not a message for a leader: {other:?}"),
@@ -238,10 +274,10 @@ impl Replication {
 
     /// Resets what this node assumes `node` has received. Called when either direction of their
     /// link is re-established, because earlier messages may have been lost.
-    fn begin_anew(&self, node: NodeId) {
-        self.told.forget(node);
-        self.answer_anew(node);
-        self.ways_changed();
+    fn on_link_reset(&self, node: NodeId) {
+        self.sent_depths.forget(node);
+        self.resync_after_reconnect(node);
+        self.restart_dead_letter_retries();
     }
 }
 

@@ -3,7 +3,7 @@
 
 use std::sync::Weak;
 
-use cluster::{LogFault, LogNotes, ReplayedLog};
+use cluster::{LogError, LogObserver, ReplayedLog};
 use storage::{FileId, Position, Recovery, ReplayedRecord, StoreId, StreamId};
 
 use super::Replication;
@@ -15,13 +15,13 @@ use crate::format::ids::{METADATA_STREAM, control_store, stream_of, stream_of_co
 
 impl Replication {
     /// Reads the node's identity and the groups' saved states, before the journal is replayed.
-    pub(crate) fn prepare(&self, recovery: &Recovery) -> Result<(), OpenError> {
+    pub(crate) fn prepare_replay(&self, recovery: &Recovery) -> Result<(), OpenError> {
         let identity = identity::load(&self.data_dir, self.options.node)?;
         self.identity.get_or_init(|| identity);
         let streams = (1..=self.group_count)
             .map(stream_of)
             .chain([METADATA_STREAM]);
-        let mut logs = self.logs.lock();
+        let mut logs = self.replayed_logs.lock();
         let is_restored = self.data_dir.join(RESTORED).exists();
         for stream in streams {
             let saved = recovery.checkpoint(control_store(stream))?;
@@ -37,17 +37,17 @@ impl Replication {
 
     /// Adds a replayed journal record to the log of its replica group. Returns `false` if the
     /// record belongs to no replicated group.
-    pub(crate) fn replay(&self, record: &ReplayedRecord) -> Result<bool, OpenError> {
-        let files = &self.files;
-        let mut logs = self.logs.lock();
+    pub(crate) fn replay_record(&self, record: &ReplayedRecord) -> Result<bool, OpenError> {
+        let files = &self.journal_index;
+        let mut logs = self.replayed_logs.lock();
         let ReplayedRecord {
             at, stream, index, ..
         } = *record;
         if let Some(log) = logs.get_mut(&stream) {
-            files.note_store(Some(at), stream, index, control_store(stream));
+            files.record_store(Some(at), stream, index, control_store(stream));
             let taken = log.batch(index, record.payload.clone(), at);
             taken.map_err(|fault| match fault {
-                LogFault::NotReplicated { .. } => OpenError::NotClustered,
+                LogError::NotReplicated { .. } => OpenError::NotClustered,
                 fault => fault.into(),
             })?;
             files.truncate(stream, log.last_index());
@@ -58,8 +58,8 @@ impl Replication {
             return Ok(false);
         };
         match log.control(index, &record.payload)? {
-            Some(entry) => files.note_store(Some(at), own, entry, control_store(own)),
-            None => files.note_store(Some(at), stream, index, control_store(own)),
+            Some(entry) => files.record_store(Some(at), own, entry, control_store(own)),
+            None => files.record_store(Some(at), stream, index, control_store(own)),
         }
         files.truncate(own, log.last_index());
         Ok(true)
@@ -67,7 +67,7 @@ impl Replication {
 
     /// Returns whether the replayed journal shows that this node has been a cluster member.
     pub(crate) fn was_in_a_cluster(&self) -> bool {
-        let logs = self.logs.lock();
+        let logs = self.replayed_logs.lock();
         logs.get(&METADATA_STREAM)
             .is_some_and(ReplayedLog::has_control_records)
     }
@@ -78,52 +78,52 @@ impl Replication {
     /// Until then the file must be kept. It is this member's only stored copy of an uncommitted
     /// entry, and of a batch that waits for the declaration of its queue.
     pub(crate) fn has_applied(&self, file: FileId) -> bool {
-        let files = &self.files;
-        let last_of = |stream| files.indexes(file, stream).map_or(0, |(_, last)| last);
-        let metadata = self.metadata();
+        let files = &self.journal_index;
+        let last_of = |stream| files.index_range(file, stream).map_or(0, |(_, last)| last);
+        let metadata = self.metadata_group();
         // Check the queues last, because the queues of an entry are recorded when it is applied.
         metadata.is_none_or(|group| group.has_applied(last_of(METADATA_STREAM)))
             && (1..)
-                .zip(self.groups())
+                .zip(self.queue_groups())
                 .all(|(number, group)| group.has_applied(last_of(stream_of(number))))
             && files
                 .newest_queue(file)
-                .is_none_or(|queue| self.knows_of(queue))
+                .is_none_or(|queue| self.is_known_queue(queue))
     }
 
     /// Writes a group's Raft state for a journal file that is being flushed.
     pub(crate) fn checkpoint(&self, store: StoreId, out: &mut Vec<u8>) -> Option<u64> {
         let stream = stream_of_control(store)?;
-        let flushed = self.files.flushed(stream);
+        let flushed = self.journal_index.flushed_index(stream);
         if stream == METADATA_STREAM {
-            return self.metadata()?.checkpoint(flushed, out);
+            return self.metadata_group()?.checkpoint(flushed, out);
         }
         self.group(stream.0 - 1)?.checkpoint(flushed, out)
     }
 
     /// Lets the logs discard the entries that checkpoints cover. Called after a journal file has
     /// been released.
-    pub(crate) fn released(&self) {
-        let files = &self.files;
-        if let Some(metadata) = self.metadata() {
-            metadata.covered(files.flushed(METADATA_STREAM));
+    pub(crate) fn on_file_released(&self) {
+        let files = &self.journal_index;
+        if let Some(metadata) = self.metadata_group() {
+            metadata.compact_log(files.flushed_index(METADATA_STREAM));
         }
-        for (number, group) in (1..).zip(self.groups()) {
-            group.covered(files.flushed(stream_of(number)));
+        for (number, group) in (1..).zip(self.queue_groups()) {
+            group.compact_log(files.flushed_index(stream_of(number)));
         }
     }
 }
 
 /// Records which journal files hold a group's records, so that those files can be flushed.
-pub(super) struct Notes {
+pub(super) struct JournalIndexer {
     pub(super) engine: Weak<Engine>,
     pub(super) stream: StreamId,
 }
 
-impl LogNotes for Notes {
+impl LogObserver for JournalIndexer {
     fn truncated(&self, last_index: u64) {
         if let Some(engine) = self.engine.upgrade() {
-            engine.files.truncate(self.stream, last_index);
+            engine.journal_index.truncate(self.stream, last_index);
         }
     }
 
@@ -133,10 +133,14 @@ impl LogNotes for Notes {
         };
         let store = control_store(self.stream);
         match index {
-            Some(index) => engine.files.note_store(Some(at), self.stream, index, store),
+            Some(index) => engine
+                .journal_index
+                .record_store(Some(at), self.stream, index, store),
             None => {
                 let control = cluster::control_stream(self.stream);
-                engine.files.note_store(Some(at), control, 0, store);
+                engine
+                    .journal_index
+                    .record_store(Some(at), control, 0, store);
             }
         }
     }

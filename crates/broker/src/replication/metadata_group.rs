@@ -4,7 +4,7 @@
 use std::sync::{Arc, Weak};
 
 use broker_core::arguments::{QUEUE_LEADER_LOCATOR, QUEUE_MASTER_LOCATOR};
-use broker_core::metadata::{MetadataChange, Outcome, QueueDeclaration};
+use broker_core::metadata::{MetadataChange, MetadataOutcome, QueueDeclaration};
 use broker_core::{Refusal, UserName};
 use bytes::Bytes;
 use cluster::{Abandoned, CommittedEntry, StateMachine};
@@ -12,11 +12,11 @@ use cluster::{Abandoned, CommittedEntry, StateMachine};
 use super::Replication;
 use crate::engine::metadata_machine::MetadataMachine;
 use crate::format::ids::METADATA_STORE;
-use crate::metadata::{Waiting, askers};
+use crate::metadata::{ProposalWaiter, proposing_nodes};
 
 impl Replication {
     /// Commits a change that the broker itself makes; see [`Replication::apply_as`].
-    pub(crate) async fn apply(&self, change: &MetadataChange) -> Result<Outcome, Refusal> {
+    pub(crate) async fn apply(&self, change: &MetadataChange) -> Result<MetadataOutcome, Refusal> {
         self.apply_as(change, None).await
     }
 
@@ -26,16 +26,16 @@ impl Replication {
         &self,
         change: &MetadataChange,
         author: Option<&UserName>,
-    ) -> Result<Outcome, Refusal> {
+    ) -> Result<MetadataOutcome, Refusal> {
         self.metadata.check_patterns(change).await?;
         let renamed = self.with_renamed_locator(change);
         let change = renamed.as_ref().unwrap_or(change);
-        let placed = self.placed(change, |wanted| self.groups_for(wanted));
+        let placed = self.with_placement(change, |wanted| self.groups_for(wanted));
         let (index, outcome) = self
             .commit(placed.as_ref().unwrap_or(change), author)
             .await?;
-        self.is_known(index).await;
-        self.shaped(&outcome).await;
+        self.wait_for_apply_barrier(index).await;
+        self.wait_for_group_size(&outcome).await;
         Ok(outcome)
     }
 
@@ -87,9 +87,9 @@ impl ReplicatedMetadata {
 }
 
 impl StateMachine for ReplicatedMetadata {
-    type Context = Waiting;
+    type Context = ProposalWaiter;
 
-    fn apply(&self, entry: CommittedEntry, waiting: Vec<Waiting>) -> Bytes {
+    fn apply(&self, entry: CommittedEntry, waiting: Vec<ProposalWaiter>) -> Bytes {
         let Some(replication) = self.replication() else {
             return Bytes::new();
         };
@@ -100,9 +100,9 @@ impl StateMachine for ReplicatedMetadata {
         }
         let reconfigures = replication.apply_metadata_entry(&entry, waiting);
         if reconfigures {
-            save_now(&replication);
+            checkpoint_now(&replication);
         }
-        replication.tell_applied(askers(&entry.payload), &entry);
+        replication.notify_applied(proposing_nodes(&entry.payload), &entry);
         Bytes::new()
     }
 
@@ -110,7 +110,7 @@ impl StateMachine for ReplicatedMetadata {
         self.local.fail(why);
     }
 
-    fn abandon(&self, payload: Bytes, waiting: Vec<Waiting>, why: Abandoned) {
+    fn abandon(&self, payload: Bytes, waiting: Vec<ProposalWaiter>, why: Abandoned) {
         self.local.abandon(payload, waiting, why);
     }
 }
@@ -119,7 +119,7 @@ impl StateMachine for ReplicatedMetadata {
 ///
 /// After a start, a replicated log is replayed while the queues are running. Without the
 /// checkpoint, a length limit or a TTL that was removed long ago would be applied to them again.
-fn save_now(replication: &Replication) {
+fn checkpoint_now(replication: &Replication) {
     let mut blob = Vec::new();
     if let Some(index) = replication.metadata.checkpoint(&mut blob)
         && let Err(error) = replication

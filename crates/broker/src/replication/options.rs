@@ -40,7 +40,7 @@ pub struct ClusterOptions {
     pub listener: Arc<std::net::TcpListener>,
     /// Whether to force this node to continue alone, because all other nodes are permanently lost.
     /// Data that only they had is lost.
-    pub alone: bool,
+    pub force_new_cluster: bool,
     /// The default number of members of a replica group: 3, unless there are fewer nodes.
     pub group_size: usize,
 }

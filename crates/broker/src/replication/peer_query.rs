@@ -9,38 +9,50 @@ use std::time::Duration;
 
 use broker_core::metadata::QueueId;
 use bytes::Bytes;
-use cluster::{NodeId, Skill};
+use cluster::{Capability, NodeId};
 use futures::future::BoxFuture;
 
 use super::Replication;
-use super::protocol::{Answer, Call, Wire, WireFault};
+use super::protocol::{Call, CallResponse, Wire, WireError};
 
 /// Responds to the queries that other nodes send to this node.
-pub trait Informant: Send + Sync {
+pub trait QueryHandler: Send + Sync {
     /// Returns the response to a query from another node.
-    fn tell(&self, question: Bytes) -> BoxFuture<'static, Bytes>;
+    fn respond(&self, question: Bytes) -> BoxFuture<'static, Bytes>;
 }
 
 impl Replication {
     /// Passes another node's query to the handler. It runs in its own task, because it may be slow.
-    pub(super) fn enquired(&self, from: NodeId, number: u64, question: Bytes) {
-        let Some(informant) = self.informant.get().cloned() else {
-            let answer = Answer::Fault(WireFault::NotHere);
-            self.say(from, &Wire::Answered { number, answer });
+    pub(super) fn on_query(&self, from: NodeId, number: u64, question: Bytes) {
+        let Some(informant) = self.query_handler.get().cloned() else {
+            let answer = CallResponse::Error(WireError::Unavailable);
+            self.send_to(
+                from,
+                &Wire::Response {
+                    number,
+                    response: answer,
+                },
+            );
             return;
         };
         let weak = self.weak_self.clone();
         tokio::spawn(async move {
-            let answer = Answer::Told(informant.tell(question).await);
+            let answer = CallResponse::Query(informant.respond(question).await);
             if let Some(this) = weak.upgrade() {
-                this.say(from, &Wire::Answered { number, answer });
+                this.send_to(
+                    from,
+                    &Wire::Response {
+                        number,
+                        response: answer,
+                    },
+                );
             }
         });
     }
 
     /// Sets the handler for the queries of other nodes. Only the first call has an effect.
-    pub(crate) fn set_informant(&self, informant: Arc<dyn Informant>) {
-        let _ = self.informant.set(informant);
+    pub(crate) fn set_query_handler(&self, informant: Arc<dyn QueryHandler>) {
+        let _ = self.query_handler.set(informant);
     }
 
     /// Queries another node. Returns `None` if it does not answer in time.
@@ -51,14 +63,14 @@ impl Replication {
         timeout: Duration,
     ) -> Option<Bytes> {
         // A node that runs an older release would not understand the query.
-        if !self.links.is_up(node) || !self.links.has(node, Skill::RollCalls) {
+        if !self.links.is_up(node) || !self.links.supports(node, Capability::Resync) {
             return None;
         }
         match self
-            .ask_within(node, QueueId(0), Call::Tell(question), timeout)
+            .call_with_timeout(node, QueueId(0), Call::Query(question), timeout)
             .await?
         {
-            Answer::Told(answer) => Some(answer),
+            CallResponse::Query(answer) => Some(answer),
             _ => None,
         }
     }

@@ -10,13 +10,13 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::gossip::queue_stats::Figures;
-use super::gossip::tenant_usage::OpenByTenant;
+use super::gossip::queue_stats::WireQueueStats;
+use super::gossip::tenant_usage::UsageByTenant;
 use super::protocol_key::WireKey;
 use super::protocol_validate;
-use crate::engine::backup_source::{Reply, Step};
+use crate::engine::backup_source::{BackupReply, BackupStep};
 use crate::queue::admission::LeaderState;
-use crate::queue::remote_wait_list::{Grant, Report};
+use crate::queue::remote_wait_list::{CapacityGrant, ParkedReport};
 
 const VERSION: u8 = 1;
 
@@ -63,18 +63,18 @@ pub(crate) struct WireMessage {
 
 /// Why a queue refuses a consumer or a `basic.get`, or a node cannot serve a call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum WireFault {
+pub(crate) enum WireError {
     ExclusiveUse,
     SingleActiveConsumerGet,
     TooManyConsumers,
     ConsumerExists,
     /// The node does not lead the queue, does not know it, or cannot serve the call yet.
-    NotHere,
+    Unavailable,
 }
 
 /// The response to a [`Call`].
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) enum Answer {
+pub(crate) enum CallResponse {
     Attached,
     Counts {
         ready: u64,
@@ -84,78 +84,78 @@ pub(crate) enum Answer {
         messages: u64,
     },
     Empty,
-    Got {
+    Fetched {
         entry: u64,
         redelivered: bool,
         ready_left: u64,
         message: WireMessage,
     },
-    Fault(WireFault),
+    Error(WireError),
     /// The status of the responding node's replica of the queue.
-    Copy {
+    ReplicaStatus {
         term: u64,
         last_index: u64,
         applied_index: u64,
-        saved_index: u64,
+        checkpoint_index: u64,
         messages: u64,
-        votes: bool,
+        is_voter: bool,
     },
     /// The response of the node's query handler.
-    Told(Bytes),
+    Query(Bytes),
     /// The result of a backup step, or why it failed.
-    Backup(Result<Reply, String>),
-    // From here on: `Skill::ExtendedStats`.
+    Backup(Result<BackupReply, String>),
+    // From here on: `Capability::ExtendedStats`.
     /// Like `ReplicaStatus`, with the commit index.
-    ExtendedCopy {
+    ExtendedReplicaStatus {
         term: u64,
         last_index: u64,
         commit_index: u64,
         applied_index: u64,
-        saved_index: u64,
+        checkpoint_index: u64,
         messages: u64,
-        votes: bool,
+        is_voter: bool,
     },
 }
 
 /// A consumer to attach, with its channel and the deliveries that it has not acknowledged yet.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct Attach {
-    pub(super) holder: u64,
-    pub(super) channel: u16,
+pub(crate) struct AttachRequest {
+    pub(super) channel_id: u64,
+    pub(super) channel_number: u16,
     pub(super) consumer: WireConsumer,
-    pub(super) held: Vec<u64>,
+    pub(super) unacked: Vec<u64>,
 }
 
 /// A request that expects a [`CallResponse`]. Most go to the leader of a queue.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) enum Call {
     /// Adds a consumer, using its id as the consumer tag.
-    Attach(Attach),
+    Attach(AttachRequest),
     Counts,
     Purge,
     Get {
-        holder: u64,
+        channel_id: u64,
         no_ack: bool,
     },
     /// Requests the status of a replica. It can be sent to any member.
-    Copy,
+    ReplicaStatus,
     /// A query for the node's query handler. It concerns no queue.
-    Tell(Bytes),
+    Query(Bytes),
     // From here on: protocol version 9 (forwarded queue operations).
     /// Adds a consumer with the tag that its client knows.
-    AttachAs(Attach, String),
+    AttachWithTag(AttachRequest, String),
     /// Like `Counts`, and marks the queue as used because a client has declared it again.
-    Declared,
+    Redeclare,
     /// Like `Counts`, and prepares the queue for deletion if these conditions hold.
-    EndIf {
+    PrepareDelete {
         unused: bool,
         empty: bool,
     },
-    // From here on: `Skill::Backups`.
+    // From here on: `Capability::Backups`.
     /// Runs one step of the backup with this id. It concerns no queue.
     Backup {
         id: u64,
-        step: Step,
+        step: BackupStep,
     },
 }
 
@@ -167,9 +167,9 @@ pub(super) enum Wire {
         queue: u64,
         call: Call,
     },
-    Answered {
+    Response {
         number: u64,
-        answer: Answer,
+        response: CallResponse,
     },
     Cancel {
         queue: u64,
@@ -177,13 +177,13 @@ pub(super) enum Wire {
     },
     Settle {
         queue: u64,
-        holder: u64,
+        channel_id: u64,
         entries: Vec<u64>,
         how: WireSettlement,
     },
     Detach {
         queue: u64,
-        holder: u64,
+        channel_id: u64,
         cause: WireCause,
     },
     Pause {
@@ -210,78 +210,78 @@ pub(super) enum Wire {
     /// To the channel's node: a delivery was not acknowledged in time, so the channel must be
     /// closed.
     TimedOut {
-        holder: u64,
+        channel_id: u64,
         timeout_ms: u64,
     },
     /// The sender may have dropped the receiver's consumers, which must be attached again.
-    Renew,
+    Reattach,
     /// A batch of publishes for classic queues on the receiver.
     Publish {
         number: u64,
         batch: Bytes,
     },
     /// The result of a `Publish`, with the positions of the rejected messages.
-    Published {
+    PublishResult {
         number: u64,
-        refused: Vec<u32>,
+        rejected: Vec<u32>,
     },
     /// Asks the receiver to rebalance the groups that it leads now.
     Rebalance,
     /// The sender's usage for each tenant that has limits.
-    Open(OpenByTenant),
+    TenantUsage(UsageByTenant),
     /// Like `Reattach`, for the queues of one group.
-    RenewGroup {
+    ReattachGroup {
         stream: u32,
     },
     // From here on: protocol version 3 (resync).
     /// From a group's new leader: asks for the receiver's unacknowledged deliveries and uncommitted
     /// settlements.
-    RollCall {
+    ResyncRequest {
         group: u32,
     },
     /// To the group's leader: the sender's resync response is complete.
-    Present {
+    ResyncDone {
         group: u32,
     },
     /// Settlements that clients made under an earlier leader.
-    SettledBefore {
+    ReplaySettlements {
         queue: u64,
         entries: Vec<u64>,
         how: WireSettlement,
     },
     /// Unacknowledged deliveries of a channel that belong to no attached consumer.
-    InHand {
+    Unacked {
         queue: u64,
-        holder: u64,
-        channel: u16,
+        channel_id: u64,
+        channel_number: u16,
         entries: Vec<u64>,
     },
     /// To the group's leader: asks to be notified when all settlements that the sender has sent to
     /// the group are committed.
-    Mark {
+    BarrierRequest {
         group: u32,
-        mark: u64,
+        barrier: u64,
     },
     /// The response to a `BarrierRequest`: those settlements are committed.
-    Marked {
+    BarrierCommitted {
         group: u32,
-        mark: u64,
+        barrier: u64,
     },
     /// The depth of a queue that the receiver may publish to.
-    Size {
+    QueueDepth {
         queue: u64,
         messages: u64,
         bytes: u64,
     },
     /// The statistics of queues that the sender leads.
-    Figures(Vec<(u64, Figures)>),
+    QueueStats(Vec<(u64, WireQueueStats)>),
     // From here on: protocol version 4 (notification of applied metadata changes).
     /// The sender has applied a metadata change that the receiver proposed.
-    Applied {
+    MetadataApplied {
         index: u64,
     },
     /// A direct reply for a client of the receiver.
-    Reply {
+    DirectReply {
         message: WireMessage,
     },
     /// The sender's memory and disk alarms. They block publishers on all nodes.
@@ -291,12 +291,12 @@ pub(super) enum Wire {
     },
     // From here on: protocol version 5 (relayed links and metadata leases).
     /// To the metadata leader: requests a lease. `requested_ms` is the time on the sender's clock.
-    HowFar {
-        asked_ms: u64,
+    LeaseRequest {
+        requested_ms: u64,
     },
     /// Grants a lease. `last_index` is the end of the leader's log at some time after the request.
-    SoFar {
-        asked_ms: u64,
+    LeaseGrant {
+        requested_ms: u64,
         last_index: u64,
     },
     // From here on: protocol version 6 (leadership transfer).
@@ -307,7 +307,7 @@ pub(super) enum Wire {
     // From here on: protocol version 7 (reports of nodes without a lease).
     /// From the metadata leader: these nodes hold no lease, and cannot get one before they have
     /// applied the change at `index`.
-    Excused {
+    WithoutLease {
         index: u64,
         nodes: Vec<u64>,
     },
@@ -315,50 +315,50 @@ pub(super) enum Wire {
     /// To the channel's node: these deliveries timed out and have been requeued.
     Withdrawn {
         queue: u64,
-        holder: u64,
+        channel_id: u64,
         entries: Vec<u64>,
     },
     /// Restarts the acknowledgement timeout of a delivery.
-    Extend {
+    ExtendTimeout {
         queue: u64,
-        holder: u64,
+        channel_id: u64,
         entry: u64,
     },
     /// The application's reason for how it is about to settle a delivery.
-    Reason {
+    SetReason {
         queue: u64,
-        holder: u64,
+        channel_id: u64,
         entry: u64,
         reason: String,
     },
     /// Cancels a `PrepareDelete`, because the deletion was refused.
-    Stay {
+    CancelDelete {
         queue: u64,
     },
-    // From here on: `Skill::SharedCapacity`.
+    // From here on: `Capability::SharedCapacity`.
     /// To the leader: these channels are blocked by the queue.
     Blocked {
         queue: u64,
-        reports: Vec<Report>,
+        reports: Vec<ParkedReport>,
     },
     /// From the leader: these messages may enter the queue.
     Granted {
         queue: u64,
-        grants: Vec<Grant>,
+        grants: Vec<CapacityGrant>,
         leader: LeaderState,
     },
-    // From here on: `Skill::ExtendedStats`.
+    // From here on: `Capability::ExtendedStats`.
     /// Like `QueueStats`, with the fields of each queue's `ResidentCounts`.
-    ExtendedFigures(Vec<(u64, Figures, [u64; 4])>),
-    // From here on: `Skill::Routing`.
+    ExtendedQueueStats(Vec<(u64, WireQueueStats, [u64; 4])>),
+    // From here on: `Capability::Routing`.
     /// Like `DirectReply`, for a message whose routing key may differ from the reply address.
-    ReplyTo {
+    DirectReplyTo {
         name: String,
         message: WireMessage,
     },
 }
 
-pub(super) fn write(message: &Wire) -> Option<Vec<u8>> {
+pub(super) fn encode(message: &Wire) -> Option<Vec<u8>> {
     match postcard::to_extend(message, vec![VERSION]) {
         Ok(bytes) => Some(bytes),
         Err(error) => {
@@ -368,7 +368,7 @@ pub(super) fn write(message: &Wire) -> Option<Vec<u8>> {
     }
 }
 
-pub(super) fn read(bytes: &[u8]) -> Option<Wire> {
+pub(super) fn decode(bytes: &[u8]) -> Option<Wire> {
     let (&version, rest) = bytes.split_first()?;
     if version != VERSION {
         return None;
@@ -386,16 +386,16 @@ mod tests {
     fn a_message_comes_back_as_it_went_and_others_are_none() {
         let settle = Wire::Settle {
             queue: 7,
-            holder: 1 << 50,
+            channel_id: 1 << 50,
             entries: vec![1, 2, 3],
             how: WireSettlement::Requeue(WireCause::Nack),
         };
-        let bytes = write(&settle).unwrap();
+        let bytes = encode(&settle).unwrap();
         assert!(matches!(
-            read(&bytes),
+            decode(&bytes),
             Some(Wire::Settle { queue: 7, entries, .. }) if entries == [1, 2, 3]
         ));
-        assert!(read(&[]).is_none());
-        assert!(read(&[9, 0, 0]).is_none());
+        assert!(decode(&[]).is_none());
+        assert!(decode(&[9, 0, 0]).is_none());
     }
 }

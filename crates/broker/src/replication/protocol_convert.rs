@@ -1,9 +1,9 @@
 //! Conversions between the types of `protocol` and the broker's own types.
 
-use broker_core::queue::{Consumer, DiscardCause, QueueFault, ReturnCause, Settlement};
+use broker_core::queue::{Consumer, DiscardCause, QueueError, ReturnCause, Settlement};
 use bytes::Bytes;
 
-use super::protocol::{WireCause, WireConsumer, WireFault, WireMessage, WireSettlement};
+use super::protocol::{WireCause, WireConsumer, WireError, WireMessage, WireSettlement};
 use super::protocol_key::WireKey;
 use crate::format::batch::{self, NewMessage};
 use crate::format::message_ref::LoadedBlob;
@@ -69,24 +69,24 @@ impl WireCause {
     }
 }
 
-impl WireFault {
-    pub(super) fn of(fault: QueueFault) -> Self {
+impl WireError {
+    pub(super) fn of(fault: QueueError) -> Self {
         match fault {
-            QueueFault::ExclusiveUse => Self::ExclusiveUse,
-            QueueFault::SingleActiveConsumerGet => Self::SingleActiveConsumerGet,
-            QueueFault::TooManyConsumers => Self::TooManyConsumers,
-            QueueFault::ConsumerExists => Self::ConsumerExists,
+            QueueError::ExclusiveUse => Self::ExclusiveUse,
+            QueueError::SingleActiveConsumerGet => Self::SingleActiveConsumerGet,
+            QueueError::TooManyConsumers => Self::TooManyConsumers,
+            QueueError::ConsumerExists => Self::ConsumerExists,
             // The caller retries and soon finds that the queue is gone.
-            QueueFault::BeingDeleted => Self::NotHere,
+            QueueError::BeingDeleted => Self::Unavailable,
         }
     }
 
-    pub(super) fn fault(self) -> QueueFault {
+    pub(super) fn queue_error(self) -> QueueError {
         match self {
-            Self::ExclusiveUse => QueueFault::ExclusiveUse,
-            Self::SingleActiveConsumerGet => QueueFault::SingleActiveConsumerGet,
-            Self::TooManyConsumers => QueueFault::TooManyConsumers,
-            Self::ConsumerExists | Self::NotHere => QueueFault::ConsumerExists,
+            Self::ExclusiveUse => QueueError::ExclusiveUse,
+            Self::SingleActiveConsumerGet => QueueError::SingleActiveConsumerGet,
+            Self::TooManyConsumers => QueueError::TooManyConsumers,
+            Self::ConsumerExists | Self::Unavailable => QueueError::ConsumerExists,
         }
     }
 }
@@ -102,7 +102,7 @@ impl WireMessage {
     }
 
     /// Returns the message in the form used for publishing.
-    pub(super) fn published(&self) -> NewMessage<'_> {
+    pub(super) fn as_new_message(&self) -> NewMessage<'_> {
         NewMessage {
             exchange: &self.exchange,
             routing_key: self.routing_key.key(),
@@ -122,7 +122,7 @@ impl WireMessage {
         }
     }
 
-    pub(super) fn loaded(&self) -> LoadedBlob {
+    pub(super) fn to_blob(&self) -> LoadedBlob {
         let mut blob = Vec::new();
         batch::put_blob(
             &mut blob,

@@ -2,7 +2,7 @@
 //!
 //! Release 0.1.0 reads the key as text in the escaped form (see `format::routing_key`), which for
 //! nearly all keys is the key itself. Any other key is prefixed with a byte that cannot start UTF-8
-//! text. Such a key is only stored once all nodes have `Skill::Routing`, so it never reaches a node
+//! text. Such a key is only stored once all nodes have `Capability::Routing`, so it never reaches a node
 //! that lacks it.
 
 use bytes::Bytes;

@@ -4,7 +4,7 @@
 use amqp::SHORT_STRING_BYTES_MAX;
 
 use super::NODES_MAX;
-use super::protocol::{Answer, Call, Wire, WireMessage};
+use super::protocol::{Call, CallResponse, Wire, WireMessage};
 use crate::format::ids::ENTRY_ID_MAX;
 
 /// The most messages or bytes that a peer may report for one queue.
@@ -16,38 +16,40 @@ const TENANT_COUNT_MAX: u64 = 1 << 32;
 pub(super) fn is_valid(message: &Wire) -> bool {
     match message {
         Wire::Call {
-            call: Call::Attach(attach) | Call::AttachAs(attach, _),
+            call: Call::Attach(attach) | Call::AttachWithTag(attach, _),
             ..
-        } => are_entries(&attach.held),
+        } => are_valid_entry_ids(&attach.unacked),
         Wire::Deliver { entry, message, .. }
-        | Wire::Answered {
-            answer: Answer::Got { entry, message, .. },
+        | Wire::Response {
+            response: CallResponse::Fetched { entry, message, .. },
             ..
         } => *entry <= ENTRY_ID_MAX && has_short_names(message),
-        Wire::Reply { message } | Wire::ReplyTo { message, .. } => has_short_names(message),
+        Wire::DirectReply { message } | Wire::DirectReplyTo { message, .. } => {
+            has_short_names(message)
+        }
         Wire::Settle { entries, .. }
-        | Wire::SettledBefore { entries, .. }
-        | Wire::InHand { entries, .. }
-        | Wire::Withdrawn { entries, .. } => are_entries(entries),
-        Wire::Extend { entry, .. } | Wire::Reason { entry, .. } => *entry <= ENTRY_ID_MAX,
-        Wire::Size {
+        | Wire::ReplaySettlements { entries, .. }
+        | Wire::Unacked { entries, .. }
+        | Wire::Withdrawn { entries, .. } => are_valid_entry_ids(entries),
+        Wire::ExtendTimeout { entry, .. } | Wire::SetReason { entry, .. } => *entry <= ENTRY_ID_MAX,
+        Wire::QueueDepth {
             messages, bytes, ..
         } => *messages.max(bytes) <= QUEUE_COUNT_MAX,
-        Wire::Figures(queues) => queues
+        Wire::QueueStats(queues) => queues
             .iter()
             .all(|(_, figures)| figures.largest() <= QUEUE_COUNT_MAX),
-        Wire::ExtendedFigures(queues) => queues.iter().all(|(_, figures, resident)| {
+        Wire::ExtendedQueueStats(queues) => queues.iter().all(|(_, figures, resident)| {
             resident.iter().copied().fold(figures.largest(), u64::max) <= QUEUE_COUNT_MAX
         }),
-        Wire::Open(tenants) => tenants.iter().all(|(_, open)| {
+        Wire::TenantUsage(tenants) => tenants.iter().all(|(_, open)| {
             open.connections.max(open.channels).max(open.consumers) <= TENANT_COUNT_MAX
         }),
-        Wire::Excused { nodes, .. } => nodes.iter().all(|node| *node <= NODES_MAX),
+        Wire::WithoutLease { nodes, .. } => nodes.iter().all(|node| *node <= NODES_MAX),
         _ => true,
     }
 }
 
-fn are_entries(entries: &[u64]) -> bool {
+fn are_valid_entry_ids(entries: &[u64]) -> bool {
     entries.iter().all(|entry| *entry <= ENTRY_ID_MAX)
 }
 
@@ -67,7 +69,7 @@ mod tests {
 
     use super::*;
     use crate::format::routing_key::RoutingKey;
-    use crate::replication::gossip::tenant_usage::Open;
+    use crate::replication::gossip::tenant_usage::TenantUsage;
     use crate::replication::protocol::{self, WireSettlement};
     use crate::replication::protocol_key::WireKey;
 
@@ -75,28 +77,28 @@ mod tests {
     fn a_message_is_read_only_if_its_values_are_within_their_limits() {
         type Case = (u64, fn(u64) -> Wire);
         let cases: [Case; 5] = [
-            (ENTRY_ID_MAX, |entry| Wire::SettledBefore {
+            (ENTRY_ID_MAX, |entry| Wire::ReplaySettlements {
                 queue: 1,
                 entries: vec![1, entry],
                 how: WireSettlement::Ack,
             }),
-            (QUEUE_COUNT_MAX, |bytes| Wire::Size {
+            (QUEUE_COUNT_MAX, |bytes| Wire::QueueDepth {
                 queue: 1,
                 messages: 1,
                 bytes,
             }),
             (TENANT_COUNT_MAX, |channels| {
-                let open = Open {
+                let open = TenantUsage {
                     channels,
-                    ..Open::default()
+                    ..TenantUsage::default()
                 };
-                Wire::Open(vec![(Tenant::Vhost(VhostName::new("/")), open)])
+                Wire::TenantUsage(vec![(Tenant::Vhost(VhostName::new("/")), open)])
             }),
-            (NODES_MAX, |node| Wire::Excused {
+            (NODES_MAX, |node| Wire::WithoutLease {
                 index: 1,
                 nodes: vec![node],
             }),
-            (255, |len| Wire::Reply {
+            (255, |len| Wire::DirectReply {
                 message: WireMessage {
                     exchange: String::new(),
                     routing_key: WireKey::of(RoutingKey::new(&vec![0xFF; len as usize])),
@@ -107,7 +109,7 @@ mod tests {
         ];
         for (limit, message) in cases {
             let is_read =
-                |value| protocol::read(&protocol::write(&message(value)).unwrap()).is_some();
+                |value| protocol::decode(&protocol::encode(&message(value)).unwrap()).is_some();
             assert!(
                 is_read(limit) && !is_read(limit + 1),
                 "{:?}",

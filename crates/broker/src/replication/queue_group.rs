@@ -3,7 +3,7 @@
 
 use std::sync::{Arc, Weak};
 
-use broker_core::channel::Verdict;
+use broker_core::channel::PublishOutcome;
 use broker_core::metadata::QueueId;
 use broker_core::queue::{EntryId, Settlement};
 use bytes::Bytes;
@@ -11,34 +11,34 @@ use cluster::{Abandoned, CommittedEntry, RaftGroup, StateMachine};
 use storage::{ReplayedRecord, StreamId};
 
 use super::Replication;
-use super::failover::resync::RollCall;
-use crate::engine::apply::QueueGroup;
+use super::failover::resync::Resync;
+use crate::engine::apply::QueueGroupMachine;
 use crate::engine::complete;
 use crate::engine::restore::restore_batch;
-use crate::format::batch::{Command, Commands, message_bytes};
+use crate::format::batch::{BatchCommand, BatchCommands, message_bytes};
 use crate::format::ids::{ENTRY_ID_MAX, group_of};
-use crate::log::completion::Origin;
+use crate::log::completion::Completion;
 use crate::log::leadership::Leadership;
-use crate::queue::{Lane, Queue};
+use crate::queue::{Queue, QueueDriver};
 
 /// One replicated group of queues on this node.
 pub(crate) struct ReplicatedGroup {
-    local: QueueGroup,
+    local: QueueGroupMachine,
     replication: Weak<Replication>,
-    roll_call: RollCall,
+    resync: Resync,
 }
 
 impl ReplicatedGroup {
     pub(super) fn new(replication: &Replication, stream: StreamId) -> Self {
         Self {
-            local: QueueGroup::new(replication, stream),
+            local: QueueGroupMachine::new(replication, stream),
             replication: replication.weak_self.clone(),
-            roll_call: RollCall::default(),
+            resync: Resync::default(),
         }
     }
 
-    pub(super) fn roll_call(&self) -> &RollCall {
-        &self.roll_call
+    pub(super) fn resync(&self) -> &Resync {
+        &self.resync
     }
 
     pub(super) fn replication(&self) -> Option<Arc<Replication>> {
@@ -51,17 +51,17 @@ impl ReplicatedGroup {
 
     /// Tells admission control that a batch has completed, if this node is not a member of the
     /// group. A non-member never applies the batches that it forwards.
-    fn landed_outside(&self, replication: &Replication, payload: &[u8]) {
+    fn complete_as_non_member(&self, replication: &Replication, payload: &[u8]) {
         if let Some(group) = group_of(self.stream())
-            && !replication.has_copy(replication.me(), Lane::Replicated(group))
+            && !replication.has_replica(replication.me(), QueueDriver::Replicated(group))
         {
-            replication.landed_away(payload);
+            replication.on_remote_batch_completed(payload);
         }
     }
 
     /// Applies a committed batch as a follower, which records the leader's decisions and runs no
     /// queue rules.
-    fn keep(&self, replication: &Replication, entry: &CommittedEntry) {
+    fn apply_as_follower(&self, replication: &Replication, entry: &CommittedEntry) {
         let Some(at) = entry.at else {
             tracing::error!(
                 index = entry.index,
@@ -82,11 +82,11 @@ impl ReplicatedGroup {
                 return Some(last.clone());
             }
             replication
-                .files
-                .note(entry.at, self.stream(), entry.index, id);
+                .journal_index
+                .record(entry.at, self.stream(), entry.index, id);
             let queue = replication
                 .queue(id)
-                .or_else(|| replication.early(id, &record))?;
+                .or_else(|| replication.keep_early_batch(id, &record))?;
             touched.push(queue.clone());
             Some(queue)
         });
@@ -100,72 +100,72 @@ impl ReplicatedGroup {
 }
 
 impl StateMachine for ReplicatedGroup {
-    type Context = Origin;
+    type Context = Completion;
 
-    fn is_brief(&self) -> bool {
-        self.local.is_brief()
+    fn can_apply_inline(&self) -> bool {
+        self.local.can_apply_inline()
     }
 
-    fn apply(&self, entry: CommittedEntry, origins: Vec<Origin>) -> Bytes {
+    fn apply(&self, entry: CommittedEntry, origins: Vec<Completion>) -> Bytes {
         let Some(replication) = self.replication() else {
             return Bytes::new();
         };
-        replication.note_committed(self.stream(), &origins);
+        replication.mark_removals_committed(self.stream(), &origins);
         if !entry.leading {
             let bytes = message_bytes(&entry.payload);
-            self.keep(&replication, &entry);
+            self.apply_as_follower(&replication, &entry);
             if !origins.is_empty() {
-                replication.pressure.remove(bytes);
-                complete::tell(&replication, &origins, |_| Verdict::Stored);
+                replication.write_backlog.remove(bytes);
+                complete::report_outcomes(&replication, &origins, |_| PublishOutcome::Stored);
             }
             return Bytes::new();
         }
-        if entry.from_elsewhere {
-            take_over(&replication, &entry.payload);
+        if entry.forwarded {
+            apply_previous_leader_commands(&replication, &entry.payload);
         }
         let rejected = replication.apply_batch(self.stream(), &entry, &origins, |queue| {
-            if entry.from_elsewhere {
-                replication.spread_size(queue);
+            if entry.forwarded {
+                replication.broadcast_depth(queue);
             }
         });
         match origins.is_empty() {
-            true => write_refused(&rejected),
+            true => encode_rejected(&rejected),
             false => Bytes::new(),
         }
     }
 
-    fn abandon(&self, payload: Bytes, origins: Vec<Origin>, why: Abandoned) {
+    fn abandon(&self, payload: Bytes, origins: Vec<Completion>, why: Abandoned) {
         let Some(replication) = self.replication() else {
             return;
         };
         replication.abandon_batch(self.stream(), &payload, &origins, why, || {
-            self.landed_outside(&replication, &payload);
-            replication.ways_changed();
+            self.complete_as_non_member(&replication, &payload);
+            replication.restart_dead_letter_retries();
         });
     }
 
-    fn answered(&self, payload: Bytes, origins: Vec<Origin>, answer: Bytes) {
+    fn committed_remotely(&self, payload: Bytes, origins: Vec<Completion>, answer: Bytes) {
         let Some(replication) = self.replication() else {
             return;
         };
         if origins.is_empty() {
             return;
         }
-        replication.pressure.remove(message_bytes(&payload));
-        replication.note_committed(self.stream(), &origins);
-        self.landed_outside(&replication, &payload);
-        let refused = refused_places(&answer);
-        complete::tell(&replication, &origins, |publish| {
+        replication.write_backlog.remove(message_bytes(&payload));
+        replication.mark_removals_committed(self.stream(), &origins);
+        self.complete_as_non_member(&replication, &payload);
+        let refused = decode_rejected(&answer);
+        complete::report_outcomes(&replication, &origins, |publish| {
             match refused.contains(&publish) {
-                true => Verdict::Rejected,
-                false => Verdict::Stored,
+                true => PublishOutcome::Rejected,
+                false => PublishOutcome::Stored,
             }
         });
     }
 
     /// Asks a follower without a metadata lease to wait, because a message gets the TTL that its
     /// queue has when the message is applied.
-    fn awaits_news(&self) -> bool {
+    fn awaits_dependencies(&self) -> bool {
         self.replication()
             .is_some_and(|replication| !replication.is_up_to_date())
     }
@@ -177,30 +177,30 @@ impl StateMachine for ReplicatedGroup {
     /// Returns `false` while batches wait for the declaration of their queue, as happens after a
     /// start. If this node began to lead then, the resync would replay acks for messages that are
     /// not enqueued yet, and those messages would be delivered again.
-    fn is_complete(&self) -> bool {
+    fn is_ready_to_lead(&self) -> bool {
         !self
             .replication()
-            .is_some_and(|replication| replication.has_early(self.stream()))
+            .is_some_and(|replication| replication.has_early_batches(self.stream()))
     }
 
-    fn lead(&self) {
+    fn become_leader(&self) {
         if let Some(replication) = self.replication()
             && let Some(group) = group_of(self.stream())
         {
-            replication.call_roll(group, &self.roll_call);
+            replication.start_resync(group, &self.resync);
         }
     }
 
-    fn follow(&self) {
+    fn become_follower(&self) {
         let Some(replication) = self.replication() else {
             return;
         };
-        self.roll_call.fall();
+        self.resync.step_down();
         for queue in replication.queues_of(self.stream()) {
             queue.step_down(&replication.settings_of(&queue));
         }
-        replication.unsettle_group(self.stream(), replication.me());
-        replication.renew_group(self.stream());
+        replication.invalidate_group_attachments(self.stream(), replication.me());
+        replication.request_reattach(self.stream());
     }
 }
 
@@ -210,42 +210,42 @@ impl Leadership for RaftGroup<ReplicatedGroup> {
     }
 
     fn has_quorum_lease(&self) -> bool {
-        self.leads_surely()
+        self.has_quorum_lease()
     }
 
     fn is_resyncing(&self) -> bool {
-        self.machine().roll_call.is_open()
+        self.machine().resync.blocks_deliveries()
     }
 }
 
 /// Applies the removals and requeues in a batch from another node. They are the previous leader's
 /// last decisions, which that node forwards after stepping down.
-fn take_over(replication: &Replication, payload: &[u8]) {
-    for command in Commands::of(payload).into_iter().flatten().flatten() {
+fn apply_previous_leader_commands(replication: &Replication, payload: &[u8]) {
+    for command in BatchCommands::of(payload).into_iter().flatten().flatten() {
         match command {
-            Command::Forget { queue, entries } => {
+            BatchCommand::Remove { queue, entries } => {
                 let entries = entries.iter().filter(|entry| *entry <= ENTRY_ID_MAX);
                 let entries = Vec::from_iter(entries.map(EntryId));
-                replication.settled_before(QueueId(queue), &entries, Settlement::Ack);
+                replication.apply_replayed_settlements(QueueId(queue), &entries, Settlement::Ack);
             }
-            Command::Returned {
+            BatchCommand::Returned {
                 queue,
                 entry,
-                counted,
+                delivery_state: counted,
             } => {
                 if let Some(queue) = replication.queue(QueueId(queue)) {
                     replication.with_queue(&queue, |after| {
-                        queue.returned_before(replication, EntryId(entry), counted, after)
+                        queue.restore_returned(replication, EntryId(entry), counted, after)
                     });
                 }
             }
-            Command::Publish { .. } | Command::HandedOut { .. } => {}
+            BatchCommand::Publish { .. } | BatchCommand::Watermark { .. } => {}
         }
     }
 }
 
 /// Decodes the leader's response to a forwarded batch: the positions of the rejected messages.
-pub(crate) fn refused_places(answer: &Bytes) -> Vec<usize> {
+pub(crate) fn decode_rejected(answer: &Bytes) -> Vec<usize> {
     answer
         .chunks_exact(4)
         .filter_map(|place| place.first_chunk::<4>())
@@ -253,7 +253,7 @@ pub(crate) fn refused_places(answer: &Bytes) -> Vec<usize> {
         .collect()
 }
 
-pub(crate) fn write_refused(places: &[usize]) -> Bytes {
+pub(crate) fn encode_rejected(places: &[usize]) -> Bytes {
     let octets = places.iter().map(|place| (*place as u32).to_le_bytes());
     octets.flatten().collect::<Vec<u8>>().into()
 }

@@ -9,60 +9,60 @@ use std::time::Duration;
 
 use broker_core::Refusal;
 use broker_core::metadata::QueueId;
-use broker_core::queue::QueueFault;
-use cluster::{CallNumbers, NodeId, Skill};
+use broker_core::queue::QueueError;
+use cluster::{CallIds, Capability, NodeId};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Replication;
-use super::protocol::{self, Answer, Call, Wire, WireFault};
+use super::protocol::{self, Call, CallResponse, Wire, WireError};
 use crate::base::limits::REMOTE_CALL_MS_MAX;
-use crate::queue::{Lane, Queue};
+use crate::queue::{Queue, QueueDriver};
 
 /// The first delay before a call to a leader is retried. It is short, because the most likely cause
 /// is that the leader has not yet applied the declaration of a new queue.
-const SEARCH_AFTER_MIN: Duration = Duration::from_millis(1);
-const SEARCH_AFTER_MAX: Duration = Duration::from_millis(50);
+const RETRY_DELAY_MIN: Duration = Duration::from_millis(1);
+const RETRY_DELAY_MAX: Duration = Duration::from_millis(50);
 
 /// Where the leader of a queue is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Place {
+pub(crate) enum Leader {
     /// This node leads the queue.
-    Here,
+    Local,
     /// Another node leads the queue.
-    At(NodeId),
+    Remote(NodeId),
     /// No leader is known at the moment.
-    Nowhere,
+    Unknown,
 }
 
 /// The calls that wait for a response from another node.
 #[derive(Default)]
-pub(super) struct Calls {
-    numbers: CallNumbers,
-    waiting: Mutex<HashMap<u64, (NodeId, oneshot::Sender<Answer>)>>,
+pub(super) struct PendingCalls {
+    numbers: CallIds,
+    waiting: Mutex<HashMap<u64, (NodeId, oneshot::Sender<CallResponse>)>>,
 }
 
-impl Calls {
-    pub(super) fn answered(&self, number: u64, answer: Answer) {
+impl PendingCalls {
+    pub(super) fn complete(&self, number: u64, answer: CallResponse) {
         if let Some((_, waiting)) = self.waiting.lock().remove(&number) {
             // The caller may have timed out.
             let _ = waiting.send(answer);
         }
     }
 
-    pub(super) fn give_up(&self, node: NodeId) {
+    pub(super) fn fail_calls_to(&self, node: NodeId) {
         self.waiting.lock().retain(|_, (at, _)| *at != node);
     }
 }
 
 /// Why a call to a queue's leader failed.
 pub(crate) enum CallError {
-    Fault(QueueFault),
+    Queue(QueueError),
     Refused(Refusal),
 }
 
-pub(super) fn leaderless(queue: &Queue) -> Refusal {
+pub(super) fn no_leader_refusal(queue: &Queue) -> Refusal {
     let Queue { name, vhost, .. } = queue;
     let what = format!("queue '{name}' in vhost '{vhost}' has no reachable leader");
     Refusal::NoMajority { what: what.into() }
@@ -70,55 +70,64 @@ pub(super) fn leaderless(queue: &Queue) -> Refusal {
 
 impl Replication {
     /// Returns where the queue's leader is.
-    pub(crate) fn place(&self, queue: &Queue) -> Place {
-        match queue.lane {
-            Lane::Group(_) | Lane::Inline => Place::Here,
-            Lane::Away(_) => Place::At(NodeId(queue.home.0)),
-            Lane::Replicated(group) => match self.group(group) {
-                Some(group) if group.is_leading() => Place::Here,
+    pub(crate) fn queue_leader(&self, queue: &Queue) -> Leader {
+        match queue.driver {
+            QueueDriver::Logged(_) | QueueDriver::Transient => Leader::Local,
+            QueueDriver::Remote(_) => Leader::Remote(NodeId(queue.home.0)),
+            QueueDriver::Replicated(group) => match self.group(group) {
+                Some(group) if group.is_leading() => Leader::Local,
                 Some(group) => match group.leader() {
-                    Some(leader) if leader != self.me() => Place::At(leader),
-                    _ => Place::Nowhere,
+                    Some(leader) if leader != self.me() => Leader::Remote(leader),
+                    _ => Leader::Unknown,
                 },
-                None => Place::Nowhere,
+                None => Leader::Unknown,
             },
         }
     }
 
-    pub(super) fn say(&self, to: NodeId, message: &Wire) -> bool {
-        let Some(bytes) = protocol::write(message) else {
+    pub(super) fn send_to(&self, to: NodeId, message: &Wire) -> bool {
+        let Some(bytes) = protocol::encode(message) else {
             return false;
         };
         self.links.message(to, &bytes)
     }
 
-    pub(super) fn runs_errands(&self, node: NodeId) -> bool {
-        self.links.has(node, Skill::Errands)
+    pub(super) fn supports_forwarded_ops(&self, node: NodeId) -> bool {
+        self.links.supports(node, Capability::ForwardedOperations)
     }
 
-    pub(super) async fn ask(&self, to: NodeId, queue: QueueId, call: Call) -> Option<Answer> {
+    pub(super) async fn call(
+        &self,
+        to: NodeId,
+        queue: QueueId,
+        call: Call,
+    ) -> Option<CallResponse> {
         let patience = Duration::from_millis(REMOTE_CALL_MS_MAX);
-        self.ask_within(to, queue, call, patience).await
+        self.call_with_timeout(to, queue, call, patience).await
     }
 
-    pub(super) async fn ask_within(
+    pub(super) async fn call_with_timeout(
         &self,
         to: NodeId,
         queue: QueueId,
         call: Call,
         patience: Duration,
-    ) -> Option<Answer> {
-        let calls = &self.calls;
+    ) -> Option<CallResponse> {
+        let calls = &self.pending_calls;
         let call = match call {
-            Call::Declared | Call::EndIf { .. } if !self.runs_errands(to) => Call::Counts,
-            Call::AttachAs(attach, _) if !self.runs_errands(to) => Call::Attach(attach),
+            Call::Redeclare | Call::PrepareDelete { .. } if !self.supports_forwarded_ops(to) => {
+                Call::Counts
+            }
+            Call::AttachWithTag(attach, _) if !self.supports_forwarded_ops(to) => {
+                Call::Attach(attach)
+            }
             call => call,
         };
-        let number = calls.numbers.draw();
+        let number = calls.numbers.next_id();
         let (answer, answered) = oneshot::channel();
         calls.waiting.lock().insert(number, (to, answer));
         let queue = queue.0;
-        let asked = self.say(
+        let asked = self.send_to(
             to,
             &Wire::Call {
                 number,
@@ -137,47 +146,49 @@ impl Replication {
     /// Calls the queue's leader, and retries until there is one that can serve the call or the time
     /// limit is reached. Returns the node that responded and its response, or `None` if this node
     /// leads the queue.
-    pub(super) async fn ask_place(
+    pub(super) async fn call_leader(
         &self,
         queue: &Queue,
         call: Call,
-    ) -> Result<Option<(NodeId, Answer)>, CallError> {
+    ) -> Result<Option<(NodeId, CallResponse)>, CallError> {
         let end = Instant::now() + Duration::from_millis(REMOTE_CALL_MS_MAX);
         let is_get = matches!(call, Call::Get { .. });
-        let mut pause = SEARCH_AFTER_MIN;
+        let mut pause = RETRY_DELAY_MIN;
         loop {
-            match self.place(queue) {
+            match self.queue_leader(queue) {
                 // Wait while the group is fenced: `basic.get` could return a message that another
                 // client holds.
-                Place::Here if is_get && self.withholds(queue.lane) => {}
-                Place::Here => return Ok(None),
-                Place::At(node) => match self.ask(node, queue.id, call.clone()).await {
-                    Some(Answer::Fault(WireFault::NotHere)) | None => {}
-                    Some(Answer::Fault(fault)) => return Err(CallError::Fault(fault.fault())),
+                Leader::Local if is_get && self.is_fenced(queue.driver) => {}
+                Leader::Local => return Ok(None),
+                Leader::Remote(node) => match self.call(node, queue.id, call.clone()).await {
+                    Some(CallResponse::Error(WireError::Unavailable)) | None => {}
+                    Some(CallResponse::Error(fault)) => {
+                        return Err(CallError::Queue(fault.queue_error()));
+                    }
                     Some(answer) => return Ok(Some((node, answer))),
                 },
-                Place::Nowhere => {}
+                Leader::Unknown => {}
             }
             if self.queue(queue.id).is_none() {
-                return Err(CallError::Fault(QueueFault::BeingDeleted));
+                return Err(CallError::Queue(QueueError::BeingDeleted));
             }
             // rabbitmq: a classic queue is unavailable while its home node is down, and operations
             // on it fail at once.
-            if let Lane::Away(_) = queue.lane
+            if let QueueDriver::Remote(_) = queue.driver
                 && let home = NodeId(queue.home.0)
                 && !self.links.is_up(home)
             {
                 return Err(CallError::Refused(Refusal::QueueDown {
-                    node: self.name_of(home).into(),
+                    node: self.node_name(home).into(),
                     queue: queue.name.clone(),
                     vhost: queue.vhost.clone(),
                 }));
             }
             if Instant::now() >= end {
-                return Err(CallError::Refused(leaderless(queue)));
+                return Err(CallError::Refused(no_leader_refusal(queue)));
             }
             sleep(pause).await;
-            pause = (pause * 2).min(SEARCH_AFTER_MAX);
+            pause = (pause * 2).min(RETRY_DELAY_MAX);
         }
     }
 }

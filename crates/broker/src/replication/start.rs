@@ -4,13 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster::{
-    Beginning, JournalDisk, NodeId, RaftGroup, RaftTimes, ReplayedLog, TcpOptions, TcpTransport,
+    JournalDisk, NodeId, RaftGroup, RaftTimeouts, ReplayedLog, StartMode, TcpOptions, TcpTransport,
 };
 use storage::StreamId;
 use tokio::time::Instant;
 
 use super::Replication;
-use super::journal::Notes;
+use super::journal::JournalIndexer;
 use super::membership::nodes;
 use super::metadata_group::ReplicatedMetadata;
 use super::queue_group::ReplicatedGroup;
@@ -20,9 +20,9 @@ use crate::format::ids::{METADATA_STREAM, stream_of};
 use crate::log::leadership::Leadership;
 
 /// How long a node that starts for the first time waits for its groups to be initialized.
-const BEGIN_TIME_MAX: Duration = Duration::from_secs(5);
+const GROUP_INIT_TIMEOUT: Duration = Duration::from_secs(5);
 
-const BEGIN_LOOK: Duration = Duration::from_millis(5);
+const GROUP_INIT_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 impl Replication {
     /// Opens the links and the replica groups. The journal must be running.
@@ -42,15 +42,15 @@ impl Replication {
                  which requires all other nodes to run"
             );
             // The groups must log the restore before anything can flush a full journal.
-            journal.overdraw_once();
+            journal.exceed_cap_once();
         }
-        if options.alone {
+        if options.force_new_cluster {
             // The journal has most likely filled up while there was no majority.
-            journal.overdraw_once();
+            journal.exceed_cap_once();
             self.identity().start_new_cluster()?;
         }
         let last_index = self
-            .logs
+            .replayed_logs
             .lock()
             .get(&METADATA_STREAM)
             .map(ReplayedLog::last_index);
@@ -72,9 +72,9 @@ impl Replication {
             };
             self.links.serve(self.weak_self.clone());
             let transport = TcpTransport::start(&self.links, listener, tcp);
-            self.nodes.connect(transport);
+            self.nodes.set_transport(transport);
             let machine = Arc::new(ReplicatedMetadata::new(self));
-            let members = self.nodes.numbers();
+            let members = self.nodes.ids();
             let metadata = self
                 .open_group(METADATA_STREAM, machine, &members, journal, commits)
                 .await?;
@@ -83,7 +83,7 @@ impl Replication {
             for group in 1..=self.group_count {
                 let stream = stream_of(group);
                 let machine = Arc::new(ReplicatedGroup::new(self, stream));
-                let members = self.members_of(group);
+                let members = self.initial_members(group);
                 groups.push(
                     self.open_group(stream, machine, &members, journal, commits)
                         .await?,
@@ -96,15 +96,17 @@ impl Replication {
             let set = set && self.queue_groups.set(groups).is_ok();
             debug_assert!(set, "the groups are opened once");
             if is_restored {
-                data_dir::unmark(dir, RESTORED).map_err(|source| storage::StorageError::Io {
-                    doing: "remove",
-                    path: dir.join(RESTORED),
-                    source,
+                data_dir::remove_marker(dir, RESTORED).map_err(|source| {
+                    storage::StorageError::Io {
+                        doing: "remove",
+                        path: dir.join(RESTORED),
+                        source,
+                    }
                 })?;
             }
-            tokio::spawn(nodes::tend(self.weak_self.clone()));
-            if options.alone {
-                tokio::spawn(nodes::forget_others(self.weak_self.clone()));
+            tokio::spawn(nodes::run_membership_task(self.weak_self.clone()));
+            if options.force_new_cluster {
+                tokio::spawn(nodes::forget_other_nodes(self.weak_self.clone()));
             }
             Ok(())
         })
@@ -119,21 +121,21 @@ impl Replication {
         journal: &storage::Journal<cluster::Tag>,
         commits: &cluster::CommitShards,
     ) -> Result<Arc<RaftGroup<M>>, OpenError> {
-        let mut log = match self.logs.lock().remove(&stream) {
+        let mut log = match self.replayed_logs.lock().remove(&stream) {
             Some(log) => log,
             None => ReplayedLog::new(stream, None)?,
         };
         log.continue_control(journal.last_index(cluster::control_stream(stream)));
         let disk = JournalDisk::open(stream, journal.clone(), commits);
-        let notes = Arc::new(Notes {
+        let notes = Arc::new(JournalIndexer {
             engine: self.weak_engine.clone(),
             stream,
         });
-        let times = RaftTimes::default();
-        let beginning = match self.metadata() {
-            _ if self.options.alone => Beginning::Alone,
-            Some(metadata) => Beginning::After(metadata.founding(), members),
-            None => Beginning::With(members),
+        let times = RaftTimeouts::default();
+        let beginning = match self.metadata_group() {
+            _ if self.options.force_new_cluster => StartMode::ForceNewCluster,
+            Some(metadata) => StartMode::IfInitialMember(metadata.initial_member(), members),
+            None => StartMode::WithMembers(members),
         };
         RaftGroup::open(log, machine, &self.links, disk, notes, times, beginning)
             .await
@@ -145,7 +147,7 @@ impl Replication {
 
     /// Returns the initial members of a group: consecutive configured nodes in id order, starting
     /// at an offset given by the group's number and wrapping around.
-    fn members_of(&self, group: u32) -> Vec<NodeId> {
+    fn initial_members(&self, group: u32) -> Vec<NodeId> {
         let mut nodes: Vec<u64> = self.options.members.iter().map(|m| m.node).collect();
         nodes.sort_unstable();
         let size = self.options.group_size.min(nodes.len());
@@ -156,7 +158,7 @@ impl Replication {
 
     /// Marks the start as complete. Call once a change that this node proposed since its start has
     /// been applied, because all earlier changes have then been applied too.
-    pub(crate) fn has_started(&self) {
+    pub(crate) fn mark_started(&self) {
         self.identity().set_blank(false);
         self.finish_start();
     }
@@ -164,10 +166,10 @@ impl Replication {
     /// Waits until all queue groups are initialized, because an operator who sees that all nodes
     /// are ready may stop one. Waits at most [`GROUP_INIT_TIMEOUT`], because a node may already be
     /// down.
-    pub(crate) async fn await_groups(&self) {
-        let end = Instant::now() + BEGIN_TIME_MAX;
-        while !self.groups().all(|group| group.has_begun()) && Instant::now() < end {
-            tokio::time::sleep(BEGIN_LOOK).await;
+    pub(crate) async fn wait_for_group_init(&self) {
+        let end = Instant::now() + GROUP_INIT_TIMEOUT;
+        while !self.queue_groups().all(|group| group.is_initialized()) && Instant::now() < end {
+            tokio::time::sleep(GROUP_INIT_POLL_INTERVAL).await;
         }
     }
 }

@@ -6,22 +6,22 @@ use super::Replication;
 
 impl Replication {
     /// Runs the periodic work of the cluster protocols. Called by the broker's tick task.
-    pub(crate) fn tend_links(self: &Arc<Self>) {
-        self.inward.resume(self);
-        self.tend_attachments();
-        self.answer_roll_calls();
-        self.tend_roll_calls();
-        self.tend_withheld();
-        self.tend_settled();
-        self.tend_sizes();
-        self.tend_figures();
-        self.tend_alarms();
-        self.tend_knowledge();
+    pub(crate) fn tick_cluster(self: &Arc<Self>) {
+        self.remote_channels.resume(self);
+        self.tick_attachments();
+        self.respond_to_resyncs();
+        self.tick_resyncs();
+        self.resume_unfenced_groups();
+        self.tick_settlements();
+        self.tick_depths();
+        self.tick_queue_stats();
+        self.tick_alarms();
+        self.tick_lease();
         match self.maintenance.is_drained() {
             // A drained node can still win an election.
-            true => drop(self.give_up_leading()),
-            false => self.tend_balance(),
+            true => drop(self.start_transfers()),
+            false => self.tick_rebalance(),
         }
-        self.tell_tenants();
+        self.tick_tenant_usage();
     }
 }

@@ -15,41 +15,41 @@ use crate::base::clock;
 const MEMORY: u8 = 1;
 const DISK: u8 = 2;
 /// The producers' memory stays full although the publishers of the largest queues are held.
-const POOL: u8 = 4;
+const POOL_FULL: u8 = 4;
 /// An operator raised the alarm, regardless of the actual use.
-const MEMORY_DRILL: u8 = 8;
-const DISK_DRILL: u8 = 16;
+const MEMORY_MANUAL: u8 = 8;
+const DISK_MANUAL: u8 = 16;
 /// Another node has the alarm.
-const MEMORY_ELSEWHERE: u8 = 32;
-const DISK_ELSEWHERE: u8 = 64;
-const SHORT_OF_MEMORY: u8 = MEMORY | POOL | MEMORY_DRILL;
-const SHORT_OF_DISK: u8 = DISK | DISK_DRILL;
+const MEMORY_REMOTE: u8 = 32;
+const DISK_REMOTE: u8 = 64;
+const LOW_ON_MEMORY: u8 = MEMORY | POOL_FULL | MEMORY_MANUAL;
+const LOW_ON_DISK: u8 = DISK | DISK_MANUAL;
 
 /// The value of the memory limit when there is none.
-const NONE: u64 = u64::MAX;
+const UNLIMITED: u64 = u64::MAX;
 
 /// The active alarms, and the limits that raise them.
 #[derive(Debug)]
 pub(crate) struct Alarms {
     raised: AtomicU8,
     /// When the last alarm was cleared.
-    over_since_ms: AtomicU64,
+    cleared_at_ms: AtomicU64,
     memory_limit_bytes: AtomicU64,
     disk_free_limit_bytes: AtomicU64,
     memory_used_bytes: AtomicU64,
     /// The alarms of other nodes by node number, as (memory, disk).
-    elsewhere: Mutex<BTreeMap<u64, (bool, bool)>>,
+    remote: Mutex<BTreeMap<u64, (bool, bool)>>,
 }
 
 impl Alarms {
     pub(crate) fn new(memory_limit_bytes: Option<u64>, disk_free_limit_bytes: u64) -> Self {
         Self {
             raised: AtomicU8::new(0),
-            over_since_ms: AtomicU64::new(0),
-            memory_limit_bytes: AtomicU64::new(memory_limit_bytes.unwrap_or(NONE)),
+            cleared_at_ms: AtomicU64::new(0),
+            memory_limit_bytes: AtomicU64::new(memory_limit_bytes.unwrap_or(UNLIMITED)),
             disk_free_limit_bytes: AtomicU64::new(disk_free_limit_bytes),
             memory_used_bytes: AtomicU64::new(0),
-            elsewhere: Mutex::default(),
+            remote: Mutex::default(),
         }
     }
 
@@ -58,20 +58,20 @@ impl Alarms {
     }
 
     /// Returns when the last alarm was cleared.
-    pub(crate) fn over_since(&self) -> Timestamp {
-        Timestamp(self.over_since_ms.load(Ordering::Relaxed))
+    pub(crate) fn cleared_at(&self) -> Timestamp {
+        Timestamp(self.cleared_at_ms.load(Ordering::Relaxed))
     }
 
     pub(crate) fn is_low_on_memory(&self) -> bool {
-        self.raised.load(Ordering::Relaxed) & SHORT_OF_MEMORY != 0
+        self.raised.load(Ordering::Relaxed) & LOW_ON_MEMORY != 0
     }
 
     pub(crate) fn is_low_on_disk(&self) -> bool {
-        self.raised.load(Ordering::Relaxed) & SHORT_OF_DISK != 0
+        self.raised.load(Ordering::Relaxed) & LOW_ON_DISK != 0
     }
 
     /// Returns this node's own alarms as (memory, disk).
-    pub(crate) fn own(&self) -> (bool, bool) {
+    pub(crate) fn local(&self) -> (bool, bool) {
         (self.is_low_on_memory(), self.is_low_on_disk())
     }
 
@@ -79,8 +79,8 @@ impl Alarms {
     // rabbitmq: the reason of connection.blocked, disk first
     pub(crate) fn reason(&self) -> Option<&'static str> {
         let raised = self.raised.load(Ordering::Relaxed);
-        let memory = raised & (SHORT_OF_MEMORY | MEMORY_ELSEWHERE) != 0;
-        let disk = raised & (SHORT_OF_DISK | DISK_ELSEWHERE) != 0;
+        let memory = raised & (LOW_ON_MEMORY | MEMORY_REMOTE) != 0;
+        let disk = raised & (LOW_ON_DISK | DISK_REMOTE) != 0;
         match (memory, disk) {
             (false, false) => None,
             (true, false) => Some("low on memory"),
@@ -91,7 +91,7 @@ impl Alarms {
 
     pub(crate) fn set_memory_limit(&self, bytes: Option<u64>) {
         self.memory_limit_bytes
-            .store(bytes.unwrap_or(NONE), Ordering::Relaxed);
+            .store(bytes.unwrap_or(UNLIMITED), Ordering::Relaxed);
     }
 
     pub(crate) fn set_disk_free_limit(&self, bytes: u64) {
@@ -100,7 +100,7 @@ impl Alarms {
 
     pub(crate) fn memory_limit(&self) -> Option<u64> {
         let limit = self.memory_limit_bytes.load(Ordering::Relaxed);
-        (limit != NONE).then_some(limit)
+        (limit != UNLIMITED).then_some(limit)
     }
 
     pub(crate) fn disk_free_limit(&self) -> u64 {
@@ -113,7 +113,7 @@ impl Alarms {
     }
 
     /// Measures the resident memory of the process, and sets or clears the memory alarm.
-    pub(crate) fn look_at_memory(&self) {
+    pub(crate) fn check_memory(&self) {
         let Some(used_bytes) = platform::resident_bytes() else {
             return;
         };
@@ -146,14 +146,14 @@ impl Alarms {
             false => self.raised.fetch_and(!alarm, Ordering::Relaxed),
         };
         if !raised && before == alarm {
-            self.over_since_ms.store(clock::now().0, Ordering::Relaxed);
+            self.cleared_at_ms.store(clock::now().0, Ordering::Relaxed);
         }
         (before & alarm != 0) != raised
     }
 
     /// Records the alarms that another node reports. Returns whether they changed.
-    pub(crate) fn set_elsewhere(&self, node: u64, memory: bool, disk: bool) -> bool {
-        let mut elsewhere = self.elsewhere.lock();
+    pub(crate) fn set_remote(&self, node: u64, memory: bool, disk: bool) -> bool {
+        let mut elsewhere = self.remote.lock();
         let before = match memory || disk {
             true => elsewhere.insert(node, (memory, disk)),
             false => elsewhere.remove(&node),
@@ -161,14 +161,14 @@ impl Alarms {
         let any = |which: fn(&(bool, bool)) -> bool| elsewhere.values().any(which);
         let (any_memory, any_disk) = (any(|short| short.0), any(|short| short.1));
         drop(elsewhere);
-        self.set(MEMORY_ELSEWHERE, any_memory);
-        self.set(DISK_ELSEWHERE, any_disk);
+        self.set(MEMORY_REMOTE, any_memory);
+        self.set(DISK_REMOTE, any_disk);
         before.unwrap_or_default() != (memory, disk)
     }
 
     /// Returns the other nodes that have alarms, each with (memory, disk).
-    pub(crate) fn elsewhere(&self) -> Vec<(u64, (bool, bool))> {
-        let elsewhere = self.elsewhere.lock();
+    pub(crate) fn remote(&self) -> Vec<(u64, (bool, bool))> {
+        let elsewhere = self.remote.lock();
         elsewhere
             .iter()
             .map(|(node, short)| (*node, *short))
@@ -176,8 +176,8 @@ impl Alarms {
     }
 
     /// Raises or clears an operator's manual alarms. `None` leaves an alarm unchanged.
-    pub(crate) fn drill(&self, memory: Option<bool>, disk: Option<bool>) {
-        for (alarm, raised) in [(MEMORY_DRILL, memory), (DISK_DRILL, disk)] {
+    pub(crate) fn set_manual(&self, memory: Option<bool>, disk: Option<bool>) {
+        for (alarm, raised) in [(MEMORY_MANUAL, memory), (DISK_MANUAL, disk)] {
             if let Some(raised) = raised {
                 self.set(alarm, raised);
             }
@@ -186,7 +186,7 @@ impl Alarms {
 
     /// Sets or clears the alarm for producers' memory that stays full.
     pub(crate) fn set_pool_full(&self, full: bool) {
-        match (self.set(POOL, full), full) {
+        match (self.set(POOL_FULL, full), full) {
             (true, true) => tracing::warn!(
                 "memory for queued messages is full (`memory.producer_percent`): all publishers are \
                 blocked until messages are consumed"

@@ -34,11 +34,11 @@ pub struct Forecast {
 #[derive(Debug, Default)]
 pub(crate) struct DiskSpace {
     free_bytes: AtomicU64,
-    samples: Mutex<VecDeque<Sample>>,
+    samples: Mutex<VecDeque<UsageSample>>,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Sample {
+struct UsageSample {
     at: Timestamp,
     used_bytes: u64,
 }
@@ -56,7 +56,7 @@ impl DiskSpace {
     /// The data directory no longer exists, so further writes would go to unlinked files.
     pub(crate) fn check(&self, storage: &Storage, alarms: &Alarms) -> Result<bool, StorageError> {
         match storage.free_bytes() {
-            Ok(free_bytes) => Ok(self.found(storage, alarms, free_bytes)),
+            Ok(free_bytes) => Ok(self.update_alarm(storage, alarms, free_bytes)),
             Err(error) if error.is_not_found() => Err(error),
             Err(error) => {
                 tracing::warn!(%error, "failed to determine free disk space");
@@ -65,7 +65,7 @@ impl DiskSpace {
         }
     }
 
-    fn found(&self, storage: &Storage, alarms: &Alarms, free_bytes: u64) -> bool {
+    fn update_alarm(&self, storage: &Storage, alarms: &Alarms, free_bytes: u64) -> bool {
         self.free_bytes.store(free_bytes, Ordering::Relaxed);
 
         let limit_bytes = alarms.disk_free_limit();
@@ -91,7 +91,7 @@ impl DiskSpace {
                  blocks publishers)"
             );
         }
-        if let Err(error) = storage.be_frugal(low) {
+        if let Err(error) = storage.set_low_disk(low) {
             tracing::warn!(%error, "failed to delete unused journal files");
         }
         true
@@ -105,7 +105,7 @@ impl DiskSpace {
             return;
         }
         let used_bytes = storage.disk_usage().total_bytes();
-        samples.push_back(Sample {
+        samples.push_back(UsageSample {
             at: now,
             used_bytes,
         });
@@ -126,7 +126,7 @@ impl DiskSpace {
     }
 }
 
-fn forecast(first: Sample, last: Sample, room_bytes: u64) -> Option<Forecast> {
+fn forecast(first: UsageSample, last: UsageSample, room_bytes: u64) -> Option<Forecast> {
     let watched_ms = i128::from(last.at.0.checked_sub(first.at.0).filter(|ms| *ms > 0)?);
     let grown_bytes = i128::from(last.used_bytes) - i128::from(first.used_bytes);
     let growth = grown_bytes * 1_000 / watched_ms;
@@ -142,8 +142,8 @@ fn forecast(first: Sample, last: Sample, room_bytes: u64) -> Option<Forecast> {
 mod tests {
     use super::*;
 
-    fn sample(at_s: u64, used_bytes: u64) -> Sample {
-        Sample {
+    fn sample(at_s: u64, used_bytes: u64) -> UsageSample {
+        UsageSample {
             at: Timestamp(at_s * 1_000),
             used_bytes,
         }

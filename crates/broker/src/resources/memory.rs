@@ -22,24 +22,24 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use broker_core::flow::{Meter, handed_out_part};
+use broker_core::flow::{Meter, unacked_resident_bytes};
 use broker_core::queue::{EntryId, QueueCounts};
 use broker_core::{Timestamp, VhostName};
 use dashmap::DashMap;
 use parking_lot::Mutex;
 
-use crate::base::limits::{BUFFER_PART, BUFFER_SHARE_BYTES};
-use crate::format::message_ref::{Batch, Content};
+use crate::base::limits::{BUFFER_SHARE_BYTES, BUFFER_SHARE_DIVISOR};
+use crate::format::message_ref::{MessageRef, ResidentBatch};
 
 /// The memory that an entry takes in its queue's table, in addition to its message.
 pub(crate) const ENTRY_BYTES: u64 = 64;
 
 /// A message is large if it takes at least the memory limit divided by this.
-const LARGE_PART: u64 = 64;
+const LARGE_MESSAGE_DIVISOR: u64 = 64;
 
 /// A meter at whose limit publishers are held, and its current state.
 #[derive(Debug)]
-pub(crate) struct Pool {
+pub(crate) struct MemoryPool {
     pub(crate) meter: Arc<Meter>,
     /// The bytes that one queue may use while the pool is full or almost full.
     share_bytes: AtomicU64,
@@ -47,16 +47,16 @@ pub(crate) struct Pool {
     refused: AtomicBool,
     /// Since when the pool is full, and whether holding the publishers of the queues over their
     /// share failed to help.
-    standing: Mutex<(Option<Timestamp>, bool)>,
+    full_state: Mutex<(Option<Timestamp>, bool)>,
 }
 
-impl Pool {
+impl MemoryPool {
     fn new(meter: Arc<Meter>) -> Self {
         Self {
             meter,
             share_bytes: AtomicU64::new(u64::MAX),
             refused: AtomicBool::new(false),
-            standing: Mutex::default(),
+            full_state: Mutex::default(),
         }
     }
 
@@ -68,7 +68,7 @@ impl Pool {
 
     /// Returns whether a queue with this many resident bytes is over its share. Until the monitor
     /// has computed the share, it is half of the limit.
-    fn is_too_much(&self, bytes: u64) -> bool {
+    fn is_over_share(&self, bytes: u64) -> bool {
         match self.share_bytes.load(Ordering::Relaxed) {
             u64::MAX => self.meter.limit().is_some_and(|limit| bytes > limit / 2),
             share => bytes > share,
@@ -76,7 +76,7 @@ impl Pool {
     }
 
     /// Returns whether adding `bytes` would exceed the limit.
-    fn lacks(&self, bytes: u64) -> bool {
+    fn would_exceed(&self, bytes: u64) -> bool {
         let limit = self.meter.limit();
         limit.is_some_and(|limit| self.meter.used().saturating_add(bytes) > limit)
     }
@@ -87,11 +87,11 @@ impl Pool {
     }
 
     /// Updates and returns the state of a pool that is almost full. Called at each periodic check.
-    pub(crate) fn note_full(&self, now: Timestamp, help_within_ms: u64) -> Fullness {
+    pub(crate) fn update_full(&self, now: Timestamp, help_within_ms: u64) -> PoolFullness {
         let limit = self.meter.limit();
         let is_used_up = limit.is_some_and(|limit| self.meter.used() >= limit);
         let is_full = self.refused.swap(false, Ordering::Relaxed) || is_used_up;
-        let mut standing = self.standing.lock();
+        let mut standing = self.full_state.lock();
         let (since, is_exhausted) = &mut *standing;
         let is_news = is_full && since.is_none();
         match *since {
@@ -99,27 +99,27 @@ impl Pool {
             Some(at) if is_used_up && now.since(at).0 >= help_within_ms => *is_exhausted = true,
             _ => {}
         }
-        Fullness {
+        PoolFullness {
             is_full: since.is_some(),
-            is_news,
+            became_full: is_news,
             is_exhausted: *is_exhausted,
         }
     }
 
     /// Resets the state of a pool that has capacity. Returns whether it was full before.
-    pub(crate) fn note_room(&self) -> bool {
+    pub(crate) fn clear_full(&self) -> bool {
         self.set_share(u64::MAX);
-        std::mem::take(&mut *self.standing.lock()).0.is_some()
+        std::mem::take(&mut *self.full_state.lock()).0.is_some()
     }
 }
 
 /// The state of a pool that is full or almost full.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Fullness {
+pub(crate) struct PoolFullness {
     /// The pool is full, or was full and has stayed almost full since.
     pub(crate) is_full: bool,
     /// The pool was not full at the previous check.
-    pub(crate) is_news: bool,
+    pub(crate) became_full: bool,
     /// Holding the publishers of the queues over their share did not free memory in time.
     pub(crate) is_exhausted: bool,
 }
@@ -127,7 +127,7 @@ pub(crate) struct Fullness {
 /// The memory of one vhost's queues.
 #[derive(Debug)]
 pub(crate) struct VhostMemory {
-    pub(crate) pool: Pool,
+    pub(crate) pool: MemoryPool,
     /// Bodies that belong to a single queue.
     own: Arc<Meter>,
     /// Bodies that several queues share.
@@ -135,17 +135,17 @@ pub(crate) struct VhostMemory {
     /// This and the next two fields are shared with the tree, so that the vhost's queues can reach
     /// them.
     consumers: Arc<Meter>,
-    pools: Arc<[Pool; 2]>,
-    tight: Arc<AtomicBool>,
+    pools: Arc<[MemoryPool; 2]>,
+    near_limit: Arc<AtomicBool>,
 }
 
 impl VhostMemory {
     /// Sets the tree's `near_limit` flag if a pool has become almost full. The monitor runs only
     /// four times a second, and publishers can fill a pool faster.
-    fn note_growth(&self) {
-        let almost_full = |pool: &Pool| pool.is_almost_full();
+    fn check_near_limit(&self) {
+        let almost_full = |pool: &MemoryPool| pool.is_almost_full();
         if almost_full(&self.pool) || self.pools.iter().any(almost_full) {
-            self.tight.store(true, Ordering::Relaxed);
+            self.near_limit.store(true, Ordering::Relaxed);
         }
     }
 }
@@ -153,7 +153,7 @@ impl VhostMemory {
 /// The node's meters above the level of single queues.
 #[derive(Debug)]
 pub(crate) struct MemoryTree {
-    pub(crate) main: Arc<Meter>,
+    pub(crate) root: Arc<Meter>,
     pub(crate) producers: Arc<Meter>,
     pub(crate) consumers: Arc<Meter>,
     /// Parked messages.
@@ -167,15 +167,15 @@ pub(crate) struct MemoryTree {
     /// The producers' share of the limit. With 0, producers and consumers share one pool.
     producer_percent: u64,
     /// The producers' pool and the pool of the whole node.
-    pools: Arc<[Pool; 2]>,
+    pools: Arc<[MemoryPool; 2]>,
     high_water_percent: u64,
     /// Whether any pool is almost full. If so, every publish is checked first.
-    tight: Arc<AtomicBool>,
+    near_limit: Arc<AtomicBool>,
     /// Messages of at least this size are checked even if no pool is almost full.
     large_bytes: AtomicU64,
     /// Bytes over the limit that no publisher caused: the broker's own messages, and those that
     /// were there before the limit was set.
-    beyond_bytes: AtomicU64,
+    excess_bytes: AtomicU64,
     #[cfg(debug_assertions)]
     was_checked: AtomicBool,
 }
@@ -194,15 +194,18 @@ impl MemoryTree {
             transactions: producers.child(0),
             vhosts: DashMap::new(),
             producer_percent: producer_percent.min(100),
-            pools: Arc::new([Pool::new(producers.clone()), Pool::new(main.clone())]),
+            pools: Arc::new([
+                MemoryPool::new(producers.clone()),
+                MemoryPool::new(main.clone()),
+            ]),
             high_water_percent: high_water,
-            tight: Arc::default(),
+            near_limit: Arc::default(),
             large_bytes: AtomicU64::new(u64::MAX),
-            beyond_bytes: AtomicU64::new(0),
+            excess_bytes: AtomicU64::new(0),
             #[cfg(debug_assertions)]
             was_checked: AtomicBool::new(false),
             consumers,
-            main,
+            root: main,
             producers,
         };
         tree.set_limit(limit_bytes);
@@ -212,7 +215,7 @@ impl MemoryTree {
     /// Changes the memory limit. `None` means unlimited.
     pub(crate) fn set_limit(&self, limit_bytes: Option<u64>) {
         let limit = limit_bytes.unwrap_or(0);
-        self.main.set_limit(limit);
+        self.root.set_limit(limit);
         let share = |percent: u64| match self.producer_percent {
             0 | 100 => 0,
             _ => (u128::from(limit) * u128::from(percent) / 100) as u64,
@@ -220,28 +223,28 @@ impl MemoryTree {
         self.producers.set_limit(share(self.producer_percent));
         self.consumers.set_limit(share(100 - self.producer_percent));
         self.large_bytes.store(
-            limit_bytes.map_or(u64::MAX, |limit| limit / LARGE_PART),
+            limit_bytes.map_or(u64::MAX, |limit| limit / LARGE_MESSAGE_DIVISOR),
             Ordering::Relaxed,
         );
-        self.tight.store(limit > 0, Ordering::Relaxed);
-        self.excuse(self.main.used().saturating_sub(limit));
+        self.near_limit.store(limit > 0, Ordering::Relaxed);
+        self.allow_excess(self.root.used().saturating_sub(limit));
     }
 
     /// Returns the pool at which publishers are held: the producers', or the node's if the memory
     /// is not split.
-    pub(crate) fn pool(&self) -> &Pool {
+    pub(crate) fn producer_pool(&self) -> &MemoryPool {
         match self.producers.limit() {
             Some(_) => &self.pools[0],
-            None => self.whole(),
+            None => self.node_pool(),
         }
     }
 
     /// Returns the buffer share. See [`BUFFER_SHARE_DIVISOR`].
     pub(crate) fn buffer_share(&self) -> u64 {
-        buffer_share(self.main.limit())
+        buffer_share(self.root.limit())
     }
 
-    pub(crate) fn whole(&self) -> &Pool {
+    pub(crate) fn node_pool(&self) -> &MemoryPool {
         &self.pools[1]
     }
 
@@ -255,8 +258,8 @@ impl MemoryTree {
                 shared: all.child(0),
                 consumers: self.consumers.clone(),
                 pools: self.pools.clone(),
-                tight: self.tight.clone(),
-                pool: Pool::new(all),
+                near_limit: self.near_limit.clone(),
+                pool: MemoryPool::new(all),
             })
         };
         meters.or_insert_with(make).clone()
@@ -270,7 +273,7 @@ impl MemoryTree {
         }
     }
 
-    pub(crate) fn forget_vhost(&self, vhost: &VhostName) {
+    pub(crate) fn remove_vhost(&self, vhost: &VhostName) {
         self.vhosts.remove(vhost);
     }
 
@@ -284,13 +287,13 @@ impl MemoryTree {
 
     /// Returns whether a publish of this size must be checked against the pools: either a pool is
     /// almost full, or the message is large compared with what an almost full pool has left.
-    pub(crate) fn must_look(&self, bytes: u64) -> bool {
-        self.tight.load(Ordering::Relaxed) || bytes >= self.large_bytes.load(Ordering::Relaxed)
+    pub(crate) fn needs_check(&self, bytes: u64) -> bool {
+        self.near_limit.load(Ordering::Relaxed) || bytes >= self.large_bytes.load(Ordering::Relaxed)
     }
 
     /// Sets whether any pool is almost full.
-    pub(crate) fn set_tight(&self, tight: bool) {
-        self.tight.store(tight, Ordering::Relaxed);
+    pub(crate) fn set_near_limit(&self, tight: bool) {
+        self.near_limit.store(tight, Ordering::Relaxed);
     }
 
     /// Returns whether a published message may enter a queue that has `resident_bytes` in memory.
@@ -298,10 +301,10 @@ impl MemoryTree {
     ///
     /// Over the node's limit, nothing is admitted. Over the limit of the producers or the vhost,
     /// only messages for queues within their share are admitted.
-    pub(crate) fn takes(&self, vhost: &VhostName, resident_bytes: u64, coming_bytes: u64) -> bool {
-        let is_guilty = |pool: &Pool| {
-            let is_guilty =
-                pool.lacks(coming_bytes) && pool.is_too_much(resident_bytes + coming_bytes);
+    pub(crate) fn admits(&self, vhost: &VhostName, resident_bytes: u64, coming_bytes: u64) -> bool {
+        let is_guilty = |pool: &MemoryPool| {
+            let is_guilty = pool.would_exceed(coming_bytes)
+                && pool.is_over_share(resident_bytes + coming_bytes);
             if is_guilty {
                 pool.refused.store(true, Ordering::Relaxed);
             }
@@ -312,52 +315,53 @@ impl MemoryTree {
                 .get(vhost)
                 .is_some_and(|vhost| is_guilty(&vhost.pool))
         };
-        !(self.whole().lacks(coming_bytes) || is_guilty(self.pool()) || vhost())
+        !(self.node_pool().would_exceed(coming_bytes) || is_guilty(self.producer_pool()) || vhost())
     }
 
     /// Returns the node's limit if it is used up and the consumers have also used up their share.
     /// Until they have, new connections must be accepted, because consuming frees memory.
-    pub(crate) fn exhausted(&self) -> Option<u64> {
+    pub(crate) fn exhausted_limit(&self) -> Option<u64> {
         let limit = self
-            .main
+            .root
             .limit()
-            .filter(|limit| self.main.used() >= *limit)?;
+            .filter(|limit| self.root.used() >= *limit)?;
         let consumers = self.consumers.limit()?;
         (self.consumers.used() >= consumers).then_some(limit)
     }
 
     /// Returns whether a message may be parked in memory. `coming_bytes` is as for
     /// [`MemoryTree::admits`].
-    pub(crate) fn lets_wait(&self, coming_bytes: u64) -> bool {
-        !self.whole().lacks(coming_bytes) && !self.pool().lacks(coming_bytes)
+    pub(crate) fn can_park(&self, coming_bytes: u64) -> bool {
+        !self.node_pool().would_exceed(coming_bytes)
+            && !self.producer_pool().would_exceed(coming_bytes)
     }
 
     /// Records bytes that may exceed the limit although no publisher caused them.
-    pub(crate) fn excuse(&self, bytes: u64) {
-        self.beyond_bytes.fetch_add(bytes, Ordering::Relaxed);
+    pub(crate) fn allow_excess(&self, bytes: u64) {
+        self.excess_bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 
     /// Asserts that every meter equals the sum of its children, and that publishers have not
     /// exceeded the limit. `slack_bytes` may have been in flight when memory got close to the
     /// limit.
     #[cfg(debug_assertions)]
-    pub(crate) fn check(&self, slack_bytes: u64) {
-        let count = self.main.count();
+    pub(crate) fn check_invariants(&self, slack_bytes: u64) {
+        let count = self.root.audit();
         assert!(count.is_ok(), "the memory tree does not add up: {count:?}");
         if !self.was_checked.swap(true, Ordering::Relaxed) {
             // Recovery restores all stored messages, regardless of the limit.
-            self.excuse(self.main.used());
+            self.allow_excess(self.root.used());
         }
         // These buffers have their own bounds and never wait for memory.
         let buffered = self.ingest.used() + self.transactions.used();
-        let used = self.main.used().saturating_sub(buffered);
-        let Some(limit) = self.main.limit() else {
+        let used = self.root.used().saturating_sub(buffered);
+        let Some(limit) = self.root.limit() else {
             return;
         };
         if used <= limit {
-            self.beyond_bytes.store(0, Ordering::Relaxed);
+            self.excess_bytes.store(0, Ordering::Relaxed);
         }
-        let beyond = self.beyond_bytes.load(Ordering::Relaxed);
+        let beyond = self.excess_bytes.load(Ordering::Relaxed);
         assert!(
             used <= limit + beyond + slack_bytes,
             "{used} bytes of {limit} are used, with {beyond} and {slack_bytes} excused"
@@ -395,11 +399,11 @@ pub(crate) struct QueueMemory {
     /// over all queues is meaningful. All of it is therefore reported to one meter.
     shared_bytes: i64,
     /// The unshared bytes last reported to the tree, split into waiting and unacked messages.
-    told_waiting: u64,
-    told_handed_out: u64,
+    reported_waiting: u64,
+    reported_unacked: u64,
     /// The last message that was dead-lettered. A refused message that is dead-lettered appears in
     /// two effects, and must be subtracted only once.
-    last_dead: Option<EntryId>,
+    last_dead_letter: Option<EntryId>,
     /// The search hint for `ResidentBatch::shared`.
     next_shared: u32,
 }
@@ -412,16 +416,16 @@ impl QueueMemory {
             resident_messages: 0,
             own_bytes: 0,
             shared_bytes: 0,
-            told_waiting: 0,
-            told_handed_out: 0,
-            last_dead: None,
+            reported_waiting: 0,
+            reported_unacked: 0,
+            last_dead_letter: None,
             next_shared: 0,
         }
     }
 
     /// Returns the bytes of unacked messages, as last reported to the tree.
-    pub(crate) fn handed_out_bytes(&self) -> u64 {
-        self.told_handed_out
+    pub(crate) fn unacked_bytes(&self) -> u64 {
+        self.reported_unacked
     }
 
     pub(crate) fn resident_bytes(&self) -> u64 {
@@ -433,15 +437,15 @@ impl QueueMemory {
     }
 
     /// Counts a message if it is resident.
-    pub(crate) fn enters(&mut self, content: &Content) {
-        if let Content::Resident { batch, at, len } = content {
-            self.enters_at(batch, *at, *len);
+    pub(crate) fn add(&mut self, content: &MessageRef) {
+        if let MessageRef::Resident { batch, at, len } = content {
+            self.add_at(batch, *at, *len);
         }
     }
 
     /// Counts the resident message at offset `at` of `batch`.
     #[inline(always)]
-    pub(crate) fn enters_at(&mut self, batch: &Batch, at: u32, len: u32) {
+    pub(crate) fn add_at(&mut self, batch: &ResidentBatch, at: u32, len: u32) {
         let bytes = u64::from(len) + ENTRY_BYTES;
         self.resident_bytes += bytes;
         self.resident_messages += 1;
@@ -456,8 +460,8 @@ impl QueueMemory {
 
     /// Stops counting a message if it is resident.
     #[inline(always)]
-    pub(crate) fn leaves(&mut self, content: &Content) {
-        let Content::Resident { batch, at, len } = content else {
+    pub(crate) fn remove(&mut self, content: &MessageRef) {
+        let MessageRef::Resident { batch, at, len } = content else {
             return;
         };
         let bytes = u64::from(*len) + ENTRY_BYTES;
@@ -474,21 +478,21 @@ impl QueueMemory {
     }
 
     /// Stops counting a message that has left the queue as a dead letter.
-    pub(crate) fn dead_letter_leaves(&mut self, id: EntryId, content: &Content) {
-        self.last_dead = Some(id);
-        self.leaves(content);
+    pub(crate) fn remove_dead_letter(&mut self, id: EntryId, content: &MessageRef) {
+        self.last_dead_letter = Some(id);
+        self.remove(content);
     }
 
     /// Stops counting a message that the queue refused, unless it was just dead-lettered.
-    pub(crate) fn refused(&mut self, id: EntryId, content: &Content) {
-        if self.last_dead != Some(id) {
-            self.leaves(content);
+    pub(crate) fn remove_refused(&mut self, id: EntryId, content: &MessageRef) {
+        if self.last_dead_letter != Some(id) {
+            self.remove(content);
         }
     }
 
     /// Reports the changes to the tree. Called at the end of each turn on the queue.
-    pub(crate) fn tell(&mut self, counts: &QueueCounts) {
-        let handed_out = handed_out_part(
+    pub(crate) fn report(&mut self, counts: &QueueCounts) {
+        let handed_out = unacked_resident_bytes(
             self.resident_bytes,
             self.resident_messages,
             counts.messages(),
@@ -504,18 +508,18 @@ impl QueueMemory {
         } = &*self.vhost;
         // Bytes that change between producers and consumers are moved, so that the root never
         // counts them twice or misses them.
-        let given = self.told_waiting.saturating_sub(waiting);
-        let moved = given.min(handed_out.saturating_sub(self.told_handed_out));
+        let given = self.reported_waiting.saturating_sub(waiting);
+        let moved = given.min(handed_out.saturating_sub(self.reported_unacked));
         own.move_to(consumers, moved);
-        let given_back = self.told_handed_out.saturating_sub(handed_out);
-        let back = given_back.min(waiting.saturating_sub(self.told_waiting));
+        let given_back = self.reported_unacked.saturating_sub(handed_out);
+        let back = given_back.min(waiting.saturating_sub(self.reported_waiting));
         consumers.move_to(own, back);
-        charge(own, self.told_waiting - moved + back, waiting);
-        charge(consumers, self.told_handed_out + moved - back, handed_out);
-        let grows = waiting + handed_out > self.told_waiting + self.told_handed_out;
-        (self.told_waiting, self.told_handed_out) = (waiting, handed_out);
+        charge(own, self.reported_waiting - moved + back, waiting);
+        charge(consumers, self.reported_unacked + moved - back, handed_out);
+        let grows = waiting + handed_out > self.reported_waiting + self.reported_unacked;
+        (self.reported_waiting, self.reported_unacked) = (waiting, handed_out);
         if grows || self.shared_bytes > 0 {
-            self.vhost.note_growth();
+            self.vhost.check_near_limit();
         }
         match std::mem::take(&mut self.shared_bytes) {
             more if more > 0 => shared.add(more.unsigned_abs()),
@@ -526,7 +530,7 @@ impl QueueMemory {
 
 /// Returns the buffer share for a memory limit. See [`BUFFER_SHARE_DIVISOR`].
 pub(crate) fn buffer_share(limit_bytes: Option<u64>) -> u64 {
-    let share = limit_bytes.unwrap_or(u64::MAX) / BUFFER_PART;
+    let share = limit_bytes.unwrap_or(u64::MAX) / BUFFER_SHARE_DIVISOR;
     share.clamp(*BUFFER_SHARE_BYTES.start(), *BUFFER_SHARE_BYTES.end())
 }
 
@@ -543,11 +547,11 @@ mod tests {
     fn memory_is_exhausted_only_while_consumers_hold_their_part_of_it() {
         let tree = MemoryTree::new(Some(1_000), 60, 70);
         tree.parked.add(1_000);
-        assert_eq!(tree.exhausted(), None, "a consumer would make room");
+        assert_eq!(tree.exhausted_limit(), None, "a consumer would make room");
         tree.consumers.add(400);
-        assert_eq!(tree.exhausted(), Some(1_000));
+        assert_eq!(tree.exhausted_limit(), Some(1_000));
         tree.parked.sub(900);
-        assert_eq!(tree.exhausted(), None);
+        assert_eq!(tree.exhausted_limit(), None);
     }
 
     #[test]
@@ -555,7 +559,7 @@ mod tests {
         for (limit, percent) in [(Some(1_000), 0), (None, 60)] {
             let tree = MemoryTree::new(limit, percent, 70);
             tree.consumers.add(2_000);
-            assert_eq!(tree.exhausted(), None);
+            assert_eq!(tree.exhausted_limit(), None);
         }
     }
 
@@ -566,6 +570,6 @@ mod tests {
         connection.ingest.add(70);
         assert_eq!(tree.ingest.used(), 70);
         drop(connection);
-        assert_eq!((tree.ingest.used(), tree.main.used()), (0, 0));
+        assert_eq!((tree.ingest.used(), tree.root.used()), (0, 0));
     }
 }

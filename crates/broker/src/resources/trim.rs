@@ -6,35 +6,35 @@
 use broker_core::{Millis, Timestamp};
 
 /// The least unexplained memory that is worth a trim.
-const WORTH_BYTES: u64 = 64 << 20;
+const TRIM_BYTES_MIN: u64 = 64 << 20;
 /// A trim is effective if it frees more than the resident memory divided by this.
-const HELPS_PART: u64 = 16;
+const EFFECTIVE_DIVISOR: u64 = 16;
 /// The shortest regular interval between trims. Each ineffective trim doubles the interval.
-const PATIENCE_MIN: Millis = Millis(10_000);
-const PATIENCE_MAX: Millis = Millis(600_000);
+const INTERVAL_MIN: Millis = Millis(10_000);
+const INTERVAL_MAX: Millis = Millis(600_000);
 /// The interval that applies when unexplained memory has grown by [`TRIM_BYTES_MIN`] since the last
 /// trim. Otherwise half of a backlog's memory would be freed blocks.
-const PATIENCE_GROWING: Millis = Millis(200);
+const INTERVAL_GROWING: Millis = Millis(200);
 
 #[derive(Debug)]
-pub(crate) struct FreedMemory {
-    patience: Millis,
+pub(crate) struct TrimSchedule {
+    interval: Millis,
     last_at: Option<Timestamp>,
     /// The memory that messages did not account for after the last trim.
-    left_bytes: u64,
+    last_unexplained_bytes: u64,
 }
 
-impl Default for FreedMemory {
+impl Default for TrimSchedule {
     fn default() -> Self {
         Self {
-            patience: PATIENCE_MIN,
+            interval: INTERVAL_MIN,
             last_at: None,
-            left_bytes: 0,
+            last_unexplained_bytes: 0,
         }
     }
 }
 
-impl FreedMemory {
+impl TrimSchedule {
     /// Returns whether to trim now. The process uses `used_bytes`, of which messages account for
     /// `explained_bytes`.
     pub(crate) fn is_due(
@@ -46,29 +46,31 @@ impl FreedMemory {
     ) -> bool {
         let unexplained_bytes = used_bytes.saturating_sub(explained_bytes);
         let patience = match is_alarmed {
-            _ if unexplained_bytes >= self.left_bytes + WORTH_BYTES => PATIENCE_GROWING,
-            true => PATIENCE_MIN,
-            false => self.patience,
+            _ if unexplained_bytes >= self.last_unexplained_bytes + TRIM_BYTES_MIN => {
+                INTERVAL_GROWING
+            }
+            true => INTERVAL_MIN,
+            false => self.interval,
         };
         let waits = self
             .last_at
             .is_some_and(|last| now.since(last).0 < patience.0);
-        if waits || unexplained_bytes < WORTH_BYTES {
+        if waits || unexplained_bytes < TRIM_BYTES_MIN {
             return false;
         }
         self.last_at = Some(now);
-        self.left_bytes = unexplained_bytes;
+        self.last_unexplained_bytes = unexplained_bytes;
         true
     }
 
     /// Records the resident memory before and after a trim.
-    pub(crate) fn gave_back(&mut self, before_bytes: u64, after_bytes: u64) {
+    pub(crate) fn record_trim(&mut self, before_bytes: u64, after_bytes: u64) {
         let freed_bytes = before_bytes.saturating_sub(after_bytes);
-        self.left_bytes = self.left_bytes.saturating_sub(freed_bytes);
-        let helped = freed_bytes > before_bytes / HELPS_PART;
-        self.patience = match helped {
-            true => PATIENCE_MIN,
-            false => Millis((self.patience.0 * 2).min(PATIENCE_MAX.0)),
+        self.last_unexplained_bytes = self.last_unexplained_bytes.saturating_sub(freed_bytes);
+        let helped = freed_bytes > before_bytes / EFFECTIVE_DIVISOR;
+        self.interval = match helped {
+            true => INTERVAL_MIN,
+            false => Millis((self.interval.0 * 2).min(INTERVAL_MAX.0)),
         };
     }
 }
@@ -85,7 +87,7 @@ mod tests {
 
     #[test]
     fn what_messages_explain_is_no_reason() {
-        let mut freed = FreedMemory::default();
+        let mut freed = TrimSchedule::default();
         assert!(!freed.is_due(at(0), 1_000 * MIB, 950 * MIB, false));
         assert!(!freed.is_due(at(1), 60 * MIB, 0, false));
         assert!(freed.is_due(at(2), 1_000 * MIB, 100 * MIB, false));
@@ -93,13 +95,13 @@ mod tests {
 
     #[test]
     fn attempts_that_do_not_help_become_rare_but_not_during_an_alarm() {
-        let mut freed = FreedMemory::default();
+        let mut freed = TrimSchedule::default();
         let mut attempts = |alarmed: bool, from: u64| {
             let mut count = 0;
             for second in from..from + 3_600 {
                 if freed.is_due(at(second), 500 * MIB, 0, alarmed) {
                     count += 1;
-                    freed.gave_back(500 * MIB, 490 * MIB);
+                    freed.record_trim(500 * MIB, 490 * MIB);
                 }
             }
             count
@@ -107,18 +109,18 @@ mod tests {
         assert!((5..15).contains(&attempts(false, 0)));
         assert_eq!(attempts(true, 10_000), 360);
         assert!(freed.is_due(at(20_000), 500 * MIB, 0, false));
-        freed.gave_back(500 * MIB, 100 * MIB);
+        freed.record_trim(500 * MIB, 100 * MIB);
         assert!(freed.is_due(at(20_010), 500 * MIB, 0, false));
     }
 
     #[test]
     fn what_grows_fast_is_looked_at_soon_and_once_for_each_growth() {
-        let mut freed = FreedMemory::default();
+        let mut freed = TrimSchedule::default();
         assert!(freed.is_due(at(0), 100 * MIB, 0, false));
-        freed.gave_back(100 * MIB, 90 * MIB);
+        freed.record_trim(100 * MIB, 90 * MIB);
         assert!(!freed.is_due(at(2), 150 * MIB, 0, false), "60 MiB more");
         assert!(freed.is_due(at(3), 160 * MIB, 0, false), "70 MiB more");
-        freed.gave_back(160 * MIB, 155 * MIB);
+        freed.record_trim(160 * MIB, 155 * MIB);
         assert!(!freed.is_due(at(5), 160 * MIB, 0, false));
     }
 }

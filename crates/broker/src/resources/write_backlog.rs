@@ -16,13 +16,13 @@ use crate::base::wait::until;
 const STEPS_PER_SHARE: usize = 4;
 
 #[derive(Debug)]
-pub(crate) struct Pressure {
+pub(crate) struct WriteBacklog {
     bytes_max: usize,
     staged_bytes: AtomicUsize,
     /// Whether the journal exceeds its cap. Its space is then reserved for the records that let it
     /// shrink again.
-    is_overdrawn: AtomicBool,
-    eased: Notify,
+    is_journal_over_cap: AtomicBool,
+    drained: Notify,
     /// Held while a large body waits for its reservation, so that large bodies proceed one at a
     /// time.
     large_bodies: tokio::sync::Mutex<()>,
@@ -34,14 +34,14 @@ pub(crate) struct Pressure {
     pub(crate) step_stored: Arc<Notify>,
 }
 
-impl Pressure {
+impl WriteBacklog {
     /// Creates a backlog whose bound suits this memory watermark.
     pub(crate) fn new(memory_limit_bytes: Option<u64>) -> Self {
         Self {
             bytes_max: STAGED_BYTES_MAX.min(buffer_share(memory_limit_bytes) as usize),
             staged_bytes: AtomicUsize::new(0),
-            is_overdrawn: AtomicBool::new(false),
-            eased: Notify::new(),
+            is_journal_over_cap: AtomicBool::new(false),
+            drained: Notify::new(),
             large_bodies: tokio::sync::Mutex::default(),
             stored_bytes: AtomicUsize::new(0),
             step_bytes: buffer_share(memory_limit_bytes) as usize / STEPS_PER_SHARE,
@@ -58,7 +58,7 @@ impl Pressure {
     pub(crate) async fn reserve(&self, bytes: usize) {
         let _first_in_line = self.large_bodies.lock().await;
         if self.is_above(self.bytes_max.saturating_sub(bytes)) {
-            self.eased().await;
+            self.wait_drained().await;
         }
         self.add(bytes);
     }
@@ -66,7 +66,7 @@ impl Pressure {
     pub(crate) fn remove(&self, bytes: usize) {
         let before = self.staged_bytes.fetch_sub(bytes, Ordering::Relaxed);
         if before > self.bytes_max / 2 && before - bytes <= self.bytes_max / 2 {
-            self.eased.notify_waiters();
+            self.drained.notify_waiters();
         }
         let stored = self.stored_bytes.fetch_add(bytes, Ordering::Relaxed);
         if stored % self.step_bytes + bytes >= self.step_bytes {
@@ -74,14 +74,15 @@ impl Pressure {
         }
     }
 
-    pub(crate) fn set_overdrawn(&self, is_overdrawn: bool) {
-        self.is_overdrawn.store(is_overdrawn, Ordering::Release);
-        self.eased.notify_waiters();
+    pub(crate) fn set_journal_over_cap(&self, is_overdrawn: bool) {
+        self.is_journal_over_cap
+            .store(is_overdrawn, Ordering::Release);
+        self.drained.notify_waiters();
     }
 
     fn is_above(&self, bytes: usize) -> bool {
         self.staged_bytes.load(Ordering::Relaxed) > bytes
-            || self.is_overdrawn.load(Ordering::Acquire)
+            || self.is_journal_over_cap.load(Ordering::Acquire)
     }
 
     /// Returns the bytes that are on their way to the journal.
@@ -95,7 +96,7 @@ impl Pressure {
     }
 
     /// Waits until the backlog is down to half of its bound and the journal is within its cap.
-    pub(crate) async fn eased(&self) {
-        until(&self.eased, || !self.is_above(self.bytes_max / 2)).await;
+    pub(crate) async fn wait_drained(&self) {
+        until(&self.drained, || !self.is_above(self.bytes_max / 2)).await;
     }
 }

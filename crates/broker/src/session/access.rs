@@ -5,17 +5,17 @@ use std::collections::HashMap;
 
 use amqp::Properties;
 use broker_core::permission::Operation;
-use broker_core::refusal::{Permission, Tenant, TenantThing};
+use broker_core::refusal::{Permission, Tenant, TenantLimitKind};
 use broker_core::router::carbon_copy_keys;
 use broker_core::{Refusal, UserName, VhostName};
 
 use super::node::Node;
 use crate::base::limits::ROUTES_CACHED_MAX;
 use crate::base::names::is_same_name;
-use crate::client::connection_state::{SessionOptions, SessionShared};
-use crate::client::rate_limit::{self, Pace};
+use crate::client::connection_state::{ConnectionState, SessionOptions};
+use crate::client::rate_limit::{self, PublishLimit};
 
-pub(crate) struct Access {
+pub(crate) struct ChannelAccess {
     user: UserName,
     vhost: VhostName,
     /// Permissions do not apply to the operator.
@@ -23,24 +23,24 @@ pub(crate) struct Access {
     version: u64,
     /// The exchanges that the user may publish to. Clients choose the names, so the map uses the
     /// standard hasher, which resists hash flooding.
-    publishable: HashMap<Box<str>, Publishable>,
-    last: Option<(Box<str>, Publishable)>,
+    publishable: HashMap<Box<str>, PublishPermission>,
+    last: Option<(Box<str>, PublishPermission)>,
     /// The largest body that the user may publish in this vhost, and the tenant that has this
     /// limit.
     size_limit: Option<(Tenant, u64)>,
     /// The rate limits that publishes are charged to.
-    paces: Vec<Pace>,
+    rate_limits: Vec<PublishLimit>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Publishable {
+enum PublishPermission {
     /// Any routing key is allowed.
     AnyKey,
     /// The user has a topic permission, so each routing key must be checked.
     KeysChecked,
 }
 
-impl Access {
+impl ChannelAccess {
     pub(crate) fn new(options: &SessionOptions) -> Self {
         Self {
             user: options.user.clone(),
@@ -50,7 +50,7 @@ impl Access {
             publishable: HashMap::new(),
             last: None,
             size_limit: None,
-            paces: Vec::new(),
+            rate_limits: Vec::new(),
         }
     }
 
@@ -92,13 +92,13 @@ impl Access {
                 let metadata = node.metadata.read();
                 metadata.message_size_limit(&self.user, &self.vhost)
             };
-            self.paces = node.paces(&self.user, &self.vhost)?;
+            self.rate_limits = node.publish_rate_limits(&self.user, &self.vhost)?;
             // Set last, so that a rate limit of 0 refuses every publish and not only the first.
             self.version = version;
         }
         match self.publishable(node, exchange)? {
-            Publishable::AnyKey => Ok(()),
-            Publishable::KeysChecked => self.check_keys(node, exchange, key, properties),
+            PublishPermission::AnyKey => Ok(()),
+            PublishPermission::KeysChecked => self.check_keys(node, exchange, key, properties),
         }
     }
 
@@ -108,7 +108,7 @@ impl Access {
     pub(crate) fn check_size(&self, bytes: usize) -> Result<(), Refusal> {
         match &self.size_limit {
             Some((holder, limit)) if bytes as u64 > *limit => Err(Refusal::TenantLimit {
-                what: TenantThing::MessageSize,
+                what: TenantLimitKind::MessageSize,
                 holder: holder.clone(),
                 limit: *limit,
             }),
@@ -118,13 +118,13 @@ impl Access {
 
     /// Charges a publish to the rate limits of its user and vhost.
     #[inline]
-    pub(crate) fn charge(&self, session: &SessionShared, body_bytes: usize) {
-        if !self.paces.is_empty() {
-            rate_limit::charge(&self.paces, session, body_bytes);
+    pub(crate) fn charge(&self, session: &ConnectionState, body_bytes: usize) {
+        if !self.rate_limits.is_empty() {
+            rate_limit::charge(&self.rate_limits, session, body_bytes);
         }
     }
 
-    fn publishable(&mut self, node: &Node, exchange: &str) -> Result<Publishable, Refusal> {
+    fn publishable(&mut self, node: &Node, exchange: &str) -> Result<PublishPermission, Refusal> {
         if let Some((last, verdict)) = &self.last
             && is_same_name(&**last, exchange)
         {
@@ -132,21 +132,25 @@ impl Access {
         }
         let verdict = match self.publishable.get(exchange) {
             Some(verdict) => *verdict,
-            None => self.ask(node, exchange)?,
+            None => self.look_up_permission(node, exchange)?,
         };
         self.last = Some((exchange.into(), verdict));
         Ok(verdict)
     }
 
-    fn ask(&mut self, node: &Node, exchange: &str) -> Result<Publishable, Refusal> {
+    fn look_up_permission(
+        &mut self,
+        node: &Node,
+        exchange: &str,
+    ) -> Result<PublishPermission, Refusal> {
         if self.is_operator {
-            return Ok(Publishable::AnyKey);
+            return Ok(PublishPermission::AnyKey);
         }
         let metadata = node.metadata.read();
         metadata.check_access(&self.user, &self.vhost, &Operation::Publish { exchange })?;
         let verdict = match metadata.topic_permission(&self.user, &self.vhost, exchange) {
-            Some(_) => Publishable::KeysChecked,
-            None => Publishable::AnyKey,
+            Some(_) => PublishPermission::KeysChecked,
+            None => PublishPermission::AnyKey,
         };
         drop(metadata);
         if self.publishable.len() >= ROUTES_CACHED_MAX {

@@ -24,51 +24,51 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use broker_core::channel::{ChannelMode, Prefetch, Resolved, Transaction};
+use broker_core::channel::{ChannelMode, Prefetch, SettledTags, Transaction};
 use broker_core::metadata::QueueId;
 use broker_core::queue::{ConsumerId, EntryId, ReturnCause, Settlement};
 use broker_core::{ConsumerTag, QueueName, Refusal, Timestamp};
 use tokio::time::timeout;
 
-use self::publish_counts::Sending;
-use self::transaction_buffer::UncommittedStore;
-use super::access::Access;
+use self::publish_counts::PendingPublishCounts;
+use self::transaction_buffer::TransactionBuffer;
+use super::access::ChannelAccess;
 use super::node::Node;
 use crate::base::clock;
-use crate::client::channel_state::Holder;
+use crate::client::channel_state::ChannelState;
 use crate::engine::route_cache::RouteCache;
-use crate::engine::transient::InlineTurn;
-use crate::log::LOCAL_LANE;
+use crate::engine::transient::TransientBatch;
+use crate::log::LOCAL_GROUP;
 use crate::queue::Queue;
-use crate::replication::failover::settle_replay::LastSettles;
+use crate::replication::failover::settle_replay::LastSettlements;
 
 pub use self::consume::Consume;
-pub use self::get::GotMessage;
+pub use self::get::GetResponse;
 pub use self::publish::Publish;
 pub use self::reserve::PlannedMove;
 pub use self::topology::{BindExchange, BindQueue, DeclareExchange, DeclareQueue, QueueDeclared};
 
 /// How long a closing channel waits for its acks in classic queues to be logged.
-const LOGGED_WITHIN: Duration = Duration::from_millis(500);
+const SETTLE_LOG_WAIT_MAX: Duration = Duration::from_millis(500);
 
 /// An AMQP channel of a session. Its owner must call [`Channel::close`] when it ends.
 pub struct Channel {
     node: Node,
-    holder: Arc<Holder>,
+    state: Arc<ChannelState>,
     mode: ChannelMode,
-    access: Access,
+    access: ChannelAccess,
     routes: RouteCache,
     /// `None` before the first publish.
-    precedent: Option<Box<publish_cache::Precedent>>,
+    publish_cache: Option<Box<publish_cache::PublishCache>>,
     /// This turn's messages for one group that are not staged yet.
-    run: publish_batch::Run,
+    batch: publish_batch::PublishBatch,
     /// The time of this turn's first publish.
     turn_time: Option<Timestamp>,
     /// This turn's messages for transient queues.
-    inline: InlineTurn,
+    transient: TransientBatch,
     /// This turn's settlements, in order.
     settles: Vec<(QueueId, EntryId, Settlement)>,
-    resolved: Resolved<QueueId>,
+    resolved: SettledTags<QueueId>,
     consumers: HashMap<ConsumerTag, (Arc<Queue>, ConsumerId)>,
     /// The tag of the direct reply consumer, and the name that its replies are published to.
     reply_consumer: Option<(ConsumerTag, QueueName)>,
@@ -81,32 +81,32 @@ pub struct Channel {
     /// turn ends.
     cancels_held: bool,
     /// This turn's publish counts, for the exchanges' counters.
-    sending: Sending,
-    transaction: Transaction<transaction::HeldPublish, QueueId>,
+    publish_counts: PendingPublishCounts,
+    transaction: Transaction<transaction::UncommittedPublish, QueueId>,
     /// The contents of the publishes in the open transaction, if there are any.
-    uncommitted: Option<Box<UncommittedStore>>,
+    uncommitted: Option<Box<TransactionBuffer>>,
     /// The channel's latest settlements in replicated queues.
-    last_settles: LastSettles,
+    last_settles: LastSettlements,
     /// Whether the channel has settled a delivery of a durable classic queue on this node while in
     /// a cluster.
     has_settled_locally: bool,
 }
 
 impl Channel {
-    pub(crate) fn new(node: Node, holder: Arc<Holder>) -> Self {
-        let access = Access::new(&holder.session.options);
+    pub(crate) fn new(node: Node, holder: Arc<ChannelState>) -> Self {
+        let access = ChannelAccess::new(&holder.connection.options);
         Self {
             node,
-            holder,
+            state: holder,
             mode: ChannelMode::Plain,
             access,
             routes: RouteCache::default(),
-            precedent: None,
-            run: publish_batch::Run::default(),
+            publish_cache: None,
+            batch: publish_batch::PublishBatch::default(),
             turn_time: None,
-            inline: InlineTurn::default(),
+            transient: TransientBatch::default(),
             settles: Vec::new(),
-            resolved: Resolved::new(),
+            resolved: SettledTags::new(),
             consumers: HashMap::new(),
             reply_consumer: None,
             last_queue: None,
@@ -114,39 +114,39 @@ impl Channel {
             flowing: true,
             confirms_due: false,
             cancels_held: false,
-            sending: Sending::default(),
+            publish_counts: PendingPublishCounts::default(),
             transaction: Transaction::new(),
             uncommitted: None,
-            last_settles: LastSettles::default(),
+            last_settles: LastSettlements::default(),
             has_settled_locally: false,
         }
     }
 
     /// Returns the channel's number on its connection.
     pub fn number(&self) -> u16 {
-        self.holder.number
+        self.state.number
     }
 
     /// Returns whether the client is unaffected if its work is processed slightly later. That is
     /// the case if it published in this turn and its confirms have to wait for the disk anyway, and
     /// if its consumers keep receiving deliveries without this turn's settlements.
-    pub fn can_wait(&self) -> bool {
-        let may_settle_later = self.settles.is_empty() || self.has_room_in_hand();
-        !self.sending.is_empty() && self.unconfirmed() > 0 && may_settle_later
+    pub fn tolerates_delay(&self) -> bool {
+        let may_settle_later = self.settles.is_empty() || self.has_prefetch_headroom();
+        !self.publish_counts.is_empty() && self.unconfirmed() > 0 && may_settle_later
     }
 
     /// Returns the number of publishes that wait for a confirm.
     pub fn unconfirmed(&self) -> u64 {
         match self.mode {
-            ChannelMode::Confirm => self.holder.unconfirmed() + u64::from(self.run.count()),
+            ChannelMode::Confirm => self.state.unconfirmed() + u64::from(self.batch.count()),
             _ => 0,
         }
     }
 
     /// Returns whether at least half of the prefetch window is free, or there is no prefetch limit.
-    fn has_room_in_hand(&self) -> bool {
-        let prefetch = usize::from(self.holder.facts.prefetch.load(Ordering::Relaxed));
-        let in_hand = self.holder.deliveries.lock().unacked.len();
+    fn has_prefetch_headroom(&self) -> bool {
+        let prefetch = usize::from(self.state.facts.prefetch.load(Ordering::Relaxed));
+        let in_hand = self.state.deliveries.lock().unacked.len();
         prefetch == 0 || in_hand <= prefetch / 2
     }
 
@@ -154,28 +154,28 @@ impl Channel {
     /// read have been handled.
     pub fn end_turn(&mut self) {
         self.turn_time = None;
-        self.end_run();
-        self.inline.end(&self.node);
+        self.flush_batch();
+        self.transient.flush(&self.node);
         self.flush_settles();
-        self.sending.flush(&self.holder);
+        self.publish_counts.flush(&self.state);
         self.send_due_confirms();
         if std::mem::take(&mut self.cancels_held) {
-            self.holder.release_cancels();
+            self.state.send_deferred_cancels();
         }
     }
 
     /// Ends the turn and frees the buffers that turns use. Call it when the client has become idle.
-    pub fn rest(&mut self) {
+    pub fn release_buffers(&mut self) {
         self.end_turn();
-        self.inline = InlineTurn::default();
+        self.transient = TransientBatch::default();
         self.settles = Vec::new();
-        self.resolved = Resolved::new();
+        self.resolved = SettledTags::new();
     }
 
     /// Sends the confirms that were decided during this turn.
     fn send_due_confirms(&mut self) {
         if std::mem::take(&mut self.confirms_due) {
-            self.holder.send_confirms();
+            self.state.send_confirms();
         }
     }
 
@@ -186,12 +186,12 @@ impl Channel {
     }
 
     /// Ends the turn and waits until everything published on the connection is in its queues.
-    async fn settle_down(&mut self) {
+    async fn flush_and_wait(&mut self) {
         self.end_turn();
-        if self.holder.session.has_in_flight() {
-            self.holder.session.all_landed().await;
+        if self.state.connection.has_in_flight() {
+            self.state.connection.wait_all_completed().await;
         }
-        self.node.letters.all_landed().await;
+        self.node.dead_letters_in_flight.wait_all_completed().await;
     }
 
     /// Handles `confirm.select`.
@@ -200,9 +200,9 @@ impl Channel {
     /// The channel is transactional.
     // amqp: confirm.select; rabbitmq: a repeated one is answered again.
     pub fn confirm_select(&mut self) -> Result<(), Refusal> {
-        self.end_run();
+        self.flush_batch();
         self.mode.select_confirm()?;
-        self.holder.facts.confirm.store(true, Ordering::Relaxed);
+        self.state.facts.confirm.store(true, Ordering::Relaxed);
         Ok(())
     }
 
@@ -223,14 +223,15 @@ impl Channel {
     /// Waits until the channel's settlements are logged. A client that closes a channel cleanly
     /// assumes that its acks have taken effect, so the next leader must know of them even if this
     /// node dies a moment later.
-    async fn log_settled(&mut self) {
-        let (node, holder) = (&self.node, &self.holder);
+    async fn wait_for_settlements(&mut self) {
+        let (node, holder) = (&self.node, &self.state);
         if self.has_settled_locally {
-            node.groups.barrier(LOCAL_LANE, &node.pressure, holder);
+            node.groups
+                .channel_barrier(LOCAL_GROUP, &node.write_backlog, holder);
             // The timeout keeps a full disk from blocking the close.
-            let _ = timeout(LOGGED_WITHIN, holder.session.all_landed()).await;
+            let _ = timeout(SETTLE_LOG_WAIT_MAX, holder.connection.wait_all_completed()).await;
         }
-        node.log_settled(&self.last_settles).await;
+        node.wait_for_settlements(&self.last_settles).await;
     }
 
     /// Closes the channel: cancels its consumers and requeues its unacked deliveries.
@@ -238,20 +239,20 @@ impl Channel {
         self.end_turn();
 
         self.stop_replies();
-        let session = self.holder.session.clone();
+        let session = self.state.connection.clone();
         self.node
-            .detach(&self.holder, ReturnCause::ChannelClosed)
+            .detach(&self.state, ReturnCause::ChannelClosed)
             .await;
-        self.log_settled().await;
-        self.holder.end_confirms();
+        self.wait_for_settlements().await;
+        self.state.close_confirms();
         let ended = {
             let mut channels = session.channels.lock();
-            let place = channels.binary_search_by_key(&self.holder.id, |holder| holder.id);
+            let place = channels.binary_search_by_key(&self.state.id, |holder| holder.id);
             place.map(|place| channels.remove(place)).is_ok()
         };
         if ended {
-            self.holder.record_close(&self.node.stats);
+            self.state.record_close(&self.node.stats);
         }
-        session.signals.forget_channel(self.holder.number);
+        session.signals.forget_channel(self.state.number);
     }
 }

@@ -17,7 +17,7 @@ use broker_core::Refusal;
 
 use super::channel::Publish;
 use super::node::Node;
-use crate::client::channel_state::Holder;
+use crate::client::channel_state::ChannelState;
 
 const PREFIX: &str = "sluicemq.";
 const CHANNEL_HEADER: &str = "channel";
@@ -25,17 +25,17 @@ const TAG_HEADER: &str = "delivery-tag";
 
 /// One of the built-in control exchanges.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Door {
+pub(crate) enum ControlExchange {
     Deadline,
     Reason,
 }
 
-impl Door {
+impl ControlExchange {
     /// Returns the control exchange with this name, if there is one.
     pub(crate) fn of(exchange: &str) -> Option<Self> {
         match exchange.strip_prefix(PREFIX)? {
-            "deadline" => Some(Door::Deadline),
-            "reason" => Some(Door::Reason),
+            "deadline" => Some(ControlExchange::Deadline),
+            "reason" => Some(ControlExchange::Reason),
             _ => None,
         }
     }
@@ -47,7 +47,7 @@ impl Door {
     pub(crate) fn publish(
         self,
         node: &Node,
-        holder: &Arc<Holder>,
+        holder: &Arc<ChannelState>,
         publish: &Publish<'_>,
     ) -> Result<bool, Refusal> {
         let fault = |why: &str| Refusal::DoorMessage {
@@ -68,11 +68,11 @@ impl Door {
             .ok_or_else(|| fault(&format!("header '{TAG_HEADER}' is missing")))?;
         let channel = number(CHANNEL_HEADER)?.unwrap_or(holder.number.into());
         let reason = match self {
-            Door::Deadline => "",
-            Door::Reason => std::str::from_utf8(publish.body)
+            ControlExchange::Deadline => "",
+            ControlExchange::Reason => std::str::from_utf8(publish.body)
                 .map_err(|_| fault("the body is not valid UTF-8"))?,
         };
-        let channels = holder.session.channels.lock();
+        let channels = holder.connection.channels.lock();
         let named = channels.iter().find(|of| u64::from(of.number) == channel);
         let named = named.cloned();
         drop(channels);
@@ -87,8 +87,10 @@ impl Door {
             return Ok(false);
         };
         Ok(match self {
-            Door::Deadline => node.extend(&queue, named.id, unsettled.entry),
-            Door::Reason => node.note_reason(&queue, named.id, unsettled.entry, reason),
+            ControlExchange::Deadline => node.extend_timeout(&queue, named.id, unsettled.entry),
+            ControlExchange::Reason => {
+                node.set_application_reason(&queue, named.id, unsettled.entry, reason)
+            }
         })
     }
 }

@@ -16,13 +16,13 @@ use broker_core::Refusal;
 
 use super::node::Node;
 use crate::base::limits::{INCOMING_DISK_BYTES_MAX, INCOMING_EXEMPT_BYTES};
-use crate::client::connection_state::SessionShared;
+use crate::client::connection_state::ConnectionState;
 
 /// The number of copies of a complete body while it is routed: as received, in its batch, and in
 /// the journal's write buffer.
 const COPIES: u64 = 3;
 /// Those copies may exceed the memory watermark by the watermark divided by this.
-const HEADROOM_PART: u64 = 4;
+const HEADROOM_DIVISOR: u64 = 4;
 /// A body that needs more headroom waits for queues to page out, for at most this many checks (two
 /// seconds).
 const HEADROOM_CHECKS_MAX: u32 = 100;
@@ -31,7 +31,7 @@ const HEADROOM_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 /// The partial messages of one connection, by channel.
 pub struct IncomingBodies {
     node: Node,
-    session: Arc<SessionShared>,
+    session: Arc<ConnectionState>,
     /// The bytes currently charged to this connection's memory.
     memory_bytes: u64,
     /// An unnamed temporary file, which exists only while it holds a body.
@@ -56,12 +56,12 @@ pub struct RoutedBody {
 
 impl Drop for RoutedBody {
     fn drop(&mut self) {
-        self.node.pressure.remove(self.bytes);
+        self.node.write_backlog.remove(self.bytes);
     }
 }
 
 impl IncomingBodies {
-    pub(crate) fn new(node: Node, session: Arc<SessionShared>) -> Self {
+    pub(crate) fn new(node: Node, session: Arc<ConnectionState>) -> Self {
         Self {
             node,
             session,
@@ -73,9 +73,9 @@ impl IncomingBodies {
 
     /// Handles a content header that announces a body of this size. During an alarm, a large body
     /// blocks its publisher at once.
-    pub fn announced(&self, size: u64) {
+    pub fn on_content_header(&self, size: u64) {
         if Self::is_large(size) {
-            self.node.flow.note_alarm(&self.session);
+            self.node.flow.block_if_alarmed(&self.session);
         }
     }
 
@@ -117,12 +117,12 @@ impl IncomingBodies {
             Some(file) => file,
             None => {
                 let file = tempfile::tempfile_in(&self.node.data_dir);
-                self.file.insert(file.map_err(unbuffered)?)
+                self.file.insert(file.map_err(buffering_failed)?)
             }
         };
         let region = region_for(&mut self.regions, channel, size);
         let written = file.write_all_at(part, region.offset + region.written);
-        written.map_err(unbuffered)?;
+        written.map_err(buffering_failed)?;
         region.written += part.len() as u64;
         on_disk.fetch_add(part.len() as u64, Ordering::Relaxed);
         Ok(())
@@ -138,7 +138,7 @@ impl IncomingBodies {
     /// a large message at once. It waits only for the disk, never for a client.
     pub async fn begin_routing(&self, size: u64) -> RoutedBody {
         let (node, bytes) = (self.node.clone(), size as usize);
-        node.pressure.reserve(bytes).await;
+        node.write_backlog.reserve(bytes).await;
         let routed = RoutedBody { node, bytes };
         for _ in 0..HEADROOM_CHECKS_MAX {
             if self.has_headroom_for(size) {
@@ -155,11 +155,11 @@ impl IncomingBodies {
         let Some(watermark) = alarms.memory_limit() else {
             return true;
         };
-        let headroom = watermark / HEADROOM_PART;
+        let headroom = watermark / HEADROOM_DIVISOR;
         if COPIES * size <= headroom {
             return true;
         }
-        alarms.look_at_memory();
+        alarms.check_memory();
         alarms.memory_used() + COPIES * size <= watermark + headroom
             || !self.node.page_out_near_watermark(COPIES * size)
     }
@@ -179,7 +179,7 @@ impl IncomingBodies {
         self.discard(channel);
         body.append(last_part);
         *last_part = body;
-        read.map_err(unbuffered)
+        read.map_err(buffering_failed)
     }
 
     /// Discards the spilled part of the channel's body.
@@ -227,7 +227,7 @@ fn region_for(regions: &mut Vec<Region>, channel: u16, size: u64) -> &mut Region
 
 /// Logs an I/O error and returns the refusal for a message that can be buffered neither in memory
 /// nor on disk.
-pub(crate) fn unbuffered(error: io::Error) -> Refusal {
+pub(crate) fn buffering_failed(error: io::Error) -> Refusal {
     tracing::error!(%error, "failed to buffer a message in the data directory; check its disk");
     Refusal::Broken {
         what: "the message cannot be buffered on disk; publish it again later".into(),

@@ -9,16 +9,16 @@ use broker_core::metadata::TenantCounts;
 use broker_core::{Refusal, UserName, VhostName};
 
 use super::node::Node;
-use crate::client::connection_state::{SessionOptions, SessionShared};
-use crate::client::rate_limit::Pace;
-use crate::replication::gossip::tenant_usage::Open;
+use crate::client::connection_state::{ConnectionState, SessionOptions};
+use crate::client::rate_limit::PublishLimit;
+use crate::replication::gossip::tenant_usage::TenantUsage;
 
 impl Node {
     /// Counts the open connections of the user and of the vhost. Returns zeros if neither has a
     /// limit, because counting scans all connections.
     pub(crate) fn connection_counts(&self, options: &SessionOptions) -> TenantCounts {
         let (user, vhost) = (&options.user, &options.vhost);
-        if !self.metadata.read().limits_connections(user, vhost) {
+        if !self.metadata.read().has_connection_limit(user, vhost) {
             return TenantCounts::default();
         }
         let mut open = self.tenant_counts(options, |_| 1);
@@ -27,9 +27,9 @@ impl Node {
     }
 
     /// Checks that the session may open another channel.
-    pub(super) fn check_channel_limit(&self, session: &SessionShared) -> Result<(), Refusal> {
+    pub(super) fn check_channel_limit(&self, session: &ConnectionState) -> Result<(), Refusal> {
         let (user, vhost) = (&session.options.user, &session.options.vhost);
-        if !self.metadata.read().limits_channels(user, vhost) {
+        if !self.metadata.read().has_channel_limit(user, vhost) {
             return Ok(());
         }
         let mut open = self.tenant_counts(&session.options, |other| other.channels.lock().len());
@@ -38,13 +38,13 @@ impl Node {
     }
 
     /// Checks that the session may start another consumer.
-    pub(super) fn check_consumer_limit(&self, session: &SessionShared) -> Result<(), Refusal> {
+    pub(super) fn check_consumer_limit(&self, session: &ConnectionState) -> Result<(), Refusal> {
         let (user, vhost) = (&session.options.user, &session.options.vhost);
-        if !self.metadata.read().limits_consumers(user, vhost) {
+        if !self.metadata.read().has_consumer_limit(user, vhost) {
             return Ok(());
         }
         let mut running =
-            self.tenant_counts(&session.options, |other| self.consumers_of_session(other));
+            self.tenant_counts(&session.options, |other| self.session_consumer_count(other));
         running += self.remote_counts(user, vhost, |open| open.consumers);
         self.metadata.read().check_consumer(user, vhost, running)
     }
@@ -53,10 +53,10 @@ impl Node {
     fn tenant_counts(
         &self,
         of: &SessionOptions,
-        count: impl Fn(&SessionShared) -> usize,
+        count: impl Fn(&ConnectionState) -> usize,
     ) -> TenantCounts {
         let mut counts = TenantCounts::default();
-        for other in &self.sessions {
+        for other in &self.connections {
             let is_users = other.options.user == of.user;
             let is_vhosts = other.options.vhost == of.vhost;
             if is_users || is_vhosts {
@@ -73,10 +73,10 @@ impl Node {
         &self,
         user: &UserName,
         vhost: &VhostName,
-        thing: impl Fn(Open) -> u64,
+        thing: impl Fn(TenantUsage) -> u64,
     ) -> TenantCounts {
         match &self.replication {
-            Some(replication) => replication.elsewhere.counts(user, vhost, thing),
+            Some(replication) => replication.remote_usage.counts(user, vhost, thing),
             None => TenantCounts::default(),
         }
     }
@@ -87,14 +87,18 @@ impl Node {
     ///
     /// # Errors
     /// One of the limits is 0.
-    pub(crate) fn paces(&self, user: &UserName, vhost: &VhostName) -> Result<Vec<Pace>, Refusal> {
+    pub(crate) fn publish_rate_limits(
+        &self,
+        user: &UserName,
+        vhost: &VhostName,
+    ) -> Result<Vec<PublishLimit>, Refusal> {
         let rates: Vec<_> = self.metadata.read().publish_rates(user, vhost).collect();
         let pace = |(what, holder, limit)| match NonZeroU64::new(limit) {
-            Some(per_second) => Ok(Pace {
+            Some(per_second) => Ok(PublishLimit {
                 what,
                 per_second,
-                gate: self.publish_rates.gate(what, &holder),
-                holder,
+                limiter: self.publish_rates.limiter(what, &holder),
+                tenant: holder,
             }),
             None => Err(Refusal::TenantLimit {
                 what,

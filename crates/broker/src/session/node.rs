@@ -4,7 +4,7 @@
 use std::ops::Deref;
 use std::sync::{Arc, Weak};
 
-use broker_core::metadata::{ConnectionId, MetadataChange, Outcome};
+use broker_core::metadata::{ConnectionId, MetadataChange, MetadataOutcome};
 use broker_core::{Refusal, UserName};
 use cluster::NodeId;
 use storage::Storage;
@@ -82,7 +82,7 @@ impl Node {
 
     /// Applies a metadata change. After this returns, no node that is part of a majority serves
     /// clients without the change.
-    pub(crate) async fn apply(&self, change: &MetadataChange) -> Result<Outcome, Refusal> {
+    pub(crate) async fn apply(&self, change: &MetadataChange) -> Result<MetadataOutcome, Refusal> {
         self.apply_as(change, None).await
     }
 
@@ -91,7 +91,7 @@ impl Node {
         &self,
         change: &MetadataChange,
         author: Option<&UserName>,
-    ) -> Result<Outcome, Refusal> {
+    ) -> Result<MetadataOutcome, Refusal> {
         match &self.replication {
             Some(replication) => replication.apply_as(change, author).await,
             None => self.apply_standalone(change, author).await,
@@ -120,10 +120,10 @@ impl Node {
     }
 
     /// Returns whether `node` is another node of the cluster and is unreachable.
-    pub(crate) fn is_gone(&self, node: NodeId) -> bool {
+    pub(crate) fn is_unreachable(&self, node: NodeId) -> bool {
         self.replication
             .as_ref()
-            .is_some_and(|replication| replication.is_gone(node))
+            .is_some_and(|replication| replication.is_unreachable(node))
     }
 
     /// Returns whether the node is serving clients although it may have missed metadata changes.
@@ -143,7 +143,7 @@ impl Node {
     /// Waits until the node is up to date or cut off.
     pub(crate) async fn caught_up(&self) {
         if let Some(replication) = &self.replication {
-            replication.caught_up().await;
+            replication.wait_for_lease().await;
         }
     }
 }

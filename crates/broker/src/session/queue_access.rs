@@ -6,14 +6,14 @@ use std::sync::Arc;
 use amqp::Table;
 use broker_core::Refusal;
 use broker_core::metadata::{MetadataChange, QueueDeletion};
-use broker_core::queue::{Consumer, ConsumerId, EntryId, HolderId, Settlement};
+use broker_core::queue::{ChannelId, Consumer, ConsumerId, EntryId, Settlement};
 
 use super::node::Node;
 use crate::base::offload;
-use crate::client::channel_state::Holder;
-use crate::queue::{After, Queue};
-use crate::replication::failover::settle_replay::LastSettles;
-use crate::replication::proxy::queue_ops::RemoteGot;
+use crate::client::channel_state::ChannelState;
+use crate::queue::{Deferred, Queue};
+use crate::replication::failover::settle_replay::LastSettlements;
+use crate::replication::proxy::queue_ops::RemoteFetched;
 use crate::replication::rpc::CallError;
 
 impl Node {
@@ -21,23 +21,28 @@ impl Node {
     pub(super) async fn attach(
         &self,
         queue: &Arc<Queue>,
-        holder: &Arc<Holder>,
+        holder: &Arc<ChannelState>,
         consumer: Consumer,
-        after: &mut After,
+        after: &mut Deferred,
     ) -> Result<(), CallError> {
         match &self.replication {
             Some(replication) => replication.attach(queue, holder, consumer, after).await,
             None => queue
                 .add_consumer(self, holder, consumer, after)
-                .map_err(CallError::Fault),
+                .map_err(CallError::Queue),
         }
     }
 
     /// Stores a consumer's arguments for listings.
-    pub(super) fn note_arguments(&self, queue: &Queue, consumer: ConsumerId, arguments: Table) {
+    pub(super) fn set_consumer_arguments(
+        &self,
+        queue: &Queue,
+        consumer: ConsumerId,
+        arguments: Table,
+    ) {
         match &self.replication {
-            Some(replication) => replication.note_arguments(queue, consumer, arguments),
-            None => queue.note_arguments(consumer, arguments),
+            Some(replication) => replication.set_consumer_arguments(queue, consumer, arguments),
+            None => queue.set_consumer_arguments(consumer, arguments),
         }
     }
 
@@ -54,28 +59,28 @@ impl Node {
     /// be cancelled.
     pub(super) async fn await_deliveries(&self, queue: &Queue, consumer: ConsumerId) {
         if let Some(replication) = &self.replication {
-            replication.await_deliveries(queue, consumer).await;
+            replication.drain_deliveries(queue, consumer).await;
         }
     }
 
     /// Runs `basic.get` at the queue's leader. The outer `None` means that this node is the leader,
     /// and the inner one that the queue is empty.
-    pub(super) async fn get_away(
+    pub(super) async fn get_remote(
         &self,
         queue: &Queue,
-        holder: &Arc<Holder>,
+        holder: &Arc<ChannelState>,
         no_ack: bool,
-    ) -> Result<Option<Option<RemoteGot>>, CallError> {
+    ) -> Result<Option<Option<RemoteFetched>>, CallError> {
         match &self.replication {
-            Some(replication) => replication.get_away(queue, holder, no_ack).await,
+            Some(replication) => replication.get_remote(queue, holder, no_ack).await,
             None => Ok(None),
         }
     }
 
     /// Records that `basic.get` has taken a message with `no_ack`, in case the leader changes.
-    pub(super) fn taken_for_good(&self, queue: &Queue, entry: EntryId) {
+    pub(super) fn record_no_ack_delivery(&self, queue: &Queue, entry: EntryId) {
         if let Some(replication) = &self.replication {
-            replication.taken_for_good(queue, &[entry], None);
+            replication.record_no_ack_deliveries(queue, &[entry], None);
         }
     }
 
@@ -84,68 +89,75 @@ impl Node {
     pub(super) fn settle_deliveries(
         &self,
         queue: &Arc<Queue>,
-        holder: HolderId,
+        holder: ChannelId,
         entries: &[EntryId],
         how: Settlement,
-        last: &mut LastSettles,
+        last: &mut LastSettlements,
     ) {
         let replication = self.replication.as_deref();
         let sending =
-            replication.and_then(|replication| replication.keep_settled(queue, entries, how));
+            replication.and_then(|replication| replication.buffer_settlement(queue, entries, how));
         if let Some(sending) = &sending {
-            last.note(sending);
+            last.record(sending);
         }
         offload::in_place(entries.len() as u64, || {
-            let mut after = After::default();
+            let mut after = Deferred::default();
             let is_sent = self.settle(queue, holder, entries, how, &mut after);
             if let Some(replication) = replication {
-                replication.settled_is_sent(sending.filter(|_| is_sent));
+                replication.mark_settlement_sent(sending.filter(|_| is_sent));
             }
-            self.carry_out(queue, after);
+            self.run_deferred(queue, after);
         });
     }
 
     /// Waits, with a timeout, until the replicated logs contain all settlements of a channel.
-    pub(super) async fn log_settled(&self, last: &LastSettles) {
+    pub(super) async fn wait_for_settlements(&self, last: &LastSettlements) {
         if let Some(replication) = &self.replication {
-            replication.log_settled(last).await;
+            replication.wait_for_settlements(last).await;
         }
     }
 
     /// Restarts the ack timeout of a delivery. Returns whether the channel still holds the
     /// delivery, as far as this node knows.
-    pub(super) fn extend(&self, queue: &Arc<Queue>, holder: HolderId, entry: EntryId) -> bool {
+    pub(super) fn extend_timeout(
+        &self,
+        queue: &Arc<Queue>,
+        holder: ChannelId,
+        entry: EntryId,
+    ) -> bool {
         match &self.replication {
-            Some(replication) if self.is_away(queue) => {
-                replication.extend_away(queue, holder, entry);
+            Some(replication) if self.is_remote(queue) => {
+                replication.extend_timeout_remote(queue, holder, entry);
                 true
             }
-            _ => self.with_queue(queue, |after| queue.extend(self, holder, entry, after)),
+            _ => self.with_queue(queue, |after| {
+                queue.extend_timeout(self, holder, entry, after)
+            }),
         }
     }
 
     /// Stores an application's reason for a delivery. Returns whether the reason reaches the queue.
-    pub(super) fn note_reason(
+    pub(super) fn set_application_reason(
         &self,
         queue: &Queue,
-        holder: HolderId,
+        holder: ChannelId,
         entry: EntryId,
         reason: &str,
     ) -> bool {
         match &self.replication {
-            Some(replication) if self.is_away(queue) => {
-                replication.note_reason_away(queue, holder, entry, reason)
+            Some(replication) if self.is_remote(queue) => {
+                replication.set_reason_remote(queue, holder, entry, reason)
             }
-            _ => queue.note_reason(holder, entry, reason),
+            _ => queue.set_application_reason(holder, entry, reason),
         }
     }
 
     /// Restarts the expiry timer of a queue that a client has declared. Returns the numbers of its
     /// ready messages and consumers.
-    pub(super) async fn use_declared(&self, queue: &Queue) -> Result<(u64, u64), Refusal> {
+    pub(super) async fn touch_declared(&self, queue: &Queue) -> Result<(u64, u64), Refusal> {
         let counts = match &self.replication {
-            Some(replication) => replication.note_declared(queue).await?,
-            None => queue.touch().then(|| queue.declared_counts()),
+            Some(replication) => replication.redeclare_at_leader(queue).await?,
+            None => queue.touch().then(|| queue.declare_ok_counts()),
         };
         counts.ok_or_else(|| Refusal::QueueNotFound {
             queue: queue.name.clone(),
@@ -157,7 +169,7 @@ impl Node {
     pub(crate) async fn purge(&self, queue: &Arc<Queue>) -> Result<u64, Refusal> {
         match &self.replication {
             Some(replication) => replication.purge(queue).await,
-            None => Ok(self.purge_here(queue)),
+            None => Ok(self.purge_local(queue)),
         }
     }
 
@@ -172,8 +184,8 @@ impl Node {
         let (unused, empty) = (deletion.if_unused, deletion.if_empty);
         let counts = match &self.replication {
             Some(replication) => replication.prepare_deletion(queue, unused, empty).await?,
-            None if unused || empty => Some(queue.end_if(unused, empty)),
-            None => Some(queue.declared_counts()),
+            None if unused || empty => Some(queue.begin_deletion_if(unused, empty)),
+            None => Some(queue.declare_ok_counts()),
         };
         let Some((ready, consumers)) = counts else {
             // The queue is already deleted, and its name may now belong to another queue.
@@ -182,7 +194,7 @@ impl Node {
         (deletion.ready, deletion.consumers) = (ready, consumers);
         let deleted = self.apply(&MetadataChange::DeleteQueue(deletion)).await;
         if deleted.is_err() && (unused || empty) {
-            queue.stay();
+            queue.cancel_deletion();
             if let Some(replication) = &self.replication {
                 replication.cancel_deletion(queue);
             }

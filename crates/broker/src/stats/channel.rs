@@ -17,19 +17,19 @@ use super::traffic::{QueueTraffic, TrafficCounts};
 /// One more resets all of these counts, which is allowed for counters. The bound is needed because
 /// reply queues can be created and deleted for years. The totals are kept separately and are not
 /// reset.
-const PARTNERS_MAX: usize = 4_096;
+const BREAKDOWN_KEYS_MAX: usize = 4_096;
 
 /// A channel's delivery, get and ack counts, in total and by queue.
 #[derive(Debug, Default)]
-pub(crate) struct Taken {
+pub(crate) struct ConsumeTraffic {
     total: QueueTraffic,
     by_queue: FxHashMap<QueueId, QueueTraffic>,
 }
 
-impl Taken {
+impl ConsumeTraffic {
     pub(crate) fn add(&mut self, queue: QueueId, traffic: QueueTraffic) {
         self.total += traffic;
-        *partner(&mut self.by_queue, queue) += traffic;
+        *bounded_entry(&mut self.by_queue, queue) += traffic;
     }
 
     pub(crate) fn total(&self) -> QueueTraffic {
@@ -45,11 +45,11 @@ impl Taken {
 
 /// Returns the counts for a queue or exchange, inserting them if needed. A full map is cleared
 /// before a new key is inserted.
-pub(super) fn partner<K: Eq + std::hash::Hash, V: Default>(
+pub(super) fn bounded_entry<K: Eq + std::hash::Hash, V: Default>(
     partners: &mut FxHashMap<K, V>,
     key: K,
 ) -> &mut V {
-    if partners.len() >= PARTNERS_MAX && !partners.contains_key(&key) {
+    if partners.len() >= BREAKDOWN_KEYS_MAX && !partners.contains_key(&key) {
         partners.clear();
     }
     partners.entry(key).or_default()
@@ -57,7 +57,7 @@ pub(super) fn partner<K: Eq + std::hash::Hash, V: Default>(
 
 /// Counts of the publishes to one exchange.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct SentCounts {
+pub(crate) struct ExchangePublishCounts {
     pub(crate) published: u64,
     /// Publishes that were made in confirm mode.
     pub(crate) to_confirm: u64,
@@ -67,7 +67,7 @@ pub(crate) struct SentCounts {
     pub(crate) dropped: u64,
 }
 
-impl AddAssign for SentCounts {
+impl AddAssign for ExchangePublishCounts {
     fn add_assign(&mut self, other: Self) {
         self.published += other.published;
         self.to_confirm += other.to_confirm;
@@ -78,25 +78,25 @@ impl AddAssign for SentCounts {
 
 /// A channel's publish counts by exchange.
 #[derive(Debug, Default)]
-pub(crate) struct Sent {
+pub(crate) struct PublishTraffic {
     /// Keyed by the address of the exchange's counters. The entry holds an `Arc` to them, so the
     /// address is not reused.
-    exchanges: FxHashMap<usize, ToExchange>,
+    exchanges: FxHashMap<usize, ExchangePublishEntry>,
     flushes: u64,
 }
 
 #[derive(Debug, Default)]
-struct ToExchange {
+struct ExchangePublishEntry {
     exchange: Option<Arc<ExchangeTraffic>>,
-    counts: SentCounts,
+    counts: ExchangePublishCounts,
     /// The value of `flushes` at the last publish to this exchange.
-    last: u64,
+    last_flush: u64,
     to_queues: FxHashMap<QueueId, u64>,
 }
 
 /// A channel's publish counts for one exchange.
 #[derive(Clone, Debug)]
-pub struct SentView {
+pub struct ExchangePublishView {
     pub(super) exchange: Arc<ExchangeTraffic>,
     /// The counts of published, confirmed, returned and dropped messages.
     pub traffic: TrafficCounts,
@@ -104,39 +104,39 @@ pub struct SentView {
     pub to_queues: Vec<(QueueId, u64)>,
 }
 
-impl SentView {
+impl ExchangePublishView {
     /// Returns the exchange's name.
     pub fn exchange(&self) -> &str {
         self.exchange.name()
     }
 }
 
-impl Sent {
+impl PublishTraffic {
     pub(crate) fn add(
         &mut self,
         exchange: &Arc<ExchangeTraffic>,
-        counts: SentCounts,
+        counts: ExchangePublishCounts,
         queues: impl Iterator<Item = QueueId>,
     ) {
         self.flushes += 1;
-        let to = partner(&mut self.exchanges, Arc::as_ptr(exchange) as usize);
+        let to = bounded_entry(&mut self.exchanges, Arc::as_ptr(exchange) as usize);
         to.exchange.get_or_insert_with(|| Arc::clone(exchange));
         to.counts += counts;
-        to.last = self.flushes;
+        to.last_flush = self.flushes;
         for queue in queues {
-            *partner(&mut to.to_queues, queue) += counts.published;
+            *bounded_entry(&mut to.to_queues, queue) += counts.published;
         }
     }
 
     /// Returns the counts by exchange. The channel's `unconfirmed` publishes are attributed to the
     /// most recently used exchanges, since they are usually the latest ones.
-    pub(crate) fn views(&self, mut unconfirmed: u64) -> Vec<SentView> {
-        let mut exchanges: Vec<&ToExchange> = self.exchanges.values().collect();
-        exchanges.sort_unstable_by_key(|to| std::cmp::Reverse(to.last));
+    pub(crate) fn views(&self, mut unconfirmed: u64) -> Vec<ExchangePublishView> {
+        let mut exchanges: Vec<&ExchangePublishEntry> = self.exchanges.values().collect();
+        exchanges.sort_unstable_by_key(|to| std::cmp::Reverse(to.last_flush));
         let views = exchanges.into_iter().filter_map(|to| {
             let open = unconfirmed.min(to.counts.to_confirm);
             unconfirmed -= open;
-            Some(SentView {
+            Some(ExchangePublishView {
                 exchange: to.exchange.clone()?,
                 traffic: TrafficCounts {
                     publish: to.counts.published,
@@ -163,11 +163,11 @@ mod tests {
     #[test]
     fn what_is_not_confirmed_yet_was_sent_to_the_exchange_that_was_used_last() {
         let exchanges = ["a", "b"].map(|name| Arc::new(ExchangeTraffic::named(name)));
-        let mut sent = Sent::default();
-        let counts = SentCounts {
+        let mut sent = PublishTraffic::default();
+        let counts = ExchangePublishCounts {
             published: 3,
             to_confirm: 3,
-            ..SentCounts::default()
+            ..ExchangePublishCounts::default()
         };
         for exchange in &exchanges {
             sent.add(exchange, counts, [QueueId(7)].into_iter());
@@ -186,15 +186,15 @@ mod tests {
 
     #[test]
     fn figures_by_queue_begin_anew_when_there_are_too_many_and_sums_go_on() {
-        let mut taken = Taken::default();
+        let mut taken = ConsumeTraffic::default();
         let one = QueueTraffic {
             ack: 1,
             ..QueueTraffic::default()
         };
-        for queue in 0..=PARTNERS_MAX as u64 {
+        for queue in 0..=BREAKDOWN_KEYS_MAX as u64 {
             taken.add(QueueId(queue), one);
         }
         assert_eq!(taken.by_queue().len(), 1);
-        assert_eq!(taken.total().ack, PARTNERS_MAX as u64 + 1);
+        assert_eq!(taken.total().ack, BREAKDOWN_KEYS_MAX as u64 + 1);
     }
 }

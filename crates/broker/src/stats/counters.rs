@@ -2,10 +2,10 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use broker_core::queue::Gone;
+use broker_core::queue::RemovalReason;
 
 #[derive(Debug, Default)]
-pub(crate) struct Counters {
+pub(crate) struct MessageCounters {
     acked: AtomicU64,
     discarded: AtomicU64,
     expired: AtomicU64,
@@ -37,7 +37,7 @@ pub struct MessageCounts {
     pub settled_late: u64,
 }
 
-impl Counters {
+impl MessageCounters {
     pub(crate) fn acked(&self, messages: u64) {
         if messages > 0 {
             self.acked.fetch_add(messages, Ordering::Relaxed);
@@ -46,14 +46,16 @@ impl Counters {
 
     /// Counts a removed message by its reason. Acks are too frequent to count one by one, so they
     /// are added in bulk elsewhere.
-    pub(crate) fn forgotten(&self, why: Gone) {
+    pub(crate) fn count_removal(&self, why: RemovalReason) {
         let counter = match why {
-            Gone::Discarded => &self.discarded,
-            Gone::Expired => &self.expired,
-            Gone::MaxLength => &self.dropped_at_max_length,
-            Gone::DeliveryLimit => &self.dropped_at_delivery_limit,
-            Gone::Purged => &self.purged,
-            Gone::Acked | Gone::DeadLettered | Gone::DeadLetterDropped => return,
+            RemovalReason::Discarded => &self.discarded,
+            RemovalReason::Expired => &self.expired,
+            RemovalReason::MaxLength => &self.dropped_at_max_length,
+            RemovalReason::DeliveryLimit => &self.dropped_at_delivery_limit,
+            RemovalReason::Purged => &self.purged,
+            RemovalReason::Acked
+            | RemovalReason::DeadLettered
+            | RemovalReason::DeadLetterDropped => return,
         };
         counter.fetch_add(1, Ordering::Relaxed);
     }

@@ -42,7 +42,7 @@ pub struct QueueDeaths {
 }
 
 impl QueueDeaths {
-    pub(crate) fn died(&mut self, reason: DeathReason, strategy: DeathStrategy) {
+    pub(crate) fn record(&mut self, reason: DeathReason, strategy: DeathStrategy) {
         let row = match strategy {
             DeathStrategy::Disabled => &mut self.dropped,
             DeathStrategy::AtMostOnce | DeathStrategy::AtLeastOnce => &mut self.dead_lettered,
@@ -56,11 +56,11 @@ impl QueueDeaths {
 /// number of queues.
 #[derive(Debug, Default)]
 pub(crate) struct DeathLog {
-    untold: Mutex<FxHashMap<(QueueId, DeathReason, DeathStrategy), Untold>>,
+    unlogged: Mutex<FxHashMap<(QueueId, DeathReason, DeathStrategy), UnloggedDeaths>>,
 }
 
 #[derive(Debug)]
-struct Untold {
+struct UnloggedDeaths {
     vhost: VhostName,
     queue: QueueName,
     messages: u64,
@@ -68,15 +68,15 @@ struct Untold {
 
 impl DeathLog {
     /// Adds a death to the next log line of its queue.
-    pub(crate) fn died(
+    pub(crate) fn record(
         &self,
         (id, vhost, name): (QueueId, &VhostName, &QueueName),
         reason: DeathReason,
         strategy: DeathStrategy,
     ) {
-        let mut untold = self.untold.lock();
+        let mut untold = self.unlogged.lock();
         let deaths = untold.entry((id, reason, strategy));
-        let deaths = deaths.or_insert_with(|| Untold {
+        let deaths = deaths.or_insert_with(|| UnloggedDeaths {
             vhost: vhost.clone(),
             queue: name.clone(),
             messages: 0,
@@ -85,10 +85,10 @@ impl DeathLog {
     }
 
     /// Logs the accumulated deaths and resets them.
-    pub(crate) fn tell(&self) {
-        let untold = std::mem::take(&mut *self.untold.lock());
+    pub(crate) fn flush(&self) {
+        let untold = std::mem::take(&mut *self.unlogged.lock());
         for ((_, reason, strategy), deaths) in untold {
-            let Untold {
+            let UnloggedDeaths {
                 vhost,
                 queue,
                 messages,
@@ -111,13 +111,13 @@ impl DeathLog {
 
 /// The death counters of one queue type.
 #[derive(Debug, Default)]
-pub(super) struct Deaths {
+pub(super) struct DeathCounters {
     dead: [[AtomicU64; 3]; 4],
     confirmed: AtomicU64,
 }
 
-impl Deaths {
-    pub(super) fn died(&self, reason: DeathReason, strategy: DeathStrategy) {
+impl DeathCounters {
+    pub(super) fn record(&self, reason: DeathReason, strategy: DeathStrategy) {
         self.dead[reason as usize][strategy as usize].fetch_add(1, Ordering::Relaxed);
     }
 

@@ -13,7 +13,7 @@ use super::incidents::Incident;
 use crate::base::clock;
 
 /// The maximum number of events buffered for the slowest subscriber.
-const EVENTS_WAITING_MAX: usize = 4_096;
+const EVENTS_BUFFERED_MAX: usize = 4_096;
 
 /// An event on this node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,7 +30,7 @@ pub struct Event {
 
 /// The result of reloading the configuration, policy or certificate files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum FilesEvent {
+pub enum ReloadEvent {
     /// The configuration was applied.
     ConfigurationReloaded,
     /// The configuration has errors, and none of it was applied.
@@ -45,7 +45,7 @@ pub enum FilesEvent {
     CertificatesRefused,
 }
 
-impl FilesEvent {
+impl ReloadEvent {
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::ConfigurationReloaded => "configuration.reloaded",
@@ -59,19 +59,19 @@ impl FilesEvent {
 }
 
 /// The sending side of the event broadcast.
-pub(crate) struct Events {
+pub(crate) struct EventBus {
     listeners: broadcast::Sender<Event>,
 }
 
-impl Default for Events {
+impl Default for EventBus {
     fn default() -> Self {
-        let (listeners, _) = broadcast::channel(EVENTS_WAITING_MAX);
+        let (listeners, _) = broadcast::channel(EVENTS_BUFFERED_MAX);
         Self { listeners }
     }
 }
 
-impl Events {
-    pub(crate) fn tell(
+impl EventBus {
+    pub(crate) fn emit(
         &self,
         name: &'static str,
         vhost: Option<&VhostName>,
@@ -91,7 +91,7 @@ impl Events {
     }
 
     pub(crate) fn incident(&self, incident: &Incident) {
-        self.tell(incident.kind.name(), Some(&incident.vhost), || {
+        self.emit(incident.kind.name(), Some(&incident.vhost), || {
             incident.queue.to_string()
         });
     }
@@ -109,7 +109,7 @@ impl Events {
         } else {
             "connection.closed"
         };
-        self.tell(name, Some(vhost), || {
+        self.emit(name, Some(vhost), || {
             format!("{peer} -> {local} user={user}")
         });
     }
@@ -120,36 +120,36 @@ impl Events {
         let put =
             |created: bool, new: &'static str, old: &'static str| if created { new } else { old };
         match event {
-            E::VhostPut { vhost, created } => self.tell(
+            E::VhostPut { vhost, created } => self.emit(
                 put(*created, "vhost.created", "vhost.updated"),
                 Some(vhost),
                 || vhost.to_string(),
             ),
             E::VhostDeleted { vhost } => {
-                self.tell("vhost.deleted", Some(vhost), || vhost.to_string());
+                self.emit("vhost.deleted", Some(vhost), || vhost.to_string());
             }
-            E::VhostTracing { vhost, tracing } => self.tell(
+            E::VhostTracing { vhost, tracing } => self.emit(
                 put(*tracing, "vhost.tracing.started", "vhost.tracing.stopped"),
                 Some(vhost),
                 || vhost.to_string(),
             ),
             E::VhostLimitsChanged { vhost } => {
-                self.tell("vhost.limits.set", Some(vhost), || vhost.to_string());
+                self.emit("vhost.limits.set", Some(vhost), || vhost.to_string());
             }
             E::UserPut { user, created } => {
-                self.tell(put(*created, "user.created", "user.updated"), None, || {
+                self.emit(put(*created, "user.created", "user.updated"), None, || {
                     user.to_string()
                 });
             }
-            E::UserDeleted { user } => self.tell("user.deleted", None, || user.to_string()),
+            E::UserDeleted { user } => self.emit("user.deleted", None, || user.to_string()),
             E::UserLimitsChanged { user } => {
-                self.tell("user.limits.set", None, || user.to_string());
+                self.emit("user.limits.set", None, || user.to_string());
             }
             E::PermissionSet { user, vhost, .. } => {
-                self.tell("permission.created", Some(vhost), || user.to_string());
+                self.emit("permission.created", Some(vhost), || user.to_string());
             }
             E::PermissionCleared { user, vhost } => {
-                self.tell("permission.deleted", Some(vhost), || user.to_string());
+                self.emit("permission.deleted", Some(vhost), || user.to_string());
             }
             E::TopicPermissionSet {
                 user,
@@ -157,7 +157,7 @@ impl Events {
                 exchange,
                 ..
             } => {
-                self.tell("topic.permission.created", Some(vhost), || {
+                self.emit("topic.permission.created", Some(vhost), || {
                     format!("{user} {exchange}")
                 });
             }
@@ -166,15 +166,15 @@ impl Events {
                 vhost,
                 exchange,
             } => {
-                self.tell("topic.permission.deleted", Some(vhost), || {
+                self.emit("topic.permission.deleted", Some(vhost), || {
                     format!("{user} {exchange}")
                 });
             }
             E::PolicySet { vhost, policy, .. } => {
-                self.tell("policy.set", Some(vhost), || policy.to_string());
+                self.emit("policy.set", Some(vhost), || policy.to_string());
             }
             E::PolicyDeleted { vhost, policy, .. } => {
-                self.tell("policy.cleared", Some(vhost), || policy.to_string());
+                self.emit("policy.cleared", Some(vhost), || policy.to_string());
             }
             E::ParameterSet {
                 component,
@@ -182,7 +182,7 @@ impl Events {
                 name,
                 ..
             } => {
-                self.tell("parameter.set", Some(vhost), || {
+                self.emit("parameter.set", Some(vhost), || {
                     format!("{component} {name}")
                 });
             }
@@ -191,26 +191,26 @@ impl Events {
                 vhost,
                 name,
             } => {
-                self.tell("parameter.cleared", Some(vhost), || {
+                self.emit("parameter.cleared", Some(vhost), || {
                     format!("{component} {name}")
                 });
             }
             E::GlobalParameterSet { name, .. } => {
-                self.tell("parameter.set", None, || name.to_string());
+                self.emit("parameter.set", None, || name.to_string());
             }
             E::GlobalParameterCleared { name } => {
-                self.tell("parameter.cleared", None, || name.to_string());
+                self.emit("parameter.cleared", None, || name.to_string());
             }
             E::ExchangeDeclared {
                 record,
                 created: true,
             } => {
-                self.tell("exchange.created", Some(&record.vhost), || {
+                self.emit("exchange.created", Some(&record.vhost), || {
                     record.name.to_string()
                 });
             }
             E::ExchangeDeleted { record, .. } => {
-                self.tell("exchange.deleted", Some(&record.vhost), || {
+                self.emit("exchange.deleted", Some(&record.vhost), || {
                     record.name.to_string()
                 });
             }
@@ -218,12 +218,12 @@ impl Events {
                 record,
                 created: true,
             } => {
-                self.tell("queue.created", Some(&record.vhost), || {
+                self.emit("queue.created", Some(&record.vhost), || {
                     record.name.to_string()
                 });
             }
             E::QueueDeleted { record, why } => {
-                self.tell("queue.deleted", Some(&record.vhost), || {
+                self.emit("queue.deleted", Some(&record.vhost), || {
                     format!("{} ({why:?})", record.name)
                 });
             }
@@ -232,22 +232,22 @@ impl Events {
                 binding,
                 created: true,
             } => {
-                self.tell("binding.created", Some(vhost), || shown(binding));
+                self.emit("binding.created", Some(vhost), || describe_binding(binding));
             }
             E::Unbound { vhost, binding } => {
-                self.tell("binding.deleted", Some(vhost), || shown(binding));
+                self.emit("binding.deleted", Some(vhost), || describe_binding(binding));
             }
             // Either nothing changed, or another event reports the change.
             _ => {}
         }
     }
 
-    pub(crate) fn listen(&self) -> EventListener {
+    pub(crate) fn subscribe(&self) -> EventListener {
         EventListener(self.listeners.subscribe())
     }
 }
 
-fn shown(binding: &broker_core::metadata::Binding) -> String {
+fn describe_binding(binding: &broker_core::metadata::Binding) -> String {
     format!(
         "{} -> {} {}",
         binding.source,
@@ -261,7 +261,7 @@ pub struct EventListener(broadcast::Receiver<Event>);
 
 /// An item received by an [`EventListener`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Heard {
+pub enum ReceivedEvent {
     /// An event.
     Event(Event),
     /// This many events were lost because the subscriber was too slow.
@@ -270,10 +270,10 @@ pub enum Heard {
 
 impl EventListener {
     /// Waits for the next event or loss report. Returns `None` when the node has stopped.
-    pub async fn next(&mut self) -> Option<Heard> {
+    pub async fn next(&mut self) -> Option<ReceivedEvent> {
         match self.0.recv().await {
-            Ok(event) => Some(Heard::Event(event)),
-            Err(broadcast::error::RecvError::Lagged(lost)) => Some(Heard::Lost(lost)),
+            Ok(event) => Some(ReceivedEvent::Event(event)),
+            Err(broadcast::error::RecvError::Lagged(lost)) => Some(ReceivedEvent::Lost(lost)),
             Err(broadcast::error::RecvError::Closed) => None,
         }
     }

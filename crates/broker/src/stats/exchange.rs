@@ -12,7 +12,7 @@ use dashmap::DashMap;
 use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
 
-use super::channel::{SentCounts, SentView, partner};
+use super::channel::{ExchangePublishCounts, ExchangePublishView, bounded_entry};
 
 /// The counters of one exchange.
 #[derive(Debug)]
@@ -23,23 +23,23 @@ pub(crate) struct ExchangeTraffic {
     returned: AtomicU64,
     dropped: AtomicU64,
     /// The counts inherited from closed channels.
-    of_closed: Mutex<Reach>,
+    closed_channel_totals: Mutex<ExchangeOutcomes>,
 }
 
 /// What happened to the messages published to an exchange.
 #[derive(Clone, Debug, Default)]
-pub struct Reach {
+pub struct ExchangeOutcomes {
     /// The number of confirmed messages.
     pub confirmed: u64,
     /// The number of messages routed to each queue. Some of the queues may have been deleted.
     pub to_queues: FxHashMap<QueueId, u64>,
 }
 
-impl Reach {
-    pub(crate) fn add(&mut self, sent: &SentView) {
+impl ExchangeOutcomes {
+    pub(crate) fn add(&mut self, sent: &ExchangePublishView) {
         self.confirmed += sent.traffic.confirm;
         for (queue, count) in &sent.to_queues {
-            *partner(&mut self.to_queues, *queue) += count;
+            *bounded_entry(&mut self.to_queues, *queue) += count;
         }
     }
 }
@@ -52,7 +52,7 @@ impl ExchangeTraffic {
             published_out: AtomicU64::default(),
             returned: AtomicU64::default(),
             dropped: AtomicU64::default(),
-            of_closed: Mutex::default(),
+            closed_channel_totals: Mutex::default(),
         }
     }
 
@@ -70,7 +70,7 @@ impl ExchangeTraffic {
 
     /// Adds the counts that a channel accumulated over a turn. Each of the messages was routed to
     /// `copies` queues.
-    pub(crate) fn add(&self, counts: SentCounts, copies: u64) {
+    pub(crate) fn add(&self, counts: ExchangePublishCounts, copies: u64) {
         let add = |counter: &AtomicU64, count| counter.fetch_add(count, Ordering::Relaxed);
         add(&self.published_in, counts.published);
         add(&self.published_out, counts.published * copies);
@@ -81,12 +81,12 @@ impl ExchangeTraffic {
     }
 
     /// Adds the final counts of a closed channel, so that they remain in the totals.
-    pub(super) fn keep(&self, sent: &SentView) {
-        self.of_closed.lock().add(sent);
+    pub(super) fn add_closed_channel(&self, sent: &ExchangePublishView) {
+        self.closed_channel_totals.lock().add(sent);
     }
 
-    pub(crate) fn of_closed(&self) -> Reach {
-        self.of_closed.lock().clone()
+    pub(crate) fn closed_channel_totals(&self) -> ExchangeOutcomes {
+        self.closed_channel_totals.lock().clone()
     }
 
     /// Returns the number of messages published to the exchange, and of copies routed to queues.
@@ -108,7 +108,7 @@ pub(crate) struct ExchangeTable {
 
 impl ExchangeTable {
     /// Returns the counters of an exchange, creating them on first use.
-    pub(crate) fn of(&self, vhost: &VhostName, exchange: &str) -> Arc<ExchangeTraffic> {
+    pub(crate) fn get_or_insert(&self, vhost: &VhostName, exchange: &str) -> Arc<ExchangeTraffic> {
         self.by_name
             .entry((vhost.clone(), exchange.into()))
             .or_insert_with(|| Arc::new(ExchangeTraffic::named(exchange)))
@@ -117,24 +117,24 @@ impl ExchangeTable {
 
     /// Removes the counters of a deleted exchange, and adds them to the totals of deleted
     /// exchanges.
-    pub(super) fn forget(&self, vhost: &VhostName, exchange: &str) {
+    pub(super) fn remove(&self, vhost: &VhostName, exchange: &str) {
         if let Some((_, traffic)) = self.by_name.remove(&(vhost.clone(), exchange.into())) {
-            self.keep(&traffic);
+            self.add_to_deleted(&traffic);
         }
     }
 
     /// Does the same for every exchange whose vhost and name match `is_gone`.
-    pub(crate) fn forget_where(&self, is_gone: impl Fn(&VhostName, &str) -> bool) {
+    pub(crate) fn remove_where(&self, is_gone: impl Fn(&VhostName, &str) -> bool) {
         self.by_name.retain(|(vhost, name), traffic| {
             let goes = is_gone(vhost, name);
             if goes {
-                self.keep(traffic);
+                self.add_to_deleted(traffic);
             }
             !goes
         });
     }
 
-    fn keep(&self, traffic: &ExchangeTraffic) {
+    fn add_to_deleted(&self, traffic: &ExchangeTraffic) {
         let (came, left) = traffic.counts();
         let mut deleted = self.deleted.lock();
         deleted.0 += came;
@@ -143,7 +143,7 @@ impl ExchangeTable {
 
     /// Returns the number of messages published to deleted exchanges, and of copies routed from
     /// them.
-    pub(crate) fn of_deleted(&self) -> (u64, u64) {
+    pub(crate) fn deleted_totals(&self) -> (u64, u64) {
         *self.deleted.lock()
     }
 

@@ -23,9 +23,9 @@ pub struct FlowCounts {
     /// Messages rejected because they were parked for too long.
     pub timed_out: u64,
     /// Messages rejected because they could not be parked.
-    pub no_room: u64,
+    pub not_parked: u64,
     /// How often a channel's parked messages exceeded their memory bound.
-    pub readings_stopped: u64,
+    pub read_stops: u64,
     /// Bytes of the broker's own messages that were enqueued beyond a queue's capacity.
     pub internal_overshoot_bytes: u64,
 }
@@ -35,15 +35,15 @@ const PRODUCTS_MAX: usize = 64;
 
 /// The flow-control counters since the node started.
 #[derive(Debug, Default)]
-pub(crate) struct FlowTally {
+pub(crate) struct FlowCounters {
     /// Indexed by cause: capacity, memory, alarm.
     pub(crate) holds: [AtomicU64; 3],
     pub(crate) flow_frames: AtomicU64,
     /// Keyed by the `product` in the client properties. Bounded by [`PRODUCTS_MAX`].
     ignored: Mutex<BTreeMap<Box<str>, u64>>,
     pub(crate) timed_out: AtomicU64,
-    pub(crate) no_room: AtomicU64,
-    pub(crate) readings_stopped: AtomicU64,
+    pub(crate) not_parked: AtomicU64,
+    pub(crate) read_stops: AtomicU64,
     pub(crate) internal_overshoot_bytes: AtomicU64,
 }
 
@@ -51,10 +51,10 @@ pub(crate) fn count(counter: &AtomicU64, by: u64) {
     counter.fetch_add(by, Ordering::Relaxed);
 }
 
-impl FlowTally {
+impl FlowCounters {
     /// Counts a client of this product that ignored a request to pause or had a channel closed by
     /// flow control.
-    pub(crate) fn ignored(&self, product: &str) {
+    pub(crate) fn count_ignored(&self, product: &str) {
         let mut ignored = self.ignored.lock();
         let is_known = ignored.contains_key(product) || ignored.len() < PRODUCTS_MAX;
         let product = if is_known { product } else { "others" };
@@ -80,8 +80,8 @@ impl FlowTally {
             flow_frames: load(&self.flow_frames),
             flow_ignored: self.ignored.lock().values().sum(),
             timed_out: load(&self.timed_out),
-            no_room: load(&self.no_room),
-            readings_stopped: load(&self.readings_stopped),
+            not_parked: load(&self.not_parked),
+            read_stops: load(&self.read_stops),
             internal_overshoot_bytes: load(&self.internal_overshoot_bytes),
         }
     }

@@ -17,7 +17,7 @@ pub const INCIDENTS_KEPT_MAX: usize = 1_000;
 
 /// Why a queue with at-least-once dead-lettering cannot deliver its dead letters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum HeldBecause {
+pub enum DeadLetterFailure {
     /// The dead-letter exchange does not exist.
     ExchangeMissing,
     /// The dead-letter exchange does not route them to any queue.
@@ -28,13 +28,15 @@ pub enum HeldBecause {
     Unreadable,
 }
 
-impl fmt::Display for HeldBecause {
+impl fmt::Display for DeadLetterFailure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            HeldBecause::ExchangeMissing => "the dead-letter exchange does not exist",
-            HeldBecause::NoRoute => "the dead-letter exchange does not route them to any queue",
-            HeldBecause::Refused => "a target queue is full and rejects them",
-            HeldBecause::Unreadable => "a stored message cannot be read",
+            DeadLetterFailure::ExchangeMissing => "the dead-letter exchange does not exist",
+            DeadLetterFailure::NoRoute => {
+                "the dead-letter exchange does not route them to any queue"
+            }
+            DeadLetterFailure::Refused => "a target queue is full and rejects them",
+            DeadLetterFailure::Unreadable => "a stored message cannot be read",
         })
     }
 }
@@ -71,7 +73,7 @@ pub enum IncidentKind {
     /// Dead letters could not be delivered. They are kept and retried.
     DeadLettersHeld {
         /// The cause of the failure.
-        why: HeldBecause,
+        why: DeadLetterFailure,
     },
     /// Dead letters that were kept for a retry are being delivered again.
     DeadLettersReleased,
@@ -176,8 +178,8 @@ pub(crate) struct Incidents {
 
 impl Incidents {
     /// Logs and counts an incident, and keeps it for listings.
-    pub(crate) fn happened(&self, incident: Incident) {
-        tell(&incident);
+    pub(crate) fn record(&self, incident: Incident) {
+        log_incident(&incident);
         self.counts[incident.kind.index()].fetch_add(1, Ordering::Relaxed);
         let mut recent = self.recent.lock();
         if recent.len() >= INCIDENTS_KEPT_MAX {
@@ -188,7 +190,7 @@ impl Incidents {
 
     /// Removes the incidents of a deleted vhost, so that a new vhost with the same name does not
     /// show its queues and clients. The counters are not changed.
-    pub(crate) fn forget_vhost(&self, vhost: &VhostName) {
+    pub(crate) fn remove_vhost(&self, vhost: &VhostName) {
         let mut recent = self.recent.lock();
         recent.retain(|incident| incident.vhost != *vhost);
     }
@@ -208,7 +210,7 @@ impl Incidents {
     }
 }
 
-fn tell(incident: &Incident) {
+fn log_incident(incident: &Incident) {
     let Incident {
         vhost, queue, kind, ..
     } = incident;

@@ -2,7 +2,7 @@
 
 use std::ops::AddAssign;
 
-use super::traffic::Tally;
+use super::traffic::SingleWriterCounter;
 
 /// The inclusive upper bounds of the histogram's buckets, in bytes. One more bucket holds all
 /// larger messages.
@@ -39,14 +39,14 @@ impl AddAssign for SizeCounts {
 
 /// The size histogram of the messages that one channel has published.
 #[derive(Debug, Default)]
-pub(crate) struct Sizes {
-    messages: [Tally; SIZE_CLASSES.len() + 1],
-    bytes: Tally,
+pub(crate) struct SizeHistogram {
+    messages: [SingleWriterCounter; SIZE_CLASSES.len() + 1],
+    bytes: SingleWriterCounter,
 }
 
-impl Sizes {
+impl SizeHistogram {
     #[inline]
-    pub(crate) fn published(&self, bytes: usize) {
+    pub(crate) fn record(&self, bytes: usize) {
         let bytes = bytes as u64;
         let class = SIZE_CLASSES.iter().position(|bound| bytes <= *bound);
         self.messages[class.unwrap_or(SIZE_CLASSES.len())].add(1);

@@ -15,16 +15,16 @@ use broker_core::settings::QueueKind;
 use dashmap::DashMap;
 use parking_lot::Mutex;
 
-use super::channel::{Sent, SentView};
-use super::deaths::{DeathCounts, DeathStrategy, Deaths};
+use super::channel::{ExchangePublishView, PublishTraffic};
+use super::deaths::{DeathCounters, DeathCounts, DeathStrategy};
 use super::exchange::ExchangeTable;
-use super::sizes::{SizeCounts, Sizes};
+use super::sizes::{SizeCounts, SizeHistogram};
 
 /// A counter that has one writer at a time: its owner's task, or the holder of its owner's lock.
 #[derive(Debug, Default)]
-pub(crate) struct Tally(AtomicU64);
+pub(crate) struct SingleWriterCounter(AtomicU64);
 
-impl Tally {
+impl SingleWriterCounter {
     pub(crate) fn add(&self, count: u64) {
         // There is no concurrent writer, so a `fetch_add` is not needed.
         self.0.store(
@@ -143,7 +143,7 @@ impl QueueTraffic {
         self.redeliver += u64::from(redelivered);
     }
 
-    pub(crate) fn got(&mut self, no_ack: bool, redelivered: bool) {
+    pub(crate) fn fetched(&mut self, no_ack: bool, redelivered: bool) {
         match no_ack {
             true => self.get_no_ack += 1,
             false => self.get += 1,
@@ -155,17 +155,17 @@ impl QueueTraffic {
 /// The counters that a channel's own task updates.
 #[derive(Debug, Default)]
 pub(crate) struct ChannelTraffic {
-    pub(crate) publish: Tally,
-    pub(crate) return_unroutable: Tally,
-    pub(crate) drop_unroutable: Tally,
-    pub(crate) sizes: Sizes,
-    pub(crate) sent: Mutex<Sent>,
+    pub(crate) publish: SingleWriterCounter,
+    pub(crate) return_unroutable: SingleWriterCounter,
+    pub(crate) drop_unroutable: SingleWriterCounter,
+    pub(crate) sizes: SizeHistogram,
+    pub(crate) sent: Mutex<PublishTraffic>,
 }
 
 /// A channel's modes, prefetch count and open transaction size. Its task stores them here so that
 /// listings can read them.
 #[derive(Debug, Default)]
-pub(crate) struct ChannelFacts {
+pub(crate) struct ChannelInfo {
     pub(crate) confirm: AtomicBool,
     pub(crate) transactional: AtomicBool,
     pub(crate) prefetch: AtomicU16,
@@ -182,7 +182,7 @@ pub(crate) struct ClosedChannel<'a> {
     pub(crate) is_internal: bool,
     pub(crate) counts: TrafficCounts,
     pub(crate) sizes: SizeCounts,
-    pub(crate) sent: Vec<SentView>,
+    pub(crate) sent: Vec<ExchangePublishView>,
 }
 
 /// Counts of connections, channels and queues created and closed or deleted since the node started.
@@ -217,10 +217,10 @@ pub(crate) struct NodeTraffic {
     queues_deleted: AtomicU64,
     pub(crate) exchanges: ExchangeTable,
     /// The totals of closed channels, by vhost. Bounded by the vhosts that exist.
-    closed: DashMap<VhostName, TrafficCounts>,
+    closed_by_vhost: DashMap<VhostName, TrafficCounts>,
     /// The totals of closed channels whose vhost was deleted. Locked while an entry of
     /// `closed_by_vhost` is inserted or removed.
-    of_deleted_vhosts: Mutex<TrafficCounts>,
+    deleted_vhost_totals: Mutex<TrafficCounts>,
     /// A generation number for each vhost created since startup. Bounded by the vhosts that exist.
     pub(crate) generations: DashMap<VhostName, u64>,
     vhosts_created: AtomicU64,
@@ -228,16 +228,16 @@ pub(crate) struct NodeTraffic {
     sizes: Mutex<SizeCounts>,
     /// The totals of deleted queues, indexed by type: classic, quorum.
     deleted_queues: [Mutex<QueueTraffic>; 2],
-    deaths: [Deaths; 2],
+    deaths: [DeathCounters; 2],
     /// The socket traffic of closed connections.
-    octets: OctetCounts,
+    socket_counts: SocketCounters,
     /// The numbers of successful and of failed client logins.
     logins: (AtomicU64, AtomicU64),
 }
 
 /// Counters of socket traffic in both directions.
 #[derive(Debug, Default)]
-struct OctetCounts {
+struct SocketCounters {
     received: AtomicU64,
     reads: AtomicU64,
     sent: AtomicU64,
@@ -246,7 +246,7 @@ struct OctetCounts {
 
 /// The socket traffic of connections.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Octets {
+pub struct SocketCounts {
     /// Bytes read.
     pub received: u64,
     /// The number of reads.
@@ -257,7 +257,7 @@ pub struct Octets {
     pub writes: u64,
 }
 
-fn of_kind(kind: QueueKind) -> usize {
+fn kind_index(kind: QueueKind) -> usize {
     match kind {
         QueueKind::Classic => 0,
         QueueKind::Quorum => 1,
@@ -274,28 +274,28 @@ impl NodeTraffic {
     }
 
     /// Counts a closed connection, and keeps its socket traffic in the totals.
-    pub(crate) fn connection_closed(&self, octets: Octets) {
+    pub(crate) fn connection_closed(&self, octets: SocketCounts) {
         count(&self.connections_closed);
 
         let add = |counter: &AtomicU64, count| counter.fetch_add(count, Ordering::Relaxed);
-        add(&self.octets.received, octets.received);
-        add(&self.octets.reads, octets.reads);
-        add(&self.octets.sent, octets.sent);
-        add(&self.octets.writes, octets.writes);
+        add(&self.socket_counts.received, octets.received);
+        add(&self.socket_counts.reads, octets.reads);
+        add(&self.socket_counts.sent, octets.sent);
+        add(&self.socket_counts.writes, octets.writes);
     }
 
     /// Returns the socket traffic of closed connections.
-    pub(crate) fn octets(&self) -> Octets {
+    pub(crate) fn socket_counts(&self) -> SocketCounts {
         let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
-        Octets {
-            received: load(&self.octets.received),
-            reads: load(&self.octets.reads),
-            sent: load(&self.octets.sent),
-            writes: load(&self.octets.writes),
+        SocketCounts {
+            received: load(&self.socket_counts.received),
+            reads: load(&self.socket_counts.reads),
+            sent: load(&self.socket_counts.sent),
+            writes: load(&self.socket_counts.writes),
         }
     }
 
-    pub(crate) fn login(&self, let_in: bool) {
+    pub(crate) fn record_login(&self, let_in: bool) {
         let (succeeded, failed) = &self.logins;
         count(if let_in { succeeded } else { failed });
     }
@@ -319,14 +319,17 @@ impl NodeTraffic {
             count(&self.channels_closed);
         }
         for sent in channel.sent {
-            sent.exchange.keep(&sent);
+            sent.exchange.add_closed_channel(&sent);
         }
         *self.sizes.lock() += channel.sizes;
-        let mut of_deleted_vhosts = self.of_deleted_vhosts.lock();
+        let mut of_deleted_vhosts = self.deleted_vhost_totals.lock();
         if channel.is_vhost_deleted.load(Ordering::Acquire) {
             *of_deleted_vhosts += channel.counts;
         } else {
-            *self.closed.entry(channel.vhost.clone()).or_default() += channel.counts;
+            *self
+                .closed_by_vhost
+                .entry(channel.vhost.clone())
+                .or_default() += channel.counts;
         }
     }
 
@@ -334,35 +337,40 @@ impl NodeTraffic {
     /// marked with `is_vhost_deleted`.
     pub(crate) fn vhost_deleted(&self, vhost: &VhostName) {
         self.generations.remove(vhost);
-        self.exchanges.forget_where(|of, _| of == vhost);
-        let mut of_deleted_vhosts = self.of_deleted_vhosts.lock();
-        if let Some((_, counts)) = self.closed.remove(vhost) {
+        self.exchanges.remove_where(|of, _| of == vhost);
+        let mut of_deleted_vhosts = self.deleted_vhost_totals.lock();
+        if let Some((_, counts)) = self.closed_by_vhost.remove(vhost) {
             *of_deleted_vhosts += counts;
         }
     }
 
     /// Keeps a deleted queue's counts in the totals.
     pub(crate) fn queue_deleted(&self, kind: QueueKind, traffic: QueueTraffic) {
-        *self.deleted_queues[of_kind(kind)].lock() += traffic;
+        *self.deleted_queues[kind_index(kind)].lock() += traffic;
     }
 
     /// Returns the totals of the deleted queues of a type.
-    pub(crate) fn of_deleted_queues(&self, kind: QueueKind) -> QueueTraffic {
-        *self.deleted_queues[of_kind(kind)].lock()
+    pub(crate) fn deleted_queue_totals(&self, kind: QueueKind) -> QueueTraffic {
+        *self.deleted_queues[kind_index(kind)].lock()
     }
 
     /// Counts a message that was dead-lettered or dropped.
-    pub(crate) fn died(&self, kind: QueueKind, reason: DeathReason, strategy: DeathStrategy) {
-        self.deaths[of_kind(kind)].died(reason, strategy);
+    pub(crate) fn record_death(
+        &self,
+        kind: QueueKind,
+        reason: DeathReason,
+        strategy: DeathStrategy,
+    ) {
+        self.deaths[kind_index(kind)].record(reason, strategy);
     }
 
     /// Counts a dead letter that all of its target queues have confirmed.
     pub(crate) fn dead_letter_confirmed(&self, kind: QueueKind) {
-        self.deaths[of_kind(kind)].confirmed();
+        self.deaths[kind_index(kind)].confirmed();
     }
 
     pub(crate) fn deaths(&self, kind: QueueKind) -> DeathCounts {
-        self.deaths[of_kind(kind)].counts()
+        self.deaths[kind_index(kind)].counts()
     }
 
     /// Returns the sizes of the messages that closed channels published.
@@ -381,7 +389,7 @@ impl NodeTraffic {
             }
             MetadataEvent::QueueDeleted { .. } => count(&self.queues_deleted),
             MetadataEvent::ExchangeDeleted { record, .. } => {
-                self.exchanges.forget(&record.vhost, record.name.as_str());
+                self.exchanges.remove(&record.vhost, record.name.as_str());
             }
             MetadataEvent::VhostPut {
                 vhost,
@@ -409,11 +417,11 @@ impl NodeTraffic {
 
     /// Returns the totals of closed channels: for each existing vhost, and for all deleted vhosts
     /// together.
-    pub(crate) fn closed(&self) -> (Vec<(VhostName, TrafficCounts)>, TrafficCounts) {
+    pub(crate) fn closed_channel_totals(&self) -> (Vec<(VhostName, TrafficCounts)>, TrafficCounts) {
         let by_vhost = self
-            .closed
+            .closed_by_vhost
             .iter()
             .map(|entry| (entry.key().clone(), *entry.value()));
-        (by_vhost.collect(), *self.of_deleted_vhosts.lock())
+        (by_vhost.collect(), *self.deleted_vhost_totals.lock())
     }
 }

@@ -10,7 +10,7 @@ use broker::{
     BindQueue, Broker, BrokerOptions, Channel, Consume, DeclareQueue, Outbox, Outgoing, Publish,
     Session, SessionOptions,
 };
-use broker_core::metadata::beginning;
+use broker_core::metadata::initial_changes;
 use broker_core::{ConsumerTag, QueueName, UserName, VhostName};
 use tokio::sync::Notify;
 
@@ -105,7 +105,7 @@ pub(crate) async fn open_with(options: BrokerOptions) -> Broker {
     if broker.metadata().vhosts().next().is_none() {
         let vhost = VhostName::new("/");
         let user = UserName::new("guest");
-        let changes = beginning(&vhost, &user, "".into(), "".into());
+        let changes = initial_changes(&vhost, &user, "".into(), "".into());
         for change in changes {
             broker.apply(&change).await.unwrap();
         }

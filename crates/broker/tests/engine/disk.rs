@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use broker::observe::{IncidentKind, MessageState, QueueDisk};
+use broker::observe::{IncidentKind, MessageState, QueueDiskUsage};
 use broker::{Broker, BrokerOptions, StorageOptions};
 use broker_core::metadata::{MetadataChange, QueueDeclaration, QueueId};
 
@@ -98,7 +98,7 @@ async fn one_stuck_message_holds_little_and_the_report_names_it_and_who_holds_it
         !report.pins.is_empty() && report.live_bytes + report.dead_bytes < 200 << 10
     })
     .await;
-    let report: QueueDisk = look();
+    let report: QueueDiskUsage = look();
     let pin = report.pins.iter().min_by_key(|pin| pin.entry).unwrap();
     assert!(pin.published_ms.is_some());
     match &pin.state {
@@ -426,14 +426,14 @@ async fn publishers_are_held_while_the_disk_is_short_of_room_and_consumers_are_n
     publisher.channel.confirm_select().unwrap();
     publisher.publish("", "q", "waits");
     publisher.channel.end_turn();
-    assert!(publisher.session.is_held());
+    assert!(publisher.session.is_blocked());
     let mut consumer = Client::connect(&broker);
     assert_eq!(consumer.drain("q").await.len(), 10);
-    assert!(publisher.session.is_held());
+    assert!(publisher.session.is_blocked());
 
     // There is room again: nobody has to do anything.
     broker.set_disk_free_limit(0);
-    publisher.session.released().await;
+    publisher.session.wait_until_unblocked().await;
     publisher.confirmed(1).await;
     assert_eq!(consumer.drain("q").await.len(), 1);
 }

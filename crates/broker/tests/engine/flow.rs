@@ -10,11 +10,11 @@ use std::path::Path;
 use std::time::Duration;
 
 use amqp::Value;
-use broker::observe::{IncidentKind, QueueFlow};
+use broker::observe::{IncidentKind, QueueFlowView};
 use broker::{Broker, BrokerOptions};
 use broker_core::metadata::{MetadataChange, QueueId};
 use broker_core::policy::{PolicyForm, PolicyScope};
-use broker_core::term::Term;
+use broker_core::term::PolicyValue;
 
 use crate::client::{Client, Left, open_with, quorum};
 
@@ -43,7 +43,7 @@ fn id_of(broker: &Broker, queue: &str) -> QueueId {
     vhost.queue(queue).unwrap().id
 }
 
-fn flow_of(broker: &Broker, queue: &str) -> QueueFlow {
+fn flow_of(broker: &Broker, queue: &str) -> QueueFlowView {
     broker.queue_flow(id_of(broker, queue)).unwrap()
 }
 
@@ -192,7 +192,10 @@ async fn flow_control_off_for_a_vhost_holds_nobody_in_it() {
         let broker = open_with(options(dir.path())).await;
         let off = MetadataChange::SetVhostDefaults {
             vhost: "/".into(),
-            definition: Term::Map(vec![("overflow".into(), Term::text("flow-to-disk"))]),
+            definition: PolicyValue::Map(vec![(
+                "overflow".into(),
+                PolicyValue::text("flow-to-disk"),
+            )]),
         };
         broker.apply(&off).await.unwrap();
         let mut client = Client::connect(&broker);
@@ -274,14 +277,14 @@ fn policy(name: &str, key: &str, value: i64) -> MetadataChange {
 /// A policy for every queue.
 fn policy_of(name: &str, definition: &[(&str, i64)]) -> MetadataChange {
     let numbers = definition.iter();
-    let definition = numbers.map(|(key, value)| ((*key).into(), Term::Integer(*value)));
+    let definition = numbers.map(|(key, value)| ((*key).into(), PolicyValue::Integer(*value)));
     MetadataChange::SetPolicy {
         vhost: "/".into(),
         scope: PolicyScope::User,
         policy: PolicyForm {
             name: name.into(),
-            pattern: Some(Term::text(".*")),
-            definition: Some(Term::Map(definition.collect())),
+            pattern: Some(PolicyValue::text(".*")),
+            definition: Some(PolicyValue::Map(definition.collect())),
             ..PolicyForm::default()
         },
     }

@@ -23,7 +23,7 @@ async fn consume_the_burst(client: &mut Client, queue: &str) {
     client.consume(queue, "c", false).await;
     client.left(BURST).await;
     client.channel.ack(0, true).unwrap();
-    client.channel.rest();
+    client.channel.release_buffers();
 }
 
 #[test]

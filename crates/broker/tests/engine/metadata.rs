@@ -9,7 +9,7 @@ use broker_core::metadata::{
 };
 use broker_core::policy::{ApplyTo, PolicyForm, PolicyScope};
 use broker_core::refusal::RefusalCode;
-use broker_core::term::Term;
+use broker_core::term::PolicyValue;
 use broker_core::{ExchangeName, QueueName, UserName, VhostName};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -95,16 +95,16 @@ impl Generator {
         table
     }
 
-    fn term(&mut self) -> Term {
+    fn term(&mut self) -> PolicyValue {
         let mut term = match self.below(4) {
-            0 => Term::Integer(self.pick(&[i64::MIN, 0, i64::MAX])),
-            1 => Term::text(self.name()),
-            _ => Term::Float(self.float()),
+            0 => PolicyValue::Integer(self.pick(&[i64::MIN, 0, i64::MAX])),
+            1 => PolicyValue::text(self.name()),
+            _ => PolicyValue::Float(self.float()),
         };
         for _ in 0..self.pick(&DEPTHS) {
             term = match self.below(2) {
-                0 => Term::List(vec![Term::Null, term]),
-                _ => Term::Map(vec![(self.name().into(), term)]),
+                0 => PolicyValue::List(vec![PolicyValue::Null, term]),
+                _ => PolicyValue::Map(vec![(self.name().into(), term)]),
             };
         }
         term
@@ -149,16 +149,16 @@ impl Generator {
             7 => MetadataChange::SetVhostLimit {
                 vhost,
                 name: "max-connections".into(),
-                value: Term::Integer(self.0.random()),
+                value: PolicyValue::Integer(self.0.random()),
             },
             8 | 9 => {
-                let length = Term::Integer(self.pick(&[0, i64::MAX]));
-                let definition = Term::Map(vec![("max-length".into(), length)]);
+                let length = PolicyValue::Integer(self.pick(&[0, i64::MAX]));
+                let definition = PolicyValue::Map(vec![("max-length".into(), length)]);
                 MetadataChange::SetPolicy {
                     vhost,
                     scope: self.pick(&[PolicyScope::User, PolicyScope::Operator]),
                     policy: PolicyForm {
-                        priority: Some(Term::Float(self.float())),
+                        priority: Some(PolicyValue::Float(self.float())),
                         ..PolicyForm::new(name, self.name(), ApplyTo::All, 0, definition)
                     },
                 }
@@ -253,7 +253,7 @@ impl Run {
         let name: Box<str> = "filler".into();
         let filler = MetadataChange::SetGlobalParameter {
             name: name.clone(),
-            value: Term::text("x".repeat(16 << 10)),
+            value: PolicyValue::text("x".repeat(16 << 10)),
         };
         for _ in 0..40 {
             assert!(self.apply(&filler).await);
@@ -326,12 +326,12 @@ async fn a_priority_of_negative_zero_ranks_the_same_after_a_restart() {
     let dir = tempfile::tempdir().unwrap();
     let mut run = Run::start(dir.path(), 0).await;
     for (name, priority) in [("a", -0.0), ("b", 0.0)] {
-        let definition = Term::Map(vec![("max-length".into(), Term::Integer(1))]);
+        let definition = PolicyValue::Map(vec![("max-length".into(), PolicyValue::Integer(1))]);
         let change = MetadataChange::SetPolicy {
             vhost: VhostName::new("/"),
             scope: PolicyScope::User,
             policy: PolicyForm {
-                priority: Some(Term::Float(priority)),
+                priority: Some(PolicyValue::Float(priority)),
                 ..PolicyForm::new(name, "", ApplyTo::All, 0, definition)
             },
         };

@@ -4,13 +4,13 @@
 use std::time::Duration;
 
 use amqp::{Properties, PropertiesBuilder, Table, Value};
-use broker::observe::{HeldBecause, IncidentKind};
+use broker::observe::{DeadLetterFailure, IncidentKind};
 use broker::{Broker, DeclareExchange, Publish};
 use broker_core::metadata::{MetadataChange, QueueRecord};
 use broker_core::policy::{ApplyTo, PolicyForm, PolicyScope};
 use broker_core::queue::QueueCounts;
-use broker_core::settings::Origin;
-use broker_core::term::Term;
+use broker_core::settings::SettingOrigin;
+use broker_core::term::PolicyValue;
 use broker_core::{QueueName, VhostName};
 use std::sync::Arc;
 
@@ -181,13 +181,13 @@ async fn dead_letters_without_a_target_are_held_told_of_and_survive_a_restart() 
         view.dead_letters_held.map(|(why, _)| why)
     };
     until("40 wait", || counts(&broker, "q").dead_lettering == 40).await;
-    assert_eq!(held(&broker), Some(HeldBecause::ExchangeMissing));
+    assert_eq!(held(&broker), Some(DeadLetterFailure::ExchangeMissing));
     let incidents = broker.recent_incidents();
     let told = |event: &broker::observe::Incident| {
         matches!(
             event.kind,
             IncidentKind::DeadLettersHeld {
-                why: HeldBecause::ExchangeMissing
+                why: DeadLetterFailure::ExchangeMissing
             }
         )
     };
@@ -198,7 +198,7 @@ async fn dead_letters_without_a_target_are_held_told_of_and_survive_a_restart() 
     assert_eq!((seen.dead_lettering, seen.ready), (40, 0));
     declare_exchange(&mut client, "later", "fanout", Table::default()).await;
     until("no route is noticed", || {
-        held(&broker) == Some(HeldBecause::NoRoute)
+        held(&broker) == Some(DeadLetterFailure::NoRoute)
     })
     .await;
     client.declare("target", true, &quorum_with(&[])).await;
@@ -260,7 +260,7 @@ async fn a_delayed_exchange_holds_confirmed_messages_over_a_restart() {
         .await
         .unwrap();
     let mut traffic = 0;
-    broker.each_queue(|_, _, _| traffic += 1);
+    broker.for_each_queue(|_, _, _| traffic += 1);
     assert_eq!(traffic, 1, "the store is no queue");
 }
 
@@ -326,11 +326,11 @@ async fn a_word_on_a_delivery_that_is_not_out_comes_back_and_a_bad_one_is_refuse
     );
 }
 
-async fn set_policy(broker: &Broker, definition: &[(&str, Term)]) {
+async fn set_policy(broker: &Broker, definition: &[(&str, PolicyValue)]) {
     let definition = definition
         .iter()
         .map(|(key, value)| (Box::from(*key), value.clone()));
-    let definition = Term::Map(definition.collect());
+    let definition = PolicyValue::Map(definition.collect());
     let policy = PolicyForm::new("p", ".*", ApplyTo::QuorumQueues, 0, definition);
     let change = MetadataChange::SetPolicy {
         vhost: VhostName::new("/"),
@@ -355,7 +355,7 @@ async fn a_late_ack_settles_nothing_after_the_delivery_was_taken_back() {
     client.channel.end_turn();
     client.left(1).await;
     // A shorter timeout reaches deliveries that are out.
-    set_policy(&broker, &[("consumer-timeout", Term::Integer(50))]).await;
+    set_policy(&broker, &[("consumer-timeout", PolicyValue::Integer(50))]).await;
     let again = client.left(1).await;
     assert!(matches!(
         &again[0],
@@ -364,7 +364,11 @@ async fn a_late_ack_settles_nothing_after_the_delivery_was_taken_back() {
             ..
         }
     ));
-    set_policy(&broker, &[("consumer-timeout", Term::Integer(3_600_000))]).await;
+    set_policy(
+        &broker,
+        &[("consumer-timeout", PolicyValue::Integer(3_600_000))],
+    )
+    .await;
     client.channel.ack(1, false).unwrap();
     client.channel.end_turn();
     let seen = counts(&broker, "q");
@@ -471,11 +475,11 @@ async fn every_setting_of_a_queue_tells_where_it_comes_from() {
     let arguments = quorum_with(&[("x-max-length", Value::I32(9))]);
     client.declare("q", true, &arguments).await;
     let definition = [
-        ("delivery-limit", Term::Integer(3)),
-        ("expire-anywhere", Term::Bool(true)),
-        ("delayed-retry-type", Term::text("all")),
-        ("delayed-retry-min", Term::Integer(10)),
-        ("delayed-retry-multiplier", Term::Float(1.5)),
+        ("delivery-limit", PolicyValue::Integer(3)),
+        ("expire-anywhere", PolicyValue::Bool(true)),
+        ("delayed-retry-type", PolicyValue::text("all")),
+        ("delayed-retry-min", PolicyValue::Integer(10)),
+        ("delayed-retry-multiplier", PolicyValue::Float(1.5)),
     ];
     set_policy(&broker, &definition).await;
     let every = broker.explain_queue(&record(&broker, "q"));
@@ -483,19 +487,25 @@ async fn every_setting_of_a_queue_tells_where_it_comes_from() {
         let found = every.iter().find(|setting| setting.key == key).unwrap();
         (found.value.clone(), found.origin.clone())
     };
-    let policy = || Origin::Policy("p".into());
-    assert_eq!(find("max-length"), (Term::Integer(9), Origin::Argument));
-    assert_eq!(find("delivery-limit"), (Term::Integer(3), policy()));
-    assert_eq!(find("expire-anywhere"), (Term::Bool(true), policy()));
+    let policy = || SettingOrigin::Policy("p".into());
+    assert_eq!(
+        find("max-length"),
+        (PolicyValue::Integer(9), SettingOrigin::Argument)
+    );
+    assert_eq!(find("delivery-limit"), (PolicyValue::Integer(3), policy()));
+    assert_eq!(find("expire-anywhere"), (PolicyValue::Bool(true), policy()));
     assert_eq!(
         find("delayed-retry-multiplier"),
-        (Term::Float(1.5), policy())
+        (PolicyValue::Float(1.5), policy())
     );
     assert_eq!(
         find("consumer-timeout"),
-        (Term::Integer(1_800_000), Origin::Default)
+        (PolicyValue::Integer(1_800_000), SettingOrigin::Default)
     );
-    assert_eq!(find("overflow"), (Term::text("drop-head"), Origin::Default));
+    assert_eq!(
+        find("overflow"),
+        (PolicyValue::text("drop-head"), SettingOrigin::Default)
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use broker::{Broker, Channel, Consume, DeclareQueue, Publish};
 use broker_core::metadata::MetadataChange;
-use broker_core::term::Term;
+use broker_core::term::PolicyValue;
 use broker_core::{ConsumerTag, QueueName, Refusal, UserName, VhostName};
 
 use crate::client::{Client, Left, open};
@@ -14,7 +14,7 @@ async fn limit_user(broker: &Broker, name: &str, limit: i64) {
     let change = MetadataChange::SetUserLimit {
         user: UserName::new("guest"),
         name: name.into(),
-        value: Term::Integer(limit),
+        value: PolicyValue::Integer(limit),
     };
     broker.apply(&change).await.unwrap();
 }
@@ -23,7 +23,7 @@ async fn limit_vhost(broker: &Broker, name: &str, limit: i64) {
     let change = MetadataChange::SetVhostLimit {
         vhost: VhostName::new("/"),
         name: name.into(),
-        value: Term::Integer(limit),
+        value: PolicyValue::Integer(limit),
     };
     broker.apply(&change).await.unwrap();
 }
@@ -116,7 +116,7 @@ async fn a_message_above_the_size_limit_is_refused_in_the_middle_of_a_row() {
         properties: amqp::Properties::trusted(first.properties),
         body: body.as_bytes(),
     });
-    let refusal = client.channel.publish_row(first, || more.next());
+    let refusal = client.channel.publish_run(first, || more.next());
     assert!(matches!(refusal, Err(Refusal::TenantLimit { .. })));
     assert_eq!(client.drain("q").await, ["a", "b"]);
 }
@@ -158,10 +158,14 @@ async fn who_publishes_more_than_its_rate_waits_and_is_told_whose_limit_it_is() 
     limit_user(&broker, "max-publish-rate", 100).await;
     for _ in 0..100 {
         client.channel.publish(publish(b"x")).unwrap();
-        assert_eq!(client.session.pause(), None, "a second's worth is free");
+        assert_eq!(
+            client.session.rate_limit_delay(),
+            None,
+            "a second's worth is free"
+        );
     }
     // What the clock gave meanwhile is used up, too.
-    while client.session.pause().is_none() {
+    while client.session.rate_limit_delay().is_none() {
         client.channel.publish(publish(b"x")).unwrap();
     }
     limit_user(&broker, "max-publish-rate", -1).await;
@@ -169,7 +173,7 @@ async fn who_publishes_more_than_its_rate_waits_and_is_told_whose_limit_it_is() 
     client.channel.publish(publish(&[0; 600])).unwrap();
     let view = broker.connections().pop().expect("the connection");
     assert_eq!(
-        view.paced_by().expect("59 s to wait").to_string(),
+        view.rate_limited_by().expect("59 s to wait").to_string(),
         "publish bytes rate limit of vhost '/' (10) is reached"
     );
     limit_vhost(&broker, "max-publish-bytes-rate", 0).await;

@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use indicatif::HumanBytes;
 
-use crate::command_context::Shell;
-use crate::failure::{Failure, Result, UNAVAILABLE};
+use crate::command_context::CommandContext;
+use crate::failure::{EX_UNAVAILABLE, Failure, Result};
 use crate::progress;
 
 /// Save a consistent copy of the running node or cluster, with all definitions and durable
@@ -24,17 +24,19 @@ pub(crate) struct Backup {
 }
 
 impl Backup {
-    pub(crate) fn run(&self, shell: &Shell) -> Result<()> {
+    pub(crate) fn run(&self, shell: &CommandContext) -> Result<()> {
         if self.file == Path::new("-") {
             if io::stdout().is_terminal() {
                 let failure = Failure::usage("a backup cannot be written to a terminal");
-                return Err(failure.next("sluicectl backup FILE"));
+                return Err(failure.next_step("sluicectl backup FILE"));
             }
             return self.download(shell, &mut io::stdout().lock()).map(|_| ());
         }
         if self.file.exists() {
             let failure = Failure::usage(format!("{} already exists", self.file.display()));
-            return Err(failure.next("choose another file name; a backup never overwrites a file"));
+            return Err(
+                failure.next_step("choose another file name; a backup never overwrites a file")
+            );
         }
         // The final name appears only when the archive is complete.
         let mut partial = self.file.clone().into_os_string();
@@ -54,13 +56,13 @@ impl Backup {
         // Ignore a failed cleanup, so that the original error is reported.
         let bytes = saved.inspect_err(|_| drop(fs::remove_file(&partial)))?;
         let (size, path) = (HumanBytes(bytes), self.file.display());
-        shell.say(format!("saved a backup of {size} to {path}"));
+        shell.print_status(format!("saved a backup of {size} to {path}"));
         Ok(())
     }
 
-    fn download(&self, shell: &Shell, output: &mut dyn Write) -> Result<u64> {
+    fn download(&self, shell: &CommandContext, output: &mut dyn Write) -> Result<u64> {
         let path = format!("/api/backup?skip_unreachable={}", self.skip_unreachable);
-        let (total_bytes, mut archive) = shell.endless_client()?.download(&path)?;
+        let (total_bytes, mut archive) = shell.streaming_client()?.download(&path)?;
         let bar = progress::bytes(total_bytes, "backup", shell.quiet());
         let mut buffer = vec![0; 1 << 20];
         while bar.position() < total_bytes {
@@ -69,9 +71,9 @@ impl Backup {
                 read => read,
             };
             let read = read.map_err(|error| {
-                Failure::new(UNAVAILABLE, "the backup ended before it was complete")
+                Failure::new(EX_UNAVAILABLE, "the backup ended before it was complete")
                     .why(error.to_string())
-                    .next("see the node's log, then run the backup again")
+                    .next_step("see the node's log, then run the backup again")
             })?;
             let written = output.write_all(&buffer[..read]);
             written.map_err(|error| self.cannot_write(&error))?;
@@ -83,9 +85,12 @@ impl Backup {
     }
 
     fn cannot_write(&self, error: &io::Error) -> Failure {
-        Failure::new(UNAVAILABLE, format!("cannot write {}", self.file.display()))
-            .why(error.to_string())
-            .next("choose a writable directory with enough free space")
+        Failure::new(
+            EX_UNAVAILABLE,
+            format!("cannot write {}", self.file.display()),
+        )
+        .why(error.to_string())
+        .next_step("choose a writable directory with enough free space")
     }
 }
 

@@ -5,13 +5,13 @@ use management_api::api_path;
 use serde_json::{Map, Value, json};
 
 use crate::arguments::DeclaredArguments;
-use crate::command_context::Shell;
-use crate::failure::{DATA, Failure, Result};
+use crate::command_context::CommandContext;
+use crate::failure::{EX_DATAERR, Failure, Result};
 use crate::object_kinds::exchange_in_path;
 
 /// The type of a binding's destination.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-enum To {
+enum DestinationType {
     Queue,
     Exchange,
 }
@@ -31,7 +31,7 @@ pub(crate) struct Bind {
     destination_option: Option<String>,
     /// Type of the destination.
     #[arg(long, value_enum, default_value = "queue")]
-    to: To,
+    to: DestinationType,
     /// Binding key.
     #[arg(short, long, default_value = "", alias = "routing-key")]
     key: String,
@@ -52,16 +52,16 @@ impl Bind {
             .unwrap_or_default()
     }
 
-    fn path(&self, shell: &Shell) -> String {
+    fn path(&self, shell: &CommandContext) -> String {
         let (kind, destination) = match self.to {
-            To::Queue => ("q", self.destination()),
-            To::Exchange => ("e", exchange_in_path(self.destination())),
+            DestinationType::Queue => ("q", self.destination()),
+            DestinationType::Exchange => ("e", exchange_in_path(self.destination())),
         };
         let source = exchange_in_path(self.source());
         api_path(["bindings", shell.vhost(), "e", source, kind, destination])
     }
 
-    fn shown(&self) -> String {
+    fn describe(&self) -> String {
         format!(
             "binding '{}' -> '{}' with key '{}'",
             self.source(),
@@ -70,35 +70,37 @@ impl Bind {
         )
     }
 
-    pub(crate) fn bind(&self, shell: &Shell) -> Result<()> {
+    pub(crate) fn bind(&self, shell: &CommandContext) -> Result<()> {
         let body = json!({"routing_key": self.key, "arguments": self.arguments.object()?});
         shell
             .client()?
             .post(&self.path(shell), &body)
             .map_err(|error| {
-                Failure::from(error).while_doing(&format!("create {}", self.shown()))
+                Failure::from(error).while_doing(&format!("create {}", self.describe()))
             })?;
-        shell.say(format!("{}: created", self.shown()));
+        shell.print_status(format!("{}: created", self.describe()));
         Ok(())
     }
 
-    pub(crate) fn unbind(&self, shell: &Shell) -> Result<()> {
+    pub(crate) fn unbind(&self, shell: &CommandContext) -> Result<()> {
         let wanted = self.arguments.object()?;
         let client = shell.client()?;
         let between = client.get(&self.path(shell))?;
         let rows = between.as_array().map(Vec::as_slice).unwrap_or_default();
-        let Some(found) = rows.iter().find(|row| self.is(row, &wanted)) else {
-            return Err(Failure::new(DATA, format!("{} not found", self.shown()))
-                .next("sluicectl list bindings"));
+        let Some(found) = rows.iter().find(|row| self.matches_row(row, &wanted)) else {
+            return Err(
+                Failure::new(EX_DATAERR, format!("{} not found", self.describe()))
+                    .next_step("sluicectl list bindings"),
+            );
         };
         let key = found["properties_key"].as_str().unwrap_or("~");
         let path = format!("{}/{}", self.path(shell), management_api::encoded(key));
         client.delete(&path)?;
-        shell.say(format!("{}: removed", self.shown()));
+        shell.print_status(format!("{}: removed", self.describe()));
         Ok(())
     }
 
-    fn is(&self, row: &Value, arguments: &Map<String, Value>) -> bool {
+    fn matches_row(&self, row: &Value, arguments: &Map<String, Value>) -> bool {
         let theirs = row["arguments"].as_object().cloned().unwrap_or_default();
         row["routing_key"] == self.key.as_str() && theirs == *arguments
     }

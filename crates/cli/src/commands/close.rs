@@ -6,7 +6,7 @@ use clap::{Args, Subcommand};
 use management_api::{Client, api_path, encoded};
 use serde_json::Value;
 
-use crate::command_context::Shell;
+use crate::command_context::CommandContext;
 use crate::failure::{Failure, Result};
 use crate::output::count_of;
 use crate::progress;
@@ -20,7 +20,7 @@ pub(crate) enum Close {
         /// Connection name.
         name: String,
         #[command(flatten)]
-        why: Why,
+        why: CloseReason,
     },
     /// Close all connections of a user.
     User {
@@ -28,17 +28,17 @@ pub(crate) enum Close {
         #[arg(id = "of_user", value_name = "USER")]
         user: String,
         #[command(flatten)]
-        why: Why,
+        why: CloseReason,
     },
     /// Close all connections, or only those in --vhost.
     All {
         #[command(flatten)]
-        why: Why,
+        why: CloseReason,
     },
 }
 
 #[derive(Args, Debug)]
-pub(crate) struct Why {
+pub(crate) struct CloseReason {
     /// Reason sent to the clients.
     #[arg(long, value_name = "TEXT")]
     reason: Option<String>,
@@ -46,7 +46,7 @@ pub(crate) struct Why {
 
 /// Returns a client that sends `reason` with its close requests. Without a reason, the broker uses
 /// its default text.
-pub(crate) fn client(shell: &Shell, reason: Option<&str>) -> Result<Client> {
+pub(crate) fn client(shell: &CommandContext, reason: Option<&str>) -> Result<Client> {
     let client = shell.client()?.clone();
     Ok(match reason {
         None | Some("") => client,
@@ -55,7 +55,7 @@ pub(crate) fn client(shell: &Shell, reason: Option<&str>) -> Result<Client> {
 }
 
 impl Close {
-    pub(crate) fn run(&self, shell: &Shell) -> Result<()> {
+    pub(crate) fn run(&self, shell: &CommandContext) -> Result<()> {
         match self {
             Self::Connection { name, why } => {
                 client(shell, why.reason.as_deref())?
@@ -63,22 +63,22 @@ impl Close {
                     .map_err(|error| {
                         Failure::from(error)
                             .while_doing(&format!("close connection '{name}'"))
-                            .next("sluicectl list connections")
+                            .next_step("sluicectl list connections")
                     })?;
-                shell.say(format!("connection '{name}': closed"));
+                shell.print_status(format!("connection '{name}': closed"));
             }
             Self::User { user, why } => {
                 let client = client(shell, why.reason.as_deref())?;
                 client.delete(&api_path(["connections", "username", user]))?;
-                shell.say(format!("connections of user '{user}': closed"));
+                shell.print_status(format!("connections of user '{user}': closed"));
             }
             Self::All { why } => {
-                let selection = Selection {
-                    vhost: shell.vhost_named(),
-                    ..Selection::default()
+                let selection = ConnectionSelection {
+                    vhost: shell.explicit_vhost(),
+                    ..ConnectionSelection::default()
                 };
-                let closed = all(shell, &selection, why.reason.as_deref())?;
-                shell.say(format!("{} closed", count_of(closed, "connections")));
+                let closed = close_selected(shell, &selection, why.reason.as_deref())?;
+                shell.print_status(format!("{} closed", count_of(closed, "connections")));
             }
         }
         Ok(())
@@ -87,7 +87,7 @@ impl Close {
 
 /// Which connections to close, and how quickly. The default is all of them at once.
 #[derive(Debug, Default)]
-pub(crate) struct Selection<'a> {
+pub(crate) struct ConnectionSelection<'a> {
     pub(crate) vhost: Option<&'a str>,
     pub(crate) node: Option<&'a str>,
     /// The maximum number of connections.
@@ -97,7 +97,11 @@ pub(crate) struct Selection<'a> {
 }
 
 /// Closes the selected connections and returns their number.
-pub(crate) fn all(shell: &Shell, selection: &Selection<'_>, reason: Option<&str>) -> Result<u64> {
+pub(crate) fn close_selected(
+    shell: &CommandContext,
+    selection: &ConnectionSelection<'_>,
+    reason: Option<&str>,
+) -> Result<u64> {
     let client = client(shell, reason)?;
     let list = match selection.vhost {
         Some(vhost) => api_path(["vhosts", vhost, "connections"]),
@@ -120,7 +124,7 @@ pub(crate) fn all(shell: &Shell, selection: &Selection<'_>, reason: Option<&str>
         match client.delete(&format!("/api/connections/{}", encoded(name))) {
             Ok(()) => closed += 1,
             // The connection has already closed.
-            Err(error) if super::delete::is_missing(&error) => {}
+            Err(error) if super::delete::is_not_found(&error) => {}
             Err(error) => return Err(error.into()),
         }
         bar.inc(1);

@@ -4,8 +4,8 @@ use clap::Subcommand;
 use management_api::api_path;
 use serde_json::json;
 
-use crate::command_context::Shell;
-use crate::failure::{Failure, Result, USAGE};
+use crate::command_context::CommandContext;
+use crate::failure::{EX_USAGE, Failure, Result};
 
 /// List, add and remove cluster nodes.
 #[derive(Debug, Subcommand)]
@@ -38,28 +38,27 @@ const COLUMNS: [(&str, &str); 7] = [
 ];
 
 impl Cluster {
-    pub(crate) fn run(&self, shell: &Shell) -> Result<()> {
+    pub(crate) fn run(&self, shell: &CommandContext) -> Result<()> {
         match self {
             Self::Nodes => {
                 let nodes = shell.client()?.get("/api/cluster/nodes")?;
                 let nodes = nodes.as_array().cloned().unwrap_or_default();
-                shell.rows(&nodes, &COLUMNS, "name")
+                shell.print_rows(&nodes, &COLUMNS, "name")
             }
             Self::Join { node } => {
                 let Some((number, address)) = node.split_once('@') else {
                     let what = format!("invalid node '{node}': expected NUMBER@HOST:PORT");
-                    return Err(
-                        Failure::new(USAGE, what).next("sluicectl cluster join 4@10.0.0.4:25672")
-                    );
+                    return Err(Failure::new(EX_USAGE, what)
+                        .next_step("sluicectl cluster join 4@10.0.0.4:25672"));
                 };
                 let path = api_path(["cluster", "nodes", number]);
                 shell.client()?.put(&path, &json!({"address": address}))?;
-                shell.say(format!("node {number}: allowed to join at {address}"));
+                shell.print_status(format!("node {number}: allowed to join at {address}"));
                 Ok(())
             }
             Self::Forget { node } => {
                 forget(shell, node)?;
-                shell.say(format!("node {node}: removed from the cluster"));
+                shell.print_status(format!("node {node}: removed from the cluster"));
                 Ok(())
             }
         }
@@ -67,13 +66,13 @@ impl Cluster {
 }
 
 /// Removes a node, given by number or name, from the cluster.
-pub(crate) fn forget(shell: &Shell, node: &str) -> Result<()> {
+pub(crate) fn forget(shell: &CommandContext, node: &str) -> Result<()> {
     let forgotten = shell
         .client()?
         .delete(&api_path(["cluster", "nodes", node]));
     forgotten.map(|_| ()).map_err(|error| {
         Failure::from(error)
             .while_doing(&format!("remove node '{node}'"))
-            .next("sluicectl cluster nodes")
+            .next_step("sluicectl cluster nodes")
     })
 }

@@ -3,8 +3,8 @@
 use clap::Subcommand;
 use serde_json::json;
 
-use crate::command_context::Shell;
-use crate::contexts::{Context, Contexts, URL_DEFAULT};
+use crate::command_context::CommandContext;
+use crate::contexts::{SavedContext, SavedContexts, URL_DEFAULT};
 use crate::failure::{Failure, Result};
 
 use super::declare::read_secret;
@@ -45,8 +45,8 @@ pub(crate) enum ContextCommand {
 }
 
 impl ContextCommand {
-    pub(crate) fn run(&self, shell: &Shell) -> Result<()> {
-        let mut contexts = Contexts::load()?;
+    pub(crate) fn run(&self, shell: &CommandContext) -> Result<()> {
+        let mut contexts = SavedContexts::load()?;
         match self {
             Self::Add {
                 name,
@@ -54,17 +54,19 @@ impl ContextCommand {
                 login,
                 secret,
             } => {
-                let shared = shell.shared();
+                let shared = shell.global_options();
                 if shared.insecure
                     || shared.tls_cert_file.is_some()
                     || shared.tls_key_file.is_some()
                 {
                     let what = "a context cannot store --insecure or a client certificate";
-                    return Err(Failure::usage(what).next("give these options with each command"));
+                    return Err(
+                        Failure::usage(what).next_step("give these options with each command")
+                    );
                 }
                 let url = at.clone().or_else(|| shell.url_option());
                 let secret = secret.as_ref().or(shared.password.as_ref());
-                let context = Context {
+                let context = SavedContext {
                     url: url.unwrap_or_else(|| URL_DEFAULT.to_owned()),
                     user: login.clone().or(shared.user.clone()),
                     password: secret.map(|secret| read_secret(secret)).transpose()?,
@@ -76,17 +78,17 @@ impl ContextCommand {
                     contexts.switch(name)?;
                 }
                 contexts.save()?;
-                shell.say(format!("context '{name}': saved"));
+                shell.print_status(format!("context '{name}': saved"));
             }
             Self::Use { name } => {
                 let name = contexts.switch(name)?;
                 contexts.save()?;
-                shell.say(format!("switched to context '{name}'"));
+                shell.print_status(format!("switched to context '{name}'"));
             }
             Self::Remove { name } => {
                 contexts.remove(name)?;
                 contexts.save()?;
-                shell.say(format!("context '{name}': removed"));
+                shell.print_status(format!("context '{name}': removed"));
             }
             Self::List => {
                 let rows: Vec<_> = contexts
@@ -110,7 +112,7 @@ impl ContextCommand {
                     ("USER", "user"),
                     ("VHOST", "vhost"),
                 ];
-                shell.rows(&rows, &usual, "name")?;
+                shell.print_rows(&rows, &usual, "name")?;
             }
         }
         Ok(())

@@ -6,28 +6,28 @@ use clap::{Args, Subcommand};
 use management_api::api_path;
 use serde_json::{Value, json};
 
-use crate::arguments::{DeclaredArguments, Named, json_object};
-use crate::command_context::Shell;
+use crate::arguments::{DeclaredArguments, ObjectName, json_object};
+use crate::command_context::CommandContext;
 use crate::failure::{Failure, Result};
 use crate::object_kinds::exchange_in_path;
 
 use super::bind::Bind;
-use super::doctor::warn_if_idle;
+use super::doctor::warn_if_unsupported;
 
 /// Create or update a queue, exchange, user, policy or other object.
 #[derive(Args, Debug)]
 pub(crate) struct Declare {
     #[command(subcommand)]
-    what: What,
+    what: DeclareTarget,
 }
 
 #[derive(Debug, Subcommand)]
-enum What {
+enum DeclareTarget {
     /// Declare a queue, durable by default.
     #[command(alias = "queues")]
     Queue {
         #[command(flatten)]
-        named: Named,
+        named: ObjectName,
         /// Queue type: classic or quorum. Defaults to the virtual host's default queue type.
         #[arg(short, long = "type")]
         kind: Option<String>,
@@ -45,7 +45,7 @@ enum What {
     #[command(alias = "exchanges")]
     Exchange {
         #[command(flatten)]
-        named: Named,
+        named: ObjectName,
         /// Exchange type: direct, fanout, topic, headers, …
         #[arg(short, long = "type", default_value = "direct")]
         kind: String,
@@ -69,7 +69,7 @@ enum What {
     #[command(alias = "vhosts")]
     Vhost {
         #[command(flatten)]
-        named: Named,
+        named: ObjectName,
         /// Description of the virtual host.
         #[arg(long)]
         description: Option<String>,
@@ -84,7 +84,7 @@ enum What {
     #[command(alias = "users")]
     User {
         #[command(flatten)]
-        named: Named,
+        named: ObjectName,
         /// The user's password; use `-` to read it from standard input.
         #[arg(
             id = "new_password",
@@ -182,7 +182,7 @@ enum What {
 #[derive(Args, Debug)]
 struct PolicyBody {
     #[command(flatten)]
-    named: Named,
+    named: ObjectName,
     /// Regular expression matching the queue or exchange names that the policy applies to.
     #[arg(long, default_value = ".*", value_name = "REGEX")]
     pattern: String,
@@ -213,7 +213,7 @@ impl PolicyBody {
         }
         if definition.is_empty() {
             return Err(Failure::usage("a policy needs a definition")
-                .next("--key delivery-limit=5, or --definition '{\"max-length\": 1000}'"));
+                .next_step("--key delivery-limit=5, or --definition '{\"max-length\": 1000}'"));
         }
         Ok(json!({
             "pattern": self.pattern,
@@ -236,7 +236,7 @@ enum Declaration<'a> {
     },
 }
 
-impl What {
+impl DeclareTarget {
     /// Builds the request that declares this object in `vhost`.
     fn request(&self, vhost: &str) -> Result<Declaration<'_>> {
         let (what, path, body) = match self {
@@ -404,7 +404,7 @@ fn user_body(secret: Option<&str>, password_hash: Option<&str>, tags: &[String])
         (Some(secret), _) => body["password"] = json!(read_secret(secret)?),
         (None, Some(hash)) => body["password_hash"] = json!(hash),
         (None, None) => {
-            return Err(Failure::usage("a user needs a password").next(
+            return Err(Failure::usage("a user needs a password").next_step(
                 "use --secret PASSWORD, --secret - (reads standard input) or \
                              --password-hash HASH",
             ));
@@ -414,30 +414,30 @@ fn user_body(secret: Option<&str>, password_hash: Option<&str>, tags: &[String])
 }
 
 impl Declare {
-    pub(crate) fn run(&self, shell: &Shell) -> Result<()> {
+    pub(crate) fn run(&self, shell: &CommandContext) -> Result<()> {
         let vhost = shell.vhost();
         let (what, path, body) = match self.what.request(vhost)? {
             Declaration::Bind(bind) => return bind.bind(shell),
             Declaration::Put { what, path, body } => (what, path, body),
         };
         put(shell, &what, &path, &body)?;
-        if let What::Parameter {
+        if let DeclareTarget::Parameter {
             component, name, ..
         } = &self.what
         {
-            warn_if_idle(component, vhost, name);
+            warn_if_unsupported(component, vhost, name);
         }
         Ok(())
     }
 }
 
-fn put(shell: &Shell, what: &str, path: &str, body: &Value) -> Result<()> {
+fn put(shell: &CommandContext, what: &str, path: &str, body: &Value) -> Result<()> {
     let created = shell
         .client()?
         .put(path, body)
         .map_err(|error| Failure::from(error).while_doing(&format!("declare {what}")))?;
     let word = if created { "created" } else { "up to date" };
-    shell.say(format!("{what}: {word}"));
+    shell.print_status(format!("{what}: {word}"));
     Ok(())
 }
 

@@ -8,8 +8,8 @@ use clap::Subcommand;
 use management_api::{ImportItem, ImportReport, api_path};
 use serde_json::{Value, json};
 
-use crate::command_context::Shell;
-use crate::failure::{DATA, Failure, Result};
+use crate::command_context::CommandContext;
+use crate::failure::{EX_DATAERR, Failure, Result};
 use crate::output::{Format, cell, count_of};
 use crate::progress;
 use crate::terminal::{print, print_error, print_line};
@@ -40,7 +40,7 @@ pub(crate) enum Definitions {
 }
 
 impl Definitions {
-    pub(crate) fn run(&self, shell: &Shell) -> Result<()> {
+    pub(crate) fn run(&self, shell: &CommandContext) -> Result<()> {
         match self {
             Self::Export { file } => export(shell, file),
             Self::Import {
@@ -51,23 +51,23 @@ impl Definitions {
             Self::Diff { file } => match diff(shell, file)? {
                 0 => Ok(()),
                 differences => Err(Failure::new(
-                    DATA,
+                    EX_DATAERR,
                     format!("{} found", count_of(differences, "differences")),
                 )
-                .next(format!("sluicectl definitions import {file}"))),
+                .next_step(format!("sluicectl definitions import {file}"))),
             },
         }
     }
 }
 
-fn path(shell: &Shell) -> String {
-    match shell.vhost_named() {
+fn path(shell: &CommandContext) -> String {
+    match shell.explicit_vhost() {
         Some(vhost) => api_path(["definitions", vhost]),
         None => api_path(["definitions"]),
     }
 }
 
-pub(crate) fn export(shell: &Shell, file: &str) -> Result<()> {
+pub(crate) fn export(shell: &CommandContext, file: &str) -> Result<()> {
     let definitions = shell.client()?.get(&path(shell))?;
     let is_yaml = file.ends_with(".yaml")
         || file.ends_with(".yml")
@@ -79,16 +79,16 @@ pub(crate) fn export(shell: &Shell, file: &str) -> Result<()> {
         return Ok(());
     }
     fs::write(file, text).map_err(|error| {
-        Failure::new(DATA, format!("cannot write {file}")).why(error.to_string())
+        Failure::new(EX_DATAERR, format!("cannot write {file}")).why(error.to_string())
     })?;
-    shell.say(format!("{file}: {}", counted(&definitions)));
+    shell.print_status(format!("{file}: {}", summarize_counts(&definitions)));
     Ok(())
 }
 
-pub(crate) fn import(shell: &Shell, file: &str) -> Result<()> {
+pub(crate) fn import(shell: &CommandContext, file: &str) -> Result<()> {
     let definitions = read(file)?;
-    let sign = progress::waiting(
-        &format!("importing {}", counted(&definitions)),
+    let sign = progress::spinner(
+        &format!("importing {}", summarize_counts(&definitions)),
         shell.quiet(),
     );
     let path = format!("{}?report=true", path(shell));
@@ -97,25 +97,25 @@ pub(crate) fn import(shell: &Shell, file: &str) -> Result<()> {
     let answer = imported.map_err(|error| {
         Failure::from(error)
             .while_doing(&format!("import {file}"))
-            .next(format!("sluicectl definitions diff {file}"))
+            .next_step(format!("sluicectl definitions diff {file}"))
     })?;
     // RabbitMQ and earlier releases send no report.
     if answer.is_null() {
-        shell.say(format!(
+        shell.print_status(format!(
             "sent {}; the broker did not report what it imported",
-            counted(&definitions)
+            summarize_counts(&definitions)
         ));
         return Ok(());
     }
     match shell.format() {
-        Format::Json | Format::Yaml => shell.object(&answer)?,
+        Format::Json | Format::Yaml => shell.print_object(&answer)?,
         _ => print_report(shell, &serde_json::from_value::<ImportReport>(answer)?),
     }
     Ok(())
 }
 
 /// Prints an import report. Skipped objects and warnings are printed even with `--quiet`.
-fn print_report(shell: &Shell, report: &ImportReport) {
+fn print_report(shell: &CommandContext, report: &ImportReport) {
     if !shell.quiet() {
         for (verb, items) in [("created", &report.created), ("changed", &report.changed)] {
             for item in items {
@@ -128,7 +128,7 @@ fn print_report(shell: &Shell, report: &ImportReport) {
             print_error(&format!("{label} {}", describe(item)));
         }
     }
-    shell.say(format!(
+    shell.print_status(format!(
         "imported: {} created, {} changed, {} unchanged, {} skipped",
         report.created.len(),
         report.changed.len(),
@@ -150,7 +150,7 @@ fn describe(item: &ImportItem) -> String {
 
 fn read(file: &str) -> Result<Value> {
     let cannot = |error: std::io::Error| {
-        Failure::new(DATA, format!("cannot read {file}")).why(error.to_string())
+        Failure::new(EX_DATAERR, format!("cannot read {file}")).why(error.to_string())
     };
     let octets = match file {
         "-" => {
@@ -160,8 +160,8 @@ fn read(file: &str) -> Result<Value> {
         }
         file => fs::read(file).map_err(cannot)?,
     };
-    let text = settings::written_text(octets)
-        .map_err(|why| Failure::new(DATA, format!("cannot read {file}")).why(why))?;
+    let text = settings::decode_text(octets)
+        .map_err(|why| Failure::new(EX_DATAERR, format!("cannot read {file}")).why(why))?;
     // JSON is also valid YAML, but the JSON parser is faster and its errors refer to JSON.
     let is_json = text.trim_start().starts_with('{');
     let parsed: Result<Value, String> = match is_json {
@@ -171,11 +171,11 @@ fn read(file: &str) -> Result<Value> {
     match parsed {
         Ok(definitions) if definitions.is_object() => Ok(definitions),
         Ok(_) => Err(
-            Failure::new(DATA, format!("{file} does not contain definitions"))
+            Failure::new(EX_DATAERR, format!("{file} does not contain definitions"))
                 .why("expected an object with lists such as queues and exchanges")
-                .next("run sluicectl definitions export to see the format"),
+                .next_step("run sluicectl definitions export to see the format"),
         ),
-        Err(why) => Err(Failure::new(DATA, format!("cannot parse {file}")).why(why)),
+        Err(why) => Err(Failure::new(EX_DATAERR, format!("cannot parse {file}")).why(why)),
     }
 }
 
@@ -204,7 +204,7 @@ const LISTS: [(&str, &[&str]); 11] = [
     ),
 ];
 
-fn counted(definitions: &Value) -> String {
+fn summarize_counts(definitions: &Value) -> String {
     let counts: Vec<_> = LISTS
         .iter()
         .filter_map(|(list, _)| {
@@ -219,7 +219,7 @@ fn counted(definitions: &Value) -> String {
 }
 
 /// Prints the differences between the broker and the file, and returns their number.
-fn diff(shell: &Shell, file: &str) -> Result<usize> {
+fn diff(shell: &CommandContext, file: &str) -> Result<usize> {
     let theirs = read(file)?;
     let ours = shell.client()?.get(&path(shell))?;
     let differences = differences(&ours, &theirs);
@@ -227,7 +227,7 @@ fn diff(shell: &Shell, file: &str) -> Result<usize> {
         Format::Table => print(&differences.iter().map(Difference::line).collect::<String>()),
         _ => {
             let rows: Vec<Value> = differences.iter().map(Difference::json).collect();
-            shell.rows(
+            shell.print_rows(
                 &rows,
                 &[("CHANGE", "change"), ("LIST", "list"), ("ITEM", "item")],
                 "item",
@@ -235,7 +235,7 @@ fn diff(shell: &Shell, file: &str) -> Result<usize> {
         }
     }
     if differences.is_empty() {
-        shell.say("no differences");
+        shell.print_status("no differences");
     }
     Ok(differences.len())
 }
@@ -287,7 +287,7 @@ fn differences(ours: &Value, theirs: &Value) -> Vec<Difference> {
                     fields: Vec::new(),
                 }),
                 Some(our) => {
-                    let fields = changed(our, their);
+                    let fields = changed_fields(our, their);
                     if !fields.is_empty() {
                         found.push(Difference {
                             sign: '~',
@@ -319,7 +319,7 @@ fn by_key<'a>(items: Option<&'a Vec<Value>>, keys: &[&str]) -> BTreeMap<String, 
 }
 
 /// Returns the fields of the file's item (`theirs`) whose value differs on the broker (`ours`).
-fn changed(ours: &Value, theirs: &Value) -> Vec<(String, Value, Value)> {
+fn changed_fields(ours: &Value, theirs: &Value) -> Vec<(String, Value, Value)> {
     let fields = theirs.as_object().into_iter().flatten();
     fields
         .filter(|(key, their)| ours.get(key.as_str()) != Some(*their))

@@ -3,8 +3,8 @@
 use clap::{Args, Subcommand};
 use management_api::api_path;
 
-use crate::arguments::Named;
-use crate::command_context::Shell;
+use crate::arguments::ObjectName;
+use crate::command_context::CommandContext;
 use crate::failure::{Failure, Result};
 use crate::object_kinds::exchange_in_path;
 
@@ -14,16 +14,16 @@ use super::bind::Bind;
 #[derive(Args, Debug)]
 pub(crate) struct Delete {
     #[command(subcommand)]
-    what: What,
+    what: DeleteTarget,
 }
 
 #[derive(Debug, Subcommand)]
-enum What {
+enum DeleteTarget {
     /// Delete a queue and its messages.
     #[command(alias = "queues")]
     Queue {
         #[command(flatten)]
-        named: Named,
+        named: ObjectName,
         /// Delete the queue only if it has no messages.
         #[arg(long)]
         if_empty: bool,
@@ -38,7 +38,7 @@ enum What {
     #[command(alias = "exchanges")]
     Exchange {
         #[command(flatten)]
-        named: Named,
+        named: ObjectName,
         /// Delete the exchange only if nothing is bound to it.
         #[arg(long)]
         if_unused: bool,
@@ -51,10 +51,10 @@ enum What {
     Binding(Bind),
     /// Delete a virtual host and everything in it.
     #[command(alias = "vhosts")]
-    Vhost(Thing),
+    Vhost(NamedObject),
     /// Delete a user.
     #[command(alias = "users")]
-    User(Thing),
+    User(NamedObject),
     /// Revoke a user's permissions in a virtual host.
     #[command(alias = "permission")]
     Permissions {
@@ -71,10 +71,10 @@ enum What {
     },
     /// Delete a policy.
     #[command(alias = "policies")]
-    Policy(Thing),
+    Policy(NamedObject),
     /// Delete an operator policy.
     #[command(alias = "operator-policies", alias = "operator_policy")]
-    OperatorPolicy(Thing),
+    OperatorPolicy(NamedObject),
     /// Clear a runtime parameter of a virtual host.
     #[command(alias = "parameters")]
     Parameter {
@@ -85,7 +85,7 @@ enum What {
     },
     /// Clear a global (cluster-wide) runtime parameter.
     #[command(alias = "global-parameters", alias = "global_parameter")]
-    GlobalParameter(Thing),
+    GlobalParameter(NamedObject),
     /// Clear a virtual host limit.
     #[command(alias = "vhost-limits", alias = "vhost_limit")]
     VhostLimit {
@@ -104,20 +104,20 @@ enum What {
 }
 
 #[derive(Args, Debug)]
-struct Thing {
+struct NamedObject {
     #[command(flatten)]
-    named: Named,
+    named: ObjectName,
     /// Do not fail if it does not exist.
     #[arg(long, alias = "idempotently")]
     if_there: bool,
 }
 
 impl Delete {
-    pub(crate) fn run(&self, shell: &Shell) -> Result<()> {
+    pub(crate) fn run(&self, shell: &CommandContext) -> Result<()> {
         let vhost = shell.vhost();
         let (what, path, if_there) = match &self.what {
-            What::Binding(bind) => return bind.unbind(shell),
-            What::Queue {
+            DeleteTarget::Binding(bind) => return bind.unbind(shell),
+            DeleteTarget::Queue {
                 named,
                 if_empty,
                 if_unused,
@@ -130,7 +130,7 @@ impl Delete {
                 );
                 (format!("queue '{name}'"), path, *if_there)
             }
-            What::Exchange {
+            DeleteTarget::Exchange {
                 named,
                 if_unused,
                 if_there,
@@ -140,14 +140,16 @@ impl Delete {
                 let path = format!("{path}?if-unused={if_unused}");
                 (format!("exchange '{name}'"), path, *if_there)
             }
-            What::Vhost(thing) => thing.at("virtual host", &["vhosts"]),
-            What::User(thing) => thing.at("user", &["users"]),
-            What::Policy(thing) => thing.at("policy", &["policies", vhost]),
-            What::OperatorPolicy(thing) => {
-                thing.at("operator policy", &["operator-policies", vhost])
+            DeleteTarget::Vhost(thing) => thing.request("virtual host", &["vhosts"]),
+            DeleteTarget::User(thing) => thing.request("user", &["users"]),
+            DeleteTarget::Policy(thing) => thing.request("policy", &["policies", vhost]),
+            DeleteTarget::OperatorPolicy(thing) => {
+                thing.request("operator policy", &["operator-policies", vhost])
             }
-            What::GlobalParameter(thing) => thing.at("global parameter", &["global-parameters"]),
-            What::Permissions { user } => {
+            DeleteTarget::GlobalParameter(thing) => {
+                thing.request("global parameter", &["global-parameters"])
+            }
+            DeleteTarget::Permissions { user } => {
                 let path = api_path(["permissions", vhost, user]);
                 (
                     format!("permissions of user '{user}' in vhost '{vhost}'"),
@@ -155,7 +157,7 @@ impl Delete {
                     false,
                 )
             }
-            What::TopicPermissions { user } => {
+            DeleteTarget::TopicPermissions { user } => {
                 let path = api_path(["topic-permissions", vhost, user]);
                 (
                     format!("topic permissions of user '{user}' in vhost '{vhost}'"),
@@ -163,15 +165,15 @@ impl Delete {
                     false,
                 )
             }
-            What::Parameter { component, name } => {
+            DeleteTarget::Parameter { component, name } => {
                 let path = api_path(["parameters", component, vhost, name]);
                 (format!("parameter '{name}'"), path, false)
             }
-            What::VhostLimit { name } => {
+            DeleteTarget::VhostLimit { name } => {
                 let path = api_path(["vhost-limits", vhost, name]);
                 (format!("limit '{name}' of vhost '{vhost}'"), path, false)
             }
-            What::UserLimit { user, name } => {
+            DeleteTarget::UserLimit { user, name } => {
                 let path = api_path(["user-limits", user, name]);
                 (format!("limit '{name}' of user '{user}'"), path, false)
             }
@@ -180,19 +182,19 @@ impl Delete {
     }
 }
 
-impl Thing {
-    fn at(&self, what: &str, place: &[&str]) -> (String, String, bool) {
+impl NamedObject {
+    fn request(&self, what: &str, place: &[&str]) -> (String, String, bool) {
         let name = self.named.get();
         let path = api_path(place.iter().copied().chain([name]));
         (format!("{what} '{name}'"), path, self.if_there)
     }
 }
 
-fn remove(shell: &Shell, what: &str, path: &str, if_there: bool) -> Result<()> {
+fn remove(shell: &CommandContext, what: &str, path: &str, if_there: bool) -> Result<()> {
     match shell.client()?.delete(path) {
-        Ok(()) => shell.say(format!("{what}: deleted")),
-        Err(error) if if_there && is_missing(&error) => {
-            shell.say(format!("{what}: does not exist"))
+        Ok(()) => shell.print_status(format!("{what}: deleted")),
+        Err(error) if if_there && is_not_found(&error) => {
+            shell.print_status(format!("{what}: does not exist"))
         }
         Err(error) => return Err(Failure::from(error).while_doing(&format!("delete {what}"))),
     }
@@ -200,7 +202,7 @@ fn remove(shell: &Shell, what: &str, path: &str, if_there: bool) -> Result<()> {
 }
 
 /// Returns whether the error is an HTTP 404.
-pub(crate) fn is_missing(error: &management_api::ClientError) -> bool {
+pub(crate) fn is_not_found(error: &management_api::ClientError) -> bool {
     matches!(
         error,
         management_api::ClientError::Refused { status: 404, .. }

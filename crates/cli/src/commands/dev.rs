@@ -14,7 +14,7 @@ use std::sync::mpsc::{self, Sender};
 use clap::{Args, Subcommand};
 use management_api::new_secret;
 
-use crate::failure::{Failure, Result, SOFTWARE, UNAVAILABLE};
+use crate::failure::{EX_SOFTWARE, EX_UNAVAILABLE, Failure, Result};
 use crate::terminal::print;
 
 /// The most nodes in a development cluster.
@@ -23,7 +23,7 @@ const PROGRAM: &str = "sluicemq";
 /// The watchdog script. Its arguments are a directory, which may be empty, and process ids. When
 /// its standard input closes, it sends SIGTERM to the processes, reads their output until the last
 /// one has exited, and removes the directory.
-const WATCH: &str = r#"
+const WATCHDOG_SCRIPT: &str = r#"
     folder=$1; shift
     read -r _; kill -TERM "$@"
     while read -r _; do :; done <&1
@@ -34,12 +34,12 @@ const WATCH: &str = r#"
 #[derive(Debug, Subcommand)]
 pub(crate) enum Dev {
     /// Run a local cluster until this command is stopped.
-    Cluster(Cluster),
+    Cluster(DevCluster),
 }
 
 /// Run a local cluster until this command is stopped.
 #[derive(Args, Debug)]
-pub(crate) struct Cluster {
+pub(crate) struct DevCluster {
     /// Number of nodes.
     #[arg(default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=i64::from(NODES_MAX)))]
     nodes: u16,
@@ -63,12 +63,12 @@ impl Dev {
 }
 
 /// An event from a node's process, with the node's number.
-enum News {
+enum NodeEvent {
     Ready(u16, String),
-    Ended(u16, ExitStatus),
+    Exited(u16, ExitStatus),
 }
 
-impl Cluster {
+impl DevCluster {
     fn run(&self) -> Result<()> {
         let folder = match &self.data_dir {
             Some(folder) => folder.clone(),
@@ -82,7 +82,8 @@ impl Cluster {
         // A new cluster secret for each run.
         let secret = new_secret();
         let (news, coming) = mpsc::channel();
-        let no_pipe = |error| Failure::new(SOFTWARE, format!("failed to create a pipe: {error}"));
+        let no_pipe =
+            |error| Failure::new(EX_SOFTWARE, format!("failed to create a pipe: {error}"));
         let (output, written) = io::pipe().map_err(no_pipe)?;
         let mut children = Vec::new();
         for (number, address) in (1..).zip(&addresses) {
@@ -94,9 +95,13 @@ impl Cluster {
             command.env("SLUICEMQ__CLUSTER__SECRET", &secret);
             command.stdout(written.try_clone().map_err(no_pipe)?);
             let child = command.spawn().map_err(|error| {
-                Failure::new(UNAVAILABLE, format!("failed to start {PROGRAM}: {error}")).next(
-                    format!("put {PROGRAM} in the same directory as sluicectl, or on the PATH"),
+                Failure::new(
+                    EX_UNAVAILABLE,
+                    format!("failed to start {PROGRAM}: {error}"),
                 )
+                .next_step(format!(
+                    "put {PROGRAM} in the same directory as sluicectl, or on the PATH"
+                ))
             })?;
             children.push((number, child));
         }
@@ -105,24 +110,26 @@ impl Cluster {
         let temporary = self.data_dir.is_none().then_some(folder.as_path());
         // Keep the handle until the end. The watchdog acts when its standard input closes, which
         // happens on `wait` or when this process exits.
-        let mut watch = watch(&ids, output, temporary)?;
+        let mut watch = spawn_watchdog(&ids, output, temporary)?;
         for (number, mut child) in children {
             let news = news.clone();
             std::thread::spawn(move || {
                 if let Some(stderr) = child.stderr.take() {
-                    report(number, stderr, &news);
+                    forward_log(number, stderr, &news);
                 }
                 if let Ok(status) = child.wait() {
                     // The receiver is gone only when the command is ending.
-                    let _ = news.send(News::Ended(number, status));
+                    let _ = news.send(NodeEvent::Exited(number, status));
                 }
             });
         }
         drop(news);
         for news in coming {
             match news {
-                News::Ready(number, line) => print(&format!("{}\n", told(number, &line))),
-                News::Ended(number, status) => eprintln!("node {number} exited: {status}"),
+                NodeEvent::Ready(number, line) => {
+                    print(&format!("{}\n", format_urls(number, &line)))
+                }
+                NodeEvent::Exited(number, status) => eprintln!("node {number} exited: {status}"),
             }
         }
         // The nodes have exited. If the cleanup fails, a leftover directory is harmless.
@@ -167,17 +174,18 @@ fn free_addresses(count: u16) -> Result<Vec<String>> {
         let addresses = bound.iter().map(|listener| listener.local_addr());
         addresses.collect::<io::Result<Vec<_>>>()
     });
-    let addresses = addresses
-        .map_err(|error| Failure::new(SOFTWARE, format!("failed to find a free port: {error}")))?;
+    let addresses = addresses.map_err(|error| {
+        Failure::new(EX_SOFTWARE, format!("failed to find a free port: {error}"))
+    })?;
     Ok(addresses.iter().map(ToString::to_string).collect())
 }
 
 /// Starts the watchdog in its own process group, so that Ctrl-C does not kill it. `output` is the
 /// pipe that the processes write to. Its end-of-file shows that they have exited, even if no
 /// process reaps them.
-fn watch(processes: &[u32], output: PipeReader, folder: Option<&Path>) -> Result<Child> {
+fn spawn_watchdog(processes: &[u32], output: PipeReader, folder: Option<&Path>) -> Result<Child> {
     Command::new("sh")
-        .args(["-c", WATCH, "watch"])
+        .args(["-c", WATCHDOG_SCRIPT, "watch"])
         .arg(folder.unwrap_or(Path::new("")))
         .args(processes.iter().map(ToString::to_string))
         .stdin(Stdio::piped())
@@ -185,11 +193,11 @@ fn watch(processes: &[u32], output: PipeReader, folder: Option<&Path>) -> Result
         .stderr(Stdio::null())
         .process_group(0)
         .spawn()
-        .map_err(|error| Failure::new(SOFTWARE, format!("failed to start sh: {error}")))
+        .map_err(|error| Failure::new(EX_SOFTWARE, format!("failed to start sh: {error}")))
 }
 
 /// Forwards a node's log to standard error, and sends an event when the node is ready.
-fn report(number: u16, stderr: ChildStderr, news: &Sender<News>) {
+fn forward_log(number: u16, stderr: ChildStderr, news: &Sender<NodeEvent>) {
     for line in BufReader::new(stderr)
         .lines()
         .map_while(std::result::Result::ok)
@@ -197,7 +205,7 @@ fn report(number: u16, stderr: ChildStderr, news: &Sender<News>) {
         match line.strip_prefix("ready ") {
             Some(ready) => {
                 // The receiver is gone only when the command is ending.
-                let _ = news.send(News::Ready(number, ready.to_owned()));
+                let _ = news.send(NodeEvent::Ready(number, ready.to_owned()));
             }
             None => eprintln!("node {number}: {line}"),
         }
@@ -205,7 +213,7 @@ fn report(number: u16, stderr: ChildStderr, news: &Sender<News>) {
 }
 
 /// Formats a `ready` line as the URLs for AMQP clients and for `sluicectl`.
-fn told(number: u16, ready: &str) -> String {
+fn format_urls(number: u16, ready: &str) -> String {
     let address = |name: &str| {
         let words = ready.split_whitespace();
         let named = words.filter_map(|word| word.split_once('='));
@@ -227,7 +235,7 @@ mod tests {
     fn a_ready_line_becomes_an_address_for_clients() {
         let line = "amqp=127.0.0.1:4001 management=127.0.0.1:4002 metrics=off";
         assert_eq!(
-            told(2, line),
+            format_urls(2, line),
             "amqp://guest:guest@127.0.0.1:4001  # node 2, sluicectl --url http://127.0.0.1:4002"
         );
     }

@@ -5,12 +5,12 @@ use clap::Args;
 use management_api::encoded;
 use serde_json::{Value, json};
 
-use crate::command_context::Shell;
+use crate::command_context::CommandContext;
 use crate::failure::Result;
 use crate::output::{Table, bytes, cell, count_of};
 use crate::terminal::watch;
 
-use super::list::pause;
+use super::list::refresh_interval;
 
 /// Show disk usage and the messages that prevent space from being reclaimed.
 #[derive(Args, Debug)]
@@ -26,33 +26,33 @@ pub(crate) struct Disk {
 }
 
 impl Disk {
-    pub(crate) fn run(&self, shell: &Shell) -> Result<()> {
-        watch(pause(self.watch), || self.look(shell))
+    pub(crate) fn run(&self, shell: &CommandContext) -> Result<()> {
+        watch(refresh_interval(self.watch), || self.show(shell))
     }
 
-    fn look(&self, shell: &Shell) -> Result<()> {
+    fn show(&self, shell: &CommandContext) -> Result<()> {
         let client = shell.client()?;
         let Some(queue) = &self.queue else {
             let disk = client.get("/api/disk")?;
-            return shell.answer(&disk, || self.text_of_all(&disk));
+            return shell.print_result(&disk, || self.format_node(&disk));
         };
         let vhost = encoded(shell.vhost());
         let disk = client.get(&format!("/api/queues/{vhost}/{}/disk", encoded(queue)))?;
         let alone = std::slice::from_ref(&disk);
-        shell.answer(&disk, || self.text_of_queues(alone))
+        shell.print_result(&disk, || self.format_queues(alone))
     }
 
-    fn text_of_all(&self, disk: &Value) -> String {
+    fn format_node(&self, disk: &Value) -> String {
         let queues = disk["queues"].as_array().map_or(&[][..], Vec::as_slice);
         let mut text = summary(disk);
         if !queues.is_empty() {
             text.push('\n');
-            text.push_str(&self.text_of_queues(queues));
+            text.push_str(&self.format_queues(queues));
         }
         text
     }
 
-    fn text_of_queues(&self, queues: &[Value]) -> String {
+    fn format_queues(&self, queues: &[Value]) -> String {
         let mut table = Table::new([
             "VHOST", "QUEUE", "LIVE", "DEAD", "JOURNAL", "PAGED", "SEGMENTS",
         ]);
@@ -72,7 +72,7 @@ impl Disk {
                 segments,
             ]);
         }
-        let pinned = self.pinned(queues);
+        let pinned = self.format_pinned_segments(queues);
         match pinned.is_empty() {
             true => table.to_string(),
             false => format!("{table}\n{pinned}"),
@@ -81,7 +81,7 @@ impl Disk {
 
     /// Lists the message that pins each segment. Across all queues, segments with the most dead
     /// bytes come first.
-    fn pinned(&self, queues: &[Value]) -> String {
+    fn format_pinned_segments(&self, queues: &[Value]) -> String {
         let pins_of = |queue: &'_ Value| queue["pinned_by"].as_array().cloned().unwrap_or_default();
         let mut pins: Vec<(&Value, Value)> = queues
             .iter()
@@ -141,7 +141,7 @@ fn holder(pin: &Value) -> String {
 }
 
 fn summary(disk: &Value) -> String {
-    let mut table = Table::headless(2);
+    let mut table = Table::without_header(2);
     let mut line = |head: &str, value: String| table.push([head.to_owned(), value]);
     for (head, key) in [
         ("journal", "journal_bytes"),
@@ -200,7 +200,7 @@ mod tests {
             count: 1,
             watch: None,
         };
-        insta::assert_snapshot!(shown.text_of_all(&disk), @r"
+        insta::assert_snapshot!(shown.format_node(&disk), @r"
         journal      128.0 MiB
         segments     18.0 MiB
         paged out    0 B

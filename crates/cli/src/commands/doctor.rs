@@ -3,7 +3,7 @@
 use clap::Args;
 use serde_json::{Value, json};
 
-use crate::command_context::Shell;
+use crate::command_context::CommandContext;
 use crate::failure::Result;
 use crate::output::{Format, bytes, count_of, escape};
 use crate::terminal::{print, print_error};
@@ -13,7 +13,7 @@ use crate::terminal::{print, print_error};
 pub(crate) struct Doctor {}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Grade {
+enum Severity {
     /// Messages or clients are affected now.
     Now,
     /// Messages or clients will be affected.
@@ -22,8 +22,8 @@ enum Grade {
     Hint,
 }
 
-impl Grade {
-    fn word(self) -> &'static str {
+impl Severity {
+    fn label(self) -> &'static str {
         match self {
             Self::Now => "NOW ",
             Self::Soon => "SOON",
@@ -34,28 +34,28 @@ impl Grade {
 
 #[derive(Debug, PartialEq)]
 struct Risk {
-    grade: Grade,
-    what: String,
-    next: String,
+    severity: Severity,
+    description: String,
+    next_step: String,
 }
 
 /// The number of queues that are checked, starting with those that have the most ready messages.
-const QUEUES_SEEN: usize = 100;
+const QUEUES_CHECKED_MAX: usize = 100;
 /// The widest recommended mode of the data directory.
 const DATA_DIR_MODE_MAX: u32 = 0o750;
 /// The global parameter in which the broker lists the streams that imports have skipped.
 const SKIPPED_STREAMS: &str = "skipped_streams";
 /// A resource is low when less than this fraction of it is left.
-const SHORT: f64 = 0.2;
+const LOW_FRACTION: f64 = 0.2;
 
 impl Doctor {
-    pub(crate) fn run(&self, shell: &Shell) -> Result<()> {
+    pub(crate) fn run(&self, shell: &CommandContext) -> Result<()> {
         let client = shell.client()?;
         let get = |path: &str| client.get(path).unwrap_or_default();
         let queues = format!(
-            "/api/queues?page=1&page_size={QUEUES_SEEN}&sort=messages_ready&sort_reverse=true"
+            "/api/queues?page=1&page_size={QUEUES_CHECKED_MAX}&sort=messages_ready&sort_reverse=true"
         );
-        let seen = Seen {
+        let seen = BrokerSnapshot {
             overview: client.get("/api/overview")?,
             nodes: get("/api/nodes"),
             queues: get(&queues)["items"].take(),
@@ -67,13 +67,13 @@ impl Doctor {
             whoami: get("/api/whoami"),
         };
         let mut risks = seen.risks();
-        risks.sort_by_key(|risk| risk.grade);
+        risks.sort_by_key(|risk| risk.severity);
         match shell.format() {
             Format::Table => print(&text(&risks)),
             _ => {
                 let rows: Vec<Value> = risks.iter().map(Risk::json).collect();
                 let usual = [("GRADE", "grade"), ("RISK", "risk"), ("NEXT", "next")];
-                shell.rows(&rows, &usual, "risk")?;
+                shell.print_rows(&rows, &usual, "risk")?;
             }
         }
         Ok(())
@@ -82,7 +82,7 @@ impl Doctor {
 
 impl Risk {
     fn json(&self) -> Value {
-        json!({"grade": self.grade.word().trim(), "risk": self.what, "next": self.next})
+        json!({"grade": self.severity.label().trim(), "risk": self.description, "next": self.next_step})
     }
 }
 
@@ -93,9 +93,9 @@ fn text(risks: &[Risk]) -> String {
     let line = |risk: &Risk| {
         format!(
             "{}  {}\n      {}\n",
-            risk.grade.word(),
-            escape::line(&risk.what),
-            escape::line(&risk.next)
+            risk.severity.label(),
+            escape::line(&risk.description),
+            escape::line(&risk.next_step)
         )
     };
     risks.iter().map(line).collect()
@@ -103,7 +103,7 @@ fn text(risks: &[Risk]) -> String {
 
 /// The API responses that the checks examine.
 #[derive(Debug, Default)]
-struct Seen {
+struct BrokerSnapshot {
     overview: Value,
     nodes: Value,
     queues: Value,
@@ -114,43 +114,47 @@ struct Seen {
     whoami: Value,
 }
 
-impl Seen {
+impl BrokerSnapshot {
     fn risks(&self) -> Vec<Risk> {
         let mut risks = Vec::new();
         let mut add = |grade, what: String, next: &str| {
             let next = next.to_owned();
-            risks.push(Risk { grade, what, next });
+            risks.push(Risk {
+                severity: grade,
+                description: what,
+                next_step: next,
+            });
         };
         for node in items(&self.nodes) {
-            of_node(node, &mut add);
-            of_data_dir(node, &mut add);
-            of_configuration(node, &mut add);
+            check_node(node, &mut add);
+            check_data_dir(node, &mut add);
+            check_configuration(node, &mut add);
         }
         for parameter in items(&self.parameters) {
-            of_parameter(parameter, &mut add);
+            check_parameter(parameter, &mut add);
         }
         for policy in items(&self.policies) {
-            of_policy(policy, &mut add);
+            check_policy(policy, &mut add);
         }
         for stream in items(&self.skipped_streams) {
-            of_skipped_stream(stream, &mut add);
+            check_skipped_stream(stream, &mut add);
         }
         if items(&self.nodes).count() == 1 {
             let what = "there is only one node: if it fails, the service is unavailable";
             add(
-                Grade::Hint,
+                Severity::Hint,
                 what.into(),
                 "run three nodes if queues must survive a node failure",
             );
         }
         for queue in items(&self.queues) {
-            of_queue(queue, &mut add);
+            check_queue(queue, &mut add);
         }
-        self.of_security(&mut add);
+        self.check_security(&mut add);
         if items(&self.policies).count() == 0 {
             let what = "no policy limits queue length: a queue without consumers can fill the disk";
             add(
-                Grade::Hint,
+                Severity::Hint,
                 what.into(),
                 "sluicectl declare policy bound --key max-length=1000000",
             );
@@ -158,12 +162,12 @@ impl Seen {
         risks
     }
 
-    fn of_security(&self, add: &mut impl FnMut(Grade, String, &str)) {
+    fn check_security(&self, add: &mut impl FnMut(Severity, String, &str)) {
         let guest = items(&self.users).find(|user| user["name"] == "guest");
         if guest.is_some() && self.whoami["name"] == "guest" {
             let what = "user guest exists and may still have its default password";
             add(
-                Grade::Hint,
+                Severity::Hint,
                 what.into(),
                 "sluicectl declare user NAME --secret - --tags administrator; sluicectl delete user guest",
             );
@@ -180,7 +184,7 @@ impl Seen {
             let what =
                 format!("passwords are sent in clear text: AMQP on port {port} does not use TLS");
             add(
-                Grade::Hint,
+                Severity::Hint,
                 what,
                 "set listeners.amqps and a TLS certificate, or listen on loopback only",
             );
@@ -196,11 +200,11 @@ fn number(object: &Value, key: &str) -> f64 {
     object[key].as_f64().unwrap_or_default()
 }
 
-fn of_node(node: &Value, add: &mut impl FnMut(Grade, String, &str)) {
+fn check_node(node: &Value, add: &mut impl FnMut(Severity, String, &str)) {
     let name = node["name"].as_str().unwrap_or_default();
     if node["running"] == json!(false) {
         add(
-            Grade::Now,
+            Severity::Now,
             format!("node {name} is down"),
             "check the node's log, then start it",
         );
@@ -212,13 +216,13 @@ fn of_node(node: &Value, add: &mut impl FnMut(Grade, String, &str)) {
             "node {name} is blocking publishers: memory alarm ({} used)",
             size("mem_used")
         );
-        add(Grade::Now, what, "sluicectl top --by bytes");
+        add(Severity::Now, what, "sluicectl top --by bytes");
     } else if number(node, "mem_limit") > 0.0
-        && number(node, "mem_used") > number(node, "mem_limit") * (1.0 - SHORT)
+        && number(node, "mem_used") > number(node, "mem_limit") * (1.0 - LOW_FRACTION)
     {
         let (used, limit) = (size("mem_used"), size("mem_limit"));
         let what = format!("node {name} is close to its memory limit: {used} of {limit}");
-        add(Grade::Soon, what, "sluicectl top --by bytes");
+        add(Severity::Soon, what, "sluicectl top --by bytes");
     }
     if node["disk_free_alarm"] == json!(true) {
         let what = format!(
@@ -226,7 +230,7 @@ fn of_node(node: &Value, add: &mut impl FnMut(Grade, String, &str)) {
             size("disk_free")
         );
         add(
-            Grade::Now,
+            Severity::Now,
             what,
             "sluicectl top --by bytes; sluicectl queue disk NAME",
         );
@@ -236,27 +240,27 @@ fn of_node(node: &Value, add: &mut impl FnMut(Grade, String, &str)) {
             size("disk_free")
         );
         add(
-            Grade::Soon,
+            Severity::Soon,
             what,
             "sluicectl top --by bytes; sluicectl queue disk NAME",
         );
     }
     if number(node, "fd_total") > 0.0
-        && number(node, "fd_used") > number(node, "fd_total") * (1.0 - SHORT)
+        && number(node, "fd_used") > number(node, "fd_total") * (1.0 - LOW_FRACTION)
     {
         let what = format!(
             "node {name} is close to its open file limit: {} of {}",
             node["fd_used"], node["fd_total"]
         );
         add(
-            Grade::Soon,
+            Severity::Soon,
             what,
             "raise the limit (ulimit -n, LimitNOFILE)",
         );
     }
     if items(&node["partitions"]).count() > 0 {
         add(
-            Grade::Now,
+            Severity::Now,
             format!("node {name} cannot reach some other nodes"),
             "sluicectl list nodes",
         );
@@ -268,7 +272,7 @@ fn quoted(word: &str) -> String {
     format!("'{}'", word.replace('\'', r"'\''"))
 }
 
-fn of_data_dir(node: &Value, add: &mut impl FnMut(Grade, String, &str)) {
+fn check_data_dir(node: &Value, add: &mut impl FnMut(Severity, String, &str)) {
     let mode = node["data_dir_mode"].as_str().unwrap_or_default();
     let Ok(mode) = u32::from_str_radix(mode, 8) else {
         return;
@@ -285,15 +289,15 @@ fn of_data_dir(node: &Value, add: &mut impl FnMut(Grade, String, &str)) {
         .as_str()
         .map_or_else(|| "DATA_DIR".to_owned(), quoted);
     let next = format!("chmod {:04o} {directory}", mode & DATA_DIR_MODE_MAX);
-    add(Grade::Soon, what, &next);
+    add(Severity::Soon, what, &next);
 }
 
-fn of_configuration(node: &Value, add: &mut impl FnMut(Grade, String, &str)) {
+fn check_configuration(node: &Value, add: &mut impl FnMut(Severity, String, &str)) {
     let name = node["name"].as_str().unwrap_or_default();
     for finding in items(&node["configuration_findings"]) {
         let (grade, severity) = match finding["severity"].as_str() {
-            Some("error") => (Grade::Now, "error"),
-            _ => (Grade::Soon, "warning"),
+            Some("error") => (Severity::Now, "error"),
+            _ => (Severity::Soon, "warning"),
         };
         let text = finding["text"].as_str().unwrap_or_default();
         let what = format!("configuration {severity} on node {name}: {text}");
@@ -306,7 +310,7 @@ fn of_configuration(node: &Value, add: &mut impl FnMut(Grade, String, &str)) {
 }
 
 /// Returns the finding for a shovel or a federation upstream, and `None` for other parameters.
-fn idle_parameter(component: &str, vhost: &str, name: &str) -> Option<String> {
+fn unsupported_parameter(component: &str, vhost: &str, name: &str) -> Option<String> {
     let (kind, feature) = match component {
         "shovel" => ("shovel", "shovels"),
         "federation-upstream" => ("federation upstream", "federation"),
@@ -320,13 +324,13 @@ fn idle_parameter(component: &str, vhost: &str, name: &str) -> Option<String> {
 }
 
 /// Prints a warning if the parameter that was just set is a shovel or a federation upstream.
-pub(crate) fn warn_if_idle(component: &str, vhost: &str, name: &str) {
-    if let Some(finding) = idle_parameter(component, vhost, name) {
+pub(crate) fn warn_if_unsupported(component: &str, vhost: &str, name: &str) {
+    if let Some(finding) = unsupported_parameter(component, vhost, name) {
         print_error(&format!("warning: {finding}"));
     }
 }
 
-fn of_policy(policy: &Value, add: &mut impl FnMut(Grade, String, &str)) {
+fn check_policy(policy: &Value, add: &mut impl FnMut(Severity, String, &str)) {
     let mut keys = policy["definition"].as_object().into_iter().flatten();
     let problem = if policy["apply-to"] == "streams" {
         "applies to nothing: this release does not support streams"
@@ -338,10 +342,10 @@ fn of_policy(policy: &Value, add: &mut impl FnMut(Grade, String, &str)) {
     let name = policy["name"].as_str().unwrap_or_default();
     let vhost = policy["vhost"].as_str().unwrap_or_default();
     let what = format!("policy '{name}' in vhost '{vhost}' {problem}");
-    add(Grade::Soon, what, "change or delete the policy");
+    add(Severity::Soon, what, "change or delete the policy");
 }
 
-fn of_skipped_stream(stream: &Value, add: &mut impl FnMut(Grade, String, &str)) {
+fn check_skipped_stream(stream: &Value, add: &mut impl FnMut(Severity, String, &str)) {
     let name = stream["name"].as_str().unwrap_or_default();
     let vhost = stream["vhost"].as_str().unwrap_or_default();
     let what = format!(
@@ -351,15 +355,15 @@ fn of_skipped_stream(stream: &Value, add: &mut impl FnMut(Grade, String, &str)) 
     let next = format!(
         "use a quorum queue instead, then: sluicectl clear_global_parameter {SKIPPED_STREAMS}"
     );
-    add(Grade::Now, what, &next);
+    add(Severity::Now, what, &next);
 }
 
 /// Reports shovels and federation upstreams. Their values are not shown: they contain passwords.
-fn of_parameter(parameter: &Value, add: &mut impl FnMut(Grade, String, &str)) {
+fn check_parameter(parameter: &Value, add: &mut impl FnMut(Severity, String, &str)) {
     let component = parameter["component"].as_str().unwrap_or_default();
     let name = parameter["name"].as_str().unwrap_or_default();
     let vhost = parameter["vhost"].as_str().unwrap_or_default();
-    let Some(what) = idle_parameter(component, vhost, name) else {
+    let Some(what) = unsupported_parameter(component, vhost, name) else {
         return;
     };
     let next = format!(
@@ -367,10 +371,10 @@ fn of_parameter(parameter: &Value, add: &mut impl FnMut(Grade, String, &str)) {
         quoted(name),
         quoted(vhost)
     );
-    add(Grade::Now, what, &next);
+    add(Severity::Now, what, &next);
 }
 
-fn of_queue(queue: &Value, add: &mut impl FnMut(Grade, String, &str)) {
+fn check_queue(queue: &Value, add: &mut impl FnMut(Severity, String, &str)) {
     let name = queue["name"].as_str().unwrap_or_default();
     let vhost = queue["vhost"].as_str().unwrap_or_default();
     let why = format!(
@@ -385,11 +389,11 @@ fn of_queue(queue: &Value, add: &mut impl FnMut(Grade, String, &str)) {
                 "queue '{name}' in vhost '{vhost}' is in state {}",
                 queue["state"]
             );
-            add(Grade::Now, what, &why);
+            add(Severity::Now, what, &why);
         }
         Some("flow") => {
             add(
-                Grade::Now,
+                Severity::Now,
                 format!("queue '{name}' in vhost '{vhost}' is blocking its publishers"),
                 &why,
             );
@@ -401,7 +405,7 @@ fn of_queue(queue: &Value, add: &mut impl FnMut(Grade, String, &str)) {
             "queue '{name}' in vhost '{vhost}' has {} and no consumers",
             count_of(ready, "messages")
         );
-        add(Grade::Soon, what, &why);
+        add(Severity::Soon, what, &why);
     }
     if queue["durable"] == json!(false) && ready > 0.0 && queue["exclusive"] != json!(true) {
         let what = format!(
@@ -409,7 +413,7 @@ fn of_queue(queue: &Value, add: &mut impl FnMut(Grade, String, &str)) {
              restart"
         );
         add(
-            Grade::Hint,
+            Severity::Hint,
             what,
             "delete the queue and declare it again as durable",
         );
@@ -422,7 +426,7 @@ mod tests {
 
     #[test]
     fn the_greatest_risks_come_first() {
-        let seen = Seen {
+        let seen = BrokerSnapshot {
             nodes: json!([
                 {"name": "a", "running": true, "mem_used": 90, "mem_limit": 100,
                  "disk_free": 5, "disk_free_limit": 10, "disk_free_alarm": true},
@@ -431,10 +435,10 @@ mod tests {
             queues: json!([{"name": "q", "vhost": "/", "durable": true, "state": "running",
                             "messages_ready": 5, "consumers": 0}]),
             policies: json!([{"name": "p"}]),
-            ..Seen::default()
+            ..BrokerSnapshot::default()
         };
         let mut risks = seen.risks();
-        risks.sort_by_key(|risk| risk.grade);
+        risks.sort_by_key(|risk| risk.severity);
         insta::assert_snapshot!(text(&risks), @r"
         NOW   node a is blocking publishers: disk alarm (5 B free)
               sluicectl top --by bytes; sluicectl queue disk NAME
@@ -449,20 +453,20 @@ mod tests {
 
     #[test]
     fn a_broker_without_risks_has_none() {
-        let seen = Seen {
+        let seen = BrokerSnapshot {
             nodes: json!([{"name": "a", "running": true}, {"name": "b", "running": true}]),
             policies: json!([{"name": "p"}]),
-            ..Seen::default()
+            ..BrokerSnapshot::default()
         };
         assert_eq!(text(&seen.risks()), "no risks found\n");
     }
 
     fn report(node: Value, parameters: Value) -> String {
-        let seen = Seen {
+        let seen = BrokerSnapshot {
             nodes: json!([node, {"name": "b"}]),
             policies: json!([{"name": "p"}]),
             parameters,
-            ..Seen::default()
+            ..BrokerSnapshot::default()
         };
         text(&seen.risks())
     }

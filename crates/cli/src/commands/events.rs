@@ -4,8 +4,8 @@ use clap::Args;
 use management_api::encoded;
 use serde_json::Value;
 
-use crate::command_context::Shell;
-use crate::failure::{Failure, Result, UNAVAILABLE};
+use crate::command_context::CommandContext;
+use crate::failure::{EX_UNAVAILABLE, Failure, Result};
 use crate::output::{Format, cell};
 use crate::terminal::print;
 
@@ -21,16 +21,16 @@ pub(crate) struct Events {
 }
 
 impl Events {
-    pub(crate) fn run(&self, shell: &Shell) -> Result<()> {
-        let client = shell.endless_client()?;
+    pub(crate) fn run(&self, shell: &CommandContext) -> Result<()> {
+        let client = shell.streaming_client()?;
         let path = match &self.kind {
             None => "/api/events".to_owned(),
             Some(kind) => format!("/api/events?type={}", encoded(kind)),
         };
         let broken = |error: std::io::Error| {
-            Failure::new(UNAVAILABLE, "the event stream was interrupted")
+            Failure::new(EX_UNAVAILABLE, "the event stream was interrupted")
                 .why(error.to_string())
-                .next("sluicectl wait ready; sluicectl events")
+                .next_step("sluicectl wait ready; sluicectl events")
         };
         let mut seen = 0;
         for line in client.lines(&path)? {
@@ -49,12 +49,12 @@ impl Events {
     }
 }
 
-fn show(shell: &Shell, event: &Value) -> Result<()> {
+fn show(shell: &CommandContext, event: &Value) -> Result<()> {
     if shell.format() == Format::Json {
         print(&format!("{event}\n"));
         return Ok(());
     }
-    shell.answer(event, || {
+    shell.print_result(event, || {
         let field = |key: &str| cell(event.get(key));
         format!(
             "{}  {:<24} {}\n",

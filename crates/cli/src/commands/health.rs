@@ -4,8 +4,8 @@ use clap::Args;
 use management_api::{Client, ClientError};
 use serde_json::{Value, json};
 
-use crate::command_context::Shell;
-use crate::failure::{Failure, Result, UNAVAILABLE};
+use crate::command_context::CommandContext;
+use crate::failure::{EX_UNAVAILABLE, Failure, Result};
 
 /// Run a health check.
 #[derive(Args, Debug)]
@@ -19,24 +19,24 @@ pub(crate) struct HealthCheck {
 }
 
 impl HealthCheck {
-    pub(crate) fn run(&self, shell: &Shell) -> Result<()> {
+    pub(crate) fn run(&self, shell: &CommandContext) -> Result<()> {
         let check = self.check.replace('_', "-");
         let answer = match check.as_str() {
             "live" | "ready" => probe(&shell.health_client()?, &check),
             _ => shell.client()?.get(&format!("/api/health/checks/{check}")),
         };
         match answer {
-            Ok(ok) => shell.answer(&ok, || format!("{check}: ok\n")),
+            Ok(ok) => shell.print_result(&ok, || format!("{check}: ok\n")),
             Err(ClientError::Refused {
                 status: 503,
                 reason,
                 ..
-            }) => Err(Failure::new(UNAVAILABLE, format!("{check}: failed"))
+            }) => Err(Failure::new(EX_UNAVAILABLE, format!("{check}: failed"))
                 .why(reason)
-                .next("sluicectl doctor")),
+                .next_step("sluicectl doctor")),
             Err(ClientError::Refused { status: 404, .. }) => {
                 Err(Failure::usage(format!("unknown health check '{check}'"))
-                    .next("sluicectl health --help"))
+                    .next_step("sluicectl health --help"))
             }
             Err(error) => Err(error.into()),
         }

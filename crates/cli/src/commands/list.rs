@@ -6,9 +6,9 @@ use clap::Args;
 use management_api::encoded;
 use serde_json::Value;
 
-use crate::command_context::Shell;
+use crate::command_context::CommandContext;
 use crate::failure::Result;
-use crate::object_kinds::Kind;
+use crate::object_kinds::ObjectKind;
 use crate::output::Format;
 use crate::terminal::watch;
 
@@ -20,7 +20,7 @@ const PAGE_MAX: usize = 500;
 pub(crate) struct List {
     /// Kind of object to list.
     #[arg(value_enum)]
-    kind: Kind,
+    kind: ObjectKind,
     /// Show only names that match this regular expression.
     #[arg(long, value_name = "REGEX")]
     name: Option<String>,
@@ -39,25 +39,25 @@ pub(crate) struct List {
 }
 
 /// Converts `--watch` seconds to a refresh interval, clamped to between 0.1 seconds and one day.
-pub(super) fn pause(seconds: Option<f64>) -> Option<Duration> {
+pub(super) fn refresh_interval(seconds: Option<f64>) -> Option<Duration> {
     seconds.map(|seconds| Duration::from_secs_f64(seconds.clamp(0.1, 86_400.0)))
 }
 
 impl List {
-    pub(crate) fn run(&self, shell: &Shell) -> Result<()> {
-        watch(pause(self.watch), || {
+    pub(crate) fn run(&self, shell: &CommandContext) -> Result<()> {
+        watch(refresh_interval(self.watch), || {
             let rows = self.fetch(shell)?;
-            shell.rows(&rows, self.kind.columns(), self.kind.name_field())
+            shell.print_rows(&rows, self.kind.columns(), self.kind.name_field())
         })
     }
 
-    fn fetch(&self, shell: &Shell) -> Result<Vec<Value>> {
+    fn fetch(&self, shell: &CommandContext) -> Result<Vec<Value>> {
         let client = shell.client()?;
         let node = match self.kind {
-            Kind::AuthAttempts => node(shell)?,
+            ObjectKind::AuthAttempts => node_name(shell)?,
             _ => String::new(),
         };
-        let path = self.kind.path(shell.vhost_named(), &node);
+        let path = self.kind.list_path(shell.explicit_vhost(), &node);
         let fits_page = self
             .limit
             .map_or(self.name.is_some(), |limit| limit <= PAGE_MAX);
@@ -65,7 +65,7 @@ impl List {
         let mut rows = match client.get(&self.with_query(shell, path, is_page))? {
             Value::Array(rows) => rows,
             mut object => {
-                let key = if self.kind == Kind::Listeners {
+                let key = if self.kind == ObjectKind::Listeners {
                     "listeners"
                 } else {
                     "items"
@@ -77,7 +77,7 @@ impl List {
             }
         };
         if !is_page {
-            self.sift(&mut rows)?;
+            self.filter_by_name(&mut rows)?;
         }
         if let Some(limit) = self.limit {
             rows.truncate(limit);
@@ -85,7 +85,7 @@ impl List {
         Ok(rows)
     }
 
-    fn with_query(&self, shell: &Shell, path: String, is_page: bool) -> String {
+    fn with_query(&self, shell: &CommandContext, path: String, is_page: bool) -> String {
         let mut query = Vec::new();
         if is_page {
             let size = self.limit.unwrap_or(PAGE_MAX).clamp(1, PAGE_MAX);
@@ -105,7 +105,7 @@ impl List {
         let fields = shell.columns(self.kind.columns());
         let is_narrow =
             shell.has_columns() || matches!(shell.format(), Format::Table | Format::Csv);
-        if self.kind == Kind::Queues && is_narrow {
+        if self.kind == ObjectKind::Queues && is_narrow {
             let mut fields: Vec<_> = fields.into_iter().map(|column| column.field).collect();
             fields.push(self.kind.name_field().into());
             query.push(format!("columns={}", encoded(&fields.join(","))));
@@ -117,11 +117,11 @@ impl List {
     }
 
     /// Applies `--name` locally, for lists that the server did not filter.
-    fn sift(&self, rows: &mut Vec<Value>) -> Result<()> {
+    fn filter_by_name(&self, rows: &mut Vec<Value>) -> Result<()> {
         let Some(pattern) = &self.name else {
             return Ok(());
         };
-        let regex = pattern_of(pattern)?;
+        let regex = compile_pattern(pattern)?;
         let field = self.kind.name_field();
         rows.retain(|row| {
             let name = row[field].as_str().unwrap_or_default();
@@ -132,7 +132,7 @@ impl List {
 }
 
 /// Compiles a regular expression from the command line.
-pub(super) fn pattern_of(pattern: &str) -> Result<fancy_regex::Regex> {
+pub(super) fn compile_pattern(pattern: &str) -> Result<fancy_regex::Regex> {
     fancy_regex::Regex::new(pattern).map_err(|error| {
         crate::failure::Failure::usage(format!("invalid regular expression '{pattern}'"))
             .why(error.to_string())
@@ -140,7 +140,7 @@ pub(super) fn pattern_of(pattern: &str) -> Result<fancy_regex::Regex> {
 }
 
 /// Returns the name of the node that serves the API requests.
-pub(crate) fn node(shell: &Shell) -> Result<String> {
+pub(crate) fn node_name(shell: &CommandContext) -> Result<String> {
     let overview = shell.client()?.get("/api/overview")?;
     Ok(overview["node"].as_str().unwrap_or_default().to_owned())
 }

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::{Args, CommandFactory};
 
 use crate::arguments::Arguments;
-use crate::failure::{Failure, Result, UNAVAILABLE};
+use crate::failure::{EX_UNAVAILABLE, Failure, Result};
 
 /// Write the manual pages to a directory.
 #[derive(Args, Debug)]
@@ -20,7 +20,7 @@ impl ManPages {
             .and_then(|()| clap_mangen::generate_to(Arguments::command(), &self.dir))
             .map_err(|error| {
                 let what = format!("cannot write manual pages to {}", self.dir.display());
-                Failure::new(UNAVAILABLE, what).why(error.to_string())
+                Failure::new(EX_UNAVAILABLE, what).why(error.to_string())
             })
     }
 }

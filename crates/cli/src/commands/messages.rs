@@ -9,8 +9,8 @@ use management_api::{Client, api_path, encoded};
 use serde_json::{Map, Value, json};
 
 use crate::arguments::{json_object, key_value};
-use crate::command_context::Shell;
-use crate::failure::{DATA, Failure, Result};
+use crate::command_context::CommandContext;
+use crate::failure::{EX_DATAERR, Failure, Result};
 use crate::object_kinds::exchange_in_path;
 use crate::output::{Format, cell, count_of, escape, unescaped};
 use crate::terminal::print_data;
@@ -51,7 +51,7 @@ pub(crate) struct Publish {
 }
 
 impl Publish {
-    pub(crate) fn run(&self, shell: &Shell) -> Result<()> {
+    pub(crate) fn run(&self, shell: &CommandContext) -> Result<()> {
         let body = json!({
             "properties": self.properties()?,
             "routing_key": self.key,
@@ -72,17 +72,17 @@ impl Publish {
             bar.inc(1);
         }
         bar.finish_and_clear();
-        shell.say(format!("published {}", count_of(self.count, "messages")));
+        shell.print_status(format!("published {}", count_of(self.count, "messages")));
         Ok(())
     }
 
     fn unroutable(&self) -> Failure {
         let (exchange, key) = (&self.exchange, &self.key);
-        Failure::new(DATA, "the message was not routed to any queue")
+        Failure::new(EX_DATAERR, "the message was not routed to any queue")
             .why(format!(
                 "exchange '{exchange}' has no route for key '{key}'"
             ))
-            .next(format!(
+            .next_step(format!(
                 "sluicectl route --exchange '{exchange}' --key '{key}'"
             ))
     }
@@ -170,15 +170,15 @@ pub(crate) struct Get {
 }
 
 impl Get {
-    pub(crate) fn run(&self, shell: &Shell) -> Result<()> {
+    pub(crate) fn run(&self, shell: &CommandContext) -> Result<()> {
         let queue = self.queue.as_deref().or(self.queue_option.as_deref());
         let queue = queue.unwrap_or_default();
-        let got = take(shell.client()?, shell.vhost(), queue, self.count, self.ack)?;
+        let got = fetch_messages(shell.client()?, shell.vhost(), queue, self.count, self.ack)?;
         show_messages(shell, &got)
     }
 }
 
-fn take(
+fn fetch_messages(
     client: &Client,
     vhost: &str,
     queue: &str,
@@ -215,13 +215,13 @@ pub(crate) struct Consume {
 /// the program is killed before it prints them.
 const CONSUME_BATCH: u64 = 1;
 /// The interval for polling an empty queue.
-const CONSUME_PAUSE: std::time::Duration = std::time::Duration::from_millis(500);
+const CONSUME_POLL_INTERVAL: std::time::Duration = std::time::Duration::from_millis(500);
 
 impl Consume {
-    pub(crate) fn run(&self, shell: &Shell) -> Result<()> {
+    pub(crate) fn run(&self, shell: &CommandContext) -> Result<()> {
         let mut taken = 0;
         while self.count == 0 || taken < self.count {
-            let got = take(
+            let got = fetch_messages(
                 shell.client()?,
                 shell.vhost(),
                 &self.queue,
@@ -234,7 +234,7 @@ impl Consume {
             } else if self.until_empty {
                 break;
             } else {
-                std::thread::sleep(CONSUME_PAUSE);
+                std::thread::sleep(CONSUME_POLL_INTERVAL);
             }
         }
         Ok(())
@@ -268,7 +268,7 @@ pub(crate) struct Peek {
 }
 
 impl Peek {
-    pub(crate) fn run(&self, shell: &Shell) -> Result<()> {
+    pub(crate) fn run(&self, shell: &CommandContext) -> Result<()> {
         let which = if self.unacked { "unacked" } else { "peek" };
         let mut path = format!(
             "{}?offset={}&count={}&truncate={}",
@@ -301,11 +301,11 @@ impl Peek {
             ("CONSUMER", "consumer_tag"),
             ("BODY", "message.payload"),
         ];
-        shell.rows(&rows, &usual, "entry")
+        shell.print_rows(&rows, &usual, "entry")
     }
 }
 
-fn show_messages(shell: &Shell, messages: &[Value]) -> Result<()> {
+fn show_messages(shell: &CommandContext, messages: &[Value]) -> Result<()> {
     if shell.format() == Format::Name {
         for message in messages {
             print_data(&(unescaped(message.get("payload")) + "\n"));
@@ -313,10 +313,10 @@ fn show_messages(shell: &Shell, messages: &[Value]) -> Result<()> {
         return Ok(());
     }
     if shell.format() != Format::Table || shell.has_columns() {
-        return shell.rows(messages, &[("PAYLOAD", "payload")], "payload");
+        return shell.print_rows(messages, &[("PAYLOAD", "payload")], "payload");
     }
     if messages.is_empty() {
-        shell.say("the queue is empty");
+        shell.print_status("the queue is empty");
     }
     for message in messages {
         print_data(&text(message));

@@ -11,9 +11,9 @@ use clap::Subcommand;
 use management_api::api_path;
 use serde_json::{Value, json};
 
-use super::queue::About;
-use crate::command_context::Shell;
-use crate::failure::{DATA, Failure, Result};
+use super::queue::QueueArgument;
+use crate::command_context::CommandContext;
+use crate::failure::{EX_DATAERR, Failure, Result};
 use crate::output::{cell, count_of, escape, unescaped};
 use crate::terminal::print;
 
@@ -45,11 +45,11 @@ pub(crate) enum Policy {
         file: PathBuf,
     },
     /// Show a queue's policies and the source of each effective setting.
-    Why(About),
+    Why(QueueArgument),
 }
 
 impl Policy {
-    pub(crate) fn run(&self, shell: &Shell) -> Result<()> {
+    pub(crate) fn run(&self, shell: &CommandContext) -> Result<()> {
         match self {
             Self::Check { file } => check(shell, file),
             Self::Plan { file } => plan(shell, file),
@@ -61,25 +61,25 @@ impl Policy {
 }
 
 /// The contents of policy files, as API JSON.
-struct Wanted {
+struct DesiredPolicies {
     /// The policies in the serialized form of `broker-core`, which the plan request takes.
     policies: Value,
     defaults: Value,
     /// The normalized policies, for comparing with the broker's.
-    by_key: BTreeMap<Key, Value>,
+    by_key: BTreeMap<PolicyId, Value>,
     vhosts: BTreeSet<String>,
 }
 
 /// Identifies a policy by its API collection, vhost and name.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Key {
+struct PolicyId {
     list: &'static str,
     vhost: String,
     name: String,
 }
 
-impl Key {
-    fn shown(&self) -> String {
+impl PolicyId {
+    fn describe(&self) -> String {
         let kind = match self.list {
             USER => "policy",
             _ => "operator policy",
@@ -92,23 +92,23 @@ impl Key {
 const USER: &str = "policies";
 const OPERATOR: &str = "operator-policies";
 
-fn read(file: &Path) -> Result<Wanted> {
+fn read(file: &Path) -> Result<DesiredPolicies> {
     let files = settings::load_policies(file).map_err(|error| {
-        let faults: Vec<String> = error.faults.iter().map(ToString::to_string).collect();
-        Failure::new(DATA, format!("{} is not valid", file.display()))
+        let faults: Vec<String> = error.errors.iter().map(ToString::to_string).collect();
+        Failure::new(EX_DATAERR, format!("{} is not valid", file.display()))
             .why_each(faults)
-            .next("see config/policies.yaml for all supported keys")
+            .next_step("see config/policies.yaml for all supported keys")
     })?;
-    Ok(Wanted::new(
+    Ok(DesiredPolicies::new(
         serde_json::to_value(files.policies)?,
         serde_json::to_value(files.defaults)?,
     ))
 }
 
-impl Wanted {
+impl DesiredPolicies {
     fn new(policies: Value, defaults: Value) -> Self {
         let items = |list: &Value| list.as_array().cloned().unwrap_or_default();
-        let by_key: BTreeMap<Key, Value> = items(&policies)
+        let by_key: BTreeMap<PolicyId, Value> = items(&policies)
             .iter()
             .map(|held| {
                 let list = match held["scope"].as_str() {
@@ -116,12 +116,12 @@ impl Wanted {
                     _ => USER,
                 };
                 let policy = &held["policy"];
-                let key = Key {
+                let key = PolicyId {
                     list,
                     vhost: unescaped(held.get("vhost")),
                     name: unescaped(policy.get("name")),
                 };
-                (key, content(policy))
+                (key, normalize(policy))
             })
             .collect();
         let of_defaults = items(&defaults);
@@ -135,7 +135,7 @@ impl Wanted {
         }
     }
 
-    fn counted(&self) -> String {
+    fn summary(&self) -> String {
         let defaults = self.defaults.as_array().map_or(0, Vec::len);
         let policies = self.by_key.len();
         format!(
@@ -147,7 +147,7 @@ impl Wanted {
 }
 
 /// Returns the fields of a policy that are compared, with defaults filled in.
-fn content(policy: &Value) -> Value {
+fn normalize(policy: &Value) -> Value {
     let or = |key: &str, default: Value| match &policy[key] {
         Value::Null => default,
         value => value.clone(),
@@ -160,20 +160,20 @@ fn content(policy: &Value) -> Value {
     })
 }
 
-fn check(shell: &Shell, file: &Path) -> Result<()> {
+fn check(shell: &CommandContext, file: &Path) -> Result<()> {
     let wanted = read(file)?;
-    shell.say(format!("{} is valid: {}", file.display(), wanted.counted()));
+    shell.print_status(format!("{} is valid: {}", file.display(), wanted.summary()));
     Ok(())
 }
 
-fn plan(shell: &Shell, file: &Path) -> Result<()> {
+fn plan(shell: &CommandContext, file: &Path) -> Result<()> {
     let wanted = read(file)?;
     let body = json!({"policies": wanted.policies, "defaults": wanted.defaults});
     let plan = shell
         .client()?
         .post(&api_path(["policy-files", "plan"]), &body)
         .map_err(|error| Failure::from(error).while_doing(&format!("plan {}", file.display())))?;
-    shell.answer(&plan, || plan_text(&plan))
+    shell.print_result(&plan, || plan_text(&plan))
 }
 
 fn plan_text(plan: &Value) -> String {
@@ -206,13 +206,13 @@ fn plan_text(plan: &Value) -> String {
             for (word, key) in [("policy", "policy"), ("operator policy", "operator_policy")] {
                 let (before, after) = (&object[key][0], &object[key][1]);
                 if before != after {
-                    let (before, after) = (shown(before), shown(after));
+                    let (before, after) = (format_value(before), format_value(after));
                     text.push_str(&format!("    {word}: {before} -> {after}\n"));
                 }
             }
             for value in object["values"].as_array().into_iter().flatten() {
                 let key = cell(value.get("key"));
-                let (before, after) = (shown(&value["from"]), shown(&value["to"]));
+                let (before, after) = (format_value(&value["from"]), format_value(&value["to"]));
                 text.push_str(&format!("    {key}: {before} -> {after}\n"));
             }
         }
@@ -232,11 +232,11 @@ fn fields_that_differ(from: &Value, to: &Value) -> Vec<(String, String, String)>
     keys.into_iter()
         .map(|key| (key, &from[key.as_str()], &to[key.as_str()]))
         .filter(|(_, before, after)| before != after)
-        .map(|(key, before, after)| (key.clone(), shown(before), shown(after)))
+        .map(|(key, before, after)| (key.clone(), format_value(before), format_value(after)))
         .collect()
 }
 
-fn shown(value: &Value) -> String {
+fn format_value(value: &Value) -> String {
     match value {
         Value::Null => "none".into(),
         Value::String(text) => escape::line(text),
@@ -245,19 +245,19 @@ fn shown(value: &Value) -> String {
 }
 
 /// A policy that differs between the file and the broker.
-struct Drifted {
-    key: Key,
+struct PolicyDrift {
+    key: PolicyId,
     /// The broker's version.
-    ours: Option<Value>,
+    on_broker: Option<Value>,
     /// The file's version.
-    theirs: Option<Value>,
+    in_file: Option<Value>,
     /// Whether the broker's version comes from the broker's own policy files.
-    of_file: bool,
+    is_file_managed: bool,
 }
 
-impl Drifted {
+impl PolicyDrift {
     fn change(&self) -> &'static str {
-        match (&self.ours, &self.theirs) {
+        match (&self.on_broker, &self.in_file) {
             (None, _) => "add",
             (_, None) => "only-here",
             _ => "change",
@@ -266,7 +266,7 @@ impl Drifted {
 
     fn fields(&self) -> Vec<(String, String, String)> {
         let null = Value::Null;
-        let (ours, theirs) = (self.ours.as_ref(), self.theirs.as_ref());
+        let (ours, theirs) = (self.on_broker.as_ref(), self.in_file.as_ref());
         fields_that_differ(ours.unwrap_or(&null), theirs.unwrap_or(&null))
     }
 
@@ -276,7 +276,7 @@ impl Drifted {
             "only-here" => '-',
             _ => '~',
         };
-        let mut text = format!("{sign} {}\n", self.key.shown());
+        let mut text = format!("{sign} {}\n", self.key.describe());
         for (field, ours, theirs) in self.fields() {
             text.push_str(&format!("    {field}: {ours} -> {theirs}\n"));
         }
@@ -285,76 +285,76 @@ impl Drifted {
 
     fn json(&self) -> Value {
         json!({"change": self.change(), "list": self.key.list, "vhost": self.key.vhost,
-               "name": self.key.name, "from": self.ours, "to": self.theirs})
+               "name": self.key.name, "from": self.on_broker, "to": self.in_file})
     }
 }
 
 /// Returns the broker's policies, each with whether it comes from the broker's own policy files.
-fn on_broker(shell: &Shell) -> Result<BTreeMap<Key, (Value, bool)>> {
+fn fetch_policies(shell: &CommandContext) -> Result<BTreeMap<PolicyId, (Value, bool)>> {
     let mut found = BTreeMap::new();
     for list in [USER, OPERATOR] {
         let policies = shell.client()?.get(&api_path([list]))?;
         for policy in policies.as_array().into_iter().flatten() {
-            let key = Key {
+            let key = PolicyId {
                 list,
                 vhost: unescaped(policy.get("vhost")),
                 name: unescaped(policy.get("name")),
             };
-            found.insert(key, (content(policy), policy["origin"] == "file"));
+            found.insert(key, (normalize(policy), policy["origin"] == "file"));
         }
     }
     Ok(found)
 }
 
 /// Returns the policies that differ, in the virtual hosts that the file or the command line names.
-fn drifted(shell: &Shell, wanted: &Wanted) -> Result<Vec<Drifted>> {
-    let ours = on_broker(shell)?;
-    let keys: BTreeSet<&Key> = ours.keys().chain(wanted.by_key.keys()).collect();
-    let is_meant = |key: &&Key| {
-        wanted.vhosts.contains(&key.vhost) || shell.vhost_named() == Some(key.vhost.as_str())
+fn find_drift(shell: &CommandContext, wanted: &DesiredPolicies) -> Result<Vec<PolicyDrift>> {
+    let ours = fetch_policies(shell)?;
+    let keys: BTreeSet<&PolicyId> = ours.keys().chain(wanted.by_key.keys()).collect();
+    let is_meant = |key: &&PolicyId| {
+        wanted.vhosts.contains(&key.vhost) || shell.explicit_vhost() == Some(key.vhost.as_str())
     };
     let all = keys.into_iter().filter(is_meant).map(|key| {
         let found = ours.get(key);
-        Drifted {
+        PolicyDrift {
             key: key.clone(),
-            ours: found.map(|(content, _)| content.clone()),
-            theirs: wanted.by_key.get(key).cloned(),
-            of_file: found.is_some_and(|(_, of_file)| *of_file),
+            on_broker: found.map(|(content, _)| content.clone()),
+            in_file: wanted.by_key.get(key).cloned(),
+            is_file_managed: found.is_some_and(|(_, of_file)| *of_file),
         }
     });
-    Ok(all.filter(|one| one.ours != one.theirs).collect())
+    Ok(all.filter(|one| one.on_broker != one.in_file).collect())
 }
 
-fn drift(shell: &Shell, file: &Path) -> Result<()> {
+fn drift(shell: &CommandContext, file: &Path) -> Result<()> {
     let wanted = read(file)?;
-    let drifted = drifted(shell, &wanted)?;
-    let rows: Vec<Value> = drifted.iter().map(Drifted::json).collect();
-    shell.answer(&Value::Array(rows), || {
-        drifted.iter().map(Drifted::text).collect()
+    let drifted = find_drift(shell, &wanted)?;
+    let rows: Vec<Value> = drifted.iter().map(PolicyDrift::json).collect();
+    shell.print_result(&Value::Array(rows), || {
+        drifted.iter().map(PolicyDrift::text).collect()
     })?;
     match drifted.len() {
         0 => {
-            shell.say("no differences");
+            shell.print_status("no differences");
             Ok(())
         }
         differences => {
             // `--prune` cannot remove policies that come from the broker's own files.
-            let is_to_go = |one: &Drifted| one.theirs.is_none() && !one.of_file;
+            let is_to_go = |one: &PolicyDrift| one.in_file.is_none() && !one.is_file_managed;
             let prune = match drifted.iter().any(is_to_go) {
                 true => " --prune",
                 false => "",
             };
             let next = format!("sluicectl policy apply {}{prune}", file.display());
             Err(Failure::new(
-                DATA,
+                EX_DATAERR,
                 format!("{} found", count_of(differences, "differences")),
             )
-            .next(next))
+            .next_step(next))
         }
     }
 }
 
-fn apply(shell: &Shell, file: &Path, prune: bool) -> Result<()> {
+fn apply(shell: &CommandContext, file: &Path, prune: bool) -> Result<()> {
     let wanted = read(file)?;
     if wanted
         .defaults
@@ -362,23 +362,23 @@ fn apply(shell: &Shell, file: &Path, prune: bool) -> Result<()> {
         .is_some_and(|list| !list.is_empty())
     {
         return Err(Failure::new(
-            DATA,
+            EX_DATAERR,
             "virtual host defaults cannot be set through the HTTP API",
         )
         .why("defaults are read only from the broker's own policy files")
-        .next("copy the file to the location set by policies.path on the broker"));
+        .next_step("copy the file to the location set by policies.path on the broker"));
     }
-    let drifted = drifted(shell, &wanted)?;
-    let (set, gone): (Vec<&Drifted>, Vec<&Drifted>) =
-        drifted.iter().partition(|one| one.theirs.is_some());
-    if let Some(held) = set.iter().find(|one| one.of_file) {
+    let drifted = find_drift(shell, &wanted)?;
+    let (set, gone): (Vec<&PolicyDrift>, Vec<&PolicyDrift>) =
+        drifted.iter().partition(|one| one.in_file.is_some());
+    if let Some(held) = set.iter().find(|one| one.is_file_managed) {
         let what = format!(
             "{} is managed by the broker's own policy files",
-            held.key.shown()
+            held.key.describe()
         );
-        return Err(Failure::new(DATA, what)
+        return Err(Failure::new(EX_DATAERR, what)
             .why("it can be changed only in those files; nothing was applied")
-            .next("edit the broker's policy file, or remove the policy from it"));
+            .next_step("edit the broker's policy file, or remove the policy from it"));
     }
     if !set.is_empty() {
         shell
@@ -391,8 +391,8 @@ fn apply(shell: &Shell, file: &Path, prune: bool) -> Result<()> {
     let mut done: String = set.iter().map(|one| one.text()).collect();
     if prune {
         // Policies from the broker's own files can be removed only by editing those files.
-        for one in gone.into_iter().filter(|one| !one.of_file) {
-            let Key { list, vhost, name } = &one.key;
+        for one in gone.into_iter().filter(|one| !one.is_file_managed) {
+            let PolicyId { list, vhost, name } = &one.key;
             shell
                 .client()?
                 .delete(&api_path([*list, vhost.as_str(), name.as_str()]))?;
@@ -400,25 +400,25 @@ fn apply(shell: &Shell, file: &Path, prune: bool) -> Result<()> {
         }
     }
     match done.is_empty() {
-        true => shell.say("nothing to change"),
+        true => shell.print_status("nothing to change"),
         false => print(&done),
     }
     Ok(())
 }
 
 /// Converts policies to a definitions document, which the broker imports atomically.
-fn definitions(set: &[&Drifted]) -> Value {
-    let named = |one: &Drifted, fields: Value| {
+fn definitions(set: &[&PolicyDrift]) -> Value {
+    let named = |one: &PolicyDrift, fields: Value| {
         let mut item = json!({"vhost": one.key.vhost, "name": one.key.name});
         for (field, value) in fields.as_object().into_iter().flatten() {
             item[field] = value.clone();
         }
         item
     };
-    let of = |list: &str| -> Vec<(&Drifted, Value)> {
+    let of = |list: &str| -> Vec<(&PolicyDrift, Value)> {
         let wanted = set.iter().filter(|one| one.key.list == list);
         wanted
-            .map(|one| (*one, one.theirs.clone().unwrap_or_default()))
+            .map(|one| (*one, one.in_file.clone().unwrap_or_default()))
             .collect()
     };
     let policies = of(USER).into_iter();
@@ -436,12 +436,12 @@ fn definitions(set: &[&Drifted]) -> Value {
     json!({"policies": policies, "parameters": operator})
 }
 
-fn why(shell: &Shell, about: &About) -> Result<()> {
-    let settings = about.ask(shell, "settings")?;
-    shell.answer(&settings, || {
+fn why(shell: &CommandContext, about: &QueueArgument) -> Result<()> {
+    let settings = about.fetch(shell, "settings")?;
+    shell.print_result(&settings, || {
         let mut text = String::new();
         for (word, key) in [("policy", "policy"), ("operator policy", "operator_policy")] {
-            text.push_str(&format!("{word}: {}\n", shown(&settings[key])));
+            text.push_str(&format!("{word}: {}\n", format_value(&settings[key])));
         }
         let mut table = crate::output::Table::new(["SETTING", "VALUE", "FROM"]);
         for row in settings["settings"].as_array().into_iter().flatten() {
@@ -488,6 +488,6 @@ mod tests {
         let written = json!({"pattern": "x", "definition": {"expires": 5}});
         let shown = json!({"pattern": "x", "definition": {"expires": 5}, "apply-to": "all",
                            "priority": 0, "vhost": "/", "name": "p", "origin": "file"});
-        assert_eq!(content(&written), content(&shown));
+        assert_eq!(normalize(&written), normalize(&shown));
     }
 }

@@ -4,7 +4,7 @@ use clap::Subcommand;
 use management_api::api_path;
 use serde_json::Value;
 
-use crate::command_context::Shell;
+use crate::command_context::CommandContext;
 use crate::failure::{Failure, Result};
 use crate::output::cell;
 
@@ -19,15 +19,15 @@ pub(crate) enum Publisher {
 }
 
 impl Publisher {
-    pub(crate) fn run(&self, shell: &Shell) -> Result<()> {
+    pub(crate) fn run(&self, shell: &CommandContext) -> Result<()> {
         let Self::Why { id } = self;
         let path = api_path(["publishers", id, "why"]);
         let why = shell.client()?.get(&path).map_err(|error| {
             Failure::from(error)
                 .while_doing(&format!("inspect publisher '{id}'"))
-                .next("sluicectl list channels")
+                .next_step("sluicectl list channels")
         })?;
-        shell.answer(&why, || text(&why))
+        shell.print_result(&why, || text(&why))
     }
 }
 

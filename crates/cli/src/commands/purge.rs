@@ -3,8 +3,8 @@
 use clap::Args;
 use management_api::{Client, api_path};
 
-use crate::arguments::Named;
-use crate::command_context::Shell;
+use crate::arguments::ObjectName;
+use crate::command_context::CommandContext;
 use crate::failure::{Failure, Result};
 use crate::output::count_of;
 use crate::progress;
@@ -13,11 +13,11 @@ use crate::progress;
 #[derive(Args, Debug)]
 pub(crate) struct Purge {
     #[command(flatten)]
-    named: Named,
+    named: ObjectName,
 }
 
 impl Purge {
-    pub(crate) fn run(&self, shell: &Shell) -> Result<()> {
+    pub(crate) fn run(&self, shell: &CommandContext) -> Result<()> {
         let name = self.named.get();
         let client = shell.client()?;
         let path = api_path(["queues", shell.vhost(), name]);
@@ -30,14 +30,14 @@ impl Purge {
         let before = ready(client, &path).map_err(failed)?;
         // A purge is one request, which the broker processes in slices. Show a spinner in case it
         // takes long.
-        let bar = progress::waiting(
+        let bar = progress::spinner(
             &format!("purging {}", count_of(before, "messages")),
             shell.quiet(),
         );
         let purged = client.delete(&format!("{path}/contents"));
         bar.finish_and_clear();
         purged.map_err(failed)?;
-        shell.say(format!(
+        shell.print_status(format!(
             "queue '{name}': purged {}",
             count_of(before, "messages")
         ));

@@ -5,8 +5,8 @@ use clap::{Args, Subcommand};
 use management_api::api_path;
 use serde_json::{Value, json};
 
-use crate::arguments::Named;
-use crate::command_context::Shell;
+use crate::arguments::ObjectName;
+use crate::command_context::CommandContext;
 use crate::failure::{Failure, Result};
 use crate::output::{Table, cell, duration_ms, escape};
 
@@ -14,43 +14,43 @@ use crate::output::{Table, cell, duration_ms, escape};
 #[derive(Debug, Subcommand)]
 pub(crate) enum Queue {
     /// Explain what is limiting a queue, with the supporting statistics.
-    Why(About),
+    Why(QueueArgument),
     /// Show a queue's effective settings and the source of each.
-    Settings(About),
+    Settings(QueueArgument),
     /// Show a queue's disk usage and the messages that prevent space from being reclaimed.
-    Disk(About),
+    Disk(QueueArgument),
 }
 
 /// The queue to inspect.
 #[derive(Args, Debug)]
-pub(crate) struct About {
+pub(crate) struct QueueArgument {
     #[command(flatten)]
-    named: Named,
+    named: ObjectName,
 }
 
 impl Queue {
-    pub(crate) fn run(&self, shell: &Shell) -> Result<()> {
+    pub(crate) fn run(&self, shell: &CommandContext) -> Result<()> {
         match self {
             Self::Why(about) => {
-                let why = about.ask(shell, "why")?;
-                shell.answer(&why, || why_text(about.named.get(), &why))
+                let why = about.fetch(shell, "why")?;
+                shell.print_result(&why, || why_text(about.named.get(), &why))
             }
             Self::Settings(about) => {
-                let settings = about.ask(shell, "settings")?;
+                let settings = about.fetch(shell, "settings")?;
                 let rows = settings["settings"].as_array().cloned().unwrap_or_default();
                 let usual = [("SETTING", "key"), ("VALUE", "value"), ("FROM", "origin")];
-                shell.rows(&rows, &usual, "key")
+                shell.print_rows(&rows, &usual, "key")
             }
             Self::Disk(about) => {
-                let disk = about.ask(shell, "disk")?;
-                shell.object(&disk)
+                let disk = about.fetch(shell, "disk")?;
+                shell.print_object(&disk)
             }
         }
     }
 }
 
-impl About {
-    pub(super) fn ask(&self, shell: &Shell, question: &str) -> Result<Value> {
+impl QueueArgument {
+    pub(super) fn fetch(&self, shell: &CommandContext, question: &str) -> Result<Value> {
         let name = self.named.get();
         let path = api_path(["queues", shell.vhost(), name, question]);
         shell.client()?.get(&path).map_err(|error| {
@@ -59,7 +59,7 @@ impl About {
                     "inspect queue '{name}' in vhost '{}'",
                     shell.vhost()
                 ))
-                .next("sluicectl list queues --vhost VHOST")
+                .next_step("sluicectl list queues --vhost VHOST")
         })
     }
 }
@@ -70,7 +70,7 @@ fn why_text(name: &str, why: &Value) -> String {
     if let Some(next) = why["next"].as_str() {
         text.push_str(&format!("  next: {}\n", escape::line(next)));
     }
-    let mut table = Table::headless(2);
+    let mut table = Table::without_header(2);
     for (key, value) in why["figures"].as_object().into_iter().flatten() {
         let shown = match (key.strip_suffix("_ms"), value.as_u64()) {
             (Some(name), Some(ms)) => (name.replace('_', " "), duration_ms(ms)),

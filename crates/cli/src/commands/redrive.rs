@@ -9,15 +9,15 @@ use management_api::{MessageFilter, MoveReport, MoveRequest, MoveTarget, api_pat
 use serde_json::{Value, json};
 
 use crate::arguments::key_value;
-use crate::command_context::Shell;
-use crate::failure::{DATA, Failure, Result};
+use crate::command_context::CommandContext;
+use crate::failure::{EX_DATAERR, Failure, Result};
 use crate::output::{Format, Table, cell, count_of};
 use crate::progress;
 use crate::terminal::print;
 
 /// The options that select which messages are moved, and how.
 #[derive(Args, Debug)]
-struct Selection {
+struct MessageSelection {
     /// Select only messages dead-lettered for this reason: rejected, expired, maxlen or
     /// delivery_limit.
     #[arg(long)]
@@ -45,7 +45,7 @@ struct Selection {
     dry_run: bool,
 }
 
-impl Selection {
+impl MessageSelection {
     fn filter(&self) -> Result<MessageFilter> {
         let headers = self.headers.iter().map(|pair| key_value(pair));
         Ok(MessageFilter {
@@ -73,7 +73,7 @@ pub(crate) struct Move {
     #[arg(short, long)]
     key: Option<String>,
     #[command(flatten)]
-    selection: Selection,
+    selection: MessageSelection,
 }
 
 /// Send dead-lettered messages back to where they came from.
@@ -85,37 +85,37 @@ pub(crate) struct Redrive {
     #[arg(long, value_name = "QUEUE")]
     to: Option<String>,
     #[command(flatten)]
-    selection: Selection,
+    selection: MessageSelection,
 }
 
 impl Move {
-    pub(crate) fn run(&self, shell: &Shell) -> Result<()> {
+    pub(crate) fn run(&self, shell: &CommandContext) -> Result<()> {
         let target = MoveTarget {
             queue: self.to.clone(),
             exchange: self.exchange.clone(),
             routing_key: self.key.clone(),
         };
-        relocate(shell, &self.from, "move", Some(target), &self.selection)
+        move_messages(shell, &self.from, "move", Some(target), &self.selection)
     }
 }
 
 impl Redrive {
-    pub(crate) fn run(&self, shell: &Shell) -> Result<()> {
+    pub(crate) fn run(&self, shell: &CommandContext) -> Result<()> {
         let target = self.to.clone().map(|queue| MoveTarget {
             queue: Some(queue),
             ..MoveTarget::default()
         });
-        relocate(shell, &self.queue, "redrive", target, &self.selection)
+        move_messages(shell, &self.queue, "redrive", target, &self.selection)
     }
 }
 
 /// Requests batches until all messages have been examined or the limit is reached.
-fn relocate(
-    shell: &Shell,
+fn move_messages(
+    shell: &CommandContext,
     queue: &str,
     verb: &str,
     to: Option<MoveTarget>,
-    selection: &Selection,
+    selection: &MessageSelection,
 ) -> Result<()> {
     let client = shell.client()?;
     let failed = |error| {
@@ -169,23 +169,23 @@ fn add(sum: &mut MoveReport, part: MoveReport) {
     sum.samples.extend(part.samples);
 }
 
-fn show(shell: &Shell, report: &MoveReport) -> Result<()> {
+fn show(shell: &CommandContext, report: &MoveReport) -> Result<()> {
     let json = json!(report);
     if shell.format() == Format::Table {
         print(&text(report));
     } else {
-        shell.object(&json)?;
+        shell.print_object(&json)?;
     }
     if report.refused > 0 {
         return Err(Failure::new(
-            DATA,
+            EX_DATAERR,
             format!(
                 "{} could not be moved",
                 count_of(report.refused, "messages")
             ),
         )
         .why("the destination was unroutable or rejected the publish")
-        .next(
+        .next_step(
             "inspect the source with sluicectl peek QUEUE and the destination with sluicectl \
              route",
         ));

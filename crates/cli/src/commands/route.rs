@@ -5,7 +5,7 @@ use management_api::api_path;
 use serde_json::{Value, json};
 
 use crate::arguments::key_value;
-use crate::command_context::Shell;
+use crate::command_context::CommandContext;
 use crate::failure::{Failure, Result};
 use crate::object_kinds::exchange_in_path;
 
@@ -24,7 +24,7 @@ pub(crate) struct Route {
 }
 
 impl Route {
-    pub(crate) fn run(&self, shell: &Shell) -> Result<()> {
+    pub(crate) fn run(&self, shell: &CommandContext) -> Result<()> {
         let headers: serde_json::Map<String, Value> = self
             .headers
             .iter()
@@ -36,12 +36,12 @@ impl Route {
         let answer = shell.client()?.post(&path, &body).map_err(|error| {
             Failure::from(error)
                 .while_doing("find the route")
-                .next("sluicectl list exchanges")
+                .next_step("sluicectl list exchanges")
         })?;
         let rows = answer["queues"].as_array().cloned().unwrap_or_default();
         if rows.is_empty() {
-            shell.say("the message would not be routed to any queue");
+            shell.print_status("the message would not be routed to any queue");
         }
-        shell.rows(&rows, &[("QUEUE", "queue"), ("WHY", "why")], "queue")
+        shell.print_rows(&rows, &[("QUEUE", "queue"), ("WHY", "why")], "queue")
     }
 }

@@ -2,35 +2,35 @@
 
 use clap::Args;
 
-use crate::arguments::Named;
-use crate::command_context::Shell;
+use crate::arguments::ObjectName;
+use crate::command_context::CommandContext;
 use crate::failure::{Failure, Result};
-use crate::object_kinds::Kind;
+use crate::object_kinds::ObjectKind;
 
 /// Shows one object.
 #[derive(Args, Debug)]
 pub(crate) struct Show {
     /// Kind of object to show.
     #[arg(value_enum)]
-    kind: Kind,
+    kind: ObjectKind,
     #[command(flatten)]
-    named: Named,
+    named: ObjectName,
 }
 
 impl Show {
-    pub(crate) fn run(&self, shell: &Shell) -> Result<()> {
+    pub(crate) fn run(&self, shell: &CommandContext) -> Result<()> {
         let name = self.named.get();
-        let Some(path) = self.kind.path_of(shell.vhost(), name) else {
+        let Some(path) = self.kind.object_path(shell.vhost(), name) else {
             return Err(
                 Failure::usage("objects of this kind have no name and can only be listed")
-                    .next("sluicectl list KIND"),
+                    .next_step("sluicectl list KIND"),
             );
         };
         let shown = shell.client()?.get(&path).map_err(|error| {
             Failure::from(error)
                 .while_doing(&format!("show '{name}'"))
-                .next("sluicectl list KIND")
+                .next_step("sluicectl list KIND")
         })?;
-        shell.object(&shown)
+        shell.print_object(&shown)
     }
 }

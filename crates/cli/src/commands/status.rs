@@ -3,12 +3,12 @@
 use clap::Args;
 use serde_json::{Value, json};
 
-use crate::command_context::Shell;
+use crate::command_context::CommandContext;
 use crate::failure::Result;
 use crate::output::{Table, bytes, cell, count_of, duration_ms};
 use crate::terminal::watch;
 
-use super::list::pause;
+use super::list::refresh_interval;
 
 /// Show an overview of the broker.
 #[derive(Args, Debug)]
@@ -19,20 +19,20 @@ pub(crate) struct Status {
 }
 
 impl Status {
-    pub(crate) fn run(&self, shell: &Shell) -> Result<()> {
-        watch(pause(self.watch), || {
+    pub(crate) fn run(&self, shell: &CommandContext) -> Result<()> {
+        watch(refresh_interval(self.watch), || {
             let client = shell.client()?;
             let overview = client.get("/api/overview")?;
             // Listing nodes needs the monitoring tag. Without it, show the rest.
             let nodes = client.get("/api/nodes").unwrap_or_else(|_| json!([]));
             let whole = json!({"overview": overview, "nodes": nodes});
-            shell.answer(&whole, || text(&whole["overview"], &whole["nodes"]))
+            shell.print_result(&whole, || text(&whole["overview"], &whole["nodes"]))
         })
     }
 }
 
 fn text(overview: &Value, nodes: &Value) -> String {
-    let mut table = Table::headless(2);
+    let mut table = Table::without_header(2);
     let mut line = |head: &str, value: String| table.push([head.to_owned(), value]);
     let field = |key: &str| cell(overview.get(key));
     line(
@@ -80,7 +80,7 @@ fn text(overview: &Value, nodes: &Value) -> String {
     );
     for node in nodes.as_array().into_iter().flatten() {
         let name = cell(node.get("name"));
-        line(&format!("node {name}"), of_node(node));
+        line(&format!("node {name}"), node_summary(node));
     }
     for listener in overview["listeners"].as_array().into_iter().flatten() {
         let part = |key: &str| cell(listener.get(key));
@@ -90,7 +90,7 @@ fn text(overview: &Value, nodes: &Value) -> String {
     table.to_string()
 }
 
-fn of_node(node: &Value) -> String {
+fn node_summary(node: &Value) -> String {
     if node["running"] == json!(false) {
         return "down".into();
     }
@@ -111,9 +111,9 @@ fn of_node(node: &Value) -> String {
 }
 
 /// Prints the current user's name and tags.
-pub(crate) fn whoami(shell: &Shell) -> Result<()> {
+pub(crate) fn whoami(shell: &CommandContext) -> Result<()> {
     let me = shell.client()?.get("/api/whoami")?;
-    shell.answer(&me, || {
+    shell.print_result(&me, || {
         let tags = cell(me.get("tags"));
         format!("{} ({tags})\n", cell(me.get("name")))
     })

@@ -4,15 +4,15 @@ use clap::{Args, ValueEnum};
 use management_api::encoded;
 use serde_json::Value;
 
-use crate::command_context::Shell;
+use crate::command_context::CommandContext;
 use crate::failure::Result;
 use crate::terminal::watch;
 
-use super::list::pause;
+use super::list::refresh_interval;
 
 /// The metric that queues are sorted by.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-enum By {
+enum SortMetric {
     /// Ready messages.
     Ready,
     /// Unacknowledged messages.
@@ -25,7 +25,7 @@ enum By {
     Bytes,
 }
 
-impl By {
+impl SortMetric {
     fn field(self) -> &'static str {
         match self {
             Self::Ready => "messages_ready",
@@ -42,7 +42,7 @@ impl By {
 pub(crate) struct Top {
     /// Metric to sort by.
     #[arg(long, value_enum, default_value = "ready")]
-    by: By,
+    by: SortMetric,
     /// Number of queues to show.
     #[arg(short = 'n', long, default_value_t = 20)]
     count: usize,
@@ -55,17 +55,17 @@ pub(crate) struct Top {
 }
 
 impl Top {
-    pub(crate) fn run(&self, shell: &Shell) -> Result<()> {
+    pub(crate) fn run(&self, shell: &CommandContext) -> Result<()> {
         let every = if self.once {
             None
         } else {
-            pause(Some(self.every))
+            refresh_interval(Some(self.every))
         };
-        watch(every, || self.look(shell))
+        watch(every, || self.show(shell))
     }
 
-    fn look(&self, shell: &Shell) -> Result<()> {
-        let list = crate::object_kinds::Kind::Queues.path(shell.vhost_named(), "");
+    fn show(&self, shell: &CommandContext) -> Result<()> {
+        let list = crate::object_kinds::ObjectKind::Queues.list_path(shell.explicit_vhost(), "");
         let size = self.count.clamp(1, 500);
         let sort = encoded(self.by.field());
         let path = format!("{list}?page=1&page_size={size}&sort={sort}&sort_reverse=true");
@@ -82,6 +82,6 @@ impl Top {
             ("ACK/S", "message_stats.ack_details.rate"),
             ("CONSUMERS", "consumers"),
         ];
-        shell.rows(&rows, &usual, "name")
+        shell.print_rows(&rows, &usual, "name")
     }
 }

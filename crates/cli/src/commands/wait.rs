@@ -6,11 +6,11 @@ use clap::Subcommand;
 use management_api::{ClientError, api_path};
 use serde_json::Value;
 
-use crate::command_context::Shell;
-use crate::failure::{Failure, Result, TEMPORARY};
+use crate::command_context::CommandContext;
+use crate::failure::{EX_TEMPFAIL, Failure, Result};
 use crate::output::count_of;
 
-const PAUSE: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Wait until a condition is met, for at most `--timeout` seconds.
 #[derive(Debug, Subcommand)]
@@ -46,11 +46,11 @@ pub(crate) enum Wait {
 }
 
 impl Wait {
-    pub(crate) fn run(&self, shell: &Shell) -> Result<()> {
-        until(shell, &self.what(), || self.holds(shell))
+    pub(crate) fn run(&self, shell: &CommandContext) -> Result<()> {
+        wait_until(shell, &self.describe(), || self.is_met(shell))
     }
 
-    fn what(&self) -> String {
+    fn describe(&self) -> String {
         match self {
             Self::Ready => "the broker is ready".into(),
             Self::Queue { name } => format!("queue '{name}' exists"),
@@ -66,7 +66,7 @@ impl Wait {
         }
     }
 
-    fn holds(&self, shell: &Shell) -> Result<bool> {
+    fn is_met(&self, shell: &CommandContext) -> Result<bool> {
         match self {
             Self::Ready => is_ready(shell),
             Self::Queue { name } => Ok(queue(shell, name)?.is_some()),
@@ -79,26 +79,26 @@ impl Wait {
     }
 }
 
-fn at_least(shell: &Shell, name: &str, field: &str, count: u64) -> Result<bool> {
+fn at_least(shell: &CommandContext, name: &str, field: &str, count: u64) -> Result<bool> {
     let queue = queue(shell, name)?;
     Ok(queue
         .and_then(|queue| queue[field].as_u64())
         .is_some_and(|has| has >= count))
 }
 
-fn queue(shell: &Shell, name: &str) -> Result<Option<Value>> {
+fn queue(shell: &CommandContext, name: &str) -> Result<Option<Value>> {
     match shell
         .client()?
         .get(&api_path(["queues", shell.vhost(), name]))
     {
         Ok(queue) => Ok(Some(queue)),
-        Err(error) if super::delete::is_missing(&error) => Ok(None),
+        Err(error) if super::delete::is_not_found(&error) => Ok(None),
         Err(error) => Err(error.into()),
     }
 }
 
 /// Returns whether the broker serves clients. A broker that is unreachable is not ready.
-pub(crate) fn is_ready(shell: &Shell) -> Result<bool> {
+pub(crate) fn is_ready(shell: &CommandContext) -> Result<bool> {
     match shell
         .client()?
         .get("/api/health/checks/ready-to-serve-clients")
@@ -118,26 +118,26 @@ pub(crate) fn is_ready(shell: &Shell) -> Result<bool> {
 }
 
 /// Polls `holds` until it returns true or the timeout expires.
-pub(crate) fn until(
-    shell: &Shell,
+pub(crate) fn wait_until(
+    shell: &CommandContext,
     what: &str,
     mut holds: impl FnMut() -> Result<bool>,
 ) -> Result<()> {
     let deadline = Instant::now() + shell.timeout();
-    let sign = crate::progress::waiting(&format!("waiting until {what}"), shell.quiet());
+    let sign = crate::progress::spinner(&format!("waiting until {what}"), shell.quiet());
     while !holds()? {
         if Instant::now() >= deadline {
             sign.finish_and_clear();
             let waited = shell.timeout().as_secs_f64();
             return Err(
-                Failure::new(TEMPORARY, format!("timed out waiting until {what}"))
+                Failure::new(EX_TEMPFAIL, format!("timed out waiting until {what}"))
                     .why(format!("waited {waited} s"))
-                    .next("try again with a longer --timeout SECONDS"),
+                    .next_step("try again with a longer --timeout SECONDS"),
             );
         }
-        std::thread::sleep(PAUSE);
+        std::thread::sleep(POLL_INTERVAL);
     }
     sign.finish_and_clear();
-    shell.say(what);
+    shell.print_status(what);
     Ok(())
 }

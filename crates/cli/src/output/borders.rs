@@ -19,7 +19,7 @@ pub(super) type Line = [&'static str; 4];
 pub(super) struct Borders {
     pub(super) top: Option<Line>,
     pub(super) row: Line,
-    pub(super) below_head: Line,
+    pub(super) below_header: Line,
     pub(super) between_rows: Option<Line>,
     pub(super) bottom: Option<Line>,
 }
@@ -30,14 +30,14 @@ impl TableStyle {
         let closed = |top: Line, row: Line, inner: Line, bottom: Line| Borders {
             top: Some(top),
             row,
-            below_head: inner,
+            below_header: inner,
             between_rows: Some(inner),
             bottom: Some(bottom),
         };
         let open = |row: Line, below_head: Line| Borders {
             top: None,
             row,
-            below_head,
+            below_header: below_head,
             between_rows: None,
             bottom: None,
         };

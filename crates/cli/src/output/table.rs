@@ -11,7 +11,7 @@ use super::escape;
 /// A table that is built row by row.
 #[derive(Debug)]
 pub(crate) struct Table {
-    heads: Option<Vec<String>>,
+    headers: Option<Vec<String>>,
     rows: Vec<Vec<String>>,
     columns: usize,
 }
@@ -24,15 +24,15 @@ impl Table {
         let heads: Vec<String> = heads.into_iter().map(Into::into).collect();
         Self {
             columns: heads.len(),
-            heads: Some(heads),
+            headers: Some(heads),
             rows: Vec::new(),
         }
     }
 
     /// Creates a table without a header row.
-    pub(crate) fn headless(columns: usize) -> Self {
+    pub(crate) fn without_header(columns: usize) -> Self {
         Self {
-            heads: None,
+            headers: None,
             rows: Vec::new(),
             columns,
         }
@@ -61,9 +61,9 @@ impl Table {
         };
         let rule = |line: Option<Line>| line.map(|line| draw(line, &[])).unwrap_or_default();
         let mut text = rule(borders.top);
-        if let Some(heads) = &self.heads {
+        if let Some(heads) = &self.headers {
             text.push_str(&draw(borders.row, heads));
-            text.push_str(&rule(Some(borders.below_head)));
+            text.push_str(&rule(Some(borders.below_header)));
         }
         let rows: Vec<String> = self.rows.iter().map(|row| draw(borders.row, row)).collect();
         text.push_str(&rows.join(rule(borders.between_rows).as_str()));
@@ -73,7 +73,7 @@ impl Table {
 
     fn widths(&self) -> Vec<usize> {
         let width = |column: usize| {
-            let lines = self.heads.iter().chain(&self.rows);
+            let lines = self.headers.iter().chain(&self.rows);
             let widths = lines.map(|row| Self::cell(row, column).width());
             widths.max().unwrap_or_default()
         };
@@ -98,7 +98,7 @@ impl Table {
             }
             seen = true;
         }
-        seen && self.heads.is_some()
+        seen && self.headers.is_some()
     }
 }
 
@@ -106,7 +106,7 @@ impl fmt::Display for Table {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let widths = self.widths();
         let numeric: Vec<bool> = (0..self.columns).map(|c| self.is_numeric(c)).collect();
-        for row in self.heads.iter().chain(&self.rows) {
+        for row in self.headers.iter().chain(&self.rows) {
             let mut line = String::new();
             for (column, (width, numeric)) in widths.iter().zip(&numeric).enumerate() {
                 let cell = Self::cell(row, column);

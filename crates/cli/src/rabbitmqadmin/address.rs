@@ -34,7 +34,7 @@ pub(super) fn expand(mut settings: Settings) -> Result<Settings> {
         .split_once("://")
         .ok_or_else(|| invalid("expected http://HOST:PORT or https://HOST:PORT"))?;
     if rest.contains('@') {
-        return Err(invalid("it contains a user name").next("use --username and --password"));
+        return Err(invalid("it contains a user name").next_step("use --username and --password"));
     }
     let (authority, path) = rest.split_once('/').unwrap_or((rest, ""));
     let (host, port) = match authority.rsplit_once(':') {
@@ -57,7 +57,7 @@ fn set_scheme(settings: &mut Settings, scheme: &str) -> Result<()> {
         "https" => settings.set_default(Setting::Tls, "true"),
         _ => {
             let failure = Failure::usage(format!("unsupported scheme '{scheme}'"));
-            return Err(failure.next("use http or https"));
+            return Err(failure.next_step("use http or https"));
         }
     }
     Ok(())

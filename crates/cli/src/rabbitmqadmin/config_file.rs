@@ -9,7 +9,7 @@ use std::io::{ErrorKind, Read};
 
 use serde_json::Value;
 
-use crate::failure::{DATA, Failure, Result};
+use crate::failure::{EX_DATAERR, Failure, Result};
 use crate::terminal::print_error;
 
 use super::expand_home;
@@ -28,9 +28,12 @@ pub(super) fn read(path: Option<&str>, section: Option<&str>) -> Result<Settings
     let path = expand_home(path.unwrap_or(DEFAULT_PATH));
     let shown = path.display();
     let unreadable = |why: String| {
-        Failure::new(DATA, format!("cannot read the configuration file {shown}"))
-            .why(why)
-            .next("correct the file, or name another one with --config FILE")
+        Failure::new(
+            EX_DATAERR,
+            format!("cannot read the configuration file {shown}"),
+        )
+        .why(why)
+        .next_step("correct the file, or name another one with --config FILE")
     };
     let mut text = String::new();
     let file = File::open(&path);
@@ -52,11 +55,12 @@ pub(super) fn read(path: Option<&str>, section: Option<&str>) -> Result<Settings
             return Ok(settings);
         }
         let names: Vec<String> = sections.into_keys().collect();
-        return Err(
-            Failure::new(DATA, format!("section [{section}] not found in {shown}"))
-                .why(format!("available sections: {}", names.join(", ")))
-                .next("select a section with --node NAME"),
-        );
+        return Err(Failure::new(
+            EX_DATAERR,
+            format!("section [{section}] not found in {shown}"),
+        )
+        .why(format!("available sections: {}", names.join(", ")))
+        .next_step("select a section with --node NAME"));
     };
     for (key, value) in entries {
         let Some(setting) = Setting::of_key(&key) else {

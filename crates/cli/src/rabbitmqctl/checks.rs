@@ -6,17 +6,17 @@ use std::time::{Duration, Instant};
 use management_api::ClientError;
 use serde_json::{Value, json};
 
-use crate::command_context::Shell;
-use crate::commands::list::node;
-use crate::failure::{Failure, Result, UNAVAILABLE};
+use crate::command_context::CommandContext;
+use crate::commands::list::node_name;
+use crate::failure::{EX_UNAVAILABLE, Failure, Result};
 use crate::terminal::{print, print_line};
 
-use super::command_line::Asked;
+use super::command_line::CommandLine;
 use super::listeners::{listener_line, listeners};
-use super::{Verb, Verbs};
+use super::{Handler, HandlerTable};
 
-pub(super) const VERBS: Verbs = &[
-    ("ping", ping as Verb),
+pub(super) const VERBS: HandlerTable = &[
+    ("ping", ping as Handler),
     ("check_running", check_running),
     ("is_running", check_running),
     ("is_booting", is_booting),
@@ -58,7 +58,7 @@ pub(super) const VERBS: Verbs = &[
 ];
 
 /// Runs a health check of the API. Returns the reason if it fails.
-fn check(shell: &Shell, name: &str) -> Result<Option<String>> {
+fn check(shell: &CommandContext, name: &str) -> Result<Option<String>> {
     match shell.client()?.get(&format!("/api/health/checks/{name}")) {
         Ok(_) => Ok(None),
         Err(ClientError::Refused {
@@ -71,47 +71,50 @@ fn check(shell: &Shell, name: &str) -> Result<Option<String>> {
 }
 
 fn failed(what: String) -> Failure {
-    Failure::new(UNAVAILABLE, what).next("sluicectl doctor")
+    Failure::new(EX_UNAVAILABLE, what).next_step("sluicectl doctor")
 }
 
 /// A node that has responded.
-struct Alive {
+struct RespondingNode {
     /// The node's name, or the URL of its health probes if the login was refused.
     node: String,
     /// Whether the login succeeded, so that further API requests are possible.
-    may_ask: bool,
+    is_logged_in: bool,
 }
 
 /// Checks that the node responds. If the login is refused, this falls back to a health probe,
 /// because RabbitMQ's tools need no login on the node's own machine.
-fn alive(shell: &Shell, health_check: &str) -> Result<Alive> {
+fn probe_node(shell: &CommandContext, health_check: &str) -> Result<RespondingNode> {
     match shell.client()?.get("/api/overview") {
-        Ok(overview) => Ok(Alive {
+        Ok(overview) => Ok(RespondingNode {
             node: overview["node"].as_str().unwrap_or_default().to_owned(),
-            may_ask: true,
+            is_logged_in: true,
         }),
         Err(ClientError::Refused { status: 401, .. }) => {
             let health = shell.health_client()?;
             health.probe(&format!("/healthz/{health_check}"))?;
-            Ok(Alive {
+            Ok(RespondingNode {
                 node: health.url().to_owned(),
-                may_ask: false,
+                is_logged_in: false,
             })
         }
         Err(error) => Err(error.into()),
     }
 }
 
-fn ping(shell: &Shell, asked: &Asked) -> Result<()> {
-    let Alive { node, .. } = alive(shell, "live")?;
+fn ping(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
+    let RespondingNode { node, .. } = probe_node(shell, "live")?;
     let ms = shell.timeout().as_millis();
     asked.banner(&format!("Will ping {node}. Timeout: {ms} ms."));
     print("Ping succeeded\n");
     Ok(())
 }
 
-fn check_running(shell: &Shell, asked: &Asked) -> Result<()> {
-    let Alive { node, may_ask } = alive(shell, "ready")?;
+fn check_running(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
+    let RespondingNode {
+        node,
+        is_logged_in: may_ask,
+    } = probe_node(shell, "ready")?;
     asked.banner(&format!(
         "Checking if RabbitMQ is running on node {node} ..."
     ));
@@ -125,8 +128,8 @@ fn check_running(shell: &Shell, asked: &Asked) -> Result<()> {
 }
 
 /// A node that responds has finished booting.
-fn is_booting(shell: &Shell, asked: &Asked) -> Result<()> {
-    let Alive { node, .. } = alive(shell, "live")?;
+fn is_booting(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
+    let RespondingNode { node, .. } = probe_node(shell, "live")?;
     asked.banner(&format!("Asking node {node} for its boot status ..."));
     print_line(&format!(
         "RabbitMQ on node {node} is fully booted and running"
@@ -134,8 +137,8 @@ fn is_booting(shell: &Shell, asked: &Asked) -> Result<()> {
     Ok(())
 }
 
-fn check_alarms(shell: &Shell, asked: &Asked) -> Result<()> {
-    let node = node(shell)?;
+fn check_alarms(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
+    let node = node_name(shell)?;
     asked.banner(&format!(
         "Asking node {node} to report any local resource alarms ..."
     ));
@@ -145,12 +148,12 @@ fn check_alarms(shell: &Shell, asked: &Asked) -> Result<()> {
         ));
         return Ok(());
     }
-    Err(failed(sentences(&node_alarms(shell)?).join("; ")))
+    Err(failed(alarm_messages(&node_alarms(shell)?).join("; ")))
 }
 
 /// Lists the alarms. Succeeds even if there are some.
-fn alarms(shell: &Shell, asked: &Asked) -> Result<()> {
-    let node = node(shell)?;
+fn alarms(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
+    let node = node_name(shell)?;
     asked.banner(&format!(
         "Asking node {node} to report any known resource alarms ..."
     ));
@@ -160,8 +163,8 @@ fn alarms(shell: &Shell, asked: &Asked) -> Result<()> {
         let told = match alarms.is_empty() {
             true => json!({"node": node, "result": "ok", "alarms": []}),
             false => json!({
-                "global": sentences(elsewhere),
-                "local": sentences(here),
+                "global": alarm_messages(elsewhere),
+                "local": alarm_messages(here),
                 "message": format!("Node {node} reported alarms"),
                 "result": "ok",
             }),
@@ -173,12 +176,12 @@ fn alarms(shell: &Shell, asked: &Asked) -> Result<()> {
         true => print_line(&format!(
             "Node {node} reported no alarms, local or clusterwide"
         )),
-        false => print(&(sentences(&alarms).join("\n") + "\n")),
+        false => print(&(alarm_messages(&alarms).join("\n") + "\n")),
     }
     Ok(())
 }
 
-fn sentences<'a>(alarms: impl IntoIterator<Item = &'a (String, &'static str)>) -> Vec<String> {
+fn alarm_messages<'a>(alarms: impl IntoIterator<Item = &'a (String, &'static str)>) -> Vec<String> {
     let alarms = alarms.into_iter();
     alarms
         .map(|(node, word)| format!("{word} alarm on node {node}"))
@@ -186,7 +189,7 @@ fn sentences<'a>(alarms: impl IntoIterator<Item = &'a (String, &'static str)>) -
 }
 
 /// Returns each alarm as the node's name and the resource that is low.
-pub(super) fn node_alarms(shell: &Shell) -> Result<Vec<(String, &'static str)>> {
+pub(super) fn node_alarms(shell: &CommandContext) -> Result<Vec<(String, &'static str)>> {
     let nodes = shell.client()?.get("/api/nodes")?;
     let mut alarms = Vec::new();
     for node in nodes.as_array().into_iter().flatten() {
@@ -204,8 +207,8 @@ pub(super) fn node_alarms(shell: &Shell) -> Result<Vec<(String, &'static str)>> 
 }
 
 // rabbitmq: as documented up to 4.2; in 4.3 the command does nothing
-fn check_local_alarms(shell: &Shell, asked: &Asked) -> Result<()> {
-    let node = node(shell)?;
+fn check_local_alarms(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
+    let node = node_name(shell)?;
     asked.banner(&format!(
         "Asking node {node} to report any local resource alarms ..."
     ));
@@ -214,7 +217,7 @@ fn check_local_alarms(shell: &Shell, asked: &Asked) -> Result<()> {
         return Ok(());
     };
     let alarms = node_alarms(shell)?;
-    let local = sentences(alarms.iter().filter(|(name, _)| *name == node));
+    let local = alarm_messages(alarms.iter().filter(|(name, _)| *name == node));
     // The alarm may have cleared between the two requests.
     Err(failed(if local.is_empty() {
         why
@@ -224,16 +227,16 @@ fn check_local_alarms(shell: &Shell, asked: &Asked) -> Result<()> {
 }
 
 // rabbitmq: kept for scripts that still call it
-fn node_health_check(_: &Shell, _: &Asked) -> Result<()> {
+fn node_health_check(_: &CommandContext, _: &CommandLine) -> Result<()> {
     print(
         "This check is deprecated and does nothing. Use check_running and check_alarms instead.\n",
     );
     Ok(())
 }
 
-fn check_port_listener(shell: &Shell, asked: &Asked) -> Result<()> {
-    let [port] = asked.exactly(["port"])?;
-    let node = node(shell)?;
+fn check_port_listener(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
+    let [port] = asked.exact_arguments(["port"])?;
+    let node = node_name(shell)?;
     asked.banner(&format!(
         "Asking node {node} if there's an active listener on port {port} ..."
     ));
@@ -252,9 +255,9 @@ fn check_port_listener(shell: &Shell, asked: &Asked) -> Result<()> {
     )))
 }
 
-fn check_protocol_listener(shell: &Shell, asked: &Asked) -> Result<()> {
-    let [protocol] = asked.exactly(["protocol"])?;
-    let node = node(shell)?;
+fn check_protocol_listener(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
+    let [protocol] = asked.exact_arguments(["protocol"])?;
+    let node = node_name(shell)?;
     asked.banner(&format!(
         "Asking node {node} if there's an active listener for protocol {protocol} ..."
     ));
@@ -283,10 +286,10 @@ fn check_protocol_listener(shell: &Shell, asked: &Asked) -> Result<()> {
 }
 
 /// The timeout for one TCP connection attempt.
-const CONNECT_MAX: Duration = Duration::from_secs(5);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-fn check_port_connectivity(shell: &Shell, asked: &Asked) -> Result<()> {
-    let node = node(shell)?;
+fn check_port_connectivity(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
+    let node = node_name(shell)?;
     asked.banner(&format!(
         "Testing TCP connections to all active listeners on node {node} using hostname resolution ..."
     ));
@@ -307,7 +310,7 @@ fn check_port_connectivity(shell: &Shell, asked: &Asked) -> Result<()> {
             .into_iter()
             .flatten();
         let reached =
-            addresses.any(|address| TcpStream::connect_timeout(&address, CONNECT_MAX).is_ok());
+            addresses.any(|address| TcpStream::connect_timeout(&address, CONNECT_TIMEOUT).is_ok());
         if reached { &mut ports } else { &mut unreached }.push(port.to_string());
     }
     if unreached.is_empty() {
@@ -332,8 +335,8 @@ fn host_of(url: &str) -> &str {
     }
 }
 
-fn check_virtual_hosts(shell: &Shell, asked: &Asked) -> Result<()> {
-    let node = node(shell)?;
+fn check_virtual_hosts(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
+    let node = node_name(shell)?;
     asked.banner(&format!(
         "Checking if all vhosts are running on node {node} ..."
     ));
@@ -346,10 +349,10 @@ fn check_virtual_hosts(shell: &Shell, asked: &Asked) -> Result<()> {
     }
 }
 
-fn check_certificate_expiration(shell: &Shell, asked: &Asked) -> Result<()> {
+fn check_certificate_expiration(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
     let within = asked.option("within").unwrap_or("4");
     let unit = asked.option("unit").unwrap_or("weeks");
-    let node = node(shell)?;
+    let node = node_name(shell)?;
     asked.banner(&format!(
         "Checking certificate expiration on node {node} within {within} {unit} ..."
     ));
@@ -364,8 +367,8 @@ fn check_certificate_expiration(shell: &Shell, asked: &Asked) -> Result<()> {
     }
 }
 
-fn check_if_node_is_quorum_critical(shell: &Shell, asked: &Asked) -> Result<()> {
-    let node = node(shell)?;
+fn check_if_node_is_quorum_critical(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
+    let node = node_name(shell)?;
     asked.banner(&format!(
         "Checking if node {node} is critical for quorum of any quorum queues ..."
     ));
@@ -384,24 +387,27 @@ fn check_if_node_is_quorum_critical(shell: &Shell, asked: &Asked) -> Result<()> 
 }
 
 /// The default timeout of `await_online_quorum_plus_one`.
-const OTHERS_WITHIN: Duration = Duration::from_secs(120);
-const OTHERS_LOOK: Duration = Duration::from_millis(500);
+const QUORUM_WAIT_TIMEOUT: Duration = Duration::from_secs(120);
+const QUORUM_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 // rabbitmq: rabbitmq-upgrade, before a node is stopped
-fn await_online_quorum_plus_one(shell: &Shell, asked: &Asked) -> Result<()> {
+fn await_online_quorum_plus_one(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
     asked.banner("Will wait for a quorum + 1 of nodes to be online for all quorum queues ...");
-    let end = Instant::now() + shell.timeout_or(OTHERS_WITHIN);
+    let end = Instant::now() + shell.timeout_or(QUORUM_WAIT_TIMEOUT);
     while let Some(why) = check(shell, "node-is-quorum-critical")? {
         if Instant::now() >= end {
             let what = "Timed out while waiting for a quorum + 1 of nodes to be online";
             return Err(failed(what.to_owned()).why(why));
         }
-        std::thread::sleep(OTHERS_LOOK);
+        std::thread::sleep(QUORUM_POLL_INTERVAL);
     }
     Ok(())
 }
 
-fn check_for_quorum_queues_without_an_elected_leader(shell: &Shell, asked: &Asked) -> Result<()> {
+fn check_for_quorum_queues_without_an_elected_leader(
+    shell: &CommandContext,
+    asked: &CommandLine,
+) -> Result<()> {
     let vhost = asked.vhost();
     let pattern = asked.arguments().first().map_or(".*", String::as_str);
     let pattern = management_api::encoded(pattern);
@@ -422,8 +428,8 @@ fn check_for_quorum_queues_without_an_elected_leader(shell: &Shell, asked: &Aske
     }
 }
 
-fn check_metadata_store(shell: &Shell, asked: &Asked) -> Result<()> {
-    let node = node(shell)?;
+fn check_metadata_store(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
+    let node = node_name(shell)?;
     asked.banner(&format!(
         "Checking if the metadata store on node {node} is initialized ..."
     ));
@@ -442,7 +448,7 @@ fn check_metadata_store(shell: &Shell, asked: &Asked) -> Result<()> {
     }
 }
 
-fn check_deprecated(shell: &Shell, asked: &Asked) -> Result<()> {
+fn check_deprecated(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
     asked.banner("Checking if any deprecated features are used ...");
     let used = shell.client()?.get("/api/deprecated-features/used")?;
     let names: Vec<_> = used
@@ -461,7 +467,7 @@ fn check_deprecated(shell: &Shell, asked: &Asked) -> Result<()> {
     )))
 }
 
-fn has_reached_target_cluster_size(shell: &Shell, asked: &Asked) -> Result<()> {
+fn has_reached_target_cluster_size(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
     asked.banner("Checking if the cluster has reached its target size ...");
     match check(shell, "reached-target-cluster-size")? {
         None => {
@@ -472,8 +478,8 @@ fn has_reached_target_cluster_size(shell: &Shell, asked: &Asked) -> Result<()> {
     }
 }
 
-fn list_listeners(shell: &Shell, asked: &Asked) -> Result<()> {
-    let node = node(shell)?;
+fn list_listeners(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
+    let node = node_name(shell)?;
     asked.banner(&format!(
         "Asking node {node} to report its protocol listeners ..."
     ));

@@ -2,17 +2,17 @@
 
 use serde_json::{Map, Value, json};
 
-use crate::command_context::Shell;
+use crate::command_context::CommandContext;
 use crate::failure::Result;
 use crate::output::cell;
 use crate::terminal::print;
 
 use super::checks::node_alarms;
-use super::command_line::Asked;
+use super::command_line::CommandLine;
 use super::listeners::{listener_line, listeners_json};
-use super::status::listed;
+use super::status::bullet_list;
 
-pub(super) fn cluster_status(shell: &Shell, asked: &Asked) -> Result<()> {
+pub(super) fn cluster_status(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
     let client = shell.client()?;
     let overview = client.get("/api/overview")?;
     let nodes = client.get("/api/nodes")?;
@@ -121,6 +121,6 @@ fn cluster_text(
             let version = cell(node.get("rabbitmq_version"));
             (!version.is_empty()).then(|| format!("{}: RabbitMQ {version}", name(node)))
         }),
-        listed(&json!(alarms)),
+        bullet_list(&json!(alarms)),
     )
 }

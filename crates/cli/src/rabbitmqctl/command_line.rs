@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 use std::str::FromStr;
 
-use crate::arguments::Shared;
-use crate::failure::{Failure, Result, USAGE};
+use crate::arguments::GlobalOptions;
+use crate::failure::{EX_USAGE, Failure, Result};
 
 /// Options that take no value.
 const FLAGS: [&str; 26] = [
@@ -52,12 +52,12 @@ const SHORT: [(&str, &str); 9] = [
 
 /// A parsed command line: the positional words, starting with the verb, and the options.
 #[derive(Debug, Default)]
-pub(super) struct Asked {
+pub(super) struct CommandLine {
     words: Vec<String>,
     options: BTreeMap<String, String>,
 }
 
-impl Asked {
+impl CommandLine {
     /// Parses a command line whose first word is the program's name.
     pub(super) fn parse(line: &[String]) -> Result<Self> {
         let mut asked = Self::default();
@@ -73,13 +73,13 @@ impl Asked {
                 only_words = true;
                 continue;
             }
-            let (name, value) = named(word)?;
+            let (name, value) = parse_option(word)?;
             let value = match value {
                 Some(value) => value,
                 None if FLAGS.contains(&name.as_str()) => "true".into(),
                 None => rest
                     .next()
-                    .ok_or_else(|| Failure::new(USAGE, format!("option {word} needs a value")))?
+                    .ok_or_else(|| Failure::new(EX_USAGE, format!("option {word} needs a value")))?
                     .clone(),
             };
             asked.options.insert(name, value);
@@ -97,13 +97,13 @@ impl Asked {
     }
 
     /// Returns the same arguments as string slices, for pattern matching.
-    pub(super) fn words(&self) -> Vec<&str> {
+    pub(super) fn argument_strs(&self) -> Vec<&str> {
         self.arguments().iter().map(String::as_str).collect()
     }
 
     /// Returns exactly `N` arguments, or a usage error that lists `names`.
-    pub(super) fn exactly<const N: usize>(&self, names: [&str; N]) -> Result<[&str; N]> {
-        <[&str; N]>::try_from(self.words()).map_err(|words| {
+    pub(super) fn exact_arguments<const N: usize>(&self, names: [&str; N]) -> Result<[&str; N]> {
+        <[&str; N]>::try_from(self.argument_strs()).map_err(|words| {
             let verb = self.verb();
             let wanted = names.map(|name| format!("<{name}>")).join(" ");
             let fault = if words.len() < N {
@@ -111,8 +111,8 @@ impl Asked {
             } else {
                 "too many args"
             };
-            Failure::new(USAGE, format!("Error (argument validation): {fault}."))
-                .next(format!("{verb} {wanted}"))
+            Failure::new(EX_USAGE, format!("Error (argument validation): {fault}."))
+                .next_step(format!("{verb} {wanted}"))
         })
     }
 
@@ -131,7 +131,7 @@ impl Asked {
         };
         value.parse::<T>().map(Some).map_err(|_| {
             Failure::new(
-                USAGE,
+                EX_USAGE,
                 format!("'{value}' is not a valid number for --{name}"),
             )
         })
@@ -157,7 +157,7 @@ impl Asked {
     }
 
     /// Converts the connection and login options to the native global options.
-    pub(super) fn shared(&self) -> Result<Shared> {
+    pub(super) fn global_options(&self) -> Result<GlobalOptions> {
         let text = |name: &str| self.option(name).map(str::to_owned);
         // rabbitmq: a timeout of -1 means infinity
         let timeout = self.number::<f64>("timeout")?;
@@ -168,7 +168,7 @@ impl Asked {
                 seconds
             }
         });
-        Ok(Shared {
+        Ok(GlobalOptions {
             context: text("context"),
             url: text("url"),
             host: text("host"),
@@ -183,12 +183,12 @@ impl Asked {
             insecure: self.has("insecure"),
             timeout,
             quiet: self.has("quiet") || self.has("silent"),
-            ..Shared::default()
+            ..GlobalOptions::default()
         })
     }
 }
 
-fn named(word: &str) -> Result<(String, Option<String>)> {
+fn parse_option(word: &str) -> Result<(String, Option<String>)> {
     if let Some(long) = word.strip_prefix("--") {
         return Ok(match long.split_once('=') {
             Some((name, value)) => (name.to_owned(), Some(value.to_owned())),
@@ -198,16 +198,16 @@ fn named(word: &str) -> Result<(String, Option<String>)> {
     let short = SHORT.iter().find(|(short, _)| *short == word);
     short
         .map(|(_, long)| ((*long).to_owned(), None))
-        .ok_or_else(|| Failure::new(USAGE, format!("unknown option {word}")))
+        .ok_or_else(|| Failure::new(EX_USAGE, format!("unknown option {word}")))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn asked(line: &str) -> Asked {
+    fn asked(line: &str) -> CommandLine {
         let words: Vec<String> = line.split(' ').map(str::to_owned).collect();
-        Asked::parse(&words).expect("a command line")
+        CommandLine::parse(&words).expect("a command line")
     }
 
     #[test]

@@ -3,19 +3,19 @@
 
 use serde_json::{Value, json};
 
-use crate::command_context::Shell;
-use crate::commands::list::node;
+use crate::command_context::CommandContext;
+use crate::commands::list::node_name;
 use crate::failure::Result;
 use crate::terminal::print;
 
 use super::alarm_limits::set_alarm_limits;
-use super::command_line::Asked;
-use super::node::not_here;
-use super::users::knows_password;
+use super::command_line::CommandLine;
+use super::node::unsupported;
+use super::users::is_password_valid;
 
 /// A recognized expression.
 #[derive(Debug, PartialEq)]
-enum Meant {
+enum Expression {
     /// Sets or clears an alarm. Holds the body of the HTTP request.
     Alarm(Value),
     /// Returns the node's name.
@@ -24,19 +24,19 @@ enum Meant {
     Password { user: String, password: String },
 }
 
-pub(super) fn eval(shell: &Shell, asked: &Asked) -> Result<()> {
-    match meant(&asked.words().join(" ")) {
-        Some(Meant::Alarm(limits)) => {
+pub(super) fn eval(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
+    match parse_expression(&asked.argument_strs().join(" ")) {
+        Some(Expression::Alarm(limits)) => {
             set_alarm_limits(shell, &limits)?;
             print("ok\n");
             Ok(())
         }
-        Some(Meant::Node) => {
-            print(&format!("'{}'\n", node(shell)?));
+        Some(Expression::Node) => {
+            print(&format!("'{}'\n", node_name(shell)?));
             Ok(())
         }
-        Some(Meant::Password { user, password }) => {
-            print(&match knows_password(shell, &user, &password)? {
+        Some(Expression::Password { user, password }) => {
+            print(&match is_password_valid(shell, &user, &password)? {
                 true => format!("{{ok,{{user,<<\"{user}\">>,[],[]}}}}\n"),
                 false => format!(
                     "{{refused,<<\"{user}\">>,\"user '~ts' - invalid credentials\",[<<\"{user}\">>]}}\n"
@@ -45,14 +45,14 @@ pub(super) fn eval(shell: &Shell, asked: &Asked) -> Result<()> {
             Ok(())
         }
         None => Err(
-            not_here(asked, "SluiceMQ cannot evaluate Erlang expressions")
-                .next("use sluicectl status, sluicectl show or the HTTP API instead"),
+            unsupported(asked, "SluiceMQ cannot evaluate Erlang expressions")
+                .next_step("use sluicectl status, sluicectl show or the HTTP API instead"),
         ),
     }
 }
 
-fn meant(expression: &str) -> Option<Meant> {
-    if let Some(asked) = password(expression) {
+fn parse_expression(expression: &str) -> Option<Expression> {
+    if let Some(asked) = parse_password_check(expression) {
         return Some(asked);
     }
     let mut compact = expression.replace(char::is_whitespace, "");
@@ -60,7 +60,7 @@ fn meant(expression: &str) -> Option<Meant> {
         compact.pop();
     }
     if compact == "node()" {
-        return Some(Meant::Node);
+        return Some(Expression::Node);
     }
     let (call, raised) = match compact.strip_prefix("rabbit_alarm:set_alarm({") {
         Some(call) => (call.strip_suffix(",[]})")?, true),
@@ -72,15 +72,15 @@ fn meant(expression: &str) -> Option<Meant> {
     let resource = call.strip_prefix("{resource_limit,")?;
     let (resource, _node) = resource.strip_suffix('}')?.split_once(',')?;
     match resource {
-        "memory" => Some(Meant::Alarm(json!({"memory_alarm": raised}))),
-        "disk" => Some(Meant::Alarm(json!({"disk_alarm": raised}))),
+        "memory" => Some(Expression::Alarm(json!({"memory_alarm": raised}))),
+        "disk" => Some(Expression::Alarm(json!({"disk_alarm": raised}))),
         _ => None,
     }
 }
 
 /// Parses a `check_user_pass_login` call. The user and password may contain anything but double
 /// quotes.
-fn password(expression: &str) -> Option<Meant> {
+fn parse_password_check(expression: &str) -> Option<Expression> {
     let call = expression.trim().trim_end_matches('.').trim_end();
     let call = call.strip_prefix("rabbit_access_control:check_user_pass_login(")?;
     let mut quoted = call.strip_suffix(')')?.split('"');
@@ -92,7 +92,7 @@ fn password(expression: &str) -> Option<Meant> {
     );
     // Exactly one piece must follow the last quote: the syntax that closes the argument.
     let is_whole = quoted.next().is_some() && quoted.next().is_none();
-    is_whole.then(|| Meant::Password {
+    is_whole.then(|| Expression::Password {
         user: user.to_owned(),
         password: password.to_owned(),
     })
@@ -105,23 +105,26 @@ mod tests {
     #[test]
     fn alarms_are_raised_and_ended_in_erlangs_words() {
         let raise = "rabbit_alarm:set_alarm({{resource_limit, disk, node()}, []}).";
-        let alarm = |limits| Some(Meant::Alarm(limits));
-        assert_eq!(meant(raise), alarm(json!({"disk_alarm": true})));
+        let alarm = |limits| Some(Expression::Alarm(limits));
+        assert_eq!(parse_expression(raise), alarm(json!({"disk_alarm": true})));
         let end = "rabbit_alarm:clear_alarm({resource_limit, memory, 'rabbit@host'}).";
-        assert_eq!(meant(end), alarm(json!({"memory_alarm": false})));
-        assert_eq!(meant("node()."), Some(Meant::Node));
+        assert_eq!(parse_expression(end), alarm(json!({"memory_alarm": false})));
+        assert_eq!(parse_expression("node()."), Some(Expression::Node));
         for text in ["list_to_binary(\"NAME\")", "<<\"NAME\">>"] {
             let [user, password] = ["bob", "a b.)"].map(|name| text.replace("NAME", name));
             let ask = format!("rabbit_access_control:check_user_pass_login({user}, {password}).");
             let (user, password) = ("bob".to_owned(), "a b.)".to_owned());
-            assert_eq!(meant(&ask), Some(Meant::Password { user, password }));
+            assert_eq!(
+                parse_expression(&ask),
+                Some(Expression::Password { user, password })
+            );
         }
         for other in [
             "",
             "ok.",
             "rabbit_alarm:set_alarm({{resource_limit, cpu, node()}, []}).",
         ] {
-            assert_eq!(meant(other), None, "{other}");
+            assert_eq!(parse_expression(other), None, "{other}");
         }
     }
 }

@@ -2,10 +2,10 @@
 
 mod topics;
 
-use super::{knows, unknown_command};
+use super::{is_rabbitmqctl_verb, unknown_command};
 use crate::failure::Result;
 use crate::terminal::print;
-use topics::{Entry, TOPICS};
+use topics::{HelpEntry, TOPICS};
 
 /// The column at which the lists of names in the main help wrap.
 const WIDTH: usize = 100;
@@ -24,7 +24,7 @@ Common options:
       --erlang-cookie TEXT No effect: commands log in over HTTP
 ";
 
-fn entries() -> impl Iterator<Item = Entry> {
+fn entries() -> impl Iterator<Item = HelpEntry> {
     TOPICS.iter().flat_map(|topic| topic.1.iter().copied())
 }
 
@@ -46,7 +46,7 @@ pub(super) fn show(command: Option<&str>) -> Result<()> {
         return Err(unknown_command(command));
     };
     // Under the name `sluicectl`, the remaining verbs mean something else or do not exist.
-    let program = match knows(name) {
+    let program = match is_rabbitmqctl_verb(name) {
         true => "sluicectl",
         false => "rabbitmqctl",
     };
@@ -75,7 +75,7 @@ pub(crate) fn summary() -> String {
     for &(topic, commands) in TOPICS {
         text.push_str(&format!("\n  {topic}:"));
         let mut column = WIDTH;
-        for &(name, _, _) in commands.iter().filter(|entry| knows(entry.0)) {
+        for &(name, _, _) in commands.iter().filter(|entry| is_rabbitmqctl_verb(entry.0)) {
             if column + 1 + name.len() > WIDTH {
                 text.push_str("\n   ");
                 column = 3;

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::command_context::Shell;
+use crate::command_context::CommandContext;
 use crate::failure::Result;
 
 /// Returns the description that is printed for a listener's protocol.
@@ -29,7 +29,7 @@ pub(super) fn listener_line(listener: &Value) -> String {
     format!("Interface: {address}, port: {port}, protocol: {protocol}, purpose: {purpose}\n")
 }
 
-pub(super) fn listeners(shell: &Shell) -> Result<Vec<Value>> {
+pub(super) fn listeners(shell: &CommandContext) -> Result<Vec<Value>> {
     let mut overview = shell.client()?.get("/api/overview")?;
     Ok(match overview["listeners"].take() {
         Value::Array(listeners) => listeners,

@@ -3,17 +3,17 @@
 use management_api::api_path;
 use serde_json::{Value, json};
 
-use crate::command_context::Shell;
+use crate::command_context::CommandContext;
 use crate::failure::Result;
-use crate::object_kinds::Kind;
+use crate::object_kinds::ObjectKind;
 
-use super::command_line::Asked;
+use super::command_line::CommandLine;
 use super::options::named_node;
 use super::rows::{self, Field};
-use super::{Verb, Verbs};
+use super::{Handler, HandlerTable};
 
-pub(super) const VERBS: Verbs = &[
-    ("list_queues", list_queues as Verb),
+pub(super) const VERBS: HandlerTable = &[
+    ("list_queues", list_queues as Handler),
     ("list_unresponsive_queues", list_unresponsive_queues),
     ("list_exchanges", list_exchanges),
     ("list_bindings", list_bindings),
@@ -24,7 +24,7 @@ pub(super) const VERBS: Verbs = &[
     ("list_deprecated_features", list_deprecated_features),
 ];
 
-pub(super) fn fetch(shell: &Shell, path: &str) -> Result<Vec<Value>> {
+pub(super) fn fetch(shell: &CommandContext, path: &str) -> Result<Vec<Value>> {
     Ok(match shell.client()?.get(path)? {
         Value::Array(rows) => rows,
         _ => Vec::new(),
@@ -33,12 +33,16 @@ pub(super) fn fetch(shell: &Shell, path: &str) -> Result<Vec<Value>> {
 
 /// Fetches a list of a virtual host. For an unknown virtual host the list is empty.
 // rabbitmq: list_queues of an unknown vhost prints nothing and succeeds
-fn of_vhost(shell: &Shell, asked: &Asked, kind: Kind) -> Result<Vec<Value>> {
-    let path = kind.path(Some(asked.vhost()), "");
+fn fetch_in_vhost(
+    shell: &CommandContext,
+    asked: &CommandLine,
+    kind: ObjectKind,
+) -> Result<Vec<Value>> {
+    let path = kind.list_path(Some(asked.vhost()), "");
     match shell.client()?.get(&path) {
         Ok(Value::Array(rows)) => Ok(rows),
         Ok(_) => Ok(Vec::new()),
-        Err(error) if crate::commands::delete::is_missing(&error) => Ok(Vec::new()),
+        Err(error) if crate::commands::delete::is_not_found(&error) => Ok(Vec::new()),
         Err(error) => Err(error.into()),
     }
 }
@@ -87,8 +91,8 @@ const QUEUE: &[Field] = &[
 ];
 
 /// Returns the queues of the virtual host; with `--local`, only those that the node leads.
-fn fetch_queues(shell: &Shell, asked: &Asked) -> Result<Vec<Value>> {
-    let mut queues = of_vhost(shell, asked, Kind::Queues)?;
+fn fetch_queues(shell: &CommandContext, asked: &CommandLine) -> Result<Vec<Value>> {
+    let mut queues = fetch_in_vhost(shell, asked, ObjectKind::Queues)?;
     if asked.has("local") {
         let node = named_node(shell, asked)?;
         queues.retain(|queue| queue["node"] == node.as_str());
@@ -96,8 +100,8 @@ fn fetch_queues(shell: &Shell, asked: &Asked) -> Result<Vec<Value>> {
     Ok(queues)
 }
 
-fn list_queues(shell: &Shell, asked: &Asked) -> Result<()> {
-    let fields = rows::chosen(asked, QUEUE, &["name", "messages"])?;
+fn list_queues(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
+    let fields = rows::select_fields(asked, QUEUE, &["name", "messages"])?;
     let timeout = shell.timeout().as_secs_f64();
     asked.banner(&format!("Timeout: {timeout:.1} seconds ..."));
     asked.banner(&format!("Listing queues for vhost {} ...", asked.vhost()));
@@ -112,8 +116,8 @@ fn list_queues(shell: &Shell, asked: &Asked) -> Result<()> {
 }
 
 /// Lists queues that are down or have crashed. Any other queue responds whenever the broker does.
-fn list_unresponsive_queues(shell: &Shell, asked: &Asked) -> Result<()> {
-    let fields = rows::chosen(asked, QUEUE, &["name"])?;
+fn list_unresponsive_queues(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
+    let fields = rows::select_fields(asked, QUEUE, &["name"])?;
     asked.banner(&format!(
         "Listing unresponsive queues for vhost {} ...",
         asked.vhost()
@@ -123,7 +127,7 @@ fn list_unresponsive_queues(shell: &Shell, asked: &Asked) -> Result<()> {
     rows::show(asked, &queues, &fields)
 }
 
-fn list_exchanges(shell: &Shell, asked: &Asked) -> Result<()> {
+fn list_exchanges(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
     const FIELDS: &[Field] = &[
         ("name", "name"),
         ("type", "type"),
@@ -135,15 +139,19 @@ fn list_exchanges(shell: &Shell, asked: &Asked) -> Result<()> {
         ("user_who_performed_action", "user_who_performed_action"),
         ("vhost", "vhost"),
     ];
-    let fields = rows::chosen(asked, FIELDS, &["name", "type"])?;
+    let fields = rows::select_fields(asked, FIELDS, &["name", "type"])?;
     asked.banner(&format!(
         "Listing exchanges for vhost {} ...",
         asked.vhost()
     ));
-    rows::show(asked, &of_vhost(shell, asked, Kind::Exchanges)?, &fields)
+    rows::show(
+        asked,
+        &fetch_in_vhost(shell, asked, ObjectKind::Exchanges)?,
+        &fields,
+    )
 }
 
-fn list_bindings(shell: &Shell, asked: &Asked) -> Result<()> {
+fn list_bindings(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
     const FIELDS: &[Field] = &[
         ("source_name", "source"),
         ("source_kind", "source_kind"),
@@ -161,16 +169,16 @@ fn list_bindings(shell: &Shell, asked: &Asked) -> Result<()> {
         "routing_key",
         "arguments",
     ];
-    let fields = rows::chosen(asked, FIELDS, &usual)?;
+    let fields = rows::select_fields(asked, FIELDS, &usual)?;
     asked.banner(&format!("Listing bindings for vhost {}...", asked.vhost()));
-    let mut bindings = of_vhost(shell, asked, Kind::Bindings)?;
+    let mut bindings = fetch_in_vhost(shell, asked, ObjectKind::Bindings)?;
     for binding in &mut bindings {
         binding["source_kind"] = json!("exchange");
     }
     rows::show(asked, &bindings, &fields)
 }
 
-fn list_connections(shell: &Shell, asked: &Asked) -> Result<()> {
+fn list_connections(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
     const FIELDS: &[Field] = &[
         ("pid", "pid"),
         ("name", "name"),
@@ -205,7 +213,7 @@ fn list_connections(shell: &Shell, asked: &Asked) -> Result<()> {
         ("send_pend", "send_pend"),
         ("node", "node"),
     ];
-    let fields = rows::chosen(asked, FIELDS, &["user", "peer_host", "peer_port", "state"])?;
+    let fields = rows::select_fields(asked, FIELDS, &["user", "peer_host", "peer_port", "state"])?;
     asked.banner("Listing connections ...");
     let mut connections = fetch(shell, "/api/connections")?;
     for connection in &mut connections {
@@ -216,7 +224,7 @@ fn list_connections(shell: &Shell, asked: &Asked) -> Result<()> {
     rows::show(asked, &connections, &fields)
 }
 
-fn list_channels(shell: &Shell, asked: &Asked) -> Result<()> {
+fn list_channels(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
     const FIELDS: &[Field] = &[
         ("pid", "name"),
         ("connection", "connection_details.name"),
@@ -235,12 +243,12 @@ fn list_channels(shell: &Shell, asked: &Asked) -> Result<()> {
         ("state", "state"),
     ];
     let usual = ["pid", "user", "consumer_count", "messages_unacknowledged"];
-    let fields = rows::chosen(asked, FIELDS, &usual)?;
+    let fields = rows::select_fields(asked, FIELDS, &usual)?;
     asked.banner("Listing channels ...");
     rows::show(asked, &fetch(shell, "/api/channels")?, &fields)
 }
 
-fn list_consumers(shell: &Shell, asked: &Asked) -> Result<()> {
+fn list_consumers(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
     const FIELDS: &[Field] = &[
         ("queue_name", "queue.name"),
         ("channel_pid", "channel_details.name"),
@@ -262,12 +270,16 @@ fn list_consumers(shell: &Shell, asked: &Asked) -> Result<()> {
         "active",
         "arguments",
     ];
-    let fields = rows::chosen(asked, FIELDS, &usual)?;
+    let fields = rows::select_fields(asked, FIELDS, &usual)?;
     asked.banner(&format!("Listing consumers in vhost {} ...", asked.vhost()));
-    rows::show(asked, &of_vhost(shell, asked, Kind::Consumers)?, &fields)
+    rows::show(
+        asked,
+        &fetch_in_vhost(shell, asked, ObjectKind::Consumers)?,
+        &fields,
+    )
 }
 
-fn list_feature_flags(shell: &Shell, asked: &Asked) -> Result<()> {
+fn list_feature_flags(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
     const FIELDS: &[Field] = &[
         ("name", "name"),
         ("state", "state"),
@@ -276,12 +288,12 @@ fn list_feature_flags(shell: &Shell, asked: &Asked) -> Result<()> {
         ("desc", "desc"),
         ("doc_url", "doc_url"),
     ];
-    let fields = rows::chosen(asked, FIELDS, &["name", "state"])?;
+    let fields = rows::select_fields(asked, FIELDS, &["name", "state"])?;
     asked.banner("Listing feature flags ...");
     rows::show(asked, &fetch(shell, "/api/feature-flags")?, &fields)
 }
 
-fn list_deprecated_features(shell: &Shell, asked: &Asked) -> Result<()> {
+fn list_deprecated_features(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
     const FIELDS: &[Field] = &[
         ("name", "name"),
         ("deprecation_phase", "deprecation_phase"),
@@ -289,7 +301,7 @@ fn list_deprecated_features(shell: &Shell, asked: &Asked) -> Result<()> {
         ("provided_by", "provided_by"),
         ("desc", "desc"),
     ];
-    let fields = rows::chosen(asked, FIELDS, &["name", "deprecation_phase", "state"])?;
+    let fields = rows::select_fields(asked, FIELDS, &["name", "deprecation_phase", "state"])?;
     asked.banner("Listing deprecated features ...");
     let path = match asked.has("used") {
         true => api_path(["deprecated-features", "used"]),

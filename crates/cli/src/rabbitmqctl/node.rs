@@ -4,23 +4,23 @@
 use management_api::api_path;
 use serde_json::json;
 
-use crate::command_context::Shell;
+use crate::command_context::CommandContext;
 use crate::commands::cluster;
-use crate::commands::list::node;
-use crate::failure::{Failure, Result, SOFTWARE, USAGE};
+use crate::commands::list::node_name;
+use crate::failure::{EX_SOFTWARE, EX_USAGE, Failure, Result};
 use crate::output::cell;
 use crate::terminal::print;
 
 use super::alarm_limits::{set_disk_free_limit, set_vm_memory_high_watermark};
 use super::cluster_status::cluster_status;
-use super::command_line::Asked;
+use super::command_line::CommandLine;
 use super::eval::eval;
 use super::status::{memory_breakdown, status};
 use super::wait::{await_online_nodes, await_startup, wait};
-use super::{Verb, Verbs};
+use super::{Handler, HandlerTable};
 
-pub(super) const VERBS: Verbs = &[
-    ("status", status as Verb),
+pub(super) const VERBS: HandlerTable = &[
+    ("status", status as Handler),
     ("cluster_status", cluster_status),
     ("forget_cluster_node", forget_cluster_node),
     ("join_cluster", join_cluster),
@@ -33,40 +33,40 @@ pub(super) const VERBS: Verbs = &[
     ("enable_feature_flag", enable_feature_flag),
     ("environment", environment),
     ("report", report),
-    ("shutdown", by_signal),
-    ("stop", by_signal),
-    ("start_app", by_signal),
-    ("stop_app", by_signal),
-    ("reset", by_signal),
-    ("force_reset", by_signal),
+    ("shutdown", refuse_lifecycle_command),
+    ("stop", refuse_lifecycle_command),
+    ("start_app", refuse_lifecycle_command),
+    ("stop_app", refuse_lifecycle_command),
+    ("reset", refuse_lifecycle_command),
+    ("force_reset", refuse_lifecycle_command),
     ("eval", eval),
-    ("drain", act),
-    ("revive", act),
-    ("suspend_listeners", act),
-    ("resume_listeners", act),
+    ("drain", run_node_action),
+    ("revive", run_node_action),
+    ("suspend_listeners", run_node_action),
+    ("resume_listeners", run_node_action),
     ("post_upgrade", nothing_to_do),
     ("await_online_synchronized_mirror", nothing_to_do),
     ("check_if_node_is_mirror_sync_critical", nothing_to_do),
     ("set_vm_memory_high_watermark", set_vm_memory_high_watermark),
     ("set_disk_free_limit", set_disk_free_limit),
-    ("set_log_level", by_settings),
+    ("set_log_level", refuse_set_log_level),
 ];
 
-fn forget_cluster_node(shell: &Shell, asked: &Asked) -> Result<()> {
-    let [node] = asked.exactly(["node"])?;
+fn forget_cluster_node(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
+    let [node] = asked.exact_arguments(["node"])?;
     asked.banner(&format!("Removing node {node} from the cluster"));
     cluster::forget(shell, node)
 }
 
 /// Always fails: a node joins through its configuration, not while it is running.
-fn join_cluster(_: &Shell, _: &Asked) -> Result<()> {
+fn join_cluster(_: &CommandContext, _: &CommandLine) -> Result<()> {
     let what = "join_cluster is not supported; nodes join through their configuration: set \
                 cluster.node, cluster.nodes (this node and an existing member) and cluster.secret, \
                 then start the node with an empty data directory";
-    Err(Failure::new(USAGE, what).next("sluicectl cluster nodes"))
+    Err(Failure::new(EX_USAGE, what).next_step("sluicectl cluster nodes"))
 }
 
-fn server_version(shell: &Shell, asked: &Asked) -> Result<()> {
+fn server_version(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
     let overview = shell.client()?.get("/api/overview")?;
     let node = cell(overview.get("node"));
     asked.banner(&format!("Asking node {node} for its RabbitMQ version..."));
@@ -74,8 +74,8 @@ fn server_version(shell: &Shell, asked: &Asked) -> Result<()> {
     Ok(())
 }
 
-fn set_cluster_name(shell: &Shell, asked: &Asked) -> Result<()> {
-    let [name] = asked.exactly(["name"])?;
+fn set_cluster_name(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
+    let [name] = asked.exact_arguments(["name"])?;
     asked.banner(&format!("Setting cluster name to {name} ..."));
     shell
         .client()?
@@ -83,8 +83,8 @@ fn set_cluster_name(shell: &Shell, asked: &Asked) -> Result<()> {
     Ok(())
 }
 
-fn enable_feature_flag(shell: &Shell, asked: &Asked) -> Result<()> {
-    let [flag] = asked.exactly(["feature_flag"])?;
+fn enable_feature_flag(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
+    let [flag] = asked.exact_arguments(["feature_flag"])?;
     if flag == "all" {
         // All feature flags are enabled from the start.
         asked.banner("Enabling all feature flags ...");
@@ -96,10 +96,10 @@ fn enable_feature_flag(shell: &Shell, asked: &Asked) -> Result<()> {
     Ok(())
 }
 
-fn environment(shell: &Shell, asked: &Asked) -> Result<()> {
+fn environment(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
     asked.banner(&format!(
         "Application environment of node {} ...",
-        node(shell)?
+        node_name(shell)?
     ));
     let settings = shell.client()?.get("/api/config/effective")?;
     let text = serde_json::to_string_pretty(&settings)?;
@@ -107,7 +107,7 @@ fn environment(shell: &Shell, asked: &Asked) -> Result<()> {
     Ok(())
 }
 
-fn report(shell: &Shell, asked: &Asked) -> Result<()> {
+fn report(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
     asked.banner("Reporting server status ...");
     cluster_status(shell, asked)?;
     status(shell, asked)?;
@@ -130,16 +130,17 @@ fn report(shell: &Shell, asked: &Asked) -> Result<()> {
 
 /// Refuses the start, stop and reset commands. The process supervisor starts, stops and monitors
 /// the broker.
-fn by_signal(_: &Shell, asked: &Asked) -> Result<()> {
+fn refuse_lifecycle_command(_: &CommandContext, asked: &CommandLine) -> Result<()> {
     Err(
-        not_here(asked, "the broker starts and stops with its process")
-            .next("stop it with SIGTERM (systemctl stop, docker stop) and start it with sluicemq"),
+        unsupported(asked, "the broker starts and stops with its process").next_step(
+            "stop it with SIGTERM (systemctl stop, docker stop) and start it with sluicemq",
+        ),
     )
 }
 
 /// Runs `drain`, `revive`, `suspend_listeners` or `resume_listeners`.
-fn act(shell: &Shell, asked: &Asked) -> Result<()> {
-    let node = node(shell)?;
+fn run_node_action(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
+    let node = node_name(shell)?;
     let verb = asked.verb().replace('-', "_");
     asked.banner(&match verb.as_str() {
         "drain" => format!("Will put node {node} into maintenance mode. The node will no longer serve any client traffic!"),
@@ -153,24 +154,24 @@ fn act(shell: &Shell, asked: &Asked) -> Result<()> {
 }
 
 // rabbitmq: mirrored classic queues were removed in 4.0, but scripts still run these commands
-fn nothing_to_do(_: &Shell, _: &Asked) -> Result<()> {
+fn nothing_to_do(_: &CommandContext, _: &CommandLine) -> Result<()> {
     Ok(())
 }
 
-fn by_settings(_: &Shell, asked: &Asked) -> Result<()> {
-    Err(not_here(
+fn refuse_set_log_level(_: &CommandContext, asked: &CommandLine) -> Result<()> {
+    Err(unsupported(
         asked,
         "the log level is set by log.level in the broker's configuration",
     )
-    .next(
+    .next_step(
         "edit the configuration file and send SIGHUP, or start the broker with --set \
          log.level=LEVEL",
     ))
 }
 
-pub(super) fn not_here(asked: &Asked, why: &str) -> Failure {
+pub(super) fn unsupported(asked: &CommandLine, why: &str) -> Failure {
     Failure::new(
-        SOFTWARE,
+        EX_SOFTWARE,
         format!("{} is not supported by SluiceMQ", asked.verb()),
     )
     .why(why)

@@ -4,19 +4,19 @@ use std::time::Duration;
 
 use management_api::{Client, ClientError, api_path};
 
-use crate::command_context::Shell;
+use crate::command_context::CommandContext;
 use crate::commands::close;
 use crate::commands::definitions;
-use crate::commands::delete::is_missing;
-use crate::failure::{DATA, Failure, Result, USAGE};
+use crate::commands::delete::is_not_found;
+use crate::failure::{EX_DATAERR, EX_USAGE, Failure, Result};
 use crate::terminal::print;
 
-use super::command_line::Asked;
+use super::command_line::CommandLine;
 use super::options::named_node;
-use super::{Verb, Verbs};
+use super::{Handler, HandlerTable};
 
-pub(super) const VERBS: Verbs = &[
-    ("delete_queue", delete_queue as Verb),
+pub(super) const VERBS: HandlerTable = &[
+    ("delete_queue", delete_queue as Handler),
     ("purge_queue", purge_queue),
     ("close_connection", close_connection),
     ("close_all_connections", close_all_connections),
@@ -29,8 +29,8 @@ fn messages(client: &Client, path: &str, field: &str) -> Result<u64, ClientError
     Ok(client.get(path)?[field].as_u64().unwrap_or_default())
 }
 
-fn delete_queue(shell: &Shell, asked: &Asked) -> Result<()> {
-    let [queue] = asked.exactly(["queue_name"])?;
+fn delete_queue(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
+    let [queue] = asked.exact_arguments(["queue_name"])?;
     let vhost = asked.vhost();
     asked.banner(&format!("Deleting queue '{queue}' on vhost '{vhost}' ..."));
     let client = shell.client()?;
@@ -48,33 +48,33 @@ fn delete_queue(shell: &Shell, asked: &Asked) -> Result<()> {
             ));
             Ok(())
         }
-        Err(error) if is_missing(&error) => {
-            Err(Failure::new(USAGE, "No such queue was found").next("list_queues"))
+        Err(error) if is_not_found(&error) => {
+            Err(Failure::new(EX_USAGE, "No such queue was found").next_step("list_queues"))
         }
         Err(error) => Err(error.into()),
     }
 }
 
-fn purge_queue(shell: &Shell, asked: &Asked) -> Result<()> {
-    let [queue] = asked.exactly(["queue"])?;
+fn purge_queue(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
+    let [queue] = asked.exact_arguments(["queue"])?;
     let vhost = asked.vhost();
     asked.banner(&format!("Purging queue '{queue}' in vhost '{vhost}' ..."));
     let path = api_path(["queues", vhost, queue, "contents"]);
     match shell.client()?.delete(&path) {
         Ok(()) => Ok(()),
-        Err(error) if is_missing(&error) => {
+        Err(error) if is_not_found(&error) => {
             let what = "Object (queue, stream, exchange, etc) was not found";
-            Err(Failure::new(DATA, what).next("list_queues"))
+            Err(Failure::new(EX_DATAERR, what).next_step("list_queues"))
         }
         Err(error) => Err(error.into()),
     }
 }
 
-fn close_connection(shell: &Shell, asked: &Asked) -> Result<()> {
+fn close_connection(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
     let (name, reason) = match asked.arguments() {
         [name] => (name.as_str(), ""),
         _ => {
-            let [name, reason] = asked.exactly(["connectionpid", "explanation"])?;
+            let [name, reason] = asked.exact_arguments(["connectionpid", "explanation"])?;
             (name, reason)
         }
     };
@@ -85,24 +85,24 @@ fn close_connection(shell: &Shell, asked: &Asked) -> Result<()> {
         false => name.replace("->", " -> "),
     };
     let client = close::client(shell, Some(reason))?;
-    unless_missing(client.delete(&api_path(["connections", &name])))
+    ignore_not_found(client.delete(&api_path(["connections", &name])))
 }
 
-fn unless_missing(closed: Result<(), ClientError>) -> Result<()> {
+fn ignore_not_found(closed: Result<(), ClientError>) -> Result<()> {
     match closed {
-        Err(error) if !is_missing(&error) => Err(error.into()),
+        Err(error) if !is_not_found(&error) => Err(error.into()),
         _ => Ok(()),
     }
 }
 
-fn close_all_connections(shell: &Shell, asked: &Asked) -> Result<()> {
+fn close_all_connections(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
     // rabbitmq: --global means every virtual host, on one node
     let only_node = asked
         .has("global")
         .then(|| named_node(shell, asked))
         .transpose()?;
     let delay_ms = asked.number::<u64>("per-connection-delay")?;
-    let selection = close::Selection {
+    let selection = close::ConnectionSelection {
         vhost: asked.option("vhost").filter(|_| only_node.is_none()),
         node: only_node.as_deref(),
         // rabbitmq: 0 means no limit
@@ -111,30 +111,30 @@ fn close_all_connections(shell: &Shell, asked: &Asked) -> Result<()> {
     };
     let reason = asked.arguments().first().map(String::as_str);
     asked.banner("Closing all connections ...");
-    let closed = close::all(shell, &selection, reason)?;
+    let closed = close::close_selected(shell, &selection, reason)?;
     print(&format!("Closed {closed} connections\n"));
     Ok(())
 }
 
-fn close_all_user_connections(shell: &Shell, asked: &Asked) -> Result<()> {
+fn close_all_user_connections(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
     let mut words = asked.arguments().iter().map(String::as_str);
     let user = words.next().unwrap_or_default();
     asked.banner(&format!("Closing connections of user {user} ..."));
     let client = close::client(shell, words.next())?;
-    unless_missing(client.delete(&api_path(["connections", "username", user])))
+    ignore_not_found(client.delete(&api_path(["connections", "username", user])))
 }
 
-fn require_json(asked: &Asked) -> Result<()> {
+fn require_json(asked: &CommandLine) -> Result<()> {
     match asked.option("format") {
         Some(format) if !format.eq_ignore_ascii_case("json") => {
             let what = format!("definitions in the format '{format}' are not supported");
-            Err(Failure::new(USAGE, what).next("use --format json"))
+            Err(Failure::new(EX_USAGE, what).next_step("use --format json"))
         }
         _ => Ok(()),
     }
 }
 
-fn export_definitions(shell: &Shell, asked: &Asked) -> Result<()> {
+fn export_definitions(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
     require_json(asked)?;
     let file = asked.arguments().first().map_or("-", String::as_str);
     if file != "-" {
@@ -145,7 +145,7 @@ fn export_definitions(shell: &Shell, asked: &Asked) -> Result<()> {
     definitions::export(shell, file)
 }
 
-fn import_definitions(shell: &Shell, asked: &Asked) -> Result<()> {
+fn import_definitions(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
     require_json(asked)?;
     let file = asked.arguments().first().map_or("-", String::as_str);
     asked.banner(&format!(

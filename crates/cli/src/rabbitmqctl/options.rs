@@ -2,11 +2,11 @@
 
 use serde_json::Value;
 
-use crate::command_context::Shell;
-use crate::commands::list::node;
-use crate::failure::{Failure, Result, USAGE};
+use crate::command_context::CommandContext;
+use crate::commands::list::node_name;
+use crate::failure::{EX_USAGE, Failure, Result};
 
-use super::command_line::Asked;
+use super::command_line::CommandLine;
 use super::help;
 
 /// Options that every command accepts. The last two configure Erlang distribution in RabbitMQ's
@@ -69,7 +69,7 @@ const READ_ONE_NODE: [&str; 19] = [
 ];
 
 /// Fails unless each option is a common one or appears in the command's help.
-pub(super) fn check(asked: &Asked) -> Result<()> {
+pub(super) fn check(asked: &CommandLine) -> Result<()> {
     let verb = asked.verb();
     let usage = help::arguments(verb);
     let is_known = |option: &str| {
@@ -79,15 +79,15 @@ pub(super) fn check(asked: &Asked) -> Result<()> {
     match asked.option_names().find(|option| !is_known(option)) {
         None => Ok(()),
         Some(option) => Err(
-            Failure::new(USAGE, format!("{verb} does not support --{option}"))
-                .next(format!("{verb} {usage}").trim_end()),
+            Failure::new(EX_USAGE, format!("{verb} does not support --{option}"))
+                .next_step(format!("{verb} {usage}").trim_end()),
         ),
     }
 }
 
 /// Fails if the command is specific to one node and `--node` names a node other than the one that
 /// serves the API.
-pub(super) fn check_node(shell: &Shell, asked: &Asked) -> Result<()> {
+pub(super) fn check_node(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
     let Some(wanted) = asked.option("node") else {
         return Ok(());
     };
@@ -101,20 +101,20 @@ pub(super) fn check_node(shell: &Shell, asked: &Asked) -> Result<()> {
         return Ok(());
     };
     let members = names(&nodes);
-    let answering = node(shell)?;
+    let answering = node_name(shell)?;
     if is_acceptable(wanted, &answering, &members, changes) {
         return Ok(());
     }
     Err(
-        Failure::new(USAGE, format!("cannot run {verb} on node {wanted}"))
+        Failure::new(EX_USAGE, format!("cannot run {verb} on node {wanted}"))
             .why(format!("the HTTP API in use belongs to node {answering}"))
-            .next("select the node with --url http://HOST:15672"),
+            .next_step("select the node with --url http://HOST:15672"),
     )
 }
 
 /// Returns the member that `--node` names, or else the node that serves the API.
-pub(super) fn named_node(shell: &Shell, asked: &Asked) -> Result<String> {
-    let answering = node(shell)?;
+pub(super) fn named_node(shell: &CommandContext, asked: &CommandLine) -> Result<String> {
+    let answering = node_name(shell)?;
     let Some(wanted) = asked.option("node") else {
         return Ok(answering);
     };
@@ -126,10 +126,10 @@ pub(super) fn named_node(shell: &Shell, asked: &Asked) -> Result<String> {
     match is_acceptable(wanted, &answering, &members, true) {
         true => Ok(answering),
         false => Err(Failure::new(
-            USAGE,
+            EX_USAGE,
             format!("node {wanted} is not a member of the cluster"),
         )
-        .next("cluster_status")),
+        .next_step("cluster_status")),
     }
 }
 

@@ -12,7 +12,7 @@ use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
 use super::VERSION;
-use crate::failure::{Failure, Result, UNAVAILABLE, USAGE};
+use crate::failure::{EX_UNAVAILABLE, EX_USAGE, Failure, Result};
 use crate::terminal::print;
 
 /// The plugins whose function is built in.
@@ -30,7 +30,7 @@ const BUILT_IN: [&str; 9] = [
 
 /// The plugins that count as explicitly enabled if there is no file, as in RabbitMQ's management
 /// images.
-const ASKED_FOR: [&str; 2] = ["rabbitmq_management", "rabbitmq_prometheus"];
+const ENABLED_BY_DEFAULT: [&str; 2] = ["rabbitmq_management", "rabbitmq_prometheus"];
 
 /// The default file of explicitly enabled plugins.
 // rabbitmq: enabled_plugins
@@ -53,11 +53,11 @@ Commands:
 /// Runs a command; the first word is the program's name.
 pub(crate) fn run(words: &[String]) -> Result<()> {
     let file = std::env::var_os("RABBITMQ_ENABLED_PLUGINS_FILE").unwrap_or_else(|| FILE.into());
-    print(&answer(words, &PathBuf::from(file))?);
+    print(&execute(words, &PathBuf::from(file))?);
     Ok(())
 }
 
-fn answer(words: &[String], file: &Path) -> Result<String> {
+fn execute(words: &[String], file: &Path) -> Result<String> {
     let options = words.iter().skip(1).filter(|word| word.starts_with('-'));
     let is_set = |names: [&str; 2]| {
         options
@@ -75,7 +75,7 @@ fn answer(words: &[String], file: &Path) -> Result<String> {
     let quiet = is_set(["-q", "--quiet"]);
     match verb {
         "list" => {
-            let asked_for = asked_for(file);
+            let asked_for = read_enabled(file);
             let known = BUILT_IN.into_iter();
             let known: Vec<&str> = match is_set(["-E", "--explicitly-enabled"]) {
                 true => known.filter(|name| asked_for.contains(*name)).collect(),
@@ -84,28 +84,31 @@ fn answer(words: &[String], file: &Path) -> Result<String> {
             let pattern = named.first().copied().unwrap_or_default();
             Ok(list(&known, pattern, quiet, is_set(["-m", "--minimal"])))
         }
-        "is_enabled" => all_built_in(&named).map(|()| sentence(&named, "enabled")),
+        "is_enabled" => all_built_in(&named).map(|()| status_lines(&named, "enabled")),
         "enable" | "set" => {
             all_built_in(&named)?;
             let before = match verb {
                 "set" => BTreeSet::new(),
-                _ => asked_for(file),
+                _ => read_enabled(file),
             };
             let named_now = named.iter().map(|name| (*name).to_owned());
-            keep(file, &before.into_iter().chain(named_now).collect());
-            Ok(sentence(&named, "enabled"))
+            write_enabled(file, &before.into_iter().chain(named_now).collect());
+            Ok(status_lines(&named, "enabled"))
         }
         "disable" => {
-            let mut left = asked_for(file);
+            let mut left = read_enabled(file);
             left.retain(|name| !named.contains(&name.as_str()));
-            keep(file, &left);
-            Ok(named.iter().map(|name| disabled(name)).collect())
+            write_enabled(file, &left);
+            Ok(named.iter().map(|name| disable_message(name)).collect())
         }
         "directories" => {
             Ok("Plugins are built in, so there are no plugin directories.\n".to_owned())
         }
         "help" => Ok(HELP.to_owned()),
-        other => Err(Failure::new(USAGE, format!("Command '{other}' not found."))),
+        other => Err(Failure::new(
+            EX_USAGE,
+            format!("Command '{other}' not found."),
+        )),
     }
 }
 
@@ -125,7 +128,7 @@ fn list(known: &[&str], pattern: &str, quiet: bool, minimal: bool) -> String {
     text
 }
 
-fn sentence(named: &[&str], how: &str) -> String {
+fn status_lines(named: &[&str], how: &str) -> String {
     let lines = named.iter().map(|name| format!("Plugin {name} is {how}\n"));
     lines.collect()
 }
@@ -134,19 +137,19 @@ fn all_built_in(named: &[&str]) -> Result<()> {
     match named.iter().find(|name| !BUILT_IN.contains(name)) {
         None => Ok(()),
         Some(missing) => Err(Failure::new(
-            UNAVAILABLE,
+            EX_UNAVAILABLE,
             format!(
                 "Plugin {missing} is not enabled: it is not built in, and SluiceMQ cannot \
                  load plugins"
             ),
         )
-        .next("rabbitmq-plugins list")),
+        .next_step("rabbitmq-plugins list")),
     }
 }
 
 /// Returns the message for `disable`. A built-in plugin stays active; only the configuration can
 /// turn off its listener.
-fn disabled(name: &str) -> String {
+fn disable_message(name: &str) -> String {
     match BUILT_IN.contains(&name) {
         true => format!(
             "Plugin {name} is built in and stays active, but is no longer listed as \
@@ -156,9 +159,9 @@ fn disabled(name: &str) -> String {
     }
 }
 
-fn asked_for(file: &Path) -> BTreeSet<String> {
+fn read_enabled(file: &Path) -> BTreeSet<String> {
     let Ok(text) = std::fs::read_to_string(file) else {
-        return ASKED_FOR.map(str::to_owned).into();
+        return ENABLED_BY_DEFAULT.map(str::to_owned).into();
     };
     let names = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
     let names = names.filter(|name| !name.is_empty());
@@ -167,7 +170,7 @@ fn asked_for(file: &Path) -> BTreeSet<String> {
 
 /// Writes the list as an Erlang term, because other tools may read it. Errors are ignored, since
 /// the file does not affect what the broker runs.
-fn keep(file: &Path, names: &BTreeSet<String>) {
+fn write_enabled(file: &Path, names: &BTreeSet<String>) {
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
     if let Some(folder) = file.parent() {
         let _ = std::fs::create_dir_all(folder);
@@ -179,49 +182,49 @@ fn keep(file: &Path, names: &BTreeSet<String>) {
 mod tests {
     use super::*;
 
-    fn said(line: &str) -> Result<String, String> {
+    fn output_of(line: &str) -> Result<String, String> {
         let folder = tempfile::tempdir().expect("a folder");
-        said_with(line, &folder.path().join("enabled_plugins"))
+        output_with_file(line, &folder.path().join("enabled_plugins"))
     }
 
-    fn said_with(line: &str, file: &Path) -> Result<String, String> {
+    fn output_with_file(line: &str, file: &Path) -> Result<String, String> {
         let words: Vec<String> = line.split(' ').map(str::to_owned).collect();
-        answer(&words, file).map_err(|failure| failure.to_string())
+        execute(&words, file).map_err(|failure| failure.to_string())
     }
 
     #[test]
     fn whoever_looks_again_finds_what_was_asked_for() {
         let folder = tempfile::tempdir().expect("a folder");
         let file = folder.path().join("etc/enabled_plugins");
-        let listed = || said_with("p list -E -m -q", &file).unwrap();
+        let listed = || output_with_file("p list -E -m -q", &file).unwrap();
         assert_eq!(listed(), "rabbitmq_management\nrabbitmq_prometheus\n");
-        assert!(said_with("p disable rabbitmq_prometheus", &file).is_ok());
-        assert!(said_with("p enable rabbitmq_random_exchange", &file).is_ok());
+        assert!(output_with_file("p disable rabbitmq_prometheus", &file).is_ok());
+        assert!(output_with_file("p enable rabbitmq_random_exchange", &file).is_ok());
         assert_eq!(listed(), "rabbitmq_management\nrabbitmq_random_exchange\n");
     }
 
     #[test]
     fn what_is_built_in_is_enabled() {
-        let names = said("p list -E -m -q management").unwrap();
+        let names = output_of("p list -E -m -q management").unwrap();
         assert_eq!(names, "rabbitmq_management\n");
-        let names = said("p list -e -m -q management").unwrap();
+        let names = output_of("p list -e -m -q management").unwrap();
         assert_eq!(names, "rabbitmq_management\nrabbitmq_management_agent\n");
         assert_eq!(
-            said("p enable --offline rabbitmq_management rabbitmq_prometheus").unwrap(),
+            output_of("p enable --offline rabbitmq_management rabbitmq_prometheus").unwrap(),
             "Plugin rabbitmq_management is enabled\nPlugin rabbitmq_prometheus is enabled\n"
         );
-        let stays = said("p disable rabbitmq_management").unwrap();
+        let stays = output_of("p disable rabbitmq_management").unwrap();
         assert!(stays.contains("built in"), "{stays}");
     }
 
     #[test]
     fn nothing_can_be_added() {
-        let refused = said("p enable rabbitmq_management rabbitmq_shovel").unwrap_err();
+        let refused = output_of("p enable rabbitmq_management rabbitmq_shovel").unwrap_err();
         assert!(
             refused.contains("rabbitmq_shovel is not enabled"),
             "{refused}"
         );
-        assert!(said("p disable rabbitmq_shovel").is_ok());
-        assert!(said("p frobnicate").is_err());
+        assert!(output_of("p disable rabbitmq_shovel").is_ok());
+        assert!(output_of("p frobnicate").is_err());
     }
 }

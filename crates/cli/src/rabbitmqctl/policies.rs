@@ -3,18 +3,18 @@
 use management_api::api_path;
 use serde_json::{Map, Value, json};
 
-use crate::command_context::Shell;
-use crate::commands::delete::is_missing;
-use crate::commands::doctor::warn_if_idle;
-use crate::failure::{DATA, Failure, Result, UNAVAILABLE};
+use crate::command_context::CommandContext;
+use crate::commands::delete::is_not_found;
+use crate::commands::doctor::warn_if_unsupported;
+use crate::failure::{EX_DATAERR, EX_UNAVAILABLE, Failure, Result};
 
-use super::command_line::Asked;
+use super::command_line::CommandLine;
 use super::lists::fetch;
 use super::rows::{self, Field};
-use super::{Verb, Verbs};
+use super::{Handler, HandlerTable};
 
-pub(super) const VERBS: Verbs = &[
-    ("set_policy", set_policy as Verb),
+pub(super) const VERBS: HandlerTable = &[
+    ("set_policy", set_policy as Handler),
     ("clear_policy", clear_policy),
     ("list_policies", list_policies),
     ("set_operator_policy", set_operator_policy),
@@ -35,28 +35,28 @@ pub(super) const VERBS: Verbs = &[
 
 /// Policies or operator policies, with the API path segment and the nouns used in messages.
 #[derive(Clone, Copy)]
-struct Sort {
+struct PolicyKind {
     path: &'static str,
-    word: &'static str,
-    words: &'static str,
+    singular: &'static str,
+    plural: &'static str,
 }
 
-const POLICY: Sort = Sort {
+const POLICY: PolicyKind = PolicyKind {
     path: "policies",
-    word: "policy",
-    words: "policies",
+    singular: "policy",
+    plural: "policies",
 };
-const OPERATOR: Sort = Sort {
+const OPERATOR: PolicyKind = PolicyKind {
     path: "operator-policies",
-    word: "operator policy override",
-    words: "operator policy overrides",
+    singular: "operator policy override",
+    plural: "operator policy overrides",
 };
 
-fn set(shell: &Shell, asked: &Asked, sort: Sort) -> Result<()> {
-    let [name, pattern, definition] = asked.exactly(["name", "pattern", "definition"])?;
+fn set(shell: &CommandContext, asked: &CommandLine, sort: PolicyKind) -> Result<()> {
+    let [name, pattern, definition] = asked.exact_arguments(["name", "pattern", "definition"])?;
     let vhost = asked.vhost();
     let priority = asked.option("priority").unwrap_or("0");
-    let word = sort.word;
+    let word = sort.singular;
     asked.banner(&format!(
         "Setting {word} \"{name}\" for pattern \"{pattern}\" to \"{definition}\" with priority \
          \"{priority}\" for vhost \"{vhost}\" ..."
@@ -76,22 +76,22 @@ fn set(shell: &Shell, asked: &Asked, sort: Sort) -> Result<()> {
     Ok(())
 }
 
-fn clear(shell: &Shell, asked: &Asked, sort: Sort) -> Result<()> {
-    let [name] = asked.exactly(["name"])?;
+fn clear(shell: &CommandContext, asked: &CommandLine, sort: PolicyKind) -> Result<()> {
+    let [name] = asked.exact_arguments(["name"])?;
     let vhost = asked.vhost();
     asked.banner(&format!(
         "Clearing {} \"{name}\" on vhost \"{vhost}\" ...",
-        sort.word
+        sort.singular
     ));
     delete(shell, &api_path([sort.path, vhost, name]))
 }
 
-fn delete(shell: &Shell, path: &str) -> Result<()> {
+fn delete(shell: &CommandContext, path: &str) -> Result<()> {
     match shell.client()?.delete(path) {
         Ok(()) => Ok(()),
         // rabbitmq: its tools treat policies as parameters
-        Err(error) if is_missing(&error) => {
-            Err(Failure::new(UNAVAILABLE, "Parameter does not exist").next("list_policies"))
+        Err(error) if is_not_found(&error) => {
+            Err(Failure::new(EX_UNAVAILABLE, "Parameter does not exist").next_step("list_policies"))
         }
         Err(error) => Err(error.into()),
     }
@@ -106,7 +106,7 @@ const FIELDS: [&Field; 6] = [
     &("priority", "priority"),
 ];
 
-fn show(asked: &Asked, policies: Vec<Value>) -> Result<()> {
+fn show(asked: &CommandLine, policies: Vec<Value>) -> Result<()> {
     rows::show(asked, &with_json_as_text("definition", policies), &FIELDS)
 }
 
@@ -119,19 +119,22 @@ fn with_json_as_text(field: &str, mut rows: Vec<Value>) -> Vec<Value> {
     rows
 }
 
-fn list(shell: &Shell, asked: &Asked, sort: Sort) -> Result<()> {
+fn list(shell: &CommandContext, asked: &CommandLine, sort: PolicyKind) -> Result<()> {
     let vhost = asked.vhost();
-    asked.banner(&format!("Listing {} for vhost \"{vhost}\" ...", sort.words));
+    asked.banner(&format!(
+        "Listing {} for vhost \"{vhost}\" ...",
+        sort.plural
+    ));
     show(asked, fetch(shell, &api_path([sort.path, vhost]))?)
 }
 
-fn matching(shell: &Shell, asked: &Asked, sort: Sort) -> Result<()> {
-    let [object] = asked.exactly(["name"])?;
+fn matching(shell: &CommandContext, asked: &CommandLine, sort: PolicyKind) -> Result<()> {
+    let [object] = asked.exact_arguments(["name"])?;
     let vhost = asked.vhost();
     let kind = asked.option("object-type").unwrap_or("queue");
     asked.banner(&format!(
         "Listing {} that match {kind} '{object}' in vhost '{vhost}' ...",
-        sort.words
+        sort.plural
     ));
     let place = if kind == "exchange" {
         "exchanges"
@@ -140,9 +143,9 @@ fn matching(shell: &Shell, asked: &Asked, sort: Sort) -> Result<()> {
     };
     let found = match shell.client()?.get(&api_path([place, vhost, object])) {
         Ok(found) => found,
-        Err(error) if is_missing(&error) => {
+        Err(error) if is_not_found(&error) => {
             let what = format!("{kind} '{object}' was not found in virtual host '{vhost}'");
-            return Err(Failure::new(DATA, what).next("list_queues"));
+            return Err(Failure::new(EX_DATAERR, what).next_step("list_queues"));
         }
         Err(error) => return Err(error.into()),
     };
@@ -165,40 +168,40 @@ fn matching(shell: &Shell, asked: &Asked, sort: Sort) -> Result<()> {
     show(asked, policies)
 }
 
-fn set_policy(shell: &Shell, asked: &Asked) -> Result<()> {
+fn set_policy(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
     set(shell, asked, POLICY)
 }
 
-fn clear_policy(shell: &Shell, asked: &Asked) -> Result<()> {
+fn clear_policy(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
     clear(shell, asked, POLICY)
 }
 
-fn list_policies(shell: &Shell, asked: &Asked) -> Result<()> {
+fn list_policies(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
     list(shell, asked, POLICY)
 }
 
-fn list_policies_that_match(shell: &Shell, asked: &Asked) -> Result<()> {
+fn list_policies_that_match(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
     matching(shell, asked, POLICY)
 }
 
-fn set_operator_policy(shell: &Shell, asked: &Asked) -> Result<()> {
+fn set_operator_policy(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
     set(shell, asked, OPERATOR)
 }
 
-fn clear_operator_policy(shell: &Shell, asked: &Asked) -> Result<()> {
+fn clear_operator_policy(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
     clear(shell, asked, OPERATOR)
 }
 
-fn list_operator_policies(shell: &Shell, asked: &Asked) -> Result<()> {
+fn list_operator_policies(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
     list(shell, asked, OPERATOR)
 }
 
-fn list_operator_policies_that_match(shell: &Shell, asked: &Asked) -> Result<()> {
+fn list_operator_policies_that_match(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
     matching(shell, asked, OPERATOR)
 }
 
-fn set_parameter(shell: &Shell, asked: &Asked) -> Result<()> {
-    let [component, name, value] = asked.exactly(["component_name", "name", "value"])?;
+fn set_parameter(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
+    let [component, name, value] = asked.exact_arguments(["component_name", "name", "value"])?;
     let vhost = asked.vhost();
     asked.banner(&format!(
         "Setting runtime parameter \"{name}\" for component \"{component}\" to \"{value}\" in vhost \"{vhost}\" ..."
@@ -206,12 +209,12 @@ fn set_parameter(shell: &Shell, asked: &Asked) -> Result<()> {
     let value: Value = serde_json::from_str(value)?;
     let path = api_path(["parameters", component, vhost, name]);
     shell.client()?.put(&path, &json!({"value": value}))?;
-    warn_if_idle(component, vhost, name);
+    warn_if_unsupported(component, vhost, name);
     Ok(())
 }
 
-fn clear_parameter(shell: &Shell, asked: &Asked) -> Result<()> {
-    let [component, name] = asked.exactly(["component_name", "name"])?;
+fn clear_parameter(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
+    let [component, name] = asked.exact_arguments(["component_name", "name"])?;
     let vhost = asked.vhost();
     asked.banner(&format!(
         "Clearing runtime parameter \"{name}\" for component \"{component}\" on vhost \"{vhost}\" ..."
@@ -219,7 +222,7 @@ fn clear_parameter(shell: &Shell, asked: &Asked) -> Result<()> {
     delete(shell, &api_path(["parameters", component, vhost, name]))
 }
 
-fn list_parameters(shell: &Shell, asked: &Asked) -> Result<()> {
+fn list_parameters(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
     let vhost = asked.vhost();
     asked.banner(&format!(
         "Listing runtime parameters for vhost \"{vhost}\" ..."
@@ -234,8 +237,8 @@ fn list_parameters(shell: &Shell, asked: &Asked) -> Result<()> {
     rows::show(asked, &with_json_as_text("value", rows), &fields)
 }
 
-fn set_global_parameter(shell: &Shell, asked: &Asked) -> Result<()> {
-    let [name, value] = asked.exactly(["name", "value"])?;
+fn set_global_parameter(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
+    let [name, value] = asked.exact_arguments(["name", "value"])?;
     asked.banner(&format!(
         "Setting global runtime parameter \"{name}\" to \"{value}\" ..."
     ));
@@ -247,13 +250,13 @@ fn set_global_parameter(shell: &Shell, asked: &Asked) -> Result<()> {
     Ok(())
 }
 
-fn clear_global_parameter(shell: &Shell, asked: &Asked) -> Result<()> {
-    let [name] = asked.exactly(["name"])?;
+fn clear_global_parameter(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
+    let [name] = asked.exact_arguments(["name"])?;
     asked.banner(&format!("Clearing global runtime parameter \"{name}\" ..."));
     delete(shell, &api_path(["global-parameters", name]))
 }
 
-fn list_global_parameters(shell: &Shell, asked: &Asked) -> Result<()> {
+fn list_global_parameters(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
     asked.banner("Listing global runtime parameters ...");
     let fields: [&Field; 2] = [&("name", "name"), &("value", "value")];
     let rows = fetch(shell, "/api/global-parameters")?;

@@ -3,17 +3,17 @@
 use management_api::api_path;
 use serde_json::{Value, json};
 
-use crate::command_context::Shell;
-use crate::commands::delete::is_missing;
+use crate::command_context::CommandContext;
+use crate::commands::delete::is_not_found;
 use crate::commands::list;
-use crate::failure::{DATA, Failure, Result, USAGE};
+use crate::failure::{EX_DATAERR, EX_USAGE, Failure, Result};
 
-use super::command_line::Asked;
+use super::command_line::CommandLine;
 use super::rows::{self, Field};
-use super::{Verb, Verbs};
+use super::{Handler, HandlerTable};
 
-pub(super) const VERBS: Verbs = &[
-    ("quorum_status", quorum_status as Verb),
+pub(super) const VERBS: HandlerTable = &[
+    ("quorum_status", quorum_status as Handler),
     ("add_member", add_member),
     ("delete_member", delete_member),
     ("transfer_leadership", transfer_leadership),
@@ -22,10 +22,10 @@ pub(super) const VERBS: Verbs = &[
     ("rebalance", rebalance),
 ];
 
-fn quorum_status(shell: &Shell, asked: &Asked) -> Result<()> {
-    let [queue] = asked.exactly(["queue"])?;
+fn quorum_status(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
+    let [queue] = asked.exact_arguments(["queue"])?;
     let vhost = asked.vhost();
-    let node = list::node(shell)?;
+    let node = list::node_name(shell)?;
     asked.banner(&format!(
         "Status of quorum queue {queue} on node {node} ..."
     ));
@@ -49,22 +49,22 @@ fn quorum_status(shell: &Shell, asked: &Asked) -> Result<()> {
             rows::show(asked, &members, &fields)
         }
         Ok(_) => Ok(()),
-        Err(error) if is_missing(&error) => {
+        Err(error) if is_not_found(&error) => {
             let what = format!("queue '{queue}' was not found in virtual host '{vhost}'");
-            Err(Failure::new(DATA, what).next("list_queues name type"))
+            Err(Failure::new(EX_DATAERR, what).next_step("list_queues name type"))
         }
         Err(error) => Err(error.into()),
     }
 }
 
 /// Returns the API path of an operation on a queue's replica group.
-fn group_path(asked: &Asked, queue: &str, deed: &[&str]) -> String {
+fn group_path(asked: &CommandLine, queue: &str, deed: &[&str]) -> String {
     let path = ["queues", "quorum", asked.vhost(), queue];
     api_path(path.into_iter().chain(deed.iter().copied()))
 }
 
-fn add_member(shell: &Shell, asked: &Asked) -> Result<()> {
-    let [queue, node] = asked.exactly(["queue", "node"])?;
+fn add_member(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
+    let [queue, node] = asked.exact_arguments(["queue", "node"])?;
     asked.banner(&format!(
         "Adding a replica for queue {queue} on node {node}..."
     ));
@@ -73,8 +73,8 @@ fn add_member(shell: &Shell, asked: &Asked) -> Result<()> {
     Ok(())
 }
 
-fn delete_member(shell: &Shell, asked: &Asked) -> Result<()> {
-    let [queue, node] = asked.exactly(["queue", "node"])?;
+fn delete_member(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
+    let [queue, node] = asked.exact_arguments(["queue", "node"])?;
     asked.banner(&format!(
         "Removing a replica of queue {queue} on node {node}..."
     ));
@@ -83,8 +83,8 @@ fn delete_member(shell: &Shell, asked: &Asked) -> Result<()> {
     Ok(())
 }
 
-fn transfer_leadership(shell: &Shell, asked: &Asked) -> Result<()> {
-    let [queue, node] = asked.exactly(["queue", "node"])?;
+fn transfer_leadership(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
+    let [queue, node] = asked.exact_arguments(["queue", "node"])?;
     asked.banner(&format!(
         "Transferring leadership of queue {queue} to node {node}..."
     ));
@@ -93,11 +93,11 @@ fn transfer_leadership(shell: &Shell, asked: &Asked) -> Result<()> {
     Ok(())
 }
 
-fn grow(shell: &Shell, asked: &Asked) -> Result<()> {
-    let [node, strategy] = asked.exactly(["node", "strategy"])?;
+fn grow(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
+    let [node, strategy] = asked.exact_arguments(["node", "strategy"])?;
     if !matches!(strategy, "all" | "even") {
         let what = format!("unknown strategy '{strategy}'");
-        return Err(Failure::new(USAGE, what).next("grow NODE all|even"));
+        return Err(Failure::new(EX_USAGE, what).next_step("grow NODE all|even"));
     }
     asked.banner(&format!("Growing {strategy} quorum queues on {node}..."));
     let path = api_path(["queues", "quorum", "replicas", "on", node, "grow"]);
@@ -107,15 +107,15 @@ fn grow(shell: &Shell, asked: &Asked) -> Result<()> {
     show_results(asked, &results)
 }
 
-fn shrink(shell: &Shell, asked: &Asked) -> Result<()> {
-    let [node] = asked.exactly(["node"])?;
+fn shrink(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
+    let [node] = asked.exact_arguments(["node"])?;
     asked.banner(&format!("Shrinking quorum queues on {node}..."));
     let path = api_path(["queues", "quorum", "replicas", "on", node, "shrink"]);
     let results = shell.client()?.delete_with(&path, &json!({}))?;
     show_results(asked, &results)
 }
 
-fn show_results(asked: &Asked, results: &Value) -> Result<()> {
+fn show_results(asked: &CommandLine, results: &Value) -> Result<()> {
     let fields: [&Field; 4] = [
         &("vhost", "vhost"),
         &("name", "name"),
@@ -129,10 +129,10 @@ fn show_results(asked: &Asked, results: &Value) -> Result<()> {
     rows::show(asked, &rows, &fields)
 }
 
-fn rebalance(shell: &Shell, asked: &Asked) -> Result<()> {
-    if !matches!(asked.words().as_slice(), [] | ["all" | "quorum"]) {
+fn rebalance(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
+    if !matches!(asked.argument_strs().as_slice(), [] | ["all" | "quorum"]) {
         let what = "only the leaders of quorum queues can be rebalanced";
-        return Err(Failure::new(USAGE, what).next("rebalance quorum"));
+        return Err(Failure::new(EX_USAGE, what).next_step("rebalance quorum"));
     }
     asked.banner("Rebalancing queues ...");
     shell.client()?.post("/api/rebalance/queues", &json!({}))?;

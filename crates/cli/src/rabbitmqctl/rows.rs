@@ -2,19 +2,19 @@
 
 use serde_json::{Map, Value, json};
 
-use crate::failure::{Failure, Result, USAGE};
+use crate::failure::{EX_USAGE, Failure, Result};
 use crate::output::csv::{self, Quoting};
-use crate::output::{Table, at, escape};
+use crate::output::{Table, escape, field_at};
 use crate::terminal::{print, print_data};
 
-use super::command_line::Asked;
+use super::command_line::CommandLine;
 
 /// A column's name in `rabbitmqctl`, and the path of its value in the API's response.
 pub(super) type Field = (&'static str, &'static str);
 
 /// Returns the columns named on the command line, or else `usual`.
-pub(super) fn chosen<'a>(
-    asked: &Asked,
+pub(super) fn select_fields<'a>(
+    asked: &CommandLine,
     known: &'a [Field],
     usual: &[&str],
 ) -> Result<Vec<&'a Field>> {
@@ -34,13 +34,15 @@ pub(super) fn chosen<'a>(
         let keys = unknown.join(", ");
         let what = format!("Error (argument validation): Info key(s) {keys} are not supported");
         let known: Vec<&str> = known.iter().map(|(name, _)| *name).collect();
-        return Err(Failure::new(USAGE, what).next(format!("choose from: {}", known.join(" "))));
+        return Err(
+            Failure::new(EX_USAGE, what).next_step(format!("choose from: {}", known.join(" ")))
+        );
     }
     Ok(names.into_iter().filter_map(find).collect())
 }
 
 /// Prints rows of these columns.
-pub(super) fn show(asked: &Asked, rows: &[Value], fields: &[&Field]) -> Result<()> {
+pub(super) fn show(asked: &CommandLine, rows: &[Value], fields: &[&Field]) -> Result<()> {
     let text = text(asked, rows, fields)?;
     match asked.option("formatter") {
         Some("csv") => print_data(&text),
@@ -49,13 +51,13 @@ pub(super) fn show(asked: &Asked, rows: &[Value], fields: &[&Field]) -> Result<(
     Ok(())
 }
 
-fn text(asked: &Asked, rows: &[Value], fields: &[&Field]) -> Result<String> {
+fn text(asked: &CommandLine, rows: &[Value], fields: &[&Field]) -> Result<String> {
     let with_heads = !asked.has("silent") && !asked.has("no-table-headers");
     let heads = || fields.iter().map(|(name, _)| (*name).to_owned());
     let cells = |row: &Value| -> Vec<String> {
         fields
             .iter()
-            .map(|(_, field)| escape::line(&plain(at(row, field))))
+            .map(|(_, field)| escape::line(&format_value(field_at(row, field))))
             .collect()
     };
     Ok(match asked.option("formatter").unwrap_or("table") {
@@ -68,8 +70,8 @@ fn text(asked: &Asked, rows: &[Value], fields: &[&Field]) -> Result<String> {
             let mut lines = vec![heads().map(quoted).collect::<Vec<_>>().join(",")];
             lines.extend(rows.iter().map(|row| {
                 let cells = fields.iter().map(|(_, field)| {
-                    let value = at(row, field);
-                    csv::cell(&plain(value), value, Quoting::Always)
+                    let value = field_at(row, field);
+                    csv::cell(&format_value(value), value, Quoting::Always)
                 });
                 cells.collect::<Vec<_>>().join(",")
             }));
@@ -93,8 +95,10 @@ fn text(asked: &Asked, rows: &[Value], fields: &[&Field]) -> Result<String> {
             text
         }
         other => {
-            return Err(Failure::new(USAGE, format!("unknown formatter '{other}'"))
-                .next("--formatter table, json, json_stream, csv or pretty_table"));
+            return Err(
+                Failure::new(EX_USAGE, format!("unknown formatter '{other}'"))
+                    .next_step("--formatter table, json, json_stream, csv or pretty_table"),
+            );
         }
     })
 }
@@ -104,7 +108,7 @@ fn objects<'a>(rows: &'a [Value], fields: &'a [&Field]) -> impl Iterator<Item = 
         let values = fields.iter().map(|(name, field)| {
             (
                 (*name).to_owned(),
-                at(row, field).map_or_else(|| "".into(), typed),
+                field_at(row, field).map_or_else(|| "".into(), to_typed_json),
             )
         });
         Value::Object(values.collect::<Map<_, _>>())
@@ -113,12 +117,12 @@ fn objects<'a>(rows: &'a [Value], fields: &'a [&Field]) -> impl Iterator<Item = 
 
 /// Converts a value to the JSON form of RabbitMQ's tools: null becomes an empty string, and a table
 /// becomes a list of `[name, type, value]`.
-fn typed(value: &Value) -> Value {
+fn to_typed_json(value: &Value) -> Value {
     match value {
         Value::Null => "".into(),
         Value::Object(fields) => fields
             .iter()
-            .map(|(name, value)| json!([name, type_name(value), typed(value)]))
+            .map(|(name, value)| json!([name, type_name(value), to_typed_json(value)]))
             .collect(),
         other => other.clone(),
     }
@@ -146,12 +150,12 @@ fn json_lines(rows: &[Value], fields: &[&Field]) -> String {
 }
 
 /// Formats a value as RabbitMQ's tools do, with lists and tables in Erlang syntax.
-pub(super) fn plain(value: Option<&Value>) -> String {
+pub(super) fn format_value(value: Option<&Value>) -> String {
     match value {
         None | Some(Value::Null) => String::new(),
         Some(Value::String(text)) => text.clone(),
         Some(Value::Array(items)) => {
-            let items: Vec<_> = items.iter().map(|item| plain(Some(item))).collect();
+            let items: Vec<_> = items.iter().map(|item| format_value(Some(item))).collect();
             format!("[{}]", items.join(", "))
         }
         Some(Value::Object(fields)) => {
@@ -159,7 +163,7 @@ pub(super) fn plain(value: Option<&Value>) -> String {
                 .iter()
                 .map(|(key, value)| match value {
                     Value::String(text) => format!("{{\"{key}\",\"{text}\"}}"),
-                    other => format!("{{\"{key}\",{}}}", plain(Some(other))),
+                    other => format!("{{\"{key}\",{}}}", format_value(Some(other))),
                 })
                 .collect();
             format!("[{}]", pairs.join(","))
@@ -174,7 +178,7 @@ mod tests {
 
     fn shown(line: &str) -> String {
         let words: Vec<String> = line.split(' ').map(str::to_owned).collect();
-        let asked = Asked::parse(&words).expect("a command line");
+        let asked = CommandLine::parse(&words).expect("a command line");
         let rows = [
             json!({"name": "a", "messages": 1, "arguments": {"x-queue-type": "quorum", "x-n": 5}}),
             json!({"name": "b", "messages": 0, "arguments": {}}),
@@ -184,7 +188,7 @@ mod tests {
             ("messages", "messages"),
             ("arguments", "arguments"),
         ];
-        let fields = chosen(&asked, &known, &["name", "messages"]).expect("columns");
+        let fields = select_fields(&asked, &known, &["name", "messages"]).expect("columns");
         text(&asked, &rows, &fields).expect("text")
     }
 
@@ -214,21 +218,21 @@ mod tests {
     fn tables_and_what_is_not_set_have_the_shape_that_scripts_read() {
         let arguments = json!({"x-max-length": 5, "x-queue-type": "quorum"});
         assert_eq!(
-            typed(&arguments),
+            to_typed_json(&arguments),
             json!([
                 ["x-max-length", "signedint", 5],
                 ["x-queue-type", "longstr", "quorum"]
             ])
         );
-        assert_eq!(typed(&Value::Null), json!(""));
+        assert_eq!(to_typed_json(&Value::Null), json!(""));
     }
 
     #[test]
     fn unknown_columns_are_a_fault_of_usage() {
         let asked =
-            Asked::parse(&["x".into(), "list_queues".into(), "bogus".into()]).expect("words");
-        let refused = chosen(&asked, &[("name", "name")], &["name"]).expect_err("unknown");
-        assert_eq!(refused.code, USAGE);
+            CommandLine::parse(&["x".into(), "list_queues".into(), "bogus".into()]).expect("words");
+        let refused = select_fields(&asked, &[("name", "name")], &["name"]).expect_err("unknown");
+        assert_eq!(refused.code, EX_USAGE);
         assert!(
             refused
                 .to_string()

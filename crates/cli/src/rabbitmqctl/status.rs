@@ -2,13 +2,13 @@
 
 use serde_json::{Value, json};
 
-use crate::command_context::Shell;
-use crate::commands::list::node;
-use crate::failure::{Failure, Result, USAGE};
+use crate::command_context::CommandContext;
+use crate::commands::list::node_name;
+use crate::failure::{EX_USAGE, Failure, Result};
 use crate::output::cell;
 use crate::terminal::print;
 
-use super::command_line::Asked;
+use super::command_line::CommandLine;
 use super::listeners::{listener_line, listeners_json};
 
 /// The unit in which sizes are shown.
@@ -19,7 +19,7 @@ struct Unit {
 }
 
 impl Unit {
-    fn of(asked: &Asked) -> Result<Self> {
+    fn of(asked: &CommandLine) -> Result<Self> {
         let unit = asked.option("unit").unwrap_or("gb").to_ascii_lowercase();
         let (name, bytes) = match unit.as_str() {
             "bytes" => ("bytes", 1.0),
@@ -28,8 +28,8 @@ impl Unit {
             "gb" | "gigabytes" => ("gb", 1e9),
             "tb" | "terabytes" => ("tb", 1e12),
             _ => {
-                let failure = Failure::new(USAGE, format!("unknown unit '{unit}'"));
-                return Err(failure.next("use --unit bytes, kb, mb, gb or tb"));
+                let failure = Failure::new(EX_USAGE, format!("unknown unit '{unit}'"));
+                return Err(failure.next_step("use --unit bytes, kb, mb, gb or tb"));
             }
         };
         Ok(Self { name, bytes })
@@ -42,7 +42,7 @@ impl Unit {
     }
 }
 
-pub(super) fn listed(items: &Value) -> String {
+pub(super) fn bullet_list(items: &Value) -> String {
     let items: Vec<_> = items
         .as_array()
         .into_iter()
@@ -55,7 +55,7 @@ pub(super) fn listed(items: &Value) -> String {
     }
 }
 
-pub(super) fn status(shell: &Shell, asked: &Asked) -> Result<()> {
+pub(super) fn status(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
     let client = shell.client()?;
     let overview = client.get("/api/overview")?;
     let name = overview["node"].as_str().unwrap_or_default();
@@ -153,9 +153,9 @@ fn status_text(
     ));
     text.push_str(&format!(
         "Config files\n\n{}\n",
-        listed(&node["config_files"])
+        bullet_list(&node["config_files"])
     ));
-    text.push_str(&format!("Alarms\n\n{}\n", listed(&json!(alarms))));
+    text.push_str(&format!("Alarms\n\n{}\n", bullet_list(&json!(alarms))));
     text.push_str(&format!(
         "Memory\n\nTotal memory used: {}\nCalculation strategy: {}\nMemory high watermark: {}\n\n{}\n",
         unit.show(&node["mem_used"]),
@@ -197,8 +197,8 @@ fn breakdown(memory: &Value, unit: Unit) -> String {
     parts.iter().map(line).collect()
 }
 
-pub(super) fn memory_breakdown(shell: &Shell, asked: &Asked) -> Result<()> {
-    let node = node(shell)?;
+pub(super) fn memory_breakdown(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
+    let node = node_name(shell)?;
     let memory = shell
         .client()?
         .get(&management_api::api_path(["nodes", &node, "memory"]))?;
@@ -218,7 +218,7 @@ mod tests {
     #[test]
     fn the_largest_part_of_memory_comes_first() {
         let memory = json!({"binary": 25, "code": 75, "strategy": "rss", "total": {"rss": 100}});
-        let unit = Unit::of(&Asked::default()).expect("the default unit");
+        let unit = Unit::of(&CommandLine::default()).expect("the default unit");
         insta::assert_snapshot!(breakdown(&memory, unit), @r"
         code: 0.0000 gb (75.00 %)
         binary: 0.0000 gb (25.00 %)

@@ -5,19 +5,19 @@ use base64::prelude::BASE64_STANDARD;
 use management_api::{Client, ClientError, api_path, encoded};
 use serde_json::{Map, Value, json};
 
-use crate::command_context::Shell;
-use crate::commands::delete::is_missing;
-use crate::failure::{DATA, Failure, NO_USER, Result, SOFTWARE, USAGE};
+use crate::command_context::CommandContext;
+use crate::commands::delete::is_not_found;
+use crate::failure::{EX_DATAERR, EX_NOUSER, EX_SOFTWARE, EX_USAGE, Failure, Result};
 use crate::terminal::print;
 
-use super::command_line::Asked;
+use super::command_line::CommandLine;
 use super::limits;
 use super::lists::fetch;
 use super::rows::{self, Field};
-use super::{Verb, Verbs};
+use super::{Handler, HandlerTable};
 
-pub(super) const VERBS: Verbs = &[
-    ("add_user", add_user as Verb),
+pub(super) const VERBS: HandlerTable = &[
+    ("add_user", add_user as Handler),
     ("delete_user", delete_user),
     ("change_password", change_password),
     ("clear_password", clear_password),
@@ -39,13 +39,13 @@ pub(super) const VERBS: Verbs = &[
 ];
 
 fn no_user(user: &str) -> Failure {
-    Failure::new(NO_USER, format!("User {user} does not exist")).next("list_users")
+    Failure::new(EX_NOUSER, format!("User {user} does not exist")).next_step("list_users")
 }
 
 fn find(client: &Client, user: &str) -> Result<Option<Value>> {
     match client.get(&api_path(["users", user])) {
         Ok(found) => Ok(Some(found)),
-        Err(error) if is_missing(&error) => Ok(None),
+        Err(error) if is_not_found(&error) => Ok(None),
         Err(error) => Err(error.into()),
     }
 }
@@ -69,24 +69,24 @@ fn change(client: &Client, mut found: Value, fields: Value) -> Result<()> {
 }
 
 /// Returns the user and password arguments. A missing password is read from standard input.
-fn user_and_password(asked: &Asked) -> Result<(&str, String)> {
+fn user_and_password(asked: &CommandLine) -> Result<(&str, String)> {
     match asked.arguments() {
         [user] => match crate::commands::declare::read_secret("-")? {
             // rabbitmq: an empty password changes nothing
             none if none.is_empty() => Err(Failure::new(
-                DATA,
+                EX_DATAERR,
                 "Password is not provided via argument or stdin",
             )),
             password => Ok((user, password)),
         },
         _ => {
-            let [user, password] = asked.exactly(["username", "password"])?;
+            let [user, password] = asked.exact_arguments(["username", "password"])?;
             Ok((user, password.to_owned()))
         }
     }
 }
 
-fn add_user(shell: &Shell, asked: &Asked) -> Result<()> {
+fn add_user(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
     let (user, password) = user_and_password(asked)?;
     let body = match asked.has("pre-hashed-password") {
         false => json!({"password": password, "tags": ""}),
@@ -95,15 +95,15 @@ fn add_user(shell: &Shell, asked: &Asked) -> Result<()> {
         }
         true => {
             let what = "Could not Base64 decode provided password hash value";
-            return Err(Failure::new(USAGE, what).next("hash_password PASSWORD"));
+            return Err(Failure::new(EX_USAGE, what).next_step("hash_password PASSWORD"));
         }
     };
     asked.banner(&format!("Adding user \"{user}\" ..."));
     let client = shell.client()?;
     if find(client, user)?.is_some() {
         return Err(
-            Failure::new(SOFTWARE, format!("User \"{user}\" already exists"))
-                .next(format!("change_password {user} PASSWORD")),
+            Failure::new(EX_SOFTWARE, format!("User \"{user}\" already exists"))
+                .next_step(format!("change_password {user} PASSWORD")),
         );
     }
     client.put(&api_path(["users", user]), &body)?;
@@ -115,8 +115,8 @@ fn add_user(shell: &Shell, asked: &Asked) -> Result<()> {
 }
 
 // rabbitmq: deleting an unknown user is a success
-fn delete_user(shell: &Shell, asked: &Asked) -> Result<()> {
-    let [user] = asked.exactly(["username"])?;
+fn delete_user(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
+    let [user] = asked.exact_arguments(["username"])?;
     asked.banner(&format!("Deleting user \"{user}\" ..."));
     let client = shell.client()?;
     let Some(found) = find(client, user)? else {
@@ -127,12 +127,12 @@ fn delete_user(shell: &Shell, asked: &Asked) -> Result<()> {
         change(client, found, json!({"tags": []}))?;
     }
     match client.delete(&api_path(["users", user])) {
-        Err(error) if !is_missing(&error) => Err(error.into()),
+        Err(error) if !is_not_found(&error) => Err(error.into()),
         _ => Ok(()),
     }
 }
 
-fn change_password(shell: &Shell, asked: &Asked) -> Result<()> {
+fn change_password(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
     let (user, password) = user_and_password(asked)?;
     asked.banner(&format!("Changing password for user \"{user}\" ..."));
     let client = shell.client()?;
@@ -140,17 +140,17 @@ fn change_password(shell: &Shell, asked: &Asked) -> Result<()> {
     change(client, found, json!({"password": password}))
 }
 
-fn clear_password(shell: &Shell, asked: &Asked) -> Result<()> {
-    let [user] = asked.exactly(["username"])?;
+fn clear_password(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
+    let [user] = asked.exact_arguments(["username"])?;
     asked.banner(&format!("Clearing password for user \"{user}\" ..."));
     let client = shell.client()?;
     let found = existing(client, user)?;
     change(client, found, json!({"password_hash": ""}))
 }
 
-fn set_user_tags(shell: &Shell, asked: &Asked) -> Result<()> {
+fn set_user_tags(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
     let Some((user, tags)) = asked.arguments().split_first() else {
-        return asked.exactly(["username"]).map(|_| ());
+        return asked.exact_arguments(["username"]).map(|_| ());
     };
     let listed = tags.join(", ");
     asked.banner(&format!(
@@ -161,19 +161,25 @@ fn set_user_tags(shell: &Shell, asked: &Asked) -> Result<()> {
     change(client, found, json!({"tags": tags}))
 }
 
-fn authenticate_user(shell: &Shell, asked: &Asked) -> Result<()> {
+fn authenticate_user(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
     let (user, password) = user_and_password(asked)?;
     asked.banner(&format!("Authenticating user \"{user}\" ..."));
-    if !knows_password(shell, user, &password)? {
+    if !is_password_valid(shell, user, &password)? {
         let what = format!("Error: failed to authenticate user \"{user}\"");
-        return Err(Failure::new(DATA, what).why(format!("user '{user}' - invalid credentials")));
+        return Err(
+            Failure::new(EX_DATAERR, what).why(format!("user '{user}' - invalid credentials"))
+        );
     }
     print("Success\n");
     Ok(())
 }
 
 /// Returns whether the broker accepts this password for the user.
-pub(super) fn knows_password(shell: &Shell, user: &str, password: &str) -> Result<bool> {
+pub(super) fn is_password_valid(
+    shell: &CommandContext,
+    user: &str,
+    password: &str,
+) -> Result<bool> {
     let client = shell.client()?.clone().with_credentials(user, password);
     match client.get("/api/whoami") {
         Ok(_) => Ok(true),
@@ -184,8 +190,8 @@ pub(super) fn knows_password(shell: &Shell, user: &str, password: &str) -> Resul
     }
 }
 
-fn hash_password(shell: &Shell, asked: &Asked) -> Result<()> {
-    let [password] = asked.exactly(["password"])?;
+fn hash_password(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
+    let [password] = asked.exact_arguments(["password"])?;
     asked.banner(&format!("Will hash password {password}"));
     let hash = shell
         .client()?
@@ -194,14 +200,15 @@ fn hash_password(shell: &Shell, asked: &Asked) -> Result<()> {
     Ok(())
 }
 
-fn list_users(shell: &Shell, asked: &Asked) -> Result<()> {
+fn list_users(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
     asked.banner("Listing users ...");
     let fields: [&Field; 2] = [&("user", "name"), &("tags", "tags")];
     rows::show(asked, &fetch(shell, "/api/users")?, &fields)
 }
 
-fn set_permissions(shell: &Shell, asked: &Asked) -> Result<()> {
-    let [user, configure, write, read] = asked.exactly(["username", "conf", "write", "read"])?;
+fn set_permissions(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
+    let [user, configure, write, read] =
+        asked.exact_arguments(["username", "conf", "write", "read"])?;
     let vhost = asked.vhost();
     asked.banner(&format!(
         "Setting permissions for user \"{user}\" in vhost \"{vhost}\" ..."
@@ -213,8 +220,8 @@ fn set_permissions(shell: &Shell, asked: &Asked) -> Result<()> {
     Ok(())
 }
 
-fn clear_permissions(shell: &Shell, asked: &Asked) -> Result<()> {
-    let [user] = asked.exactly(["username"])?;
+fn clear_permissions(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
+    let [user] = asked.exact_arguments(["username"])?;
     let vhost = asked.vhost();
     asked.banner(&format!(
         "Clearing permissions for user \"{user}\" in vhost \"{vhost}\" ..."
@@ -222,7 +229,7 @@ fn clear_permissions(shell: &Shell, asked: &Asked) -> Result<()> {
     let client = shell.client()?;
     existing(client, user)?;
     match client.delete(&api_path(["permissions", vhost, user])) {
-        Err(error) if !is_missing(&error) => Err(error.into()),
+        Err(error) if !is_not_found(&error) => Err(error.into()),
         _ => Ok(()),
     }
 }
@@ -233,7 +240,7 @@ const PERMISSION: [&Field; 3] = [
     &("read", "read"),
 ];
 
-fn list_permissions(shell: &Shell, asked: &Asked) -> Result<()> {
+fn list_permissions(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
     let vhost = asked.vhost();
     asked.banner(&format!("Listing permissions for vhost \"{vhost}\" ..."));
     let rows = fetch(shell, &api_path(["vhosts", vhost, "permissions"]))?;
@@ -241,8 +248,8 @@ fn list_permissions(shell: &Shell, asked: &Asked) -> Result<()> {
     rows::show(asked, &rows, &fields)
 }
 
-fn list_user_permissions(shell: &Shell, asked: &Asked) -> Result<()> {
-    let [user] = asked.exactly(["username"])?;
+fn list_user_permissions(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
+    let [user] = asked.exact_arguments(["username"])?;
     asked.banner(&format!("Listing permissions for user \"{user}\" ..."));
     existing(shell.client()?, user)?;
     let rows = fetch(shell, &api_path(["users", user, "permissions"]))?;
@@ -253,8 +260,9 @@ fn list_user_permissions(shell: &Shell, asked: &Asked) -> Result<()> {
     rows::show(asked, &rows, &fields)
 }
 
-fn set_topic_permissions(shell: &Shell, asked: &Asked) -> Result<()> {
-    let [user, exchange, write, read] = asked.exactly(["username", "exchange", "write", "read"])?;
+fn set_topic_permissions(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
+    let [user, exchange, write, read] =
+        asked.exact_arguments(["username", "exchange", "write", "read"])?;
     let vhost = asked.vhost();
     asked.banner(&format!(
         "Setting topic permissions on \"{exchange}\" for user \"{user}\" in vhost \"{vhost}\" ..."
@@ -266,7 +274,7 @@ fn set_topic_permissions(shell: &Shell, asked: &Asked) -> Result<()> {
     Ok(())
 }
 
-fn clear_topic_permissions(shell: &Shell, asked: &Asked) -> Result<()> {
+fn clear_topic_permissions(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
     let vhost = asked.vhost();
     let user = asked.arguments().first().map_or("", String::as_str);
     let place = |user: &str| {
@@ -283,7 +291,7 @@ fn clear_topic_permissions(shell: &Shell, asked: &Asked) -> Result<()> {
             api_path(place)
         }
         _ => {
-            let [user] = asked.exactly(["username"])?;
+            let [user] = asked.exact_arguments(["username"])?;
             api_path(place(user))
         }
     };
@@ -291,7 +299,7 @@ fn clear_topic_permissions(shell: &Shell, asked: &Asked) -> Result<()> {
         "Clearing topic permissions for user \"{user}\" in vhost \"{vhost}\" ..."
     ));
     match shell.client()?.delete(&path) {
-        Err(error) if !is_missing(&error) => Err(error.into()),
+        Err(error) if !is_not_found(&error) => Err(error.into()),
         _ => Ok(()),
     }
 }
@@ -302,7 +310,7 @@ const TOPIC: [&Field; 3] = [
     &("read", "read"),
 ];
 
-fn list_topic_permissions(shell: &Shell, asked: &Asked) -> Result<()> {
+fn list_topic_permissions(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
     let vhost = asked.vhost();
     asked.banner(&format!(
         "Listing topic permissions for vhost \"{vhost}\" ..."
@@ -312,8 +320,8 @@ fn list_topic_permissions(shell: &Shell, asked: &Asked) -> Result<()> {
     rows::show(asked, &rows, &fields)
 }
 
-fn list_user_topic_permissions(shell: &Shell, asked: &Asked) -> Result<()> {
-    let [user] = asked.exactly(["username"])?;
+fn list_user_topic_permissions(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
+    let [user] = asked.exact_arguments(["username"])?;
     asked.banner(&format!(
         "Listing topic permissions for user \"{user}\" ..."
     ));
@@ -323,8 +331,8 @@ fn list_user_topic_permissions(shell: &Shell, asked: &Asked) -> Result<()> {
     rows::show(asked, &rows, &fields)
 }
 
-fn set_user_limits(shell: &Shell, asked: &Asked) -> Result<()> {
-    let [user, limits] = asked.exactly(["username", "definition"])?;
+fn set_user_limits(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
+    let [user, limits] = asked.exact_arguments(["username", "definition"])?;
     asked.banner(&format!(
         "Setting user limits to \"{limits}\" for user \"{user}\" ..."
     ));
@@ -338,8 +346,8 @@ fn set_user_limits(shell: &Shell, asked: &Asked) -> Result<()> {
     Ok(())
 }
 
-fn clear_user_limits(shell: &Shell, asked: &Asked) -> Result<()> {
-    let [user, which] = asked.exactly(["username", "limit|all"])?;
+fn clear_user_limits(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
+    let [user, which] = asked.exact_arguments(["username", "limit|all"])?;
     asked.banner(&format!("Clearing {which} limits for user \"{user}\" ..."));
     let client = shell.client()?;
     existing(client, user)?;
@@ -349,7 +357,7 @@ fn clear_user_limits(shell: &Shell, asked: &Asked) -> Result<()> {
     }
 }
 
-fn list_user_limits(shell: &Shell, asked: &Asked) -> Result<()> {
+fn list_user_limits(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
     let client = shell.client()?;
     if asked.has("global") {
         asked.banner("Listing limits for all users ...");
@@ -358,7 +366,7 @@ fn list_user_limits(shell: &Shell, asked: &Asked) -> Result<()> {
     }
     let user = asked.option("user").unwrap_or("guest");
     asked.banner(&format!("Listing limits for user \"{user}\" ..."));
-    let value = limits::of(client, "user-limits", user)?;
+    let value = limits::fetch(client, "user-limits", user)?;
     print(&format!("{}\n", Value::Object(value)));
     Ok(())
 }

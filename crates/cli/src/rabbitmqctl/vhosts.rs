@@ -3,19 +3,19 @@
 use management_api::api_path;
 use serde_json::{Map, Value, json};
 
-use crate::command_context::Shell;
-use crate::commands::delete::is_missing;
-use crate::failure::{DATA, Failure, Result};
+use crate::command_context::CommandContext;
+use crate::commands::delete::is_not_found;
+use crate::failure::{EX_DATAERR, Failure, Result};
 use crate::terminal::{print, print_line};
 
-use super::command_line::Asked;
+use super::command_line::CommandLine;
 use super::limits;
 use super::lists::fetch;
 use super::rows::{self, Field};
-use super::{Verb, Verbs};
+use super::{Handler, HandlerTable};
 
-pub(super) const VERBS: Verbs = &[
-    ("add_vhost", add_vhost as Verb),
+pub(super) const VERBS: HandlerTable = &[
+    ("add_vhost", add_vhost as Handler),
     ("delete_vhost", delete_vhost),
     ("list_vhosts", list_vhosts),
     ("update_vhost_metadata", update_vhost_metadata),
@@ -31,19 +31,20 @@ pub(super) const VERBS: Verbs = &[
 ];
 
 fn no_vhost(vhost: &str) -> Failure {
-    Failure::new(DATA, format!("Virtual host '{vhost}' does not exist")).next("list_vhosts")
+    Failure::new(EX_DATAERR, format!("Virtual host '{vhost}' does not exist"))
+        .next_step("list_vhosts")
 }
 
-fn existing(shell: &Shell, vhost: &str) -> Result<Value> {
+fn existing(shell: &CommandContext, vhost: &str) -> Result<Value> {
     match shell.client()?.get(&api_path(["vhosts", vhost])) {
         Ok(found) => Ok(found),
-        Err(error) if is_missing(&error) => Err(no_vhost(vhost)),
+        Err(error) if is_not_found(&error) => Err(no_vhost(vhost)),
         Err(error) => Err(error.into()),
     }
 }
 
 /// Returns the virtual host metadata that the options set.
-fn described(asked: &Asked) -> Map<String, Value> {
+fn metadata_from_options(asked: &CommandLine) -> Map<String, Value> {
     let names = [
         ("description", "description"),
         ("tags", "tags"),
@@ -57,19 +58,22 @@ fn described(asked: &Asked) -> Map<String, Value> {
 }
 
 // rabbitmq: adding an existing vhost succeeds and changes nothing
-fn add_vhost(shell: &Shell, asked: &Asked) -> Result<()> {
-    let [vhost] = asked.exactly(["vhost"])?;
+fn add_vhost(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
+    let [vhost] = asked.exact_arguments(["vhost"])?;
     asked.banner(&format!("Adding vhost \"{vhost}\" ..."));
     let client = shell.client()?;
     match client.get(&api_path(["vhosts", vhost])) {
         Ok(_) => Ok(()),
-        Err(error) if is_missing(&error) => {
-            client.put(&api_path(["vhosts", vhost]), &described(asked).into())?;
+        Err(error) if is_not_found(&error) => {
+            client.put(
+                &api_path(["vhosts", vhost]),
+                &metadata_from_options(asked).into(),
+            )?;
             // rabbitmq: the HTTP API grants the creator permissions, but rabbitmqctl grants none
             let whoami = client.get("/api/whoami")?;
             let user = whoami["name"].as_str().unwrap_or_default();
             match client.delete(&api_path(["permissions", vhost, user])) {
-                Err(error) if !is_missing(&error) => Err(error.into()),
+                Err(error) if !is_not_found(&error) => Err(error.into()),
                 _ => Ok(()),
             }
         }
@@ -77,17 +81,17 @@ fn add_vhost(shell: &Shell, asked: &Asked) -> Result<()> {
     }
 }
 
-fn delete_vhost(shell: &Shell, asked: &Asked) -> Result<()> {
-    let [vhost] = asked.exactly(["vhost"])?;
+fn delete_vhost(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
+    let [vhost] = asked.exact_arguments(["vhost"])?;
     asked.banner(&format!("Deleting vhost \"{vhost}\" ..."));
     match shell.client()?.delete(&api_path(["vhosts", vhost])) {
         Ok(()) => Ok(()),
-        Err(error) if is_missing(&error) => Err(no_vhost(vhost)),
+        Err(error) if is_not_found(&error) => Err(no_vhost(vhost)),
         Err(error) => Err(error.into()),
     }
 }
 
-fn list_vhosts(shell: &Shell, asked: &Asked) -> Result<()> {
+fn list_vhosts(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
     const FIELDS: &[Field] = &[
         ("name", "name"),
         ("tracing", "tracing"),
@@ -98,13 +102,13 @@ fn list_vhosts(shell: &Shell, asked: &Asked) -> Result<()> {
         ("metadata", "metadata"),
         ("protected_from_deletion", "protected_from_deletion"),
     ];
-    let fields = rows::chosen(asked, FIELDS, &["name"])?;
+    let fields = rows::select_fields(asked, FIELDS, &["name"])?;
     asked.banner("Listing vhosts ...");
     rows::show(asked, &fetch(shell, "/api/vhosts")?, &fields)
 }
 
 /// Returns the fields of a virtual host that an update must send again to preserve them.
-fn kept(found: &Value) -> Map<String, Value> {
+fn preserved_fields(found: &Value) -> Map<String, Value> {
     let fields = [
         "description",
         "tags",
@@ -119,8 +123,8 @@ fn kept(found: &Value) -> Map<String, Value> {
     kept.collect()
 }
 
-fn change(shell: &Shell, vhost: &str, changes: Map<String, Value>) -> Result<()> {
-    let mut body = kept(&existing(shell, vhost)?);
+fn change(shell: &CommandContext, vhost: &str, changes: Map<String, Value>) -> Result<()> {
+    let mut body = preserved_fields(&existing(shell, vhost)?);
     body.extend(changes);
     shell
         .client()?
@@ -128,15 +132,15 @@ fn change(shell: &Shell, vhost: &str, changes: Map<String, Value>) -> Result<()>
     Ok(())
 }
 
-fn update_vhost_metadata(shell: &Shell, asked: &Asked) -> Result<()> {
-    let [vhost] = asked.exactly(["vhost"])?;
+fn update_vhost_metadata(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
+    let [vhost] = asked.exact_arguments(["vhost"])?;
     asked.banner(&format!("Updating metadata of vhost \"{vhost}\" ..."));
-    change(shell, vhost, described(asked))
+    change(shell, vhost, metadata_from_options(asked))
 }
 
-fn set_vhost_tags(shell: &Shell, asked: &Asked) -> Result<()> {
+fn set_vhost_tags(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
     let Some((vhost, tags)) = asked.arguments().split_first() else {
-        return asked.exactly(["vhost"]).map(|_| ());
+        return asked.exact_arguments(["vhost"]).map(|_| ());
     };
     let listed = tags.join(", ");
     asked.banner(&format!(
@@ -149,8 +153,8 @@ fn set_vhost_tags(shell: &Shell, asked: &Asked) -> Result<()> {
     )
 }
 
-fn protect(shell: &Shell, asked: &Asked) -> Result<()> {
-    let [vhost] = asked.exactly(["vhost"])?;
+fn protect(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
+    let [vhost] = asked.exact_arguments(["vhost"])?;
     asked.banner(&format!("Protecting vhost \"{vhost}\" from deletion ..."));
     existing(shell, vhost)?;
     let path = api_path(["vhosts", vhost, "deletion", "protection"]);
@@ -158,8 +162,8 @@ fn protect(shell: &Shell, asked: &Asked) -> Result<()> {
     Ok(())
 }
 
-fn unprotect(shell: &Shell, asked: &Asked) -> Result<()> {
-    let [vhost] = asked.exactly(["vhost"])?;
+fn unprotect(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
+    let [vhost] = asked.exact_arguments(["vhost"])?;
     asked.banner(&format!(
         "Removing deletion protection from vhost \"{vhost}\" ..."
     ));
@@ -170,7 +174,7 @@ fn unprotect(shell: &Shell, asked: &Asked) -> Result<()> {
 }
 
 /// Only checks that the virtual host exists. Virtual hosts never stop on their own in this broker.
-fn restart_vhost(shell: &Shell, asked: &Asked) -> Result<()> {
+fn restart_vhost(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
     let vhost = asked.vhost();
     asked.banner(&format!("Trying to restart vhost '{vhost}' ..."));
     existing(shell, vhost)?;
@@ -178,7 +182,7 @@ fn restart_vhost(shell: &Shell, asked: &Asked) -> Result<()> {
     Ok(())
 }
 
-fn trace_on(shell: &Shell, asked: &Asked) -> Result<()> {
+fn trace_on(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
     let vhost = asked.vhost();
     asked.banner(&format!("Starting tracing for vhost \"{vhost}\" ..."));
     change(
@@ -190,7 +194,7 @@ fn trace_on(shell: &Shell, asked: &Asked) -> Result<()> {
     Ok(())
 }
 
-fn trace_off(shell: &Shell, asked: &Asked) -> Result<()> {
+fn trace_off(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
     let vhost = asked.vhost();
     asked.banner(&format!("Stopping tracing for vhost \"{vhost}\" ..."));
     change(
@@ -202,8 +206,8 @@ fn trace_off(shell: &Shell, asked: &Asked) -> Result<()> {
     Ok(())
 }
 
-fn set_vhost_limits(shell: &Shell, asked: &Asked) -> Result<()> {
-    let [limits] = asked.exactly(["definition"])?;
+fn set_vhost_limits(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
+    let [limits] = asked.exact_arguments(["definition"])?;
     let vhost = asked.vhost();
     asked.banner(&format!(
         "Setting vhost limits to \"{limits}\" for vhost \"{vhost}\" ..."
@@ -215,13 +219,13 @@ fn set_vhost_limits(shell: &Shell, asked: &Asked) -> Result<()> {
     Ok(())
 }
 
-fn clear_vhost_limits(shell: &Shell, asked: &Asked) -> Result<()> {
+fn clear_vhost_limits(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
     let vhost = asked.vhost();
     asked.banner(&format!("Clearing vhost \"{vhost}\" limits ..."));
     limits::clear_all(shell.client()?, "vhost-limits", vhost)
 }
 
-fn list_vhost_limits(shell: &Shell, asked: &Asked) -> Result<()> {
+fn list_vhost_limits(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
     if asked.has("global") {
         asked.banner("Listing limits for all vhosts ...");
         let fields: [&Field; 2] = [&("vhost", "vhost"), &("limits", "value")];
@@ -229,7 +233,7 @@ fn list_vhost_limits(shell: &Shell, asked: &Asked) -> Result<()> {
     }
     let vhost = asked.vhost();
     asked.banner(&format!("Listing limits for vhost \"{vhost}\" ..."));
-    let value = limits::of(shell.client()?, "vhost-limits", vhost)?;
+    let value = limits::fetch(shell.client()?, "vhost-limits", vhost)?;
     print(&format!("{}\n", Value::Object(value)));
     Ok(())
 }

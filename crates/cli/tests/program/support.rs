@@ -97,7 +97,7 @@ impl Stage {
 
     /// The next word of the broker to this connection.
     pub(crate) fn told(&self, session: &mut Session) -> Signal {
-        let told = async { tokio::time::timeout(TOLD_MAX, session.signal()).await };
+        let told = async { tokio::time::timeout(TOLD_MAX, session.next_signal()).await };
         self.runtime.block_on(told).expect("a word of the broker")
     }
 

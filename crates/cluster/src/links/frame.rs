@@ -11,7 +11,7 @@ const HEADER_BYTES: usize = 13;
 
 /// The type of a frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum LinkFrameKind {
     /// The reply to the call with this number.
     Reply = 1,
     /// Raft's `AppendEntries`: entries or a heartbeat from the leader.
@@ -25,31 +25,31 @@ pub(crate) enum Kind {
     /// The result of a forwarded batch.
     Outcome = 6,
     /// The leader asks this member to start an election at once.
-    Elect = 7,
+    TimeoutNow = 7,
     /// A message between the services of two nodes.
     Message = 8,
     /// A membership change, sent to the leader.
     Members = 9,
     /// A member asks whether it would get a vote.
-    Ask = 10,
+    PreVote = 10,
     /// A leader announces itself to a node that is not a member.
-    Leading = 11,
+    LeaderAnnouncement = 11,
     /// A member that has or had an empty log asks for this one's last entry and vote.
-    Recall = 12,
+    Probe = 12,
     /// Asks the leader to transfer leadership to a member.
-    HandOver = 13,
+    TransferRequest = 13,
     /// A node asks to join the cluster. The body is its address.
     Join = 14,
     /// Asks the receiver to relay the rest of the stream to the node with this number.
     Relay = 15,
     /// The leader is transferring leadership, and will still report the outcome of every batch that
     /// it has received.
-    Parting = 16,
+    TransferNotice = 16,
     /// As `Propose`, prefixed with the only term in which the batch may be accepted (u64).
     ProposeInTerm = 17,
 }
 
-impl Kind {
+impl LinkFrameKind {
     fn of(octet: u8) -> Option<Self> {
         Some(match octet {
             1 => Self::Reply,
@@ -58,16 +58,16 @@ impl Kind {
             4 => Self::Snapshot,
             5 => Self::Propose,
             6 => Self::Outcome,
-            7 => Self::Elect,
+            7 => Self::TimeoutNow,
             8 => Self::Message,
             9 => Self::Members,
-            10 => Self::Ask,
-            11 => Self::Leading,
-            12 => Self::Recall,
-            13 => Self::HandOver,
+            10 => Self::PreVote,
+            11 => Self::LeaderAnnouncement,
+            12 => Self::Probe,
+            13 => Self::TransferRequest,
             14 => Self::Join,
             15 => Self::Relay,
-            16 => Self::Parting,
+            16 => Self::TransferNotice,
             17 => Self::ProposeInTerm,
             _ => return None,
         })
@@ -76,7 +76,7 @@ impl Kind {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Frame {
-    pub(crate) kind: Kind,
+    pub(crate) kind: LinkFrameKind,
     pub(crate) group: StreamId,
     /// The id of the call or of the proposal.
     pub(crate) number: u64,
@@ -84,12 +84,12 @@ pub(crate) struct Frame {
 }
 
 impl Frame {
-    pub(crate) fn write(kind: Kind, group: StreamId, number: u64, body: &[u8]) -> Bytes {
+    pub(crate) fn write(kind: LinkFrameKind, group: StreamId, number: u64, body: &[u8]) -> Bytes {
         Self::write_parts(kind, group, number, [body, &[]])
     }
 
     pub(crate) fn write_parts(
-        kind: Kind,
+        kind: LinkFrameKind,
         group: StreamId,
         number: u64,
         [head, body]: [&[u8]; 2],
@@ -105,10 +105,15 @@ impl Frame {
 
     /// Returns whether the sender of this encoded frame keeps its content and retries if the link
     /// is full.
-    pub(crate) fn can_wait(frame: &[u8]) -> bool {
+    pub(crate) fn is_retried(frame: &[u8]) -> bool {
         matches!(
-            frame.first().copied().and_then(Kind::of),
-            Some(Kind::Append | Kind::Snapshot | Kind::Propose | Kind::ProposeInTerm)
+            frame.first().copied().and_then(LinkFrameKind::of),
+            Some(
+                LinkFrameKind::Append
+                    | LinkFrameKind::Snapshot
+                    | LinkFrameKind::Propose
+                    | LinkFrameKind::ProposeInTerm
+            )
         )
     }
 
@@ -117,7 +122,7 @@ impl Frame {
             return None;
         }
         Some(Self {
-            kind: Kind::of(bytes.get_u8())?,
+            kind: LinkFrameKind::of(bytes.get_u8())?,
             group: StreamId(bytes.get_u32_le()),
             number: bytes.get_u64_le(),
             body: bytes,
@@ -132,7 +137,7 @@ mod tests {
     #[test]
     fn a_frame_comes_back_as_it_went() {
         for octet in 1..=17 {
-            let kind = Kind::of(octet).unwrap();
+            let kind = LinkFrameKind::of(octet).unwrap();
             let written = Frame::write(kind, StreamId(7), u64::MAX, b"body");
             let read = Frame::parse(written).unwrap();
             let expected = Frame {
@@ -147,7 +152,7 @@ mod tests {
 
     #[test]
     fn a_cut_or_unknown_frame_is_none() {
-        let written = Frame::write(Kind::Append, StreamId(7), 1, b"");
+        let written = Frame::write(LinkFrameKind::Append, StreamId(7), 1, b"");
         for len in 0..written.len() {
             assert_eq!(Frame::parse(written.slice(..len)), None);
         }

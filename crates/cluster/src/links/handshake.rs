@@ -28,29 +28,29 @@ pub(super) const VERSIONS: Versions = Versions { min: 1, max: 12 };
 
 /// A feature that was added to the cluster protocol after its first version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Skill {
+pub enum Capability {
     /// Nodes can join and be removed. They announce their address, and the metadata lists those
     /// that joined.
     Joining,
     /// A new leader collects the unacked and settled messages from all nodes.
-    RollCalls,
+    Resync,
     /// A node notifies the requester of a metadata change when it has applied the change.
-    ToldChanges,
+    AppliedNotices,
     /// Nodes relay links between other nodes, and request metadata leases.
     Relays,
     /// A leader can permit the immediate election of its successor.
-    Leaves,
+    TransferPermits,
     /// The metadata leader names the nodes that a change need not wait for.
-    Excuses,
+    BarrierExemptions,
     /// A leader announces a leadership transfer to all nodes.
-    Partings,
+    TransferNotices,
     /// A forwarded batch names the term that it is meant for.
-    Terms,
+    ProposeInTerm,
     /// The end of a snapshot may be sent again while the snapshot is being installed.
-    Reminders,
+    SnapshotEndRetry,
     /// Declarations, conditional deletions and operations on deliveries are forwarded to the
     /// leader, which reports the deliveries that it took back.
-    Errands,
+    ForwardedOperations,
     /// The handshake compares cluster ids, and the metadata can hold one.
     Identities,
     /// Nodes take part in a backup that another node coordinates.
@@ -64,18 +64,18 @@ pub enum Skill {
     Routing,
 }
 
-impl Skill {
+impl Capability {
     /// Returns the protocol version that introduced the capability.
     pub(super) fn since(self) -> u16 {
         match self {
             Self::Joining => 2,
-            Self::RollCalls => 3,
-            Self::ToldChanges => 4,
+            Self::Resync => 3,
+            Self::AppliedNotices => 4,
             Self::Relays => 5,
-            Self::Leaves => 6,
-            Self::Excuses | Self::Partings => 7,
-            Self::Terms | Self::Reminders => 8,
-            Self::Errands => 9,
+            Self::TransferPermits => 6,
+            Self::BarrierExemptions | Self::TransferNotices => 7,
+            Self::ProposeInTerm | Self::SnapshotEndRetry => 8,
+            Self::ForwardedOperations => 9,
             Self::Identities => 10,
             Self::Backups | Self::SharedCapacity => 11,
             Self::ExtendedStats | Self::Routing => 12,
@@ -96,7 +96,7 @@ impl Versions {
         (newest >= self.min.max(other.min)).then_some(newest)
     }
 
-    fn has(self, version: u16) -> bool {
+    fn contains(self, version: u16) -> bool {
         (self.min..=self.max).contains(&version)
     }
 }
@@ -124,7 +124,7 @@ impl fmt::Debug for Secret {
 type Nonce = [u8; NONCE_BYTES];
 
 /// The values that both ends have exchanged, which the proofs cover.
-struct Terms {
+struct Transcript {
     version: u16,
     acceptor: NodeId,
     dialer: NodeId,
@@ -132,7 +132,7 @@ struct Terms {
     dialer_nonce: Nonce,
 }
 
-impl Terms {
+impl Transcript {
     fn mac(&self, secret: &Secret, role: u8) -> Result<Hmac<Sha256>, LinkError> {
         let mut mac = Hmac::<Sha256>::new_from_slice(&secret.0).map_err(|_| LinkError::Secret)?;
         mac.update(&[role]);
@@ -187,7 +187,7 @@ pub(super) async fn dial<S: AsyncRead + AsyncWrite + Unpin>(
     let version = versions
         .newest_with(Versions { min, max })
         .ok_or(LinkError::Version { min, max })?;
-    let mut terms = Terms {
+    let mut terms = Transcript {
         version,
         acceptor,
         dialer: me,
@@ -231,14 +231,14 @@ pub(super) async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
     stream.flush().await?;
     magic(stream).await?;
     let version = stream.read_u16_le().await?;
-    if !versions.has(version) {
+    if !versions.contains(version) {
         return Err(LinkError::Version {
             min: version,
             max: version,
         });
     }
     let dialer = NodeId(stream.read_u64_le().await?);
-    let mut terms = Terms {
+    let mut terms = Transcript {
         version,
         acceptor: me,
         dialer,

@@ -104,7 +104,7 @@ impl StoredIdentity {
 
     /// Decides whether to link with a peer, and returns what must be stored first. `peer` is `None`
     /// for release 0.1.0.
-    fn after_meeting(
+    fn after_handshake(
         &self,
         peer: Option<Introduction>,
         is_blank: bool,
@@ -266,8 +266,8 @@ impl NodeIdentity {
     }
 
     /// Decides whether to link with a peer. May write to the disk.
-    pub(super) fn meet(&self, peer: Option<Introduction>) -> Result<(), IdentityError> {
-        self.update(|stored| stored.after_meeting(peer, self.is_blank.load(Ordering::Acquire)))
+    pub(super) fn admit_peer(&self, peer: Option<Introduction>) -> Result<(), IdentityError> {
+        self.update(|stored| stored.after_handshake(peer, self.is_blank.load(Ordering::Acquire)))
     }
 
     /// Reserves a node's number for one incarnation, for as long as the claim lives.
@@ -337,7 +337,7 @@ pub(super) mod tests {
     }
 
     fn meet(node: &NodeIdentity, peer: &NodeIdentity) -> Result<(), IdentityError> {
-        node.meet(Some(peer.introduction()))
+        node.admit_peer(Some(peer.introduction()))
     }
 
     #[test]
@@ -366,9 +366,9 @@ pub(super) mod tests {
 
     #[test]
     fn an_older_release_is_admitted_until_the_cluster_has_an_id() {
-        assert!(identity().meet(None).is_ok());
+        assert!(identity().admit_peer(None).is_ok());
         assert!(matches!(
-            founder().meet(None),
+            founder().admit_peer(None),
             Err(IdentityError::OlderRelease)
         ));
     }

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 use super::error::LinkError;
-use super::handshake::Skill;
+use super::handshake::Capability;
 use super::identity::{Claim, IdentityError, Introduction, NodeIdentity, UniqueId};
 use crate::group::NodeId;
 
@@ -22,7 +22,7 @@ const DUPLICATE: u8 = 3;
 
 /// This node's role in a handshake. Both variants hold the number of the dialer.
 #[derive(Clone, Copy)]
-pub(super) enum Role {
+pub(super) enum HandshakeRole {
     Dialer(NodeId),
     Acceptor(NodeId),
 }
@@ -33,10 +33,10 @@ pub(super) async fn exchange<S: AsyncRead + AsyncWrite + Unpin>(
     stream: &mut S,
     identity: &Arc<NodeIdentity>,
     version: u16,
-    role: Role,
+    role: HandshakeRole,
 ) -> Result<Option<Claim>, LinkError> {
-    if version < Skill::Identities.since() {
-        identity.meet(None)?;
+    if version < Capability::Identities.since() {
+        identity.admit_peer(None)?;
         return Ok(None);
     }
     write_introduction(stream, identity.introduction()).await?;
@@ -44,10 +44,10 @@ pub(super) async fn exchange<S: AsyncRead + AsyncWrite + Unpin>(
     let own = Arc::clone(identity);
     let decided = tokio::task::spawn_blocking(move || {
         // The cluster first: a foreign node must not hold a member's number even for a moment.
-        own.meet(Some(peer))?;
+        own.admit_peer(Some(peer))?;
         match role {
-            Role::Acceptor(dialer) => own.claim(dialer, peer.incarnation).map(Some),
-            Role::Dialer(_) => Ok(None),
+            HandshakeRole::Acceptor(dialer) => own.claim(dialer, peer.incarnation).map(Some),
+            HandshakeRole::Dialer(_) => Ok(None),
         }
     });
     let decided = decided.await.map_err(io::Error::other)?;
@@ -64,7 +64,7 @@ pub(super) async fn exchange<S: AsyncRead + AsyncWrite + Unpin>(
     let theirs = theirs.await;
     // A local reason for refusing is more informative than a broken stream.
     let claim = decided?;
-    let (Role::Dialer(dialer) | Role::Acceptor(dialer)) = role;
+    let (HandshakeRole::Dialer(dialer) | HandshakeRole::Acceptor(dialer)) = role;
     match theirs? {
         ACCEPTED => Ok(claim),
         DUPLICATE => Err(IdentityError::Duplicate(dialer).into()),

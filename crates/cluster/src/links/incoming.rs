@@ -14,28 +14,28 @@ use crate::group::NodeId;
 
 /// The incoming streams of all nodes.
 #[derive(Default)]
-pub(super) struct Streams {
+pub(super) struct IncomingStreams {
     accepted: AtomicU64,
     /// Bounded by the number of nodes that know the secret.
-    newest: Mutex<HashMap<NodeId, Arc<Mutex<Newest>>>>,
+    newest: Mutex<HashMap<NodeId, Arc<Mutex<NewestStream>>>>,
 }
 
 /// The newest stream of a node on which a frame has arrived.
 #[derive(Default)]
-struct Newest {
+struct NewestStream {
     number: u64,
     is_open: bool,
 }
 
 /// One incoming stream. Its start and end are reported to `Links`.
-pub(super) struct Incoming {
+pub(super) struct IncomingStream {
     links: Weak<Links>,
     from: NodeId,
     number: u64,
-    newest: Arc<Mutex<Newest>>,
+    newest: Arc<Mutex<NewestStream>>,
 }
 
-impl Streams {
+impl IncomingStreams {
     /// Returns the sequence number of a new stream. Call it before the handshake: a node does not
     /// dial its next stream until the handshake is over, so the numbers follow its order.
     pub(super) fn next_number(&self) -> u64 {
@@ -43,7 +43,7 @@ impl Streams {
     }
 
     /// Call when the first frame of a stream arrives. Ends any older stream of the same node.
-    pub(super) fn begin(&self, links: &Arc<Links>, from: NodeId, number: u64) -> Incoming {
+    pub(super) fn begin(&self, links: &Arc<Links>, from: NodeId, number: u64) -> IncomingStream {
         let shared = Arc::clone(self.newest.lock().entry(from).or_default());
         let mut newest = shared.lock();
         if newest.number < number {
@@ -51,11 +51,11 @@ impl Streams {
                 links.incoming_ended(from);
             }
             let is_open = true;
-            *newest = Newest { number, is_open };
+            *newest = NewestStream { number, is_open };
             links.incoming_began(from);
         }
         drop(newest);
-        Incoming {
+        IncomingStream {
             links: Arc::downgrade(links),
             from,
             number,
@@ -64,7 +64,7 @@ impl Streams {
     }
 }
 
-impl Incoming {
+impl IncomingStream {
     /// Runs `hear` unless a newer stream has begun, and keeps one from beginning meanwhile. Returns
     /// whether it ran.
     pub(super) fn if_newest(&self, hear: impl FnOnce()) -> bool {
@@ -73,7 +73,7 @@ impl Incoming {
     }
 }
 
-impl Drop for Incoming {
+impl Drop for IncomingStream {
     fn drop(&mut self) {
         let mut newest = self.newest.lock();
         if newest.number == self.number

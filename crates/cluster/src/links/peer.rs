@@ -15,9 +15,9 @@ use tokio::sync::Notify;
 use tokio::time;
 
 use super::error::LinkError;
-use super::handshake::{self, Secret, Skill, VERSIONS};
+use super::handshake::{self, Capability, Secret, VERSIONS};
 use super::identity::NodeIdentity;
-use super::identity_exchange::{self, Role};
+use super::identity_exchange::{self, HandshakeRole};
 use super::security::{LinkSecurity, LinkStream};
 use crate::group::NodeId;
 
@@ -40,16 +40,16 @@ impl Peers {
     }
 
     /// Returns the peers whose link is up and not relayed.
-    pub(super) fn next_door(&self) -> Vec<Arc<Peer>> {
+    pub(super) fn directly_connected(&self) -> Vec<Arc<Peer>> {
         let peers = self.0.read();
-        let near = peers.values().filter(|peer| peer.is_next_door());
+        let near = peers.values().filter(|peer| peer.is_directly_connected());
         near.cloned().collect()
     }
 }
 
 /// The settings for the handshake of every link, incoming or outgoing.
 #[derive(Clone)]
-pub(super) struct LinkTerms {
+pub(super) struct LinkConfig {
     pub(super) me: NodeId,
     pub(super) secret: Secret,
     pub(super) identity: Arc<NodeIdentity>,
@@ -60,22 +60,22 @@ pub(super) struct LinkTerms {
 pub(super) struct Peer {
     pub(super) node: NodeId,
     pub(super) address: String,
-    pub(super) waiting: Mutex<Waiting>,
-    pub(super) arrived: Notify,
+    pub(super) waiting: Mutex<SendQueue>,
+    pub(super) frame_queued: Notify,
     pub(super) flooded: Notify,
     pub(super) up: AtomicBool,
     /// Whether the link goes through another node.
     pub(super) is_relayed: AtomicBool,
     /// The address at which the node was found, among those that its name resolves to.
-    found_at: Mutex<Option<SocketAddr>>,
+    resolved_address: Mutex<Option<SocketAddr>>,
     /// The negotiated protocol version, while the link is up.
     version: AtomicU16,
     /// Whether the node has left the cluster or moved. The link is then closed and not reconnected.
-    gone: AtomicBool,
+    closed: AtomicBool,
 }
 
 #[derive(Default)]
-pub(super) struct Waiting {
+pub(super) struct SendQueue {
     frames: Vec<Bytes>,
     pub(super) bytes: usize,
 }
@@ -86,30 +86,30 @@ impl Peer {
             node,
             address,
             waiting: Mutex::default(),
-            arrived: Notify::new(),
+            frame_queued: Notify::new(),
             flooded: Notify::new(),
             up: AtomicBool::new(false),
             is_relayed: AtomicBool::new(false),
-            found_at: Mutex::default(),
+            resolved_address: Mutex::default(),
             version: AtomicU16::new(0),
-            gone: AtomicBool::new(false),
+            closed: AtomicBool::new(false),
         }
     }
 
-    pub(super) fn end(&self) {
-        self.gone.store(true, Ordering::Release);
-        self.arrived.notify_one();
+    pub(super) fn close(&self) {
+        self.closed.store(true, Ordering::Release);
+        self.frame_queued.notify_one();
     }
 
-    pub(super) fn is_gone(&self) -> bool {
-        self.gone.load(Ordering::Acquire)
+    pub(super) fn is_closed(&self) -> bool {
+        self.closed.load(Ordering::Acquire)
     }
 
-    fn is_next_door(&self) -> bool {
+    fn is_directly_connected(&self) -> bool {
         self.up.load(Ordering::Acquire) && !self.is_relayed.load(Ordering::Acquire)
     }
 
-    pub(super) fn has(&self, skill: Skill) -> bool {
+    pub(super) fn supports(&self, skill: Capability) -> bool {
         self.version.load(Ordering::Acquire) >= skill.since()
     }
 
@@ -117,7 +117,7 @@ impl Peer {
         let mut waiting = self.waiting.lock();
         // Checked under the lock, so that no frame from before a break stays in the queue.
         if !self.up.load(Ordering::Acquire)
-            || waiting.bytes > WAITING_BYTES_MAX && super::Frame::can_wait(&frame)
+            || waiting.bytes > WAITING_BYTES_MAX && super::Frame::is_retried(&frame)
         {
             return false;
         }
@@ -129,13 +129,13 @@ impl Peer {
         waiting.bytes += frame.len();
         waiting.frames.push(frame);
         drop(waiting);
-        self.arrived.notify_one();
+        self.frame_queued.notify_one();
         true
     }
 
     pub(super) fn set_up(&self, up: bool) {
         let mut waiting = self.waiting.lock();
-        *waiting = Waiting::default();
+        *waiting = SendQueue::default();
         self.up.store(up, Ordering::Release);
     }
 
@@ -152,7 +152,7 @@ impl Peer {
     }
 
     /// Connects to the node and runs the handshake.
-    pub(super) async fn dial(&self, terms: &LinkTerms) -> Result<Box<dyn LinkStream>, LinkError> {
+    pub(super) async fn dial(&self, terms: &LinkConfig) -> Result<Box<dyn LinkStream>, LinkError> {
         // A name may resolve to several nodes, each with its own address.
         let addresses = time::timeout(HANDSHAKE_TIME_MAX, lookup_host(&self.address));
         let addresses = addresses
@@ -162,7 +162,7 @@ impl Peer {
         for address in addresses {
             match self.dial_at(address, terms).await {
                 Ok(stream) => {
-                    *self.found_at.lock() = Some(address);
+                    *self.resolved_address.lock() = Some(address);
                     return Ok(stream);
                 }
                 // Keep an earlier error: the right node's refusal is more useful than `WrongNode`.
@@ -176,11 +176,11 @@ impl Peer {
     async fn dial_at(
         &self,
         address: SocketAddr,
-        terms: &LinkTerms,
+        terms: &LinkConfig,
     ) -> Result<Box<dyn LinkStream>, LinkError> {
         let dialing = async {
             let mut stream = self.connect(address, terms).await?;
-            self.greet(&mut stream, terms).await?;
+            self.handshake(&mut stream, terms).await?;
             Ok(stream)
         };
         let dialed = time::timeout(HANDSHAKE_TIME_MAX, dialing).await;
@@ -190,7 +190,7 @@ impl Peer {
     async fn connect(
         &self,
         address: SocketAddr,
-        terms: &LinkTerms,
+        terms: &LinkConfig,
     ) -> Result<Box<dyn LinkStream>, LinkError> {
         let host = self.address.rsplit_once(':');
         let host = host.map_or(&self.address[..], |(host, _)| host);
@@ -201,26 +201,27 @@ impl Peer {
 
     /// Connects to the address at which the node was found, without a handshake. The node whose
     /// link is relayed does the handshake itself.
-    pub(super) async fn connect_for_another(
+    pub(super) async fn connect_for_relay(
         &self,
-        terms: &LinkTerms,
+        terms: &LinkConfig,
     ) -> Result<Box<dyn LinkStream>, LinkError> {
-        let found_at = *self.found_at.lock();
-        let address = found_at.filter(|_| self.is_next_door());
+        let found_at = *self.resolved_address.lock();
+        let address = found_at.filter(|_| self.is_directly_connected());
         let connecting = self.connect(address.ok_or(LinkError::NoRelay)?, terms);
         let connected = time::timeout(HANDSHAKE_TIME_MAX, connecting).await;
         connected.unwrap_or(Err(LinkError::TimedOut))
     }
 
     /// Runs the handshake as the dialer.
-    pub(super) async fn greet(
+    pub(super) async fn handshake(
         &self,
         stream: &mut Box<dyn LinkStream>,
-        terms: &LinkTerms,
+        terms: &LinkConfig,
     ) -> Result<(), LinkError> {
-        let LinkTerms { me, secret, .. } = terms;
+        let LinkConfig { me, secret, .. } = terms;
         let version = handshake::dial(stream, *me, self.node, secret, VERSIONS).await?;
-        identity_exchange::exchange(stream, &terms.identity, version, Role::Dialer(*me)).await?;
+        identity_exchange::exchange(stream, &terms.identity, version, HandshakeRole::Dialer(*me))
+            .await?;
         self.version.store(version, Ordering::Release);
         let node = self.node.0;
         tracing::debug!(node, version, "negotiated the cluster protocol version");

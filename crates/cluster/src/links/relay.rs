@@ -18,97 +18,99 @@ use tokio::io::{AsyncWriteExt, copy, split};
 use tokio::time::{sleep, timeout};
 
 use super::error::LinkError;
-use super::frame::{Frame, Kind};
-use super::handshake::Skill;
-use super::peer::{HANDSHAKE_TIME_MAX, LinkTerms, Peer, Peers};
+use super::frame::{Frame, LinkFrameKind};
+use super::handshake::Capability;
+use super::peer::{HANDSHAKE_TIME_MAX, LinkConfig, Peer, Peers};
 use super::security::LinkStream;
 use crate::group::NodeId;
 
 /// How long only the direct connection is tried. In a partition it hangs instead of failing.
-const STRAIGHT_ALONE: Duration = Duration::from_millis(500);
+const DIRECT_HEAD_START: Duration = Duration::from_millis(500);
 /// How often a direct connection is tried while the link is relayed.
-const LOOK_EVERY: Duration = Duration::from_secs(2);
+const DIRECT_RETRY_EVERY: Duration = Duration::from_secs(2);
 
 /// A direct or relayed stream to another node.
-pub(super) enum Way {
-    Straight(Box<dyn LinkStream>),
-    Through(NodeId, Box<dyn LinkStream>),
+pub(super) enum LinkPath {
+    Direct(Box<dyn LinkStream>),
+    Relayed(NodeId, Box<dyn LinkStream>),
 }
 
-impl Way {
+impl LinkPath {
     /// Returns the node that relays the stream, if any.
-    pub(super) fn through(&self) -> Option<NodeId> {
+    pub(super) fn relay_node(&self) -> Option<NodeId> {
         match self {
-            Self::Straight(_) => None,
-            Self::Through(node, _) => Some(*node),
+            Self::Direct(_) => None,
+            Self::Relayed(node, _) => Some(*node),
         }
     }
 
     pub(super) fn into_stream(self) -> Box<dyn LinkStream> {
         match self {
-            Self::Straight(stream) | Self::Through(_, stream) => stream,
+            Self::Direct(stream) | Self::Relayed(_, stream) => stream,
         }
     }
 }
 
 /// Returns the first connection to the node that succeeds. The direct one gets a head start.
-pub(super) async fn find_way(
+pub(super) async fn connect(
     peer: &Peer,
-    terms: &LinkTerms,
+    terms: &LinkConfig,
     others: &Peers,
-) -> Result<Way, LinkError> {
+) -> Result<LinkPath, LinkError> {
     let mut straight = pin!(peer.dial(terms));
-    let why = match timeout(STRAIGHT_ALONE, &mut straight).await {
-        Ok(Ok(stream)) => return Ok(Way::Straight(stream)),
+    let why = match timeout(DIRECT_HEAD_START, &mut straight).await {
+        Ok(Ok(stream)) => return Ok(LinkPath::Direct(stream)),
         Ok(Err(why)) => Some(why),
         Err(_elapsed) => None,
     };
-    let mut around = pin!(way_around(peer, terms, others));
+    let mut around = pin!(connect_relayed(peer, terms, others));
     let Some(why) = why else {
         return tokio::select! {
             stream = &mut straight => match stream {
-                Ok(stream) => Ok(Way::Straight(stream)),
+                Ok(stream) => Ok(LinkPath::Direct(stream)),
                 Err(why) => around.await.ok_or(why),
             },
             way = &mut around => match way {
                 Some(way) => Ok(way),
-                None => straight.await.map(Way::Straight),
+                None => straight.await.map(LinkPath::Direct),
             },
         };
     };
     around.await.ok_or(why)
 }
 
-async fn way_around(peer: &Peer, terms: &LinkTerms, others: &Peers) -> Option<Way> {
-    let others = others.next_door().into_iter();
-    for relay in others.filter(|relay| relay.node != peer.node && relay.has(Skill::Relays)) {
-        let asked = timeout(HANDSHAKE_TIME_MAX, ask(&relay, peer, terms)).await;
+async fn connect_relayed(peer: &Peer, terms: &LinkConfig, others: &Peers) -> Option<LinkPath> {
+    let others = others.directly_connected().into_iter();
+    for relay in
+        others.filter(|relay| relay.node != peer.node && relay.supports(Capability::Relays))
+    {
+        let asked = timeout(HANDSHAKE_TIME_MAX, request_relay(&relay, peer, terms)).await;
         if let Ok(Ok(stream)) = asked {
-            return Some(Way::Through(relay.node, stream));
+            return Some(LinkPath::Relayed(relay.node, stream));
         }
     }
     None
 }
 
-async fn ask(
+async fn request_relay(
     relay: &Peer,
     peer: &Peer,
-    terms: &LinkTerms,
+    terms: &LinkConfig,
 ) -> Result<Box<dyn LinkStream>, LinkError> {
     let mut stream = relay.dial(terms).await?;
-    let frame = Frame::write(Kind::Relay, StreamId(0), peer.node.0, &[]);
+    let frame = Frame::write(LinkFrameKind::Relay, StreamId(0), peer.node.0, &[]);
     let mut wish = Vec::from((frame.len() as u32).to_le_bytes());
     wish.extend_from_slice(&frame);
     stream.write_all(&wish).await?;
     stream.flush().await?;
-    peer.greet(&mut stream, terms).await?;
+    peer.handshake(&mut stream, terms).await?;
     Ok(stream)
 }
 
 /// Retries until a direct connection to the node succeeds.
-pub(super) async fn straight_way(peer: &Peer, terms: &LinkTerms) -> Box<dyn LinkStream> {
+pub(super) async fn await_direct(peer: &Peer, terms: &LinkConfig) -> Box<dyn LinkStream> {
     loop {
-        sleep(LOOK_EVERY).await;
+        sleep(DIRECT_RETRY_EVERY).await;
         if let Ok(stream) = peer.dial(terms).await {
             return stream;
         }
@@ -116,21 +118,21 @@ pub(super) async fn straight_way(peer: &Peer, terms: &LinkTerms) -> Box<dyn Link
 }
 
 /// Returns the target node if the first frame of a link is a relay request.
-pub(super) fn wanted(frame: &Bytes) -> Option<NodeId> {
-    let frame = Frame::parse(frame.clone()).filter(|frame| frame.kind == Kind::Relay)?;
+pub(super) fn relay_target(frame: &Bytes) -> Option<NodeId> {
+    let frame = Frame::parse(frame.clone()).filter(|frame| frame.kind == LinkFrameKind::Relay)?;
     Some(NodeId(frame.number))
 }
 
 /// Forwards bytes between two nodes until one of them disconnects. `begun` holds the bytes that
 /// were already read.
-pub(super) async fn carry(
+pub(super) async fn forward(
     stream: Box<dyn LinkStream>,
     begun: &[u8],
     from: NodeId,
     to: &Peer,
-    terms: &LinkTerms,
+    terms: &LinkConfig,
 ) -> Result<(), LinkError> {
-    let mut onward = to.connect_for_another(terms).await?;
+    let mut onward = to.connect_for_relay(terms).await?;
     onward.write_all(begun).await?;
     let (from, to) = (from.0, to.node.0);
     tracing::info!(

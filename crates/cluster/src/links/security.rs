@@ -25,9 +25,9 @@ pub trait LinkSecurity: fmt::Debug + Send + Sync {
 
 /// Leaves links unencrypted. Only the cluster secret authenticates them.
 #[derive(Debug)]
-pub(super) struct Clear;
+pub(super) struct Plaintext;
 
-impl LinkSecurity for Clear {
+impl LinkSecurity for Plaintext {
     fn dialled<'a>(&'a self, stream: TcpStream, _host: &'a str) -> Securing<'a> {
         Box::pin(async move { Ok(Box::new(stream) as Box<dyn LinkStream>) })
     }

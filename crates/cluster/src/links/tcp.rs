@@ -18,23 +18,23 @@ use bytes::Bytes;
 use tokio::net::TcpListener;
 
 use self::inbound::listen;
-use self::outbound::keep_link;
-use super::handshake::{Secret, Skill};
+use self::outbound::maintain_link;
+use super::handshake::{Capability, Secret};
 use super::identity::NodeIdentity;
-use super::peer::{LinkTerms, Peer, Peers};
-use super::security::{Clear, LinkSecurity};
+use super::peer::{LinkConfig, Peer, Peers};
+use super::security::{LinkSecurity, Plaintext};
 use super::{Links, Transport};
 use crate::group::NodeId;
 
 const REDIAL_AFTER_MIN: Duration = Duration::from_millis(50);
 /// How often an idle link sends a heartbeat. After `SILENCE_MAX` without data it counts as broken.
-const BEAT_EVERY: Duration = Duration::from_millis(500);
+const HEARTBEAT_EVERY: Duration = Duration::from_millis(500);
 const SILENCE_MAX: Duration = Duration::from_secs(3);
 /// The acceptor's one-byte replies to heartbeats. They say whether it treats the dialer as a
 /// member.
-const ECHO_HEARD: u8 = 1;
-const ECHO_STRANGER: u8 = 2;
-const ECHO_FORGOTTEN: u8 = 3;
+const ECHO_MEMBER: u8 = 1;
+const ECHO_UNKNOWN: u8 = 2;
+const ECHO_REMOVED: u8 = 3;
 
 /// The addresses of the other nodes, and the credentials for linking with them.
 #[derive(Debug, Clone)]
@@ -52,7 +52,7 @@ pub struct TcpOptions {
 /// A [`Transport`] over TCP.
 pub struct TcpTransport {
     links: Weak<Links>,
-    terms: LinkTerms,
+    config: LinkConfig,
     peers: Arc<Peers>,
 }
 
@@ -74,10 +74,10 @@ impl TcpTransport {
             identity,
             security,
         } = options;
-        let security = security.unwrap_or_else(|| Arc::new(Clear));
+        let security = security.unwrap_or_else(|| Arc::new(Plaintext));
         let transport = Arc::new(Self {
             links: Arc::downgrade(links),
-            terms: LinkTerms {
+            config: LinkConfig {
                 me: links.node(),
                 secret,
                 identity,
@@ -85,10 +85,10 @@ impl TcpTransport {
             },
             peers: Arc::default(),
         });
-        let (terms, others) = (transport.terms.clone(), Arc::clone(&transport.peers));
+        let (terms, others) = (transport.config.clone(), Arc::clone(&transport.peers));
         tokio::spawn(listen(Arc::downgrade(links), listener, terms, others));
         for (node, address) in peers {
-            transport.reach(node, &address);
+            transport.set_peer(node, &address);
         }
         links.connect(Arc::clone(&transport) as Arc<dyn Transport>);
         transport
@@ -96,7 +96,7 @@ impl TcpTransport {
 
     /// Maintains a link to the node at this address from now on, replacing any link to another
     /// address.
-    pub fn reach(&self, node: NodeId, address: &str) {
+    pub fn set_peer(&self, node: NodeId, address: &str) {
         let Some(links) = self.links.upgrade().filter(|links| links.node() != node) else {
             return;
         };
@@ -106,17 +106,17 @@ impl TcpTransport {
         }
         let peer = Arc::new(Peer::new(node, address.to_owned()));
         if let Some(before) = peers.insert(node, Arc::clone(&peer)) {
-            before.end();
+            before.close();
         }
         let others = Arc::clone(&self.peers);
-        let keeping = keep_link(Weak::clone(&self.links), peer, self.terms.clone(), others);
+        let keeping = maintain_link(Weak::clone(&self.links), peer, self.config.clone(), others);
         links.runtime().spawn(keeping);
     }
 
     /// Closes the link to a node that has left the cluster.
-    pub fn leave(&self, node: NodeId) {
+    pub fn remove_peer(&self, node: NodeId) {
         if let Some(peer) = self.peers.0.write().remove(&node) {
-            peer.end();
+            peer.close();
         }
     }
 }
@@ -132,8 +132,8 @@ impl Transport for TcpTransport {
             .is_some_and(|peer| peer.up.load(Ordering::Acquire))
     }
 
-    fn has(&self, to: NodeId, skill: Skill) -> bool {
-        self.peers.get(to).is_some_and(|peer| peer.has(skill))
+    fn supports(&self, to: NodeId, skill: Capability) -> bool {
+        self.peers.get(to).is_some_and(|peer| peer.supports(skill))
     }
 
     fn nodes(&self) -> Vec<NodeId> {

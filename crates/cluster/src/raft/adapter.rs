@@ -19,22 +19,22 @@ use tokio::time::Instant;
 
 use super::log::RaftLog;
 use super::network::Network;
-use super::pending::{Outcome, Pending, Source};
-use super::shared::Shared;
+use super::pending::{PendingProposal, ProposalOutcome, Proposer};
+use super::shared::GroupState;
 use super::snapshot_receive::Spool;
 use super::types::{
-    Chunks, Command, Entry, LogId, Raft, SnapshotMeta, SnapshotSource, StorageError,
+    Command, Entry, LogId, Raft, SnapshotContent, SnapshotMeta, SnapshotSource, StorageError,
     StoredMembership, TypeConfig,
 };
 use crate::group::NodeId;
 use crate::machine::{CommittedEntry, SnapshotMachine};
 
 /// How long a committed entry waits for the local write. If the disk fails, the node stops.
-const OWN_DISK_TIME_MAX: Duration = Duration::from_secs(30);
-const OWN_DISK_LOOK: Duration = Duration::from_millis(1);
+const LOCAL_WRITE_TIMEOUT: Duration = Duration::from_secs(30);
+const LOCAL_WRITE_POLL: Duration = Duration::from_millis(1);
 /// How long a follower waits while `StateMachine::awaits_dependencies` is true.
-const NEWS_TIME_MAX: Duration = Duration::from_secs(5);
-const NEWS_LOOK: Duration = Duration::from_millis(5);
+const DEPENDENCIES_TIMEOUT: Duration = Duration::from_secs(5);
+const DEPENDENCIES_POLL: Duration = Duration::from_millis(5);
 
 /// The state machine that openraft drives. It tracks the last applied entry and the membership.
 pub(super) struct Adapter {
@@ -62,7 +62,7 @@ pub(super) trait Applier: SnapshotSource {
     fn checkpointed(&self) -> (Option<LogId>, StoredMembership);
     fn is_leader(&self) -> bool;
     /// See `StateMachine::awaits_dependencies`.
-    fn awaits_news(&self) -> bool;
+    fn awaits_dependencies(&self) -> bool;
     /// Applies one entry, whose command is `None` if it is openraft's own, and publishes its id.
     fn apply(&self, id: LogId, command: Option<Command>, applied: &watch::Sender<Option<LogId>>);
     /// Replaces the machine's state by a snapshot. Blocks.
@@ -72,41 +72,41 @@ pub(super) trait Applier: SnapshotSource {
 
 /// The role that the state machine was last given.
 #[derive(Debug, Default)]
-pub(super) struct Standing {
+pub(super) struct MachineRole {
     pub(super) leading: bool,
     /// The latest term in which this node was the leader and an entry of that term was applied.
     pub(super) own_term: u64,
 }
 
-impl<M: SnapshotMachine> Shared<M> {
+impl<M: SnapshotMachine> GroupState<M> {
     /// Brings the state machine's role in line with Raft's. It becomes the leader once an entry of
     /// this leader's term is applied, because then all earlier entries are. It steps down when the
     /// lease expires, because another leader may have been elected.
-    pub(super) fn settle_standing(&self, standing: &mut Standing) {
+    pub(super) fn update_machine_role(&self, standing: &mut MachineRole) {
         let leads = self.leading_term() == Some(standing.own_term) && self.has_lease();
-        if leads == standing.leading || leads && !self.machine.is_complete() {
+        if leads == standing.leading || leads && !self.machine.is_ready_to_lead() {
             return;
         }
         standing.leading = leads;
         // Set first, so that any thread that sees `leading` as false also sees this.
-        self.letting_go.store(!leads, Ordering::Release);
+        self.stepping_down.store(!leads, Ordering::Release);
         self.leading.store(leads, Ordering::Release);
         match leads {
-            true => self.machine.lead(),
-            false => self.machine.follow(),
+            true => self.machine.become_leader(),
+            false => self.machine.become_follower(),
         }
-        self.letting_go.store(false, Ordering::Release);
+        self.stepping_down.store(false, Ordering::Release);
     }
 
     fn apply_batch(
         &self,
         log_id: LogId,
         command: Command,
-        standing: &Standing,
-        source: &mut Option<Source<M::Context>>,
+        standing: &MachineRole,
+        source: &mut Option<Proposer<M::Context>>,
     ) {
         let contexts = match source {
-            Some(Source::Here { contexts, .. }) => std::mem::take(contexts),
+            Some(Proposer::Local { contexts, .. }) => std::mem::take(contexts),
             _ => Vec::new(),
         };
         let entry = CommittedEntry {
@@ -114,17 +114,17 @@ impl<M: SnapshotMachine> Shared<M> {
             payload: command.payload,
             at: self.log.position(log_id.index),
             leading: standing.leading && log_id.leader_id.term == standing.own_term,
-            from_elsewhere: matches!(source, Some(Source::Node { .. })),
+            forwarded: matches!(source, Some(Proposer::Remote { .. })),
         };
         let answer = self.machine.apply(entry, contexts);
-        if let Some(Source::Node { node, number }) = source {
-            let outcome = Outcome::Committed(answer);
-            self.tell(*node, *number, &outcome);
+        if let Some(Proposer::Remote { node, number }) = source {
+            let outcome = ProposalOutcome::Committed(answer);
+            self.send_outcome(*node, *number, &outcome);
         }
     }
 }
 
-impl<M: SnapshotMachine> Applier for Shared<M> {
+impl<M: SnapshotMachine> Applier for GroupState<M> {
     fn log(&self) -> &RaftLog {
         &self.log
     }
@@ -137,16 +137,16 @@ impl<M: SnapshotMachine> Applier for Shared<M> {
         self.leading_term().is_some()
     }
 
-    fn awaits_news(&self) -> bool {
-        self.machine.awaits_news()
+    fn awaits_dependencies(&self) -> bool {
+        self.machine.awaits_dependencies()
     }
 
     fn apply(&self, id: LogId, command: Option<Command>, applied: &watch::Sender<Option<LogId>>) {
-        let mut standing = self.standing.lock();
+        let mut standing = self.machine_role.lock();
         if NodeId(id.leader_id.node_id) == self.links.node() {
             standing.own_term = id.leader_id.term;
         }
-        self.settle_standing(&mut standing);
+        self.update_machine_role(&mut standing);
         let mut source = None;
         if let Some(command) = command {
             source = take_source::<M>(&command);
@@ -155,9 +155,9 @@ impl<M: SnapshotMachine> Applier for Shared<M> {
         drop(standing);
         applied.send_replace(Some(id));
         self.set_applied_index(id.index + 1);
-        if let Some(Source::Here { .. }) = source {
+        if let Some(Proposer::Local { .. }) = source {
             self.in_flight.fetch_sub(1, Ordering::AcqRel);
-            self.tell_observer();
+            self.notify_observer();
         }
     }
 
@@ -175,7 +175,7 @@ impl Adapter {
     pub(super) fn new(group: Arc<dyn Applier>) -> Self {
         let (covered, membership) = group.checkpointed();
         let (applied, followed) = watch::channel(covered);
-        group.log().keep_for(followed);
+        group.log().track_applied(followed);
         Self {
             group,
             applied,
@@ -211,22 +211,22 @@ impl Adapter {
 
     /// Waits until the entry is on the local disk; a majority can commit it before that. The state
     /// machine needs its position, and would not log the removal of a message that has none.
-    async fn on_own_disk(&self, index: u64) {
-        let end = Instant::now() + OWN_DISK_TIME_MAX;
+    async fn await_local_write(&self, index: u64) {
+        let end = Instant::now() + LOCAL_WRITE_TIMEOUT;
         while self.group.log().position(index).is_none() && Instant::now() < end {
-            tokio::time::sleep(OWN_DISK_LOOK).await;
+            tokio::time::sleep(LOCAL_WRITE_POLL).await;
         }
     }
 
     /// See `StateMachine::awaits_dependencies`. A leader does not wait, because clients are waiting
     /// for it.
-    async fn await_news(&mut self) {
-        while self.group.awaits_news() {
+    async fn await_dependencies(&mut self) {
+        while self.group.awaits_dependencies() {
             let since = *self.awaits_since.get_or_insert_with(Instant::now);
-            if since.elapsed() > NEWS_TIME_MAX || self.group.is_leader() {
+            if since.elapsed() > DEPENDENCIES_TIMEOUT || self.group.is_leader() {
                 return;
             }
-            tokio::time::sleep(NEWS_LOOK).await;
+            tokio::time::sleep(DEPENDENCIES_POLL).await;
         }
         self.awaits_since = None;
     }
@@ -241,12 +241,12 @@ impl Adapter {
     }
 }
 
-fn take_source<M: SnapshotMachine>(command: &Command) -> Option<Source<M::Context>> {
+fn take_source<M: SnapshotMachine>(command: &Command) -> Option<Proposer<M::Context>> {
     let proposal = command.proposal.as_deref()?;
-    proposal.downcast_ref::<Pending<M>>()?.take()
+    proposal.downcast_ref::<PendingProposal<M>>()?.take()
 }
 
-impl<M: SnapshotMachine> SnapshotSource for Shared<M> {
+impl<M: SnapshotMachine> SnapshotSource for GroupState<M> {
     fn read(&self, chunk: &mut dyn FnMut(Bytes) -> bool) -> Result<u64, String> {
         self.machine
             .snapshot(chunk)
@@ -262,7 +262,7 @@ impl RaftSnapshotBuilder<TypeConfig> for Adapter {
         let (last_log_id, membership) = self.group.checkpointed();
         Ok(Snapshot {
             meta: self.meta(last_log_id, membership),
-            snapshot: Box::new(Chunks::Live(self.group.clone())),
+            snapshot: Box::new(SnapshotContent::Live(self.group.clone())),
         })
     }
 }
@@ -280,11 +280,11 @@ impl RaftStateMachine<TypeConfig> for Adapter {
         I::IntoIter: Send,
     {
         let mut answers = Vec::new();
-        self.await_news().await;
+        self.await_dependencies().await;
         for entry in entries {
             let is_batch = matches!(entry.payload, EntryPayload::Normal(_));
             if is_batch {
-                self.on_own_disk(entry.log_id.index).await;
+                self.await_local_write(entry.log_id.index).await;
             }
             self.apply_entry(entry);
             answers.push(());
@@ -296,8 +296,8 @@ impl RaftStateMachine<TypeConfig> for Adapter {
         self.clone()
     }
 
-    async fn begin_receiving_snapshot(&mut self) -> Result<Box<Chunks>, StorageError> {
-        Ok(Box::new(Chunks::Received(Spool::new(Box::new(
+    async fn begin_receiving_snapshot(&mut self) -> Result<Box<SnapshotContent>, StorageError> {
+        Ok(Box::new(SnapshotContent::Received(Spool::new(Box::new(
             std::io::Cursor::new(Vec::new()),
         )))))
     }
@@ -305,13 +305,14 @@ impl RaftStateMachine<TypeConfig> for Adapter {
     async fn install_snapshot(
         &mut self,
         meta: &SnapshotMeta,
-        snapshot: Box<Chunks>,
+        snapshot: Box<SnapshotContent>,
     ) -> Result<(), StorageError> {
         let fault = |why: String| {
             let error = std::io::Error::other(why);
             StorageError::from(StorageIOError::write_snapshot(None, &error))
         };
-        let (Some(log_id), Chunks::Received(chunks)) = (meta.last_log_id, *snapshot) else {
+        let (Some(log_id), SnapshotContent::Received(chunks)) = (meta.last_log_id, *snapshot)
+        else {
             return Err(fault("a snapshot arrived without its state".to_owned()));
         };
         let group = Arc::clone(&self.group);
@@ -337,7 +338,7 @@ impl RaftStateMachine<TypeConfig> for Adapter {
         }
         Ok(Some(Snapshot {
             meta: self.meta(applied, self.membership.clone()),
-            snapshot: Box::new(Chunks::Live(self.group.clone())),
+            snapshot: Box::new(SnapshotContent::Live(self.group.clone())),
         }))
     }
 }

@@ -43,24 +43,24 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::SetOnce;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::shared::Shared;
+use super::shared::GroupState;
 use super::types::{LogId, Raft, TypeConfig, Vote};
 use crate::group::NodeId;
-use crate::links::{Frame, Kind};
+use crate::links::{Frame, LinkFrameKind};
 use crate::machine::SnapshotMachine;
 
 /// The first byte of a probe from a blank member; one that is catching up sends an empty probe. The
 /// sender's incarnation follows, except from older releases.
 const FROM_BLANK: u8 = 1;
 /// Stands for a member that sent no incarnation, or several different ones. It matches no real one.
-const UNKNOWN_LIFE: u64 = 0;
-const ASK_EVERY: Duration = Duration::from_millis(200);
+const UNKNOWN_INCARNATION: u64 = 0;
+const PROBE_EVERY: Duration = Duration::from_millis(200);
 /// How long members may be missing before a warning is logged.
-const TOLD_AFTER: Duration = Duration::from_secs(10);
-const ANSWER_TIME_MAX: Duration = Duration::from_millis(500);
+const WARN_AFTER: Duration = Duration::from_secs(10);
+const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long a message from this member's previous incarnation may still be on its way to the
 /// leader.
-const FORMER_LIFE: Duration = Duration::from_secs(5);
+const STALE_MESSAGE_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// How long a node that is configured as the only member waits for connections from other nodes,
 /// which may know it from before.
@@ -68,19 +68,19 @@ const LISTEN_FOR: Duration = Duration::from_millis(2_500);
 
 /// Whether this node is an initial member of a group. It is set once the node has found that out.
 #[derive(Debug, Clone, Default)]
-pub struct Founding(Arc<SetOnce<bool>>);
+pub struct InitialMemberFlag(Arc<SetOnce<bool>>);
 
 /// A member's last entry and vote, as it reports them to a probe.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub(super) struct Memory {
+pub(super) struct LogSummary {
     last: Option<LogId>,
     vote: Option<Vote>,
 }
 
-impl Memory {
+impl LogSummary {
     /// Returns whether the group has been active, or `node` has been a candidate. If `node` is
     /// blank nevertheless, it has lost its disk.
-    fn tells_of_life_of(&self, node: NodeId) -> bool {
+    fn shows_history_of(&self, node: NodeId) -> bool {
         // Entry 0 is the initial membership. Entry 1 exists only once a leader was elected.
         let at_work = self.last.is_some_and(|last| last.index > 0);
         let candidate = self.vote.and_then(|vote| vote.leader_id().voted_for());
@@ -89,23 +89,23 @@ impl Memory {
 }
 
 /// The reply to a probe.
-struct Recalled {
+struct ProbeReply {
     from: NodeId,
-    memory: Memory,
-    company: Company,
+    log: LogSummary,
+    info: IncarnationInfo,
     /// The members that the sender knows; empty if it did not send them.
     members: BTreeSet<u64>,
     /// The incarnations with which the group was initialized, as far as the sender knows.
-    lives: BTreeMap<u64, u64>,
+    incarnations: BTreeMap<u64, u64>,
 }
 
 /// Returns whether the nodes that did not reply are no longer members: every reply lists the
 /// members, and each of those has replied or is the asker. No leader can be elected without one of
 /// them.
-fn are_all_members(answers: &[Recalled], asker: NodeId) -> bool {
+fn all_members_replied(answers: &[ProbeReply], asker: NodeId) -> bool {
     let is_there =
         |node: &u64| *node == asker.0 || answers.iter().any(|answer| answer.from.0 == *node);
-    let agrees = |answer: &Recalled| {
+    let agrees = |answer: &ProbeReply| {
         answer.members.contains(&answer.from.0) && answer.members.iter().all(is_there)
     };
     !answers.is_empty() && answers.iter().all(agrees)
@@ -130,87 +130,90 @@ fn has_moved_on(
 
 /// The part of a probe reply that concerns incarnations.
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
-struct Company {
-    life: u64,
+struct IncarnationInfo {
+    incarnation: u64,
     /// Whether the replying member initialized the group after seeing the probe's sender blank, in
     /// the incarnation that the probe names.
-    began_with_asker: bool,
+    initialized_with_sender: bool,
 }
 
 /// What a member may do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Part {
+enum Participation {
     /// It may vote and lead.
     Full = 0,
     /// It is still finding out whether the group has a history.
-    Asking = 1,
+    Probing = 1,
     /// It receives entries, and votes only after probing all other members.
     Behind = 2,
 }
 
-pub(super) struct Newcomer {
-    part: AtomicU8,
+pub(super) struct Bootstrap {
+    participation: AtomicU8,
     since: Instant,
     /// The initial members from the configuration, because an empty log names none.
-    told_members: BTreeSet<NodeId>,
+    configured_members: BTreeSet<NodeId>,
     /// The leader that this member may follow while it is behind, because no member knew a later
     /// one.
-    follows: Mutex<Option<Vote>>,
+    approved_leader: Mutex<Option<Vote>>,
     /// Distinguishes this start from an earlier one whose disk was lost.
-    life: u64,
+    incarnation: u64,
     /// The members that were seen blank, with their incarnations.
     blank: Mutex<BTreeMap<NodeId, u64>>,
     /// The incarnations with which the group was initialized, by this member or by the one that it
     /// learned them from.
-    company: OnceLock<BTreeMap<NodeId, u64>>,
-    pub(super) founding: Founding,
+    initial_incarnations: OnceLock<BTreeMap<NodeId, u64>>,
+    pub(super) initial_member: InitialMemberFlag,
 }
 
-impl Newcomer {
+impl Bootstrap {
     pub(super) fn new(remembers_nothing: bool, behind: bool, told_members: &[NodeId]) -> Self {
         let part = match (behind, remembers_nothing) {
-            (true, _) => Part::Behind,
-            (false, true) => Part::Asking,
-            (false, false) => Part::Full,
+            (true, _) => Participation::Behind,
+            (false, true) => Participation::Probing,
+            (false, false) => Participation::Full,
         };
         Self {
-            part: AtomicU8::new(part as u8),
+            participation: AtomicU8::new(part as u8),
             since: Instant::now(),
-            told_members: told_members.iter().copied().collect(),
-            follows: Mutex::default(),
-            life: rand::random_range(UNKNOWN_LIFE + 1..=u64::MAX),
+            configured_members: told_members.iter().copied().collect(),
+            approved_leader: Mutex::default(),
+            incarnation: rand::random_range(UNKNOWN_INCARNATION + 1..=u64::MAX),
             blank: Mutex::default(),
-            company: OnceLock::new(),
-            founding: Founding(Arc::new(SetOnce::new_with(
-                (part != Part::Asking).then_some(part == Part::Full),
+            initial_incarnations: OnceLock::new(),
+            initial_member: InitialMemberFlag(Arc::new(SetOnce::new_with(
+                (part != Participation::Probing).then_some(part == Participation::Full),
             ))),
         }
     }
 
     pub(super) fn may_vote(&self) -> bool {
-        self.part.load(Ordering::Acquire) == Part::Full as u8
+        self.participation.load(Ordering::Acquire) == Participation::Full as u8
     }
 
     /// Records a probe from another member, and returns the incarnation data for the reply.
-    fn heard_question(&self, from: NodeId, question: &[u8]) -> Company {
-        let asker = life_of_blank(question);
+    fn handle_probe(&self, from: NodeId, question: &[u8]) -> IncarnationInfo {
+        let asker = decode_blank_probe(question);
         if let Some(life) = asker {
-            self.heard_blank(from, life);
+            self.record_blank(from, life);
         }
-        let known = self.company.get().and_then(|company| company.get(&from));
-        Company {
-            life: self.life,
-            began_with_asker: known
-                .is_some_and(|known| *known != UNKNOWN_LIFE && asker == Some(*known)),
+        let known = self
+            .initial_incarnations
+            .get()
+            .and_then(|company| company.get(&from));
+        IncarnationInfo {
+            incarnation: self.incarnation,
+            initialized_with_sender: known
+                .is_some_and(|known| *known != UNKNOWN_INCARNATION && asker == Some(*known)),
         }
     }
 
-    fn heard_blank(&self, node: NodeId, life: u64) {
+    fn record_blank(&self, node: NodeId, life: u64) {
         let mut blank = self.blank.lock();
         let known = blank.entry(node).or_insert(life);
         if *known != life {
             // It may have initialized the group in one incarnation and forgotten that in the other.
-            *known = UNKNOWN_LIFE;
+            *known = UNKNOWN_INCARNATION;
         }
     }
 
@@ -221,93 +224,100 @@ impl Newcomer {
         let mut missing = others.clone();
         missing.retain(|node| !blank.contains_key(node));
         if missing.is_empty() {
-            self.company.get_or_init(|| blank.clone());
+            self.initial_incarnations.get_or_init(|| blank.clone());
         }
         missing
     }
 
     pub(super) fn is_behind(&self) -> bool {
-        self.part.load(Ordering::Acquire) == Part::Behind as u8
+        self.participation.load(Ordering::Acquire) == Participation::Behind as u8
     }
 
-    fn set(&self, part: Part) {
-        self.part.store(part as u8, Ordering::Release);
+    fn set(&self, part: Participation) {
+        self.participation.store(part as u8, Ordering::Release);
         // Only the first result counts.
-        let _ = self.founding.0.set(part == Part::Full);
+        let _ = self.initial_member.0.set(part == Participation::Full);
     }
 }
 
-impl<M: SnapshotMachine> Shared<M> {
+impl<M: SnapshotMachine> GroupState<M> {
     /// Finds out whether this blank member is starting a new group or returning to an existing one,
     /// and sets its participation accordingly.
-    pub(super) async fn find_part(
+    pub(super) async fn run_bootstrap(
         self: Arc<Self>,
         raft: Raft,
         members: Vec<NodeId>,
-        after: Option<Founding>,
+        after: Option<InitialMemberFlag>,
     ) {
         let others: BTreeSet<NodeId> = members
             .iter()
             .copied()
             .filter(|node| *node != self.links.node())
             .collect();
-        let may_begin =
-            members.contains(&self.links.node()) && self.may_begin(others.is_empty(), after).await;
+        let may_begin = members.contains(&self.links.node())
+            && self.may_initialize(others.is_empty(), after).await;
         if !may_begin && !self.closed.load(Ordering::Acquire) {
             return self
-                .fall_behind("this node is not an initial member of the replica group")
+                .mark_behind("this node is not an initial member of the replica group")
                 .await;
         }
         let mut told = false;
         while !self.closed.load(Ordering::Acquire) {
-            let question = question_of_blank(self.newcomer.life);
-            let answers = self.recall(others.iter().copied(), &question).await;
+            let question = encode_blank_probe(self.bootstrap.incarnation);
+            let answers = self.probe(others.iter().copied(), &question).await;
             let here = self.links.node();
             let begun = answers
                 .iter()
-                .find(|answer| answer.company.began_with_asker);
-            let mut memories = answers.iter().map(|answer| answer.memory);
-            let is_at_work = self.outside.leader(0).is_some()
-                || memories.any(|memory| memory.tells_of_life_of(here));
+                .find(|answer| answer.info.initialized_with_sender);
+            let mut memories = answers.iter().map(|answer| answer.log);
+            let is_at_work = self.non_member.leader(0).is_some()
+                || memories.any(|memory| memory.shows_history_of(here));
             if begun.is_none() && is_at_work {
-                self.fall_behind(
+                self.mark_behind(
                     "this member has an empty log, but the replica group already exists",
                 )
                 .await;
                 return;
             }
             for answer in &answers {
-                self.newcomer.heard_blank(answer.from, answer.company.life);
+                self.bootstrap
+                    .record_blank(answer.from, answer.info.incarnation);
             }
-            if let Some(Recalled { lives, .. }) = begun {
+            if let Some(ProbeReply {
+                incarnations: lives,
+                ..
+            }) = begun
+            {
                 // Keep them, because the last member to probe may reach only this one.
                 let lives = lives.iter().map(|(node, life)| (NodeId(*node), *life));
-                self.newcomer.company.get_or_init(|| lives.collect());
+                self.bootstrap
+                    .initial_incarnations
+                    .get_or_init(|| lives.collect());
                 // The current or future leader has the first entries, so there is nothing to
                 // initialize.
-                self.newcomer.set(Part::Full);
+                self.bootstrap.set(Participation::Full);
                 return;
             }
-            let missing = self.newcomer.missing(&others);
+            let missing = self.bootstrap.missing(&others);
             if missing.is_empty() {
-                if let Err(error) = self.begin(&raft, &members).await {
+                if let Err(error) = self.initialize(&raft, &members).await {
                     tracing::warn!(stream = %self.stream, error, "failed to initialize a replica group");
                 }
-                self.newcomer.set(Part::Full);
+                self.bootstrap.set(Participation::Full);
                 return;
             }
-            if !told && self.newcomer.since.elapsed() > TOLD_AFTER {
+            if !told && self.bootstrap.since.elapsed() > WARN_AFTER {
                 told = true;
                 tracing::warn!(stream = %self.stream, ?missing,
                     "waiting for all initial members to connect before starting a replica group \
                      for the first time");
             }
-            sleep(ASK_EVERY).await;
+            sleep(PROBE_EVERY).await;
         }
     }
 
     /// Returns whether this node may initialize the group if it finds all members blank.
-    async fn may_begin(&self, is_only_member: bool, after: Option<Founding>) -> bool {
+    async fn may_initialize(&self, is_only_member: bool, after: Option<InitialMemberFlag>) -> bool {
         let is_founder = match &after {
             Some(founding) => *founding.0.wait().await,
             None => !is_only_member,
@@ -320,10 +330,10 @@ impl<M: SnapshotMachine> Shared<M> {
         while !self.closed.load(Ordering::Acquire) {
             sleep(LISTEN_FOR).await;
             let others = self.links.other_nodes();
-            let answers = self.recall(others.iter().copied(), &[]).await;
+            let answers = self.probe(others.iter().copied(), &[]).await;
             if answers
                 .iter()
-                .any(|answer| answer.memory.tells_of_life_of(self.links.node()))
+                .any(|answer| answer.log.shows_history_of(self.links.node()))
             {
                 break;
             }
@@ -335,8 +345,8 @@ impl<M: SnapshotMachine> Shared<M> {
         false
     }
 
-    pub(super) async fn fall_behind(&self, why: &str) {
-        self.newcomer.set(Part::Behind);
+    pub(super) async fn mark_behind(&self, why: &str) {
+        self.bootstrap.set(Participation::Behind);
         tracing::info!(stream = %self.stream, "{why}; it will not vote until it has caught up");
         if let Err(error) = self.log.set_behind(true).await {
             tracing::error!(stream = %self.stream, %error, "failed to record that this member is behind");
@@ -344,20 +354,25 @@ impl<M: SnapshotMachine> Shared<M> {
     }
 
     /// Replies to a probe from another member.
-    pub(super) fn on_recall(&self, from: NodeId, frame: &Frame) {
-        let memory = Memory {
+    pub(super) fn on_probe(&self, from: NodeId, frame: &Frame) {
+        let memory = LogSummary {
             last: self.log.last_log_id(),
             vote: self.log.vote(),
         };
-        let is_stranger =
-            life_of_blank(&frame.body).is_some() && !self.newcomer.told_members.contains(&from);
-        if is_stranger && !memory.tells_of_life_of(from) {
+        let is_stranger = decode_blank_probe(&frame.body).is_some()
+            && !self.bootstrap.configured_members.contains(&from);
+        if is_stranger && !memory.shows_history_of(from) {
             // A reply would let it initialize a group with this node, which is not configured for
             // that.
             return;
         }
-        let company = self.newcomer.heard_question(from, &frame.body);
-        let lives = self.newcomer.company.get().into_iter().flatten();
+        let company = self.bootstrap.handle_probe(from, &frame.body);
+        let lives = self
+            .bootstrap
+            .initial_incarnations
+            .get()
+            .into_iter()
+            .flatten();
         let lives = BTreeMap::from_iter(lives.map(|(node, life)| (node.0, *life)));
         self.reply(
             from,
@@ -367,21 +382,23 @@ impl<M: SnapshotMachine> Shared<M> {
     }
 
     /// Probes these members and returns the replies that arrive in time.
-    async fn recall(&self, nodes: impl Iterator<Item = NodeId>, question: &[u8]) -> Vec<Recalled> {
+    async fn probe(&self, nodes: impl Iterator<Item = NodeId>, question: &[u8]) -> Vec<ProbeReply> {
         let asking = nodes.map(|from| async move {
-            let asking = self.links.call(from, Kind::Recall, self.stream, question);
-            let answer = timeout(ANSWER_TIME_MAX, asking).await.ok()?.ok()?;
+            let asking = self
+                .links
+                .call(from, LinkFrameKind::Probe, self.stream, question);
+            let answer = timeout(PROBE_TIMEOUT, asking).await.ok()?.ok()?;
             let (memory, rest) = postcard::take_from_bytes(&answer).ok()?;
             // Older releases omit the following fields.
             let (company, rest) = postcard::take_from_bytes(rest).unwrap_or_default();
             let (members, rest) = postcard::take_from_bytes(rest).unwrap_or_default();
             let lives = postcard::from_bytes(rest).unwrap_or_default();
-            Some(Recalled {
+            Some(ProbeReply {
                 from,
-                memory,
-                company,
+                log: memory,
+                info: company,
                 members,
-                lives,
+                incarnations: lives,
             })
         });
         let answers = futures::future::join_all(asking).await;
@@ -391,13 +408,13 @@ impl<M: SnapshotMachine> Shared<M> {
     /// Returns whether this member may vote for a candidate whose log ends at `last`. If it is
     /// behind, it may only if all other members reply and none has a newer log.
     pub(super) async fn may_vote_for(&self, last: Option<LogId>) -> bool {
-        if self.newcomer.may_vote() {
+        if self.bootstrap.may_vote() {
             return true;
         }
-        if !self.newcomer.is_behind() {
+        if !self.bootstrap.is_behind() {
             return false;
         }
-        let Some(memories) = self.recall_all().await else {
+        let Some(memories) = self.probe_all().await else {
             return false;
         };
         let votes = memories.iter().filter_map(|memory| memory.vote);
@@ -408,31 +425,31 @@ impl<M: SnapshotMachine> Shared<M> {
     /// Returns whether this member may accept and acknowledge entries from the leader with this
     /// vote. Its acknowledgement counts towards the majority.
     pub(super) async fn may_follow(&self, vote: Vote) -> bool {
-        if self.newcomer.may_vote() || *self.newcomer.follows.lock() == Some(vote) {
+        if self.bootstrap.may_vote() || *self.bootstrap.approved_leader.lock() == Some(vote) {
             return true;
         }
-        if !self.newcomer.is_behind() {
+        if !self.bootstrap.is_behind() {
             // The `behind` mark is not logged yet. After a crash, the accepted entries would look
             // like its complete history.
             return false;
         }
-        if self.is_outside_for(vote) {
+        if self.is_non_member_for(vote) {
             // It is not a member, so any vote that it has forgotten did not count.
-            *self.newcomer.follows.lock() = Some(vote);
+            *self.bootstrap.approved_leader.lock() = Some(vote);
             return true;
         }
-        let memories = self.recall_all().await;
+        let memories = self.probe_all().await;
         let may =
             memories.is_some_and(|memories| memories.iter().all(|known| known.vote <= Some(vote)));
         if may {
-            *self.newcomer.follows.lock() = Some(vote);
+            *self.bootstrap.approved_leader.lock() = Some(vote);
         }
         may
     }
 
     /// Returns whether the leader with this vote has announced that this node is not a member.
-    fn is_outside_for(&self, vote: Vote) -> bool {
-        let shown = self.outside.leader(vote.leader_id().get_term());
+    fn is_non_member_for(&self, vote: Vote) -> bool {
+        let shown = self.non_member.leader(vote.leader_id().get_term());
         shown.is_some_and(|shown| {
             vote.leader_id().voted_for() == Some(shown.leader.0)
                 && !shown.members.contains(&self.links.node().0)
@@ -440,20 +457,20 @@ impl<M: SnapshotMachine> Shared<M> {
     }
 
     /// Probes all other members. Returns `None` if one of them does not reply.
-    async fn recall_all(&self) -> Option<Vec<Memory>> {
+    async fn probe_all(&self) -> Option<Vec<LogSummary>> {
         let here = self.links.node();
         let mut others: BTreeSet<NodeId> = self.members().into_iter().map(NodeId).collect();
         let goes_by_hearsay = others.is_empty();
         if goes_by_hearsay {
             // The log lacks even the first entry, and there may be no leader to send it.
-            others.clone_from(&self.newcomer.told_members);
+            others.clone_from(&self.bootstrap.configured_members);
         }
         others.remove(&here);
         if others.is_empty() {
             // This node was the only initial member.
             others.extend(self.links.other_nodes());
         }
-        let mut answers = self.recall(others.iter().copied(), &[]).await;
+        let mut answers = self.probe(others.iter().copied(), &[]).await;
         if goes_by_hearsay {
             // The membership may have changed since it was configured.
             let named = answers
@@ -463,35 +480,38 @@ impl<M: SnapshotMachine> Shared<M> {
                 .map(NodeId);
             let further =
                 Vec::from_iter(named.filter(|node| *node != here && others.insert(*node)));
-            answers.extend(self.recall(further.into_iter(), &[]).await);
+            answers.extend(self.probe(further.into_iter(), &[]).await);
         }
         let all = !others.is_empty() && answers.len() == others.len();
         // A removed member may never reply, and the entry that removes it is not accepted until
         // this check passes.
-        let all = all || are_all_members(&answers, here);
-        all.then(|| answers.into_iter().map(|answer| answer.memory).collect())
+        let all = all || all_members_replied(&answers, here);
+        all.then(|| answers.into_iter().map(|answer| answer.log).collect())
     }
 
     /// Checks whether a member that was elected while behind has caught up. No other leader will
     /// send it a commit index.
-    pub(super) async fn caught_up_as_leader(&self) {
-        if self.newcomer.is_behind() {
+    pub(super) async fn check_caught_up_as_leader(&self) {
+        if self.bootstrap.is_behind() {
             let applied = self.leading_term().and_then(|term| self.applied_in(term));
-            self.caught_up(applied.map(|last| last.index)).await;
+            self.check_caught_up(applied.map(|last| last.index)).await;
         }
     }
 
     /// Removes the `behind` mark if the log is applied up to the leader's commit index.
-    pub(super) async fn caught_up(&self, commit_index: Option<u64>) {
+    pub(super) async fn check_caught_up(&self, commit_index: Option<u64>) {
         let applied = self.applied_index.load(Ordering::Acquire);
         let has_all = commit_index.is_some_and(|index| applied > index);
-        if !self.newcomer.is_behind() || !has_all || self.newcomer.since.elapsed() < FORMER_LIFE {
+        if !self.bootstrap.is_behind()
+            || !has_all
+            || self.bootstrap.since.elapsed() < STALE_MESSAGE_TIME_MAX
+        {
             return;
         }
         match self.log.set_behind(false).await {
             Ok(()) => {
                 tracing::info!(stream = %self.stream, "this member has caught up and can vote");
-                self.newcomer.set(Part::Full);
+                self.bootstrap.set(Participation::Full);
             }
             Err(error) => {
                 tracing::error!(stream = %self.stream, %error, "failed to record that this member has caught up");
@@ -500,22 +520,22 @@ impl<M: SnapshotMachine> Shared<M> {
     }
 }
 
-fn question_of_blank(life: u64) -> Vec<u8> {
+fn encode_blank_probe(life: u64) -> Vec<u8> {
     [&[FROM_BLANK][..], &life.to_le_bytes()].concat()
 }
 
 /// Returns the sender's incarnation, or `None` if the probe is not from a blank member.
-fn life_of_blank(question: &[u8]) -> Option<u64> {
+fn decode_blank_probe(question: &[u8]) -> Option<u64> {
     let (&first, life) = question.split_first()?;
     (first == FROM_BLANK).then(|| match life.first_chunk() {
         Some(life) => u64::from_le_bytes(*life),
-        None => UNKNOWN_LIFE,
+        None => UNKNOWN_INCARNATION,
     })
 }
 
 /// Returns the leader's commit index if that entry is of its own term. Before a leader has
 /// committed such an entry, its commit index may be lower than that of its predecessors.
-pub(super) fn committed(request: &AppendEntriesRequest<TypeConfig>) -> Option<u64> {
+pub(super) fn current_commit_index(request: &AppendEntriesRequest<TypeConfig>) -> Option<u64> {
     let own_term = request.vote.leader_id().get_term();
     let committed = request.leader_commit?;
     (committed.leader_id.get_term() == own_term).then_some(committed.index)
@@ -538,7 +558,7 @@ mod tests {
         assert!(!moved_on(Vote::new(4, 5)), "it has only asked");
     }
 
-    fn word_of_leader(term: u64, committed_in_term: u64) -> AppendEntriesRequest<TypeConfig> {
+    fn leader_heartbeat(term: u64, committed_in_term: u64) -> AppendEntriesRequest<TypeConfig> {
         let committed = LogId::new(LeaderId::new(committed_in_term, 2), 7);
         AppendEntriesRequest {
             vote: Vote::new_committed(term, 2),
@@ -550,51 +570,51 @@ mod tests {
 
     #[test]
     fn a_silent_member_is_not_waited_for_once_all_others_say_that_it_is_none() {
-        let said = |from, members: &[u64]| Recalled {
+        let said = |from, members: &[u64]| ProbeReply {
             from: NodeId(from),
-            memory: Memory {
+            log: LogSummary {
                 last: None,
                 vote: None,
             },
-            company: Company::default(),
-            lives: BTreeMap::new(),
+            info: IncarnationInfo::default(),
+            incarnations: BTreeMap::new(),
             members: members.iter().copied().collect(),
         };
-        let with = |other| are_all_members(&[said(1, &[1, 3, 4]), other], NodeId(4));
+        let with = |other| all_members_replied(&[said(1, &[1, 3, 4]), other], NodeId(4));
         assert!(with(said(3, &[1, 3, 4])));
         assert!(!with(said(3, &[1, 2, 3, 4])));
         assert!(!with(said(3, &[])));
-        assert!(!are_all_members(&[said(1, &[1, 3, 4])], NodeId(4)));
-        assert!(!are_all_members(&[], NodeId(4)));
+        assert!(!all_members_replied(&[said(1, &[1, 3, 4])], NodeId(4)));
+        assert!(!all_members_replied(&[], NodeId(4)));
     }
 
     #[test]
     fn a_member_that_others_gave_their_vote_has_lived_before() {
-        let voted = Memory {
+        let voted = LogSummary {
             last: Some(LogId::new(LeaderId::new(0, 0), 0)),
             vote: Some(Vote::new(3, 1)),
         };
-        assert!(voted.tells_of_life_of(NodeId(1)));
-        assert!(!voted.tells_of_life_of(NodeId(2)));
-        let led = Memory {
+        assert!(voted.shows_history_of(NodeId(1)));
+        assert!(!voted.shows_history_of(NodeId(2)));
+        let led = LogSummary {
             last: Some(LogId::new(LeaderId::new(3, 1), 1)),
             vote: Some(Vote::new_committed(3, 1)),
         };
-        assert!(led.tells_of_life_of(NodeId(2)));
+        assert!(led.shows_history_of(NodeId(2)));
     }
 
     #[test]
     fn a_member_takes_part_at_once_where_the_others_began_with_it_as_it_is() {
         let (early, late) = (NodeId(1), NodeId(3));
-        let newcomer = || Newcomer::new(true, false, &[]);
+        let newcomer = || Bootstrap::new(true, false, &[]);
         let (member, latecomer) = (newcomer(), newcomer());
-        let question = question_of_blank(latecomer.life);
-        let asked = |question: &[u8]| member.heard_question(late, question).began_with_asker;
+        let question = encode_blank_probe(latecomer.incarnation);
+        let asked = |question: &[u8]| member.handle_probe(late, question).initialized_with_sender;
         assert!(!asked(&question), "nothing has begun");
         assert!(member.missing(&BTreeSet::from([late])).is_empty());
         assert!(asked(&question));
         assert!(
-            !asked(&question_of_blank(newcomer().life)),
+            !asked(&encode_blank_probe(newcomer().incarnation)),
             "its disk was lost since"
         );
         assert!(
@@ -605,23 +625,27 @@ mod tests {
             !asked(&[]),
             "one that remembers something asks for no such thing"
         );
-        assert!(!member.heard_question(early, &question).began_with_asker);
+        assert!(
+            !member
+                .handle_probe(early, &question)
+                .initialized_with_sender
+        );
     }
 
     #[test]
     fn a_member_that_was_blank_in_two_lives_may_have_forgotten_the_beginning() {
-        let member = Newcomer::new(true, false, &[]);
-        let ask = |life| member.heard_question(NodeId(3), &question_of_blank(life));
+        let member = Bootstrap::new(true, false, &[]);
+        let ask = |life| member.handle_probe(NodeId(3), &encode_blank_probe(life));
         ask(7);
         ask(8);
         assert!(member.missing(&BTreeSet::from([NodeId(3)])).is_empty());
-        assert!(!ask(7).began_with_asker);
-        assert!(!ask(8).began_with_asker);
+        assert!(!ask(7).initialized_with_sender);
+        assert!(!ask(8).initialized_with_sender);
     }
 
     #[test]
     fn a_leader_that_has_committed_nothing_of_its_own_says_not_how_far_the_group_is() {
-        assert_eq!(committed(&word_of_leader(5, 4)), None);
-        assert_eq!(committed(&word_of_leader(5, 5)), Some(7));
+        assert_eq!(current_commit_index(&leader_heartbeat(5, 4)), None);
+        assert_eq!(current_commit_index(&leader_heartbeat(5, 5)), Some(7));
     }
 }

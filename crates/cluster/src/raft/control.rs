@@ -16,7 +16,7 @@ const VERSION_MIN: u8 = 2;
 
 /// A record of the control stream.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) enum Control {
+pub(crate) enum ControlRecord {
     /// This member's vote.
     Vote(Vote),
     /// The batches from this index on were appended by this leader.
@@ -43,7 +43,7 @@ pub(crate) enum Control {
 
 /// The Raft state that must survive the recycling of journal files.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Saved {
+pub(crate) struct GroupCheckpoint {
     pub(crate) vote: Option<Vote>,
     /// The last entry that the state machine's own checkpoints cover.
     pub(crate) covered: Option<LogId>,
@@ -57,7 +57,7 @@ pub(crate) struct Saved {
 
 /// Why a control record or checkpoint cannot be encoded or decoded.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum ControlFault {
+pub(crate) enum ControlError {
     #[error("unknown format version {0}")]
     Version(u8),
     #[error("the record is empty")]
@@ -66,29 +66,29 @@ pub(crate) enum ControlFault {
     Format(#[from] postcard::Error),
 }
 
-pub(crate) fn write<T: Serialize>(value: &T) -> Result<Bytes, ControlFault> {
+pub(crate) fn write<T: Serialize>(value: &T) -> Result<Bytes, ControlError> {
     Ok(postcard::to_extend(value, vec![VERSION])?.into())
 }
 
-pub(crate) fn read<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, ControlFault> {
+pub(crate) fn read<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, ControlError> {
     match bytes.split_first() {
         Some((VERSION_MIN..=VERSION, rest)) => Ok(postcard::from_bytes(rest)?),
-        Some((&version, _)) => Err(ControlFault::Version(version)),
-        None => Err(ControlFault::Empty),
+        Some((&version, _)) => Err(ControlError::Version(version)),
+        None => Err(ControlError::Empty),
     }
 }
 
 /// Returns the voters that a group's saved state names, if it can be read.
 pub fn voters_in_state(saved: &[u8]) -> Option<Vec<u64>> {
-    let saved: Saved = read(saved).ok()?;
+    let saved: GroupCheckpoint = read(saved).ok()?;
     Some(saved.membership.voter_ids().collect())
 }
 
 /// Returns the voters that a control record names, if it changes them.
 pub fn voters_in_record(record: &[u8]) -> Option<Vec<u64>> {
     match read(record).ok()? {
-        Control::Members { membership, .. } => Some(membership.voter_ids().collect()),
-        Control::Installed { membership, .. } => Some(membership.voter_ids().collect()),
+        ControlRecord::Members { membership, .. } => Some(membership.voter_ids().collect()),
+        ControlRecord::Installed { membership, .. } => Some(membership.voter_ids().collect()),
         _ => None,
     }
 }
@@ -100,30 +100,35 @@ mod tests {
     #[test]
     fn a_control_record_comes_back_as_it_went() {
         let records = [
-            Control::Vote(Vote::new_committed(3, 2)),
-            Control::Leader {
+            ControlRecord::Vote(Vote::new_committed(3, 2)),
+            ControlRecord::Leader {
                 from: 7,
                 leader: LeaderId::new(3, 2),
             },
-            Control::Blank {
+            ControlRecord::Blank {
                 log_id: LogId::new(LeaderId::new(3, 2), 6),
             },
-            Control::Truncate { from: 9 },
+            ControlRecord::Truncate { from: 9 },
         ];
         for record in records {
             let bytes = write(&record).unwrap();
-            assert_eq!(read::<Control>(&bytes).unwrap(), record);
+            assert_eq!(read::<ControlRecord>(&bytes).unwrap(), record);
         }
     }
 
     #[test]
     fn a_record_of_another_version_is_a_fault() {
-        let mut bytes = write(&Control::Truncate { from: 9 }).unwrap().to_vec();
+        let mut bytes = write(&ControlRecord::Truncate { from: 9 })
+            .unwrap()
+            .to_vec();
         bytes[0] = 200;
         assert!(matches!(
-            read::<Control>(&bytes),
-            Err(ControlFault::Version(200))
+            read::<ControlRecord>(&bytes),
+            Err(ControlError::Version(200))
         ));
-        assert!(matches!(read::<Control>(&[]), Err(ControlFault::Empty)));
+        assert!(matches!(
+            read::<ControlRecord>(&[]),
+            Err(ControlError::Empty)
+        ));
     }
 }

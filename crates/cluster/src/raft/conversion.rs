@@ -6,7 +6,7 @@ use std::io;
 use bytes::Bytes;
 use openraft::{EmptyNode, Membership};
 
-use super::control::{self, Saved};
+use super::control::{self, GroupCheckpoint};
 use super::types::{LeaderId, LogId, StoredMembership, Vote};
 use crate::group::NodeId;
 
@@ -28,11 +28,11 @@ pub fn single_member_state(node: NodeId, last_index: u64) -> io::Result<Bytes> {
         vec![BTreeSet::from([node.0])],
         BTreeMap::from([(node.0, EmptyNode {})]),
     );
-    let saved = Saved {
+    let saved = GroupCheckpoint {
         vote: Some(Vote::new(TERM, node.0)),
         covered: Some(covered),
         membership: StoredMembership::new(Some(covered), members),
-        ..Saved::default()
+        ..GroupCheckpoint::default()
     };
     control::write(&saved).map_err(io::Error::other)
 }

@@ -13,7 +13,7 @@
 //! a snapshot from beyond the committed entry; and histories whose entries have the same ids,
 //! because the restored member let the same node lead the same term twice.
 
-use super::shared::Shared;
+use super::shared::GroupState;
 use super::types::{LogId, Vote};
 use crate::group::NodeId;
 use crate::machine::SnapshotMachine;
@@ -28,7 +28,7 @@ fn excludes(theirs: LogId, committed: LogId, own: impl FnOnce() -> Option<LogId>
         && own().map_or(theirs.leader_id > committed.leader_id, |own| own != theirs)
 }
 
-impl<M: SnapshotMachine> Shared<M> {
+impl<M: SnapshotMachine> GroupState<M> {
     /// Stops the node if the leader's entries contradict a committed one. Returns whether it did;
     /// the leader's request must then be dropped.
     pub(super) fn stop_if_diverged(

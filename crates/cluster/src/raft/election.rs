@@ -20,45 +20,45 @@ use rand::RngExt;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until, timeout};
 
-use super::options::RaftTimes;
-use super::shared::Shared;
+use super::options::RaftTimeouts;
+use super::shared::GroupState;
 use super::types::{LogId, Raft};
 use crate::group::NodeId;
-use crate::links::Kind;
+use crate::links::LinkFrameKind;
 use crate::machine::SnapshotMachine;
 
 /// How often the timer checks for leader contact and for its timeout.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const POLL_EVERY: Duration = Duration::from_millis(50);
 /// The timeout doubles after each failed election, at most this many times, in case a disk needs
 /// longer to sync a vote than an election lasts.
-const PATIENCE_DOUBLED_MAX: u32 = 4;
+const BACKOFF_DOUBLINGS_MAX: u32 = 4;
 
 /// When this member last had contact with a leader.
 #[derive(Default)]
-pub(super) struct Ear(Mutex<Option<Instant>>);
+pub(super) struct LastContact(Mutex<Option<Instant>>);
 
-impl Ear {
+impl LastContact {
     /// Records a message from a leader, or a vote that this member granted.
-    pub(super) fn hear(&self) {
+    pub(super) fn record(&self) {
         *self.0.lock() = Some(Instant::now());
     }
 
-    pub(super) fn heard(&self) -> Option<Instant> {
+    pub(super) fn get(&self) -> Option<Instant> {
         *self.0.lock()
     }
 }
 
 /// Draws a new random timeout for each wait.
-struct Patience {
-    times: RaftTimes,
-    in_vain: u32,
+struct ElectionTimeout {
+    times: RaftTimeouts,
+    failed_elections: u32,
 }
 
-impl Patience {
+impl ElectionTimeout {
     /// The timeout after contact with a leader. It is longer than the leader's lease.
-    fn of_follower(&mut self) -> Duration {
-        self.in_vain = 0;
-        let RaftTimes {
+    fn after_leader_contact(&mut self) -> Duration {
+        self.failed_elections = 0;
+        let RaftTimeouts {
             heartbeat_ms,
             election_ms_min,
             election_ms_max,
@@ -68,21 +68,21 @@ impl Patience {
     }
 
     /// The timeout before a failed election is repeated.
-    fn of_candidate(&mut self) -> Duration {
-        let RaftTimes {
+    fn after_election(&mut self) -> Duration {
+        let RaftTimeouts {
             election_ms_min,
             election_ms_max,
             ..
         } = self.times;
         let drawn = rand::rng().random_range(election_ms_min..=election_ms_max);
-        let doubled = self.in_vain.min(PATIENCE_DOUBLED_MAX);
-        self.in_vain += 1;
+        let doubled = self.failed_elections.min(BACKOFF_DOUBLINGS_MAX);
+        self.failed_elections += 1;
         Duration::from_millis(drawn << doubled)
     }
 
     /// The timeout before a failed pre-vote is repeated.
-    fn of_asker(&self) -> Duration {
-        let RaftTimes {
+    fn after_pre_vote(&self) -> Duration {
+        let RaftTimeouts {
             heartbeat_ms,
             election_ms_min,
             ..
@@ -92,15 +92,18 @@ impl Patience {
 }
 
 /// Starts elections when they are due, until the group is dropped.
-pub(super) async fn hold_elections<M: SnapshotMachine>(
-    group: Weak<Shared<M>>,
+pub(super) async fn run_election_timer<M: SnapshotMachine>(
+    group: Weak<GroupState<M>>,
     raft: Raft,
-    times: RaftTimes,
+    times: RaftTimeouts,
 ) {
     let metrics = raft.server_metrics();
-    let mut patience = Patience { times, in_vain: 0 };
+    let mut patience = ElectionTimeout {
+        times,
+        failed_elections: 0,
+    };
     let mut since = Instant::now();
-    let mut wait = patience.of_asker();
+    let mut wait = patience.after_pre_vote();
     let mut look = Instant::now();
     loop {
         // Wake at the exact timeout too, or members that started together would pre-vote on the
@@ -109,20 +112,20 @@ pub(super) async fn hold_elections<M: SnapshotMachine>(
         let Some(shared) = group.upgrade() else {
             return;
         };
-        shared.end_tail_if_removed(&raft).await;
-        shared.caught_up_as_leader().await;
-        look = shared.links.next_look(LOOK_EVERY);
+        shared.resolve_tail_if_removed(&raft).await;
+        shared.check_caught_up_as_leader().await;
+        look = shared.links.next_tick(POLL_EVERY);
         let (leads, voters) = {
             let metrics = metrics.borrow();
             let voters: BTreeSet<u64> =
                 metrics.membership_config.membership().voter_ids().collect();
             (metrics.state == ServerState::Leader, voters)
         };
-        let heard = shared.ear.heard().filter(|heard| *heard > since);
+        let heard = shared.last_contact.get().filter(|heard| *heard > since);
         let is_voter = voters.contains(&shared.links.node().0);
         if leads || heard.is_some() || !is_voter {
             since = heard.unwrap_or_else(Instant::now);
-            wait = patience.of_follower();
+            wait = patience.after_leader_contact();
             continue;
         }
         if since.elapsed() < wait {
@@ -133,22 +136,22 @@ pub(super) async fn hold_elections<M: SnapshotMachine>(
         // Its log may lack the entry that removed it from the group.
         let wanted = shared.members().contains(&shared.links.node().0)
             && shared.may_vote_for(last).await
-            && shared.is_wanted(&voters, times).await;
+            && shared.pre_vote(&voters, times).await;
         wait = match wanted {
             true => {
                 if raft.trigger().elect().await.is_err() {
                     return;
                 }
-                patience.of_candidate()
+                patience.after_election()
             }
-            false => patience.of_asker(),
+            false => patience.after_pre_vote(),
         };
     }
 }
 
-impl<M: SnapshotMachine> Shared<M> {
+impl<M: SnapshotMachine> GroupState<M> {
     /// Runs a pre-vote. Returns whether a majority would vote for this member.
-    async fn is_wanted(self: &Arc<Self>, voters: &BTreeSet<u64>, times: RaftTimes) -> bool {
+    async fn pre_vote(self: &Arc<Self>, voters: &BTreeSet<u64>, times: RaftTimeouts) -> bool {
         let here = self.links.node();
         let Ok(question) = postcard::to_stdvec(&self.log.last_log_id()) else {
             return false;
@@ -159,7 +162,9 @@ impl<M: SnapshotMachine> Shared<M> {
         for node in voters.iter().copied().map(NodeId).filter(|n| *n != here) {
             let (this, question, answers) = (Arc::clone(self), question.clone(), answers.clone());
             self.links.runtime().spawn(async move {
-                let asking = this.links.call(node, Kind::Ask, this.stream, &question);
+                let asking = this
+                    .links
+                    .call(node, LinkFrameKind::PreVote, this.stream, &question);
                 let answer = timeout(patience, asking).await;
                 let yes = matches!(answer, Ok(Ok(answer)) if answer.first() == Some(&1));
                 // The receiver is gone if enough others have replied.
@@ -181,7 +186,7 @@ impl<M: SnapshotMachine> Shared<M> {
     pub(super) fn would_vote_for(&self, last: Option<LogId>) -> bool {
         let leads = self.leading_term().is_some() && self.has_lease();
         let lease = Duration::from_millis(self.lease_ms);
-        let heard = self.ear.heard();
+        let heard = self.last_contact.get();
         let hears = heard.is_some_and(|heard| heard.elapsed() <= lease);
         !leads && !hears && last >= self.log.last_log_id()
     }

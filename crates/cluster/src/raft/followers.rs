@@ -19,9 +19,9 @@ use tokio::time::Instant;
 /// For each member, the term and send time of the last request that it acknowledged. Bounded by the
 /// number of nodes.
 #[derive(Clone, Default)]
-pub(super) struct Followers(Arc<Mutex<BTreeMap<u64, (u64, Instant)>>>);
+pub(super) struct FollowerAcks(Arc<Mutex<BTreeMap<u64, (u64, Instant)>>>);
 
-impl Followers {
+impl FollowerAcks {
     pub(super) fn accepted(&self, member: u64, term: u64, sent_at: Instant) {
         let mut seen = self.0.lock();
         let last = seen.entry(member).or_insert((term, sent_at));
@@ -30,7 +30,7 @@ impl Followers {
 
     /// Returns whether the leader and the members that acknowledged it within the lease are a
     /// majority of the voters.
-    pub(super) fn are_majority(
+    pub(super) fn has_quorum(
         &self,
         voters: &BTreeSet<u64>,
         (leader, term): (u64, u64),
@@ -51,12 +51,12 @@ mod tests {
 
     #[test]
     fn only_voters_count_in_their_term_and_within_the_lease() {
-        let (followers, voters) = (Followers::default(), BTreeSet::from([1, 2, 3]));
+        let (followers, voters) = (FollowerAcks::default(), BTreeSet::from([1, 2, 3]));
         followers.accepted(4, 7, Instant::now());
-        assert!(!followers.are_majority(&voters, (1, 7), Duration::MAX));
+        assert!(!followers.has_quorum(&voters, (1, 7), Duration::MAX));
         followers.accepted(2, 7, Instant::now());
-        assert!(followers.are_majority(&voters, (1, 7), Duration::MAX));
-        assert!(!followers.are_majority(&voters, (1, 8), Duration::MAX));
-        assert!(!followers.are_majority(&voters, (1, 7), Duration::ZERO));
+        assert!(followers.has_quorum(&voters, (1, 7), Duration::MAX));
+        assert!(!followers.has_quorum(&voters, (1, 8), Duration::MAX));
+        assert!(!followers.has_quorum(&voters, (1, 7), Duration::ZERO));
     }
 }

@@ -18,7 +18,7 @@ use crate::group::NodeId;
 const TERMS_AHEAD: u64 = 1_000;
 
 /// Appends a membership entry that makes this node the only member, and waits until it is durable.
-pub(super) async fn stand_alone(log: &RaftLog, node: NodeId) -> io::Result<()> {
+pub(super) async fn become_only_member(log: &RaftLog, node: NodeId) -> io::Result<()> {
     let last = log.last_log_id();
     let term = log.vote().map_or(0, |vote| vote.leader_id().get_term()) + TERMS_AHEAD;
     let index = last.map_or(0, |last| last.index + 1);

@@ -15,23 +15,28 @@ use crate::group::NodeId;
 const SILENCE_MAX: Duration = Duration::from_millis(500);
 /// How long to wait for a leader that announced a transfer. If it is silent it is only busy, or its
 /// link would break.
-const PARTING_TIME_MAX: Duration = Duration::from_secs(10);
+const TRANSFER_TIME_MAX: Duration = Duration::from_secs(10);
 
 /// The deadline for each former leader. Both tables are bounded by the number of nodes.
 #[derive(Default)]
 pub(super) struct FormerLeaders {
     replaced: BTreeMap<NodeId, Instant>,
-    parting: BTreeMap<NodeId, Instant>,
+    transferring: BTreeMap<NodeId, Instant>,
 }
 
 impl FormerLeaders {
     /// Records that the leader announced a transfer.
-    pub(super) fn parts(&mut self, node: NodeId, now: Instant) {
-        self.parting.insert(node, now + PARTING_TIME_MAX);
+    pub(super) fn on_transfer_notice(&mut self, node: NodeId, now: Instant) {
+        self.transferring.insert(node, now + TRANSFER_TIME_MAX);
     }
 
     /// Records that the leader changed to another member or to none.
-    pub(super) fn replaced(&mut self, before: Option<NodeId>, by: Option<NodeId>, now: Instant) {
+    pub(super) fn on_leader_change(
+        &mut self,
+        before: Option<NodeId>,
+        by: Option<NodeId>,
+        now: Instant,
+    ) {
         self.replaced
             .extend(before.map(|before| (before, now + SILENCE_MAX)));
         if let Some(by) = by {
@@ -40,17 +45,18 @@ impl FormerLeaders {
     }
 
     /// Extends the deadline of a node that reported an outcome, because more are likely to follow.
-    pub(super) fn answered(&mut self, node: NodeId, now: Instant) {
+    pub(super) fn on_outcome(&mut self, node: NodeId, now: Instant) {
         if let Some(until) = self.replaced.get_mut(&node) {
             *until = now + SILENCE_MAX;
         }
     }
 
     /// Takes the former leaders whose deadline has passed.
-    pub(super) fn take_silent(&mut self, now: Instant) -> Vec<NodeId> {
-        self.parting.retain(|_, until| *until > now);
-        let is_over =
-            |node: &NodeId, until: &mut Instant| *until <= now && !self.parting.contains_key(node);
+    pub(super) fn take_expired(&mut self, now: Instant) -> Vec<NodeId> {
+        self.transferring.retain(|_, until| *until > now);
+        let is_over = |node: &NodeId, until: &mut Instant| {
+            *until <= now && !self.transferring.contains_key(node)
+        };
         let silent = self.replaced.extract_if(.., is_over);
         silent.map(|(node, _)| node).collect()
     }
@@ -64,12 +70,12 @@ mod tests {
     fn a_leader_that_handed_over_may_be_silent_for_longer_than_one_that_was_voted_out() {
         let (mut former, now) = (FormerLeaders::default(), Instant::now());
         let [parted, voted_out, next] = [1, 2, 3].map(NodeId);
-        former.parts(parted, now);
-        former.replaced(Some(parted), Some(voted_out), now);
-        former.replaced(Some(voted_out), Some(next), now);
-        former.answered(voted_out, now + SILENCE_MAX);
-        assert_eq!(former.take_silent(now + SILENCE_MAX), []);
-        assert_eq!(former.take_silent(now + 2 * SILENCE_MAX), [voted_out]);
-        assert_eq!(former.take_silent(now + PARTING_TIME_MAX), [parted]);
+        former.on_transfer_notice(parted, now);
+        former.on_leader_change(Some(parted), Some(voted_out), now);
+        former.on_leader_change(Some(voted_out), Some(next), now);
+        former.on_outcome(voted_out, now + SILENCE_MAX);
+        assert_eq!(former.take_expired(now + SILENCE_MAX), []);
+        assert_eq!(former.take_expired(now + 2 * SILENCE_MAX), [voted_out]);
+        assert_eq!(former.take_expired(now + TRANSFER_TIME_MAX), [parted]);
     }
 }

@@ -23,21 +23,21 @@ use bytes::Bytes;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use super::pending::{Pending, Source};
-use super::shared::Shared;
+use super::pending::{PendingProposal, Proposer};
+use super::shared::GroupState;
 use super::types::Command;
 use crate::group::{Batch, NodeId};
-use crate::links::{Frame, Kind, Skill};
+use crate::links::{Capability, Frame, LinkFrameKind};
 use crate::machine::{Abandoned, SnapshotMachine};
 
 /// A batch that waits for a leader.
-pub(super) struct Held<C> {
+pub(super) struct HeldBatch<C> {
     number: u64,
     pub(super) batch: Batch<C>,
 }
 
 /// A batch that was sent to the leader and awaits its outcome.
-pub(super) struct Forwarded<C> {
+pub(super) struct ForwardedBatch<C> {
     pub(super) payload: Bytes,
     pub(super) contexts: Vec<C>,
     to: NodeId,
@@ -45,45 +45,45 @@ pub(super) struct Forwarded<C> {
     pub(super) since: Instant,
 }
 
-impl<C> From<Forwarded<C>> for Source<C> {
+impl<C> From<ForwardedBatch<C>> for Proposer<C> {
     fn from(
-        Forwarded {
+        ForwardedBatch {
             payload, contexts, ..
-        }: Forwarded<C>,
+        }: ForwardedBatch<C>,
     ) -> Self {
-        Self::Here { payload, contexts }
+        Self::Local { payload, contexts }
     }
 }
 
-impl<C> From<Batch<C>> for Source<C> {
+impl<C> From<Batch<C>> for Proposer<C> {
     fn from(
         Batch {
             payload, contexts, ..
         }: Batch<C>,
     ) -> Self {
-        Self::Here { payload, contexts }
+        Self::Local { payload, contexts }
     }
 }
 
 /// A request to the task that submits proposals to openraft in order.
-pub(super) enum Step {
+pub(super) enum ProposerRequest {
     Propose(Command),
     /// Signals when all earlier proposals are in the log.
-    Tell(oneshot::Sender<()>),
+    Barrier(oneshot::Sender<()>),
 }
 
-impl<M: SnapshotMachine> Shared<M> {
+impl<M: SnapshotMachine> GroupState<M> {
     /// Submits a batch from a proposer on this node.
-    pub(super) fn take(&self, batch: Batch<M::Context>) {
+    pub(super) fn submit(&self, batch: Batch<M::Context>) {
         self.in_flight.fetch_add(1, Ordering::AcqRel);
         let mut held = self.held.lock();
-        let number = self.links.number();
+        let number = self.links.next_call_id();
         let routed = match held.is_empty() {
             true => self.route(number, batch),
             false => Err(batch),
         };
         if let Err(batch) = routed {
-            held.push_back(Held { number, batch });
+            held.push_back(HeldBatch { number, batch });
         }
     }
 
@@ -98,12 +98,12 @@ impl<M: SnapshotMachine> Shared<M> {
         if self.is_transferring() || !self.forwarded.lock().is_empty() {
             return Err(batch);
         }
-        let source = Source::Here {
+        let source = Proposer::Local {
             payload: batch.payload.clone(),
             contexts: batch.contexts,
         };
-        let pending = Pending::new(self.this.clone(), source);
-        self.hand_to_raft(Step::Propose(Command {
+        let pending = PendingProposal::new(self.this.clone(), source);
+        self.send_to_raft(ProposerRequest::Propose(Command {
             payload: batch.payload,
             proposal: Some(Arc::new(pending)),
         }));
@@ -123,9 +123,9 @@ impl<M: SnapshotMachine> Shared<M> {
         {
             return Err(batch);
         }
-        let (kind, head) = match self.links.has(to, Skill::Terms) {
-            true => (Kind::ProposeInTerm, &term.to_le_bytes()[..]),
-            false => (Kind::Propose, &[][..]),
+        let (kind, head) = match self.links.supports(to, Capability::ProposeInTerm) {
+            true => (LinkFrameKind::ProposeInTerm, &term.to_le_bytes()[..]),
+            false => (LinkFrameKind::Propose, &[][..]),
         };
         let frame = Frame::write_parts(kind, self.stream, number, [head, &batch.payload]);
         // Send under the lock, so that the batch is in the table when its outcome arrives.
@@ -135,7 +135,7 @@ impl<M: SnapshotMachine> Shared<M> {
         let Batch {
             payload, contexts, ..
         } = batch;
-        let sent = Forwarded {
+        let sent = ForwardedBatch {
             payload,
             contexts,
             to,
@@ -149,9 +149,9 @@ impl<M: SnapshotMachine> Shared<M> {
     /// Routes the held batches in order, until one cannot be routed.
     pub(super) fn release_held(&self) {
         let mut held = self.held.lock();
-        while let Some(Held { number, batch }) = held.pop_front() {
+        while let Some(HeldBatch { number, batch }) = held.pop_front() {
             if let Err(batch) = self.route(number, batch) {
-                held.push_front(Held { number, batch });
+                held.push_front(HeldBatch { number, batch });
                 return;
             }
         }
@@ -165,7 +165,7 @@ impl<M: SnapshotMachine> Shared<M> {
         let Some(batch) = self.forwarded.lock().remove(&number) else {
             return;
         };
-        let Forwarded {
+        let ForwardedBatch {
             payload,
             contexts,
             term,
@@ -177,7 +177,7 @@ impl<M: SnapshotMachine> Shared<M> {
             logged: true,
         };
         let place = held.partition_point(|own| own.number < number);
-        held.insert(place, Held { number, batch });
+        held.insert(place, HeldBatch { number, batch });
         drop(held);
         // Until the new term is known, the batch would only be sent to the same node again.
         if self.leadership().is_some_and(|(_, now)| now != term) {
@@ -188,11 +188,11 @@ impl<M: SnapshotMachine> Shared<M> {
     /// Removes forwarded batches that the leader has accepted or may have accepted. It may have
     /// rejected earlier batches because it was not the leader yet. Those are held, but would now be
     /// out of order, so they are abandoned.
-    pub(super) fn end_forwarded(
+    pub(super) fn take_forwarded(
         &self,
         numbers: impl RangeBounds<u64>,
-        which: impl Fn(&Forwarded<M::Context>) -> bool,
-    ) -> Vec<Forwarded<M::Context>> {
+        which: impl Fn(&ForwardedBatch<M::Context>) -> bool,
+    ) -> Vec<ForwardedBatch<M::Context>> {
         // Lock this first. While the later batches are still in `forwarded`, earlier ones are not
         // sent again.
         let mut held = self.held.lock();
@@ -208,7 +208,7 @@ impl<M: SnapshotMachine> Shared<M> {
         if !overtaken.is_empty() {
             tracing::warn!(stream = %self.stream, batches = overtaken.len(), "dropped pending batches to preserve order: the leader accepted later ones");
         }
-        for Held { batch, .. } in overtaken {
+        for HeldBatch { batch, .. } in overtaken {
             self.refuse(batch.into(), Abandoned::LeadershipLost);
         }
         ended.into_iter().map(|(_, batch)| batch).collect()
@@ -216,20 +216,20 @@ impl<M: SnapshotMachine> Shared<M> {
 
     /// Abandons the batches that were forwarded to this node, or to any if `None`. They may or may
     /// not be committed.
-    pub(super) fn give_up_forwarded(&self, at: Option<NodeId>) {
-        self.give_up(|batch| at.is_none_or(|node| node == batch.to));
+    pub(super) fn abandon_forwarded(&self, at: Option<NodeId>) {
+        self.abandon_where(|batch| at.is_none_or(|node| node == batch.to));
     }
 
     /// Abandons the batches at former leaders whose deadline has passed.
-    pub(super) fn give_up_replaced(&self) {
-        let silent = self.former.lock().take_silent(Instant::now());
+    pub(super) fn abandon_at_former_leaders(&self) {
+        let silent = self.former_leaders.lock().take_expired(Instant::now());
         for node in silent {
-            self.give_up_forwarded(Some(node));
+            self.abandon_forwarded(Some(node));
         }
     }
 
-    pub(super) fn give_up(&self, which: impl Fn(&Forwarded<M::Context>) -> bool) {
-        let lost = self.end_forwarded(.., which);
+    pub(super) fn abandon_where(&self, which: impl Fn(&ForwardedBatch<M::Context>) -> bool) {
+        let lost = self.take_forwarded(.., which);
         if !lost.is_empty() {
             tracing::warn!(stream = %self.stream, batches = lost.len(), "dropped pending batches: the leader did not respond");
         }

@@ -22,15 +22,17 @@ use parking_lot::Mutex;
 use serde::Serialize;
 use storage::{FileId, Position, StreamId};
 
-use super::control::{self, Control};
+use super::control::{self, ControlRecord};
 use super::network::SnapshotPiece;
-use super::non_member::Shown;
+use super::non_member::Announcement;
 use super::types::{
     Command, Entry, LeaderId, LogId, SnapshotMeta, StoredMembership, TypeConfig, Vote,
 };
-use super::{Beginning, DIVERGED, LogDisk, LogDone, LogNotes, RaftGroup, RaftTimes, ReplayedLog};
+use super::{
+    DIVERGED, LogDisk, LogDone, LogObserver, RaftGroup, RaftTimeouts, ReplayedLog, StartMode,
+};
 use crate::group::NodeId;
-use crate::links::{Frame, Kind, Links, Transport};
+use crate::links::{Frame, LinkFrameKind, Links, Transport};
 use crate::machine::{Abandoned, CommittedEntry, SnapshotMachine, StateMachine};
 
 const STREAM: StreamId = StreamId(1);
@@ -96,7 +98,7 @@ impl LogDisk for Environment {
         tokio::spawn(async move { done(Ok(Some(at))) });
     }
 
-    fn has_room(&self) -> bool {
+    fn has_capacity(&self) -> bool {
         true
     }
 
@@ -105,7 +107,7 @@ impl LogDisk for Environment {
     }
 }
 
-impl LogNotes for Environment {
+impl LogObserver for Environment {
     fn durable(&self, _at: Position, _index: Option<u64>) {}
 }
 
@@ -114,7 +116,11 @@ impl Transport for Environment {
         let frame = Frame::parse(frame).expect("the node sends valid frames");
         if matches!(
             frame.kind,
-            Kind::Append | Kind::Vote | Kind::Snapshot | Kind::Ask | Kind::Recall
+            LinkFrameKind::Append
+                | LinkFrameKind::Vote
+                | LinkFrameKind::Snapshot
+                | LinkFrameKind::PreVote
+                | LinkFrameKind::Probe
         ) {
             self.last_calls.lock().insert(to, frame.number);
         }
@@ -157,8 +163,8 @@ async fn send_steps(environment: &Arc<Environment>, mut input: &[u8]) {
         &links,
         environment.clone(),
         environment.clone(),
-        RaftTimes::default(),
-        Beginning::With(&NODES),
+        RaftTimeouts::default(),
+        StartMode::WithMembers(&NODES),
     );
     let _group = opening.await.expect("the initial log is valid");
     for _ in 0..STEPS_MAX {
@@ -170,9 +176,9 @@ async fn send_steps(environment: &Arc<Environment>, mut input: &[u8]) {
         let from = NODES[1 + usize::from(sender % 2)];
         let last_call = environment.last_calls.lock().get(&from).copied();
         let number = last_call
-            .filter(|_| *kind == Kind::Reply as u8)
+            .filter(|_| *kind == LinkFrameKind::Reply as u8)
             .unwrap_or(0);
-        let mut frame = Frame::write(Kind::Reply, STREAM, number, body).to_vec();
+        let mut frame = Frame::write(LinkFrameKind::Reply, STREAM, number, body).to_vec();
         frame[0] = *kind;
         let frame = if *sender < 128 { frame } else { body.to_vec() };
         links.receive(from, frame.into());
@@ -187,11 +193,14 @@ async fn send_steps(environment: &Arc<Environment>, mut input: &[u8]) {
 /// The log of a member that follows node 2 in term 1 and has only the first entry.
 fn initial_log() -> ReplayedLog {
     let mut log = ReplayedLog::new(STREAM, None).expect("there is no saved state to read");
-    let first = Control::Members {
+    let first = ControlRecord::Members {
         log_id: LogId::default(),
         membership: members(&[1, 2, 3]),
     };
-    for (index, record) in [(1, first), (2, Control::Vote(Vote::new_committed(1, 2)))] {
+    for (index, record) in [
+        (1, first),
+        (2, ControlRecord::Vote(Vote::new_committed(1, 2))),
+    ] {
         let record = control::write(&record).expect("records can be encoded");
         log.control(index, &record)
             .expect("the record was just encoded");
@@ -207,7 +216,7 @@ fn id(term: u64, node: u64, index: u64) -> LogId {
     LogId::new(LeaderId::new(term, node), index)
 }
 
-fn step<T: Serialize>(from: u8, kind: Kind, body: &T) -> Vec<u8> {
+fn step<T: Serialize>(from: u8, kind: LinkFrameKind, body: &T) -> Vec<u8> {
     let body = postcard::to_stdvec(body).expect("messages can be encoded");
     [vec![from, kind as u8, body.len() as u8], body].concat()
 }
@@ -230,7 +239,7 @@ fn append(term: u64, from: u8, previous: LogId, entries: Vec<Entry>, commit: Log
         entries,
         leader_commit: Some(commit),
     };
-    step(from, Kind::Append, &request)
+    step(from, LinkFrameKind::Append, &request)
 }
 
 /// Returns valid inputs: the node follows, installs a snapshot, and leads.
@@ -244,7 +253,7 @@ fn following() -> Vec<u8> {
         log_id: id(2, 3, 3),
         payload: EntryPayload::Membership(members(&[2, 3])),
     };
-    let shown = Shown {
+    let shown = Announcement {
         term: 2,
         members: BTreeSet::from([2, 3]),
     };
@@ -257,13 +266,17 @@ fn following() -> Vec<u8> {
             vec![batch(first), batch(second)],
             first,
         ),
-        step(3, Kind::Ask, &Some(second)),
-        step(3, Kind::Recall, &()),
-        step(2, Kind::Parting, &()),
-        step(3, Kind::Vote, &(candidate, 1_u64)),
+        step(3, LinkFrameKind::PreVote, &Some(second)),
+        step(3, LinkFrameKind::Probe, &()),
+        step(2, LinkFrameKind::TransferNotice, &()),
+        step(3, LinkFrameKind::Vote, &(candidate, 1_u64)),
         append(2, 3, first, vec![batch(replaced), removal], replaced),
-        step(3, Kind::Leading, &(shown, Some(id(2, 3, 3)))),
-        step(3, Kind::Outcome, &1_u8),
+        step(
+            3,
+            LinkFrameKind::LeaderAnnouncement,
+            &(shown, Some(id(2, 3, 3))),
+        ),
+        step(3, LinkFrameKind::Outcome, &1_u8),
     ]
     .concat()
 }
@@ -277,13 +290,21 @@ fn installing() -> Vec<u8> {
     };
     let (vote, bytes) = (Vote::new_committed(1, 2), Bytes::from_static(b"state"));
     [
-        step(2, Kind::Snapshot, &SnapshotPiece::Begin { vote, meta }),
         step(
             2,
-            Kind::Snapshot,
+            LinkFrameKind::Snapshot,
+            &SnapshotPiece::Begin { vote, meta },
+        ),
+        step(
+            2,
+            LinkFrameKind::Snapshot,
             &SnapshotPiece::Chunk { number: 0, bytes },
         ),
-        step(2, Kind::Snapshot, &SnapshotPiece::End { chunks: 1 }),
+        step(
+            2,
+            LinkFrameKind::Snapshot,
+            &SnapshotPiece::End { chunks: 1 },
+        ),
         append(1, 2, last, vec![batch(next)], next),
     ]
     .concat()
@@ -294,19 +315,27 @@ fn leading(leave: u64) -> Vec<u8> {
     let granted = VoteResponse::<u64>::new(Vote::new(2, 1), Some(LogId::default()), true);
     let success = step(
         2,
-        Kind::Reply,
+        LinkFrameKind::Reply,
         &Ok::<_, ()>(AppendEntriesResponse::<u64>::Success),
     );
     [
-        step(2, Kind::Elect, &leave),
-        step(2, Kind::Reply, &Ok::<_, ()>(granted)),
+        step(2, LinkFrameKind::TimeoutNow, &leave),
+        step(2, LinkFrameKind::Reply, &Ok::<_, ()>(granted)),
         success.repeat(3),
-        step(3, Kind::Propose, b"batch"),
-        step(3, Kind::ProposeInTerm, &(2_u64.to_le_bytes(), b"batch")),
+        step(3, LinkFrameKind::Propose, b"batch"),
+        step(
+            3,
+            LinkFrameKind::ProposeInTerm,
+            &(2_u64.to_le_bytes(), b"batch"),
+        ),
         success.repeat(5),
-        step(3, Kind::Members, &(BTreeSet::from([1_u64, 2]), 3_u64)),
+        step(
+            3,
+            LinkFrameKind::Members,
+            &(BTreeSet::from([1_u64, 2]), 3_u64),
+        ),
         success.repeat(4),
-        step(2, Kind::HandOver, &2_u64),
+        step(2, LinkFrameKind::TransferRequest, &2_u64),
     ]
     .concat()
 }
@@ -327,7 +356,7 @@ mod tests {
     #[test]
     fn a_member_drops_invalid_messages_and_goes_on() {
         let (start, first) = (LogId::default(), id(1, 2, 1));
-        let oversized = [vec![2, Kind::Propose as u8, 200], vec![0; 200]].concat();
+        let oversized = [vec![2, LinkFrameKind::Propose as u8, 200], vec![0; 200]].concat();
         let invalid = [
             append(1, 2, start, vec![batch(id(1, 2, 5))], start),
             append(1, 2, start, vec![batch(first)], id(0, 9, 50)),
@@ -341,9 +370,9 @@ mod tests {
         let granted = VoteResponse::<u64>::new(Vote::new(2, 1), Some(start), true);
         let conflict = AppendEntriesResponse::<u64>::Conflict;
         let misled_leader = [
-            step(2, Kind::Elect, &()),
-            step(2, Kind::Reply, &Ok::<_, ()>(granted)),
-            step(2, Kind::Reply, &Ok::<_, ()>(conflict)),
+            step(2, LinkFrameKind::TimeoutNow, &()),
+            step(2, LinkFrameKind::Reply, &Ok::<_, ()>(granted)),
+            step(2, LinkFrameKind::Reply, &Ok::<_, ()>(conflict)),
             oversized,
         ];
         assert!(!run(&misled_leader.concat()));

@@ -9,24 +9,24 @@ use std::sync::{Arc, OnceLock, Weak};
 
 use parking_lot::{Mutex, RwLock};
 
-use super::bootstrap::{Founding, Newcomer};
-use super::election::Ear;
-use super::followers::Followers;
+use super::bootstrap::{Bootstrap, InitialMemberFlag};
+use super::election::LastContact;
+use super::followers::FollowerAcks;
 use super::force_new_cluster;
-use super::forwarding::Held;
-use super::log::{LogDisk, LogNotes, RaftLog};
-use super::network::Sending;
-use super::non_member::Outside;
-use super::options::{Beginning, RaftTimes};
+use super::forwarding::HeldBatch;
+use super::log::{LogDisk, LogObserver, RaftLog};
+use super::network::SnapshotSendLock;
+use super::non_member::NonMemberView;
+use super::options::{RaftTimeouts, StartMode};
 use super::replay::ReplayedLog;
-use super::shared::Shared;
-use super::snapshot_receive::Arriving;
-use super::transfer::Leave;
+use super::shared::GroupState;
+use super::snapshot_receive::IncomingSnapshots;
+use super::transfer::TransferPermit;
 use crate::group::{
     AppliedObserver, Batch, GroupStatus, MemberChange, MemberError, NodeId, ProposeError,
     ReplicaGroup, Role,
 };
-use crate::links::{Kind, Links};
+use crate::links::{LinkFrameKind, Links};
 use crate::machine::{Abandoned, SnapshotMachine};
 
 /// The most bytes of entries that are kept in memory, after their journal files are gone, for a
@@ -35,7 +35,7 @@ const KEPT_FOR_SNAPSHOT_BYTES_MAX: usize = 512 << 20;
 
 /// A replica group with members on several nodes.
 pub struct RaftGroup<M: SnapshotMachine> {
-    shared: Arc<Shared<M>>,
+    shared: Arc<GroupState<M>>,
 }
 
 impl<M: SnapshotMachine> fmt::Debug for RaftGroup<M> {
@@ -57,15 +57,15 @@ impl<M: SnapshotMachine> RaftGroup<M> {
         machine: Arc<M>,
         links: &Arc<Links>,
         disk: Arc<dyn LogDisk>,
-        notes: Arc<dyn LogNotes>,
-        times: RaftTimes,
-        beginning: Beginning<'_>,
+        notes: Arc<dyn LogObserver>,
+        times: RaftTimeouts,
+        beginning: StartMode<'_>,
     ) -> Result<Arc<Self>, String> {
         let here = [links.node()];
         let (members, after) = match beginning {
-            Beginning::With(members) => (members, None),
-            Beginning::After(founding, members) => (members, Some(founding.clone())),
-            Beginning::Alone => (&here[..], None),
+            StartMode::WithMembers(members) => (members, None),
+            StartMode::IfInitialMember(founding, members) => (members, Some(founding.clone())),
+            StartMode::ForceNewCluster => (&here[..], None),
         };
         let stream = replayed.stream();
         let covered = replayed.covered();
@@ -77,13 +77,13 @@ impl<M: SnapshotMachine> RaftGroup<M> {
             let logged = log.set_behind(true).await;
             logged.map_err(|error| error.to_string())?;
         }
-        if let Beginning::Alone = beginning {
-            let alone = force_new_cluster::stand_alone(&log, links.node()).await;
+        if let StartMode::ForceNewCluster = beginning {
+            let alone = force_new_cluster::become_only_member(&log, links.node()).await;
             alone.map_err(|error| error.to_string())?;
         }
         let remembers_nothing = log.is_blank() && !log.is_behind();
-        let newcomer = Newcomer::new(remembers_nothing, log.is_behind(), members);
-        let shared = Arc::new_cyclic(|this| Shared {
+        let newcomer = Bootstrap::new(remembers_nothing, log.is_behind(), members);
+        let shared = Arc::new_cyclic(|this| GroupState {
             this: Weak::clone(this),
             stream,
             machine,
@@ -91,50 +91,50 @@ impl<M: SnapshotMachine> RaftGroup<M> {
             log,
             raft: OnceLock::new(),
             proposals: OnceLock::new(),
-            standing: Mutex::default(),
+            machine_role: Mutex::default(),
             leading: AtomicBool::new(false),
-            letting_go: AtomicBool::new(false),
+            stepping_down: AtomicBool::new(false),
             lease_ms: times.election_ms_max,
-            ear: Ear::default(),
-            outside: Outside::default(),
-            newcomer,
+            last_contact: LastContact::default(),
+            non_member: NonMemberView::default(),
+            bootstrap: newcomer,
             closed: AtomicBool::new(false),
             transferring: AtomicBool::new(false),
-            leave: Leave::default(),
-            followers: Followers::default(),
+            transfer_permit: TransferPermit::default(),
+            followers: FollowerAcks::default(),
             changing_members: AtomicBool::new(false),
             removal_waits: AtomicBool::new(false),
             in_flight: AtomicUsize::new(0),
             applied_index: AtomicU64::new(covered),
             covered: AtomicU64::new(covered),
             held: Mutex::default(),
-            asked: Mutex::default(),
+            deferred_proposals: Mutex::default(),
             forwarded: Mutex::default(),
-            former: Mutex::default(),
-            arriving: Arriving::default(),
-            sending: Sending::default(),
+            former_leaders: Mutex::default(),
+            incoming_snapshots: IncomingSnapshots::default(),
+            sending_snapshot: SnapshotSendLock::default(),
             observer: RwLock::new(None),
         });
         let raft = shared.start(times).await?;
-        let inbound: Weak<Shared<M>> = Arc::downgrade(&shared);
+        let inbound: Weak<GroupState<M>> = Arc::downgrade(&shared);
         links.register(stream, inbound);
         if remembers_nothing {
-            tokio::spawn(Arc::clone(&shared).find_part(raft, members.to_vec(), after));
-        } else if !shared.newcomer.is_behind() {
-            shared.begin(&raft, members).await?;
+            tokio::spawn(Arc::clone(&shared).run_bootstrap(raft, members.to_vec(), after));
+        } else if !shared.bootstrap.is_behind() {
+            shared.initialize(&raft, members).await?;
         }
         Ok(Arc::new(Self { shared }))
     }
 
     /// Returns whether this node is an initial member, for [`StartMode::IfInitialMember`].
-    pub fn founding(&self) -> &Founding {
-        &self.shared.newcomer.founding
+    pub fn initial_member(&self) -> &InitialMemberFlag {
+        &self.shared.bootstrap.initial_member
     }
 
     /// Returns whether this node has finished its part in initializing the group. Until then the
     /// group needs every one of its members.
-    pub fn has_begun(&self) -> bool {
-        let newcomer = &self.shared.newcomer;
+    pub fn is_initialized(&self) -> bool {
+        let newcomer = &self.shared.bootstrap;
         newcomer.is_behind() || newcomer.may_vote() && self.shared.log.last_index() > 0
     }
 
@@ -159,10 +159,10 @@ impl<M: SnapshotMachine> RaftGroup<M> {
 
     /// Purges the log up to `flushed`. Call it when the state machine's checkpoints up to there are
     /// durable.
-    pub fn covered(&self, flushed: u64) {
+    pub fn compact_log(&self, flushed: u64) {
         // A member that is receiving a snapshot needs all entries since it began, or else another
         // snapshot.
-        if self.shared.sending.try_write().is_err()
+        if self.shared.sending_snapshot.try_write().is_err()
             && self.shared.log.bytes() < KEPT_FOR_SNAPSHOT_BYTES_MAX
         {
             return;
@@ -189,15 +189,15 @@ impl<M: SnapshotMachine> RaftGroup<M> {
 
     /// Returns whether this node is the leader and a majority has acknowledged it within the lease,
     /// so that no other node can be.
-    pub fn leads_surely(&self) -> bool {
-        self.is_leading() && !self.shared.is_transferring() && self.shared.is_followed()
+    pub fn has_quorum_lease(&self) -> bool {
+        self.is_leading() && !self.shared.is_transferring() && self.shared.has_lease_now()
     }
 
     /// Returns the leader, as far as this node knows. Returns `None` while the local state machine
     /// is stepping down, because what it does until then is valid and must be reported to the next
     /// leader.
     pub fn leader(&self) -> Option<NodeId> {
-        match self.shared.letting_go.load(Ordering::Acquire) {
+        match self.shared.stepping_down.load(Ordering::Acquire) {
             true => None,
             false => self.shared.leader(),
         }
@@ -223,9 +223,9 @@ impl<M: SnapshotMachine> RaftGroup<M> {
         {
             tracing::warn!(stream = %self.shared.stream, %error, "failed to stop a replica group cleanly");
         }
-        self.shared.give_up_forwarded(None);
+        self.shared.abandon_forwarded(None);
         let held: Vec<_> = self.shared.held.lock().drain(..).collect();
-        for Held { batch, .. } in held {
+        for HeldBatch { batch, .. } in held {
             self.shared.refuse(batch.into(), Abandoned::Closed);
         }
     }
@@ -244,7 +244,7 @@ impl<M: SnapshotMachine> ReplicaGroup<M::Context> for RaftGroup<M> {
                 batch,
             });
         }
-        self.shared.take(batch);
+        self.shared.submit(batch);
         Ok(self.shared.log.last_index() + 1)
     }
 
@@ -252,8 +252,8 @@ impl<M: SnapshotMachine> ReplicaGroup<M::Context> for RaftGroup<M> {
         self.shared.in_flight.load(Ordering::Acquire)
     }
 
-    fn has_room(&self) -> bool {
-        self.shared.log.disk().has_room() && self.shared.held.lock().is_empty()
+    fn has_capacity(&self) -> bool {
+        self.shared.log.disk().has_capacity() && self.shared.held.lock().is_empty()
     }
 
     fn status(&self) -> GroupStatus {
@@ -267,7 +267,7 @@ impl<M: SnapshotMachine> ReplicaGroup<M::Context> for RaftGroup<M> {
             role,
             leader,
             term: self.shared.term(),
-            votes: self.shared.newcomer.may_vote(),
+            votes: self.shared.bootstrap.may_vote(),
             members: self.shared.members().into_iter().map(NodeId).collect(),
             last_index: self.shared.log.last_index(),
             applied_index: self.shared.applied_index.load(Ordering::Acquire),
@@ -302,7 +302,7 @@ impl<M: SnapshotMachine> ReplicaGroup<M::Context> for RaftGroup<M> {
                     let stream = self.shared.stream;
                     self.shared
                         .links
-                        .send(leader, Kind::Members, stream, 0, &body);
+                        .send(leader, LinkFrameKind::Members, stream, 0, &body);
                 }
             }
             _ => self.shared.set_members(members),
@@ -319,15 +319,21 @@ impl<M: SnapshotMachine> ReplicaGroup<M::Context> for RaftGroup<M> {
             Some(leader) if leader != links.node() => {
                 if let Ok(body) = postcard::to_stdvec(&to.0) {
                     // A failed send is treated like a leader that ignores the request.
-                    links.send(leader, Kind::HandOver, self.shared.stream, 0, &body);
+                    links.send(
+                        leader,
+                        LinkFrameKind::TransferRequest,
+                        self.shared.stream,
+                        0,
+                        &body,
+                    );
                 }
             }
-            _ => Arc::clone(&self.shared).hand_over(to),
+            _ => Arc::clone(&self.shared).start_transfer(to),
         }
         Ok(())
     }
 
-    fn observe(&self, observer: Weak<dyn AppliedObserver>) {
+    fn set_observer(&self, observer: Weak<dyn AppliedObserver>) {
         *self.shared.observer.write() = Some(observer);
     }
 }

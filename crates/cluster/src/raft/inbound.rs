@@ -10,54 +10,61 @@ use serde::Serialize;
 use tokio::time::Instant;
 
 use super::bootstrap;
-use super::forwarding::{Forwarded, Step};
+use super::forwarding::{ForwardedBatch, ProposerRequest};
 use super::network::SnapshotPiece;
-use super::non_member::Shown;
-use super::pending::{Outcome, Pending, Source};
-use super::shared::Shared;
-use super::snapshot_receive::{Arrived, Parts, Spool};
+use super::non_member::Announcement;
+use super::pending::{PendingProposal, ProposalOutcome, Proposer};
+use super::shared::GroupState;
+use super::snapshot_receive::{ReceivedSnapshot, SnapshotEnd, Spool};
 use super::transfer;
-use super::types::{Chunks, Command, TypeConfig};
+use super::types::{Command, SnapshotContent, TypeConfig};
 use super::validation;
 use crate::group::NodeId;
-use crate::links::{Frame, Inbound, Kind};
+use crate::links::{Frame, GroupHandler, LinkFrameKind};
 use crate::machine::{Abandoned, SnapshotMachine};
 
-impl<M: SnapshotMachine> Inbound for Shared<M> {
+impl<M: SnapshotMachine> GroupHandler for GroupState<M> {
     fn receive(&self, from: NodeId, frame: Frame) {
         // A node sends nothing to itself, so such a frame comes from an impostor.
         let Some(this) = self.this.upgrade().filter(|_| from != self.links.node()) else {
             return;
         };
         match frame.kind {
-            Kind::Append => this.on_append(from, frame),
-            Kind::Vote => this.on_vote(from, frame),
-            Kind::Snapshot => this.on_snapshot(from, frame),
-            Kind::Propose | Kind::ProposeInTerm => this.on_propose(from, frame),
-            Kind::Outcome => this.on_outcome(from, &frame),
-            Kind::Elect => this.on_elect(from, &frame),
-            Kind::Ask => this.on_ask(from, frame),
-            Kind::Members => this.on_members(from, frame),
-            Kind::Leading => this.on_leading(from, &frame),
-            Kind::Recall => this.on_recall(from, &frame),
-            Kind::HandOver => this.on_hand_over(from, &frame),
-            Kind::Parting => this.former.lock().parts(from, Instant::now()),
-            Kind::Reply | Kind::Message | Kind::Join | Kind::Relay => {}
+            LinkFrameKind::Append => this.on_append(from, frame),
+            LinkFrameKind::Vote => this.on_vote(from, frame),
+            LinkFrameKind::Snapshot => this.on_snapshot(from, frame),
+            LinkFrameKind::Propose | LinkFrameKind::ProposeInTerm => this.on_propose(from, frame),
+            LinkFrameKind::Outcome => this.on_outcome(from, &frame),
+            LinkFrameKind::TimeoutNow => this.on_timeout_now(from, &frame),
+            LinkFrameKind::PreVote => this.on_pre_vote(from, frame),
+            LinkFrameKind::Members => this.on_members(from, frame),
+            LinkFrameKind::LeaderAnnouncement => this.on_leader_announcement(from, &frame),
+            LinkFrameKind::Probe => this.on_probe(from, &frame),
+            LinkFrameKind::TransferRequest => this.on_transfer_request(from, &frame),
+            LinkFrameKind::TransferNotice => this
+                .former_leaders
+                .lock()
+                .on_transfer_notice(from, Instant::now()),
+            LinkFrameKind::Reply
+            | LinkFrameKind::Message
+            | LinkFrameKind::Join
+            | LinkFrameKind::Relay => {}
         }
     }
 
     fn down(&self, node: NodeId) {
-        self.arriving.forget(node);
-        self.give_up_forwarded(Some(node));
+        self.incoming_snapshots.forget(node);
+        self.abandon_forwarded(Some(node));
         self.release_held();
     }
 }
 
-impl<M: SnapshotMachine> Shared<M> {
+impl<M: SnapshotMachine> GroupState<M> {
     pub(super) fn reply<T: Serialize>(&self, to: NodeId, number: u64, answer: &T) {
         match postcard::to_stdvec(answer) {
             Ok(body) => {
-                self.links.send(to, Kind::Reply, self.stream, number, &body);
+                self.links
+                    .send(to, LinkFrameKind::Reply, self.stream, number, &body);
             }
             Err(error) => tracing::error!(%error, "failed to encode a reply to another node"),
         }
@@ -67,7 +74,7 @@ impl<M: SnapshotMachine> Shared<M> {
         let mut request: AppendEntriesRequest<TypeConfig> = match postcard::from_bytes(&frame.body)
         {
             Ok(request) => request,
-            Err(error) => return garbled(from, &error),
+            Err(error) => return log_decode_error(from, &error),
         };
         let bytes_max = self.log.disk().record_bytes_max();
         if let Err(error) = validation::check_append(&request, self.links.node(), bytes_max) {
@@ -89,12 +96,12 @@ impl<M: SnapshotMachine> Shared<M> {
             if !is_outvoted && let Err(error) = self.check_history(&raft, &ids).await {
                 return self.log_invalid(from, error);
             }
-            let committed = bootstrap::committed(&request);
+            let committed = bootstrap::current_commit_index(&request);
             request.leader_commit = validation::commit_of(&request, |index| self.log.log_id(index));
             let answer = raft.append_entries(request).await;
             if matches!(&answer, Ok(answer) if !matches!(answer, AppendEntriesResponse::HigherVote(_))) {
-                self.ear.hear();
-                self.caught_up(committed).await;
+                self.last_contact.record();
+                self.check_caught_up(committed).await;
             }
             self.reply(from, frame.number, &answer);
         });
@@ -103,7 +110,7 @@ impl<M: SnapshotMachine> Shared<M> {
     fn on_vote(self: Arc<Self>, from: NodeId, frame: Frame) {
         let (request, leave) = match transfer::read_vote(&frame.body) {
             Ok(read) => read,
-            Err(error) => return garbled(from, &error),
+            Err(error) => return log_decode_error(from, &error),
         };
         if let Err(error) = validation::check_vote_request(&request, self.links.node()) {
             return self.log_invalid(from, error);
@@ -114,11 +121,11 @@ impl<M: SnapshotMachine> Shared<M> {
                 return;
             }
             if let Some(leave) = leave {
-                self.let_go_of_leader(&raft, &request, leave).await;
+                self.accept_permit(&raft, &request, leave).await;
             }
             let answer = raft.vote(request).await;
             if answer.as_ref().is_ok_and(|answer| answer.vote_granted) {
-                self.ear.hear();
+                self.last_contact.record();
             }
             self.reply(from, frame.number, &answer);
         });
@@ -129,11 +136,14 @@ impl<M: SnapshotMachine> Shared<M> {
         let kept = match postcard::from_bytes(&frame.body) {
             Ok(SnapshotPiece::Begin { vote, meta }) => self.machine.scratch().map(|scratch| {
                 let chunks = Spool::new(scratch);
-                self.arriving.begin(key, Parts { vote, meta, chunks });
+                self.incoming_snapshots
+                    .begin(key, ReceivedSnapshot { vote, meta, chunks });
             }),
-            Ok(SnapshotPiece::Chunk { number, bytes }) => self.arriving.chunk(key, number, &bytes),
+            Ok(SnapshotPiece::Chunk { number, bytes }) => {
+                self.incoming_snapshots.chunk(key, number, &bytes)
+            }
             Ok(SnapshotPiece::End { chunks }) => return self.on_snapshot_end(key, chunks),
-            Err(error) => return garbled(from, &error),
+            Err(error) => return log_decode_error(from, &error),
         };
         if let Err(error) = kept {
             tracing::error!(stream = %self.stream, %error, "failed to store an incoming snapshot");
@@ -141,20 +151,26 @@ impl<M: SnapshotMachine> Shared<M> {
     }
 
     fn on_snapshot_end(self: Arc<Self>, (from, number): (NodeId, u64), chunks: u64) {
-        let parts = match self.arriving.end((from, number), chunks) {
-            Arrived::Whole(parts) => parts,
-            Arrived::BeingInstalled => return,
-            Arrived::InVain => return self.reply(from, number, &None::<SnapshotResponse<u64>>),
+        let parts = match self.incoming_snapshots.end((from, number), chunks) {
+            SnapshotEnd::Complete(parts) => parts,
+            SnapshotEnd::BeingInstalled => return,
+            SnapshotEnd::Rejected => {
+                return self.reply(from, number, &None::<SnapshotResponse<u64>>);
+            }
         };
         self.links.runtime().clone().spawn(async move {
             let answer = self.install(from, *parts).await;
             self.reply(from, number, &answer);
-            self.arriving.installed();
+            self.incoming_snapshots.installed();
         });
     }
 
-    async fn install(&self, from: NodeId, parts: Parts) -> Option<SnapshotResponse<u64>> {
-        let Parts { vote, meta, chunks } = parts;
+    async fn install(
+        &self,
+        from: NodeId,
+        parts: ReceivedSnapshot,
+    ) -> Option<SnapshotResponse<u64>> {
+        let ReceivedSnapshot { vote, meta, chunks } = parts;
         let raft = self.raft()?;
         if let Err(error) = validation::check_snapshot(vote, &meta, self.links.node()) {
             self.log_invalid(from, error);
@@ -175,17 +191,17 @@ impl<M: SnapshotMachine> Shared<M> {
         }
         tracing::info!(stream = %self.stream, chunks = chunks.len(), from = from.0,
             "installing a snapshot from another member");
-        let snapshot = Box::new(Chunks::Received(chunks));
+        let snapshot = Box::new(SnapshotContent::Received(chunks));
         let answer = raft
             .install_full_snapshot(vote, Snapshot { meta, snapshot })
             .await;
-        self.ear.hear();
+        self.last_contact.record();
         answer.ok()
     }
 
     /// Handles a batch that another node forwarded to this one as the leader.
     fn on_propose(self: Arc<Self>, from: NodeId, frame: Frame) {
-        let mut asked = self.asked.lock();
+        let mut asked = self.deferred_proposals.lock();
         match self.is_transferring() {
             true => asked.push((from, frame)),
             false => self.propose_for(from, &frame),
@@ -198,77 +214,83 @@ impl<M: SnapshotMachine> Shared<M> {
         let (mut batch, leading) = (&frame.body[..], self.leading_term());
         // A batch for an earlier term may have been abandoned, and later batches may have been
         // committed by another leader since.
-        let is_stale = frame.kind == Kind::ProposeInTerm && batch.try_get_u64_le().ok() != leading;
+        let is_stale =
+            frame.kind == LinkFrameKind::ProposeInTerm && batch.try_get_u64_le().ok() != leading;
         if leading.is_none() || is_stale {
             // The sender may know the new leader by now.
-            return self.tell(from, number, &Outcome::NotTaken);
+            return self.send_outcome(from, number, &ProposalOutcome::NotLeader);
         }
         if let Err(error) = validation::check_size(batch, self.log.disk().record_bytes_max()) {
             self.log_invalid(from, error);
-            return self.tell(from, number, &Outcome::Refused);
+            return self.send_outcome(from, number, &ProposalOutcome::Refused);
         }
-        let source = Source::Node { node: from, number };
-        let pending = Pending::new(self.this.clone(), source);
+        let source = Proposer::Remote { node: from, number };
+        let pending = PendingProposal::new(self.this.clone(), source);
         let payload = Bytes::copy_from_slice(batch);
-        self.hand_to_raft(Step::Propose(Command {
+        self.send_to_raft(ProposerRequest::Propose(Command {
             payload,
             proposal: Some(Arc::new(pending)),
         }));
     }
 
     fn on_outcome(self: Arc<Self>, from: NodeId, frame: &Frame) {
-        self.former.lock().answered(from, Instant::now());
-        let outcome = Outcome::read(&frame.body);
-        if let Outcome::NotTaken = outcome {
+        self.former_leaders.lock().on_outcome(from, Instant::now());
+        let outcome = ProposalOutcome::read(&frame.body);
+        if let ProposalOutcome::NotLeader = outcome {
             return self.hold_again(frame.number);
         }
         let forwarded = self
-            .end_forwarded(frame.number..=frame.number, |_| true)
+            .take_forwarded(frame.number..=frame.number, |_| true)
             .pop();
         let Some(forwarded) = forwarded else {
             return;
         };
         match outcome {
-            Outcome::Committed(answer) => {
+            ProposalOutcome::Committed(answer) => {
                 self.in_flight.fetch_sub(1, Ordering::AcqRel);
-                let Forwarded {
+                let ForwardedBatch {
                     payload, contexts, ..
                 } = forwarded;
-                self.machine.answered(payload, contexts, answer);
-                self.tell_observer();
+                self.machine.committed_remotely(payload, contexts, answer);
+                self.notify_observer();
             }
-            Outcome::Refused | Outcome::NotTaken => {
+            ProposalOutcome::Refused | ProposalOutcome::NotLeader => {
                 self.refuse(forwarded.into(), Abandoned::LeadershipLost);
             }
         }
         self.release_held();
     }
 
-    fn on_leading(&self, from: NodeId, frame: &Frame) {
-        match postcard::take_from_bytes::<Shown>(&frame.body) {
+    fn on_leader_announcement(&self, from: NodeId, frame: &Frame) {
+        match postcard::take_from_bytes::<Announcement>(&frame.body) {
             Ok((shown, rest)) => {
                 if let Err(error) = validation::check_term(shown.term) {
                     return self.log_invalid(from, error);
                 }
                 let committed = postcard::from_bytes(rest).unwrap_or_default();
-                self.end_past_term(from, &shown);
-                self.outside.hear(from, shown, committed);
+                self.depose_stale_leader(from, &shown);
+                self.non_member.record(from, shown, committed);
             }
-            Err(error) => garbled(from, &error),
+            Err(error) => log_decode_error(from, &error),
         }
     }
 
-    fn on_ask(self: Arc<Self>, from: NodeId, frame: Frame) {
+    fn on_pre_vote(self: Arc<Self>, from: NodeId, frame: Frame) {
         match postcard::from_bytes(&frame.body) {
             Ok(last) => {
                 self.links.runtime().clone().spawn(async move {
                     let yes = self.would_vote_for(last) && self.may_vote_for(last).await;
                     let answer = [u8::from(yes)];
-                    self.links
-                        .send(from, Kind::Reply, self.stream, frame.number, &answer);
+                    self.links.send(
+                        from,
+                        LinkFrameKind::Reply,
+                        self.stream,
+                        frame.number,
+                        &answer,
+                    );
                 });
             }
-            Err(error) => garbled(from, &error),
+            Err(error) => log_decode_error(from, &error),
         }
     }
 
@@ -278,11 +300,11 @@ impl<M: SnapshotMachine> Shared<M> {
                 Ok(node) => self.set_member(node, &wanted),
                 Err(_) => self.set_members(wanted),
             },
-            Err(error) => garbled(from, &error),
+            Err(error) => log_decode_error(from, &error),
         }
     }
 }
 
-pub(super) fn garbled(from: NodeId, error: &postcard::Error) {
+pub(super) fn log_decode_error(from: NodeId, error: &postcard::Error) {
     tracing::error!(node = from.0, %error, "failed to decode a frame from another node");
 }

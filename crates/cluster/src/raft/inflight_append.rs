@@ -14,25 +14,25 @@ use tokio::time::Instant;
 
 use super::types::{LogId, TypeConfig};
 use crate::group::NodeId;
-use crate::links::{Call, Links, Unreachable};
+use crate::links::{CallGuard, Links, Unreachable};
 
 /// A request that takes longer than it would at this rate counts as lost and is sent again.
 const BYTES_A_SECOND_MIN: f64 = (4 << 20) as f64;
 /// A call that has not been awaited for this long is discarded. The leader may have been paused, so
 /// its reply would be stale.
-const UNHEEDED_MAX: Duration = Duration::from_millis(700);
+const UNAWAITED_TIME_MAX: Duration = Duration::from_millis(700);
 
 type Request = AppendEntriesRequest<TypeConfig>;
 
-pub(super) struct Appending {
-    pub(super) call: Call,
-    pub(super) answer: oneshot::Receiver<Bytes>,
+pub(super) struct InflightAppend {
+    pub(super) call: CallGuard,
+    pub(super) reply: oneshot::Receiver<Bytes>,
     pub(super) since: Instant,
     /// The range of the first request. Later requests with the same call id may have more entries.
     previous: Option<LogId>,
     last: Option<LogId>,
-    heeded_at: Instant,
-    lost_at: Instant,
+    awaited_at: Instant,
+    resend_at: Instant,
     breaks: u64,
 }
 
@@ -45,10 +45,10 @@ pub(super) fn last_of(request: &Request) -> Option<LogId> {
         .or(request.prev_log_id)
 }
 
-impl Appending {
+impl InflightAppend {
     /// Resumes the call in flight if its reply is also valid for this request. Otherwise starts a
     /// new call.
-    pub(super) fn of(
+    pub(super) fn resume_or_start(
         request: &Request,
         under_way: Option<Self>,
         links: &Arc<Links>,
@@ -58,41 +58,42 @@ impl Appending {
         let serves = |own: &Self| {
             own.previous == previous
                 && own.last <= last
-                && now < own.heeded_at + UNHEEDED_MAX
+                && now < own.awaited_at + UNAWAITED_TIME_MAX
                 && own.breaks == links.breaks()
         };
         if let Some(own) = under_way.filter(serves) {
             return Ok(Self {
-                heeded_at: now,
+                awaited_at: now,
                 ..own
             });
         }
-        let (call, answer) = links.expect(to)?;
+        let (call, answer) = links.register_call(to)?;
         Ok(Self {
             call,
-            answer,
+            reply: answer,
             since: now,
             previous,
             last,
-            heeded_at: now,
-            lost_at: now,
+            awaited_at: now,
+            resend_at: now,
             breaks: links.breaks(),
         })
     }
 
     /// Returns whether to send the request now. A heartbeat is always sent, because the member
     /// expects it.
-    pub(super) fn is_to_be_sent(&self) -> bool {
-        self.last == self.previous || self.heeded_at >= self.lost_at && self.answer.is_empty()
+    pub(super) fn should_send(&self) -> bool {
+        self.last == self.previous || self.awaited_at >= self.resend_at && self.reply.is_empty()
     }
 
     pub(super) fn sent(&mut self, bytes: usize) {
-        self.lost_at = self.heeded_at + Duration::from_secs_f64(bytes as f64 / BYTES_A_SECOND_MIN);
+        self.resend_at =
+            self.awaited_at + Duration::from_secs_f64(bytes as f64 / BYTES_A_SECOND_MIN);
     }
 
     /// Translates the reply for this request, which may have more entries than the one that was
     /// answered.
-    pub(super) fn meaning(
+    pub(super) fn interpret(
         &self,
         answer: AppendEntriesResponse<u64>,
         request: &Request,

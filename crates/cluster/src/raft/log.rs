@@ -19,21 +19,21 @@ use parking_lot::Mutex;
 use storage::{Position, StreamId};
 use tokio::sync::{oneshot, watch};
 
-pub use self::disk::{LogDisk, LogDone, LogNotes, control_stream};
-use self::state::Logged;
-pub(crate) use self::state::State;
-use super::control::{self, Control};
+pub use self::disk::{LogDisk, LogDone, LogObserver, control_stream};
+use self::state::LoggedEntry;
+pub(crate) use self::state::RaftLogState;
+use super::control::{self, ControlRecord};
 use super::types::{Entry, LogId, StorageError, StoredMembership, Vote};
 
 /// A handle to the log, shared by openraft's components.
 #[derive(Clone)]
-pub(crate) struct RaftLog(Arc<Shared>);
+pub(crate) struct RaftLog(Arc<LogInner>);
 
-struct Shared {
+struct LogInner {
     stream: StreamId,
     disk: Arc<dyn LogDisk>,
-    notes: Arc<dyn LogNotes>,
-    state: Mutex<State>,
+    observer: Arc<dyn LogObserver>,
+    state: Mutex<RaftLogState>,
     /// The last entry that the state machine has applied, once it is attached. The channel closes
     /// if it fails.
     applied: OnceLock<watch::Receiver<Option<LogId>>>,
@@ -44,14 +44,14 @@ struct Shared {
 impl RaftLog {
     pub(crate) fn new(
         stream: StreamId,
-        state: State,
+        state: RaftLogState,
         disk: Arc<dyn LogDisk>,
-        notes: Arc<dyn LogNotes>,
+        notes: Arc<dyn LogObserver>,
     ) -> Self {
-        Self(Arc::new(Shared {
+        Self(Arc::new(LogInner {
             stream,
             disk,
-            notes,
+            observer: notes,
             state: Mutex::new(state),
             applied: OnceLock::new(),
             commit_index: AtomicU64::new(0),
@@ -59,7 +59,7 @@ impl RaftLog {
     }
 
     /// From now on, entries are purged only after the state machine has applied them.
-    pub(crate) fn keep_for(&self, applied: watch::Receiver<Option<LogId>>) {
+    pub(crate) fn track_applied(&self, applied: watch::Receiver<Option<LogId>>) {
         let set = self.0.applied.set(applied);
         debug_assert!(set.is_ok(), "a log has one machine");
     }
@@ -80,7 +80,7 @@ impl RaftLog {
 
     /// Returns the bytes of all batches in memory. Takes linear time.
     pub(crate) fn bytes(&self) -> usize {
-        let bytes = |logged: &Logged| match &logged.entry.payload {
+        let bytes = |logged: &LoggedEntry| match &logged.entry.payload {
             EntryPayload::Normal(command) => command.payload.len(),
             EntryPayload::Blank | EntryPayload::Membership(_) => 0,
         };
@@ -129,10 +129,10 @@ impl RaftLog {
             let mut state = self.0.state.lock();
             state.purge(log_id);
             state.note_members(membership.clone());
-            mem::take(&mut state.void)
+            mem::take(&mut state.discarded)
         };
         drop(void);
-        let record = Control::Installed { log_id, membership };
+        let record = ControlRecord::Installed { log_id, membership };
         self.write_control(&record, None)
             .await
             .map_err(|error| StorageIOError::write_snapshot(None, &error).into())
@@ -141,7 +141,8 @@ impl RaftLog {
     /// Logs whether this member is behind, and waits until that is durable.
     pub(crate) async fn set_behind(&self, behind: bool) -> io::Result<()> {
         self.0.state.lock().behind = behind;
-        self.write_control(&Control::Behind(behind), None).await
+        self.write_control(&ControlRecord::Behind(behind), None)
+            .await
     }
 
     /// The id of the entry at this index, if the log still has it.
@@ -173,7 +174,7 @@ impl RaftLog {
             return;
         };
         state.committed = committed;
-        let record = Control::Committed(log_id);
+        let record = ControlRecord::Committed(log_id);
         if let Err(error) = self.append_control(&mut state, &record, None, Box::new(|_| {})) {
             tracing::warn!(stream = %self.0.stream, %error, "failed to log the commit index");
         }
@@ -192,7 +193,7 @@ impl RaftLog {
     /// Appends a control record; the future ends when it is durable.
     fn write_control(
         &self,
-        record: &Control,
+        record: &ControlRecord,
         entry_index: Option<u64>,
     ) -> impl Future<Output = io::Result<()>> + use<> {
         let (done, durable) = oneshot::channel();
@@ -210,14 +211,14 @@ impl RaftLog {
 
     fn append_control(
         &self,
-        state: &mut State,
-        record: &Control,
+        state: &mut RaftLogState,
+        record: &ControlRecord,
         entry_index: Option<u64>,
         then: LogDone,
     ) -> io::Result<()> {
         let bytes = control::write(record).map_err(io::Error::other)?;
         state.control_index += 1;
-        let notes = Arc::clone(&self.0.notes);
+        let notes = Arc::clone(&self.0.observer);
         let done: LogDone = Box::new(move |result| {
             if let Ok(Some(at)) = &result {
                 notes.durable(*at, entry_index.map(|index| index + 1));
@@ -249,13 +250,18 @@ impl RaftLog {
     }
 
     /// Appends one entry; `then` is called when it is durable.
-    fn append_entry(&self, state: &mut State, entry: Entry, then: LogDone) -> io::Result<()> {
+    fn append_entry(
+        &self,
+        state: &mut RaftLogState,
+        entry: Entry,
+        then: LogDone,
+    ) -> io::Result<()> {
         let log_id = entry.log_id;
         match &entry.payload {
             EntryPayload::Normal(command) => {
                 if state.written_leader != Some(log_id.leader_id) {
                     let (from, leader) = (log_id.index, log_id.leader_id);
-                    let record = Control::Leader { from, leader };
+                    let record = ControlRecord::Leader { from, leader };
                     self.append_control(state, &record, None, Box::new(|_| {}))?;
                     state.written_leader = Some(leader);
                 }
@@ -263,7 +269,7 @@ impl RaftLog {
                 let this = self.clone();
                 let done: LogDone = Box::new(move |result| {
                     if let Ok(Some(at)) = &result {
-                        this.landed(log_id, *at);
+                        this.on_batch_durable(log_id, *at);
                     }
                     then(result);
                 });
@@ -271,11 +277,11 @@ impl RaftLog {
                 self.0.disk.append(self.0.stream, index, payload, done);
             }
             EntryPayload::Blank => {
-                let record = Control::Blank { log_id };
+                let record = ControlRecord::Blank { log_id };
                 self.append_control(state, &record, Some(log_id.index), then)?;
             }
             EntryPayload::Membership(membership) => {
-                let record = Control::Members {
+                let record = ControlRecord::Members {
                     log_id,
                     membership: membership.clone(),
                 };
@@ -291,7 +297,7 @@ impl RaftLog {
     }
 
     /// Records the position of a batch that has become durable.
-    fn landed(&self, log_id: LogId, at: Position) {
+    fn on_batch_durable(&self, log_id: LogId, at: Position) {
         let mut state = self.0.state.lock();
         let first = state.first_index();
         let place = log_id.index.checked_sub(first);
@@ -301,7 +307,7 @@ impl RaftLog {
             logged.at = Some(at);
         }
         drop(state);
-        self.0.notes.durable(at, Some(log_id.index + 1));
+        self.0.observer.durable(at, Some(log_id.index + 1));
     }
 
     fn read(&self, range: impl RangeBounds<u64>, bytes_max: usize) -> Vec<Entry> {

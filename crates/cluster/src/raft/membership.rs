@@ -11,16 +11,16 @@ use std::time::Duration;
 use openraft::{ChangeMembers, EmptyNode};
 use tokio::time::{Instant, sleep};
 
-use super::shared::Shared;
+use super::shared::GroupState;
 use super::types::Raft;
 use crate::group::NodeId;
 use crate::machine::SnapshotMachine;
 
 /// How long a new member may take to catch up before the change is given up.
 const CATCH_UP_TIME_MAX: Duration = Duration::from_secs(3_600);
-const CATCH_UP_LOOK: Duration = Duration::from_millis(10);
+const CATCH_UP_POLL: Duration = Duration::from_millis(10);
 
-impl<M: SnapshotMachine> Shared<M> {
+impl<M: SnapshotMachine> GroupState<M> {
     /// Starts a change to these voters, unless a change is in progress. Only the leader can do
     /// this.
     pub(super) fn set_members(self: &Arc<Self>, members: BTreeSet<u64>) {
@@ -70,7 +70,7 @@ impl<M: SnapshotMachine> Shared<M> {
             changed.map(drop).map_err(|error| error.to_string())
         };
         for node in members.difference(&self.members()) {
-            if !self.teach(raft, *node).await? {
+            if !self.catch_up_learner(raft, *node).await? {
                 change(ChangeMembers::RemoveNodes([*node].into())).await?;
                 return Err(format!("node {node} did not catch up with the leader"));
             }
@@ -80,7 +80,7 @@ impl<M: SnapshotMachine> Shared<M> {
 
     /// Adds the node as a learner and waits until it has the log up to now. Returns whether it
     /// caught up.
-    async fn teach(&self, raft: &Raft, node: u64) -> Result<bool, String> {
+    async fn catch_up_learner(&self, raft: &Raft, node: u64) -> Result<bool, String> {
         // openraft's own wait uses `replication_lag_threshold`, which is unlimited here.
         let added = raft.add_learner(node, EmptyNode {}, false).await;
         let wanted = Some(added.map_err(|error| error.to_string())?.log_id);
@@ -100,7 +100,7 @@ impl<M: SnapshotMachine> Shared<M> {
             if !goes_on || Instant::now() >= end {
                 return Ok(false);
             }
-            sleep(CATCH_UP_LOOK).await;
+            sleep(CATCH_UP_POLL).await;
         }
         Ok(true)
     }

@@ -19,13 +19,13 @@ use serde::{Deserialize, Serialize};
 use storage::StreamId;
 use tokio::sync::{RwLock, mpsc};
 
-use super::followers::Followers;
-use super::inflight_append::Appending;
-use super::transfer::Leave;
-use super::types::{Chunks, SnapshotMeta, TypeConfig, Vote};
-use super::validation::{self, Invalid};
+use super::followers::FollowerAcks;
+use super::inflight_append::InflightAppend;
+use super::transfer::TransferPermit;
+use super::types::{SnapshotContent, SnapshotMeta, TypeConfig, Vote};
+use super::validation::{self, InvalidMessage};
 use crate::group::NodeId;
-use crate::links::{Kind, Links, Skill};
+use crate::links::{Capability, LinkFrameKind, Links};
 
 /// Chunks of a snapshot that are read ahead of the link.
 const CHUNKS_AHEAD: usize = 4;
@@ -33,10 +33,10 @@ const CHUNKS_AHEAD: usize = 4;
 const LINK_FULL_PAUSE: Duration = Duration::from_millis(2);
 /// How often the end of a snapshot is resent until the member replies. It may take long to install
 /// the snapshot, or may have restarted.
-const REMIND_EVERY: Duration = Duration::from_millis(500);
+const RESEND_END_EVERY: Duration = Duration::from_millis(500);
 /// The same for a member of an older release, which replies to a repeated end that it has no
 /// snapshot.
-const REMIND_OLDER_AFTER: Duration = Duration::from_secs(30);
+const RESEND_END_LEGACY_AFTER: Duration = Duration::from_secs(30);
 /// A snapshot pauses while this much is queued on the link, because the heartbeats of all groups
 /// share it.
 const LINK_BYTES_MAX: usize = 4 << 20;
@@ -44,27 +44,27 @@ const LINK_BYTES_MAX: usize = 4 << 20;
 const RETRY_AFTER: Duration = Duration::from_millis(200);
 
 /// Held for reading by each task that is sending a snapshot.
-pub(super) type Sending = Arc<RwLock<()>>;
+pub(super) type SnapshotSendLock = Arc<RwLock<()>>;
 
 #[derive(Clone)]
 pub(super) struct Network {
     pub(super) links: Arc<Links>,
     pub(super) stream: StreamId,
-    pub(super) leave: Leave,
-    pub(super) followers: Followers,
-    pub(super) sending: Sending,
+    pub(super) transfer_permit: TransferPermit,
+    pub(super) followers: FollowerAcks,
+    pub(super) sending_snapshot: SnapshotSendLock,
 }
 
 /// The client for one other member.
-pub(super) struct Member {
+pub(super) struct MemberClient {
     links: Arc<Links>,
     stream: StreamId,
-    leave: Leave,
-    followers: Followers,
-    sending: Sending,
+    transfer_permit: TransferPermit,
+    followers: FollowerAcks,
+    sending_snapshot: SnapshotSendLock,
     to: NodeId,
-    heartbeat: Option<Appending>,
-    entries: Option<Appending>,
+    heartbeat: Option<InflightAppend>,
+    entries: Option<InflightAppend>,
 }
 
 /// A piece of a snapshot.
@@ -94,15 +94,15 @@ struct RemoteFailure;
 type CallError<E> = RPCError<u64, EmptyNode, RaftError<u64, E>>;
 
 impl RaftNetworkFactory<TypeConfig> for Network {
-    type Network = Member;
+    type Network = MemberClient;
 
-    async fn new_client(&mut self, target: u64, _node: &EmptyNode) -> Member {
-        Member {
+    async fn new_client(&mut self, target: u64, _node: &EmptyNode) -> MemberClient {
+        MemberClient {
             links: Arc::clone(&self.links),
             stream: self.stream,
-            leave: self.leave.clone(),
+            transfer_permit: self.transfer_permit.clone(),
             followers: self.followers.clone(),
-            sending: Arc::clone(&self.sending),
+            sending_snapshot: Arc::clone(&self.sending_snapshot),
             to: NodeId(target),
             heartbeat: None,
             entries: None,
@@ -110,10 +110,10 @@ impl RaftNetworkFactory<TypeConfig> for Network {
     }
 }
 
-impl Member {
+impl MemberClient {
     async fn call<A: DeserializeOwned>(
         &self,
-        kind: Kind,
+        kind: LinkFrameKind,
         question: Result<Vec<u8>, postcard::Error>,
     ) -> Result<A, CallError<openraft::error::Infallible>> {
         let body = question.map_err(|error| NetworkError::new(&error))?;
@@ -132,17 +132,17 @@ impl Member {
     }
 
     /// Logs an invalid reply. openraft waits before it calls an unreachable member again.
-    fn invalid(&self, error: Invalid) -> NotReachable {
+    fn invalid(&self, error: InvalidMessage) -> NotReachable {
         tracing::error!(stream = %self.stream, node = self.to.0, %error, "dropped an invalid Raft reply from another node");
         NotReachable::new(&error)
     }
 
-    async fn push(&self, number: u64, piece: &SnapshotPiece) -> Result<(), StreamError> {
+    async fn send_piece(&self, number: u64, piece: &SnapshotPiece) -> Result<(), StreamError> {
         let body = postcard::to_stdvec(piece).map_err(|error| NetworkError::new(&error))?;
         while self.links.waiting_bytes(self.to) > LINK_BYTES_MAX
             || !self
                 .links
-                .send(self.to, Kind::Snapshot, self.stream, number, &body)
+                .send(self.to, LinkFrameKind::Snapshot, self.stream, number, &body)
         {
             if !self.links.is_up(self.to) {
                 return Err(NotReachable::new(&crate::links::Unreachable(self.to)).into());
@@ -152,19 +152,19 @@ impl Member {
         Ok(())
     }
 
-    async fn stream(
+    async fn send_snapshot(
         &self,
         vote: Vote,
         snapshot: Snapshot<TypeConfig>,
     ) -> Result<SnapshotResponse<u64>, StreamError> {
         let Snapshot { meta, snapshot } = snapshot;
-        let Chunks::Live(source) = *snapshot else {
+        let SnapshotContent::Live(source) = *snapshot else {
             return Err(NetworkError::new(&crate::links::Unreachable(self.to)).into());
         };
         let unreachable = |error: crate::links::Unreachable| NotReachable::new(&error);
-        let _sending = self.sending.read().await;
-        let (call, mut answer) = self.links.expect(self.to).map_err(unreachable)?;
-        self.push(call.0, &SnapshotPiece::Begin { vote, meta })
+        let _sending = self.sending_snapshot.read().await;
+        let (call, mut answer) = self.links.register_call(self.to).map_err(unreachable)?;
+        self.send_piece(call.0, &SnapshotPiece::Begin { vote, meta })
             .await?;
         let (sender, mut chunks) = mpsc::channel(CHUNKS_AHEAD);
         let reading = tokio::task::spawn_blocking(move || {
@@ -172,18 +172,18 @@ impl Member {
         });
         let mut number = 0;
         while let Some(bytes) = chunks.recv().await {
-            self.push(call.0, &SnapshotPiece::Chunk { number, bytes })
+            self.send_piece(call.0, &SnapshotPiece::Chunk { number, bytes })
                 .await?;
             number += 1;
         }
         let read = reading.await.map_err(|error| NetworkError::new(&error))?;
         read.map_err(|why| NetworkError::new(&std::io::Error::other(why)))?;
-        let patience = match self.links.has(self.to, Skill::Reminders) {
-            true => REMIND_EVERY,
-            false => REMIND_OLDER_AFTER,
+        let patience = match self.links.supports(self.to, Capability::SnapshotEndRetry) {
+            true => RESEND_END_EVERY,
+            false => RESEND_END_LEGACY_AFTER,
         };
         let answer = loop {
-            self.push(call.0, &SnapshotPiece::End { chunks: number })
+            self.send_piece(call.0, &SnapshotPiece::End { chunks: number })
                 .await?;
             if let Ok(answer) = tokio::time::timeout(patience, &mut answer).await {
                 break answer.map_err(|error| NetworkError::new(&error))?;
@@ -201,7 +201,7 @@ impl Member {
 
 type StreamError = StreamingError<TypeConfig, Fatal<u64>>;
 
-impl RaftNetwork<TypeConfig> for Member {
+impl RaftNetwork<TypeConfig> for MemberClient {
     async fn append_entries(
         &mut self,
         request: AppendEntriesRequest<TypeConfig>,
@@ -213,22 +213,22 @@ impl RaftNetwork<TypeConfig> for Member {
             true => &mut self.heartbeat,
             false => &mut self.entries,
         };
-        let mut call =
-            Appending::of(&request, slot.take(), &self.links, to).map_err(|_| unreachable())?;
-        if call.is_to_be_sent() {
+        let mut call = InflightAppend::resume_or_start(&request, slot.take(), &self.links, to)
+            .map_err(|_| unreachable())?;
+        if call.should_send() {
             let body = postcard::to_stdvec(&request).map_err(|error| NetworkError::new(&error))?;
             if !self
                 .links
-                .send(to, Kind::Append, self.stream, call.call.0, &body)
+                .send(to, LinkFrameKind::Append, self.stream, call.call.0, &body)
             {
                 return Err(unreachable().into());
             }
             call.sent(body.len());
         }
-        let answer = (&mut slot.insert(call).answer).await;
+        let answer = (&mut slot.insert(call).reply).await;
         let (call, answer) = slot.take().zip(answer.ok()).ok_or_else(unreachable)?;
         let answer = validation::append_reply(self.read(&answer)?, &request);
-        let answer = call.meaning(answer.map_err(|error| self.invalid(error))?, &request);
+        let answer = call.interpret(answer.map_err(|error| self.invalid(error))?, &request);
         if !matches!(answer, AppendEntriesResponse::HigherVote(_)) {
             let term = request.vote.leader_id().get_term();
             self.followers.accepted(self.to.0, term, call.since);
@@ -242,7 +242,10 @@ impl RaftNetwork<TypeConfig> for Member {
         _option: RPCOption,
     ) -> Result<VoteResponse<u64>, CallError<openraft::error::Infallible>> {
         let answer: VoteResponse<u64> = self
-            .call(Kind::Vote, self.leave.write_vote(&request))
+            .call(
+                LinkFrameKind::Vote,
+                self.transfer_permit.write_vote(&request),
+            )
             .await?;
         validation::check_term(answer.vote.leader_id.term).map_err(|error| self.invalid(error))?;
         Ok(answer)
@@ -257,7 +260,7 @@ impl RaftNetwork<TypeConfig> for Member {
     ) -> Result<SnapshotResponse<u64>, StreamError> {
         tokio::select! {
             closed = cancel => Err(closed.into()),
-            sent = self.stream(vote, snapshot) => sent,
+            sent = self.send_snapshot(vote, snapshot) => sent,
         }
     }
 

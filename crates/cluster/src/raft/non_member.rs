@@ -13,28 +13,28 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use super::shared::Shared;
+use super::shared::GroupState;
 use super::types::{LeaderId, LogId, Raft, Vote};
 use crate::group::NodeId;
-use crate::links::Kind;
+use crate::links::LinkFrameKind;
 use crate::machine::SnapshotMachine;
 
 /// How long an announcement is valid.
-const BELIEVED_FOR: Duration = Duration::from_secs(2);
+const ANNOUNCEMENT_TTL: Duration = Duration::from_secs(2);
 /// Longer than `ANNOUNCEMENT_TTL`. So a node that has a valid announcement, and has had no Raft
 /// message for this long, has not become a member since.
-const LEFT_ALONE_AFTER: Duration = Duration::from_secs(3);
+const NO_CONTACT_AFTER: Duration = Duration::from_secs(3);
 
 /// What a leader announces to non-members.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(super) struct Shown {
+pub(super) struct Announcement {
     pub(super) term: u64,
     pub(super) members: BTreeSet<u64>,
 }
 
 /// The leader and members of a group, according to a valid announcement.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Believed {
+pub(super) struct AnnouncedLeader {
     pub(super) leader: NodeId,
     pub(super) committed: Option<LogId>,
     pub(super) term: u64,
@@ -43,28 +43,28 @@ pub(super) struct Believed {
 
 /// The last announcement that this node received.
 #[derive(Default)]
-pub(super) struct Outside(Mutex<Option<Heard>>);
+pub(super) struct NonMemberView(Mutex<Option<ReceivedAnnouncement>>);
 
-struct Heard {
+struct ReceivedAnnouncement {
     leader: NodeId,
-    shown: Shown,
+    announcement: Announcement,
     /// The leader's commit index. Older releases do not send it.
     committed: Option<LogId>,
     at: Instant,
 }
 
-impl Outside {
-    pub(super) fn hear(&self, leader: NodeId, shown: Shown, committed: Option<LogId>) {
+impl NonMemberView {
+    pub(super) fn record(&self, leader: NodeId, shown: Announcement, committed: Option<LogId>) {
         let mut heard = self.0.lock();
         // Ignore a deposed leader that does not know yet that it was replaced.
         if heard
             .as_ref()
-            .is_none_or(|last| last.shown.term <= shown.term)
+            .is_none_or(|last| last.announcement.term <= shown.term)
         {
             let at = Instant::now();
-            *heard = Some(Heard {
+            *heard = Some(ReceivedAnnouncement {
                 leader,
-                shown,
+                announcement: shown,
                 committed,
                 at,
             });
@@ -73,16 +73,16 @@ impl Outside {
 
     /// Returns the leader that recently announced, in this term or a later one, that this node is
     /// not a member. A removed node may never have received the entry that removed it.
-    pub(super) fn leader(&self, term: u64) -> Option<Believed> {
+    pub(super) fn leader(&self, term: u64) -> Option<AnnouncedLeader> {
         let heard = self.0.lock();
-        let believed = heard
-            .as_ref()
-            .filter(|heard| heard.at.elapsed() < BELIEVED_FOR && heard.shown.term >= term);
-        believed.map(|heard| Believed {
+        let believed = heard.as_ref().filter(|heard| {
+            heard.at.elapsed() < ANNOUNCEMENT_TTL && heard.announcement.term >= term
+        });
+        believed.map(|heard| AnnouncedLeader {
             leader: heard.leader,
             committed: heard.committed,
-            term: heard.shown.term,
-            members: heard.shown.members.clone(),
+            term: heard.announcement.term,
+            members: heard.announcement.members.clone(),
         })
     }
 
@@ -91,21 +91,21 @@ impl Outside {
         let heard = self.0.lock();
         heard
             .as_ref()
-            .map_or_else(BTreeSet::new, |heard| heard.shown.members.clone())
+            .map_or_else(BTreeSet::new, |heard| heard.announcement.members.clone())
     }
 }
 
-impl<M: SnapshotMachine> Shared<M> {
+impl<M: SnapshotMachine> GroupState<M> {
     /// Resolves the unapplied entries of a removed member. openraft no longer tells it whether they
     /// were committed, and their journal file cannot be recycled until they are applied. It applies
     /// those that it knows to be committed and drops the rest, since the members have all committed
     /// entries. It then counts as behind, and does not vote until it has caught up again.
-    pub(super) async fn end_tail_if_removed(&self, raft: &Raft) {
+    pub(super) async fn resolve_tail_if_removed(&self, raft: &Raft) {
         let applied = self.applied_index.load(Ordering::Acquire);
         if applied >= self.log.last_index() {
             return;
         }
-        let Some(shown) = self.outside.leader(self.term()) else {
+        let Some(shown) = self.non_member.leader(self.term()) else {
             return;
         };
         let heartbeat = async |prev_log_id| {
@@ -119,18 +119,18 @@ impl<M: SnapshotMachine> Shared<M> {
         };
         // A learner is not a member either, but it receives Raft messages.
         let is_left_alone = || {
-            self.ear
-                .heard()
-                .is_none_or(|at| at.elapsed() > LEFT_ALONE_AFTER)
+            self.last_contact
+                .get()
+                .is_none_or(|at| at.elapsed() > NO_CONTACT_AFTER)
         };
         // Check this first. openraft relies on all entries that it accepted from this leader, and
         // only committed ones are safe from truncation.
         if shown.committed < self.log.last_log_id() || !heartbeat(None).await || !is_left_alone() {
             return;
         }
-        if !self.newcomer.is_behind() {
+        if !self.bootstrap.is_behind() {
             // This takes a while, so the next poll checks the conditions again.
-            return self.fall_behind("this member was removed").await;
+            return self.mark_behind("this member was removed").await;
         }
         // Committed entries must be applied before the log is truncated. After a restart, openraft
         // also counts the membership before the last as committed: the last could not have been
@@ -154,7 +154,7 @@ impl<M: SnapshotMachine> Shared<M> {
     /// missed their removal may have raised their terms in elections among themselves. They then
     /// reject the leader, which never asks for their term. A vote request for a nonexistent node in
     /// this term makes it step down, so that the next leader has a higher term.
-    pub(super) fn end_past_term(&self, leader: NodeId, shown: &Shown) {
+    pub(super) fn depose_stale_leader(&self, leader: NodeId, shown: &Announcement) {
         let (term, nobody) = (self.term(), u64::MAX);
         let request = VoteRequest::new(
             Vote::new(term, nobody),
@@ -163,13 +163,18 @@ impl<M: SnapshotMachine> Shared<M> {
         if shown.term < term
             && let Ok(body) = postcard::to_stdvec(&request)
         {
-            self.links
-                .send(leader, Kind::Vote, self.stream, self.links.number(), &body);
+            self.links.send(
+                leader,
+                LinkFrameKind::Vote,
+                self.stream,
+                self.links.next_call_id(),
+                &body,
+            );
         }
     }
 
     /// If this node is the leader, sends an announcement to the nodes that are not members.
-    pub(super) fn show_outside(&self) {
+    pub(super) fn announce_to_non_members(&self) {
         let Some(term) = self.leading_term() else {
             return;
         };
@@ -184,10 +189,16 @@ impl<M: SnapshotMachine> Shared<M> {
             return;
         }
         let committed = self.applied_in(term);
-        if let Ok(body) = postcard::to_stdvec(&(Shown { term, members }, committed)) {
+        if let Ok(body) = postcard::to_stdvec(&(Announcement { term, members }, committed)) {
             for node in outside {
                 // An unreachable node gets the next announcement.
-                let _ = self.links.send(node, Kind::Leading, self.stream, 0, &body);
+                let _ = self.links.send(
+                    node,
+                    LinkFrameKind::LeaderAnnouncement,
+                    self.stream,
+                    0,
+                    &body,
+                );
             }
         }
     }
@@ -197,24 +208,24 @@ impl<M: SnapshotMachine> Shared<M> {
 mod tests {
     use super::*;
 
-    fn shown(term: u64) -> Shown {
+    fn announcement(term: u64) -> Announcement {
         let members = [1, 2, 3].into();
-        Shown { term, members }
+        Announcement { term, members }
     }
 
     #[test]
     fn the_leader_of_the_latest_term_is_believed() {
-        let outside = Outside::default();
-        outside.hear(NodeId(1), shown(4), None);
-        outside.hear(NodeId(2), shown(3), None);
+        let outside = NonMemberView::default();
+        outside.record(NodeId(1), announcement(4), None);
+        outside.record(NodeId(2), announcement(3), None);
         let believed = outside.leader(4).expect("it was shown");
         assert_eq!((believed.leader, believed.members.len()), (NodeId(1), 3));
     }
 
     #[test]
     fn a_leader_of_a_term_that_is_over_is_not_believed() {
-        let outside = Outside::default();
-        outside.hear(NodeId(1), shown(4), None);
+        let outside = NonMemberView::default();
+        outside.record(NodeId(1), announcement(4), None);
         assert_eq!(outside.leader(5), None);
         assert_eq!(outside.last_members().len(), 3);
     }

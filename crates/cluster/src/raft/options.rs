@@ -1,11 +1,11 @@
 //! The options with which a replica group is opened: its timeouts and its initial members.
 
-use super::bootstrap::Founding;
+use super::bootstrap::InitialMemberFlag;
 use crate::group::NodeId;
 
 /// The heartbeat interval and election timeouts of a group.
 #[derive(Debug, Clone, Copy)]
-pub struct RaftTimes {
+pub struct RaftTimeouts {
     /// The interval between a leader's heartbeats.
     pub heartbeat_ms: u64,
     /// The lower bound of the randomized election timeout.
@@ -14,7 +14,7 @@ pub struct RaftTimes {
     pub election_ms_max: u64,
 }
 
-impl Default for RaftTimes {
+impl Default for RaftTimeouts {
     /// A dead leader is replaced within two seconds, and a sync of half a second causes no
     /// election. A follower waits for `election_ms_max` and one heartbeat, plus a random time of up
     /// to the difference between the two bounds.
@@ -29,14 +29,14 @@ impl Default for RaftTimes {
 
 /// How a group determines its members when it is opened.
 #[derive(Debug, Clone, Copy)]
-pub enum Beginning<'a> {
+pub enum StartMode<'a> {
     /// Use the members in the log. A new group is initialized with the given ones, which must be
     /// the same on each of them.
-    With(&'a [NodeId]),
+    WithMembers(&'a [NodeId]),
     /// The same, but this node initializes the group only if it was an initial member of the group
     /// that the flag comes from.
-    After(&'a Founding, &'a [NodeId]),
+    IfInitialMember(&'a InitialMemberFlag, &'a [NodeId]),
     /// The other members are permanently lost, and this node continues as the only one. Entries
     /// that only they had are lost.
-    Alone,
+    ForceNewCluster,
 }

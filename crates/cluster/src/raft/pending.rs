@@ -6,40 +6,40 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use super::shared::Shared;
+use super::shared::GroupState;
 use crate::group::NodeId;
-use crate::links::Kind;
+use crate::links::LinkFrameKind;
 use crate::machine::{Abandoned, SnapshotMachine};
 
 /// Who awaits the outcome of a proposal.
-pub(super) enum Source<C> {
+pub(super) enum Proposer<C> {
     /// A proposer on this node.
-    Here { payload: Bytes, contexts: Vec<C> },
+    Local { payload: Bytes, contexts: Vec<C> },
     /// Another node, which identifies the batch by this number.
-    Node { node: NodeId, number: u64 },
+    Remote { node: NodeId, number: u64 },
 }
 
 /// A proposal that ends exactly once: it is applied, refused, or dropped with the group.
-pub(super) struct Pending<M: SnapshotMachine> {
-    group: Weak<Shared<M>>,
-    source: Mutex<Option<Source<M::Context>>>,
+pub(super) struct PendingProposal<M: SnapshotMachine> {
+    group: Weak<GroupState<M>>,
+    proposer: Mutex<Option<Proposer<M::Context>>>,
 }
 
-impl<M: SnapshotMachine> Pending<M> {
-    pub(super) fn new(group: Weak<Shared<M>>, source: Source<M::Context>) -> Self {
+impl<M: SnapshotMachine> PendingProposal<M> {
+    pub(super) fn new(group: Weak<GroupState<M>>, source: Proposer<M::Context>) -> Self {
         Self {
             group,
-            source: Mutex::new(Some(source)),
+            proposer: Mutex::new(Some(source)),
         }
     }
 
     /// Takes the proposer. The caller must then report the outcome to it.
-    pub(super) fn take(&self) -> Option<Source<M::Context>> {
-        self.source.lock().take()
+    pub(super) fn take(&self) -> Option<Proposer<M::Context>> {
+        self.proposer.lock().take()
     }
 }
 
-impl<M: SnapshotMachine> Drop for Pending<M> {
+impl<M: SnapshotMachine> Drop for PendingProposal<M> {
     /// Refuses the proposal if its entry was removed from the log unapplied, or never appended.
     fn drop(&mut self) {
         if let (Some(group), Some(source)) = (self.group.upgrade(), self.take()) {
@@ -55,13 +55,13 @@ impl<M: SnapshotMachine> Drop for Pending<M> {
 ///         | 1 · answer         committed
 ///         | 2                  not appended: the receiver does not lead in that term
 /// ```
-pub(super) enum Outcome {
+pub(super) enum ProposalOutcome {
     Refused,
     Committed(Bytes),
-    NotTaken,
+    NotLeader,
 }
 
-impl Outcome {
+impl ProposalOutcome {
     fn write(&self) -> Vec<u8> {
         match self {
             Self::Refused => vec![0],
@@ -71,36 +71,38 @@ impl Outcome {
                 out.extend_from_slice(answer);
                 out
             }
-            Self::NotTaken => vec![2],
+            Self::NotLeader => vec![2],
         }
     }
 
     pub(super) fn read(body: &Bytes) -> Self {
         match body.first() {
             Some(1) => Self::Committed(body.slice(1..)),
-            Some(2) => Self::NotTaken,
+            Some(2) => Self::NotLeader,
             _ => Self::Refused,
         }
     }
 }
 
-impl<M: SnapshotMachine> Shared<M> {
+impl<M: SnapshotMachine> GroupState<M> {
     /// Reports to its proposer that a proposal has failed.
-    pub(super) fn refuse(&self, source: Source<M::Context>, why: Abandoned) {
+    pub(super) fn refuse(&self, source: Proposer<M::Context>, why: Abandoned) {
         match source {
-            Source::Here { payload, contexts } => {
+            Proposer::Local { payload, contexts } => {
                 self.in_flight.fetch_sub(1, Ordering::AcqRel);
                 self.machine.abandon(payload, contexts, why);
-                self.tell_observer();
+                self.notify_observer();
             }
-            Source::Node { node, number } => self.tell(node, number, &Outcome::Refused),
+            Proposer::Remote { node, number } => {
+                self.send_outcome(node, number, &ProposalOutcome::Refused)
+            }
         }
     }
 
     /// Sends another node the outcome of its batch.
-    pub(super) fn tell(&self, node: NodeId, number: u64, outcome: &Outcome) {
+    pub(super) fn send_outcome(&self, node: NodeId, number: u64, outcome: &ProposalOutcome) {
         let body = outcome.write();
         self.links
-            .send(node, Kind::Outcome, self.stream, number, &body);
+            .send(node, LinkFrameKind::Outcome, self.stream, number, &body);
     }
 }

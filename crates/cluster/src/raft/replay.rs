@@ -10,13 +10,13 @@ use openraft::EntryPayload;
 use storage::{Position, StreamId};
 use thiserror::Error;
 
-use super::control::{self, Control, Saved};
-use super::log::State;
+use super::control::{self, ControlRecord, GroupCheckpoint};
+use super::log::RaftLogState;
 use super::types::{Command, Entry, LeaderId, LogId, StoredMembership};
 
 /// Why a group's log cannot be rebuilt.
 #[derive(Debug, Error)]
-pub enum LogFault {
+pub enum LogError {
     /// The saved state or a control record cannot be read.
     #[error("the state of the replica group of stream {stream} cannot be read: {why}")]
     Unreadable {
@@ -36,7 +36,7 @@ pub enum LogFault {
 /// The log of one group while it is being replayed.
 pub struct ReplayedLog {
     stream: StreamId,
-    state: State,
+    state: RaftLogState,
     /// The leader of the following batches; `None` until a control record names one.
     leader: Option<LeaderId>,
     saved_leaders: Vec<(u64, LeaderId)>,
@@ -45,15 +45,15 @@ pub struct ReplayedLog {
 
 impl ReplayedLog {
     /// Starts from the group's checkpoint, if there is one.
-    pub fn new(stream: StreamId, saved: Option<&[u8]>) -> Result<Self, LogFault> {
-        let saved: Saved = match saved {
-            Some(bytes) => control::read(bytes).map_err(|fault| LogFault::Unreadable {
+    pub fn new(stream: StreamId, saved: Option<&[u8]>) -> Result<Self, LogError> {
+        let saved: GroupCheckpoint = match saved {
+            Some(bytes) => control::read(bytes).map_err(|fault| LogError::Unreadable {
                 stream,
                 why: fault.to_string(),
             })?,
-            None => Saved::default(),
+            None => GroupCheckpoint::default(),
         };
-        let state = State {
+        let state = RaftLogState {
             vote: saved.vote,
             purged: saved.covered,
             membership: saved.membership,
@@ -62,7 +62,7 @@ impl ReplayedLog {
             committed: saved.covered,
             control_index: 0,
             written_leader: None,
-            void: Vec::new(),
+            discarded: Vec::new(),
         };
         Ok(Self {
             stream,
@@ -89,13 +89,13 @@ impl ReplayedLog {
     }
 
     /// Replays a record of the group's own stream.
-    pub fn batch(&mut self, index: u64, payload: Bytes, at: Position) -> Result<(), LogFault> {
+    pub fn batch(&mut self, index: u64, payload: Bytes, at: Position) -> Result<(), LogError> {
         if index <= self.covered() {
             return Ok(());
         }
         let index = index - 1;
         let Some(leader_id) = self.leader.or_else(|| self.saved_leader(index)) else {
-            return Err(LogFault::NotReplicated {
+            return Err(LogError::NotReplicated {
                 stream: self.stream,
             });
         };
@@ -106,31 +106,34 @@ impl ReplayedLog {
     }
 
     /// Replays a record of the control stream. If it is an entry, returns its machine index.
-    pub fn control(&mut self, index: u64, record: &[u8]) -> Result<Option<u64>, LogFault> {
+    pub fn control(&mut self, index: u64, record: &[u8]) -> Result<Option<u64>, LogError> {
         self.state.control_index = self.state.control_index.max(index);
-        let record: Control = control::read(record).map_err(|fault| LogFault::Unreadable {
-            stream: self.stream,
-            why: fault.to_string(),
-        })?;
+        let record: ControlRecord =
+            control::read(record).map_err(|fault| LogError::Unreadable {
+                stream: self.stream,
+                why: fault.to_string(),
+            })?;
         match record {
             // The vote in the checkpoint may be newer than this record.
-            Control::Vote(vote) if Some(vote) >= self.state.vote => self.state.vote = Some(vote),
-            Control::Vote(_) => {}
-            Control::Leader { leader, .. } => self.leader = Some(leader),
-            Control::Blank { log_id } => {
+            ControlRecord::Vote(vote) if Some(vote) >= self.state.vote => {
+                self.state.vote = Some(vote)
+            }
+            ControlRecord::Vote(_) => {}
+            ControlRecord::Leader { leader, .. } => self.leader = Some(leader),
+            ControlRecord::Blank { log_id } => {
                 self.put(log_id, EntryPayload::Blank, None);
                 return Ok(Some(log_id.index + 1));
             }
-            Control::Members { log_id, membership } => {
+            ControlRecord::Members { log_id, membership } => {
                 self.put(log_id, EntryPayload::Membership(membership), None);
                 return Ok(Some(log_id.index + 1));
             }
-            Control::Truncate { from } => self.state.truncate(from),
-            Control::Behind(behind) => self.state.behind = behind,
-            Control::Committed(log_id) => {
+            ControlRecord::Truncate { from } => self.state.truncate(from),
+            ControlRecord::Behind(behind) => self.state.behind = behind,
+            ControlRecord::Committed(log_id) => {
                 self.state.committed = self.state.committed.max(Some(log_id))
             }
-            Control::Installed { log_id, membership } => self.install(log_id, membership),
+            ControlRecord::Installed { log_id, membership } => self.install(log_id, membership),
         }
         Ok(None)
     }
@@ -150,8 +153,8 @@ impl ReplayedLog {
         self.stream
     }
 
-    pub(crate) fn into_state(mut self) -> State {
-        self.state.void.clear();
+    pub(crate) fn into_state(mut self) -> RaftLogState {
+        self.state.discarded.clear();
         self.state
     }
 

@@ -12,48 +12,48 @@ use parking_lot::{Mutex, RwLock};
 use storage::StreamId;
 use tokio::sync::mpsc;
 
-use super::adapter::{Adapter, Standing};
-use super::bootstrap::Newcomer;
-use super::election::{self, Ear};
-use super::followers::Followers;
+use super::adapter::{Adapter, MachineRole};
+use super::bootstrap::Bootstrap;
+use super::election::{self, LastContact};
+use super::followers::FollowerAcks;
 use super::former_leaders::FormerLeaders;
-use super::forwarding::{Forwarded, Held, Step};
+use super::forwarding::{ForwardedBatch, HeldBatch, ProposerRequest};
 use super::log::RaftLog;
-use super::network::{Network, Sending};
-use super::non_member::{Believed, Outside};
-use super::options::RaftTimes;
-use super::snapshot_receive::Arriving;
-use super::tasks::{follow_leader, propose_in_order};
-use super::transfer::Leave;
+use super::network::{Network, SnapshotSendLock};
+use super::non_member::{AnnouncedLeader, NonMemberView};
+use super::options::RaftTimeouts;
+use super::snapshot_receive::IncomingSnapshots;
+use super::tasks::{propose_in_order, watch_leader};
+use super::transfer::TransferPermit;
 use super::types::{LogId, Raft};
 use crate::group::{AppliedObserver, NodeId};
 use crate::links::{Frame, Links};
 use crate::machine::SnapshotMachine;
 
-pub(super) struct Shared<M: SnapshotMachine> {
+pub(super) struct GroupState<M: SnapshotMachine> {
     pub(super) this: Weak<Self>,
     pub(super) stream: StreamId,
     pub(super) machine: Arc<M>,
     pub(super) links: Arc<Links>,
     pub(super) log: RaftLog,
     pub(super) raft: OnceLock<Raft>,
-    pub(super) proposals: OnceLock<mpsc::UnboundedSender<Step>>,
-    pub(super) standing: Mutex<Standing>,
+    pub(super) proposals: OnceLock<mpsc::UnboundedSender<ProposerRequest>>,
+    pub(super) machine_role: Mutex<MachineRole>,
     /// A copy of `machine_role.leading` that can be read without the lock.
     pub(super) leading: AtomicBool,
     /// Whether this node is no longer the leader and its state machine is still stepping down.
-    pub(super) letting_go: AtomicBool,
+    pub(super) stepping_down: AtomicBool,
     /// The leader lease. After this long without replies from a majority, another member may be the
     /// leader.
     pub(super) lease_ms: u64,
-    pub(super) ear: Ear,
-    pub(super) outside: Outside,
-    pub(super) newcomer: Newcomer,
+    pub(super) last_contact: LastContact,
+    pub(super) non_member: NonMemberView,
+    pub(super) bootstrap: Bootstrap,
     pub(super) closed: AtomicBool,
     /// Whether a leadership transfer is in progress. Nothing is proposed meanwhile.
     pub(super) transferring: AtomicBool,
-    pub(super) leave: Leave,
-    pub(super) followers: Followers,
+    pub(super) transfer_permit: TransferPermit,
+    pub(super) followers: FollowerAcks,
     /// Whether a membership change is in progress. Only one runs at a time.
     pub(super) changing_members: AtomicBool,
     /// Whether a removal was requested during that change. It aborts the wait for a new member to
@@ -64,19 +64,19 @@ pub(super) struct Shared<M: SnapshotMachine> {
     /// The machine index that the state machine's checkpoints cover.
     pub(super) covered: AtomicU64,
     /// Batches that no leader can take now, in order. Bounded by the proposer (see `Staging`).
-    pub(super) held: Mutex<VecDeque<Held<M::Context>>>,
+    pub(super) held: Mutex<VecDeque<HeldBatch<M::Context>>>,
     /// Batches that were forwarded to the leader, by number.
-    pub(super) forwarded: Mutex<BTreeMap<u64, Forwarded<M::Context>>>,
-    pub(super) former: Mutex<FormerLeaders>,
+    pub(super) forwarded: Mutex<BTreeMap<u64, ForwardedBatch<M::Context>>>,
+    pub(super) former_leaders: Mutex<FormerLeaders>,
     /// Batches that other nodes forwarded during a leadership transfer. Bounded by their proposers.
-    pub(super) asked: Mutex<Vec<(NodeId, Frame)>>,
-    pub(super) arriving: Arriving,
-    pub(super) sending: Sending,
+    pub(super) deferred_proposals: Mutex<Vec<(NodeId, Frame)>>,
+    pub(super) incoming_snapshots: IncomingSnapshots,
+    pub(super) sending_snapshot: SnapshotSendLock,
     pub(super) observer: RwLock<Option<Weak<dyn AppliedObserver>>>,
 }
 
-impl<M: SnapshotMachine> Shared<M> {
-    pub(super) async fn start(self: &Arc<Self>, times: RaftTimes) -> Result<Raft, String> {
+impl<M: SnapshotMachine> GroupState<M> {
+    pub(super) async fn start(self: &Arc<Self>, times: RaftTimeouts) -> Result<Raft, String> {
         let config = Config {
             cluster_name: format!("group-{}", self.stream.0),
             heartbeat_interval: times.heartbeat_ms,
@@ -97,9 +97,9 @@ impl<M: SnapshotMachine> Shared<M> {
         let network = Network {
             links: Arc::clone(&self.links),
             stream: self.stream,
-            leave: self.leave.clone(),
+            transfer_permit: self.transfer_permit.clone(),
             followers: self.followers.clone(),
-            sending: Arc::clone(&self.sending),
+            sending_snapshot: Arc::clone(&self.sending_snapshot),
         };
         let raft = Adapter::new(self.clone())
             .start_raft(self.links.node(), config, network)
@@ -109,8 +109,8 @@ impl<M: SnapshotMachine> Shared<M> {
         let set = self.raft.set(raft.clone()).is_ok() && self.proposals.set(sender).is_ok();
         debug_assert!(set, "a group is started once");
         tokio::spawn(propose_in_order(raft.clone(), receiver));
-        tokio::spawn(follow_leader(Arc::downgrade(self), raft.clone()));
-        tokio::spawn(election::hold_elections(
+        tokio::spawn(watch_leader(Arc::downgrade(self), raft.clone()));
+        tokio::spawn(election::run_election_timer(
             Arc::downgrade(self),
             raft.clone(),
             times,
@@ -118,7 +118,7 @@ impl<M: SnapshotMachine> Shared<M> {
         Ok(raft)
     }
 
-    pub(super) async fn begin(&self, raft: &Raft, members: &[NodeId]) -> Result<(), String> {
+    pub(super) async fn initialize(&self, raft: &Raft, members: &[NodeId]) -> Result<(), String> {
         let here = self.links.node();
         if !members.contains(&here) || self.log.last_index() > 0 {
             return Ok(());
@@ -177,7 +177,7 @@ impl<M: SnapshotMachine> Shared<M> {
     }
 
     /// As `has_lease`, but exact at the time of the call. See `followers`.
-    pub(super) fn is_followed(&self) -> bool {
+    pub(super) fn has_lease_now(&self) -> bool {
         let (Some(raft), Some(term)) = (self.raft.get(), self.leading_term()) else {
             return false;
         };
@@ -188,7 +188,7 @@ impl<M: SnapshotMachine> Shared<M> {
         );
         // During a membership change, both voter sets need a majority.
         let mut sets = members.membership().get_joint_config().iter();
-        sets.all(|voters| self.followers.are_majority(voters, leader, lease))
+        sets.all(|voters| self.followers.has_quorum(voters, leader, lease))
     }
 
     pub(super) fn leader(&self) -> Option<NodeId> {
@@ -202,13 +202,13 @@ impl<M: SnapshotMachine> Shared<M> {
             let metrics = metrics.borrow();
             (metrics.current_leader, metrics.vote.leader_id().get_term())
         };
-        match self.outside.leader(term) {
-            Some(Believed { leader, term, .. }) => Some((leader, term)),
+        match self.non_member.leader(term) {
+            Some(AnnouncedLeader { leader, term, .. }) => Some((leader, term)),
             None => leader.map(|leader| (NodeId(leader), term)),
         }
     }
 
-    pub(super) fn hand_to_raft(&self, step: Step) {
+    pub(super) fn send_to_raft(&self, step: ProposerRequest) {
         if let Some(proposals) = self.proposals.get()
             && let Err(unsent) = proposals.send(step)
         {
@@ -217,7 +217,7 @@ impl<M: SnapshotMachine> Shared<M> {
         }
     }
 
-    pub(super) fn tell_observer(&self) {
+    pub(super) fn notify_observer(&self) {
         let observer = self.observer.read().as_ref().and_then(Weak::upgrade);
         if let Some(observer) = observer {
             observer.applied(self.applied_index.load(Ordering::Acquire));
@@ -233,14 +233,14 @@ impl<M: SnapshotMachine> Shared<M> {
         let known: BTreeSet<u64> = own.membership().voter_ids().collect();
         // Use the announcement only if it is not older than the log: this node may have been added
         // since.
-        if let Some(believed) = self.outside.leader(self.term())
+        if let Some(believed) = self.non_member.leader(self.term())
             && believed
                 .committed
                 .is_none_or(|last| Some(last) >= *own.log_id())
         {
             return believed.members;
         }
-        match self.outside.last_members() {
+        match self.non_member.last_members() {
             shown if !shown.is_empty() && !known.contains(&self.links.node().0) => shown,
             _ => known,
         }

@@ -12,10 +12,10 @@ use crate::group::NodeId;
 use crate::machine::Scratch;
 
 /// The most snapshots that are received at once. Others are refused, and their senders retry.
-const ARRIVING_MAX: usize = 2;
+const INCOMING_SNAPSHOTS_MAX: usize = 2;
 
 /// The sender of a snapshot, and the id of its call.
-type Key = (NodeId, u64);
+type SnapshotKey = (NodeId, u64);
 
 /// The chunks of a snapshot, stored consecutively.
 pub(crate) struct Spool {
@@ -59,63 +59,63 @@ impl Spool {
     }
 }
 
-pub(super) struct Parts {
+pub(super) struct ReceivedSnapshot {
     pub(super) vote: Vote,
     pub(super) meta: SnapshotMeta,
     pub(super) chunks: Spool,
 }
 
 /// The state of a snapshot when its end arrives.
-pub(super) enum Arrived {
+pub(super) enum SnapshotEnd {
     /// It is complete. The caller installs it and then calls `IncomingSnapshots::installed`.
-    Whole(Box<Parts>),
+    Complete(Box<ReceivedSnapshot>),
     /// It is already being installed; the sender repeated the end.
     BeingInstalled,
     /// Chunks are missing, or another snapshot is being installed.
-    InVain,
+    Rejected,
 }
 
 #[derive(Default)]
-pub(super) struct Arriving(Mutex<State>);
+pub(super) struct IncomingSnapshots(Mutex<ReceiveState>);
 
 #[derive(Default)]
-struct State {
-    begun: HashMap<Key, Parts>,
-    installing: Option<Key>,
+struct ReceiveState {
+    receiving: HashMap<SnapshotKey, ReceivedSnapshot>,
+    installing: Option<SnapshotKey>,
 }
 
-impl Arriving {
-    pub(super) fn begin(&self, key: Key, parts: Parts) {
+impl IncomingSnapshots {
+    pub(super) fn begin(&self, key: SnapshotKey, parts: ReceivedSnapshot) {
         // A sender that starts again has abandoned its earlier snapshot.
         self.forget(key.0);
         let mut state = self.0.lock();
-        if state.begun.len() < ARRIVING_MAX {
-            state.begun.insert(key, parts);
+        if state.receiving.len() < INCOMING_SNAPSHOTS_MAX {
+            state.receiving.insert(key, parts);
         }
     }
 
     /// Stores the next chunk. A chunk out of sequence means that one was lost, and discards the
     /// snapshot. So does a write error.
-    pub(super) fn chunk(&self, key: Key, number: u64, chunk: &[u8]) -> io::Result<()> {
+    pub(super) fn chunk(&self, key: SnapshotKey, number: u64, chunk: &[u8]) -> io::Result<()> {
         let mut state = self.0.lock();
-        if let Some(mut parts) = state.begun.remove(&key)
+        if let Some(mut parts) = state.receiving.remove(&key)
             && parts.chunks.len() == number
         {
             parts.chunks.push(chunk)?;
-            state.begun.insert(key, parts);
+            state.receiving.insert(key, parts);
         }
         Ok(())
     }
 
-    pub(super) fn end(&self, key: Key, chunks: u64) -> Arrived {
+    pub(super) fn end(&self, key: SnapshotKey, chunks: u64) -> SnapshotEnd {
         let mut state = self.0.lock();
-        match (state.begun.remove(&key), state.installing) {
-            (_, Some(own)) if own == key => Arrived::BeingInstalled,
+        match (state.receiving.remove(&key), state.installing) {
+            (_, Some(own)) if own == key => SnapshotEnd::BeingInstalled,
             (Some(parts), None) if parts.chunks.len() == chunks => {
                 state.installing = Some(key);
-                Arrived::Whole(Box::new(parts))
+                SnapshotEnd::Complete(Box::new(parts))
             }
-            _ => Arrived::InVain,
+            _ => SnapshotEnd::Rejected,
         }
     }
 
@@ -125,6 +125,6 @@ impl Arriving {
     }
 
     pub(super) fn forget(&self, node: NodeId) {
-        self.0.lock().begun.retain(|(from, _), _| *from != node);
+        self.0.lock().receiving.retain(|(from, _), _| *from != node);
     }
 }

@@ -10,24 +10,27 @@ use tokio::sync::mpsc;
 use tokio::sync::oneshot::error::TryRecvError;
 use tokio::time::Instant;
 
-use super::forwarding::Step;
-use super::shared::Shared;
+use super::forwarding::ProposerRequest;
+use super::shared::GroupState;
 use super::types::Raft;
 use crate::machine::SnapshotMachine;
 
 /// How long the leader may take to report the outcome of a forwarded batch.
-const ANSWER_TIME_MAX: Duration = Duration::from_secs(20);
+const OUTCOME_TIMEOUT: Duration = Duration::from_secs(20);
 /// How often a group checks for changes that cause no notification.
-const LOOK_EVERY: Duration = Duration::from_millis(200);
+const POLL_EVERY: Duration = Duration::from_millis(200);
 
 /// Submits commands to openraft in the order in which they were proposed.
-pub(super) async fn propose_in_order(raft: Raft, mut steps: mpsc::UnboundedReceiver<Step>) {
+pub(super) async fn propose_in_order(
+    raft: Raft,
+    mut steps: mpsc::UnboundedReceiver<ProposerRequest>,
+) {
     // Keep the receivers, because openraft logs a complaint when one was dropped.
     let mut answers = VecDeque::new();
     while let Some(step) = steps.recv().await {
         let command = match step {
-            Step::Propose(command) => command,
-            Step::Tell(taken) => {
+            ProposerRequest::Propose(command) => command,
+            ProposerRequest::Barrier(taken) => {
                 // This request is queued after the batches. An error means that the group has
                 // stopped and will append nothing more.
                 let _ = raft.with_raft_state(|_| ()).await;
@@ -49,7 +52,7 @@ pub(super) async fn propose_in_order(raft: Raft, mut steps: mpsc::UnboundedRecei
 }
 
 /// Reacts to leader changes and runs the group's periodic work, until the group stops.
-pub(super) async fn follow_leader<M: SnapshotMachine>(group: Weak<Shared<M>>, raft: Raft) {
+pub(super) async fn watch_leader<M: SnapshotMachine>(group: Weak<GroupState<M>>, raft: Raft) {
     let mut metrics = raft.server_metrics();
     let mut last_leader = None;
     loop {
@@ -58,26 +61,26 @@ pub(super) async fn follow_leader<M: SnapshotMachine>(group: Weak<Shared<M>>, ra
             return;
         };
         let leader = shared.leader();
-        shared.show_outside();
-        shared.settle_standing(&mut shared.standing.lock());
+        shared.announce_to_non_members();
+        shared.update_machine_role(&mut shared.machine_role.lock());
         if leader != last_leader {
             tracing::info!(stream = %shared.stream, leader = leader.map(|node| node.0), "leader");
             shared
-                .former
+                .former_leaders
                 .lock()
-                .replaced(last_leader, leader, Instant::now());
+                .on_leader_change(last_leader, leader, Instant::now());
             last_leader = leader;
         }
         if !shared.closed.load(Ordering::Acquire) {
             shared.log.note_committed();
         }
         shared.finish_change(&raft);
-        shared.give_up_replaced();
+        shared.abandon_at_former_leaders();
         // The outcome may have been lost in transit.
-        shared.give_up(|batch| batch.since.elapsed() > ANSWER_TIME_MAX);
+        shared.abandon_where(|batch| batch.since.elapsed() > OUTCOME_TIMEOUT);
         shared.release_held();
         // The timer also catches links that come up later.
-        let next = shared.links.next_look(LOOK_EVERY);
+        let next = shared.links.next_tick(POLL_EVERY);
         drop(shared);
         let changed = tokio::time::timeout_at(next, metrics.changed()).await;
         if let Ok(Err(_)) = changed {

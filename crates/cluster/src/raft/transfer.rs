@@ -27,25 +27,25 @@ use openraft::raft::{AppendEntriesRequest, VoteRequest};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
-use super::forwarding::Step;
-use super::inbound::garbled;
-use super::shared::Shared;
+use super::forwarding::ProposerRequest;
+use super::inbound::log_decode_error;
+use super::shared::GroupState;
 use super::types::{LogId, Raft};
 use crate::group::NodeId;
-use crate::links::{Frame, Kind, Skill};
+use crate::links::{Capability, Frame, LinkFrameKind};
 use crate::machine::SnapshotMachine;
 
 /// Added to the lease, for heartbeats that were still in transit.
 const SILENCE_MARGIN: Duration = Duration::from_millis(50);
 /// How many leases the leader waits for its successor to take over.
 const SUCCESSOR_LEASES_MAX: u32 = 3;
-const LOOK_EVERY: Duration = Duration::from_millis(2);
+const POLL_EVERY: Duration = Duration::from_millis(2);
 
 /// The term whose leader has chosen this member as its successor; 0 if there is none.
 #[derive(Clone, Default)]
-pub(super) struct Leave(Arc<AtomicU64>);
+pub(super) struct TransferPermit(Arc<AtomicU64>);
 
-impl Leave {
+impl TransferPermit {
     /// Encodes a vote request. The permit is appended if it was given for this election.
     pub(super) fn write_vote(
         &self,
@@ -66,9 +66,9 @@ pub(super) fn read_vote(body: &[u8]) -> Result<(VoteRequest<u64>, Option<u64>), 
     Ok((request, postcard::from_bytes(rest).ok()))
 }
 
-impl<M: SnapshotMachine> Shared<M> {
+impl<M: SnapshotMachine> GroupState<M> {
     /// Starts a transfer to `to`, if this node is the leader and no transfer is in progress.
-    pub(super) fn hand_over(self: Arc<Self>, to: NodeId) {
+    pub(super) fn start_transfer(self: Arc<Self>, to: NodeId) {
         let leads = self.leading_term().is_some() && to != self.links.node();
         let Some(raft) = self.raft().filter(|_| leads) else {
             return;
@@ -86,23 +86,23 @@ impl<M: SnapshotMachine> Shared<M> {
     /// Runs a transfer. Nothing is proposed meanwhile.
     async fn transfer(&self, raft: &Raft, to: NodeId) {
         let lease = Duration::from_millis(self.lease_ms);
-        self.announce_parting();
-        let asked = match self.all_know_leave() {
-            true => self.give_leave(raft, to, lease).await,
-            false => self.fall_silent(raft, to, lease).await,
+        self.announce_transfer();
+        let asked = match self.all_support_permits() {
+            true => self.transfer_with_permit(raft, to, lease).await,
+            false => self.transfer_by_lease_expiry(raft, to, lease).await,
         };
         // If the successor does not take over, this node resumes. It must not resume too soon: a
         // successor that is only slow would overwrite the entries that are proposed here.
         let end = Instant::now() + SUCCESSOR_LEASES_MAX * lease;
         while asked && self.links.is_up(to) && self.leading_term().is_some() && Instant::now() < end
         {
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_EVERY).await;
         }
         raft.runtime_config().heartbeat(true);
         {
             // Clear the flag and propose the deferred batches under one lock, so that they keep
             // their order.
-            let mut asked = self.asked.lock();
+            let mut asked = self.deferred_proposals.lock();
             self.transferring.store(false, Ordering::Release);
             for (from, frame) in asked.drain(..) {
                 self.propose_for(from, &frame);
@@ -112,48 +112,51 @@ impl<M: SnapshotMachine> Shared<M> {
     }
 
     /// Notifies all nodes, because non-members forward batches too.
-    fn announce_parting(&self) {
+    fn announce_transfer(&self) {
         let others = self.links.other_nodes().into_iter();
-        for node in others.filter(|node| self.links.has(*node, Skill::Partings)) {
-            self.links.send(node, Kind::Parting, self.stream, 0, &[]);
+        for node in others.filter(|node| self.links.supports(*node, Capability::TransferNotices)) {
+            self.links
+                .send(node, LinkFrameKind::TransferNotice, self.stream, 0, &[]);
         }
     }
 
-    fn all_know_leave(&self) -> bool {
+    fn all_support_permits(&self) -> bool {
         let members = self.members().into_iter().map(NodeId);
         let mut others = members.filter(|node| *node != self.links.node());
-        others.all(|node| self.links.has(node, Skill::Leaves))
+        others.all(|node| self.links.supports(node, Capability::TransferPermits))
     }
 
     /// Sends a permit to a member once it has the whole log. Returns whether it was sent.
-    async fn give_leave(&self, raft: &Raft, to: NodeId, patience: Duration) -> bool {
-        let has_all = self.has_all(raft, to, patience).await;
+    async fn transfer_with_permit(&self, raft: &Raft, to: NodeId, patience: Duration) -> bool {
+        let has_all = self.await_replicated(raft, to, patience).await;
         let Some(term) = self.leading_term().filter(|_| has_all) else {
             return false;
         };
         let leave = postcard::to_stdvec(&term).unwrap_or_default();
-        self.links.send(to, Kind::Elect, self.stream, 0, &leave);
+        self.links
+            .send(to, LinkFrameKind::TimeoutNow, self.stream, 0, &leave);
         true
     }
 
     /// Stops heartbeats until the lease has expired, then asks a member to start an election.
-    async fn fall_silent(&self, raft: &Raft, to: NodeId, lease: Duration) -> bool {
+    async fn transfer_by_lease_expiry(&self, raft: &Raft, to: NodeId, lease: Duration) -> bool {
         raft.runtime_config().heartbeat(false);
         tokio::time::sleep(lease + SILENCE_MARGIN).await;
-        self.links.send(to, Kind::Elect, self.stream, 0, &[]);
+        self.links
+            .send(to, LinkFrameKind::TimeoutNow, self.stream, 0, &[]);
         true
     }
 
     /// Waits until a member has the whole log, without which it would not be elected. Returns false
     /// on timeout.
-    async fn has_all(&self, raft: &Raft, member: NodeId, patience: Duration) -> bool {
+    async fn await_replicated(&self, raft: &Raft, member: NodeId, patience: Duration) -> bool {
         let end = Instant::now() + patience;
         let (taken, all_taken) = oneshot::channel();
         // Wait for threads that saw `transferring` as false and are still proposing under these
         // locks.
         drop(self.held.lock());
-        drop(self.asked.lock());
-        self.hand_to_raft(Step::Tell(taken));
+        drop(self.deferred_proposals.lock());
+        self.send_to_raft(ProposerRequest::Barrier(taken));
         if !matches!(timeout_at(end, all_taken).await, Ok(Ok(()))) {
             return false;
         }
@@ -167,18 +170,18 @@ impl<M: SnapshotMachine> Shared<M> {
             if replicated() >= last {
                 return true;
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_EVERY).await;
         }
         false
     }
 
     /// Starts an election at the leader's request. The body, if there is one, is the permit.
-    pub(super) fn on_elect(self: Arc<Self>, from: NodeId, frame: &Frame) {
+    pub(super) fn on_timeout_now(self: Arc<Self>, from: NodeId, frame: &Frame) {
         let Some(raft) = self.raft() else { return };
         if !frame.body.is_empty() {
             match postcard::from_bytes(&frame.body) {
-                Ok(term) => self.leave.0.store(term, Ordering::Release),
-                Err(error) => return garbled(from, &error),
+                Ok(term) => self.transfer_permit.0.store(term, Ordering::Release),
+                Err(error) => return log_decode_error(from, &error),
             }
         }
         self.links.runtime().clone().spawn(async move {
@@ -191,10 +194,10 @@ impl<M: SnapshotMachine> Shared<M> {
         });
     }
 
-    pub(super) fn on_hand_over(self: Arc<Self>, from: NodeId, frame: &Frame) {
+    pub(super) fn on_transfer_request(self: Arc<Self>, from: NodeId, frame: &Frame) {
         match postcard::from_bytes(&frame.body) {
-            Ok(to) => self.hand_over(NodeId(to)),
-            Err(error) => garbled(from, &error),
+            Ok(to) => self.start_transfer(NodeId(to)),
+            Err(error) => log_decode_error(from, &error),
         }
     }
 
@@ -205,12 +208,7 @@ impl<M: SnapshotMachine> Shared<M> {
     /// openraft adopts the vote of an `AppendEntries` request before it checks the previous log id.
     /// So this submits an empty request with the candidate's vote and a previous log id that never
     /// matches.
-    pub(super) async fn let_go_of_leader(
-        &self,
-        raft: &Raft,
-        request: &VoteRequest<u64>,
-        leave: u64,
-    ) {
+    pub(super) async fn accept_permit(&self, raft: &Raft, request: &VoteRequest<u64>, leave: u64) {
         let vote = self.log.vote();
         let follows = vote.is_some_and(|vote| vote.leader_id().get_term() == leave);
         if !follows || request.last_log_id < self.log.last_log_id() {
@@ -237,7 +235,7 @@ mod tests {
 
     #[test]
     fn leave_is_shown_in_the_election_that_it_was_given_for() {
-        let leave = Leave::default();
+        let leave = TransferPermit::default();
         leave.0.store(4, Ordering::Release);
         let shown = |term| {
             let request = VoteRequest::new(Vote::new(term, 2), None);

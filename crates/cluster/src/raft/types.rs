@@ -15,7 +15,7 @@ openraft::declare_raft_types!(
         NodeId = u64,
         Node = openraft::EmptyNode,
         Entry = openraft::Entry<TypeConfig>,
-        SnapshotData = Chunks,
+        SnapshotData = SnapshotContent,
         Responder = openraft::impls::OneshotResponder<TypeConfig>,
         AsyncRuntime = openraft::TokioRuntime,
 );
@@ -48,7 +48,7 @@ impl fmt::Debug for Command {
 }
 
 /// The data of a snapshot, for a member whose log is too far behind.
-pub(crate) enum Chunks {
+pub(crate) enum SnapshotContent {
     /// Outgoing: it is read from the state machine when it is sent.
     Live(Arc<dyn SnapshotSource>),
     /// Incoming: it has been received completely.

@@ -8,7 +8,7 @@ use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest};
 use openraft::{EmptyNode, EntryPayload, Membership};
 
 use super::inflight_append::last_of;
-use super::shared::Shared;
+use super::shared::GroupState;
 use super::types::{LogId, Raft, SnapshotMeta, TypeConfig, Vote};
 use crate::group::NodeId;
 use crate::machine::SnapshotMachine;
@@ -20,7 +20,7 @@ type Append = AppendEntriesRequest<TypeConfig>;
 
 /// The rule that a message breaks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub(super) enum Invalid {
+pub(super) enum InvalidMessage {
     #[error("a term or log index exceeds {NUMBER_MAX}")]
     Number,
     #[error("the vote is not one that its sender can have")]
@@ -37,30 +37,33 @@ pub(super) enum Invalid {
     Reply,
 }
 
-fn require(holds: bool, otherwise: Invalid) -> Result<(), Invalid> {
+fn require(holds: bool, otherwise: InvalidMessage) -> Result<(), InvalidMessage> {
     if holds { Ok(()) } else { Err(otherwise) }
 }
 
-pub(super) fn check_term(term: u64) -> Result<(), Invalid> {
-    require(term <= NUMBER_MAX, Invalid::Number)
+pub(super) fn check_term(term: u64) -> Result<(), InvalidMessage> {
+    require(term <= NUMBER_MAX, InvalidMessage::Number)
 }
 
-pub(super) fn check_size(payload: &[u8], bytes_max: u64) -> Result<(), Invalid> {
+pub(super) fn check_size(payload: &[u8], bytes_max: u64) -> Result<(), InvalidMessage> {
     let bytes = payload.len() as u64;
-    require(bytes <= bytes_max, Invalid::TooLarge { bytes, bytes_max })
+    require(
+        bytes <= bytes_max,
+        InvalidMessage::TooLarge { bytes, bytes_max },
+    )
 }
 
 /// A leader's vote is committed, a candidate's is not, and neither names the receiver.
-fn check_vote(vote: Vote, is_leader: bool, me: NodeId) -> Result<(), Invalid> {
+fn check_vote(vote: Vote, is_leader: bool, me: NodeId) -> Result<(), InvalidMessage> {
     check_term(vote.leader_id.term)?;
     let is_possible = vote.committed == is_leader && vote.leader_id.node_id != me.0;
-    require(is_possible, Invalid::Vote)
+    require(is_possible, InvalidMessage::Vote)
 }
 
 /// A leader has no entry of a later leader.
-fn check_log_id(id: LogId, leader: Vote) -> Result<(), Invalid> {
-    require(id.index <= NUMBER_MAX, Invalid::Number)?;
-    require(id.leader_id <= leader.leader_id, Invalid::Order)
+fn check_log_id(id: LogId, leader: Vote) -> Result<(), InvalidMessage> {
+    require(id.index <= NUMBER_MAX, InvalidMessage::Number)?;
+    require(id.leader_id <= leader.leader_id, InvalidMessage::Order)
 }
 
 /// Whether one log can hold both entries: leader ids never decrease along a log.
@@ -68,7 +71,7 @@ fn can_share_log(a: LogId, b: LogId) -> bool {
     a.cmp(&b) == a.index.cmp(&b.index)
 }
 
-fn check_membership(membership: &Membership<u64, EmptyNode>) -> Result<(), Invalid> {
+fn check_membership(membership: &Membership<u64, EmptyNode>) -> Result<(), InvalidMessage> {
     let has_voters = membership
         .get_joint_config()
         .iter()
@@ -76,14 +79,21 @@ fn check_membership(membership: &Membership<u64, EmptyNode>) -> Result<(), Inval
     let has_nodes = membership
         .voter_ids()
         .all(|id| membership.get_node(&id).is_some());
-    require(has_voters && has_nodes, Invalid::Membership)
+    require(has_voters && has_nodes, InvalidMessage::Membership)
 }
 
-pub(super) fn check_vote_request(request: &VoteRequest<u64>, me: NodeId) -> Result<(), Invalid> {
+pub(super) fn check_vote_request(
+    request: &VoteRequest<u64>,
+    me: NodeId,
+) -> Result<(), InvalidMessage> {
     check_vote(request.vote, false, me)
 }
 
-pub(super) fn check_append(request: &Append, me: NodeId, bytes_max: u64) -> Result<(), Invalid> {
+pub(super) fn check_append(
+    request: &Append,
+    me: NodeId,
+    bytes_max: u64,
+) -> Result<(), InvalidMessage> {
     check_vote(request.vote, true, me)?;
     let mut previous = request.prev_log_id;
     if let Some(id) = previous {
@@ -93,7 +103,10 @@ pub(super) fn check_append(request: &Append, me: NodeId, bytes_max: u64) -> Resu
         let id = entry.log_id;
         check_log_id(id, request.vote)?;
         let index = previous.map_or(0, |previous| previous.index + 1);
-        require(id.index == index && Some(id) > previous, Invalid::Order)?;
+        require(
+            id.index == index && Some(id) > previous,
+            InvalidMessage::Order,
+        )?;
         match &entry.payload {
             EntryPayload::Blank => {}
             EntryPayload::Normal(command) => check_size(&command.payload, bytes_max)?,
@@ -104,13 +117,17 @@ pub(super) fn check_append(request: &Append, me: NodeId, bytes_max: u64) -> Resu
     Ok(())
 }
 
-pub(super) fn check_snapshot(vote: Vote, meta: &SnapshotMeta, me: NodeId) -> Result<(), Invalid> {
+pub(super) fn check_snapshot(
+    vote: Vote,
+    meta: &SnapshotMeta,
+    me: NodeId,
+) -> Result<(), InvalidMessage> {
     check_vote(vote, true, me)?;
     if let Some(last) = meta.last_log_id {
         check_log_id(last, vote)?;
         let members_at = *meta.last_membership.log_id();
         let is_covered = members_at.is_none_or(|id| id <= last && id.index <= last.index);
-        require(is_covered, Invalid::Order)?;
+        require(is_covered, InvalidMessage::Order)?;
     }
     check_membership(meta.last_membership.membership())
 }
@@ -119,7 +136,7 @@ pub(super) fn check_snapshot(vote: Vote, meta: &SnapshotMeta, me: NodeId) -> Res
 ///
 /// A peer may remember a vote for this node that this node has lost with its disk. openraft would
 /// go on leading under it, so it becomes a vote for nobody in the same term.
-pub(super) fn replied_vote(vote: Vote, own: Vote) -> Result<Vote, Invalid> {
+pub(super) fn replied_vote(vote: Vote, own: Vote) -> Result<Vote, InvalidMessage> {
     check_term(vote.leader_id.term)?;
     if vote > own && vote.leader_id.node_id == own.leader_id.node_id {
         return Ok(Vote::new(vote.leader_id.term, u64::MAX));
@@ -130,7 +147,7 @@ pub(super) fn replied_vote(vote: Vote, own: Vote) -> Result<Vote, Invalid> {
 pub(super) fn append_reply(
     reply: AppendEntriesResponse<u64>,
     request: &Append,
-) -> Result<AppendEntriesResponse<u64>, Invalid> {
+) -> Result<AppendEntriesResponse<u64>, InvalidMessage> {
     match reply {
         AppendEntriesResponse::Success => Ok(reply),
         AppendEntriesResponse::Conflict if request.prev_log_id.is_some() => Ok(reply),
@@ -138,7 +155,7 @@ pub(super) fn append_reply(
             replied_vote(vote, request.vote).map(AppendEntriesResponse::HigherVote)
         }
         // Followers never send `PartialSuccess`; `inflight_append` derives it on the leader.
-        _ => Err(Invalid::Reply),
+        _ => Err(InvalidMessage::Reply),
     }
 }
 
@@ -156,14 +173,18 @@ pub(super) fn commit_of(request: &Append, own: impl FnOnce(u64) -> Option<LogId>
     found.filter(|id| *id == commit)
 }
 
-impl<M: SnapshotMachine> Shared<M> {
-    pub(super) fn log_invalid(&self, from: NodeId, error: Invalid) {
+impl<M: SnapshotMachine> GroupState<M> {
+    pub(super) fn log_invalid(&self, from: NodeId, error: InvalidMessage) {
         tracing::error!(stream = %self.stream, node = from.0, %error, "dropped an invalid Raft message from another node");
     }
 
     /// Checks that a leader's log ids replace nothing that openraft counts as committed. That can
     /// be more than `divergence` knows of, which goes by the applied entries.
-    pub(super) async fn check_history(&self, raft: &Raft, ids: &[LogId]) -> Result<(), Invalid> {
+    pub(super) async fn check_history(
+        &self,
+        raft: &Raft,
+        ids: &[LogId],
+    ) -> Result<(), InvalidMessage> {
         let last = self.log.last_log_id();
         let differs = |id: &LogId| {
             last.is_some_and(|last| id.index <= last.index && *id != last)
@@ -184,14 +205,18 @@ impl<M: SnapshotMachine> Shared<M> {
             let is_replaced = self.log.log_id(id.index).is_some_and(|own| own != *id);
             can_share_log(*id, committed) && !(is_replaced && id.index <= committed.index)
         };
-        require(ids.iter().all(fits), Invalid::Committed(committed))
+        require(ids.iter().all(fits), InvalidMessage::Committed(committed))
     }
 
     /// As `check_history`, for the last entry of a snapshot.
-    pub(super) async fn check_snapshot_end(&self, raft: &Raft, end: LogId) -> Result<(), Invalid> {
+    pub(super) async fn check_snapshot_end(
+        &self,
+        raft: &Raft,
+        end: LogId,
+    ) -> Result<(), InvalidMessage> {
         let last = self.log.last_log_id();
         let is_in_order = last.is_none_or(|last| end.index <= last.index || end > last);
-        require(is_in_order, Invalid::Order)?;
+        require(is_in_order, InvalidMessage::Order)?;
         self.check_history(raft, &[end]).await
     }
 }
@@ -228,11 +253,23 @@ mod tests {
         let check = |previous, ids: &[LogId]| check_append(&append(previous, ids), ME, 8);
         assert_eq!(check(None, &[id(0, 0), id(5, 1)]), Ok(()));
         assert_eq!(check(Some(id(3, 7)), &[id(3, 8), id(4, 9)]), Ok(()));
-        assert_eq!(check(None, &[id(1, 1)]), Err(Invalid::Order));
-        assert_eq!(check(Some(id(3, 7)), &[id(3, 9)]), Err(Invalid::Order));
-        assert_eq!(check(Some(id(3, 7)), &[id(2, 8)]), Err(Invalid::Order));
-        assert_eq!(check(Some(id(3, 7)), &[id(6, 8)]), Err(Invalid::Order));
-        assert_eq!(check(Some(id(3, u64::MAX)), &[]), Err(Invalid::Number));
+        assert_eq!(check(None, &[id(1, 1)]), Err(InvalidMessage::Order));
+        assert_eq!(
+            check(Some(id(3, 7)), &[id(3, 9)]),
+            Err(InvalidMessage::Order)
+        );
+        assert_eq!(
+            check(Some(id(3, 7)), &[id(2, 8)]),
+            Err(InvalidMessage::Order)
+        );
+        assert_eq!(
+            check(Some(id(3, 7)), &[id(6, 8)]),
+            Err(InvalidMessage::Order)
+        );
+        assert_eq!(
+            check(Some(id(3, u64::MAX)), &[]),
+            Err(InvalidMessage::Number)
+        );
     }
 
     #[test]
@@ -247,15 +284,18 @@ mod tests {
                 8,
             )
         };
-        assert_eq!(check(Vote::new(5, 2)), Err(Invalid::Vote));
-        assert_eq!(check(Vote::new_committed(5, ME.0)), Err(Invalid::Vote));
+        assert_eq!(check(Vote::new(5, 2)), Err(InvalidMessage::Vote));
+        assert_eq!(
+            check(Vote::new_committed(5, ME.0)),
+            Err(InvalidMessage::Vote)
+        );
         assert_eq!(
             check(Vote::new_committed(u64::MAX, 2)),
-            Err(Invalid::Number)
+            Err(InvalidMessage::Number)
         );
         let ask = |vote| check_vote_request(&VoteRequest::new(vote, None), ME);
         assert_eq!(ask(Vote::new(5, u64::MAX)), Ok(()));
-        assert_eq!(ask(Vote::new_committed(5, 2)), Err(Invalid::Vote));
+        assert_eq!(ask(Vote::new_committed(5, 2)), Err(InvalidMessage::Vote));
     }
 
     #[test]
@@ -269,7 +309,7 @@ mod tests {
             payload: vec![0_u8; 9].into(),
             proposal: None,
         };
-        let too_large = Invalid::TooLarge {
+        let too_large = InvalidMessage::TooLarge {
             bytes: 9,
             bytes_max: 8,
         };
@@ -277,7 +317,7 @@ mod tests {
         let nobody = Membership::new(vec![BTreeSet::new()], ());
         assert_eq!(
             check(EntryPayload::Membership(nobody)),
-            Err(Invalid::Membership)
+            Err(InvalidMessage::Membership)
         );
     }
 
@@ -293,8 +333,8 @@ mod tests {
             check_snapshot(Vote::new_committed(5, 2), &meta, ME)
         };
         assert_eq!(check(id(4, 10)), Ok(()));
-        assert_eq!(check(id(3, 11)), Err(Invalid::Order));
-        assert_eq!(check(id(5, 9)), Err(Invalid::Order));
+        assert_eq!(check(id(3, 11)), Err(InvalidMessage::Order));
+        assert_eq!(check(id(5, 9)), Err(InvalidMessage::Order));
     }
 
     #[test]
@@ -318,7 +358,7 @@ mod tests {
         use AppendEntriesResponse::{Conflict, HigherVote, PartialSuccess};
         let first = append(None, &[id(1, 0)]);
         for reply in [Conflict, PartialSuccess(None), HigherVote(first.vote)] {
-            assert_eq!(append_reply(reply, &first), Err(Invalid::Reply));
+            assert_eq!(append_reply(reply, &first), Err(InvalidMessage::Reply));
         }
         assert_eq!(
             append_reply(Conflict, &append(Some(id(1, 0)), &[])),

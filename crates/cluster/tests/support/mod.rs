@@ -120,7 +120,7 @@ impl StateMachine for Recorder {
         Bytes::new()
     }
 
-    fn is_brief(&self) -> bool {
+    fn can_apply_inline(&self) -> bool {
         self.is_brief.load(Ordering::Relaxed)
     }
 

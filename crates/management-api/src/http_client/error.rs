@@ -45,7 +45,7 @@ pub enum ClientError {
     },
 }
 
-pub(super) fn refusal(status: u16, body: &[u8]) -> ClientError {
+pub(super) fn error_from_response(status: u16, body: &[u8]) -> ClientError {
     let parsed: Result<ErrorBody, _> = serde_json::from_slice(body);
     let (error, reason) = match parsed {
         Ok(ErrorBody { error, reason }) => (
@@ -58,7 +58,7 @@ pub(super) fn refusal(status: u16, body: &[u8]) -> ClientError {
         // Health checks return a status and a reason instead, and some errors have no body.
         Err(_) => {
             let json: Value = serde_json::from_slice(body).unwrap_or_default();
-            let reason = json["reason"].as_str().or_else(|| one_line_of_text(body));
+            let reason = json["reason"].as_str().or_else(|| plain_text_reason(body));
             let reason = reason.map(str::to_owned);
             let fallback = || {
                 http::StatusCode::from_u16(status)
@@ -76,7 +76,7 @@ pub(super) fn refusal(status: u16, body: &[u8]) -> ClientError {
 
 /// Returns the one-line plain text reason of a failed probe. Returns `None` for other bodies, such
 /// as a proxy's HTML page.
-fn one_line_of_text(body: &[u8]) -> Option<&str> {
+fn plain_text_reason(body: &[u8]) -> Option<&str> {
     let line = str::from_utf8(body).ok()?.strip_suffix('\n')?;
     let is_sentence = line.starts_with(char::is_alphabetic) && !line.contains(char::is_control);
     is_sentence.then_some(line)
@@ -88,7 +88,7 @@ mod tests {
 
     #[test]
     fn a_refusal_reads_as_its_reason_whatever_its_shape() {
-        let reason = |status, body: &str| refusal(status, body.as_bytes()).to_string();
+        let reason = |status, body: &str| error_from_response(status, body.as_bytes()).to_string();
         assert_eq!(
             reason(404, r#"{"error":"not_found","reason":"vhost_not_found"}"#),
             "vhost_not_found"

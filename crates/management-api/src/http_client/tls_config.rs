@@ -33,7 +33,7 @@ pub(super) fn client_certificate(chain: &[u8], key: &[u8]) -> Result<ClientCert,
     Ok(ClientCert::new_with_certs(&certificates, key))
 }
 
-pub(super) fn tls(
+pub(super) fn ureq_tls_config(
     options: &ClientOptions,
     certificate: Option<ClientCert>,
 ) -> Result<TlsConfig, ClientError> {

@@ -15,7 +15,7 @@ fn query(pairs: &[(&str, &str)]) -> ListQuery {
 async fn list(pairs: &[(&str, &str)], names: &[&str]) -> Result<Value> {
     let rows: Vec<String> = names.iter().map(|name| (*name).to_owned()).collect();
     let show = |name: &String| json!({"name": name, "size": {"is": name.len()}});
-    let response = query(pairs).answer(rows, |name| name.as_str(), show)?;
+    let response = query(pairs).respond(rows, |name| name.as_str(), show)?;
     let bytes = to_bytes(response.into_body(), usize::MAX)
         .await
         .expect("a body");
@@ -87,7 +87,7 @@ async fn a_list_sorted_by_a_key_shows_only_the_rows_of_its_page() {
     };
     let key = |name: &&str, field: &str| (field == "length").then(|| json!(name.len()));
     let query = query(&[("page", "1"), ("page_size", "1"), ("sort", "length")]);
-    let response = query.answer_keyed(vec!["ccc", "a", "bb"], |name| name, show, key);
+    let response = query.respond_keyed(vec!["ccc", "a", "bb"], |name| name, show, key);
     let body = response.expect("a page").into_body();
     let bytes = to_bytes(body, usize::MAX).await.expect("a body");
     let page: Value = serde_json::from_slice(&bytes).expect("JSON");
@@ -108,7 +108,7 @@ async fn pages_beyond_the_end_and_bad_numbers_are_refused() {
     let reason = "Page out of range, page: 3 page size: 100, len: 1";
     assert_eq!(
         refused,
-        Err(ApiError::Refused {
+        Err(ApiError::BadRequest {
             error: "page_out_of_range",
             reason: reason.into()
         })

@@ -9,14 +9,14 @@ use crate::state::Api;
 
 /// Selects queues by vhost and name.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Which {
+pub(crate) struct ConsumerFilter {
     /// `None` selects all vhosts.
     pub(crate) vhost: Option<String>,
     /// `None` selects all queues.
     pub(crate) queue: Option<String>,
 }
 
-impl Which {
+impl ConsumerFilter {
     pub(crate) fn of_queue(record: &QueueRecord) -> Self {
         Self {
             vhost: Some(record.vhost.to_string()),
@@ -24,7 +24,7 @@ impl Which {
         }
     }
 
-    fn has(&self, record: &QueueRecord) -> bool {
+    fn matches(&self, record: &QueueRecord) -> bool {
         let is =
             |wanted: &Option<String>, name: &str| wanted.as_deref().is_none_or(|it| it == name);
         is(&self.vhost, record.vhost.as_str()) && is(&self.queue, record.name.as_str())
@@ -33,6 +33,9 @@ impl Which {
     pub(crate) fn records(&self, api: &Api) -> Vec<Arc<QueueRecord>> {
         let metadata = api.broker().metadata();
         let queues = metadata.vhosts().flat_map(Vhost::queues);
-        queues.filter(|record| self.has(record)).cloned().collect()
+        queues
+            .filter(|record| self.matches(record))
+            .cloned()
+            .collect()
     }
 }

@@ -7,25 +7,25 @@ use crate::access::Caller;
 use crate::path_params::Path;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) enum Work {
+pub(crate) enum QueueOperationKind {
     Peek,
     Unacked,
     Move(Box<MoveRequest>),
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Errand {
+pub(crate) struct QueueOperation {
     pub(crate) caller: Caller,
     pub(crate) vhost: String,
     pub(crate) queue: String,
-    pub(crate) work: Work,
+    pub(crate) work: QueueOperationKind,
 }
 
-impl Errand {
+impl QueueOperation {
     pub(crate) fn new(
         caller: Caller,
         Path((vhost, queue)): Path<(String, String)>,
-        work: Work,
+        work: QueueOperationKind,
     ) -> Self {
         Self {
             caller,

@@ -5,16 +5,16 @@
 
 use std::collections::HashMap;
 
-use broker::observe::{ChannelView, ConnectionView, Octets, TrafficCounts};
+use broker::observe::{ChannelView, ConnectionView, SocketCounts, TrafficCounts};
 use broker_core::metadata::QueueId;
 
-use super::exposition::Kind::{Counter, Gauge};
+use super::exposition::MetricType::{Counter, Gauge};
 use super::exposition::{Exposition, Labels};
 use super::scope::{Labelled, Scope};
 use crate::state::Api;
 
 /// A snapshot of a channel's gauges.
-struct Channel {
+struct ChannelMetrics {
     name: String,
     consumers: u64,
     unacked: u64,
@@ -24,19 +24,19 @@ struct Channel {
     prefetch: u64,
 }
 
-impl Labelled for Channel {
+impl Labelled for ChannelMetrics {
     fn with_labels(&self, use_them: impl FnOnce(Labels<'_>)) {
         use_them(&[("channel", &self.name)]);
     }
 }
 
 /// A channel's traffic with one queue or one exchange, or in total.
-struct Dealings {
+struct LabelledTraffic {
     labels: Vec<(&'static str, String)>,
     traffic: TrafficCounts,
 }
 
-impl Labelled for Dealings {
+impl Labelled for LabelledTraffic {
     fn with_labels(&self, use_them: impl FnOnce(Labels<'_>)) {
         let labels = self.labels.iter();
         let labels: Vec<_> = labels.map(|(name, value)| (*name, &value[..])).collect();
@@ -44,17 +44,17 @@ impl Labelled for Dealings {
     }
 }
 
-impl Dealings {
-    fn with_all(view: &ChannelView) -> Self {
+impl LabelledTraffic {
+    fn total(view: &ChannelView) -> Self {
         Self {
             labels: vec![("channel", view.name())],
             traffic: view.traffic(),
         }
     }
 
-    fn with_exchanges(view: &ChannelView) -> Vec<Self> {
+    fn by_exchange(view: &ChannelView) -> Vec<Self> {
         let vhost = view.connection().vhost().to_string();
-        let sent = view.sent().into_iter();
+        let sent = view.traffic_by_exchange().into_iter();
         sent.map(|sent| Self {
             labels: vec![
                 ("channel", view.name()),
@@ -66,15 +66,15 @@ impl Dealings {
         .collect()
     }
 
-    fn with_queues(view: &ChannelView, names: &QueueNames) -> Vec<Self> {
+    fn by_queue(view: &ChannelView, names: &QueueNames) -> Vec<Self> {
         let vhost = view.connection().vhost().to_string();
-        let taken = view.taken().into_iter();
+        let taken = view.traffic_by_queue().into_iter();
         taken
             .filter_map(|(queue, traffic)| {
                 let labels = vec![
                     ("channel", view.name()),
                     ("vhost", vhost.clone()),
-                    ("queue", names.of(queue)?.to_owned()),
+                    ("queue", names.get(queue)?.to_owned()),
                 ];
                 Some(Self { labels, traffic })
             })
@@ -101,20 +101,20 @@ impl QueueNames {
     }
 
     /// Returns `None` for a queue that is deleted or out of scope.
-    pub(super) fn of(&self, queue: QueueId) -> Option<&str> {
+    pub(super) fn get(&self, queue: QueueId) -> Option<&str> {
         self.0.get(&queue).map(String::as_str)
     }
 }
 
 /// A snapshot of a connection's metrics.
-struct Connection {
+struct ConnectionMetrics {
     name: String,
     channels: u64,
-    octets: Octets,
-    pending_octets: u64,
+    socket_counts: SocketCounts,
+    pending_bytes: u64,
 }
 
-impl Labelled for Connection {
+impl Labelled for ConnectionMetrics {
     // rabbitmq: the label of connections is called channel
     fn with_labels(&self, use_them: impl FnOnce(Labels<'_>)) {
         use_them(&[("channel", &self.name)]);
@@ -133,8 +133,8 @@ fn channels(api: &Api, scope: &Scope) -> Vec<ChannelView> {
     views.collect()
 }
 
-fn look(api: &Api, view: &ChannelView) -> Channel {
-    Channel {
+fn channel_metrics(api: &Api, view: &ChannelView) -> ChannelMetrics {
+    ChannelMetrics {
         name: view.name(),
         consumers: api.broker().consumer_count(view) as u64,
         unacked: view.unacked(),
@@ -147,67 +147,80 @@ fn look(api: &Api, view: &ChannelView) -> Channel {
 
 pub(super) fn write_all(api: &Api, scope: &Scope, out: &mut Exposition) {
     let channels = channels(api, scope);
-    standing(api, &channels, scope, out);
-    publishing(&channels, scope, out);
-    match scope.is_sum() {
-        true => write_taken(&all_dealings(&channels), scope, out),
+    add_channel_gauges(api, &channels, scope, out);
+    add_exchange_traffic(&channels, scope, out);
+    match scope.is_aggregated() {
+        true => add_delivery_counters(&total_traffic(&channels), scope, out),
         false => {
             let names = QueueNames::in_scope(api, scope);
-            taking(&channels, &names, scope, out);
-            ways(&channels, &names, scope, out);
+            add_queue_traffic(&channels, &names, scope, out);
+            add_routed_traffic(&channels, &names, scope, out);
         }
     }
     write_connections(api, scope, out);
 }
 
 pub(super) fn write_channels(api: &Api, scope: &Scope, out: &mut Exposition) {
-    standing(api, &channels(api, scope), scope, out);
+    add_channel_gauges(api, &channels(api, scope), scope, out);
 }
 
-pub(super) fn write_publishing(api: &Api, scope: &Scope, out: &mut Exposition) {
-    publishing(&channels(api, scope), scope, out);
+pub(super) fn write_exchange_traffic(api: &Api, scope: &Scope, out: &mut Exposition) {
+    add_exchange_traffic(&channels(api, scope), scope, out);
 }
 
 /// Writes each channel's delivery counters, by queue.
-pub(super) fn write_taking(api: &Api, scope: &Scope, out: &mut Exposition) {
+pub(super) fn write_queue_traffic(api: &Api, scope: &Scope, out: &mut Exposition) {
     let names = QueueNames::in_scope(api, scope);
-    taking(&channels(api, scope), &names, scope, out);
+    add_queue_traffic(&channels(api, scope), &names, scope, out);
 }
 
 /// Writes the messages routed from each channel through each exchange to each queue. The `queues`
 /// module writes the aggregated form.
-pub(super) fn write_ways(api: &Api, scope: &Scope, out: &mut Exposition) {
+pub(super) fn write_routed_traffic(api: &Api, scope: &Scope, out: &mut Exposition) {
     let names = QueueNames::in_scope(api, scope);
-    ways(&channels(api, scope), &names, scope, out);
+    add_routed_traffic(&channels(api, scope), &names, scope, out);
 }
 
-fn all_dealings(channels: &[ChannelView]) -> Vec<Dealings> {
-    channels.iter().map(Dealings::with_all).collect()
+fn total_traffic(channels: &[ChannelView]) -> Vec<LabelledTraffic> {
+    channels.iter().map(LabelledTraffic::total).collect()
 }
 
-fn publishing(channels: &[ChannelView], scope: &Scope, out: &mut Exposition) {
-    let dealings = match scope.is_sum() {
-        true => all_dealings(channels),
-        false => channels.iter().flat_map(Dealings::with_exchanges).collect(),
+fn add_exchange_traffic(channels: &[ChannelView], scope: &Scope, out: &mut Exposition) {
+    let dealings = match scope.is_aggregated() {
+        true => total_traffic(channels),
+        false => channels
+            .iter()
+            .flat_map(LabelledTraffic::by_exchange)
+            .collect(),
     };
-    write_published(&dealings, scope, out);
+    add_publish_counters(&dealings, scope, out);
 }
 
-fn taking(channels: &[ChannelView], names: &QueueNames, scope: &Scope, out: &mut Exposition) {
+fn add_queue_traffic(
+    channels: &[ChannelView],
+    names: &QueueNames,
+    scope: &Scope,
+    out: &mut Exposition,
+) {
     let by_queue = channels
         .iter()
-        .flat_map(|view| Dealings::with_queues(view, names));
-    write_taken(&by_queue.collect::<Vec<_>>(), scope, out);
+        .flat_map(|view| LabelledTraffic::by_queue(view, names));
+    add_delivery_counters(&by_queue.collect::<Vec<_>>(), scope, out);
 }
 
-fn ways(channels: &[ChannelView], names: &QueueNames, scope: &Scope, out: &mut Exposition) {
+fn add_routed_traffic(
+    channels: &[ChannelView],
+    names: &QueueNames,
+    scope: &Scope,
+    out: &mut Exposition,
+) {
     let name = format!("{}queue_messages_published_total", scope.prefix());
     let help = "Messages published to the queue through an exchange on a channel.";
     for view in channels {
         let (channel, vhost) = (view.name(), view.connection().vhost().to_string());
-        for sent in view.sent() {
+        for sent in view.traffic_by_exchange() {
             for (queue, count) in &sent.to_queues {
-                let Some(queue) = names.of(*queue) else {
+                let Some(queue) = names.get(*queue) else {
                     continue;
                 };
                 let labels = [
@@ -223,8 +236,11 @@ fn ways(channels: &[ChannelView], names: &QueueNames, scope: &Scope, out: &mut E
     }
 }
 
-fn standing(api: &Api, channels: &[ChannelView], scope: &Scope, out: &mut Exposition) {
-    let channels: Vec<_> = channels.iter().map(|view| look(api, view)).collect();
+fn add_channel_gauges(api: &Api, channels: &[ChannelView], scope: &Scope, out: &mut Exposition) {
+    let channels: Vec<_> = channels
+        .iter()
+        .map(|view| channel_metrics(api, view))
+        .collect();
     let channels = &channels[..];
     let help = "Consumers.";
     scope.write(out, Gauge, "channel_consumers", help, channels, |c| {
@@ -274,7 +290,7 @@ fn standing(api: &Api, channels: &[ChannelView], scope: &Scope, out: &mut Exposi
     scope.write(out, Gauge, "channel_prefetch", help, channels, |_| 0);
 }
 
-fn write_published(channels: &[Dealings], scope: &Scope, out: &mut Exposition) {
+fn add_publish_counters(channels: &[LabelledTraffic], scope: &Scope, out: &mut Exposition) {
     let help = "Messages published.";
     scope.write(
         out,
@@ -313,7 +329,7 @@ fn write_published(channels: &[Dealings], scope: &Scope, out: &mut Exposition) {
     );
 }
 
-fn write_taken(channels: &[Dealings], scope: &Scope, out: &mut Exposition) {
+fn add_delivery_counters(channels: &[LabelledTraffic], scope: &Scope, out: &mut Exposition) {
     let help = "Messages fetched with basic.get in manual acknowledgement mode.";
     scope.write(out, Counter, "channel_get_ack_total", help, channels, |c| {
         c.traffic.get
@@ -373,11 +389,11 @@ pub(super) fn write_connections(api: &Api, scope: &Scope, out: &mut Exposition) 
     let views = connections(api, scope);
     let connections: Vec<_> = views
         .iter()
-        .map(|view| Connection {
+        .map(|view| ConnectionMetrics {
             name: view.name(),
             channels: view.channel_count() as u64,
-            octets: octets(view),
-            pending_octets: view.sent().pending_octets,
+            socket_counts: socket_counts(view),
+            pending_bytes: view.sent().pending_bytes,
         })
         .collect();
     let help = "Open channels.";
@@ -391,21 +407,21 @@ pub(super) fn write_connections(api: &Api, scope: &Scope, out: &mut Exposition) 
         "connection_pending_packets",
         help,
         &connections,
-        |c| c.pending_octets,
+        |c| c.pending_bytes,
     );
     // Use the node's totals, so that the sum does not decrease when a connection closes.
-    let closed = scope.is_sum().then(|| api.broker().octets());
+    let closed = scope.is_aggregated().then(|| api.broker().socket_counts());
     let all = closed.map(|octets| {
-        vec![Connection {
+        vec![ConnectionMetrics {
             name: String::new(),
             channels: 0,
-            octets,
-            pending_octets: 0,
+            socket_counts: octets,
+            pending_bytes: 0,
         }]
     });
     let counted = all.as_deref().unwrap_or(&connections);
-    let mut count = |name: &str, help: &str, of: fn(&Octets) -> u64| {
-        scope.write(out, Counter, name, help, counted, |c| of(&c.octets));
+    let mut count = |name: &str, help: &str, of: fn(&SocketCounts) -> u64| {
+        scope.write(out, Counter, name, help, counted, |c| of(&c.socket_counts));
     };
     let help = "Bytes received from clients.";
     count("connection_incoming_bytes_total", help, |octets| {
@@ -425,12 +441,12 @@ pub(super) fn write_connections(api: &Api, scope: &Scope, out: &mut Exposition) 
     });
 }
 
-fn octets(view: &ConnectionView) -> Octets {
+fn socket_counts(view: &ConnectionView) -> SocketCounts {
     let ((received, reads), sent) = (view.received(), view.sent());
-    Octets {
+    SocketCounts {
         received,
         reads,
-        sent: sent.octets,
+        sent: sent.bytes,
         writes: sent.writes,
     }
 }

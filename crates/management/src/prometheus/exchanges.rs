@@ -2,18 +2,18 @@
 
 use std::collections::HashMap;
 
-use broker::observe::Reach;
+use broker::observe::ExchangeOutcomes;
 use broker_core::{ExchangeName, VhostName};
 
 use super::channels::QueueNames;
-use super::exposition::Kind::{Counter, Gauge};
+use super::exposition::MetricType::{Counter, Gauge};
 use super::exposition::{Exposition, Labels};
 use super::scope::{Labelled, Scope};
 use crate::delayed_counts::delayed_exchanges;
 use crate::state::Api;
 
 /// A snapshot of an exchange's counters.
-struct Exchange {
+struct ExchangeMetrics {
     vhost: VhostName,
     name: ExchangeName,
     published: u64,
@@ -21,10 +21,10 @@ struct Exchange {
     routed: u64,
     returned: u64,
     dropped: u64,
-    reach: Reach,
+    reach: ExchangeOutcomes,
 }
 
-impl Labelled for Exchange {
+impl Labelled for ExchangeMetrics {
     fn with_labels(&self, use_them: impl FnOnce(Labels<'_>)) {
         use_them(&[
             ("vhost", self.vhost.as_str()),
@@ -33,7 +33,7 @@ impl Labelled for Exchange {
     }
 }
 
-fn exchanges(api: &Api, scope: &Scope) -> Vec<Exchange> {
+fn exchanges(api: &Api, scope: &Scope) -> Vec<ExchangeMetrics> {
     let names: Vec<(VhostName, ExchangeName)> = {
         let metadata = api.broker().metadata();
         let vhosts = metadata
@@ -48,16 +48,16 @@ fn exchanges(api: &Api, scope: &Scope) -> Vec<Exchange> {
         of_vhost.collect()
     };
     // Aggregated metrics need only the exchanges' own totals, not the breakdown by queue.
-    let mut reach = match scope.is_sum() {
+    let mut reach = match scope.is_aggregated() {
         true => HashMap::new(),
-        false => api.broker().exchange_reach(),
+        false => api.broker().exchange_outcomes(),
     };
     let counted = names.into_iter().filter_map(|(vhost, name)| {
         let (published, routed) = api.broker().exchange_traffic(&vhost, name.as_str())?;
         let unroutable = api.broker().exchange_unroutable(&vhost, name.as_str());
         let (returned, dropped) = unroutable.unwrap_or_default();
         let reach = reach.remove(&(vhost.clone(), name.as_str().into()));
-        Some(Exchange {
+        Some(ExchangeMetrics {
             vhost,
             name,
             published,
@@ -72,22 +72,22 @@ fn exchanges(api: &Api, scope: &Scope) -> Vec<Exchange> {
 
 pub(super) fn write_all(api: &Api, scope: &Scope, out: &mut Exposition) {
     let exchanges = exchanges(api, scope);
-    publishes(api, &exchanges, scope, out);
-    ways(api, &exchanges, scope, out);
-    delayed(api, scope, out);
+    add_publish_counters(api, &exchanges, scope, out);
+    add_routed_traffic(api, &exchanges, scope, out);
+    add_delayed_messages(api, scope, out);
 }
 
 pub(super) fn write_publishes(api: &Api, scope: &Scope, out: &mut Exposition) {
-    publishes(api, &exchanges(api, scope), scope, out);
-    delayed(api, scope, out);
+    add_publish_counters(api, &exchanges(api, scope), scope, out);
+    add_delayed_messages(api, scope, out);
 }
 
-pub(super) fn write_ways(api: &Api, scope: &Scope, out: &mut Exposition) {
-    ways(api, &exchanges(api, scope), scope, out);
+pub(super) fn write_routed_traffic(api: &Api, scope: &Scope, out: &mut Exposition) {
+    add_routed_traffic(api, &exchanges(api, scope), scope, out);
 }
 
 /// Each node reports the stores that it leads, so that a sum over the nodes counts a message once.
-fn delayed(api: &Api, scope: &Scope, out: &mut Exposition) {
+fn add_delayed_messages(api: &Api, scope: &Scope, out: &mut Exposition) {
     let name = "sluicemq_exchange_messages_delayed";
     let help = "Messages that a delayed exchange holds until their delay is over.";
     let broker = api.broker();
@@ -95,13 +95,13 @@ fn delayed(api: &Api, scope: &Scope, out: &mut Exposition) {
     for exchange in delayed_exchanges(api) {
         let is_led = exchange
             .delay_store
-            .is_some_and(|store| broker.decides_in(store));
+            .is_some_and(|store| broker.leads_queue(store));
         if !is_led || !scope.has_vhost(&exchange.vhost) {
             continue;
         }
         let messages = broker.delayed_messages(&exchange).unwrap_or(0);
         sum += messages;
-        if !scope.is_sum() {
+        if !scope.is_aggregated() {
             let labels = [
                 ("vhost", exchange.vhost.as_str()),
                 ("exchange", exchange.name.as_str()),
@@ -109,16 +109,21 @@ fn delayed(api: &Api, scope: &Scope, out: &mut Exposition) {
             out.add(Gauge, name, help, &labels, messages);
         }
     }
-    if scope.is_sum() {
+    if scope.is_aggregated() {
         out.add(Gauge, name, help, &[], sum);
     }
 }
 
-fn publishes(api: &Api, exchanges: &[Exchange], scope: &Scope, out: &mut Exposition) {
+fn add_publish_counters(
+    api: &Api,
+    exchanges: &[ExchangeMetrics],
+    scope: &Scope,
+    out: &mut Exposition,
+) {
     let name = "exchange_messages_published_total";
     let help = "Messages published to the exchange.";
     let (past, _) = api.broker().traffic_of_deleted_exchanges();
-    scope.write_since(out, name, help, exchanges, past, |x| x.published);
+    scope.write_counter(out, name, help, exchanges, past, |x| x.published);
     let confirmed = ("exchange_messages_confirmed_total", "Messages confirmed.");
     let returned = (
         "exchange_messages_unroutable_returned_total",
@@ -128,8 +133,8 @@ fn publishes(api: &Api, exchanges: &[Exchange], scope: &Scope, out: &mut Exposit
         "exchange_messages_unroutable_dropped_total",
         "Unroutable messages dropped.",
     );
-    if !scope.is_sum() {
-        let mut write = |(name, help), of: fn(&Exchange) -> u64| {
+    if !scope.is_aggregated() {
+        let mut write = |(name, help), of: fn(&ExchangeMetrics) -> u64| {
             scope.write(out, Counter, name, help, exchanges, of);
         };
         write(confirmed, |x| x.reach.confirmed);
@@ -153,10 +158,15 @@ fn publishes(api: &Api, exchanges: &[Exchange], scope: &Scope, out: &mut Exposit
     add(dropped, traffic.drop_unroutable);
 }
 
-fn ways(api: &Api, exchanges: &[Exchange], scope: &Scope, out: &mut Exposition) {
+fn add_routed_traffic(
+    api: &Api,
+    exchanges: &[ExchangeMetrics],
+    scope: &Scope,
+    out: &mut Exposition,
+) {
     let name = format!("{}queue_exchange_messages_published_total", scope.prefix());
     let help = "Messages routed from exchanges to queues, counted once per queue.";
-    if scope.is_sum() {
+    if scope.is_aggregated() {
         let (_, past) = api.broker().traffic_of_deleted_exchanges();
         let routed: u64 = exchanges.iter().map(|exchange| exchange.routed).sum();
         out.add(Counter, &name, help, &[], past + routed);
@@ -165,7 +175,7 @@ fn ways(api: &Api, exchanges: &[Exchange], scope: &Scope, out: &mut Exposition) 
     let names = QueueNames::in_scope(api, scope);
     for exchange in exchanges {
         for (queue, count) in &exchange.reach.to_queues {
-            if let Some(queue) = names.of(*queue) {
+            if let Some(queue) = names.get(*queue) {
                 let labels = [
                     ("vhost", exchange.vhost.as_str()),
                     ("exchange", exchange.name.as_str()),

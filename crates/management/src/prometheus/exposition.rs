@@ -9,14 +9,14 @@ pub(super) const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8"
 
 /// The type of a metric family.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(super) enum MetricType {
     Counter,
     Gauge,
     Histogram,
     Untyped,
 }
 
-impl Kind {
+impl MetricType {
     fn name(self) -> &'static str {
         match self {
             Self::Counter => "counter",
@@ -45,26 +45,26 @@ struct Family {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) enum Number {
-    Whole(u64),
-    Real(f64),
+pub(super) enum SampleValue {
+    Integer(u64),
+    Float(f64),
 }
 
-impl From<u64> for Number {
+impl From<u64> for SampleValue {
     fn from(number: u64) -> Self {
-        Self::Whole(number)
+        Self::Integer(number)
     }
 }
 
-impl From<usize> for Number {
+impl From<usize> for SampleValue {
     fn from(number: usize) -> Self {
-        Self::Whole(number as u64)
+        Self::Integer(number as u64)
     }
 }
 
-impl From<f64> for Number {
+impl From<f64> for SampleValue {
     fn from(number: f64) -> Self {
-        Self::Real(number)
+        Self::Float(number)
     }
 }
 
@@ -72,11 +72,11 @@ impl Exposition {
     /// Adds a sample. The first sample of a family creates the family.
     pub(super) fn add(
         &mut self,
-        kind: Kind,
+        kind: MetricType,
         name: &str,
         help: &str,
         labels: Labels<'_>,
-        number: impl Into<Number>,
+        number: impl Into<SampleValue>,
     ) {
         let family = self.family(kind, name, help);
         write_sample(&mut family.samples, name, labels, number.into());
@@ -91,9 +91,9 @@ impl Exposition {
         labels: Labels<'_>,
         classes: &[(impl Display, u64)],
         above: u64,
-        sum: impl Into<Number>,
+        sum: impl Into<SampleValue>,
     ) {
-        let family = self.family(Kind::Histogram, name, help);
+        let family = self.family(MetricType::Histogram, name, help);
         let mut cumulative = 0;
         let bucket = format!("{name}_bucket");
         for (bound, count) in classes {
@@ -123,7 +123,7 @@ impl Exposition {
         );
     }
 
-    fn family(&mut self, kind: Kind, name: &str, help: &str) -> &mut Family {
+    fn family(&mut self, kind: MetricType, name: &str, help: &str) -> &mut Family {
         let at = match self.by_name.get(name) {
             Some(at) => *at,
             None => {
@@ -157,7 +157,7 @@ impl Exposition {
     }
 }
 
-fn write_sample(out: &mut String, name: &str, labels: Labels<'_>, number: Number) {
+fn write_sample(out: &mut String, name: &str, labels: Labels<'_>, number: SampleValue) {
     out.push_str(name);
     if !labels.is_empty() {
         out.push('{');
@@ -173,8 +173,8 @@ fn write_sample(out: &mut String, name: &str, labels: Labels<'_>, number: Number
         out.push('}');
     }
     let written = match number {
-        Number::Whole(number) => writeln!(out, " {number}"),
-        Number::Real(number) => writeln!(out, " {number}"),
+        SampleValue::Integer(number) => writeln!(out, " {number}"),
+        SampleValue::Float(number) => writeln!(out, " {number}"),
     };
     written.expect("a string takes any text");
 }
@@ -197,9 +197,9 @@ mod tests {
     #[test]
     fn samples_of_a_family_stand_together_below_one_head() {
         let mut out = Exposition::default();
-        out.add(Kind::Gauge, "a", "First.", &[("q", "1")], 1_u64);
-        out.add(Kind::Counter, "b_total", "Second.", &[], 0.5);
-        out.add(Kind::Gauge, "a", "First.", &[("q", "2")], 2_u64);
+        out.add(MetricType::Gauge, "a", "First.", &[("q", "1")], 1_u64);
+        out.add(MetricType::Counter, "b_total", "Second.", &[], 0.5);
+        out.add(MetricType::Gauge, "a", "First.", &[("q", "2")], 2_u64);
         let expected = "# TYPE a gauge\n# HELP a First.\na{q=\"1\"} 1\na{q=\"2\"} 2\n\
                         # TYPE b_total counter\n# HELP b_total Second.\nb_total 0.5\n";
         assert_eq!(out.text(), expected);
@@ -209,7 +209,7 @@ mod tests {
     fn label_values_are_escaped() {
         let mut out = Exposition::default();
         out.add(
-            Kind::Gauge,
+            MetricType::Gauge,
             "a",
             "Odd names.",
             &[("q", "a\"b\\c\nd")],

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use broker_core::metadata::QueueId;
 
 use super::exposition::Exposition;
-use super::exposition::Kind::{Counter, Gauge};
+use super::exposition::MetricType::{Counter, Gauge};
 use super::scope::Scope;
 use crate::state::Api;
 use crate::time::now_ms;
@@ -15,7 +15,7 @@ const MS_PER_S: f64 = 1000.0;
 /// Writes the age of the oldest message: for each queue, or the maximum over all queues.
 pub(super) fn write_ages(api: &Api, scope: &Scope, out: &mut Exposition) {
     let mut oldest: HashMap<QueueId, u64> = HashMap::new();
-    api.broker().each_queue(|queue, counts, _| {
+    api.broker().for_each_queue(|queue, counts, _| {
         if counts.messages() > 0 {
             oldest.insert(queue, 0);
         }
@@ -23,7 +23,7 @@ pub(super) fn write_ages(api: &Api, scope: &Scope, out: &mut Exposition) {
     for (queue, entry) in &mut oldest {
         *entry = api
             .broker()
-            .queue_ends(*queue)
+            .queue_id_range(*queue)
             .map_or(0, |ends| ends.oldest);
     }
     let now_ms = now_ms();
@@ -38,7 +38,7 @@ pub(super) fn write_ages(api: &Api, scope: &Scope, out: &mut Exposition) {
     };
     let name = "sluicemq_queue_oldest_message_age_seconds";
     let help = "Lower bound of the oldest message's age, in seconds.";
-    if scope.is_sum() {
+    if scope.is_aggregated() {
         let longest = ages.values().copied().fold(0.0, f64::max);
         out.add(Gauge, name, help, &[], longest);
         return;
@@ -83,7 +83,7 @@ pub(super) fn write_flow(api: &Api, out: &mut Exposition) {
         (
             "unread_connections",
             "Connections on which reading is paused because their channels are blocked.",
-            broker.unread_connections(),
+            broker.connections_with_reading_stopped(),
         ),
     ];
     for (name, help, value) in gauges {
@@ -100,7 +100,7 @@ pub(super) fn write_flow(api: &Api, out: &mut Exposition) {
             "readings_stopped_total",
             "Number of times reading from a connection was paused because too much of its \
              data was waiting.",
-            counts.readings_stopped,
+            counts.read_stops,
         ),
         (
             "internal_overshoot_bytes_total",
@@ -123,7 +123,7 @@ pub(super) fn write_flow(api: &Api, out: &mut Exposition) {
     }
     let refusals = [
         ("hold_timeout", counts.timed_out),
-        ("park_full", counts.no_room),
+        ("park_full", counts.not_parked),
     ];
     for (cause, value) in refusals {
         let name = "sluicemq_flow_refused_total";

@@ -2,20 +2,25 @@
 
 use std::sync::Arc;
 
-use broker::observe::{MeterView, QueueFlow};
+use broker::observe::{MeterView, QueueFlowView};
 use broker_core::metadata::QueueRecord;
 
 use super::exposition::Exposition;
-use super::exposition::Kind::{self, Counter, Gauge};
+use super::exposition::MetricType::{self, Counter, Gauge};
 use super::scope::Scope;
 use crate::state::Api;
 
 const MS_PER_S: f64 = 1000.0;
 
 /// A metric of queues: name, help text, type, and the function that reads its value.
-type Family = (&'static str, &'static str, Kind, fn(&QueueFlow) -> f64);
+type QueueFlowMetric = (
+    &'static str,
+    &'static str,
+    MetricType,
+    fn(&QueueFlowView) -> f64,
+);
 
-const FAMILIES: [Family; 8] = [
+const FAMILIES: [QueueFlowMetric; 8] = [
     (
         "overfull",
         "1 while the queue is over its capacity and blocks its publishers.",
@@ -76,13 +81,13 @@ pub(super) fn write_queues(api: &Api, scope: &Scope, out: &mut Exposition) {
         });
         queues.cloned().collect()
     };
-    let flows: Vec<(Arc<QueueRecord>, QueueFlow)> = records
+    let flows: Vec<(Arc<QueueRecord>, QueueFlowView)> = records
         .into_iter()
         .filter_map(|record| Some((record.clone(), broker.queue_flow(record.id)?)))
         .collect();
     for (name, help, kind, of) in FAMILIES {
         let name = format!("sluicemq_queue_{name}");
-        if scope.is_sum() {
+        if scope.is_aggregated() {
             let sum: f64 = flows.iter().map(|(_, flow)| of(flow)).sum();
             out.add(kind, &name, help, &[], sum);
             continue;

@@ -1,6 +1,6 @@
 //! The build and identity metrics of the node. Dashboards join every other metric with these two.
 
-use super::exposition::{Exposition, Kind};
+use super::exposition::{Exposition, MetricType};
 use crate::runtime_version::RUNTIME_VERSION;
 use crate::state::Api;
 
@@ -8,7 +8,7 @@ pub(super) fn write(api: &Api, endpoint: &str, out: &mut Exposition) {
     let options = api.options();
     let version = options.rabbitmq_version.as_str();
     out.add(
-        Kind::Untyped,
+        MetricType::Untyped,
         "rabbitmq_build_info",
         "Versions.",
         &[
@@ -23,7 +23,7 @@ pub(super) fn write(api: &Api, endpoint: &str, out: &mut Exposition) {
     );
     let cluster = api.cluster_name();
     out.add(
-        Kind::Untyped,
+        MetricType::Untyped,
         "rabbitmq_identity_info",
         "Node and cluster identity.",
         &[

@@ -4,16 +4,21 @@
 use broker::observe::QueueView;
 
 use super::exposition::Exposition;
-use super::exposition::Kind::{self, Counter, Gauge};
+use super::exposition::MetricType::{self, Counter, Gauge};
 use super::queues;
 use super::scope::Scope;
 use crate::render::REASONS;
 use crate::state::Api;
 
 /// A metric of queues: type, name, help text, and the function that reads its value.
-type Figure = (Kind, &'static str, &'static str, fn(&QueueView) -> u64);
+type QueueMetric = (
+    MetricType,
+    &'static str,
+    &'static str,
+    fn(&QueueView) -> u64,
+);
 
-const FIGURES: [Figure; 4] = [
+const QUEUE_METRICS: [QueueMetric; 4] = [
     (
         Gauge,
         "messages_delayed",
@@ -47,9 +52,9 @@ pub(super) fn write(api: &Api, scope: &Scope, out: &mut Exposition) {
         out.add(Counter, "sluicemq_incidents_total", help, &labels, count);
     }
     let views = queues::views(api, scope);
-    for (kind, name, help, number) in FIGURES {
+    for (kind, name, help, number) in QUEUE_METRICS {
         let name = format!("sluicemq_queue_{name}");
-        if scope.is_sum() {
+        if scope.is_aggregated() {
             let sum: u64 = views.iter().map(number).sum();
             out.add(kind, &name, help, &[], sum);
             continue;
@@ -69,7 +74,7 @@ pub(super) fn write(api: &Api, scope: &Scope, out: &mut Exposition) {
 /// Writes the dead-lettered and dropped messages of each existing queue. The totals, which include
 /// deleted queues, are in RabbitMQ's global families.
 fn write_deaths(views: &[QueueView], scope: &Scope, out: &mut Exposition) {
-    if scope.is_sum() {
+    if scope.is_aggregated() {
         return;
     }
     let name = "sluicemq_queue_deaths_total";

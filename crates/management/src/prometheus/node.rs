@@ -1,9 +1,9 @@
 //! Metrics of the node: file descriptors, memory, disk, alarms and logins.
 
 use super::exposition::Exposition;
-use super::exposition::Kind::{Counter, Gauge, Untyped};
-use crate::memory_breakdown::memory_parts;
-use crate::process::Process;
+use super::exposition::MetricType::{Counter, Gauge, Untyped};
+use crate::memory_breakdown::memory_by_category;
+use crate::process::ProcessStats;
 use crate::state::Api;
 
 const MS_PER_S: f64 = 1000.0;
@@ -19,7 +19,7 @@ pub(super) fn write(api: &Api, out: &mut Exposition) {
 }
 
 pub(super) fn write_coarse(api: &Api, prefix: &str, out: &mut Exposition) {
-    let process = Process::look(&api.options().data_dir);
+    let process = ProcessStats::read(&api.options().data_dir);
     let name = |rest: &str| format!("rabbitmq_{prefix}{rest}");
     let help = "Open file descriptors.";
     out.add(
@@ -56,7 +56,7 @@ pub(super) fn write_coarse(api: &Api, prefix: &str, out: &mut Exposition) {
 }
 
 pub(super) fn write_limits(api: &Api, prefix: &str, out: &mut Exposition) {
-    let process = Process::look(&api.options().data_dir);
+    let process = ProcessStats::read(&api.options().data_dir);
     let name = |rest: &str| format!("rabbitmq_{prefix}{rest}");
     let help = "File descriptor limit.";
     out.add(
@@ -150,7 +150,7 @@ pub(super) fn write_logins(api: &Api, prefix: &str, out: &mut Exposition) {
 
 /// Writes memory use by category, under RabbitMQ's names.
 pub(super) fn write_memory(api: &Api, out: &mut Exposition) {
-    for (part, bytes) in memory_parts(api) {
+    for (part, bytes) in memory_by_category(api) {
         let name = format!("rabbitmq_memory_{}_bytes", metric_name(&part));
         out.add(
             Gauge,

@@ -6,7 +6,7 @@ use broker::observe::{QueueTraffic, QueueView};
 use broker_core::metadata::QueueRecord;
 use broker_core::settings::QueueKind;
 
-use super::exposition::Kind::Gauge;
+use super::exposition::MetricType::Gauge;
 use super::exposition::{Exposition, Labels};
 use super::scope::{Labelled, Scope};
 use crate::state::Api;
@@ -32,7 +32,7 @@ pub(super) fn views(api: &Api, scope: &Scope) -> Vec<QueueView> {
     };
     // rabbitmq: each node reports its own queues, and dashboards sum them
     let is_told = |record: &Arc<QueueRecord>| {
-        scope.has_queue(record.name.as_str()) && api.broker().decides_in(record.id)
+        scope.has_queue(record.name.as_str()) && api.broker().leads_queue(record.id)
     };
     records.retain(is_told);
     records
@@ -45,18 +45,18 @@ pub(super) fn views(api: &Api, scope: &Scope) -> Vec<QueueView> {
 
 pub(super) fn write_all(api: &Api, scope: &Scope, out: &mut Exposition) {
     let views = views(api, scope);
-    coarse(&views, scope, out);
-    consumers(&views, scope, out);
-    figures(&views, scope, out);
-    if !scope.is_sum() {
-        heads(api, &views, scope, out);
+    add_coarse(&views, scope, out);
+    add_consumers(&views, scope, out);
+    add_details(&views, scope, out);
+    if !scope.is_aggregated() {
+        add_head_timestamps(api, &views, scope, out);
     }
-    deliveries(api, &views, scope, out);
+    add_deliveries(api, &views, scope, out);
 }
 
 /// Writes the `timestamp` property of each queue's first message.
 // rabbitmq: classic queues, messages in memory
-fn heads(api: &Api, views: &[QueueView], scope: &Scope, out: &mut Exposition) {
+fn add_head_timestamps(api: &Api, views: &[QueueView], scope: &Scope, out: &mut Exposition) {
     let name = format!("{}queue_head_message_timestamp", scope.prefix());
     let classic = views
         .iter()
@@ -70,24 +70,24 @@ fn heads(api: &Api, views: &[QueueView], scope: &Scope, out: &mut Exposition) {
 }
 
 pub(super) fn write_coarse(api: &Api, scope: &Scope, out: &mut Exposition) {
-    coarse(&views(api, scope), scope, out);
+    add_coarse(&views(api, scope), scope, out);
 }
 
 pub(super) fn write_consumers(api: &Api, scope: &Scope, out: &mut Exposition) {
-    consumers(&views(api, scope), scope, out);
+    add_consumers(&views(api, scope), scope, out);
 }
 
-pub(super) fn write_figures(api: &Api, scope: &Scope, out: &mut Exposition) {
+pub(super) fn write_details(api: &Api, scope: &Scope, out: &mut Exposition) {
     let views = views(api, scope);
-    figures(&views, scope, out);
-    heads(api, &views, scope, out);
+    add_details(&views, scope, out);
+    add_head_timestamps(api, &views, scope, out);
 }
 
 pub(super) fn write_deliveries(api: &Api, scope: &Scope, out: &mut Exposition) {
-    deliveries(api, &views(api, scope), scope, out);
+    add_deliveries(api, &views(api, scope), scope, out);
 }
 
-fn coarse(views: &[QueueView], scope: &Scope, out: &mut Exposition) {
+fn add_coarse(views: &[QueueView], scope: &Scope, out: &mut Exposition) {
     scope.write(
         out,
         Gauge,
@@ -114,13 +114,13 @@ fn coarse(views: &[QueueView], scope: &Scope, out: &mut Exposition) {
     );
 }
 
-fn consumers(views: &[QueueView], scope: &Scope, out: &mut Exposition) {
+fn add_consumers(views: &[QueueView], scope: &Scope, out: &mut Exposition) {
     scope.write(out, Gauge, "queue_consumers", "Consumers.", views, |v| {
         v.counts.consumers
     });
 }
 
-fn figures(views: &[QueueView], scope: &Scope, out: &mut Exposition) {
+fn add_details(views: &[QueueView], scope: &Scope, out: &mut Exposition) {
     scope.write(
         out,
         Gauge,
@@ -181,15 +181,15 @@ fn figures(views: &[QueueView], scope: &Scope, out: &mut Exposition) {
     });
 }
 
-fn deliveries(api: &Api, views: &[QueueView], scope: &Scope, out: &mut Exposition) {
+fn add_deliveries(api: &Api, views: &[QueueView], scope: &Scope, out: &mut Exposition) {
     // Include deleted queues, so that sums never decrease.
     let mut past = QueueTraffic::default();
-    if scope.is_sum() {
+    if scope.is_aggregated() {
         past += api.broker().traffic_of_deleted_queues(QueueKind::Classic);
         past += api.broker().traffic_of_deleted_queues(QueueKind::Quorum);
     }
     let mut write = |name: &str, help: &str, of: fn(&QueueTraffic) -> u64| {
-        scope.write_since(out, name, help, views, of(&past), |v| of(&v.traffic));
+        scope.write_counter(out, name, help, views, of(&past), |v| of(&v.traffic));
     };
     let help = "Messages fetched with basic.get in manual acknowledgement mode.";
     write("queue_get_ack_total", help, |did| did.get);
@@ -212,7 +212,7 @@ fn deliveries(api: &Api, views: &[QueueView], scope: &Scope, out: &mut Expositio
     let help = "Messages acknowledged.";
     write("queue_messages_acked_total", help, |did| did.ack);
     // The `channels` module writes the per-queue form, labelled by channel and exchange.
-    if scope.is_sum() {
+    if scope.is_aggregated() {
         let help = "Messages published to queues.";
         write("queue_messages_published_total", help, |did| did.publish);
     }

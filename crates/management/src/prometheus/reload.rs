@@ -2,11 +2,11 @@
 //! in effect.
 
 use super::exposition::Exposition;
-use super::exposition::Kind::{Counter, Gauge};
+use super::exposition::MetricType::{Counter, Gauge};
 use crate::state::Api;
 
 pub(super) fn write(api: &Api, out: &mut Exposition) {
-    let Some(door) = api.reload_door() else {
+    let Some(door) = api.reload_handle() else {
         return;
     };
     let status = door.status();

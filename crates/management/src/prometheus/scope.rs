@@ -3,7 +3,7 @@
 
 use broker_core::VhostName;
 
-use super::exposition::{Exposition, Kind, Labels};
+use super::exposition::{Exposition, Labels, MetricType};
 use crate::name_filter::NameFilter;
 
 /// How the values of many objects are reported.
@@ -46,7 +46,7 @@ impl Scope {
     }
 
     /// Returns whether all objects are reported as one sum.
-    pub(super) fn is_sum(&self) -> bool {
+    pub(super) fn is_aggregated(&self) -> bool {
         self.grouping == Grouping::Aggregated && self.vhosts.is_empty()
     }
 
@@ -61,7 +61,7 @@ impl Scope {
     pub(super) fn write<T>(
         &self,
         out: &mut Exposition,
-        kind: Kind,
+        kind: MetricType,
         name: &str,
         help: &str,
         objects: &[T],
@@ -74,7 +74,7 @@ impl Scope {
 
     /// Like [`Scope::write`] for a counter. The aggregated sum includes `past`, the count of
     /// deleted objects.
-    pub(super) fn write_since<T: Labelled>(
+    pub(super) fn write_counter<T: Labelled>(
         &self,
         out: &mut Exposition,
         name: &str,
@@ -83,13 +83,13 @@ impl Scope {
         past: u64,
         of: impl Fn(&T) -> u64,
     ) {
-        self.write_with(out, (Kind::Counter, name, help), objects, past, of);
+        self.write_with(out, (MetricType::Counter, name, help), objects, past, of);
     }
 
     fn write_with<T: Labelled>(
         &self,
         out: &mut Exposition,
-        (kind, name, help): (Kind, &str, &str),
+        (kind, name, help): (MetricType, &str, &str),
         objects: &[T],
         past: u64,
         of: impl Fn(&T) -> u64,
@@ -127,9 +127,14 @@ mod tests {
         let mut out = Exposition::default();
         let things = [Thing("a", 1), Thing("b", 2)];
         let scope = Scope::everything(grouping);
-        scope.write(&mut out, Kind::Gauge, "size", "Sizes.", &things, |thing| {
-            thing.1
-        });
+        scope.write(
+            &mut out,
+            MetricType::Gauge,
+            "size",
+            "Sizes.",
+            &things,
+            |thing| thing.1,
+        );
         out.text().lines().skip(2).map(str::to_owned).collect()
     }
 

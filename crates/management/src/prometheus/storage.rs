@@ -1,10 +1,10 @@
 //! Metrics of storage: the journal and its syncs, segments, and the Raft logs of quorum queues.
 
-use broker::observe::{LogView, SYNC_CLASSES_US};
+use broker::observe::{LogView, SYNC_BUCKETS_US};
 use broker_core::settings::QueueKind;
 
 use super::exposition::Exposition;
-use super::exposition::Kind::{self, Counter, Gauge};
+use super::exposition::MetricType::{self, Counter, Gauge};
 use super::queues;
 use super::scope::Scope;
 use crate::state::Api;
@@ -15,7 +15,7 @@ const US_PER_S: f64 = 1_000_000.0;
 pub(super) fn write(api: &Api, out: &mut Exposition) {
     let journal = api.broker().journal();
     let times = journal.sync_times;
-    let classes: Vec<(f64, u64)> = SYNC_CLASSES_US
+    let classes: Vec<(f64, u64)> = SYNC_BUCKETS_US
         .iter()
         .map(|us| *us as f64 / US_PER_S)
         .zip(times.syncs)
@@ -25,10 +25,10 @@ pub(super) fn write(api: &Api, out: &mut Exposition) {
         "Duration of journal writes, including the sync, in seconds.",
         &[],
         &classes,
-        times.syncs[SYNC_CLASSES_US.len()],
+        times.syncs[SYNC_BUCKETS_US.len()],
         times.us as f64 / US_PER_S,
     );
-    let stored = api.broker().stored();
+    let stored = api.broker().segment_usage();
     let gauges = [
         (
             "sluicemq_disk_journal_bytes",
@@ -71,7 +71,7 @@ pub(super) fn write_logs(api: &Api, scope: &Scope, out: &mut Exposition) {
         })
         .collect();
     let help = "Duration of the last journal sync in seconds. Every commit waits for a sync.";
-    if scope.is_sum() {
+    if scope.is_aggregated() {
         let name = "rabbitmq_raft_max_commit_latency_seconds";
         out.add(Gauge, name, help, &[system], latency_s);
         let segments = logs.iter().map(|(_, log)| log.segments).max();
@@ -88,7 +88,7 @@ pub(super) fn write_logs(api: &Api, scope: &Scope, out: &mut Exposition) {
         ];
         let name = format!("{prefix}raft_commit_latency_seconds");
         out.add(Gauge, &name, help, &labels, latency_s);
-        for (rest, kind, help, number) in FIGURES {
+        for (rest, kind, help, number) in LOG_METRICS {
             out.add(
                 kind,
                 &format!("{prefix}raft_{rest}"),
@@ -101,9 +101,9 @@ pub(super) fn write_logs(api: &Api, scope: &Scope, out: &mut Exposition) {
 }
 
 /// A metric of a log: name, type, help text, and the function that reads its value.
-type Figure = (&'static str, Kind, &'static str, fn(&LogView) -> u64);
+type LogMetric = (&'static str, MetricType, &'static str, fn(&LogView) -> u64);
 
-const FIGURES: [Figure; 6] = [
+const LOG_METRICS: [LogMetric; 6] = [
     (
         "term",
         Counter,
@@ -132,7 +132,7 @@ const FIGURES: [Figure; 6] = [
         "snapshot_index",
         Counter,
         "Last log index included in the queue's checkpoint.",
-        |log| log.saved_index,
+        |log| log.checkpoint_index,
     ),
     (
         "num_segments",

@@ -5,7 +5,7 @@ use broker_core::metadata::Vhost;
 use broker_core::settings::QueueKind;
 
 use super::exposition::Exposition;
-use super::exposition::Kind::{Counter, Gauge};
+use super::exposition::MetricType::{Counter, Gauge};
 use super::scope::Scope;
 use crate::state::Api;
 
@@ -21,7 +21,7 @@ pub(super) fn write(api: &Api, out: &mut Exposition) {
         .sum();
     let mut consumers = 0;
     let mut queues = 0_u64;
-    api.broker().each_queue(|_, counts, _| {
+    api.broker().for_each_queue(|_, counts, _| {
         consumers += counts.consumers;
         queues += 1;
     });
@@ -154,7 +154,7 @@ fn write_clients(api: &Api, out: &mut Exposition) {
     let publishers = publishers.count() as u64;
     let mut consumers = 0;
     api.broker()
-        .each_queue(|_, counts, _| consumers += counts.consumers);
+        .for_each_queue(|_, counts, _| consumers += counts.consumers);
     let help = "Channels that have published.";
     out.add(
         Gauge,
@@ -180,7 +180,7 @@ fn by_kind(api: &Api, kind: QueueKind) -> QueueTraffic {
         queues.map(|record| record.id).collect()
     };
     let mut sum = api.broker().traffic_of_deleted_queues(kind);
-    api.broker().each_queue(|queue, _, traffic| {
+    api.broker().for_each_queue(|queue, _, traffic| {
         if of_kind.contains(&queue) {
             sum += *traffic;
         }

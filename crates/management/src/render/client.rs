@@ -1,12 +1,12 @@
 //! Renders connections, channels and consumers.
 
-use broker::observe::{ChannelView, ConnectionView, ConsumerSight};
+use broker::observe::{ChannelView, ConnectionView, ConsumerSnapshot};
 use broker_core::queue::ConsumerState;
 use management_api::{
     Channel, ChannelDetails, Connection, ConnectionDetails, Consumer, QueueRef, UserConnection,
 };
 
-use super::stats::{self, Histories};
+use super::stats::{self, HistoryRanges};
 use super::{flow, table};
 use crate::state::Api;
 use crate::statistics::{RECEIVED, SENT};
@@ -14,7 +14,7 @@ use crate::time::iso8601;
 
 const PROTOCOL: &str = "AMQP 0-9-1";
 
-pub(crate) fn connection(api: &Api, view: &ConnectionView, histories: Histories) -> Connection {
+pub(crate) fn connection(api: &Api, view: &ConnectionView, histories: HistoryRanges) -> Connection {
     let node = api.node();
     let (peer, local) = (view.peer(), view.local());
     let ((received, reads), sent) = (view.received(), view.sent());
@@ -62,10 +62,10 @@ pub(crate) fn connection(api: &Api, view: &ConnectionView, histories: Histories)
         recv_oct: received,
         recv_oct_details: received_rate,
         recv_cnt: reads,
-        send_oct: sent.octets,
+        send_oct: sent.bytes,
         send_oct_details: sent_rate,
         send_cnt: sent.writes,
-        send_pend: sent.pending_octets,
+        send_pend: sent.pending_bytes,
         ingest_bytes: view.ingest_bytes(),
         parked_bytes: view.parked_bytes(),
     }
@@ -76,7 +76,10 @@ pub(crate) fn connection(api: &Api, view: &ConnectionView, histories: Histories)
 fn state(view: &ConnectionView, is_alarmed: bool) -> &'static str {
     if view.is_blocked() {
         "blocked"
-    } else if view.is_held() || view.has_held_channel() || view.paced_by().is_some() {
+    } else if view.is_reading_stopped()
+        || view.has_held_channel()
+        || view.rate_limited_by().is_some()
+    {
         "flow"
     } else if is_alarmed {
         // The connection is not blocked until it publishes.
@@ -104,7 +107,7 @@ fn connection_details(view: &ConnectionView) -> ConnectionDetails {
     }
 }
 
-pub(crate) fn channel(api: &Api, view: &ChannelView, histories: Histories) -> Channel {
+pub(crate) fn channel(api: &Api, view: &ChannelView, histories: HistoryRanges) -> Channel {
     let connection = view.connection();
     let traffic = view.traffic();
     let hold = flow::channel_hold(view);
@@ -145,9 +148,9 @@ pub(crate) fn channel(api: &Api, view: &ChannelView, histories: Histories) -> Ch
 }
 
 /// Renders a consumer. Returns `None` if its client is connected to another node.
-pub(crate) fn consumer(sight: &ConsumerSight, node: &str) -> Option<Consumer> {
+pub(crate) fn consumer(sight: &ConsumerSnapshot, node: &str) -> Option<Consumer> {
     let (info, record) = (sight.info.as_ref()?, &sight.queue);
-    let state = sight.standing.as_ref().map(|standing| standing.state);
+    let state = sight.status.as_ref().map(|standing| standing.state);
     let (active, activity_status) = activity(state.unwrap_or(ConsumerState::Up));
     let default_timeout_ms = record.settings.consumer_timeout_ms;
     Some(Consumer {

@@ -1,6 +1,6 @@
 //! Renders disk usage reports.
 
-use broker::observe::{DiskReport, Forecast, MessageState, Pin, QueueDisk};
+use broker::observe::{DiskReport, Forecast, MessageState, PinnedSegment, QueueDiskUsage};
 use management_api::DiskPin;
 
 use crate::time::iso8601;
@@ -27,11 +27,11 @@ fn forecast(forecast: Forecast) -> management_api::DiskForecast {
     }
 }
 
-pub(crate) fn queue_disk(queue: &QueueDisk) -> management_api::QueueDisk {
+pub(crate) fn queue_disk(queue: &QueueDiskUsage) -> management_api::QueueDisk {
     management_api::QueueDisk {
         vhost: queue.vhost.to_string(),
         queue: queue.name.to_string(),
-        recovered: queue.recovered,
+        recovered: queue.is_loaded,
         segments: queue.segments,
         live_bytes: queue.live_bytes,
         dead_bytes: queue.dead_bytes,
@@ -41,7 +41,7 @@ pub(crate) fn queue_disk(queue: &QueueDisk) -> management_api::QueueDisk {
     }
 }
 
-fn pin(pin: &Pin) -> DiskPin {
+fn pin(pin: &PinnedSegment) -> DiskPin {
     let about = DiskPin {
         segment: pin.usage.segment,
         live_messages: pin.usage.live_items,

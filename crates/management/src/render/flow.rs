@@ -1,7 +1,7 @@
 //! Renders flow control state: blocked channels and the queues that block them.
 
 use broker::observe::{self, ChannelView};
-use broker_core::flow::{CapacityLimits, Stage};
+use broker_core::flow::{CapacityLimits, HoldState};
 use management_api::{ChannelHold, HeldBy, HeldChannel, QueueFlow};
 
 use crate::time::now_ms;
@@ -11,7 +11,7 @@ const HELD_CHANNELS_MAX: usize = 100;
 
 /// Renders a queue's flow control state. Returns `None` if the queue has no limit, is within its
 /// memory share and blocks no channel.
-pub(crate) fn queue_flow(flow: &observe::QueueFlow) -> Option<QueueFlow> {
+pub(crate) fn queue_flow(flow: &observe::QueueFlowView) -> Option<QueueFlow> {
     let has_limit = flow.limits.is_some() || flow.memory_limit_bytes.is_some();
     if !has_limit && !flow.over_memory_share && flow.held_channels.is_empty() {
         return None;
@@ -76,9 +76,9 @@ pub(crate) fn channel_hold(channel: &ChannelView) -> Option<ChannelHold> {
     let levers = levers.into_iter().filter(|(is_used, _)| *is_used);
     Some(ChannelHold {
         stage: match hold.stage {
-            Stage::Open | Stage::Held => "held",
-            Stage::Pressed => "pressed",
-            Stage::Rejecting => "rejecting",
+            HoldState::Open | HoldState::Held => "held",
+            HoldState::Pressed => "pressed",
+            HoldState::Rejecting => "rejecting",
         }
         .to_owned(),
         held_ms: now_ms.saturating_sub(hold.since_ms),

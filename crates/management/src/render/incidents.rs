@@ -53,7 +53,7 @@ pub(super) fn delayed_retry(record: &QueueRecord) -> String {
 }
 
 /// Adds delayed retries, dead letters and late settlements to a queue's statistics.
-pub(super) fn add(view: &QueueView, figures: &mut QueueFigures) {
+pub(super) fn add_to_stats(view: &QueueView, figures: &mut QueueFigures) {
     if view.record.kind == QueueKind::Classic && view.counts.delayed > 0 {
         figures.messages_delayed = Some(view.counts.delayed);
     }
@@ -95,7 +95,7 @@ pub(crate) fn incident(incident: &Incident) -> management_api::Incident {
                 "{} of client '{client}' requeued message {entry} {returns} times within a \
                  minute; check how it handles this message, or delay redeliveries with \
                  delayed-retry-type",
-                who(consumer.as_ref())
+                describe_consumer(consumer.as_ref())
             ),
             consumer_tag: consumer.as_ref().map(ToString::to_string),
             client: Some(client.clone()),
@@ -114,15 +114,15 @@ pub(crate) fn incident(incident: &Incident) -> management_api::Incident {
             text: format!(
                 "{} of client '{client}' did not acknowledge a delivery on channel {channel} \
                  within {timeout_ms} ms; {}",
-                who(consumer.as_ref()),
-                followed(*action)
+                describe_consumer(consumer.as_ref()),
+                describe_action(*action)
             ),
             consumer_tag: consumer.as_ref().map(ToString::to_string),
             client: Some(client.clone()),
             channel: Some(*channel),
             delivery_tag: *delivery_tag,
             timeout_ms: Some(*timeout_ms),
-            action: Some(word(*action).to_owned()),
+            action: Some(action_name(*action).to_owned()),
             ..about
         },
         IncidentKind::DeadLettersHeld { why } => management_api::Incident {
@@ -173,14 +173,14 @@ pub(crate) fn incident(incident: &Incident) -> management_api::Incident {
     }
 }
 
-fn who(consumer: Option<&ConsumerTag>) -> String {
+fn describe_consumer(consumer: Option<&ConsumerTag>) -> String {
     match consumer {
         Some(tag) => format!("consumer '{tag}'"),
         None => "a basic.get".to_owned(),
     }
 }
 
-fn word(action: TimeoutAction) -> &'static str {
+fn action_name(action: TimeoutAction) -> &'static str {
     match action {
         TimeoutAction::CloseChannel => ConsumerTimeoutAction::Close.name(),
         TimeoutAction::CancelConsumer => ConsumerTimeoutAction::Cancel.name(),
@@ -188,7 +188,7 @@ fn word(action: TimeoutAction) -> &'static str {
     }
 }
 
-fn followed(action: TimeoutAction) -> &'static str {
+fn describe_action(action: TimeoutAction) -> &'static str {
     match action {
         TimeoutAction::CloseChannel => "its channel was closed",
         TimeoutAction::CancelConsumer => "it was cancelled",

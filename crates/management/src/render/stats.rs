@@ -4,24 +4,24 @@ use broker::observe::{ChurnCounts, TrafficCounts};
 use management_api::{ChurnRates, MessageStats, Rate};
 
 use crate::list::ListQuery;
-use crate::statistics::{ChurnSeries, ExchangeSeries, History, Series, TrafficSeries};
+use crate::statistics::{ChurnSeries, ExchangeSeries, HistoryRange, Series, TrafficSeries};
 
 /// The ranges of past samples that a query requests, for each kind of statistic.
 // rabbitmq: msg_rates_age, msg_rates_incr and similar parameters, in seconds
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Histories {
-    pub(crate) messages: Option<History>,
-    pub(crate) lengths: Option<History>,
-    pub(crate) data_rates: Option<History>,
-    pub(crate) node: Option<History>,
+pub(crate) struct HistoryRanges {
+    pub(crate) messages: Option<HistoryRange>,
+    pub(crate) lengths: Option<HistoryRange>,
+    pub(crate) data_rates: Option<HistoryRange>,
+    pub(crate) node: Option<HistoryRange>,
 }
 
-impl Histories {
+impl HistoryRanges {
     pub(crate) fn of(query: &ListQuery) -> Self {
         let history = |kind: &str| {
             let seconds = |name: &str| query.get(&format!("{kind}_{name}"))?.parse::<u64>().ok();
             let (age, increment) = (seconds("age")?, seconds("incr")?);
-            Some(History {
+            Some(HistoryRange {
                 age_ms: age.saturating_mul(1_000),
                 increment_ms: increment.saturating_mul(1_000),
             })
@@ -39,7 +39,7 @@ impl Histories {
 pub(crate) fn rate<const N: usize>(
     series: Option<&Series<N>>,
     counter: usize,
-    history: Option<History>,
+    history: Option<HistoryRange>,
 ) -> Rate {
     series
         .map(|series| series.details(counter, history))
@@ -52,7 +52,7 @@ pub(crate) fn rate<const N: usize>(
 pub(crate) fn message_stats(
     counts: &TrafficCounts,
     series: Option<&TrafficSeries>,
-    history: Option<History>,
+    history: Option<HistoryRange>,
 ) -> Option<MessageStats> {
     let mut stats = MessageStats::default();
     let rate = |counter| Some(rate(series, counter, history));
@@ -125,7 +125,7 @@ const DELIVER_GET: [usize; 4] = [4, 5, 6, 7];
 fn sum<const N: usize, const M: usize>(
     series: Option<&Series<N>>,
     counters: [usize; M],
-    history: Option<History>,
+    history: Option<HistoryRange>,
 ) -> Rate {
     let Some(series) = series else {
         return Rate::default();
@@ -137,7 +137,7 @@ fn sum<const N: usize, const M: usize>(
 pub(crate) fn exchange_stats(
     (published_in, published_out): (u64, u64),
     series: Option<&ExchangeSeries>,
-    history: Option<History>,
+    history: Option<HistoryRange>,
 ) -> Option<MessageStats> {
     if published_in == 0 {
         return None;
@@ -155,7 +155,7 @@ pub(crate) fn exchange_stats(
 pub(crate) fn churn(
     counts: &ChurnCounts,
     series: &ChurnSeries,
-    history: Option<History>,
+    history: Option<HistoryRange>,
 ) -> ChurnRates {
     let rate = |counter| series.details(counter, history);
     ChurnRates {

@@ -14,7 +14,7 @@ use management_api::{
 };
 use serde_json::{Value, json};
 
-use super::stats::{self, Histories};
+use super::stats::{self, HistoryRanges};
 use super::{client, flow, incidents, strings, table};
 use crate::delayed_counts::DelayedCounts;
 use crate::paths;
@@ -51,14 +51,14 @@ pub(crate) fn queue_state(api: &Api, record: &QueueRecord) -> &'static str {
     };
     match group.map(is_led) {
         Some(false) => "minority",
-        _ if api.broker().is_down(record) => "down",
+        _ if api.broker().is_queue_down(record) => "down",
         _ if api.broker().queue_counts(record.id).is_some() => "running",
         _ => "down",
     }
 }
 
 /// Fills in the members, online members and leader of a quorum queue.
-fn place(api: &Api, record: &QueueRecord, shown: &mut Queue) {
+fn add_replicas(api: &Api, record: &QueueRecord, shown: &mut Queue) {
     let Some(group) = api.broker().group_of(record.id) else {
         let node = api.node().to_owned();
         shown.members = Some(vec![node.clone()]);
@@ -82,7 +82,7 @@ pub(crate) fn queue(
     record: &QueueRecord,
     view: Option<&QueueView>,
     detail: QueueDetail,
-    histories: Histories,
+    histories: HistoryRanges,
 ) -> Queue {
     let home = Some(record.home.0).filter(|home| *home != 0);
     let node = home.map_or_else(|| api.node().to_owned(), |home| api.node_name(home));
@@ -108,7 +108,7 @@ pub(crate) fn queue(
         ..Queue::default()
     };
     if is_quorum {
-        place(api, record, &mut shown);
+        add_replicas(api, record, &mut shown);
         shown.delivery_limit = Some(incidents::delivery_limit(record));
         shown.delayed_retry = Some(incidents::delayed_retry(record));
     }
@@ -125,14 +125,14 @@ pub(crate) fn queue(
         }
         QueueDetail::Listed | QueueDetail::Detailed | QueueDetail::Single => {}
     }
-    let mut figures = figures(record, view, counts, detailed);
+    let mut figures = queue_stats(record, view, counts, detailed);
     if record.kind == QueueKind::Classic {
         let timestamp = api.broker().head_timestamp(record.id);
         figures.head_message_timestamp = Some(json!(timestamp));
     }
     add_rates(api, record, view, &mut figures, histories);
     if let Some(view) = view {
-        incidents::add(view, &mut figures);
+        incidents::add_to_stats(view, &mut figures);
     }
     shown.figures = Some(figures);
     let flow = api.broker().queue_flow(record.id);
@@ -174,9 +174,9 @@ fn add_rates(
     record: &QueueRecord,
     view: Option<&QueueView>,
     figures: &mut QueueFigures,
-    histories: Histories,
+    histories: HistoryRanges,
 ) {
-    let ends = api.broker().queue_ends(record.id);
+    let ends = api.broker().queue_id_range(record.id);
     let statistics = api.statistics().lock();
     let since_ms = ends.and_then(|ends| statistics.ages().since_ms(record.id, ends.oldest));
     figures.oldest_message_age_ms = since_ms.map(|since_ms| now_ms().saturating_sub(since_ms));
@@ -189,7 +189,7 @@ fn add_rates(
     figures.message_stats = stats::message_stats(&traffic, series, histories.messages);
 }
 
-fn figures(
+fn queue_stats(
     record: &QueueRecord,
     view: Option<&QueueView>,
     counts: QueueCounts,
@@ -259,7 +259,7 @@ pub(crate) fn exchange(
     api: &Api,
     record: &ExchangeRecord,
     delayed: &DelayedCounts,
-    histories: Histories,
+    histories: HistoryRanges,
 ) -> Exchange {
     let counts = api
         .broker()
@@ -281,7 +281,7 @@ pub(crate) fn exchange(
         user_who_performed_action: author.map_or(INTERNAL_USER, UserName::as_str).to_owned(),
         policy: record.policy.as_deref().map(str::to_owned),
         message_stats,
-        messages_delayed: delayed.of(api, record),
+        messages_delayed: delayed.count_for(api, record),
         incoming: None,
         outgoing: None,
     }
@@ -341,8 +341,8 @@ pub(crate) fn vhost(
     metadata: &Metadata,
     vhost: &metadata::Vhost,
     traffic: &TrafficCounts,
-    octets: &VhostOctets,
-    histories: Histories,
+    octets: &VhostBytes,
+    histories: HistoryRanges,
 ) -> Vhost {
     let record = vhost.record();
     let default_kind = record
@@ -395,7 +395,7 @@ pub(crate) fn vhost(
 
 /// The bytes received and sent on the open connections of a vhost.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct VhostOctets {
+pub(crate) struct VhostBytes {
     received: u64,
     received_per_s: f64,
     sent: u64,
@@ -403,8 +403,8 @@ pub(crate) struct VhostOctets {
 }
 
 /// Returns the byte counts of every vhost that has an open connection.
-pub(crate) fn octets_by_vhost(api: &Api) -> HashMap<VhostName, VhostOctets> {
-    let mut by_vhost: HashMap<VhostName, VhostOctets> = HashMap::new();
+pub(crate) fn bytes_by_vhost(api: &Api) -> HashMap<VhostName, VhostBytes> {
+    let mut by_vhost: HashMap<VhostName, VhostBytes> = HashMap::new();
     let connections = api.broker().connections();
     let statistics = api.statistics().lock();
     for view in connections {
@@ -412,7 +412,7 @@ pub(crate) fn octets_by_vhost(api: &Api) -> HashMap<VhostName, VhostOctets> {
         let octets = by_vhost.entry(view.vhost().clone()).or_default();
         octets.received += view.received().0;
         octets.received_per_s += stats::rate(series, RECEIVED, None).rate;
-        octets.sent += view.sent().octets;
+        octets.sent += view.sent().bytes;
         octets.sent_per_s += stats::rate(series, SENT, None).rate;
     }
     by_vhost

@@ -6,15 +6,15 @@ use axum::http::header;
 use axum::response::{IntoResponse, Response};
 use broker::{Backup, BackupError};
 
-use super::Paths;
+use super::RouteTable;
 use crate::access::Administrator;
 use crate::error::{ApiError, Result};
 use crate::list::ListQuery;
 use crate::methods::post;
 use crate::state::Api;
 
-pub(super) fn paths() -> Paths {
-    Paths::new().route("/backup", post(backup))
+pub(super) fn paths() -> RouteTable {
+    RouteTable::new().route("/backup", post(backup))
 }
 
 /// A failure during the transfer ends the response before its announced length.

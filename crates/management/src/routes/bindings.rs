@@ -9,9 +9,9 @@ use broker_core::refusal::Permission;
 use broker_core::{ExchangeName, QueueName, Refusal, VhostName};
 use management_api::{Binding, encoded};
 
-use super::Paths;
+use super::RouteTable;
 use crate::access::Caller;
-use crate::blocking::apart;
+use crate::blocking::run_blocking;
 use crate::body::Body;
 use crate::error::{ApiError, Result};
 use crate::list::ListQuery;
@@ -21,8 +21,8 @@ use crate::paths::{exchange_name, form_encoded};
 use crate::render;
 use crate::state::Api;
 
-pub(super) fn paths() -> Paths {
-    Paths::new()
+pub(super) fn paths() -> RouteTable {
+    RouteTable::new()
         .route("/bindings", get(list).returns_list::<Binding>())
         .route(
             "/bindings/{vhost}",
@@ -85,14 +85,14 @@ pub(super) fn to_destination(vhost: &Vhost, destination: &Destination) -> Vec<Bi
 }
 
 async fn list(caller: Caller, query: ListQuery, State(api): State<Api>) -> Result<Response> {
-    apart(move || {
+    run_blocking(move || {
         let rows: Vec<Binding> = {
             let metadata = api.broker().metadata();
             let vhosts = metadata.vhosts();
-            let seen = vhosts.filter(|vhost| caller.sees_into(&metadata, vhost.name()));
+            let seen = vhosts.filter(|vhost| caller.can_access_vhost(&metadata, vhost.name()));
             seen.flat_map(all).collect()
         };
-        Ok(query.answer_whole(rows, render::json))
+        Ok(query.respond_unpaged(rows, render::json))
     })
     .await
 }
@@ -104,25 +104,25 @@ async fn list_of_vhost(
     State(api): State<Api>,
 ) -> Result<Response> {
     let vhost = VhostName::new(vhost);
-    apart(move || {
+    run_blocking(move || {
         let rows = {
             let metadata = api.broker().metadata();
-            caller.enter(&metadata, &vhost)?;
+            caller.check_vhost_access(&metadata, &vhost)?;
             all(metadata.vhost(&vhost)?)
         };
-        Ok(query.answer_whole(rows, render::json))
+        Ok(query.respond_unpaged(rows, render::json))
     })
     .await
 }
 
 /// The source and destination of a binding, parsed from a path.
-struct Ends {
+struct BindingEndpoints {
     vhost: VhostName,
     source: ExchangeName,
     destination: Destination,
 }
 
-impl Ends {
+impl BindingEndpoints {
     fn of(vhost: &str, source: &str, kind: &str, destination: &str) -> Result<Self> {
         let destination = match kind {
             "q" => Destination::Queue(QueueName::new(destination)),
@@ -143,13 +143,13 @@ impl Ends {
         rows
     }
 
-    fn check(&self, api: &Api, caller: &Caller, key: &str) -> Result<()> {
+    fn check_permission(&self, api: &Api, caller: &Caller, key: &str) -> Result<()> {
         let metadata = api.broker().metadata();
         let operation = Operation::Bind {
             source: self.source.as_str(),
             destination: &self.destination,
         };
-        caller.permit(&metadata, &self.vhost, &operation)?;
+        caller.check_permission(&metadata, &self.vhost, &operation)?;
         let is_default = |name: &str| name.is_empty();
         if is_default(self.source.as_str()) || is_default(self.destination.name()) {
             return Err(Refusal::DefaultExchange.into());
@@ -165,35 +165,35 @@ impl Ends {
     }
 }
 
-type EndsPath = Path<(String, String, String, String)>;
+type EndpointsPath = Path<(String, String, String, String)>;
 type KeyPath = Path<(String, String, String, String, String)>;
 
 async fn between(
     caller: Caller,
-    Path((vhost, source, kind, destination)): EndsPath,
+    Path((vhost, source, kind, destination)): EndpointsPath,
     query: ListQuery,
     State(api): State<Api>,
 ) -> Result<Response> {
-    let ends = Ends::of(&vhost, &source, &kind, &destination)?;
+    let ends = BindingEndpoints::of(&vhost, &source, &kind, &destination)?;
     let metadata = api.broker().metadata();
-    caller.enter(&metadata, &ends.vhost)?;
-    Ok(query.answer_whole(ends.bindings(metadata.vhost(&ends.vhost)?), render::json))
+    caller.check_vhost_access(&metadata, &ends.vhost)?;
+    Ok(query.respond_unpaged(ends.bindings(metadata.vhost(&ends.vhost)?), render::json))
 }
 
 async fn bind(
     caller: Caller,
-    Path((vhost, source, kind, destination)): EndsPath,
+    Path((vhost, source, kind, destination)): EndpointsPath,
     State(api): State<Api>,
     body: Body,
 ) -> Result<Response> {
-    let ends = Ends::of(&vhost, &source, &kind, &destination)?;
+    let ends = BindingEndpoints::of(&vhost, &source, &kind, &destination)?;
     let key = match body.get("routing_key") {
         Some(_) => body.required_text("routing_key")?,
         None => String::new(),
     };
     let mut arguments = body.arguments()?;
-    ends.check(&api, &caller, &key)?;
-    let Ends {
+    ends.check_permission(&api, &caller, &key)?;
+    let BindingEndpoints {
         vhost,
         source,
         destination,
@@ -216,7 +216,7 @@ async fn bind(
         encoded(&properties_key)
     );
     let location = HeaderValue::try_from(location).map_err(|error| {
-        ApiError::Broken(format!(
+        ApiError::Internal(format!(
             "failed to build the Location header of a binding: {error}"
         ))
     })?;
@@ -229,22 +229,22 @@ async fn one(
     query: ListQuery,
     State(api): State<Api>,
 ) -> Result<Response> {
-    let ends = Ends::of(&vhost, &source, &kind, &destination)?;
+    let ends = BindingEndpoints::of(&vhost, &source, &kind, &destination)?;
     let metadata = api.broker().metadata();
-    caller.enter(&metadata, &ends.vhost)?;
+    caller.check_vhost_access(&metadata, &ends.vhost)?;
     let bindings = ends.bindings(metadata.vhost(&ends.vhost)?);
-    let found = listed_names(key).into_iter().find_map(|name| {
+    let found = candidate_keys(key).into_iter().find_map(|name| {
         let mut bindings = bindings.iter();
         bindings.find(|binding| binding.properties_key == name)
     });
-    Ok(query.answer_one(render::json(found.ok_or(ApiError::ObjectNotFound)?)))
+    Ok(query.respond_one(render::json(found.ok_or(ApiError::ObjectNotFound)?)))
 }
 
 /// Returns the `properties_key` values that a decoded path segment can stand for: the segment
 /// itself, and its re-encoded form. The second matches if the client put a listed key into the path
 /// without encoding it again.
 // rabbitmq: DELETE /api/bindings/%2F/e/amq.topic/q/orders/orders.%2A, as sent by Ansible's modules
-fn listed_names(name: String) -> [String; 2] {
+fn candidate_keys(name: String) -> [String; 2] {
     let (key, hash) = name.split_at(name.find('~').unwrap_or(name.len()));
     let encoded_anew = form_encoded(&key.replace('+', " ")) + hash;
     [name, encoded_anew]
@@ -255,16 +255,16 @@ async fn unbind(
     Path((vhost, source, kind, destination, key)): KeyPath,
     State(api): State<Api>,
 ) -> Result<StatusCode> {
-    let ends = Ends::of(&vhost, &source, &kind, &destination)?;
+    let ends = BindingEndpoints::of(&vhost, &source, &kind, &destination)?;
     if ends.source.as_str().is_empty() {
-        ends.check(&api, &caller, &key)?;
+        ends.check_permission(&api, &caller, &key)?;
     }
     let found = {
         let metadata = api.broker().metadata();
-        caller.enter(&metadata, &ends.vhost)?;
+        caller.check_vhost_access(&metadata, &ends.vhost)?;
         let mut bindings = metadata.vhost(&ends.vhost)?.bindings_to(&ends.destination);
         bindings.retain(|binding| binding.source == ends.source);
-        listed_names(key).into_iter().find_map(|name| {
+        candidate_keys(key).into_iter().find_map(|name| {
             let mut bindings = bindings.iter();
             let found = bindings
                 .find(|binding| render::properties_key(&binding.key, &binding.arguments) == name);
@@ -272,8 +272,8 @@ async fn unbind(
         })
     };
     let binding = found.ok_or(ApiError::ObjectNotFound)?;
-    ends.check(&api, &caller, &binding.key)?;
-    let Ends {
+    ends.check_permission(&api, &caller, &binding.key)?;
+    let BindingEndpoints {
         vhost,
         source,
         destination,

@@ -8,21 +8,21 @@ use broker_core::{Refusal, VhostName};
 use management_api::{Connection, REASON_HEADER, UserConnection};
 use serde_json::{Value, json};
 
-use super::Paths;
+use super::RouteTable;
 use super::consumers;
 use crate::access::Caller;
-use crate::blocking::apart;
+use crate::blocking::run_blocking;
 use crate::error::{ApiError, Result};
 use crate::list::ListQuery;
 use crate::methods::get;
 use crate::path_params::Path;
-use crate::peers::{self, Question, Which};
-use crate::render::{self, stats::Histories};
+use crate::peers::{self, ConsumerFilter, PeerQuery};
+use crate::render::{self, stats::HistoryRanges};
 use crate::state::Api;
 use crate::time::now_ms;
 
-pub(super) fn paths() -> Paths {
-    Paths::new()
+pub(super) fn paths() -> RouteTable {
+    RouteTable::new()
         .route(
             "/connections",
             get(connections).returns_pages::<Connection>(),
@@ -62,7 +62,7 @@ pub(super) fn paths() -> Paths {
 }
 
 /// The reason given to a user who requests another user's connections.
-const NOT_YOURS: &str = "User not authorised to access object";
+const NOT_OWNER_REASON: &str = "User not authorised to access object";
 
 /// How long a connection must be open before it is listed. Scripts wait for a client's connection
 /// to appear, and then assume that the client has finished its setup, such as redeclaring its
@@ -71,7 +71,7 @@ const NOT_YOURS: &str = "User not authorised to access object";
 const LISTED_AFTER_MS: u64 = 250;
 
 /// Returns this node's connections, for one user or for all.
-fn own(api: &Api, user: Option<&str>) -> Vec<ConnectionView> {
+fn local_views(api: &Api, user: Option<&str>) -> Vec<ConnectionView> {
     let mut views = api.broker().connections();
     if let Some(user) = user {
         views.retain(|view| view.user().as_str() == user);
@@ -80,78 +80,85 @@ fn own(api: &Api, user: Option<&str>) -> Vec<ConnectionView> {
 }
 
 /// Renders this node's connections for a peer's query.
-pub(crate) fn own_connections(api: &Api, user: Option<&str>, query: &ListQuery) -> Vec<Value> {
-    let histories = Histories::of(query);
-    let views = own(api, user).into_iter();
+pub(crate) fn local_connections(api: &Api, user: Option<&str>, query: &ListQuery) -> Vec<Value> {
+    let histories = HistoryRanges::of(query);
+    let views = local_views(api, user).into_iter();
     let shown = views.map(|view| render::json(&render::connection(api, &view, histories)));
     shown.collect()
 }
 
 /// Renders this node's channels for a peer's query.
-pub(crate) fn own_channels(api: &Api, user: Option<&str>, query: &ListQuery) -> Vec<Value> {
-    let histories = Histories::of(query);
-    let views = own(api, user);
+pub(crate) fn local_channels(api: &Api, user: Option<&str>, query: &ListQuery) -> Vec<Value> {
+    let histories = HistoryRanges::of(query);
+    let views = local_views(api, user);
     let channels = views.iter().flat_map(ConnectionView::channels);
     let shown = channels.map(|view| render::json(&render::channel(api, &view, histories)));
     shown.collect()
 }
 
 /// A row of a list: a local view with its name, or JSON rendered by another node.
-enum Row<V> {
-    Here(String, V),
-    Elsewhere(Value),
+enum ClientRow<V> {
+    Local(String, V),
+    Remote(Value),
 }
 
-impl<V> Row<V> {
+impl<V> ClientRow<V> {
     fn name(&self) -> &str {
         match self {
-            Self::Here(name, _) => name,
-            Self::Elsewhere(shown) => shown["name"].as_str().unwrap_or_default(),
+            Self::Local(name, _) => name,
+            Self::Remote(shown) => shown["name"].as_str().unwrap_or_default(),
         }
     }
 
-    fn show(&self, here: impl Fn(&V) -> Value) -> Value {
+    fn to_json(&self, here: impl Fn(&V) -> Value) -> Value {
         match self {
-            Self::Here(_, view) => here(view),
-            Self::Elsewhere(shown) => shown.clone(),
+            Self::Local(_, view) => here(view),
+            Self::Remote(shown) => shown.clone(),
         }
     }
 }
 
 /// The connections or channels of all nodes that a caller may see.
-struct Seen {
-    here: Vec<ConnectionView>,
-    elsewhere: Vec<Value>,
+struct VisibleClients {
+    local: Vec<ConnectionView>,
+    remote: Vec<Value>,
 }
 
 /// Collects the caller's own clients, or all clients for a monitoring user.
-async fn seen(api: &Api, caller: &Caller, what: Question, query: &ListQuery) -> Seen {
-    let user = caller.sees_only();
-    let elsewhere = peers::ask_all(api, what, user, query).await;
-    let (mut here, now_ms) = (own(api, user), now_ms());
+async fn visible_clients(
+    api: &Api,
+    caller: &Caller,
+    what: PeerQuery,
+    query: &ListQuery,
+) -> VisibleClients {
+    let user = caller.user_filter();
+    let elsewhere = peers::query_all(api, what, user, query).await;
+    let (mut here, now_ms) = (local_views(api, user), now_ms());
     here.retain(|view| now_ms.saturating_sub(view.connected_at_ms()) >= LISTED_AFTER_MS);
-    Seen { here, elsewhere }
+    VisibleClients {
+        local: here,
+        remote: elsewhere,
+    }
 }
 
 /// Like [`visible_clients`], limited to one vhost, to which the caller must have access.
-async fn seen_in(
+async fn visible_clients_in(
     api: &Api,
     caller: &Caller,
     vhost: VhostName,
-    what: Question,
+    what: PeerQuery,
     query: &ListQuery,
-) -> Result<Seen> {
-    caller.enter(&api.broker().metadata(), &vhost)?;
-    let mut seen = seen(api, caller, what, query).await;
-    seen.here.retain(|view| *view.vhost() == vhost);
-    seen.elsewhere
-        .retain(|shown| shown["vhost"] == vhost.as_str());
+) -> Result<VisibleClients> {
+    caller.check_vhost_access(&api.broker().metadata(), &vhost)?;
+    let mut seen = visible_clients(api, caller, what, query).await;
+    seen.local.retain(|view| *view.vhost() == vhost);
+    seen.remote.retain(|shown| shown["vhost"] == vhost.as_str());
     Ok(seen)
 }
 
 async fn connections(caller: Caller, query: ListQuery, State(api): State<Api>) -> Result<Response> {
-    let seen = seen(&api, &caller, Question::Connections, &query).await;
-    apart(move || answer_connections(&api, &query, seen)).await
+    let seen = visible_clients(&api, &caller, PeerQuery::Connections, &query).await;
+    run_blocking(move || connections_response(&api, &query, seen)).await
 }
 
 async fn connections_of_vhost(
@@ -161,18 +168,18 @@ async fn connections_of_vhost(
     State(api): State<Api>,
 ) -> Result<Response> {
     let vhost = VhostName::new(vhost);
-    let seen = seen_in(&api, &caller, vhost, Question::Connections, &query).await?;
-    apart(move || answer_connections(&api, &query.without_page(), seen)).await
+    let seen = visible_clients_in(&api, &caller, vhost, PeerQuery::Connections, &query).await?;
+    run_blocking(move || connections_response(&api, &query.without_page(), seen)).await
 }
 
-fn answer_connections(api: &Api, query: &ListQuery, seen: Seen) -> Result<Response> {
-    let here = seen.here.into_iter();
-    let here = here.map(|view| Row::Here(view.name(), view));
-    let elsewhere = seen.elsewhere.into_iter().map(Row::Elsewhere);
-    let histories = Histories::of(query);
+fn connections_response(api: &Api, query: &ListQuery, seen: VisibleClients) -> Result<Response> {
+    let here = seen.local.into_iter();
+    let here = here.map(|view| ClientRow::Local(view.name(), view));
+    let elsewhere = seen.remote.into_iter().map(ClientRow::Remote);
+    let histories = HistoryRanges::of(query);
     let show = |view: &ConnectionView| render::json(&render::connection(api, view, histories));
-    query.answer(here.chain(elsewhere).collect(), Row::name, |row| {
-        row.show(show)
+    query.respond(here.chain(elsewhere).collect(), ClientRow::name, |row| {
+        row.to_json(show)
     })
 }
 
@@ -182,26 +189,26 @@ async fn find_connection(
     caller: &Caller,
     name: &str,
     query: &ListQuery,
-) -> Result<Row<ConnectionView>> {
+) -> Result<ClientRow<ConnectionView>> {
     let mut views = api.broker().connections().into_iter();
     let row = match views.find(|view| view.name() == name) {
-        Some(view) => Row::Here(name.to_owned(), view),
+        Some(view) => ClientRow::Local(name.to_owned(), view),
         None => {
-            let all = peers::ask_all(api, Question::Connections, None, query).await;
+            let all = peers::query_all(api, PeerQuery::Connections, None, query).await;
             let found = all.into_iter().find(|shown| shown["name"] == name);
-            Row::Elsewhere(found.ok_or(ApiError::ObjectNotFound)?)
+            ClientRow::Remote(found.ok_or(ApiError::ObjectNotFound)?)
         }
     };
     if !caller.is_monitor() && user_of(&row) != caller.user.as_str() {
-        return Err(ApiError::NotAuthorised(NOT_YOURS));
+        return Err(ApiError::NotAuthorised(NOT_OWNER_REASON));
     }
     Ok(row)
 }
 
-fn user_of(row: &Row<ConnectionView>) -> &str {
+fn user_of(row: &ClientRow<ConnectionView>) -> &str {
     match row {
-        Row::Here(_, view) => view.user().as_str(),
-        Row::Elsewhere(shown) => shown["user"].as_str().unwrap_or_default(),
+        ClientRow::Local(_, view) => view.user().as_str(),
+        ClientRow::Remote(shown) => shown["user"].as_str().unwrap_or_default(),
     }
 }
 
@@ -212,9 +219,9 @@ async fn connection(
     State(api): State<Api>,
 ) -> Result<Response> {
     let found = find_connection(&api, &caller, &name, &query).await?;
-    let histories = Histories::of(&query);
-    let shown = found.show(|view| render::json(&render::connection(&api, view, histories)));
-    Ok(query.answer_one(shown))
+    let histories = HistoryRanges::of(&query);
+    let shown = found.to_json(|view| render::json(&render::connection(&api, view, histories)));
+    Ok(query.respond_one(shown))
 }
 
 // rabbitmq: the reason for a close if the request gives none
@@ -227,8 +234,8 @@ fn reason(headers: &HeaderMap) -> String {
 }
 
 /// Closes a connection of this node.
-pub(crate) async fn close_own(api: &Api, name: &str, reason: &str) {
-    let mut views = own(api, None);
+pub(crate) async fn close_local(api: &Api, name: &str, reason: &str) {
+    let mut views = local_views(api, None);
     views.retain(|view| view.name() == name);
     close(api, &views, reason).await;
 }
@@ -242,13 +249,13 @@ async fn close(api: &Api, views: &[ConnectionView], reason: &str) {
 }
 
 /// Closes a connection of another node, given the JSON that that node rendered for it.
-async fn close_elsewhere(api: &Api, shown: &Value, reason: &str) {
+async fn close_remote(api: &Api, shown: &Value, reason: &str) {
     let text = |field: &str| shown[field].as_str().unwrap_or_default();
-    let close = Question::Close {
+    let close = PeerQuery::Close {
         name: text("name").to_owned(),
         reason: reason.to_owned(),
     };
-    peers::ask(api, text("node"), close, &ListQuery::default()).await;
+    peers::query_by_name(api, text("node"), close, &ListQuery::default()).await;
 }
 
 /// Decodes a header value. Some clients send UTF-8 and others Latin-1.
@@ -266,11 +273,11 @@ async fn close_connection(
 ) -> Result<StatusCode> {
     let found = find_connection(&api, &caller, &name, &ListQuery::default()).await?;
     if !caller.is_administrator() && user_of(&found) != caller.user.as_str() {
-        return Err(ApiError::NotAuthorised(NOT_YOURS));
+        return Err(ApiError::NotAuthorised(NOT_OWNER_REASON));
     }
     match found {
-        Row::Here(..) => close_own(&api, &name, &reason(&headers)).await,
-        Row::Elsewhere(shown) => close_elsewhere(&api, &shown, &reason(&headers)).await,
+        ClientRow::Local(..) => close_local(&api, &name, &reason(&headers)).await,
+        ClientRow::Remote(shown) => close_remote(&api, &shown, &reason(&headers)).await,
     }
     Ok(StatusCode::NO_CONTENT)
 }
@@ -282,11 +289,11 @@ async fn connections_of_user(
     State(api): State<Api>,
 ) -> Result<Response> {
     if !caller.is_monitor() && caller.user.as_str() != user {
-        return Err(ApiError::NotAuthorised(NOT_YOURS));
+        return Err(ApiError::NotAuthorised(NOT_OWNER_REASON));
     }
-    let here = own(&api, Some(&user)).into_iter();
+    let here = local_views(&api, Some(&user)).into_iter();
     let here = here.map(|view| render::json(&render::user_connection(&view, api.node())));
-    let elsewhere = peers::ask_all(&api, Question::Connections, Some(&user), &query).await;
+    let elsewhere = peers::query_all(&api, PeerQuery::Connections, Some(&user), &query).await;
     let elsewhere = elsewhere.iter().map(|shown| {
         json!({
             "name": shown["name"],
@@ -295,7 +302,7 @@ async fn connections_of_user(
             "node": shown["node"],
         })
     });
-    Ok(query.answer_whole(here.chain(elsewhere).collect(), Value::clone))
+    Ok(query.respond_unpaged(here.chain(elsewhere).collect(), Value::clone))
 }
 
 async fn close_connections_of_user(
@@ -305,21 +312,21 @@ async fn close_connections_of_user(
     State(api): State<Api>,
 ) -> Result<StatusCode> {
     if !caller.is_administrator() && caller.user.as_str() != user {
-        return Err(ApiError::NotAuthorised(NOT_YOURS));
+        return Err(ApiError::NotAuthorised(NOT_OWNER_REASON));
     }
     let reason = reason(&headers);
     let all = ListQuery::default();
-    let elsewhere = peers::ask_all(&api, Question::Connections, Some(&user), &all).await;
+    let elsewhere = peers::query_all(&api, PeerQuery::Connections, Some(&user), &all).await;
     for shown in &elsewhere {
-        close_elsewhere(&api, shown, &reason).await;
+        close_remote(&api, shown, &reason).await;
     }
-    close(&api, &own(&api, Some(&user)), &reason).await;
+    close(&api, &local_views(&api, Some(&user)), &reason).await;
     Ok(StatusCode::NO_CONTENT)
 }
 
 async fn channels(caller: Caller, query: ListQuery, State(api): State<Api>) -> Result<Response> {
-    let seen = seen(&api, &caller, Question::Channels, &query).await;
-    apart(move || answer_channels(&api, &query, seen)).await
+    let seen = visible_clients(&api, &caller, PeerQuery::Channels, &query).await;
+    run_blocking(move || channels_response(&api, &query, seen)).await
 }
 
 async fn channels_of_vhost(
@@ -329,8 +336,8 @@ async fn channels_of_vhost(
     State(api): State<Api>,
 ) -> Result<Response> {
     let vhost = VhostName::new(vhost);
-    let seen = seen_in(&api, &caller, vhost, Question::Channels, &query).await?;
-    apart(move || answer_channels(&api, &query.without_page(), seen)).await
+    let seen = visible_clients_in(&api, &caller, vhost, PeerQuery::Channels, &query).await?;
+    run_blocking(move || channels_response(&api, &query.without_page(), seen)).await
 }
 
 async fn channels_of_connection(
@@ -341,24 +348,31 @@ async fn channels_of_connection(
 ) -> Result<Response> {
     let (mut here, mut elsewhere) = (Vec::new(), Vec::new());
     match find_connection(&api, &caller, &name, &query).await? {
-        Row::Here(_, view) => here.push(view),
-        Row::Elsewhere(connection) => {
+        ClientRow::Local(_, view) => here.push(view),
+        ClientRow::Remote(connection) => {
             let node = connection["node"].as_str().unwrap_or_default();
-            elsewhere = peers::ask(&api, node, Question::Channels, &query).await;
+            elsewhere = peers::query_by_name(&api, node, PeerQuery::Channels, &query).await;
             elsewhere.retain(|shown| shown["connection_details"]["name"] == name);
         }
     }
-    answer_channels(&api, &query, Seen { here, elsewhere })
+    channels_response(
+        &api,
+        &query,
+        VisibleClients {
+            local: here,
+            remote: elsewhere,
+        },
+    )
 }
 
-fn answer_channels(api: &Api, query: &ListQuery, seen: Seen) -> Result<Response> {
-    let here = seen.here.iter().flat_map(ConnectionView::channels);
-    let here = here.map(|view| Row::Here(view.name(), view));
-    let elsewhere = seen.elsewhere.into_iter().map(Row::Elsewhere);
-    let histories = Histories::of(query);
+fn channels_response(api: &Api, query: &ListQuery, seen: VisibleClients) -> Result<Response> {
+    let here = seen.local.iter().flat_map(ConnectionView::channels);
+    let here = here.map(|view| ClientRow::Local(view.name(), view));
+    let elsewhere = seen.remote.into_iter().map(ClientRow::Remote);
+    let histories = HistoryRanges::of(query);
     let show = |view: &ChannelView| render::json(&render::channel(api, view, histories));
-    query.answer(here.chain(elsewhere).collect(), Row::name, |row| {
-        row.show(show)
+    query.respond(here.chain(elsewhere).collect(), ClientRow::name, |row| {
+        row.to_json(show)
     })
 }
 
@@ -368,31 +382,31 @@ async fn channel(
     query: ListQuery,
     State(api): State<Api>,
 ) -> Result<Response> {
-    let user = caller.sees_only();
-    let mut found = own_channel(&api, user, &name, &query);
+    let user = caller.user_filter();
+    let mut found = local_channel(&api, user, &name, &query);
     if found.is_empty() {
-        let question = Question::Channel(name.clone());
-        found = peers::ask_all(&api, question, user, &query).await;
+        let question = PeerQuery::Channel(name.clone());
+        found = peers::query_all(&api, question, user, &query).await;
     }
     let mut shown = found.pop().ok_or(ApiError::ObjectNotFound)?;
-    let mut consumers = consumers::all(&api, Which::default()).await?;
+    let mut consumers = consumers::all(&api, ConsumerFilter::default()).await?;
     consumers.retain(|consumer| consumer.channel_details.name == name);
     shown["consumer_details"] = render::json(&consumers);
-    Ok(query.answer_one(shown))
+    Ok(query.respond_one(shown))
 }
 
 /// Renders the channel with this name, if it is on this node.
-pub(crate) fn own_channel(
+pub(crate) fn local_channel(
     api: &Api,
     user: Option<&str>,
     name: &str,
     query: &ListQuery,
 ) -> Vec<Value> {
-    let here = own(api, user);
+    let here = local_views(api, user);
     let mut here = here.iter().flat_map(ConnectionView::channels);
     let found = here.find(|view| view.name() == name);
     let shown = found.map(|view| {
-        let mut shown = render::channel(api, &view, Histories::of(query));
+        let mut shown = render::channel(api, &view, HistoryRanges::of(query));
         shown.consumer_details = Some(Vec::new());
         shown.deliveries = Some(Vec::new());
         shown.publishes = Some(Vec::new());

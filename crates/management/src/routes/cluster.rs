@@ -5,10 +5,10 @@
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Response;
-use broker::observe::RosterFault;
+use broker::observe::NodeMembershipError;
 use serde_json::{Value, json};
 
-use super::Paths;
+use super::RouteTable;
 use crate::access::{Administrator, Monitor};
 use crate::body::Body;
 use crate::error::{ApiError, Result};
@@ -17,8 +17,8 @@ use crate::methods::{get, put};
 use crate::path_params::Path;
 use crate::state::Api;
 
-pub(super) fn paths() -> Paths {
-    Paths::new()
+pub(super) fn paths() -> RouteTable {
+    RouteTable::new()
         .route("/cluster/nodes", get(list))
         .route("/cluster/nodes/{node}", put(join).delete(forget))
 }
@@ -49,7 +49,7 @@ async fn list(_: Monitor, query: ListQuery, State(api): State<Api>) -> Response 
             "leads": leads.count(),
         })
     });
-    query.answer_whole(shown.collect(), Value::clone)
+    query.respond_unpaged(shown.collect(), Value::clone)
 }
 
 /// Resolves a node's number or name to its number.
@@ -65,9 +65,11 @@ async fn join(
 ) -> Result<StatusCode> {
     body.require(&["address"])?;
     let address = body.text("address")?.unwrap_or_default().to_owned();
-    let number = node.parse().map_err(|_| fault(&RosterFault::Malformed))?;
+    let number = node
+        .parse()
+        .map_err(|_| membership_error(&NodeMembershipError::Malformed))?;
     let joined = api.broker().join_node(number, &address).await;
-    joined.map_err(|why| fault(&why))?;
+    joined.map_err(|why| membership_error(&why))?;
     Ok(StatusCode::CREATED)
 }
 
@@ -79,11 +81,11 @@ async fn forget(
     let number = number_of(&api, &node).ok_or(ApiError::ObjectNotFound)?;
     match api.broker().forget_node(number).await {
         Ok(()) => Ok(StatusCode::NO_CONTENT),
-        Err(RosterFault::Unknown(_)) => Err(ApiError::ObjectNotFound),
-        Err(why) => Err(fault(&why)),
+        Err(NodeMembershipError::Unknown(_)) => Err(ApiError::ObjectNotFound),
+        Err(why) => Err(membership_error(&why)),
     }
 }
 
-fn fault(why: &RosterFault) -> ApiError {
+fn membership_error(why: &NodeMembershipError) -> ApiError {
     ApiError::bad_request(why.to_string())
 }

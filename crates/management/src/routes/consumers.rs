@@ -8,25 +8,25 @@ use std::collections::HashMap;
 
 use axum::extract::State;
 use axum::response::Response;
-use broker::observe::ConsumerSight;
+use broker::observe::ConsumerSnapshot;
 use broker_core::VhostName;
 use management_api::Consumer;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::Paths;
+use super::RouteTable;
 use crate::access::Caller;
-use crate::blocking::apart;
+use crate::blocking::run_blocking;
 use crate::error::Result;
 use crate::list::ListQuery;
 use crate::methods::get;
 use crate::path_params::Path;
-use crate::peers::{self, Question, Which};
+use crate::peers::{self, ConsumerFilter, PeerQuery};
 use crate::render;
 use crate::state::Api;
 
-pub(super) fn paths() -> Paths {
-    Paths::new()
+pub(super) fn paths() -> RouteTable {
+    RouteTable::new()
         .route("/consumers", get(consumers).returns_list::<Consumer>())
         .route(
             "/consumers/{vhost}",
@@ -36,7 +36,7 @@ pub(super) fn paths() -> Paths {
 
 /// What one node knows about a consumer.
 #[derive(Serialize, Deserialize)]
-struct Part {
+struct ConsumerReport {
     id: u64,
     /// Set by the client's node. The activity in it is a placeholder unless that node also leads
     /// the queue.
@@ -45,9 +45,9 @@ struct Part {
     activity: Option<(bool, String)>,
 }
 
-impl Part {
-    fn of(sight: &ConsumerSight, node: &str) -> Self {
-        let standing = sight.standing.as_ref();
+impl ConsumerReport {
+    fn of(sight: &ConsumerSnapshot, node: &str) -> Self {
+        let standing = sight.status.as_ref();
         Self {
             id: sight.id,
             consumer: render::consumer(sight, node),
@@ -57,39 +57,39 @@ impl Part {
 }
 
 /// Returns this node's reports on the consumers of the selected queues, for a peer's query.
-pub(crate) fn own_parts(api: &Api, which: &Which) -> Vec<Value> {
-    let parts = parts(api, which);
+pub(crate) fn local_reports_json(api: &Api, which: &ConsumerFilter) -> Vec<Value> {
+    let parts = local_reports(api, which);
     parts.iter().map(render::json).collect()
 }
 
-fn parts(api: &Api, which: &Which) -> Vec<Part> {
+fn local_reports(api: &Api, which: &ConsumerFilter) -> Vec<ConsumerReport> {
     let seen = api.broker().consumers_of(&which.records(api));
     seen.iter()
-        .map(|sight| Part::of(sight, api.node()))
+        .map(|sight| ConsumerReport::of(sight, api.node()))
         .collect()
 }
 
 /// Returns the consumers of the selected queues, from all nodes.
-pub(super) async fn all(api: &Api, which: Which) -> Result<Vec<Consumer>> {
-    let numbered = numbered(api, which).await?.into_iter();
+pub(super) async fn all(api: &Api, which: ConsumerFilter) -> Result<Vec<Consumer>> {
+    let numbered = all_with_ids(api, which).await?.into_iter();
     Ok(numbered.map(|(_, consumer)| consumer).collect())
 }
 
 /// Like [`all`], with each consumer's id.
-pub(super) async fn numbered(api: &Api, which: Which) -> Result<Vec<(u64, Consumer)>> {
-    let question = Question::Consumers(which.clone());
-    let elsewhere = peers::ask_all(api, question, None, &ListQuery::default()).await;
+pub(super) async fn all_with_ids(api: &Api, which: ConsumerFilter) -> Result<Vec<(u64, Consumer)>> {
+    let question = PeerQuery::Consumers(which.clone());
+    let elsewhere = peers::query_all(api, question, None, &ListQuery::default()).await;
     let (api, mut told) = (api.clone(), Vec::new());
-    let own = apart(move || Ok(parts(&api, &which))).await?;
+    let own = run_blocking(move || Ok(local_reports(&api, &which))).await?;
     told.extend(own);
     // Peers serialize the same type, so these rows are expected to parse.
     let elsewhere = elsewhere.into_iter();
-    told.extend(elsewhere.filter_map(|part| serde_json::from_value::<Part>(part).ok()));
-    Ok(joined(told))
+    told.extend(elsewhere.filter_map(|part| serde_json::from_value::<ConsumerReport>(part).ok()));
+    Ok(merge_reports(told))
 }
 
 /// Merges the reports of the client's node and the queue's leader for each consumer.
-fn joined(told: Vec<Part>) -> Vec<(u64, Consumer)> {
+fn merge_reports(told: Vec<ConsumerReport>) -> Vec<(u64, Consumer)> {
     let doing = told
         .iter()
         .filter_map(|part| Some((part.id, part.activity.clone()?)));
@@ -105,11 +105,13 @@ fn joined(told: Vec<Part>) -> Vec<(u64, Consumer)> {
 }
 
 async fn consumers(caller: Caller, query: ListQuery, State(api): State<Api>) -> Result<Response> {
-    let mut rows = all(&api, Which::default()).await?;
-    apart(move || {
+    let mut rows = all(&api, ConsumerFilter::default()).await?;
+    run_blocking(move || {
         let metadata = api.broker().metadata();
-        rows.retain(|row| caller.sees(&metadata, &VhostName::new(row.queue.vhost.clone())));
-        Ok(query.answer_whole(rows, render::json))
+        rows.retain(|row| {
+            caller.can_see_vhost(&metadata, &VhostName::new(row.queue.vhost.clone()))
+        });
+        Ok(query.respond_unpaged(rows, render::json))
     })
     .await
 }
@@ -121,11 +123,11 @@ async fn consumers_of_vhost(
     State(api): State<Api>,
 ) -> Result<Response> {
     let name = VhostName::new(vhost);
-    caller.look_into(&api.broker().metadata(), &name)?;
-    let which = Which {
+    caller.check_vhost_visible(&api.broker().metadata(), &name)?;
+    let which = ConsumerFilter {
         vhost: Some(name.to_string()),
         queue: None,
     };
     let rows = all(&api, which).await?;
-    apart(move || Ok(query.answer_whole(rows, render::json))).await
+    run_blocking(move || Ok(query.respond_unpaged(rows, render::json))).await
 }

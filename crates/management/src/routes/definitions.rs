@@ -8,16 +8,16 @@ use axum::extract::State;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use broker_core::definitions::{
-    Definitions, Exporter, ImportNote, ImportPlan, ImportReport, ImportedObject,
+    Definitions, ExporterInfo, ImportNote, ImportPlan, ImportReport, ImportedObject,
 };
 use broker_core::metadata::MetadataChange;
 use broker_core::{Refusal, UserName, VhostName};
 use management_api::{ImportItem, encoded};
 
-use super::Paths;
+use super::RouteTable;
 use crate::access::Administrator;
-use crate::blocking::apart;
-use crate::body::decoded;
+use crate::blocking::run_blocking;
+use crate::body::decode_base64;
 use crate::error::{ApiError, Result};
 use crate::list::ListQuery;
 use crate::methods::get;
@@ -33,8 +33,8 @@ const IMPORT_QUERY: &[QueryParameter] = &[QueryParameter {
                   returns 204 without a body.",
 }];
 
-pub(super) fn paths() -> Paths {
-    Paths::new()
+pub(super) fn paths() -> RouteTable {
+    RouteTable::new()
         .route(
             "/definitions",
             get(export)
@@ -51,9 +51,9 @@ pub(super) fn paths() -> Paths {
         )
 }
 
-fn exporter(api: &Api) -> Exporter {
+fn exporter(api: &Api) -> ExporterInfo {
     let options = api.options();
-    Exporter {
+    ExporterInfo {
         rabbitmq_version: options.rabbitmq_version.clone(),
         product_name: options.product_name.clone(),
         product_version: options.product_version.clone(),
@@ -67,10 +67,10 @@ async fn export(
     headers: HeaderMap,
     State(api): State<Api>,
 ) -> Result<Response> {
-    apart(move || {
+    run_blocking(move || {
         let exporter = exporter(&api);
         let definitions = Definitions::of_cluster(&api.broker().metadata(), &exporter);
-        exported(&definitions, &query, &headers)
+        export_response(&definitions, &query, &headers)
     })
     .await
 }
@@ -78,8 +78,12 @@ async fn export(
 /// Builds the response of an export. It has an `ETag`, so that a client can skip an unchanged
 /// export. If the query gives a file name, it is sent as an attachment with that name.
 // rabbitmq: etag and if-none-match; the parameter `download`
-fn exported(definitions: &Definitions, query: &ListQuery, asked: &HeaderMap) -> Result<Response> {
-    let broken = |why: String| ApiError::Broken(format!("failed to export definitions: {why}"));
+fn export_response(
+    definitions: &Definitions,
+    query: &ListQuery,
+    asked: &HeaderMap,
+) -> Result<Response> {
+    let broken = |why: String| ApiError::Internal(format!("failed to export definitions: {why}"));
     let json = serde_json::to_vec(definitions).map_err(|error| broken(error.to_string()))?;
     let mut hasher = DefaultHasher::new();
     json.hash(&mut hasher);
@@ -109,11 +113,11 @@ async fn export_vhost(
     headers: HeaderMap,
     State(api): State<Api>,
 ) -> Result<Response> {
-    apart(move || {
+    run_blocking(move || {
         let exporter = exporter(&api);
         let vhost = VhostName::new(vhost);
         let definitions = Definitions::of_vhost(&api.broker().metadata(), &vhost, &exporter);
-        exported(&definitions.map_err(refused)?, &query, &headers)
+        export_response(&definitions.map_err(definitions_error)?, &query, &headers)
     })
     .await
 }
@@ -193,9 +197,9 @@ fn parse(body: &[u8]) -> Result<Definitions> {
     let json = crate::json::parse(json, "failed_to_parse_json")?;
     let mut definitions: Definitions =
         serde_json::from_value(json).map_err(|error| ApiError::bad_request(error.to_string()))?;
-    definitions.hash_passwords(HashedPassword::stored);
+    definitions.hash_passwords(HashedPassword::hash_for_storage);
     for user in definitions.users.iter().flatten() {
-        decoded(&user.password_hash)?;
+        decode_base64(&user.password_hash)?;
     }
     Ok(definitions)
 }
@@ -229,7 +233,7 @@ const SKIPPED_HEADER: HeaderName = HeaderName::from_static("x-skipped-queues");
 // rabbitmq: 204 without a body, which clients of a complete import expect
 async fn apply(api: &Api, plan: ImportPlan, wants_report: bool) -> Result<Response> {
     let imported = api.broker().import_plan(plan).await;
-    let mut report = imported.map_err(|error| refused(error.refusal))?;
+    let mut report = imported.map_err(|error| definitions_error(error.refusal))?;
     let skipped = std::mem::take(&mut report.unsupported_queues);
     let mut response = match wants_report || report.is_incomplete {
         true => Json(render(report)).into_response(),
@@ -241,7 +245,7 @@ async fn apply(api: &Api, plan: ImportPlan, wants_report: bool) -> Result<Respon
         });
         let names = names.collect::<Vec<_>>().join(",");
         let names = HeaderValue::try_from(names).map_err(|error| {
-            ApiError::Broken(format!("failed to list the skipped queues: {error}"))
+            ApiError::Internal(format!("failed to list the skipped queues: {error}"))
         })?;
         response.headers_mut().insert(SKIPPED_HEADER, names);
     }
@@ -270,7 +274,7 @@ fn render(report: ImportReport) -> management_api::ImportReport {
 
 /// Converts a refusal to an API error. A missing object gives 400 instead of 404, because the route
 /// itself was found.
-fn refused(refusal: Refusal) -> ApiError {
+fn definitions_error(refusal: Refusal) -> ApiError {
     match refusal.into() {
         ApiError::NotFound(reason) => ApiError::bad_request(reason.to_string()),
         other => other,
@@ -289,7 +293,7 @@ mod tests {
             {"name": "b", "password": "secret", "password_hash": "AAAA"}, {"name": "c"}]}"#;
         let users = parse(body).expect("definitions").users.expect("users");
         let hash = &users[0].password_hash;
-        let stored = HashedPassword::read(HashingAlgorithm::default(), hash).expect("readable");
+        let stored = HashedPassword::parse(HashingAlgorithm::default(), hash).expect("readable");
         assert!(stored.matches(b"secret") && !stored.matches(b"other"));
         assert_eq!(
             (&*users[1].password_hash, &*users[2].password_hash),

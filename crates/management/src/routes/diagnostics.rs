@@ -8,10 +8,10 @@ use axum::Json;
 use axum::extract::State;
 use axum::response::Response;
 use broker::Broker;
-use broker::observe::{ChannelView, ConnectionView, QueueFlow};
+use broker::observe::{ChannelView, ConnectionView, QueueFlowView};
 use broker_core::VhostName;
 use broker_core::metadata::QueueRecord;
-use broker_core::settings::Origin;
+use broker_core::settings::SettingOrigin;
 use broker_core::storable;
 use management_api::text::counted;
 use management_api::{
@@ -21,28 +21,28 @@ use management_api::{
 use serde_json::{Value, json};
 
 use super::queues::find;
-use super::{Paths, consumers};
+use super::{RouteTable, consumers};
 use crate::access::Caller;
-use crate::blocking::apart;
-use crate::body::{Body, to_term};
-use crate::bottleneck::Figures;
+use crate::blocking::run_blocking;
+use crate::body::{Body, to_policy_value};
+use crate::bottleneck::QueueLoad;
 use crate::error::{ApiError, Result};
-use crate::internal_client::missing;
+use crate::internal_client::lookup_error;
 use crate::list::ListQuery;
 use crate::methods::{get, post};
 use crate::path_params::Path;
 use crate::paths::exchange_name;
-use crate::peers::{self, Question, Which};
+use crate::peers::{self, ConsumerFilter, PeerQuery};
 use crate::render;
 use crate::state::Api;
-use crate::statistics::{ACKED, DELIVERED, PUBLISHED, TAKEN};
+use crate::statistics::{ACKED, DELIVERED, FETCHED, PUBLISHED};
 use crate::time::now_ms;
 
-pub(super) fn paths() -> Paths {
-    Paths::new()
+pub(super) fn paths() -> RouteTable {
+    RouteTable::new()
         .route(
             "/queues/{vhost}/{queue}/why",
-            get(why).returns::<QueueWhy>(),
+            get(diagnose_queue).returns::<QueueWhy>(),
         )
         .route(
             "/queues/{vhost}/{queue}/settings",
@@ -56,32 +56,32 @@ pub(super) fn paths() -> Paths {
         )
         .route(
             "/publishers/{publisher}/why",
-            get(publisher_why).returns::<PublisherWhy>(),
+            get(diagnose_publisher).returns::<PublisherWhy>(),
         )
 }
 
-async fn why(
+async fn diagnose_queue(
     caller: Caller,
     Path((vhost, queue)): Path<(String, String)>,
     State(api): State<Api>,
 ) -> Result<Json<QueueWhy>> {
     let vhost = VhostName::new(vhost);
     let record = find(&api, &caller, &vhost, &queue)?;
-    if let Some(node) = api.broker().decided_at(record.id) {
+    if let Some(node) = api.broker().remote_leader_of(record.id) {
         let (vhost, queue) = (vhost.to_string(), queue);
-        let question = Question::Why { vhost, queue };
-        let told = peers::ask_number(&api, node, question, &ListQuery::default()).await;
+        let question = PeerQuery::Why { vhost, queue };
+        let told = peers::query_node(&api, node, question, &ListQuery::default()).await;
         let told = told.into_iter().next().map(serde_json::from_value);
         if let Some(Ok(shown)) = told {
             return Ok(Json(shown));
         }
         // The leader is unreachable or runs an earlier release. Fall back to what this node knows.
     }
-    why_here(api, record).await.map(Json)
+    diagnose_locally(api, record).await.map(Json)
 }
 
 /// Diagnoses a queue for a peer that received the HTTP request.
-pub(crate) async fn own_why(api: Api, vhost: &str, queue: &str) -> Vec<Value> {
+pub(crate) async fn diagnose_for_peer(api: Api, vhost: &str, queue: &str) -> Vec<Value> {
     let vhost = VhostName::new(vhost);
     let record = {
         let metadata = api.broker().metadata();
@@ -91,25 +91,26 @@ pub(crate) async fn own_why(api: Api, vhost: &str, queue: &str) -> Vec<Value> {
     let Some(record) = record else {
         return Vec::new();
     };
-    let shown = why_here(api, record).await;
+    let shown = diagnose_locally(api, record).await;
     shown.iter().map(render::json).collect()
 }
 
-async fn why_here(api: Api, record: Arc<QueueRecord>) -> Result<QueueWhy> {
-    let clients: HashMap<u64, Consumer> = consumers::numbered(&api, Which::of_queue(&record))
-        .await?
-        .into_iter()
-        .collect();
+async fn diagnose_locally(api: Api, record: Arc<QueueRecord>) -> Result<QueueWhy> {
+    let clients: HashMap<u64, Consumer> =
+        consumers::all_with_ids(&api, ConsumerFilter::of_queue(&record))
+            .await?
+            .into_iter()
+            .collect();
     // The diagnosis scans the unacked messages, so it runs on the blocking pool.
     let group = api.broker().group_of(record.id);
     let down = api
         .broker()
-        .is_down(&record)
+        .is_queue_down(&record)
         .then(|| api.node_name(record.home.0));
-    let mut shown = apart(move || {
+    let mut shown = run_blocking(move || {
         let flow = api.broker().queue_flow(record.id);
-        let figures = look(&api, &record, flow.as_ref(), &clients);
-        let mut shown = shown(figures, flow.as_ref().and_then(render::queue_flow));
+        let figures = queue_load(&api, &record, flow.as_ref(), &clients);
+        let mut shown = render_diagnosis(figures, flow.as_ref().and_then(render::queue_flow));
         if let Some((messages, at)) = api.broker().refused_publishes(record.id) {
             let seconds = now_ms().saturating_sub(at.0) / 1_000;
             shown.text.push_str(&format!(
@@ -141,7 +142,7 @@ async fn why_here(api: Api, record: Arc<QueueRecord>) -> Result<QueueWhy> {
         Ok(shown)
     })
     .await?;
-    if let Some(why) = group.and_then(|group| group.why()) {
+    if let Some(why) = group.and_then(|group| group.unavailable_reason()) {
         shown.verdict = "no_majority".to_owned();
         shown.text = why;
         shown.next = Some("start the missing nodes, or restore network connectivity".to_owned());
@@ -158,12 +159,12 @@ async fn why_here(api: Api, record: Arc<QueueRecord>) -> Result<QueueWhy> {
     Ok(shown)
 }
 
-fn look(
+fn queue_load(
     api: &Api,
     record: &Arc<QueueRecord>,
-    flow: Option<&QueueFlow>,
+    flow: Option<&QueueFlowView>,
     clients: &HashMap<u64, Consumer>,
-) -> Figures {
+) -> QueueLoad {
     let broker = api.broker();
     let counts = broker.queue_counts(record.id).unwrap_or_default();
     let now_ms = now_ms();
@@ -175,7 +176,7 @@ fn look(
     let consumers = broker.consumers_of(std::slice::from_ref(record));
     let consumers = consumers.into_iter().map(|sight| {
         let client = clients.get(&sight.id);
-        let standing = sight.standing.as_ref();
+        let standing = sight.status.as_ref();
         let held_by = standing.and_then(|own| own.held_by.as_ref());
         ConsumerLoad {
             oldest_unacked_ms: age_of(sight.id),
@@ -188,25 +189,25 @@ fn look(
     });
     let mut consumers: Vec<ConsumerLoad> = consumers.collect();
     consumers.sort_by_key(|consumer| std::cmp::Reverse(consumer.oldest_unacked_ms));
-    let ends = broker.queue_ends(record.id);
+    let ends = broker.queue_id_range(record.id);
     let held_publishers = flow.map_or(0, |flow| flow.held_channels.len());
     let statistics = api.statistics().lock();
     let series = statistics.queue(record.id);
     let rate = |counter| series.map_or(0.0, |series| series.rate(counter));
     let since_ms = ends.and_then(|ends| statistics.ages().since_ms(record.id, ends.oldest));
-    Figures {
+    QueueLoad {
         ready: counts.ready,
         unacked: counts.unacked,
-        held_publishers,
+        blocked_publishers: held_publishers,
         over_memory_share: flow.is_some_and(|flow| flow.over_memory_share),
-        short_of: flow
+        alarm_resource: flow
             .filter(|flow| flow.overfull_since_ms.is_none())
-            .and_then(|_| broker.alarms().short_of().next()),
+            .and_then(|_| broker.alarms().alarmed_resources().next()),
         parked: flow.map_or(0, |flow| flow.parked_messages),
         published_per_s: rate(PUBLISHED),
         delivered_per_s: DELIVERED
             .iter()
-            .chain(&TAKEN)
+            .chain(&FETCHED)
             .map(|counter| rate(*counter))
             .sum(),
         acked_per_s: rate(ACKED),
@@ -215,13 +216,13 @@ fn look(
     }
 }
 
-fn shown(figures: Figures, flow: Option<management_api::QueueFlow>) -> QueueWhy {
-    let verdict = figures.verdict();
+fn render_diagnosis(figures: QueueLoad, flow: Option<management_api::QueueFlow>) -> QueueWhy {
+    let verdict = figures.diagnose();
     let mut shown: BTreeMap<String, Value> = [
         ("ready", json!(figures.ready)),
         ("unacked", json!(figures.unacked)),
         ("consumers", json!(figures.consumers.len())),
-        ("held_publishers", json!(figures.held_publishers)),
+        ("held_publishers", json!(figures.blocked_publishers)),
         ("parked", json!(figures.parked)),
         ("published_per_s", json!(figures.published_per_s)),
         ("delivered_per_s", json!(figures.delivered_per_s)),
@@ -235,7 +236,7 @@ fn shown(figures: Figures, flow: Option<management_api::QueueFlow>) -> QueueWhy 
     QueueWhy {
         verdict: verdict.name.to_owned(),
         text: verdict.text,
-        next: verdict.next,
+        next: verdict.next_step,
         figures: shown,
         consumers: figures.consumers,
         flow,
@@ -251,13 +252,13 @@ async fn settings(
     let explained = api.broker().explain_queue(&record);
     let settings = explained.iter().map(|source| QueueSetting {
         key: source.key.to_owned(),
-        value: render::term(&source.value),
+        value: render::policy_value(&source.value),
         origin: match &source.origin {
-            Origin::Argument => "argument".to_owned(),
-            Origin::Default => "default".to_owned(),
-            Origin::VhostDefault => "vhost default".to_owned(),
-            Origin::Policy(name) => format!("policy {name}"),
-            Origin::OperatorPolicy(name) => format!("operator policy {name}"),
+            SettingOrigin::Argument => "argument".to_owned(),
+            SettingOrigin::Default => "default".to_owned(),
+            SettingOrigin::VhostDefault => "vhost default".to_owned(),
+            SettingOrigin::Policy(name) => format!("policy {name}"),
+            SettingOrigin::OperatorPolicy(name) => format!("operator policy {name}"),
         },
     });
     Ok(Json(QueueSettings {
@@ -274,19 +275,22 @@ async fn route(
     body: Body,
 ) -> Result<Json<RouteAnswer>> {
     let vhost = VhostName::new(vhost);
-    caller.enter(&api.broker().metadata(), &vhost)?;
+    caller.check_vhost_access(&api.broker().metadata(), &vhost)?;
     let question: RouteQuestion = serde_json::from_value(body.0.into())
         .map_err(|error| ApiError::bad_request(error.to_string()))?;
-    let headers = storable::table_of(&to_term(&question.headers.into())?, "the header table")?;
+    let headers = storable::table_of(
+        &to_policy_value(&question.headers.into())?,
+        "the header table",
+    )?;
     let exchange = exchange_name(&exchange);
     let key = question.routing_key.as_bytes();
     let reached = api
         .broker()
-        .route_of(&vhost, exchange, key, &headers)
-        .map_err(missing)?;
+        .explain_route(&vhost, exchange, key, &headers)
+        .map_err(lookup_error)?;
     let queues = reached.into_iter().map(|reached| RoutedTo {
         queue: reached.queue.to_string(),
-        why: reached.why,
+        why: reached.route,
     });
     let queues: Vec<RoutedTo> = queues.collect();
     Ok(Json(RouteAnswer {
@@ -298,7 +302,7 @@ async fn route(
 /// The maximum number of channels that one request may match.
 const PUBLISHERS_MAX: usize = 100;
 
-async fn publisher_why(
+async fn diagnose_publisher(
     caller: Caller,
     Path(publisher): Path<String>,
     State(api): State<Api>,
@@ -321,7 +325,7 @@ async fn publisher_why(
     match found.as_slice() {
         [] => Err(ApiError::ObjectNotFound),
         [channel] => Ok(axum::response::IntoResponse::into_response(Json(
-            of_publisher(channel, api.broker()),
+            diagnose_channel(channel, api.broker()),
         ))),
         several => {
             let names: Vec<String> = several.iter().map(ChannelView::name).collect();
@@ -330,7 +334,7 @@ async fn publisher_why(
     }
 }
 
-fn of_publisher(channel: &ChannelView, broker: &Broker) -> PublisherWhy {
+fn diagnose_channel(channel: &ChannelView, broker: &Broker) -> PublisherWhy {
     let now_ms = now_ms();
     let hold = channel.hold();
     let traffic = channel.traffic();
@@ -351,7 +355,7 @@ fn of_publisher(channel: &ChannelView, broker: &Broker) -> PublisherWhy {
         .collect();
     // An alarm blocks whole connections that publish, so it is not among the channel's own causes.
     if channel.connection().is_blocked() {
-        reasons.extend(broker.alarms().short_of().map(|what| HoldReason {
+        reasons.extend(broker.alarms().alarmed_resources().map(|what| HoldReason {
             kind: "node".into(),
             queue: None,
             text: format!("resource alarm: low on {what}"),
@@ -366,7 +370,7 @@ fn of_publisher(channel: &ChannelView, broker: &Broker) -> PublisherWhy {
                 .into(),
         });
     }
-    if let Some(limit) = channel.connection().paced_by() {
+    if let Some(limit) = channel.connection().rate_limited_by() {
         reasons.push(HoldReason {
             kind: "limit".into(),
             queue: None,

@@ -7,14 +7,14 @@ use std::time::Duration;
 
 use axum::extract::{Extension, State};
 use axum::response::sse::{Event as Message, KeepAlive, Sse};
-use broker::observe::{Event, EventListener, Heard};
+use broker::observe::{Event, EventListener, ReceivedEvent};
 use futures::Stream;
 use management_api::EventShape;
 use management_api::text::counted;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio_util::sync::CancellationToken;
 
-use super::Paths;
+use super::RouteTable;
 use crate::access::Caller;
 use crate::error::ApiError;
 use crate::list::ListQuery;
@@ -22,18 +22,18 @@ use crate::methods::get;
 use crate::state::Api;
 use crate::time::{iso8601, now_ms};
 
-pub(super) fn paths() -> Paths {
-    Paths::new().route("/events", get(events).returns::<EventShape>())
+pub(super) fn paths() -> RouteTable {
+    RouteTable::new().route("/events", get(events).returns::<EventShape>())
 }
 
 /// The interval of keep-alive comments, which stop proxies from closing an idle stream.
-const SIGN_OF_LIFE: Duration = Duration::from_secs(15);
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(15);
 
 /// How often an idle stream checks that its user still exists.
-const USER_CHECK_EVERY: Duration = Duration::from_secs(1);
+const USER_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// One client's event stream, with its caller and its event type filter.
-struct Listening {
+struct EventStream {
     api: Api,
     caller: Caller,
     prefix: String,
@@ -53,9 +53,9 @@ async fn events(
         let why = format!("the limit of {limit} event streams is reached; close one first");
         return Err(ApiError::Unavailable(why));
     };
-    let listening = Listening {
+    let listening = EventStream {
         _place: place,
-        listener: api.broker().listen(),
+        listener: api.broker().subscribe_events(),
         api,
         caller,
         prefix: query.get("type").unwrap_or_default().to_owned(),
@@ -65,16 +65,16 @@ async fn events(
         let event = listening.next().await?;
         Some((Ok(message(&event)), listening))
     });
-    Ok(Sse::new(stream).keep_alive(KeepAlive::new().interval(SIGN_OF_LIFE)))
+    Ok(Sse::new(stream).keep_alive(KeepAlive::new().interval(KEEP_ALIVE_INTERVAL)))
 }
 
-impl Listening {
+impl EventStream {
     /// Returns the next event for this caller. `None` ends the stream.
     async fn next(&mut self) -> Option<EventShape> {
         loop {
             let heard = tokio::select! {
                 heard = self.listener.next() => Some(heard?),
-                () = tokio::time::sleep(USER_CHECK_EVERY) => None,
+                () = tokio::time::sleep(USER_CHECK_INTERVAL) => None,
                 () = self.shutdown.cancelled() => return None,
             };
             if !self.caller.refresh(&self.api.broker().metadata()) {
@@ -82,9 +82,11 @@ impl Listening {
             }
             let Some(heard) = heard else { continue };
             match heard {
-                Heard::Event(event) if self.is_for_caller(&event) => return Some(shape(event)),
-                Heard::Event(_) => {}
-                Heard::Lost(count) => {
+                ReceivedEvent::Event(event) if self.is_for_caller(&event) => {
+                    return Some(render_event(event));
+                }
+                ReceivedEvent::Event(_) => {}
+                ReceivedEvent::Lost(count) => {
                     return Some(EventShape {
                         event: "lost".into(),
                         time: iso8601(now_ms()),
@@ -103,12 +105,14 @@ impl Listening {
         event.name.starts_with(&self.prefix)
             && match &event.vhost {
                 None => self.caller.is_monitor(),
-                Some(vhost) => self.caller.sees(&self.api.broker().metadata(), vhost),
+                Some(vhost) => self
+                    .caller
+                    .can_see_vhost(&self.api.broker().metadata(), vhost),
             }
     }
 }
 
-fn shape(event: Event) -> EventShape {
+fn render_event(event: Event) -> EventShape {
     EventShape {
         event: event.name.to_owned(),
         time: iso8601(event.at_ms),

@@ -10,9 +10,9 @@ use management_api::Binding;
 use std::sync::Arc;
 
 use super::bindings::{from_exchange, to_destination};
-use super::{Paths, put_answer};
+use super::{RouteTable, put_status};
 use crate::access::Caller;
-use crate::blocking::apart;
+use crate::blocking::run_blocking;
 use crate::body::Body;
 use crate::delayed_counts::DelayedCounts;
 use crate::error::{ApiError, Result};
@@ -20,11 +20,11 @@ use crate::list::ListQuery;
 use crate::methods::get;
 use crate::path_params::Path;
 use crate::paths::exchange_name;
-use crate::render::{self, stats::Histories};
+use crate::render::{self, stats::HistoryRanges};
 use crate::state::Api;
 
-pub(super) fn paths() -> Paths {
-    Paths::new()
+pub(super) fn paths() -> RouteTable {
+    RouteTable::new()
         .route(
             "/exchanges",
             get(list).returns_pages::<management_api::Exchange>(),
@@ -65,10 +65,10 @@ async fn list(caller: Caller, query: ListQuery, State(api): State<Api>) -> Resul
         let metadata = api.broker().metadata();
         let seen = metadata
             .vhosts()
-            .filter(|vhost| caller.sees_into(&metadata, vhost.name()));
+            .filter(|vhost| caller.can_access_vhost(&metadata, vhost.name()));
         seen.flat_map(sorted).collect()
     };
-    answer(api, query, rows).await
+    list_response(api, query, rows).await
 }
 
 async fn list_of_vhost(
@@ -80,17 +80,21 @@ async fn list_of_vhost(
     let vhost = VhostName::new(vhost);
     let rows = {
         let metadata = api.broker().metadata();
-        caller.enter(&metadata, &vhost)?;
+        caller.check_vhost_access(&metadata, &vhost)?;
         sorted(metadata.vhost(&vhost)?)
     };
-    answer(api, query, rows).await
+    list_response(api, query, rows).await
 }
 
-async fn answer(api: Api, query: ListQuery, rows: Vec<Arc<ExchangeRecord>>) -> Result<Response> {
+async fn list_response(
+    api: Api,
+    query: ListQuery,
+    rows: Vec<Arc<ExchangeRecord>>,
+) -> Result<Response> {
     let delayed = DelayedCounts::gather(&api, &rows).await;
-    apart(move || {
-        let histories = Histories::of(&query);
-        query.answer(
+    run_blocking(move || {
+        let histories = HistoryRanges::of(&query);
+        query.respond(
             rows,
             |record| record.name.as_str(),
             |record| render::json(&render::exchange(&api, record, &delayed, histories)),
@@ -108,15 +112,15 @@ async fn one(
     let vhost = VhostName::new(vhost);
     let record = {
         let metadata = api.broker().metadata();
-        caller.enter(&metadata, &vhost)?;
+        caller.check_vhost_access(&metadata, &vhost)?;
         let found = metadata.vhost(&vhost)?.exchange(exchange_name(&exchange));
         found.ok_or(ApiError::ObjectNotFound)?.record().clone()
     };
     let delayed = DelayedCounts::gather(&api, std::slice::from_ref(&record)).await;
-    let mut shown = render::exchange(&api, &record, &delayed, Histories::of(&query));
+    let mut shown = render::exchange(&api, &record, &delayed, HistoryRanges::of(&query));
     shown.incoming = Some(Vec::new());
     shown.outgoing = Some(Vec::new());
-    Ok(query.answer_one(render::json(&shown)))
+    Ok(query.respond_one(render::json(&shown)))
 }
 
 async fn put(
@@ -127,7 +131,7 @@ async fn put(
 ) -> Result<StatusCode> {
     let (vhost, name) = (
         VhostName::new(vhost),
-        ExchangeName::cleaned(exchange_name(&exchange)),
+        ExchangeName::sanitized(exchange_name(&exchange)),
     );
     let arguments = body.arguments()?;
     if name.as_str().is_empty() {
@@ -137,7 +141,7 @@ async fn put(
         exchange: name.as_str(),
         arguments: &arguments,
     };
-    caller.permit(&api.broker().metadata(), &vhost, &operation)?;
+    caller.check_permission(&api.broker().metadata(), &vhost, &operation)?;
     let change = MetadataChange::DeclareExchange {
         vhost,
         exchange: name,
@@ -148,7 +152,7 @@ async fn put(
         arguments,
     };
     let outcome = api.broker().apply_as(&change, caller.broker_user()).await?;
-    Ok(put_answer(&outcome))
+    Ok(put_status(&outcome))
 }
 
 async fn delete(
@@ -163,14 +167,14 @@ async fn delete(
     );
     {
         let metadata = api.broker().metadata();
-        caller.enter(&metadata, &vhost)?;
+        caller.check_vhost_access(&metadata, &vhost)?;
         if metadata.vhost(&vhost)?.exchange(name.as_str()).is_none() {
             return Err(ApiError::ObjectNotFound);
         }
         let operation = Operation::ExchangeDelete {
             exchange: name.as_str(),
         };
-        caller.permit(&metadata, &vhost, &operation)?;
+        caller.check_permission(&metadata, &vhost, &operation)?;
     }
     if name.as_str().is_empty() {
         return Err(Refusal::DefaultExchange.into());
@@ -193,9 +197,9 @@ async fn outgoing(
 ) -> Result<Response> {
     let vhost = VhostName::new(vhost);
     let metadata = api.broker().metadata();
-    caller.enter(&metadata, &vhost)?;
+    caller.check_vhost_access(&metadata, &vhost)?;
     let rows = from_exchange(metadata.vhost(&vhost)?, exchange_name(&exchange));
-    Ok(query.answer_whole(rows, render::json))
+    Ok(query.respond_unpaged(rows, render::json))
 }
 
 async fn incoming(
@@ -206,8 +210,8 @@ async fn incoming(
 ) -> Result<Response> {
     let vhost = VhostName::new(vhost);
     let metadata = api.broker().metadata();
-    caller.enter(&metadata, &vhost)?;
+    caller.check_vhost_access(&metadata, &vhost)?;
     let destination = Destination::Exchange(ExchangeName::new(exchange_name(&exchange)));
     let rows = to_destination(metadata.vhost(&vhost)?, &destination);
-    Ok(query.answer_whole(rows, render::json))
+    Ok(query.respond_unpaged(rows, render::json))
 }

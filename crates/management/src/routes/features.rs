@@ -7,7 +7,7 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use management_api::{DeprecatedFeature, FeatureFlag};
 
-use super::Paths;
+use super::RouteTable;
 use crate::access::{Administrator, Caller};
 use crate::error::{ApiError, Result};
 use crate::list::ListQuery;
@@ -16,8 +16,8 @@ use crate::path_params::Path;
 use crate::render;
 use crate::state::Api;
 
-pub(super) fn paths() -> Paths {
-    Paths::new()
+pub(super) fn paths() -> RouteTable {
+    RouteTable::new()
         .route("/feature-flags", get(flags).returns_list::<FeatureFlag>())
         .route("/feature-flags/{flag}/enable", put(enable))
         .route(
@@ -27,7 +27,7 @@ pub(super) fn paths() -> Paths {
         .route("/deprecated-features/used", get(deprecated_in_use))
 }
 
-const PRESENT: &str = "Listed for compatibility with RabbitMQ; has no effect";
+const COMPATIBILITY_ONLY: &str = "Listed for compatibility with RabbitMQ; has no effect";
 
 /// The name and description of each flag, and whether it is required.
 // rabbitmq: feature flags that clients ask for
@@ -76,24 +76,32 @@ const FLAGS: [(&str, &str, bool); 33] = [
         true,
     ),
     // This broker does not use the following flags, but tools check that they are enabled.
-    ("classic_mirrored_queue_version", PRESENT, true),
-    ("direct_exchange_routing_v2", PRESENT, true),
-    ("feature_flags_v2", PRESENT, true),
-    ("implicit_default_bindings", PRESENT, true),
-    ("listener_records_in_ets", PRESENT, true),
-    ("maintenance_mode_status", PRESENT, true),
-    ("quorum_queue_non_voters", PRESENT, true),
-    ("restart_streams", PRESENT, true),
-    ("stream_filtering", PRESENT, true),
-    ("stream_queue", PRESENT, true),
-    ("stream_sac_coordinator_unblock_group", PRESENT, true),
-    ("stream_single_active_consumer", PRESENT, true),
-    ("stream_update_config_command", PRESENT, true),
-    ("tie_binding_to_dest_with_keep_while_cond", PRESENT, false),
-    ("topic_binding_projection_v4", PRESENT, false),
-    ("topic_binding_projection_v5", PRESENT, false),
-    ("track_qq_members_uids", PRESENT, false),
-    ("tracking_records_in_ets", PRESENT, true),
+    ("classic_mirrored_queue_version", COMPATIBILITY_ONLY, true),
+    ("direct_exchange_routing_v2", COMPATIBILITY_ONLY, true),
+    ("feature_flags_v2", COMPATIBILITY_ONLY, true),
+    ("implicit_default_bindings", COMPATIBILITY_ONLY, true),
+    ("listener_records_in_ets", COMPATIBILITY_ONLY, true),
+    ("maintenance_mode_status", COMPATIBILITY_ONLY, true),
+    ("quorum_queue_non_voters", COMPATIBILITY_ONLY, true),
+    ("restart_streams", COMPATIBILITY_ONLY, true),
+    ("stream_filtering", COMPATIBILITY_ONLY, true),
+    ("stream_queue", COMPATIBILITY_ONLY, true),
+    (
+        "stream_sac_coordinator_unblock_group",
+        COMPATIBILITY_ONLY,
+        true,
+    ),
+    ("stream_single_active_consumer", COMPATIBILITY_ONLY, true),
+    ("stream_update_config_command", COMPATIBILITY_ONLY, true),
+    (
+        "tie_binding_to_dest_with_keep_while_cond",
+        COMPATIBILITY_ONLY,
+        false,
+    ),
+    ("topic_binding_projection_v4", COMPATIBILITY_ONLY, false),
+    ("topic_binding_projection_v5", COMPATIBILITY_ONLY, false),
+    ("track_qq_members_uids", COMPATIBILITY_ONLY, false),
+    ("tracking_records_in_ets", COMPATIBILITY_ONLY, true),
     ("rabbitmq_4.0.0", "Compatibility with RabbitMQ 4.0", true),
     ("rabbitmq_4.1.0", "Compatibility with RabbitMQ 4.1", true),
     ("rabbitmq_4.2.0", "Compatibility with RabbitMQ 4.2", true),
@@ -115,7 +123,7 @@ fn flag((name, desc, is_required): (&str, &str, bool)) -> FeatureFlag {
 }
 
 async fn flags(_: Caller, query: ListQuery) -> Response {
-    query.answer_whole(FLAGS.map(flag).to_vec(), render::json)
+    query.respond_unpaged(FLAGS.map(flag).to_vec(), render::json)
 }
 
 async fn enable(_: Administrator, Path(name): Path<String>) -> Result<StatusCode> {
@@ -177,7 +185,7 @@ fn deprecated_feature((name, phase, desc): (&str, &str, &str)) -> DeprecatedFeat
 }
 
 async fn deprecated(_: Caller, query: ListQuery) -> Response {
-    query.answer_whole(DEPRECATED.map(deprecated_feature).to_vec(), render::json)
+    query.respond_unpaged(DEPRECATED.map(deprecated_feature).to_vec(), render::json)
 }
 
 async fn deprecated_in_use(
@@ -193,5 +201,5 @@ async fn deprecated_in_use(
     let used = DEPRECATED
         .into_iter()
         .filter(|(name, _, _)| has_transient && *name == "transient_nonexcl_queues");
-    query.answer_whole(used.map(deprecated_feature).collect(), render::json)
+    query.respond_unpaged(used.map(deprecated_feature).collect(), render::json)
 }

@@ -11,7 +11,7 @@ use broker_core::settings::QueueKind;
 use management_api::{Alarm, Health};
 use serde_json::{Value, json};
 
-use super::Paths;
+use super::RouteTable;
 use crate::access::Caller;
 use crate::error::{ApiError, Result};
 use crate::methods::get;
@@ -20,16 +20,19 @@ use crate::path_params::Path;
 use crate::state::Api;
 use crate::time::{iso8601, now_ms};
 
-pub(super) fn paths() -> Paths {
-    Paths::new()
+pub(super) fn paths() -> RouteTable {
+    RouteTable::new()
         .route("/health/checks/alarms", get(alarms).returns::<Health>())
         .route(
             "/health/checks/local-alarms",
             get(local_alarms).returns::<Health>(),
         )
-        .route("/health/checks/virtual-hosts", get(all_well))
+        .route("/health/checks/virtual-hosts", get(always_ok))
         .route("/health/checks/is-in-service", get(in_service))
-        .route("/health/checks/below-node-connection-limit", get(serves))
+        .route(
+            "/health/checks/below-node-connection-limit",
+            get(always_ok_without_login),
+        )
         .route(
             "/health/checks/reached-target-cluster-size",
             get(cluster_size),
@@ -72,11 +75,11 @@ pub(super) fn paths() -> Paths {
             "/health/checks/quorum-queues-without-elected-leaders/vhost/{vhost}/pattern/{pattern}",
             get(leaders_matching),
         )
-        .route("/healthchecks/node", get(node_well))
+        .route("/healthchecks/node", get(node_check))
         .route("/healthchecks/node/{node}", get(node))
 }
 
-pub(super) fn answer(health: Health) -> Response {
+pub(super) fn health_response(health: Health) -> Response {
     let status = match health.status.as_str() {
         "ok" => StatusCode::OK,
         _ => StatusCode::SERVICE_UNAVAILABLE,
@@ -86,31 +89,31 @@ pub(super) fn answer(health: Health) -> Response {
 
 /// Serves checks that pass whenever the broker responds: a vhost, or any other component, cannot be
 /// down on its own.
-async fn all_well(_: Caller) -> Response {
-    answer(Health::ok())
+async fn always_ok(_: Caller) -> Response {
+    health_response(Health::ok())
 }
 
 /// Like [`always_ok`], for load balancers, which do not log in.
 // rabbitmq: this check, `is-in-service`, `ready-to-serve-clients` and `reached-target-cluster-size`
 // need no login
-async fn serves() -> Response {
-    answer(Health::ok())
+async fn always_ok_without_login() -> Response {
+    health_response(Health::ok())
 }
 
 async fn in_service(State(api): State<Api>) -> Response {
-    answer(match api.broker().is_drained() {
+    health_response(match api.broker().is_drained() {
         true => Health::failed("the node is in maintenance mode"),
         false => Health::ok(),
     })
 }
 
 // rabbitmq: the legacy node health check, with alarms formatted as Erlang terms
-async fn node_well(_: Caller, State(api): State<Api>) -> Response {
-    let alarms = own_alarms(&api).into_iter();
+async fn node_check(_: Caller, State(api): State<Api>) -> Response {
+    let alarms = node_alarms(&api).into_iter();
     let alarms: Vec<String> = alarms
         .map(|Alarm { node, resource }| format!("{{resource_limit,{resource},{node}}}"))
         .collect();
-    answer(match alarms.is_empty() {
+    health_response(match alarms.is_empty() {
         true => Health::ok(),
         false => Health::failed(format!(
             "resource alarm(s) in effect:[{}]",
@@ -120,22 +123,22 @@ async fn node_well(_: Caller, State(api): State<Api>) -> Response {
 }
 
 async fn alarms(_: Caller, State(api): State<Api>) -> Response {
-    let elsewhere = api.broker().alarms_elsewhere().into_iter();
-    let elsewhere = elsewhere.flat_map(|(node, short)| raised(&api.node_name(node), short));
-    let alarms = own_alarms(&api).into_iter().chain(elsewhere).collect();
-    no_alarms(alarms, "There are alarms in effect in the cluster")
+    let elsewhere = api.broker().remote_alarms().into_iter();
+    let elsewhere = elsewhere.flat_map(|(node, short)| active_alarms(&api.node_name(node), short));
+    let alarms = node_alarms(&api).into_iter().chain(elsewhere).collect();
+    alarms_response(alarms, "There are alarms in effect in the cluster")
 }
 
 async fn local_alarms(_: Caller, State(api): State<Api>) -> Response {
-    no_alarms(own_alarms(&api), "There are alarms in effect on the node")
+    alarms_response(node_alarms(&api), "There are alarms in effect on the node")
 }
 
-fn own_alarms(api: &Api) -> Vec<Alarm> {
+fn node_alarms(api: &Api) -> Vec<Alarm> {
     let found = api.broker().alarms();
-    raised(api.node(), (found.memory, found.disk))
+    active_alarms(api.node(), (found.memory, found.disk))
 }
 
-fn raised(node: &str, (memory, disk): (bool, bool)) -> Vec<Alarm> {
+fn active_alarms(node: &str, (memory, disk): (bool, bool)) -> Vec<Alarm> {
     let raised = [(memory, "memory"), (disk, "disk")];
     let raised = raised.into_iter().filter(|(is_raised, _)| *is_raised);
     raised
@@ -146,8 +149,8 @@ fn raised(node: &str, (memory, disk): (bool, bool)) -> Vec<Alarm> {
         .collect()
 }
 
-fn no_alarms(alarms: Vec<Alarm>, reason: &str) -> Response {
-    answer(match alarms.is_empty() {
+fn alarms_response(alarms: Vec<Alarm>, reason: &str) -> Response {
+    health_response(match alarms.is_empty() {
         true => Health::ok(),
         false => Health {
             alarms: Some(alarms),
@@ -160,7 +163,7 @@ fn no_alarms(alarms: Vec<Alarm>, reason: &str) -> Response {
 async fn cluster_size(State(api): State<Api>) -> Response {
     let nodes = api.broker().cluster_nodes();
     let up = nodes.iter().filter(|node| node.is_up).count();
-    answer(match up == nodes.len() {
+    health_response(match up == nodes.len() {
         true => Health::ok(),
         false => Health::failed(format!("reachable nodes: {up} of {}", nodes.len())),
     })
@@ -168,7 +171,7 @@ async fn cluster_size(State(api): State<Api>) -> Response {
 
 async fn initialized(_: Caller, State(api): State<Api>) -> Response {
     let group = api.broker().metadata_group();
-    answer(match group.and_then(|group| group.why()) {
+    health_response(match group.and_then(|group| group.unavailable_reason()) {
         None => Health::ok(),
         Some(why) => Health::failed(format!("the metadata store is not available: {why}")),
     })
@@ -176,7 +179,7 @@ async fn initialized(_: Caller, State(api): State<Api>) -> Response {
 
 async fn with_data(_: Caller, State(api): State<Api>) -> Response {
     let has_vhost = api.broker().metadata().vhosts().next().is_some();
-    answer(match has_vhost {
+    health_response(match has_vhost {
         true => Health::ok(),
         false => Health::failed("the metadata store has no data"),
     })
@@ -187,8 +190,8 @@ async fn ready(State(api): State<Api>) -> Response {
         .listeners()
         .iter()
         .any(|open| matches!(open.protocol, "amqp" | "amqp/ssl"));
-    let lets_in = *api.broker().admission().borrow();
-    answer(match serves && lets_in {
+    let lets_in = *api.broker().watch_accepting().borrow();
+    health_response(match serves && lets_in {
         true => Health::ok(),
         false => Health::failed("no active listeners for AMQP/AMQPS"),
     })
@@ -197,18 +200,18 @@ async fn ready(State(api): State<Api>) -> Response {
 /// Fails if quorum queues or the metadata store would lose their majority if this node stopped.
 async fn quorum_critical(_: Caller, State(api): State<Api>) -> Response {
     let Some(here) = api.broker().cluster_node() else {
-        return answer(Health {
+        return health_response(Health {
             reason: Some("single node cluster".into()),
             ..Health::ok()
         });
     };
     let mut critical = Vec::new();
-    for (group, record) in super::quorum::one_of_each_group(&api) {
+    for (group, record) in super::quorum::one_queue_per_group(&api) {
         let members = api.broker().members_of(record.id).await;
         // A member that is still catching up does not vote.
-        let others = members
-            .iter()
-            .filter(|member| member.node != here && member.copy.is_some_and(|copy| copy.votes));
+        let others = members.iter().filter(|member| {
+            member.node != here && member.replica.is_some_and(|copy| copy.is_voter)
+        });
         if members.iter().any(|member| member.node == here) && others.count() * 2 <= members.len() {
             critical.push(group);
         }
@@ -220,7 +223,7 @@ async fn quorum_critical(_: Caller, State(api): State<Api>) -> Response {
         // With fewer than three members every node is always needed, and waiting would not help.
         members.len() > 2 && members.contains(&here) && others * 2 <= members.len()
     });
-    answer(match queues.is_empty() {
+    health_response(match queues.is_empty() {
         true if is_metadata_critical => Health {
             queues: Some(queues),
             ..Health::failed(
@@ -280,7 +283,7 @@ async fn port_listener(
         .iter()
         .map(|listener| listener.address.port())
         .collect();
-    Ok(answer(match ports.contains(&port) {
+    Ok(health_response(match ports.contains(&port) {
         true => Health {
             port: Some(port),
             ..Health::ok()
@@ -312,10 +315,10 @@ async fn protocol_listener(
     };
     let missing: Vec<&str> = wanted
         .split(',')
-        .map(known_as)
+        .map(canonical_protocol)
         .filter(|protocol| !is_open(protocol))
         .collect();
-    answer(match missing.is_empty() {
+    health_response(match missing.is_empty() {
         true => Health {
             protocols: Some(protocols),
             ..Health::ok()
@@ -329,7 +332,7 @@ async fn protocol_listener(
 }
 
 /// Maps a protocol's aliases to the name under which its listeners are listed.
-fn known_as(protocol: &str) -> &str {
+fn canonical_protocol(protocol: &str) -> &str {
     match protocol.to_ascii_lowercase().as_str() {
         "amqp091" | "amqp0.9.1" | "amqp0-9-1" => "amqp",
         "amqps" | "amqp091s" => "amqp/ssl",
@@ -361,7 +364,7 @@ async fn certificate_expiration(
         .into();
     let end_s = now_ms() / 1_000 + within * days * DAY_S;
     let Some(expires_at_s) = api.certificate_expires_at_s().filter(|at| *at < end_s) else {
-        return Ok(answer(Health::ok()));
+        return Ok(health_response(Health::ok()));
     };
     let over_tls = api.listeners().iter();
     let over_tls = over_tls.filter(|open| matches!(open.protocol, "amqp/ssl" | "https"));
@@ -374,7 +377,7 @@ async fn certificate_expiration(
             "certfile_expires_on": [iso8601(expires_at_s * 1_000)],
         })
     });
-    Ok(answer(Health {
+    Ok(health_response(Health {
         expired: Some(expired.collect()),
         ..Health::failed("Certificates expiring")
     }))
@@ -383,7 +386,7 @@ async fn certificate_expiration(
 const DAY_S: u64 = 24 * 60 * 60;
 
 async fn leaders(_: Caller, State(api): State<Api>) -> Response {
-    all_led(&api, |_| true)
+    check_leaders(&api, |_| true)
 }
 
 async fn leaders_everywhere_matching(
@@ -392,7 +395,9 @@ async fn leaders_everywhere_matching(
     State(api): State<Api>,
 ) -> Result<Response> {
     let pattern = NameFilter::new(&pattern)?;
-    Ok(all_led(&api, |queue| pattern.matches(queue.name.as_str())))
+    Ok(check_leaders(&api, |queue| {
+        pattern.matches(queue.name.as_str())
+    }))
 }
 
 async fn leaders_of_vhost(
@@ -417,13 +422,15 @@ fn leaders_in(api: &Api, vhost: &str, wanted: impl Fn(&QueueRecord) -> bool) -> 
     if api.broker().metadata().vhost(&vhost).is_err() {
         return Err(ApiError::ObjectNotFound);
     }
-    Ok(all_led(api, |queue| queue.vhost == vhost && wanted(queue)))
+    Ok(check_leaders(api, |queue| {
+        queue.vhost == vhost && wanted(queue)
+    }))
 }
 
 /// Checks that each selected quorum queue has a leader.
-fn all_led(api: &Api, wanted: impl Fn(&QueueRecord) -> bool) -> Response {
-    let queues = quorum_queues(api, wanted, |group| group.why().is_some());
-    answer(match queues.is_empty() {
+fn check_leaders(api: &Api, wanted: impl Fn(&QueueRecord) -> bool) -> Response {
+    let queues = quorum_queues(api, wanted, |group| group.unavailable_reason().is_some());
+    health_response(match queues.is_empty() {
         true => Health::ok(),
         false => Health {
             queues: Some(queues),
@@ -440,5 +447,5 @@ async fn node(
     if node != api.node() {
         return Err(ApiError::ObjectNotFound);
     }
-    Ok(node_well(caller, State(api)).await)
+    Ok(node_check(caller, State(api)).await)
 }

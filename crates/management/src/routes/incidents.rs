@@ -7,7 +7,7 @@ use broker::observe::Incident;
 use broker_core::VhostName;
 use management_api::IncidentCount;
 
-use super::Paths;
+use super::RouteTable;
 use crate::access::{Caller, Monitor};
 use crate::error::Result;
 use crate::list::ListQuery;
@@ -16,11 +16,11 @@ use crate::path_params::Path;
 use crate::render;
 use crate::state::Api;
 
-pub(super) fn paths() -> Paths {
-    Paths::new()
+pub(super) fn paths() -> RouteTable {
+    RouteTable::new()
         .route(
             "/incidents",
-            get(everywhere).returns_pages::<management_api::Incident>(),
+            get(list).returns_pages::<management_api::Incident>(),
         )
         .route(
             "/incidents/{vhost}",
@@ -36,9 +36,9 @@ pub(super) fn paths() -> Paths {
         )
 }
 
-async fn everywhere(caller: Caller, query: ListQuery, State(api): State<Api>) -> Result<Response> {
-    answer(&api, &query, |incident| {
-        caller.sees(&api.broker().metadata(), &incident.vhost)
+async fn list(caller: Caller, query: ListQuery, State(api): State<Api>) -> Result<Response> {
+    list_response(&api, &query, |incident| {
+        caller.can_see_vhost(&api.broker().metadata(), &incident.vhost)
     })
 }
 
@@ -49,8 +49,8 @@ async fn in_vhost(
     State(api): State<Api>,
 ) -> Result<Response> {
     let vhost = VhostName::new(vhost);
-    caller.look_into(&api.broker().metadata(), &vhost)?;
-    answer(&api, &query, |incident| incident.vhost == vhost)
+    caller.check_vhost_visible(&api.broker().metadata(), &vhost)?;
+    list_response(&api, &query, |incident| incident.vhost == vhost)
 }
 
 /// Lists a queue's incidents, even if the queue has since been deleted.
@@ -61,18 +61,22 @@ async fn in_queue(
     State(api): State<Api>,
 ) -> Result<Response> {
     let vhost = VhostName::new(vhost);
-    caller.look_into(&api.broker().metadata(), &vhost)?;
-    answer(&api, &query, |incident| {
+    caller.check_vhost_visible(&api.broker().metadata(), &vhost)?;
+    list_response(&api, &query, |incident| {
         incident.vhost == vhost && incident.queue.as_str() == queue
     })
 }
 
 /// Responds with the newest incidents first, because the list is long and those matter most.
-fn answer(api: &Api, query: &ListQuery, is_wanted: impl Fn(&Incident) -> bool) -> Result<Response> {
+fn list_response(
+    api: &Api,
+    query: &ListQuery,
+    is_wanted: impl Fn(&Incident) -> bool,
+) -> Result<Response> {
     let mut incidents = api.broker().recent_incidents();
     incidents.retain(is_wanted);
     incidents.reverse();
-    query.answer(
+    query.respond(
         incidents,
         |incident| incident.queue.as_str(),
         |incident| render::json(&render::incident(incident)),

@@ -8,7 +8,7 @@ use broker_core::{Refusal, UserName, VhostName};
 use management_api::Limits;
 use serde_json::json;
 
-use super::Paths;
+use super::RouteTable;
 use crate::access::{Administrator, Caller, Monitor};
 use crate::body::Body;
 use crate::error::{ApiError, Result};
@@ -18,8 +18,8 @@ use crate::path_params::Path;
 use crate::render;
 use crate::state::Api;
 
-pub(super) fn paths() -> Paths {
-    Paths::new()
+pub(super) fn paths() -> RouteTable {
+    RouteTable::new()
         .route("/vhost-limits", get(of_vhosts).returns_list::<Limits>())
         .route(
             "/vhost-limits/{vhost}",
@@ -49,8 +49,8 @@ async fn of_vhosts(caller: Caller, query: ListQuery, State(api): State<Api>) -> 
     let metadata = api.broker().metadata();
     let seen = metadata
         .vhosts()
-        .filter(|vhost| caller.sees(&metadata, vhost.name()));
-    query.answer_whole(seen.filter_map(vhost_limits).collect(), render::json)
+        .filter(|vhost| caller.can_see_vhost(&metadata, vhost.name()));
+    query.respond_unpaged(seen.filter_map(vhost_limits).collect(), render::json)
 }
 
 async fn of_vhost(
@@ -61,9 +61,9 @@ async fn of_vhost(
 ) -> Result<Response> {
     let vhost = VhostName::new(vhost);
     let metadata = api.broker().metadata();
-    caller.look_into(&metadata, &vhost)?;
+    caller.check_vhost_visible(&metadata, &vhost)?;
     let limits = vhost_limits(metadata.vhost(&vhost)?);
-    Ok(query.answer_whole(limits.into_iter().collect(), render::json))
+    Ok(query.respond_unpaged(limits.into_iter().collect(), render::json))
 }
 
 async fn set_of_vhost(
@@ -76,8 +76,8 @@ async fn set_of_vhost(
     api.broker().metadata().vhost(&vhost)?;
     body.require(&["value"])?;
     let value = body
-        .term("value")?
-        .ok_or_else(|| ApiError::missing(&["value"]))?;
+        .policy_value("value")?
+        .ok_or_else(|| ApiError::missing_keys(&["value"]))?;
     api.apply(MetadataChange::SetVhostLimit {
         vhost,
         name: limit.into(),
@@ -115,7 +115,7 @@ async fn of_users(_: Administrator, query: ListQuery, State(api): State<Api>) ->
     let metadata = api.broker().metadata();
     let users = metadata.users();
     let rows = users.filter_map(|(name, _)| user_limits(name, metadata.user_limits(name)));
-    query.answer_whole(rows.collect(), render::json)
+    query.respond_unpaged(rows.collect(), render::json)
 }
 
 async fn of_user(
@@ -128,7 +128,7 @@ async fn of_user(
     let metadata = api.broker().metadata();
     metadata.user(&user).ok_or(ApiError::ObjectNotFound)?;
     let limits = user_limits(&user, metadata.user_limits(&user));
-    Ok(query.answer_whole(limits.into_iter().collect(), render::json))
+    Ok(query.respond_unpaged(limits.into_iter().collect(), render::json))
 }
 
 async fn set_of_user(
@@ -143,20 +143,20 @@ async fn set_of_user(
     }
     body.require(&["value"])?;
     let value = body
-        .term("value")?
-        .ok_or_else(|| ApiError::missing(&["value"]))?;
+        .policy_value("value")?
+        .ok_or_else(|| ApiError::missing_keys(&["value"]))?;
     let change = MetadataChange::SetUserLimit {
         user: name,
         name: limit.into(),
         value,
     };
     let applied = api.broker().apply(&change).await;
-    applied.map_err(in_words_for_users)?;
+    applied.map_err(user_limit_error)?;
     Ok(StatusCode::NO_CONTENT)
 }
 
 // rabbitmq: the error text for a user limit differs from that for a vhost limit
-fn in_words_for_users(refusal: Refusal) -> ApiError {
+fn user_limit_error(refusal: Refusal) -> ApiError {
     match refusal {
         Refusal::InvalidLimit { why } => {
             ApiError::bad_request(why.to_string().replace(" in limits", " in user-limits"))

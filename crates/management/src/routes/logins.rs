@@ -11,9 +11,9 @@ use management_api::{AuthAttempts, KEY_FILE_ROUTE, KeyFileLocation};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::Paths;
+use super::RouteTable;
 use crate::access::{Administrator, Monitor, check_login};
-use crate::connections::Peer;
+use crate::connections::PeerAddress;
 use crate::error::{ApiError, Result};
 use crate::methods::{delete as on_delete, get, post};
 use crate::path_params::Path;
@@ -21,8 +21,8 @@ use crate::render;
 use crate::request_body::{LOGIN_BYTES_MAX, RequestBody};
 use crate::state::Api;
 
-pub(super) fn paths() -> Paths {
-    Paths::new()
+pub(super) fn paths() -> RouteTable {
+    RouteTable::new()
         .route(
             "/auth/attempts/{node}",
             get(attempts).returns_list::<AuthAttempts>().delete(reset),
@@ -45,7 +45,7 @@ pub(super) fn paths() -> Paths {
 /// Returns the location of the operator key file to local tools. Needs no login, since the key
 /// replaces one.
 async fn operator_key_file(
-    ConnectInfo(Peer(peer)): ConnectInfo<Peer>,
+    ConnectInfo(PeerAddress(peer)): ConnectInfo<PeerAddress>,
     headers: HeaderMap,
     State(api): State<Api>,
 ) -> Result<Json<KeyFileLocation>> {
@@ -126,10 +126,10 @@ async fn hash_password(_: Administrator, Path(password): Path<String>) -> Json<V
 // rabbitmq: POST /api/login
 async fn login(
     State(api): State<Api>,
-    ConnectInfo(Peer(peer)): ConnectInfo<Peer>,
+    ConnectInfo(PeerAddress(peer)): ConnectInfo<PeerAddress>,
     body: RequestBody,
 ) -> Result<Json<Value>> {
-    let LoginForm { username, password } = parsed(&body.read(LOGIN_BYTES_MAX).await?)?;
+    let LoginForm { username, password } = parse_login_form(&body.read(LOGIN_BYTES_MAX).await?)?;
     let caller = check_login(
         &api,
         &username,
@@ -160,7 +160,7 @@ struct LoginForm {
 }
 
 /// Parses a URL-encoded form, which has the same syntax as a query string.
-fn parsed(body: &[u8]) -> Result<LoginForm> {
+fn parse_login_form(body: &[u8]) -> Result<LoginForm> {
     let wrong = || {
         ApiError::bad_request(
             "the request body must be a URL-encoded form with username and password",

@@ -17,19 +17,19 @@ use broker_core::{QueueName, Refusal, VhostName};
 use management_api::{GetRequest, GotMessage, Health, MessageContent, PublishRequest, Routed};
 use serde_json::{Value, json};
 
-use super::Paths;
+use super::RouteTable;
 use crate::access::Caller;
-use crate::body::{Body, decoded};
+use crate::body::{Body, decode_base64};
 use crate::error::{ApiError, Result};
-use crate::internal_client::{InternalClient, refused_get};
+use crate::internal_client::{InternalClient, get_error};
 use crate::memory_budget::Reservation;
 use crate::methods::{get, post};
 use crate::path_params::Path;
 use crate::paths::exchange_name;
-use crate::request_body::{LARGE_BYTES_MAX, RequestBody, USUAL_BYTES_MAX};
+use crate::request_body::{DEFAULT_BYTES_MAX, LARGE_BYTES_MAX, RequestBody};
 use crate::state::Api;
 
-pub(super) fn paths() -> Paths {
+pub(super) fn paths() -> RouteTable {
     peek::paths()
         .merge(move_messages::paths())
         .route(
@@ -53,7 +53,7 @@ async fn publish(
     State(api): State<Api>,
     body: RequestBody,
 ) -> Result<Json<Routed>> {
-    let vhost = enter(&api, &caller, &vhost)?;
+    let vhost = check_session_access(&api, &caller, &vhost)?;
     let exchange = exchange_name(&exchange);
     if api
         .broker()
@@ -66,7 +66,7 @@ async fn publish(
     }
     // Without write permission, the refusal below needs no large body.
     let may_publish = caller
-        .permit(
+        .check_permission(
             &api.broker().metadata(),
             &vhost,
             &Operation::Publish { exchange },
@@ -75,7 +75,7 @@ async fn publish(
     let bytes_max = if may_publish {
         LARGE_BYTES_MAX
     } else {
-        USUAL_BYTES_MAX
+        DEFAULT_BYTES_MAX
     };
     let mut body = Body::parse(&body.read(bytes_max).await?)?;
     body.require(&["routing_key", "properties", "payload", "payload_encoding"])?;
@@ -89,7 +89,7 @@ async fn publish(
 }
 
 /// Checks that the vhost exists and that the caller may open a session in it. Returns its name.
-fn enter(api: &Api, caller: &Caller, vhost: &str) -> Result<VhostName> {
+fn check_session_access(api: &Api, caller: &Caller, vhost: &str) -> Result<VhostName> {
     let vhost = VhostName::new(vhost);
     let metadata = api.broker().metadata();
     metadata.vhost(&vhost)?;
@@ -109,7 +109,7 @@ fn take_payload(body: &mut Body) -> Result<Vec<u8>> {
     };
     match body.text("payload_encoding")? {
         Some("string") => Ok(payload.into_bytes()),
-        Some("base64") => decoded(&payload),
+        Some("base64") => decode_base64(&payload),
         other => Err(ApiError::bad_request(json!([
             "unsupported_encoding",
             other
@@ -148,20 +148,20 @@ const GET_COUNT_MAX: u64 = 10_000;
 const RESPONSE_COPIES: usize = 3;
 
 /// Estimates the size of a message in a response. Properties grow when they are parsed.
-fn shown_bytes(view: &MessageView<'_>, truncate: usize) -> usize {
+fn rendered_bytes(view: &MessageView<'_>, truncate: usize) -> usize {
     const PROPERTY_GROWTH: usize = 8;
     view.body.len().min(truncate) + PROPERTY_GROWTH * view.properties.len()
 }
 
 /// The parsed body of a get request.
-struct Wanted {
+struct GetOptions {
     count: u64,
     mode: AckMode,
     as_base64: bool,
     truncate: usize,
 }
 
-impl Wanted {
+impl GetOptions {
     fn of(body: &Body) -> Result<Self> {
         body.require(&["ackmode", "count", "encoding"])?;
         let as_base64 = match body.text("encoding")? {
@@ -219,7 +219,7 @@ async fn get_messages(
     memory: Reservation,
     body: RequestBody,
 ) -> Result<Json<Vec<GotMessage>>> {
-    let vhost = enter(&api, &caller, &vhost)?;
+    let vhost = check_session_access(&api, &caller, &vhost)?;
     if api
         .broker()
         .metadata()
@@ -229,11 +229,11 @@ async fn get_messages(
     {
         return Err(ApiError::NotFound("queue_not_found".into()));
     }
-    let wanted = Wanted::of(&Body::parse(&body.read(USUAL_BYTES_MAX).await?)?)?;
-    let _turn = api.gets().acquire().await;
+    let wanted = GetOptions::of(&Body::parse(&body.read(DEFAULT_BYTES_MAX).await?)?)?;
+    let _turn = api.get_permits().acquire().await;
     let mut client = InternalClient::open(api.broker(), &caller, &vhost)?;
     let bytes_max = api.memory().message_bytes_max();
-    let messages = take(
+    let messages = fetch_messages(
         &mut client,
         &QueueName::new(queue),
         &wanted,
@@ -246,10 +246,10 @@ async fn get_messages(
 }
 
 /// Fetches all messages before it settles any, so that a requeued message is not fetched twice.
-async fn take(
+async fn fetch_messages(
     client: &mut InternalClient,
     queue: &QueueName,
-    wanted: &Wanted,
+    wanted: &GetOptions,
     memory: &Reservation,
     bytes_max: usize,
 ) -> Result<Vec<GotMessage>> {
@@ -261,20 +261,20 @@ async fn take(
             .channel()
             .get(queue.clone(), wanted.mode == AckMode::Ack)
             .await;
-        let Some(got) = got.map_err(refused_get)? else {
+        let Some(got) = got.map_err(get_error)? else {
             break;
         };
         if wanted.mode != AckMode::Ack {
             tags.push(got.delivery_tag);
         }
         bytes += got
-            .with_view(|view| shown_bytes(&view, wanted.truncate))
+            .with_view(|view| rendered_bytes(&view, wanted.truncate))
             .unwrap_or(0);
         // The message may be acknowledged already, so it is returned even without a reservation.
         let has_memory = memory.resize(RESPONSE_COPIES * bytes).await.is_ok();
         let shown = got.with_view(|view| content(&view, wanted.truncate, wanted.as_base64));
         let content =
-            shown.ok_or_else(|| ApiError::Broken("a stored message is corrupt".into()))?;
+            shown.ok_or_else(|| ApiError::Internal("a stored message is corrupt".into()))?;
         messages.push(GotMessage {
             redelivered: got.redelivered,
             message_count: got.message_count,
@@ -314,7 +314,7 @@ fn content(view: &MessageView<'_>, truncate: usize, as_base64: bool) -> MessageC
         payload_bytes: view.body.len(),
         exchange: view.exchange.to_owned(),
         routing_key: crate::render::text(&view.routing_key.bytes()),
-        properties: properties::shown(view.properties),
+        properties: properties::to_json(view.properties),
         payload,
         payload_encoding: payload_encoding.to_owned(),
     }
@@ -333,7 +333,7 @@ async fn aliveness(
     metadata
         .vhost(&vhost)
         .map_err(|_| ApiError::ObjectNotFound)?;
-    match caller.sees(&metadata, &vhost) {
+    match caller.can_see_vhost(&metadata, &vhost) {
         true => Ok(Json(Health::ok())),
         false => Err(ApiError::hidden()),
     }

@@ -12,50 +12,50 @@ use broker::observe::ClusterNodeView;
 use management_api::{AlarmLimits, Application, ExchangeType, Memory, Node, Rate};
 use serde_json::{Value, json};
 
-use super::Paths;
+use super::RouteTable;
 use super::overview::{contexts, exchange_types};
 use crate::access::{Administrator, Monitor};
-use crate::blocking::apart;
+use crate::blocking::run_blocking;
 use crate::body::Body;
 use crate::error::{ApiError, Result};
 use crate::list::ListQuery;
 use crate::memory_breakdown::breakdown;
 use crate::methods::{get, post, put};
 use crate::path_params::Path;
-use crate::peers::{self, Question};
-use crate::process::Process;
-use crate::render::{self, stats, stats::Histories};
-use crate::request_body::{RequestBody, USUAL_BYTES_MAX};
+use crate::peers::{self, PeerQuery};
+use crate::process::ProcessStats;
+use crate::render::{self, stats, stats::HistoryRanges};
+use crate::request_body::{DEFAULT_BYTES_MAX, RequestBody};
 use crate::runtime_version::{CRYPTO_LIB_VERSION, RUNTIME_FULL_VERSION, RUNTIME_VERSION};
 use crate::state::Api;
 
-pub(super) fn paths() -> Paths {
-    Paths::new()
+pub(super) fn paths() -> RouteTable {
+    RouteTable::new()
         .route("/nodes", get(list).returns_list::<Node>())
         .route("/nodes/{node}", get(one).returns::<Node>())
         .route("/nodes/{node}/memory", get(memory).returns::<Memory>())
         .route("/nodes/{node}/alarm-limits", put(set_alarm_limits))
-        .route("/nodes/{node}/actions", post(act))
+        .route("/nodes/{node}/actions", post(run_action))
         .route("/nodes/{node}/memory/relative", get(relative_memory))
 }
 
 async fn list(_: Monitor, query: ListQuery, State(api): State<Api>) -> Response {
-    let mut nodes = peers::ask_all(&api, Question::Node, None, &query).await;
-    nodes.push(shown(&api, &query));
+    let mut nodes = peers::query_all(&api, PeerQuery::Node, None, &query).await;
+    nodes.push(local_node_json(&api, &query));
     let is_there = |name: &str| nodes.iter().any(|node| node["name"] == name);
     let silent = api.broker().cluster_nodes().into_iter();
     let silent: Vec<Value> = silent
         .filter(|node| !is_there(&node.name))
-        .map(|node| without_a_word(&node))
+        .map(|node| unresponsive_node(&node))
         .collect();
     nodes.extend(silent);
     nodes.sort_by(|a, b| a["name"].as_str().cmp(&b["name"].as_str()));
-    query.answer_whole(nodes, Value::clone)
+    query.respond_unpaged(nodes, Value::clone)
 }
 
 /// Renders this node.
-pub(crate) fn shown(api: &Api, query: &ListQuery) -> Value {
-    let mut shown = render::json(&node(api, Histories::of(query)));
+pub(crate) fn local_node_json(api: &Api, query: &ListQuery) -> Value {
+    let mut shown = render::json(&node(api, HistoryRanges::of(query)));
     let options = api.options();
     if let Ok(dir) = std::fs::metadata(&options.data_dir) {
         shown["data_dir_mode"] = json!(format!("{:04o}", dir.permissions().mode() & 0o777));
@@ -69,7 +69,7 @@ pub(crate) fn shown(api: &Api, query: &ListQuery) -> Value {
 }
 
 /// Renders the little that is known about a node that does not respond.
-fn without_a_word(node: &ClusterNodeView) -> Value {
+fn unresponsive_node(node: &ClusterNodeView) -> Value {
     json!({
         "name": node.name,
         "type": "disc",
@@ -87,7 +87,7 @@ fn check_node(api: &Api, name: &str) -> Result<()> {
 }
 
 /// Drains or revives the node, or suspends or resumes only its listeners.
-async fn act(
+async fn run_action(
     _: Administrator,
     Path(name): Path<String>,
     State(api): State<Api>,
@@ -98,8 +98,8 @@ async fn act(
     match body.required_text("action")?.as_str() {
         "drain" => broker.drain().await,
         "revive" => broker.revive(),
-        "suspend_listeners" => broker.admit(false),
-        "resume_listeners" => broker.admit(true),
+        "suspend_listeners" => broker.set_accepting(false),
+        "resume_listeners" => broker.set_accepting(true),
         other => {
             return Err(ApiError::bad_request(format!(
                 "unknown action '{other}'; expected drain, revive, suspend_listeners or \
@@ -117,23 +117,23 @@ async fn one(
     State(api): State<Api>,
 ) -> Result<Response> {
     if name == api.node() {
-        let mut shown = shown(&api, &query);
+        let mut shown = local_node_json(&api, &query);
         if query.is_true("memory") {
-            let memory = apart(move || Ok(breakdown(&api))).await?;
+            let memory = run_blocking(move || Ok(breakdown(&api))).await?;
             shown["memory"] = render::json(&memory);
         }
-        return Ok(query.answer_one(shown));
+        return Ok(query.respond_one(shown));
     }
     let mut nodes = api.broker().cluster_nodes().into_iter();
     let node = nodes.find(|node| node.name == name);
     let node = node.ok_or(ApiError::ObjectNotFound)?;
-    let mut said = peers::ask(&api, &name, Question::Node, &query).await;
-    let shown = said.pop().unwrap_or_else(|| without_a_word(&node));
-    Ok(query.answer_one(shown))
+    let mut said = peers::query_by_name(&api, &name, PeerQuery::Node, &query).await;
+    let shown = said.pop().unwrap_or_else(|| unresponsive_node(&node));
+    Ok(query.respond_one(shown))
 }
 
 /// Plugins that RabbitMQ's tools look for. Their features are built into this broker.
-const BUILT_IN: [&str; 3] = [
+const BUILT_IN_PLUGINS: [&str; 3] = [
     "rabbitmq_management",
     "rabbitmq_management_agent",
     "rabbitmq_prometheus",
@@ -142,9 +142,9 @@ const BUILT_IN: [&str; 3] = [
 /// The reported `net_ticktime`: seconds after which an unresponsive node counts as down.
 const NET_TICK_S: u64 = 60;
 
-fn node(api: &Api, histories: Histories) -> Node {
+fn node(api: &Api, histories: HistoryRanges) -> Node {
     let options = api.options();
-    let process = Process::look(&options.data_dir);
+    let process = ProcessStats::read(&options.data_dir);
     let churn_counts = api.broker().churn();
     let statistics = api.statistics().lock();
     let rate = |counter| statistics.process().details(counter, histories.node);
@@ -192,7 +192,7 @@ fn node(api: &Api, histories: Histories) -> Node {
             .map(|file| file.display().to_string())
             .collect(),
         log_files: vec!["<stderr>".into()],
-        enabled_plugins: BUILT_IN.map(str::to_owned).to_vec(),
+        enabled_plugins: BUILT_IN_PLUGINS.map(str::to_owned).to_vec(),
         exchange_types: exchange_types(),
         auth_mechanisms: options
             .auth_mechanisms
@@ -222,7 +222,7 @@ fn node(api: &Api, histories: Histories) -> Node {
 
 /// Erlang runtime and file I/O counters that do not apply to this broker. They are reported as 0,
 /// because tools that decode strictly require them.
-const WITHOUT_COUNT: [&str; 16] = [
+const ZERO_COUNTERS: [&str; 16] = [
     "context_switches",
     "gc_bytes_reclaimed",
     "gc_num",
@@ -240,7 +240,7 @@ const WITHOUT_COUNT: [&str; 16] = [
     "queue_index_read_count",
     "queue_index_write_count",
 ];
-const WITHOUT_TIME: [&str; 4] = [
+const ZERO_TIMINGS: [&str; 4] = [
     "io_read_avg_time",
     "io_seek_avg_time",
     "io_sync_avg_time",
@@ -248,8 +248,8 @@ const WITHOUT_TIME: [&str; 4] = [
 ];
 
 fn counters() -> BTreeMap<String, Value> {
-    let counts = WITHOUT_COUNT.iter().map(|name| (*name, json!(0)));
-    let times = WITHOUT_TIME.iter().map(|name| (*name, json!(0.0)));
+    let counts = ZERO_COUNTERS.iter().map(|name| (*name, json!(0)));
+    let times = ZERO_TIMINGS.iter().map(|name| (*name, json!(0.0)));
     let still = json!({"rate": 0.0});
     counts
         .chain(times)
@@ -268,7 +268,7 @@ async fn memory(
     State(api): State<Api>,
 ) -> Result<Json<Memory>> {
     check_node(&api, &name)?;
-    let memory = apart(move || Ok(breakdown(&api))).await?;
+    let memory = run_blocking(move || Ok(breakdown(&api))).await?;
     Ok(Json(Memory { memory }))
 }
 
@@ -281,7 +281,7 @@ async fn set_alarm_limits(
     body: RequestBody,
 ) -> Result<StatusCode> {
     check_node(&api, &name)?;
-    let body = body.read(USUAL_BYTES_MAX).await?;
+    let body = body.read(DEFAULT_BYTES_MAX).await?;
     let limits: AlarmLimits =
         serde_json::from_slice(&body).map_err(|error| ApiError::bad_request(error.to_string()))?;
     let memory = limit_of(limits.memory_bytes, limits.memory_share)?;
@@ -295,7 +295,7 @@ async fn set_alarm_limits(
     }
     if limits.memory_alarm.is_some() || limits.disk_alarm.is_some() {
         api.broker()
-            .drill_alarms(limits.memory_alarm, limits.disk_alarm);
+            .simulate_alarms(limits.memory_alarm, limits.disk_alarm);
     }
     Ok(StatusCode::NO_CONTENT)
 }
@@ -322,7 +322,7 @@ async fn relative_memory(
     State(api): State<Api>,
 ) -> Result<Json<Value>> {
     check_node(&api, &name)?;
-    let breakdown = apart(move || Ok(breakdown(&api))).await?;
+    let breakdown = run_blocking(move || Ok(breakdown(&api))).await?;
     let total = breakdown.total.rss.max(1);
     let percent = |bytes: &u64| bytes.saturating_mul(100).div_ceil(total);
     let mut parts: BTreeMap<&str, u64> = breakdown

@@ -8,13 +8,13 @@ use management_api::ErrorBody;
 use schemars::SchemaGenerator;
 use serde_json::{Map, Value, json};
 
-use super::Paths;
+use super::RouteTable;
 use crate::methods::get;
 use crate::operation_spec::{OperationSpec, QueryParameter, ResponseForm};
 use crate::state::Api;
 
-pub(super) fn paths() -> Paths {
-    Paths::new().route("/openapi.json", get(document))
+pub(super) fn paths() -> RouteTable {
+    RouteTable::new().route("/openapi.json", get(document))
 }
 
 /// Serves the document. It needs no login, because it contains nothing private.

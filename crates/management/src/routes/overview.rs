@@ -9,30 +9,30 @@ use axum::response::Response;
 use broker::observe::TrafficCounts;
 use broker_core::metadata::MetadataChange;
 use broker_core::queue::QueueCounts;
-use broker_core::term::Term;
+use broker_core::term::PolicyValue;
 use management_api::{
     ClusterName, Context, ExchangeType, Listener, MessageStats, ObjectTotals, Overview,
     QueueTotals, SampleRetentionPolicies, WhoAmI,
 };
 use serde_json::{Map, Value, json};
 
-use super::Paths;
+use super::RouteTable;
 use crate::access::{Administrator, Caller};
-use crate::blocking::apart;
+use crate::blocking::run_blocking;
 use crate::body::Body;
 use crate::error::Result;
 use crate::list::ListQuery;
 use crate::methods::get;
 use crate::options::ListenerInfo;
-use crate::peers::{self, Question};
+use crate::peers::{self, PeerQuery};
 use crate::render;
-use crate::render::stats::{self, Histories};
+use crate::render::stats::{self, HistoryRanges};
 use crate::runtime_version::{CRYPTO_LIB_VERSION, RUNTIME_FULL_VERSION, RUNTIME_VERSION};
 use crate::state::{Api, CLUSTER_NAME};
 use crate::statistics::{MESSAGES, READY, UNACKED};
 
-pub(super) fn paths() -> Paths {
-    Paths::new()
+pub(super) fn paths() -> RouteTable {
+    RouteTable::new()
         .route("/overview", get(overview).returns::<Overview>())
         .route(
             "/cluster-name",
@@ -46,19 +46,19 @@ pub(super) fn paths() -> Paths {
 }
 
 async fn overview(caller: Caller, query: ListQuery, State(api): State<Api>) -> Result<Response> {
-    let clients = Question::ClientTotals;
-    let elsewhere = peers::ask_all(&api, clients, caller.sees_only(), &query).await;
-    apart(move || {
-        let mut overview = shown(&caller, &api, Histories::of(&query));
+    let clients = PeerQuery::ClientTotals;
+    let elsewhere = peers::query_all(&api, clients, caller.user_filter(), &query).await;
+    run_blocking(move || {
+        let mut overview = render_overview(&caller, &api, HistoryRanges::of(&query));
         for clients in &elsewhere {
             add_clients(&mut overview.object_totals, clients);
         }
-        Ok(query.answer_one(render::json(&overview)))
+        Ok(query.respond_one(render::json(&overview)))
     })
     .await
 }
 
-fn shown(caller: &Caller, api: &Api, histories: Histories) -> Overview {
+fn render_overview(caller: &Caller, api: &Api, histories: HistoryRanges) -> Overview {
     let options = api.options();
     let sees_nodes = caller.is_monitor();
     let (object_totals, counts) = totals(caller, api);
@@ -107,7 +107,7 @@ fn cluster_tags(api: &Api) -> Value {
         .global_parameters()
         .find(|(name, _)| *name == "cluster_tags");
     match stored {
-        Some((_, tags @ Term::Map(_))) => render::term(tags),
+        Some((_, tags @ PolicyValue::Map(_))) => render::policy_value(tags),
         _ => json!({}),
     }
 }
@@ -129,7 +129,7 @@ fn totals(caller: &Caller, api: &Api) -> (ObjectTotals, QueueCounts) {
         let metadata = api.broker().metadata();
         for vhost in metadata
             .vhosts()
-            .filter(|vhost| caller.sees(&metadata, vhost.name()))
+            .filter(|vhost| caller.can_see_vhost(&metadata, vhost.name()))
         {
             objects.exchanges += vhost.exchange_count();
             objects.queues += vhost.queue_count();
@@ -146,7 +146,7 @@ fn totals(caller: &Caller, api: &Api) -> (ObjectTotals, QueueCounts) {
         }
     }
     objects.consumers = usize::try_from(counts.consumers).unwrap_or(usize::MAX);
-    add_clients(&mut objects, &client_totals(api, caller.sees_only()));
+    add_clients(&mut objects, &client_totals(api, caller.user_filter()));
     (objects, counts)
 }
 
@@ -158,7 +158,7 @@ fn add_clients(objects: &mut ObjectTotals, clients: &Value) {
 
 /// Returns the node's message counters for a monitoring user, and otherwise the sum over the vhosts
 /// that the caller may see.
-fn message_stats(caller: &Caller, api: &Api, histories: Histories) -> MessageStats {
+fn message_stats(caller: &Caller, api: &Api, histories: HistoryRanges) -> MessageStats {
     let (by_vhost, total) = api.broker().traffic();
     if caller.is_monitor() {
         let statistics = api.statistics().lock();
@@ -168,7 +168,7 @@ fn message_stats(caller: &Caller, api: &Api, histories: Histories) -> MessageSta
     let metadata = api.broker().metadata();
     let mut seen = TrafficCounts::default();
     for (vhost, counts) in &by_vhost {
-        if caller.sees(&metadata, vhost) {
+        if caller.can_see_vhost(&metadata, vhost) {
             seen += *counts;
         }
     }
@@ -179,7 +179,7 @@ fn queue_totals(
     api: &Api,
     queues: usize,
     counts: QueueCounts,
-    histories: Histories,
+    histories: HistoryRanges,
 ) -> QueueTotals {
     if queues == 0 {
         return QueueTotals::default();
@@ -285,7 +285,7 @@ async fn set_cluster_name(
     body: Body,
 ) -> Result<StatusCode> {
     body.require(&["name"])?;
-    let value = Term::text(body.required_text("name")?);
+    let value = PolicyValue::text(body.required_text("name")?);
     api.apply(MetadataChange::SetGlobalParameter {
         name: CLUSTER_NAME.into(),
         value,

@@ -7,14 +7,14 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Response;
 use broker_core::VhostName;
-use broker_core::definitions::idle_parameter_warning;
-use broker_core::metadata::{MetadataChange, Outcome, Vhost};
+use broker_core::definitions::inactive_parameter_warning;
+use broker_core::metadata::{MetadataChange, MetadataOutcome, Vhost};
 use broker_core::policy::{PolicyForm, PolicyScope};
-use broker_core::term::Term;
+use broker_core::term::PolicyValue;
 use management_api::{GlobalParameter, Parameter};
 use serde_json::json;
 
-use super::{Paths, delete_answer, put_answer};
+use super::{RouteTable, delete_status, put_status};
 use crate::access::{Caller, Policymaker};
 use crate::body::LargeBody;
 use crate::error::{ApiError, Result};
@@ -29,8 +29,8 @@ const VHOST_LIMITS_NAME: &str = "limits";
 const OPERATOR_POLICY: &str = "operator_policy";
 const POLICY: &str = "policy";
 
-pub(super) fn paths() -> Paths {
-    Paths::new()
+pub(super) fn paths() -> RouteTable {
+    RouteTable::new()
         .route("/parameters", get(list).returns_list::<Parameter>())
         .route("/parameters/{component}", get(list_of_component))
         .route("/parameters/{component}/{vhost}", get(list_of_vhost))
@@ -74,7 +74,7 @@ fn of_vhost(vhost: &Vhost) -> Vec<Parameter> {
         parameter(OPERATOR_POLICY, &policy.name, value)
     });
     let own = vhost.parameters();
-    own.map(|own| parameter(&own.component, &own.name, render::term(&own.value)))
+    own.map(|own| parameter(&own.component, &own.name, render::policy_value(&own.value)))
         .chain(limits)
         .chain(policies)
         .collect()
@@ -85,7 +85,7 @@ async fn list(
     query: ListQuery,
     State(api): State<Api>,
 ) -> Response {
-    answer_seen(&api, &caller, &query, |_| true)
+    list_visible(&api, &caller, &query, |_| true)
 }
 
 async fn list_of_component(
@@ -94,12 +94,12 @@ async fn list_of_component(
     query: ListQuery,
     State(api): State<Api>,
 ) -> Response {
-    answer_seen(&api, &caller, &query, |parameter| {
+    list_visible(&api, &caller, &query, |parameter| {
         parameter.component == component
     })
 }
 
-fn answer_seen(
+fn list_visible(
     api: &Api,
     caller: &Caller,
     query: &ListQuery,
@@ -108,8 +108,8 @@ fn answer_seen(
     let metadata = api.broker().metadata();
     let seen = metadata
         .vhosts()
-        .filter(|vhost| caller.sees(&metadata, vhost.name()));
-    query.answer_whole(
+        .filter(|vhost| caller.can_see_vhost(&metadata, vhost.name()));
+    query.respond_unpaged(
         seen.flat_map(of_vhost).filter(is_wanted).collect(),
         render::json,
     )
@@ -123,10 +123,10 @@ async fn list_of_vhost(
 ) -> Result<Response> {
     let vhost = VhostName::new(vhost);
     let metadata = api.broker().metadata();
-    caller.enter(&metadata, &vhost)?;
+    caller.check_vhost_access(&metadata, &vhost)?;
     let all = of_vhost(metadata.vhost(&vhost)?).into_iter();
     let rows = all.filter(|parameter| parameter.component == component);
-    Ok(query.answer_whole(rows.collect(), render::json))
+    Ok(query.respond_unpaged(rows.collect(), render::json))
 }
 
 async fn one(
@@ -137,10 +137,10 @@ async fn one(
 ) -> Result<Response> {
     let vhost = VhostName::new(vhost);
     let metadata = api.broker().metadata();
-    caller.enter(&metadata, &vhost)?;
+    caller.check_vhost_access(&metadata, &vhost)?;
     let mut all = of_vhost(metadata.vhost(&vhost)?).into_iter();
     let found = all.find(|parameter| parameter.component == component && parameter.name == name);
-    Ok(query.answer_one(render::json(&found.ok_or(ApiError::ObjectNotFound)?)))
+    Ok(query.respond_one(render::json(&found.ok_or(ApiError::ObjectNotFound)?)))
 }
 
 async fn put(
@@ -153,12 +153,12 @@ async fn put(
     let existed = {
         let metadata = api.broker().metadata();
         let found = metadata.vhost(&vhost)?;
-        caller.enter(&metadata, &vhost)?;
+        caller.check_vhost_access(&metadata, &vhost)?;
         !found.limits().is_empty()
     };
     let value = body
-        .term("value")?
-        .ok_or_else(|| ApiError::missing(&["value"]))?;
+        .policy_value("value")?
+        .ok_or_else(|| ApiError::missing_keys(&["value"]))?;
     match component.as_str() {
         // rabbitmq: policies have their own routes
         POLICY => Err(ApiError::bad_request(
@@ -167,7 +167,7 @@ async fn put(
         VHOST_LIMITS if name != VHOST_LIMITS_NAME => Err(ApiError::bad_request(
             "the limits of a vhost are a parameter named 'limits'",
         )),
-        VHOST_LIMITS if !matches!(value, Term::Map(_) | Term::List(_)) => Err(
+        VHOST_LIMITS if !matches!(value, PolicyValue::Map(_) | PolicyValue::List(_)) => Err(
             ApiError::bad_request(format!("Validation failed\n\nlimits not a list {value}\n")),
         ),
         VHOST_LIMITS => {
@@ -191,7 +191,7 @@ async fn put(
                 priority: value.get("priority").cloned(),
             };
             let scope = PolicyScope::Operator;
-            Ok(put_answer(
+            Ok(put_status(
                 &api.apply(MetadataChange::SetPolicy {
                     vhost,
                     scope,
@@ -208,10 +208,10 @@ async fn put(
                 value,
             };
             let outcome = api.apply(change).await?;
-            if let Some(warning) = idle_parameter_warning(&component) {
+            if let Some(warning) = inactive_parameter_warning(&component) {
                 tracing::warn!(%vhost, "{component} {name:?}: {warning}");
             }
-            Ok(put_answer(&outcome))
+            Ok(put_status(&outcome))
         }
     }
 }
@@ -222,11 +222,11 @@ async fn delete(
     State(api): State<Api>,
 ) -> Result<StatusCode> {
     let vhost = VhostName::new(vhost);
-    caller.enter(&api.broker().metadata(), &vhost)?;
-    let outcome: Outcome = match component.as_str() {
+    caller.check_vhost_access(&api.broker().metadata(), &vhost)?;
+    let outcome: MetadataOutcome = match component.as_str() {
         VHOST_LIMITS if name != VHOST_LIMITS_NAME => return Err(ApiError::ObjectNotFound),
         VHOST_LIMITS => {
-            let limits = Term::Map(Vec::new());
+            let limits = PolicyValue::Map(Vec::new());
             api.apply(MetadataChange::SetVhostLimits { vhost, limits })
                 .await?
         }
@@ -249,13 +249,13 @@ async fn delete(
             .await?
         }
     };
-    delete_answer(&outcome)
+    delete_status(&outcome)
 }
 
-fn global(name: &str, value: &Term) -> GlobalParameter {
+fn global(name: &str, value: &PolicyValue) -> GlobalParameter {
     GlobalParameter {
         name: name.to_owned(),
-        value: render::term(value),
+        value: render::policy_value(value),
     }
 }
 
@@ -264,7 +264,7 @@ async fn global_list(_: Policymaker, query: ListQuery, State(api): State<Api>) -
     let rows = metadata
         .global_parameters()
         .map(|(name, value)| global(name, value));
-    query.answer_whole(rows.collect(), render::json)
+    query.respond_unpaged(rows.collect(), render::json)
 }
 
 async fn global_one(
@@ -278,7 +278,7 @@ async fn global_one(
         .global_parameters()
         .find(|(other, _)| *other == name);
     let (name, value) = found.ok_or(ApiError::ObjectNotFound)?;
-    Ok(query.answer_one(render::json(&global(name, value))))
+    Ok(query.respond_one(render::json(&global(name, value))))
 }
 
 async fn global_put(
@@ -288,13 +288,13 @@ async fn global_put(
     LargeBody(body): LargeBody,
 ) -> Result<StatusCode> {
     let value = body
-        .term("value")?
-        .ok_or_else(|| ApiError::missing(&["value"]))?;
+        .policy_value("value")?
+        .ok_or_else(|| ApiError::missing_keys(&["value"]))?;
     let change = MetadataChange::SetGlobalParameter {
         name: name.into(),
         value,
     };
-    Ok(put_answer(&api.apply(change).await?))
+    Ok(put_status(&api.apply(change).await?))
 }
 
 async fn global_delete(
@@ -302,7 +302,7 @@ async fn global_delete(
     Path(name): Path<String>,
     State(api): State<Api>,
 ) -> Result<StatusCode> {
-    delete_answer(
+    delete_status(
         &api.apply(MetadataChange::ClearGlobalParameter { name: name.into() })
             .await?,
     )

@@ -8,7 +8,7 @@ use broker_core::{ExchangeName, Refusal, UserName, VhostName};
 use management_api::{Permission, TopicPermission};
 use serde_json::json;
 
-use super::{Paths, delete_answer, put_answer};
+use super::{RouteTable, delete_status, put_status};
 use crate::access::Administrator;
 use crate::body::Body;
 use crate::error::{ApiError, Result};
@@ -18,8 +18,8 @@ use crate::path_params::Path;
 use crate::render;
 use crate::state::Api;
 
-pub(super) fn paths() -> Paths {
-    Paths::new()
+pub(super) fn paths() -> RouteTable {
+    RouteTable::new()
         .route("/permissions", get(list).returns_list::<Permission>())
         .route(
             "/permissions/{vhost}/{user}",
@@ -46,7 +46,7 @@ async fn list(_: Administrator, query: ListQuery, State(api): State<Api>) -> Res
     let rows = metadata
         .permissions()
         .map(|(u, v, record)| render::permission(u, v, record));
-    query.answer_whole(rows.collect(), render::json)
+    query.respond_unpaged(rows.collect(), render::json)
 }
 
 async fn one(
@@ -60,7 +60,7 @@ async fn one(
     let record = metadata
         .permission(&user, &vhost)
         .ok_or(ApiError::ObjectNotFound)?;
-    Ok(query.answer_one(render::json(&render::permission(&user, &vhost, record))))
+    Ok(query.respond_one(render::json(&render::permission(&user, &vhost, record))))
 }
 
 async fn put(
@@ -70,7 +70,7 @@ async fn put(
     body: Body,
 ) -> Result<StatusCode> {
     let (vhost, user) = (VhostName::new(vhost), UserName::new(user));
-    check_ends(&api.broker().metadata(), &vhost, &user)?;
+    check_vhost_and_user(&api.broker().metadata(), &vhost, &user)?;
     body.require(&["configure", "write", "read"])?;
     let pattern = |key| body.required_text(key).map(String::into_boxed_str);
     let outcome = api
@@ -82,10 +82,10 @@ async fn put(
             read: pattern("read")?,
         })
         .await?;
-    Ok(put_answer(&outcome))
+    Ok(put_status(&outcome))
 }
 
-fn check_ends(metadata: &Metadata, vhost: &VhostName, user: &UserName) -> Result<()> {
+fn check_vhost_and_user(metadata: &Metadata, vhost: &VhostName, user: &UserName) -> Result<()> {
     if metadata.vhost(vhost).is_err() || metadata.user(user).is_none() {
         let (vhost, user) = (vhost.clone(), user.clone());
         return Err(Refusal::VhostOrUserNotFound { vhost, user }.into());
@@ -103,7 +103,7 @@ async fn delete(
         .metadata()
         .permission(&user, &vhost)
         .ok_or(ApiError::ObjectNotFound)?;
-    delete_answer(
+    delete_status(
         &api.apply(MetadataChange::ClearPermission { user, vhost })
             .await?,
     )
@@ -113,7 +113,7 @@ async fn list_topics(_: Administrator, query: ListQuery, State(api): State<Api>)
     let metadata = api.broker().metadata();
     let rows = metadata.topic_permissions();
     let rows = rows.map(|(u, v, x, record)| render::topic_permission(u, v, x, record));
-    query.answer_whole(rows.collect(), render::json)
+    query.respond_unpaged(rows.collect(), render::json)
 }
 
 async fn topics(
@@ -153,7 +153,7 @@ fn topic_list(
     if rows.is_empty() {
         return Err(ApiError::ObjectNotFound);
     }
-    Ok(query.answer_whole(rows, render::json))
+    Ok(query.respond_unpaged(rows, render::json))
 }
 
 async fn put_topic(
@@ -163,7 +163,7 @@ async fn put_topic(
     body: Body,
 ) -> Result<StatusCode> {
     let (vhost, user) = (VhostName::new(vhost), UserName::new(user));
-    check_ends(&api.broker().metadata(), &vhost, &user)?;
+    check_vhost_and_user(&api.broker().metadata(), &vhost, &user)?;
     body.require(&["exchange", "write", "read"])?;
     let exchange = body.required_text("exchange")?;
     set_topic(&api, vhost, user, &exchange, &body).await
@@ -176,7 +176,7 @@ async fn put_topic_of(
     body: Body,
 ) -> Result<StatusCode> {
     let (vhost, user) = (VhostName::new(vhost), UserName::new(user));
-    check_ends(&api.broker().metadata(), &vhost, &user)?;
+    check_vhost_and_user(&api.broker().metadata(), &vhost, &user)?;
     body.require(&["write", "read"])?;
     set_topic(&api, vhost, user, &exchange, &body).await
 }
@@ -215,7 +215,7 @@ async fn set_topic(
         .await?;
     match had_any {
         true => Ok(StatusCode::NO_CONTENT),
-        false => Ok(put_answer(&outcome)),
+        false => Ok(put_status(&outcome)),
     }
 }
 
@@ -242,11 +242,12 @@ async fn clear_topics(
     exchange: Option<ExchangeName>,
 ) -> Result<StatusCode> {
     let (vhost, user) = (VhostName::new(vhost), UserName::new(user));
-    check_ends(&api.broker().metadata(), &vhost, &user).map_err(|_| ApiError::ObjectNotFound)?;
+    check_vhost_and_user(&api.broker().metadata(), &vhost, &user)
+        .map_err(|_| ApiError::ObjectNotFound)?;
     let change = MetadataChange::ClearTopicPermission {
         user,
         vhost,
         exchange,
     };
-    delete_answer(&api.apply(change).await?)
+    delete_status(&api.apply(change).await?)
 }

@@ -7,7 +7,7 @@ use broker_core::VhostName;
 use broker_core::metadata::{MetadataChange, Vhost};
 use broker_core::policy::{PolicyForm, PolicyScope};
 
-use super::{Paths, delete_answer, put_answer};
+use super::{RouteTable, delete_status, put_status};
 use crate::access::{Administrator, Caller, Policymaker};
 use crate::body::{Body, LargeBody};
 use crate::error::{ApiError, Result};
@@ -17,8 +17,8 @@ use crate::path_params::Path;
 use crate::render;
 use crate::state::Api;
 
-pub(super) fn paths() -> Paths {
-    Paths::new()
+pub(super) fn paths() -> RouteTable {
+    RouteTable::new()
         .route(
             "/policies",
             get(list).returns_list::<management_api::Policy>(),
@@ -52,19 +52,19 @@ pub(super) fn paths() -> Paths {
 }
 
 async fn list(caller: Caller, query: ListQuery, State(api): State<Api>) -> Response {
-    shown_list(&api, &caller, &query, PolicyScope::User)
+    list_response(&api, &caller, &query, PolicyScope::User)
 }
 
 async fn operator_list(caller: Caller, query: ListQuery, State(api): State<Api>) -> Response {
-    shown_list(&api, &caller, &query, PolicyScope::Operator)
+    list_response(&api, &caller, &query, PolicyScope::Operator)
 }
 
-fn shown_list(api: &Api, caller: &Caller, query: &ListQuery, scope: PolicyScope) -> Response {
+fn list_response(api: &Api, caller: &Caller, query: &ListQuery, scope: PolicyScope) -> Response {
     let metadata = api.broker().metadata();
     let seen = metadata
         .vhosts()
-        .filter(|vhost| caller.sees(&metadata, vhost.name()));
-    query.answer_whole(
+        .filter(|vhost| caller.can_see_vhost(&metadata, vhost.name()));
+    query.respond_unpaged(
         seen.flat_map(|vhost| of_vhost(vhost, scope)).collect(),
         render::json,
     )
@@ -84,7 +84,7 @@ async fn list_of_vhost(
     query: ListQuery,
     State(api): State<Api>,
 ) -> Result<Response> {
-    shown_list_of_vhost(&api, &caller, &query, vhost, PolicyScope::User)
+    vhost_list_response(&api, &caller, &query, vhost, PolicyScope::User)
 }
 
 async fn operator_list_of_vhost(
@@ -93,10 +93,10 @@ async fn operator_list_of_vhost(
     query: ListQuery,
     State(api): State<Api>,
 ) -> Result<Response> {
-    shown_list_of_vhost(&api, &caller, &query, vhost, PolicyScope::Operator)
+    vhost_list_response(&api, &caller, &query, vhost, PolicyScope::Operator)
 }
 
-fn shown_list_of_vhost(
+fn vhost_list_response(
     api: &Api,
     caller: &Caller,
     query: &ListQuery,
@@ -105,8 +105,8 @@ fn shown_list_of_vhost(
 ) -> Result<Response> {
     let vhost = VhostName::new(vhost);
     let metadata = api.broker().metadata();
-    caller.enter(&metadata, &vhost)?;
-    Ok(query.answer_whole(of_vhost(metadata.vhost(&vhost)?, scope), render::json))
+    caller.check_vhost_access(&metadata, &vhost)?;
+    Ok(query.respond_unpaged(of_vhost(metadata.vhost(&vhost)?, scope), render::json))
 }
 
 async fn one(
@@ -115,7 +115,7 @@ async fn one(
     query: ListQuery,
     State(api): State<Api>,
 ) -> Result<Response> {
-    shown(&api, &caller, &query, vhost, &policy, PolicyScope::User)
+    policy_response(&api, &caller, &query, vhost, &policy, PolicyScope::User)
 }
 
 async fn operator_one(
@@ -124,10 +124,10 @@ async fn operator_one(
     query: ListQuery,
     State(api): State<Api>,
 ) -> Result<Response> {
-    shown(&api, &caller, &query, vhost, &policy, PolicyScope::Operator)
+    policy_response(&api, &caller, &query, vhost, &policy, PolicyScope::Operator)
 }
 
-fn shown(
+fn policy_response(
     api: &Api,
     caller: &Caller,
     query: &ListQuery,
@@ -137,10 +137,10 @@ fn shown(
 ) -> Result<Response> {
     let vhost = VhostName::new(vhost);
     let metadata = api.broker().metadata();
-    caller.enter(&metadata, &vhost)?;
+    caller.check_vhost_access(&metadata, &vhost)?;
     let found = metadata.vhost(&vhost)?.policies(scope).find(policy);
     let policy = found.ok_or(ApiError::ObjectNotFound)?;
-    Ok(query.answer_one(render::json(&render::policy(&vhost, policy))))
+    Ok(query.respond_one(render::json(&render::policy(&vhost, policy))))
 }
 
 async fn put(
@@ -173,14 +173,14 @@ async fn set(
     {
         let metadata = api.broker().metadata();
         metadata.vhost(&vhost)?;
-        caller.enter(&metadata, &vhost)?;
+        caller.check_vhost_access(&metadata, &vhost)?;
     }
     let policy = PolicyForm {
         name: name.into(),
-        pattern: body.term("pattern")?,
-        apply_to: body.term("apply-to")?,
-        definition: body.term("definition")?,
-        priority: body.term("priority")?,
+        pattern: body.policy_value("pattern")?,
+        apply_to: body.policy_value("apply-to")?,
+        definition: body.policy_value("definition")?,
+        priority: body.policy_value("priority")?,
     };
     let outcome = api
         .apply(MetadataChange::SetPolicy {
@@ -189,7 +189,7 @@ async fn set(
             policy,
         })
         .await?;
-    Ok(put_answer(&outcome))
+    Ok(put_status(&outcome))
 }
 
 async fn delete(
@@ -216,11 +216,11 @@ async fn remove(
     scope: PolicyScope,
 ) -> Result<StatusCode> {
     let vhost = VhostName::new(vhost);
-    caller.enter(&api.broker().metadata(), &vhost)?;
+    caller.check_vhost_access(&api.broker().metadata(), &vhost)?;
     let change = MetadataChange::DeletePolicy {
         vhost,
         scope,
         name: name.into(),
     };
-    delete_answer(&api.apply(change).await?)
+    delete_status(&api.apply(change).await?)
 }

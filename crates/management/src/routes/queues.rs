@@ -15,21 +15,21 @@ use serde_json::{Value, json};
 
 use super::bindings::to_destination;
 use super::consumers;
-use super::{Paths, put_answer};
+use super::{RouteTable, put_status};
 use crate::access::Caller;
-use crate::blocking::apart;
+use crate::blocking::run_blocking;
 use crate::body::Body;
 use crate::error::{ApiError, Result};
 use crate::list::ListQuery;
 use crate::methods::{delete as on_delete, get, post};
 use crate::path_params::Path;
-use crate::peers::Which;
-use crate::render::stats::{self, Histories};
+use crate::peers::ConsumerFilter;
+use crate::render::stats::{self, HistoryRanges};
 use crate::render::{self, QueueDetail};
 use crate::state::Api;
 
-pub(super) fn paths() -> Paths {
-    Paths::new()
+pub(super) fn paths() -> RouteTable {
+    RouteTable::new()
         .route(
             "/queues",
             get(list).returns_pages::<management_api::Queue>(),
@@ -54,7 +54,7 @@ pub(super) fn paths() -> Paths {
             get(bindings).returns_list::<Binding>(),
         )
         .route("/queues/{vhost}/{queue}/contents", on_delete(purge))
-        .route("/queues/{vhost}/{queue}/actions", post(act))
+        .route("/queues/{vhost}/{queue}/actions", post(run_action))
 }
 
 /// Returns the queues of a vhost, sorted by name.
@@ -65,7 +65,15 @@ fn sorted(vhost: &Vhost) -> Vec<Arc<QueueRecord>> {
 }
 
 async fn list(caller: Caller, query: ListQuery, State(api): State<Api>) -> Result<Response> {
-    apart(move || answer(&api, &query, seen(&api, &caller), listed(&query))).await
+    run_blocking(move || {
+        list_response(
+            &api,
+            &query,
+            visible_queues(&api, &caller),
+            requested_detail(&query),
+        )
+    })
+    .await
 }
 
 async fn list_detailed(
@@ -73,14 +81,22 @@ async fn list_detailed(
     query: ListQuery,
     State(api): State<Api>,
 ) -> Result<Response> {
-    apart(move || answer(&api, &query, seen(&api, &caller), QueueDetail::Detailed)).await
+    run_blocking(move || {
+        list_response(
+            &api,
+            &query,
+            visible_queues(&api, &caller),
+            QueueDetail::Detailed,
+        )
+    })
+    .await
 }
 
-fn seen(api: &Api, caller: &Caller) -> Vec<Arc<QueueRecord>> {
+fn visible_queues(api: &Api, caller: &Caller) -> Vec<Arc<QueueRecord>> {
     let metadata = api.broker().metadata();
     let seen = metadata
         .vhosts()
-        .filter(|vhost| caller.sees_into(&metadata, vhost.name()));
+        .filter(|vhost| caller.can_access_vhost(&metadata, vhost.name()));
     seen.flat_map(sorted).collect()
 }
 
@@ -91,19 +107,19 @@ async fn list_of_vhost(
     State(api): State<Api>,
 ) -> Result<Response> {
     let vhost = VhostName::new(vhost);
-    apart(move || {
+    run_blocking(move || {
         let rows = {
             let metadata = api.broker().metadata();
-            caller.enter(&metadata, &vhost)?;
+            caller.check_vhost_access(&metadata, &vhost)?;
             sorted(metadata.vhost(&vhost)?)
         };
-        answer(&api, &query, rows, listed(&query))
+        list_response(&api, &query, rows, requested_detail(&query))
     })
     .await
 }
 
 // rabbitmq: disable_stats and enable_queue_totals
-fn listed(query: &ListQuery) -> QueueDetail {
+fn requested_detail(query: &ListQuery) -> QueueDetail {
     match (
         query.is_true("disable_stats"),
         query.is_true("enable_queue_totals"),
@@ -114,17 +130,17 @@ fn listed(query: &ListQuery) -> QueueDetail {
     }
 }
 
-fn answer(
+fn list_response(
     api: &Api,
     query: &ListQuery,
     rows: Vec<Arc<QueueRecord>>,
     detail: QueueDetail,
 ) -> Result<Response> {
-    let histories = Histories::of(query);
-    query.answer_keyed(
+    let histories = HistoryRanges::of(query);
+    query.respond_keyed(
         rows,
         |record| record.name.as_str(),
-        |record| shown(api, record, detail, histories),
+        |record| render_queue(api, record, detail, histories),
         |record, field| sort_key(api, record, field),
     )
 }
@@ -155,7 +171,12 @@ fn sort_key(api: &Api, record: &QueueRecord, field: &str) -> Option<Value> {
     })
 }
 
-fn shown(api: &Api, record: &Arc<QueueRecord>, detail: QueueDetail, histories: Histories) -> Value {
+fn render_queue(
+    api: &Api,
+    record: &Arc<QueueRecord>,
+    detail: QueueDetail,
+    histories: HistoryRanges,
+) -> Value {
     let view = api.broker().queue_view(record);
     let metadata = api.broker().metadata();
     render::json(&render::queue(
@@ -176,7 +197,7 @@ pub(super) fn find(
     queue: &str,
 ) -> Result<Arc<QueueRecord>> {
     let metadata = api.broker().metadata();
-    caller.enter(&metadata, vhost)?;
+    caller.check_vhost_access(&metadata, vhost)?;
     metadata
         .vhost(vhost)?
         .queue(queue)
@@ -191,17 +212,17 @@ async fn one(
     State(api): State<Api>,
 ) -> Result<Response> {
     let record = find(&api, &caller, &VhostName::new(vhost), &queue)?;
-    let histories = Histories::of(&query);
-    let detail = match listed(&query) {
+    let histories = HistoryRanges::of(&query);
+    let detail = match requested_detail(&query) {
         QueueDetail::Listed => QueueDetail::Single,
         fewer => fewer,
     };
-    let mut shown = shown(&api, &record, detail, histories);
+    let mut shown = render_queue(&api, &record, detail, histories);
     if detail == QueueDetail::Single {
-        let consumers = consumers::all(&api, Which::of_queue(&record)).await?;
+        let consumers = consumers::all(&api, ConsumerFilter::of_queue(&record)).await?;
         shown["consumer_details"] = render::json(&consumers);
     }
-    Ok(query.answer_one(shown))
+    Ok(query.respond_one(shown))
 }
 
 async fn put(
@@ -210,7 +231,7 @@ async fn put(
     State(api): State<Api>,
     body: Body,
 ) -> Result<StatusCode> {
-    let (vhost, queue) = (VhostName::new(vhost), QueueName::cleaned(&queue));
+    let (vhost, queue) = (VhostName::new(vhost), QueueName::sanitized(&queue));
     let arguments = body.arguments()?;
     if let Some(node) = body.text("node")?
         && node != api.node()
@@ -223,7 +244,7 @@ async fn put(
         queue: queue.as_str(),
         arguments: &arguments,
     };
-    caller.permit(&api.broker().metadata(), &vhost, &operation)?;
+    caller.check_permission(&api.broker().metadata(), &vhost, &operation)?;
     let declaration = QueueDeclaration {
         vhost,
         queue,
@@ -238,7 +259,7 @@ async fn put(
         groups: 1,
         group: None,
     };
-    Ok(put_answer(
+    Ok(put_status(
         &api.apply(MetadataChange::DeclareQueue(declaration)).await?,
     ))
 }
@@ -252,7 +273,7 @@ async fn delete(
     let vhost = VhostName::new(vhost);
     let record = find(&api, &caller, &vhost, &queue)?;
     let operation = Operation::QueueDelete { queue: &queue };
-    caller.permit(&api.broker().metadata(), &vhost, &operation)?;
+    caller.check_permission(&api.broker().metadata(), &vhost, &operation)?;
     let deletion = QueueDeletion {
         vhost,
         queue: record.name.clone(),
@@ -274,9 +295,9 @@ async fn bindings(
 ) -> Result<Response> {
     let vhost = VhostName::new(vhost);
     let metadata = api.broker().metadata();
-    caller.enter(&metadata, &vhost)?;
+    caller.check_vhost_access(&metadata, &vhost)?;
     let destination = Destination::Queue(QueueName::new(queue));
-    Ok(query.answer_whole(
+    Ok(query.respond_unpaged(
         to_destination(metadata.vhost(&vhost)?, &destination),
         render::json,
     ))
@@ -290,8 +311,8 @@ async fn purge(
     let vhost = VhostName::new(vhost);
     let record = find(&api, &caller, &vhost, &queue)?;
     let operation = Operation::QueueRead { queue: &queue };
-    caller.permit(&api.broker().metadata(), &vhost, &operation)?;
-    if !record.is_open_to(None) {
+    caller.check_permission(&api.broker().metadata(), &vhost, &operation)?;
+    if !record.is_accessible_from(None) {
         let queue = record.name.clone();
         return Err(Refusal::ResourceLocked { queue, vhost }.into());
     }
@@ -302,7 +323,7 @@ async fn purge(
 
 /// Rejects every action, because queues support none.
 // rabbitmq: `sync` and `cancel_sync` were removed with mirrored queues
-async fn act(
+async fn run_action(
     caller: Caller,
     Path((vhost, queue)): Path<(String, String)>,
     State(api): State<Api>,

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Response;
-use broker::observe::{LogView, MemberView, MembersFault};
+use broker::observe::{LogView, MemberView, ReplicaChangeError};
 use broker_core::VhostName;
 use broker_core::metadata::QueueRecord;
 use broker_core::settings::QueueKind;
@@ -18,7 +18,7 @@ use futures::future::join_all;
 use management_api::Health;
 use serde_json::{Value, json};
 
-use super::Paths;
+use super::RouteTable;
 use super::queues::find;
 use crate::access::{Administrator, Caller};
 use crate::body::Body;
@@ -28,8 +28,8 @@ use crate::methods::{delete as on_delete, get, post};
 use crate::path_params::Path;
 use crate::state::Api;
 
-pub(super) fn paths() -> Paths {
-    Paths::new()
+pub(super) fn paths() -> RouteTable {
+    RouteTable::new()
         .route("/queues/quorum/{vhost}/{queue}/status", get(status))
         .route(
             "/queues/quorum/{vhost}/{queue}/replicas/add",
@@ -72,27 +72,31 @@ async fn status(
 ) -> Result<Response> {
     let record = find(&api, &caller, &VhostName::new(vhost), &queue)?;
     if record.kind != QueueKind::Quorum {
-        return Ok(super::health::answer(Health::failed(
+        return Ok(super::health::health_response(Health::failed(
             "classic_queue_not_supported",
         )));
     }
     let members = api.broker().members_of(record.id).await;
-    let has_leader = members.iter().any(|member| member.leads);
+    let has_leader = members.iter().any(|member| member.is_leader);
     let shown = match members.is_empty() {
-        true => vec![alone(&api, &record, api.broker().log_of(record.id))],
+        true => vec![render_standalone_member(
+            &api,
+            &record,
+            api.broker().log_of(record.id),
+        )],
         false => {
             let members = members.iter();
             members
-                .map(|member| shown(&api, &record, member, has_leader))
+                .map(|member| render_member(&api, &record, member, has_leader))
                 .collect()
         }
     };
-    Ok(query.answer_whole(shown, Value::clone))
+    Ok(query.respond_unpaged(shown, Value::clone))
 }
 
 /// Renders a member with the column names of `rabbitmq-queues quorum_status`.
-fn shown(api: &Api, record: &QueueRecord, member: &MemberView, has_leader: bool) -> Value {
-    let state = match (member.copy, member.leads) {
+fn render_member(api: &Api, record: &QueueRecord, member: &MemberView, has_leader: bool) -> Value {
+    let state = match (member.replica, member.is_leader) {
         (None, _) => "noproc",
         (Some(_), true) => "leader",
         (Some(_), false) if has_leader => "follower",
@@ -101,18 +105,18 @@ fn shown(api: &Api, record: &QueueRecord, member: &MemberView, has_leader: bool)
     let mut shown = json!({
         "Node Name": api.node_name(member.node),
         "Raft State": state,
-        "Membership": match member.copy.is_none_or(|copy| copy.votes) {
+        "Membership": match member.replica.is_none_or(|copy| copy.is_voter) {
             true => "voter",
             false => "promotable",
         },
         "Group": record.group,
     });
-    if let Some(copy) = member.copy {
+    if let Some(copy) = member.replica {
         shown["Last Log Index"] = json!(copy.last_index);
         shown["Last Written"] = json!(copy.last_index);
         shown["Last Applied"] = json!(copy.applied_index);
         shown["Commit Index"] = json!(copy.commit_index);
-        shown["Snapshot Index"] = json!(copy.saved_index);
+        shown["Snapshot Index"] = json!(copy.checkpoint_index);
         shown["Term"] = json!(copy.term);
         shown["Messages"] = json!(copy.messages);
     }
@@ -120,7 +124,7 @@ fn shown(api: &Api, record: &QueueRecord, member: &MemberView, has_leader: bool)
 }
 
 /// Renders the only member of a queue on a standalone node.
-fn alone(api: &Api, record: &QueueRecord, log: Option<LogView>) -> Value {
+fn render_standalone_member(api: &Api, record: &QueueRecord, log: Option<LogView>) -> Value {
     let mut shown = json!({
         "Node Name": api.node(),
         "Raft State": "leader",
@@ -132,7 +136,7 @@ fn alone(api: &Api, record: &QueueRecord, log: Option<LogView>) -> Value {
         shown["Last Written"] = json!(log.last_index);
         shown["Last Applied"] = json!(log.applied_index);
         shown["Commit Index"] = json!(log.commit_index);
-        shown["Snapshot Index"] = json!(log.saved_index);
+        shown["Snapshot Index"] = json!(log.checkpoint_index);
     }
     shown
 }
@@ -155,10 +159,10 @@ fn node_of(api: &Api, body: &Body) -> Result<u64> {
 
 fn group_of(api: &Api, record: &QueueRecord) -> Result<u32> {
     let group = api.broker().group_of(record.id).map(|view| view.group);
-    group.ok_or_else(|| ApiError::bad_request(MembersFault::NotReplicated.to_string()))
+    group.ok_or_else(|| ApiError::bad_request(ReplicaChangeError::NotReplicated.to_string()))
 }
 
-fn outcome(done: Result<(), MembersFault>, status: StatusCode) -> Result<StatusCode> {
+fn outcome(done: Result<(), ReplicaChangeError>, status: StatusCode) -> Result<StatusCode> {
     match done {
         Ok(()) => Ok(status),
         Err(fault) => Err(ApiError::bad_request(fault.to_string())),
@@ -215,7 +219,7 @@ async fn transfer_leader(
 
 /// Returns one queue of each replica group that has any, by group number. All queues of a group
 /// have the same members.
-pub(super) fn one_of_each_group(api: &Api) -> BTreeMap<u32, Arc<QueueRecord>> {
+pub(super) fn one_queue_per_group(api: &Api) -> BTreeMap<u32, Arc<QueueRecord>> {
     let mut firsts = BTreeMap::new();
     for record in api
         .broker()
@@ -285,8 +289,11 @@ async fn shrink(
 
 /// Renders the result and the new size of each group, under the name of one of its queues. A group
 /// without queues is listed only if its change failed.
-fn results(api: &Api, changed: Vec<(u32, usize, Result<(), MembersFault>)>) -> axum::Json<Value> {
-    let queues = one_of_each_group(api);
+fn results(
+    api: &Api,
+    changed: Vec<(u32, usize, Result<(), ReplicaChangeError>)>,
+) -> axum::Json<Value> {
+    let queues = one_queue_per_group(api);
     let shown = changed.into_iter().filter_map(|(group, size, done)| {
         let (vhost, name) = match queues.get(&group) {
             Some(record) => (record.vhost.to_string(), record.name.to_string()),

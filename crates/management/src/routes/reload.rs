@@ -6,29 +6,29 @@ use axum::response::{IntoResponse, Response};
 use broker_core::metadata::{FileDefaults, FilePolicy};
 use serde::Deserialize;
 
-use super::Paths;
+use super::RouteTable;
 use crate::access::{Administrator, Monitor};
-use crate::blocking::apart;
+use crate::blocking::run_blocking;
 use crate::error::{ApiError, Result};
 use crate::methods::{get, post};
 use crate::render;
 use crate::request_body::{LARGE_BYTES_MAX, RequestBody};
 use crate::state::Api;
 
-pub(super) fn paths() -> Paths {
-    Paths::new()
+pub(super) fn paths() -> RouteTable {
+    RouteTable::new()
         .route("/reload", get(status).post(reload))
         .route("/policy-files/plan", post(plan))
 }
 
 async fn status(_: Monitor, State(api): State<Api>) -> Result<Response> {
-    let door = api.reload_door().ok_or(ApiError::ObjectNotFound)?;
+    let door = api.reload_handle().ok_or(ApiError::ObjectNotFound)?;
     Ok(Json(door.status()).into_response())
 }
 
 /// Reloads the files. Returns 200 with the status, or 400 with the errors in the files.
 async fn reload(Administrator(caller): Administrator, State(api): State<Api>) -> Result<Response> {
-    let door = api.reload_door().ok_or(ApiError::ObjectNotFound)?;
+    let door = api.reload_handle().ok_or(ApiError::ObjectNotFound)?;
     tracing::info!(user = %caller.user, "reload requested through the HTTP API");
     let status = door.reload().await;
     let faults = [&status.configuration.faults, &status.policies.faults];
@@ -40,7 +40,7 @@ async fn reload(Administrator(caller): Administrator, State(api): State<Api>) ->
 }
 
 #[derive(Deserialize)]
-struct Files {
+struct PlanRequest {
     #[serde(default)]
     policies: Vec<FilePolicy>,
     #[serde(default)]
@@ -50,9 +50,9 @@ struct Files {
 /// Returns the changes that these policies would cause if they replaced the current file policies.
 async fn plan(_: Administrator, State(api): State<Api>, body: RequestBody) -> Result<Response> {
     let body = body.read(LARGE_BYTES_MAX).await?;
-    let files: Files =
+    let files: PlanRequest =
         serde_json::from_slice(&body).map_err(|error| ApiError::bad_request(error.to_string()))?;
-    apart(move || {
+    run_blocking(move || {
         // Plan on a copy of the metadata, so that the lock is not held meanwhile.
         let metadata = api.broker().metadata().clone();
         let plan = metadata.plan_file_policies(&files.policies, &files.defaults)?;

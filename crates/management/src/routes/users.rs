@@ -10,9 +10,9 @@ use broker_core::metadata::MetadataChange;
 use management_api::User;
 use serde_json::{Value, json};
 
-use super::{Paths, delete_answer, put_answer};
+use super::{RouteTable, delete_status, put_status};
 use crate::access::Administrator;
-use crate::body::{Body, LargeBody, decoded};
+use crate::body::{Body, LargeBody, decode_base64};
 use crate::error::{ApiError, Result};
 use crate::list::ListQuery;
 use crate::methods::{get, post};
@@ -20,8 +20,8 @@ use crate::path_params::Path;
 use crate::render;
 use crate::state::Api;
 
-pub(super) fn paths() -> Paths {
-    Paths::new()
+pub(super) fn paths() -> RouteTable {
+    RouteTable::new()
         .route("/users", get(list).returns_pages::<User>())
         .route("/users/without-permissions", get(without_permissions))
         .route("/users/bulk-delete", post(bulk_delete))
@@ -39,7 +39,7 @@ async fn list(_: Administrator, query: ListQuery, State(api): State<Api>) -> Res
     let rows = metadata
         .users()
         .map(|(name, user)| render::user(name, user, metadata.user_limits(name)));
-    query.answer(rows.collect(), |user| &user.name, render::json)
+    query.respond(rows.collect(), |user| &user.name, render::json)
 }
 
 async fn without_permissions(
@@ -53,7 +53,7 @@ async fn without_permissions(
         .users()
         .filter(|(name, _)| has_none(name))
         .map(|(name, user)| render::user(name, user, metadata.user_limits(name)));
-    query.answer(rows.collect(), |user| &user.name, render::json)
+    query.respond(rows.collect(), |user| &user.name, render::json)
 }
 
 async fn one(
@@ -65,7 +65,7 @@ async fn one(
     let name = UserName::new(user);
     let metadata = api.broker().metadata();
     let user = metadata.user(&name).ok_or(ApiError::ObjectNotFound)?;
-    Ok(query.answer_one(render::json(&render::user(
+    Ok(query.respond_one(render::json(&render::user(
         &name,
         user,
         metadata.user_limits(&name),
@@ -91,11 +91,11 @@ async fn put(
             tags: tags(&body)?,
         })
         .await?;
-    if let Some(limits) = body.term("limits")? {
+    if let Some(limits) = body.policy_value("limits")? {
         api.apply(MetadataChange::SetUserLimits { user, limits })
             .await?;
     }
-    Ok(put_answer(&outcome))
+    Ok(put_status(&outcome))
 }
 
 /// Returns whether the user has the tag `protected`, which forbids changing or deleting it through
@@ -114,7 +114,7 @@ fn protected() -> ApiError {
 /// Returns the tags in the body. Older tools send a boolean `administrator` field instead.
 // rabbitmq: management, PUT of a user
 fn tags(body: &Body) -> Result<Vec<Box<str>>> {
-    match (body.term("tags")?, body.get("administrator")) {
+    match (body.policy_value("tags")?, body.get("administrator")) {
         (Some(tags), _) => Ok(parse_tags(&tags)),
         (None, Some(_)) if body.flag("administrator")? => Ok(vec!["administrator".into()]),
         (None, Some(_)) => Ok(Vec::new()),
@@ -139,7 +139,7 @@ fn credentials(body: &Body) -> Result<(Box<str>, Box<str>)> {
         ));
     }
     let hash = if let Some(hash) = body.text("password_hash")? {
-        decoded(hash)?;
+        decode_base64(hash)?;
         hash.split_ascii_whitespace().collect()
     } else {
         match body.text("password")? {
@@ -161,7 +161,7 @@ async fn delete(
     if is_protected(&api, &user) {
         return Err(protected());
     }
-    delete_answer(&api.apply(MetadataChange::DeleteUser { user }).await?)
+    delete_status(&api.apply(MetadataChange::DeleteUser { user }).await?)
 }
 
 async fn bulk_delete(
@@ -193,7 +193,7 @@ async fn permissions(
     metadata.user(&name).ok_or(ApiError::ObjectNotFound)?;
     let of_user = metadata.permissions().filter(|(user, _, _)| **user == name);
     let rows = of_user.map(|(user, vhost, record)| render::permission(user, vhost, record));
-    Ok(query.answer_whole(rows.collect(), render::json))
+    Ok(query.respond_unpaged(rows.collect(), render::json))
 }
 
 async fn topic_permissions(
@@ -209,7 +209,7 @@ async fn topic_permissions(
         .topic_permissions()
         .filter(|(user, _, _, _)| **user == name);
     let rows = of_user.map(|(u, v, x, record)| render::topic_permission(u, v, x, record));
-    Ok(query.answer_whole(rows.collect(), render::json))
+    Ok(query.respond_unpaged(rows.collect(), render::json))
 }
 
 /// Returns an empty list for any existing user. Listing queues by owner is not implemented.
@@ -237,7 +237,7 @@ mod tests {
     fn a_password_is_stored_as_a_salted_hash() {
         let (hash, algorithm) = credentials(&body(r#"{"password":"secret"}"#)).expect("a hash");
         assert_eq!(&*algorithm, "rabbit_password_hashing_sha256");
-        let stored = HashedPassword::read(HashingAlgorithm::default(), &hash).expect("readable");
+        let stored = HashedPassword::parse(HashingAlgorithm::default(), &hash).expect("readable");
         assert!(stored.matches(b"secret") && !stored.matches(b"other"));
     }
 

@@ -10,19 +10,19 @@ use broker_core::metadata::{MetadataChange, VhostRecord};
 use management_api::Vhost;
 use serde_json::{Value, json};
 
-use super::{Paths, delete_answer, put_answer};
+use super::{RouteTable, delete_status, put_status};
 use crate::access::{Administrator, Caller};
-use crate::blocking::apart;
+use crate::blocking::run_blocking;
 use crate::body::Body;
 use crate::error::{ApiError, Result};
 use crate::list::ListQuery;
 use crate::methods::{get, post};
 use crate::path_params::Path;
-use crate::render::{self, VhostOctets, stats::Histories};
+use crate::render::{self, VhostBytes, stats::HistoryRanges};
 use crate::state::Api;
 
-pub(super) fn paths() -> Paths {
-    Paths::new()
+pub(super) fn paths() -> RouteTable {
+    RouteTable::new()
         .route("/vhosts", get(list).returns_pages::<Vhost>())
         .route(
             "/vhosts/{vhost}",
@@ -45,20 +45,20 @@ async fn list(caller: Caller, query: ListQuery, State(api): State<Api>) -> Resul
         let metadata = api.broker().metadata();
         let seen = metadata
             .vhosts()
-            .filter(|vhost| caller.sees(&metadata, vhost.name()));
+            .filter(|vhost| caller.can_see_vhost(&metadata, vhost.name()));
         seen.map(|vhost| vhost.name().clone()).collect()
     };
-    apart(move || {
+    run_blocking(move || {
         let (traffic, _) = api.broker().traffic();
-        let octets = render::octets_by_vhost(&api);
-        let histories = Histories::of(&query);
-        query.answer(
+        let octets = render::bytes_by_vhost(&api);
+        let histories = HistoryRanges::of(&query);
+        query.respond(
             names,
             |name| name.as_str(),
             |name| {
                 let traffic = traffic.get(name).copied().unwrap_or_default();
                 let octets = octets.get(name).copied().unwrap_or_default();
-                let shown = shown(&api, name, (&traffic, &octets), histories);
+                let shown = render_vhost(&api, name, (&traffic, &octets), histories);
                 // The vhost was deleted while the list was being rendered.
                 shown.unwrap_or_else(|| json!({"name": name.as_str()}))
             },
@@ -76,17 +76,17 @@ async fn one(
     let name = VhostName::new(vhost);
     let (traffic, _) = api.broker().traffic();
     let traffic = traffic.get(&name).copied().unwrap_or_default();
-    let octets = render::octets_by_vhost(&api);
+    let octets = render::bytes_by_vhost(&api);
     let octets = octets.get(&name).copied().unwrap_or_default();
-    let shown = shown(&api, &name, (&traffic, &octets), Histories::of(&query));
-    Ok(query.answer_one(shown.ok_or(ApiError::ObjectNotFound)?))
+    let shown = render_vhost(&api, &name, (&traffic, &octets), HistoryRanges::of(&query));
+    Ok(query.respond_one(shown.ok_or(ApiError::ObjectNotFound)?))
 }
 
-fn shown(
+fn render_vhost(
     api: &Api,
     name: &VhostName,
-    (traffic, octets): (&TrafficCounts, &VhostOctets),
-    histories: Histories,
+    (traffic, octets): (&TrafficCounts, &VhostBytes),
+    histories: HistoryRanges,
 ) -> Option<Value> {
     let metadata = api.broker().metadata();
     let vhost = metadata.vhost(name).ok()?;
@@ -127,7 +127,7 @@ async fn put(
         })
         .await?;
     }
-    Ok(put_answer(&outcome))
+    Ok(put_status(&outcome))
 }
 
 /// Builds the record for a `PUT`. Description, tags and default queue type are replaced. Tracing is
@@ -151,7 +151,7 @@ fn record(body: &Body, current: Option<&VhostRecord>) -> Result<VhostRecord> {
     Ok(VhostRecord {
         description: body.text("description")?.unwrap_or_default().into(),
         tags: body
-            .term("tags")?
+            .policy_value("tags")?
             .as_ref()
             .map(parse_tags)
             .unwrap_or_default(),
@@ -167,7 +167,7 @@ async fn delete(
     State(api): State<Api>,
 ) -> Result<StatusCode> {
     let vhost = VhostName::new(vhost);
-    delete_answer(&api.apply(MetadataChange::DeleteVhost { vhost }).await?)
+    delete_status(&api.apply(MetadataChange::DeleteVhost { vhost }).await?)
 }
 
 async fn permissions(
@@ -183,7 +183,7 @@ async fn permissions(
         .map_err(|_| ApiError::ObjectNotFound)?;
     let of_vhost = metadata.permissions().filter(|(_, of, _)| **of == vhost);
     let rows = of_vhost.map(|(user, vhost, record)| render::permission(user, vhost, record));
-    Ok(query.answer_whole(rows.collect(), render::json))
+    Ok(query.respond_unpaged(rows.collect(), render::json))
 }
 
 async fn topic_permissions(
@@ -201,7 +201,7 @@ async fn topic_permissions(
         .topic_permissions()
         .filter(|(_, of, _, _)| **of == vhost);
     let rows = of_vhost.map(|(u, v, x, record)| render::topic_permission(u, v, x, record));
-    Ok(query.answer_whole(rows.collect(), render::json))
+    Ok(query.respond_unpaged(rows.collect(), render::json))
 }
 
 async fn protection(

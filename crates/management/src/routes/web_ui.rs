@@ -8,14 +8,14 @@ use crate::methods::get;
 use crate::state::Api;
 
 /// The content security policy: no resources from other origins, and no embedding in frames.
-const SECURITY: &str =
+const SECURITY_POLICY: &str =
     "default-src 'self'; frame-ancestors 'none'; base-uri 'none'; form-action 'none'";
 
 const INDEX: &str = include_str!("../../ui/index.html");
 
 const HTML: &str = "text/html; charset=utf-8";
 const STYLE: &str = "text/css; charset=utf-8";
-const DRAWING: &str = "image/svg+xml";
+const SVG: &str = "image/svg+xml";
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 
 macro_rules! files {
@@ -28,7 +28,7 @@ macro_rules! files {
 const FILES: &[(&str, &str, &str)] = files![
     "index.html": HTML,
     "style.css": STYLE,
-    "icon.svg": DRAWING,
+    "icon.svg": SVG,
     "admin.js": SCRIPT,
     "api.js": SCRIPT,
     "app.js": SCRIPT,
@@ -62,7 +62,7 @@ pub(super) fn paths(prefix: &str) -> Router<Api> {
 fn page(kind: &'static str, text: &'static str) -> Response {
     let headers = [
         (header::CONTENT_TYPE, kind),
-        (header::CONTENT_SECURITY_POLICY, SECURITY),
+        (header::CONTENT_SECURITY_POLICY, SECURITY_POLICY),
     ];
     (headers, text).into_response()
 }

@@ -7,40 +7,40 @@
 
 use std::collections::{HashMap, VecDeque};
 
-use broker::observe::QueueEnds;
+use broker::observe::QueueIdRange;
 use broker_core::metadata::QueueId;
 
 /// The maximum number of points per queue. Each takes 16 bytes.
-const NOTES_MAX: usize = 64;
+const POINTS_MAX: usize = 64;
 
 /// The timelines of all queues that have messages.
 #[derive(Debug, Default)]
-pub(crate) struct Ages {
-    queues: HashMap<QueueId, Notes>,
+pub(crate) struct MessageAges {
+    queues: HashMap<QueueId, AgeTimeline>,
     pass: u64,
 }
 
 #[derive(Debug, Default)]
-struct Notes {
+struct AgeTimeline {
     /// Pairs of the newest entry number and the time at which it was seen, oldest first.
-    notes: VecDeque<(u64, u64)>,
+    points: VecDeque<(u64, u64)>,
     pass: u64,
 }
 
-impl Ages {
-    pub(super) fn begin(&mut self) {
+impl MessageAges {
+    pub(super) fn begin_pass(&mut self) {
         self.pass += 1;
     }
 
-    pub(super) fn note(&mut self, queue: QueueId, at_ms: u64, ends: QueueEnds) {
+    pub(super) fn record(&mut self, queue: QueueId, at_ms: u64, ends: QueueIdRange) {
         let pass = self.pass;
         let notes = self.queues.entry(queue).or_default();
         notes.pass = pass;
-        notes.note(at_ms, ends);
+        notes.record(at_ms, ends);
     }
 
     /// Forgets queues that the pass found empty.
-    pub(super) fn end(&mut self) {
+    pub(super) fn end_pass(&mut self) {
         let pass = self.pass;
         self.queues.retain(|_, notes| notes.pass == pass);
     }
@@ -48,30 +48,30 @@ impl Ages {
     /// Returns a time at which the message with this entry number was already in the queue; `None`
     /// if it arrived after the last pass.
     pub(crate) fn since_ms(&self, queue: QueueId, entry: u64) -> Option<u64> {
-        let notes = &self.queues.get(&queue)?.notes;
+        let notes = &self.queues.get(&queue)?.points;
         let at = notes.partition_point(|(newest, _)| *newest < entry);
         notes.get(at).map(|(_, at_ms)| *at_ms)
     }
 }
 
-impl Notes {
-    fn note(&mut self, at_ms: u64, ends: QueueEnds) {
+impl AgeTimeline {
+    fn record(&mut self, at_ms: u64, ends: QueueIdRange) {
         // Drop the points whose messages have all left the queue.
         while self
-            .notes
+            .points
             .front()
             .is_some_and(|(newest, _)| *newest < ends.oldest)
         {
-            self.notes.pop_front();
+            self.points.pop_front();
         }
         if self
-            .notes
+            .points
             .back()
             .is_none_or(|(newest, _)| *newest < ends.newest)
         {
-            self.notes.push_back((ends.newest, at_ms));
+            self.points.push_back((ends.newest, at_ms));
         }
-        if self.notes.len() > NOTES_MAX {
+        if self.points.len() > POINTS_MAX {
             self.thin();
         }
     }
@@ -79,9 +79,9 @@ impl Notes {
     /// Drops every second point in the older half. The first point is kept, because it dates the
     /// oldest message.
     fn thin(&mut self) {
-        let half = self.notes.len() / 2;
+        let half = self.points.len() / 2;
         let mut at = 0;
-        self.notes.retain(|_| {
+        self.points.retain(|_| {
             at += 1;
             at > half || at % 2 == 1
         });
@@ -94,19 +94,19 @@ mod tests {
 
     const QUEUE: QueueId = QueueId(1);
 
-    fn noted(passes: &[(u64, u64, u64)]) -> Ages {
-        let mut ages = Ages::default();
+    fn noted(passes: &[(u64, u64, u64)]) -> MessageAges {
+        let mut ages = MessageAges::default();
         for (at_ms, oldest, newest) in passes {
-            ages.begin();
-            ages.note(
+            ages.begin_pass();
+            ages.record(
                 QUEUE,
                 *at_ms,
-                QueueEnds {
+                QueueIdRange {
                     oldest: *oldest,
                     newest: *newest,
                 },
             );
-            ages.end();
+            ages.end_pass();
         }
         ages
     }
@@ -122,8 +122,8 @@ mod tests {
     #[test]
     fn a_queue_that_was_empty_in_between_begins_anew() {
         let mut ages = noted(&[(5, 1, 10)]);
-        ages.begin();
-        ages.end();
+        ages.begin_pass();
+        ages.end_pass();
         assert_eq!(ages.since_ms(QUEUE, 10), None);
     }
 
@@ -131,7 +131,7 @@ mod tests {
     fn notes_are_bounded_and_the_oldest_one_stays() {
         let passes: Vec<_> = (1..=1_000).map(|at| (at * 5, 1, at)).collect();
         let ages = noted(&passes);
-        assert!(ages.queues[&QUEUE].notes.len() <= NOTES_MAX);
+        assert!(ages.queues[&QUEUE].points.len() <= POINTS_MAX);
         assert_eq!(ages.since_ms(QUEUE, 1), Some(5));
         assert_eq!(ages.since_ms(QUEUE, 1_000), Some(5_000));
     }

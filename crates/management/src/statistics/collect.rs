@@ -4,13 +4,13 @@ use std::collections::HashMap;
 use std::path::Path;
 
 use broker::Broker;
-use broker::observe::QueueEnds;
+use broker::observe::QueueIdRange;
 use broker_core::metadata::{ConnectionId, QueueId};
 use broker_core::{ExchangeName, VhostName};
 use parking_lot::Mutex;
 
 use super::{Statistics, churn_values, message_values, traffic_values};
-use crate::process::Process;
+use crate::process::ProcessStats;
 use crate::time::now_ms;
 
 /// Runs one sampling pass. It reads the broker before it locks the statistics, so that their
@@ -20,7 +20,7 @@ pub(crate) fn sample(broker: &Broker, data_dir: &Path, statistics: &Mutex<Statis
     // Read before the counters, so that a deleted vhost's counts are never attributed to its
     // successor.
     let generations = broker.vhost_generations();
-    let look = Look::at(broker, data_dir);
+    let look = CounterSnapshot::read(broker, data_dir);
     let mut statistics = statistics.lock();
     statistics.forget_replaced_vhosts(generations);
     let Statistics {
@@ -35,51 +35,51 @@ pub(crate) fn sample(broker: &Broker, data_dir: &Path, statistics: &Mutex<Statis
         ages,
         ..
     } = &mut *statistics;
-    queues.begin();
+    queues.begin_pass();
     for (queue, values) in look.queues {
         queues.sample(queue, at_ms, values);
     }
     for queue in look.unused_queues {
         queues.sample(queue, at_ms, [0; 14]);
     }
-    queues.end();
-    ages.begin();
-    for (queue, ends) in look.ends {
-        ages.note(queue, at_ms, ends);
+    queues.end_pass();
+    ages.begin_pass();
+    for (queue, ends) in look.entry_ranges {
+        ages.record(queue, at_ms, ends);
     }
-    ages.end();
-    channels.begin();
+    ages.end_pass();
+    channels.begin_pass();
     for (channel, values) in look.channels {
         channels.sample(channel, at_ms, values);
     }
-    channels.end();
-    connections.begin();
+    channels.end_pass();
+    connections.begin_pass();
     for (connection, values) in look.connections {
         connections.sample(connection, at_ms, values);
     }
-    connections.end();
-    exchanges.begin();
+    connections.end_pass();
+    exchanges.begin_pass();
     for (exchange, values) in look.exchanges {
         exchanges.sample(exchange, at_ms, values);
     }
-    exchanges.end();
-    vhosts.begin();
+    exchanges.end_pass();
+    vhosts.begin_pass();
     for (vhost, values) in look.vhosts {
         vhosts.sample(vhost, at_ms, values);
     }
-    vhosts.end();
+    vhosts.end_pass();
     node.push(at_ms, look.node);
     churn.push(at_ms, look.churn);
     process.push(at_ms, look.process);
 }
 
 /// The values of one pass.
-struct Look {
+struct CounterSnapshot {
     queues: Vec<(QueueId, [u64; 14])>,
     /// The queues whose values are all zero, of which there may be thousands.
     unused_queues: Vec<QueueId>,
     /// The oldest and newest entry numbers of each queue that has messages.
-    ends: Vec<(QueueId, QueueEnds)>,
+    entry_ranges: Vec<(QueueId, QueueIdRange)>,
     channels: Vec<(u64, [u64; 14])>,
     connections: Vec<(ConnectionId, [u64; 2])>,
     exchanges: Vec<((VhostName, ExchangeName), [u64; 2])>,
@@ -89,11 +89,11 @@ struct Look {
     process: [u64; 4],
 }
 
-impl Look {
-    fn at(broker: &Broker, data_dir: &Path) -> Self {
+impl CounterSnapshot {
+    fn read(broker: &Broker, data_dir: &Path) -> Self {
         let (mut queues, mut unused_queues) = (Vec::new(), Vec::new());
         let mut messages: HashMap<QueueId, [u64; 3]> = HashMap::new();
-        broker.each_queue(|queue, counts, traffic| {
+        broker.for_each_queue(|queue, counts, traffic| {
             let held = message_values(counts);
             if held != [0; 3] {
                 messages.insert(queue, held);
@@ -104,7 +104,7 @@ impl Look {
             }
         });
         let with_messages = messages.keys();
-        let ends = with_messages.filter_map(|queue| Some((*queue, broker.queue_ends(*queue)?)));
+        let ends = with_messages.filter_map(|queue| Some((*queue, broker.queue_id_range(*queue)?)));
         let ends = ends.collect();
         let (by_vhost, total) = broker.traffic();
         let mut vhosts = Vec::new();
@@ -133,13 +133,13 @@ impl Look {
             .flat_map(|connection| connection.channels());
         let octets = connections
             .iter()
-            .map(|view| (view.id(), [view.received().0, view.sent().octets]))
+            .map(|view| (view.id(), [view.received().0, view.sent().bytes]))
             .collect();
-        let process = Process::look(data_dir);
+        let process = ProcessStats::read(data_dir);
         Self {
             queues,
             unused_queues,
-            ends,
+            entry_ranges: ends,
             channels: channels
                 .map(|channel| (channel.id(), traffic_values(&channel.traffic(), [0; 3])))
                 .collect(),

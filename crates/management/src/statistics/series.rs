@@ -22,7 +22,7 @@ impl<const N: usize> Default for Series<N> {
 
 /// The range of past samples that a query requests: their maximum age and their spacing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct History {
+pub(crate) struct HistoryRange {
     pub(crate) age_ms: u64,
     pub(crate) increment_ms: u64,
 }
@@ -66,7 +66,7 @@ impl<const N: usize> Series<N> {
     }
 
     /// Returns the rate, with samples and averages if a history is requested.
-    pub(crate) fn details(&self, counter: usize, history: Option<History>) -> Rate {
+    pub(crate) fn details(&self, counter: usize, history: Option<HistoryRange>) -> Rate {
         let rate = self.rate(counter);
         let Some(history) = history else {
             return Rate {
@@ -94,7 +94,7 @@ impl<const N: usize> Series<N> {
 
     /// Returns samples that are at least the increment apart and no older than the age, newest
     /// first.
-    fn history(&self, counter: usize, history: History) -> Vec<Sample> {
+    fn history(&self, counter: usize, history: HistoryRange) -> Vec<Sample> {
         let Some((newest_ms, _)) = self.samples.back() else {
             return Vec::new();
         };
@@ -154,7 +154,7 @@ mod tests {
 
     #[test]
     fn before_the_first_sample_there_was_nothing() {
-        let history = History {
+        let history = HistoryRange {
             age_ms: 60_000,
             increment_ms: 5_000,
         };
@@ -168,7 +168,7 @@ mod tests {
 
     #[test]
     fn a_history_is_cut_by_age_and_thinned_by_increment() {
-        let history = History {
+        let history = HistoryRange {
             age_ms: 20_000,
             increment_ms: 10_000,
         };

@@ -39,7 +39,7 @@ async fn a_connection_is_listed_by_its_ends_and_closed_with_a_reason() {
             reason: "too old".into(),
         },
     };
-    assert_eq!(session.signal().await, expected);
+    assert_eq!(session.next_signal().await, expected);
     session.close().await;
     admin
         .get(&format!("/api/connections/{NAME}"))
@@ -72,7 +72,7 @@ async fn all_connections_of_a_user_are_closed_at_once() {
         .expect_status(204);
     for session in [&one, &other] {
         assert!(matches!(
-            session.signal().await,
+            session.next_signal().await,
             Signal::CloseConnection { .. }
         ));
     }

@@ -10,7 +10,7 @@ use auth::{
     AuthPolicy, Authenticator, HashedPassword, HashingAlgorithm, UserDirectory, UserRecord,
 };
 use broker::{Broker, BrokerOptions, Outbox, Outgoing, SessionOptions};
-use broker_core::metadata::beginning;
+use broker_core::metadata::initial_changes;
 use broker_core::{UserName, VhostName};
 use management::{ListenerInfo, Management, ManagementOptions};
 use tokio_util::sync::CancellationToken;
@@ -26,7 +26,7 @@ pub(crate) async fn open(data_dir: &Path) -> Broker {
     let (user, vhost) = (UserName::new("guest"), VhostName::new("/"));
     let hash = HashedPassword::new(HashingAlgorithm::default(), b"guest");
     let algorithm = HashingAlgorithm::default().name();
-    let changes = beginning(&vhost, &user, hash.to_string().into(), algorithm.into());
+    let changes = initial_changes(&vhost, &user, hash.to_string().into(), algorithm.into());
     for change in changes {
         broker.apply(&change).await.expect("a change");
     }
@@ -50,7 +50,7 @@ pub(crate) fn serve(
     let metrics_server = management.bind_metrics(loopback(0)).expect("a port");
     let api = api_server.local_addr().expect("an address");
     let metrics = metrics_server.local_addr().expect("an address");
-    management.announce(vec![
+    management.register_listeners(vec![
         ListenerInfo {
             protocol: "amqp",
             address: loopback(AMQP_PORT),

@@ -14,22 +14,22 @@ use amqp::{
     encode_method, encode_method_with_table,
 };
 
-use super::ClientFault;
-use super::handshake::{ServerIdentity, Tuned};
-use super::socket::Link;
+use super::ClientError;
+use super::handshake::{ServerIdentity, Tuning};
+use super::socket::Socket;
 use crate::clock::{NS_PER_SECOND, now_ns};
 
 /// The most bytes in one write, and roughly the most that are buffered for writing.
 pub(crate) const WRITE_BYTES_MAX: usize = 128 * 1024;
 /// The frame size limit until `connection.tune`.
 const FRAME_BYTES_BEFORE_TUNING: u32 = 131_072;
-const ANSWER_SECONDS_MAX: u64 = 60;
+const REPLY_SECONDS_MAX: u64 = 60;
 const CLOSE_SECONDS_MAX: u64 = 5;
 const REPLY_SUCCESS: u16 = 200;
 
 pub(crate) struct Connection {
-    link: Link,
-    pub(crate) input: Input,
+    socket: Socket,
+    pub(crate) input: ReadBuffer,
     /// Encoded frames that have not been written yet.
     pub(crate) out: Vec<u8>,
     written: usize,
@@ -39,18 +39,18 @@ pub(crate) struct Connection {
     heartbeat_seconds: u64,
     channel_max: u16,
     pub(crate) frame_bytes_max: usize,
-    heard_ns: u64,
+    last_received_ns: u64,
 }
 
 /// The read buffer, from which complete frames are decoded.
-pub(crate) struct Input {
+pub(crate) struct ReadBuffer {
     bytes: Vec<u8>,
     start: usize,
     end: usize,
     decoder: FrameDecoder,
 }
 
-impl Input {
+impl ReadBuffer {
     fn new(frame_bytes_max: u32) -> Self {
         let decoder = FrameDecoder::new(frame_bytes_max);
         Self {
@@ -63,7 +63,7 @@ impl Input {
 
     /// Returns the next complete frame, if one is buffered.
     #[inline(always)]
-    pub(crate) fn next_frame(&mut self) -> Result<Option<Frame<'_>>, ClientFault> {
+    pub(crate) fn next_frame(&mut self) -> Result<Option<Frame<'_>>, ClientError> {
         let unread = &self.bytes[self.start..self.end];
         let Some((frame, consumed)) = self.decoder.next(unread)? else {
             return Ok(None);
@@ -78,7 +78,7 @@ impl Input {
 
     /// Moves the unread bytes to the front and returns the free space after them. The buffer is
     /// large enough for at least one complete frame.
-    fn room(&mut self) -> &mut [u8] {
+    fn spare_capacity(&mut self) -> &mut [u8] {
         if self.start > 0 {
             self.bytes.copy_within(self.start..self.end, 0);
             self.end -= self.start;
@@ -89,10 +89,10 @@ impl Input {
 }
 
 impl Connection {
-    pub(super) fn unopened(link: Link) -> Self {
+    pub(super) fn unopened(link: Socket) -> Self {
         Self {
-            link,
-            input: Input::new(FRAME_BYTES_BEFORE_TUNING),
+            socket: link,
+            input: ReadBuffer::new(FRAME_BYTES_BEFORE_TUNING),
             out: Vec::with_capacity(WRITE_BYTES_MAX / 8),
             written: 0,
             flush_due: false,
@@ -101,11 +101,11 @@ impl Connection {
             heartbeat_seconds: 0,
             channel_max: 0,
             frame_bytes_max: FRAME_BYTES_BEFORE_TUNING as usize,
-            heard_ns: now_ns(),
+            last_received_ns: now_ns(),
         }
     }
 
-    pub(super) fn tuned_to(&mut self, tuned: Tuned) {
+    pub(super) fn apply_tuning(&mut self, tuned: Tuning) {
         self.encoder = FrameEncoder::new(tuned.frame_bytes_max);
         self.heartbeat_seconds = u64::from(tuned.heartbeat_seconds);
         self.channel_max = tuned.channel_max;
@@ -131,7 +131,7 @@ impl Connection {
         &mut self,
         cx: &mut Context<'_>,
         may_read: bool,
-    ) -> Poll<Result<(), ClientFault>> {
+    ) -> Poll<Result<(), ClientError>> {
         let wrote = self.poll_out(cx)?;
         let read = may_read && self.poll_in(cx)?;
         if wrote || read {
@@ -141,17 +141,17 @@ impl Connection {
         }
     }
 
-    fn poll_out(&mut self, cx: &mut Context<'_>) -> Result<bool, ClientFault> {
+    fn poll_out(&mut self, cx: &mut Context<'_>) -> Result<bool, ClientError> {
         let mut wrote = false;
         if self.written < self.out.len() {
             let end = self.out.len().min(self.written + WRITE_BYTES_MAX);
-            match self.link.poll_write(cx, &self.out[self.written..end]) {
-                Poll::Ready(Ok(0)) => return Err(ClientFault::Dropped),
+            match self.socket.poll_write(cx, &self.out[self.written..end]) {
+                Poll::Ready(Ok(0)) => return Err(ClientError::Dropped),
                 Poll::Ready(Ok(bytes)) => {
                     self.written += bytes;
                     wrote = true;
                 }
-                Poll::Ready(Err(fault)) => return Err(self.parting_word(cx, fault.into())),
+                Poll::Ready(Err(fault)) => return Err(self.close_reason_or(cx, fault.into())),
                 Poll::Pending => return Ok(false),
             }
             if self.written == self.out.len() {
@@ -160,20 +160,20 @@ impl Connection {
                 self.flush_due = true;
             }
         }
-        if self.flush_due && self.link.poll_flush(cx)?.is_ready() {
+        if self.flush_due && self.socket.poll_flush(cx)?.is_ready() {
             self.flush_due = false;
             wrote = true;
         }
         Ok(wrote)
     }
 
-    fn poll_in(&mut self, cx: &mut Context<'_>) -> Result<bool, ClientFault> {
-        let room = self.input.room();
+    fn poll_in(&mut self, cx: &mut Context<'_>) -> Result<bool, ClientError> {
+        let room = self.input.spare_capacity();
         if room.is_empty() {
             return Ok(false);
         }
-        match self.link.poll_read(cx, room) {
-            Poll::Ready(Ok(0)) => Err(ClientFault::Dropped),
+        match self.socket.poll_read(cx, room) {
+            Poll::Ready(Ok(0)) => Err(ClientError::Dropped),
             Poll::Ready(Ok(bytes)) => {
                 self.input.end += bytes;
                 Ok(true)
@@ -186,10 +186,10 @@ impl Connection {
     /// Returns the broker's close reason if one can still be read, and otherwise the write error. A
     /// closing broker may stop reading while we are still writing, and its reason is more useful
     /// than a broken pipe.
-    fn parting_word(&mut self, cx: &mut Context<'_>, fault: ClientFault) -> ClientFault {
+    fn close_reason_or(&mut self, cx: &mut Context<'_>, fault: ClientError) -> ClientError {
         while let Ok(true) = self.poll_in(cx) {
             while let Ok(Some(frame)) = self.input.next_frame() {
-                if let Some(closed) = closing_fault(&frame) {
+                if let Some(closed) = close_error(&frame) {
                     return closed;
                 }
             }
@@ -199,14 +199,14 @@ impl Connection {
 
     /// Sends a heartbeat, and fails if nothing was received for two heartbeat intervals. Call this
     /// every `heartbeat_tick_period`.
-    pub(crate) fn beat(&mut self) -> Result<(), ClientFault> {
+    pub(crate) fn heartbeat_tick(&mut self) -> Result<(), ClientError> {
         if self.heartbeat_seconds == 0 {
             return Ok(());
         }
         let silence_ns_max = 2 * self.heartbeat_seconds * NS_PER_SECOND;
-        if now_ns().saturating_sub(self.heard_ns) > silence_ns_max {
+        if now_ns().saturating_sub(self.last_received_ns) > silence_ns_max {
             let seconds = 2 * self.heartbeat_seconds;
-            return Err(ClientFault::Silent { seconds });
+            return Err(ClientError::HeartbeatTimeout { seconds });
         }
         if self.out.is_empty() {
             self.out.extend_from_slice(&HEARTBEAT_FRAME);
@@ -215,13 +215,13 @@ impl Connection {
     }
 
     /// Returns a quarter of the heartbeat interval; `None` if heartbeats are off.
-    pub(crate) fn beat_every(&self) -> Option<Duration> {
+    pub(crate) fn heartbeat_tick_period(&self) -> Option<Duration> {
         (self.heartbeat_seconds > 0).then(|| Duration::from_millis(self.heartbeat_seconds * 250))
     }
 
     /// Records that data was received. Call this once per turn that read from the socket.
-    pub(crate) fn heard(&mut self, at_ns: u64) {
-        self.heard_ns = at_ns;
+    pub(crate) fn record_received(&mut self, at_ns: u64) {
+        self.last_received_ns = at_ns;
     }
 
     /// Sends a method and waits for the reply.
@@ -229,9 +229,9 @@ impl Connection {
         &mut self,
         channel: u16,
         question: &AMQPClass,
-    ) -> Result<OtherMethod, ClientFault> {
+    ) -> Result<OtherMethod, ClientError> {
         encode_method(&mut self.out, channel, question);
-        self.answer(channel, &format!("{question:?}")).await
+        self.wait_for_reply(channel, &format!("{question:?}")).await
     }
 
     /// Like [`Connection::call`], for a method that has a table argument.
@@ -240,38 +240,38 @@ impl Connection {
         channel: u16,
         question: &AMQPClass,
         table: &Table,
-    ) -> Result<OtherMethod, ClientFault> {
+    ) -> Result<OtherMethod, ClientError> {
         encode_method_with_table(&mut self.out, channel, question, table);
-        self.answer(channel, &format!("{question:?}")).await
+        self.wait_for_reply(channel, &format!("{question:?}")).await
     }
 
     /// Flushes the output, then waits for the next reply on the channel. `question` names the
     /// request in a timeout error.
-    pub(super) async fn answer(
+    pub(super) async fn wait_for_reply(
         &mut self,
         channel: u16,
         question: &str,
-    ) -> Result<OtherMethod, ClientFault> {
-        let limit = Duration::from_secs(ANSWER_SECONDS_MAX);
-        tokio::time::timeout(limit, self.next_answer(channel))
+    ) -> Result<OtherMethod, ClientError> {
+        let limit = Duration::from_secs(REPLY_SECONDS_MAX);
+        tokio::time::timeout(limit, self.next_reply(channel))
             .await
-            .map_err(|_elapsed| ClientFault::NoAnswer {
+            .map_err(|_elapsed| ClientError::ReplyTimeout {
                 question: question.to_owned(),
-                seconds: ANSWER_SECONDS_MAX,
+                seconds: REPLY_SECONDS_MAX,
             })?
     }
 
-    async fn next_answer(&mut self, channel: u16) -> Result<OtherMethod, ClientFault> {
+    async fn next_reply(&mut self, channel: u16) -> Result<OtherMethod, ClientError> {
         loop {
             if self.input.unread().starts_with(b"AMQP") {
                 let answer = String::from_utf8_lossy(self.input.unread()).into_owned();
-                return Err(ClientFault::OtherProtocol { answer });
+                return Err(ClientError::OtherProtocol { answer });
             }
             while let Some(frame) = self.input.next_frame()? {
                 if frame.kind != FrameKind::Method {
                     continue;
                 }
-                if let Some(closed) = closing_fault(&frame) {
+                if let Some(closed) = close_error(&frame) {
                     acknowledge_close(&mut self.out, &closed);
                     self.flush().await;
                     return Err(closed);
@@ -280,7 +280,7 @@ impl Connection {
                     continue;
                 }
                 if let Method::Other(other) = Method::decode(frame.payload)?
-                    && !is_announcement(&other.call)
+                    && !is_notification(&other.call)
                 {
                     return Ok(*other);
                 }
@@ -304,11 +304,11 @@ impl Connection {
         let _sent_or_given_up = tokio::time::timeout(limit, flushed).await;
     }
 
-    pub(crate) async fn open_channel(&mut self, channel: u16) -> Result<(), ClientFault> {
+    pub(crate) async fn open_channel(&mut self, channel: u16) -> Result<(), ClientError> {
         let open = AMQPClass::Channel(channel::AMQPMethod::Open(channel::Open {}));
         match self.call(channel, &open).await?.call {
             AMQPClass::Channel(channel::AMQPMethod::OpenOk(_)) => Ok(()),
-            other => Err(ClientFault::unexpected(
+            other => Err(ClientError::unexpected(
                 format!("{other:?}"),
                 "channel.open-ok",
             )),
@@ -316,7 +316,7 @@ impl Connection {
     }
 
     /// Sends `connection.close` and waits a limited time for the reply.
-    pub(crate) async fn close(mut self) -> Result<(), ClientFault> {
+    pub(crate) async fn close(mut self) -> Result<(), ClientError> {
         let close = connection::Close {
             reply_code: REPLY_SUCCESS,
             reply_text: "finished".into(),
@@ -326,10 +326,10 @@ impl Connection {
         let close = AMQPClass::Connection(connection::AMQPMethod::Close(close));
         encode_method(&mut self.out, 0, &close);
         let limit = Duration::from_secs(CLOSE_SECONDS_MAX);
-        let closed = tokio::time::timeout(limit, self.next_answer(0));
+        let closed = tokio::time::timeout(limit, self.next_reply(0));
         match closed.await {
             Ok(answer) => answer.map(drop),
-            Err(_elapsed) => Err(ClientFault::NoAnswer {
+            Err(_elapsed) => Err(ClientError::ReplyTimeout {
                 question: "connection.close".to_owned(),
                 seconds: CLOSE_SECONDS_MAX,
             }),
@@ -339,7 +339,7 @@ impl Connection {
 
 /// Returns the corresponding error if the frame is `connection.close` or `channel.close`.
 #[inline(always)]
-pub(crate) fn closing_fault(frame: &Frame<'_>) -> Option<ClientFault> {
+pub(crate) fn close_error(frame: &Frame<'_>) -> Option<ClientError> {
     const CONNECTION_CLOSE: (u16, u16) = (10, 50);
     const CHANNEL_CLOSE: (u16, u16) = (20, 40);
     if frame.kind != FrameKind::Method {
@@ -354,18 +354,18 @@ pub(crate) fn closing_fault(frame: &Frame<'_>) -> Option<ClientFault> {
 }
 
 #[cold]
-fn read_close(frame: &Frame<'_>) -> Option<ClientFault> {
+fn read_close(frame: &Frame<'_>) -> Option<ClientError> {
     let Ok(Method::Other(other)) = Method::decode(frame.payload) else {
         return None;
     };
     match other.call {
         AMQPClass::Connection(connection::AMQPMethod::Close(close)) => {
-            Some(ClientFault::ConnectionClosed {
+            Some(ClientError::ConnectionClosed {
                 code: close.reply_code,
                 text: close.reply_text.as_str().to_owned(),
             })
         }
-        AMQPClass::Channel(channel::AMQPMethod::Close(close)) => Some(ClientFault::ChannelClosed {
+        AMQPClass::Channel(channel::AMQPMethod::Close(close)) => Some(ClientError::ChannelClosed {
             channel: frame.channel,
             code: close.reply_code,
             text: close.reply_text.as_str().to_owned(),
@@ -375,13 +375,13 @@ fn read_close(frame: &Frame<'_>) -> Option<ClientFault> {
 }
 
 /// Appends the `close-ok` for a close that the broker sent.
-pub(crate) fn acknowledge_close(out: &mut Vec<u8>, closed: &ClientFault) {
+pub(crate) fn acknowledge_close(out: &mut Vec<u8>, closed: &ClientError) {
     match closed {
-        ClientFault::ConnectionClosed { .. } => {
+        ClientError::ConnectionClosed { .. } => {
             let ok = connection::AMQPMethod::CloseOk(connection::CloseOk {});
             encode_method(out, 0, &AMQPClass::Connection(ok));
         }
-        ClientFault::ChannelClosed { channel, .. } => {
+        ClientError::ChannelClosed { channel, .. } => {
             let ok = channel::AMQPMethod::CloseOk(channel::CloseOk {});
             encode_method(out, *channel, &AMQPClass::Channel(ok));
         }
@@ -390,7 +390,7 @@ pub(crate) fn acknowledge_close(out: &mut Vec<u8>, closed: &ClientFault) {
 }
 
 /// Returns whether the method is an unsolicited notification rather than a reply.
-fn is_announcement(call: &AMQPClass) -> bool {
+fn is_notification(call: &AMQPClass) -> bool {
     matches!(
         call,
         AMQPClass::Connection(

@@ -2,12 +2,12 @@
 
 use std::io;
 
-use amqp::{ContentHeaderFault, FrameFault, MethodFault};
+use amqp::{ContentHeaderError, FrameError, MethodError};
 
-use crate::confirms::ConfirmFault;
+use crate::confirms::ConfirmError;
 
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum ClientFault {
+pub(crate) enum ClientError {
     // The broker refused an operation.
     #[error("the broker closed the connection: {code} {text}")]
     ConnectionClosed { code: u16, text: String },
@@ -28,33 +28,33 @@ pub(crate) enum ClientFault {
     #[error("the broker closed the socket without sending connection.close")]
     Dropped,
     #[error("connection lost: {0}")]
-    Broken(#[from] io::Error),
+    Io(#[from] io::Error),
     #[error("no response to {question} within {seconds} s")]
-    NoAnswer { question: String, seconds: u64 },
+    ReplyTimeout { question: String, seconds: u64 },
     #[error(
         "missed heartbeats: nothing received from the broker for {seconds} s (twice the \
          heartbeat interval)"
     )]
-    Silent { seconds: u64 },
+    HeartbeatTimeout { seconds: u64 },
 
     // The broker violated the protocol.
     #[error("the broker sent an invalid frame: {0}")]
-    Frame(#[from] FrameFault),
+    Frame(#[from] FrameError),
     #[error("the broker sent an invalid method: {0}")]
-    Method(#[from] MethodFault),
+    Method(#[from] MethodError),
     #[error("the broker sent an invalid content header: {0}")]
-    Header(#[from] ContentHeaderFault),
+    Header(#[from] ContentHeaderError),
     #[error("the broker sent {got}, expected {expected}")]
     Unexpected { got: String, expected: String },
     #[error(transparent)]
-    Confirm(#[from] ConfirmFault),
+    Confirm(#[from] ConfirmError),
 
     // The tool cannot do what it was asked to.
     #[error("TLS: {0}")]
     Tls(String),
 }
 
-impl ClientFault {
+impl ClientError {
     pub(crate) fn unexpected(got: impl Into<String>, expected: impl Into<String>) -> Self {
         Self::Unexpected {
             got: got.into(),

@@ -4,9 +4,9 @@ use amqp::protocol::{AMQPClass, connection};
 use amqp::{ByteString, Table, Value, encode_method, encode_method_with_table};
 use serde::Serialize;
 
-use super::ClientFault;
+use super::ClientError;
 use super::connection::Connection;
-use super::socket::{Link, TlsTrust};
+use super::socket::{Socket, TlsClientOptions};
 use crate::uri::Endpoint;
 
 /// The largest frame size to request. It is RabbitMQ's default; larger frames give no benefit.
@@ -15,14 +15,14 @@ const FRAME_BYTES_MAX: u32 = 131_072;
 /// Options for opening connections.
 #[derive(Clone, Debug)]
 pub(crate) struct ClientOptions {
-    pub(crate) trust: TlsTrust,
+    pub(crate) tls: TlsClientOptions,
     /// The heartbeat interval; 0 disables heartbeats. The smaller of this and the broker's applies.
     pub(crate) heartbeat_seconds: u16,
 }
 
 /// The limits negotiated with `connection.tune`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Tuned {
+pub(crate) struct Tuning {
     pub(crate) frame_bytes_max: u32,
     pub(crate) heartbeat_seconds: u16,
     /// The highest channel number; 0 means no limit.
@@ -41,13 +41,13 @@ impl Connection {
     pub(crate) async fn open(
         endpoint: &Endpoint,
         options: &ClientOptions,
-    ) -> Result<Self, ClientFault> {
-        let link = Link::open(endpoint, &options.trust).await?;
+    ) -> Result<Self, ClientError> {
+        let link = Socket::open(endpoint, &options.tls).await?;
         let mut connection = Self::unopened(link);
         connection.out.extend_from_slice(&amqp::PROTOCOL_HEADER);
-        connection.server = greet(&mut connection, endpoint).await?;
+        connection.server = start_and_log_in(&mut connection, endpoint).await?;
         let tuned = tune(&mut connection, options).await?;
-        connection.tuned_to(tuned);
+        connection.apply_tuning(tuned);
         let open = connection::Open {
             virtual_host: endpoint.vhost.as_str().into(),
         };
@@ -59,11 +59,11 @@ impl Connection {
     }
 }
 
-async fn greet(
+async fn start_and_log_in(
     connection: &mut Connection,
     endpoint: &Endpoint,
-) -> Result<ServerIdentity, ClientFault> {
-    let start = connection.answer(0, "the protocol header").await?;
+) -> Result<ServerIdentity, ClientError> {
+    let start = connection.wait_for_reply(0, "the protocol header").await?;
     let AMQPClass::Connection(connection::AMQPMethod::Start(_)) = start.call else {
         return Err(unexpected(&start.call, "connection.start"));
     };
@@ -79,12 +79,15 @@ async fn greet(
     Ok(identity(&start.table))
 }
 
-async fn tune(connection: &mut Connection, options: &ClientOptions) -> Result<Tuned, ClientFault> {
-    let tune = connection.answer(0, "connection.start-ok").await?.call;
+async fn tune(connection: &mut Connection, options: &ClientOptions) -> Result<Tuning, ClientError> {
+    let tune = connection
+        .wait_for_reply(0, "connection.start-ok")
+        .await?
+        .call;
     let AMQPClass::Connection(connection::AMQPMethod::Tune(tune)) = tune else {
         return Err(unexpected(&tune, "connection.tune"));
     };
-    let tuned = Tuned {
+    let tuned = Tuning {
         frame_bytes_max: smaller_limit(tune.frame_max, FRAME_BYTES_MAX),
         heartbeat_seconds: smaller_limit(tune.heartbeat, options.heartbeat_seconds),
         channel_max: tune.channel_max,
@@ -94,7 +97,7 @@ async fn tune(connection: &mut Connection, options: &ClientOptions) -> Result<Tu
     } else {
         tuned.heartbeat_seconds
     };
-    let tuned = Tuned {
+    let tuned = Tuning {
         heartbeat_seconds: heartbeat,
         ..tuned
     };
@@ -160,8 +163,8 @@ fn identity(server_properties: &Table) -> ServerIdentity {
     }
 }
 
-fn unexpected(got: &AMQPClass, expected: &str) -> ClientFault {
-    ClientFault::unexpected(format!("{got:?}"), expected)
+fn unexpected(got: &AMQPClass, expected: &str) -> ClientError {
+    ClientError::unexpected(format!("{got:?}"), expected)
 }
 
 #[cfg(test)]

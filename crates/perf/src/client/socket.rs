@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
-use super::ClientFault;
+use super::ClientError;
 use crate::uri::Endpoint;
 
 const CONNECT_SECONDS_MAX: u64 = 10;
@@ -20,7 +20,7 @@ const CONNECT_SECONDS_MAX: u64 = 10;
     not(feature = "tls"),
     expect(dead_code, reason = "flags are understood by every build")
 )]
-pub(crate) struct TlsTrust {
+pub(crate) struct TlsClientOptions {
     /// The file of trusted CA certificates; `None` for the system's.
     pub(crate) authorities: Option<PathBuf>,
     /// Accept any server certificate.
@@ -29,15 +29,18 @@ pub(crate) struct TlsTrust {
     pub(crate) identity: Option<(PathBuf, PathBuf)>,
 }
 
-pub(crate) enum Link {
+pub(crate) enum Socket {
     Plain(TcpStream),
     #[cfg(feature = "tls")]
     Tls(Box<tokio_rustls::client::TlsStream<TcpStream>>),
 }
 
-impl Link {
-    pub(crate) async fn open(endpoint: &Endpoint, trust: &TlsTrust) -> Result<Self, ClientFault> {
-        let unreachable = |source| ClientFault::Unreachable {
+impl Socket {
+    pub(crate) async fn open(
+        endpoint: &Endpoint,
+        trust: &TlsClientOptions,
+    ) -> Result<Self, ClientError> {
+        let unreachable = |source| ClientError::Unreachable {
             endpoint: endpoint.to_string(),
             source,
         };
@@ -49,24 +52,28 @@ impl Link {
         // Disable Nagle's algorithm, so that a publish does not wait for the previous TCP ACK.
         socket.set_nodelay(true)?;
         if endpoint.tls {
-            return Self::under_tls(socket, endpoint, trust).await;
+            return Self::connect_tls(socket, endpoint, trust).await;
         }
         Ok(Self::Plain(socket))
     }
 
     #[cfg(feature = "tls")]
-    async fn under_tls(
+    async fn connect_tls(
         socket: TcpStream,
         endpoint: &Endpoint,
-        trust: &TlsTrust,
-    ) -> Result<Self, ClientFault> {
+        trust: &TlsClientOptions,
+    ) -> Result<Self, ClientError> {
         let stream = super::tls::connect(socket, &endpoint.host, trust).await?;
         Ok(Self::Tls(Box::new(stream)))
     }
 
     #[cfg(not(feature = "tls"))]
-    async fn under_tls(_: TcpStream, _: &Endpoint, _: &TlsTrust) -> Result<Self, ClientFault> {
-        Err(ClientFault::Tls(
+    async fn under_tls(
+        _: TcpStream,
+        _: &Endpoint,
+        _: &TlsClientOptions,
+    ) -> Result<Self, ClientError> {
+        Err(ClientError::Tls(
             "this build does not support TLS; rebuild it with the `tls` feature".to_owned(),
         ))
     }

@@ -16,7 +16,7 @@ use tokio_rustls::rustls::{
     ClientConfig, DigitallySignedStruct, Error as TlsError, RootCertStore, SignatureScheme,
 };
 
-use super::{ClientFault, TlsTrust};
+use super::{ClientError, TlsClientOptions};
 
 /// The system's CA bundle on Debian and most other distributions.
 const SYSTEM_AUTHORITIES: &str = "/etc/ssl/certs/ca-certificates.crt";
@@ -24,25 +24,25 @@ const SYSTEM_AUTHORITIES: &str = "/etc/ssl/certs/ca-certificates.crt";
 pub(crate) async fn connect(
     socket: TcpStream,
     host: &str,
-    trust: &TlsTrust,
-) -> Result<TlsStream<TcpStream>, ClientFault> {
+    trust: &TlsClientOptions,
+) -> Result<TlsStream<TcpStream>, ClientError> {
     let name = ServerName::try_from(host.to_owned())
-        .map_err(|_| ClientFault::Tls(format!("{host:?} is not a valid TLS server name")))?;
+        .map_err(|_| ClientError::Tls(format!("{host:?} is not a valid TLS server name")))?;
     TlsConnector::from(Arc::new(config(trust)?))
         .connect(name, socket)
         .await
-        .map_err(|fault| ClientFault::Tls(fault.to_string()))
+        .map_err(|fault| ClientError::Tls(fault.to_string()))
 }
 
-fn config(trust: &TlsTrust) -> Result<ClientConfig, ClientFault> {
+fn config(trust: &TlsClientOptions) -> Result<ClientConfig, ClientError> {
     let provider = Arc::new(aws_lc_rs::default_provider());
     let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
         .with_safe_default_protocol_versions()
-        .map_err(tls_fault)?;
+        .map_err(tls_error)?;
     let builder = if trust.insecure {
         builder
             .dangerous()
-            .with_custom_certificate_verifier(Arc::new(BelieveAll(provider)))
+            .with_custom_certificate_verifier(Arc::new(AcceptAnyCertificate(provider)))
     } else {
         builder.with_root_certificates(authorities(trust)?)
     };
@@ -52,12 +52,12 @@ fn config(trust: &TlsTrust) -> Result<ClientConfig, ClientFault> {
             let key = PrivateKeyDer::from_pem_file(key).map_err(|fault| bad_file(key, &fault))?;
             builder
                 .with_client_auth_cert(certificates(chain)?, key)
-                .map_err(tls_fault)
+                .map_err(tls_error)
         }
     }
 }
 
-fn authorities(trust: &TlsTrust) -> Result<RootCertStore, ClientFault> {
+fn authorities(trust: &TlsClientOptions) -> Result<RootCertStore, ClientError> {
     let path = trust.authorities.as_deref();
     let path = path.unwrap_or_else(|| Path::new(SYSTEM_AUTHORITIES));
     let mut store = RootCertStore::empty();
@@ -65,30 +65,30 @@ fn authorities(trust: &TlsTrust) -> Result<RootCertStore, ClientFault> {
     let (taken, _refused) = store.add_parsable_certificates(certificates(path)?);
     if taken == 0 {
         let path = path.display();
-        return Err(ClientFault::Tls(format!("{path} contains no certificates")));
+        return Err(ClientError::Tls(format!("{path} contains no certificates")));
     }
     Ok(store)
 }
 
-fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, ClientFault> {
+fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, ClientError> {
     CertificateDer::pem_file_iter(path)
         .and_then(Iterator::collect)
         .map_err(|fault| bad_file(path, &fault))
 }
 
-fn bad_file(path: &Path, fault: &dyn std::fmt::Debug) -> ClientFault {
-    ClientFault::Tls(format!("cannot read {}: {fault:?}", path.display()))
+fn bad_file(path: &Path, fault: &dyn std::fmt::Debug) -> ClientError {
+    ClientError::Tls(format!("cannot read {}: {fault:?}", path.display()))
 }
 
-fn tls_fault(fault: TlsError) -> ClientFault {
-    ClientFault::Tls(fault.to_string())
+fn tls_error(fault: TlsError) -> ClientError {
+    ClientError::Tls(fault.to_string())
 }
 
 /// Accepts any certificate, for `--tls-insecure`. Handshake signatures are still verified.
 #[derive(Debug)]
-struct BelieveAll(Arc<CryptoProvider>);
+struct AcceptAnyCertificate(Arc<CryptoProvider>);
 
-impl ServerCertVerifier for BelieveAll {
+impl ServerCertVerifier for AcceptAnyCertificate {
     fn verify_server_cert(
         &self,
         _end_entity: &CertificateDer<'_>,

@@ -9,7 +9,7 @@ use crate::stats::Percentiles;
 
 /// A metric of a run that is compared between targets.
 #[derive(Clone, Copy)]
-pub(super) struct Figure {
+pub(super) struct Metric {
     pub(super) name: &'static str,
     pub(super) unit: &'static str,
     read: fn(&RunReport) -> Option<f64>,
@@ -23,33 +23,33 @@ fn of(percentiles: Option<Percentiles>, pick: fn(&Percentiles) -> f64) -> Option
     percentiles.as_ref().map(pick)
 }
 
-pub(super) const FIGURES: &[Figure] = &[
-    Figure {
+pub(super) const METRICS: &[Metric] = &[
+    Metric {
         name: "published",
         unit: "/s",
         read: |report| positive(report.publish_rate),
     },
-    Figure {
+    Metric {
         name: "confirmed",
         unit: "/s",
         read: |report| positive(report.confirm_rate),
     },
-    Figure {
+    Metric {
         name: "consumed",
         unit: "/s",
         read: |report| positive(report.consume_rate),
     },
-    Figure {
+    Metric {
         name: "rounds",
         unit: "/s",
         read: |report| positive(report.churn_rate),
     },
-    Figure {
+    Metric {
         name: "broker CPU",
         unit: "µs/message",
         read: |report| report.broker.cpu_us_per_message.and_then(positive),
     },
-    Figure {
+    Metric {
         name: "broker RSS, peak",
         unit: "MiB",
         read: |report| {
@@ -57,47 +57,47 @@ pub(super) const FIGURES: &[Figure] = &[
             Some(round(bytes as f64 / 1_048_576.0, 1))
         },
     },
-    Figure {
+    Metric {
         name: "fsyncs",
         unit: "",
         read: |report| report.broker.fsyncs.map(|count| count as f64),
     },
-    Figure {
+    Metric {
         name: "latency p50",
         unit: "µs",
         read: |report| of(report.latency_us, |us| us.p50),
     },
-    Figure {
+    Metric {
         name: "latency p99",
         unit: "µs",
         read: |report| of(report.latency_us, |us| us.p99),
     },
-    Figure {
+    Metric {
         name: "latency p99.9",
         unit: "µs",
         read: |report| of(report.latency_us, |us| us.p999),
     },
-    Figure {
+    Metric {
         name: "confirm p50",
         unit: "µs",
         read: |report| of(report.confirm_latency_us, |us| us.p50),
     },
-    Figure {
+    Metric {
         name: "confirm p99",
         unit: "µs",
         read: |report| of(report.confirm_latency_us, |us| us.p99),
     },
-    Figure {
+    Metric {
         name: "round p50",
         unit: "µs",
         read: |report| of(report.churn_latency_us, |us| us.p50),
     },
-    Figure {
+    Metric {
         name: "round p99",
         unit: "µs",
         read: |report| of(report.churn_latency_us, |us| us.p99),
     },
-    Figure {
+    Metric {
         name: "tool CPU",
         unit: "µs/message",
         read: |report| report.tool.cpu_us_per_message.and_then(positive),
@@ -133,7 +133,7 @@ impl Spread {
 
 /// One metric across all targets.
 #[derive(Clone, Debug, PartialEq, Serialize)]
-pub(crate) struct FigureComparison {
+pub(crate) struct MetricComparison {
     pub(crate) figure: &'static str,
     pub(crate) unit: &'static str,
     /// In the order of the targets; `None` if no round has the metric.
@@ -144,19 +144,19 @@ pub(crate) struct FigureComparison {
 }
 
 /// Compares the targets in every metric that at least one of them has.
-pub(super) fn compare(results: &[TargetResult]) -> Vec<FigureComparison> {
-    FIGURES
+pub(super) fn compare(results: &[TargetResult]) -> Vec<MetricComparison> {
+    METRICS
         .iter()
-        .map(|figure| compare_figure(figure, results))
+        .map(|figure| compare_metric(figure, results))
         .filter(|comparison| comparison.targets.iter().any(Option::is_some))
         .collect()
 }
 
-fn compare_figure(figure: &Figure, results: &[TargetResult]) -> FigureComparison {
+fn compare_metric(figure: &Metric, results: &[TargetResult]) -> MetricComparison {
     let numbers: Vec<Vec<Option<f64>>> = results
         .iter()
         .map(|target| {
-            let rounds = target.whole_rounds();
+            let rounds = target.completed_rounds();
             rounds
                 .into_iter()
                 .map(|report| report.and_then(figure.read))
@@ -174,7 +174,7 @@ fn compare_figure(figure: &Figure, results: &[TargetResult]) -> FigureComparison
             .collect(),
         None => Vec::new(),
     };
-    FigureComparison {
+    MetricComparison {
         figure: figure.name,
         unit: figure.unit,
         targets: numbers.iter().map(spread).collect(),

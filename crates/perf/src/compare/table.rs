@@ -4,7 +4,7 @@ use std::fmt::Write;
 
 use unicode_width::UnicodeWidthStr;
 
-use super::ratios::{FigureComparison, Spread};
+use super::ratios::{MetricComparison, Spread};
 use super::{Comparison, ScenarioResult};
 
 /// Formats the comparison as aligned columns.
@@ -72,7 +72,7 @@ fn rows(result: &ScenarioResult) -> Vec<Vec<String>> {
     std::iter::once(head).chain(figures).collect()
 }
 
-fn row(figure: &FigureComparison) -> Vec<String> {
+fn row(figure: &MetricComparison) -> Vec<String> {
     let mut row = vec![format!("{} {}", figure.figure, figure.unit)];
     row.extend(figure.ratios.iter().map(|ratio| cell(*ratio)));
     row.extend(figure.targets.iter().map(|spread| cell(*spread)));
@@ -171,7 +171,7 @@ mod tests {
                 about: "about".to_owned(),
                 flags: "--time 1".to_owned(),
                 targets: vec![target("a", None), target("b", Some("it fell over"))],
-                figures: vec![FigureComparison {
+                figures: vec![MetricComparison {
                     figure: "published",
                     unit: "/s",
                     targets: vec![spread(1_234_567.0), None],

@@ -2,7 +2,7 @@
 
 use clap::{Args, ValueEnum};
 
-use crate::arguments::{ArgumentFault, JsonTable, Property};
+use crate::arguments::{ArgumentError, JsonTable, Property};
 use crate::body::{BodySizes, IDENTITY_BYTES, PRODUCERS_MAX};
 use crate::confirms::CONFIRM_WINDOW_MAX;
 
@@ -273,7 +273,7 @@ pub(crate) struct LoadOptions {
 
 /// Conflicting flags, or a value that is out of range.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum OptionFault {
+pub(crate) enum OptionError {
     #[error("--{0} must be greater than 0")]
     NotPositive(&'static str),
     #[error(
@@ -314,7 +314,7 @@ pub(crate) enum OptionFault {
     #[error("--consume-after {after} can never be reached with --messages {messages}")]
     ConsumeNever { after: u64, messages: u64 },
     #[error(transparent)]
-    Argument(#[from] ArgumentFault),
+    Argument(#[from] ArgumentError),
 }
 
 impl LoadOptions {
@@ -348,31 +348,31 @@ impl LoadOptions {
     }
 
     /// Checks the rules that the flags' types cannot express.
-    pub(crate) fn check(&self) -> Result<(), OptionFault> {
+    pub(crate) fn check(&self) -> Result<(), OptionError> {
         self.check_numbers()?;
         if self.producers == 0 && (self.consumers == 0 || self.churn.is_some()) {
-            return Err(OptionFault::NothingToDo);
+            return Err(OptionError::NothingToDo);
         }
         if self.publishing_channels() > PRODUCERS_MAX {
-            return Err(OptionFault::TooManyProducers);
+            return Err(OptionError::TooManyProducers);
         }
         if self.window() > 0 && self.tx > 0 {
-            return Err(OptionFault::ConfirmsAndTransactions);
+            return Err(OptionError::ConfirmsAndTransactions);
         }
         let (ack_every, prefetch) = (self.ack_every, self.prefetch);
         if prefetch > 0 && ack_every > prefetch && !self.poll {
-            return Err(OptionFault::AckBeyondPrefetch {
+            return Err(OptionError::AckBeyondPrefetch {
                 ack_every,
                 prefetch,
             });
         }
         if self.stuck_every > 0 || self.lag > 0 {
             if ack_every == 0 {
-                return Err(OptionFault::HeldWithoutAcks);
+                return Err(OptionError::HeldWithoutAcks);
             }
             let lag = self.lag;
             if prefetch > 0 && !self.poll && lag.saturating_add(ack_every) > prefetch {
-                return Err(OptionFault::LagBeyondPrefetch {
+                return Err(OptionError::LagBeyondPrefetch {
                     lag,
                     ack_every,
                     prefetch,
@@ -383,13 +383,13 @@ impl LoadOptions {
         self.check_names()?;
         match (self.consume_after, self.messages) {
             (Some(after), Some(messages)) if after > messages => {
-                Err(OptionFault::ConsumeNever { after, messages })
+                Err(OptionError::ConsumeNever { after, messages })
             }
             _ => Ok(()),
         }
     }
 
-    fn check_numbers(&self) -> Result<(), OptionFault> {
+    fn check_numbers(&self) -> Result<(), OptionError> {
         let positive = [
             ("rate", self.rate),
             ("consume-rate", self.consume_rate),
@@ -398,26 +398,26 @@ impl LoadOptions {
         ];
         for (name, number) in positive {
             if number.is_some_and(|number| !number.is_finite() || number <= 0.0) {
-                return Err(OptionFault::NotPositive(name));
+                return Err(OptionError::NotPositive(name));
             }
         }
         Ok(())
     }
 
-    fn check_verification(&self) -> Result<(), OptionFault> {
+    fn check_verification(&self) -> Result<(), OptionError> {
         if !self.verify {
             return Ok(());
         }
         if self.size.smallest() < IDENTITY_BYTES {
-            return Err(OptionFault::TooSmallToVerify);
+            return Err(OptionError::TooSmallToVerify);
         }
         if self.producers == 0 || self.consumers == 0 || self.churn.is_some() {
-            return Err(OptionFault::NothingToVerify);
+            return Err(OptionError::NothingToVerify);
         }
         Ok(())
     }
 
-    fn check_names(&self) -> Result<(), OptionFault> {
+    fn check_names(&self) -> Result<(), OptionError> {
         let keys = [
             self.exchange.as_ref(),
             Some(&self.routing_key),
@@ -427,7 +427,7 @@ impl LoadOptions {
         let longest = queue_names.iter().max_by_key(|name| name.len());
         for name in keys.into_iter().chain([longest]).flatten() {
             if name.len() > NAME_BYTES_MAX {
-                return Err(OptionFault::NameTooLong(name.clone()));
+                return Err(OptionError::NameTooLong(name.clone()));
             }
         }
         let argument = self
@@ -436,7 +436,7 @@ impl LoadOptions {
             .and_then(|arguments| arguments.table.get("x-queue-type"));
         match (&self.queue_type, argument) {
             (Some(flag), Some(argument)) if argument.as_str() != Some(flag) => {
-                Err(OptionFault::TwoQueueTypes)
+                Err(OptionError::TwoQueueTypes)
             }
             _ => Ok(()),
         }

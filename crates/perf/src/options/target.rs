@@ -5,8 +5,8 @@ use std::str::FromStr;
 
 use clap::Args;
 
-use crate::client::{ClientOptions, TlsTrust};
-use crate::uri::{Endpoint, UriFault};
+use crate::client::{ClientOptions, TlsClientOptions};
+use crate::uri::{Endpoint, UriError};
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct BrokerOptions {
@@ -41,7 +41,7 @@ impl BrokerOptions {
     pub(crate) fn client(&self) -> ClientOptions {
         let identity = self.tls_cert.clone().zip(self.tls_key.clone());
         ClientOptions {
-            trust: TlsTrust {
+            tls: TlsClientOptions {
                 authorities: self.tls_ca.clone(),
                 insecure: self.tls_insecure,
                 identity,
@@ -62,14 +62,14 @@ pub(crate) struct Target {
 
 /// An invalid `--target`.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum TargetFault {
+pub(crate) enum TargetError {
     #[error(
         "invalid target {0:?}: expected name=amqp://host:port, optionally followed by ,pid=N \
          and ,data-dir=DIR"
     )]
     Shape(String),
     #[error(transparent)]
-    Uri(#[from] UriFault),
+    Uri(#[from] UriError),
     #[error("invalid process ID {0:?}")]
     Pid(String),
     #[error("unknown target option {0:?}: expected pid or data-dir")]
@@ -77,10 +77,10 @@ pub(crate) enum TargetFault {
 }
 
 impl FromStr for Target {
-    type Err = TargetFault;
+    type Err = TargetError;
 
-    fn from_str(text: &str) -> Result<Self, TargetFault> {
-        let shape = || TargetFault::Shape(text.to_owned());
+    fn from_str(text: &str) -> Result<Self, TargetError> {
+        let shape = || TargetError::Shape(text.to_owned());
         let mut parts = text.split(',');
         let (name, uri) = parts
             .next()
@@ -98,11 +98,11 @@ impl FromStr for Target {
         for part in parts {
             match part.split_once('=') {
                 Some(("pid", pid)) => {
-                    let pid = pid.parse().map_err(|_| TargetFault::Pid(pid.to_owned()))?;
+                    let pid = pid.parse().map_err(|_| TargetError::Pid(pid.to_owned()))?;
                     target.pid = Some(pid);
                 }
                 Some(("data-dir", dir)) => target.data_dir = Some(dir.into()),
-                _ => return Err(TargetFault::Option(part.to_owned())),
+                _ => return Err(TargetError::Option(part.to_owned())),
             }
         }
         Ok(target)
@@ -113,7 +113,7 @@ impl FromStr for Target {
 mod tests {
     use super::*;
 
-    fn parse(text: &str) -> Result<Target, TargetFault> {
+    fn parse(text: &str) -> Result<Target, TargetError> {
         text.parse()
     }
 
@@ -129,12 +129,12 @@ mod tests {
 
     #[test]
     fn each_bad_part_of_a_target_is_named() {
-        let shape = TargetFault::Shape("amqp://h".to_owned());
+        let shape = TargetError::Shape("amqp://h".to_owned());
         assert_eq!(parse("amqp://h"), Err(shape));
-        assert!(matches!(parse("a=http://h"), Err(TargetFault::Uri(_))));
-        let pid = TargetFault::Pid("x".to_owned());
+        assert!(matches!(parse("a=http://h"), Err(TargetError::Uri(_))));
+        let pid = TargetError::Pid("x".to_owned());
         assert_eq!(parse("a=amqp://h,pid=x"), Err(pid));
-        let option = TargetFault::Option("colour=red".to_owned());
+        let option = TargetError::Option("colour=red".to_owned());
         assert_eq!(parse("a=amqp://h,colour=red"), Err(option));
     }
 }

@@ -8,7 +8,7 @@
 //! settle and close. A run that makes no progress for too long is abandoned.
 
 use crate::clock::{NS_PER_MS, NS_PER_SECOND, seconds_to_ns};
-use crate::control::{Order, Orders};
+use crate::control::{Directive, Directives};
 use crate::options::LoadOptions;
 use crate::stats::Counts;
 
@@ -33,7 +33,7 @@ pub(crate) struct Schedule {
     pub(crate) idle_ns_max: u64,
     pub(crate) verify: bool,
     /// Whether bodies carry sequence numbers, so that distinct messages can be counted.
-    pub(crate) identified: bool,
+    pub(crate) has_sequence_numbers: bool,
     /// How many queues receive each message.
     pub(crate) copies: u64,
 }
@@ -51,7 +51,7 @@ impl Schedule {
             drain_ns_max: seconds_to_ns(load.drain),
             idle_ns_max: seconds_to_ns(load.idle),
             verify: load.verify,
-            identified: load.size.smallest() >= crate::body::IDENTITY_BYTES,
+            has_sequence_numbers: load.size.smallest() >= crate::body::IDENTITY_BYTES,
             copies,
         }
     }
@@ -59,21 +59,21 @@ impl Schedule {
 
 /// How the wait for the published messages ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Drain {
+pub(crate) enum DrainOutcome {
     /// All messages arrived.
     Complete,
     /// Messages are missing, but none arrived for the idle timeout.
     Idle,
     /// The drain timed out while messages were still arriving.
-    CutShort,
+    TimedOut,
     /// The run has no consumers or no producers, so there was no drain.
-    NotAwaited,
+    Skipped,
     /// The user interrupted the run, or it was abandoned.
     Interrupted,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Stage {
+enum Phase {
     /// Consumers subscribe while producers wait for them.
     Subscribing,
     Publishing,
@@ -83,34 +83,34 @@ enum Stage {
     },
     Finishing {
         since_ns: u64,
-        drain: Drain,
+        drain: DrainOutcome,
     },
 }
 
 #[derive(Debug)]
-pub(crate) struct Steps {
+pub(crate) struct PhaseMachine {
     schedule: Schedule,
-    stage: Stage,
-    orders: Orders,
+    phase: Phase,
+    directives: Directives,
     start_ns: u64,
     stop_ns: Option<u64>,
     last_counts: Counts,
-    last_move_ns: u64,
+    last_progress_ns: u64,
     last_arrival_ns: u64,
     interrupted: bool,
     stalled: bool,
 }
 
-impl Steps {
+impl PhaseMachine {
     pub(crate) fn new(schedule: Schedule, start_ns: u64) -> Self {
         Self {
             schedule,
-            stage: Stage::Subscribing,
-            orders: Orders::wait(),
+            phase: Phase::Subscribing,
+            directives: Directives::wait(),
             start_ns,
             stop_ns: None,
             last_counts: Counts::default(),
-            last_move_ns: start_ns,
+            last_progress_ns: start_ns,
             last_arrival_ns: start_ns,
             interrupted: false,
             stalled: false,
@@ -118,39 +118,39 @@ impl Steps {
     }
 
     /// Advances the state machine and returns the current directives.
-    pub(crate) fn step(&mut self, now_ns: u64, counts: &Counts) -> Orders {
-        self.watch_movement(now_ns, counts);
+    pub(crate) fn step(&mut self, now_ns: u64, counts: &Counts) -> Directives {
+        self.track_progress(now_ns, counts);
         self.start_consumers_if_due(now_ns, counts);
-        match self.stage {
-            Stage::Subscribing => self.subscribing(now_ns, counts),
-            Stage::Publishing => self.publishing(now_ns, counts),
-            Stage::Draining {
+        match self.phase {
+            Phase::Subscribing => self.subscribing(now_ns, counts),
+            Phase::Publishing => self.publishing(now_ns, counts),
+            Phase::Draining {
                 since_ns,
                 complete_ns,
             } => self.draining(now_ns, counts, since_ns, complete_ns),
-            Stage::Finishing { since_ns, .. } => {
+            Phase::Finishing { since_ns, .. } => {
                 let late = now_ns.saturating_sub(since_ns) > FINISH_NS_MAX;
-                self.orders.abandon |= late;
+                self.directives.abandon |= late;
             }
         }
-        self.orders
+        self.directives
     }
 
     /// Handles a signal. The first stops publishing and waits only for outstanding confirms. The
     /// second abandons the run.
     pub(crate) fn interrupt(&mut self, now_ns: u64) {
         if self.interrupted {
-            self.orders.abandon = true;
+            self.directives.abandon = true;
         }
         self.interrupted = true;
-        self.orders.publish = Order::Stop;
+        self.directives.publish = Directive::Stop;
         self.stop_ns.get_or_insert(now_ns);
     }
 
     /// Returns how the drain ended; `None` until it has.
-    pub(crate) fn drain(&self) -> Option<Drain> {
-        match self.stage {
-            Stage::Finishing { drain, .. } => Some(drain),
+    pub(crate) fn drain(&self) -> Option<DrainOutcome> {
+        match self.phase {
+            Phase::Finishing { drain, .. } => Some(drain),
             _ => None,
         }
     }
@@ -162,10 +162,10 @@ impl Steps {
 
     /// Returns whether publishing and draining are over and the connections are closing.
     pub(crate) fn is_finishing(&self) -> bool {
-        matches!(self.stage, Stage::Finishing { .. })
+        matches!(self.phase, Phase::Finishing { .. })
     }
 
-    fn watch_movement(&mut self, now_ns: u64, counts: &Counts) {
+    fn track_progress(&mut self, now_ns: u64, counts: &Counts) {
         if counts.consumed + counts.requeued
             != self.last_counts.consumed + self.last_counts.requeued
         {
@@ -178,11 +178,11 @@ impl Steps {
         };
         if moving != self.last_counts {
             self.last_counts = moving;
-            self.last_move_ns = now_ns;
+            self.last_progress_ns = now_ns;
         }
-        let idle_ns = now_ns.saturating_sub(self.last_move_ns);
-        let waits_for_broker = match self.stage {
-            Stage::Subscribing => self.orders.consume != Order::Wait,
+        let idle_ns = now_ns.saturating_sub(self.last_progress_ns);
+        let waits_for_broker = match self.phase {
+            Phase::Subscribing => self.directives.consume != Directive::Wait,
             _ => self.schedule.producers > 0,
         };
         if idle_ns > STALL_NS_MAX && waits_for_broker && !self.is_finishing() {
@@ -192,26 +192,26 @@ impl Steps {
     }
 
     fn give_up(&mut self, now_ns: u64) {
-        self.orders.abandon = true;
-        self.stage = Stage::Finishing {
+        self.directives.abandon = true;
+        self.phase = Phase::Finishing {
             since_ns: now_ns,
-            drain: Drain::Interrupted,
+            drain: DrainOutcome::Interrupted,
         };
     }
 
     fn start_consumers_if_due(&mut self, now_ns: u64, counts: &Counts) {
-        if self.orders.consume != Order::Wait {
+        if self.directives.consume != Directive::Wait {
             return;
         }
         let elapsed_ns = now_ns.saturating_sub(self.start_ns);
-        let all_published = matches!(self.stage, Stage::Draining { .. });
+        let all_published = matches!(self.phase, Phase::Draining { .. });
         let due = match (self.schedule.consume_after, self.schedule.consume_delay_ns) {
             (Some(after), _) => counts.published >= after || all_published,
             (None, Some(delay_ns)) => elapsed_ns >= delay_ns,
             (None, None) => true,
         };
         if due {
-            self.orders.consume = Order::Go { since_ns: now_ns };
+            self.directives.consume = Directive::Go { since_ns: now_ns };
         }
     }
 
@@ -220,7 +220,7 @@ impl Steps {
             self.schedule.consume_after.is_none() && self.schedule.consume_delay_ns.is_none();
         let standing = counts.consumers_ready >= self.schedule.consumers;
         if self.interrupted {
-            self.stage = Stage::Publishing;
+            self.phase = Phase::Publishing;
             return;
         }
         if consumers_come_first && !standing {
@@ -230,27 +230,27 @@ impl Steps {
         if self.schedule.producers > 0 && since_start_ns < self.schedule.publish_delay_ns {
             return;
         }
-        self.orders.publish = Order::Go { since_ns: now_ns };
-        self.stage = Stage::Publishing;
+        self.directives.publish = Directive::Go { since_ns: now_ns };
+        self.phase = Phase::Publishing;
     }
 
     fn publishing(&mut self, now_ns: u64, counts: &Counts) {
         if self.schedule.producers == 0 {
             return self.only_consuming(now_ns, counts);
         }
-        let began_ns = match self.orders.publish {
-            Order::Go { since_ns } => Some(since_ns),
+        let began_ns = match self.directives.publish {
+            Directive::Go { since_ns } => Some(since_ns),
             _ => None,
         };
         if let (Some(began_ns), Some(time_ns)) = (began_ns, self.schedule.time_ns)
             && now_ns.saturating_sub(began_ns) >= time_ns
         {
-            self.orders.publish = Order::Stop;
+            self.directives.publish = Directive::Stop;
             self.stop_ns = Some(now_ns);
         }
         if counts.producers_done >= self.schedule.producers {
             self.last_arrival_ns = now_ns;
-            self.stage = Stage::Draining {
+            self.phase = Phase::Draining {
                 since_ns: now_ns,
                 complete_ns: None,
             };
@@ -258,63 +258,63 @@ impl Steps {
         }
         // Stopped producers wait for their confirms, but only for a limited time.
         let patience_ns = self.schedule.drain_ns_max.max(self.schedule.idle_ns_max);
-        if self.stop_ns.is_some() && now_ns.saturating_sub(self.last_move_ns) > patience_ns {
+        if self.stop_ns.is_some() && now_ns.saturating_sub(self.last_progress_ns) > patience_ns {
             self.stalled = true;
             self.give_up(now_ns);
         }
     }
 
     fn only_consuming(&mut self, now_ns: u64, counts: &Counts) {
-        let began_ns = match self.orders.consume {
-            Order::Go { since_ns } => since_ns,
+        let began_ns = match self.directives.consume {
+            Directive::Go { since_ns } => since_ns,
             _ => now_ns,
         };
         let enough = (self.schedule.messages).is_some_and(|messages| counts.consumed >= messages);
         let elapsed_ns = now_ns.saturating_sub(began_ns);
         let over = (self.schedule.time_ns).is_some_and(|time_ns| elapsed_ns >= time_ns);
         if enough || over || self.interrupted {
-            self.finish(now_ns, Drain::NotAwaited);
+            self.finish(now_ns, DrainOutcome::Skipped);
         }
     }
 
     fn draining(&mut self, now_ns: u64, counts: &Counts, since_ns: u64, complete_ns: Option<u64>) {
         if self.schedule.consumers == 0 {
-            return self.finish(now_ns, Drain::NotAwaited);
+            return self.finish(now_ns, DrainOutcome::Skipped);
         }
         if self.interrupted {
-            return self.finish(now_ns, Drain::Interrupted);
+            return self.finish(now_ns, DrainOutcome::Interrupted);
         }
         if self.arrived(counts) >= self.expected(counts) {
             let complete_ns = complete_ns.unwrap_or(now_ns);
             let listened_ns = now_ns.saturating_sub(complete_ns);
             if !self.schedule.verify || listened_ns >= LATE_DUPLICATE_NS {
-                return self.finish(now_ns, Drain::Complete);
+                return self.finish(now_ns, DrainOutcome::Complete);
             }
-            self.stage = Stage::Draining {
+            self.phase = Phase::Draining {
                 since_ns,
                 complete_ns: Some(complete_ns),
             };
             return;
         }
-        let consuming_since_ns = match self.orders.consume {
-            Order::Go { since_ns } => since_ns,
+        let consuming_since_ns = match self.directives.consume {
+            Directive::Go { since_ns } => since_ns,
             // Consuming has not started, so the idle timeout does not run yet.
             _ => now_ns,
         };
         let quiet_since_ns = self.last_arrival_ns.max(consuming_since_ns);
         if now_ns.saturating_sub(quiet_since_ns) > self.schedule.idle_ns_max {
-            return self.finish(now_ns, Drain::Idle);
+            return self.finish(now_ns, DrainOutcome::Idle);
         }
         let drained_ns = now_ns.saturating_sub(since_ns.max(consuming_since_ns));
         if !self.schedule.verify && drained_ns > self.schedule.drain_ns_max {
-            self.finish(now_ns, Drain::CutShort);
+            self.finish(now_ns, DrainOutcome::TimedOut);
         }
     }
 
-    fn finish(&mut self, now_ns: u64, drain: Drain) {
-        self.orders.publish = Order::Stop;
-        self.orders.consume = Order::Stop;
-        self.stage = Stage::Finishing {
+    fn finish(&mut self, now_ns: u64, drain: DrainOutcome) {
+        self.directives.publish = Directive::Stop;
+        self.directives.consume = Directive::Stop;
+        self.phase = Phase::Finishing {
             since_ns: now_ns,
             drain,
         };
@@ -328,7 +328,7 @@ impl Steps {
     }
 
     fn arrived(&self, counts: &Counts) -> u64 {
-        if self.schedule.identified {
+        if self.schedule.has_sequence_numbers {
             counts.distinct
         } else {
             counts.consumed

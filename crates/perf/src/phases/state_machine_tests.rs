@@ -14,7 +14,7 @@ fn schedule() -> Schedule {
         drain_ns_max: 1_000,
         idle_ns_max: 100,
         verify: false,
-        identified: true,
+        has_sequence_numbers: true,
         copies: 1,
     }
 }
@@ -36,13 +36,13 @@ fn done(published: u64, distinct: u64) -> Counts {
     }
 }
 
-fn going(order: Order) -> bool {
-    matches!(order, Order::Go { .. })
+fn going(order: Directive) -> bool {
+    matches!(order, Directive::Go { .. })
 }
 
 #[test]
 fn producers_wait_until_consumers_stand() {
-    let mut steps = Steps::new(schedule(), 0);
+    let mut steps = PhaseMachine::new(schedule(), 0);
     let orders = steps.step(1, &Counts::default());
     assert!(going(orders.consume) && !going(orders.publish));
     assert!(going(steps.step(2, &counts(0, 0)).publish));
@@ -50,7 +50,7 @@ fn producers_wait_until_consumers_stand() {
 
 #[test]
 fn time_stops_publishing_and_the_last_arrival_ends_the_run() {
-    let mut steps = Steps::new(
+    let mut steps = PhaseMachine::new(
         Schedule {
             time_ns: Some(50),
             ..schedule()
@@ -59,23 +59,26 @@ fn time_stops_publishing_and_the_last_arrival_ends_the_run() {
     );
     steps.step(0, &counts(0, 0));
     assert!(going(steps.step(49, &counts(10, 5)).publish));
-    assert_eq!(steps.step(51, &counts(10, 5)).publish, Order::Stop);
+    assert_eq!(steps.step(51, &counts(10, 5)).publish, Directive::Stop);
     assert_eq!(
         steps.step(60, &done(10, 9)).consume,
-        Order::Go { since_ns: 0 }
+        Directive::Go { since_ns: 0 }
     );
     assert_eq!(
         steps.step(61, &done(10, 9)).consume,
-        Order::Go { since_ns: 0 }
+        Directive::Go { since_ns: 0 }
     );
     let orders = steps.step(62, &done(10, 10));
-    assert_eq!((orders.publish, orders.consume), (Order::Stop, Order::Stop));
-    assert_eq!(steps.drain(), Some(Drain::Complete));
+    assert_eq!(
+        (orders.publish, orders.consume),
+        (Directive::Stop, Directive::Stop)
+    );
+    assert_eq!(steps.drain(), Some(DrainOutcome::Complete));
 }
 
 #[test]
 fn refused_and_returned_messages_are_not_waited_for() {
-    let mut steps = Steps::new(schedule(), 0);
+    let mut steps = PhaseMachine::new(schedule(), 0);
     steps.step(0, &counts(0, 0));
     let counts = Counts {
         nacked: 2,
@@ -84,12 +87,12 @@ fn refused_and_returned_messages_are_not_waited_for() {
     };
     steps.step(1, &counts);
     steps.step(2, &counts);
-    assert_eq!(steps.drain(), Some(Drain::Complete));
+    assert_eq!(steps.drain(), Some(DrainOutcome::Complete));
 }
 
 #[test]
 fn every_copy_of_a_fan_out_is_waited_for() {
-    let mut steps = Steps::new(
+    let mut steps = PhaseMachine::new(
         Schedule {
             copies: 3,
             ..schedule()
@@ -101,30 +104,30 @@ fn every_copy_of_a_fan_out_is_waited_for() {
     steps.step(2, &done(10, 29));
     assert_eq!(steps.drain(), None);
     steps.step(3, &done(10, 30));
-    assert_eq!(steps.drain(), Some(Drain::Complete));
+    assert_eq!(steps.drain(), Some(DrainOutcome::Complete));
 }
 
 #[test]
 fn silence_ends_the_drain_and_slow_arrival_is_cut_short() {
-    let mut silent = Steps::new(schedule(), 0);
+    let mut silent = PhaseMachine::new(schedule(), 0);
     silent.step(0, &counts(0, 0));
     silent.step(1, &done(10, 4));
     silent.step(100, &done(10, 4));
     assert_eq!(silent.drain(), None);
     silent.step(102, &done(10, 4));
-    assert_eq!(silent.drain(), Some(Drain::Idle));
+    assert_eq!(silent.drain(), Some(DrainOutcome::Idle));
 
-    let mut slow = Steps::new(schedule(), 0);
+    let mut slow = PhaseMachine::new(schedule(), 0);
     slow.step(0, &counts(0, 0));
     for arrived in 0..=21 {
         slow.step(1 + arrived * 50, &done(100, arrived));
     }
-    assert_eq!(slow.drain(), Some(Drain::CutShort));
+    assert_eq!(slow.drain(), Some(DrainOutcome::TimedOut));
 }
 
 #[test]
 fn a_verified_run_is_not_cut_short_and_listens_for_duplicates() {
-    let mut steps = Steps::new(
+    let mut steps = PhaseMachine::new(
         Schedule {
             verify: true,
             ..schedule()
@@ -137,12 +140,12 @@ fn a_verified_run_is_not_cut_short_and_listens_for_duplicates() {
     }
     assert_eq!(steps.drain(), None);
     steps.step(5_001 + LATE_DUPLICATE_NS, &done(100, 100));
-    assert_eq!(steps.drain(), Some(Drain::Complete));
+    assert_eq!(steps.drain(), Some(DrainOutcome::Complete));
 }
 
 #[test]
 fn consumers_can_wait_for_a_number_of_messages() {
-    let mut steps = Steps::new(
+    let mut steps = PhaseMachine::new(
         Schedule {
             consume_after: Some(5),
             ..schedule()
@@ -160,7 +163,7 @@ fn consumers_can_wait_for_a_number_of_messages() {
 
 #[test]
 fn consumers_that_never_got_their_number_start_when_publishing_ends() {
-    let mut steps = Steps::new(
+    let mut steps = PhaseMachine::new(
         Schedule {
             consume_after: Some(1_000),
             ..schedule()
@@ -181,7 +184,7 @@ fn consumers_that_never_got_their_number_start_when_publishing_ends() {
 
 #[test]
 fn delays_hold_back_either_side() {
-    let mut late_consumers = Steps::new(
+    let mut late_consumers = PhaseMachine::new(
         Schedule {
             consume_delay_ns: Some(10),
             ..schedule()
@@ -190,7 +193,7 @@ fn delays_hold_back_either_side() {
     );
     assert!(!going(late_consumers.step(9, &Counts::default()).consume));
     assert!(going(late_consumers.step(10, &Counts::default()).consume));
-    let mut late_producers = Steps::new(
+    let mut late_producers = PhaseMachine::new(
         Schedule {
             publish_delay_ns: 10,
             ..schedule()
@@ -209,31 +212,31 @@ fn without_producers_the_run_ends_by_number_or_time() {
         time_ns: Some(1_000),
         ..schedule()
     };
-    let mut by_number = Steps::new(consuming.clone(), 0);
+    let mut by_number = PhaseMachine::new(consuming.clone(), 0);
     by_number.step(0, &counts(0, 0));
     by_number.step(1, &counts(0, 9));
     assert_eq!(by_number.drain(), None);
     by_number.step(2, &counts(0, 10));
-    assert_eq!(by_number.drain(), Some(Drain::NotAwaited));
-    let mut by_time = Steps::new(consuming, 0);
+    assert_eq!(by_number.drain(), Some(DrainOutcome::Skipped));
+    let mut by_time = PhaseMachine::new(consuming, 0);
     by_time.step(0, &counts(0, 0));
     by_time.step(1_000, &counts(0, 3));
-    assert_eq!(by_time.drain(), Some(Drain::NotAwaited));
+    assert_eq!(by_time.drain(), Some(DrainOutcome::Skipped));
 }
 
 #[test]
 fn an_interruption_stops_publishing_and_a_second_one_everything() {
-    let mut steps = Steps::new(schedule(), 0);
+    let mut steps = PhaseMachine::new(schedule(), 0);
     steps.step(0, &counts(0, 0));
     steps.interrupt(5);
-    assert_eq!(steps.step(6, &counts(9, 3)).publish, Order::Stop);
+    assert_eq!(steps.step(6, &counts(9, 3)).publish, Directive::Stop);
     steps.interrupt(7);
     assert!(steps.step(8, &counts(9, 3)).abandon);
 }
 
 #[test]
 fn answers_that_never_come_end_the_run_as_stalled() {
-    let mut steps = Steps::new(
+    let mut steps = PhaseMachine::new(
         Schedule {
             time_ns: Some(10),
             ..schedule()
@@ -250,7 +253,7 @@ fn answers_that_never_come_end_the_run_as_stalled() {
 
 #[test]
 fn a_broker_that_stops_moving_altogether_is_given_up() {
-    let mut steps = Steps::new(
+    let mut steps = PhaseMachine::new(
         Schedule {
             messages: Some(100),
             ..schedule()

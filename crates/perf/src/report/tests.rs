@@ -2,15 +2,15 @@
 
 use super::*;
 use crate::process::ProcessSample;
-use crate::verify::Sighting;
+use crate::verify::Observation;
 
-fn record(drain: Drain) -> CourseRecord {
+fn record(drain: DrainOutcome) -> RunRecord {
     let sample = |cpu_seconds| ProcessSample {
         cpu_seconds,
         rss_bytes: 1_000,
         io: None,
     };
-    CourseRecord {
+    RunRecord {
         publish_began_ns: 1_000_000_000,
         consume_began_ns: 1_000_000_000,
         ended_ns: 3_500_000_000,
@@ -18,15 +18,15 @@ fn record(drain: Drain) -> CourseRecord {
         drain,
         stalled: false,
         outcomes: Vec::new(),
-        fault: None,
+        error: None,
         broker: Some((sample(1.0), sample(1.5))),
         broker_rss_peak_bytes: 2_000,
         tool: Some((sample(0.0), sample(0.25))),
     }
 }
 
-fn tally() -> Tally {
-    let mut tally = Tally::for_connections(1);
+fn tally() -> ConnectionStats {
+    let mut tally = ConnectionStats::for_connections(1);
     tally.counts.published = 1_000;
     tally.counts.confirmed = 990;
     tally.counts.nacked = 10;
@@ -39,16 +39,16 @@ fn tally() -> Tally {
     tally
 }
 
-fn report(record: &CourseRecord, tally: &Tally) -> RunReport {
-    let lost = Sighting {
+fn report(record: &RunRecord, tally: &ConnectionStats) -> RunReport {
+    let lost = Observation {
         queue: 0,
         producer: 1,
         redelivered: false,
         sequence: 7,
     };
-    RunReport::of(Evidence {
+    RunReport::of(ReportInputs {
         record,
-        tally,
+        stats: tally,
         reordered: 0,
         unanswered: 0,
         findings: Findings {
@@ -59,8 +59,8 @@ fn report(record: &CourseRecord, tally: &Tally) -> RunReport {
         queues: &["q".to_owned()],
         unverifiable: None,
         copies: 1,
-        broker: BrokerFigures::default(),
-        machine: Machine::look(),
+        broker: BrokerMetrics::default(),
+        machine: Machine::detect(),
         threads: 1,
         options: String::new(),
         connections: 2,
@@ -69,7 +69,7 @@ fn report(record: &CourseRecord, tally: &Tally) -> RunReport {
 
 #[test]
 fn the_names_that_scripts_rely_on_are_there() {
-    let json = serde_json::to_value(report(&record(Drain::Idle), &tally())).unwrap();
+    let json = serde_json::to_value(report(&record(DrainOutcome::Idle), &tally())).unwrap();
     for name in [
         "publish_rate",
         "confirm_rate",
@@ -97,7 +97,7 @@ fn the_names_that_scripts_rely_on_are_there() {
 
 #[test]
 fn rates_count_until_the_last_event_and_costs_per_message() {
-    let report = report(&record(Drain::Idle), &tally());
+    let report = report(&record(DrainOutcome::Idle), &tally());
     assert!((report.publish_rate - 1_000.0).abs() < 0.1);
     assert!((report.confirm_rate - 990.0).abs() < 0.1);
     assert!((report.consume_rate - 250.0).abs() < 0.1);
@@ -108,7 +108,7 @@ fn rates_count_until_the_last_event_and_costs_per_message() {
 
 #[test]
 fn what_is_missing_after_silence_is_lost_and_named() {
-    let report = report(&record(Drain::Idle), &tally());
+    let report = report(&record(DrainOutcome::Idle), &tally());
     assert!(report.verified && report.has_findings());
     assert_eq!((report.lost, report.undrained), (490, 0));
     assert_eq!(report.lost_examples, ["q/1/7"]);
@@ -117,7 +117,7 @@ fn what_is_missing_after_silence_is_lost_and_named() {
 
 #[test]
 fn what_is_missing_after_a_cut_is_undrained_and_nothing_is_verified() {
-    let report = report(&record(Drain::CutShort), &tally());
+    let report = report(&record(DrainOutcome::TimedOut), &tally());
     assert!(!report.verified && !report.has_findings());
     assert_eq!((report.lost, report.undrained), (0, 490));
     assert!(run_text(&report).contains("not verified: the drain timed out"));
@@ -125,8 +125,8 @@ fn what_is_missing_after_a_cut_is_undrained_and_nothing_is_verified() {
 
 #[test]
 fn a_fault_is_told_and_verifies_nothing() {
-    let mut record = record(Drain::Idle);
-    record.fault = Some(crate::client::ClientFault::Dropped);
+    let mut record = record(DrainOutcome::Idle);
+    record.error = Some(crate::client::ClientError::Dropped);
     let report = report(&record, &tally());
     assert!(!report.verified);
     assert!(report.fault.unwrap().contains("closed the socket"));
@@ -134,7 +134,7 @@ fn a_fault_is_told_and_verifies_nothing() {
 
 #[test]
 fn a_tool_that_was_the_limit_says_so() {
-    let mut record = record(Drain::Complete);
+    let mut record = record(DrainOutcome::Complete);
     record.tool = record.tool.map(|(before, after)| {
         let busy = ProcessSample {
             cpu_seconds: 2.5,

@@ -9,22 +9,22 @@ use std::sync::Arc;
 use amqp::protocol::{AMQPClass, basic, channel};
 use amqp::{BasicAck, BasicDeliver, BasicNack, Method, encode_ack, encode_method, encode_nack};
 
-use super::incoming::{Arrived, Delivery, Incoming};
-use super::service_time::Service;
-use super::{Turn, close_channel, obey_flow};
-use crate::body::{Filler, IDENTITY_BYTES, RunMark};
-use crate::client::ClientFault;
-use crate::control::Order;
-use crate::verify::{OrderCheck, Sighting, Witness};
+use super::incoming::{Delivery, Incoming, ReceivedDelivery};
+use super::service_time::ProcessingQueue;
+use super::{Turn, close_channel, send_flow_ok};
+use crate::body::{Filler, IDENTITY_BYTES, RunId};
+use crate::client::ClientError;
+use crate::control::Directive;
+use crate::verify::{DeliveryObserver, Observation, OrderCheck};
 
 /// If `channel.close-ok` arrives within this time, the channel's acks are known to be stored. A
 /// broker that cannot store them, for example because it is partitioned from its cluster,
 /// eventually replies anyway, and the acks may then be lost.
-const CLOSED_IN_PEACE_NS: u64 = 400_000_000;
+const PROMPT_CLOSE_NS: u64 = 400_000_000;
 
 /// How the consumer receives messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Intake {
+pub(crate) enum ConsumeMode {
     Push,
     /// With `basic.get`, pausing after an empty reply.
     Poll {
@@ -35,10 +35,10 @@ pub(crate) enum Intake {
 /// The configuration of a consumer.
 pub(crate) struct ConsumerPlan {
     pub(crate) channel: u16,
-    pub(crate) mark: RunMark,
+    pub(crate) run_id: RunId,
     /// The index and name of each queue.
     pub(crate) queues: Vec<(u32, String)>,
-    pub(crate) intake: Intake,
+    pub(crate) mode: ConsumeMode,
     /// Send an ack after this many deliveries; 0 means automatic acknowledgement.
     pub(crate) ack_every: u32,
     /// Requeue every Nth first-time delivery; 0 means none.
@@ -53,35 +53,35 @@ pub(crate) struct ConsumerPlan {
     pub(crate) service_ns: u64,
     /// If set, bodies are compared with this filler.
     pub(crate) filler: Option<Filler>,
-    pub(crate) witness: Arc<dyn Witness>,
+    pub(crate) observer: Arc<dyn DeliveryObserver>,
 }
 
 pub(crate) struct Consumer {
     plan: ConsumerPlan,
-    stage: Stage,
+    stage: ConsumerStage,
     subscribed: usize,
     /// The index of the queue for the next `basic.get`.
     next_get: usize,
-    get: Get,
+    get: GetState,
     incoming: Incoming,
-    service: Option<Service<Delivery>>,
+    service: Option<ProcessingQueue<Delivery>>,
     first_deliveries: u32,
     /// Cached from `DeliveryObserver::tracks_acks`.
-    wants_certainty: bool,
+    tracks_acks: bool,
     /// The number of deliveries since the last ack, and the tag of the latest.
     unacked: u32,
     unacked_tag: u64,
     /// The tags of deliveries whose ack is delayed by `--lag` or `--stuck-every`.
     held: VecDeque<u64>,
     /// The number of deliveries that `hold` has seen.
-    judged: u64,
-    sightings: Vec<Sighting>,
-    remembered: Vec<Sighting>,
+    hold_count: u64,
+    unreported: Vec<Observation>,
+    awaiting_close: Vec<Observation>,
     order: OrderCheck,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Stage {
+enum ConsumerStage {
     Waiting,
     Subscribing,
     Consuming,
@@ -90,57 +90,62 @@ enum Stage {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Get {
+enum GetState {
     Due { at_ns: u64 },
-    Asked,
+    Sent,
 }
 
 impl Consumer {
     pub(crate) fn new(plan: ConsumerPlan) -> Self {
         Self {
-            service: (plan.service_ns > 0).then(|| Service::new(plan.service_ns)),
-            wants_certainty: plan.witness.wants_certainty(),
+            service: (plan.service_ns > 0).then(|| ProcessingQueue::new(plan.service_ns)),
+            tracks_acks: plan.observer.tracks_acks(),
             plan,
-            stage: Stage::Waiting,
+            stage: ConsumerStage::Waiting,
             subscribed: 0,
             next_get: 0,
-            get: Get::Due { at_ns: 0 },
+            get: GetState::Due { at_ns: 0 },
             incoming: Incoming::default(),
             first_deliveries: 0,
             unacked: 0,
             unacked_tag: 0,
             held: VecDeque::new(),
-            judged: 0,
-            sightings: Vec::new(),
-            remembered: Vec::new(),
+            hold_count: 0,
+            unreported: Vec::new(),
+            awaiting_close: Vec::new(),
             order: OrderCheck::default(),
         }
     }
 
     pub(crate) fn pump(&mut self, turn: &mut Turn<'_>) -> Option<u64> {
-        match (self.stage, turn.orders.consume) {
-            (Stage::Waiting, Order::Go { .. }) => self.begin(turn),
-            (Stage::Waiting | Stage::Consuming, Order::Stop) => self.finish(turn),
+        match (self.stage, turn.directives.consume) {
+            (ConsumerStage::Waiting, Directive::Go { .. }) => self.begin(turn),
+            (ConsumerStage::Waiting | ConsumerStage::Consuming, Directive::Stop) => {
+                self.finish(turn)
+            }
             _ => {}
         }
-        if self.stage != Stage::Consuming {
+        if self.stage != ConsumerStage::Consuming {
             return None;
         }
-        while let Some(delivery) = self.served(turn.now_ns) {
+        while let Some(delivery) = self.next_processed(turn.now_ns) {
             self.settle(delivery, turn);
         }
-        self.note_kept(turn);
-        let get_ns = self.ask_if_due(turn);
-        let served_ns = self.service.as_ref().and_then(Service::next_done_ns);
+        self.report_kept(turn);
+        let get_ns = self.send_get_if_due(turn);
+        let served_ns = self
+            .service
+            .as_ref()
+            .and_then(ProcessingQueue::next_done_ns);
         [get_ns, served_ns].into_iter().flatten().min()
     }
 
-    fn served(&mut self, now_ns: u64) -> Option<Delivery> {
+    fn next_processed(&mut self, now_ns: u64) -> Option<Delivery> {
         self.service.as_mut()?.finish(now_ns)
     }
 
     fn begin(&mut self, turn: &mut Turn<'_>) {
-        if let Intake::Poll { .. } = self.plan.intake {
+        if let ConsumeMode::Poll { .. } = self.plan.mode {
             self.consuming(turn);
             return;
         }
@@ -154,12 +159,12 @@ impl Consumer {
             let consume = AMQPClass::Basic(basic::AMQPMethod::Consume(consume));
             encode_method(turn.out, self.plan.channel, &consume);
         }
-        self.stage = Stage::Subscribing;
+        self.stage = ConsumerStage::Subscribing;
     }
 
     fn consuming(&mut self, turn: &mut Turn<'_>) {
-        self.stage = Stage::Consuming;
-        turn.tally.counts.consumers_ready += 1;
+        self.stage = ConsumerStage::Consuming;
+        turn.stats.counts.consumers_ready += 1;
     }
 
     /// Acknowledges the remaining processed deliveries and closes the channel. The broker requeues
@@ -170,16 +175,16 @@ impl Consumer {
         }
         self.ack_held(0, turn);
         close_channel(turn.out, self.plan.channel);
-        self.stage = Stage::Closing {
+        self.stage = ConsumerStage::Closing {
             since_ns: turn.now_ns,
         };
     }
 
-    fn ask_if_due(&mut self, turn: &mut Turn<'_>) -> Option<u64> {
-        if self.plan.intake == Intake::Push || self.is_full() {
+    fn send_get_if_due(&mut self, turn: &mut Turn<'_>) -> Option<u64> {
+        if self.plan.mode == ConsumeMode::Push || self.is_full() {
             return None;
         }
-        let Get::Due { at_ns } = self.get else {
+        let GetState::Due { at_ns } = self.get else {
             return None;
         };
         if at_ns > turn.now_ns {
@@ -192,7 +197,7 @@ impl Consumer {
         };
         let get = AMQPClass::Basic(basic::AMQPMethod::Get(get));
         encode_method(turn.out, self.plan.channel, &get);
-        self.get = Get::Asked;
+        self.get = GetState::Sent;
         None
     }
 
@@ -200,19 +205,19 @@ impl Consumer {
         &mut self,
         method: Method<'_>,
         turn: &mut Turn<'_>,
-    ) -> Result<(), ClientFault> {
+    ) -> Result<(), ClientError> {
         match method {
             Method::BasicDeliver(deliver) => self.on_deliver(&deliver),
             Method::BasicGetOk(get_ok) => {
                 let queue = self.plan.queues[self.next_get].0;
                 self.next_queue();
-                self.get = Get::Due { at_ns: 0 };
+                self.get = GetState::Due { at_ns: 0 };
                 self.incoming
                     .begin(get_ok.delivery_tag, get_ok.redelivered, queue);
                 Ok(())
             }
             Method::Other(other) => self.on_other(&other.call, turn),
-            other => Err(ClientFault::unexpected(format!("{other:?}"), "a delivery")),
+            other => Err(ClientError::unexpected(format!("{other:?}"), "a delivery")),
         }
     }
 
@@ -220,7 +225,7 @@ impl Consumer {
     pub(crate) fn on_deliver(
         &mut self,
         deliver: &BasicDeliver<impl AsRef<[u8]>>,
-    ) -> Result<(), ClientFault> {
+    ) -> Result<(), ClientError> {
         let queue = match self.plan.queues.as_slice() {
             [(queue, _)] => *queue,
             _ => queue_of(deliver.consumer_tag.as_ref())?,
@@ -230,7 +235,7 @@ impl Consumer {
         Ok(())
     }
 
-    fn on_other(&mut self, call: &AMQPClass, turn: &mut Turn<'_>) -> Result<(), ClientFault> {
+    fn on_other(&mut self, call: &AMQPClass, turn: &mut Turn<'_>) -> Result<(), ClientError> {
         match call {
             AMQPClass::Basic(basic::AMQPMethod::ConsumeOk(_)) => {
                 self.subscribed += 1;
@@ -239,32 +244,32 @@ impl Consumer {
                 }
             }
             AMQPClass::Basic(basic::AMQPMethod::GetEmpty(_)) => {
-                turn.tally.counts.empty_gets += 1;
+                turn.stats.counts.empty_gets += 1;
                 self.next_queue();
-                if let Intake::Poll { pause_ns } = self.plan.intake {
+                if let ConsumeMode::Poll { pause_ns } = self.plan.mode {
                     let at_ns = turn.now_ns.saturating_add(pause_ns);
-                    self.get = Get::Due { at_ns };
+                    self.get = GetState::Due { at_ns };
                 }
             }
             AMQPClass::Basic(basic::AMQPMethod::Cancel(cancel)) => {
                 let tag = cancel.consumer_tag.as_str().to_owned();
-                return Err(ClientFault::Cancelled { tag });
+                return Err(ClientError::Cancelled { tag });
             }
             AMQPClass::Channel(channel::AMQPMethod::Flow(flow)) => {
-                obey_flow(turn.out, self.plan.channel, flow.active);
+                send_flow_ok(turn.out, self.plan.channel, flow.active);
             }
             AMQPClass::Channel(channel::AMQPMethod::CloseOk(_)) => {
-                let remembered = std::mem::take(&mut self.remembered);
-                if let Stage::Closing { since_ns } = self.stage
-                    && turn.now_ns - since_ns < CLOSED_IN_PEACE_NS
+                let remembered = std::mem::take(&mut self.awaiting_close);
+                if let ConsumerStage::Closing { since_ns } = self.stage
+                    && turn.now_ns - since_ns < PROMPT_CLOSE_NS
                 {
-                    self.plan.witness.settled(&remembered);
+                    self.plan.observer.settled(&remembered);
                 }
-                self.stage = Stage::Done;
+                self.stage = ConsumerStage::Done;
             }
             other => {
                 let got = format!("{other:?}");
-                return Err(ClientFault::unexpected(got, "a method for a consumer"));
+                return Err(ClientError::unexpected(got, "a method for a consumer"));
             }
         }
         Ok(())
@@ -276,52 +281,55 @@ impl Consumer {
 
     pub(crate) fn on_header(&mut self, body_bytes: u64, turn: &mut Turn<'_>) {
         let arrived = self.incoming.header(body_bytes);
-        self.take_unless_closing(arrived, turn);
+        self.receive_unless_closing(arrived, turn);
     }
 
     pub(crate) fn on_body(&mut self, piece: &[u8], turn: &mut Turn<'_>) {
-        let arrived = self.incoming.piece(piece, self.plan.filler.as_ref());
-        self.take_unless_closing(arrived, turn);
+        let arrived = self.incoming.body_frame(piece, self.plan.filler.as_ref());
+        self.receive_unless_closing(arrived, turn);
     }
 
     /// Ignores deliveries that arrive after `channel.close` was sent. The broker requeues them.
     #[inline(always)]
-    fn take_unless_closing(&mut self, arrived: Option<Arrived>, turn: &mut Turn<'_>) {
+    fn receive_unless_closing(&mut self, arrived: Option<ReceivedDelivery>, turn: &mut Turn<'_>) {
         if let Some(arrived) = arrived
-            && !matches!(self.stage, Stage::Closing { .. })
+            && !matches!(self.stage, ConsumerStage::Closing { .. })
         {
-            self.take(arrived, turn);
+            self.receive(arrived, turn);
         }
     }
 
     #[inline(always)]
-    fn take(&mut self, arrived: Arrived, turn: &mut Turn<'_>) {
-        let counts = &mut turn.tally.counts;
+    fn receive(&mut self, arrived: ReceivedDelivery, turn: &mut Turn<'_>) {
+        let counts = &mut turn.stats.counts;
         let mut delivery = arrived.delivery;
         counts.redelivered += u64::from(delivery.redelivered);
         counts.consumed_bytes += arrived.body_bytes as u64;
-        turn.tally.last.consumed_ns = turn.now_ns;
-        let mark = self.plan.mark;
-        match arrived.stamp.filter(|stamp| stamp.identity.mark == mark) {
+        turn.stats.last.consumed_ns = turn.now_ns;
+        let mark = self.plan.run_id;
+        match arrived
+            .stamp
+            .filter(|stamp| stamp.message_id.run_id == mark)
+        {
             Some(stamp) => {
                 counts.corrupted += u64::from(!arrived.intact);
                 if let Some(published_ns) = stamp.published_ns {
                     let latency_ns = turn.now_ns.saturating_sub(published_ns);
-                    turn.tally.latency.record(latency_ns);
+                    turn.stats.latency.record(latency_ns);
                 }
-                let sighting = Sighting {
+                let sighting = Observation {
                     queue: delivery.queue,
-                    producer: stamp.identity.producer,
+                    producer: stamp.message_id.producer,
                     redelivered: delivery.redelivered,
-                    sequence: stamp.identity.sequence,
+                    sequence: stamp.message_id.sequence,
                 };
                 if !delivery.redelivered {
-                    self.order.note(&sighting, &*self.plan.witness);
+                    self.order.record(&sighting, &*self.plan.observer);
                 }
-                if self.wants_certainty {
-                    self.plan.witness.arrived(&sighting);
+                if self.tracks_acks {
+                    self.plan.observer.arrived(&sighting);
                 }
-                delivery.sighting = Some(sighting);
+                delivery.observation = Some(sighting);
             }
             // A body that is too small for a stamp cannot be attributed, so it is not foreign.
             None => counts.foreign += u64::from(arrived.body_bytes >= IDENTITY_BYTES),
@@ -334,20 +342,20 @@ impl Consumer {
 
     #[inline(always)]
     fn settle(&mut self, delivery: Delivery, turn: &mut Turn<'_>) {
-        if self.wants_back(delivery) {
+        if self.should_requeue(delivery) {
             let nack = BasicNack {
                 delivery_tag: delivery.tag,
                 multiple: false,
                 requeue: true,
             };
             encode_nack(turn.out, self.plan.channel, nack);
-            turn.tally.counts.requeued += 1;
+            turn.stats.counts.requeued += 1;
             return;
         }
-        turn.tally.counts.consumed += 1;
-        self.sightings.extend(delivery.sighting);
+        turn.stats.counts.consumed += 1;
+        self.unreported.extend(delivery.observation);
         if self.plan.ack_every == 0 {
-            turn.tally.counts.acknowledged += 1;
+            turn.stats.counts.acknowledged += 1;
             return;
         }
         if self.plan.stuck_every > 0 || self.plan.lag > 0 {
@@ -363,8 +371,8 @@ impl Consumer {
     /// Delays a delivery's ack, forever or until it is `lag` deliveries old, and sends the acks
     /// that are due.
     fn hold(&mut self, tag: u64, turn: &mut Turn<'_>) {
-        let number = self.judged;
-        self.judged += 1;
+        let number = self.hold_count;
+        self.hold_count += 1;
         if self.plan.stuck_every > 0 && number.is_multiple_of(self.plan.stuck_every) {
             return;
         }
@@ -377,7 +385,7 @@ impl Consumer {
     /// Acknowledges all held deliveries except the last `kept`.
     fn ack_held(&mut self, kept: usize, turn: &mut Turn<'_>) {
         let due = self.held.len().saturating_sub(kept);
-        turn.tally.counts.acknowledged += due as u64;
+        turn.stats.counts.acknowledged += due as u64;
         // Ack singly if there are stuck deliveries, because a multiple ack would include them.
         let at_once = match self.plan.stuck_every {
             0 => due,
@@ -398,7 +406,7 @@ impl Consumer {
 
     /// Returns whether to requeue a delivery. Without `requeue_again`, only first-time deliveries
     /// are requeued, so that every message is eventually kept.
-    fn wants_back(&mut self, delivery: Delivery) -> bool {
+    fn should_requeue(&mut self, delivery: Delivery) -> bool {
         let again = delivery.redelivered && !self.plan.requeue_again;
         if self.plan.requeue_every == 0 || again {
             return false;
@@ -417,31 +425,31 @@ impl Consumer {
             multiple: self.unacked > 1,
         };
         encode_ack(turn.out, self.plan.channel, ack);
-        turn.tally.counts.acknowledged += u64::from(self.unacked);
+        turn.stats.counts.acknowledged += u64::from(self.unacked);
         self.unacked = 0;
     }
 
-    fn note_kept(&mut self, turn: &mut Turn<'_>) {
-        if self.sightings.is_empty() {
+    fn report_kept(&mut self, turn: &mut Turn<'_>) {
+        if self.unreported.is_empty() {
             return;
         }
-        turn.tally.counts.distinct += self.plan.witness.note(&self.sightings);
-        if self.wants_certainty {
-            self.remembered.extend_from_slice(&self.sightings);
+        turn.stats.counts.distinct += self.plan.observer.record_kept(&self.unreported);
+        if self.tracks_acks {
+            self.awaiting_close.extend_from_slice(&self.unreported);
         }
-        self.sightings.clear();
+        self.unreported.clear();
     }
 
     pub(crate) fn end_turn(&mut self, turn: &mut Turn<'_>) {
-        self.note_kept(turn);
+        self.report_kept(turn);
     }
 
     pub(crate) fn is_full(&self) -> bool {
-        self.service.as_ref().is_some_and(Service::is_full)
+        self.service.as_ref().is_some_and(ProcessingQueue::is_full)
     }
 
     pub(crate) fn is_done(&self) -> bool {
-        self.stage == Stage::Done
+        self.stage == ConsumerStage::Done
     }
 
     pub(crate) fn reordered(&self) -> u64 {
@@ -450,10 +458,10 @@ impl Consumer {
 }
 
 /// Parses the queue index from a consumer tag.
-fn queue_of(consumer_tag: &[u8]) -> Result<u32, ClientFault> {
+fn queue_of(consumer_tag: &[u8]) -> Result<u32, ClientError> {
     let tag = String::from_utf8_lossy(consumer_tag);
     tag.parse()
-        .map_err(|_| ClientFault::unexpected(&*tag, "a known consumer tag"))
+        .map_err(|_| ClientError::unexpected(&*tag, "a known consumer tag"))
 }
 
 #[cfg(test)]

@@ -5,62 +5,62 @@ use std::sync::Mutex;
 use amqp::{BasicDeliver, BasicGetOk, FrameDecoder, FrameKind, OtherMethod};
 
 use super::*;
-use crate::body::{Identity, STAMP_BYTES, Stamp};
-use crate::control::Orders;
+use crate::body::{MessageId, STAMP_BYTES, Stamp};
+use crate::control::Directives;
 use crate::random::Random;
-use crate::stats::Tally;
+use crate::stats::ConnectionStats;
 
 /// An observer that records the sequence numbers passed to it.
 #[derive(Default)]
-struct Notes {
+struct RecordingObserver {
     arrived: Mutex<Vec<u64>>,
     kept: Mutex<Vec<u64>>,
     settled: Mutex<Vec<u64>>,
 }
 
-impl Witness for Notes {
-    fn note(&self, kept: &[Sighting]) -> u64 {
+impl DeliveryObserver for RecordingObserver {
+    fn record_kept(&self, kept: &[Observation]) -> u64 {
         let sequences = kept.iter().map(|sighting| sighting.sequence);
         self.kept.lock().unwrap().extend(sequences);
         kept.len() as u64
     }
 
-    fn wants_certainty(&self) -> bool {
+    fn tracks_acks(&self) -> bool {
         true
     }
 
-    fn arrived(&self, delivery: &Sighting) {
+    fn arrived(&self, delivery: &Observation) {
         self.arrived.lock().unwrap().push(delivery.sequence);
     }
 
-    fn settled(&self, kept: &[Sighting]) {
+    fn settled(&self, kept: &[Observation]) {
         let sequences = kept.iter().map(|sighting| sighting.sequence);
         self.settled.lock().unwrap().extend(sequences);
     }
 }
 
-struct Bench {
+struct ConsumerFixture {
     consumer: Consumer,
-    notes: Arc<Notes>,
-    orders: Orders,
-    tally: Tally,
+    notes: Arc<RecordingObserver>,
+    orders: Directives,
+    tally: ConnectionStats,
     out: Vec<u8>,
 }
 
-fn mark() -> RunMark {
-    RunMark::draw(&mut Random::seeded(1))
+fn mark() -> RunId {
+    RunId::random(&mut Random::seeded(1))
 }
 
-impl Bench {
+impl ConsumerFixture {
     /// Creates a consumer that has already subscribed, and discards the frames that it sent to do
     /// so.
     fn consuming(change: impl FnOnce(&mut ConsumerPlan)) -> Self {
-        let notes = Arc::new(Notes::default());
+        let notes = Arc::new(RecordingObserver::default());
         let mut plan = ConsumerPlan {
             channel: 1,
-            mark: mark(),
+            run_id: mark(),
             queues: vec![(0, "q".to_owned())],
-            intake: Intake::Push,
+            mode: ConsumeMode::Push,
             ack_every: 1,
             requeue_every: 0,
             requeue_again: false,
@@ -68,25 +68,25 @@ impl Bench {
             lag: 0,
             service_ns: 0,
             filler: Some(Filler::new(64, None)),
-            witness: Arc::clone(&notes) as Arc<dyn Witness>,
+            observer: Arc::clone(&notes) as Arc<dyn DeliveryObserver>,
         };
         change(&mut plan);
         let subscriptions = plan.queues.len();
-        let polls = plan.intake != Intake::Push;
+        let polls = plan.mode != ConsumeMode::Push;
         let mut bench = Self {
             consumer: Consumer::new(plan),
             notes,
-            orders: Orders {
-                consume: Order::Go { since_ns: 0 },
-                ..Orders::wait()
+            orders: Directives {
+                consume: Directive::Go { since_ns: 0 },
+                ..Directives::wait()
             },
-            tally: Tally::for_connections(1),
+            tally: ConnectionStats::for_connections(1),
             out: Vec::new(),
         };
         bench.pump(0);
         if !polls {
             for _ in 0..subscriptions {
-                bench.hear(0, consume_ok()).unwrap();
+                bench.receive(0, consume_ok()).unwrap();
             }
         }
         bench
@@ -99,11 +99,11 @@ impl Bench {
     ) -> R {
         let mut turn = Turn {
             now_ns,
-            orders: self.orders,
+            directives: self.orders,
             blocked: false,
             publishes_left: 0,
             out: &mut self.out,
-            tally: &mut self.tally,
+            stats: &mut self.tally,
         };
         act(&mut self.consumer, &mut turn)
     }
@@ -132,7 +132,7 @@ impl Bench {
         methods
     }
 
-    fn hear(&mut self, now_ns: u64, method: Method<'_>) -> Result<(), ClientFault> {
+    fn receive(&mut self, now_ns: u64, method: Method<'_>) -> Result<(), ClientError> {
         self.with_turn(now_ns, |consumer, turn| consumer.on_method(method, turn))
     }
 
@@ -144,7 +144,7 @@ impl Bench {
             exchange: "",
             routing_key: "q",
         };
-        self.hear(tag, Method::BasicDeliver(deliver)).unwrap();
+        self.receive(tag, Method::BasicDeliver(deliver)).unwrap();
         self.content(tag, body);
     }
 
@@ -185,8 +185,8 @@ fn close_ok() -> Method<'static> {
 
 fn body(sequence: u64, bytes: usize) -> Vec<u8> {
     let mut body = Filler::new(bytes, None).bytes().to_vec();
-    let identity = Identity {
-        mark: mark(),
+    let identity = MessageId {
+        run_id: mark(),
         producer: 0,
         sequence,
     };
@@ -203,7 +203,7 @@ fn ack(delivery_tag: u64, multiple: bool) -> Method<'static> {
 
 #[test]
 fn every_delivery_is_acknowledged_noted_and_timed() {
-    let mut bench = Bench::consuming(|_| {});
+    let mut bench = ConsumerFixture::consuming(|_| {});
     bench.deliver(1, false, &body(0, 16));
     bench.deliver(2, false, &body(1, 60));
     assert_eq!(bench.sent(), [ack(1, false), ack(2, false)]);
@@ -216,12 +216,12 @@ fn every_delivery_is_acknowledged_noted_and_timed() {
 
 #[test]
 fn acks_for_several_come_together_and_the_rest_at_the_end() {
-    let mut bench = Bench::consuming(|plan| plan.ack_every = 2);
+    let mut bench = ConsumerFixture::consuming(|plan| plan.ack_every = 2);
     for tag in 1..=3 {
         bench.deliver(tag, false, &body(tag, 16));
     }
     assert_eq!(bench.sent(), [ack(2, true)]);
-    bench.orders.consume = Order::Stop;
+    bench.orders.consume = Directive::Stop;
     let sent = bench.pump(9);
     assert_eq!(sent[0], ack(3, false));
     assert!(format!("{:?}", sent[1]).contains("Close"));
@@ -229,7 +229,7 @@ fn acks_for_several_come_together_and_the_rest_at_the_end() {
 
 #[test]
 fn with_auto_ack_nothing_is_acknowledged() {
-    let mut bench = Bench::consuming(|plan| plan.ack_every = 0);
+    let mut bench = ConsumerFixture::consuming(|plan| plan.ack_every = 0);
     bench.deliver(1, false, &body(0, 16));
     assert!(bench.sent().is_empty());
     assert_eq!(bench.kept(), [0]);
@@ -237,7 +237,7 @@ fn with_auto_ack_nothing_is_acknowledged() {
 
 #[test]
 fn deliveries_sent_back_are_kept_when_they_return() {
-    let mut bench = Bench::consuming(|plan| plan.requeue_every = 2);
+    let mut bench = ConsumerFixture::consuming(|plan| plan.requeue_every = 2);
     for tag in 1..=2 {
         bench.deliver(tag, false, &body(tag, 16));
     }
@@ -256,7 +256,7 @@ fn deliveries_sent_back_are_kept_when_they_return() {
 
 #[test]
 fn a_changed_body_is_corrupted_and_another_runs_message_is_foreign() {
-    let mut bench = Bench::consuming(|_| {});
+    let mut bench = ConsumerFixture::consuming(|_| {});
     let mut changed = body(0, 40);
     changed[30] ^= 1;
     bench.deliver(1, false, &changed);
@@ -269,7 +269,7 @@ fn a_changed_body_is_corrupted_and_another_runs_message_is_foreign() {
 
 #[test]
 fn a_delivery_out_of_order_is_counted_unless_it_is_redelivered() {
-    let mut bench = Bench::consuming(|_| {});
+    let mut bench = ConsumerFixture::consuming(|_| {});
     bench.deliver(1, false, &body(5, 16));
     bench.deliver(2, true, &body(3, 16));
     assert_eq!(bench.consumer.reordered(), 0);
@@ -279,7 +279,7 @@ fn a_delivery_out_of_order_is_counted_unless_it_is_redelivered() {
 
 #[test]
 fn a_slow_consumer_acknowledges_one_by_one_and_asks_to_be_woken() {
-    let mut bench = Bench::consuming(|plan| plan.service_ns = 100);
+    let mut bench = ConsumerFixture::consuming(|plan| plan.service_ns = 100);
     bench.deliver(1, false, &body(0, 16));
     bench.deliver(2, false, &body(1, 16));
     assert!(bench.sent().is_empty());
@@ -292,8 +292,8 @@ fn a_slow_consumer_acknowledges_one_by_one_and_asks_to_be_woken() {
 
 #[test]
 fn polling_asks_each_queue_in_turn_and_pauses_after_an_empty_answer() {
-    let mut bench = Bench::consuming(|plan| {
-        plan.intake = Intake::Poll { pause_ns: 1_000 };
+    let mut bench = ConsumerFixture::consuming(|plan| {
+        plan.mode = ConsumeMode::Poll { pause_ns: 1_000 };
         plan.queues.push((1, "r".to_owned()));
     });
     assert!(bench.pump(1).is_empty(), "the first get is unanswered");
@@ -304,7 +304,7 @@ fn polling_asks_each_queue_in_turn_and_pauses_after_an_empty_answer() {
         routing_key: "q",
         message_count: 0,
     };
-    bench.hear(2, Method::BasicGetOk(get_ok)).unwrap();
+    bench.receive(2, Method::BasicGetOk(get_ok)).unwrap();
     bench.content(2, &body(0, 16));
     let sent = format!("{:?}", bench.pump(3));
     assert!(
@@ -312,7 +312,7 @@ fn polling_asks_each_queue_in_turn_and_pauses_after_an_empty_answer() {
         "{sent}"
     );
     let empty = basic::AMQPMethod::GetEmpty(basic::GetEmpty {});
-    bench.hear(4, other(AMQPClass::Basic(empty))).unwrap();
+    bench.receive(4, other(AMQPClass::Basic(empty))).unwrap();
     assert_eq!(bench.with_turn(5, Consumer::pump), Some(1_004));
     let sent = format!("{:?}", bench.pump(1_004));
     assert!(sent.contains("\"q\""), "{sent}");
@@ -321,13 +321,13 @@ fn polling_asks_each_queue_in_turn_and_pauses_after_an_empty_answer() {
 
 #[test]
 fn acks_are_certain_once_the_channel_is_closed_in_peace() {
-    let mut bench = Bench::consuming(|_| {});
+    let mut bench = ConsumerFixture::consuming(|_| {});
     bench.deliver(1, false, &body(7, 16));
-    bench.orders.consume = Order::Stop;
+    bench.orders.consume = Directive::Stop;
     bench.pump(2);
     assert!(bench.notes.settled.lock().unwrap().is_empty());
     bench.deliver(2, false, &body(8, 16));
-    bench.hear(3, close_ok()).unwrap();
+    bench.receive(3, close_ok()).unwrap();
     assert_eq!(*bench.notes.settled.lock().unwrap(), [7]);
     assert_eq!(bench.kept(), [7], "what came after the close is not kept");
     assert!(bench.consumer.is_done());
@@ -335,27 +335,29 @@ fn acks_are_certain_once_the_channel_is_closed_in_peace() {
 
 #[test]
 fn acks_of_a_channel_that_was_closed_late_are_not_certain() {
-    let mut bench = Bench::consuming(|_| {});
+    let mut bench = ConsumerFixture::consuming(|_| {});
     bench.deliver(1, false, &body(7, 16));
-    bench.orders.consume = Order::Stop;
+    bench.orders.consume = Directive::Stop;
     bench.pump(2);
-    bench.hear(2 + CLOSED_IN_PEACE_NS, close_ok()).unwrap();
+    bench.receive(2 + PROMPT_CLOSE_NS, close_ok()).unwrap();
     assert!(bench.notes.settled.lock().unwrap().is_empty());
     assert!(bench.consumer.is_done());
 }
 
 #[test]
 fn a_cancelled_consumer_is_a_fault_that_names_it() {
-    let mut bench = Bench::consuming(|_| {});
+    let mut bench = ConsumerFixture::consuming(|_| {});
     let cancel = basic::AMQPMethod::Cancel(basic::Cancel {
         consumer_tag: "0".into(),
         nowait: true,
     });
-    let fault = bench.hear(1, other(AMQPClass::Basic(cancel))).unwrap_err();
+    let fault = bench
+        .receive(1, other(AMQPClass::Basic(cancel)))
+        .unwrap_err();
     assert!(fault.to_string().contains("cancelled consumer \"0\""));
 }
 
-fn acks(bench: &mut Bench) -> Vec<(u64, bool)> {
+fn acks(bench: &mut ConsumerFixture) -> Vec<(u64, bool)> {
     let sent = bench.sent().into_iter();
     let acks = sent.map(|method| match method {
         Method::BasicAck(ack) => (ack.delivery_tag, ack.multiple),
@@ -366,7 +368,7 @@ fn acks(bench: &mut Bench) -> Vec<(u64, bool)> {
 
 #[test]
 fn every_nth_delivery_is_never_settled_and_no_ack_takes_it_along() {
-    let mut bench = Bench::consuming(|plan| (plan.stuck_every, plan.ack_every) = (3, 2));
+    let mut bench = ConsumerFixture::consuming(|plan| (plan.stuck_every, plan.ack_every) = (3, 2));
     for tag in 1..=7 {
         bench.deliver(tag, false, &body(tag, 40));
     }
@@ -379,12 +381,12 @@ fn every_nth_delivery_is_never_settled_and_no_ack_takes_it_along() {
 
 #[test]
 fn a_consumer_that_lags_acks_what_is_far_behind_and_the_rest_at_the_end() {
-    let mut bench = Bench::consuming(|plan| (plan.lag, plan.ack_every) = (3, 2));
+    let mut bench = ConsumerFixture::consuming(|plan| (plan.lag, plan.ack_every) = (3, 2));
     for tag in 1..=7 {
         bench.deliver(tag, false, &body(tag, 40));
     }
     assert_eq!(acks(&mut bench), [(2, true), (4, true)]);
-    bench.orders.consume = Order::Stop;
+    bench.orders.consume = Directive::Stop;
     bench.with_turn(9, Consumer::pump);
     let sent = bench.sent();
     assert_eq!(sent.first(), Some(&ack(7, true)), "{sent:?}");
@@ -394,7 +396,7 @@ fn a_consumer_that_lags_acks_what_is_far_behind_and_the_rest_at_the_end() {
 #[test]
 fn what_goes_round_for_ever_is_sent_back_each_time_it_comes() {
     let change = |plan: &mut ConsumerPlan| (plan.requeue_every, plan.requeue_again) = (1, true);
-    let mut bench = Bench::consuming(change);
+    let mut bench = ConsumerFixture::consuming(change);
     for (tag, redelivered) in [(1, false), (2, true), (3, true)] {
         bench.deliver(tag, redelivered, &body(1, 40));
     }

@@ -2,7 +2,7 @@
 //! is read and the filler is checked as each frame arrives.
 
 use crate::body::{Filler, STAMP_BYTES, Stamp};
-use crate::verify::Sighting;
+use crate::verify::Observation;
 
 /// The delivery that is being received, if any.
 #[derive(Debug, Default)]
@@ -10,13 +10,13 @@ pub(super) struct Incoming(Option<Partial>);
 
 #[derive(Debug)]
 struct Partial {
-    arrived: Arrived,
+    arrived: ReceivedDelivery,
     got_bytes: usize,
 }
 
 /// A completely received delivery.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Arrived {
+pub(super) struct ReceivedDelivery {
     pub(super) delivery: Delivery,
     pub(super) body_bytes: usize,
     pub(super) stamp: Option<Stamp>,
@@ -30,7 +30,7 @@ pub(super) struct Delivery {
     pub(super) redelivered: bool,
     pub(super) queue: u32,
     /// The message's identity, if it belongs to this run.
-    pub(super) sighting: Option<Sighting>,
+    pub(super) observation: Option<Observation>,
 }
 
 impl Incoming {
@@ -40,9 +40,9 @@ impl Incoming {
             tag,
             redelivered,
             queue,
-            sighting: None,
+            observation: None,
         };
-        let arrived = Arrived {
+        let arrived = ReceivedDelivery {
             delivery,
             body_bytes: 0,
             stamp: None,
@@ -56,16 +56,20 @@ impl Incoming {
 
     /// Handles the content header. Returns the delivery if its body is empty.
     #[inline(always)]
-    pub(super) fn header(&mut self, body_bytes: u64) -> Option<Arrived> {
+    pub(super) fn header(&mut self, body_bytes: u64) -> Option<ReceivedDelivery> {
         let partial = self.0.as_mut()?;
         partial.arrived.body_bytes = usize::try_from(body_bytes).unwrap_or(usize::MAX);
-        self.whole()
+        self.take_if_complete()
     }
 
     /// Handles a body frame, comparing it with `filler` if there is one. Returns the delivery once
     /// it is complete.
     #[inline(always)]
-    pub(super) fn piece(&mut self, piece: &[u8], filler: Option<&Filler>) -> Option<Arrived> {
+    pub(super) fn body_frame(
+        &mut self,
+        piece: &[u8],
+        filler: Option<&Filler>,
+    ) -> Option<ReceivedDelivery> {
         let Partial { arrived, got_bytes } = self.0.as_mut()?;
         if *got_bytes == 0 {
             // The first body frame holds the whole stamp, because the frame size limit is at least
@@ -76,11 +80,11 @@ impl Incoming {
             arrived.intact &= filler.matches(*got_bytes, piece, arrived.body_bytes);
         }
         *got_bytes += piece.len();
-        self.whole()
+        self.take_if_complete()
     }
 
     #[inline(always)]
-    fn whole(&mut self) -> Option<Arrived> {
+    fn take_if_complete(&mut self) -> Option<ReceivedDelivery> {
         let whole = |partial: &mut Partial| partial.got_bytes >= partial.arrived.body_bytes;
         self.0.take_if(whole).map(|partial| partial.arrived)
     }

@@ -7,18 +7,18 @@
 use amqp::protocol::{AMQPClass, channel, tx};
 use amqp::{BasicAck, BasicNack, Method, encode_method};
 
-use super::template::{Address, Template};
+use super::template::{PublishAddress, PublishTemplate};
 use super::transaction::Transaction;
-use super::{Turn, close_channel, obey_flow};
-use crate::body::{Filler, Identity, RunMark, SizeDraw, Stamp};
-use crate::client::{ClientFault, WRITE_BYTES_MAX};
+use super::{Turn, close_channel, send_flow_ok};
+use crate::body::{Filler, MessageId, RunId, SizeGenerator, Stamp};
+use crate::client::{ClientError, WRITE_BYTES_MAX};
 use crate::confirms::ConfirmWindow;
-use crate::control::Order;
+use crate::control::Directive;
 use crate::pacing::Pacing;
-use crate::verify::Published;
+use crate::verify::PublishedMessages;
 
 /// How the broker acknowledges publishes.
-pub(crate) enum Answers {
+pub(crate) enum ConfirmMode {
     None,
     Confirms(ConfirmWindow),
     Transactions(Transaction),
@@ -28,16 +28,16 @@ pub(crate) enum Answers {
 pub(crate) struct PublisherPlan {
     pub(crate) channel: u16,
     pub(crate) producer: u16,
-    pub(crate) mark: RunMark,
+    pub(crate) run_id: RunId,
     pub(crate) first_sequence: u64,
     /// How many messages to publish; `None` to publish until stopped.
     pub(crate) quota: Option<u64>,
-    pub(crate) answers: Answers,
+    pub(crate) confirm_mode: ConfirmMode,
     /// Messages per second.
     pub(crate) rate: Option<f64>,
     /// Shifts the schedule, so that producers do not all publish at the same instant.
     pub(crate) rate_offset_ns: u64,
-    pub(crate) sizes: SizeDraw,
+    pub(crate) sizes: SizeGenerator,
     pub(crate) filler: Filler,
     /// The exchange and routing key of each target. Targets are used round-robin.
     pub(crate) targets: Vec<(String, String)>,
@@ -48,26 +48,26 @@ pub(crate) struct PublisherPlan {
 
 pub(crate) struct Publisher {
     channel: u16,
-    identity: Identity,
+    next_id: MessageId,
     first_sequence: u64,
     quota: Option<u64>,
-    answers: Answers,
+    confirm_mode: ConfirmMode,
     rate: Option<f64>,
     rate_offset_ns: u64,
     pacing: Option<Pacing>,
-    sizes: SizeDraw,
+    sizes: SizeGenerator,
     filler: Filler,
-    templates: Vec<Template>,
-    stage: Stage,
+    templates: Vec<PublishTemplate>,
+    stage: PublisherStage,
     /// Whether the broker has paused this channel with `channel.flow`.
     paused: bool,
     /// Whether the next body frame is the first of a returned message.
     return_begins: bool,
-    record: Published,
+    record: PublishedMessages,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Stage {
+enum PublisherStage {
     Waiting,
     Publishing,
     /// Publishing has ended; waiting for outstanding confirms or a commit.
@@ -79,56 +79,63 @@ enum Stage {
 impl Publisher {
     pub(crate) fn new(plan: PublisherPlan) -> Self {
         let templates = plan.targets.iter().map(|(exchange, routing_key)| {
-            let address = Address {
+            let address = PublishAddress {
                 exchange,
                 routing_key,
                 mandatory: plan.mandatory,
             };
             let (channel, frame_bytes_max) = (plan.channel, plan.frame_bytes_max);
-            Template::new(channel, frame_bytes_max, address, &plan.properties)
+            PublishTemplate::new(channel, frame_bytes_max, address, &plan.properties)
         });
         Self {
             channel: plan.channel,
-            identity: Identity {
-                mark: plan.mark,
+            next_id: MessageId {
+                run_id: plan.run_id,
                 producer: plan.producer,
                 sequence: plan.first_sequence,
             },
             first_sequence: plan.first_sequence,
             quota: plan.quota,
-            answers: plan.answers,
+            confirm_mode: plan.confirm_mode,
             rate: plan.rate,
             rate_offset_ns: plan.rate_offset_ns,
             pacing: None,
             templates: templates.collect(),
             sizes: plan.sizes,
             filler: plan.filler,
-            stage: Stage::Waiting,
+            stage: PublisherStage::Waiting,
             paused: false,
             return_begins: false,
-            record: Published::default(),
+            record: PublishedMessages::default(),
         }
     }
 
     pub(crate) fn pump(&mut self, turn: &mut Turn<'_>) -> Option<u64> {
-        if let (Stage::Waiting, Order::Go { since_ns }) = (self.stage, turn.orders.publish) {
+        if let (PublisherStage::Waiting, Directive::Go { since_ns }) =
+            (self.stage, turn.directives.publish)
+        {
             let start_ns = since_ns.saturating_add(self.rate_offset_ns);
             self.pacing = self.rate.map(|rate| Pacing::new(start_ns, rate));
-            self.stage = Stage::Publishing;
+            self.stage = PublisherStage::Publishing;
         }
-        let stopped = turn.orders.publish == Order::Stop;
-        if stopped && matches!(self.stage, Stage::Waiting | Stage::Publishing) {
-            self.stage = Stage::Settling;
+        let stopped = turn.directives.publish == Directive::Stop;
+        if stopped
+            && matches!(
+                self.stage,
+                PublisherStage::Waiting | PublisherStage::Publishing
+            )
+        {
+            self.stage = PublisherStage::Settling;
         }
-        let wake_ns = if self.stage == Stage::Publishing {
+        let wake_ns = if self.stage == PublisherStage::Publishing {
             self.publish(turn)
         } else {
             None
         };
         self.commit_if_due(turn);
-        if self.stage == Stage::Settling && self.awaited() == 0 {
+        if self.stage == PublisherStage::Settling && self.outstanding() == 0 {
             close_channel(turn.out, self.channel);
-            self.stage = Stage::Closing;
+            self.stage = PublisherStage::Closing;
         }
         wake_ns
     }
@@ -147,16 +154,16 @@ impl Publisher {
             self.publish_one(at_ns, turn);
         }
         if self.quota == Some(self.record.count) {
-            self.stage = Stage::Settling;
+            self.stage = PublisherStage::Settling;
         }
         None
     }
 
     fn may_publish(&self, turn: &Turn<'_>) -> bool {
-        let answers_have_room = match &self.answers {
-            Answers::None => true,
-            Answers::Confirms(window) => window.has_room(),
-            Answers::Transactions(transaction) => transaction.has_room(),
+        let answers_have_room = match &self.confirm_mode {
+            ConfirmMode::None => true,
+            ConfirmMode::Confirms(window) => window.has_capacity(),
+            ConfirmMode::Transactions(transaction) => transaction.has_capacity(),
         };
         answers_have_room
             && !self.paused
@@ -168,27 +175,27 @@ impl Publisher {
 
     fn publish_one(&mut self, at_ns: u64, turn: &mut Turn<'_>) {
         let body_bytes = self.sizes.next_size();
-        let target = (self.identity.sequence % self.templates.len() as u64) as usize;
-        let stamp = Stamp::bytes(self.identity, at_ns);
+        let target = (self.next_id.sequence % self.templates.len() as u64) as usize;
+        let stamp = Stamp::bytes(self.next_id, at_ns);
         self.templates[target].append(turn.out, &stamp, &self.filler, body_bytes);
-        match &mut self.answers {
-            Answers::None => {}
-            Answers::Confirms(window) => window.published(at_ns),
-            Answers::Transactions(transaction) => transaction.published(at_ns),
+        match &mut self.confirm_mode {
+            ConfirmMode::None => {}
+            ConfirmMode::Confirms(window) => window.record_publish(at_ns),
+            ConfirmMode::Transactions(transaction) => transaction.record_publish(at_ns),
         }
-        self.identity.sequence += 1;
+        self.next_id.sequence += 1;
         self.record.count += 1;
         turn.publishes_left -= 1;
-        turn.tally.counts.published += 1;
-        turn.tally.counts.published_bytes += body_bytes as u64;
-        turn.tally.last.published_ns = turn.now_ns;
+        turn.stats.counts.published += 1;
+        turn.stats.counts.published_bytes += body_bytes as u64;
+        turn.stats.last.published_ns = turn.now_ns;
     }
 
     fn commit_if_due(&mut self, turn: &mut Turn<'_>) {
-        let Answers::Transactions(transaction) = &mut self.answers else {
+        let ConfirmMode::Transactions(transaction) = &mut self.confirm_mode else {
             return;
         };
-        if transaction.commit_due(self.stage == Stage::Settling) {
+        if transaction.commit_due(self.stage == PublisherStage::Settling) {
             let commit = tx::AMQPMethod::Commit(tx::Commit {});
             encode_method(turn.out, self.channel, &AMQPClass::Tx(commit));
             transaction.commit_sent();
@@ -199,7 +206,7 @@ impl Publisher {
         &mut self,
         method: Method<'_>,
         turn: &mut Turn<'_>,
-    ) -> Result<(), ClientFault> {
+    ) -> Result<(), ClientError> {
         match method {
             Method::BasicAck(BasicAck {
                 delivery_tag,
@@ -209,13 +216,13 @@ impl Publisher {
                 delivery_tag,
                 multiple,
                 ..
-            }) => self.on_refusal(delivery_tag, multiple, turn),
+            }) => self.on_nack(delivery_tag, multiple, turn),
             Method::BasicReturn(_) => {
-                turn.tally.counts.returned += 1;
+                turn.stats.counts.returned += 1;
                 Ok(())
             }
             Method::Other(other) => self.on_other(&other.call, turn),
-            other => Err(ClientFault::unexpected(
+            other => Err(ClientError::unexpected(
                 format!("{other:?}"),
                 "a confirm or a return",
             )),
@@ -227,15 +234,15 @@ impl Publisher {
         tag: u64,
         multiple: bool,
         turn: &mut Turn<'_>,
-    ) -> Result<(), ClientFault> {
-        let Answers::Confirms(window) = &mut self.answers else {
-            return Err(ClientFault::unexpected(
+    ) -> Result<(), ClientError> {
+        let ConfirmMode::Confirms(window) = &mut self.confirm_mode else {
+            return Err(ClientError::unexpected(
                 "a confirm",
                 "none (confirms are not enabled)",
             ));
         };
         let now_ns = turn.now_ns;
-        let tally = &mut *turn.tally;
+        let tally = &mut *turn.stats;
         window.settle(tag, multiple, |_, published_ns| {
             tally.counts.confirmed += 1;
             let latency_ns = now_ns.saturating_sub(published_ns);
@@ -245,19 +252,19 @@ impl Publisher {
         Ok(())
     }
 
-    fn on_refusal(
+    fn on_nack(
         &mut self,
         tag: u64,
         multiple: bool,
         turn: &mut Turn<'_>,
-    ) -> Result<(), ClientFault> {
-        let Answers::Confirms(window) = &mut self.answers else {
-            return Err(ClientFault::unexpected(
+    ) -> Result<(), ClientError> {
+        let ConfirmMode::Confirms(window) = &mut self.confirm_mode else {
+            return Err(ClientError::unexpected(
                 "a nack",
                 "none (confirms are not enabled)",
             ));
         };
-        let counts = &mut turn.tally.counts;
+        let counts = &mut turn.stats.counts;
         let (record, first_sequence) = (&mut self.record, self.first_sequence);
         window.settle(tag, multiple, |tag, _| {
             counts.nacked += 1;
@@ -266,36 +273,36 @@ impl Publisher {
         Ok(())
     }
 
-    fn on_other(&mut self, call: &AMQPClass, turn: &mut Turn<'_>) -> Result<(), ClientFault> {
+    fn on_other(&mut self, call: &AMQPClass, turn: &mut Turn<'_>) -> Result<(), ClientError> {
         match call {
             AMQPClass::Tx(tx::AMQPMethod::CommitOk(_)) => self.on_commit(turn),
             AMQPClass::Channel(channel::AMQPMethod::Flow(flow)) => {
                 self.paused = !flow.active;
-                turn.tally.counts.holds += u64::from(self.paused);
-                obey_flow(turn.out, self.channel, flow.active);
+                turn.stats.counts.holds += u64::from(self.paused);
+                send_flow_ok(turn.out, self.channel, flow.active);
             }
             AMQPClass::Channel(channel::AMQPMethod::CloseOk(_)) => {
-                self.stage = Stage::Done;
-                turn.tally.counts.producers_done += 1;
+                self.stage = PublisherStage::Done;
+                turn.stats.counts.producers_done += 1;
             }
             other => {
                 let got = format!("{other:?}");
-                return Err(ClientFault::unexpected(got, "a response to a publish"));
+                return Err(ClientError::unexpected(got, "a response to a publish"));
             }
         }
         Ok(())
     }
 
     fn on_commit(&mut self, turn: &mut Turn<'_>) {
-        let Answers::Transactions(transaction) = &mut self.answers else {
+        let ConfirmMode::Transactions(transaction) = &mut self.confirm_mode else {
             return;
         };
         for published_ns in transaction.committed() {
-            turn.tally.counts.confirmed += 1;
+            turn.stats.counts.confirmed += 1;
             let latency_ns = turn.now_ns.saturating_sub(published_ns);
-            turn.tally.confirm_latency.record(latency_ns);
+            turn.stats.confirm_latency.record(latency_ns);
         }
-        turn.tally.last.confirmed_ns = turn.now_ns;
+        turn.stats.last.confirmed_ns = turn.now_ns;
     }
 
     /// Handles the content header of a returned message.
@@ -308,45 +315,45 @@ impl Publisher {
         if !std::mem::take(&mut self.return_begins) {
             return;
         }
-        let mark = self.identity.mark;
-        if let Some(stamp) = Stamp::read(piece).filter(|stamp| stamp.identity.mark == mark) {
-            self.record.exempt.insert(stamp.identity.sequence);
+        let mark = self.next_id.run_id;
+        if let Some(stamp) = Stamp::read(piece).filter(|stamp| stamp.message_id.run_id == mark) {
+            self.record.exempt.insert(stamp.message_id.sequence);
         }
     }
 
     /// Returns the number of publishes that are not yet confirmed or committed.
-    fn awaited(&self) -> u64 {
-        match &self.answers {
-            Answers::None => 0,
-            Answers::Confirms(window) => window.open(),
-            Answers::Transactions(transaction) => transaction.open(),
+    fn outstanding(&self) -> u64 {
+        match &self.confirm_mode {
+            ConfirmMode::None => 0,
+            ConfirmMode::Confirms(window) => window.unconfirmed(),
+            ConfirmMode::Transactions(transaction) => transaction.uncommitted(),
         }
     }
 
     pub(crate) fn is_done(&self) -> bool {
-        self.stage == Stage::Done
+        self.stage == PublisherStage::Done
     }
 
     /// Returns what was published. Unconfirmed and uncommitted messages are exempt from the loss
     /// check.
     pub(crate) fn into_record(mut self) -> PublishRecord {
-        let unanswered = self.awaited();
-        match &self.answers {
-            Answers::None => {}
-            Answers::Confirms(window) => {
-                for tag in window.open_tags() {
+        let unanswered = self.outstanding();
+        match &self.confirm_mode {
+            ConfirmMode::None => {}
+            ConfirmMode::Confirms(window) => {
+                for tag in window.unconfirmed_tags() {
                     self.record.exempt.insert(self.first_sequence + tag - 1);
                 }
             }
-            Answers::Transactions(_) => {
-                let end = self.identity.sequence;
+            ConfirmMode::Transactions(_) => {
+                let end = self.next_id.sequence;
                 for sequence in end - unanswered..end {
                     self.record.exempt.insert(sequence);
                 }
             }
         }
         PublishRecord {
-            producer: self.identity.producer,
+            producer: self.next_id.producer,
             first_sequence: self.first_sequence,
             published: self.record,
             unanswered,
@@ -359,7 +366,7 @@ impl Publisher {
 pub(crate) struct PublishRecord {
     pub(crate) producer: u16,
     pub(crate) first_sequence: u64,
-    pub(crate) published: Published,
+    pub(crate) published: PublishedMessages,
     /// Publishes that were neither confirmed, nacked nor committed.
     pub(crate) unanswered: u64,
 }

@@ -4,30 +4,30 @@
 use amqp::{BasicReturn, FrameDecoder, FrameKind, OtherMethod};
 
 use super::*;
-use crate::control::Orders;
+use crate::control::Directives;
 use crate::random::Random;
-use crate::stats::Tally;
+use crate::stats::ConnectionStats;
 
 /// A publisher with the state that the driver would provide.
-struct Bench {
+struct PublisherFixture {
     publisher: Publisher,
-    orders: Orders,
+    orders: Directives,
     blocked: bool,
-    tally: Tally,
+    tally: ConnectionStats,
     out: Vec<u8>,
 }
 
-fn plan(answers: Answers) -> PublisherPlan {
+fn plan(answers: ConfirmMode) -> PublisherPlan {
     PublisherPlan {
         channel: 1,
         producer: 3,
-        mark: RunMark::draw(&mut Random::seeded(1)),
+        run_id: RunId::random(&mut Random::seeded(1)),
         first_sequence: 0,
         quota: None,
-        answers,
+        confirm_mode: answers,
         rate: None,
         rate_offset_ns: 0,
-        sizes: SizeDraw::new("16".parse().unwrap(), Random::seeded(1)),
+        sizes: SizeGenerator::new("16".parse().unwrap(), Random::seeded(1)),
         filler: Filler::new(16, None),
         targets: vec![(String::new(), "q".to_owned())],
         mandatory: false,
@@ -36,16 +36,16 @@ fn plan(answers: Answers) -> PublisherPlan {
     }
 }
 
-impl Bench {
+impl PublisherFixture {
     fn new(plan: PublisherPlan) -> Self {
         Self {
             publisher: Publisher::new(plan),
-            orders: Orders {
-                publish: Order::Go { since_ns: 0 },
-                ..Orders::wait()
+            orders: Directives {
+                publish: Directive::Go { since_ns: 0 },
+                ..Directives::wait()
             },
             blocked: false,
-            tally: Tally::for_connections(1),
+            tally: ConnectionStats::for_connections(1),
             out: Vec::new(),
         }
     }
@@ -58,11 +58,11 @@ impl Bench {
     ) -> R {
         let mut turn = Turn {
             now_ns,
-            orders: self.orders,
+            directives: self.orders,
             blocked: self.blocked,
             publishes_left: batch,
             out: &mut self.out,
-            tally: &mut self.tally,
+            stats: &mut self.tally,
         };
         act(&mut self.publisher, &mut turn)
     }
@@ -75,7 +75,7 @@ impl Bench {
         sent
     }
 
-    fn hear(&mut self, now_ns: u64, method: Method<'_>) -> Result<(), ClientFault> {
+    fn receive(&mut self, now_ns: u64, method: Method<'_>) -> Result<(), ClientError> {
         self.with_turn(now_ns, 0, |publisher, turn| {
             publisher.on_method(method, turn)
         })
@@ -120,20 +120,20 @@ fn ack(delivery_tag: u64, multiple: bool) -> Method<'static> {
     })
 }
 
-fn confirms(window: u32) -> Answers {
-    Answers::Confirms(ConfirmWindow::new(window))
+fn confirms(window: u32) -> ConfirmMode {
+    ConfirmMode::Confirms(ConfirmWindow::new(window))
 }
 
 #[test]
 fn nothing_is_published_before_the_order() {
-    let mut bench = Bench::new(plan(Answers::None));
-    bench.orders.publish = Order::Wait;
+    let mut bench = PublisherFixture::new(plan(ConfirmMode::None));
+    bench.orders.publish = Directive::Wait;
     assert!(bench.pump(1, 10).is_empty());
 }
 
 #[test]
 fn a_write_carries_as_many_publishes_as_allowed() {
-    let mut bench = Bench::new(plan(Answers::None));
+    let mut bench = PublisherFixture::new(plan(ConfirmMode::None));
     assert_eq!(bench.pump(1, 3), ["q", "q", "q"]);
     assert_eq!(bench.pump(1, 1), ["q"]);
     assert_eq!(bench.tally.counts.published, 4);
@@ -142,10 +142,10 @@ fn a_write_carries_as_many_publishes_as_allowed() {
 
 #[test]
 fn a_full_window_waits_for_confirms_and_times_them() {
-    let mut bench = Bench::new(plan(confirms(2)));
+    let mut bench = PublisherFixture::new(plan(confirms(2)));
     assert_eq!(bench.pump(1_000, 10).len(), 2);
     assert!(bench.pump(2_000, 10).is_empty());
-    bench.hear(5_000, ack(2, true)).unwrap();
+    bench.receive(5_000, ack(2, true)).unwrap();
     assert_eq!(bench.tally.counts.confirmed, 2);
     assert_eq!(bench.pump(6_000, 10).len(), 2);
     let latency = bench.tally.confirm_latency.percentiles().unwrap();
@@ -154,17 +154,17 @@ fn a_full_window_waits_for_confirms_and_times_them() {
 
 #[test]
 fn a_quota_ends_with_a_closed_channel_after_the_last_confirm() {
-    let mut bench = Bench::new(PublisherPlan {
+    let mut bench = PublisherFixture::new(PublisherPlan {
         quota: Some(2),
         ..plan(confirms(10))
     });
     assert_eq!(bench.pump(1, 10).len(), 2);
-    bench.hear(2, ack(1, false)).unwrap();
+    bench.receive(2, ack(1, false)).unwrap();
     assert!(bench.pump(3, 10).is_empty(), "one confirm is outstanding");
-    bench.hear(4, ack(2, false)).unwrap();
+    bench.receive(4, ack(2, false)).unwrap();
     assert!(bench.pump(5, 10)[0].contains("Close"));
     assert!(!bench.publisher.is_done());
-    bench.hear(6, close_ok()).unwrap();
+    bench.receive(6, close_ok()).unwrap();
     assert!(bench.publisher.is_done());
     assert_eq!(bench.tally.counts.producers_done, 1);
     let record = bench.publisher.into_record();
@@ -173,7 +173,7 @@ fn a_quota_ends_with_a_closed_channel_after_the_last_confirm() {
 
 #[test]
 fn refused_and_unanswered_publishes_need_not_arrive() {
-    let mut bench = Bench::new(PublisherPlan {
+    let mut bench = PublisherFixture::new(PublisherPlan {
         first_sequence: 100,
         ..plan(confirms(3))
     });
@@ -183,8 +183,8 @@ fn refused_and_unanswered_publishes_need_not_arrive() {
         multiple: false,
         requeue: false,
     };
-    bench.hear(2, Method::BasicNack(nack)).unwrap();
-    bench.hear(2, ack(1, false)).unwrap();
+    bench.receive(2, Method::BasicNack(nack)).unwrap();
+    bench.receive(2, ack(1, false)).unwrap();
     let record = bench.publisher.into_record();
     let exempt: Vec<u64> = (100..103)
         .filter(|sequence| record.published.exempt.contains(*sequence))
@@ -195,8 +195,8 @@ fn refused_and_unanswered_publishes_need_not_arrive() {
 
 #[test]
 fn a_returned_message_is_known_by_its_body() {
-    let mut bench = Bench::new(plan(confirms(10)));
-    let mark = bench.publisher.identity.mark;
+    let mut bench = PublisherFixture::new(plan(confirms(10)));
+    let mark = bench.publisher.next_id.run_id;
     bench.pump(1, 3);
     let returned = BasicReturn {
         reply_code: 312,
@@ -204,20 +204,20 @@ fn a_returned_message_is_known_by_its_body() {
         exchange: "",
         routing_key: "q",
     };
-    bench.hear(2, Method::BasicReturn(returned)).unwrap();
-    let identity = Identity {
-        mark,
+    bench.receive(2, Method::BasicReturn(returned)).unwrap();
+    let identity = MessageId {
+        run_id: mark,
         producer: 3,
         sequence: 1,
     };
     bench.publisher.on_header();
     bench.publisher.on_body(&Stamp::bytes(identity, 1));
-    let later_piece = Identity {
+    let later_piece = MessageId {
         sequence: 2,
         ..identity
     };
     bench.publisher.on_body(&Stamp::bytes(later_piece, 1));
-    bench.hear(3, ack(3, true)).unwrap();
+    bench.receive(3, ack(3, true)).unwrap();
     assert_eq!(bench.tally.counts.returned, 1);
     let record = bench.publisher.into_record();
     assert!(record.published.exempt.contains(1));
@@ -226,10 +226,10 @@ fn a_returned_message_is_known_by_its_body() {
 
 #[test]
 fn a_rate_limit_publishes_on_the_grid_and_says_when_it_goes_on() {
-    let mut bench = Bench::new(PublisherPlan {
+    let mut bench = PublisherFixture::new(PublisherPlan {
         rate: Some(1_000.0),
         rate_offset_ns: 500_000,
-        ..plan(Answers::None)
+        ..plan(ConfirmMode::None)
     });
     assert!(bench.pump(499_999, 10).is_empty());
     assert_eq!(bench.pump(500_000, 10).len(), 1);
@@ -240,55 +240,55 @@ fn a_rate_limit_publishes_on_the_grid_and_says_when_it_goes_on() {
 
 #[test]
 fn latency_of_a_late_publish_counts_from_when_it_was_due() {
-    let mut bench = Bench::new(PublisherPlan {
+    let mut bench = PublisherFixture::new(PublisherPlan {
         rate: Some(1_000.0),
         ..plan(confirms(1))
     });
     assert_eq!(bench.pump(0, 10).len(), 1);
-    bench.hear(5_000_000, ack(1, false)).unwrap();
+    bench.receive(5_000_000, ack(1, false)).unwrap();
     assert_eq!(bench.pump(5_000_000, 10).len(), 1, "due at 1 ms");
-    bench.hear(5_000_000, ack(2, false)).unwrap();
+    bench.receive(5_000_000, ack(2, false)).unwrap();
     let latency = bench.tally.confirm_latency.percentiles().unwrap();
     assert!((latency.p50 - 4_000.0).abs() < 10.0, "{latency:?}");
 }
 
 #[test]
 fn channel_flow_is_answered_and_obeyed() {
-    let mut bench = Bench::new(plan(Answers::None));
+    let mut bench = PublisherFixture::new(plan(ConfirmMode::None));
     let flow = |active| {
         other(AMQPClass::Channel(channel::AMQPMethod::Flow(
             channel::Flow { active },
         )))
     };
-    bench.hear(1, flow(false)).unwrap();
+    bench.receive(1, flow(false)).unwrap();
     assert!(bench.pump(2, 10)[0].contains("FlowOk"));
     assert!(bench.pump(3, 10).is_empty());
-    bench.hear(4, flow(true)).unwrap();
+    bench.receive(4, flow(true)).unwrap();
     assert_eq!(bench.pump(5, 1).len(), 2, "flow-ok and a publish");
     assert_eq!(bench.tally.counts.holds, 1);
 }
 
 #[test]
 fn a_blocked_connection_publishes_nothing() {
-    let mut bench = Bench::new(plan(Answers::None));
+    let mut bench = PublisherFixture::new(plan(ConfirmMode::None));
     bench.blocked = true;
     assert!(bench.pump(1, 10).is_empty());
 }
 
 #[test]
 fn transactions_commit_when_full_and_at_the_end() {
-    let mut bench = Bench::new(PublisherPlan {
+    let mut bench = PublisherFixture::new(PublisherPlan {
         quota: Some(3),
-        ..plan(Answers::Transactions(Transaction::new(2)))
+        ..plan(ConfirmMode::Transactions(Transaction::new(2)))
     });
     let commit_ok = || other(AMQPClass::Tx(tx::AMQPMethod::CommitOk(tx::CommitOk {})));
     let sent = bench.pump(1, 10);
     assert_eq!(sent.len(), 3);
     assert!(sent[2].contains("Commit"));
-    bench.hear(2, commit_ok()).unwrap();
+    bench.receive(2, commit_ok()).unwrap();
     let sent = bench.pump(3, 10);
     assert!(sent[0] == "q" && sent[1].contains("Commit"), "{sent:?}");
-    bench.hear(4, commit_ok()).unwrap();
+    bench.receive(4, commit_ok()).unwrap();
     assert_eq!(bench.tally.counts.confirmed, 3);
     assert!(bench.pump(5, 10)[0].contains("Close"));
 }
@@ -296,23 +296,23 @@ fn transactions_commit_when_full_and_at_the_end() {
 #[test]
 fn several_targets_are_served_in_turn() {
     let targets = ["a", "b"].map(|key| (String::new(), key.to_owned()));
-    let mut bench = Bench::new(PublisherPlan {
+    let mut bench = PublisherFixture::new(PublisherPlan {
         targets: targets.to_vec(),
-        ..plan(Answers::None)
+        ..plan(ConfirmMode::None)
     });
     assert_eq!(bench.pump(1, 3), ["a", "b", "a"]);
 }
 
 #[test]
 fn a_confirm_that_was_not_asked_for_is_the_brokers_fault() {
-    let mut bench = Bench::new(plan(Answers::None));
+    let mut bench = PublisherFixture::new(plan(ConfirmMode::None));
     assert!(matches!(
-        bench.hear(1, ack(1, false)),
-        Err(ClientFault::Unexpected { .. })
+        bench.receive(1, ack(1, false)),
+        Err(ClientError::Unexpected { .. })
     ));
-    let mut bench = Bench::new(plan(confirms(1)));
+    let mut bench = PublisherFixture::new(plan(confirms(1)));
     assert!(matches!(
-        bench.hear(1, ack(1, false)),
-        Err(ClientFault::Confirm(_))
+        bench.receive(1, ack(1, false)),
+        Err(ClientError::Confirm(_))
     ));
 }

@@ -4,28 +4,28 @@
 use std::collections::VecDeque;
 
 /// The consumer stops reading while this many deliveries are waiting.
-const LINE_MAX: usize = 65_536;
+const BACKLOG_MAX: usize = 65_536;
 
 /// The deliveries that await processing, in arrival order.
 #[derive(Debug)]
-pub(crate) struct Service<T> {
+pub(crate) struct ProcessingQueue<T> {
     service_ns: u64,
-    line: VecDeque<(u64, T)>,
+    backlog: VecDeque<(u64, T)>,
     busy_until_ns: u64,
 }
 
-impl<T> Service<T> {
+impl<T> ProcessingQueue<T> {
     pub(crate) fn new(service_ns: u64) -> Self {
         Self {
             service_ns,
-            line: VecDeque::new(),
+            backlog: VecDeque::new(),
             busy_until_ns: 0,
         }
     }
 
     /// Adds a delivery that arrived at `at_ns`.
     pub(crate) fn arrive(&mut self, at_ns: u64, delivery: T) {
-        self.line.push_back((at_ns, delivery));
+        self.backlog.push_back((at_ns, delivery));
     }
 
     /// Removes the next delivery if its processing time has elapsed.
@@ -35,18 +35,18 @@ impl<T> Service<T> {
             return None;
         }
         self.busy_until_ns = done_ns;
-        self.line.pop_front().map(|(_, delivery)| delivery)
+        self.backlog.pop_front().map(|(_, delivery)| delivery)
     }
 
     /// Returns when the next delivery will be finished.
     pub(crate) fn next_done_ns(&self) -> Option<u64> {
-        let (arrived_ns, _) = self.line.front()?;
+        let (arrived_ns, _) = self.backlog.front()?;
         let begun_ns = self.busy_until_ns.max(*arrived_ns);
         Some(begun_ns.saturating_add(self.service_ns))
     }
 
     pub(crate) fn is_full(&self) -> bool {
-        self.line.len() >= LINE_MAX
+        self.backlog.len() >= BACKLOG_MAX
     }
 }
 
@@ -56,7 +56,7 @@ mod tests {
 
     #[test]
     fn deliveries_are_served_one_after_the_other() {
-        let mut service = Service::new(10);
+        let mut service = ProcessingQueue::new(10);
         service.arrive(100, 'a');
         service.arrive(101, 'b');
         assert_eq!(service.finish(109), None);
@@ -69,7 +69,7 @@ mod tests {
 
     #[test]
     fn an_idle_consumer_begins_when_the_delivery_comes() {
-        let mut service = Service::new(10);
+        let mut service = ProcessingQueue::new(10);
         service.arrive(0, 'a');
         assert_eq!(service.finish(10), Some('a'));
         service.arrive(500, 'b');
@@ -78,7 +78,7 @@ mod tests {
 
     #[test]
     fn a_consumer_that_wakes_late_has_served_in_the_meantime() {
-        let mut service = Service::new(10);
+        let mut service = ProcessingQueue::new(10);
         for name in ['a', 'b', 'c'] {
             service.arrive(0, name);
         }
@@ -88,8 +88,8 @@ mod tests {
 
     #[test]
     fn the_line_is_bounded() {
-        let mut service = Service::new(1);
-        for n in 0..LINE_MAX {
+        let mut service = ProcessingQueue::new(1);
+        for n in 0..BACKLOG_MAX {
             assert!(!service.is_full());
             service.arrive(0, n);
         }

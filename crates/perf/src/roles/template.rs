@@ -12,14 +12,14 @@ const BODY_SIZE_AT: usize = 7 + 2 + 2;
 
 /// The destination and flags of a publish.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Address<'a> {
+pub(crate) struct PublishAddress<'a> {
     pub(crate) exchange: &'a str,
     pub(crate) routing_key: &'a str,
     pub(crate) mandatory: bool,
 }
 
 #[derive(Debug)]
-pub(crate) struct Template {
+pub(crate) struct PublishTemplate {
     channel: u16,
     /// The encoded method frame and header frame.
     prefix: Vec<u8>,
@@ -27,11 +27,11 @@ pub(crate) struct Template {
     piece_bytes_max: usize,
 }
 
-impl Template {
+impl PublishTemplate {
     pub(crate) fn new(
         channel: u16,
         frame_bytes_max: usize,
-        address: Address<'_>,
+        address: PublishAddress<'_>,
         properties: &[u8],
     ) -> Self {
         let publish = BasicPublish {
@@ -104,12 +104,12 @@ mod tests {
     /// Encodes one publish and returns the body that the real decoder reads from it.
     fn round_trip(body_bytes: usize, frame_bytes_max: usize) -> Vec<u8> {
         let properties = PropertiesBuilder::new().delivery_mode(2).build();
-        let address = Address {
+        let address = PublishAddress {
             exchange: "x",
             routing_key: "key",
             mandatory: true,
         };
-        let template = Template::new(7, frame_bytes_max, address, &properties);
+        let template = PublishTemplate::new(7, frame_bytes_max, address, &properties);
         let mut out = Vec::new();
         let filler = Filler::new(body_bytes, None);
         template.append(&mut out, b"0123456789ABCDEF", &filler, body_bytes);

@@ -20,11 +20,11 @@ impl Transaction {
         }
     }
 
-    pub(crate) fn has_room(&self) -> bool {
+    pub(crate) fn has_capacity(&self) -> bool {
         !self.committing && self.published_ns.len() < self.size
     }
 
-    pub(crate) fn published(&mut self, at_ns: u64) {
+    pub(crate) fn record_publish(&mut self, at_ns: u64) {
         self.published_ns.push(at_ns);
     }
 
@@ -46,7 +46,7 @@ impl Transaction {
     }
 
     /// Returns the number of uncommitted messages.
-    pub(crate) fn open(&self) -> u64 {
+    pub(crate) fn uncommitted(&self) -> u64 {
         self.published_ns.len() as u64
     }
 }
@@ -58,22 +58,22 @@ mod tests {
     #[test]
     fn a_full_transaction_waits_for_its_commit() {
         let mut transaction = Transaction::new(2);
-        transaction.published(5);
-        assert!(transaction.has_room() && !transaction.commit_due(false));
-        transaction.published(6);
-        assert!(!transaction.has_room() && transaction.commit_due(false));
+        transaction.record_publish(5);
+        assert!(transaction.has_capacity() && !transaction.commit_due(false));
+        transaction.record_publish(6);
+        assert!(!transaction.has_capacity() && transaction.commit_due(false));
         transaction.commit_sent();
-        assert!(!transaction.has_room() && !transaction.commit_due(true));
+        assert!(!transaction.has_capacity() && !transaction.commit_due(true));
         assert_eq!(transaction.committed().collect::<Vec<_>>(), [5, 6]);
-        assert!(transaction.has_room());
-        assert_eq!(transaction.open(), 0);
+        assert!(transaction.has_capacity());
+        assert_eq!(transaction.uncommitted(), 0);
     }
 
     #[test]
     fn a_started_transaction_is_committed_at_the_end_and_an_empty_one_is_not() {
         let mut transaction = Transaction::new(10);
         assert!(!transaction.commit_due(true));
-        transaction.published(1);
+        transaction.record_publish(1);
         assert!(transaction.commit_due(true));
     }
 }

@@ -8,74 +8,76 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 use super::oracle::{MESSAGES_PER_PRODUCER_MAX, Oracle};
-use crate::body::{Filler, RunMark, SizeDraw};
-use crate::client::{ClientFault, ClientOptions, Connection};
+use crate::body::{Filler, RunId, SizeGenerator};
+use crate::client::{ClientError, ClientOptions, Connection};
 use crate::clock::now_ns;
 use crate::confirms::ConfirmWindow;
-use crate::control::{Order, Orders};
-use crate::driver::{Driver, Outcome};
+use crate::control::{Directive, Directives};
+use crate::driver::{ConnectionOutcome, Driver};
 use crate::random::Random;
 use crate::roles::Role;
-use crate::roles::consumer::{Consumer, ConsumerPlan, Intake};
-use crate::roles::publisher::{Answers, Publisher, PublisherPlan};
-use crate::stats::{Counts, LiveCounts, Tally};
+use crate::roles::consumer::{ConsumeMode, Consumer, ConsumerPlan};
+use crate::roles::publisher::{ConfirmMode, Publisher, PublisherPlan};
+use crate::stats::{ConnectionStats, Counts, LiveCounts};
 use crate::uri::Endpoint;
-use crate::verify::Witness;
+use crate::verify::DeliveryObserver;
 use crate::workers::{select_confirms, set_prefetch};
 
 const CHANNEL: u16 = 1;
 pub(super) const BODY_BYTES_MAX: usize = 20_000;
-const LIFE_MS: (u64, u64) = (100, 3_000);
+const SESSION_MS: (u64, u64) = (100, 3_000);
 /// How long a clean close may take before the socket is dropped.
-const PEACE_SECONDS_MAX: u64 = 20;
+const CLOSE_SECONDS_MAX: u64 = 20;
 const RECONNECT_PAUSE: Duration = Duration::from_millis(200);
 /// The percentage of sessions that end by dropping the socket.
 const DROPPED_PERCENT: u64 = 40;
 /// The most distinct error messages that are kept.
-const COMPLAINTS_MAX: usize = 16;
+const ERROR_MESSAGES_MAX: usize = 16;
 
 /// The state that all actors share.
-pub(super) struct Stage {
+pub(super) struct SoakContext {
     pub(super) endpoints: Vec<Endpoint>,
     pub(super) client: ClientOptions,
     pub(super) queues: Vec<String>,
-    pub(super) mark: RunMark,
+    pub(super) run_id: RunId,
     pub(super) filler: Filler,
     pub(super) properties: Vec<u8>,
     pub(super) rate: f64,
     pub(super) oracle: Arc<Oracle>,
-    pub(super) diary: Mutex<Diary>,
+    pub(super) totals: Mutex<SoakTotals>,
 }
 
 /// The totals of the soak test so far.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Diary {
+pub(super) struct SoakTotals {
     pub(super) counts: Counts,
     pub(super) reordered: u64,
     pub(super) unanswered: u64,
-    pub(super) lives: u64,
+    pub(super) sessions: u64,
     pub(super) dropped_by_us: u64,
     /// Connections that the broker refused, closed or lost.
     pub(super) outages: u64,
-    pub(super) complaints: Vec<String>,
+    pub(super) error_messages: Vec<String>,
 }
 
-impl Stage {
-    pub(super) fn diary(&self) -> Diary {
-        let diary = self.diary.lock().unwrap_or_else(PoisonError::into_inner);
+impl SoakContext {
+    pub(super) fn totals(&self) -> SoakTotals {
+        let diary = self.totals.lock().unwrap_or_else(PoisonError::into_inner);
         diary.clone()
     }
 
-    fn write(&self, write: impl FnOnce(&mut Diary)) {
-        write(&mut self.diary.lock().unwrap_or_else(PoisonError::into_inner));
+    fn update_totals(&self, write: impl FnOnce(&mut SoakTotals)) {
+        write(&mut self.totals.lock().unwrap_or_else(PoisonError::into_inner));
     }
 
-    fn complain(&self, fault: &ClientFault) {
+    fn record_outage(&self, fault: &ClientError) {
         let complaint = fault.to_string();
-        self.write(|diary| {
+        self.update_totals(|diary| {
             diary.outages += 1;
-            if diary.complaints.len() < COMPLAINTS_MAX && !diary.complaints.contains(&complaint) {
-                diary.complaints.push(complaint);
+            if diary.error_messages.len() < ERROR_MESSAGES_MAX
+                && !diary.error_messages.contains(&complaint)
+            {
+                diary.error_messages.push(complaint);
             }
         });
     }
@@ -83,16 +85,16 @@ impl Stage {
 
 /// The duration, ending and write batch size of one session.
 #[derive(Clone, Copy, Debug)]
-struct Life {
+struct SessionPlan {
     length: Duration,
     dropped: bool,
     write_batch: u32,
 }
 
-impl Life {
-    fn draw(random: &mut Random) -> Self {
+impl SessionPlan {
+    fn random(random: &mut Random) -> Self {
         Self {
-            length: Duration::from_millis(random.between(LIFE_MS.0, LIFE_MS.1)),
+            length: Duration::from_millis(random.between(SESSION_MS.0, SESSION_MS.1)),
             dropped: random.chance(DROPPED_PERCENT),
             write_batch: random.between(1, 32) as u32,
         }
@@ -101,7 +103,7 @@ impl Life {
 
 /// Runs publisher sessions until the test is over.
 pub(super) async fn produce(
-    stage: Arc<Stage>,
+    stage: Arc<SoakContext>,
     producer: u16,
     mut random: Random,
     mut over: watch::Receiver<bool>,
@@ -109,7 +111,7 @@ pub(super) async fn produce(
     let queue = stage.queues[usize::from(producer) % stage.queues.len()].clone();
     let mut next_sequence = 0;
     while !*over.borrow() && next_sequence < MESSAGES_PER_PRODUCER_MAX {
-        let life = Life::draw(&mut random);
+        let life = SessionPlan::random(&mut random);
         let window = [1, 10, 100, 1_000][random.between(0, 3) as usize];
         let largest = [64, 1_024, BODY_BYTES_MAX][random.between(0, 2) as usize];
         let sizes = crate::body::BodySizes::Range {
@@ -119,13 +121,13 @@ pub(super) async fn produce(
         let plan = |frame_bytes_max| PublisherPlan {
             channel: CHANNEL,
             producer,
-            mark: stage.mark,
+            run_id: stage.run_id,
             first_sequence: next_sequence,
             quota: Some(MESSAGES_PER_PRODUCER_MAX - next_sequence),
-            answers: Answers::Confirms(ConfirmWindow::new(window)),
+            confirm_mode: ConfirmMode::Confirms(ConfirmWindow::new(window)),
             rate: Some(stage.rate),
             rate_offset_ns: 0,
-            sizes: SizeDraw::new(sizes, Random::seeded(random.next_u64())),
+            sizes: SizeGenerator::new(sizes, Random::seeded(random.next_u64())),
             filler: stage.filler.clone(),
             targets: vec![(String::new(), queue.clone())],
             mandatory: false,
@@ -143,8 +145,8 @@ pub(super) async fn produce(
                 stage.oracle.channel_begins(producer, next_sequence);
                 let publisher = Publisher::new(plan(connection.frame_bytes_max));
                 let role = Role::Publisher(Box::new(publisher));
-                let outcome = live(&stage, connection, role, life, &mut over).await;
-                next_sequence += outcome.tally.counts.published;
+                let outcome = run_session(&stage, connection, role, life, &mut over).await;
+                next_sequence += outcome.stats.counts.published;
             }
         }
     }
@@ -152,20 +154,20 @@ pub(super) async fn produce(
 
 /// Runs consumer sessions until the test is over.
 pub(super) async fn consume(
-    stage: Arc<Stage>,
+    stage: Arc<SoakContext>,
     number: usize,
     mut random: Random,
     mut over: watch::Receiver<bool>,
 ) {
     while !*over.borrow() {
-        let life = Life::draw(&mut random);
+        let life = SessionPlan::random(&mut random);
         let prefetch = random.between(1, 500);
         let requeue_every = [0, 3, 10][random.between(0, 2) as usize];
         let service_ns = [0, 0, 50_000][random.between(0, 2) as usize];
         // The queue is derived from the consumer's number, so that consumers spread over the
         // queues.
         let queue = (number as u64 + random.between(0, 1)) % stage.queues.len() as u64;
-        let habits = Habits {
+        let habits = ConsumerSettings {
             queue: queue as u32,
             prefetch: prefetch as u16,
             ack_every: random.between(1, prefetch) as u32,
@@ -175,22 +177,22 @@ pub(super) async fn consume(
         match subscribe(&stage, number, habits).await {
             Err(fault) => pause_after(&stage, &fault, &mut over).await,
             Ok((connection, role)) => {
-                live(&stage, connection, role, life, &mut over).await;
+                run_session(&stage, connection, role, life, &mut over).await;
             }
         }
     }
 }
 
 /// Consumes and acknowledges everything in one queue until the drain is over.
-pub(super) async fn drain(stage: Arc<Stage>, queue: u32, mut over: watch::Receiver<bool>) {
-    let habits = Habits {
+pub(super) async fn drain(stage: Arc<SoakContext>, queue: u32, mut over: watch::Receiver<bool>) {
+    let habits = ConsumerSettings {
         queue,
         prefetch: 200,
         ack_every: 1,
         requeue_every: 0,
         service_ns: 0,
     };
-    let life = Life {
+    let life = SessionPlan {
         length: Duration::from_secs(24 * 3_600),
         dropped: false,
         write_batch: 1,
@@ -199,7 +201,7 @@ pub(super) async fn drain(stage: Arc<Stage>, queue: u32, mut over: watch::Receiv
         match subscribe(&stage, queue as usize, habits).await {
             Err(fault) => pause_after(&stage, &fault, &mut over).await,
             Ok((connection, role)) => {
-                live(&stage, connection, role, life, &mut over).await;
+                run_session(&stage, connection, role, life, &mut over).await;
             }
         }
     }
@@ -207,7 +209,7 @@ pub(super) async fn drain(stage: Arc<Stage>, queue: u32, mut over: watch::Receiv
 
 /// The settings of one consumer session.
 #[derive(Clone, Copy, Debug)]
-struct Habits {
+struct ConsumerSettings {
     queue: u32,
     prefetch: u16,
     ack_every: u32,
@@ -216,18 +218,18 @@ struct Habits {
 }
 
 async fn subscribe(
-    stage: &Arc<Stage>,
+    stage: &Arc<SoakContext>,
     number: usize,
-    habits: Habits,
-) -> Result<(Connection, Role), ClientFault> {
+    habits: ConsumerSettings,
+) -> Result<(Connection, Role), ClientError> {
     let mut connection = connect(stage, number).await?;
     set_prefetch(&mut connection, CHANNEL, habits.prefetch).await?;
     let name = stage.queues[habits.queue as usize].clone();
     let consumer = Consumer::new(ConsumerPlan {
         channel: CHANNEL,
-        mark: stage.mark,
+        run_id: stage.run_id,
         queues: vec![(habits.queue, name)],
-        intake: Intake::Push,
+        mode: ConsumeMode::Push,
         ack_every: habits.ack_every,
         requeue_every: habits.requeue_every,
         requeue_again: false,
@@ -235,12 +237,12 @@ async fn subscribe(
         lag: 0,
         service_ns: habits.service_ns,
         filler: Some(stage.filler.clone()),
-        witness: Arc::clone(&stage.oracle) as Arc<dyn Witness>,
+        observer: Arc::clone(&stage.oracle) as Arc<dyn DeliveryObserver>,
     });
     Ok((connection, Role::Consumer(Box::new(consumer))))
 }
 
-async fn connect(stage: &Stage, number: usize) -> Result<Connection, ClientFault> {
+async fn connect(stage: &SoakContext, number: usize) -> Result<Connection, ClientError> {
     let endpoint = &stage.endpoints[number % stage.endpoints.len()];
     let mut connection = Connection::open(endpoint, &stage.client).await?;
     connection.open_channel(CHANNEL).await?;
@@ -249,8 +251,8 @@ async fn connect(stage: &Stage, number: usize) -> Result<Connection, ClientFault
 
 /// Records a connection error and pauses. The broker may come back, because restarts are part of a
 /// soak test.
-async fn pause_after(stage: &Stage, fault: &ClientFault, over: &mut watch::Receiver<bool>) {
-    stage.complain(fault);
+async fn pause_after(stage: &SoakContext, fault: &ClientError, over: &mut watch::Receiver<bool>) {
+    stage.record_outage(fault);
     wait_until_over(over, RECONNECT_PAUSE).await;
 }
 
@@ -260,15 +262,15 @@ async fn wait_until_over(over: &mut watch::Receiver<bool>, at_most: Duration) {
 }
 
 /// Runs one session until it ends, and records its outcome.
-async fn live(
-    stage: &Stage,
+async fn run_session(
+    stage: &SoakContext,
     connection: Connection,
     role: Role,
-    life: Life,
+    life: SessionPlan,
     over: &mut watch::Receiver<bool>,
-) -> Outcome {
-    let going = Order::Go { since_ns: now_ns() };
-    let (orders, listener) = watch::channel(Orders {
+) -> ConnectionOutcome {
+    let going = Directive::Go { since_ns: now_ns() };
+    let (orders, listener) = watch::channel(Directives {
         publish: going,
         consume: going,
         abandon: false,
@@ -278,7 +280,7 @@ async fn live(
         vec![role],
         life.write_batch,
         listener,
-        Tally::for_connections(usize::MAX),
+        ConnectionStats::for_connections(usize::MAX),
         Arc::new(LiveCounts::default()),
     );
     let driving = driver.run();
@@ -291,11 +293,11 @@ async fn live(
         Some(outcome) => outcome,
         None => {
             orders.send_modify(|orders| {
-                orders.publish = Order::Stop;
-                orders.consume = Order::Stop;
+                orders.publish = Directive::Stop;
+                orders.consume = Directive::Stop;
                 orders.abandon = life.dropped;
             });
-            let peace = Duration::from_secs(PEACE_SECONDS_MAX);
+            let peace = Duration::from_secs(CLOSE_SECONDS_MAX);
             match tokio::time::timeout(peace, &mut driving).await {
                 Ok(outcome) => outcome,
                 Err(_elapsed) => {
@@ -305,23 +307,23 @@ async fn live(
             }
         }
     };
-    note(stage, &outcome, life);
+    record_session(stage, &outcome, life);
     outcome
 }
 
-fn note(stage: &Stage, outcome: &Outcome, life: Life) {
+fn record_session(stage: &SoakContext, outcome: &ConnectionOutcome, life: SessionPlan) {
     for record in &outcome.published {
         stage.oracle.published(record);
     }
-    if let Some(fault) = &outcome.fault {
-        stage.complain(fault);
+    if let Some(fault) = &outcome.error {
+        stage.record_outage(fault);
     }
     let unanswered: u64 = outcome.published.iter().map(|its| its.unanswered).sum();
-    stage.write(|diary| {
-        diary.counts.add(&outcome.tally.counts);
+    stage.update_totals(|diary| {
+        diary.counts.add(&outcome.stats.counts);
         diary.reordered += outcome.reordered;
         diary.unanswered += unanswered;
-        diary.lives += 1;
-        diary.dropped_by_us += u64::from(life.dropped && outcome.fault.is_none());
+        diary.sessions += 1;
+        diary.dropped_by_us += u64::from(life.dropped && outcome.error.is_none());
     });
 }

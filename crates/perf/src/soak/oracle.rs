@@ -19,12 +19,12 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use serde::Serialize;
 
 use crate::roles::publisher::PublishRecord;
-use crate::verify::{Sighting, Witness};
+use crate::verify::{DeliveryObserver, Observation};
 
 const CONFIRMED: u8 = 1;
 const KEPT: u8 = 2;
 const SETTLED: u8 = 4;
-const CAME_UNMARKED: u8 = 8;
+const DELIVERED_UNFLAGGED: u8 = 8;
 
 /// The most messages that are tracked per producer. A producer stops when it reaches this number.
 pub(crate) const MESSAGES_PER_PRODUCER_MAX: u64 = 100_000_000;
@@ -32,11 +32,11 @@ const EXAMPLES_MAX: usize = 8;
 
 /// The state of one producer's messages.
 #[derive(Debug, Default)]
-struct Account {
+struct ProducerHistory {
     /// The first sequence number of each of its channels.
     channels: std::collections::BTreeSet<u64>,
     /// The state flags of each message, indexed by sequence number.
-    known: Vec<u8>,
+    flags: Vec<u8>,
     /// Sequence numbers below this were published.
     published: u64,
 }
@@ -50,13 +50,13 @@ struct Violations {
 
 #[derive(Debug)]
 pub(crate) struct Oracle {
-    accounts: Vec<Mutex<Account>>,
+    histories: Vec<Mutex<ProducerHistory>>,
     violations: Mutex<Violations>,
 }
 
 /// The violations found by the end of the test.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
-pub(crate) struct Judgement {
+pub(crate) struct SoakFindings {
     /// Confirmed but never consumed.
     pub(crate) lost: u64,
     /// Delivered again after being settled.
@@ -69,7 +69,7 @@ pub(crate) struct Judgement {
     pub(crate) examples: Vec<String>,
 }
 
-impl Judgement {
+impl SoakFindings {
     pub(crate) fn is_clean(&self) -> bool {
         self.lost + self.settled_again + self.unmarked_again + self.invented == 0
     }
@@ -78,21 +78,21 @@ impl Judgement {
 impl Oracle {
     pub(crate) fn new(producers: usize) -> Self {
         Self {
-            accounts: (0..producers).map(|_| Mutex::default()).collect(),
+            histories: (0..producers).map(|_| Mutex::default()).collect(),
             violations: Mutex::default(),
         }
     }
 
     /// Records which messages a finished publisher session published and which were confirmed.
     pub(crate) fn published(&self, record: &PublishRecord) {
-        let Some(mut account) = self.account(record.producer) else {
+        let Some(mut account) = self.history(record.producer) else {
             return;
         };
         let end = record.first_sequence + record.published.count;
         account.published = account.published.max(end);
         for sequence in record.first_sequence..end {
             if !record.published.exempt.contains(sequence) {
-                *account.known(sequence) |= CONFIRMED;
+                *account.flags(sequence) |= CONFIRMED;
             }
         }
     }
@@ -102,20 +102,20 @@ impl Oracle {
         self.count(|known| known & (CONFIRMED | KEPT) == CONFIRMED)
     }
 
-    pub(crate) fn judge(&self) -> Judgement {
+    pub(crate) fn findings(&self) -> SoakFindings {
         let violations = lock(&self.violations);
-        let mut judgement = Judgement {
+        let mut judgement = SoakFindings {
             lost: self.missing(),
             settled_again: violations.settled_again,
             unmarked_again: violations.unmarked_again,
             invented: 0,
             examples: violations.examples.clone(),
         };
-        for producer in 0..self.accounts.len() as u16 {
-            let Some(account) = self.account(producer) else {
+        for producer in 0..self.histories.len() as u16 {
+            let Some(account) = self.history(producer) else {
                 continue;
             };
-            for (sequence, known) in (0_u64..).zip(&account.known) {
+            for (sequence, known) in (0_u64..).zip(&account.flags) {
                 let wrong = if known & (CONFIRMED | KEPT) == CONFIRMED {
                     "lost"
                 } else if known & KEPT != 0 && sequence >= account.published {
@@ -137,55 +137,55 @@ impl Oracle {
     /// Records that a producer's new channel starts at `sequence`. Order is not checked across
     /// channels, because the broker may still read earlier messages from the dropped connection.
     pub(crate) fn channel_begins(&self, producer: u16, sequence: u64) {
-        if let Some(mut account) = self.account(producer) {
+        if let Some(mut account) = self.history(producer) {
             account.channels.insert(sequence);
         }
     }
 
     fn count(&self, wanted: impl Fn(u8) -> bool) -> u64 {
-        let of_account = |account: &Mutex<Account>| {
+        let of_account = |account: &Mutex<ProducerHistory>| {
             let account = lock(account);
-            account.known.iter().filter(|known| wanted(**known)).count() as u64
+            account.flags.iter().filter(|known| wanted(**known)).count() as u64
         };
-        self.accounts.iter().map(of_account).sum()
+        self.histories.iter().map(of_account).sum()
     }
 
-    fn account(&self, producer: u16) -> Option<MutexGuard<'_, Account>> {
-        self.accounts.get(usize::from(producer)).map(lock)
+    fn history(&self, producer: u16) -> Option<MutexGuard<'_, ProducerHistory>> {
+        self.histories.get(usize::from(producer)).map(lock)
     }
 }
 
-impl Account {
-    fn known(&mut self, sequence: u64) -> &mut u8 {
+impl ProducerHistory {
+    fn flags(&mut self, sequence: u64) -> &mut u8 {
         let place = sequence as usize;
-        if place >= self.known.len() {
-            self.known.resize(place + 1, 0);
+        if place >= self.flags.len() {
+            self.flags.resize(place + 1, 0);
         }
-        &mut self.known[place]
+        &mut self.flags[place]
     }
 }
 
-impl Witness for Oracle {
-    fn note(&self, kept: &[Sighting]) -> u64 {
+impl DeliveryObserver for Oracle {
+    fn record_kept(&self, kept: &[Observation]) -> u64 {
         let known = kept
             .iter()
-            .filter_map(|sighting| self.learn(sighting, KEPT));
+            .filter_map(|sighting| self.add_flags(sighting, KEPT));
         known.filter(|before| before & KEPT == 0).count() as u64
     }
 
-    fn arrived(&self, delivery: &Sighting) {
+    fn arrived(&self, delivery: &Observation) {
         let mark = if delivery.redelivered {
             0
         } else {
-            CAME_UNMARKED
+            DELIVERED_UNFLAGGED
         };
-        if let Some(before) = self.learn(delivery, mark) {
-            self.check_again(delivery, before);
+        if let Some(before) = self.add_flags(delivery, mark) {
+            self.check_redelivery(delivery, before);
         }
     }
 
-    fn shares_channel(&self, earlier: &Sighting, later: u64) -> bool {
-        let account = self.account(earlier.producer);
+    fn shares_channel(&self, earlier: &Observation, later: u64) -> bool {
+        let account = self.history(earlier.producer);
         account.is_none_or(|own| {
             own.channels
                 .range(earlier.sequence + 1..=later)
@@ -194,33 +194,33 @@ impl Witness for Oracle {
         })
     }
 
-    fn wants_certainty(&self) -> bool {
+    fn tracks_acks(&self) -> bool {
         true
     }
 
-    fn settled(&self, kept: &[Sighting]) {
+    fn settled(&self, kept: &[Observation]) {
         for sighting in kept {
-            self.learn(sighting, SETTLED);
+            self.add_flags(sighting, SETTLED);
         }
     }
 }
 
 impl Oracle {
     /// Adds flags to a message's state and returns its previous state.
-    fn learn(&self, sighting: &Sighting, news: u8) -> Option<u8> {
+    fn add_flags(&self, sighting: &Observation, news: u8) -> Option<u8> {
         // Such a large number can only come from a corrupted body, which is counted separately.
         if sighting.sequence >= MESSAGES_PER_PRODUCER_MAX {
             return None;
         }
-        let mut account = self.account(sighting.producer)?;
-        let known = account.known(sighting.sequence);
+        let mut account = self.history(sighting.producer)?;
+        let known = account.flags(sighting.sequence);
         Some(std::mem::replace(known, *known | news))
     }
 
-    fn check_again(&self, sighting: &Sighting, before: u8) {
+    fn check_redelivery(&self, sighting: &Observation, before: u8) {
         let wrong = if before & SETTLED != 0 {
             "acknowledged and delivered again"
-        } else if before & CAME_UNMARKED != 0 && !sighting.redelivered {
+        } else if before & DELIVERED_UNFLAGGED != 0 && !sighting.redelivered {
             "delivered again without the redelivered flag"
         } else {
             return;
@@ -246,7 +246,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::verify::{Published, SequenceSet};
+    use crate::verify::{PublishedMessages, SequenceSet};
 
     fn record(first_sequence: u64, count: u64, exempt: &[u64]) -> PublishRecord {
         let mut set = SequenceSet::default();
@@ -256,13 +256,13 @@ mod tests {
         PublishRecord {
             producer: 0,
             first_sequence,
-            published: Published { count, exempt: set },
+            published: PublishedMessages { count, exempt: set },
             unanswered: exempt.len() as u64,
         }
     }
 
-    fn sighting(sequence: u64, redelivered: bool) -> Sighting {
-        Sighting {
+    fn sighting(sequence: u64, redelivered: bool) -> Observation {
+        Observation {
             queue: 0,
             producer: 0,
             redelivered,
@@ -275,7 +275,7 @@ mod tests {
         let (oracle, mut order) = (Oracle::new(2), crate::verify::OrderCheck::default());
         oracle.channel_begins(sighting(0, false).producer, 5);
         for (sequence, reordered) in [(6, 0), (4, 0), (5, 1)] {
-            order.note(&sighting(sequence, false), &oracle);
+            order.record(&sighting(sequence, false), &oracle);
             assert_eq!(order.reordered(), reordered);
         }
     }
@@ -286,18 +286,18 @@ mod tests {
         oracle.published(&record(0, 2, &[]));
         oracle.published(&record(2, 2, &[3]));
         assert_eq!(oracle.missing(), 3);
-        let kept: Vec<Sighting> = (0..3).map(|n| sighting(n, false)).collect();
-        assert_eq!(oracle.note(&kept), 3);
-        assert_eq!(oracle.judge(), Judgement::default());
-        assert!(oracle.judge().is_clean());
+        let kept: Vec<Observation> = (0..3).map(|n| sighting(n, false)).collect();
+        assert_eq!(oracle.record_kept(&kept), 3);
+        assert_eq!(oracle.findings(), SoakFindings::default());
+        assert!(oracle.findings().is_clean());
     }
 
     #[test]
     fn a_confirmed_message_that_never_came_is_lost() {
         let oracle = Oracle::new(1);
         oracle.published(&record(0, 3, &[2]));
-        oracle.note(&[sighting(0, false)]);
-        let judgement = oracle.judge();
+        oracle.record_kept(&[sighting(0, false)]);
+        let judgement = oracle.findings();
         assert_eq!((judgement.lost, judgement.is_clean()), (1, false));
         assert_eq!(judgement.examples, ["lost 0/1"]);
     }
@@ -307,12 +307,12 @@ mod tests {
         let oracle = Oracle::new(1);
         oracle.published(&record(0, 1, &[]));
         oracle.arrived(&sighting(0, false));
-        oracle.note(&[sighting(0, false)]);
+        oracle.record_kept(&[sighting(0, false)]);
         oracle.arrived(&sighting(0, true));
-        assert!(oracle.judge().is_clean());
+        assert!(oracle.findings().is_clean());
         oracle.settled(&[sighting(0, true)]);
         oracle.arrived(&sighting(0, true));
-        assert_eq!(oracle.judge().settled_again, 1);
+        assert_eq!(oracle.findings().settled_again, 1);
     }
 
     #[test]
@@ -322,10 +322,10 @@ mod tests {
         oracle.published(&record(0, 1, &[]));
         oracle.arrived(&first);
         oracle.arrived(&second);
-        oracle.note(&[second]);
+        oracle.record_kept(&[second]);
         oracle.settled(&[second]);
-        oracle.note(&[first]);
-        assert!(oracle.judge().is_clean());
+        oracle.record_kept(&[first]);
+        assert!(oracle.findings().is_clean());
     }
 
     #[test]
@@ -334,14 +334,14 @@ mod tests {
         oracle.published(&record(0, 1, &[]));
         oracle.arrived(&sighting(0, false));
         oracle.arrived(&sighting(0, false));
-        assert_eq!(oracle.judge().unmarked_again, 1);
+        assert_eq!(oracle.findings().unmarked_again, 1);
     }
 
     #[test]
     fn what_was_never_published_is_invented() {
         let oracle = Oracle::new(1);
         oracle.published(&record(0, 1, &[]));
-        oracle.note(&[sighting(0, false), sighting(5, false)]);
-        assert_eq!(oracle.judge().invented, 1);
+        oracle.record_kept(&[sighting(0, false), sighting(5, false)]);
+        assert_eq!(oracle.findings().invented, 1);
     }
 }

@@ -8,29 +8,29 @@ const AHEAD_WORDS_MAX: u64 = 1 << 22;
 
 /// The result of inserting a number into a `SeenSet`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Sight {
+pub(crate) enum InsertOutcome {
     First,
-    Again,
+    Duplicate,
     /// Too far ahead to be valid, so it was not inserted.
-    Absurd,
+    OutOfRange,
 }
 
 /// The numbers seen so far. The contiguous prefix is not stored, so in-order delivery needs almost
 /// no memory.
 #[derive(Debug, Default)]
-pub(crate) struct Seen {
+pub(crate) struct SeenSet {
     /// The number of completely filled words that precede `words`.
     full_words: u64,
     words: VecDeque<u64>,
 }
 
-impl Seen {
-    pub(crate) fn insert(&mut self, number: u64) -> Sight {
+impl SeenSet {
+    pub(crate) fn insert(&mut self, number: u64) -> InsertOutcome {
         let Some(index) = (number / BITS).checked_sub(self.full_words) else {
-            return Sight::Again;
+            return InsertOutcome::Duplicate;
         };
         if index > AHEAD_WORDS_MAX {
-            return Sight::Absurd;
+            return InsertOutcome::OutOfRange;
         }
         let index = index as usize;
         if index >= self.words.len() {
@@ -43,7 +43,11 @@ impl Seen {
             self.words.pop_front();
             self.full_words += 1;
         }
-        if fresh { Sight::First } else { Sight::Again }
+        if fresh {
+            InsertOutcome::First
+        } else {
+            InsertOutcome::Duplicate
+        }
     }
 
     /// Returns the numbers below `end` that were not seen.
@@ -83,34 +87,34 @@ mod tests {
 
     #[test]
     fn each_number_is_fresh_once_in_any_order() {
-        let mut seen = Seen::default();
+        let mut seen = SeenSet::default();
         for number in [5, 0, 300, 64, 63] {
-            assert_eq!(seen.insert(number), Sight::First, "{number}");
-            assert_eq!(seen.insert(number), Sight::Again, "{number}");
+            assert_eq!(seen.insert(number), InsertOutcome::First, "{number}");
+            assert_eq!(seen.insert(number), InsertOutcome::Duplicate, "{number}");
         }
     }
 
     #[test]
     fn a_gapless_beginning_is_remembered_without_memory() {
-        let mut seen = Seen::default();
+        let mut seen = SeenSet::default();
         for number in 0..1_000 {
-            assert_eq!(seen.insert(number), Sight::First);
+            assert_eq!(seen.insert(number), InsertOutcome::First);
         }
         assert!(seen.words.len() <= 1);
-        assert_eq!(seen.insert(3), Sight::Again);
+        assert_eq!(seen.insert(3), InsertOutcome::Duplicate);
         assert_eq!(seen.missing(1_002).collect::<Vec<_>>(), [1_000, 1_001]);
     }
 
     #[test]
     fn a_number_out_of_all_reason_costs_no_memory() {
-        let mut seen = Seen::default();
-        assert_eq!(seen.insert(u64::MAX), Sight::Absurd);
+        let mut seen = SeenSet::default();
+        assert_eq!(seen.insert(u64::MAX), InsertOutcome::OutOfRange);
         assert!(seen.words.is_empty());
     }
 
     #[test]
     fn missing_numbers_are_found_before_among_and_behind_the_seen() {
-        let mut seen = Seen::default();
+        let mut seen = SeenSet::default();
         for number in [1, 2, 70] {
             seen.insert(number);
         }

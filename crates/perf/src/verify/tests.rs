@@ -2,8 +2,8 @@
 
 use super::*;
 
-fn sighting(queue: u32, producer: u16, sequence: u64) -> Sighting {
-    Sighting {
+fn sighting(queue: u32, producer: u16, sequence: u64) -> Observation {
+    Observation {
         queue,
         producer,
         redelivered: false,
@@ -11,29 +11,29 @@ fn sighting(queue: u32, producer: u16, sequence: u64) -> Sighting {
     }
 }
 
-fn whole(producer: u16) -> Share {
-    Share {
+fn whole(producer: u16) -> QueueShare {
+    QueueShare {
         producer,
         offset: 0,
         stride: 1,
     }
 }
 
-fn published(count: u64) -> Published {
-    Published {
+fn published(count: u64) -> PublishedMessages {
+    PublishedMessages {
         count,
-        ..Published::default()
+        ..PublishedMessages::default()
     }
 }
 
 /// Returns the findings for one queue and one producer, after these sequence numbers were consumed.
-fn findings_of(sequences: impl IntoIterator<Item = u64>, published: Published) -> Findings {
-    let ledgers = Ledgers::new(&[vec![whole(0)]]);
-    let sightings: Vec<Sighting> = sequences
+fn findings_of(sequences: impl IntoIterator<Item = u64>, published: PublishedMessages) -> Findings {
+    let ledgers = QueueTrackers::new(&[vec![whole(0)]]);
+    let sightings: Vec<Observation> = sequences
         .into_iter()
         .map(|sequence| sighting(0, 0, sequence))
         .collect();
-    ledgers.note(&sightings);
+    ledgers.record_kept(&sightings);
     ledgers.findings(&[published])
 }
 
@@ -67,7 +67,7 @@ fn a_planted_duplicate_is_found_wherever_it_comes() {
 fn refused_and_returned_messages_are_not_missed() {
     let mut exempt = SequenceSet::default();
     exempt.insert(2);
-    let published = Published { count: 4, exempt };
+    let published = PublishedMessages { count: 4, exempt };
     assert_eq!(findings_of([0, 3], published).lost, 1);
 }
 
@@ -80,13 +80,13 @@ fn nothing_seen_means_everything_lost_with_few_examples() {
 
 #[test]
 fn a_producer_that_serves_queues_in_turn_is_checked_queue_by_queue() {
-    let share = |offset| Share {
+    let share = |offset| QueueShare {
         producer: 0,
         offset,
         stride: 3,
     };
-    let ledgers = Ledgers::new(&[vec![share(0)], vec![share(1)], vec![share(2)]]);
-    let fresh = ledgers.note(&[
+    let ledgers = QueueTrackers::new(&[vec![share(0)], vec![share(1)], vec![share(2)]]);
+    let fresh = ledgers.record_kept(&[
         sighting(0, 0, 0),
         sighting(1, 0, 1),
         sighting(2, 0, 2),
@@ -99,20 +99,23 @@ fn a_producer_that_serves_queues_in_turn_is_checked_queue_by_queue() {
 
 #[test]
 fn messages_in_a_queue_they_were_not_published_to_are_astray() {
-    let share = |offset| Share {
+    let share = |offset| QueueShare {
         producer: 0,
         offset,
         stride: 2,
     };
-    let ledgers = Ledgers::new(&[vec![share(0)], vec![share(1)]]);
-    assert_eq!(ledgers.note(&[sighting(0, 0, 1), sighting(1, 9, 1)]), 0);
-    assert_eq!(ledgers.findings(&[published(0)]).astray, 2);
+    let ledgers = QueueTrackers::new(&[vec![share(0)], vec![share(1)]]);
+    assert_eq!(
+        ledgers.record_kept(&[sighting(0, 0, 1), sighting(1, 9, 1)]),
+        0
+    );
+    assert_eq!(ledgers.findings(&[published(0)]).misrouted, 2);
 }
 
 #[test]
 fn every_queue_of_a_fan_out_must_see_every_message() {
-    let ledgers = Ledgers::new(&[vec![whole(0), whole(1)], vec![whole(0), whole(1)]]);
-    ledgers.note(&[sighting(0, 0, 0), sighting(0, 1, 0), sighting(1, 1, 0)]);
+    let ledgers = QueueTrackers::new(&[vec![whole(0), whole(1)], vec![whole(0), whole(1)]]);
+    ledgers.record_kept(&[sighting(0, 0, 0), sighting(0, 1, 0), sighting(1, 1, 0)]);
     let findings = ledgers.findings(&[published(1), published(1)]);
     assert_eq!(findings.lost_examples, [sighting(1, 0, 0)]);
 }
@@ -122,7 +125,7 @@ fn a_planted_reordering_is_found_for_each_message_that_fell_back() {
     let reordered = |sequences: &[u64]| {
         let mut order = OrderCheck::default();
         for sequence in sequences {
-            order.note(&sighting(0, 0, *sequence), &Ledgers::new(&[]));
+            order.record(&sighting(0, 0, *sequence), &QueueTrackers::new(&[]));
         }
         order.reordered()
     };
@@ -135,7 +138,10 @@ fn a_planted_reordering_is_found_for_each_message_that_fell_back() {
 fn order_is_a_matter_of_one_producer_and_one_queue() {
     let mut order = OrderCheck::default();
     for (queue, producer, sequence) in [(0, 0, 9), (0, 1, 1), (1, 0, 1), (0, 0, 10)] {
-        order.note(&sighting(queue, producer, sequence), &Ledgers::new(&[]));
+        order.record(
+            &sighting(queue, producer, sequence),
+            &QueueTrackers::new(&[]),
+        );
     }
     assert_eq!(order.reordered(), 0);
 }

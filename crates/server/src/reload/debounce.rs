@@ -6,34 +6,34 @@
 use settings::Fingerprint;
 
 /// The fingerprints of a set of files when they were last read and when they were last polled.
-pub(super) struct Watched {
-    read: Fingerprint,
-    seen: Fingerprint,
+pub(super) struct ChangeDetector {
+    last_read: Fingerprint,
+    last_polled: Fingerprint,
 }
 
-impl Watched {
+impl ChangeDetector {
     pub(super) fn new(now: Fingerprint) -> Self {
         Self {
-            read: now.clone(),
-            seen: now,
+            last_read: now.clone(),
+            last_polled: now,
         }
     }
 
     /// Records that the files are being read now, with this fingerprint.
-    pub(super) fn settle(&mut self, now: Fingerprint) {
+    pub(super) fn mark_read(&mut self, now: Fingerprint) {
         *self = Self::new(now);
     }
 
     /// Returns whether the files differ from what was last read and are unchanged since the
     /// previous poll. If so, marks them as read.
     pub(super) fn changed(&mut self, now: Fingerprint) -> bool {
-        let rests = self.seen == now;
-        let differs = self.read != now;
+        let rests = self.last_polled == now;
+        let differs = self.last_read != now;
         if rests && differs {
-            self.settle(now);
+            self.mark_read(now);
             return true;
         }
-        self.seen = now;
+        self.last_polled = now;
         false
     }
 }
@@ -49,7 +49,7 @@ mod tests {
         let folder = tempfile::tempdir().expect("a temporary folder");
         let file = folder.path().join("x.yaml");
         let print = |path: &Path| Fingerprint::of_files([path]);
-        let mut watched = Watched::new(print(&file));
+        let mut watched = ChangeDetector::new(print(&file));
         assert!(!watched.changed(print(&file)));
         std::fs::write(&file, "one").expect("written");
         assert!(!watched.changed(print(&file)), "it may still be written");
@@ -74,7 +74,7 @@ mod tests {
         turn("v1");
         std::os::unix::fs::symlink(at("..data").join("p.yaml"), at("p.yaml")).expect("a link");
         let print = || Fingerprint::of_policies(folder.path());
-        let mut watched = Watched::new(print());
+        let mut watched = ChangeDetector::new(print());
         turn("v2");
         assert!(!watched.changed(print()));
         assert!(watched.changed(print()));

@@ -7,14 +7,14 @@ use settings::{Fingerprint, Settings, Sources};
 
 use crate::wiring;
 
-pub(super) fn configuration_print(sources: &Sources) -> Fingerprint {
+pub(super) fn configuration_fingerprint(sources: &Sources) -> Fingerprint {
     match &sources.file {
         Some(file) => Fingerprint::of_configuration(file),
         None => Fingerprint::default(),
     }
 }
 
-pub(super) fn certificates_print(settings: &Settings) -> Fingerprint {
+pub(super) fn certificates_fingerprint(settings: &Settings) -> Fingerprint {
     let options = [
         wiring::tls_options(settings),
         wiring::https_options(settings),
@@ -26,7 +26,7 @@ pub(super) fn certificates_print(settings: &Settings) -> Fingerprint {
     Fingerprint::of_files(files.iter().map(PathBuf::as_path))
 }
 
-pub(super) fn policies_print(settings: &Settings) -> Fingerprint {
+pub(super) fn policies_fingerprint(settings: &Settings) -> Fingerprint {
     match &settings.policies.path {
         Some(path) => Fingerprint::of_policies(path),
         None => Fingerprint::default(),

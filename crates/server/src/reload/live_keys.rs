@@ -3,7 +3,7 @@
 use settings::Settings;
 
 /// Prefixes of the keys whose new values apply without a restart.
-const LIVE: &[&str] = &[
+const LIVE_PREFIXES: &[&str] = &[
     "auth.mechanisms",
     "auth.loopback_users",
     "auth.anonymous_",
@@ -46,11 +46,11 @@ const LIVE: &[&str] = &[
 ];
 
 pub(super) fn is_live(key: &str) -> bool {
-    LIVE.iter().any(|start| key.starts_with(start))
+    LIVE_PREFIXES.iter().any(|start| key.starts_with(start))
 }
 
 /// Returns `new`, with every setting that requires a restart reset to its value in `old`.
-pub(super) fn live_only(old: &Settings, new: &Settings) -> Settings {
+pub(super) fn merge_live(old: &Settings, new: &Settings) -> Settings {
     let mut live = new.clone();
     live.node = settings::Node {
         default_queue_type: new.node.default_queue_type,

@@ -3,7 +3,7 @@
 use super::*;
 
 /// A non-default value for each key that can be set on its own.
-pub(crate) const SECOND_VALUES: &[(&str, &str)] = &[
+pub(crate) const NON_DEFAULT_VALUES: &[(&str, &str)] = &[
     ("node.name", "other@here"),
     ("node.product", "Other"),
     ("node.data_dir", "elsewhere"),
@@ -126,7 +126,7 @@ fn what_is_live_is_taken_over_and_all_else_stays() {
     new.limits.channel_max = 7;
     new.node.product = "Other".to_owned();
     new.quorum.groups = 9;
-    let live = live_only(&old, &new);
+    let live = merge_live(&old, &new);
     assert_eq!(
         settings::differing_keys(&old, &live),
         ["limits.channel_max", "log.level"]
@@ -136,14 +136,14 @@ fn what_is_live_is_taken_over_and_all_else_stays() {
 #[test]
 fn every_key_that_is_taken_over_is_called_live_and_no_other() {
     let old = Settings::default();
-    for (key, value) in SECOND_VALUES {
+    for (key, value) in NON_DEFAULT_VALUES {
         let new = with(key, value);
         assert_eq!(
             settings::differing_keys(&old, &new),
             [*key],
             "the value is the default"
         );
-        let taken = live_only(&old, &new) != old;
+        let taken = merge_live(&old, &new) != old;
         assert_eq!(taken, is_live(key), "{key}");
     }
 }

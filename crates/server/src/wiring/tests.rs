@@ -54,11 +54,11 @@ const MIGRATION: &str = include_str!("../../tests/program/migration.rs");
 const TLS: &str = include_str!("../../tests/program/tls.rs");
 const LINKS: &str = include_str!("../../../../integration-tests/cluster/link_security.rs");
 const MEMBERS: &str = include_str!("../../../../integration-tests/cluster/replicas.rs");
-const ROSTER: &str = include_str!("../../../../integration-tests/cluster/membership.rs");
+const MEMBERSHIP: &str = include_str!("../../../../integration-tests/cluster/membership.rs");
 
 /// Keys that take effect only together with others, or that bypass `wiring`. Each is listed with
 /// the file and name of the test that covers it.
-const SEEN_BY: &[(&str, &str, &str)] = &[
+const COVERED_BY: &[(&str, &str, &str)] = &[
     (
         "listeners.additional_amqp",
         MIGRATION,
@@ -151,17 +151,17 @@ const SEEN_BY: &[(&str, &str, &str)] = &[
     ),
     (
         "listeners.cluster",
-        ROSTER,
+        MEMBERSHIP,
         "a_cluster_of_one_grows_to_three_that_outlive_the_first",
     ),
     (
         "cluster.node",
-        ROSTER,
+        MEMBERSHIP,
         "a_cluster_of_one_grows_to_three_that_outlive_the_first",
     ),
     (
         "cluster.nodes",
-        ROSTER,
+        MEMBERSHIP,
         "a_cluster_of_one_grows_to_three_that_outlive_the_first",
     ),
     (
@@ -185,7 +185,7 @@ const SEEN_BY: &[(&str, &str, &str)] = &[
 /// they require.
 fn tls_with_files(settings: &Settings) -> [Option<(Option<String>, TlsOptions)>; 2] {
     let mut settings = settings.clone();
-    settings.listeners.management_tls = Listen::Everywhere(0);
+    settings.listeners.management_tls = Listen::AllInterfaces(0);
     for file in [
         &mut settings.tls.certificate,
         &mut settings.tls.private_key,
@@ -200,10 +200,10 @@ fn tls_with_files(settings: &Settings) -> [Option<(Option<String>, TlsOptions)>;
 }
 
 /// Returns all options that are passed to the broker's components, as one string.
-fn told(settings: &Settings) -> String {
+fn wired_options(settings: &Settings) -> String {
     let first = first_user(settings, |_| None).expect("no variables");
     let auth = auth_policy(settings);
-    let (door, _) = management::reload_door();
+    let (door, _) = management::reload_channel();
     let broker = broker_options(settings);
     format!(
         "{:?} {:?} {:?} {:?} {:?} {:?} {:?} {:?} {:?} {:?} {:?}",
@@ -228,7 +228,7 @@ fn told(settings: &Settings) -> String {
             broker.groups,
             broker.defaults
         ),
-        (flow_options(settings, Some(1 << 40)), broker.levers),
+        (flow_options(settings, Some(1 << 40)), broker.flow_policy),
         (
             quorum_defaults(settings),
             // The delay settings take effect only if delayed retry is enabled.
@@ -259,19 +259,19 @@ fn told(settings: &Settings) -> String {
 
 #[test]
 fn no_key_is_dead() {
-    let plain = told(&Settings::default());
-    let tried = crate::reload::tests::SECOND_VALUES;
+    let plain = wired_options(&Settings::default());
+    let tried = crate::reload::tests::NON_DEFAULT_VALUES;
     for key in settings::key_names() {
         let second = tried.iter().find(|(tried, _)| *tried == key);
-        let arrives = second.is_some_and(|(key, value)| told(&with(key, value)) != plain);
-        let seen = SEEN_BY.iter().any(|(seen, ..)| *seen == key);
+        let arrives = second.is_some_and(|(key, value)| wired_options(&with(key, value)) != plain);
+        let seen = COVERED_BY.iter().any(|(seen, ..)| *seen == key);
         assert!(arrives || seen, "nobody acts on {key}");
     }
 }
 
 #[test]
 fn the_tests_that_see_keys_act_are_there() {
-    for (key, file, test) in SEEN_BY {
+    for (key, file, test) in COVERED_BY {
         let head = format!("#[test]\nfn {test}()");
         assert!(file.contains(&head), "{key}: no test {test}");
     }
@@ -337,7 +337,7 @@ fn settings_of_the_engine_arrive() {
 
 #[test]
 fn settings_of_levers_arrive() {
-    let library = &levers(&with(
+    let library = &flow_policy(&with(
         "flow.clients",
         "[{product: x, platform: y, obeys_flow: false, stops_acks_when_blocked: true}]",
     ))
@@ -346,15 +346,15 @@ fn settings_of_levers_arrive() {
     let traits = (library.obeys_flow, library.stops_acks);
     assert_eq!(traits, (Some(false), Some(true)));
 
-    let users = levers(&with("flow.users", "{batch: {channel_flow: never}}")).users;
+    let users = flow_policy(&with("flow.users", "{batch: {channel_flow: never}}")).users;
     let word = users[&UserName::new("batch")];
-    assert_eq!(word.channel_flow, Some(When::Never));
+    assert_eq!(word.channel_flow, Some(SignalMode::Never));
     assert_eq!(word.blocked_notice, None);
 
     let vhosts = "{bulk: {channel_flow: always}, silent: {}}";
-    let vhosts = levers(&with("flow.vhosts", vhosts)).vhosts;
+    let vhosts = flow_policy(&with("flow.vhosts", vhosts)).vhosts;
     let said: Vec<_> = vhosts.into_iter().collect();
-    assert_eq!(said, [(VhostName::new("bulk"), When::Always)]);
+    assert_eq!(said, [(VhostName::new("bulk"), SignalMode::Always)]);
 }
 
 #[test]

@@ -6,9 +6,9 @@ use tempfile::TempDir;
 
 use super::*;
 
-struct Folder(TempDir);
+struct PolicyDir(TempDir);
 
-impl Folder {
+impl PolicyDir {
     fn new() -> Self {
         Self(tempfile::tempdir().expect("a temporary folder"))
     }
@@ -21,11 +21,11 @@ impl Folder {
     }
 
     /// Returns the error messages for a single file, with the directory removed from its path.
-    fn faults(&self, text: &str) -> Vec<String> {
+    fn errors(&self, text: &str) -> Vec<String> {
         let path = self.write("policies.yaml", text);
         let error = load_policies(&path).expect_err("faults");
         let folder = format!("{}/", self.0.path().display());
-        let faults = error.faults.iter();
+        let faults = error.errors.iter();
         faults
             .map(|fault| fault.to_string().replace(&folder, ""))
             .collect()
@@ -51,7 +51,7 @@ vhosts:
 
 #[test]
 fn the_example_of_the_design_is_read_with_its_units() {
-    let folder = Folder::new();
+    let folder = PolicyDir::new();
     let read = load_policies(&folder.write("policies.yaml", ORDERS)).expect("no faults");
     let [policy] = read.policies.as_slice() else {
         panic!("{read:?}")
@@ -61,22 +61,25 @@ fn the_example_of_the_design_is_read_with_its_units() {
         ("/", PolicyScope::User)
     );
     let form = &policy.policy;
-    assert_eq!(form.pattern, Some(Term::text("^orders\\.")));
-    assert_eq!(form.priority, Some(Term::Integer(10)));
+    assert_eq!(form.pattern, Some(PolicyValue::text("^orders\\.")));
+    assert_eq!(form.priority, Some(PolicyValue::Integer(10)));
     let value = |key: &str| {
         form.definition
             .as_ref()
             .and_then(|term| term.get(key))
             .cloned()
     };
-    assert_eq!(value("consumer-timeout"), Some(Term::Integer(3_600_000)));
-    assert_eq!(value("capacity"), Some(Term::Integer(10 << 20)));
-    assert_eq!(value("delivery-limit"), Some(Term::Integer(5)));
+    assert_eq!(
+        value("consumer-timeout"),
+        Some(PolicyValue::Integer(3_600_000))
+    );
+    assert_eq!(value("capacity"), Some(PolicyValue::Integer(10 << 20)));
+    assert_eq!(value("delivery-limit"), Some(PolicyValue::Integer(5)));
 }
 
 #[test]
 fn a_folder_is_read_by_name_and_hidden_entries_are_left_alone() {
-    let folder = Folder::new();
+    let folder = PolicyDir::new();
     folder.write("d/b.yaml", &ORDERS.replace("orders", "b"));
     folder.write("d/a.yaml", &ORDERS.replace("orders", "a"));
     folder.write("d/.hidden.yaml", "not: [valid");
@@ -92,7 +95,7 @@ fn a_folder_is_read_by_name_and_hidden_entries_are_left_alone() {
 
 #[test]
 fn the_folder_beside_a_file_is_read_with_it() {
-    let folder = Folder::new();
+    let folder = PolicyDir::new();
     let file = folder.write("policies.yaml", ORDERS);
     folder.write("policies.d/more.yaml", &ORDERS.replace("orders", "more"));
     assert_eq!(load_policies(&file).expect("no faults").policies.len(), 2);
@@ -100,7 +103,7 @@ fn the_folder_beside_a_file_is_read_with_it() {
 
 #[test]
 fn an_empty_file_and_empty_sections_hold_nothing() {
-    let folder = Folder::new();
+    let folder = PolicyDir::new();
     for text in [
         "",
         "vhosts:",
@@ -114,10 +117,10 @@ fn an_empty_file_and_empty_sections_hold_nothing() {
 
 #[test]
 fn vhost_defaults_are_a_definition_without_a_pattern() {
-    let folder = Folder::new();
+    let folder = PolicyDir::new();
     let text = "vhosts:\n  /:\n    defaults:\n      message-ttl: 1m\n";
     let read = load_policies(&folder.write("policies.yaml", text)).expect("no faults");
-    let definition = Term::Map(vec![("message-ttl".into(), Term::Integer(60_000))]);
+    let definition = PolicyValue::Map(vec![("message-ttl".into(), PolicyValue::Integer(60_000))]);
     assert_eq!(
         read.defaults,
         [FileDefaults {
@@ -129,7 +132,7 @@ fn vhost_defaults_are_a_definition_without_a_pattern() {
 
 #[test]
 fn every_fault_is_told_with_line_column_path_and_what_to_do() {
-    let faults = Folder::new().faults(
+    let faults = PolicyDir::new().errors(
         "\
 vhosts:
   /:
@@ -182,7 +185,7 @@ vhosts:
 
 #[test]
 fn a_name_that_is_written_twice_is_a_fault_even_across_files() {
-    let folder = Folder::new();
+    let folder = PolicyDir::new();
     folder.write("d/a.yaml", ORDERS);
     folder.write("d/b.yaml", ORDERS);
     let error = load_policies(&folder.0.path().join("d")).expect_err("a fault");
@@ -195,16 +198,16 @@ fn a_name_that_is_written_twice_is_a_fault_even_across_files() {
 
 #[test]
 fn a_duplicate_key_and_a_tab_are_faults_of_the_text() {
-    let folder = Folder::new();
-    let twice = folder.faults("vhosts:\n  /: {}\n  /: {}\n");
+    let folder = PolicyDir::new();
+    let twice = folder.errors("vhosts:\n  /: {}\n  /: {}\n");
     assert!(twice[0].contains("appears twice"), "{twice:?}");
-    let tab = folder.faults("vhosts:\n\t/: {}\n");
+    let tab = folder.errors("vhosts:\n\t/: {}\n");
     assert!(tab[0].contains("tab"), "{tab:?}");
 }
 
 #[test]
 fn an_absent_file_is_told() {
-    let folder = Folder::new();
+    let folder = PolicyDir::new();
     let error = load_policies(&folder.0.path().join("none.yaml")).expect_err("a fault");
     assert!(error.to_string().contains("cannot be read"), "{error}");
 }
@@ -221,7 +224,7 @@ fn the_example_file_holds_every_key_and_is_valid_with_and_without_its_comments()
         .skip_while(|line| *line != "# vhosts:")
         .filter_map(|line| line.strip_prefix("# "))
         .fold(String::new(), |text, line| text + line + "\n");
-    let folder = Folder::new();
+    let folder = PolicyDir::new();
     let read = load_policies(&folder.write("p.yaml", &uncommented)).expect("no faults");
     let definition = read.policies[0].policy.definition.as_ref();
     for key in policy_key_names(PolicyScope::User) {
@@ -236,7 +239,7 @@ fn a_definition_that_is_nested_too_deep_names_the_limit() {
     for levels in [100, 200] {
         let value = format!("{}{}", "[".repeat(levels), "]".repeat(levels));
         let text = ORDERS.replace("limit: 5", &format!("limit: {value}"));
-        let faults = Folder::new().faults(&text);
+        let faults = PolicyDir::new().errors(&text);
         assert_eq!(faults.len(), 1, "{faults:?}");
         assert!(faults[0].contains("the limit of 100 levels"), "{faults:?}");
     }
@@ -256,23 +259,26 @@ vhosts:
         name: b
         definition: {<<: *limits, max-length: 2}
 ";
-    let folder = Folder::new();
+    let folder = PolicyDir::new();
     let read = load_policies(&folder.write("policies.yaml", text)).expect("no faults");
     let second = &read.policies[1].policy;
     assert_eq!(
         (&*second.name, &second.pattern),
-        ("b", &Some(Term::text("^a")))
+        ("b", &Some(PolicyValue::text("^a")))
     );
     let definition = second.definition.as_ref().expect("a definition");
-    assert_eq!(definition.get("max-length"), Some(&Term::Integer(2)));
-    assert_eq!(definition.get("message-ttl"), Some(&Term::Integer(1000)));
+    assert_eq!(definition.get("max-length"), Some(&PolicyValue::Integer(2)));
+    assert_eq!(
+        definition.get("message-ttl"),
+        Some(&PolicyValue::Integer(1000))
+    );
 }
 
 #[test]
 fn only_the_first_errors_of_a_file_are_reported() {
     let policy = "      - {name: p, patern: x, definition: {max-length: 1}}\n";
     let text = format!("vhosts:\n  /:\n    policies:\n{}", policy.repeat(100));
-    let faults = Folder::new().faults(&text);
+    let faults = PolicyDir::new().errors(&text);
     assert_eq!(faults.len(), 21, "{faults:?}");
     assert!(faults[19].starts_with("policies.yaml:23:"), "{faults:?}");
     assert!(

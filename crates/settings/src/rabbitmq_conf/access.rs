@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 use serde_yaml::{Mapping, Value};
 
 use super::last_value;
-use super::report::{Report, Understood};
+use super::report::{ConfOutcome, ConfReport};
 use super::translation::Translation;
-use crate::layer::Source;
-use crate::scalar::Cap;
+use crate::layer::LayerSource;
+use crate::scalar::CountLimit;
 use crate::validate::MECHANISMS;
 
-pub(super) fn translate(conf: &mut Translation<'_>, report: &mut Report) {
+pub(super) fn translate(conf: &mut Translation<'_>, report: &mut ConfReport) {
     mechanisms(conf);
     backends(conf);
     loopback_users(conf, report);
@@ -27,13 +27,13 @@ pub(super) fn translate(conf: &mut Translation<'_>, report: &mut Report) {
 }
 
 fn mechanisms(conf: &mut Translation<'_>) {
-    let listed = conf.all("auth_mechanisms.*");
+    let listed = conf.find_all("auth_mechanisms.*");
     let mut names = Vec::new();
     for index in &listed {
         let name = conf.value(*index).to_ascii_uppercase();
         match MECHANISMS.contains(&name.as_str()) {
             true => names.push(name),
-            false => conf.outcomes[*index] = Understood::Unsupported("it is not offered"),
+            false => conf.outcomes[*index] = ConfOutcome::Unsupported("it is not offered"),
         }
     }
     if let Some(first) = listed.first() {
@@ -46,11 +46,11 @@ fn mechanisms(conf: &mut Translation<'_>) {
 /// does, not more.
 fn backends(conf: &mut Translation<'_>) {
     let entries = conf.entries;
-    let position = |index: usize| &entries[index].words[1];
+    let position = |index: usize| &entries[index].segments[1];
     let (internal, others): (Vec<usize>, Vec<usize>) = conf
-        .all("auth_backends.**")
+        .find_all("auth_backends.**")
         .into_iter()
-        .partition(|index| matches!(conf.outcomes[*index], Understood::NotNeeded(_)));
+        .partition(|index| matches!(conf.outcomes[*index], ConfOutcome::Irrelevant(_)));
     let stands_alone = |index: &usize| {
         others
             .iter()
@@ -58,17 +58,17 @@ fn backends(conf: &mut Translation<'_>) {
     };
     if internal.iter().any(stands_alone) {
         for index in others {
-            conf.outcomes[index] = Understood::Unsupported("only internal users can log in");
+            conf.outcomes[index] = ConfOutcome::Unsupported("only internal users can log in");
         }
     }
 }
 
-fn loopback_users(conf: &mut Translation<'_>, report: &mut Report) {
+fn loopback_users(conf: &mut Translation<'_>, report: &mut ConfReport) {
     const KEY: &str = "auth.loopback_users";
-    let listed = conf.all("loopback_users.*");
+    let listed = conf.find_all("loopback_users.*");
     let mut users = Vec::new();
     for index in &listed {
-        let (word, value) = (conf.last_word(*index), conf.value(*index));
+        let (word, value) = (conf.last_segment(*index), conf.value(*index));
         if word.parse::<u16>().is_ok() && super::values::is_true(value).is_err() {
             users.push(value);
         } else if conf.is_true(*index) {
@@ -80,7 +80,8 @@ fn loopback_users(conf: &mut Translation<'_>, report: &mut Report) {
         return;
     };
     // The container image's broker.yaml empties the list, which the operator may not know.
-    if let Some((Value::Sequence(kept), Source::File { path, .. })) = last_value(conf.later, KEY)
+    if let Some((Value::Sequence(kept), LayerSource::File { path, .. })) =
+        last_value(conf.later, KEY)
         && users.iter().any(|user| !kept.contains(&Value::from(*user)))
     {
         let text = format!(
@@ -94,11 +95,11 @@ fn loopback_users(conf: &mut Translation<'_>, report: &mut Report) {
 }
 
 fn user_tags(conf: &mut Translation<'_>) {
-    let listed = conf.all("default_user_tags.*");
+    let listed = conf.find_all("default_user_tags.*");
     let mut tags = Vec::new();
     for index in &listed {
         if conf.is_true(*index) {
-            tags.push(conf.last_word(*index));
+            tags.push(conf.last_segment(*index));
         }
     }
     if let Some(first) = listed.first() {
@@ -107,7 +108,7 @@ fn user_tags(conf: &mut Translation<'_>) {
 }
 
 fn cors_origins(conf: &mut Translation<'_>) {
-    let listed = conf.all("management.cors.allow_origins.*");
+    let listed = conf.find_all("management.cors.allow_origins.*");
     let none = conf.find_none("management.cors.allow_origins");
     if let Some(first) = listed.first().or(none.as_ref()) {
         let origins: Value = listed.iter().map(|index| conf.value(*index)).collect();
@@ -120,16 +121,18 @@ fn vhost_limits(conf: &mut Translation<'_>) {
     let mut rules: BTreeMap<&str, Mapping> = BTreeMap::new();
     let mut first = None;
     for field in ["pattern", "max_connections", "max_queues"] {
-        for index in conf.all(&format!("default_limits.vhosts.*.{field}")) {
+        for index in conf.find_all(&format!("default_limits.vhosts.*.{field}")) {
             let value = conf.value(index);
             if field != "pattern" {
-                let limit = value.parse::<Cap>().map_err(|_| "a whole number");
+                let limit = value.parse::<CountLimit>().map_err(|_| "a whole number");
                 if conf.checked(index, limit).is_none() {
                     continue;
                 }
             }
             first = first.or(Some(index));
-            let rule = rules.entry(entries[index].words[2].as_str()).or_default();
+            let rule = rules
+                .entry(entries[index].segments[2].as_str())
+                .or_default();
             rule.insert(field.into(), value.into());
         }
     }

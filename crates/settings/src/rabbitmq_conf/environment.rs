@@ -5,12 +5,12 @@ use std::ffi::OsString;
 use std::path::Path;
 
 use super::listeners::{AMQP, AMQPS, HTTP, HTTPS, address_text};
-use super::report::Report;
-use super::syntax::Entry;
+use super::report::ConfReport;
+use super::syntax::ConfEntry;
 use super::{erlang_terms, last_value};
-use crate::error::{Fault, Origin};
+use crate::error::{ConfigOrigin, Diagnostic};
 use crate::keys::Keys;
-use crate::layer::{self, Layer, Source};
+use crate::layer::{self, Layer, LayerSource};
 use crate::load::read_text;
 use crate::scalar::Listen;
 
@@ -45,13 +45,13 @@ impl<'a> Environment<'a> {
     }
 
     /// Returns the settings on Erlang's command line, under their names in `rabbitmq.conf`.
-    pub(super) fn erlang_arguments(&mut self, report: &mut Report) -> Vec<Entry> {
+    pub(super) fn erlang_arguments(&mut self, report: &mut ConfReport) -> Vec<ConfEntry> {
         let mut entries = Vec::new();
         for variable in ERLANG_ARGUMENTS {
             let Some(text) = self.0.get(variable).copied() else {
                 continue;
             };
-            let origin = Origin::Variable(variable.to_owned());
+            let origin = ConfigOrigin::Variable(variable.to_owned());
             let words: Vec<&str> = text.split_whitespace().collect();
             let mut application = "";
             let mut rest = words.as_slice();
@@ -68,7 +68,9 @@ impl<'a> Environment<'a> {
                 rest = after;
                 self.0.remove(variable);
                 match conf_setting(application, word, &term) {
-                    Some((name, value)) => entries.push(Entry::new(name, value, origin.clone())),
+                    Some((name, value)) => {
+                        entries.push(ConfEntry::new(name, value, origin.clone()))
+                    }
                     None => {
                         let what = format!("-{application} {word}");
                         erlang_terms::report_settings(&origin, &what, &what, report);
@@ -85,8 +87,8 @@ impl<'a> Environment<'a> {
         self,
         keys: &Keys,
         layers: &mut Vec<Layer>,
-        report: &mut Report,
-        faults: &mut Vec<Fault>,
+        report: &mut ConfReport,
+        faults: &mut Vec<Diagnostic>,
     ) -> Vec<String> {
         let mut unknown = Vec::new();
         for (name, value) in self.0 {
@@ -111,7 +113,7 @@ impl<'a> Environment<'a> {
             if key == AMQP {
                 value = amqp_listener(layers, plain, value);
             }
-            let source = Source::Variable(name.to_owned());
+            let source = LayerSource::Variable(name.to_owned());
             layers.push(layer::from_text(keys, source, key, &value, faults));
         }
         unknown
@@ -122,8 +124,8 @@ impl<'a> Environment<'a> {
 fn amqp_listener(layers: &[Layer], variable: &str, value: String) -> String {
     let current = last_value(layers, AMQP).and_then(|(value, _)| value.as_str()?.parse().ok());
     let (ip, port) = match current {
-        Some(Listen::At(address)) => (Some(address.ip().to_string()), address.port()),
-        Some(Listen::Everywhere(port)) => (None, port),
+        Some(Listen::Address(address)) => (Some(address.ip().to_string()), address.port()),
+        Some(Listen::AllInterfaces(port)) => (None, port),
         Some(Listen::Off) | None => (None, 5672),
     };
     match (variable, ip) {
@@ -137,7 +139,7 @@ fn amqp_listener(layers: &[Layer], variable: &str, value: String) -> String {
 }
 
 /// RabbitMQ's image configured TLS from these variables until version 3.8.
-fn report_tls_variable(name: &str, report: &mut Report) {
+fn report_tls_variable(name: &str, report: &mut ConfReport) {
     let (key, closes): (&str, &[&'static str]) = match name {
         "RABBITMQ_SSL_CERTFILE" => ("ssl_options", &[AMQPS]),
         "RABBITMQ_MANAGEMENT_SSL_CERTFILE" => ("management.ssl", &[HTTP, HTTPS]),
@@ -147,7 +149,7 @@ fn report_tls_variable(name: &str, report: &mut Report) {
         "the variable is not supported, which leaves the broker less protected; unset it and set \
          {key}.certfile and its related keys in rabbitmq.conf"
     );
-    report.error(&Origin::Variable(name.to_owned()), &text, closes);
+    report.error(&ConfigOrigin::Variable(name.to_owned()), &text, closes);
 }
 
 /// Joins words until their brackets are balanced. Returns the term and the remaining words.

@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 
 use super::environment::Environment;
 use super::listeners::{AMQP, AMQPS, HTTP, HTTPS, METRICS};
-use super::report::Report;
-use crate::error::Origin;
+use super::report::ConfReport;
+use crate::error::ConfigOrigin;
 use crate::load::{file_origin, read_text};
 
 /// Plugins whose function is built in.
@@ -46,7 +46,7 @@ pub(super) fn report_files(
     files: Vec<PathBuf>,
     directories: &[PathBuf],
     environment: &mut Environment<'_>,
-    report: &mut Report,
+    report: &mut ConfReport,
 ) {
     let mut existing = |variable: &str, names: &[&str]| -> BTreeSet<PathBuf> {
         let mut found: BTreeSet<PathBuf> = BTreeSet::new();
@@ -72,13 +72,13 @@ pub(super) fn report_files(
         }
     }
     if let Some(list) = environment.take("RABBITMQ_ENABLED_PLUGINS") {
-        let origin = Origin::Variable("RABBITMQ_ENABLED_PLUGINS".to_owned());
+        let origin = ConfigOrigin::Variable("RABBITMQ_ENABLED_PLUGINS".to_owned());
         report_plugins(&origin, list, report);
     }
 }
 
 /// These files are not applied, so one that cannot be read does not stop the start.
-fn text_of(file: &Path, report: &mut Report) -> Option<String> {
+fn text_of(file: &Path, report: &mut ConfReport) -> Option<String> {
     let text = read_text(file, &mut Vec::new());
     if text.is_none() {
         report.warn(&file_origin(file), "the file is not read and has no effect");
@@ -96,7 +96,12 @@ fn atoms(text: &str) -> BTreeSet<&str> {
 }
 
 /// Reports that the settings in `text`, called `what`, are ignored.
-pub(super) fn report_settings(origin: &Origin, text: &str, what: &str, report: &mut Report) {
+pub(super) fn report_settings(
+    origin: &ConfigOrigin,
+    text: &str,
+    what: &str,
+    report: &mut ConfReport,
+) {
     let atoms = atoms(text);
     if atoms.is_empty() {
         return;
@@ -119,7 +124,7 @@ pub(super) fn report_settings(origin: &Origin, text: &str, what: &str, report: &
     report.error(origin, &text, &Vec::from_iter(closes));
 }
 
-fn report_plugins(origin: &Origin, text: &str, report: &mut Report) {
+fn report_plugins(origin: &ConfigOrigin, text: &str, report: &mut ConfReport) {
     for plugin in atoms(text) {
         if !BUILT_IN.contains(&plugin) {
             let text = format!("the plugin {plugin} is not available and does not run");

@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 
 use super::environment::Environment;
 use super::erlang_terms;
-use super::report::Report;
-use super::syntax::{Entry, Statement, statements};
-use crate::error::{Fault, Origin, Place, Problem};
+use super::report::ConfReport;
+use super::syntax::{ConfEntry, Statement, statements};
+use crate::error::{ConfigOrigin, Diagnostic, Problem, TextPosition};
 use crate::load::{CONF_D_FILES_MAX, file_origin, files_in, read_text, unreadable};
 
 /// Levels of files that include each other. This also ends circular includes.
@@ -23,14 +23,14 @@ const SETTINGS_MAX: usize = 4096;
 pub(super) fn read(
     given: Option<&Path>,
     environment: &mut Environment<'_>,
-    report: &mut Report,
-    faults: &mut Vec<Fault>,
-) -> (Vec<PathBuf>, Vec<Entry>) {
-    let mut reader = Reader {
+    report: &mut ConfReport,
+    faults: &mut Vec<Diagnostic>,
+) -> (Vec<PathBuf>, Vec<ConfEntry>) {
+    let mut reader = ConfFileReader {
         files: Vec::new(),
         entries: Vec::new(),
         report,
-        faults,
+        errors: faults,
     };
     let mut directories = Vec::new();
     let mut roots = Vec::new();
@@ -62,27 +62,27 @@ pub(super) fn read(
         .into_iter()
         .partition(|file| file.is_file() && file.extension().is_some_and(|end| end == "config"));
     if let Err(fault) = roots.iter().try_for_each(|file| reader.read(file, 0)) {
-        reader.faults.push(*fault);
+        reader.errors.push(*fault);
     }
     erlang_terms::report_files(erlang, &directories, environment, reader.report);
     (reader.files, reader.entries)
 }
 
-struct Reader<'a> {
+struct ConfFileReader<'a> {
     files: Vec<PathBuf>,
-    entries: Vec<Entry>,
-    report: &'a mut Report,
-    faults: &'a mut Vec<Fault>,
+    entries: Vec<ConfEntry>,
+    report: &'a mut ConfReport,
+    errors: &'a mut Vec<Diagnostic>,
 }
 
-impl Reader<'_> {
+impl ConfFileReader<'_> {
     /// Returns the file that `RABBITMQ_CONFIG_FILE` names, with or without its extension.
     fn named_file(&mut self, name: &str) -> Option<PathBuf> {
         let candidates = [".conf", ".config", ""].map(|end| PathBuf::from(format!("{name}{end}")));
         let found = candidates.into_iter().find(|file| file.is_file());
         if found.is_none() {
             // RabbitMQ also starts without the file.
-            let origin = Origin::Variable("RABBITMQ_CONFIG_FILE".to_owned());
+            let origin = ConfigOrigin::Variable("RABBITMQ_CONFIG_FILE".to_owned());
             let text = format!("{name} does not exist; check the path");
             self.report.warn(&origin, &text);
         }
@@ -96,13 +96,13 @@ impl Reader<'_> {
             false => matching_files(path),
         };
         found.unwrap_or_else(|why| {
-            self.faults.push(unreadable(path, why));
+            self.errors.push(unreadable(path, why));
             Vec::new()
         })
     }
 
     /// Reads a file and those that it includes. An error means that a limit was exceeded.
-    fn read(&mut self, path: &Path, depth: usize) -> Result<(), Box<Fault>> {
+    fn read(&mut self, path: &Path, depth: usize) -> Result<(), Box<Diagnostic>> {
         let exceeded = |why: String| Err(Box::new(malformed(file_origin(path), why)));
         if depth > INCLUDE_DEPTH_MAX {
             return exceeded(format!(
@@ -116,11 +116,11 @@ impl Reader<'_> {
             ));
         }
         self.files.push(path.to_owned());
-        let text = read_text(path, self.faults).unwrap_or_default();
+        let text = read_text(path, self.errors).unwrap_or_default();
         for (line, statement) in statements(&text) {
-            let origin = Origin::File {
+            let origin = ConfigOrigin::File {
                 path: path.to_owned(),
-                place: Some(Place { line, column: 1 }),
+                position: Some(TextPosition { line, column: 1 }),
             };
             match statement {
                 Statement::Setting { .. } if self.entries.len() == SETTINGS_MAX => {
@@ -129,7 +129,7 @@ impl Reader<'_> {
                     ));
                 }
                 Statement::Setting { name, value } => {
-                    self.entries.push(Entry::new(name, value, origin));
+                    self.entries.push(ConfEntry::new(name, value, origin));
                 }
                 Statement::Include(pattern) => {
                     let pattern = path.with_file_name("").join(pattern);
@@ -138,7 +138,7 @@ impl Reader<'_> {
                     }
                 }
                 // The line is not quoted, because it may hold a password.
-                Statement::Invalid => self.faults.push(malformed(
+                Statement::Invalid => self.errors.push(malformed(
                     origin,
                     "the line is not a valid setting; each line of rabbitmq.conf must be NAME = \
                      VALUE, include FILE or a comment"
@@ -149,7 +149,7 @@ impl Reader<'_> {
         Ok(())
     }
 
-    fn included(&mut self, pattern: &Path, origin: &Origin) -> Vec<PathBuf> {
+    fn included(&mut self, pattern: &Path, origin: &ConfigOrigin) -> Vec<PathBuf> {
         let shown = pattern.display().to_string();
         match matching_files(pattern) {
             Ok(files) if files.is_empty() && !shown.contains('*') => {
@@ -160,15 +160,15 @@ impl Reader<'_> {
             Ok(files) => files,
             Err(why) => {
                 let why = format!("cannot include {shown}: {why}");
-                self.faults.push(malformed(origin.clone(), why));
+                self.errors.push(malformed(origin.clone(), why));
                 Vec::new()
             }
         }
     }
 }
 
-fn malformed(origin: Origin, why: String) -> Fault {
-    Fault {
+fn malformed(origin: ConfigOrigin, why: String) -> Diagnostic {
+    Diagnostic {
         origin,
         key: None,
         problem: Problem::Malformed { why },

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use serde_yaml::Value;
 
-use super::report::Understood;
+use super::report::ConfOutcome;
 use super::translation::Translation;
 use crate::scalar::Listen;
 
@@ -48,20 +48,20 @@ fn parse(value: &str) -> Result<Listen, &'static str> {
 fn covers(wide: Listen, narrow: Listen) -> bool {
     let port = |listen| match listen {
         Listen::Off => 0,
-        Listen::Everywhere(port) => port,
-        Listen::At(address) => address.port(),
+        Listen::AllInterfaces(port) => port,
+        Listen::Address(address) => address.port(),
     };
     let is_wider = match (wide, narrow) {
-        (Listen::Everywhere(_), _) => true,
-        (Listen::At(wide @ SocketAddr::V6(_)), _) => wide.ip().is_unspecified(),
-        (Listen::At(wide), Listen::At(SocketAddr::V4(_))) => wide.ip().is_unspecified(),
+        (Listen::AllInterfaces(_), _) => true,
+        (Listen::Address(wide @ SocketAddr::V6(_)), _) => wide.ip().is_unspecified(),
+        (Listen::Address(wide), Listen::Address(SocketAddr::V4(_))) => wide.ip().is_unspecified(),
         _ => false,
     };
     port(wide) != 0 && port(wide) == port(narrow) && (is_wider || wide == narrow)
 }
 
 fn amqp(conf: &mut Translation<'_>, prefix: &str, key: &'static str, more: &'static str) {
-    let named = conf.all(&format!("{prefix}.*"));
+    let named = conf.find_all(&format!("{prefix}.*"));
     if is_disabled(conf, prefix, key) {
         return conf.supersede(named);
     }
@@ -88,7 +88,7 @@ fn amqp(conf: &mut Translation<'_>, prefix: &str, key: &'static str, more: &'sta
         conf.set(*index, more, texts.collect::<Value>());
     }
     for (index, _) in others {
-        conf.outcomes[*index] = Understood::As(more);
+        conf.outcomes[*index] = ConfOutcome::Applied(more);
     }
 }
 
@@ -115,7 +115,7 @@ fn set_address(
             .filter_map(|prefix| conf.find(&format!("{prefix}.{part}")))
             .collect();
         let first = found.first().copied()?;
-        conf.outcomes[first] = Understood::As(key);
+        conf.outcomes[first] = ConfOutcome::Applied(key);
         conf.supersede(found.into_iter().skip(1));
         Some(first)
     });
@@ -184,7 +184,7 @@ fn metrics(conf: &mut Translation<'_>) {
     };
     set_address(conf, METRICS, &["prometheus.tcp"], "15692", index);
     // The file itself asks for the plain listener, so opening it exposes nothing more.
-    for index in conf.all("prometheus.ssl.**") {
-        conf.outcomes[index] = Understood::Unsupported("metrics are served only without TLS");
+    for index in conf.find_all("prometheus.ssl.**") {
+        conf.outcomes[index] = ConfOutcome::Unsupported("metrics are served only without TLS");
     }
 }

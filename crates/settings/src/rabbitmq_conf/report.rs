@@ -2,28 +2,28 @@
 
 use std::fmt;
 
-use crate::error::Origin;
+use crate::error::ConfigOrigin;
 
 /// One setting of a `rabbitmq.conf`. It prints as a sentence that says how the setting is used.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConfLine {
     /// The file and line, or the environment variable, that has the setting.
-    pub origin: Origin,
+    pub origin: ConfigOrigin,
     /// The line, from 1; 0 for a setting from the environment.
     pub line: usize,
     /// The key as it was written.
     pub name: String,
     /// How the setting is used.
-    pub understood: Understood,
+    pub outcome: ConfOutcome,
 }
 
 /// How a setting of a `rabbitmq.conf` is used.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Understood {
+pub enum ConfOutcome {
     /// It is applied as this key.
-    As(&'static str),
+    Applied(&'static str),
     /// It is irrelevant, for this reason.
-    NotNeeded(&'static str),
+    Irrelevant(&'static str),
     /// The key is unknown and is ignored.
     Unknown,
     /// It is not supported and is ignored, with this consequence.
@@ -49,10 +49,10 @@ pub struct Finding {
 impl ConfLine {
     /// Returns the finding for an unsupported setting; `None` if it is applied or irrelevant.
     pub fn finding(&self) -> Option<Finding> {
-        let is_error = match self.understood {
-            Understood::As(_) | Understood::NotNeeded(_) => return None,
-            Understood::Unknown | Understood::Unsupported(_) => false,
-            Understood::Unprotected { .. } => true,
+        let is_error = match self.outcome {
+            ConfOutcome::Applied(_) | ConfOutcome::Irrelevant(_) => return None,
+            ConfOutcome::Unknown | ConfOutcome::Unsupported(_) => false,
+            ConfOutcome::Unprotected { .. } => true,
         };
         let text = self.to_string();
         Some(Finding { is_error, text })
@@ -62,16 +62,16 @@ impl ConfLine {
 impl fmt::Display for ConfLine {
     fn fmt(&self, f: &mut fmt::Formatter) -> fmt::Result {
         match &self.origin {
-            Origin::File { path, .. } => write!(f, "{}:{}", path.display(), self.line)?,
+            ConfigOrigin::File { path, .. } => write!(f, "{}:{}", path.display(), self.line)?,
             other => write!(f, "{other}")?,
         }
         write!(f, ": {} ", self.name)?;
-        match self.understood {
-            Understood::As(key) => write!(f, "maps to {key}"),
-            Understood::NotNeeded(why) => write!(f, "is ignored: {why}"),
-            Understood::Unknown => f.write_str("is NOT SUPPORTED and is ignored: unknown key"),
-            Understood::Unsupported(why) => write!(f, "is NOT SUPPORTED and is ignored: {why}"),
-            Understood::Unprotected { why, closes } => write!(
+        match self.outcome {
+            ConfOutcome::Applied(key) => write!(f, "maps to {key}"),
+            ConfOutcome::Irrelevant(why) => write!(f, "is ignored: {why}"),
+            ConfOutcome::Unknown => f.write_str("is NOT SUPPORTED and is ignored: unknown key"),
+            ConfOutcome::Unsupported(why) => write!(f, "is NOT SUPPORTED and is ignored: {why}"),
+            ConfOutcome::Unprotected { why, closes } => write!(
                 f,
                 "is NOT SUPPORTED, which leaves the broker less protected: {why}; remove the \
                  setting to accept this{}",
@@ -88,20 +88,20 @@ fn closure_text(listeners: &[&str]) -> String {
 
 /// Findings that belong to no single setting, and the listeners that must stay closed.
 #[derive(Default)]
-pub(super) struct Report {
+pub(super) struct ConfReport {
     pub(super) findings: Vec<Finding>,
-    pub(super) closed: Vec<(Origin, &'static str)>,
+    pub(super) closed: Vec<(ConfigOrigin, &'static str)>,
 }
 
-impl Report {
-    pub(super) fn warn(&mut self, origin: &Origin, text: &str) {
+impl ConfReport {
+    pub(super) fn warn(&mut self, origin: &ConfigOrigin, text: &str) {
         self.findings.push(Finding {
             is_error: false,
             text: format!("{origin}: {text}"),
         });
     }
 
-    pub(super) fn error(&mut self, origin: &Origin, text: &str, closes: &[&'static str]) {
+    pub(super) fn error(&mut self, origin: &ConfigOrigin, text: &str, closes: &[&'static str]) {
         self.findings.push(Finding {
             is_error: true,
             text: format!("{origin}: {text}{}", closure_text(closes)),
@@ -109,7 +109,7 @@ impl Report {
         self.close(origin, closes);
     }
 
-    pub(super) fn close(&mut self, origin: &Origin, listeners: &[&'static str]) {
+    pub(super) fn close(&mut self, origin: &ConfigOrigin, listeners: &[&'static str]) {
         for listener in listeners {
             if self.closed.iter().all(|(_, closed)| closed != listener) {
                 self.closed.push((origin.clone(), *listener));

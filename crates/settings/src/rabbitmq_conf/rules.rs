@@ -195,13 +195,16 @@ pub(super) const KEYS: &[(&str, Rule)] = &[
     ),
     (
         "cluster_queue_limit",
-        Rule::Value("limits.max_queues", values::cap),
+        Rule::Value("limits.max_queues", values::count_limit),
     ),
     (
         "cluster_exchange_limit",
-        Rule::Value("limits.max_exchanges", values::cap),
+        Rule::Value("limits.max_exchanges", values::count_limit),
     ),
-    ("vhost_max", Rule::Value("limits.max_vhosts", values::cap)),
+    (
+        "vhost_max",
+        Rule::Value("limits.max_vhosts", values::count_limit),
+    ),
     (
         "default_limits.vhosts.*.pattern default_limits.vhosts.*.max_connections \
          default_limits.vhosts.*.max_queues",

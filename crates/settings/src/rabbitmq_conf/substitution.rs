@@ -3,8 +3,8 @@
 
 use std::ffi::OsString;
 
-use super::syntax::Entry;
-use crate::error::{Fault, Problem};
+use super::syntax::ConfEntry;
+use crate::error::{Diagnostic, Problem};
 use crate::load::read_text;
 
 /// Substitutions in one value, nested ones included. This also ends circular references.
@@ -15,9 +15,9 @@ const VALUE_BYTES_MAX: usize = 64 << 10;
 
 /// Expands every entry that applies. One that cannot be expanded is reported and removed.
 pub(super) fn expand(
-    entries: &mut Vec<Entry>,
+    entries: &mut Vec<ConfEntry>,
     variables: &[(OsString, OsString)],
-    faults: &mut Vec<Fault>,
+    faults: &mut Vec<Diagnostic>,
 ) {
     let mut values = Vec::new();
     for entry in entries.iter() {
@@ -34,20 +34,20 @@ pub(super) fn expand(
     }
     for (entry, value) in std::mem::take(entries).into_iter().zip(values) {
         match value {
-            Ok(value) => entries.push(Entry { value, ..entry }),
-            Err(why) => faults.push(entry.fault(Problem::Refused { why })),
+            Ok(value) => entries.push(ConfEntry { value, ..entry }),
+            Err(why) => faults.push(entry.error(Problem::Refused { why })),
         }
     }
 }
 
 struct Expansion<'a> {
-    entries: &'a [Entry],
+    entries: &'a [ConfEntry],
     variables: &'a [(OsString, OsString)],
     remaining: usize,
 }
 
 impl Expansion<'_> {
-    fn value_of(&mut self, entry: &Entry) -> Result<String, String> {
+    fn value_of(&mut self, entry: &ConfEntry) -> Result<String, String> {
         let mut value = String::new();
         let mut rest = entry.value.as_str();
         while let Some((before, reference)) = rest.split_once("$(")
@@ -66,7 +66,7 @@ impl Expansion<'_> {
         Ok(value)
     }
 
-    fn resolve(&mut self, entry: &Entry, name: &str) -> Result<String, String> {
+    fn resolve(&mut self, entry: &ConfEntry, name: &str) -> Result<String, String> {
         self.remaining = self.remaining.checked_sub(1).ok_or_else(|| {
             format!(
                 "the value needs more than {SUBSTITUTIONS_MAX} substitutions; check for keys that \

@@ -4,7 +4,7 @@
 use std::collections::HashSet;
 use std::path::Path;
 
-use crate::error::{Fault, Origin, Problem};
+use crate::error::{ConfigOrigin, Diagnostic, Problem};
 
 /// One parsed line, or several lines if a quoted value spans them.
 #[derive(Debug, PartialEq, Eq)]
@@ -15,23 +15,23 @@ pub(super) enum Statement {
 }
 
 /// A setting with its origin. Not `Debug`, because the value may be a password.
-pub(super) struct Entry {
+pub(super) struct ConfEntry {
     /// The key as it was written.
     pub(super) name: String,
     /// The parts of the key, without escapes.
-    pub(super) words: Vec<String>,
+    pub(super) segments: Vec<String>,
     pub(super) value: String,
-    pub(super) origin: Origin,
+    pub(super) origin: ConfigOrigin,
     /// Whether a later entry has the same key.
     pub(super) is_overridden: bool,
 }
 
-impl Entry {
-    pub(super) fn new(name: String, value: String, origin: Origin) -> Self {
+impl ConfEntry {
+    pub(super) fn new(name: String, value: String, origin: ConfigOrigin) -> Self {
         let escaped = name.replace("\\.", "\0");
         let words = escaped.split('.').map(|word| word.replace('\0', "."));
         Self {
-            words: words.collect(),
+            segments: words.collect(),
             name,
             value,
             origin,
@@ -42,14 +42,14 @@ impl Entry {
     /// Returns the directory of the entry's file.
     pub(super) fn directory(&self) -> &Path {
         match &self.origin {
-            Origin::File { path, .. } => path.parent().unwrap_or(Path::new("")),
+            ConfigOrigin::File { path, .. } => path.parent().unwrap_or(Path::new("")),
             _ => Path::new(""),
         }
     }
 
     /// Returns an error that names the entry's key and origin.
-    pub(super) fn fault(&self, problem: Problem) -> Fault {
-        Fault {
+    pub(super) fn error(&self, problem: Problem) -> Diagnostic {
+        Diagnostic {
             origin: self.origin.clone(),
             key: Some(self.name.clone()),
             problem,
@@ -71,7 +71,7 @@ pub(super) fn key_matches(pattern: &str, words: &[String]) -> bool {
 }
 
 /// Marks all but the last of the entries that have the same key.
-pub(super) fn mark_overridden(entries: &mut [Entry]) {
+pub(super) fn mark_overridden(entries: &mut [ConfEntry]) {
     let mut seen = HashSet::new();
     for entry in entries.iter_mut().rev() {
         entry.is_overridden = !seen.insert(entry.name.clone());

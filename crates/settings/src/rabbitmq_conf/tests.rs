@@ -46,7 +46,7 @@ impl Setup {
         self
     }
 
-    fn loaded(&self) -> Loaded {
+    fn loaded(&self) -> LoadedSettings {
         load(&self.sources).unwrap_or_else(|error| panic!("{error}"))
     }
 
@@ -310,7 +310,7 @@ fn https_replaces_the_plain_listener_and_has_its_own_options() {
     ] {
         let alone = conf(own).loaded().settings;
         assert_eq!(alone.listeners.management, Listen::Off);
-        assert_eq!(alone.listeners.management_tls, Listen::Everywhere(15671));
+        assert_eq!(alone.listeners.management_tls, Listen::AllInterfaces(15671));
         let text = format!("{TLS}ssl_options.fail_if_no_peer_cert = true\n{own}");
         let both = conf(&text).loaded().settings;
         assert_eq!(both.tls.client_certificates, ClientCertificates::Required);
@@ -329,9 +329,9 @@ fn tls_options_are_applied() {
     ));
     let tls = setup.loaded().settings.tls;
     assert_eq!(tls.key_password, Some(Secret::new("pw")));
-    assert_eq!(tls.chain_depth_max, Cap::AtMost(2));
+    assert_eq!(tls.chain_depth_max, CountLimit::AtMost(2));
     assert_eq!(tls.revocation_lists, [PathBuf::from("/crls")]);
-    assert_eq!(tls.minimum_version, TlsVersion::OneThree);
+    assert_eq!(tls.minimum_version, TlsVersion::Tls13);
     assert_eq!(tls.cipher_suites, ["TLS_AES_256_GCM_SHA384"]);
     assert_eq!(setup.severities(), [false], "one suite is not available");
 }
@@ -372,7 +372,7 @@ fn a_listener_stays_closed_if_its_protection_is_not_supported() {
     assert!(supplied.severities().is_empty());
     assert_eq!(
         supplied.loaded().settings.listeners.amqps,
-        Listen::Everywhere(5671)
+        Listen::AllInterfaces(5671)
     );
 }
 

@@ -3,11 +3,11 @@
 use serde_yaml::Value;
 
 use super::listeners::{AMQPS, HTTPS};
-use super::report::Understood;
+use super::report::ConfOutcome;
 use super::translation::Translation;
 
 /// The options of one kind of TLS listener.
-pub(super) struct Scope {
+pub(super) struct TlsScope {
     /// What precedes the options in `rabbitmq.conf`.
     pub(super) prefixes: &'static [&'static str],
     /// The listener that stays closed if an option cannot be enforced.
@@ -15,13 +15,13 @@ pub(super) struct Scope {
     is_management: bool,
 }
 
-pub(super) const SCOPES: [Scope; 2] = [
-    Scope {
+pub(super) const SCOPES: [TlsScope; 2] = [
+    TlsScope {
         prefixes: &["ssl_options"],
         listeners: &[AMQPS],
         is_management: false,
     },
-    Scope {
+    TlsScope {
         prefixes: &["management.listener.ssl_opts", "management.ssl"],
         listeners: &[HTTPS],
         is_management: true,
@@ -40,7 +40,7 @@ const MANAGEMENT_KEYS: [&str; 9] = [
     "management_tls.cipher_suites",
 ];
 
-impl Scope {
+impl TlsScope {
     /// Returns this scope's counterpart of a key of the `tls` section.
     pub(super) fn key(&self, key: &'static str) -> &'static str {
         let counterpart = MANAGEMENT_KEYS.into_iter().find(|own| own.ends_with(key));
@@ -50,13 +50,13 @@ impl Scope {
     fn all(&self, conf: &Translation<'_>, option: &str) -> Vec<usize> {
         let prefixes = self.prefixes.iter();
         prefixes
-            .flat_map(|prefix| conf.all(&format!("{prefix}.{option}")))
+            .flat_map(|prefix| conf.find_all(&format!("{prefix}.{option}")))
             .collect()
     }
 
-    fn unprotected(&self, why: &'static str) -> Understood {
+    fn unprotected(&self, why: &'static str) -> ConfOutcome {
         let closes = self.listeners;
-        Understood::Unprotected { why, closes }
+        ConfOutcome::Unprotected { why, closes }
     }
 }
 
@@ -71,7 +71,7 @@ pub(super) fn translate(conf: &mut Translation<'_>) {
     if MANAGEMENT_KEYS.iter().all(|key| conf.setter(key).is_none()) && conf.setter(HTTPS).is_some()
     {
         for outcome in &mut conf.outcomes {
-            if let Understood::Unprotected { closes, .. } = outcome
+            if let ConfOutcome::Unprotected { closes, .. } = outcome
                 && closes.contains(&AMQPS)
             {
                 *closes = &[AMQPS, HTTPS];
@@ -81,7 +81,7 @@ pub(super) fn translate(conf: &mut Translation<'_>) {
 }
 
 /// Returns whether client certificates are verified.
-fn client_certificates(conf: &mut Translation<'_>, scope: &Scope) -> bool {
+fn client_certificates(conf: &mut Translation<'_>, scope: &TlsScope) -> bool {
     let required = scope.all(conf, "fail_if_no_peer_cert").pop();
     let required = required.filter(|index| conf.is_true(*index));
     let verify = scope.all(conf, "verify").pop().filter(|index| {
@@ -95,7 +95,7 @@ fn client_certificates(conf: &mut Translation<'_>, scope: &Scope) -> bool {
     let Some(index) = verify else {
         if let Some(index) = required {
             conf.outcomes[index] =
-                Understood::Unsupported("it has no effect without verify = verify_peer");
+                ConfOutcome::Unsupported("it has no effect without verify = verify_peer");
         }
         return false;
     };
@@ -106,7 +106,7 @@ fn client_certificates(conf: &mut Translation<'_>, scope: &Scope) -> bool {
     true
 }
 
-fn revocation(conf: &mut Translation<'_>, scope: &Scope, verifies: bool) {
+fn revocation(conf: &mut Translation<'_>, scope: &TlsScope, verifies: bool) {
     let key = scope.key("tls.revocation_lists");
     let check = scope.all(conf, "crl_check").pop();
     let enabled = check.filter(|index| {
@@ -114,7 +114,7 @@ fn revocation(conf: &mut Translation<'_>, scope: &Scope, verifies: bool) {
     });
     let Some(index) = enabled.filter(|_| verifies) else {
         for index in check.into_iter().chain(scope.all(conf, "crl_sources.**")) {
-            conf.outcomes[index] = Understood::NotNeeded(
+            conf.outcomes[index] = ConfOutcome::Irrelevant(
                 "revocation is checked only with crl_check and verify = verify_peer",
             );
         }
@@ -128,7 +128,7 @@ fn revocation(conf: &mut Translation<'_>, scope: &Scope, verifies: bool) {
     let why = "revocation lists are not downloaded; name local files in revocation_lists of \
                broker.yaml, or a directory in crl_sources.N.path";
     let unmet = match conf.value(index) {
-        "best_effort" => Understood::Unsupported(why),
+        "best_effort" => ConfOutcome::Unsupported(why),
         _ => scope.unprotected(why),
     };
     if conf.is_set_later(key) {
@@ -150,14 +150,14 @@ fn revocation(conf: &mut Translation<'_>, scope: &Scope, verifies: bool) {
 }
 
 /// The oldest supported version in the list becomes the minimum.
-fn versions(conf: &mut Translation<'_>, scope: &Scope) {
+fn versions(conf: &mut Translation<'_>, scope: &TlsScope) {
     let mut supported = Vec::new();
     for index in scope.all(conf, "versions.*") {
         match conf.value(index) {
             "tlsv1.2" => supported.push(("1.2", index)),
             "tlsv1.3" => supported.push(("1.3", index)),
             "tlsv1.1" | "tlsv1" | "sslv3" => {
-                conf.outcomes[index] = Understood::Unsupported("clients need TLS 1.2 or 1.3");
+                conf.outcomes[index] = ConfOutcome::Unsupported("clients need TLS 1.2 or 1.3");
             }
             _ => {
                 conf.checked::<()>(index, Err("tlsv1.2 or tlsv1.3"));
@@ -185,7 +185,7 @@ fn is_supported_cipher(name: &str) -> bool {
     )
 }
 
-fn ciphers(conf: &mut Translation<'_>, scope: &Scope) {
+fn ciphers(conf: &mut Translation<'_>, scope: &TlsScope) {
     let (supported, others): (Vec<usize>, Vec<usize>) = scope
         .all(conf, "ciphers.*")
         .into_iter()
@@ -194,7 +194,7 @@ fn ciphers(conf: &mut Translation<'_>, scope: &Scope) {
         Some(first) => {
             let names: Value = supported.iter().map(|index| conf.value(*index)).collect();
             conf.set(*first, scope.key("tls.cipher_suites"), names);
-            Understood::Unsupported("this cipher suite is not available; the others are used")
+            ConfOutcome::Unsupported("this cipher suite is not available; the others are used")
         }
         None => scope.unprotected(
             "none of the listed cipher suites is available; only ECDHE and TLS 1.3 suites with \

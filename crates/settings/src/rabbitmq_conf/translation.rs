@@ -9,15 +9,15 @@ use std::path::Path;
 use serde_yaml::Value;
 
 use super::last_value;
-use super::report::{ConfLine, Report, Understood};
+use super::report::{ConfLine, ConfOutcome, ConfReport};
 use super::rules::{self, Rule};
-use super::syntax::{Entry, key_matches};
+use super::syntax::{ConfEntry, key_matches};
 use super::values;
-use crate::error::{Fault, Origin, Problem};
+use crate::error::{ConfigOrigin, Diagnostic, Problem};
 use crate::keys::Keys;
-use crate::layer::{self, Layer, Source};
+use crate::layer::{self, Layer, LayerSource};
 
-const OVERRIDDEN: Understood = Understood::NotNeeded("another setting takes precedence");
+const OVERRIDDEN: ConfOutcome = ConfOutcome::Irrelevant("another setting takes precedence");
 
 /// Pairs of keys for the same setting, where the first wins regardless of their order.
 const PRECEDENCE: [(&str, &str); 6] = [
@@ -34,19 +34,19 @@ const PRECEDENCE: [(&str, &str); 6] = [
 
 /// The state of the translation. Entries are referred to by their index.
 pub(super) struct Translation<'a> {
-    pub(super) entries: &'a [Entry],
+    pub(super) entries: &'a [ConfEntry],
     /// The layers that override `rabbitmq.conf`.
     pub(super) later: &'a [Layer],
-    pub(super) outcomes: Vec<Understood>,
+    pub(super) outcomes: Vec<ConfOutcome>,
     /// Whether relative paths will be resolved against the directory of a `broker.yaml`.
     has_config_file: bool,
     values: BTreeMap<&'static str, (usize, Value)>,
-    required: Vec<(&'static str, Fault)>,
-    faults: Vec<Fault>,
+    required: Vec<(&'static str, Diagnostic)>,
+    errors: Vec<Diagnostic>,
 }
 
 impl<'a> Translation<'a> {
-    pub(super) fn new(entries: &'a [Entry], later: &'a [Layer], has_config_file: bool) -> Self {
+    pub(super) fn new(entries: &'a [ConfEntry], later: &'a [Layer], has_config_file: bool) -> Self {
         let mut translation = Self {
             entries,
             later,
@@ -54,7 +54,7 @@ impl<'a> Translation<'a> {
             has_config_file,
             values: BTreeMap::new(),
             required: Vec::new(),
-            faults: Vec::new(),
+            errors: Vec::new(),
         };
         for (index, entry) in entries.iter().enumerate() {
             let yields = PRECEDENCE
@@ -68,47 +68,48 @@ impl<'a> Translation<'a> {
         translation
     }
 
-    fn apply_rule(&mut self, index: usize) -> Understood {
+    fn apply_rule(&mut self, index: usize) -> ConfOutcome {
         let entries = self.entries;
         let entry = &entries[index];
-        match rules::rule_for(&entry.words) {
-            None => Understood::Unknown,
+        match rules::rule_for(&entry.segments) {
+            None => ConfOutcome::Unknown,
             Some(Rule::Value(key, convert)) => {
                 if let Some(value) = self.checked(index, convert(&entry.value)) {
                     self.set(index, key, value);
                 }
-                Understood::As(key)
+                ConfOutcome::Applied(key)
             }
             Some(Rule::Path(key)) => {
                 self.set(index, key, self.path(index));
-                Understood::As(key)
+                ConfOutcome::Applied(key)
             }
-            Some(Rule::Combined(key, _)) => Understood::As(key),
-            Some(Rule::Irrelevant(why)) => Understood::NotNeeded(why),
+            Some(Rule::Combined(key, _)) => ConfOutcome::Applied(key),
+            Some(Rule::Irrelevant(why)) => ConfOutcome::Irrelevant(why),
             Some(Rule::Unsupported(harmless, _) | Rule::Unprotected(harmless, ..))
                 if harmless
                     .split_whitespace()
                     .any(|value| value.eq_ignore_ascii_case(&entry.value)) =>
             {
-                Understood::NotNeeded("the broker always behaves this way")
+                ConfOutcome::Irrelevant("the broker always behaves this way")
             }
-            Some(Rule::Unsupported(_, why)) => Understood::Unsupported(why),
-            Some(Rule::Unprotected(_, closes, why)) => Understood::Unprotected { why, closes },
+            Some(Rule::Unsupported(_, why)) => ConfOutcome::Unsupported(why),
+            Some(Rule::Unprotected(_, closes, why)) => ConfOutcome::Unprotected { why, closes },
         }
     }
 
     /// Returns the entries that match a pattern, ordered by the number that ends their key.
-    pub(super) fn all(&self, pattern: &str) -> Vec<usize> {
-        let applies = |entry: &Entry| !entry.is_overridden && key_matches(pattern, &entry.words);
+    pub(super) fn find_all(&self, pattern: &str) -> Vec<usize> {
+        let applies =
+            |entry: &ConfEntry| !entry.is_overridden && key_matches(pattern, &entry.segments);
         let mut found: Vec<usize> = (0..self.entries.len())
             .filter(|index| applies(&self.entries[*index]))
             .collect();
-        found.sort_by_key(|index| self.last_word(*index).parse::<u32>().ok());
+        found.sort_by_key(|index| self.last_segment(*index).parse::<u32>().ok());
         found
     }
 
     pub(super) fn find(&self, pattern: &str) -> Option<usize> {
-        self.all(pattern).pop()
+        self.find_all(pattern).pop()
     }
 
     pub(super) fn value(&self, index: usize) -> &'a str {
@@ -116,9 +117,9 @@ impl<'a> Translation<'a> {
         &entries[index].value
     }
 
-    pub(super) fn last_word(&self, index: usize) -> &'a str {
+    pub(super) fn last_segment(&self, index: usize) -> &'a str {
         let entries = self.entries;
-        entries[index].words.last().map_or("", String::as_str)
+        entries[index].segments.last().map_or("", String::as_str)
     }
 
     /// Returns the entry's value as a boolean. Any other value is reported.
@@ -157,12 +158,12 @@ impl<'a> Translation<'a> {
             Ok(value) => return Some(value),
             Err(expected) => expected.to_owned(),
         };
-        let found = match self.last_word(index).contains("pass") {
+        let found = match self.last_segment(index).contains("pass") {
             true => layer::HIDDEN.to_owned(),
             false => format!("{:?}", self.value(index)),
         };
-        self.faults
-            .push(self.entries[index].fault(Problem::BadValue {
+        self.errors
+            .push(self.entries[index].error(Problem::BadValue {
                 found,
                 expected,
                 hint: None,
@@ -192,7 +193,7 @@ impl<'a> Translation<'a> {
     /// Records that the entry needs `key`, which `rabbitmq.conf` calls `name`.
     pub(super) fn require(&mut self, index: usize, key: &'static str, name: &str) {
         let why = format!("this needs {name}, which is not set; set it to a PEM file");
-        let fault = self.entries[index].fault(Problem::Refused { why });
+        let fault = self.entries[index].error(Problem::Refused { why });
         self.required.push((key, fault));
     }
 
@@ -205,13 +206,13 @@ impl<'a> Translation<'a> {
     pub(super) fn finish(
         self,
         keys: &Keys,
-        report: &mut Report,
-        faults: &mut Vec<Fault>,
-    ) -> (Vec<Layer>, Vec<ConfLine>, Vec<(&'static str, Fault)>) {
-        faults.extend(self.faults);
+        report: &mut ConfReport,
+        faults: &mut Vec<Diagnostic>,
+    ) -> (Vec<Layer>, Vec<ConfLine>, Vec<(&'static str, Diagnostic)>) {
+        faults.extend(self.errors);
         let mut layers = Vec::new();
         for (key, (index, value)) in self.values {
-            let source = Source::RabbitMq {
+            let source = LayerSource::RabbitMq {
                 origin: self.entries[index].origin.clone(),
                 name: self.entries[index].name.clone(),
             };
@@ -222,18 +223,20 @@ impl<'a> Translation<'a> {
         }
         let mut lines = Vec::new();
         for (entry, understood) in self.entries.iter().zip(self.outcomes) {
-            if let Understood::Unprotected { closes, .. } = understood {
+            if let ConfOutcome::Unprotected { closes, .. } = understood {
                 report.close(&entry.origin, closes);
             }
             let line = match &entry.origin {
-                Origin::File { place, .. } => place.map_or(0, |place| place.line),
+                ConfigOrigin::File {
+                    position: place, ..
+                } => place.map_or(0, |place| place.line),
                 _ => 0,
             };
             lines.push(ConfLine {
                 origin: entry.origin.clone(),
                 line,
                 name: entry.name.clone(),
-                understood,
+                outcome: understood,
             });
         }
         (layers, lines, self.required)

@@ -2,7 +2,7 @@
 
 use serde_yaml::Value;
 
-use crate::scalar::Span;
+use crate::scalar::TimeSpan;
 use crate::validate::{CONNECTIONS_MAX, FRAME_BYTES_MAX};
 
 /// The converted value, or what was expected instead. A string is then checked by the key's type.
@@ -74,7 +74,7 @@ pub(super) fn seconds(value: &str) -> Converted {
 /// Converts a timeout in milliseconds. A value beyond the supported range becomes `off`, because
 /// users disable a timeout by setting it to many years.
 pub(super) fn timeout(value: &str) -> Converted {
-    let is_beyond_range = value.parse::<u128>().is_ok() && value.parse::<Span>().is_err();
+    let is_beyond_range = value.parse::<u128>().is_ok() && value.parse::<TimeSpan>().is_err();
     match is_unlimited(value) || is_beyond_range {
         true => plain("off"),
         false => plain(value),
@@ -85,7 +85,7 @@ fn is_unlimited(value: &str) -> bool {
     value.eq_ignore_ascii_case("infinity") || value == "undefined"
 }
 
-pub(super) fn cap(value: &str) -> Converted {
+pub(super) fn count_limit(value: &str) -> Converted {
     match is_unlimited(value) {
         true => plain("unlimited"),
         false => plain(value),

@@ -10,14 +10,14 @@ use super::{ScalarError, serde_as_text};
 /// Parsed from a whole number from 0 to 4294967295, or `unlimited`. A negative number also means
 /// `unlimited`, as in RabbitMQ's limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Cap {
+pub enum CountLimit {
     /// No limit.
     Unlimited,
     /// At most this many.
     AtMost(u32),
 }
 
-impl Cap {
+impl CountLimit {
     pub(crate) const EXPECTED: &'static str = "a whole number from 0 to 4294967295, or unlimited";
 
     /// Returns the limit, or `None` if there is none.
@@ -29,7 +29,7 @@ impl Cap {
     }
 }
 
-impl FromStr for Cap {
+impl FromStr for CountLimit {
     type Err = ScalarError;
 
     fn from_str(text: &str) -> Result<Self, ScalarError> {
@@ -48,7 +48,7 @@ impl FromStr for Cap {
     }
 }
 
-impl fmt::Display for Cap {
+impl fmt::Display for CountLimit {
     fn fmt(&self, f: &mut fmt::Formatter) -> fmt::Result {
         match self {
             Self::Unlimited => f.write_str("unlimited"),
@@ -57,4 +57,4 @@ impl fmt::Display for Cap {
     }
 }
 
-serde_as_text!(Cap);
+serde_as_text!(CountLimit);

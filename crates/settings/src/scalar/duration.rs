@@ -11,7 +11,7 @@ use super::{ScalarError, serde_as_text};
 /// Parsed from whole numbers with `ms`, `s`, `m`, `h` or `d`, larger units first (`1h30m`). A
 /// number without a unit means **milliseconds**, as for timeouts in RabbitMQ's configuration.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Span {
+pub struct TimeSpan {
     ms: u64,
 }
 
@@ -27,7 +27,7 @@ const UNITS: [(&str, u64); 5] = [
 /// overflow.
 const SPAN_MS_MAX: u64 = 3650 * 86_400_000;
 
-impl Span {
+impl TimeSpan {
     pub(crate) const EXPECTED: &'static str = "a duration of at most 3650d: a whole number of milliseconds, or whole numbers with units \
          such as 500ms, 30m or 1h30m";
 
@@ -52,7 +52,7 @@ impl Span {
     }
 }
 
-impl FromStr for Span {
+impl FromStr for TimeSpan {
     type Err = ScalarError;
 
     fn from_str(text: &str) -> Result<Self, ScalarError> {
@@ -106,7 +106,7 @@ fn unit_hint(text: &str) -> Option<String> {
     Some(format!("write the unit as {right}"))
 }
 
-impl fmt::Display for Span {
+impl fmt::Display for TimeSpan {
     fn fmt(&self, f: &mut fmt::Formatter) -> fmt::Result {
         let exact = |scale: u64| self.ms >= scale && self.ms.is_multiple_of(scale);
         match UNITS.iter().find(|(_, scale)| exact(*scale)) {
@@ -116,4 +116,4 @@ impl fmt::Display for Span {
     }
 }
 
-serde_as_text!(Span);
+serde_as_text!(TimeSpan);

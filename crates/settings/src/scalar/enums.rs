@@ -77,7 +77,7 @@ word! {
 
 word! {
     /// Which clients receive a flow control signal (`channel.flow` or `connection.blocked`).
-    Lever, "one of auto, always, never",
+    FlowSignalMode, "one of auto, always, never",
     /// Clients that are known to handle the signal.
     Auto = "auto",
     /// All clients.
@@ -134,9 +134,9 @@ word! {
     /// A version of TLS.
     TlsVersion, "one of 1.2, 1.3",
     /// TLS 1.2.
-    OneTwo = "1.2",
+    Tls12 = "1.2",
     /// TLS 1.3.
-    OneThree = "1.3",
+    Tls13 = "1.3",
 }
 
 word! {

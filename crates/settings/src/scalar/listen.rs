@@ -15,9 +15,9 @@ pub enum Listen {
     /// No listener.
     Off,
     /// All interfaces: IPv6 and IPv4 if the system has both, otherwise IPv4 only.
-    Everywhere(Port),
+    AllInterfaces(Port),
     /// One address.
-    At(SocketAddr),
+    Address(SocketAddr),
 }
 
 /// A TCP port; 0 means "any free one".
@@ -39,14 +39,14 @@ impl FromStr for Listen {
         let port_text = text.strip_prefix(':').unwrap_or(text);
         if port_text.bytes().all(|b| b.is_ascii_digit()) {
             return port(port_text)
-                .map(Self::Everywhere)
+                .map(Self::AllInterfaces)
                 .map_err(|hint| fault().hint(hint));
         }
         if let Ok(address) = text.parse::<SocketAddr>() {
-            return Ok(Self::At(address));
+            return Ok(Self::Address(address));
         }
         if let Some(port_text) = text.strip_prefix("localhost:") {
-            let at = |port| Self::At(SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), port));
+            let at = |port| Self::Address(SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), port));
             return port(port_text).map(at).map_err(|hint| fault().hint(hint));
         }
         Err(match address_hint(text) {
@@ -85,8 +85,8 @@ impl fmt::Display for Listen {
     fn fmt(&self, f: &mut fmt::Formatter) -> fmt::Result {
         match self {
             Self::Off => f.write_str("off"),
-            Self::Everywhere(port) => write!(f, "{port}"),
-            Self::At(address) => write!(f, "{address}"),
+            Self::AllInterfaces(port) => write!(f, "{port}"),
+            Self::Address(address) => write!(f, "{address}"),
         }
     }
 }

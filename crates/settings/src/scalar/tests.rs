@@ -104,23 +104,23 @@ fn sizes_print_in_the_largest_unit_that_is_exact() {
 #[test]
 fn spans_count_milliseconds_with_and_without_units() {
     reads(&[
-        ("0", Span::ms(0)),
-        ("1500", Span::ms(1500)),
-        ("500ms", Span::ms(500)),
-        ("30s", Span::seconds(30)),
-        ("30m", Span::seconds(1800)),
-        ("1h30m", Span::seconds(5400)),
-        ("1d", Span::seconds(86_400)),
-        ("1h1ms", Span::ms(3_600_001)),
-        ("3650d", Span::seconds(3650 * 86_400)),
+        ("0", TimeSpan::ms(0)),
+        ("1500", TimeSpan::ms(1500)),
+        ("500ms", TimeSpan::ms(500)),
+        ("30s", TimeSpan::seconds(30)),
+        ("30m", TimeSpan::seconds(1800)),
+        ("1h30m", TimeSpan::seconds(5400)),
+        ("1d", TimeSpan::seconds(86_400)),
+        ("1h1ms", TimeSpan::ms(3_600_001)),
+        ("3650d", TimeSpan::seconds(3650 * 86_400)),
     ]);
-    assert_eq!(Span::seconds(90).to_string(), "90s");
-    assert_eq!(Span::seconds(1800).to_string(), "30m");
+    assert_eq!(TimeSpan::seconds(90).to_string(), "90s");
+    assert_eq!(TimeSpan::seconds(1800).to_string(), "30m");
 }
 
 #[test]
 fn spans_without_order_or_measure_are_refused() {
-    refuses::<Span>(&[
+    refuses::<TimeSpan>(&[
         "",
         "s",
         "-1s",
@@ -135,29 +135,29 @@ fn spans_without_order_or_measure_are_refused() {
         "1hm",
         "off",
     ]);
-    hints::<Span>("30min", "write the unit as m");
-    hints::<Span>("5 seconds", "write the unit as s");
-    hints::<Span>("30M", "units must be lower case");
+    hints::<TimeSpan>("30min", "write the unit as m");
+    hints::<TimeSpan>("5 seconds", "write the unit as s");
+    hints::<TimeSpan>("30M", "units must be lower case");
 }
 
 #[test]
 fn timeouts_may_be_off() {
     reads(&[
         ("off", Timeout::Off),
-        ("30m", Timeout::After(Span::seconds(1800))),
-        ("0", Timeout::After(Span::ms(0))),
+        ("30m", Timeout::After(TimeSpan::seconds(1800))),
+        ("0", Timeout::After(TimeSpan::ms(0))),
     ]);
     refuses::<Timeout>(&["", "never", "OFF", "30 fortnights"]);
 }
 
 #[test]
 fn listeners_are_ports_addresses_or_off() {
-    let at = |text: &str| Listen::At(text.parse::<SocketAddr>().expect("a socket address"));
+    let at = |text: &str| Listen::Address(text.parse::<SocketAddr>().expect("a socket address"));
     reads(&[
         ("off", Listen::Off),
-        ("5672", Listen::Everywhere(5672)),
-        (":5672", Listen::Everywhere(5672)),
-        ("0", Listen::Everywhere(0)),
+        ("5672", Listen::AllInterfaces(5672)),
+        (":5672", Listen::AllInterfaces(5672)),
+        ("0", Listen::AllInterfaces(0)),
         ("127.0.0.1:5673", at("127.0.0.1:5673")),
         ("127.0.0.1:0", at("127.0.0.1:0")),
         ("[::]:5672", at("[::]:5672")),
@@ -203,11 +203,11 @@ fn listeners_without_a_clear_place_are_refused() {
 #[test]
 fn watermarks_are_shares_or_sizes_with_units() {
     reads(&[
-        ("0.6", Watermark::Share(0.6)),
-        ("0", Watermark::Share(0.0)),
-        ("1", Watermark::Share(1.0)),
-        ("2GiB", Watermark::Size(ByteSize::mib(2048))),
-        ("1500B", Watermark::Size(ByteSize::bytes(1500))),
+        ("0.6", Watermark::Relative(0.6)),
+        ("0", Watermark::Relative(0.0)),
+        ("1", Watermark::Relative(1.0)),
+        ("2GiB", Watermark::Absolute(ByteSize::mib(2048))),
+        ("1500B", Watermark::Absolute(ByteSize::bytes(1500))),
     ]);
     refuses::<Watermark>(&[
         "",
@@ -222,20 +222,20 @@ fn watermarks_are_shares_or_sizes_with_units() {
     ]);
     hints::<Watermark>("60%", "write it as the fraction 0.6");
     hints::<Watermark>("2G", "use GB (powers of 1000) or GiB (powers of 1024)");
-    assert_eq!(Watermark::Share(0.6).bytes_of(1000), 600);
-    assert_eq!(Watermark::Size(ByteSize::bytes(7)).bytes_of(1000), 7);
+    assert_eq!(Watermark::Relative(0.6).bytes_of(1000), 600);
+    assert_eq!(Watermark::Absolute(ByteSize::bytes(7)).bytes_of(1000), 7);
 }
 
 #[test]
 fn caps_may_be_unlimited() {
     reads(&[
-        ("20", Cap::AtMost(20)),
-        ("0", Cap::AtMost(0)),
-        ("-1", Cap::Unlimited),
-        ("unlimited", Cap::Unlimited),
+        ("20", CountLimit::AtMost(20)),
+        ("0", CountLimit::AtMost(0)),
+        ("-1", CountLimit::Unlimited),
+        ("unlimited", CountLimit::Unlimited),
     ]);
-    refuses::<Cap>(&["", "1.5", "4294967296", "many"]);
-    hints::<Cap>("infinity", "use unlimited");
+    refuses::<CountLimit>(&["", "1.5", "4294967296", "many"]);
+    hints::<CountLimit>("infinity", "use unlimited");
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-use super::{ScalarError, Span, is_off, serde_as_text};
+use super::{ScalarError, TimeSpan, is_off, serde_as_text};
 
 /// An optional timeout.
 ///
@@ -13,7 +13,7 @@ pub enum Timeout {
     /// No timeout.
     Off,
     /// Expires after this duration.
-    After(Span),
+    After(TimeSpan),
 }
 
 impl Timeout {

@@ -13,9 +13,9 @@ use super::{ByteSize, ScalarError, serde_as_text};
 pub enum Watermark {
     /// A fraction from 0.0 to 1.0 of the memory that the process may use: the cgroup limit if there
     /// is one, otherwise the machine's memory.
-    Share(f64),
+    Relative(f64),
     /// An absolute size.
-    Size(ByteSize),
+    Absolute(ByteSize),
 }
 
 impl Watermark {
@@ -25,8 +25,8 @@ impl Watermark {
     /// Returns the threshold in bytes for a process that may use `total_bytes`.
     pub fn bytes_of(self, total_bytes: u64) -> u64 {
         match self {
-            Self::Share(share) => (total_bytes as f64 * share) as u64,
-            Self::Size(size) => size.as_bytes(),
+            Self::Relative(share) => (total_bytes as f64 * share) as u64,
+            Self::Absolute(size) => size.as_bytes(),
         }
     }
 }
@@ -39,7 +39,7 @@ impl FromStr for Watermark {
         if text.ends_with(|c: char| c.is_ascii_alphabetic()) {
             return text
                 .parse()
-                .map(Self::Size)
+                .map(Self::Absolute)
                 .map_err(|e: ScalarError| match e.hint {
                     Some(hint) => fault().hint(hint),
                     None => fault(),
@@ -49,7 +49,7 @@ impl FromStr for Watermark {
             return Err(fault().hint(format!("write it as the fraction {}", percent / 100.0)));
         }
         match text.parse::<f64>() {
-            Ok(share) if (0.0..=1.0).contains(&share) => Ok(Self::Share(share)),
+            Ok(share) if (0.0..=1.0).contains(&share) => Ok(Self::Relative(share)),
             _ => Err(fault()),
         }
     }
@@ -58,12 +58,12 @@ impl FromStr for Watermark {
 impl fmt::Display for Watermark {
     fn fmt(&self, f: &mut fmt::Formatter) -> fmt::Result {
         match self {
-            Self::Share(share) => write!(f, "{share}"),
+            Self::Relative(share) => write!(f, "{share}"),
             // Without a unit, the size would be parsed as a fraction.
-            Self::Size(size) if size.to_string().ends_with(|c: char| c.is_ascii_digit()) => {
+            Self::Absolute(size) if size.to_string().ends_with(|c: char| c.is_ascii_digit()) => {
                 write!(f, "{size}B")
             }
-            Self::Size(size) => write!(f, "{size}"),
+            Self::Absolute(size) => write!(f, "{size}"),
         }
     }
 }

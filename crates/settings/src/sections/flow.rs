@@ -7,18 +7,18 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::scalar::{ByteSize, Lever, Span};
+use crate::scalar::{ByteSize, FlowSignalMode, TimeSpan};
 
 /// `flow`: how publishers to a queue that is over its capacity are blocked.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Flow {
     /// Longest time that a message waits for an overfull queue.
-    pub hold_timeout: Span,
+    pub hold_timeout: TimeSpan,
     /// Interval between log lines about a blocked channel.
-    pub hold_notify_period: Span,
+    pub hold_notify_period: TimeSpan,
     /// Time after `channel.flow` during which publishes that were already in flight are tolerated.
-    pub grace: Span,
+    pub grace: TimeSpan,
     /// Limit on one channel's parked bytes in memory.
     pub park_memory: ByteSize,
     /// Limit on one channel's parked bytes on disk.
@@ -28,9 +28,9 @@ pub struct Flow {
     /// Limit on all channels' parked bytes on disk.
     pub park_disk_total: ByteSize,
     /// Which clients receive `channel.flow`.
-    pub channel_flow: Lever,
+    pub channel_flow: FlowSignalMode,
     /// Which clients receive `connection.blocked`.
-    pub blocked_notice: Lever,
+    pub blocked_notice: FlowSignalMode,
     /// Entries that extend or override the built-in table of client libraries.
     pub clients: Vec<FlowClient>,
     /// Overrides for the connections of a user, by user name.
@@ -59,9 +59,9 @@ pub struct FlowClient {
 #[serde(default, deny_unknown_fields)]
 pub struct FlowUser {
     /// Whether the user's clients receive `channel.flow`.
-    pub channel_flow: Option<Lever>,
+    pub channel_flow: Option<FlowSignalMode>,
     /// Whether they receive `connection.blocked`.
-    pub blocked_notice: Option<Lever>,
+    pub blocked_notice: Option<FlowSignalMode>,
 }
 
 /// An entry of `flow.vhosts`. Unset fields inherit the general setting.
@@ -69,21 +69,21 @@ pub struct FlowUser {
 #[serde(default, deny_unknown_fields)]
 pub struct FlowVhost {
     /// Whether clients receive `channel.flow`.
-    pub channel_flow: Option<Lever>,
+    pub channel_flow: Option<FlowSignalMode>,
 }
 
 impl Default for Flow {
     fn default() -> Self {
         Self {
-            hold_timeout: Span::seconds(120),
-            hold_notify_period: Span::seconds(5),
-            grace: Span::seconds(5),
+            hold_timeout: TimeSpan::seconds(120),
+            hold_notify_period: TimeSpan::seconds(5),
+            grace: TimeSpan::seconds(5),
             park_memory: ByteSize::mib(4),
             park_disk: ByteSize::mib(64),
             park_memory_total: ByteSize::mib(128),
             park_disk_total: ByteSize::mib(1024),
-            channel_flow: Lever::Auto,
-            blocked_notice: Lever::Auto,
+            channel_flow: FlowSignalMode::Auto,
+            blocked_notice: FlowSignalMode::Auto,
             clients: Vec::new(),
             users: BTreeMap::new(),
             vhosts: BTreeMap::new(),

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use serde::{Deserialize, Serialize};
 
 use super::{Settings, Tls};
-use crate::scalar::{Cap, ClientCertificates, Secret, TlsVersion};
+use crate::scalar::{ClientCertificates, CountLimit, Secret, TlsVersion};
 
 /// `management_tls`: if any key differs from its default, the section replaces `tls` for the HTTP
 /// API.
@@ -25,7 +25,7 @@ pub struct ManagementTls {
     /// Certificate revocation lists, as files or directories.
     pub revocation_lists: Vec<PathBuf>,
     /// Most intermediate certificates in a client's chain.
-    pub chain_depth_max: Cap,
+    pub chain_depth_max: CountLimit,
     /// The oldest version that is accepted.
     pub minimum_version: TlsVersion,
     /// Cipher suites that may be used; empty for all that are safe.
@@ -41,8 +41,8 @@ impl Default for ManagementTls {
             client_authorities: None,
             client_certificates: ClientCertificates::Off,
             revocation_lists: Vec::new(),
-            chain_depth_max: Cap::Unlimited,
-            minimum_version: TlsVersion::OneTwo,
+            chain_depth_max: CountLimit::Unlimited,
+            minimum_version: TlsVersion::Tls12,
             cipher_suites: Vec::new(),
         }
     }

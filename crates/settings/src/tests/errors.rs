@@ -4,16 +4,16 @@ use super::*;
 
 #[track_caller]
 fn check(text: &str, expected: &str) {
-    assert_eq!(complaint(text), expected);
+    assert_eq!(error_text(text), expected);
 }
 
-const PLACE: &str = "a listen address: a port such as 5672, an address with a port such as 127.0.0.1:5672 or \
+const LISTEN_ADDRESS: &str = "a listen address: a port such as 5672, an address with a port such as 127.0.0.1:5672 or \
      [::1]:5672, or off";
 const TIMEOUT: &str =
     "a duration such as 30s, 30m or 1h30m (a plain number means milliseconds), or off";
 const SIZE: &str =
     "a size: a whole number of bytes, or a number with a unit such as 64MiB or 100MB";
-const SHARE: &str =
+const WATERMARK: &str =
     "a fraction of memory from 0 to 1 such as 0.6, or a size with a unit such as 2GiB";
 const SECTIONS: &str = "node, listeners, management, tls, management_tls, auth, definitions, policies, storage, memory, disk, \
                         flow, limits, quorum, cluster, log, shutdown";
@@ -155,7 +155,7 @@ fn a_section_where_a_value_belongs_is_refused() {
         "listeners:\n  amqp: {port: 5672}\n",
         &format!(
             "broker.yaml:2:9: `listeners.amqp`: found a section with the keys port, \
-             expected {PLACE}"
+             expected {LISTEN_ADDRESS}"
         ),
     );
 }
@@ -243,7 +243,7 @@ fn false_is_read_as_off_since_helm_turns_one_into_the_other() {
 fn switching_off_with_another_word_is_explained() {
     check(
         "listeners:\n  amqp: true\n",
-        &format!("broker.yaml:2:9: `listeners.amqp`: found true, expected {PLACE}"),
+        &format!("broker.yaml:2:9: `listeners.amqp`: found true, expected {LISTEN_ADDRESS}"),
     );
     check(
         "limits:\n  heartbeat: no\n",
@@ -283,7 +283,7 @@ fn scalars_tell_what_they_read() {
     );
     check(
         "memory:\n  high_watermark: 60\n",
-        &format!("broker.yaml:2:19: `memory.high_watermark`: found 60, expected {SHARE}"),
+        &format!("broker.yaml:2:19: `memory.high_watermark`: found 60, expected {WATERMARK}"),
     );
 }
 
@@ -311,7 +311,7 @@ fn a_faulty_password_is_not_shown() {
 
 #[test]
 fn every_fault_of_every_layer_is_told_at_once() {
-    let folder = Folder::new()
+    let folder = ConfigDir::new()
         .with(
             "broker.yaml",
             "log:\n  levle: info\nlimits:\n  channel_max: x\n  frame_max: y\n",
@@ -328,7 +328,7 @@ fn every_fault_of_every_layer_is_told_at_once() {
     };
     let error = load(&sources).expect_err("faults everywhere");
     assert_eq!(
-        without_folder(&folder, &error),
+        without_directory(&folder, &error),
         format!(
             "broker.yaml:2:3: unknown key `log.levle`; did you mean `log.level`?\n\
              broker.yaml:4:16: `limits.channel_max`: found \"x\", \
@@ -354,7 +354,7 @@ fn a_variable_that_is_no_text_is_refused() {
     let value = OsString::from_vec(vec![b'a', 0xff]);
     let variables = vec![("SLUICEMQ__NODE__NAME".into(), value)];
     assert_eq!(
-        complaint_about(&Sources {
+        error_text_of(&Sources {
             variables,
             ..Sources::default()
         }),
@@ -370,7 +370,7 @@ fn a_missing_file_is_told_with_its_path() {
         ..Sources::default()
     };
     assert_eq!(
-        complaint_about(&sources),
+        error_text_of(&sources),
         "/nowhere/broker.yaml: cannot be read: No such file or directory (os error 2); \
          check the path and its permissions"
     );
@@ -378,11 +378,11 @@ fn a_missing_file_is_told_with_its_path() {
 
 #[test]
 fn a_file_that_is_no_text_is_told_so() {
-    let folder = Folder::new();
+    let folder = ConfigDir::new();
     fs::write(folder.path("broker.yaml"), [0xff, 0xfe, 0x00]).expect("file written");
     let error = load(&folder.sources()).expect_err("no text");
     assert_eq!(
-        without_folder(&folder, &error),
+        without_directory(&folder, &error),
         "broker.yaml: the file has a UTF-16 byte order mark but is not valid UTF-16; save the \
          file as UTF-8"
     );
@@ -390,10 +390,10 @@ fn a_file_that_is_no_text_is_told_so() {
 
 #[test]
 fn a_huge_file_is_not_read() {
-    let folder = Folder::new().with("broker.yaml", &"#".repeat(FILE_BYTES_MAX as usize + 1));
+    let folder = ConfigDir::new().with("broker.yaml", &"#".repeat(FILE_BYTES_MAX as usize + 1));
     let error = load(&folder.sources()).expect_err("too large");
     assert_eq!(
-        without_folder(&folder, &error),
+        without_directory(&folder, &error),
         "broker.yaml: the file is larger than the limit of 1048576 bytes; check that it is a \
          configuration file"
     );
@@ -434,7 +434,7 @@ fn values_that_the_broker_cannot_run_with_are_refused_where_they_were_set() {
 
 #[test]
 fn a_value_that_a_later_layer_replaces_is_not_held_against_anybody() {
-    let folder = Folder::new().with("broker.yaml", "limits: {frame_max: 4096}");
+    let folder = ConfigDir::new().with("broker.yaml", "limits: {frame_max: 4096}");
     let sources = Sources {
         assignments: vec![set("limits.frame_max=16KiB")],
         ..folder.sources()
@@ -447,26 +447,26 @@ fn a_value_that_a_later_layer_replaces_is_not_held_against_anybody() {
         ..Sources::default()
     };
     assert_eq!(
-        complaint_about(&sources),
+        error_text_of(&sources),
         "option --set limits.frame_max: `limits.frame_max` is 1; it must be from 8KiB to 16MiB"
     );
 }
 
 #[test]
 fn parts_of_a_fault_are_data() {
-    let folder = Folder::new().with("broker.yaml", "limits:\n  channel_maxx: 7\n");
+    let folder = ConfigDir::new().with("broker.yaml", "limits:\n  channel_maxx: 7\n");
     let error = load(&folder.sources()).expect_err("an unknown key");
-    let Fault {
+    let Diagnostic {
         origin,
         key,
         problem,
-    } = &error.faults[0];
-    let place = Some(Place { line: 2, column: 3 });
+    } = &error.errors[0];
+    let place = Some(TextPosition { line: 2, column: 3 });
     assert_eq!(
         *origin,
-        Origin::File {
+        ConfigOrigin::File {
             path: folder.path("broker.yaml"),
-            place
+            position: place
         }
     );
     assert_eq!(key.as_deref(), Some("limits.channel_maxx"));

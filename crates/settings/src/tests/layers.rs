@@ -20,26 +20,26 @@ fn an_empty_file_and_empty_sections_leave_the_defaults() {
 
 #[test]
 fn each_layer_wins_over_the_one_before() {
-    let folder = Folder::new()
+    let folder = ConfigDir::new()
         .with("broker.yaml", "listeners: {amqp: 1}\nlog: {level: debug}")
         .with("conf.d/20.yaml", "listeners: {amqp: 3}")
         .with("conf.d/10.yaml", "listeners: {amqp: 2}")
         .with("conf.d/30.yaml.off", "listeners: {amqp: 9}");
     let mut sources = folder.sources();
     let port = |sources: &Sources| load(sources).expect("no faults").settings.listeners.amqp;
-    assert_eq!(port(&sources), Listen::Everywhere(3));
+    assert_eq!(port(&sources), Listen::AllInterfaces(3));
 
     sources
         .variables
         .push(variable("SLUICEMQ__LISTENERS__AMQP", "4"));
-    assert_eq!(port(&sources), Listen::Everywhere(4));
+    assert_eq!(port(&sources), Listen::AllInterfaces(4));
 
     sources.assignments.push(set("listeners.amqp=5"));
-    assert_eq!(port(&sources), Listen::Everywhere(5));
+    assert_eq!(port(&sources), Listen::AllInterfaces(5));
 
     sources.assignments.push(set("listeners.amqp=6"));
     let loaded = load(&sources).expect("no faults");
-    assert_eq!(loaded.settings.listeners.amqp, Listen::Everywhere(6));
+    assert_eq!(loaded.settings.listeners.amqp, Listen::AllInterfaces(6));
     assert_eq!(loaded.settings.log.level, "debug");
     let files = ["broker.yaml", "conf.d/10.yaml", "conf.d/20.yaml"];
     assert_eq!(loaded.files, files.map(|name| folder.path(name)));
@@ -47,7 +47,7 @@ fn each_layer_wins_over_the_one_before() {
 
 #[test]
 fn a_list_is_replaced_and_not_joined() {
-    let folder = Folder::new()
+    let folder = ConfigDir::new()
         .with("broker.yaml", "auth: {loopback_users: [a, b]}")
         .with("conf.d/1.yaml", "auth: {loopback_users: [c]}");
     let mut sources = folder.sources();
@@ -107,7 +107,7 @@ fn variables_without_the_prefix_are_not_ours() {
 
 #[test]
 fn a_null_takes_an_optional_value_away() {
-    let folder = Folder::new()
+    let folder = ConfigDir::new()
         .with("broker.yaml", "auth: {anonymous_user: somebody}")
         .with("conf.d/1.yaml", "auth: {anonymous_user: null}");
     assert_eq!(
@@ -122,14 +122,14 @@ fn a_null_takes_an_optional_value_away() {
 
 #[test]
 fn the_policies_path_is_relative_to_the_configuration_file() {
-    let folder = Folder::new().with("broker.yaml", "policies: {path: policies.d}");
+    let folder = ConfigDir::new().with("broker.yaml", "policies: {path: policies.d}");
     let path = load(&folder.sources()).unwrap().settings.policies.path;
     assert_eq!(path, Some(folder.path("policies.d")));
 }
 
 #[test]
 fn a_policies_file_beside_the_configuration_file_is_the_default() {
-    let folder = Folder::new().with("broker.yaml", "");
+    let folder = ConfigDir::new().with("broker.yaml", "");
     assert_eq!(
         load(&folder.sources()).unwrap().settings.policies.path,
         None
@@ -141,7 +141,7 @@ fn a_policies_file_beside_the_configuration_file_is_the_default() {
 
 #[test]
 fn what_differs_from_the_defaults_is_told_with_its_origin() {
-    let folder = Folder::new().with("broker.yaml", "log:\n  level: debug\n  format: auto\n");
+    let folder = ConfigDir::new().with("broker.yaml", "log:\n  level: debug\n  format: auto\n");
     let mut sources = folder.sources();
     sources
         .variables
@@ -154,7 +154,7 @@ fn what_differs_from_the_defaults_is_told_with_its_origin() {
     let changed = load(&sources).expect("no faults").changed;
     let told: Vec<String> = changed
         .iter()
-        .map(|Changed { key, value, origin }| format!("{key} = {value} ({origin})"))
+        .map(|ChangedKey { key, value, origin }| format!("{key} = {value} ({origin})"))
         .collect();
     assert_eq!(
         told,
@@ -194,7 +194,7 @@ fn a_secret_does_not_print_in_a_dump_of_the_settings() {
 
 #[test]
 fn a_factor_is_a_number_in_files_and_a_text_in_options() {
-    let folder = Folder::new().with("broker.yaml", "quorum: {delayed_retry_multiplier: 2}");
+    let folder = ConfigDir::new().with("broker.yaml", "quorum: {delayed_retry_multiplier: 2}");
     let mut sources = folder.sources();
     let factor = |sources: &Sources| {
         let loaded = load(sources)?;
@@ -218,7 +218,7 @@ fn a_factor_is_a_number_in_files_and_a_text_in_options() {
 
 #[test]
 fn names_come_to_names_and_their_keys_to_keys() {
-    let folder = Folder::new()
+    let folder = ConfigDir::new()
         .with(
             "broker.yaml",
             "flow:\n  users:\n    A.b: {channel_flow: never, blocked_notice: never}\n    '7': {}\n",
@@ -242,10 +242,13 @@ fn names_come_to_names_and_their_keys_to_keys() {
     };
     let expected = [
         ("7", word(None, None)),
-        ("A.b", word(Some(Lever::Always), Some(Lever::Never))),
-        ("batch", word(None, Some(Lever::Always))),
-        ("c[0]", word(Some(Lever::Auto), None)),
-        ("last", word(None, Some(Lever::Never))),
+        (
+            "A.b",
+            word(Some(FlowSignalMode::Always), Some(FlowSignalMode::Never)),
+        ),
+        ("batch", word(None, Some(FlowSignalMode::Always))),
+        ("c[0]", word(Some(FlowSignalMode::Auto), None)),
+        ("last", word(None, Some(FlowSignalMode::Never))),
     ];
     let expected = expected.map(|(name, word)| (name.to_owned(), word));
     assert_eq!(users, expected.into_iter().collect());

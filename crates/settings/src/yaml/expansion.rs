@@ -6,7 +6,7 @@ use serde::de::{
     DeserializeSeed, Deserializer, EnumAccess, Error, MapAccess, SeqAccess, VariantAccess, Visitor,
 };
 
-use super::{TextFault, place_of};
+use super::{YamlError, position_of};
 use crate::error::Problem;
 
 /// Values that a document may expand to, in addition to one for each byte of its text.
@@ -17,7 +17,7 @@ const ALIASED_BYTES_MAX: usize = 16 << 20;
 
 /// Refuses a text whose aliases exceed the limits. Other errors are left to the parse that follows,
 /// which stops no later than the count did.
-pub(super) fn check(text: &str) -> Result<(), TextFault> {
+pub(super) fn check(text: &str) -> Result<(), YamlError> {
     if !(text.contains('&') && text.contains('*')) {
         return Ok(());
     }
@@ -31,8 +31,8 @@ pub(super) fn check(text: &str) -> Result<(), TextFault> {
     let counted =
         DeserializeSeed::deserialize(&mut counter, serde_yaml::Deserializer::from_str(text));
     match counted {
-        Err(error) if counter.is_exceeded => Err(TextFault {
-            place: place_of(&error),
+        Err(error) if counter.is_exceeded => Err(YamlError {
+            position: position_of(&error),
             key: None,
             problem: Problem::Malformed {
                 why: format!(

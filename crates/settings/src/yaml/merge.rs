@@ -6,7 +6,7 @@
 
 use serde_yaml::Value;
 
-use super::show_key;
+use super::format_key;
 use crate::key_path::{KeyPath, Step};
 
 const MERGE_KEY: &str = "<<";
@@ -30,12 +30,12 @@ fn merge(value: &mut Value) -> Result<(), Vec<Step>> {
     match value {
         Value::Sequence(items) => {
             for (index, item) in items.iter_mut().enumerate() {
-                merge(item).map_err(|steps| below(Step::Index(index), steps))?;
+                merge(item).map_err(|steps| push_parent(Step::Index(index), steps))?;
             }
         }
         Value::Mapping(entries) => {
             for (key, entry) in entries.iter_mut() {
-                merge(entry).map_err(|steps| below(Step::Key(show_key(key)), steps))?;
+                merge(entry).map_err(|steps| push_parent(Step::Key(format_key(key)), steps))?;
             }
             let sources = match entries.shift_remove(MERGE_KEY) {
                 None => Vec::new(),
@@ -72,22 +72,25 @@ fn written_steps(value: &Value, steps: &[Step]) -> Option<Vec<Step>> {
         Step::Index(index) => value.get(*index),
     };
     if let Some(own) = own {
-        return Some(below(first.clone(), written_steps(own, rest)?));
+        return Some(push_parent(first.clone(), written_steps(own, rest)?));
     }
     let merged = match value.get(MERGE_KEY)? {
         Value::Sequence(sources) => sources.iter().enumerate().find_map(|(index, source)| {
-            Some(below(Step::Index(index), written_steps(source, steps)?))
+            Some(push_parent(
+                Step::Index(index),
+                written_steps(source, steps)?,
+            ))
         }),
         source => written_steps(source, steps),
     };
-    Some(below(merge_step(), merged?))
+    Some(push_parent(merge_step(), merged?))
 }
 
 fn merge_step() -> Step {
     Step::Key(MERGE_KEY.to_owned())
 }
 
-fn below(step: Step, mut innermost_first: Vec<Step>) -> Vec<Step> {
+fn push_parent(step: Step, mut innermost_first: Vec<Step>) -> Vec<Step> {
     innermost_first.push(step);
     innermost_first
 }

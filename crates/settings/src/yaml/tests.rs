@@ -25,10 +25,13 @@ fn own_keys_win_over_merged_ones_and_earlier_merges_over_later_ones() {
 #[test]
 fn a_merged_key_is_located_where_it_is_written() {
     for (path, line) in [("c.x", 1), ("c.y", 4), ("c.z", 6), ("c.w", 7)] {
-        let place = locate(MERGED, &KeyPath::dotted(path), Aim::Key);
+        let place = locate(MERGED, &KeyPath::dotted(path), LocateTarget::Key);
         assert_eq!(place.map(|place| place.line), Some(line), "{path}");
     }
-    assert_eq!(locate(MERGED, &KeyPath::dotted("c.v"), Aim::Key), None);
+    assert_eq!(
+        locate(MERGED, &KeyPath::dotted("c.v"), LocateTarget::Key),
+        None
+    );
 }
 
 #[test]

@@ -8,7 +8,7 @@ use std::path::Path;
 use bytes::{Buf, Bytes};
 
 use crate::disk::{DiskFile, read_full_at, write_all_at};
-use crate::error::{During, Result, StorageError};
+use crate::error::{IoContext, Result, StorageError};
 use crate::location::{FileId, StoreId, StreamId};
 use crate::options::COUNTER_MAX;
 
@@ -39,14 +39,14 @@ const KIND_SERIAL: u8 = 5;
 
 /// The position and checksum of a blob in the file, and the index that it covers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Place {
+pub(super) struct BlobLocation {
     pub(super) covered: u64,
     pub(super) offset: u64,
     pub(super) len: u32,
     pub(super) crc: u32,
 }
 
-impl Place {
+impl BlobLocation {
     /// Bytes that the entry takes in the file.
     pub(super) fn file_bytes(&self) -> u64 {
         ENTRY_HEADER_BYTES + u64::from(self.len)
@@ -55,9 +55,9 @@ impl Place {
 
 /// A decoded entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Entry {
+pub(super) enum CheckpointEntry {
     /// The checkpoint of a store.
-    Put(StoreId, Place),
+    Put(StoreId, BlobLocation),
     /// The store was removed.
     Remove(StoreId),
     /// Highest index of a stream.
@@ -124,14 +124,19 @@ impl<'a> SetWriter<'a> {
         }
     }
 
-    pub(super) fn put(&mut self, store: StoreId, covered: u64, blob: &[u8]) -> Result<Place> {
+    pub(super) fn put(
+        &mut self,
+        store: StoreId,
+        covered: u64,
+        blob: &[u8],
+    ) -> Result<BlobLocation> {
         let len = u32::try_from(blob.len()).unwrap_or(u32::MAX);
         let frame_body = self.offset + FRAME_HEADER_BYTES as u64;
         let offset = frame_body + self.body.len() as u64 + ENTRY_HEADER_BYTES;
         self.entry(KIND_PUT, len, store.0, covered);
         self.body.extend_from_slice(blob);
         self.close_full_frame()?;
-        Ok(Place {
+        Ok(BlobLocation {
             covered,
             offset,
             len,
@@ -260,7 +265,7 @@ impl<'a> SetReader<'a> {
 
     /// Visits the entries of every complete set and returns the offset at which the last one ends.
     /// A torn set at the end is skipped. An invalid frame before a later set is damage.
-    pub(super) fn read(self, mut visit: impl FnMut(Entry)) -> Result<u64> {
+    pub(super) fn read(self, mut visit: impl FnMut(CheckpointEntry)) -> Result<u64> {
         let mut end = FILE_HEADER_BYTES;
         let mut offset = end;
         let mut set = Vec::new();
@@ -275,7 +280,7 @@ impl<'a> SetReader<'a> {
                 end = offset;
             }
         }
-        if self.vouched(offset)? {
+        if self.was_synced(offset)? {
             return Err(self.damage(offset, "invalid checkpoint frame"));
         }
         Ok(end)
@@ -299,7 +304,7 @@ impl<'a> SetReader<'a> {
     }
 
     /// Returns whether a later set exists, which proves that the frame at `offset` was durable.
-    fn vouched(&self, offset: u64) -> Result<bool> {
+    fn was_synced(&self, offset: u64) -> Result<bool> {
         let mut at = offset.next_multiple_of(ALIGNMENT);
         while at + (FRAME_HEADER_BYTES as u64) <= self.len {
             let window = self.bytes(at, FRAME_BYTES.min((self.len - at) as usize) as u64)?;
@@ -344,7 +349,7 @@ impl<'a> SetReader<'a> {
 }
 
 /// Appends the entries of a frame to `out`. Returns false if any of them is invalid.
-fn parse_entries(body: &[u8], body_offset: u64, out: &mut Vec<Entry>) -> bool {
+fn parse_entries(body: &[u8], body_offset: u64, out: &mut Vec<CheckpointEntry>) -> bool {
     let mut rest = body;
     while !rest.is_empty() {
         let at = body_offset + (body.len() - rest.len()) as u64;
@@ -356,7 +361,7 @@ fn parse_entries(body: &[u8], body_offset: u64, out: &mut Vec<Entry>) -> bool {
     true
 }
 
-fn parse_entry(rest: &mut &[u8], at: u64) -> Option<Entry> {
+fn parse_entry(rest: &mut &[u8], at: u64) -> Option<CheckpointEntry> {
     let kind = rest.try_get_u8().ok()?;
     rest.advance(rest.len().min(3));
     let len = rest.try_get_u32_le().ok()?;
@@ -368,9 +373,9 @@ fn parse_entry(rest: &mut &[u8], at: u64) -> Option<Entry> {
     match kind {
         KIND_PUT => {
             let offset = at + ENTRY_HEADER_BYTES;
-            Some(Entry::Put(
+            Some(CheckpointEntry::Put(
                 StoreId(id),
-                Place {
+                BlobLocation {
                     covered: number,
                     offset,
                     len,
@@ -378,10 +383,13 @@ fn parse_entry(rest: &mut &[u8], at: u64) -> Option<Entry> {
                 },
             ))
         }
-        KIND_REMOVE => Some(Entry::Remove(StoreId(id))),
-        KIND_STREAM => Some(Entry::Stream(StreamId(u32::try_from(id).ok()?), number)),
-        KIND_FILE if number <= COUNTER_MAX => Some(Entry::File(FileId(number))),
-        KIND_SERIAL if number <= COUNTER_MAX => Some(Entry::Serial(number)),
+        KIND_REMOVE => Some(CheckpointEntry::Remove(StoreId(id))),
+        KIND_STREAM => Some(CheckpointEntry::Stream(
+            StreamId(u32::try_from(id).ok()?),
+            number,
+        )),
+        KIND_FILE if number <= COUNTER_MAX => Some(CheckpointEntry::File(FileId(number))),
+        KIND_SERIAL if number <= COUNTER_MAX => Some(CheckpointEntry::Serial(number)),
         _ => None,
     }
 }

@@ -14,7 +14,7 @@ use crate::location::StreamId;
 use crate::owner::FlushSink;
 
 /// A record or marker that has been appended but not yet reported to the sink.
-pub(super) struct Pending<T> {
+pub(super) struct PendingAppend<T> {
     pub(super) tag: T,
     pub(super) stream: StreamId,
     pub(super) index: u64,
@@ -28,7 +28,7 @@ pub(super) struct PendingRecord {
     pub(super) crc: u32,
 }
 
-impl<T> Pending<T> {
+impl<T> PendingAppend<T> {
     /// Bytes that it takes in a file; `None` for a marker, which needs no file.
     pub(super) fn file_bytes(&self) -> Option<u64> {
         self.record
@@ -39,7 +39,7 @@ impl<T> Pending<T> {
 
 /// Why the journal thread wakes.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Taken {
+pub(super) enum WakeReason {
     Records,
     SealRequest,
     Closed,
@@ -48,8 +48,8 @@ pub(super) enum Taken {
 
 /// Records that wait for the journal thread. Appenders bound it: they block publishers when `bytes`
 /// exceeds `Options::waiting_bytes_high`.
-pub(super) struct Waiting<T> {
-    state: Mutex<State<T>>,
+pub(super) struct AppendQueue<T> {
+    state: Mutex<AppendQueueState<T>>,
     wake: Condvar,
     /// Payload bytes that are appended and not durable.
     bytes: AtomicU64,
@@ -59,13 +59,13 @@ pub(super) struct Waiting<T> {
     sink: Arc<dyn FlushSink<T>>,
 }
 
-struct State<T> {
-    records: VecDeque<Pending<T>>,
+struct AppendQueueState<T> {
+    records: VecDeque<PendingAppend<T>>,
     phase: Phase,
     asleep: bool,
     seal_requested: bool,
     /// The highest index of each stream, including markers and records of earlier runs.
-    last: HashMap<StreamId, u64>,
+    last_indexes: HashMap<StreamId, u64>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -75,14 +75,14 @@ enum Phase {
     Poisoned,
 }
 
-impl<T> Waiting<T> {
+impl<T> AppendQueue<T> {
     pub(super) fn new(sink: Arc<dyn FlushSink<T>>, last: HashMap<StreamId, u64>) -> Self {
-        let state = State {
+        let state = AppendQueueState {
             records: VecDeque::new(),
             phase: Phase::Open,
             asleep: false,
             seal_requested: false,
-            last,
+            last_indexes: last,
         };
         Self {
             state: Mutex::new(state),
@@ -95,7 +95,7 @@ impl<T> Waiting<T> {
         }
     }
 
-    pub(super) fn append(&self, pending: Pending<T>) -> Result<(), AppendError> {
+    pub(super) fn append(&self, pending: PendingAppend<T>) -> Result<(), AppendError> {
         let bytes = pending.record.as_ref().map_or(0, |record| record.bytes);
         let mut state = self.state.lock();
         match state.phase {
@@ -103,7 +103,7 @@ impl<T> Waiting<T> {
             Phase::Closed => return Err(AppendError::Closed),
             Phase::Poisoned => return Err(self.poison_error()),
         }
-        let last = state.last.entry(pending.stream).or_default();
+        let last = state.last_indexes.entry(pending.stream).or_default();
         *last = pending.index.max(*last);
         state.records.push_back(pending);
         self.bytes.fetch_add(bytes, Ordering::Relaxed);
@@ -124,11 +124,11 @@ impl<T> Waiting<T> {
     }
 
     /// Moves all queued records to the end of `queue`. Blocks while there is nothing to do.
-    pub(super) fn take(&self, queue: &mut VecDeque<Pending<T>>) -> Taken {
+    pub(super) fn take(&self, queue: &mut VecDeque<PendingAppend<T>>) -> WakeReason {
         let mut state = self.state.lock();
         loop {
             if state.phase == Phase::Poisoned {
-                return Taken::Poisoned;
+                return WakeReason::Poisoned;
             }
             if queue.is_empty() {
                 mem::swap(queue, &mut state.records);
@@ -136,13 +136,13 @@ impl<T> Waiting<T> {
                 queue.append(&mut state.records);
             }
             if !queue.is_empty() {
-                return Taken::Records;
+                return WakeReason::Records;
             }
             if mem::take(&mut state.seal_requested) {
-                return Taken::SealRequest;
+                return WakeReason::SealRequest;
             }
             if state.phase == Phase::Closed {
-                return Taken::Closed;
+                return WakeReason::Closed;
             }
             state.asleep = true;
             self.wake.wait(&mut state);
@@ -206,13 +206,18 @@ impl<T> Waiting<T> {
     }
 
     pub(super) fn last_index(&self, stream: StreamId) -> u64 {
-        self.state.lock().last.get(&stream).copied().unwrap_or(0)
+        self.state
+            .lock()
+            .last_indexes
+            .get(&stream)
+            .copied()
+            .unwrap_or(0)
     }
 
     pub(super) fn last_indexes(&self) -> Vec<(StreamId, u64)> {
         self.state
             .lock()
-            .last
+            .last_indexes
             .iter()
             .map(|(stream, index)| (*stream, *index))
             .collect()

@@ -2,21 +2,21 @@
 
 use bytes::Bytes;
 
-use super::record::{self, FileHeader, RecordHeader};
-use crate::damage::Walk;
+use super::record::{self, JournalFileHeader, RecordHeader};
+use crate::damage::FileCheck;
 use crate::error::{Result, StorageError};
 use crate::location::{FileId, StreamId};
 
 /// Passes every readable record to `show`, and records every damaged range.
 pub(crate) fn walk(
-    walk: &mut Walk<'_>,
+    walk: &mut FileCheck<'_>,
     id: FileId,
     is_newest: bool,
     mut show: impl FnMut(StreamId, u64, Bytes),
 ) -> Result<()> {
     match record::decode_file_header(walk.bytes) {
-        FileHeader::Valid { file, .. } if file == id => {}
-        FileHeader::Newer { format } => {
+        JournalFileHeader::Valid { file, .. } if file == id => {}
+        JournalFileHeader::Newer { format } => {
             return Err(StorageError::NewerFormat {
                 path: walk.path.to_path_buf(),
                 found: format,
@@ -25,12 +25,12 @@ pub(crate) fn walk(
         }
         // If no record follows, the file was recycled and the process was killed before anything in
         // it was durable.
-        FileHeader::Valid { .. } | FileHeader::Bad => {
+        JournalFileHeader::Valid { .. } | JournalFileHeader::Bad => {
             let next = next_record(walk.bytes, record::FILE_HEADER_BYTES, id);
             if next.is_none() {
                 return Ok(());
             }
-            walk.damaged(0, next, "invalid journal file header");
+            walk.add_damage(0, next, "invalid journal file header");
         }
     }
     let mut at = record::FILE_HEADER_BYTES;
@@ -45,7 +45,7 @@ pub(crate) fn walk(
         }
         let next = next_record(walk.bytes, at + record::ALIGNMENT, id);
         if next.is_some() || !is_newest {
-            walk.damaged(at, next, "invalid record");
+            walk.add_damage(at, next, "invalid record");
         }
         let Some(next) = next else { break };
         at = next;

@@ -17,24 +17,24 @@ use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex, MutexGuard};
 
-use super::blocks::Blocks;
-use super::record::{self, FileHeader};
-use super::sparse_index::Landmarks;
-use super::sync_times::SyncClock;
+use super::blocks::BlockBuffer;
+use super::record::{self, JournalFileHeader};
+use super::sparse_index::SparseIndex;
+use super::sync_times::SyncHistogram;
 use crate::disk::{Disk, DiskFile, read_full_at};
-use crate::error::{During, Result};
+use crate::error::{IoContext, Result};
 use crate::location::{FileId, StreamId};
-use crate::notifier::Bell;
+use crate::notifier::Notifier;
 use crate::options::Options;
 
 const IN_USE: &str = "journal";
 const FREE: &str = "free";
 /// The increment by which the cap is exceeded. It is large because the record that ends the wait,
 /// such as a vote, is queued behind everything in flight.
-const OVERDRAFT_BYTES: u64 = 64 << 20;
+const EXCEED_CAP_STEP_BYTES: u64 = 64 << 20;
 /// The delay before the first increment. It doubles with each one, up to four seconds.
-const OVERDRAFT_AFTER: Duration = Duration::from_millis(250);
-const OVERDRAFT_DOUBLED_MAX: u32 = 4;
+const EXCEED_CAP_AFTER: Duration = Duration::from_millis(250);
+const EXCEED_CAP_DOUBLINGS_MAX: u32 = 4;
 
 /// A full file whose live items are not in segments yet.
 #[derive(Debug, Clone)]
@@ -43,9 +43,9 @@ pub(crate) struct SealedFile {
     pub(crate) capacity: u64,
     /// Where its records end.
     pub(crate) end: u64,
-    pub(crate) landmarks: Landmarks,
+    pub(crate) sparse_index: SparseIndex,
     /// The highest index of each stream that has records in it.
-    pub(crate) last: Vec<(StreamId, u64)>,
+    pub(crate) last_indexes: Vec<(StreamId, u64)>,
 }
 
 impl SealedFile {
@@ -74,7 +74,7 @@ pub(crate) struct FreshFile {
     pub(crate) path: PathBuf,
     /// Accepts whole blocks only.
     pub(crate) file: Arc<dyn DiskFile>,
-    pub(super) blocks: Blocks,
+    pub(super) blocks: BlockBuffer,
     pub(crate) capacity: u64,
     /// Bytes that already exist on disk. Overwriting them does not change the file's length.
     pub(crate) zeroed: u64,
@@ -87,30 +87,30 @@ pub(crate) struct Pool {
     file_bytes: u64,
     bytes_max: u64,
     bytes_kept: u64,
-    files: Mutex<Files>,
-    room: Condvar,
-    sealed_bell: Arc<Bell>,
-    pub(crate) sync_clock: SyncClock,
+    files: Mutex<PoolState>,
+    space_available: Condvar,
+    notifier: Arc<Notifier>,
+    pub(crate) sync_histogram: SyncHistogram,
 }
 
 #[derive(Debug)]
-struct Files {
+struct PoolState {
     next: FileId,
     free: Vec<FreeFile>,
     sealed: VecDeque<SealedFile>,
     /// Capacities of the sealed files and the one being written.
     used_bytes: u64,
     /// The part of the cap that is reserved for a running compaction.
-    lent_bytes: u64,
+    reserved_bytes: u64,
     starved: bool,
     /// Increments beyond the cap since a file was last released. Nonzero while the cap is exceeded.
-    overdrafts: u32,
+    cap_increments: u32,
     /// The limit that replaces the cap while it is exceeded.
     allowed_bytes: u64,
     /// Whether `take` returns `None` instead of waiting for a file.
     stopped: bool,
     /// Whether disk space is low, so that no free files are kept.
-    frugal: bool,
+    low_disk: bool,
 }
 
 /// Statistics of the pool.
@@ -154,7 +154,7 @@ impl Pool {
         next: FileId,
         free: Vec<FreeFile>,
         sealed: Vec<SealedFile>,
-        sealed_bell: Arc<Bell>,
+        sealed_bell: Arc<Notifier>,
     ) -> Result<Self> {
         let used_bytes = sealed.iter().map(|file| file.capacity).sum();
         let pool = Self {
@@ -163,21 +163,21 @@ impl Pool {
             file_bytes: options.journal_file_bytes,
             bytes_max: options.journal_bytes_max,
             bytes_kept: options.journal_bytes_kept,
-            files: Mutex::new(Files {
+            files: Mutex::new(PoolState {
                 next,
                 free: Vec::new(),
                 sealed: sealed.into(),
                 used_bytes,
-                lent_bytes: 0,
+                reserved_bytes: 0,
                 starved: false,
-                overdrafts: 0,
+                cap_increments: 0,
                 allowed_bytes: 0,
                 stopped: false,
-                frugal: false,
+                low_disk: false,
             }),
-            room: Condvar::new(),
-            sealed_bell,
-            sync_clock: SyncClock::default(),
+            space_available: Condvar::new(),
+            notifier: sealed_bell,
+            sync_histogram: SyncHistogram::default(),
         };
         for file in free {
             pool.keep_or_remove(&mut pool.files.lock(), file)?;
@@ -201,8 +201,8 @@ impl Pool {
                 return Ok(None);
             }
             files.starved = true;
-            self.sealed_bell.ring();
-            self.room.wait(&mut files);
+            self.notifier.notify();
+            self.space_available.wait(&mut files);
         }
         files.starved = false;
         let id = files.next;
@@ -234,7 +234,7 @@ impl Pool {
         // its file is not.
         self.disk.sync_dir(&self.dir).during("sync", &self.dir)?;
         let header = record::encode_file_header(id, capacity);
-        let mut blocks = Blocks::beginning_with(&header).during("write", &path)?;
+        let mut blocks = BlockBuffer::with_header(&header).during("write", &path)?;
         let mut file = self.disk.open_for_blocks(&path).during("open", &path)?;
         let mut written = blocks.write(&*file, 0);
         if matches!(&written, Err(error) if error.kind() == io::ErrorKind::InvalidInput) {
@@ -261,7 +261,7 @@ impl Pool {
     /// Queues a full, durable file for the background thread to flush.
     pub(crate) fn seal(&self, file: SealedFile) {
         self.files.lock().sealed.push_back(file);
-        self.sealed_bell.ring();
+        self.notifier.notify();
     }
 
     /// Returns the oldest sealed file if it must be flushed now: the sealed files exceed
@@ -269,7 +269,7 @@ impl Pool {
     pub(crate) fn oldest_due(&self) -> Option<SealedFile> {
         let files = self.files.lock();
         let sealed_bytes: u64 = files.sealed.iter().map(|file| file.capacity).sum();
-        let lacks_room = files.starved || files.frugal || files.overdrafts > 0;
+        let lacks_room = files.starved || files.low_disk || files.cap_increments > 0;
         let is_due = sealed_bytes > self.bytes_kept || lacks_room;
         files.sealed.front().filter(|_| is_due).cloned()
     }
@@ -297,61 +297,65 @@ impl Pool {
     ///
     /// Returns false if the journal is at its cap and must release a file first. It takes no new
     /// file until the reservation ends.
-    pub(crate) fn lend(&self) -> Result<bool> {
+    pub(crate) fn reserve_for_compaction(&self) -> Result<bool> {
         let mut files = self.files.lock();
-        files.lent_bytes = self.file_bytes / 2;
+        files.reserved_bytes = self.file_bytes / 2;
         while let Some(surplus) = files.take_surplus(self.bytes_max) {
             let path = free_path(&self.dir, surplus.id);
-            let remove = || self.disk.remove_gently(&path, &|| self.lacks_room());
+            let remove = || {
+                self.disk
+                    .remove_gradually(&path, &|| self.is_short_of_space())
+            };
             MutexGuard::unlocked(&mut files, remove).during("remove", &path)?;
         }
         Ok(files.taken_bytes() <= self.bytes_max)
     }
 
-    pub(crate) fn end_loan(&self) {
-        let lent_bytes = std::mem::take(&mut self.files.lock().lent_bytes);
+    pub(crate) fn end_reservation(&self) {
+        let lent_bytes = std::mem::take(&mut self.files.lock().reserved_bytes);
         // A starved journal thread notifies the background thread whenever it wakes, and that
         // thread then calls this. Waking it without cause would make both spin.
         if lent_bytes > 0 {
-            self.room.notify_all();
+            self.space_available.notify_all();
         }
     }
 
     /// Returns whether the journal is starved and has waited long enough for its oldest file to be
     /// applied.
-    pub(crate) fn is_overdraft_due(&self, waited: Duration) -> bool {
+    pub(crate) fn should_exceed_cap(&self, waited: Duration) -> bool {
         let files = self.files.lock();
         files.starved
-            && waited >= OVERDRAFT_AFTER * 2u32.pow(files.overdrafts.min(OVERDRAFT_DOUBLED_MAX))
+            && waited
+                >= EXCEED_CAP_AFTER * 2u32.pow(files.cap_increments.min(EXCEED_CAP_DOUBLINGS_MAX))
     }
 
     /// Allows the journal one more increment of space, regardless of the cap.
-    pub(crate) fn overdraw(&self) {
+    pub(crate) fn exceed_cap(&self) {
         let mut files = self.files.lock();
-        files.overdrafts += 1;
-        files.allowed_bytes =
-            files.allowed_bytes.max(files.taken_bytes()) + OVERDRAFT_BYTES.max(self.file_bytes);
-        self.room.notify_all();
+        files.cap_increments += 1;
+        files.allowed_bytes = files.allowed_bytes.max(files.taken_bytes())
+            + EXCEED_CAP_STEP_BYTES.max(self.file_bytes);
+        self.space_available.notify_all();
     }
 
     /// Call after a file was released. Returns whether the journal was over its cap and is now
     /// within it.
-    pub(crate) fn end_overdraft(&self) -> bool {
+    pub(crate) fn restore_cap(&self) -> bool {
         let mut files = self.files.lock();
         let is_within = files.used_bytes <= self.bytes_max || files.sealed.is_empty();
         if is_within {
             files.allowed_bytes = 0;
         }
-        let was_beyond = files.overdrafts > 0;
+        let was_beyond = files.cap_increments > 0;
         // Flushing is making progress again, so the backoff is reset.
-        files.overdrafts = u32::from(was_beyond && !is_within);
+        files.cap_increments = u32::from(was_beyond && !is_within);
         was_beyond && is_within
     }
 
     /// Returns whether the journal is starved or disk space is low.
-    pub(crate) fn lacks_room(&self) -> bool {
+    pub(crate) fn is_short_of_space(&self) -> bool {
         let files = self.files.lock();
-        files.starved || files.frugal
+        files.starved || files.low_disk
     }
 
     /// Releases the oldest sealed file, which has been flushed.
@@ -362,20 +366,21 @@ impl Pool {
         };
         // The rename is not synced. If a crash undoes it, the records are replayed and found to be
         // covered by the checkpoints.
-        let free = let_go(&*self.disk, &self.dir, sealed.id)?;
+        let free = release_file(&*self.disk, &self.dir, sealed.id)?;
         files.used_bytes -= sealed.capacity;
         files.allowed_bytes = files.allowed_bytes.saturating_sub(sealed.capacity);
         if let Some(free) = free {
             self.keep_or_remove(&mut files, free)?;
         }
-        self.room.notify_all();
+        self.space_available.notify_all();
         Ok(())
     }
 
     /// Turns a dead segment that was an adopted journal file into a free file. Returns false if
     /// that is not possible; the caller must then remove it.
-    pub(crate) fn take_back(&self, segment: &Path) -> Result<bool> {
-        let has_room = |files: &Files| files.have_room_for(self.file_bytes, self.bytes_max);
+    pub(crate) fn recycle_segment(&self, segment: &Path) -> Result<bool> {
+        let has_room =
+            |files: &PoolState| files.can_keep_free_file(self.file_bytes, self.bytes_max);
         if !has_room(&self.files.lock()) {
             return Ok(false);
         }
@@ -385,12 +390,12 @@ impl Pool {
         };
         let mut header = [0; record::FILE_HEADER_BYTES as usize];
         read_full_at(&*file, &mut header, 0).during("read", segment)?;
-        let FileHeader::Valid { file: id, .. } = record::decode_file_header(&header) else {
+        let JournalFileHeader::Valid { file: id, .. } = record::decode_file_header(&header) else {
             return Ok(false);
         };
         // Another link means that the file is still in the journal, or is part of a copy of the
         // directory.
-        if file.names().during("stat", segment)? > 1 {
+        if file.link_count().during("stat", segment)? > 1 {
             return Ok(false);
         }
         let path = free_path(&self.dir, id);
@@ -410,8 +415,8 @@ impl Pool {
         Ok(true)
     }
 
-    fn keep_or_remove(&self, files: &mut Files, file: FreeFile) -> Result<()> {
-        let has_room = files.have_room_for(self.file_bytes, self.bytes_max);
+    fn keep_or_remove(&self, files: &mut PoolState, file: FreeFile) -> Result<()> {
+        let has_room = files.can_keep_free_file(self.file_bytes, self.bytes_max);
         if !has_room || file.bytes > self.file_bytes {
             return self.remove(file);
         }
@@ -426,11 +431,11 @@ impl Pool {
 
     /// Sets whether disk space is low. While it is, no free files are kept and sealed files are
     /// flushed without delay.
-    pub(crate) fn be_frugal(&self, frugal: bool) -> Result<()> {
+    pub(crate) fn set_low_disk(&self, frugal: bool) -> Result<()> {
         let mut files = self.files.lock();
-        files.frugal = frugal;
+        files.low_disk = frugal;
         if frugal {
-            self.sealed_bell.ring();
+            self.notifier.notify();
         }
         while let Some(free) = files.free.pop_if(|_| frugal) {
             self.remove(free)?;
@@ -441,7 +446,7 @@ impl Pool {
     /// Makes `take` return `None` instead of waiting for a file.
     pub(crate) fn stop(&self) {
         self.files.lock().stopped = true;
-        self.room.notify_all();
+        self.space_available.notify_all();
     }
 
     pub(crate) fn status(&self) -> PoolStatus {
@@ -455,7 +460,7 @@ impl Pool {
     }
 }
 
-impl Files {
+impl PoolState {
     fn free_bytes(&self) -> u64 {
         self.free.iter().map(|file| file.bytes).sum()
     }
@@ -468,21 +473,21 @@ impl Files {
 
     /// The part of the cap that is not available for free files.
     fn taken_bytes(&self) -> u64 {
-        self.used_bytes + self.lent_bytes
+        self.used_bytes + self.reserved_bytes
     }
 
     /// Whether one more free file may be kept.
-    fn have_room_for(&self, file_bytes: u64, bytes_max: u64) -> bool {
-        !self.frugal && self.taken_bytes() + self.free_bytes() + file_bytes <= bytes_max
+    fn can_keep_free_file(&self, file_bytes: u64, bytes_max: u64) -> bool {
+        !self.low_disk && self.taken_bytes() + self.free_bytes() + file_bytes <= bytes_max
     }
 }
 
 /// Takes a file out of use. It becomes a free file, unless it is also a segment; then only its
 /// journal name is removed.
-pub(crate) fn let_go(disk: &dyn Disk, dir: &Path, id: FileId) -> Result<Option<FreeFile>> {
+pub(crate) fn release_file(disk: &dyn Disk, dir: &Path, id: FileId) -> Result<Option<FreeFile>> {
     let path = used_path(dir, id);
     let file = disk.open(&path).during("open", &path)?;
-    if file.names().during("stat", &path)? > 1 {
+    if file.link_count().during("stat", &path)? > 1 {
         disk.remove(&path).during("remove", &path)?;
         // The segment is truncated when it dies, so a crash must not bring this name back.
         disk.sync_dir(dir).during("sync", dir)?;
@@ -495,7 +500,7 @@ pub(crate) fn let_go(disk: &dyn Disk, dir: &Path, id: FileId) -> Result<Option<F
 }
 
 /// Reads the length of a free file that was found at startup.
-pub(crate) fn found_free(disk: &dyn Disk, dir: &Path, id: FileId) -> Result<FreeFile> {
+pub(crate) fn stat_free_file(disk: &dyn Disk, dir: &Path, id: FileId) -> Result<FreeFile> {
     let path = free_path(dir, id);
     let bytes = disk
         .open(&path)
@@ -523,7 +528,7 @@ mod tests {
             FreeFile { id, bytes }
         });
         let (disk, free) = (Arc::new(RealDisk), free.collect());
-        let bell = Arc::new(Bell::default());
+        let bell = Arc::new(Notifier::default());
         let dir = dir.to_path_buf();
         Pool::new(disk, dir, &options, FileId(9), free, Vec::new(), bell).expect("it opens")
     }
@@ -533,7 +538,7 @@ mod tests {
         let dir = tempfile::tempdir().expect("a folder");
         let pool = pool(dir.path(), &[1, 2, 3]);
         assert_eq!(pool.status().free_bytes, 3 * FILE_BYTES);
-        assert!(pool.lend().expect("files can be removed"));
+        assert!(pool.reserve_for_compaction().expect("files can be removed"));
         assert_eq!(pool.status().free_bytes, 2 * FILE_BYTES);
         let left = std::fs::read_dir(dir.path()).expect("it is there").count();
         assert_eq!(left, 2);
@@ -546,17 +551,20 @@ mod tests {
         for _ in 0..2 {
             pool.take(0).expect("it can be created");
         }
-        assert!(pool.lend().expect("nothing to remove"));
+        assert!(pool.reserve_for_compaction().expect("nothing to remove"));
         std::thread::scope(|scope| {
             let third = scope.spawn(|| pool.take(0));
             while !pool.status().starved {
                 std::thread::yield_now();
             }
             assert_eq!(pool.status().used_bytes, 2 * FILE_BYTES);
-            pool.end_loan();
+            pool.end_reservation();
             let third = third.join().expect("no panic").expect("it can be created");
             assert!(third.is_some());
         });
-        assert!(!pool.lend().expect("nothing to remove"), "it is at its cap");
+        assert!(
+            !pool.reserve_for_compaction().expect("nothing to remove"),
+            "it is at its cap"
+        );
     }
 }

@@ -22,7 +22,7 @@ const KIND_END: u8 = 2;
 
 /// The result of decoding a file header.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum FileHeader {
+pub(crate) enum JournalFileHeader {
     /// A valid header: the file's generation, and the offset by which records must end.
     Valid { file: FileId, capacity: u64 },
     /// A header written by a newer release.
@@ -59,11 +59,11 @@ pub(crate) fn encode_file_header(file: FileId, capacity: u64) -> [u8; 40] {
     header
 }
 
-pub(crate) fn decode_file_header(bytes: &[u8]) -> FileHeader {
-    parse_file_header(bytes).unwrap_or(FileHeader::Bad)
+pub(crate) fn decode_file_header(bytes: &[u8]) -> JournalFileHeader {
+    parse_file_header(bytes).unwrap_or(JournalFileHeader::Bad)
 }
 
-fn parse_file_header(bytes: &[u8]) -> Option<FileHeader> {
+fn parse_file_header(bytes: &[u8]) -> Option<JournalFileHeader> {
     let summed = bytes.get(..32)?;
     let crc = bytes.get(32..36)?.try_get_u32_le().ok()?;
     if !summed.starts_with(&MAGIC) || crc32c::crc32c(summed) != crc {
@@ -72,13 +72,13 @@ fn parse_file_header(bytes: &[u8]) -> Option<FileHeader> {
     let mut fields = summed.get(8..)?;
     let format = fields.try_get_u16_le().ok()?;
     if format > FORMAT {
-        return Some(FileHeader::Newer { format });
+        return Some(JournalFileHeader::Newer { format });
     }
     fields.advance(6);
     let file = FileId(fields.try_get_u64_le().ok()?);
     let capacity = fields.try_get_u64_le().ok()?;
     // Offsets in a file are 32 bits wide.
-    (capacity <= u64::from(u32::MAX)).then_some(FileHeader::Valid { file, capacity })
+    (capacity <= u64::from(u32::MAX)).then_some(JournalFileHeader::Valid { file, capacity })
 }
 
 pub(crate) fn encode_record_header(out: &mut Vec<u8>, file: FileId, header: &RecordHeader) {
@@ -190,7 +190,11 @@ mod tests {
         for bit in 0..36 * 8 {
             let mut flipped = file_header;
             flipped[bit / 8] ^= 1 << (bit % 8);
-            assert_eq!(decode_file_header(&flipped), FileHeader::Bad, "bit {bit}");
+            assert_eq!(
+                decode_file_header(&flipped),
+                JournalFileHeader::Bad,
+                "bit {bit}"
+            );
         }
     }
 
@@ -200,7 +204,10 @@ mod tests {
         header[8] = 2;
         let crc = crc32c::crc32c(&header[..32]);
         header[32..36].copy_from_slice(&crc.to_le_bytes());
-        assert_eq!(decode_file_header(&header), FileHeader::Newer { format: 2 });
+        assert_eq!(
+            decode_file_header(&header),
+            JournalFileHeader::Newer { format: 2 }
+        );
     }
 
     #[test]

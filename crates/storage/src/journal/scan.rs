@@ -11,10 +11,10 @@ use std::path::Path;
 
 use bytes::Bytes;
 
-use super::record::{self, FileHeader, RecordHeader};
-use super::sparse_index::Landmarks;
+use super::record::{self, JournalFileHeader, RecordHeader};
+use super::sparse_index::SparseIndex;
 use crate::disk::{DiskFile, read_full_at};
-use crate::error::{During, Result, StorageError};
+use crate::error::{IoContext, Result, StorageError};
 use crate::location::{FileId, Position, StreamId};
 
 /// Bytes read in one call, unless a record is larger.
@@ -43,24 +43,24 @@ pub(crate) struct Scan {
     /// Whether the file has an end mark, or no space left for one.
     pub(crate) ended: bool,
     pub(crate) records: u64,
-    pub(crate) last: HashMap<StreamId, u64>,
-    pub(crate) landmarks: Landmarks,
+    pub(crate) last_indexes: HashMap<StreamId, u64>,
+    pub(crate) sparse_index: SparseIndex,
 }
 
 /// Whether a file is the newest one. Only that one can have a torn tail, because a file is synced
 /// to its end before the next one is started.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Age {
+pub(crate) enum FileAge {
     Newest,
     Older,
 }
 
 /// A journal file that is being read.
 pub(crate) struct Scanner<'a> {
-    window: Window<'a>,
+    window: ReadWindow<'a>,
     path: &'a Path,
     id: FileId,
-    age: Age,
+    age: FileAge,
 }
 
 impl<'a> Scanner<'a> {
@@ -68,10 +68,10 @@ impl<'a> Scanner<'a> {
         file: &'a dyn DiskFile,
         path: &'a Path,
         id: FileId,
-        age: Age,
+        age: FileAge,
     ) -> Result<Self> {
         let len = file.len().during("stat", path)?;
-        let window = Window {
+        let window = ReadWindow {
             file,
             len,
             start: 0,
@@ -99,8 +99,8 @@ impl<'a> Scanner<'a> {
             capacity,
             ended: false,
             records: 0,
-            last: HashMap::new(),
-            landmarks: Landmarks::default(),
+            last_indexes: HashMap::new(),
+            sparse_index: SparseIndex::default(),
         };
         while let Some(header) = self.next_header(scan.end, capacity)? {
             if header.end {
@@ -108,13 +108,13 @@ impl<'a> Scanner<'a> {
                 break;
             }
             let Some(payload) = self.payload(scan.end, &header)? else {
-                self.forbid_damage(scan.end, "record checksum mismatch")?;
+                self.fail_if_damaged(scan.end, "record checksum mismatch")?;
                 break;
             };
-            let last = scan.last.entry(header.stream).or_default();
+            let last = scan.last_indexes.entry(header.stream).or_default();
             *last = header.index.max(*last);
             scan.records += 1;
-            scan.landmarks.pass(scan.end);
+            scan.sparse_index.add_record(scan.end);
             visit(self.record(scan.end, &header, payload))?;
             scan.end += record::record_bytes(u64::from(header.len));
         }
@@ -151,16 +151,16 @@ impl<'a> Scanner<'a> {
     fn capacity(&mut self) -> Result<Option<u64>> {
         let bytes = self.read(0, record::FILE_HEADER_BYTES)?.unwrap_or_default();
         match record::decode_file_header(bytes) {
-            FileHeader::Valid { file, capacity } if file == self.id => Ok(Some(capacity)),
-            FileHeader::Newer { format } => Err(StorageError::NewerFormat {
+            JournalFileHeader::Valid { file, capacity } if file == self.id => Ok(Some(capacity)),
+            JournalFileHeader::Newer { format } => Err(StorageError::NewerFormat {
                 path: self.path.to_path_buf(),
                 found: format,
                 known: record::FORMAT,
             }),
             // If its new header was not durable, a recycled file still has that of its previous
             // generation.
-            FileHeader::Valid { .. } | FileHeader::Bad => {
-                self.forbid_damage(0, "invalid journal file header")?;
+            JournalFileHeader::Valid { .. } | JournalFileHeader::Bad => {
+                self.fail_if_damaged(0, "invalid journal file header")?;
                 Ok(None)
             }
         }
@@ -175,7 +175,7 @@ impl<'a> Scanner<'a> {
         let bytes = self.read(offset, record::RECORD_HEADER_BYTES)?;
         let header = bytes.and_then(|bytes| record::decode_record_header(bytes, id));
         if header.is_none() {
-            self.forbid_damage(offset, "invalid record header")?;
+            self.fail_if_damaged(offset, "invalid record header")?;
         }
         Ok(header)
     }
@@ -190,8 +190,8 @@ impl<'a> Scanner<'a> {
 
     /// Returns an error if the invalid data at `offset` was durable once, and so is not a torn
     /// tail.
-    fn forbid_damage(&mut self, offset: u64, what: &'static str) -> Result<()> {
-        if self.age == Age::Newest && !self.vouched(offset)? {
+    fn fail_if_damaged(&mut self, offset: u64, what: &'static str) -> Result<()> {
+        if self.age == FileAge::Newest && !self.was_synced(offset)? {
             return Ok(());
         }
         Err(StorageError::Corrupt {
@@ -203,12 +203,12 @@ impl<'a> Scanner<'a> {
 
     /// Returns whether a later record of this generation shows that the file was durable beyond
     /// `offset`.
-    fn vouched(&mut self, offset: u64) -> Result<bool> {
+    fn was_synced(&mut self, offset: u64) -> Result<bool> {
         let id = self.id;
         let step = record::ALIGNMENT as usize;
         let mut start = offset + record::ALIGNMENT;
         loop {
-            let window = self.window.from(start).during("read", self.path)?;
+            let window = self.window.read_from(start).during("read", self.path)?;
             let headers = window
                 .windows(record::RECORD_HEADER_BYTES as usize)
                 .step_by(step);
@@ -233,7 +233,7 @@ impl<'a> Scanner<'a> {
 }
 
 /// A sliding buffer over a file, for one sequential reader.
-struct Window<'a> {
+struct ReadWindow<'a> {
     file: &'a dyn DiskFile,
     /// Length of the file.
     len: u64,
@@ -241,7 +241,7 @@ struct Window<'a> {
     bytes: Vec<u8>,
 }
 
-impl Window<'_> {
+impl ReadWindow<'_> {
     /// Returns the requested bytes, or `None` if the file is too short.
     fn get(&mut self, offset: u64, len: u64) -> io::Result<Option<&[u8]>> {
         if offset.saturating_add(len) > self.len {
@@ -256,7 +256,7 @@ impl Window<'_> {
     }
 
     /// Returns `WINDOW_BYTES` from `offset` on; fewer or none at the end of the file.
-    fn from(&mut self, offset: u64) -> io::Result<&[u8]> {
+    fn read_from(&mut self, offset: u64) -> io::Result<&[u8]> {
         self.fill(offset, WINDOW_BYTES)?;
         Ok(&self.bytes)
     }

@@ -9,11 +9,11 @@ const DISTANCE_BYTES: u32 = 16 << 10;
 
 /// The start offsets of some records, in order. The first record is always included.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Landmarks(Vec<u32>);
+pub(crate) struct SparseIndex(Vec<u32>);
 
-impl Landmarks {
+impl SparseIndex {
     /// Takes the offset of the next record, and indexes it if it is far enough from the last entry.
-    pub(crate) fn pass(&mut self, start: u64) {
+    pub(crate) fn add_record(&mut self, start: u64) {
         // Files stay below 4 GiB by the bounds of `Options`.
         let start = u32::try_from(start).unwrap_or(u32::MAX);
         let is_far = |last: &u32| start - last >= DISTANCE_BYTES;
@@ -23,7 +23,7 @@ impl Landmarks {
     }
 
     /// Returns the last indexed offset that is not greater than `offset`.
-    pub(crate) fn before(&self, offset: u32) -> Option<u32> {
+    pub(crate) fn floor(&self, offset: u32) -> Option<u32> {
         let passed = self.0.partition_point(|start| *start <= offset);
         self.0.get(passed.checked_sub(1)?).copied()
     }
@@ -33,7 +33,7 @@ impl Landmarks {
     }
 }
 
-impl FromIterator<u32> for Landmarks {
+impl FromIterator<u32> for SparseIndex {
     fn from_iter<I: IntoIterator<Item = u32>>(offsets: I) -> Self {
         Self(offsets.into_iter().collect())
     }
@@ -45,14 +45,14 @@ mod tests {
 
     #[test]
     fn a_search_begins_at_a_record_near_by_however_many_there_are() {
-        let mut landmarks = Landmarks::default();
+        let mut landmarks = SparseIndex::default();
         (40..1_000_000)
             .step_by(48)
-            .for_each(|start| landmarks.pass(start));
+            .for_each(|start| landmarks.add_record(start));
         assert!(landmarks.offsets().len() <= 1_000_000 / DISTANCE_BYTES as usize + 1);
-        assert_eq!(landmarks.before(39), None);
+        assert_eq!(landmarks.floor(39), None);
         for offset in [40, 87, 500_000, 1_100_000] {
-            let start = landmarks.before(offset).expect("the first record is one");
+            let start = landmarks.floor(offset).expect("the first record is one");
             assert!(start <= offset && (start - 40).is_multiple_of(48));
             assert!(offset - start < DISTANCE_BYTES + 48 || offset > 1_000_000);
         }

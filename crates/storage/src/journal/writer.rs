@@ -7,12 +7,12 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Instant;
 
-use super::append_queue::{Pending, PendingRecord, Taken, Waiting};
+use super::append_queue::{AppendQueue, PendingAppend, PendingRecord, WakeReason};
 use super::pool::{FreshFile, Pool, SealedFile};
 use super::record::{self, RecordHeader};
-use super::sparse_index::Landmarks;
+use super::sparse_index::SparseIndex;
 use crate::disk::{DiskFile, write_all_at};
-use crate::error::{During, Result, StorageError};
+use crate::error::{IoContext, Result, StorageError};
 use crate::location::{FileId, Position, StreamId};
 use crate::manifest::Manifest;
 use crate::owner::{FlushSink, Flushed};
@@ -25,20 +25,20 @@ const GROWTH_BYTES: u64 = 1 << 20;
 const LARGE_WRITE_BYTES: u64 = GROWTH_BYTES / 16;
 const PADDING: [u8; record::ALIGNMENT as usize] = [0; record::ALIGNMENT as usize];
 
-pub(super) struct Writer<T> {
-    waiting: Arc<Waiting<T>>,
+pub(super) struct JournalWriter<T> {
+    append_queue: Arc<AppendQueue<T>>,
     pool: Arc<Pool>,
     manifest: Arc<Manifest>,
     sink: Arc<dyn FlushSink<T>>,
     /// Records that were taken from the append queue and are not written yet.
-    queue: VecDeque<Pending<T>>,
-    active: Option<Active>,
+    queue: VecDeque<PendingAppend<T>>,
+    active: Option<ActiveFile>,
     /// The records and markers to report after the next sync.
     done: Vec<Flushed<T>>,
 }
 
 /// The file that is being written.
-struct Active {
+struct ActiveFile {
     fresh: FreshFile,
     /// Where the next record begins.
     end: u64,
@@ -47,21 +47,21 @@ struct Active {
     /// Everything before this offset is durable. It is 0 in a new file, whose header is not synced
     /// yet.
     synced: u64,
-    last: HashMap<StreamId, u64>,
-    landmarks: Landmarks,
+    last_indexes: HashMap<StreamId, u64>,
+    sparse_index: SparseIndex,
     /// A reused buffer for encoding record headers.
-    head: Vec<u8>,
+    header_buffer: Vec<u8>,
 }
 
-impl<T: Send + 'static> Writer<T> {
+impl<T: Send + 'static> JournalWriter<T> {
     pub(super) fn new(
-        waiting: Arc<Waiting<T>>,
+        waiting: Arc<AppendQueue<T>>,
         pool: Arc<Pool>,
         manifest: Arc<Manifest>,
         sink: Arc<dyn FlushSink<T>>,
     ) -> Self {
         Self {
-            waiting,
+            append_queue: waiting,
             pool,
             manifest,
             sink,
@@ -74,37 +74,37 @@ impl<T: Send + 'static> Writer<T> {
     /// Runs until the journal is closed and empty, or until it fails.
     pub(super) fn run(mut self) -> Result<()> {
         loop {
-            match self.waiting.take(&mut self.queue) {
-                Taken::Records => self.turn()?,
-                Taken::SealRequest => self.seal()?,
+            match self.append_queue.take(&mut self.queue) {
+                WakeReason::Records => self.write_batch()?,
+                WakeReason::SealRequest => self.seal()?,
                 // With the end mark, a restart after a clean stop treats any invalid record as
                 // damage.
-                Taken::Closed => {
+                WakeReason::Closed => {
                     let active = self.active.as_mut();
                     return active.map_or(Ok(()), |active| active.write_end(&self.manifest));
                 }
-                Taken::Poisoned => return Ok(()),
+                WakeReason::Poisoned => return Ok(()),
             }
         }
     }
 
     /// Writes, syncs and reports the records that fit in the active file. Then opens the next file
     /// if a record did not fit.
-    fn turn(&mut self) -> Result<()> {
+    fn write_batch(&mut self) -> Result<()> {
         while let Some(pending) = self.queue.pop_front_if(|next| fits(&self.active, next)) {
-            self.place(pending)?;
+            self.buffer_record(pending)?;
         }
         self.write()?;
         self.report();
-        let Some(blocked_bytes) = self.queue.front().and_then(Pending::file_bytes) else {
+        let Some(blocked_bytes) = self.queue.front().and_then(PendingAppend::file_bytes) else {
             return Ok(());
         };
         self.seal()?;
         self.open(blocked_bytes)
     }
 
-    fn place(&mut self, pending: Pending<T>) -> Result<()> {
-        let Pending {
+    fn buffer_record(&mut self, pending: PendingAppend<T>) -> Result<()> {
+        let PendingAppend {
             tag,
             stream,
             index,
@@ -130,13 +130,13 @@ impl<T: Send + 'static> Writer<T> {
         };
         let began = Instant::now();
         active.write()?;
-        self.pool.sync_clock.took(began.elapsed());
+        self.pool.sync_histogram.record(began.elapsed());
         self.manifest
             .note_journal(active.fresh.id, active.last_record);
         let records = self.done.iter().filter_map(|flushed| flushed.at);
         let (count, bytes) =
             records.fold((0, 0), |(n, bytes), at| (n + 1, bytes + u64::from(at.len)));
-        self.waiting.synced(count, bytes);
+        self.append_queue.synced(count, bytes);
         Ok(())
     }
 
@@ -153,13 +153,13 @@ impl<T: Send + 'static> Writer<T> {
             return Ok(());
         };
         active.write_end(&self.manifest)?;
-        let last = active.last.into_iter().collect();
+        let last = active.last_indexes.into_iter().collect();
         self.pool.seal(SealedFile {
             id: active.fresh.id,
             capacity: active.fresh.capacity,
             end: active.end,
-            landmarks: active.landmarks,
-            last,
+            sparse_index: active.sparse_index,
+            last_indexes: last,
         });
         Ok(())
     }
@@ -168,14 +168,14 @@ impl<T: Send + 'static> Writer<T> {
         // The pool may be stopped during the wait. No queued record has been reported as durable.
         let stopped = StorageError::WrongState("shut down while its journal was full");
         let fresh = self.pool.take(record_bytes)?.ok_or(stopped)?;
-        self.active = Some(Active {
+        self.active = Some(ActiveFile {
             fresh,
             end: record::FILE_HEADER_BYTES,
             last_record: record::FILE_HEADER_BYTES,
             synced: 0,
-            last: HashMap::new(),
-            landmarks: Landmarks::default(),
-            head: Vec::new(),
+            last_indexes: HashMap::new(),
+            sparse_index: SparseIndex::default(),
+            header_buffer: Vec::new(),
         });
         Ok(())
     }
@@ -195,16 +195,16 @@ impl FreshFile {
     }
 }
 
-impl Active {
+impl ActiveFile {
     /// Bytes of records that no sync has covered.
     fn unsynced_bytes(&self) -> u64 {
         self.end - self.synced.max(record::FILE_HEADER_BYTES)
     }
 
     fn append(&mut self, stream: StreamId, index: u64, record: PendingRecord) -> Result<Position> {
-        let last = self.last.entry(stream).or_default();
+        let last = self.last_indexes.entry(stream).or_default();
         *last = index.max(*last);
-        self.landmarks.pass(self.end);
+        self.sparse_index.add_record(self.end);
         let header = RecordHeader {
             stream,
             index,
@@ -215,9 +215,9 @@ impl Active {
         };
         let file_bytes = record::record_bytes(record.bytes);
         let padding = file_bytes - record::RECORD_HEADER_BYTES - record.bytes;
-        self.head.clear();
-        record::encode_record_header(&mut self.head, self.fresh.id, &header);
-        self.fresh.push(&self.head)?;
+        self.header_buffer.clear();
+        record::encode_record_header(&mut self.header_buffer, self.fresh.id, &header);
+        self.fresh.push(&self.header_buffer)?;
         for part in record.payload.parts() {
             self.fresh.push(part)?;
         }
@@ -271,7 +271,7 @@ impl Active {
     }
 }
 
-fn fits<T>(active: &Option<Active>, next: &Pending<T>) -> bool {
+fn fits<T>(active: &Option<ActiveFile>, next: &PendingAppend<T>) -> bool {
     let Some(bytes) = next.file_bytes() else {
         return true;
     };

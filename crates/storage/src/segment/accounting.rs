@@ -6,19 +6,19 @@ use super::{SegmentUsage, StoreUsage, format};
 
 /// The counters of all segments of a store.
 #[derive(Debug, Default)]
-pub(super) struct Account {
-    segments: BTreeMap<u32, Census>,
+pub(super) struct StoreAccounting {
+    segments: BTreeMap<u32, SegmentCounters>,
     /// Totals over all segments, so that a release has to visit only one of them.
     live_frame_bytes: u64,
     file_bytes: u64,
-    condemned_bytes: u64,
+    pending_delete_bytes: u64,
     /// Whether the store is queued for compaction.
     pub(super) queued: bool,
 }
 
 /// What was found when a segment was loaded.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Survey {
+pub(super) struct SegmentSummary {
     pub(super) items: u64,
     /// Their bytes, without headers.
     pub(super) item_bytes: u64,
@@ -28,13 +28,13 @@ pub(super) struct Survey {
 }
 
 #[derive(Debug, Clone, Copy, Default)]
-struct Census {
+struct SegmentCounters {
     /// Whether the segment has been loaded since the start.
-    surveyed: bool,
+    loaded: bool,
     /// Whether it has an unreadable item, which prevents its compaction.
-    stuck: bool,
+    has_unreadable_item: bool,
     /// Whether it is dead and only waits to be removed.
-    is_condemned: bool,
+    is_pending_delete: bool,
     /// Whether it was a journal file.
     is_adopted: bool,
     live_items: u64,
@@ -44,18 +44,18 @@ struct Census {
     file_bytes: u64,
 }
 
-impl Account {
+impl StoreAccounting {
     /// Adds a segment that exists but has not been loaded.
-    pub(super) fn found(&mut self, segment: u32) {
-        self.segments.insert(segment, Census::default());
+    pub(super) fn add_unloaded(&mut self, segment: u32) {
+        self.segments.insert(segment, SegmentCounters::default());
     }
 
     /// Sets the contents of a loaded segment. All its items count as live until they are released.
-    pub(super) fn surveyed(&mut self, segment: u32, found: Survey) {
-        let census = Census {
-            surveyed: true,
-            stuck: false,
-            is_condemned: false,
+    pub(super) fn set_loaded(&mut self, segment: u32, found: SegmentSummary) {
+        let census = SegmentCounters {
+            loaded: true,
+            has_unreadable_item: false,
+            is_pending_delete: false,
             is_adopted: found.is_adopted,
             live_items: found.items,
             live_bytes: found.item_bytes,
@@ -71,21 +71,21 @@ impl Account {
         self.forget(earlier);
     }
 
-    fn forget(&mut self, census: Option<Census>) {
+    fn forget(&mut self, census: Option<SegmentCounters>) {
         let Some(census) = census else { return };
         self.live_frame_bytes -= census.live_frame_bytes();
         self.file_bytes -= census.file_bytes;
-        if census.is_condemned {
-            self.condemned_bytes -= census.file_bytes;
+        if census.is_pending_delete {
+            self.pending_delete_bytes -= census.file_bytes;
         }
     }
 
-    pub(super) fn added(&mut self, segment: u32, item_bytes: u64, frame_bytes: u64) {
+    pub(super) fn add_item(&mut self, segment: u32, item_bytes: u64, frame_bytes: u64) {
         let census = self.segments.entry(segment).or_default();
-        if std::mem::take(&mut census.is_condemned) {
-            self.condemned_bytes -= census.file_bytes;
+        if std::mem::take(&mut census.is_pending_delete) {
+            self.pending_delete_bytes -= census.file_bytes;
         }
-        census.surveyed = true;
+        census.loaded = true;
         census.live_items += 1;
         census.live_bytes += item_bytes;
         census.item_bytes += item_bytes;
@@ -95,7 +95,7 @@ impl Account {
     }
 
     /// Counts an item as dead. Returns whether it was the last live item of its segment.
-    pub(super) fn released(&mut self, segment: u32, item_bytes: u64) -> bool {
+    pub(super) fn release_item(&mut self, segment: u32, item_bytes: u64) -> bool {
         let Some(census) = self
             .segments
             .get_mut(&segment)
@@ -113,9 +113,9 @@ impl Account {
     }
 
     /// Counts all items as dead. Returns all segments.
-    pub(super) fn released_all(&mut self) -> Vec<u32> {
+    pub(super) fn release_all(&mut self) -> Vec<u32> {
         for census in self.segments.values_mut() {
-            census.surveyed = true;
+            census.loaded = true;
             census.live_items = 0;
             census.live_bytes = 0;
         }
@@ -124,7 +124,7 @@ impl Account {
     }
 
     /// Counts all items of the segment as dead, whether or not they were released.
-    pub(super) fn killed(&mut self, segment: u32) {
+    pub(super) fn release_segment(&mut self, segment: u32) {
         if let Some(census) = self.segments.get_mut(&segment) {
             self.live_frame_bytes -= census.live_frame_bytes();
             (census.live_items, census.live_bytes) = (0, 0);
@@ -132,34 +132,34 @@ impl Account {
     }
 
     /// Excludes the segment from compaction. It stays until all its items are dead.
-    pub(super) fn is_stuck(&mut self, segment: u32) {
+    pub(super) fn mark_unreadable(&mut self, segment: u32) {
         if let Some(census) = self.segments.get_mut(&segment) {
-            census.stuck = true;
+            census.has_unreadable_item = true;
         }
     }
 
     /// Returns whether the segments take more than twice the live bytes plus the allowance.
-    pub(super) fn is_wasteful(&self, dead_bytes_allowed: u64) -> bool {
-        self.file_bytes - self.condemned_bytes > 2 * self.live_frame_bytes + dead_bytes_allowed
+    pub(super) fn needs_compaction(&self, dead_bytes_allowed: u64) -> bool {
+        self.file_bytes - self.pending_delete_bytes > 2 * self.live_frame_bytes + dead_bytes_allowed
     }
 
     /// Returns the segment with the smallest live fraction, if that is less than half.
-    pub(super) fn victim(&self) -> Option<u32> {
+    pub(super) fn emptiest_segment(&self) -> Option<u32> {
         let half_dead = self.segments.iter().filter(|(_, census)| {
-            census.surveyed
-                && !census.stuck
-                && !census.is_condemned
+            census.loaded
+                && !census.has_unreadable_item
+                && !census.is_pending_delete
                 && 2 * census.live_frame_bytes() < census.file_bytes
         });
         let per_mille =
-            |census: &Census| census.live_frame_bytes() * 1000 / census.file_bytes.max(1);
+            |census: &SegmentCounters| census.live_frame_bytes() * 1000 / census.file_bytes.max(1);
         half_dead
             .min_by_key(|(_, census)| per_mille(census))
             .map(|(segment, _)| *segment)
     }
 
     /// Returns the usage of each segment.
-    pub(super) fn each(&self) -> Vec<SegmentUsage> {
+    pub(super) fn usage_by_segment(&self) -> Vec<SegmentUsage> {
         let usage = self.segments.iter().map(|(segment, census)| SegmentUsage {
             segment: *segment,
             live_items: census.live_items,
@@ -178,24 +178,24 @@ impl Account {
     pub(super) fn is_dead(&self, segment: u32) -> bool {
         self.segments
             .get(&segment)
-            .is_some_and(|census| census.surveyed && census.live_items == 0)
+            .is_some_and(|census| census.loaded && census.live_items == 0)
     }
 
     /// Marks a dead segment as a pending delete. Returns false if it is not dead or was marked
     /// before. Appending an item clears the mark.
-    pub(super) fn condemn(&mut self, segment: u32) -> bool {
-        let is_due = self.is_dead(segment) && !self.is_condemned(segment);
+    pub(super) fn mark_pending_delete(&mut self, segment: u32) -> bool {
+        let is_due = self.is_dead(segment) && !self.is_pending_delete(segment);
         if let Some(census) = self.segments.get_mut(&segment).filter(|_| is_due) {
-            census.is_condemned = true;
-            self.condemned_bytes += census.file_bytes;
+            census.is_pending_delete = true;
+            self.pending_delete_bytes += census.file_bytes;
         }
         is_due
     }
 
-    pub(super) fn is_condemned(&self, segment: u32) -> bool {
+    pub(super) fn is_pending_delete(&self, segment: u32) -> bool {
         self.segments
             .get(&segment)
-            .is_some_and(|census| census.is_condemned)
+            .is_some_and(|census| census.is_pending_delete)
     }
 
     pub(super) fn remove(&mut self, segment: u32) {
@@ -219,8 +219,8 @@ impl Account {
         self.segments.len() as u64
     }
 
-    pub(super) fn unsurveyed(&self) -> Vec<u32> {
-        let unknown = self.segments.iter().filter(|(_, census)| !census.surveyed);
+    pub(super) fn unloaded(&self) -> Vec<u32> {
+        let unknown = self.segments.iter().filter(|(_, census)| !census.loaded);
         unknown.map(|(segment, _)| *segment).collect()
     }
 
@@ -237,7 +237,7 @@ impl Account {
     }
 }
 
-impl Census {
+impl SegmentCounters {
     /// Bytes that the live items would take in a segment of their own.
     fn live_frame_bytes(&self) -> u64 {
         self.live_bytes + self.live_items * format::ITEM_HEADER_BYTES

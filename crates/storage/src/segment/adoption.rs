@@ -6,16 +6,16 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use super::accounting::Survey;
-use super::format::{self, Entry, Records};
-use super::open_files::Key;
-use super::read_buffer::Run;
+use super::accounting::SegmentSummary;
+use super::format::{self, FooterEntry, RecordIndex};
+use super::open_files::SegmentKey;
+use super::read_buffer::SegmentBuffer;
 use super::reader::SegmentFile;
-use super::records::Stretch;
-use super::writer::Writer;
+use super::records::RecordRanges;
+use super::writer::SegmentWriter;
 use super::{SegmentStore, Store};
 use crate::disk::write_all_at;
-use crate::error::{During, Result};
+use crate::error::{IoContext, Result};
 use crate::journal::pool::SealedFile;
 use crate::location::{Location, StoreId};
 
@@ -34,7 +34,7 @@ impl SegmentStore {
         store: StoreId,
         sealed: &SealedFile,
         path: &Path,
-        entries: &[Entry],
+        entries: &[FooterEntry],
     ) -> Result<Option<u32>> {
         loop {
             let held = self.store_or_new(store);
@@ -49,33 +49,33 @@ impl SegmentStore {
         &self,
         store: StoreId,
         held: &Store,
-        writer: &mut Writer,
+        writer: &mut SegmentWriter,
         (sealed, path): (&SealedFile, &Path),
-        entries: &[Entry],
+        entries: &[FooterEntry],
     ) -> Result<Option<u32>> {
         if !writer.loaded {
             self.load_newest(store, held, writer)?;
         }
-        let key = (store, writer.next());
+        let key = (store, writer.next_sequence());
         if !self.write_adoption(key, sealed, path, entries)? {
             return Ok(None);
         }
         // Only the newest segment may be without a footer.
         writer.close(&self.files)?;
-        if !self.name(key, path)? {
+        if !self.link_as_segment(key, path)? {
             return Ok(None);
         }
-        writer.load_nothing(key.1);
+        writer.start_after(key.1);
         let file = self.files.get(key).during("open", path)?;
         let bytes = file.len().during("stat", path)?;
-        self.files.note(key, &*file, bytes)?;
-        let found = Survey {
+        self.files.note_durable(key, &*file, bytes)?;
+        let found = SegmentSummary {
             items: entries.len() as u64,
             item_bytes: entries.iter().map(|entry| u64::from(entry.len)).sum(),
             file_bytes: sealed.end_with_mark(),
             is_adopted: true,
         };
-        held.account.lock().surveyed(key.1, found);
+        held.accounting.lock().set_loaded(key.1, found);
         Ok(Some(key.1))
     }
 
@@ -84,19 +84,19 @@ impl SegmentStore {
     /// its other live items are copied.
     fn write_adoption(
         &self,
-        key: Key,
+        key: SegmentKey,
         sealed: &SealedFile,
         path: &Path,
-        entries: &[Entry],
+        entries: &[FooterEntry],
     ) -> Result<bool> {
         let file = self.files.disk().open(path).during("open", path)?;
-        if file.names().during("stat", path)? > 1 {
+        if file.link_count().during("stat", path)? > 1 {
             return Ok(false);
         }
         let end = sealed.end_with_mark();
-        let records = Records {
+        let records = RecordIndex {
             file: sealed.id,
-            landmarks: sealed.landmarks.clone(),
+            sparse_index: sealed.sparse_index.clone(),
         };
         let footer = format::encode_adoption(key, entries, &records, end);
         file.set_len(end).during("truncate", path)?;
@@ -106,7 +106,7 @@ impl SegmentStore {
 
     /// Durably links the file under a segment name. Returns false if hard links are not supported.
     /// This is the last step, so a file with that name always has a complete footer.
-    fn name(&self, key: Key, path: &Path) -> Result<bool> {
+    fn link_as_segment(&self, key: SegmentKey, path: &Path) -> Result<bool> {
         match self.files.disk().link(path, &self.files.path(key)) {
             Err(error) if is_refused(&error) => {
                 tracing::info!(%error, "file system does not support hard links; copying journal files instead");
@@ -129,18 +129,21 @@ impl SegmentStore {
         segment: &SegmentFile,
         first: &Location,
         bytes_max: usize,
-    ) -> Result<Run> {
-        let records = self.records_of(segment)?;
-        let start = records.landmarks.before(first.offset);
+    ) -> Result<SegmentBuffer> {
+        let records = self.record_index(segment)?;
+        let start = records.sparse_index.floor(first.offset);
         let start = start.unwrap_or(first.offset);
         let item_start = (first.offset - start) as usize;
         let mut len = item_start + bytes_max.max(first.len as usize);
         loop {
             let bytes = segment.read(start.into(), len as u64)?;
-            let Stretch { whole, cut } = Stretch::of(&bytes, records.file);
+            let RecordRanges {
+                intact: whole,
+                truncated: cut,
+            } = RecordRanges::scan(&bytes, records.file);
             let longer = cut.filter(|cut| cut.contains(&item_start) && cut.end > len);
             let Some(longer) = longer else {
-                return Ok(Run {
+                return Ok(SegmentBuffer {
                     segment: first.segment,
                     start,
                     bytes: bytes.into(),
@@ -151,13 +154,13 @@ impl SegmentStore {
         }
     }
 
-    fn records_of(&self, segment: &SegmentFile) -> Result<Arc<Records>> {
-        if let Some(records) = self.files.records(segment.key) {
+    fn record_index(&self, segment: &SegmentFile) -> Result<Arc<RecordIndex>> {
+        if let Some(records) = self.files.cached_record_index(segment.key) {
             return Ok(records);
         }
         let missing = || segment.damage(0, "invalid segment (a former journal file)");
-        let records = Arc::new(segment.records()?.ok_or_else(missing)?);
-        self.files.keep_records(segment.key, &records);
+        let records = Arc::new(segment.read_record_index()?.ok_or_else(missing)?);
+        self.files.cache_record_index(segment.key, &records);
         Ok(records)
     }
 }

@@ -2,23 +2,23 @@
 
 use bytes::Bytes;
 
-use super::format::{self, Entry, FileHeader, ItemHeader, Kind};
-use super::open_files::Key;
+use super::format::{self, FooterEntry, ItemHeader, SegmentHeader, SegmentKind};
+use super::open_files::SegmentKey;
 use super::reader::ADOPTED_FOOTER;
-use super::records::{self, Stretch};
-use crate::damage::Walk;
+use super::records::{self, RecordRanges};
+use crate::damage::FileCheck;
 use crate::error::{Result, StorageError};
 use crate::journal::record;
 use crate::location::FileId;
 
 /// Passes every readable item to `show`, and records every damaged range.
 pub(crate) fn walk(
-    walk: &mut Walk<'_>,
-    key: Key,
+    walk: &mut FileCheck<'_>,
+    key: SegmentKey,
     may_be_torn: bool,
     mut show: impl FnMut(u64, u64, Bytes),
 ) -> Result<()> {
-    if let Some(adopted) = Adopted::find(walk.bytes, key) {
+    if let Some(adopted) = AdoptedHeader::find(walk.bytes, key) {
         adopted.walk(walk, show);
         return Ok(());
     }
@@ -26,18 +26,18 @@ pub(crate) fn walk(
     let is_open = end.is_none() && may_be_torn;
     let end = end.unwrap_or(walk.bytes.len() as u64);
     match format::decode_file_header(walk.bytes) {
-        FileHeader::Valid { store, segment, .. } if (store, segment) == key => {}
-        FileHeader::Newer { format } => {
+        SegmentHeader::Valid { store, segment, .. } if (store, segment) == key => {}
+        SegmentHeader::Newer { format } => {
             return Err(StorageError::NewerFormat {
                 path: walk.path.to_path_buf(),
                 found: format,
                 known: format::FORMAT,
             });
         }
-        FileHeader::Valid { .. } | FileHeader::Bad => {
+        SegmentHeader::Valid { .. } | SegmentHeader::Bad => {
             let next = next_item(walk.bytes, format::FILE_HEADER_BYTES, end);
             if next.is_some() || !is_open {
-                walk.damaged(0, next, "invalid segment header");
+                walk.add_damage(0, next, "invalid segment header");
             }
         }
     }
@@ -50,7 +50,7 @@ pub(crate) fn walk(
         }
         let next = next_item(walk.bytes, at + format::ALIGNMENT, end);
         if next.is_some() || !is_open {
-            walk.damaged(at, next.or(Some(end)), "invalid segment item");
+            walk.add_damage(at, next.or(Some(end)), "invalid segment item");
         }
         let Some(next) = next else { break };
         at = next;
@@ -81,22 +81,25 @@ fn next_item(bytes: &Bytes, from: u64, end: u64) -> Option<u64> {
 }
 
 /// The segment header of an adopted journal file, which comes after its records.
-struct Adopted {
+struct AdoptedHeader {
     header: usize,
     items: u32,
 }
 
-impl Adopted {
-    fn find(bytes: &Bytes, key: Key) -> Option<Self> {
-        if matches!(format::decode_file_header(bytes), FileHeader::Valid { .. }) {
+impl AdoptedHeader {
+    fn find(bytes: &Bytes, key: SegmentKey) -> Option<Self> {
+        if matches!(
+            format::decode_file_header(bytes),
+            SegmentHeader::Valid { .. }
+        ) {
             return None;
         }
         // Search from the end, because a message body before the header could look like one.
         let offsets = (0..bytes.len()).step_by(format::ALIGNMENT as usize);
         offsets.rev().find_map(
             |header| match format::decode_file_header(bytes.get(header..)?) {
-                FileHeader::Valid {
-                    kind: Kind::Adopted,
+                SegmentHeader::Valid {
+                    kind: SegmentKind::Adopted,
                     store,
                     segment,
                     items,
@@ -107,33 +110,33 @@ impl Adopted {
     }
 
     /// Passes the items in undamaged records to `show`.
-    fn walk(&self, walk: &mut Walk<'_>, mut show: impl FnMut(u64, u64, Bytes)) {
+    fn walk(&self, walk: &mut FileCheck<'_>, mut show: impl FnMut(u64, u64, Bytes)) {
         let bytes = walk.bytes;
         let table = self.header + format::FILE_HEADER_BYTES as usize;
         let mut fields = bytes.get(table..).unwrap_or_default();
         let entries = std::iter::from_fn(|| format::decode_entry(&mut fields));
-        let entries: Vec<Entry> = entries.take(self.items as usize).collect();
+        let entries: Vec<FooterEntry> = entries.take(self.items as usize).collect();
         // The generation is stored twice: in the journal header and in the footer.
         let file = match record::decode_file_header(bytes) {
-            record::FileHeader::Valid { file, .. } => Some(file),
-            _ => format::decode_records(&mut fields).map(|records| records.file),
+            record::JournalFileHeader::Valid { file, .. } => Some(file),
+            _ => format::decode_record_index(&mut fields).map(|records| records.file),
         };
         let before_header = bytes.get(..self.header).unwrap_or_default();
-        let found = Stretch::of(before_header, file.unwrap_or(FileId(0)));
+        let found = RecordRanges::scan(before_header, file.unwrap_or(FileId(0)));
         let mut damaged_until = 0;
         for entry in entries {
             let item = entry.offset as usize..entry.offset as usize + entry.len as usize;
-            if records::hold(&found.whole, &item) {
+            if records::contain(&found.intact, &item) {
                 show(entry.id, entry.attributes, bytes.slice(item));
             } else if item.start >= damaged_until {
                 let damage = found.damage_around(item.start);
                 damaged_until = damage.end.min(self.header);
                 let until = Some(damaged_until as u64);
-                walk.damaged(damage.start as u64, until, "invalid record");
+                walk.add_damage(damage.start as u64, until, "invalid record");
             }
         }
         if !has_whole_footer(bytes) {
-            walk.damaged(self.header as u64, None, ADOPTED_FOOTER);
+            walk.add_damage(self.header as u64, None, ADOPTED_FOOTER);
         }
     }
 }

@@ -3,10 +3,10 @@
 
 use std::sync::atomic::Ordering;
 
-use super::accounting::Account;
+use super::accounting::StoreAccounting;
 use super::reader::SegmentFile;
 use super::{RecoveredItem, SegmentStore};
-use crate::error::{During, Result};
+use crate::error::{IoContext, Result};
 use crate::location::{Location, StoreId};
 
 /// The minimum allowance of a store, however many there are. Less is not worth a compaction.
@@ -14,7 +14,7 @@ const DEAD_BYTES_ALLOWED_MIN: u64 = 256 << 10;
 
 /// A segment that was selected for compaction.
 #[derive(Debug)]
-pub(crate) struct Victim {
+pub(crate) struct CompactionCandidate {
     pub(crate) segment: u32,
     /// All its items, including dead ones, in the order in which they were written.
     pub(crate) items: Vec<RecoveredItem>,
@@ -23,13 +23,13 @@ pub(crate) struct Victim {
 impl SegmentStore {
     /// Queues the store for compaction if it has too much dead data, and wakes the background
     /// thread.
-    pub(super) fn note_waste(&self, store: StoreId, account: &mut Account) {
-        if account.queued || !account.is_wasteful(self.dead_bytes_share()) {
+    pub(super) fn queue_compaction_if_needed(&self, store: StoreId, account: &mut StoreAccounting) {
+        if account.queued || !account.needs_compaction(self.dead_bytes_share()) {
             return;
         }
         account.queued = true;
-        self.wasteful.lock().push(store);
-        self.bell.ring();
+        self.compaction_queue.lock().push(store);
+        self.notifier.notify();
     }
 
     /// Dead bytes that each store may hold in excess of its live bytes.
@@ -39,35 +39,38 @@ impl SegmentStore {
         (self.dead_bytes_allowed / stores).clamp(least, self.segment_bytes)
     }
 
-    pub(crate) fn has_wasteful(&self) -> bool {
-        !self.wasteful.lock().is_empty()
+    pub(crate) fn has_queued_compaction(&self) -> bool {
+        !self.compaction_queue.lock().is_empty()
     }
 
     /// Takes a store from the compaction queue.
-    pub(crate) fn take_wasteful(&self) -> Option<StoreId> {
-        self.wasteful.lock().pop()
+    pub(crate) fn take_queued_compaction(&self) -> Option<StoreId> {
+        self.compaction_queue.lock().pop()
     }
 
     /// Selects the store's segment that frees the most space for the least copying, and stops
     /// appending to it. Returns `None` if the store does not need a compaction now.
-    pub(crate) fn victim(&self, store: StoreId) -> Result<Option<Victim>> {
+    pub(crate) fn select_for_compaction(
+        &self,
+        store: StoreId,
+    ) -> Result<Option<CompactionCandidate>> {
         let Some(held) = self.store(store) else {
             return Ok(None);
         };
         let mut writer = held.writer.lock();
         let segment = {
-            let mut account = held.account.lock();
+            let mut account = held.accounting.lock();
             account.queued = false;
-            let wasteful = account.is_wasteful(self.dead_bytes_share());
-            account.victim().filter(|_| wasteful)
+            let wasteful = account.needs_compaction(self.dead_bytes_share());
+            account.emptiest_segment().filter(|_| wasteful)
         };
         let Some(segment) = segment else {
             return Ok(None);
         };
-        writer.end(&self.files, segment)?;
+        writer.stop_appending(&self.files, segment)?;
         drop(writer);
         let items = self.items_of(store, segment)?;
-        Ok(Some(Victim { segment, items }))
+        Ok(Some(CompactionCandidate { segment, items }))
     }
 
     fn items_of(&self, store: StoreId, segment: u32) -> Result<Vec<RecoveredItem>> {
@@ -94,16 +97,16 @@ impl SegmentStore {
         let Some(held) = self.store(store) else {
             return;
         };
-        let mut account = held.account.lock();
+        let mut account = held.accounting.lock();
         if unreadable > 0 {
-            account.is_stuck(segment);
+            account.mark_unreadable(segment);
         } else {
-            account.killed(segment);
+            account.release_segment(segment);
         }
-        self.note_waste(store, &mut account);
+        self.queue_compaction_if_needed(store, &mut account);
         drop(account);
         if unreadable == 0 {
-            self.bury(vec![(store, segment)]);
+            self.queue_removal(vec![(store, segment)]);
         }
     }
 }

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use super::format::Entry;
+use super::format::FooterEntry;
 
 /// The most entries that all open segments of a tier cache together: 24 MiB.
 pub(super) const ENTRIES_MAX: u64 = 1 << 20;
@@ -13,14 +13,14 @@ const RESERVED_AT_ONCE: u64 = 256;
 
 /// Entries of one open segment.
 #[derive(Debug)]
-pub(super) struct Remembered {
-    entries: Vec<Entry>,
+pub(super) struct FooterCache {
+    entries: Vec<FooterEntry>,
     reserved: u64,
     /// The remainder of the shared budget, in entries.
     budget: Arc<AtomicU64>,
 }
 
-impl Remembered {
+impl FooterCache {
     pub(super) fn new(budget: &Arc<AtomicU64>) -> Self {
         Self {
             entries: Vec::new(),
@@ -31,7 +31,7 @@ impl Remembered {
 
     /// Caches one more entry. Returns false if the budget is exhausted; the cache is then
     /// incomplete and useless.
-    pub(super) fn push(&mut self, entry: Entry) -> bool {
+    pub(super) fn push(&mut self, entry: FooterEntry) -> bool {
         if self.entries.len() as u64 == self.reserved && !self.reserve() {
             return false;
         }
@@ -51,12 +51,12 @@ impl Remembered {
         taken.is_ok()
     }
 
-    pub(super) fn entries(&self) -> &[Entry] {
+    pub(super) fn entries(&self) -> &[FooterEntry] {
         &self.entries
     }
 }
 
-impl Drop for Remembered {
+impl Drop for FooterCache {
     fn drop(&mut self) {
         self.budget.fetch_add(self.reserved, Ordering::Relaxed);
     }
@@ -66,7 +66,7 @@ impl Drop for Remembered {
 mod tests {
     use super::*;
 
-    const ENTRY: Entry = Entry {
+    const ENTRY: FooterEntry = FooterEntry {
         id: 1,
         offset: 2,
         len: 3,
@@ -76,11 +76,11 @@ mod tests {
     #[test]
     fn what_one_segment_remembers_another_cannot_until_it_is_given_back() {
         let budget = Arc::new(AtomicU64::new(2 * RESERVED_AT_ONCE));
-        let mut first = Remembered::new(&budget);
+        let mut first = FooterCache::new(&budget);
         for _ in 0..=RESERVED_AT_ONCE {
             assert!(first.push(ENTRY));
         }
-        let mut second = Remembered::new(&budget);
+        let mut second = FooterCache::new(&budget);
         assert!(!second.push(ENTRY));
         assert_eq!(first.entries().len() as u64, RESERVED_AT_ONCE + 1);
         drop(first);

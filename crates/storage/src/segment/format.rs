@@ -4,17 +4,17 @@
 
 use bytes::Buf;
 
-use crate::journal::sparse_index::Landmarks;
+use crate::journal::sparse_index::SparseIndex;
 use crate::location::{FileId, StoreId};
 
 /// Newest format that this release reads.
-pub(super) const FORMAT: u16 = Kind::Adopted as u16;
+pub(super) const FORMAT: u16 = SegmentKind::Adopted as u16;
 pub(super) const FILE_HEADER_BYTES: u64 = 32;
 pub(super) const ITEM_HEADER_BYTES: u64 = 32;
 pub(super) const ENTRY_BYTES: u64 = 24;
 pub(super) const TRAILER_BYTES: u64 = 40;
 const FILE_ID_BYTES: u64 = 8;
-const LANDMARK_BYTES: u64 = 4;
+const SPARSE_OFFSET_BYTES: u64 = 4;
 /// Items begin at multiples of this, so that the search for the next item after damage has fewer
 /// offsets to try.
 pub(super) const ALIGNMENT: u64 = 8;
@@ -25,7 +25,7 @@ const ITEM_MARK: u32 = 0x4D45_5449;
 
 /// The two kinds of segments. The value is the format version in the header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(super) enum SegmentKind {
     /// Written as a segment: each item has its own header.
     Written = 1,
     /// A former journal file: items are inside its records, and the segment header follows them.
@@ -34,9 +34,9 @@ pub(super) enum Kind {
 
 /// The result of decoding a segment header.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum FileHeader {
+pub(super) enum SegmentHeader {
     Valid {
-        kind: Kind,
+        kind: SegmentKind,
         store: StoreId,
         segment: u32,
         /// Entries that follow the header of an adopted file.
@@ -61,14 +61,14 @@ pub(super) struct ItemHeader {
 
 /// One item in the footer of a closed segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Entry {
+pub(crate) struct FooterEntry {
     pub(crate) id: u64,
     pub(crate) offset: u32,
     pub(crate) len: u32,
     pub(crate) attributes: u64,
 }
 
-impl Entry {
+impl FooterEntry {
     /// Bytes that the item takes when it is written to a segment.
     pub(crate) fn copied_bytes(&self) -> u64 {
         item_frame_bytes(self.len.into())
@@ -77,10 +77,10 @@ impl Entry {
 
 /// The data needed to find the record that holds an item in an adopted file.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Records {
+pub(super) struct RecordIndex {
     /// The file's generation in the journal, which every record header contains.
     pub(super) file: FileId,
-    pub(super) landmarks: Landmarks,
+    pub(super) sparse_index: SparseIndex,
 }
 
 /// The last bytes of a closed segment.
@@ -92,22 +92,22 @@ pub(super) struct Trailer {
     pub(super) entries_offset: u64,
     pub(super) entries_crc: u32,
     /// The number of sparse index offsets after the entries; 0 unless the segment is adopted.
-    pub(super) landmarks: u32,
+    pub(super) sparse_offsets: u32,
 }
 
 impl Trailer {
-    pub(super) fn kind(&self) -> Kind {
-        match self.landmarks {
-            0 => Kind::Written,
-            _ => Kind::Adopted,
+    pub(super) fn kind(&self) -> SegmentKind {
+        match self.sparse_offsets {
+            0 => SegmentKind::Written,
+            _ => SegmentKind::Adopted,
         }
     }
 
     /// The offset at which the items, and whatever is between them, end.
     pub(super) fn items_end(&self) -> u64 {
         match self.kind() {
-            Kind::Written => self.entries_offset,
-            Kind::Adopted => self.entries_offset.saturating_sub(FILE_HEADER_BYTES),
+            SegmentKind::Written => self.entries_offset,
+            SegmentKind::Adopted => self.entries_offset.saturating_sub(FILE_HEADER_BYTES),
         }
     }
 
@@ -119,18 +119,20 @@ impl Trailer {
     /// Bytes between the first entry and the trailer.
     pub(super) fn table_bytes(&self) -> u64 {
         let records_bytes = match self.kind() {
-            Kind::Written => 0,
-            Kind::Adopted => FILE_ID_BYTES + u64::from(self.landmarks) * LANDMARK_BYTES,
+            SegmentKind::Written => 0,
+            SegmentKind::Adopted => {
+                FILE_ID_BYTES + u64::from(self.sparse_offsets) * SPARSE_OFFSET_BYTES
+            }
         };
         self.entries_bytes() + records_bytes
     }
 }
 
 pub(super) fn encode_file_header(store: StoreId, segment: u32) -> Vec<u8> {
-    encode_header(Kind::Written, (store, segment), 0)
+    encode_header(SegmentKind::Written, (store, segment), 0)
 }
 
-fn encode_header(kind: Kind, (store, segment): (StoreId, u32), items: u32) -> Vec<u8> {
+fn encode_header(kind: SegmentKind, (store, segment): (StoreId, u32), items: u32) -> Vec<u8> {
     let mut out = Vec::with_capacity(FILE_HEADER_BYTES as usize);
     out.extend_from_slice(&MAGIC);
     out.extend_from_slice(&(kind as u16).to_le_bytes());
@@ -142,11 +144,11 @@ fn encode_header(kind: Kind, (store, segment): (StoreId, u32), items: u32) -> Ve
     out
 }
 
-pub(super) fn decode_file_header(bytes: &[u8]) -> FileHeader {
-    parse_file_header(bytes).unwrap_or(FileHeader::Bad)
+pub(super) fn decode_file_header(bytes: &[u8]) -> SegmentHeader {
+    parse_file_header(bytes).unwrap_or(SegmentHeader::Bad)
 }
 
-fn parse_file_header(bytes: &[u8]) -> Option<FileHeader> {
+fn parse_file_header(bytes: &[u8]) -> Option<SegmentHeader> {
     let (summed, mut crc) = bytes
         .get(..FILE_HEADER_BYTES as usize)?
         .split_at_checked(28)?;
@@ -155,15 +157,15 @@ fn parse_file_header(bytes: &[u8]) -> Option<FileHeader> {
     }
     let mut fields = summed.get(8..)?;
     let kind = match fields.try_get_u16_le().ok()? {
-        1 => Kind::Written,
-        2 => Kind::Adopted,
+        1 => SegmentKind::Written,
+        2 => SegmentKind::Adopted,
         0 => return None,
-        format => return Some(FileHeader::Newer { format }),
+        format => return Some(SegmentHeader::Newer { format }),
     };
     fields.advance(2);
     let segment = fields.try_get_u32_le().ok()?;
     let store = StoreId(fields.try_get_u64_le().ok()?);
-    Some(FileHeader::Valid {
+    Some(SegmentHeader::Valid {
         kind,
         store,
         segment,
@@ -231,7 +233,7 @@ pub(super) fn item_frame_bytes(item_bytes: u64) -> u64 {
 }
 
 /// Encodes the footer of a written segment whose items end at `entries_offset`.
-pub(super) fn encode_footer(entries: &[Entry], entries_offset: u64) -> Vec<u8> {
+pub(super) fn encode_footer(entries: &[FooterEntry], entries_offset: u64) -> Vec<u8> {
     let mut out = Vec::with_capacity(entries.len() * ENTRY_BYTES as usize + TRAILER_BYTES as usize);
     encode_entries(&mut out, entries);
     encode_trailer(&mut out, 0, entries, entries_offset, 0);
@@ -241,12 +243,12 @@ pub(super) fn encode_footer(entries: &[Entry], entries_offset: u64) -> Vec<u8> {
 /// Encodes the header and footer that are appended to a journal file to make it a segment.
 pub(super) fn encode_adoption(
     key: (StoreId, u32),
-    entries: &[Entry],
-    records: &Records,
+    entries: &[FooterEntry],
+    records: &RecordIndex,
     end: u64,
 ) -> Vec<u8> {
-    let landmarks = records.landmarks.offsets();
-    let mut out = encode_header(Kind::Adopted, key, count_u32(entries.len()));
+    let landmarks = records.sparse_index.offsets();
+    let mut out = encode_header(SegmentKind::Adopted, key, count_u32(entries.len()));
     let table = out.len();
     encode_entries(&mut out, entries);
     out.extend_from_slice(&records.file.0.to_le_bytes());
@@ -258,7 +260,7 @@ pub(super) fn encode_adoption(
     out
 }
 
-pub(super) fn encode_entries(out: &mut Vec<u8>, entries: &[Entry]) {
+pub(super) fn encode_entries(out: &mut Vec<u8>, entries: &[FooterEntry]) {
     for entry in entries {
         out.extend_from_slice(&entry.id.to_le_bytes());
         out.extend_from_slice(&entry.offset.to_le_bytes());
@@ -271,7 +273,7 @@ pub(super) fn encode_entries(out: &mut Vec<u8>, entries: &[Entry]) {
 fn encode_trailer(
     out: &mut Vec<u8>,
     table: usize,
-    entries: &[Entry],
+    entries: &[FooterEntry],
     entries_offset: u64,
     landmarks: u32,
 ) {
@@ -308,25 +310,28 @@ pub(super) fn decode_trailer(bytes: &[u8], file_bytes: u64) -> Option<Trailer> {
         item_bytes,
         entries_offset,
         entries_crc,
-        landmarks: fields.try_get_u32_le().ok()?,
+        sparse_offsets: fields.try_get_u32_le().ok()?,
     };
     let end = entries_offset.checked_add(trailer.table_bytes() + TRAILER_BYTES)?;
     (end == file_bytes).then_some(trailer)
 }
 
 /// Decodes the file id and sparse index that follow the entries of an adopted file.
-pub(super) fn decode_records(fields: &mut &[u8]) -> Option<Records> {
+pub(super) fn decode_record_index(fields: &mut &[u8]) -> Option<RecordIndex> {
     let file = FileId(fields.try_get_u64_le().ok()?);
     let landmarks = std::iter::from_fn(|| fields.try_get_u32_le().ok()).collect();
-    Some(Records { file, landmarks })
+    Some(RecordIndex {
+        file,
+        sparse_index: landmarks,
+    })
 }
 
-pub(super) fn decode_entry(fields: &mut &[u8]) -> Option<Entry> {
+pub(super) fn decode_entry(fields: &mut &[u8]) -> Option<FooterEntry> {
     let id = fields.try_get_u64_le().ok()?;
     let offset = fields.try_get_u32_le().ok()?;
     let len = fields.try_get_u32_le().ok()?;
     let attributes = fields.try_get_u64_le().ok()?;
-    Some(Entry {
+    Some(FooterEntry {
         id,
         offset,
         len,

@@ -1,13 +1,13 @@
 //! Loads the segments of a store on first use after a start: counts their items, repairs their ends
 //! and lists their contents.
 
-use super::accounting::Survey;
-use super::format::Kind;
+use super::accounting::SegmentSummary;
+use super::format::SegmentKind;
 use super::reader::{Contents, SegmentFile};
-use super::recovered::Source;
-use super::writer::{self, Writer};
-use super::{Key, RecoveredItems, SegmentSpan, SegmentStore, Store};
-use crate::error::{During, Result};
+use super::recovered::SegmentToRead;
+use super::writer::{self, SegmentWriter};
+use super::{RecoveredItems, SegmentKey, SegmentSpan, SegmentStore, Store};
+use crate::error::{IoContext, Result};
 use crate::location::StoreId;
 
 impl SegmentStore {
@@ -18,13 +18,13 @@ impl SegmentStore {
         let mut sources = Vec::new();
         if let Some(held) = self.store(store) {
             let mut writer = held.writer.lock();
-            let unsurveyed = held.account.lock().unsurveyed();
+            let unsurveyed = held.accounting.lock().unloaded();
             for segment in unsurveyed {
-                self.survey((store, segment), &held, &mut writer)?;
+                self.load_segment((store, segment), &held, &mut writer)?;
             }
-            for segment in held.account.lock().segments() {
+            for segment in held.accounting.lock().segments() {
                 let end = writer.written(segment).unwrap_or(u64::MAX);
-                sources.push(Source {
+                sources.push(SegmentToRead {
                     key: (store, segment),
                     end,
                 });
@@ -54,70 +54,82 @@ impl SegmentStore {
         &self,
         store: StoreId,
         held: &Store,
-        writer: &mut Writer,
+        writer: &mut SegmentWriter,
     ) -> Result<()> {
-        let newest = held.account.lock().newest();
+        let newest = held.accounting.lock().newest();
         match newest {
-            Some(segment) => self.survey((store, segment), held, writer),
+            Some(segment) => self.load_segment((store, segment), held, writer),
             None => {
-                writer.load_nothing(0);
+                writer.start_after(0);
                 Ok(())
             }
         }
     }
 
     /// Loads a segment for the first time since the start.
-    pub(super) fn survey(&self, key: Key, held: &Store, writer: &mut Writer) -> Result<()> {
+    pub(super) fn load_segment(
+        &self,
+        key: SegmentKey,
+        held: &Store,
+        writer: &mut SegmentWriter,
+    ) -> Result<()> {
         let path = self.files.path(key);
         let file = self.files.get(key).during("open", &path)?;
         let segment = SegmentFile { key, path, file };
-        let is_newest = held.account.lock().newest() == Some(key.1);
+        let is_newest = held.accounting.lock().newest() == Some(key.1);
         if let Some(trailer) = segment.trailer()? {
-            let found = Survey {
+            let found = SegmentSummary {
                 items: trailer.items.into(),
                 // Clamped, because the accounting subtracts one from the other.
                 item_bytes: trailer.item_bytes.min(trailer.items_end()),
                 file_bytes: trailer.items_end(),
-                is_adopted: trailer.kind() == Kind::Adopted,
+                is_adopted: trailer.kind() == SegmentKind::Adopted,
             };
-            held.account.lock().surveyed(key.1, found);
+            held.accounting.lock().set_loaded(key.1, found);
             // Only the footer of an adopted file is known to be durable, and only that one is
             // required.
             let bytes = match found.is_adopted {
                 true => segment.file.len().during("stat", &segment.path)?,
                 false => found.file_bytes,
             };
-            self.files.note(key, &*segment.file, bytes)?;
+            self.files.note_durable(key, &*segment.file, bytes)?;
             if is_newest {
-                writer.load_nothing(key.1);
+                writer.start_after(key.1);
             }
-            return self.bury_if_dead(key, held);
+            return self.queue_removal_if_dead(key, held);
         }
         let Some(contents) = segment.contents()? else {
             // The process was killed after creating the file, before anything in it was durable.
-            held.account.lock().surveyed(key.1, Survey::default());
-            writer.load_nothing(key.1);
-            return self.bury_if_dead(key, held);
+            held.accounting
+                .lock()
+                .set_loaded(key.1, SegmentSummary::default());
+            writer.start_after(key.1);
+            return self.queue_removal_if_dead(key, held);
         };
         let lens = contents.entries.iter().map(|entry| u64::from(entry.len));
-        let found = Survey {
+        let found = SegmentSummary {
             items: contents.entries.len() as u64,
             item_bytes: lens.sum(),
             file_bytes: contents.end,
             is_adopted: false,
         };
-        held.account.lock().surveyed(key.1, found);
-        self.tidy(&segment, &contents, is_newest)?;
-        self.files.note(key, &*segment.file, contents.end)?;
+        held.accounting.lock().set_loaded(key.1, found);
+        self.repair_tail(&segment, &contents, is_newest)?;
+        self.files.note_durable(key, &*segment.file, contents.end)?;
         if is_newest {
             writer.load(key, &contents);
         }
-        self.bury_if_dead(key, held)
+        self.queue_removal_if_dead(key, held)
     }
 
     /// Truncates a torn tail of the newest segment, or rewrites the footer that an older one lost
     /// in a crash.
-    fn tidy(&self, segment: &SegmentFile, contents: &Contents, is_newest: bool) -> Result<()> {
+    fn repair_tail(
+        &self,
+        segment: &SegmentFile,
+        contents: &Contents,
+        is_newest: bool,
+    ) -> Result<()> {
         if is_newest {
             return segment
                 .file
@@ -127,9 +139,9 @@ impl SegmentStore {
         writer::write_footer(segment, &contents.entries, contents.end)
     }
 
-    fn bury_if_dead(&self, key: Key, held: &Store) -> Result<()> {
-        if held.account.lock().is_dead(key.1) {
-            self.bury(vec![key]);
+    fn queue_removal_if_dead(&self, key: SegmentKey, held: &Store) -> Result<()> {
+        if held.accounting.lock().is_dead(key.1) {
+            self.queue_removal(vec![key]);
         }
         Ok(())
     }

@@ -9,15 +9,15 @@ use std::sync::atomic::AtomicU64;
 
 use parking_lot::Mutex;
 
-use super::footer_cache::{self, Remembered};
-use super::format::Records;
+use super::footer_cache::{self, FooterCache};
+use super::format::RecordIndex;
 use crate::disk::{Disk, DiskFile};
 use crate::error::Result;
 use crate::location::StoreId;
 use crate::manifest::{self, ListedSegment, Manifest};
 
 /// Identifies a segment by its store and sequence number.
-pub(crate) type Key = (StoreId, u32);
+pub(crate) type SegmentKey = (StoreId, u32);
 
 #[derive(Debug)]
 pub(super) struct OpenFiles {
@@ -27,33 +27,33 @@ pub(super) struct OpenFiles {
     is_durable: bool,
     /// Where durable segments are listed.
     manifest: Option<Arc<Manifest>>,
-    files: Mutex<Files>,
+    files: Mutex<HandleCache>,
     /// The remaining budget of the footer caches, in entries.
-    memory: Arc<AtomicU64>,
+    footer_budget: Arc<AtomicU64>,
 }
 
 #[derive(Debug, Default)]
-struct Files {
-    open: HashMap<Key, Open>,
+struct HandleCache {
+    open: HashMap<SegmentKey, CachedHandle>,
     clock: u64,
 }
 
 #[derive(Debug)]
-struct Open {
+struct CachedHandle {
     file: Arc<dyn DiskFile>,
-    used: u64,
+    last_used: u64,
     /// The record index of an adopted file, loaded with the first read. It is evicted with the
     /// handle, so one limit bounds both.
-    records: Option<Arc<Records>>,
+    record_index: Option<Arc<RecordIndex>>,
 }
 
 /// File name of a segment.
-pub(crate) fn name(key: Key) -> String {
+pub(crate) fn name(key: SegmentKey) -> String {
     format!("{}-{:08x}.segment", key.0, key.1)
 }
 
 /// Parses the file name of a segment. Returns `None` for any other name.
-pub(crate) fn parse_name(name: &str) -> Option<Key> {
+pub(crate) fn parse_name(name: &str) -> Option<SegmentKey> {
     let (store, segment) = name.strip_suffix(".segment")?.split_once('-')?;
     let store = u64::from_str_radix(store, 16)
         .ok()
@@ -79,13 +79,13 @@ impl OpenFiles {
             is_durable,
             manifest,
             files: Mutex::default(),
-            memory: Arc::new(AtomicU64::new(footer_cache::ENTRIES_MAX)),
+            footer_budget: Arc::new(AtomicU64::new(footer_cache::ENTRIES_MAX)),
         }
     }
 
     /// Creates the footer cache for a new segment.
-    pub(super) fn remembered(&self) -> Remembered {
-        Remembered::new(&self.memory)
+    pub(super) fn new_footer_cache(&self) -> FooterCache {
+        FooterCache::new(&self.footer_budget)
     }
 
     /// Whether what is written must survive a restart.
@@ -99,7 +99,12 @@ impl OpenFiles {
 
     /// Notes in the manifest that the first `bytes` of a segment are durable. The caller holds the
     /// store's writer, so the segment is not being removed.
-    pub(super) fn note(&self, key: Key, file: &dyn DiskFile, bytes: u64) -> Result<()> {
+    pub(super) fn note_durable(
+        &self,
+        key: SegmentKey,
+        file: &dyn DiskFile,
+        bytes: u64,
+    ) -> Result<()> {
         if let Some(listed) = self.manifest() {
             let fingerprint = manifest::fingerprint(file, &self.path(key), bytes)?;
             listed.note_segment(key, ListedSegment { bytes, fingerprint });
@@ -111,17 +116,17 @@ impl OpenFiles {
         &self.dir
     }
 
-    pub(super) fn path(&self, key: Key) -> PathBuf {
+    pub(super) fn path(&self, key: SegmentKey) -> PathBuf {
         self.dir.join(name(key))
     }
 
-    pub(super) fn create(&self, key: Key) -> io::Result<Arc<dyn DiskFile>> {
+    pub(super) fn create(&self, key: SegmentKey) -> io::Result<Arc<dyn DiskFile>> {
         let file = self.disk.create(&self.path(key))?;
         self.files.lock().insert(key, &file, self.files_max);
         Ok(file)
     }
 
-    pub(super) fn get(&self, key: Key) -> io::Result<Arc<dyn DiskFile>> {
+    pub(super) fn get(&self, key: SegmentKey) -> io::Result<Arc<dyn DiskFile>> {
         let held = self.files.lock().touch(key);
         if let Some(file) = held {
             return Ok(file);
@@ -133,13 +138,13 @@ impl OpenFiles {
     }
 
     /// Returns the record index of an adopted file, if it is cached.
-    pub(super) fn records(&self, key: Key) -> Option<Arc<Records>> {
-        self.files.lock().open.get(&key)?.records.clone()
+    pub(super) fn cached_record_index(&self, key: SegmentKey) -> Option<Arc<RecordIndex>> {
+        self.files.lock().open.get(&key)?.record_index.clone()
     }
 
-    pub(super) fn keep_records(&self, key: Key, records: &Arc<Records>) {
+    pub(super) fn cache_record_index(&self, key: SegmentKey, records: &Arc<RecordIndex>) {
         if let Some(open) = self.files.lock().open.get_mut(&key) {
-            open.records = Some(Arc::clone(records));
+            open.record_index = Some(Arc::clone(records));
         }
     }
 
@@ -148,7 +153,7 @@ impl OpenFiles {
     }
 
     /// Evicts the handle of a file that is about to be removed. Readers that hold it can continue.
-    pub(super) fn forget(&self, key: Key) {
+    pub(super) fn forget(&self, key: SegmentKey) {
         self.files.lock().open.remove(&key);
     }
 
@@ -157,22 +162,22 @@ impl OpenFiles {
     }
 }
 
-impl Files {
-    fn touch(&mut self, key: Key) -> Option<Arc<dyn DiskFile>> {
+impl HandleCache {
+    fn touch(&mut self, key: SegmentKey) -> Option<Arc<dyn DiskFile>> {
         self.clock += 1;
         let open = self.open.get_mut(&key)?;
-        open.used = self.clock;
+        open.last_used = self.clock;
         Some(Arc::clone(&open.file))
     }
 
-    fn insert(&mut self, key: Key, file: &Arc<dyn DiskFile>, files_max: usize) {
+    fn insert(&mut self, key: SegmentKey, file: &Arc<dyn DiskFile>, files_max: usize) {
         self.clock += 1;
         self.open.insert(
             key,
-            Open {
+            CachedHandle {
                 file: Arc::clone(file),
-                used: self.clock,
-                records: None,
+                last_used: self.clock,
+                record_index: None,
             },
         );
         if self.open.len() <= files_max {
@@ -182,7 +187,7 @@ impl Files {
         let oldest = self
             .open
             .iter()
-            .min_by_key(|(_, open)| open.used)
+            .min_by_key(|(_, open)| open.last_used)
             .map(|(key, _)| *key);
         oldest.and_then(|key| self.open.remove(&key));
     }

@@ -10,7 +10,7 @@ use crate::location::Location;
 
 /// A byte range of a segment, in memory.
 #[derive(Debug, Clone)]
-pub struct Run {
+pub struct SegmentBuffer {
     pub(super) segment: u32,
     pub(super) start: u32,
     pub(super) bytes: Bytes,
@@ -19,7 +19,7 @@ pub struct Run {
     pub(super) records: Option<Arc<[Range<usize>]>>,
 }
 
-impl Run {
+impl SegmentBuffer {
     /// Returns the item if it is completely within the buffer and undamaged.
     pub fn get(&self, location: &Location) -> Option<Bytes> {
         if location.segment != self.segment {
@@ -29,7 +29,7 @@ impl Run {
         let len = location.len as usize;
         if let Some(records) = &self.records {
             let item = from..from + len;
-            return records::hold(records, &item).then(|| self.bytes.slice(item));
+            return records::contain(records, &item).then(|| self.bytes.slice(item));
         }
         let Range { start, end } = format::item_range(self.bytes.get(from..)?)?;
         (end - start == len).then(|| self.bytes.slice(from + start..from + end))

@@ -4,10 +4,10 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::format::{self, Entry, FileHeader, Kind, Records, Trailer};
-use super::open_files::Key;
+use super::format::{self, FooterEntry, RecordIndex, SegmentHeader, SegmentKind, Trailer};
+use super::open_files::SegmentKey;
 use crate::disk::{DiskFile, read_full_at};
-use crate::error::{During, Result, StorageError};
+use crate::error::{IoContext, Result, StorageError};
 use crate::journal::record;
 
 /// The size of one read during a scan, unless an item is larger.
@@ -17,7 +17,7 @@ pub(super) const ADOPTED_FOOTER: &str = "invalid footer of a segment (a former j
 /// An open segment file, with its path for error messages.
 #[derive(Debug)]
 pub(super) struct SegmentFile {
-    pub(super) key: Key,
+    pub(super) key: SegmentKey,
     pub(super) path: PathBuf,
     pub(super) file: Arc<dyn DiskFile>,
 }
@@ -26,7 +26,7 @@ pub(super) struct SegmentFile {
 #[derive(Debug)]
 pub(super) struct Contents {
     /// The items, in the order in which they were written.
-    pub(super) entries: Vec<Entry>,
+    pub(super) entries: Vec<FooterEntry>,
     /// Where they end.
     pub(super) end: u64,
     /// Whether a footer follows, so that nothing can be appended.
@@ -50,7 +50,7 @@ impl SegmentFile {
             Some(offset) => format::decode_trailer(&self.read(offset, format::TRAILER_BYTES)?, len),
             None => None,
         };
-        if let Some(trailer) = trailer.filter(|trailer| trailer.kind() == Kind::Adopted) {
+        if let Some(trailer) = trailer.filter(|trailer| trailer.kind() == SegmentKind::Adopted) {
             self.check_adopted_header(trailer.items_end())?;
             return Ok(Some(trailer));
         }
@@ -88,14 +88,14 @@ impl SegmentFile {
         if !self.check_header()? {
             return Ok(None);
         }
-        let (entries, end) = self.walk()?;
+        let (entries, end) = self.scan_items()?;
         format::encode_entries(table, &entries);
         Ok(Some(Extent { end, closed: false }))
     }
 
     /// Reads the record index of an adopted file. Returns `None` for a written segment.
-    pub(super) fn records(&self) -> Result<Option<Records>> {
-        let adopted = |trailer: &Trailer| trailer.kind() == Kind::Adopted;
+    pub(super) fn read_record_index(&self) -> Result<Option<RecordIndex>> {
+        let adopted = |trailer: &Trailer| trailer.kind() == SegmentKind::Adopted;
         let Some(trailer) = self.trailer()?.filter(adopted) else {
             return Ok(None);
         };
@@ -103,7 +103,7 @@ impl SegmentFile {
         self.load_table(&trailer, &mut table)?;
         let entries_bytes = trailer.entries_bytes() as usize;
         let mut fields = table.get(entries_bytes..).unwrap_or_default();
-        Ok(format::decode_records(&mut fields))
+        Ok(format::decode_record_index(&mut fields))
     }
 
     /// Reads the table between the items and the trailer, and returns whether it is intact. For an
@@ -112,7 +112,7 @@ impl SegmentFile {
         self.read_into(trailer.entries_offset, trailer.table_bytes(), table)?;
         let is_whole = table.len() as u64 == trailer.table_bytes()
             && crc32c::crc32c(table) == trailer.entries_crc;
-        if !is_whole && trailer.kind() == Kind::Adopted {
+        if !is_whole && trailer.kind() == SegmentKind::Adopted {
             return Err(self.damage(trailer.entries_offset, ADOPTED_FOOTER));
         }
         Ok(is_whole)
@@ -120,39 +120,41 @@ impl SegmentFile {
 
     fn check_adopted_header(&self, offset: u64) -> Result<()> {
         match format::decode_file_header(&self.read(offset, format::FILE_HEADER_BYTES)?) {
-            FileHeader::Valid {
-                kind: Kind::Adopted,
+            SegmentHeader::Valid {
+                kind: SegmentKind::Adopted,
                 store,
                 segment,
                 ..
             } if (store, segment) == self.key => Ok(()),
-            FileHeader::Newer { format } => Err(self.newer(format)),
-            FileHeader::Valid { .. } | FileHeader::Bad => Err(self.damage(offset, ADOPTED_FOOTER)),
+            SegmentHeader::Newer { format } => Err(self.newer(format)),
+            SegmentHeader::Valid { .. } | SegmentHeader::Bad => {
+                Err(self.damage(offset, ADOPTED_FOOTER))
+            }
         }
     }
 
     /// False when the header was never made durable, an error when it is damaged.
     fn check_header(&self) -> Result<bool> {
         let bytes = self.read(0, record::FILE_HEADER_BYTES)?;
-        if record::decode_file_header(&bytes) != record::FileHeader::Bad {
+        if record::decode_file_header(&bytes) != record::JournalFileHeader::Bad {
             return Err(self.damage(self.len()?, ADOPTED_FOOTER));
         }
         match format::decode_file_header(&bytes) {
-            FileHeader::Valid {
-                kind: Kind::Written,
+            SegmentHeader::Valid {
+                kind: SegmentKind::Written,
                 store,
                 segment,
                 ..
             } if (store, segment) == self.key => Ok(true),
-            FileHeader::Newer { format } => Err(self.newer(format)),
-            FileHeader::Valid { .. } | FileHeader::Bad => {
-                self.forbid_damage(0, "invalid segment header")?;
+            SegmentHeader::Newer { format } => Err(self.newer(format)),
+            SegmentHeader::Valid { .. } | SegmentHeader::Bad => {
+                self.fail_if_damaged(0, "invalid segment header")?;
                 Ok(false)
             }
         }
     }
 
-    fn walk(&self) -> Result<(Vec<Entry>, u64)> {
+    fn scan_items(&self) -> Result<(Vec<FooterEntry>, u64)> {
         let mut entries = Vec::new();
         let mut start = format::FILE_HEADER_BYTES;
         let mut wanted = WINDOW_BYTES;
@@ -179,12 +181,12 @@ impl SegmentFile {
             }
             wanted = frame;
         }
-        self.forbid_damage(start, "invalid segment item")?;
+        self.fail_if_damaged(start, "invalid segment item")?;
         Ok((entries, start))
     }
 
     /// Returns an error if a later item shows that the invalid data at `offset` was durable once.
-    fn forbid_damage(&self, offset: u64, what: &'static str) -> Result<()> {
+    fn fail_if_damaged(&self, offset: u64, what: &'static str) -> Result<()> {
         let mut at = (offset + 1).next_multiple_of(format::ALIGNMENT);
         loop {
             let window = self.read(at, WINDOW_BYTES)?;
@@ -248,11 +250,11 @@ impl SegmentFile {
     }
 }
 
-fn entry_of(frame: &[u8], offset: u64) -> Option<Entry> {
+fn entry_of(frame: &[u8], offset: u64) -> Option<FooterEntry> {
     format::item_range(frame)?;
     let header = format::decode_item_header(frame)?;
     let offset = u32::try_from(offset).ok()?;
-    Some(Entry {
+    Some(FooterEntry {
         id: header.id,
         offset,
         len: header.len,
@@ -261,7 +263,7 @@ fn entry_of(frame: &[u8], offset: u64) -> Option<Entry> {
 }
 
 /// Converts a failure to open a segment into a storage error.
-pub(super) fn missing(key: Key, error: std::io::Error, path: &Path) -> StorageError {
+pub(super) fn open_error(key: SegmentKey, error: std::io::Error, path: &Path) -> StorageError {
     if error.kind() == std::io::ErrorKind::NotFound {
         return StorageError::NoSuchSegment {
             store: key.0.0,

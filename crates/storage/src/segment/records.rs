@@ -8,15 +8,15 @@ use crate::location::FileId;
 
 /// The records in a byte range that begins at a record boundary.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Stretch {
+pub(super) struct RecordRanges {
     /// The undamaged records, in order. Adjacent ones are merged into one range.
-    pub(super) whole: Vec<Range<usize>>,
+    pub(super) intact: Vec<Range<usize>>,
     /// The payload of the record that extends beyond the range, if there is one.
-    pub(super) cut: Option<Range<usize>>,
+    pub(super) truncated: Option<Range<usize>>,
 }
 
-impl Stretch {
-    pub(super) fn of(bytes: &[u8], file: FileId) -> Self {
+impl RecordRanges {
+    pub(super) fn scan(bytes: &[u8], file: FileId) -> Self {
         let mut found = Self::default();
         let mut at = 0;
         while let Some(rest) = bytes.get(at..).filter(|rest| !rest.is_empty()) {
@@ -28,7 +28,7 @@ impl Stretch {
             let start = at + record::RECORD_HEADER_BYTES as usize;
             let payload = start..start + header.len as usize;
             let Some(held) = bytes.get(payload.clone()) else {
-                found.cut = Some(payload);
+                found.truncated = Some(payload);
                 break;
             };
             if header.end {
@@ -46,13 +46,13 @@ impl Stretch {
     /// the next one.
     pub(super) fn damage_around(&self, offset: usize) -> Range<usize> {
         let header_bytes = record::RECORD_HEADER_BYTES as usize;
-        let next = self.whole.partition_point(|record| record.start <= offset);
-        let before = next.checked_sub(1).and_then(|last| self.whole.get(last));
+        let next = self.intact.partition_point(|record| record.start <= offset);
+        let before = next.checked_sub(1).and_then(|last| self.intact.get(last));
         let start = before.map_or(record::FILE_HEADER_BYTES as usize, |record| {
             record.end.next_multiple_of(record::ALIGNMENT as usize)
         });
         let end = self
-            .whole
+            .intact
             .get(next)
             .map(|record| record.start - header_bytes);
         start..end.unwrap_or(usize::MAX)
@@ -60,17 +60,17 @@ impl Stretch {
 
     fn join(&mut self, record_start: usize, payload: Range<usize>) {
         let alignment = record::ALIGNMENT as usize;
-        match self.whole.last_mut() {
+        match self.intact.last_mut() {
             Some(last) if last.end.next_multiple_of(alignment) == record_start => {
                 last.end = payload.end;
             }
-            _ => self.whole.push(payload),
+            _ => self.intact.push(payload),
         }
     }
 }
 
 /// Returns whether the item is within one of these undamaged records.
-pub(super) fn hold(records: &[Range<usize>], item: &Range<usize>) -> bool {
+pub(super) fn contain(records: &[Range<usize>], item: &Range<usize>) -> bool {
     let begun = records.partition_point(|record| record.start <= item.start);
     let last = begun.checked_sub(1).and_then(|last| records.get(last));
     last.is_some_and(|record| item.end <= record.end)
@@ -108,12 +108,12 @@ mod tests {
         let bytes = records(&[10, 20, 30]);
         let second_end = 40 + 16 + 40 + 20;
         let third = second_end + 4 + 40;
-        let stretch = Stretch::of(&bytes[..third + 5], FILE);
+        let stretch = RecordRanges::scan(&bytes[..third + 5], FILE);
         assert_eq!(
-            (stretch.whole.len(), &stretch.whole[0]),
+            (stretch.intact.len(), &stretch.intact[0]),
             (1, &(40..second_end))
         );
-        assert_eq!(stretch.cut, Some(third..third + 30));
+        assert_eq!(stretch.truncated, Some(third..third + 30));
     }
 
     #[test]
@@ -121,8 +121,8 @@ mod tests {
         for damaged in [56 + 3, 56 + 40 + 3] {
             let mut bytes = records(&[10, 20, 30]);
             bytes[damaged] ^= 1;
-            let stretch = Stretch::of(&bytes, FILE);
-            assert_eq!(stretch.whole, [40..50, 160..190], "byte {damaged}");
+            let stretch = RecordRanges::scan(&bytes, FILE);
+            assert_eq!(stretch.intact, [40..50, 160..190], "byte {damaged}");
         }
     }
 }

@@ -3,9 +3,9 @@
 use std::{io, vec};
 
 use super::format;
-use super::open_files::{Key, OpenFiles};
+use super::open_files::{OpenFiles, SegmentKey};
 use super::reader::SegmentFile;
-use crate::error::{During, Result};
+use crate::error::{IoContext, Result};
 use crate::location::{Location, StoreId};
 
 /// An item found in the segments of a store after a restart.
@@ -34,8 +34,8 @@ pub struct SegmentSpan {
 
 /// A segment to be read.
 #[derive(Debug)]
-pub(super) struct Source {
-    pub(super) key: Key,
+pub(super) struct SegmentToRead {
+    pub(super) key: SegmentKey,
     /// Items from this offset on were appended after the recovery began.
     pub(super) end: u64,
 }
@@ -44,7 +44,7 @@ pub(super) struct Source {
 #[derive(Debug)]
 pub struct RecoveredItems<'a> {
     files: &'a OpenFiles,
-    segments: vec::IntoIter<Source>,
+    segments: vec::IntoIter<SegmentToRead>,
     segment: u32,
     /// The entries of the segment, as its footer holds them.
     table: Vec<u8>,
@@ -78,7 +78,7 @@ impl<'a> RecoveredItems<'a> {
         spans: &[SegmentSpan],
         table: Vec<u8>,
     ) -> Self {
-        let sources = spans.iter().map(|span| Source {
+        let sources = spans.iter().map(|span| SegmentToRead {
             key: (store, span.segment),
             end: span.end,
         });
@@ -88,7 +88,7 @@ impl<'a> RecoveredItems<'a> {
         }
     }
 
-    pub(super) fn new(files: &'a OpenFiles, sources: Vec<Source>) -> Self {
+    pub(super) fn new(files: &'a OpenFiles, sources: Vec<SegmentToRead>) -> Self {
         Self {
             files,
             segments: sources.into_iter(),
@@ -144,7 +144,7 @@ impl<'a> RecoveredItems<'a> {
         }
     }
 
-    fn load(&mut self, source: &Source) -> Result<()> {
+    fn load(&mut self, source: &SegmentToRead) -> Result<()> {
         let key = source.key;
         let path = self.files.path(key);
         // Discard the previous segment's entries, even if loading this one fails.

@@ -3,8 +3,8 @@
 use std::sync::atomic::Ordering;
 use std::{io, mem};
 
-use super::{Key, SegmentStore};
-use crate::error::{During, Result};
+use super::{SegmentKey, SegmentStore};
+use crate::error::{IoContext, Result};
 use crate::journal::pool::Pool;
 use crate::location::{Location, StoreId};
 
@@ -15,14 +15,14 @@ impl SegmentStore {
         let Some(held) = self.store(store) else {
             return;
         };
-        let mut account = held.account.lock();
+        let mut account = held.accounting.lock();
         let emptied = dead
             .iter()
-            .filter(|place| account.released(place.segment, place.len.into()));
-        let emptied: Vec<Key> = emptied.map(|place| (store, place.segment)).collect();
-        self.note_waste(store, &mut account);
+            .filter(|place| account.release_item(place.segment, place.len.into()));
+        let emptied: Vec<SegmentKey> = emptied.map(|place| (store, place.segment)).collect();
+        self.queue_compaction_if_needed(store, &mut account);
         drop(account);
-        self.bury(emptied);
+        self.queue_removal(emptied);
     }
 
     /// Marks all items of the store as dead. As cheap as `release`.
@@ -30,8 +30,8 @@ impl SegmentStore {
         let Some(held) = self.store(store) else {
             return;
         };
-        let segments = held.account.lock().released_all();
-        self.bury(
+        let segments = held.accounting.lock().release_all();
+        self.queue_removal(
             segments
                 .into_iter()
                 .map(|segment| (store, segment))
@@ -39,28 +39,28 @@ impl SegmentStore {
         );
     }
 
-    pub(super) fn bury(&self, dead: Vec<Key>) {
+    pub(super) fn queue_removal(&self, dead: Vec<SegmentKey>) {
         if dead.is_empty() {
             return;
         }
         self.dead.lock().extend(dead);
-        self.bell.ring();
+        self.notifier.notify();
     }
 
     /// Marks the segments that died since the last call as pending deletes, and returns them. They
     /// no longer count towards compaction.
-    pub(crate) fn condemn_dead(&self) -> Vec<Key> {
+    pub(crate) fn take_dead(&self) -> Vec<SegmentKey> {
         let mut dead = mem::take(&mut *self.dead.lock());
         dead.retain(|(store, segment)| {
             self.store(*store)
-                .is_some_and(|held| held.account.lock().condemn(*segment))
+                .is_some_and(|held| held.accounting.lock().mark_pending_delete(*segment))
         });
         dead
     }
 
     /// Takes those of the segments that are still pending deletes out of the manifest, with one
     /// save.
-    pub(crate) fn unlist(&self, keys: &[Key]) -> Result<()> {
+    pub(crate) fn unlist(&self, keys: &[SegmentKey]) -> Result<()> {
         let Some(manifest) = self.files.manifest() else {
             return Ok(());
         };
@@ -70,8 +70,8 @@ impl SegmentStore {
             };
             // Under the accounting lock, so that a segment that gets a new item later is listed
             // again.
-            let account = held.account.lock();
-            if account.is_condemned(key.1) {
+            let account = held.accounting.lock();
+            if account.is_pending_delete(key.1) {
                 manifest.forget_segment(*key);
             }
         }
@@ -82,7 +82,7 @@ impl SegmentStore {
     /// pool if the pool can use it.
     pub(crate) fn remove(
         &self,
-        key: Key,
+        key: SegmentKey,
         journal: Option<&Pool>,
         is_urgent: &dyn Fn() -> bool,
     ) -> Result<()> {
@@ -91,8 +91,8 @@ impl SegmentStore {
         };
         let mut writer = held.writer.lock();
         let (is_condemned, is_adopted) = {
-            let account = held.account.lock();
-            (account.is_condemned(key.1), account.is_adopted(key.1))
+            let account = held.accounting.lock();
+            (account.is_pending_delete(key.1), account.is_adopted(key.1))
         };
         // The open segment may have received new items since it was marked.
         if !is_condemned {
@@ -104,13 +104,13 @@ impl SegmentStore {
         self.files.forget(key);
         let path = self.files.path(key);
         let heir = journal.filter(|_| is_adopted);
-        if !heir.map_or(Ok(false), |journal| journal.take_back(&path))? {
-            match self.files.disk().remove_gently(&path, is_urgent) {
+        if !heir.map_or(Ok(false), |journal| journal.recycle_segment(&path))? {
+            match self.files.disk().remove_gradually(&path, is_urgent) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 removed => removed.during("remove", &path)?,
             }
         }
-        let mut account = held.account.lock();
+        let mut account = held.accounting.lock();
         account.remove(key.1);
         if account.is_empty() {
             // A thread that waits for this writer sees the flag and looks the store up again.
@@ -156,7 +156,7 @@ mod tests {
         segments.sync(&[store])?;
         segments.release(store, &places);
         let was_locked = Cell::new(None);
-        segments.remove(segments.condemn_dead()[0], None, &|| {
+        segments.remove(segments.take_dead()[0], None, &|| {
             was_locked.set(Some(
                 segments.dead.is_locked() || segments.stores.is_locked(),
             ));

@@ -6,12 +6,12 @@ use std::mem;
 use std::sync::Arc;
 
 use super::Item;
-use super::footer_cache::Remembered;
-use super::format::{self, Entry};
-use super::open_files::{Key, OpenFiles};
+use super::footer_cache::FooterCache;
+use super::format::{self, FooterEntry};
+use super::open_files::{OpenFiles, SegmentKey};
 use super::reader::{Contents, SegmentFile};
 use crate::disk::{DiskFile, write_all_at};
-use crate::error::{During, Result, StorageError};
+use crate::error::{IoContext, Result, StorageError};
 use crate::location::{Location, StoreId};
 use crate::options::RECORD_BYTES_MAX;
 
@@ -19,8 +19,8 @@ use crate::options::RECORD_BYTES_MAX;
 const BUFFER_BYTES: usize = 256 * 1024;
 
 #[derive(Debug, Default)]
-pub(super) struct Writer {
-    open: Option<Open>,
+pub(super) struct SegmentWriter {
+    open: Option<OpenSegment>,
     /// Whether a segment was created since the directory was last synced.
     created: bool,
     /// Whether the newest segment on disk has been loaded.
@@ -31,8 +31,8 @@ pub(super) struct Writer {
 }
 
 #[derive(Debug)]
-struct Open {
-    key: Key,
+struct OpenSegment {
+    key: SegmentKey,
     /// Kept open from the first write until the sync, so that no write-back error is missed.
     file: Option<Arc<dyn DiskFile>>,
     buffer: Vec<u8>,
@@ -41,19 +41,19 @@ struct Open {
     /// The offset up to which this process has synced the file.
     synced: u64,
     /// The footer entries; `None` unless all of them are cached.
-    entries: Option<Remembered>,
+    entries: Option<FooterCache>,
 }
 
-impl Writer {
+impl SegmentWriter {
     /// Continues with the newest segment on disk, and appends to it if it is not closed.
-    pub(super) fn load(&mut self, key: Key, contents: &Contents) {
+    pub(super) fn load(&mut self, key: SegmentKey, contents: &Contents) {
         self.loaded = true;
         self.newest = self.newest.max(key.1);
         if contents.closed {
             return;
         }
         // What a killed process wrote may not be durable yet, so `synced` starts at 0.
-        let open = Open {
+        let open = OpenSegment {
             key,
             file: None,
             buffer: Vec::new(),
@@ -66,13 +66,13 @@ impl Writer {
 
     /// Continues without an open segment, because the newest one cannot be appended to or there is
     /// none.
-    pub(super) fn load_nothing(&mut self, newest: u32) {
+    pub(super) fn start_after(&mut self, newest: u32) {
         self.loaded = true;
         self.newest = self.newest.max(newest);
     }
 
     /// The sequence number of the next segment.
-    pub(super) fn next(&self) -> u32 {
+    pub(super) fn next_sequence(&self) -> u32 {
         self.newest + 1
     }
 
@@ -110,7 +110,7 @@ impl Writer {
             item.parts,
             synced,
         );
-        let entry = Entry {
+        let entry = FooterEntry {
             id: item.id,
             offset,
             len,
@@ -127,19 +127,19 @@ impl Writer {
         })
     }
 
-    fn create(&mut self, files: &OpenFiles, store: StoreId) -> Result<&mut Open> {
-        let key = (store, self.next());
+    fn create(&mut self, files: &OpenFiles, store: StoreId) -> Result<&mut OpenSegment> {
+        let key = (store, self.next_sequence());
         let file = files.create(key).during("create", &files.path(key))?;
         self.newest = key.1;
         self.created = true;
         let buffer = format::encode_file_header(store, key.1);
-        let open = Open {
+        let open = OpenSegment {
             key,
             file: Some(file),
             buffer,
             written: 0,
             synced: 0,
-            entries: files.is_durable().then(|| files.remembered()),
+            entries: files.is_durable().then(|| files.new_footer_cache()),
         };
         Ok(self.open.insert(open))
     }
@@ -153,7 +153,7 @@ impl Writer {
             {
                 file.sync().during("sync", &files.path(open.key))?;
                 open.synced = open.written;
-                files.note(open.key, &*file, open.written)?;
+                files.note_durable(open.key, &*file, open.written)?;
             }
             open.buffer = Vec::new();
         }
@@ -187,7 +187,7 @@ impl Writer {
         };
         if let Some(entries) = open.entries {
             write_footer(&segment, entries.entries(), open.written)?;
-            return files.note(open.key, &*segment.file, open.written);
+            return files.note_durable(open.key, &*segment.file, open.written);
         }
         let contents = segment
             .contents()?
@@ -201,12 +201,12 @@ impl Writer {
             });
         };
         write_footer(&segment, &contents.entries, contents.end)?;
-        files.note(open.key, &*segment.file, contents.end)
+        files.note_durable(open.key, &*segment.file, contents.end)
     }
 
     /// Stops appending to `segment` if it is the open one, without writing a footer. It is about to
     /// be compacted, and its live items must go to another segment.
-    pub(super) fn end(&mut self, files: &OpenFiles, segment: u32) -> Result<()> {
+    pub(super) fn stop_appending(&mut self, files: &OpenFiles, segment: u32) -> Result<()> {
         if self.open.as_ref().is_some_and(|open| open.key.1 == segment) {
             self.sync(files)?;
             self.open = None;
@@ -228,7 +228,7 @@ impl Writer {
     }
 }
 
-impl Open {
+impl OpenSegment {
     fn end(&self) -> u64 {
         self.written + self.buffer.len() as u64
     }
@@ -253,7 +253,7 @@ impl Open {
 
 /// Syncs the items, then writes the footer after them. The footer need not be durable, because it
 /// can be rebuilt from the items. But it must never list items that are not durable.
-pub(super) fn write_footer(segment: &SegmentFile, entries: &[Entry], end: u64) -> Result<()> {
+pub(super) fn write_footer(segment: &SegmentFile, entries: &[FooterEntry], end: u64) -> Result<()> {
     segment.file.sync().during("sync", &segment.path)?;
     let footer = format::encode_footer(entries, end);
     // The trailer must be the last bytes of the file.

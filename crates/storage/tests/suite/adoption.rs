@@ -7,7 +7,7 @@ use crate::support::harness::{DIR, Running};
 use crate::support::model_owner::{Command, Contents};
 use crate::support::{Dice, wait_until};
 use bytes::Bytes;
-use storage::{Found, Options, StorageError, StoreId, check_on};
+use storage::{Options, ScannedData, StorageError, StoreId, check_on};
 
 const STORE: StoreId = StoreId(1);
 const ADOPTED: &str = "0000000000000001-00000001.segment";
@@ -245,7 +245,7 @@ fn a_damaged_record_is_an_error_with_file_and_offset_and_the_others_are_read() {
 fn checked(disk: &SimulatedDisk) -> (Vec<u64>, Vec<u64>) {
     let mut ids = Vec::new();
     let checked = check_on(disk, Path::new(DIR), |found| {
-        if let Found::Item { id, bytes, .. } = found {
+        if let ScannedData::Item { id, bytes, .. } = found {
             assert_eq!(bytes, body(id));
             ids.push(id);
         }

@@ -9,8 +9,8 @@ use crate::support::model_owner::{Command, STREAM, Shelf, encode};
 use crate::support::wait_until;
 use bytes::Bytes;
 use storage::{
-    Checked, Disk, FileId, Found, LossKind, Options, Repair, Storage, StorageError, StoreId,
-    accept_loss_on, check_on,
+    DirectoryReport, Disk, FileId, LossKind, Options, Repair, ScannedData, Storage, StorageError,
+    StoreId, accept_loss_on, check_on,
 };
 
 const DIR: &str = "/data";
@@ -55,13 +55,13 @@ fn disk() -> SimulatedDisk {
     disk
 }
 
-fn checked(disk: &SimulatedDisk) -> (Checked, Vec<u64>, Vec<u64>) {
+fn checked(disk: &SimulatedDisk) -> (DirectoryReport, Vec<u64>, Vec<u64>) {
     let (mut items, mut records) = (Vec::new(), Vec::new());
     let before = disk.files();
     let checked = check_on(disk, Path::new(DIR), |found| match found {
-        Found::State(store, _) => assert_eq!(store, StoreId(1)),
-        Found::Record { index, .. } => records.push(index),
-        Found::Item { id, bytes, .. } => {
+        ScannedData::Checkpoint(store, _) => assert_eq!(store, StoreId(1)),
+        ScannedData::Record { index, .. } => records.push(index),
+        ScannedData::Item { id, bytes, .. } => {
             assert!(bytes.iter().all(|byte| *byte == id as u8));
             items.push(id);
         }
@@ -74,7 +74,10 @@ fn checked(disk: &SimulatedDisk) -> (Checked, Vec<u64>, Vec<u64>) {
 fn an_undamaged_directory_is_shown_whole() {
     let (checked, items, records) = checked(&disk());
     assert_eq!(checked.damage, []);
-    assert_eq!((checked.items, checked.records, checked.states), (20, 3, 1));
+    assert_eq!(
+        (checked.items, checked.records, checked.checkpoints),
+        (20, 3, 1)
+    );
     assert_eq!(items, (1..=20).collect::<Vec<_>>());
     assert_eq!(records, [2, 3, 4]);
 }
@@ -113,7 +116,7 @@ fn damaged_headers_and_states_hide_nothing_else() {
     disk.damage("/data/checkpoints", |bytes| bytes[60] ^= 4);
     let (checked, items, records) = checked(&disk);
     assert_eq!((items.len(), records.len()), (20, 3));
-    assert_eq!((checked.damage.len(), checked.states), (3, 0));
+    assert_eq!((checked.damage.len(), checked.checkpoints), (3, 0));
 }
 
 #[test]
@@ -122,7 +125,7 @@ fn without_the_saved_states_everything_else_is_shown_and_they_are_missed() {
     disk.remove(Path::new("/data/checkpoints")).unwrap();
     let (checked, items, records) = checked(&disk);
     assert_eq!((items.len(), records.len()), (20, 3));
-    assert!(!checked.has_states());
+    assert!(!checked.has_checkpoints());
     assert_eq!(checked.damage[0].what, "the file is missing");
 }
 

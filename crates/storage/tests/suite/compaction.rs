@@ -190,11 +190,11 @@ impl Owner for Transient {
         self.paged.lock().extend(moved);
         Vec::new()
     }
-    fn living(&self, _: Tier, _: StoreId, items: &mut Vec<(u64, Location)>) {
+    fn retain_live(&self, _: Tier, _: StoreId, items: &mut Vec<(u64, Location)>) {
         let paged = self.paged.lock();
         items.retain(|item| paged.contains(item));
     }
-    fn paging_starts(&self, _: StoreId, _: u64) -> u64 {
+    fn first_pageable_id(&self, _: StoreId, _: u64) -> u64 {
         0
     }
     fn pageable(&self, tier: Tier, _: StoreId, from: u64, out: &mut Vec<LiveItem>) {

@@ -101,7 +101,7 @@ fn on_a_disk_that_is_short_of_room_no_full_file_is_kept() {
     let node = start(1 << 20);
     node.pass_through(200, 1);
     assert!(node.journal.status().used_bytes > 64 << 10);
-    node.storage.be_frugal(true).unwrap();
+    node.storage.set_low_disk(true).unwrap();
     wait_until("one file is left", || {
         let status = node.journal.status();
         status.used_bytes <= 64 << 10 && status.free_bytes == 0

@@ -127,8 +127,8 @@ fn disk_use_stays_within_the_cap_while_a_gibibyte_passes_through() {
     let payload = Bytes::from(vec![42; 256 << 10]);
     let largest = largest_while(dir.path(), || {
         for index in 1..=4096_u64 {
-            if !journal.has_room() {
-                wait_until("there is room", || journal.has_room());
+            if !journal.has_capacity() {
+                wait_until("there is room", || journal.has_capacity());
             }
             journal
                 .append(STREAM, index, payload.clone(), index)
@@ -157,8 +157,8 @@ impl Owner for Forgetful {
     fn relocated(&self, _: Tier, _: StoreId, _: &[(u64, Location)]) -> Vec<Location> {
         Vec::new()
     }
-    fn living(&self, _: Tier, _: StoreId, _: &mut Vec<(u64, Location)>) {}
-    fn paging_starts(&self, _: StoreId, _: u64) -> u64 {
+    fn retain_live(&self, _: Tier, _: StoreId, _: &mut Vec<(u64, Location)>) {}
+    fn first_pageable_id(&self, _: StoreId, _: u64) -> u64 {
         0
     }
     fn pageable(&self, _: Tier, _: StoreId, _: u64, _: &mut Vec<LiveItem>) {}
@@ -203,8 +203,8 @@ impl Owner for Fickle {
         self.moved.lock().extend(places.clone());
         if self.gone { Vec::new() } else { places }
     }
-    fn living(&self, _: Tier, _: StoreId, _: &mut Vec<(u64, Location)>) {}
-    fn paging_starts(&self, _: StoreId, _: u64) -> u64 {
+    fn retain_live(&self, _: Tier, _: StoreId, _: &mut Vec<(u64, Location)>) {}
+    fn first_pageable_id(&self, _: StoreId, _: u64) -> u64 {
         0
     }
     fn pageable(&self, _: Tier, _: StoreId, _: u64, _: &mut Vec<LiveItem>) {}
@@ -366,8 +366,8 @@ fn an_owner_that_panics_stops_the_journal_and_says_so() {
         fn relocated(&self, _: Tier, _: StoreId, _: &[(u64, Location)]) -> Vec<Location> {
             Vec::new()
         }
-        fn living(&self, _: Tier, _: StoreId, _: &mut Vec<(u64, Location)>) {}
-        fn paging_starts(&self, _: StoreId, _: u64) -> u64 {
+        fn retain_live(&self, _: Tier, _: StoreId, _: &mut Vec<(u64, Location)>) {}
+        fn first_pageable_id(&self, _: StoreId, _: u64) -> u64 {
             0
         }
         fn pageable(&self, _: Tier, _: StoreId, _: u64, _: &mut Vec<LiveItem>) {}

@@ -109,11 +109,11 @@ fn without_room_to_spare_no_journal_file_is_kept_for_recycling() {
     };
     cycle(1);
     assert!(journal.status().free_bytes > 0);
-    storage.be_frugal(true).unwrap();
+    storage.set_low_disk(true).unwrap();
     assert_eq!(journal.status().free_bytes, 0);
     cycle(2);
     assert_eq!(journal.status().free_bytes, 0);
-    storage.be_frugal(false).unwrap();
+    storage.set_low_disk(false).unwrap();
     cycle(3);
     assert!(journal.status().free_bytes > 0);
     storage.shutdown().unwrap();

@@ -342,7 +342,7 @@ fn without_room_records_wait_in_memory_and_callers_can_see_it() {
     let replayed = recovery.replay(|_| Ok::<_, StorageError>(())).unwrap();
     let sink = Collected::new();
     let journal = storage.start::<u64>(replayed, sink.clone()).unwrap();
-    assert!(journal.has_room());
+    assert!(journal.has_capacity());
     for index in 1..=100 {
         journal
             .append(STREAM, index, Bytes::from(vec![1; 1000]), index)
@@ -353,7 +353,7 @@ fn without_room_records_wait_in_memory_and_callers_can_see_it() {
     assert_eq!(status.sealed_waiting, 4);
     assert_eq!(status.used_bytes, 64 << 10);
     assert_eq!(status.waiting_bytes, (100 - status.records) * 1000);
-    assert!(!journal.has_room());
+    assert!(!journal.has_capacity());
     assert!(disk.total_bytes("journal") <= 64 << 10);
     assert!(storage.shutdown().is_err());
 }

@@ -127,7 +127,7 @@ fn a_run_serves_the_neighbours_without_another_read() {
     let moved = append(storage.segments(), STORE, 1..12);
     let run = storage
         .segments()
-        .read_run(STORE, &moved[2].1, 1000)
+        .read_ahead(STORE, &moved[2].1, 1000)
         .unwrap();
     assert!(run.get(&moved[1].1).is_none(), "lies before the run");
     let served = moved[2..]
@@ -135,7 +135,10 @@ fn a_run_serves_the_neighbours_without_another_read() {
         .take_while(|(id, location)| run.get(location).is_some_and(|bytes| bytes == body(*id)));
     assert!(served.count() >= 3);
     // However small the wish, the first item is whole.
-    let run = storage.segments().read_run(STORE, &moved[2].1, 1).unwrap();
+    let run = storage
+        .segments()
+        .read_ahead(STORE, &moved[2].1, 1)
+        .unwrap();
     assert_eq!(run.get(&moved[2].1).unwrap(), body(3));
     assert!(run.get(&moved[3].1).is_none());
 }

@@ -746,7 +746,7 @@ impl DiskFile for SimulatedFile {
         Ok(self.disk.0.lock().files[self.inode].len() as u64)
     }
 
-    fn names(&self) -> io::Result<u64> {
+    fn link_count(&self) -> io::Result<u64> {
         let world = self.disk.0.lock();
         let names = world.names.values();
         Ok(names.filter(|inode| **inode == self.inode).count() as u64)

@@ -10,8 +10,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use bytes::{Buf, BufMut, Bytes};
 use parking_lot::Mutex;
 use storage::{
-    Ends, FileId, FlushSink, Flushed, LiveItem, Location, Owner, Poisoned, Position, Recovery,
-    Replayed, ReplayedRecord, SegmentStore, StorageError, StoreId, StreamId, Tier,
+    FileId, FlushSink, Flushed, LiveItem, Location, Owner, Poisoned, Position, Recovery,
+    RemovalCommitCheck, Replayed, ReplayedRecord, SegmentStore, StorageError, StoreId, StreamId,
+    Tier,
 };
 
 use super::disk::SimulatedDisk;
@@ -385,7 +386,7 @@ impl Owner for Shelf {
         last.iter().all(|(_, index)| *index <= state.applied)
     }
 
-    fn open_ends(&self, _: StoreId) -> Option<Ends> {
+    fn pending_removals(&self, _: StoreId) -> Option<RemovalCommitCheck> {
         let ends = Arc::clone(&self.ends);
         Some(Box::new(move || {
             ends.looks.fetch_add(1, Ordering::SeqCst);
@@ -421,7 +422,7 @@ impl Owner for Shelf {
         }
     }
 
-    fn living(&self, _: Tier, store: StoreId, items: &mut Vec<(u64, Location)>) {
+    fn retain_live(&self, _: Tier, store: StoreId, items: &mut Vec<(u64, Location)>) {
         let state = self.state.lock();
         let live = state.stores.get(&store).map(|items| &items.live);
         items.retain(|(id, location)| {
@@ -430,7 +431,7 @@ impl Owner for Shelf {
         });
     }
 
-    fn paging_starts(&self, store: StoreId, keep_bytes: u64) -> u64 {
+    fn first_pageable_id(&self, store: StoreId, keep_bytes: u64) -> u64 {
         let state = self.state.lock();
         let items = state.stores.get(&store).map(|items| &items.live);
         let mut kept_bytes = 0;

@@ -165,7 +165,7 @@ impl ClientCertVerifier for ClientVerifier {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        handshake_error::note_presented(end_entity);
+        handshake_error::record_peer_certificate(end_entity);
         let verified = self
             .standard
             .verify_client_cert(end_entity, intermediates, now)?;

@@ -8,8 +8,8 @@ use super::*;
 use crate::ids::QueueId;
 use crate::message_view::NoMessage;
 
-fn queue(number: u64) -> Target {
-    Target::Queue(QueueId(number))
+fn queue(number: u64) -> BindingTarget {
+    BindingTarget::Queue(QueueId(number))
 }
 
 fn ring(weights: &[&str]) -> ConsistentHash {
@@ -20,7 +20,7 @@ fn ring(weights: &[&str]) -> ConsistentHash {
     ring
 }
 
-fn pick(ring: &ConsistentHash, key: u32) -> Target {
+fn pick(ring: &ConsistentHash, key: u32) -> BindingTarget {
     ring.pick(format!("key-{key}").as_bytes(), &NoMessage)
         .unwrap()
 }
@@ -28,7 +28,7 @@ fn pick(ring: &ConsistentHash, key: u32) -> Target {
 #[test]
 fn shares_follow_the_weights() {
     let ring = ring(&["1", "3"]);
-    let mut counts: BTreeMap<Target, u32> = BTreeMap::new();
+    let mut counts: BTreeMap<BindingTarget, u32> = BTreeMap::new();
     for key in 0..4000 {
         *counts.entry(pick(&ring, key)).or_default() += 1;
     }
@@ -42,7 +42,7 @@ fn a_new_destination_takes_keys_and_moves_no_other() {
     let before = ring(&["1"; 4]);
     let mut after = before.clone();
     after.bind(9, "1", queue(9));
-    let moved: Vec<Target> = (0..4000)
+    let moved: Vec<BindingTarget> = (0..4000)
         .filter(|key| pick(&before, *key) != pick(&after, *key))
         .map(|key| pick(&after, key))
         .collect();
@@ -56,7 +56,7 @@ fn the_hash_stays_the_same_for_ever() {
     assert_eq!(hash(b""), 0xf52a_15e9_a9b5_e89b);
     assert_eq!(hash(b"key"), 0x487e_b6f7_e0ea_7e7c);
     let ring = ring(&["1"; 10]);
-    let picked: Vec<Target> = (0..8).map(|key| pick(&ring, key)).collect();
+    let picked: Vec<BindingTarget> = (0..8).map(|key| pick(&ring, key)).collect();
     assert_eq!(picked, [7, 1, 9, 1, 2, 7, 0, 0].map(queue));
 }
 

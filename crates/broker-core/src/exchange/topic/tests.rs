@@ -7,12 +7,12 @@ use proptest::prelude::*;
 use super::*;
 use crate::ids::QueueId;
 
-fn queue(number: usize) -> Target {
-    Target::Queue(QueueId(number as u64))
+fn queue(number: usize) -> BindingTarget {
+    BindingTarget::Queue(QueueId(number as u64))
 }
 
-fn routed(trie: &TopicTrie, key: &str) -> BTreeSet<Target> {
-    let mut targets = Targets::new();
+fn routed(trie: &TopicTrie, key: &str) -> BTreeSet<BindingTarget> {
+    let mut targets = BindingTargets::new();
     trie.route(key.as_bytes(), &mut targets);
     targets.into_iter().collect()
 }
@@ -149,7 +149,7 @@ proptest! {
             }
         }
         for key in &asked {
-            let expected: BTreeSet<Target> = bound
+            let expected: BTreeSet<BindingTarget> = bound
                 .iter()
                 .enumerate()
                 .filter(|(_, bound)| {

@@ -4,19 +4,19 @@ use amqp::Table;
 use proptest::prelude::*;
 
 use crate::metadata::{
-    Defaults, FilePolicy, Metadata, MetadataChange, NodeId, QueueDeclaration, SLOW_NAMES_MAX,
-    VhostRecord,
+    ClusterDefaults, FilePolicy, Metadata, MetadataChange, NodeId, QueueDeclaration,
+    SLOW_NAMES_MAX, VhostRecord,
 };
 use crate::names::{QueueName, UserName, VhostName};
 use crate::policy::{ApplyTo, PolicyForm, PolicyScope};
-use crate::term::Term;
+use crate::term::PolicyValue;
 
 fn vhost() -> VhostName {
     VhostName::new("/")
 }
 
 fn with_queues(names: impl IntoIterator<Item = String>) -> Metadata {
-    let mut metadata = Metadata::new(Defaults::default());
+    let mut metadata = Metadata::new(ClusterDefaults::default());
     let put = MetadataChange::PutVhost {
         vhost: vhost(),
         record: VhostRecord::default(),
@@ -42,8 +42,8 @@ fn with_queues(names: impl IntoIterator<Item = String>) -> Metadata {
     metadata
 }
 
-fn max_length(length: i64) -> Term {
-    Term::Map(vec![("max-length".into(), Term::Integer(length))])
+fn max_length(length: i64) -> PolicyValue {
+    PolicyValue::Map(vec![("max-length".into(), PolicyValue::Integer(length))])
 }
 
 fn set_policy(pattern: &str, apply_to: ApplyTo) -> MetadataChange {

@@ -49,7 +49,7 @@ fn fields_that_came_later_may_be_missing() {
 
 #[test]
 fn ids_are_never_given_twice_even_after_a_restore() {
-    let mut metadata = Metadata::new(Defaults::default());
+    let mut metadata = Metadata::new(ClusterDefaults::default());
     let vhost = VhostName::new("/");
     let put = MetadataChange::PutVhost {
         vhost: vhost.clone(),

@@ -95,7 +95,7 @@ fn an_id_that_does_not_increase_is_not_taken() {
     let mut out = Vec::new();
     queue.enqueue(now, Entry::new(EntryId(5), 1, 1), &mut out);
     queue.enqueue(now, Entry::new(EntryId(5), 2, 1), &mut out);
-    let why = RefusedBecause::IdNotIncreasing;
+    let why = EnqueueRefusal::IdNotIncreasing;
     assert_eq!(
         out,
         [Effect::Refused {

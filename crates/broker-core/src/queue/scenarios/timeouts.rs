@@ -152,7 +152,7 @@ fn one_call_takes_back_a_bounded_number_of_late_deliveries() {
     };
     let mut queue = QueueMachine::new(QueueKind::Classic, &settings, Timestamp(0));
     let mut out = Vec::new();
-    let consumer = Consumer::new(ConsumerId(1), HolderId(1), ConsumerTag::new("c"));
+    let consumer = Consumer::new(ConsumerId(1), ChannelId(1), ConsumerTag::new("c"));
     queue
         .add_consumer(Timestamp(0), consumer, &mut out)
         .expect("the first consumer");

@@ -3,10 +3,10 @@
 use std::borrow::Cow;
 
 use super::super::entry::EntryId;
-use super::super::handle::Handle;
+use super::super::handle::ContentHandle;
 use super::super::message::Message;
-use super::PACK_BELOW;
-use super::packed::Resting;
+use super::COMPACT_BELOW;
+use super::packed::PackedCells;
 use crate::in_place;
 
 #[derive(Debug)]
@@ -16,18 +16,18 @@ pub(super) struct Cell<C> {
 }
 
 #[derive(Debug)]
-enum Cells<C: Handle> {
+enum Cells<C: ContentHandle> {
     /// Indexed by slot. A cell keeps its id after its message is removed, so binary search by id
     /// still works.
     Dense(Vec<Cell<C>>),
     /// Only the remaining messages, and the slot of each.
-    Packed(Vec<Cell<C>>, [u8; PACK_BELOW as usize]),
+    Sparse(Vec<Cell<C>>, [u8; COMPACT_BELOW as usize]),
     /// A full chunk in compact form. It is unpacked when one of its messages changes or is removed.
-    Resting(Resting<C>),
+    Packed(PackedCells<C>),
 }
 
 #[derive(Debug)]
-pub(super) struct Chunk<C: Handle> {
+pub(super) struct Chunk<C: ContentHandle> {
     /// Any of the chunk's positions divided by `CHUNK_LEN`.
     pub(super) number: u64,
     pub(super) first_id: EntryId,
@@ -35,7 +35,7 @@ pub(super) struct Chunk<C: Handle> {
     cells: Cells<C>,
 }
 
-impl<C: Handle> Chunk<C> {
+impl<C: ContentHandle> Chunk<C> {
     pub(super) fn new(number: u64, first_id: EntryId, capacity: usize) -> Self {
         Self {
             number,
@@ -46,21 +46,21 @@ impl<C: Handle> Chunk<C> {
     }
 
     /// Creates a full chunk in packed form.
-    pub(super) fn at_rest(number: u64, first_id: EntryId, resting: Resting<C>) -> Self {
+    pub(super) fn from_packed(number: u64, first_id: EntryId, resting: PackedCells<C>) -> Self {
         Self {
             number,
             first_id,
             live: resting.len() as u16,
-            cells: Cells::Resting(resting),
+            cells: Cells::Packed(resting),
         }
     }
 
     /// Reuses an empty chunk, and its allocation, for a new range of positions.
-    pub(super) fn renew(&mut self, number: u64, first_id: EntryId) {
+    pub(super) fn reuse(&mut self, number: u64, first_id: EntryId) {
         (self.number, self.first_id, self.live) = (number, first_id, 0);
         match &mut self.cells {
             Cells::Dense(cells) => cells.clear(),
-            Cells::Packed(..) | Cells::Resting(_) => self.cells = Cells::Dense(Vec::new()),
+            Cells::Sparse(..) | Cells::Packed(_) => self.cells = Cells::Dense(Vec::new()),
         }
     }
 
@@ -89,8 +89,8 @@ impl<C: Handle> Chunk<C> {
                 let index = usize::from(slot);
                 (index < cells.len()).then_some(index)
             }
-            Cells::Packed(cells, slots) => slots[..cells.len()].binary_search(&slot).ok(),
-            Cells::Resting(cells) => {
+            Cells::Sparse(cells, slots) => slots[..cells.len()].binary_search(&slot).ok(),
+            Cells::Packed(cells) => {
                 let index = usize::from(slot);
                 (index < cells.len()).then_some(index)
             }
@@ -100,15 +100,15 @@ impl<C: Handle> Chunk<C> {
     /// Checks whether this slot has this id. If so, returns the cell index and whether the message
     /// is live. Always returns `None` for a sparse chunk.
     #[inline]
-    pub(super) fn guess(&self, slot: u8, id: EntryId) -> Option<(usize, bool)> {
+    pub(super) fn probe(&self, slot: u8, id: EntryId) -> Option<(usize, bool)> {
         let index = usize::from(slot);
         match &self.cells {
             Cells::Dense(cells) => {
                 let cell = cells.get(index).filter(|cell| cell.id == id)?;
                 Some((index, cell.message.is_some()))
             }
-            Cells::Packed(..) => None,
-            Cells::Resting(cells) => (cells.id_at(index) == Some(id)).then_some((index, true)),
+            Cells::Sparse(..) => None,
+            Cells::Packed(cells) => (cells.id_at(index) == Some(id)).then_some((index, true)),
         }
     }
 
@@ -120,11 +120,11 @@ impl<C: Handle> Chunk<C> {
                 cells[index].message.as_ref()?;
                 Some((index, index as u8))
             }
-            Cells::Packed(cells, slots) => {
+            Cells::Sparse(cells, slots) => {
                 let index = cells.binary_search_by_key(&id, |cell| cell.id).ok()?;
                 Some((index, slots[index]))
             }
-            Cells::Resting(cells) => {
+            Cells::Packed(cells) => {
                 let index = cells.slot_of(id)?;
                 Some((index, index as u8))
             }
@@ -134,46 +134,46 @@ impl<C: Handle> Chunk<C> {
     #[inline]
     pub(super) fn at(&self, index: usize) -> Option<(EntryId, Cow<'_, Message<C>>)> {
         match &self.cells {
-            Cells::Dense(cells) | Cells::Packed(cells, _) => {
+            Cells::Dense(cells) | Cells::Sparse(cells, _) => {
                 let cell = &cells[index];
                 Some((cell.id, Cow::Borrowed(cell.message.as_ref()?)))
             }
-            Cells::Resting(cells) => cells.at(index),
+            Cells::Packed(cells) => cells.at(index),
         }
     }
 
     /// Replaces a message's handle and returns the old one.
     pub(super) fn replace_content(&mut self, index: usize, content: C) -> Option<C> {
-        if let Cells::Resting(cells) = &mut self.cells
-            && let Some(rest) = content.at_rest()
+        if let Cells::Packed(cells) = &mut self.cells
+            && let Some(rest) = content.pack()
         {
-            return cells.replace(index, rest).map(C::taken_up);
+            return cells.replace(index, rest).map(C::unpack);
         }
         let (_, message) = self.at_mut(index)?;
         Some(std::mem::replace(&mut message.content, content))
     }
 
     /// Packs the chunk if all its messages are present and can be packed together.
-    pub(super) fn rest(&mut self) {
+    pub(super) fn try_pack(&mut self) {
         if let Cells::Dense(cells) = &self.cells
-            && let Some(resting) = Resting::of(cells)
+            && let Some(resting) = PackedCells::pack(cells)
         {
-            self.cells = Cells::Resting(resting);
+            self.cells = Cells::Packed(resting);
         }
     }
 
     /// Unpacks a packed chunk, because one of its messages is about to change or be removed.
     #[inline]
-    fn wake(&mut self) {
-        if matches!(self.cells, Cells::Resting(_)) {
-            self.take_up();
+    fn ensure_unpacked(&mut self) {
+        if matches!(self.cells, Cells::Packed(_)) {
+            self.unpack();
         }
     }
 
     #[cold]
-    fn take_up(&mut self) {
+    fn unpack(&mut self) {
         match std::mem::replace(&mut self.cells, Cells::Dense(Vec::new())) {
-            Cells::Resting(resting) => self.cells = Cells::Dense(resting.into_cells()),
+            Cells::Packed(resting) => self.cells = Cells::Dense(resting.into_cells()),
             awake => self.cells = awake,
         }
     }
@@ -182,10 +182,10 @@ impl<C: Handle> Chunk<C> {
     /// compact a sparse chunk again.
     #[inline(always)]
     pub(super) fn cells_from(&mut self, index: usize) -> &mut [Cell<C>] {
-        self.wake();
+        self.ensure_unpacked();
         match &mut self.cells {
-            Cells::Dense(cells) | Cells::Packed(cells, _) => &mut cells[index..],
-            Cells::Resting(_) => &mut [],
+            Cells::Dense(cells) | Cells::Sparse(cells, _) => &mut cells[index..],
+            Cells::Packed(_) => &mut [],
         }
     }
 
@@ -196,13 +196,13 @@ impl<C: Handle> Chunk<C> {
     }
 
     /// Converts the chunk to sparse form. It must have fewer than [`COMPACT_BELOW`] live messages.
-    pub(super) fn pack(&mut self) {
+    pub(super) fn compact(&mut self) {
         let (cells, known) = match &mut self.cells {
             Cells::Dense(cells) => (cells, None),
-            Cells::Packed(cells, slots) => (cells, Some(*slots)),
-            Cells::Resting(_) => return,
+            Cells::Sparse(cells, slots) => (cells, Some(*slots)),
+            Cells::Packed(_) => return,
         };
-        let mut slots = [0; PACK_BELOW as usize];
+        let mut slots = [0; COMPACT_BELOW as usize];
         let live = (0..cells.len()).filter(|index| cells[*index].message.is_some());
         for (slot, index) in slots.iter_mut().zip(live) {
             *slot = known.map_or(index as u8, |known| known[index]);
@@ -212,7 +212,7 @@ impl<C: Handle> Chunk<C> {
         // whole.
         let mut survivors = Vec::with_capacity(cells.len());
         survivors.append(cells);
-        self.cells = Cells::Packed(survivors, slots);
+        self.cells = Cells::Sparse(survivors, slots);
     }
 
     /// Returns whether the chunk is dense and its capacity is at most this many messages.
@@ -229,8 +229,8 @@ impl<C: Handle> Chunk<C> {
         (0..self.cells_len()).filter_map(|index| {
             let (_, message) = self.at(index)?;
             let slot = match &self.cells {
-                Cells::Packed(_, slots) => slots[index],
-                Cells::Dense(_) | Cells::Resting(_) => index as u8,
+                Cells::Sparse(_, slots) => slots[index],
+                Cells::Dense(_) | Cells::Packed(_) => index as u8,
             };
             Some((slot, message))
         })
@@ -238,17 +238,17 @@ impl<C: Handle> Chunk<C> {
 
     fn cells_len(&self) -> usize {
         match &self.cells {
-            Cells::Dense(cells) | Cells::Packed(cells, _) => cells.len(),
-            Cells::Resting(cells) => cells.len(),
+            Cells::Dense(cells) | Cells::Sparse(cells, _) => cells.len(),
+            Cells::Packed(cells) => cells.len(),
         }
     }
 
     pub(super) fn memory_bytes(&self) -> usize {
         match &self.cells {
-            Cells::Dense(cells) | Cells::Packed(cells, _) => {
+            Cells::Dense(cells) | Cells::Sparse(cells, _) => {
                 cells.capacity() * size_of::<Cell<C>>()
             }
-            Cells::Resting(cells) => cells.memory_bytes(),
+            Cells::Packed(cells) => cells.memory_bytes(),
         }
     }
 }

@@ -8,15 +8,15 @@ const _: () = assert!(CHUNK_LEN == u128::BITS as u64);
 
 /// Maps slots to ids. The ids take between 8 bytes per chunk (one run) and 8 bytes per message.
 #[derive(Debug)]
-pub(super) struct Ids {
+pub(super) struct ChunkIds {
     /// The first id of each run.
-    firsts: Box<[EntryId]>,
+    run_first_ids: Box<[EntryId]>,
     /// One bit per slot, set where a run starts. Stored as bytes, because a `u128` would raise the
     /// alignment of every chunk to 16.
-    begins: [u8; 16],
+    run_starts: [u8; 16],
 }
 
-impl Ids {
+impl ChunkIds {
     /// Encodes exactly `CHUNK_LEN` increasing ids.
     pub(super) fn of(ids: impl Iterator<Item = EntryId>) -> Self {
         let (mut firsts, mut begins, mut next) = (Vec::new(), 0u128, None);
@@ -28,34 +28,34 @@ impl Ids {
             next = id.0.checked_add(1);
         }
         Self {
-            firsts: firsts.into_boxed_slice(),
-            begins: begins.to_le_bytes(),
+            run_first_ids: firsts.into_boxed_slice(),
+            run_starts: begins.to_le_bytes(),
         }
     }
 
     pub(super) fn at(&self, slot: usize) -> Option<EntryId> {
         // Shift this slot's bit to the top, so that only it and the bits of earlier slots remain.
-        let up_to_slot = u128::from_le_bytes(self.begins) << 127usize.checked_sub(slot)?;
+        let up_to_slot = u128::from_le_bytes(self.run_starts) << 127usize.checked_sub(slot)?;
         let row = (up_to_slot.count_ones() as usize).checked_sub(1)?;
         let in_row = u64::from(up_to_slot.leading_zeros());
-        Some(EntryId(self.firsts[row].0 + in_row))
+        Some(EntryId(self.run_first_ids[row].0 + in_row))
     }
 
     pub(super) fn slot_of(&self, id: EntryId) -> Option<usize> {
-        let rows_before = self.firsts.partition_point(|first| *first <= id);
+        let rows_before = self.run_first_ids.partition_point(|first| *first <= id);
         let row = rows_before.checked_sub(1)?;
-        let from_row = (0..row).fold(u128::from_le_bytes(self.begins), |bits, _| {
+        let from_row = (0..row).fold(u128::from_le_bytes(self.run_starts), |bits, _| {
             bits & (bits - 1)
         });
-        let in_row = usize::try_from(id.0 - self.firsts[row].0).ok()?;
+        let in_row = usize::try_from(id.0 - self.run_first_ids[row].0).ok()?;
         let slot = in_row.checked_add(from_row.trailing_zeros() as usize)?;
         (self.at(slot) == Some(id)).then_some(slot)
     }
 
     /// Returns all ids in slot order.
     pub(super) fn iter(&self) -> impl Iterator<Item = EntryId> {
-        let begins = u128::from_le_bytes(self.begins);
-        let (mut firsts, mut id) = (self.firsts.iter(), EntryId::default());
+        let begins = u128::from_le_bytes(self.run_starts);
+        let (mut firsts, mut id) = (self.run_first_ids.iter(), EntryId::default());
         (0..CHUNK_LEN).map(move |slot| {
             let first = (begins >> slot & 1 == 1).then(|| firsts.next()).flatten();
             id = first.map_or_else(|| EntryId(id.0 + 1), |first| *first);
@@ -64,7 +64,7 @@ impl Ids {
     }
 
     pub(super) fn memory_bytes(&self) -> usize {
-        size_of_val(&self.firsts[..])
+        size_of_val(&self.run_first_ids[..])
     }
 }
 
@@ -92,7 +92,7 @@ mod tests {
                 Some(EntryId(*sum))
             });
             let all: Vec<EntryId> = sums.collect();
-            let ids = Ids::of(all.iter().copied());
+            let ids = ChunkIds::of(all.iter().copied());
             prop_assert_eq!(&ids.iter().collect::<Vec<_>>(), &all);
             for (slot, id) in all.iter().enumerate() {
                 prop_assert_eq!(ids.at(slot), Some(*id));

@@ -5,33 +5,33 @@ use std::borrow::Cow;
 
 use super::super::counts::Amount;
 use super::super::entry::EntryId;
-use super::super::handle::Handle;
+use super::super::handle::ContentHandle;
 use super::super::message::{Message, State};
 use super::chunk::Cell;
-use super::ids::Ids;
+use super::ids::ChunkIds;
 use crate::time::Timestamp;
 
 #[derive(Debug)]
-struct Rest<R> {
+struct PackedCell<R> {
     handle: R,
     bytes: u32,
 }
 
 /// The messages of a full chunk, by slot.
 #[derive(Debug)]
-pub(super) struct Resting<C: Handle> {
-    cells: Box<[Rest<C::AtRest>]>,
-    ids: Ids,
+pub(super) struct PackedCells<C: ContentHandle> {
+    cells: Box<[PackedCell<C::Packed>]>,
+    ids: ChunkIds,
     level: u8,
     persistent: bool,
     /// The expiry time of each message. `None` if no message expires.
     expire_at: Option<Box<[Option<Timestamp>]>>,
 }
 
-impl<C: Handle> Resting<C> {
+impl<C: ContentHandle> PackedCells<C> {
     /// Packs a chunk's cells. Returns `None` if a message is missing, was delivered, differs from
     /// the first in level or persistence, or has a handle that cannot be packed.
-    pub(super) fn of(cells: &[Cell<C>]) -> Option<Self> {
+    pub(super) fn pack(cells: &[Cell<C>]) -> Option<Self> {
         let first = cells.first()?.message.as_ref()?;
         let mut resting = Vec::with_capacity(cells.len());
         let mut expires = false;
@@ -46,15 +46,15 @@ impl<C: Handle> Resting<C> {
                 return None;
             }
             expires |= message.expires_at().is_some();
-            resting.push(Rest {
-                handle: message.content.at_rest()?,
+            resting.push(PackedCell {
+                handle: message.content.pack()?,
                 bytes: message.bytes,
             });
         }
         let expiries = || cells.iter().map(|cell| cell.message.as_ref()?.expires_at());
         Some(Self {
             cells: resting.into_boxed_slice(),
-            ids: Ids::of(cells.iter().map(|cell| cell.id)),
+            ids: ChunkIds::of(cells.iter().map(|cell| cell.id)),
             level: first.level,
             persistent: first.persistent,
             expire_at: expires.then(|| expiries().collect()),
@@ -63,14 +63,14 @@ impl<C: Handle> Resting<C> {
 
     /// Builds the packed form from handles that are already packed. All messages have the given
     /// level and persistence.
-    pub(super) fn alike(
+    pub(super) fn from_packed_handles(
         level: u8,
         persistent: bool,
-        messages: impl Iterator<Item = (EntryId, C::AtRest, u32)>,
+        messages: impl Iterator<Item = (EntryId, C::Packed, u32)>,
     ) -> Self {
         let mut cells = Vec::with_capacity(messages.size_hint().0);
-        let ids = Ids::of(messages.map(|(id, handle, bytes)| {
-            cells.push(Rest { handle, bytes });
+        let ids = ChunkIds::of(messages.map(|(id, handle, bytes)| {
+            cells.push(PackedCell { handle, bytes });
             id
         }));
         Self {
@@ -122,14 +122,14 @@ impl<C: Handle> Resting<C> {
     fn message(&self, slot: usize) -> Option<Message<C>> {
         let rest = self.cells.get(slot)?;
         let expires_at = self.expire_at.as_ref().and_then(|all| all[slot]);
-        let content = C::taken_up(rest.handle);
+        let content = C::unpack(rest.handle);
         let mut message = Message::new(content, rest.bytes, self.level, expires_at);
         message.persistent = self.persistent;
         Some(message)
     }
 
     /// Replaces a packed handle and returns the old one.
-    pub(super) fn replace(&mut self, slot: usize, handle: C::AtRest) -> Option<C::AtRest> {
+    pub(super) fn replace(&mut self, slot: usize, handle: C::Packed) -> Option<C::Packed> {
         let rest = self.cells.get_mut(slot)?;
         Some(std::mem::replace(&mut rest.handle, handle))
     }

@@ -9,7 +9,7 @@ use super::super::message::Message;
 use super::chunk::Cell;
 
 /// A cursor that ends at the end of its chunk, or at the first message that has been removed.
-pub(in crate::queue) struct Stretch<'a, C> {
+pub(in crate::queue) struct RangeCursor<'a, C> {
     cells: &'a mut [Cell<C>],
     /// The index of the next cell.
     pub(super) at: usize,
@@ -18,7 +18,7 @@ pub(in crate::queue) struct Stretch<'a, C> {
     pub(super) taken_persistent: Amount,
 }
 
-impl<'a, C> Stretch<'a, C> {
+impl<'a, C> RangeCursor<'a, C> {
     #[inline(always)]
     pub(super) fn new(cells: &'a mut [Cell<C>]) -> Self {
         Self {
@@ -38,7 +38,7 @@ impl<'a, C> Stretch<'a, C> {
 
     /// Advances past the next message, which stays in the table.
     #[inline(always)]
-    pub(in crate::queue) fn pass(&mut self) {
+    pub(in crate::queue) fn advance(&mut self) {
         self.at += 1;
     }
 

@@ -6,8 +6,8 @@ fn message(content: u64) -> Message<u64> {
     Message::new(content, 1, 0, None)
 }
 
-fn filled(n: u64) -> (Table<u64>, Vec<Place>) {
-    let mut table = Table::new();
+fn filled(n: u64) -> (MessageTable<u64>, Vec<TablePosition>) {
+    let mut table = MessageTable::new();
     // The ids have gaps, like those from the log.
     let places = (0..n)
         .map(|i| push(&mut table, EntryId(i * 3 + 1), message(i)))
@@ -15,7 +15,11 @@ fn filled(n: u64) -> (Table<u64>, Vec<Place>) {
     (table, places)
 }
 
-fn push<C: Handle>(table: &mut Table<C>, id: EntryId, message: Message<C>) -> Place {
+fn push<C: ContentHandle>(
+    table: &mut MessageTable<C>,
+    id: EntryId,
+    message: Message<C>,
+) -> TablePosition {
     table.extend(id, std::iter::once(message)).0
 }
 
@@ -97,7 +101,7 @@ fn an_emptied_table_gives_its_memory_back_and_goes_on() {
             Some((100_000 + i, i))
         );
     }
-    assert!(!table.takes(EntryId(100_299)));
+    assert!(!table.accepts_id(EntryId(100_299)));
 }
 
 #[test]

@@ -7,16 +7,16 @@
 use std::collections::BTreeMap;
 
 /// Merging is due when the ranges exceed twice the result of the last merge by this number.
-const UNJOINED_MAX: usize = 4_096;
+const UNMERGED_MAX: usize = 4_096;
 
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
-pub(crate) struct Ranges {
+pub(crate) struct IdRanges {
     /// Maps the first id of each range to its last id.
     ranges: BTreeMap<u64, u64>,
-    joined: usize,
+    len_after_merge: usize,
 }
 
-impl Ranges {
+impl IdRanges {
     pub(crate) fn insert(&mut self, id: u64) {
         let before = self.ranges.range_mut(..=id).next_back();
         let mut first = id;
@@ -60,7 +60,7 @@ impl Ranges {
     }
 
     /// Removes all ids below `floor`.
-    pub(crate) fn forget_below(&mut self, floor: u64) {
+    pub(crate) fn remove_below(&mut self, floor: u64) {
         let kept = self.ranges.split_off(&floor);
         let across = self.ranges.last_key_value().map(|(_, last)| *last);
         self.ranges = kept;
@@ -70,14 +70,14 @@ impl Ranges {
     }
 
     /// Returns whether many ranges were added since the last merge.
-    pub(crate) fn wants_joining(&self) -> bool {
-        self.ranges.len() > 2 * self.joined + UNJOINED_MAX
+    pub(crate) fn needs_merge(&self) -> bool {
+        self.ranges.len() > 2 * self.len_after_merge + UNMERGED_MAX
     }
 
     /// Merges ranges that have no live entry between them. `next_live` returns the first live id at
     /// or after its argument. Afterwards there is at most one more range than there are live
     /// entries.
-    pub(crate) fn join(&mut self, mut next_live: impl FnMut(u64) -> Option<u64>) {
+    pub(crate) fn merge(&mut self, mut next_live: impl FnMut(u64) -> Option<u64>) {
         let mut joined: Vec<(u64, u64)> = Vec::new();
         let mut live = 0;
         for (first, last) in std::mem::take(&mut self.ranges) {
@@ -95,13 +95,13 @@ impl Ranges {
                 _ => joined.push((first, last)),
             }
         }
-        self.joined = joined.len();
+        self.len_after_merge = joined.len();
         self.ranges = joined.into_iter().collect();
     }
 }
 
 /// Returns `ranges` minus `others`. Both must be sorted.
-pub(super) fn without(
+pub(super) fn subtract(
     ranges: impl Iterator<Item = (u64, u64)>,
     mut others: &[(u64, u64)],
 ) -> Vec<(u64, u64)> {
@@ -129,7 +129,7 @@ pub(super) fn without(
     left
 }
 
-impl FromIterator<(u64, u64)> for Ranges {
+impl FromIterator<(u64, u64)> for IdRanges {
     /// The ranges may come from a file, so they may be empty, overlap or be out of order.
     fn from_iter<I: IntoIterator<Item = (u64, u64)>>(ranges: I) -> Self {
         let mut ranges = Vec::from_iter(ranges.into_iter().filter(|(first, last)| first <= last));
@@ -143,7 +143,7 @@ impl FromIterator<(u64, u64)> for Ranges {
         });
         Self {
             ranges: ranges.into_iter().collect(),
-            joined: 0,
+            len_after_merge: 0,
         }
     }
 }
@@ -156,7 +156,7 @@ mod tests {
 
     #[test]
     fn an_id_is_taken_out_of_any_place_in_a_range() {
-        let mut ranges = Ranges::from_iter([(1, 9), (20, 20)]);
+        let mut ranges = IdRanges::from_iter([(1, 9), (20, 20)]);
         for id in [1, 5, 9, 15, 20] {
             ranges.remove(id);
         }
@@ -165,15 +165,15 @@ mod tests {
 
     #[test]
     fn ids_in_any_order_come_to_few_ranges() {
-        let mut ranges = Ranges::default();
+        let mut ranges = IdRanges::default();
         for id in [5, 3, 4, 9, 1, 4, 10] {
             ranges.insert(id);
         }
         assert_eq!(ranges.iter().collect::<Vec<_>>(), [(1, 1), (3, 5), (9, 10)]);
         assert!(ranges.contains(4) && ranges.contains(9) && !ranges.contains(2));
-        ranges.forget_below(4);
+        ranges.remove_below(4);
         assert_eq!(ranges.iter().collect::<Vec<_>>(), [(4, 5), (9, 10)]);
-        ranges.forget_below(11);
+        ranges.remove_below(11);
         assert_eq!(ranges.iter().count(), 0);
     }
 
@@ -182,12 +182,12 @@ mod tests {
         // Ids with gaps, as batches produce them. Every hundredth is live.
         let ids: Vec<u64> = (0..1_000).map(|n| n * 7 + 3).collect();
         let live: BTreeSet<u64> = ids.iter().copied().step_by(100).collect();
-        let mut ranges = Ranges::default();
+        let mut ranges = IdRanges::default();
         for id in ids.iter().filter(|id| !live.contains(id)) {
             ranges.insert(*id);
         }
         assert_eq!(ranges.iter().count(), 990);
-        ranges.join(|from| live.range(from..).next().copied());
+        ranges.merge(|from| live.range(from..).next().copied());
         assert_eq!(ranges.iter().count(), live.len());
         for id in ids {
             assert_eq!(ranges.contains(id), !live.contains(&id), "{id}");
@@ -196,10 +196,10 @@ mod tests {
 
     #[test]
     fn ranges_from_a_file_are_put_in_order() {
-        let mut ranges = Ranges::from_iter([(20, 30), (9, 7), (10, u64::MAX), (1, 2)]);
+        let mut ranges = IdRanges::from_iter([(20, 30), (9, 7), (10, u64::MAX), (1, 2)]);
         assert_eq!(Vec::from_iter(ranges.iter()), [(1, 2), (10, u64::MAX)]);
         assert!(ranges.contains(31));
-        ranges.join(|_| None);
-        assert_eq!(without(ranges.iter(), &[(5, u64::MAX)]), [(1, 4)]);
+        ranges.merge(|_| None);
+        assert_eq!(subtract(ranges.iter(), &[(5, u64::MAX)]), [(1, 4)]);
     }
 }

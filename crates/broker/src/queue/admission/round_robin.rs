@@ -5,19 +5,19 @@
 
 use std::sync::Arc;
 
-use broker_core::flow::{Admit, allowance};
+use broker_core::flow::{AdmissionRequest, can_admit};
 use broker_core::metadata::QueueId;
-use broker_core::queue::HolderId;
+use broker_core::queue::ChannelId;
 use broker_core::{Millis, Timestamp};
 use rustc_hash::{FxHashMap, FxHashSet};
 
-use super::{BATCH_BYTES_MAX, BATCH_MESSAGES_MAX, Gate, GateState};
+use super::{AdmissionControl, AdmissionState, BATCH_BYTES_MAX, BATCH_MESSAGES_MAX};
 use crate::base::clock;
-use crate::client::channel_state::Holder;
+use crate::client::channel_state::ChannelState;
 use crate::queue::Queue;
 use crate::queue::context::QueueContext;
-use crate::queue::parked::Parked;
-use crate::queue::remote_wait_list::{Grant, REPORTED_MAX, RemoteLines, Report};
+use crate::queue::parked::ParkedPublish;
+use crate::queue::remote_wait_list::{CapacityGrant, ParkedReport, REPORTED_MAX, RemoteWaitList};
 
 /// How long new publishes are parked after the leader has reported that channels are waiting.
 const CONTENTION_LIFETIME: Millis = Millis(500);
@@ -27,29 +27,29 @@ const TRANSIT_MAX: Millis = Millis(1_000);
 
 /// The state for sharing a queue's capacity among the nodes of a cluster.
 #[derive(Default)]
-pub(super) struct Turns {
+pub(super) struct RoundRobinState {
     // On the leader.
-    pub(super) remote: RemoteLines,
+    pub(super) remote: RemoteWaitList,
     is_remote_round: bool,
     turns_left_in_round: usize,
     // On any other node.
     last_ticket: u64,
     /// The highest granted ticket of each channel whose grant is not used up.
-    granted: FxHashMap<HolderId, u64>,
+    granted: FxHashMap<ChannelId, u64>,
     /// Channels whose parked messages have changed since their last report.
-    unreported: FxHashSet<HolderId>,
+    unreported: FxHashSet<ChannelId>,
     contended_until: Timestamp,
     /// Until this time, messages that were admitted without a grant may be in flight to the leader.
-    unannounced_until: Timestamp,
+    ungranted_in_flight_until: Timestamp,
 }
 
 /// The result of one release: the messages to enqueue, and the grants and reports to send.
 #[derive(Default)]
-pub(crate) struct Released {
-    pub(crate) messages: Vec<Parked>,
+pub(crate) struct ReleasedBatch {
+    pub(crate) messages: Vec<ParkedPublish>,
     /// Each grant with the node of its channel.
-    pub(crate) grants: Vec<(u64, Grant)>,
-    pub(crate) reports: Vec<Report>,
+    pub(crate) grants: Vec<(u64, CapacityGrant)>,
+    pub(crate) reports: Vec<ParkedReport>,
 }
 
 /// The state of a queue that its leader sends with each grant. Part of the link protocol.
@@ -61,9 +61,9 @@ pub(crate) struct LeaderState {
     is_open: bool,
 }
 
-impl Turns {
+impl RoundRobinState {
     /// Assigns a ticket to a message that is being parked.
-    pub(super) fn issue_ticket(&mut self, channel: HolderId, waiting: usize) -> u64 {
+    pub(super) fn issue_ticket(&mut self, channel: ChannelId, waiting: usize) -> u64 {
         if waiting < REPORTED_MAX {
             self.unreported.insert(channel);
         }
@@ -72,8 +72,8 @@ impl Turns {
     }
 
     /// Records that a message was admitted without being parked.
-    pub(super) fn note_admitted(&mut self, now: Timestamp) {
-        self.unannounced_until = now + TRANSIT_MAX;
+    pub(super) fn record_admitted(&mut self, now: Timestamp) {
+        self.ungranted_in_flight_until = now + TRANSIT_MAX;
     }
 
     /// Returns whether channels of other nodes are waiting for capacity.
@@ -82,45 +82,48 @@ impl Turns {
     }
 }
 
-impl GateState {
+impl AdmissionState {
     /// Takes the first message of each channel in turn, while the queue has capacity.
     pub(super) fn take_round_robin(
         &mut self,
         context: &QueueContext,
         queue: &Queue,
         now: Timestamp,
-        released: &mut Released,
+        released: &mut ReleasedBatch,
     ) {
         let mut batch_bytes = 0;
         while released.messages.len() + released.grants.len() < BATCH_MESSAGES_MAX
             && batch_bytes < BATCH_BYTES_MAX
         {
             if self.is_turn_of_remote_channel() {
-                let next_bytes = self.turns.remote.next_bytes();
+                let next_bytes = self.round_robin.remote.next_bytes();
                 if !next_bytes.is_some_and(|bytes| self.has_capacity_for(bytes.into())) {
                     return;
                 }
-                released.grants.extend(self.turns.remote.grant_next(now));
+                released
+                    .grants
+                    .extend(self.round_robin.remote.grant_next(now));
             } else {
-                let Some(load) = self.lines.next().map(Parked::load) else {
+                let Some(load) = self.wait_list.peek().map(ParkedPublish::load) else {
                     return;
                 };
                 if !self.has_capacity_for(load.bytes) || !self.has_memory(context, queue, load) {
                     return;
                 }
-                released.messages.extend(self.lines.take_next());
+                released.messages.extend(self.wait_list.take_next());
                 batch_bytes += load.bytes;
-                self.depart(now, load);
+                self.add_in_flight(now, load);
             }
-            self.turns.turns_left_in_round = self.turns.turns_left_in_round.saturating_sub(1);
+            self.round_robin.turns_left_in_round =
+                self.round_robin.turns_left_in_round.saturating_sub(1);
         }
     }
 
     /// Returns whether a remote channel is next. Rounds of all local and all remote channels
     /// alternate.
     fn is_turn_of_remote_channel(&mut self) -> bool {
-        let local = self.lines.waiting_channels();
-        let turns = &mut self.turns;
+        let local = self.wait_list.waiting_channels();
+        let turns = &mut self.round_robin;
         let remote = turns.remote.waiting_channels();
         let channels = |is_remote| if is_remote { remote } else { local };
         if turns.turns_left_in_round == 0 || channels(turns.is_remote_round) == 0 {
@@ -132,12 +135,12 @@ impl GateState {
 
     fn has_capacity_for(&self, next_bytes: u64) -> bool {
         let (bytes, messages) = self.size();
-        let admit = Admit {
+        let admit = AdmissionRequest {
             bytes,
             messages,
             next_bytes,
         };
-        allowance(self.fullness.limits(), &self.fullness, admit)
+        can_admit(self.fullness.limits(), &self.fullness, admit)
     }
 
     /// Takes the messages that the leader has granted. This node's own view of the queue's size
@@ -147,53 +150,55 @@ impl GateState {
         context: &QueueContext,
         queue: &Queue,
         now: Timestamp,
-        released: &mut Released,
+        released: &mut ReleasedBatch,
     ) {
         let mut batch_bytes = 0;
-        while let Some((&channel, &up_to_ticket)) = self.turns.granted.iter().next() {
-            let head = self.lines.parked_of(channel).next();
+        while let Some((&channel, &up_to_ticket)) = self.round_robin.granted.iter().next() {
+            let head = self.wait_list.parked_of(channel).next();
             let Some(load) = head
                 .filter(|head| head.ticket <= up_to_ticket)
-                .map(Parked::load)
+                .map(ParkedPublish::load)
             else {
-                self.turns.granted.remove(&channel);
-                self.turns.unreported.insert(channel);
+                self.round_robin.granted.remove(&channel);
+                self.round_robin.unreported.insert(channel);
                 continue;
             };
             if batch_bytes >= BATCH_BYTES_MAX || !self.has_memory(context, queue, load) {
                 return;
             }
-            released.messages.extend(self.lines.take_head_of(channel));
+            released
+                .messages
+                .extend(self.wait_list.take_head_of(channel));
             batch_bytes += load.bytes;
-            self.depart(now, load);
+            self.add_in_flight(now, load);
         }
     }
 
     /// Returns whether reports were delayed for messages in flight that have now arrived.
     pub(super) fn has_delayed_reports(&self) -> bool {
-        !self.turns.unreported.is_empty() && self.known.under_way().messages == 0
+        !self.round_robin.unreported.is_empty() && self.estimate.in_flight().messages == 0
     }
 
     /// Returns the reports that are due. A channel with an unused grant is not reported, so that it
     /// gets no further capacity while this node cannot publish.
-    pub(super) fn take_reports(&mut self, now: Timestamp) -> Vec<Report> {
+    pub(super) fn take_reports(&mut self, now: Timestamp) -> Vec<ParkedReport> {
         // If a report overtook messages in flight, the leader would grant the capacity that they
         // are about to use.
-        if self.known.under_way().messages == 0 {
-            self.turns.unannounced_until = Timestamp::default();
+        if self.estimate.in_flight().messages == 0 {
+            self.round_robin.ungranted_in_flight_until = Timestamp::default();
         }
-        if now < self.turns.unannounced_until {
+        if now < self.round_robin.ungranted_in_flight_until {
             return Vec::new();
         }
-        let Turns {
+        let RoundRobinState {
             granted,
             unreported,
             ..
-        } = &mut self.turns;
+        } = &mut self.round_robin;
         let due = unreported.drain().filter(|id| !granted.contains_key(id));
         let reports = due.map(|channel| {
-            let first = self.lines.parked_of(channel).take(REPORTED_MAX);
-            Report {
+            let first = self.wait_list.parked_of(channel).take(REPORTED_MAX);
+            ParkedReport {
                 channel: channel.0,
                 messages: first.map(|parked| (parked.ticket, parked.bytes)).collect(),
             }
@@ -203,48 +208,49 @@ impl GateState {
 
     /// Discards grants and pending reports. This node now decides alone, because it is the leader
     /// or cannot ask the leader.
-    pub(super) fn forget_leader(&mut self) {
-        self.turns.granted.clear();
-        self.turns.unreported.clear();
+    pub(super) fn clear_grants(&mut self) {
+        self.round_robin.granted.clear();
+        self.round_robin.unreported.clear();
     }
 
     /// Schedules a new report for every held channel, because reports expire and a new leader has
     /// received none.
     pub(super) fn repeat_reports(&mut self) {
-        let blocked = self.lines.iter().map(|line| line.holder.id);
-        self.turns.unreported.extend(blocked);
+        let blocked = self.wait_list.iter().map(|line| line.channel.id);
+        self.round_robin.unreported.extend(blocked);
     }
 
     fn leader_state(&self, context: &QueueContext) -> LeaderState {
         LeaderState {
-            is_contended: self.lines.any_parked() || self.turns.remote.waiting_channels() > 0,
-            is_open: self.holds_nobody(context),
+            is_contended: self.wait_list.any_parked()
+                || self.round_robin.remote.waiting_channels() > 0,
+            is_open: self.is_open(context),
         }
     }
 }
 
-impl Gate {
+impl AdmissionControl {
     pub(crate) fn leader_state(&self, context: &QueueContext) -> LeaderState {
         self.state().leader_state(context)
     }
 
     /// Handles another node's reports of its held channels. Returns the reply, if one is due at
     /// once.
-    pub(crate) fn note_reports(
+    pub(crate) fn on_reports(
         &self,
         context: &QueueContext,
         queue: QueueId,
         from: u64,
-        reports: Vec<Report>,
-    ) -> Option<(Vec<Grant>, LeaderState)> {
+        reports: Vec<ParkedReport>,
+    ) -> Option<(Vec<CapacityGrant>, LeaderState)> {
         let now = clock::now();
         let has_idle_channel = reports.iter().any(|report| report.messages.is_empty());
         let mut state = self.state();
-        let remote = &mut state.turns.remote;
+        let remote = &mut state.round_robin.remote;
         let unseen = reports
             .into_iter()
             .filter_map(|report| remote.report(from, report, now));
-        let unseen: Vec<Grant> = unseen.collect();
+        let unseen: Vec<CapacityGrant> = unseen.collect();
         let leader = state.leader_state(context);
         self.set_flags(&state);
         drop(state);
@@ -253,17 +259,17 @@ impl Gate {
     }
 
     /// Records the capacity that the leader has granted to channels of this node.
-    pub(crate) fn note_grants(&self, grants: &[Grant], leader: LeaderState) {
+    pub(crate) fn on_grants(&self, grants: &[CapacityGrant], leader: LeaderState) {
         let mut state = self.state();
         for grant in grants {
             let granted = state
-                .turns
+                .round_robin
                 .granted
-                .entry(HolderId(grant.channel))
+                .entry(ChannelId(grant.channel))
                 .or_default();
             *granted = grant.up_to_ticket.max(*granted);
         }
-        state.turns.contended_until = match leader.is_contended {
+        state.round_robin.contended_until = match leader.is_contended {
             true => clock::now() + CONTENTION_LIFETIME,
             false => Timestamp::default(),
         };
@@ -273,8 +279,8 @@ impl Gate {
     pub(crate) fn unblock_idle(&self, context: &QueueContext, queue: QueueId, leader: LeaderState) {
         let mut state = self.state();
         if leader.is_open && !state.lacks_memory() && !context.flow.alarms.any() {
-            let let_go = |holder: &Arc<Holder>| holder.let_go(&context.flow, queue);
-            state.lines.let_go_idle(let_go);
+            let let_go = |holder: &Arc<ChannelState>| holder.release_hold(&context.flow, queue);
+            state.wait_list.release_idle(let_go);
             self.set_flags(&state);
         }
     }

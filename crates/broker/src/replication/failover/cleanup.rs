@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use broker_core::metadata::{MetadataChange, QueueGone};
+use broker_core::metadata::{MetadataChange, QueueDeleteReason};
 use cluster::NodeId;
 use parking_lot::Mutex;
 
@@ -14,32 +14,38 @@ use crate::replication::Replication;
 
 /// When dead letters are retried, in seconds after the last reconnect or lost leader. The later
 /// retries allow for a node that is slow to start.
-const RETRIES_AFTER_S: [u32; 4] = [1, 3, 8, 20];
+const DEAD_LETTER_RETRIES_S: [u32; 4] = [1, 3, 8, 20];
 /// How long a node must be unreachable before its transient queues are deleted. A broken link is
 /// relayed through another node within this time.
 const ORPHANED_AFTER_S: u32 = 8;
 
 #[derive(Default)]
-pub(in crate::replication) struct Aftermath {
-    calm_s: AtomicU32,
-    missed_s: Mutex<BTreeMap<NodeId, u32>>,
+pub(in crate::replication) struct FailoverCleanup {
+    since_change_s: AtomicU32,
+    unreachable_s: Mutex<BTreeMap<NodeId, u32>>,
 }
 
 impl Replication {
     /// Restarts the dead-letter retry schedule. Called after a reconnect, and when a leader was
     /// lost with batches of this node.
-    pub(crate) fn ways_changed(&self) {
-        self.aftermath.calm_s.store(0, Ordering::Relaxed);
+    pub(crate) fn restart_dead_letter_retries(&self) {
+        self.failover_cleanup
+            .since_change_s
+            .store(0, Ordering::Relaxed);
     }
 
     /// Retries dead letters, deletes orphaned queues and sends queue depths. Called once a second.
-    pub(crate) fn tend_aftermath(&self) {
-        let calm_s = self.aftermath.calm_s.fetch_add(1, Ordering::Relaxed) + 1;
-        if RETRIES_AFTER_S.contains(&calm_s) {
+    pub(crate) fn tick_failover_cleanup(&self) {
+        let calm_s = self
+            .failover_cleanup
+            .since_change_s
+            .fetch_add(1, Ordering::Relaxed)
+            + 1;
+        if DEAD_LETTER_RETRIES_S.contains(&calm_s) {
             self.retry_dead_letters_of(|_| true);
         }
-        self.delete_orphans();
-        self.spread_sizes();
+        self.delete_orphaned_queues();
+        self.broadcast_depths();
     }
 
     /// Deletes the transient queues of nodes that have been unreachable for too long. Only the
@@ -48,13 +54,15 @@ impl Replication {
     /// While such a queue is still bound, every publish that is routed to it is nacked, even if
     /// other queues accept it.
     // rabbitmq: transient and exclusive queues of a node that goes down are deleted
-    fn delete_orphans(&self) {
-        let decides = self.metadata().is_some_and(|group| group.leads_surely());
+    fn delete_orphaned_queues(&self) {
+        let decides = self
+            .metadata_group()
+            .is_some_and(|group| group.has_quorum_lease());
         let gone = self
             .other_nodes()
             .into_iter()
-            .filter(|node| decides && self.is_gone(*node));
-        let mut missed_s = self.aftermath.missed_s.lock();
+            .filter(|node| decides && self.is_unreachable(*node));
+        let mut missed_s = self.failover_cleanup.unreachable_s.lock();
         *missed_s = gone
             .map(|node| (node, missed_s.get(&node).map_or(0, |before| before + 1)))
             .collect();
@@ -71,7 +79,7 @@ impl Replication {
             for queue in orphans {
                 drop(self.propose(&MetadataChange::RemoveQueue {
                     queue,
-                    why: QueueGone::OwnerGone,
+                    why: QueueDeleteReason::OwnerGone,
                 }));
             }
         }

@@ -7,17 +7,17 @@
 //! `log::leadership` makes the check. This module runs the queues again once the check passes.
 
 use crate::format::ids::stream_of;
-use crate::queue::Lane;
+use crate::queue::QueueDriver;
 use crate::replication::Replication;
 
 impl Replication {
     /// Runs the queues of the groups that are no longer fenced. Called on each tick.
-    pub(in crate::replication) fn tend_withheld(&self) {
+    pub(in crate::replication) fn resume_unfenced_groups(&self) {
         let waiting = self.leaders.take_fenced();
         // The check puts a group that still lacks its lease back on the list.
         let free = waiting
             .into_iter()
-            .filter(|group| !self.withholds(Lane::Replicated(*group)));
+            .filter(|group| !self.is_fenced(QueueDriver::Replicated(*group)));
         for queue in free.flat_map(|group| self.queues_of(stream_of(group))) {
             self.with_queue(&queue, |after| queue.enforce_rules(self, after));
         }

@@ -4,7 +4,7 @@
 //! A node sends its alarms when they change and when a link comes up.
 // rabbitmq: alarms apply to the whole cluster
 
-use cluster::{NodeId, Skill};
+use cluster::{Capability, NodeId};
 use parking_lot::Mutex;
 
 use crate::replication::Replication;
@@ -12,36 +12,36 @@ use crate::replication::protocol::Wire;
 
 /// This node's memory and disk alarms as they were last sent to the other nodes.
 #[derive(Default)]
-pub(in crate::replication) struct AlarmsTold(Mutex<(bool, bool)>);
+pub(in crate::replication) struct SentAlarms(Mutex<(bool, bool)>);
 
 impl Replication {
     /// Sends this node's alarms to the other nodes if they have changed. Called on each tick.
-    pub(in crate::replication) fn tend_alarms(&self) {
-        let now = self.flow.alarms.own();
-        let before = std::mem::replace(&mut *self.alarms_told.0.lock(), now);
+    pub(in crate::replication) fn tick_alarms(&self) {
+        let now = self.flow.alarms.local();
+        let before = std::mem::replace(&mut *self.sent_alarms.0.lock(), now);
         if before != now {
             for node in self.other_nodes() {
-                self.tell_alarms(node);
+                self.send_alarms(node);
             }
         }
     }
 
-    pub(in crate::replication) fn tell_alarms(&self, to: NodeId) {
-        if self.links.has(to, Skill::ToldChanges) {
-            let (memory, disk) = self.flow.alarms.own();
-            self.say(to, &Wire::Alarms { memory, disk });
+    pub(in crate::replication) fn send_alarms(&self, to: NodeId) {
+        if self.links.supports(to, Capability::AppliedNotices) {
+            let (memory, disk) = self.flow.alarms.local();
+            self.send_to(to, &Wire::Alarms { memory, disk });
         }
     }
 
-    pub(in crate::replication) fn heard_alarms(&self, from: NodeId, memory: bool, disk: bool) {
-        if self.flow.alarms.set_elsewhere(from.0, memory, disk) {
+    pub(in crate::replication) fn on_peer_alarms(&self, from: NodeId, memory: bool, disk: bool) {
+        if self.flow.alarms.set_remote(from.0, memory, disk) {
             tracing::warn!(
                 node = from.0,
                 memory,
                 disk,
                 "resource alarms changed on another node"
             );
-            self.tell_alarms_over();
+            self.notify_alarms_cleared();
         }
     }
 }

@@ -7,33 +7,33 @@
 use std::collections::{HashMap, HashSet};
 
 use broker_core::metadata::QueueId;
-use cluster::{NodeId, Skill};
+use cluster::{Capability, NodeId};
 use parking_lot::Mutex;
 
 use crate::base::clock;
-use crate::format::batch::{Blob, Command, Commands};
+use crate::format::batch::{BatchCommand, BatchCommands, Blob};
 use crate::queue::admission::Load;
-use crate::queue::{Lane, Queue};
+use crate::queue::{Queue, QueueDriver};
 use crate::replication::Replication;
 use crate::replication::protocol::Wire;
 
 #[derive(Default)]
-pub(in crate::replication) struct Told {
+pub(in crate::replication) struct SentDepths {
     /// The messages and bytes that were last sent to each node without a replica. At most one entry
     /// per node for each queue with a capacity.
-    sizes: Mutex<HashMap<(QueueId, NodeId), (u64, u64)>>,
+    depths: Mutex<HashMap<(QueueId, NodeId), (u64, u64)>>,
     /// The queues that have a capacity, or had one a second ago. Scanning all other queues as well
     /// would make up a tenth of the cost of idle queues.
     limited: Mutex<HashSet<QueueId>>,
 }
 
-impl Told {
+impl SentDepths {
     pub(in crate::replication) fn forget(&self, node: NodeId) {
-        self.sizes.lock().retain(|(_, to), _| *to != node);
+        self.depths.lock().retain(|(_, to), _| *to != node);
     }
 }
 
-fn size(queue: &Queue) -> (u64, u64) {
+fn queue_depth(queue: &Queue) -> (u64, u64) {
     let counts = queue.counts();
     (counts.messages(), counts.bytes())
 }
@@ -41,67 +41,67 @@ fn size(queue: &Queue) -> (u64, u64) {
 impl Replication {
     /// Returns whether `node` has its own replica of the queues with this driver, and so knows
     /// their depth.
-    pub(crate) fn has_copy(&self, node: NodeId, lane: Lane) -> bool {
+    pub(crate) fn has_replica(&self, node: NodeId, lane: QueueDriver) -> bool {
         match lane {
-            Lane::Replicated(group) => self
+            QueueDriver::Replicated(group) => self
                 .groups
                 .status(group)
                 .is_some_and(|status| status.members.contains(&node)),
-            Lane::Away(_) => false,
-            Lane::Group(_) | Lane::Inline => node.0 == self.core_node().0,
+            QueueDriver::Remote(_) => false,
+            QueueDriver::Logged(_) | QueueDriver::Transient => node.0 == self.node_id().0,
         }
     }
 
     /// Sends a queue's depth to all nodes without a replica, if the queue has a capacity and this
     /// node leads it.
-    pub(crate) fn spread_size(&self, queue: &Queue) {
-        if queue.gate.is_free() || self.is_away(queue) {
+    pub(crate) fn broadcast_depth(&self, queue: &Queue) {
+        if queue.admission.is_unrestricted() || self.is_remote(queue) {
             return;
         }
         for node in self.other_nodes() {
-            if !self.is_gone(node) && !self.has_copy(node, queue.lane) {
-                self.tell_size(node, queue);
+            if !self.is_unreachable(node) && !self.has_replica(node, queue.driver) {
+                self.send_depth_if_changed(node, queue);
             }
         }
     }
 
     /// Starts tracking a queue if it has a capacity. Called when a queue is created or
     /// reconfigured.
-    pub(crate) fn note_limits(&self, queue: &Queue) {
-        if !queue.gate.is_free() {
-            self.told.limited.lock().insert(queue.id);
+    pub(crate) fn track_limits(&self, queue: &Queue) {
+        if !queue.admission.is_unrestricted() {
+            self.sent_depths.limited.lock().insert(queue.id);
         }
     }
 
     /// Sends the depth of every queue with a capacity to the nodes that lack it because a link, a
     /// leader or a limit is new. Called once a second.
-    pub(in crate::replication) fn spread_sizes(&self) {
-        let limited = std::mem::take(&mut *self.told.limited.lock());
+    pub(in crate::replication) fn broadcast_depths(&self) {
+        let limited = std::mem::take(&mut *self.sent_depths.limited.lock());
         for queue in limited.into_iter().filter_map(|id| self.queue(id)) {
-            self.note_limits(&queue);
-            self.spread_size(&queue);
+            self.track_limits(&queue);
+            self.broadcast_depth(&queue);
         }
     }
 
     /// Sends a queue's depth to a node that may publish to it, unless that node already has the
     /// current value.
-    pub(in crate::replication) fn tell_size(&self, to: NodeId, queue: &Queue) {
-        if queue.gate.is_free() || !self.links.has(to, Skill::RollCalls) {
+    pub(in crate::replication) fn send_depth_if_changed(&self, to: NodeId, queue: &Queue) {
+        if queue.admission.is_unrestricted() || !self.links.supports(to, Capability::Resync) {
             return;
         }
         // Read and send under the lock, so that an older depth cannot overtake a newer one.
-        let mut told = self.told.sizes.lock();
-        let size = size(queue);
+        let mut told = self.sent_depths.depths.lock();
+        let size = queue_depth(queue);
         if told.insert((queue.id, to), size) != Some(size) {
-            self.say_size(to, queue.id, size);
+            self.send_depth(to, queue.id, size);
         }
     }
 
-    fn say_size(&self, to: NodeId, queue: QueueId, (messages, bytes): (u64, u64)) {
+    fn send_depth(&self, to: NodeId, queue: QueueId, (messages, bytes): (u64, u64)) {
         let queue = queue.0;
-        self.say(
+        self.send_to(
             to,
-            &Wire::Size {
+            &Wire::QueueDepth {
                 queue,
                 messages,
                 bytes,
@@ -110,35 +110,35 @@ impl Replication {
     }
 
     /// Sends the depths that have changed since they were last sent. Called on each tick.
-    pub(in crate::replication) fn tend_sizes(&self) {
-        let told = Vec::from_iter(self.told.sizes.lock().keys().copied());
+    pub(in crate::replication) fn tick_depths(&self) {
+        let told = Vec::from_iter(self.sent_depths.depths.lock().keys().copied());
         for (id, to) in told {
-            match self.queue(id).filter(|queue| !self.is_away(queue)) {
-                Some(queue) => self.tell_size(to, &queue),
-                None => drop(self.told.sizes.lock().remove(&(id, to))),
+            match self.queue(id).filter(|queue| !self.is_remote(queue)) {
+                Some(queue) => self.send_depth_if_changed(to, &queue),
+                None => drop(self.sent_depths.depths.lock().remove(&(id, to))),
             }
         }
     }
 
     /// Handles the depth that the leader of a remote queue has reported.
-    pub(in crate::replication) fn heard_size(&self, queue: QueueId, messages: u64, bytes: u64) {
+    pub(in crate::replication) fn on_queue_depth(&self, queue: QueueId, messages: u64, bytes: u64) {
         let queue = self.queue(queue);
         if let Some(queue) =
-            queue.filter(|queue| !self.has_copy(NodeId(self.core_node().0), queue.lane))
+            queue.filter(|queue| !self.has_replica(NodeId(self.node_id().0), queue.driver))
         {
             let size = Some((messages, bytes));
             queue
-                .gate
-                .told(self, &queue, clock::now(), size, Load::default());
+                .admission
+                .remote_size_changed(self, &queue, clock::now(), size, Load::default());
             self.release_parked(&queue);
         }
     }
 
     /// Tells admission control that a batch for queues without a local replica has completed, so
     /// its messages are no longer in flight.
-    pub(crate) fn landed_away(&self, payload: &[u8]) {
-        for command in Commands::of(payload).into_iter().flatten() {
-            let Ok(Command::Publish {
+    pub(crate) fn on_remote_batch_completed(&self, payload: &[u8]) {
+        for command in BatchCommands::of(payload).into_iter().flatten() {
+            let Ok(BatchCommand::Publish {
                 targets,
                 blob_at,
                 blob_len,
@@ -151,7 +151,7 @@ impl Replication {
                 .iter()
                 .filter_map(|queue| self.queue(QueueId(queue)))
             {
-                if queue.gate.is_free() {
+                if queue.admission.is_unrestricted() {
                     continue;
                 }
                 let blob = payload.get(blob_at as usize..(blob_at + blob_len) as usize);
@@ -160,7 +160,9 @@ impl Replication {
                 };
                 let bytes = queue.logical_bytes(blob.lengths());
                 let load = Load::of(bytes, u64::from(blob_len));
-                queue.gate.told(self, &queue, clock::now(), None, load);
+                queue
+                    .admission
+                    .remote_size_changed(self, &queue, clock::now(), None, load);
                 self.release_parked(&queue);
             }
         }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use broker_core::metadata::QueueId;
 use broker_core::queue::QueueCounts;
-use cluster::{NodeId, Skill};
+use cluster::{Capability, NodeId};
 use dashmap::DashMap;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -17,19 +17,19 @@ use crate::queue::Queue;
 use crate::queue::resident::ResidentCounts;
 use crate::replication::Replication;
 use crate::replication::protocol::Wire;
-use crate::replication::rpc::Place;
+use crate::replication::rpc::Leader;
 use crate::stats::traffic::QueueTraffic;
 
-const EVERY: Duration = Duration::from_secs(1);
+const SEND_INTERVAL: Duration = Duration::from_secs(1);
 /// The number of scans of only the changed queues between two full scans. A full scan also drops
 /// the entries of deleted queues.
-const LOOKS_AT_CHANGES: u32 = 60;
+const SCANS_BETWEEN_FULL_SCANS: u32 = 60;
 /// The number of queues per message, which makes a message some tens of kilobytes.
-const AT_ONCE: usize = 512;
+const QUEUES_PER_MESSAGE: usize = 512;
 
 /// The fields of `QueueCounts` and `QueueTraffic`, in declaration order.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(in crate::replication) struct Figures {
+pub(in crate::replication) struct WireQueueStats {
     counts: [u64; 14],
     traffic: [u64; 8],
     /// Not part of the encoding, which older nodes also use. `Wire::ExtendedQueueStats` carries it
@@ -38,7 +38,7 @@ pub(in crate::replication) struct Figures {
     resident: ResidentCounts,
 }
 
-impl Figures {
+impl WireQueueStats {
     /// Returns the largest of the encoded values.
     pub(in crate::replication) fn largest(&self) -> u64 {
         self.counts
@@ -141,48 +141,52 @@ impl Figures {
 /// The queue statistics received from, and sent to, other nodes. Each collection has at most one
 /// entry per queue.
 #[derive(Default)]
-pub(in crate::replication) struct Hearsay {
-    heard: DashMap<QueueId, (NodeId, Figures)>,
-    told: Mutex<Told>,
+pub(in crate::replication) struct RemoteStats {
+    received: DashMap<QueueId, (NodeId, WireQueueStats)>,
+    last_sent: Mutex<LastSent>,
     /// The queues whose statistics have changed since the last scan, without duplicates.
     changed: Mutex<Vec<QueueId>>,
 }
 
 #[derive(Default)]
-struct Told {
-    figures: HashMap<QueueId, Figures>,
+struct LastSent {
+    stats: HashMap<QueueId, WireQueueStats>,
     at: Option<Instant>,
     /// The number of scans left before the next full scan.
-    rest: u32,
+    scans_until_full: u32,
 }
 
-impl Hearsay {
+impl RemoteStats {
     /// Makes the next scan send all statistics, for a node that has just connected.
-    pub(in crate::replication) fn tell_again(&self) {
-        let mut told = self.told.lock();
-        told.figures.clear();
-        told.rest = 0;
+    pub(in crate::replication) fn resend_all(&self) {
+        let mut told = self.last_sent.lock();
+        told.stats.clear();
+        told.scans_until_full = 0;
     }
 
     /// Makes the next scan a full one, because this node now leads different queues.
-    pub(in crate::replication) fn look_at_all(&self) {
-        self.told.lock().rest = 0;
+    pub(in crate::replication) fn request_full_scan(&self) {
+        self.last_sent.lock().scans_until_full = 0;
     }
 
     pub(in crate::replication) fn forget(&self, node: NodeId) {
-        self.heard.retain(|_, (from, _)| *from != node);
+        self.received.retain(|_, (from, _)| *from != node);
     }
 
-    pub(in crate::replication) fn hear(&self, from: NodeId, figures: Vec<(u64, Figures)>) {
+    pub(in crate::replication) fn receive(
+        &self,
+        from: NodeId,
+        figures: Vec<(u64, WireQueueStats)>,
+    ) {
         for (queue, figures) in figures {
-            self.heard.insert(QueueId(queue), (from, figures));
+            self.received.insert(QueueId(queue), (from, figures));
         }
     }
 
-    pub(in crate::replication) fn hear_extended(
+    pub(in crate::replication) fn receive_extended(
         &self,
         from: NodeId,
-        figures: Vec<(u64, Figures, [u64; 4])>,
+        figures: Vec<(u64, WireQueueStats, [u64; 4])>,
     ) {
         for (queue, figures, [messages, ready, unacked, bytes]) in figures {
             let resident = ResidentCounts {
@@ -191,11 +195,11 @@ impl Hearsay {
                 unacked,
                 bytes,
             };
-            self.heard.insert(
+            self.received.insert(
                 QueueId(queue),
                 (
                     from,
-                    Figures {
+                    WireQueueStats {
                         resident,
                         ..figures
                     },
@@ -207,26 +211,26 @@ impl Hearsay {
     /// Returns those of the given statistics that have to be sent, and records them as sent.
     /// `figures` covers queues that this node leads, and `are_all` says whether it covers all of
     /// them.
-    fn news(
+    fn take_changed(
         &self,
-        figures: impl Iterator<Item = (QueueId, Figures)>,
+        figures: impl Iterator<Item = (QueueId, WireQueueStats)>,
         are_all: bool,
-    ) -> Vec<(u64, Figures)> {
-        let mut told = self.told.lock();
+    ) -> Vec<(u64, WireQueueStats)> {
+        let mut told = self.last_sent.lock();
         let mut gone = match are_all {
-            true => std::mem::take(&mut told.figures),
+            true => std::mem::take(&mut told.stats),
             false => HashMap::new(),
         };
         let mut news = Vec::new();
         for (queue, now) in figures {
-            let was_led_elsewhere = self.heard.remove(&queue).is_some();
-            let last = gone.remove(&queue).or_else(|| told.figures.remove(&queue));
+            let was_led_elsewhere = self.received.remove(&queue).is_some();
+            let last = gone.remove(&queue).or_else(|| told.stats.remove(&queue));
             let last = last.unwrap_or_default();
             if now != last || was_led_elsewhere {
                 news.push((queue.0, now));
             }
-            if now != Figures::default() {
-                told.figures.insert(queue, now);
+            if now != WireQueueStats::default() {
+                told.stats.insert(queue, now);
             }
         }
         news
@@ -234,7 +238,7 @@ impl Hearsay {
 }
 
 /// Returns a row of `Wire::ExtendedQueueStats`.
-fn extended(&(queue, figures): &(u64, Figures)) -> (u64, Figures, [u64; 4]) {
+fn extended_row(&(queue, figures): &(u64, WireQueueStats)) -> (u64, WireQueueStats, [u64; 4]) {
     let ResidentCounts {
         messages,
         ready,
@@ -246,66 +250,69 @@ fn extended(&(queue, figures): &(u64, Figures)) -> (u64, Figures, [u64; 4]) {
 
 impl Replication {
     /// Records that the statistics of a queue have changed.
-    pub(crate) fn note_news(&self, queue: QueueId) {
-        self.hearsay.changed.lock().push(queue);
+    pub(crate) fn mark_stats_changed(&self, queue: QueueId) {
+        self.remote_stats.changed.lock().push(queue);
     }
 
     /// Returns the statistics that a queue's leader has reported. Returns `None` if this node leads
     /// the queue or the current leader has reported nothing.
-    pub(crate) fn figures_elsewhere(
+    pub(crate) fn stats_from_leader(
         &self,
         queue: &Queue,
     ) -> Option<(QueueCounts, QueueTraffic, ResidentCounts)> {
-        let Place::At(node) = self.place(queue) else {
+        let Leader::Remote(node) = self.queue_leader(queue) else {
             return None;
         };
-        let heard = self.hearsay.heard.get(&queue.id)?;
+        let heard = self.remote_stats.received.get(&queue.id)?;
         let (from, figures) = &*heard;
         (*from == node).then(|| (figures.counts(), figures.traffic(), figures.resident))
     }
 
     /// Sends the changed statistics to the other nodes, at most once a second. Called on each tick.
-    pub(in crate::replication) fn tend_figures(&self) {
+    pub(in crate::replication) fn tick_queue_stats(&self) {
         let now = Instant::now();
         let are_all = {
-            let mut told = self.hearsay.told.lock();
-            if told.at.is_some_and(|at| now < at + EVERY) {
+            let mut told = self.remote_stats.last_sent.lock();
+            if told.at.is_some_and(|at| now < at + SEND_INTERVAL) {
                 return;
             }
             told.at = Some(now);
-            let are_all = told.rest == 0;
-            told.rest = told.rest.checked_sub(1).unwrap_or(LOOKS_AT_CHANGES);
+            let are_all = told.scans_until_full == 0;
+            told.scans_until_full = told
+                .scans_until_full
+                .checked_sub(1)
+                .unwrap_or(SCANS_BETWEEN_FULL_SCANS);
             are_all
         };
-        let changed = std::mem::take(&mut *self.hearsay.changed.lock());
+        let changed = std::mem::take(&mut *self.remote_stats.changed.lock());
         let queues: Vec<Arc<Queue>> = match are_all {
             true => self.all_queues(),
             false => changed.iter().filter_map(|id| self.queue(*id)).collect(),
         };
         let figures = queues.into_iter().filter_map(|queue| {
-            let figures = queue.while_cold(|state| {
+            let figures = queue.with_state_unloaded(|state| {
                 // A queue that has not been loaded yet is scanned again next time.
-                state.has_news = state.is_cold();
-                if state.has_news {
-                    self.note_news(queue.id);
+                state.stats_dirty = state.is_unloaded();
+                if state.stats_dirty {
+                    self.mark_stats_changed(queue.id);
                 }
                 let counts = state.machine.counts();
-                (!state.is_cold()).then(|| Figures {
+                (!state.is_unloaded()).then(|| WireQueueStats {
                     resident: ResidentCounts::of(state),
-                    ..Figures::of(&counts, &state.clients.traffic)
+                    ..WireQueueStats::of(&counts, &state.clients.traffic)
                 })
             });
-            let is_own = self.place(&queue) == Place::Here;
+            let is_own = self.queue_leader(&queue) == Leader::Local;
             Some((queue.id, figures.filter(|_| is_own)?))
         });
-        let news = self.hearsay.news(figures, are_all);
-        for some in news.chunks(AT_ONCE) {
-            let message = Wire::ExtendedFigures(some.iter().map(extended).collect());
+        let news = self.remote_stats.take_changed(figures, are_all);
+        for some in news.chunks(QUEUES_PER_MESSAGE) {
+            let message = Wire::ExtendedQueueStats(some.iter().map(extended_row).collect());
             for node in self.other_nodes() {
-                if self.links.has(node, Skill::ExtendedStats) {
-                    self.say(node, &message);
-                } else if self.links.has(node, Skill::RollCalls) {
-                    self.say(node, &Wire::Figures(some.to_vec()));
+                if self.links.supports(node, Capability::ExtendedStats) {
+                    self.send_to(node, &message);
+                } else if self.links.supports(node, Capability::Resync) {
+                    self.send_to(node, &Wire::QueueStats(some.to_vec()));
                 }
             }
         }
@@ -316,29 +323,29 @@ impl Replication {
 mod tests {
     use super::*;
 
-    fn ready(ready: u64) -> Figures {
+    fn ready(ready: u64) -> WireQueueStats {
         let counts = QueueCounts {
             ready,
             had_consumers: true,
             ..QueueCounts::default()
         };
-        Figures::of(&counts, &QueueTraffic::default())
+        WireQueueStats::of(&counts, &QueueTraffic::default())
     }
 
     #[test]
     fn only_what_has_changed_is_told() {
-        let hearsay = Hearsay::default();
+        let hearsay = RemoteStats::default();
         let (first, second) = (QueueId(1), QueueId(2));
-        let news = |figures: Vec<_>| hearsay.news(figures.into_iter(), true);
+        let news = |figures: Vec<_>| hearsay.take_changed(figures.into_iter(), true);
         assert_eq!(
-            news(vec![(first, ready(1)), (second, Figures::default())]),
+            news(vec![(first, ready(1)), (second, WireQueueStats::default())]),
             [(1, ready(1))]
         );
         assert_eq!(news(vec![(first, ready(1))]), []);
         assert_eq!(news(vec![(first, ready(2))]), [(1, ready(2))]);
-        hearsay.tell_again();
+        hearsay.resend_all();
         assert_eq!(news(vec![(first, ready(2))]), [(1, ready(2))]);
-        let some = |figures: Vec<_>| hearsay.news(figures.into_iter(), false);
+        let some = |figures: Vec<_>| hearsay.take_changed(figures.into_iter(), false);
         assert_eq!(some(vec![]), []);
         assert_eq!(some(vec![(first, ready(2))]), []);
         assert_eq!(some(vec![(first, ready(3))]), [(1, ready(3))]);
@@ -346,12 +353,12 @@ mod tests {
 
     #[test]
     fn a_new_leader_corrects_what_the_one_before_has_said() {
-        let hearsay = Hearsay::default();
-        hearsay.hear(NodeId(2), vec![(1, ready(9))]);
-        let now = [(QueueId(1), Figures::default())];
+        let hearsay = RemoteStats::default();
+        hearsay.receive(NodeId(2), vec![(1, ready(9))]);
+        let now = [(QueueId(1), WireQueueStats::default())];
         assert_eq!(
-            hearsay.news(now.into_iter(), true),
-            [(1, Figures::default())]
+            hearsay.take_changed(now.into_iter(), true),
+            [(1, WireQueueStats::default())]
         );
     }
 
@@ -366,6 +373,9 @@ mod tests {
     #[test]
     fn figures_arrive_as_they_were() {
         let figures = ready(3);
-        assert_eq!(Figures::of(&figures.counts(), &figures.traffic()), figures);
+        assert_eq!(
+            WireQueueStats::of(&figures.counts(), &figures.traffic()),
+            figures
+        );
     }
 }

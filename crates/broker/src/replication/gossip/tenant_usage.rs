@@ -11,24 +11,24 @@ use std::time::Duration;
 use broker_core::metadata::TenantCounts;
 use broker_core::refusal::Tenant;
 use broker_core::{UserName, VhostName};
-use cluster::{NodeId, Skill};
+use cluster::{Capability, NodeId};
 use parking_lot::{Mutex, RwLock};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use crate::client::connection_state::SessionShared;
+use crate::client::connection_state::ConnectionState;
 use crate::replication::Replication;
 use crate::replication::protocol::Wire;
 
 /// What a tenant has open on one node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Open {
+pub(crate) struct TenantUsage {
     pub(crate) connections: u64,
     pub(crate) channels: u64,
     pub(crate) consumers: u64,
 }
 
-impl Open {
+impl TenantUsage {
     fn add(&mut self, more: Self) {
         self.connections += more.connections;
         self.channels += more.channels;
@@ -37,18 +37,18 @@ impl Open {
 }
 
 /// The usage on one node of each tenant that has a limit.
-pub(crate) type OpenByTenant = Vec<(Tenant, Open)>;
+pub(crate) type UsageByTenant = Vec<(Tenant, TenantUsage)>;
 
 /// The tenant usage that the other nodes have last reported.
 #[derive(Default)]
-pub(crate) struct Elsewhere {
-    nodes: RwLock<BTreeMap<NodeId, OpenByTenant>>,
+pub(crate) struct RemoteUsage {
+    nodes: RwLock<BTreeMap<NodeId, UsageByTenant>>,
     /// This node's usage as it was last sent to the other nodes.
-    told: Mutex<OpenByTenant>,
+    last_sent: Mutex<UsageByTenant>,
 }
 
-impl Elsewhere {
-    pub(crate) fn hear(&self, node: NodeId, open: OpenByTenant) {
+impl RemoteUsage {
+    pub(crate) fn receive(&self, node: NodeId, open: UsageByTenant) {
         self.nodes.write().insert(node, open);
     }
 
@@ -58,8 +58,8 @@ impl Elsewhere {
         self.nodes.write().remove(&node);
     }
 
-    fn of(&self, tenant: &Tenant) -> Open {
-        let mut sum = Open::default();
+    fn total_of(&self, tenant: &Tenant) -> TenantUsage {
+        let mut sum = TenantUsage::default();
         for (other, open) in self.nodes.read().values().flatten() {
             if other == tenant {
                 sum.add(*open);
@@ -74,20 +74,20 @@ impl Elsewhere {
         &self,
         user: &UserName,
         vhost: &VhostName,
-        thing: impl Fn(Open) -> u64,
+        thing: impl Fn(TenantUsage) -> u64,
     ) -> TenantCounts {
         if self.nodes.read().is_empty() {
             return TenantCounts::default();
         }
         TenantCounts {
-            in_vhost: thing(self.of(&Tenant::Vhost(vhost.clone()))),
-            by_user: thing(self.of(&Tenant::User(user.clone()))),
+            in_vhost: thing(self.total_of(&Tenant::Vhost(vhost.clone()))),
+            by_user: thing(self.total_of(&Tenant::User(user.clone()))),
         }
     }
 
     /// Records `now` as sent and returns it, or returns `None` if it is unchanged.
-    fn news(&self, now: OpenByTenant) -> Option<OpenByTenant> {
-        let mut told = self.told.lock();
+    fn take_changed(&self, now: UsageByTenant) -> Option<UsageByTenant> {
+        let mut told = self.last_sent.lock();
         if *told == now {
             return None;
         }
@@ -96,28 +96,28 @@ impl Elsewhere {
     }
 
     /// Makes the next tick send the usage again, for a node that has just connected.
-    pub(crate) fn tell_again(&self) {
-        self.told.lock().clear();
+    pub(crate) fn resend_all(&self) {
+        self.last_sent.lock().clear();
     }
 }
 
 impl Replication {
     /// Returns this node's tenant usage if it has changed since it was last sent.
-    fn tenants_news(&self) -> Option<OpenByTenant> {
-        let counted = self.metadata.read().counted_tenants();
-        let mut open: OpenByTenant = counted
+    fn changed_tenant_usage(&self) -> Option<UsageByTenant> {
+        let counted = self.metadata.read().tenants_with_count_limits();
+        let mut open: UsageByTenant = counted
             .into_iter()
-            .map(|tenant| (tenant, Open::default()))
+            .map(|tenant| (tenant, TenantUsage::default()))
             .collect();
         if !open.is_empty() {
-            for session in &self.sessions {
+            for session in &self.connections {
                 self.count_session(session.value(), &mut open);
             }
         }
-        self.elsewhere.news(open)
+        self.remote_usage.take_changed(open)
     }
 
-    fn count_session(&self, session: &SessionShared, open: &mut OpenByTenant) {
+    fn count_session(&self, session: &ConnectionState, open: &mut UsageByTenant) {
         let is_of = |tenant: &Tenant| match tenant {
             Tenant::User(user) => *user == session.options.user,
             Tenant::Vhost(vhost) => *vhost == session.options.vhost,
@@ -127,10 +127,10 @@ impl Replication {
         }
         // A separate statement, because counting the consumers takes the same lock.
         let channels = session.channels.lock().len() as u64;
-        let has = Open {
+        let has = TenantUsage {
             connections: 1,
             channels,
-            consumers: self.consumers_of_session(session) as u64,
+            consumers: self.session_consumer_count(session) as u64,
         };
         for (_, open) in open.iter_mut().filter(|(tenant, _)| is_of(tenant)) {
             open.add(has);
@@ -139,30 +139,30 @@ impl Replication {
 
     /// Sends this node's tenant usage to the other nodes if it has changed, at most once per
     /// [`SEND_INTERVAL`].
-    pub(in crate::replication) fn tell_tenants(&self) {
+    pub(in crate::replication) fn tick_tenant_usage(&self) {
         let now = Instant::now();
         {
-            let mut told = self.tenants_told.lock();
-            if told.is_some_and(|last| now < last + TENANTS_EVERY) {
+            let mut told = self.usage_checked_at.lock();
+            if told.is_some_and(|last| now < last + SEND_INTERVAL) {
                 return;
             }
             *told = Some(now);
         }
-        let Some(open) = self.tenants_news() else {
+        let Some(open) = self.changed_tenant_usage() else {
             return;
         };
-        let message = Wire::Open(open);
+        let message = Wire::TenantUsage(open);
         for node in self.other_nodes() {
             // An unreachable node receives the usage when it reconnects.
-            if self.links.has(node, Skill::Joining) {
-                self.say(node, &message);
+            if self.links.supports(node, Capability::Joining) {
+                self.send_to(node, &message);
             }
         }
     }
 }
 
 /// The minimum time between two updates of this node's tenant usage.
-const TENANTS_EVERY: Duration = Duration::from_millis(250);
+const SEND_INTERVAL: Duration = Duration::from_millis(250);
 
 #[cfg(test)]
 mod tests {
@@ -170,19 +170,19 @@ mod tests {
 
     #[test]
     fn what_other_nodes_have_is_summed_up_until_they_are_gone() {
-        let elsewhere = Elsewhere::default();
+        let elsewhere = RemoteUsage::default();
         let (user, vhost) = (UserName::new("u"), VhostName::new("v"));
-        let has = |channels| Open {
+        let has = |channels| TenantUsage {
             channels,
-            ..Open::default()
+            ..TenantUsage::default()
         };
         let of_user = |channels| (Tenant::User(user.clone()), has(channels));
         let of_vhost = |channels| (Tenant::Vhost(vhost.clone()), has(channels));
-        elsewhere.hear(NodeId(2), vec![of_user(3), of_vhost(5)]);
-        elsewhere.hear(NodeId(3), vec![of_user(4)]);
+        elsewhere.receive(NodeId(2), vec![of_user(3), of_vhost(5)]);
+        elsewhere.receive(NodeId(3), vec![of_user(4)]);
         let channels = || elsewhere.counts(&user, &vhost, |open| open.channels);
         assert_eq!((channels().by_user, channels().in_vhost), (7, 5));
-        elsewhere.hear(NodeId(3), vec![of_user(1)]);
+        elsewhere.receive(NodeId(3), vec![of_user(1)]);
         assert_eq!(channels().by_user, 4);
         elsewhere.forget(NodeId(2));
         assert_eq!((channels().by_user, channels().in_vhost), (1, 0));
@@ -190,12 +190,12 @@ mod tests {
 
     #[test]
     fn what_was_told_is_told_again_only_when_it_changes_or_somebody_is_new() {
-        let elsewhere = Elsewhere::default();
-        let open = vec![(Tenant::User(UserName::new("u")), Open::default())];
-        assert!(elsewhere.news(open.clone()).is_some());
-        assert!(elsewhere.news(open.clone()).is_none());
-        elsewhere.tell_again();
-        assert!(elsewhere.news(open).is_some());
-        assert!(elsewhere.news(Vec::new()).is_some());
+        let elsewhere = RemoteUsage::default();
+        let open = vec![(Tenant::User(UserName::new("u")), TenantUsage::default())];
+        assert!(elsewhere.take_changed(open.clone()).is_some());
+        assert!(elsewhere.take_changed(open.clone()).is_none());
+        elsewhere.resend_all();
+        assert!(elsewhere.take_changed(open).is_some());
+        assert!(elsewhere.take_changed(Vec::new()).is_some());
     }
 }

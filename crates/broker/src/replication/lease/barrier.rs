@@ -8,12 +8,12 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use cluster::{CommittedEntry, NodeId, Skill};
+use cluster::{Capability, CommittedEntry, NodeId};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
-use super::grant::LEASE_OVER;
+use super::grant::LEASE_EXPIRED_AFTER;
 use crate::base::wait::until;
 use crate::replication::Replication;
 use crate::replication::protocol::Wire;
@@ -21,18 +21,20 @@ use crate::replication::protocol::Wire;
 /// For each other node, the highest log index up to which this node's changes need not wait for it.
 /// Bounded by the number of nodes.
 #[derive(Default)]
-pub(in crate::replication) struct Known {
-    nodes: Mutex<HashMap<NodeId, u64>>,
-    news: Notify,
+pub(in crate::replication) struct ApplyBarrier {
+    passed: Mutex<HashMap<NodeId, u64>>,
+    changed: Notify,
 }
 
 impl Replication {
     /// Waits until no other node can hold a lease without having applied the change at `index`,
     /// which this node proposed.
-    pub(crate) async fn is_known(&self, index: u64) {
-        let all_know = until(&self.known.news, || self.slow_nodes(index).is_empty());
-        if timeout(LEASE_OVER, all_know).await.is_err() {
-            for node in self.slow_nodes(index) {
+    pub(crate) async fn wait_for_apply_barrier(&self, index: u64) {
+        let all_know = until(&self.apply_barrier.changed, || {
+            self.awaited_nodes(index).is_empty()
+        });
+        if timeout(LEASE_EXPIRED_AFTER, all_know).await.is_err() {
+            for node in self.awaited_nodes(index) {
                 tracing::info!(
                     node = node.0,
                     index,
@@ -42,22 +44,23 @@ impl Replication {
         }
     }
 
-    fn slow_nodes(&self, index: u64) -> Vec<NodeId> {
+    fn awaited_nodes(&self, index: u64) -> Vec<NodeId> {
         let links = &self.links;
         // A leader that runs an older release does not report nodes without a lease. A node that
         // cannot respond would then delay every change, so it is skipped.
-        let are_excused = !self.metadata_leader_lacks(Skill::Excuses);
-        let can_answer = |node| links.is_up(node) && links.has(node, Skill::ToldChanges);
+        let are_excused = !self.metadata_leader_lacks(Capability::BarrierExemptions);
+        let can_answer =
+            |node| links.is_up(node) && links.supports(node, Capability::AppliedNotices);
         let mut others = self.other_nodes();
         others.retain(|node| are_excused || can_answer(*node));
-        let known = self.known.nodes.lock();
+        let known = self.apply_barrier.passed.lock();
         others.retain(|node| known.get(node).is_none_or(|last| *last < index));
         others
     }
 
     /// Notifies the nodes that proposed the changes of an entry that this node has applied it. The
     /// leader also tells them which nodes hold no lease and need not be waited for.
-    pub(crate) fn tell_applied(&self, askers: BTreeSet<u64>, entry: &CommittedEntry) {
+    pub(crate) fn notify_applied(&self, askers: BTreeSet<u64>, entry: &CommittedEntry) {
         let index = entry.index;
         let excused = match entry.leading {
             true => self.nodes_without_lease(),
@@ -65,32 +68,32 @@ impl Replication {
         };
         for asker in askers.into_iter().map(NodeId) {
             if asker == self.me() {
-                self.wait_no_more(excused.iter().copied(), index);
+                self.pass_apply_barrier(excused.iter().copied(), index);
                 continue;
             }
-            if self.links.has(asker, Skill::ToldChanges) {
-                self.say(asker, &Wire::Applied { index });
+            if self.links.supports(asker, Capability::AppliedNotices) {
+                self.send_to(asker, &Wire::MetadataApplied { index });
             }
-            if !excused.is_empty() && self.links.has(asker, Skill::Excuses) {
+            if !excused.is_empty() && self.links.supports(asker, Capability::BarrierExemptions) {
                 let nodes = excused.iter().map(|node| node.0).collect();
-                self.say(asker, &Wire::Excused { index, nodes });
+                self.send_to(asker, &Wire::WithoutLease { index, nodes });
             }
         }
     }
 
     /// Records that these nodes have applied the change at `index`, or cannot get a lease before
     /// they do.
-    pub(in crate::replication) fn wait_no_more(
+    pub(in crate::replication) fn pass_apply_barrier(
         &self,
         nodes: impl IntoIterator<Item = NodeId>,
         index: u64,
     ) {
-        let mut known = self.known.nodes.lock();
+        let mut known = self.apply_barrier.passed.lock();
         for node in nodes {
             let last = known.entry(node).or_default();
             *last = index.max(*last);
         }
         drop(known);
-        self.known.news.notify_waiters();
+        self.apply_barrier.changed.notify_waiters();
     }
 }

@@ -15,64 +15,67 @@ use crate::replication::Replication;
 use crate::replication::protocol::Wire;
 
 /// How long a lease is valid, counted from its request.
-pub(super) const LEASE: Duration = Duration::from_millis(900);
+pub(super) const LEASE_DURATION: Duration = Duration::from_millis(900);
 /// The time after which other nodes may assume that a lease has expired.
-pub(super) const LEASE_OVER: Duration = Duration::from_secs(1);
-const _: () = assert!(LEASE.as_nanos() < LEASE_OVER.as_nanos());
+pub(super) const LEASE_EXPIRED_AFTER: Duration = Duration::from_secs(1);
+const _: () = assert!(LEASE_DURATION.as_nanos() < LEASE_EXPIRED_AFTER.as_nanos());
 
 /// The leases that this node granted in the last term in which it led the metadata group.
 #[derive(Default)]
-pub(in crate::replication) struct Leases(Mutex<Option<Given>>);
+pub(in crate::replication) struct GrantedLeases(Mutex<Option<TermGrants>>);
 
-struct Given {
+struct TermGrants {
     term: u64,
     /// When this record was created. Until then, the previous leader may have granted a lease to
     /// any node.
-    began: Instant,
+    created_at: Instant,
     /// When each node was last granted a lease. Bounded by the number of nodes.
-    last: HashMap<NodeId, Instant>,
+    granted_at: HashMap<NodeId, Instant>,
 }
 
-impl Leases {
-    fn of_term<T>(&self, term: u64, now: Instant, then: impl FnOnce(&mut Given) -> T) -> T {
+impl GrantedLeases {
+    fn with_term<T>(&self, term: u64, now: Instant, then: impl FnOnce(&mut TermGrants) -> T) -> T {
         let mut given = self.0.lock();
         given.take_if(|given| given.term != term);
-        then(given.get_or_insert_with(|| Given {
+        then(given.get_or_insert_with(|| TermGrants {
             term,
-            began: now,
-            last: HashMap::new(),
+            created_at: now,
+            granted_at: HashMap::new(),
         }))
     }
 
-    fn give(&self, term: u64, node: NodeId, now: Instant) {
-        self.of_term(term, now, |given| given.last.insert(node, now));
+    fn grant(&self, term: u64, node: NodeId, now: Instant) {
+        self.with_term(term, now, |given| given.granted_at.insert(node, now));
     }
 
-    fn may_hold_one(&self, term: u64, node: NodeId, now: Instant) -> bool {
-        self.of_term(term, now, |given| {
-            now < *given.last.get(&node).unwrap_or(&given.began) + LEASE_OVER
+    fn may_hold_lease(&self, term: u64, node: NodeId, now: Instant) -> bool {
+        self.with_term(term, now, |given| {
+            now < *given.granted_at.get(&node).unwrap_or(&given.created_at) + LEASE_EXPIRED_AFTER
         })
     }
 }
 
 impl Replication {
     /// Handles a lease request, which may come from this node itself.
-    pub(in crate::replication) fn asked_how_far(&self, from: NodeId, asked_ms: u64) {
-        let Some(metadata) = self.metadata().filter(|group| group.leads_surely()) else {
+    pub(in crate::replication) fn on_lease_request(&self, from: NodeId, asked_ms: u64) {
+        let Some(metadata) = self
+            .metadata_group()
+            .filter(|group| group.has_quorum_lease())
+        else {
             return;
         };
-        self.leases
-            .give(metadata.status().term, from, Instant::now());
+        self.granted_leases
+            .grant(metadata.status().term, from, Instant::now());
         // Read after the grant is recorded, so that the index covers every change for which the
         // node was reported to hold no lease.
         let last_index = metadata.status().last_index;
         if from == self.me() {
-            return self.heard_how_far(from, asked_ms, last_index);
+            return self.on_lease_grant(from, asked_ms, last_index);
         }
-        self.say(
+        self.send_to(
             from,
-            &Wire::SoFar {
-                asked_ms,
+            &Wire::LeaseGrant {
+                requested_ms: asked_ms,
                 last_index,
             },
         );
@@ -81,12 +84,12 @@ impl Replication {
     /// Returns the other nodes that hold no lease, and so cannot get one before they have applied
     /// everything that is in the log now. Only meaningful on the leader.
     pub(super) fn nodes_without_lease(&self) -> Vec<NodeId> {
-        let Some(metadata) = self.metadata() else {
+        let Some(metadata) = self.metadata_group() else {
             return Vec::new();
         };
         let (term, now) = (metadata.status().term, Instant::now());
         let mut others = self.other_nodes();
-        others.retain(|node| !self.leases.may_hold_one(term, *node, now));
+        others.retain(|node| !self.granted_leases.may_hold_lease(term, *node, now));
         others
     }
 }
@@ -97,13 +100,13 @@ mod tests {
 
     #[test]
     fn a_new_leader_takes_everybody_for_a_holder_and_then_only_those_who_ask() {
-        let (leases, began) = (Leases::default(), Instant::now());
+        let (leases, began) = (GrantedLeases::default(), Instant::now());
         let (asking, silent) = (NodeId(2), NodeId(3));
-        assert!(leases.may_hold_one(4, silent, began));
-        leases.give(4, asking, began + LEASE);
-        assert!(leases.may_hold_one(4, asking, began + LEASE_OVER));
-        assert!(!leases.may_hold_one(4, silent, began + LEASE_OVER));
-        assert!(!leases.may_hold_one(4, asking, began + 2 * LEASE_OVER));
-        assert!(leases.may_hold_one(6, silent, began + 2 * LEASE_OVER));
+        assert!(leases.may_hold_lease(4, silent, began));
+        leases.grant(4, asking, began + LEASE_DURATION);
+        assert!(leases.may_hold_lease(4, asking, began + LEASE_EXPIRED_AFTER));
+        assert!(!leases.may_hold_lease(4, silent, began + LEASE_EXPIRED_AFTER));
+        assert!(!leases.may_hold_lease(4, asking, began + 2 * LEASE_EXPIRED_AFTER));
+        assert!(leases.may_hold_lease(6, silent, began + 2 * LEASE_EXPIRED_AFTER));
     }
 }

@@ -12,105 +12,108 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use cluster::{NodeId, ReplicaGroup, Skill};
+use cluster::{Capability, NodeId, ReplicaGroup};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use super::grant::LEASE;
+use super::grant::LEASE_DURATION;
 use crate::base::wait::until;
 use crate::replication::Replication;
 use crate::replication::protocol::Wire;
 
-const ASK_EVERY: Duration = Duration::from_millis(250);
+const RENEW_INTERVAL: Duration = Duration::from_millis(250);
 /// How long client requests wait for a lease. That is enough for two elections, and shorter than
 /// the time that clients wait for a reply.
 const CATCHING_UP_MAX: Duration = Duration::from_secs(4);
 
 /// If the log has not been applied up to the index of a grant within this time, the grant is
 /// dropped and a new one is requested.
-const ANSWER_KEPT: Duration = Duration::from_secs(20);
+const PENDING_GRANT_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// This node's metadata lease.
-pub(in crate::replication) struct UpToDate {
+pub(in crate::replication) struct MetadataLease {
     /// The instant that the timestamps in lease requests are relative to.
-    began: Instant,
-    knowledge: Mutex<Knowledge>,
+    epoch: Instant,
+    state: Mutex<LeaseState>,
     /// A copy of `LeaseState::is_cut_off`, so that the publish path needs no lock.
     is_cut_off: AtomicBool,
-    news: Notify,
+    changed: Notify,
 }
 
 #[derive(Default)]
-struct Knowledge {
-    looked_at: Option<Instant>,
+struct LeaseState {
+    updated_at: Option<Instant>,
     /// The start of the latest lease. Every change that was committed by then has been applied
     /// here.
-    as_of: Option<Instant>,
-    to_apply: Option<Answer>,
+    lease_start: Option<Instant>,
+    pending_grant: Option<PendingGrant>,
     /// How long the node has been trying to get a lease without success.
-    in_vain: Duration,
+    failing_for: Duration,
 }
 
 /// A grant that takes effect once this node has applied the log up to `last_index`.
-struct Answer {
-    asked_at: Instant,
+struct PendingGrant {
+    requested_at: Instant,
     last_index: u64,
     term: u64,
 }
 
-impl Default for UpToDate {
+impl Default for MetadataLease {
     fn default() -> Self {
         Self {
-            began: Instant::now(),
-            knowledge: Mutex::default(),
+            epoch: Instant::now(),
+            state: Mutex::default(),
             is_cut_off: AtomicBool::new(false),
-            news: Notify::new(),
+            changed: Notify::new(),
         }
     }
 }
 
-impl Knowledge {
+impl LeaseState {
     /// Updates the state with the current time, applied index and term.
-    fn look(&mut self, now: Instant, applied_index: u64, term: u64) {
-        if let Some(answer) = self.to_apply.take_if(|own| own.last_index <= applied_index) {
-            self.as_of = self.as_of.max(Some(answer.asked_at));
+    fn update(&mut self, now: Instant, applied_index: u64, term: u64) {
+        if let Some(answer) = self
+            .pending_grant
+            .take_if(|own| own.last_index <= applied_index)
+        {
+            self.lease_start = self.lease_start.max(Some(answer.requested_at));
         }
         // Drop a grant that is too old or from another term, because the next leader's log may be
         // shorter.
-        self.to_apply
-            .take_if(|own| own.term != term || now >= own.asked_at + ANSWER_KEPT);
-        let before = self.looked_at.replace(now).unwrap_or(now);
-        self.in_vain = match self.is_younger(LEASE, now) {
+        self.pending_grant
+            .take_if(|own| own.term != term || now >= own.requested_at + PENDING_GRANT_TIMEOUT);
+        let before = self.updated_at.replace(now).unwrap_or(now);
+        self.failing_for = match self.is_younger_than(LEASE_DURATION, now) {
             true => Duration::ZERO,
             // Cap the step, because a paused process was not trying in the meantime.
-            false => self.in_vain + (now - before).min(ASK_EVERY),
+            false => self.failing_for + (now - before).min(RENEW_INTERVAL),
         };
     }
 
-    fn is_younger(&self, than: Duration, now: Instant) -> bool {
-        self.as_of.is_some_and(|as_of| now < as_of + than)
+    fn is_younger_than(&self, than: Duration, now: Instant) -> bool {
+        self.lease_start.is_some_and(|as_of| now < as_of + than)
     }
 
     /// Returns whether a lease request is due. A node that has not caught up with its last grant
     /// requests no more, because changes would have to wait for a lease that it cannot use.
-    fn wants_to_ask(&self, now: Instant) -> bool {
-        self.to_apply.is_none() && !self.is_younger(ASK_EVERY, now)
+    fn is_renewal_due(&self, now: Instant) -> bool {
+        self.pending_grant.is_none() && !self.is_younger_than(RENEW_INTERVAL, now)
     }
 
     fn is_cut_off(&self) -> bool {
-        self.in_vain >= CATCHING_UP_MAX
+        self.failing_for >= CATCHING_UP_MAX
     }
 }
 
-impl UpToDate {
-    fn look(&self, applied_index: u64, term: u64) {
-        let mut knowledge = self.knowledge.lock();
-        knowledge.look(Instant::now(), applied_index, term);
+impl MetadataLease {
+    fn update(&self, applied_index: u64, term: u64) {
+        let mut knowledge = self.state.lock();
+        knowledge.update(Instant::now(), applied_index, term);
         let is_cut_off = knowledge.is_cut_off();
         let was_cut_off = self.is_cut_off.swap(is_cut_off, Ordering::AcqRel);
         drop(knowledge);
-        self.news.notify_waiters();
+        self.changed.notify_waiters();
         match (was_cut_off, is_cut_off) {
             (false, true) => tracing::warn!(
                 "metadata lease expired; rejecting confirmed publishes routed by bindings until \
@@ -126,9 +129,9 @@ impl UpToDate {
 
 impl Replication {
     /// Returns whether the metadata leader is reachable and runs a release without this capability.
-    pub(super) fn metadata_leader_lacks(&self, skill: Skill) -> bool {
-        let leader = self.metadata().and_then(|metadata| metadata.leader());
-        leader.is_some_and(|leader| self.links.is_up(leader) && !self.links.has(leader, skill))
+    pub(super) fn metadata_leader_lacks(&self, skill: Capability) -> bool {
+        let leader = self.metadata_group().and_then(|metadata| metadata.leader());
+        leader.is_some_and(|leader| self.links.is_up(leader) && !self.links.supports(leader, skill))
     }
 
     /// Returns whether this node holds a lease, and so has applied every change that any node has
@@ -140,67 +143,72 @@ impl Replication {
     /// Returns whether the client requests received so far must wait for
     /// [`Replication::wait_for_lease`].
     pub(crate) fn is_catching_up(&self) -> bool {
-        let knowledge = self.up_to_date.knowledge.lock();
-        !knowledge.is_younger(LEASE, Instant::now()) && !knowledge.is_cut_off()
+        let knowledge = self.metadata_lease.state.lock();
+        !knowledge.is_younger_than(LEASE_DURATION, Instant::now()) && !knowledge.is_cut_off()
     }
 
     /// Waits until the node is up to date or cut off, which takes at most [`CATCHING_UP_MAX`].
-    pub(crate) async fn caught_up(&self) {
-        until(&self.up_to_date.news, || !self.is_catching_up()).await;
+    pub(crate) async fn wait_for_lease(&self) {
+        until(&self.metadata_lease.changed, || !self.is_catching_up()).await;
     }
 
     /// Returns whether the node serves although it may have missed changes.
     pub(crate) fn is_cut_off(&self) -> bool {
-        self.up_to_date.is_cut_off.load(Ordering::Acquire)
+        self.metadata_lease.is_cut_off.load(Ordering::Acquire)
     }
 
     /// Updates the lease state, and sends a lease request if one is due. Called on each tick.
-    pub(in crate::replication) fn tend_knowledge(&self) {
-        let Some(status) = self.metadata().map(|metadata| metadata.status()) else {
+    pub(in crate::replication) fn tick_lease(&self) {
+        let Some(status) = self.metadata_group().map(|metadata| metadata.status()) else {
             return;
         };
-        let (own, now) = (&self.up_to_date, Instant::now());
-        own.look(status.applied_index, status.term);
-        let wants_to_ask = own.knowledge.lock().wants_to_ask(now);
+        let (own, now) = (&self.metadata_lease, Instant::now());
+        own.update(status.applied_index, status.term);
+        let wants_to_ask = own.state.lock().is_renewal_due(now);
         let Some(leader) = status.leader.filter(|_| wants_to_ask) else {
             return;
         };
-        let asked_ms = (now - own.began).as_millis() as u64;
+        let asked_ms = (now - own.epoch).as_millis() as u64;
         if leader == self.me() {
-            self.asked_how_far(leader, asked_ms);
-        } else if self.metadata_leader_lacks(Skill::Relays) {
+            self.on_lease_request(leader, asked_ms);
+        } else if self.metadata_leader_lacks(Capability::Relays) {
             // A leader that runs an older release grants no leases, so this node serves without
             // one, as that release did.
-            self.heard_how_far(leader, asked_ms, 0);
+            self.on_lease_grant(leader, asked_ms, 0);
         } else {
-            self.say(leader, &Wire::HowFar { asked_ms });
+            self.send_to(
+                leader,
+                &Wire::LeaseRequest {
+                    requested_ms: asked_ms,
+                },
+            );
         }
     }
 
     /// Handles a lease grant from the metadata leader.
-    pub(in crate::replication) fn heard_how_far(
+    pub(in crate::replication) fn on_lease_grant(
         &self,
         from: NodeId,
         asked_ms: u64,
         last_index: u64,
     ) {
-        let Some(status) = self.metadata().map(|metadata| metadata.status()) else {
+        let Some(status) = self.metadata_group().map(|metadata| metadata.status()) else {
             return;
         };
-        let own = &self.up_to_date;
-        let asked_at = own.began + Duration::from_millis(asked_ms);
+        let own = &self.metadata_lease;
+        let asked_at = own.epoch + Duration::from_millis(asked_ms);
         if asked_at > Instant::now() || status.leader != Some(from) {
             // Either the request was sent before this node restarted, or the sender is not the
             // current leader and its log may never be committed.
             return;
         }
-        let answer = Answer {
-            asked_at,
+        let answer = PendingGrant {
+            requested_at: asked_at,
             last_index,
             term: status.term,
         };
-        own.knowledge.lock().to_apply.get_or_insert(answer);
-        own.look(status.applied_index, status.term);
+        own.state.lock().pending_grant.get_or_insert(answer);
+        own.update(status.applied_index, status.term);
     }
 }
 
@@ -208,52 +216,52 @@ impl Replication {
 mod tests {
     use super::*;
 
-    fn told_of_seven(asked_at: Instant) -> Knowledge {
-        Knowledge {
-            to_apply: Some(Answer {
-                asked_at,
+    fn granted_at_index_seven(asked_at: Instant) -> LeaseState {
+        LeaseState {
+            pending_grant: Some(PendingGrant {
+                requested_at: asked_at,
                 last_index: 7,
                 term: 1,
             }),
-            ..Knowledge::default()
+            ..LeaseState::default()
         }
     }
 
     #[test]
     fn what_was_asked_counts_once_the_log_is_applied_so_far_and_not_for_long() {
         let asked = Instant::now();
-        let mut knowledge = told_of_seven(asked);
-        knowledge.look(asked, 6, 1);
-        assert!(!knowledge.is_younger(LEASE, asked));
-        knowledge.look(asked, 7, 1);
-        assert!(knowledge.is_younger(LEASE, asked));
-        assert!(!knowledge.is_younger(LEASE, asked + LEASE));
+        let mut knowledge = granted_at_index_seven(asked);
+        knowledge.update(asked, 6, 1);
+        assert!(!knowledge.is_younger_than(LEASE_DURATION, asked));
+        knowledge.update(asked, 7, 1);
+        assert!(knowledge.is_younger_than(LEASE_DURATION, asked));
+        assert!(!knowledge.is_younger_than(LEASE_DURATION, asked + LEASE_DURATION));
     }
 
     #[test]
     fn who_lags_asks_no_more_for_long_or_before_there_is_another_leader() {
         let now = Instant::now();
-        let mut knowledge = told_of_seven(now);
-        knowledge.look(now, 6, 1);
-        assert!(!knowledge.wants_to_ask(now));
-        knowledge.look(now, 6, 2);
-        assert!(knowledge.wants_to_ask(now));
-        let mut knowledge = told_of_seven(now);
-        knowledge.look(now + ANSWER_KEPT, 6, 1);
-        assert!(knowledge.wants_to_ask(now + ANSWER_KEPT));
+        let mut knowledge = granted_at_index_seven(now);
+        knowledge.update(now, 6, 1);
+        assert!(!knowledge.is_renewal_due(now));
+        knowledge.update(now, 6, 2);
+        assert!(knowledge.is_renewal_due(now));
+        let mut knowledge = granted_at_index_seven(now);
+        knowledge.update(now + PENDING_GRANT_TIMEOUT, 6, 1);
+        assert!(knowledge.is_renewal_due(now + PENDING_GRANT_TIMEOUT));
     }
 
     #[test]
     fn a_node_is_cut_off_by_trying_in_vain_and_not_by_standing_still() {
         let began = Instant::now();
-        let mut knowledge = told_of_seven(began);
-        knowledge.look(began, 7, 1);
+        let mut knowledge = granted_at_index_seven(began);
+        knowledge.update(began, 7, 1);
         let woken = began + 10 * CATCHING_UP_MAX;
-        knowledge.look(woken, 7, 1);
+        knowledge.update(woken, 7, 1);
         assert!(!knowledge.is_cut_off());
-        let looks = (1..).map(|look| look * ASK_EVERY);
+        let looks = (1..).map(|look| look * RENEW_INTERVAL);
         for after in looks.take_while(|after| *after <= CATCHING_UP_MAX) {
-            knowledge.look(woken + after, 7, 1);
+            knowledge.update(woken + after, 7, 1);
         }
         assert!(knowledge.is_cut_off());
     }

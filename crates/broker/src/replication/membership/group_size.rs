@@ -11,7 +11,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use amqp::Value;
-use broker_core::metadata::{Outcome, QueueDeclaration};
+use broker_core::metadata::{MetadataOutcome, QueueDeclaration};
 use broker_core::settings::QueueKind;
 use cluster::NodeId;
 use tokio::time::{Instant, sleep};
@@ -19,17 +19,17 @@ use tokio::time::{Instant, sleep};
 use crate::replication::Replication;
 
 const ARGUMENT: &str = "x-quorum-initial-group-size";
-const SPARE_GROUPS: u32 = 2;
+const RESERVED_GROUPS: u32 = 2;
 /// The minimum number of groups at which some are reserved.
-const SPARED_FROM: u32 = 5;
+const RESERVE_FROM_GROUPS: u32 = 5;
 /// How long a declaration waits for its group to reach the target size. A node that the group needs
 /// may be down.
-const SHAPING_TIME_MAX: Duration = Duration::from_secs(8);
-const SHAPING_LOOK: Duration = Duration::from_millis(50);
+const RESIZE_TIMEOUT: Duration = Duration::from_secs(8);
+const RESIZE_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// What the queues of a group require of its membership.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::replication) struct Demand {
+pub(in crate::replication) struct GroupTarget {
     /// The number of members, at most the number of nodes.
     pub(in crate::replication) size: usize,
     /// The node on which the group's oldest queue was declared. It is the last member to be
@@ -38,22 +38,22 @@ pub(in crate::replication) struct Demand {
 }
 
 /// The targets of the groups that have queues, by zero-based group index.
-pub(in crate::replication) type Demands = BTreeMap<u32, Demand>;
+pub(in crate::replication) type GroupTargets = BTreeMap<u32, GroupTarget>;
 
 /// Returns the zero-based indexes of the reserved groups, given the total number of groups.
-pub(super) fn spare(groups: u32) -> Range<u32> {
-    match groups >= SPARED_FROM {
-        true => groups - SPARE_GROUPS..groups,
+pub(super) fn reserved_groups(groups: u32) -> Range<u32> {
+    match groups >= RESERVE_FROM_GROUPS {
+        true => groups - RESERVED_GROUPS..groups,
         false => groups..groups,
     }
 }
 
 /// Chooses a reserved group for a queue with a non-default size: one that already has that size, or
 /// else an empty one.
-fn choose(
+fn choose_reserved_group(
     size: usize,
     mut spare: impl Iterator<Item = u32> + Clone,
-    demands: &Demands,
+    demands: &GroupTargets,
 ) -> Option<u32> {
     let size_of = |group: &u32| demands.get(group).map(|demand| demand.size);
     let alike = spare.clone().find(|group| size_of(group) == Some(size));
@@ -63,17 +63,17 @@ fn choose(
 impl Replication {
     /// Returns the number of members for a queue that asks for this size, or for the default size
     /// if `None`.
-    pub(super) fn size_for(&self, asked: Option<u32>) -> usize {
+    pub(super) fn effective_group_size(&self, asked: Option<u32>) -> usize {
         asked
             .map_or(self.options.group_size, |size| size as usize)
-            .min(self.nodes.numbers().len())
+            .min(self.nodes.ids().len())
     }
 
     /// Returns the target of each group that has queues. Scans all queues if the metadata has
     /// changed since the last call.
-    pub(in crate::replication) fn demands(&self) -> Demands {
+    pub(in crate::replication) fn group_targets(&self) -> GroupTargets {
         let metadata = self.metadata.read();
-        let mut known = self.demands.lock();
+        let mut known = self.cached_group_targets.lock();
         if known.0 != metadata.version() {
             let mut most = BTreeMap::new();
             for record in metadata
@@ -91,7 +91,7 @@ impl Replication {
             let demands = most.into_iter().map(|(group, (size, (_, home)))| {
                 (
                     group,
-                    Demand {
+                    GroupTarget {
                         size: size as usize,
                         home: NodeId(home.0),
                     },
@@ -99,7 +99,7 @@ impl Replication {
             });
             *known = (metadata.version(), demands.collect());
         }
-        let (mut demands, nodes) = (known.1.clone(), self.nodes.numbers().len());
+        let (mut demands, nodes) = (known.1.clone(), self.nodes.ids().len());
         demands
             .values_mut()
             .for_each(|demand| demand.size = demand.size.min(nodes));
@@ -110,36 +110,37 @@ impl Replication {
     /// for this queue if it gets one.
     pub(crate) fn groups_for(&self, wanted: &QueueDeclaration) -> (u32, Option<u32>) {
         let asked = wanted.arguments.get(ARGUMENT).and_then(Value::as_i64);
-        let size = self.size_for(asked.and_then(|size| u32::try_from(size).ok()));
-        let spare = spare(self.group_count);
+        let size = self.effective_group_size(asked.and_then(|size| u32::try_from(size).ok()));
+        let spare = reserved_groups(self.group_count);
         // A node that runs an older release would put the queue into a different group.
-        let is_unusual = size != self.size_for(None)
+        let is_unusual = size != self.effective_group_size(None)
             && self
                 .other_nodes()
                 .into_iter()
-                .all(|other| self.runs_errands(other));
+                .all(|other| self.supports_forwarded_ops(other));
         let led = spare.clone().filter(|group| {
-            self.leader_of(group + 1)
-                .is_some_and(|leader| !self.is_gone(leader))
+            self.group_leader(group + 1)
+                .is_some_and(|leader| !self.is_unreachable(leader))
         });
-        let group = is_unusual.then(|| choose(size, led, &self.demands()));
+        let group = is_unusual.then(|| choose_reserved_group(size, led, &self.group_targets()));
         (spare.start, group.flatten())
     }
 
     /// After a queue was created with a non-default size, waits until its group has reached the
     /// target size or cannot reach it now.
-    pub(crate) async fn shaped(&self, outcome: &Outcome) {
+    pub(crate) async fn wait_for_group_size(&self, outcome: &MetadataOutcome) {
         let Some(record) = outcome.declared_queue() else {
             return;
         };
         if !outcome.created()
-            || self.size_for(record.settings.initial_group_size) == self.size_for(None)
+            || self.effective_group_size(record.settings.initial_group_size)
+                == self.effective_group_size(None)
         {
             return;
         }
-        let end = Instant::now() + SHAPING_TIME_MAX;
-        while self.next_change_of(record.group + 1).is_some() && Instant::now() < end {
-            sleep(SHAPING_LOOK).await;
+        let end = Instant::now() + RESIZE_TIMEOUT;
+        while self.next_member_change(record.group + 1).is_some() && Instant::now() < end {
+            sleep(RESIZE_POLL_INTERVAL).await;
         }
     }
 }
@@ -150,17 +151,20 @@ mod tests {
 
     #[test]
     fn each_spare_group_is_for_one_size() {
-        let of = |size| Demand {
+        let of = |size| GroupTarget {
             size,
             home: NodeId(1),
         };
-        let mut demands = Demands::from([(7, of(5))]);
+        let mut demands = GroupTargets::from([(7, of(5))]);
         assert_eq!(
-            [5, 1].map(|size| choose(size, spare(8), &demands)),
+            [5, 1].map(|size| choose_reserved_group(size, reserved_groups(8), &demands)),
             [Some(7), Some(6)]
         );
         demands.insert(6, of(1));
-        assert_eq!(choose(2, spare(8), &demands), None);
-        assert_eq!(choose(1, spare(4), &Demands::new()), None);
+        assert_eq!(choose_reserved_group(2, reserved_groups(8), &demands), None);
+        assert_eq!(
+            choose_reserved_group(1, reserved_groups(4), &GroupTargets::new()),
+            None
+        );
     }
 }

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use broker_core::metadata::MetadataChange;
-use cluster::{NodeIdentity, Skill, StoredIdentity, UniqueId};
+use cluster::{Capability, NodeIdentity, StoredIdentity, UniqueId};
 use serde::{Deserialize, Serialize};
 
 use super::json_file;
@@ -54,14 +54,14 @@ pub(crate) fn replace_cluster_id(data_dir: &Path, node: u64, id: UniqueId) -> st
 }
 
 impl Replication {
-    /// Whether every node has [`Skill::Routing`]. A node that is down is assumed to have it once
+    /// Whether every node has [`Capability::Routing`]. A node that is down is assumed to have it once
     /// the cluster has an id, because release 0.1.0 cannot join such a cluster.
     pub(crate) fn is_upgraded(&self) -> bool {
         let links = &self.links;
         let has_id = self.identity().cluster_id().is_some();
-        self.other_nodes()
-            .into_iter()
-            .all(|other| links.has(other, Skill::Routing) || (has_id && !links.is_up(other)))
+        self.other_nodes().into_iter().all(|other| {
+            links.supports(other, Capability::Routing) || (has_id && !links.is_up(other))
+        })
     }
 
     pub(in crate::replication) fn identity(&self) -> &Arc<NodeIdentity> {
@@ -74,7 +74,7 @@ impl Replication {
         let agreed = self
             .metadata
             .read()
-            .roster()
+            .membership()
             .cluster_id()
             .map(str::to_owned);
         let Some(id) = agreed.and_then(|id| UniqueId::try_from(id).ok()) else {
@@ -90,7 +90,7 @@ impl Replication {
     pub(crate) async fn agree_on_cluster_id(&self) {
         let mut others = self.other_nodes().into_iter();
         if self.identity().cluster_id().is_some()
-            || !others.all(|other| self.links.has(other, Skill::Identities))
+            || !others.all(|other| self.links.supports(other, Capability::Identities))
         {
             return;
         }

@@ -1,13 +1,13 @@
 //! Tells the other nodes whether this one is in maintenance mode and must not lead.
 
-use cluster::{NodeId, Skill};
+use cluster::{Capability, NodeId};
 
 use crate::replication::Replication;
 use crate::replication::protocol::Wire;
 
 impl Replication {
-    pub(in crate::replication) fn heard_maintenance(&self, from: NodeId, is_drained: bool) {
-        let mut drained = self.drained.lock();
+    pub(in crate::replication) fn on_peer_maintenance(&self, from: NodeId, is_drained: bool) {
+        let mut drained = self.drained_nodes.lock();
         match is_drained {
             true => drained.insert(from),
             false => drained.remove(&from),
@@ -15,10 +15,10 @@ impl Replication {
     }
 
     /// Sends this node's maintenance state to another node.
-    pub(crate) fn tell_maintenance(&self, to: NodeId) {
-        if self.links.has(to, Skill::Leaves) {
+    pub(crate) fn send_maintenance(&self, to: NodeId) {
+        if self.links.supports(to, Capability::TransferPermits) {
             let is_drained = self.maintenance.is_drained();
-            self.say(to, &Wire::Maintenance { is_drained });
+            self.send_to(to, &Wire::Maintenance { is_drained });
         }
     }
 }

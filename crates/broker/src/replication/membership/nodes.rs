@@ -2,7 +2,7 @@
 //! changes.
 //!
 //! The configuration lists the nodes that a node starts with. Joins and removals are recorded in
-//! the metadata (`broker_core::metadata::Roster`). A node that has not joined yet keeps announcing
+//! the metadata (`broker_core::metadata::ClusterMembership`). A node that has not joined yet keeps announcing
 //! its address to the others, which is a request to join. The leader of each group then adjusts the
 //! group's members (`reconcile`).
 //!
@@ -14,68 +14,68 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use broker_core::metadata::{MetadataChange, NodeId as CoreNodeId};
-use cluster::{Acquaintance, NodeId, ReplicaGroup, Skill, TcpTransport};
+use cluster::{Capability, NodeId, PeerStatus, ReplicaGroup, TcpTransport};
 use parking_lot::{Mutex, RwLock};
 
 use super::reconcile::next_change;
 use crate::replication::{ClusterMember, Replication};
 
 /// How often the membership task runs.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const TICK_INTERVAL: Duration = Duration::from_secs(1);
 /// How many rounds an unreachable node is dialed at one address before its other address is tried.
-const LOOKS_AT_ONE_PLACE: u64 = 2;
+const DIALS_PER_ADDRESS: u64 = 2;
 
 /// The nodes of the cluster as this node knows them.
-pub(crate) struct Nodes {
+pub(crate) struct ClusterNodes {
     /// The address of each node, merged from the configuration and the metadata.
-    known: RwLock<BTreeMap<NodeId, String>>,
+    addresses: RwLock<BTreeMap<NodeId, String>>,
     forgotten: RwLock<BTreeSet<NodeId>>,
     transport: OnceLock<Arc<TcpTransport>>,
 
     /// Whether all other nodes are rejected. Set while this node has been forced to continue alone
     /// and has not removed the others from the metadata yet.
-    deaf: AtomicBool,
+    rejects_peers: AtomicBool,
     /// Whether this node has yet to join. Until then it accepts any node that proves the secret,
     /// and learns addresses from it.
-    waiting: AtomicBool,
+    is_joining: AtomicBool,
     /// Nodes whose join has been proposed and has not completed.
-    joining: Mutex<BTreeSet<NodeId>>,
+    pending_joins: Mutex<BTreeSet<NodeId>>,
     /// Counts the rounds of dialing nodes that may have moved.
-    looks: AtomicU64,
+    dial_rounds: AtomicU64,
 }
 
-impl Nodes {
+impl ClusterNodes {
     pub(in crate::replication) fn of(members: &[ClusterMember], alone: bool) -> Self {
         let known = members
             .iter()
             .map(|member| (NodeId(member.node), member.address.clone()));
         Self {
-            known: RwLock::new(known.collect()),
+            addresses: RwLock::new(known.collect()),
             forgotten: RwLock::default(),
             transport: OnceLock::new(),
 
-            deaf: AtomicBool::new(alone),
-            waiting: AtomicBool::new(!alone),
-            joining: Mutex::default(),
-            looks: AtomicU64::new(0),
+            rejects_peers: AtomicBool::new(alone),
+            is_joining: AtomicBool::new(!alone),
+            pending_joins: Mutex::default(),
+            dial_rounds: AtomicU64::new(0),
         }
     }
 
-    pub(in crate::replication) fn connect(&self, transport: Arc<TcpTransport>) {
+    pub(in crate::replication) fn set_transport(&self, transport: Arc<TcpTransport>) {
         let connected = self.transport.set(transport);
         debug_assert!(connected.is_ok(), "the links are opened once");
     }
 
-    pub(in crate::replication) fn numbers(&self) -> Vec<NodeId> {
-        self.known.read().keys().copied().collect()
+    pub(in crate::replication) fn ids(&self) -> Vec<NodeId> {
+        self.addresses.read().keys().copied().collect()
     }
 
     pub(crate) fn address(&self, node: NodeId) -> Option<String> {
-        self.known.read().get(&node).cloned()
+        self.addresses.read().get(&node).cloned()
     }
 
     pub(in crate::replication) fn all(&self) -> Vec<ClusterMember> {
-        let known = self.known.read();
+        let known = self.addresses.read();
         let members = known.iter().map(|(node, address)| ClusterMember {
             node: node.0,
             address: address.clone(),
@@ -84,45 +84,49 @@ impl Nodes {
     }
 
     /// Records and dials a node's address, which is used until the metadata provides one.
-    fn learn(&self, node: NodeId, address: &str) {
-        self.known.write().insert(node, address.to_owned());
+    fn learn_address(&self, node: NodeId, address: &str) {
+        self.addresses.write().insert(node, address.to_owned());
         if let Some(transport) = self.transport.get() {
-            transport.reach(node, address);
+            transport.set_peer(node, address);
         }
     }
 
-    fn knows(&self, node: NodeId) -> Acquaintance {
-        if self.known.read().contains_key(&node) {
-            return Acquaintance::Member;
+    fn peer_status(&self, node: NodeId) -> PeerStatus {
+        if self.addresses.read().contains_key(&node) {
+            return PeerStatus::Member;
         }
         match self.forgotten.read().contains(&node) {
-            true => Acquaintance::Forgotten,
-            false => Acquaintance::Stranger,
+            true => PeerStatus::Removed,
+            false => PeerStatus::Unknown,
         }
     }
 }
 
 /// Runs the periodic membership work. It starts before the node serves clients and ends when the
 /// node is dropped.
-pub(in crate::replication) async fn tend(replication: Weak<Replication>) {
+pub(in crate::replication) async fn run_membership_task(replication: Weak<Replication>) {
     while let Some(this) = replication.upgrade() {
-        this.tend_nodes();
+        this.tick_membership();
         // Only the leader proposes an id here, so that there is one proposer at a time. A starting
         // node makes its own proposal.
-        if !this.is_starting() && this.metadata().is_some_and(|group| group.is_leading()) {
+        if !this.is_starting()
+            && this
+                .metadata_group()
+                .is_some_and(|group| group.is_leading())
+        {
             this.agree_on_cluster_id().await;
         }
         drop(this);
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(TICK_INTERVAL).await;
     }
 }
 
 /// Removes all other nodes from the metadata after this node was forced to continue alone. Their
 /// logs belong to a different history.
-pub(in crate::replication) async fn forget_others(weak: Weak<Replication>) {
+pub(in crate::replication) async fn forget_other_nodes(weak: Weak<Replication>) {
     // Nodes that joined recently are known only once the log has been replayed.
     while weak.upgrade().is_some_and(|this| this.is_starting()) {
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(TICK_INTERVAL).await;
     }
     let others = weak.upgrade().map(|this| this.other_nodes());
     for other in others.unwrap_or_default() {
@@ -143,7 +147,7 @@ pub(in crate::replication) async fn forget_others(weak: Weak<Replication>) {
         );
     }
     if let Some(this) = weak.upgrade() {
-        this.nodes.deaf.store(false, Ordering::Release);
+        this.nodes.rejects_peers.store(false, Ordering::Release);
     }
 }
 
@@ -152,7 +156,7 @@ impl Replication {
     pub(crate) fn refresh_nodes(&self) {
         self.adopt_cluster_id();
         let metadata = self.metadata.read();
-        let roster = metadata.roster();
+        let roster = metadata.membership();
         let configured = self.options.members.iter();
         let nodes =
             roster.nodes(configured.map(|member| (CoreNodeId(member.node), &*member.address)));
@@ -160,9 +164,12 @@ impl Replication {
             .into_iter()
             .map(|(node, address)| (NodeId(node.0), address.to_owned()))
             .collect();
-        let mut known = self.nodes.known.write();
-        for (node, address) in known.iter().filter(|(node, _)| self.votes(**node)) {
-            if !roster.has_forgotten(CoreNodeId(node.0)) {
+        let mut known = self.nodes.addresses.write();
+        for (node, address) in known
+            .iter()
+            .filter(|(node, _)| self.is_metadata_voter(**node))
+        {
+            if !roster.is_forgotten(CoreNodeId(node.0)) {
                 nodes.entry(*node).or_insert_with(|| address.clone());
             }
         }
@@ -172,7 +179,7 @@ impl Replication {
         let gone: Vec<NodeId> = gone.copied().collect();
 
         let forgotten = before.keys().chain(nodes.keys()).copied();
-        let forgotten = forgotten.filter(|node| roster.has_forgotten(CoreNodeId(node.0)));
+        let forgotten = forgotten.filter(|node| roster.is_forgotten(CoreNodeId(node.0)));
         self.nodes.forgotten.write().extend(forgotten);
         drop(metadata);
         for node in nodes.keys() {
@@ -183,54 +190,54 @@ impl Replication {
                 // Keep a working link. A node that has moved may be connected at an address that
                 // could not be committed yet.
                 if !self.links.is_up(*node) {
-                    transport.reach(*node, address);
+                    transport.set_peer(*node, address);
                 }
             }
             for node in gone {
-                transport.leave(node);
+                transport.remove_peer(node);
             }
             self.address_book
                 .update(self.nodes.all(), self.is_starting());
         }
     }
 
-    pub(crate) fn acquaintance(&self, node: NodeId) -> Acquaintance {
-        if self.nodes.deaf.load(Ordering::Acquire) {
-            return Acquaintance::Forgotten;
+    pub(crate) fn status_of_peer(&self, node: NodeId) -> PeerStatus {
+        if self.nodes.rejects_peers.load(Ordering::Acquire) {
+            return PeerStatus::Removed;
         }
-        if self.nodes.waiting.load(Ordering::Acquire) {
-            return Acquaintance::Member;
+        if self.nodes.is_joining.load(Ordering::Acquire) {
+            return PeerStatus::Member;
         }
-        match self.nodes.knows(node) {
-            Acquaintance::Stranger if self.votes(node) => Acquaintance::Member,
+        match self.nodes.peer_status(node) {
+            PeerStatus::Unknown if self.is_metadata_voter(node) => PeerStatus::Member,
             known => known,
         }
     }
 
     /// Returns whether a node is a voter of the metadata group, and therefore part of the cluster.
     /// After a start, the entry that records its join may be impossible to commit without its vote.
-    fn votes(&self, node: NodeId) -> bool {
-        self.metadata()
+    fn is_metadata_voter(&self, node: NodeId) -> bool {
+        self.metadata_group()
             .is_some_and(|group| group.status().members.contains(&node))
     }
 
     /// Announces this node's address to the others. Members treat that as a request to join, and
     /// nodes that have not joined learn the address.
-    pub(crate) fn introduce(&self) {
+    pub(crate) fn announce_address(&self) {
         if let Some(own) = self.configured_address(self.me()) {
-            self.links.ask_to_join(own);
+            self.links.request_join(own);
         }
     }
 
     /// Dials each unreachable node alternately at its address from the metadata and at its
     /// configured or last stored address. If all nodes have moved at once, there is no majority
     /// that could commit the new addresses.
-    fn look_for_moved(&self) {
+    fn dial_moved_nodes(&self) {
         let Some(transport) = self.nodes.transport.get() else {
             return;
         };
-        let look = self.nodes.looks.fetch_add(1, Ordering::Relaxed);
-        let as_configured = (look / LOOKS_AT_ONE_PLACE).is_multiple_of(2);
+        let look = self.nodes.dial_rounds.fetch_add(1, Ordering::Relaxed);
+        let as_configured = (look / DIALS_PER_ADDRESS).is_multiple_of(2);
         for member in self.nodes.all() {
             let node = NodeId(member.node);
             if self.links.is_up(node) {
@@ -239,18 +246,18 @@ impl Replication {
             let configured = self.configured_address(node).map(str::to_owned);
             let other = configured.or_else(|| self.address_book.address(node));
             let other = other.filter(|_| as_configured);
-            transport.reach(node, &other.unwrap_or(member.address));
+            transport.set_peer(node, &other.unwrap_or(member.address));
         }
     }
 
     /// Dials voters whose addresses are in log entries that cannot be applied without them.
-    fn recall_addresses(&self, voters: &[NodeId]) {
+    fn dial_stored_voters(&self, voters: &[NodeId]) {
         let unknown = voters
             .iter()
-            .filter(|node| self.nodes.knows(**node) == Acquaintance::Stranger);
+            .filter(|node| self.nodes.peer_status(**node) == PeerStatus::Unknown);
         for node in unknown {
             if let Some(address) = self.address_book.address(*node) {
-                self.nodes.learn(*node, &address);
+                self.nodes.learn_address(*node, &address);
             }
         }
     }
@@ -263,34 +270,34 @@ impl Replication {
 
     /// Runs one round of membership work: dials unreachable nodes, requests to join if necessary,
     /// and changes the members of the groups that this node leads.
-    fn tend_nodes(&self) {
-        self.look_for_moved();
+    fn tick_membership(&self) {
+        self.dial_moved_nodes();
 
-        let Some(metadata) = self.metadata() else {
+        let Some(metadata) = self.metadata_group() else {
             return;
         };
         let status = metadata.status();
         if self.is_starting() {
-            self.recall_addresses(&status.members);
+            self.dial_stored_voters(&status.members);
         }
         self.address_book
             .update(self.nodes.all(), self.is_starting());
         self.adopt_cluster_id();
         let waiting = !status.members.contains(&self.me());
-        if self.nodes.waiting.swap(waiting, Ordering::AcqRel) && !waiting {
+        if self.nodes.is_joining.swap(waiting, Ordering::AcqRel) && !waiting {
             // This node has joined, so the metadata replaces the addresses that it learned before.
             self.refresh_nodes();
         }
         let known = self.nodes.address(self.me());
         if waiting || known.as_deref() != self.configured_address(self.me()) {
-            self.introduce();
+            self.announce_address();
         }
         if self.is_starting() {
             return;
         }
-        let nodes = self.nodes.numbers();
+        let nodes = self.nodes.ids();
         if status.leader == Some(self.me()) {
-            self.write_down_founders();
+            self.record_initial_members();
             // Every node is a member of the metadata group.
             if let Some(change) = next_change(
                 &status,
@@ -299,17 +306,17 @@ impl Replication {
                 |node| self.links.is_up(node),
                 |_| 0,
             ) {
-                self.change("metadata", &**metadata, change);
+                self.start_member_change("metadata", &**metadata, change);
             }
         }
         for (number, group) in (1..)
-            .zip(self.groups())
+            .zip(self.queue_groups())
             .filter(|(_, group)| group.is_leading())
         {
             if self.is_up_to_date()
-                && let Some(change) = self.next_change_of(number)
+                && let Some(change) = self.next_member_change(number)
             {
-                self.change(&format!("group {number}"), &**group, change);
+                self.start_member_change(&format!("group {number}"), &**group, change);
             }
         }
     }
@@ -318,54 +325,54 @@ impl Replication {
     /// that runs an older release would skip the change, and its node list would differ from the
     /// others' permanently. If the roster is not empty, all nodes have already understood such a
     /// change.
-    pub(crate) fn all_know_joining(&self, subject: NodeId) -> bool {
-        let others = self.nodes.numbers().into_iter();
+    pub(crate) fn all_support_joining(&self, subject: NodeId) -> bool {
+        let others = self.nodes.ids().into_iter();
         let mut others = others.filter(|other| *other != self.me() && *other != subject);
-        !self.metadata.read().roster().is_empty()
-            || others.all(|other| self.links.has(other, Skill::Joining))
+        !self.metadata.read().membership().is_empty()
+            || others.all(|other| self.links.supports(other, Capability::Joining))
     }
 
     /// Records the nodes from the configuration in the metadata, so that nodes that join later need
     /// not be configured with all of them.
-    fn write_down_founders(&self) {
+    fn record_initial_members(&self) {
         let founders: Vec<(NodeId, String)> = {
             let metadata = self.metadata.read();
-            let roster = metadata.roster();
-            let known = self.nodes.known.read();
+            let roster = metadata.membership();
+            let known = self.nodes.addresses.read();
             let unwritten = known.iter().filter(|(node, _)| {
                 let number = CoreNodeId(node.0);
-                !roster.has_joined(number) && !roster.has_forgotten(number)
+                !roster.has_joined(number) && !roster.is_forgotten(number)
             });
             unwritten.map(|(node, at)| (*node, at.clone())).collect()
         };
         for (founder, address) in founders {
-            self.let_in(founder, &address);
+            self.propose_join(founder, &address);
         }
     }
 
     /// Handles another node's announcement of its address, which is also its request to join.
-    pub(in crate::replication) fn heard_join(&self, from: NodeId, address: &str) {
+    pub(in crate::replication) fn on_join_request(&self, from: NodeId, address: &str) {
         let nodes = &self.nodes;
         // A node that was removed a moment ago may still be a voter.
         let is_missed = || {
             nodes.address(from).is_none()
-                && self.votes(from)
-                && nodes.knows(from) != Acquaintance::Forgotten
+                && self.is_metadata_voter(from)
+                && nodes.peer_status(from) != PeerStatus::Removed
         };
-        if nodes.waiting.load(Ordering::Acquire) || is_missed() {
-            nodes.learn(from, address);
+        if nodes.is_joining.load(Ordering::Acquire) || is_missed() {
+            nodes.learn_address(from, address);
             return;
         }
         if nodes.address(from).as_deref() != Some(address) {
-            self.let_in(from, address);
+            self.propose_join(from, address);
         }
     }
 
     /// Proposes a change that records a node and its address. At most one such proposal per node is
     /// pending.
-    fn let_in(&self, from: NodeId, address: &str) {
-        let understood = self.all_know_joining(from);
-        if !understood || !self.nodes.joining.lock().insert(from) {
+    fn propose_join(&self, from: NodeId, address: &str) {
+        let understood = self.all_support_joining(from);
+        if !understood || !self.nodes.pending_joins.lock().insert(from) {
             return;
         }
         let change = MetadataChange::JoinNode {
@@ -382,7 +389,7 @@ impl Replication {
                     tracing::warn!(node = from.0, %refusal, "failed to add a node to the cluster")
                 }
             }
-            this.nodes.joining.lock().remove(&from);
+            this.nodes.pending_joins.lock().remove(&from);
         });
     }
 }

@@ -17,12 +17,12 @@ use crate::replication::Replication;
 
 /// How often a node checks whether it leads too many groups. It acts only if the groups have not
 /// changed for [`STABLE_PERIOD`].
-const LOOK_EVERY: Duration = Duration::from_secs(10);
-const QUIET: Duration = Duration::from_secs(20);
+const CHECK_INTERVAL: Duration = Duration::from_secs(10);
+const STABLE_PERIOD: Duration = Duration::from_secs(20);
 
 /// This node's view of one replica group.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Led {
+pub(super) struct ObservedGroup {
     pub(in crate::replication) leader: Option<NodeId>,
     /// The members that are reachable and not in maintenance mode.
     pub(super) online: Vec<NodeId>,
@@ -31,19 +31,20 @@ pub(super) struct Led {
 
 /// The last observed state of the groups, and when it last changed.
 #[derive(Default)]
-pub(in crate::replication) struct Balance(Mutex<Seen>);
+pub(in crate::replication) struct LeaderBalancer(Mutex<BalancerState>);
 
 #[derive(Default)]
-struct Seen {
-    groups: Vec<Led>,
-    since: Option<Instant>,
-    looked: Option<Instant>,
+struct BalancerState {
+    groups: Vec<ObservedGroup>,
+    stable_since: Option<Instant>,
+    checked_at: Option<Instant>,
 }
 
 /// Returns the index of a group that `me` should transfer, and the node to transfer it to.
-fn next_move(me: NodeId, groups: &[Led]) -> Option<(usize, NodeId)> {
+fn next_transfer(me: NodeId, groups: &[ObservedGroup]) -> Option<(usize, NodeId)> {
     // Do not rebalance while any member is offline or any group has no leader.
-    let whole = |group: &Led| group.leader.is_some() && group.online.len() == group.members;
+    let whole =
+        |group: &ObservedGroup| group.leader.is_some() && group.online.len() == group.members;
     if !groups.iter().all(whole) {
         return None;
     }
@@ -68,37 +69,43 @@ fn next_move(me: NodeId, groups: &[Led]) -> Option<(usize, NodeId)> {
 impl Replication {
     /// Transfers one group if this node leads too many and the groups are stable. Called on each
     /// tick.
-    pub(crate) fn tend_balance(&self) {
+    pub(crate) fn tick_rebalance(&self) {
         let now = Instant::now();
-        let mut seen = self.balance.0.lock();
-        if seen.looked.is_some_and(|looked| now < looked + LOOK_EVERY) {
+        let mut seen = self.leader_balancer.0.lock();
+        if seen
+            .checked_at
+            .is_some_and(|looked| now < looked + CHECK_INTERVAL)
+        {
             return;
         }
-        seen.looked = Some(now);
-        let groups = self.seen_groups();
+        seen.checked_at = Some(now);
+        let groups = self.observe_groups();
         if seen.groups != groups {
             seen.groups = groups;
-            seen.since = Some(now);
+            seen.stable_since = Some(now);
             return;
         }
-        if seen.since.is_some_and(|since| now >= since + QUIET) {
-            self.hand_one_over(&seen.groups);
+        if seen
+            .stable_since
+            .is_some_and(|since| now >= since + STABLE_PERIOD)
+        {
+            self.transfer_one_group(&seen.groups);
         }
     }
 
     /// Immediately transfers groups until this node no longer leads too many.
-    pub(crate) fn balance_now(&self) {
-        let mut groups = self.seen_groups();
-        while let Some((place, to)) = self.hand_one_over(&groups) {
+    pub(crate) fn rebalance_now(&self) {
+        let mut groups = self.observe_groups();
+        while let Some((place, to)) = self.transfer_one_group(&groups) {
             if let Some(group) = groups.get_mut(place) {
                 group.leader = Some(to);
             }
         }
     }
 
-    fn hand_one_over(&self, groups: &[Led]) -> Option<(usize, NodeId)> {
-        let (place, to) = next_move(self.me(), groups)?;
-        let group = self.groups().nth(place)?;
+    fn transfer_one_group(&self, groups: &[ObservedGroup]) -> Option<(usize, NodeId)> {
+        let (place, to) = next_transfer(self.me(), groups)?;
+        let group = self.queue_groups().nth(place)?;
         tracing::info!(
             group = place + 1,
             to = to.0,
@@ -114,18 +121,18 @@ impl Replication {
     }
 
     /// Returns the state of all queue groups except the reserved ones, which are usually empty.
-    fn seen_groups(&self) -> Vec<Led> {
-        let usual = group_size::spare(self.groups().count() as u32).start;
-        self.groups()
+    fn observe_groups(&self) -> Vec<ObservedGroup> {
+        let usual = group_size::reserved_groups(self.queue_groups().count() as u32).start;
+        self.queue_groups()
             .take(usual as usize)
             .map(|group| {
                 let status = group.status();
                 let online = status.members.iter().copied();
-                Led {
+                ObservedGroup {
                     leader: status.leader,
                     members: status.members.len(),
                     online: online
-                        .filter(|node| *node == self.me() || self.serves(*node))
+                        .filter(|node| *node == self.me() || self.can_lead(*node))
                         .collect(),
                 }
             })
@@ -137,8 +144,8 @@ impl Replication {
 mod tests {
     use super::*;
 
-    fn led(leader: u64) -> Led {
-        Led {
+    fn led(leader: u64) -> ObservedGroup {
+        ObservedGroup {
             leader: Some(NodeId(leader)),
             online: [1, 2, 3].map(NodeId).into(),
             members: 3,
@@ -147,24 +154,24 @@ mod tests {
 
     #[test]
     fn a_node_that_leads_too_much_hands_over_to_the_one_that_leads_least() {
-        let groups: Vec<Led> = [1, 1, 1, 2].map(led).into();
-        assert_eq!(next_move(NodeId(1), &groups), Some((0, NodeId(3))));
-        assert_eq!(next_move(NodeId(2), &groups), None);
+        let groups: Vec<ObservedGroup> = [1, 1, 1, 2].map(led).into();
+        assert_eq!(next_transfer(NodeId(1), &groups), Some((0, NodeId(3))));
+        assert_eq!(next_transfer(NodeId(2), &groups), None);
     }
 
     #[test]
     fn leaders_that_are_even_stay() {
-        let groups: Vec<Led> = [1, 1, 2, 3].map(led).into();
-        assert_eq!(next_move(NodeId(1), &groups), None);
+        let groups: Vec<ObservedGroup> = [1, 1, 2, 3].map(led).into();
+        assert_eq!(next_transfer(NodeId(1), &groups), None);
     }
 
     #[test]
     fn nothing_moves_while_a_member_is_away_or_nobody_leads() {
-        let mut groups: Vec<Led> = [1, 1, 1].map(led).into();
+        let mut groups: Vec<ObservedGroup> = [1, 1, 1].map(led).into();
         groups[0].online.pop();
-        assert_eq!(next_move(NodeId(1), &groups), None);
-        let mut groups: Vec<Led> = [1, 1, 1].map(led).into();
+        assert_eq!(next_transfer(NodeId(1), &groups), None);
+        let mut groups: Vec<ObservedGroup> = [1, 1, 1].map(led).into();
         groups[2].leader = None;
-        assert_eq!(next_move(NodeId(1), &groups), None);
+        assert_eq!(next_transfer(NodeId(1), &groups), None);
     }
 }

@@ -3,7 +3,7 @@
 use broker_core::metadata::NodeId as CoreNodeId;
 use cluster::{GroupStatus, MemberChange, NodeId, ReplicaGroup};
 
-use super::group_size::spare;
+use super::group_size::reserved_groups;
 use crate::replication::Replication;
 
 /// Returns the next membership change for a group. Members that have left the cluster are removed
@@ -33,27 +33,28 @@ pub(super) fn next_change(
 impl Replication {
     /// Returns the next membership change for a queue group. This includes shrinking a reserved
     /// group that has more members than its queues ask for.
-    pub(super) fn next_change_of(&self, number: u32) -> Option<MemberChange> {
+    pub(super) fn next_member_change(&self, number: u32) -> Option<MemberChange> {
         let status = self.group(number)?.status();
-        let demand = self.demands().get(&(number - 1)).copied();
-        let size = demand.map_or(self.size_for(None), |demand| demand.size);
-        let roster = self.metadata.read().roster().clone();
-        let may_join =
-            |other: NodeId| !self.is_gone(other) && roster.may_take_in(number, CoreNodeId(other.0));
+        let demand = self.group_targets().get(&(number - 1)).copied();
+        let size = demand.map_or(self.effective_group_size(None), |demand| demand.size);
+        let roster = self.metadata.read().membership().clone();
+        let may_join = |other: NodeId| {
+            !self.is_unreachable(other) && roster.may_auto_add(number, CoreNodeId(other.0))
+        };
         let load = |other| {
-            self.groups()
+            self.queue_groups()
                 .filter(|group| group.status().members.contains(&other))
                 .count()
         };
-        next_change(&status, &self.nodes.numbers(), size, may_join, load).or_else(|| {
-            let is_spare = spare(self.group_count).contains(&(number - 1));
-            let has_surplus = size < self.size_for(None) && status.members.len() > size;
+        next_change(&status, &self.nodes.ids(), size, may_join, load).or_else(|| {
+            let is_spare = reserved_groups(self.group_count).contains(&(number - 1));
+            let has_surplus = size < self.effective_group_size(None) && status.members.len() > size;
             let home = demand
-                .filter(|_| is_spare && has_surplus && roster.may_let_go(number))?
+                .filter(|_| is_spare && has_surplus && roster.may_auto_remove(number))?
                 .home;
             let worth = |member: &NodeId| {
                 (
-                    *member == self.me() || self.serves(*member),
+                    *member == self.me() || self.can_lead(*member),
                     *member == home,
                     Some(*member) == status.leader,
                 )
@@ -69,9 +70,14 @@ impl Replication {
 
     /// Starts a membership change. A leader that is to be removed only transfers its leadership,
     /// and the next leader removes it.
-    pub(super) fn change<C>(&self, what: &str, group: &dyn ReplicaGroup<C>, change: MemberChange) {
+    pub(super) fn start_member_change<C>(
+        &self,
+        what: &str,
+        group: &dyn ReplicaGroup<C>,
+        change: MemberChange,
+    ) {
         if change == MemberChange::Remove(self.me()) {
-            self.give_up(group);
+            self.start_transfer(group);
             return;
         }
         tracing::info!(

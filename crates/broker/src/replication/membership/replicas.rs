@@ -4,11 +4,11 @@ use cluster::NodeId;
 
 use crate::queue::Queue;
 use crate::replication::Replication;
-use crate::replication::protocol::{Answer, Call, Wire};
+use crate::replication::protocol::{Call, CallResponse, Wire};
 
 /// The status of one member's replica of a queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct CopyView {
+pub struct ReplicaStatus {
     /// The member's current Raft term.
     pub term: u64,
     /// The index of the last entry in its log.
@@ -19,75 +19,82 @@ pub struct CopyView {
     /// The index of the last entry that it has applied.
     pub applied_index: u64,
     /// The index of the last entry that its checkpoint of the queue covers.
-    pub saved_index: u64,
+    pub checkpoint_index: u64,
     /// The number of messages in its replica.
     pub messages: u64,
     /// Whether it votes in elections.
-    pub votes: bool,
+    pub is_voter: bool,
 }
 
 impl Replication {
-    pub(in crate::replication) fn copy_of(&self, queue: &Queue) -> Option<CopyView> {
-        let group = queue.lane.group()?;
+    pub(in crate::replication) fn local_replica_status(
+        &self,
+        queue: &Queue,
+    ) -> Option<ReplicaStatus> {
+        let group = queue.driver.group()?;
         let status = self.groups.status(group)?;
-        Some(CopyView {
+        Some(ReplicaStatus {
             term: status.term,
             last_index: status.last_index,
             commit_index: self.groups.commit_index(group)?.min(status.last_index),
             applied_index: status.applied_index,
-            saved_index: self
+            checkpoint_index: self
                 .storage
                 .checkpoints()
                 .covered(queue.store())
                 .unwrap_or(0),
             messages: queue.counts().messages(),
-            votes: status.votes,
+            is_voter: status.votes,
         })
     }
 
     /// Asks another node to rebalance the groups that it leads.
-    pub(crate) fn ask_to_rebalance(&self, node: NodeId) {
+    pub(crate) fn request_rebalance(&self, node: NodeId) {
         // A failed send can be ignored, because a node that is down leads nothing.
-        let _ = self.say(node, &Wire::Rebalance);
+        let _ = self.send_to(node, &Wire::Rebalance);
     }
 
-    pub(crate) async fn copy_at(&self, node: NodeId, queue: &Queue) -> Option<CopyView> {
+    pub(crate) async fn replica_status(
+        &self,
+        node: NodeId,
+        queue: &Queue,
+    ) -> Option<ReplicaStatus> {
         if node == self.me() {
-            return self.copy_of(queue);
+            return self.local_replica_status(queue);
         }
-        match self.ask(node, queue.id, Call::Copy).await {
-            Some(Answer::ExtendedCopy {
+        match self.call(node, queue.id, Call::ReplicaStatus).await {
+            Some(CallResponse::ExtendedReplicaStatus {
                 term,
                 last_index,
                 commit_index,
                 applied_index,
-                saved_index,
+                checkpoint_index: saved_index,
                 messages,
-                votes,
-            }) => Some(CopyView {
+                is_voter: votes,
+            }) => Some(ReplicaStatus {
                 term,
                 last_index,
                 commit_index,
                 applied_index,
-                saved_index,
+                checkpoint_index: saved_index,
                 messages,
-                votes,
+                is_voter: votes,
             }),
-            Some(Answer::Copy {
+            Some(CallResponse::ReplicaStatus {
                 term,
                 last_index,
                 applied_index,
-                saved_index,
+                checkpoint_index: saved_index,
                 messages,
-                votes,
-            }) => Some(CopyView {
+                is_voter: votes,
+            }) => Some(ReplicaStatus {
                 term,
                 last_index,
                 commit_index: applied_index,
                 applied_index,
-                saved_index,
+                checkpoint_index: saved_index,
                 messages,
-                votes,
+                is_voter: votes,
             }),
             _ => None,
         }

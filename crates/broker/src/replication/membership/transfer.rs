@@ -8,59 +8,61 @@ use tokio::time::Instant;
 use crate::replication::Replication;
 
 /// How long a stopping node waits for other nodes to take over its groups.
-const HAND_OVER_MS_MAX: u64 = 8_000;
+const TRANSFER_MS_MAX: u64 = 8_000;
 
-const HAND_OVER_LOOK: Duration = Duration::from_millis(50);
+const TRANSFER_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 impl Replication {
     /// Transfers each group that this node leads to an available member, and waits until this node
     /// no longer leads them, for at most [`TRANSFER_MS_MAX`].
-    pub(crate) async fn hand_over(&self) {
-        let begun = self.give_up_leading();
-        let end = Instant::now() + Duration::from_millis(HAND_OVER_MS_MAX);
-        while begun > 0 && self.led() > 0 && Instant::now() < end {
-            tokio::time::sleep(HAND_OVER_LOOK).await;
+    pub(crate) async fn transfer_all_groups(&self) {
+        let begun = self.start_transfers();
+        let end = Instant::now() + Duration::from_millis(TRANSFER_MS_MAX);
+        while begun > 0 && self.led_group_count() > 0 && Instant::now() < end {
+            tokio::time::sleep(TRANSFER_POLL_INTERVAL).await;
         }
     }
 
     /// Starts a leadership transfer for each group that this node leads. Returns how many were
     /// started.
-    pub(in crate::replication) fn give_up_leading(&self) -> usize {
+    pub(in crate::replication) fn start_transfers(&self) -> usize {
         let mut begun = 0;
-        for group in self.groups() {
-            begun += usize::from(self.give_up(&**group));
+        for group in self.queue_groups() {
+            begun += usize::from(self.start_transfer(&**group));
         }
-        if let Some(metadata) = self.metadata() {
-            begun += usize::from(self.give_up(&**metadata));
+        if let Some(metadata) = self.metadata_group() {
+            begun += usize::from(self.start_transfer(&**metadata));
         }
         begun
     }
 
     /// Returns whether another node is reachable and not in maintenance mode.
-    pub(super) fn serves(&self, node: NodeId) -> bool {
-        self.links.is_up(node) && !self.drained.lock().contains(&node)
+    pub(super) fn can_lead(&self, node: NodeId) -> bool {
+        self.links.is_up(node) && !self.drained_nodes.lock().contains(&node)
     }
 
     /// Returns how many groups this node leads, not counting queue groups that have no other
     /// member.
-    fn led(&self) -> usize {
+    fn led_group_count(&self) -> usize {
         let groups = self
-            .groups()
+            .queue_groups()
             .filter(|group| {
                 group.is_leading() && cluster::ReplicaGroup::status(&***group).members.len() > 1
             })
             .count();
-        let metadata = self.metadata().is_some_and(|group| group.is_leading());
+        let metadata = self
+            .metadata_group()
+            .is_some_and(|group| group.is_leading());
         groups + usize::from(metadata)
     }
 
-    pub(super) fn give_up<C>(&self, group: &dyn cluster::ReplicaGroup<C>) -> bool {
+    pub(super) fn start_transfer<C>(&self, group: &dyn cluster::ReplicaGroup<C>) -> bool {
         let status = group.status();
         if status.leader != Some(self.me()) {
             return false;
         }
         let mut others = status.members.iter().filter(|node| **node != self.me());
-        let Some(to) = others.find(|node| self.serves(**node)) else {
+        let Some(to) = others.find(|node| self.can_lead(**node)) else {
             return false;
         };
         group.transfer_leader(*to).is_ok()

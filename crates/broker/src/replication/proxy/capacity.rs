@@ -4,48 +4,55 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use broker_core::metadata::QueueId;
-use cluster::{NodeId, Skill};
+use cluster::{Capability, NodeId};
 
 use crate::queue::Queue;
 use crate::queue::admission::LeaderState;
-use crate::queue::remote_wait_list::{Grant, Report};
+use crate::queue::remote_wait_list::{CapacityGrant, ParkedReport};
 use crate::replication::Replication;
 use crate::replication::protocol::Wire;
-use crate::replication::rpc::Place;
+use crate::replication::rpc::Leader;
 
 impl Replication {
     /// Returns the other node that distributes the queue's free capacity, if it is reachable and
     /// supports that.
     pub(crate) fn capacity_leader(&self, queue: &Queue) -> Option<NodeId> {
         let links = &self.links;
-        let Place::At(leader) = self.place(queue) else {
+        let Leader::Remote(leader) = self.queue_leader(queue) else {
             return None;
         };
-        (links.is_up(leader) && links.has(leader, Skill::SharedCapacity)).then_some(leader)
+        (links.is_up(leader) && links.supports(leader, Capability::SharedCapacity))
+            .then_some(leader)
     }
 
-    pub(crate) fn send_reports(&self, queue: QueueId, leader: NodeId, reports: Vec<Report>) {
+    pub(crate) fn send_reports(&self, queue: QueueId, leader: NodeId, reports: Vec<ParkedReport>) {
         let queue = queue.0;
-        self.say(leader, &Wire::Blocked { queue, reports });
+        self.send_to(leader, &Wire::Blocked { queue, reports });
     }
 
-    fn send_grants(&self, queue: QueueId, to: u64, grants: Vec<Grant>, leader: LeaderState) {
+    fn send_grants(
+        &self,
+        queue: QueueId,
+        to: u64,
+        grants: Vec<CapacityGrant>,
+        leader: LeaderState,
+    ) {
         let message = Wire::Granted {
             queue: queue.0,
             grants,
             leader,
         };
-        self.say(NodeId(to), &message);
+        self.send_to(NodeId(to), &message);
     }
 
     /// Sends grants, each paired with the id of its node, in one message per node.
-    pub(crate) fn spread_grants(&self, queue: &Queue, grants: Vec<(u64, Grant)>) {
-        let mut by_node: BTreeMap<u64, Vec<Grant>> = BTreeMap::new();
+    pub(crate) fn distribute_grants(&self, queue: &Queue, grants: Vec<(u64, CapacityGrant)>) {
+        let mut by_node: BTreeMap<u64, Vec<CapacityGrant>> = BTreeMap::new();
         for (node, grant) in grants {
             by_node.entry(node).or_default().push(grant);
         }
         for (node, grants) in by_node {
-            self.send_grants(queue.id, node, grants, queue.gate.leader_state(self));
+            self.send_grants(queue.id, node, grants, queue.admission.leader_state(self));
         }
     }
 
@@ -55,9 +62,9 @@ impl Replication {
         &self,
         queue: &Arc<Queue>,
         from: u64,
-        reports: Vec<Report>,
+        reports: Vec<ParkedReport>,
     ) {
-        if let Some((grants, leader)) = queue.gate.note_reports(self, queue.id, from, reports) {
+        if let Some((grants, leader)) = queue.admission.on_reports(self, queue.id, from, reports) {
             self.send_grants(queue.id, from, grants, leader);
         }
         self.release_parked(queue);
@@ -67,11 +74,11 @@ impl Replication {
     pub(in crate::replication) fn on_grants(
         &self,
         queue: &Arc<Queue>,
-        grants: &[Grant],
+        grants: &[CapacityGrant],
         leader: LeaderState,
     ) {
-        queue.gate.note_grants(grants, leader);
+        queue.admission.on_grants(grants, leader);
         self.release_parked(queue);
-        queue.gate.unblock_idle(self, queue.id, leader);
+        queue.admission.unblock_idle(self, queue.id, leader);
     }
 }

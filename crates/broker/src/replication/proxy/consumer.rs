@@ -11,28 +11,28 @@ use std::sync::Arc;
 
 use amqp::Table;
 use broker_core::metadata::{ConnectionId, QueueId};
-use broker_core::queue::{Consumer, ConsumerId, EntryId, HolderId, Pause, ReturnCause};
+use broker_core::queue::{ChannelId, Consumer, ConsumerId, EntryId, Pause, ReturnCause};
 use cluster::NodeId;
 use tokio::time::Instant;
 
-use crate::client::channel_state::Holder;
-use crate::client::connection_state::SessionShared;
-use crate::client::outbox::{OUTBOX_MARK, Outgoing};
+use crate::client::channel_state::ChannelState;
+use crate::client::connection_state::ConnectionState;
+use crate::client::outbox::{OUTBOX_HIGH_WATER, Outgoing};
 use crate::client::trace::TraceCopy;
 use crate::engine::firehose;
-use crate::queue::{After, Queue};
+use crate::queue::{Deferred, Queue};
 use crate::replication::Replication;
-use crate::replication::protocol::{Attach, Call, Wire, WireCause, WireMessage};
-use crate::replication::rpc::{CallError, Place};
+use crate::replication::protocol::{AttachRequest, Call, Wire, WireCause, WireMessage};
+use crate::replication::rpc::{CallError, Leader};
 use crate::stats::traffic::QueueTraffic;
 
 /// When a connection's outbox holds this many bytes, all of its remote consumers are paused at
 /// once, instead of each after its own next deliveries.
-const FLOODED_BYTES: usize = 8 * OUTBOX_MARK;
+const PAUSE_ALL_BYTES: usize = 8 * OUTBOX_HIGH_WATER;
 
 /// A consumer of this node on a queue that another node may lead.
 pub(crate) struct Attachment {
-    pub(crate) holder: Arc<Holder>,
+    pub(crate) channel: Arc<ChannelState>,
     pub(crate) queue: Arc<Queue>,
     consumer: Consumer,
     /// The arguments of `basic.consume`, for consumer listings.
@@ -40,23 +40,23 @@ pub(crate) struct Attachment {
     /// The reasons for which the consumer is currently paused.
     paused: Pause,
     /// The node that the consumer is attached to, if any.
-    at: Option<NodeId>,
+    attached_to: Option<NodeId>,
     /// Whether an attach is in progress.
-    moving: bool,
+    is_attaching: bool,
     /// A node that dropped its consumers while the attach was in progress. An attach that ends at
     /// that node is void.
-    void_at: Option<NodeId>,
+    invalidated_by: Option<NodeId>,
     /// Whether the consumer has ever been attached.
-    has_arrived: bool,
+    was_attached: bool,
     /// Since when the consumer has not been attached to any node.
-    adrift_since: Option<Instant>,
+    detached_since: Option<Instant>,
 }
 
 /// A consumer of this node, as shown in listings.
 pub(crate) struct AttachedConsumer {
     pub(crate) queue: QueueId,
     pub(crate) consumer: Consumer,
-    pub(crate) holder: Arc<Holder>,
+    pub(crate) channel: Arc<ChannelState>,
     pub(crate) arguments: Table,
 }
 
@@ -65,20 +65,20 @@ impl Attachment {
         AttachedConsumer {
             queue: self.queue.id,
             consumer: self.consumer.clone(),
-            holder: self.holder.clone(),
+            channel: self.channel.clone(),
             arguments: self.arguments.as_deref().cloned().unwrap_or_default(),
         }
     }
 
     /// Ends an attach. The consumer is now attached to `at`, unless that node has dropped its
     /// consumers in the meantime.
-    fn arrive(&mut self, at: Option<NodeId>) {
-        let void_at = self.void_at.take();
-        self.at = at.filter(|_| at != void_at);
-        self.moving = false;
-        self.has_arrived |= at.is_some();
-        if self.at.is_some() {
-            self.adrift_since = None;
+    fn finish_attach(&mut self, at: Option<NodeId>) {
+        let void_at = self.invalidated_by.take();
+        self.attached_to = at.filter(|_| at != void_at);
+        self.is_attaching = false;
+        self.was_attached |= at.is_some();
+        if self.attached_to.is_some() {
+            self.detached_since = None;
         }
     }
 
@@ -87,23 +87,23 @@ impl Attachment {
     /// A delivery that was in flight when the consumer moved was not reported as unacknowledged. It
     /// is ignored, because the current leader delivers it again in its original order. A no-ack
     /// delivery is always accepted, because it was settled when it was sent and arrives only once.
-    fn takes_from(&self, node: NodeId) -> bool {
-        self.consumer.no_ack || self.is_at(node) || !self.has_arrived
+    fn accepts_from(&self, node: NodeId) -> bool {
+        self.consumer.no_ack || self.is_attached_to(node) || !self.was_attached
     }
 
     /// Returns whether the consumer is attached to `node` and no other attach is in progress.
-    pub(in crate::replication) fn is_at(&self, node: NodeId) -> bool {
-        self.at == Some(node) && !self.moving
+    pub(in crate::replication) fn is_attached_to(&self, node: NodeId) -> bool {
+        self.attached_to == Some(node) && !self.is_attaching
     }
 
     /// Invalidates an existing or in-progress attachment to `node`.
-    fn unsettle(&mut self, node: NodeId) {
-        if self.at == Some(node) {
-            self.at = None;
-            self.adrift_since.get_or_insert_with(Instant::now);
+    fn invalidate(&mut self, node: NodeId) {
+        if self.attached_to == Some(node) {
+            self.attached_to = None;
+            self.detached_since.get_or_insert_with(Instant::now);
         }
-        if self.moving {
-            self.void_at = Some(node);
+        if self.is_attaching {
+            self.invalidated_by = Some(node);
         }
     }
 }
@@ -113,41 +113,44 @@ impl Replication {
     pub(crate) async fn attach(
         &self,
         queue: &Arc<Queue>,
-        holder: &Arc<Holder>,
+        holder: &Arc<ChannelState>,
         consumer: Consumer,
-        after: &mut After,
+        after: &mut Deferred,
     ) -> Result<(), CallError> {
         let id = consumer.id;
         let attachment = Attachment {
-            holder: holder.clone(),
+            channel: holder.clone(),
             queue: queue.clone(),
             paused: consumer.paused,
             consumer: consumer.clone(),
             arguments: None,
-            at: None,
-            moving: true,
-            void_at: None,
-            has_arrived: false,
-            adrift_since: None,
+            attached_to: None,
+            is_attaching: true,
+            invalidated_by: None,
+            was_attached: false,
+            detached_since: None,
         };
         // Register the attachment before its first delivery can arrive.
         self.attachments.insert(id, attachment);
-        let attached = match self.is_away(queue) {
-            true => self.attach_away(queue, holder, &consumer, Vec::new()).await,
+        let attached = match self.is_remote(queue) {
+            true => {
+                self.attach_remote(queue, holder, &consumer, Vec::new())
+                    .await
+            }
             false => Ok(None),
         };
         let attached = match attached {
             Ok(None) => queue
                 .add_consumer(self, holder, consumer, after)
                 .map(|()| self.me())
-                .map_err(CallError::Fault),
+                .map_err(CallError::Queue),
             Ok(Some(at)) => Ok(at),
             Err(error) => Err(error),
         };
         match attached {
             Ok(at) => {
                 if let Some(mut attachment) = self.attachments.get_mut(&id) {
-                    attachment.arrive(Some(at));
+                    attachment.finish_attach(Some(at));
                 }
                 Ok(())
             }
@@ -159,36 +162,41 @@ impl Replication {
     }
 
     /// Stores a consumer's arguments for listings.
-    pub(crate) fn note_arguments(&self, queue: &Queue, consumer: ConsumerId, arguments: Table) {
+    pub(crate) fn set_consumer_arguments(
+        &self,
+        queue: &Queue,
+        consumer: ConsumerId,
+        arguments: Table,
+    ) {
         match self.attachments.get_mut(&consumer) {
             Some(mut attachment) => attachment.arguments = Some(Box::new(arguments)),
-            None => queue.note_arguments(consumer, arguments),
+            None => queue.set_consumer_arguments(consumer, arguments),
         }
     }
 
     /// Returns this node's attached consumers by id.
-    pub(crate) fn attached(&self) -> BTreeMap<u64, AttachedConsumer> {
+    pub(crate) fn list_attached(&self) -> BTreeMap<u64, AttachedConsumer> {
         let attachments = self.attachments.iter();
         attachments.map(|own| (own.key().0, own.info())).collect()
     }
 
     /// Attaches a consumer to the queue's leader and returns that node. Returns `None`, without
     /// attaching, if this node leads the queue.
-    async fn attach_away(
+    async fn attach_remote(
         &self,
         queue: &Queue,
-        holder: &Holder,
+        holder: &ChannelState,
         consumer: &Consumer,
         held: Vec<EntryId>,
     ) -> Result<Option<NodeId>, CallError> {
-        let attach = Attach {
-            holder: holder.id.0,
-            channel: holder.number,
+        let attach = AttachRequest {
+            channel_id: holder.id.0,
+            channel_number: holder.number,
             consumer: consumer.into(),
-            held: held.into_iter().map(|entry| entry.0).collect(),
+            unacked: held.into_iter().map(|entry| entry.0).collect(),
         };
-        let call = Call::AttachAs(attach, consumer.tag.to_string());
-        let answered = self.ask_place(queue, call).await?;
+        let call = Call::AttachWithTag(attach, consumer.tag.to_string());
+        let answered = self.call_leader(queue, call).await?;
         Ok(answered.map(|(node, _)| node))
     }
 
@@ -200,41 +208,44 @@ impl Replication {
 
     pub(crate) fn remove_attachment(&self, queue: &Queue, consumer: ConsumerId) {
         let attachment = self.attachments.remove(consumer);
-        let at = attachment.and_then(|attachment| attachment.at);
+        let at = attachment.and_then(|attachment| attachment.attached_to);
         if let Some(at) = at.filter(|at| *at != self.me()) {
-            self.say_cancel(at, queue, consumer);
+            self.send_cancel(at, queue, consumer);
         }
     }
 
     /// Pauses a consumer that is about to be cancelled, and waits for a round trip to its leader.
     /// Deliveries that the leader has already sent have left the queue and must arrive before the
     /// cancel.
-    pub(crate) async fn await_deliveries(&self, queue: &Queue, consumer: ConsumerId) {
+    pub(crate) async fn drain_deliveries(&self, queue: &Queue, consumer: ConsumerId) {
         let mut sender = None;
-        self.change_attachment(consumer, |_, away| sender = away);
+        self.update_attachment(consumer, |_, away| sender = away);
         if let Some(at) = sender {
-            self.pause_away(queue, consumer, Pause::CHANNEL_FLOW);
-            self.ask(at, queue.id, Call::Counts).await;
+            self.pause_remote(queue, consumer, Pause::CHANNEL_FLOW);
+            self.call(at, queue.id, Call::Counts).await;
         }
     }
 
-    fn say_cancel(&self, at: NodeId, queue: &Queue, consumer: ConsumerId) {
+    fn send_cancel(&self, at: NodeId, queue: &Queue, consumer: ConsumerId) {
         let (queue, consumer) = (queue.id.0, consumer.0);
-        self.say(at, &Wire::Cancel { queue, consumer });
+        self.send_to(at, &Wire::Cancel { queue, consumer });
     }
 
-    pub(crate) fn pause_away(&self, queue: &Queue, consumer: ConsumerId, why: Pause) {
-        self.change_attachment(consumer, |attachment, away| {
+    pub(crate) fn pause_remote(&self, queue: &Queue, consumer: ConsumerId, why: Pause) {
+        self.update_attachment(consumer, |attachment, away| {
             attachment.paused |= why;
             if let Some(at) = away {
-                self.say_pause(at, (queue.id, consumer), why);
+                self.send_pause(at, (queue.id, consumer), why);
             }
         });
     }
 
     /// Pauses a connection's consumers on queues that other nodes lead, because its outbox is full.
     /// Returns those that were not yet paused for that reason.
-    pub(crate) fn silence_away(&self, connection: ConnectionId) -> Vec<(Arc<Queue>, ConsumerId)> {
+    pub(crate) fn pause_remote_consumers(
+        &self,
+        connection: ConnectionId,
+    ) -> Vec<(Arc<Queue>, ConsumerId)> {
         let attachments = &self.attachments;
         let consumers = attachments.of_connection(connection).into_iter();
         let mut silenced: Vec<(Arc<Queue>, ConsumerId)> = consumers
@@ -242,25 +253,25 @@ impl Replication {
             .filter(|own| !own.paused.contains(Pause::WINDOW))
             .map(|own| (own.queue.clone(), *own.key()))
             .collect();
-        silenced.retain(|(queue, _)| self.is_away(queue));
+        silenced.retain(|(queue, _)| self.is_remote(queue));
         for (queue, consumer) in &silenced {
-            self.pause_away(queue, *consumer, Pause::WINDOW);
+            self.pause_remote(queue, *consumer, Pause::WINDOW);
         }
         silenced
     }
 
-    pub(crate) fn resume_away(&self, queue: &Queue, consumer: ConsumerId, why: Pause) {
-        self.change_attachment(consumer, |attachment, away| {
+    pub(crate) fn resume_remote(&self, queue: &Queue, consumer: ConsumerId, why: Pause) {
+        self.update_attachment(consumer, |attachment, away| {
             attachment.paused = attachment.paused.without(why);
             if let Some(at) = away {
-                self.say_resume(at, (queue.id, consumer), why);
+                self.send_resume(at, (queue.id, consumer), why);
             }
         });
     }
 
-    fn say_pause(&self, at: NodeId, (queue, consumer): (QueueId, ConsumerId), why: Pause) {
+    fn send_pause(&self, at: NodeId, (queue, consumer): (QueueId, ConsumerId), why: Pause) {
         let (queue, consumer, why) = (queue.0, consumer.0, why.bits());
-        self.say(
+        self.send_to(
             at,
             &Wire::Pause {
                 queue,
@@ -270,9 +281,9 @@ impl Replication {
         );
     }
 
-    fn say_resume(&self, at: NodeId, (queue, consumer): (QueueId, ConsumerId), why: Pause) {
+    fn send_resume(&self, at: NodeId, (queue, consumer): (QueueId, ConsumerId), why: Pause) {
         let (queue, consumer, why) = (queue.0, consumer.0, why.bits());
-        self.say(
+        self.send_to(
             at,
             &Wire::Resume {
                 queue,
@@ -285,38 +296,38 @@ impl Replication {
     /// Calls `change` with the attachment and, if it is attached to another node, that node.
     /// `change` must send its message under this lock, so that a pause and a resume cannot overtake
     /// each other.
-    fn change_attachment(
+    fn update_attachment(
         &self,
         consumer: ConsumerId,
         change: impl FnOnce(&mut Attachment, Option<NodeId>),
     ) {
         if let Some(mut attachment) = self.attachments.get_mut(&consumer) {
-            let away = attachment.at.filter(|at| *at != self.me());
+            let away = attachment.attached_to.filter(|at| *at != self.me());
             change(&mut attachment, away);
         }
     }
 
     /// Records that a consumer on a locally led queue was paused or resumed, so that the state
     /// survives a leader change.
-    pub(crate) fn note_pause(&self, consumer: ConsumerId, why: Pause, paused: bool) {
-        self.change_attachment(consumer, |attachment, _| match paused {
+    pub(crate) fn record_pause(&self, consumer: ConsumerId, why: Pause, paused: bool) {
+        self.update_attachment(consumer, |attachment, _| match paused {
             true => attachment.paused |= why,
             false => attachment.paused = attachment.paused.without(why),
         });
     }
 
-    pub(crate) fn detach_away(&self, queue: &Queue, holder: HolderId, cause: ReturnCause) {
-        let leaders = match self.place(queue) {
-            Place::At(node) => vec![node],
+    pub(crate) fn detach_remote(&self, queue: &Queue, holder: ChannelId, cause: ReturnCause) {
+        let leaders = match self.queue_leader(queue) {
+            Leader::Remote(node) => vec![node],
             // There may be a leader that this node does not know of, so notify all nodes.
-            Place::Nowhere | Place::Here => self.other_nodes(),
+            Leader::Unknown | Leader::Local => self.other_nodes(),
         };
         for node in leaders {
-            self.say(
+            self.send_to(
                 node,
                 &Wire::Detach {
                     queue: queue.id.0,
-                    holder: holder.0,
+                    channel_id: holder.0,
                     cause: WireCause::of(cause),
                 },
             );
@@ -325,24 +336,28 @@ impl Replication {
 
     /// Removes a closing channel's attachments to a queue. Its unsent settlements are replayed to
     /// the leader, so that those messages are not requeued with the channel's other deliveries.
-    pub(crate) fn forget_channel(&self, queue: &Queue, holder: HolderId) {
-        for consumer in self.attachments.at_queue(queue.id, holder..=holder) {
+    pub(crate) fn forget_channel(&self, queue: &Queue, holder: ChannelId) {
+        for consumer in self.attachments.of_queue(queue.id, holder..=holder) {
             self.attachments.remove(consumer);
         }
-        if self.unsent.of(queue.id, holder).is_empty() {
+        if self
+            .unsent_settlements
+            .entries_of(queue.id, holder)
+            .is_empty()
+        {
             return;
         }
-        self.unsent
-            .forget(|settle| settle.queue == queue.id && settle.holder == holder);
-        if let Some(group) = queue.lane.group()
-            && let Some(leader) = self.leader_of(group)
+        self.unsent_settlements
+            .remove_where(|settle| settle.queue == queue.id && settle.channel == holder);
+        if let Some(group) = queue.driver.group()
+            && let Some(leader) = self.group_leader(group)
         {
-            self.tell_settled_before(group, leader);
+            self.replay_settlements(group, leader);
         }
     }
 
     /// Handles a delivery from another node for a consumer of this node.
-    pub(in crate::replication) fn delivered(
+    pub(in crate::replication) fn on_remote_delivery(
         &self,
         from: NodeId,
         (consumer, entry): (ConsumerId, EntryId),
@@ -351,7 +366,7 @@ impl Replication {
     ) {
         let Some((holder, queue, tag, no_ack)) = self.attachments.get(&consumer).map(|own| {
             (
-                own.holder.clone(),
+                own.channel.clone(),
                 own.queue.clone(),
                 own.consumer.tag.clone(),
                 own.consumer.no_ack,
@@ -366,19 +381,19 @@ impl Replication {
         let is_paused = own
             .as_ref()
             .is_some_and(|own| own.paused.contains(Pause::WINDOW));
-        let counts = own.is_some_and(|own| own.takes_from(from));
+        let counts = own.is_some_and(|own| own.accepts_from(from));
         if !counts || !deliveries.open {
             return;
         }
-        deliveries.touch(queue.id, |id| self.has_queue(id));
+        deliveries.record_queue(queue.id, |id| self.has_queue(id));
         let mut traffic = QueueTraffic::default();
         traffic.delivered(no_ack, redelivered);
-        deliveries.taken.add(queue.id, traffic);
+        deliveries.stats.add(queue.id, traffic);
         let delivery_tag = match no_ack {
-            true => deliveries.unacked.pass().0,
+            true => deliveries.unacked.next_tag().0,
             false => deliveries.unacked.push(queue.id, entry, Some(consumer)).0,
         };
-        deliveries.tell();
+        deliveries.update_quotas();
         let deliver = Outgoing::Deliver {
             consumer_tag: tag.as_str(),
             delivery_tag,
@@ -386,37 +401,37 @@ impl Replication {
             message: message.view(),
         };
         if no_ack {
-            self.taken_for_good(&queue, &[entry], Some(from));
+            self.record_no_ack_deliveries(&queue, &[entry], Some(from));
         }
-        let outbox = &holder.session.options.outbox;
+        let outbox = &holder.connection.options.outbox;
         let waiting = outbox.push(holder.number, &[deliver]);
         drop(deliveries);
-        if self.firehose.runs_in(&queue.vhost) {
+        if self.firehose.is_tracing(&queue.vhost) {
             let name = queue.name.as_str();
             let copy =
                 TraceCopy::delivered(&self.firehose, &holder, &message.view(), name, redelivered);
             firehose::publish(self, &queue.vhost, copy);
         }
         if !no_ack {
-            self.took_from_away(&queue, &holder, consumer);
+            self.check_quota_after_remote_delivery(&queue, &holder, consumer);
         }
-        if waiting > OUTBOX_MARK && !is_paused {
-            self.lacks_room(&holder.session, (queue, consumer), waiting);
+        if waiting > OUTBOX_HIGH_WATER && !is_paused {
+            self.pause_for_full_outbox(&holder.connection, (queue, consumer), waiting);
         }
     }
 
     /// Pauses remote consumers after a delivery from another node has filled the outbox to `bytes`.
-    fn lacks_room(
+    fn pause_for_full_outbox(
         &self,
-        session: &SessionShared,
+        session: &ConnectionState,
         (queue, consumer): (Arc<Queue>, ConsumerId),
         bytes: usize,
     ) {
-        self.pause_away(&queue, consumer, Pause::WINDOW);
-        session.wait_for_room(queue.id, consumer);
-        if bytes > FLOODED_BYTES {
-            for (queue, consumer) in self.silence_away(session.id) {
-                session.wait_for_room(queue.id, consumer);
+        self.pause_remote(&queue, consumer, Pause::WINDOW);
+        session.wait_for_outbox(queue.id, consumer);
+        if bytes > PAUSE_ALL_BYTES {
+            for (queue, consumer) in self.pause_remote_consumers(session.id) {
+                session.wait_for_outbox(queue.id, consumer);
             }
         }
         // The outbox may have drained in the meantime.
@@ -424,9 +439,9 @@ impl Replication {
     }
 
     /// Removes a consumer that its queue has cancelled, and notifies the client.
-    pub(in crate::replication) fn cancelled(&self, consumer: ConsumerId) {
+    pub(in crate::replication) fn on_consumer_cancelled(&self, consumer: ConsumerId) {
         if let Some(own) = self.attachments.remove(consumer) {
-            own.holder.consumer_cancelled(&own.consumer.tag);
+            own.channel.consumer_cancelled(&own.consumer.tag);
         }
     }
 
@@ -434,12 +449,12 @@ impl Replication {
     /// it is alive and they are attached to it.
     pub(crate) fn cancel_attached(&self, queue: QueueId) {
         let attachments = &self.attachments;
-        for consumer in attachments.at_queue(queue, HolderId(0)..=HolderId(u64::MAX)) {
+        for consumer in attachments.of_queue(queue, ChannelId(0)..=ChannelId(u64::MAX)) {
             if attachments
                 .get(&consumer)
-                .is_some_and(|own| own.has_arrived)
+                .is_some_and(|own| own.was_attached)
             {
-                self.cancelled(consumer);
+                self.on_consumer_cancelled(consumer);
             }
         }
     }

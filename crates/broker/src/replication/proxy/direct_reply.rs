@@ -1,7 +1,7 @@
 //! Forwards direct replies to the node of their requester.
 
 use bytes::Bytes;
-use cluster::{NodeId, Skill};
+use cluster::{Capability, NodeId};
 
 use crate::format::batch::NewMessage;
 use crate::format::message_view::MessageView;
@@ -12,7 +12,7 @@ use crate::replication::protocol::{Wire, WireMessage};
 impl Replication {
     /// Forwards a direct reply to the node of its requester. A lost reply is not reported.
     pub(crate) fn forward_reply(&self, to: NodeId, name: &str, reply: &NewMessage<'_>) {
-        let takes_name = self.links.has(to, Skill::Routing);
+        let takes_name = self.links.supports(to, Capability::Routing);
         let owner = Bytes::copy_from_slice(reply.body);
         let message = WireMessage::of(&MessageView {
             exchange: reply.exchange,
@@ -26,19 +26,19 @@ impl Replication {
             owner: &owner,
         });
         let reply = match takes_name {
-            true => Wire::ReplyTo {
+            true => Wire::DirectReplyTo {
                 name: name.to_owned(),
                 message,
             },
-            false => Wire::Reply { message },
+            false => Wire::DirectReply { message },
         };
-        self.say(to, &reply);
+        self.send_to(to, &reply);
     }
 
-    pub(in crate::replication) fn heard_reply(&self, message: &WireMessage) {
-        let reply = message.published();
+    pub(in crate::replication) fn on_direct_reply(&self, message: &WireMessage) {
+        let reply = message.as_new_message();
         if let Ok(name) = str::from_utf8(&reply.routing_key.bytes()) {
-            self.replies.deliver_here(self, name, &reply);
+            self.direct_replies.deliver_local(self, name, &reply);
         }
     }
 }

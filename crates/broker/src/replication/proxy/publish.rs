@@ -8,27 +8,27 @@ use std::collections::HashMap;
 use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 
-use broker_core::channel::Verdict;
+use broker_core::channel::PublishOutcome;
 use broker_core::metadata::QueueId;
 use bytes::Bytes;
 use cluster::{
-    AppliedObserver, Batch, CallNumbers, GroupStatus, MemberChange, MemberError, NodeId,
-    ProposeError, ReplicaGroup, Role,
+    AppliedObserver, Batch, CallIds, GroupStatus, MemberChange, MemberError, NodeId, ProposeError,
+    ReplicaGroup, Role,
 };
 use parking_lot::{Mutex, RwLock};
 
 use crate::engine::complete;
 use crate::engine::route::Route;
-use crate::engine::transient::InlineTurn;
-use crate::format::batch::{Blob, Command, Commands, NewMessage, message_bytes};
-use crate::log::completion::{Origin, PeerReceipt};
+use crate::engine::transient::TransientBatch;
+use crate::format::batch::{BatchCommand, BatchCommands, Blob, NewMessage, message_bytes};
+use crate::log::completion::{Completion, PeerReceipt};
 use crate::queue::Queue;
 use crate::replication::Replication;
 use crate::replication::protocol::Wire;
 
 /// A stand-in for a replica group that forwards batches to the classic queues of one other node. It
 /// has no log of its own, because the other node logs the messages.
-pub(crate) struct AwayLane {
+pub(crate) struct RemoteGroup {
     replication: Weak<Replication>,
     to: NodeId,
     in_flight: AtomicUsize,
@@ -37,18 +37,18 @@ pub(crate) struct AwayLane {
 
 /// The batches that were sent to other nodes and wait for a response.
 #[derive(Default)]
-pub(in crate::replication) struct Published {
-    numbers: CallNumbers,
-    waiting: Mutex<HashMap<u64, Sent>>,
+pub(in crate::replication) struct RemoteBatches {
+    numbers: CallIds,
+    waiting: Mutex<HashMap<u64, RemoteBatch>>,
 }
 
-struct Sent {
-    lane: Arc<AwayLane>,
+struct RemoteBatch {
+    group: Arc<RemoteGroup>,
     payload: Bytes,
-    origins: Vec<Origin>,
+    completions: Vec<Completion>,
 }
 
-impl AwayLane {
+impl RemoteGroup {
     pub(crate) fn new(replication: Weak<Replication>, to: NodeId) -> Self {
         Self {
             replication,
@@ -58,7 +58,7 @@ impl AwayLane {
         }
     }
 
-    fn ended(&self) {
+    fn on_batch_completed(&self) {
         self.in_flight.fetch_sub(1, Ordering::AcqRel);
         let observer = self.observer.read().as_ref().and_then(Weak::upgrade);
         if let Some(observer) = observer {
@@ -67,16 +67,16 @@ impl AwayLane {
     }
 }
 
-impl ReplicaGroup<Origin> for Arc<AwayLane> {
-    fn propose(&self, batch: Batch<Origin>) -> Result<u64, ProposeError<Origin>> {
+impl ReplicaGroup<Completion> for Arc<RemoteGroup> {
+    fn propose(&self, batch: Batch<Completion>) -> Result<u64, ProposeError<Completion>> {
         let Some(this) = self.replication.upgrade() else {
             return Err(ProposeError::Stopped {
                 why: "the node has stopped".into(),
                 batch,
             });
         };
-        let published = &this.published;
-        let number = published.numbers.draw();
+        let published = &this.remote_batches;
+        let number = published.numbers.next_id();
         let Batch {
             payload,
             contexts,
@@ -89,7 +89,7 @@ impl ReplicaGroup<Origin> for Arc<AwayLane> {
             number,
             batch: payload.clone(),
         };
-        if !this.say(self.to, &message) {
+        if !this.send_to(self.to, &message) {
             drop(waiting);
             return Err(ProposeError::NotLeader {
                 leader: Some(self.to),
@@ -103,10 +103,10 @@ impl ReplicaGroup<Origin> for Arc<AwayLane> {
         self.in_flight.fetch_add(1, Ordering::AcqRel);
         waiting.insert(
             number,
-            Sent {
-                lane: self.clone(),
+            RemoteBatch {
+                group: self.clone(),
                 payload,
-                origins: contexts,
+                completions: contexts,
             },
         );
         Ok(number)
@@ -116,7 +116,7 @@ impl ReplicaGroup<Origin> for Arc<AwayLane> {
         self.in_flight.load(Ordering::Acquire)
     }
 
-    fn has_room(&self) -> bool {
+    fn has_capacity(&self) -> bool {
         true
     }
 
@@ -141,34 +141,37 @@ impl ReplicaGroup<Origin> for Arc<AwayLane> {
         Err(MemberError::NotReplicated(to))
     }
 
-    fn observe(&self, observer: Weak<dyn AppliedObserver>) {
+    fn set_observer(&self, observer: Weak<dyn AppliedObserver>) {
         *self.observer.write() = Some(observer);
     }
 }
 
 /// Collects the outcomes of a batch from another node, and responds after the last one.
-pub(crate) struct AwayReceipt {
+pub(crate) struct RemoteBatchReceipt {
     replication: Weak<Replication>,
     from: NodeId,
     number: u64,
-    open: AtomicU32,
-    refused: Mutex<Vec<u32>>,
+    pending: AtomicU32,
+    rejected: Mutex<Vec<u32>>,
     /// The target queues that have a capacity. Their depths are sent along with the response.
     limited: Mutex<Vec<Arc<Queue>>>,
 }
 
-impl PeerReceipt for AwayReceipt {
-    fn complete(&self, position: u32, verdict: Verdict) {
-        if verdict == Verdict::Rejected {
-            self.refused.lock().push(position);
+impl PeerReceipt for RemoteBatchReceipt {
+    fn complete(&self, position: u32, verdict: PublishOutcome) {
+        if verdict == PublishOutcome::Rejected {
+            self.rejected.lock().push(position);
         }
-        self.landed();
+        self.complete_part();
     }
 }
 
-impl AwayReceipt {
-    fn note_limited(&self, route: &Route) {
-        for queue in route.queues().filter(|queue| !queue.gate.is_free()) {
+impl RemoteBatchReceipt {
+    fn add_limited_queues(&self, route: &Route) {
+        for queue in route
+            .queues()
+            .filter(|queue| !queue.admission.is_unrestricted())
+        {
             let mut limited = self.limited.lock();
             if !limited.iter().any(|known| known.id == queue.id) {
                 limited.push(queue.clone());
@@ -176,37 +179,48 @@ impl AwayReceipt {
         }
     }
 
-    fn landed(&self) {
-        if self.open.fetch_sub(1, Ordering::AcqRel) > 1 {
+    fn complete_part(&self) {
+        if self.pending.fetch_sub(1, Ordering::AcqRel) > 1 {
             return;
         }
         let Some(this) = self.replication.upgrade() else {
             return;
         };
         for queue in self.limited.lock().drain(..) {
-            this.tell_size(self.from, &queue);
+            this.send_depth_if_changed(self.from, &queue);
         }
-        let (number, refused) = (self.number, self.refused.lock().clone());
-        this.say(self.from, &Wire::Published { number, refused });
+        let (number, refused) = (self.number, self.rejected.lock().clone());
+        this.send_to(
+            self.from,
+            &Wire::PublishResult {
+                number,
+                rejected: refused,
+            },
+        );
     }
 }
 
 impl Replication {
     /// Handles a batch that another node publishes to classic queues on this node.
-    pub(in crate::replication) fn publish_for(&self, from: NodeId, number: u64, batch: &[u8]) {
+    pub(in crate::replication) fn on_remote_publish(
+        &self,
+        from: NodeId,
+        number: u64,
+        batch: &[u8],
+    ) {
         // The count starts at one, which is released when all messages have been submitted.
-        let receipt = Arc::new(AwayReceipt {
+        let receipt = Arc::new(RemoteBatchReceipt {
             replication: self.weak_self.clone(),
             from,
             number,
-            open: AtomicU32::new(1),
-            refused: Mutex::default(),
+            pending: AtomicU32::new(1),
+            rejected: Mutex::default(),
             limited: Mutex::default(),
         });
-        let mut inline = InlineTurn::default();
+        let mut inline = TransientBatch::default();
         let mut place = 0;
-        for command in Commands::of(batch).into_iter().flatten() {
-            let Ok(Command::Publish {
+        for command in BatchCommands::of(batch).into_iter().flatten() {
+            let Ok(BatchCommand::Publish {
                 meta,
                 targets,
                 blob_at,
@@ -219,9 +233,12 @@ impl Replication {
             if let Some(blob) = bytes.and_then(Blob::parse) {
                 // Reject a message for a queue that may not be declared here yet. It would
                 // otherwise be confirmed, like a message for a deleted queue.
-                if self.is_starting() || targets.iter().any(|queue| !self.knows_of(QueueId(queue)))
+                if self.is_starting()
+                    || targets
+                        .iter()
+                        .any(|queue| !self.is_known_queue(QueueId(queue)))
                 {
-                    receipt.refused.lock().push(place);
+                    receipt.rejected.lock().push(place);
                     place += 1;
                     continue;
                 }
@@ -229,13 +246,13 @@ impl Replication {
                     .iter()
                     .filter_map(|queue| self.queue(QueueId(queue)));
                 let route = Arc::new(Route::of(queues));
-                receipt.note_limited(&route);
+                receipt.add_limited_queues(&route);
                 let is_late = route.queues().count() < targets.iter().len()
                     && targets
                         .iter()
-                        .any(|queue| self.ended_empty.has(QueueId(queue)));
+                        .any(|queue| self.tombstones.contains(QueueId(queue)));
                 if is_late {
-                    receipt.refused.lock().push(place);
+                    receipt.rejected.lock().push(place);
                 }
                 let message = NewMessage {
                     exchange: blob.exchange,
@@ -246,39 +263,41 @@ impl Replication {
                     keys_replaced: blob.keys_replaced,
                     has_bcc: blob.has_bcc,
                 };
-                receipt.open.fetch_add(route.verdicts(), Ordering::AcqRel);
+                receipt
+                    .pending
+                    .fetch_add(route.outcome_count(), Ordering::AcqRel);
                 route.send(self, &meta, &message, &mut inline, || {
-                    Origin::Peer(receipt.clone(), place)
+                    Completion::Peer(receipt.clone(), place)
                 });
             }
             place += 1;
         }
-        inline.end(self);
-        receipt.landed();
+        inline.flush(self);
+        receipt.complete_part();
     }
 
     /// Handles another node's response to a forwarded batch.
-    pub(in crate::replication) fn away_published(&self, number: u64, refused: &[u32]) {
-        let sent = self.published.waiting.lock().remove(&number);
+    pub(in crate::replication) fn on_publish_result(&self, number: u64, refused: &[u32]) {
+        let sent = self.remote_batches.waiting.lock().remove(&number);
         let Some(sent) = sent else { return };
-        self.pressure.remove(message_bytes(&sent.payload));
-        self.landed_away(&sent.payload);
-        complete::tell(self, &sent.origins, |place| {
+        self.write_backlog.remove(message_bytes(&sent.payload));
+        self.on_remote_batch_completed(&sent.payload);
+        complete::report_outcomes(self, &sent.completions, |place| {
             match refused.contains(&(place as u32)) {
-                true => Verdict::Rejected,
-                false => Verdict::Stored,
+                true => PublishOutcome::Rejected,
+                false => PublishOutcome::Stored,
             }
         });
-        sent.lane.ended();
+        sent.group.on_batch_completed();
     }
 
     /// Rejects all pending batches that were sent to `node`, because no response will arrive.
-    pub(in crate::replication) fn give_up_published(&self, node: NodeId) {
-        let lost: Vec<Sent> = {
-            let mut waiting = self.published.waiting.lock();
+    pub(in crate::replication) fn reject_remote_batches(&self, node: NodeId) {
+        let lost: Vec<RemoteBatch> = {
+            let mut waiting = self.remote_batches.waiting.lock();
             let numbers: Vec<u64> = waiting
                 .iter()
-                .filter(|(_, sent)| sent.lane.to == node)
+                .filter(|(_, sent)| sent.group.to == node)
                 .map(|(number, _)| *number)
                 .collect();
             numbers
@@ -287,10 +306,10 @@ impl Replication {
                 .collect()
         };
         for sent in lost {
-            self.pressure.remove(message_bytes(&sent.payload));
-            self.landed_away(&sent.payload);
-            complete::tell(self, &sent.origins, |_| Verdict::Rejected);
-            sent.lane.ended();
+            self.write_backlog.remove(message_bytes(&sent.payload));
+            self.on_remote_batch_completed(&sent.payload);
+            complete::report_outcomes(self, &sent.completions, |_| PublishOutcome::Rejected);
+            sent.group.on_batch_completed();
         }
     }
 }

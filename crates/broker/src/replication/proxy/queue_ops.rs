@@ -9,47 +9,52 @@ use std::time::Duration;
 
 use broker_core::Refusal;
 use broker_core::metadata::QueueId;
-use broker_core::queue::{EntryId, HolderId};
+use broker_core::queue::{ChannelId, EntryId};
 use tokio::time::{Instant, sleep};
 
 use crate::base::limits::REMOTE_CALL_MS_MAX;
-use crate::client::channel_state::Holder;
+use crate::client::channel_state::ChannelState;
 use crate::client::signals::Signal;
 use crate::format::message_ref::LoadedBlob;
-use crate::log::{Commitment, ENDS_LOOK};
+use crate::log::{COMMIT_POLL_INTERVAL, CommitStatus};
 use crate::queue::Queue;
 use crate::replication::Replication;
-use crate::replication::protocol::{Answer, Call, Wire};
-use crate::replication::rpc::{CallError, Place, leaderless};
+use crate::replication::protocol::{Call, CallResponse, Wire};
+use crate::replication::rpc::{CallError, Leader, no_leader_refusal};
 
 /// The numbers of ready messages and of consumers.
 type Counts = (u64, u64);
 
 /// Runs a call that returns counts on a queue that this node leads. Returns `None` if the queue is
 /// about to be deleted.
-pub(in crate::replication) fn count(queue: &Queue, call: &Call) -> Option<Counts> {
+pub(in crate::replication) fn local_counts(queue: &Queue, call: &Call) -> Option<Counts> {
     match call {
-        Call::EndIf { unused, empty } => Some(queue.end_if(*unused, *empty)),
-        Call::Declared if !queue.touch() => None,
-        _ => Some(queue.declared_counts()),
+        Call::PrepareDelete { unused, empty } => Some(queue.begin_deletion_if(*unused, *empty)),
+        Call::Redeclare if !queue.touch() => None,
+        _ => Some(queue.declare_ok_counts()),
     }
 }
 
 impl Replication {
     /// Runs `local_counts` on the queue's leader, because a follower's counts may be stale.
-    async fn counts(&self, queue: &Queue, call: Call) -> Result<Option<Counts>, Refusal> {
-        match self.ask_place(queue, call.clone()).await {
-            Ok(None) => Ok(count(queue, &call)),
-            Ok(Some((_, Answer::Counts { ready, consumers }))) => Ok(Some((ready, consumers))),
-            Ok(Some(_)) | Err(CallError::Fault(_)) => Ok(None),
+    async fn leader_counts(&self, queue: &Queue, call: Call) -> Result<Option<Counts>, Refusal> {
+        match self.call_leader(queue, call.clone()).await {
+            Ok(None) => Ok(local_counts(queue, &call)),
+            Ok(Some((_, CallResponse::Counts { ready, consumers }))) => {
+                Ok(Some((ready, consumers)))
+            }
+            Ok(Some(_)) | Err(CallError::Queue(_)) => Ok(None),
             Err(CallError::Refused(refusal)) => Err(refusal),
         }
     }
 
     /// Tells the queue's leader that a client has declared it. Returns its counts, or `None` if it
     /// is about to be deleted.
-    pub(crate) async fn note_declared(&self, queue: &Queue) -> Result<Option<Counts>, Refusal> {
-        self.counts(queue, Call::Declared).await
+    pub(crate) async fn redeclare_at_leader(
+        &self,
+        queue: &Queue,
+    ) -> Result<Option<Counts>, Refusal> {
+        self.leader_counts(queue, Call::Redeclare).await
     }
 
     /// Returns the counts that decide whether a queue may be deleted, or `None` if it is gone. If
@@ -61,33 +66,36 @@ impl Replication {
         empty: bool,
     ) -> Result<Option<Counts>, Refusal> {
         if unused || empty {
-            return self.counts(queue, Call::EndIf { unused, empty }).await;
+            return self
+                .leader_counts(queue, Call::PrepareDelete { unused, empty })
+                .await;
         }
-        let counts = match self.place(queue) {
+        let counts = match self.queue_leader(queue) {
             // A queue can be deleted even if its node is down.
-            Place::At(node) if self.is_gone(node) => None,
-            Place::Nowhere => None,
-            Place::Here | Place::At(_) => {
-                self.counts(queue, Call::Counts).await.unwrap_or_default()
-            }
+            Leader::Remote(node) if self.is_unreachable(node) => None,
+            Leader::Unknown => None,
+            Leader::Local | Leader::Remote(_) => self
+                .leader_counts(queue, Call::Counts)
+                .await
+                .unwrap_or_default(),
         };
         Ok(Some(counts.unwrap_or_default()))
     }
 
     /// Tells the queue's leader that a conditional deletion was refused.
     pub(crate) fn cancel_deletion(&self, queue: &Queue) {
-        self.say_to_leader(queue, &Wire::Stay { queue: queue.id.0 });
+        self.send_to_leader(queue, &Wire::CancelDelete { queue: queue.id.0 });
     }
 
     /// Asks the queue's leader to restart the acknowledgement timeout of a delivery.
-    pub(crate) fn extend_away(&self, queue: &Queue, holder: HolderId, entry: EntryId) {
+    pub(crate) fn extend_timeout_remote(&self, queue: &Queue, holder: ChannelId, entry: EntryId) {
         let (holder, entry) = (holder.0, entry.0);
         // If the message is lost, the timeout restarts under the next leader anyway.
-        self.say_to_leader(
+        self.send_to_leader(
             queue,
-            &Wire::Extend {
+            &Wire::ExtendTimeout {
                 queue: queue.id.0,
-                holder,
+                channel_id: holder,
                 entry,
             },
         );
@@ -95,59 +103,63 @@ impl Replication {
 
     /// Sends an application's reason for a delivery to the queue's leader. Returns whether it was
     /// sent.
-    pub(crate) fn note_reason_away(
+    pub(crate) fn set_reason_remote(
         &self,
         queue: &Queue,
-        holder: HolderId,
+        holder: ChannelId,
         entry: EntryId,
         reason: &str,
     ) -> bool {
         let (holder, entry, reason) = (holder.0, entry.0, reason.to_owned());
-        self.say_to_leader(
+        self.send_to_leader(
             queue,
-            &Wire::Reason {
+            &Wire::SetReason {
                 queue: queue.id.0,
-                holder,
+                channel_id: holder,
                 entry,
                 reason,
             },
         )
     }
 
-    fn say_to_leader(&self, queue: &Queue, errand: &Wire) -> bool {
-        matches!(self.place(queue), Place::At(node) if self.runs_errands(node) && self.say(node, errand))
+    fn send_to_leader(&self, queue: &Queue, errand: &Wire) -> bool {
+        matches!(self.queue_leader(queue), Leader::Remote(node) if self.supports_forwarded_ops(node) && self.send_to(node, errand))
     }
 
     /// Closes a channel that did not acknowledge a delivery from a remote queue in time.
-    pub(in crate::replication) fn close_late(&self, holder: HolderId, timeout_ms: u64) {
-        if let Some(holder) = self.find_holder(holder) {
+    pub(in crate::replication) fn close_timed_out_channel(
+        &self,
+        holder: ChannelId,
+        timeout_ms: u64,
+    ) {
+        if let Some(holder) = self.find_channel(holder) {
             let number = holder.number;
             let refusal = Refusal::DeliveryTimedOut {
                 channel: number,
                 timeout_ms,
             };
             holder
-                .session
+                .connection
                 .signals
                 .send(Signal::CloseChannel { number, refusal });
         }
     }
 
     /// Removes timed-out deliveries from a channel that stays open. The leader has requeued them.
-    pub(in crate::replication) fn withdrawn(
+    pub(in crate::replication) fn on_deliveries_withdrawn(
         &self,
         queue: QueueId,
-        holder: HolderId,
+        holder: ChannelId,
         entries: &[EntryId],
     ) {
-        if let Some(holder) = self.find_holder(holder) {
+        if let Some(holder) = self.find_channel(holder) {
             holder.withdraw(queue, entries);
-            self.room_in_hand(&holder);
+            self.wake_channel_quotas(&holder);
         }
     }
 
-    fn find_holder(&self, holder: HolderId) -> Option<Arc<Holder>> {
-        self.sessions.iter().find_map(|session| {
+    fn find_channel(&self, holder: ChannelId) -> Option<Arc<ChannelState>> {
+        self.connections.iter().find_map(|session| {
             session
                 .channels
                 .lock()
@@ -160,32 +172,32 @@ impl Replication {
     /// Purges a queue, whichever node leads it.
     pub(crate) async fn purge(&self, queue: &Arc<Queue>) -> Result<u64, Refusal> {
         loop {
-            match self.ask_place(queue, Call::Purge).await {
-                Ok(Some((_, Answer::Purged { messages }))) => return Ok(messages),
-                Ok(Some(_)) | Err(CallError::Fault(_)) => return Ok(0),
+            match self.call_leader(queue, Call::Purge).await {
+                Ok(Some((_, CallResponse::Purged { messages }))) => return Ok(messages),
+                Ok(Some(_)) | Err(CallError::Queue(_)) => return Ok(0),
                 Err(CallError::Refused(refusal)) => return Err(refusal),
                 Ok(None) => {}
             }
-            let messages = self.purge_here(queue);
+            let messages = self.purge_local(queue);
             // If this node has stepped down, the purge may be incomplete, and the next leader
             // finishes it.
-            if !self.is_away(queue) {
-                return self.commit_ends(queue).await.map(|()| messages);
+            if !self.is_remote(queue) {
+                return self.commit_removals(queue).await.map(|()| messages);
             }
         }
     }
 
     /// Waits until all removals from the queue so far are committed.
-    async fn commit_ends(&self, queue: &Queue) -> Result<(), Refusal> {
+    async fn commit_removals(&self, queue: &Queue) -> Result<(), Refusal> {
         let end = Instant::now() + Duration::from_millis(REMOTE_CALL_MS_MAX);
-        if let Some(group) = queue.lane.group()
-            && let Some(lot) = self.groups.open_ends(group)
+        if let Some(group) = queue.driver.group()
+            && let Some(lot) = self.groups.flush_removals(group)
         {
-            while self.groups.commitment(group, lot) != Commitment::Committed {
+            while self.groups.commit_status(group, lot) != CommitStatus::Committed {
                 if Instant::now() >= end {
-                    return Err(leaderless(queue));
+                    return Err(no_leader_refusal(queue));
                 }
-                sleep(ENDS_LOOK).await;
+                sleep(COMMIT_POLL_INTERVAL).await;
             }
         }
         Ok(())
@@ -193,26 +205,34 @@ impl Replication {
 
     /// Runs `basic.get` on the queue's leader. Returns `None` if this node leads the queue, and
     /// `Some(None)` if the queue is empty.
-    pub(crate) async fn get_away(
+    pub(crate) async fn get_remote(
         &self,
         queue: &Queue,
-        holder: &Arc<Holder>,
+        holder: &Arc<ChannelState>,
         no_ack: bool,
-    ) -> Result<Option<Option<RemoteGot>>, CallError> {
+    ) -> Result<Option<Option<RemoteFetched>>, CallError> {
         let holder = holder.id.0;
-        let answer = self.ask_place(queue, Call::Get { holder, no_ack }).await?;
+        let answer = self
+            .call_leader(
+                queue,
+                Call::Get {
+                    channel_id: holder,
+                    no_ack,
+                },
+            )
+            .await?;
         Ok(match answer.map(|(_, answer)| answer) {
             None => None,
-            Some(Answer::Got {
+            Some(CallResponse::Fetched {
                 entry,
                 redelivered,
                 ready_left,
                 message,
-            }) => Some(Some(RemoteGot {
+            }) => Some(Some(RemoteFetched {
                 entry: EntryId(entry),
                 redelivered,
                 ready_left,
-                message: message.loaded(),
+                message: message.to_blob(),
             })),
             Some(_) => Some(None),
         })
@@ -220,7 +240,7 @@ impl Replication {
 }
 
 /// A message that `basic.get` fetched from a queue on another node.
-pub(crate) struct RemoteGot {
+pub(crate) struct RemoteFetched {
     pub(crate) entry: EntryId,
     pub(crate) redelivered: bool,
     pub(crate) ready_left: u64,

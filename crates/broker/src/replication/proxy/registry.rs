@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
 use broker_core::metadata::{ConnectionId, QueueId};
-use broker_core::queue::{ConsumerId, HolderId};
+use broker_core::queue::{ChannelId, ConsumerId};
 use dashmap::DashMap;
 use dashmap::iter::{Iter, IterMut};
 use dashmap::mapref::one::{Ref, RefMut};
@@ -16,7 +16,7 @@ use parking_lot::RwLock;
 use smallvec::SmallVec;
 
 use super::consumer::Attachment;
-use crate::client::channel_state::Holder;
+use crate::client::channel_state::ChannelState;
 
 const FIRST: ConsumerId = ConsumerId(0);
 const LAST: ConsumerId = ConsumerId(u64::MAX);
@@ -26,31 +26,39 @@ type Consumers = SmallVec<[ConsumerId; 4]>;
 #[derive(Default)]
 pub(crate) struct Attachments {
     by_consumer: DashMap<ConsumerId, Attachment>,
-    by_queue: RwLock<BTreeSet<(QueueId, HolderId, ConsumerId)>>,
+    by_queue: RwLock<BTreeSet<(QueueId, ChannelId, ConsumerId)>>,
     by_connection: RwLock<BTreeSet<(ConnectionId, ConsumerId)>>,
 }
 
 impl Attachments {
     pub(in crate::replication) fn insert(&self, consumer: ConsumerId, attachment: Attachment) {
-        let Attachment { queue, holder, .. } = &attachment;
+        let Attachment {
+            queue,
+            channel: holder,
+            ..
+        } = &attachment;
         self.by_queue
             .write()
             .insert((queue.id, holder.id, consumer));
         self.by_connection
             .write()
-            .insert((holder.session.id, consumer));
+            .insert((holder.connection.id, consumer));
         self.by_consumer.insert(consumer, attachment);
     }
 
     pub(in crate::replication) fn remove(&self, consumer: ConsumerId) -> Option<Attachment> {
         let (_, attachment) = self.by_consumer.remove(&consumer)?;
-        let Attachment { queue, holder, .. } = &attachment;
+        let Attachment {
+            queue,
+            channel: holder,
+            ..
+        } = &attachment;
         self.by_queue
             .write()
             .remove(&(queue.id, holder.id, consumer));
         self.by_connection
             .write()
-            .remove(&(holder.session.id, consumer));
+            .remove(&(holder.connection.id, consumer));
         Some(attachment)
     }
 
@@ -77,7 +85,7 @@ impl Attachments {
     }
 
     /// Returns the consumers that the channels in this id range have on a queue.
-    pub(super) fn at_queue(&self, queue: QueueId, holders: RangeInclusive<HolderId>) -> Consumers {
+    pub(super) fn of_queue(&self, queue: QueueId, holders: RangeInclusive<ChannelId>) -> Consumers {
         let keys = (queue, *holders.start(), FIRST)..=(queue, *holders.end(), LAST);
         let index = self.by_queue.read();
         index.range(keys).map(|(.., consumer)| *consumer).collect()
@@ -89,11 +97,11 @@ impl Attachments {
         own.map(|(_, consumer)| *consumer).collect()
     }
 
-    pub(crate) fn of_channel(&self, holder: &Holder) -> Consumers {
-        let mut consumers = self.of_connection(holder.session.id);
+    pub(crate) fn of_channel(&self, holder: &ChannelState) -> Consumers {
+        let mut consumers = self.of_connection(holder.connection.id);
         consumers.retain(|consumer| {
             self.get(consumer)
-                .is_some_and(|own| own.holder.id == holder.id)
+                .is_some_and(|own| own.channel.id == holder.id)
         });
         consumers
     }

@@ -10,33 +10,33 @@ use std::sync::{Arc, Weak};
 use amqp::{Table, Value};
 use broker_core::flow::ClientFlow;
 use broker_core::metadata::{ConnectionId, QueueId};
-use broker_core::queue::{ConsumerId, HolderId, Pause, ReturnCause, TimedOut, TimeoutAction};
+use broker_core::queue::{ChannelId, ConsumerId, Pause, ReturnCause, TimedOut, TimeoutAction};
 use broker_core::{UserName, VhostName};
 use cluster::NodeId;
 use dashmap::DashMap;
 use rand::seq::SliceRandom;
 
 use crate::base::clock;
-use crate::client::channel_state::Holder;
-use crate::client::connection_state::{GUEST_MECHANISM, SessionOptions, SessionShared};
-use crate::client::outbox::{OUTBOX_MARK, Outbox, Outgoing};
-use crate::queue::{After, Queue};
+use crate::client::channel_state::ChannelState;
+use crate::client::connection_state::{ConnectionState, REMOTE_MECHANISM, SessionOptions};
+use crate::client::outbox::{OUTBOX_HIGH_WATER, Outbox, Outgoing};
+use crate::queue::{Deferred, Queue};
 use crate::replication::Replication;
 use crate::replication::protocol::{Wire, WireMessage};
 
 /// The remote channels by channel id, each with its node.
 #[derive(Default)]
-pub(in crate::replication) struct Guests {
-    pub(in crate::replication) holders: DashMap<HolderId, (NodeId, Arc<Holder>)>,
+pub(in crate::replication) struct RemoteChannels {
+    pub(in crate::replication) channels: DashMap<ChannelId, (NodeId, Arc<ChannelState>)>,
 }
 
 /// An outbox that sends a queue's deliveries and cancellations to a channel on another node.
-struct GuestOutbox {
+struct RemoteOutbox {
     replication: Weak<Replication>,
     to: NodeId,
 }
 
-impl Outbox for GuestOutbox {
+impl Outbox for RemoteOutbox {
     fn push(&self, _channel: u16, out: &[Outgoing<'_>]) -> usize {
         let Some(this) = self.replication.upgrade() else {
             return 0;
@@ -66,7 +66,7 @@ impl Outbox for GuestOutbox {
                 | Outgoing::CommitOk => None,
             };
             if let Some(message) = message
-                && !this.say(self.to, &message)
+                && !this.send_to(self.to, &message)
             {
                 tracing::debug!(
                     node = self.to.0,
@@ -78,14 +78,14 @@ impl Outbox for GuestOutbox {
     }
 }
 
-impl Guests {
-    fn of(
+impl RemoteChannels {
+    fn get_or_create(
         &self,
         replication: &Replication,
         from: NodeId,
-        holder: HolderId,
+        holder: ChannelId,
         channel: u16,
-    ) -> Arc<Holder> {
+    ) -> Arc<ChannelState> {
         let make = || {
             let mut capabilities = Table::new();
             capabilities.insert("consumer_cancel_notify", Value::Bool(true));
@@ -98,14 +98,14 @@ impl Guests {
                 peer: nowhere,
                 local: nowhere,
                 client_properties: properties,
-                outbox: Arc::new(GuestOutbox {
+                outbox: Arc::new(RemoteOutbox {
                     replication: replication.weak_self.clone(),
                     to: from,
                 }),
                 channel_max: 0,
                 frame_max: 0,
                 heartbeat_s: 0,
-                mechanism: GUEST_MECHANISM.to_owned(),
+                mechanism: REMOTE_MECHANISM.to_owned(),
                 tls: None,
             };
             let id = ConnectionId(holder.0);
@@ -113,45 +113,46 @@ impl Guests {
             let client = ClientFlow::default();
             let memory = replication.flow.memory.connection();
             let opened = clock::now().0;
-            let session = Arc::new(SessionShared::new(id, options, opened, client, memory));
+            let session = Arc::new(ConnectionState::new(id, options, opened, client, memory));
             let bounds = replication.flow.options.bounds;
             (
                 from,
-                Arc::new(Holder::new(holder, channel, session, bounds)),
+                Arc::new(ChannelState::new(holder, channel, session, bounds)),
             )
         };
-        self.holders.entry(holder).or_insert_with(make).1.clone()
+        self.channels.entry(holder).or_insert_with(make).1.clone()
     }
 
     /// Resumes the consumers that were paused for a full link, if that link has drained.
     pub(in crate::replication) fn resume(&self, replication: &Replication) {
         let mut guests: Vec<_> = self
-            .holders
+            .channels
             .iter()
             .map(|guest| guest.value().clone())
             .collect();
         // Shuffle for fairness, because the first channel may fill the link again.
         guests.shuffle(&mut rand::rng());
         for (at, guest) in guests {
-            if replication.links.waiting_bytes(at) <= OUTBOX_MARK / 2 {
-                replication.resume_waiting(&guest.session);
+            if replication.links.waiting_bytes(at) <= OUTBOX_HIGH_WATER / 2 {
+                replication.resume_waiting(&guest.connection);
             }
         }
     }
 }
 
 impl Replication {
-    pub(in crate::replication) fn guest(
+    pub(in crate::replication) fn remote_channel(
         &self,
         from: NodeId,
         holder: u64,
         channel: u16,
-    ) -> Arc<Holder> {
-        self.inward.of(self, from, HolderId(holder), channel)
+    ) -> Arc<ChannelState> {
+        self.remote_channels
+            .get_or_create(self, from, ChannelId(holder), channel)
     }
 
     /// Handles a resume from a consumer's node. Deliveries continue once the link has capacity.
-    pub(in crate::replication) fn resume_guest(
+    pub(in crate::replication) fn resume_remote_channel_consumer(
         &self,
         queue: &Arc<Queue>,
         consumer: ConsumerId,
@@ -160,48 +161,59 @@ impl Replication {
         let guest = queue.with_state(|state| {
             let guest = state
                 .clients
-                .holders
-                .get(&state.machine.holder_of(consumer)?)?;
-            state.machine.pause(consumer, guest.session.lack_of_room());
+                .channels
+                .get(&state.machine.channel_of(consumer)?)?;
+            state
+                .machine
+                .pause(consumer, guest.connection.outbox_pause());
             Some(guest.clone())
         });
         self.resume(queue, consumer, why);
         if let Some(guest) = guest {
-            guest.session.wait_for_room(queue.id, consumer);
-            self.resume_waiting(&guest.session);
+            guest.connection.wait_for_outbox(queue.id, consumer);
+            self.resume_waiting(&guest.connection);
         }
     }
 
-    pub(in crate::replication) fn end_guest(
+    pub(in crate::replication) fn detach_remote_channel(
         &self,
         queue: &Arc<Queue>,
-        holder: HolderId,
+        holder: ChannelId,
         cause: ReturnCause,
     ) {
-        let mut after = After::default();
+        let mut after = Deferred::default();
         self.detach_from(queue, holder, cause, &mut after);
-        self.carry_out(queue, after);
+        self.run_deferred(queue, after);
         // Drop the remote channel if no other queue refers to it.
-        let guests = &self.inward.holders;
+        let guests = &self.remote_channels.channels;
         guests.remove_if(&holder, |_, (_, guest)| Arc::strong_count(guest) == 1);
     }
 
     /// Notifies a remote channel's node that deliveries have timed out, so that it withdraws them
     /// or closes the channel. Does nothing for a local channel. Call before the messages are
     /// delivered again.
-    pub(crate) fn tell_late(&self, queue: QueueId, late: &TimedOut) {
-        let Some(at) = self.inward.holders.get(&late.holder).map(|guest| guest.0) else {
+    pub(crate) fn notify_timed_out(&self, queue: QueueId, late: &TimedOut) {
+        let Some(at) = self
+            .remote_channels
+            .channels
+            .get(&late.channel)
+            .map(|guest| guest.0)
+        else {
             return;
         };
-        let (holder, timeout_ms) = (late.holder.0, late.timeout_ms);
-        let word = match late.action != TimeoutAction::CloseChannel && self.runs_errands(at) {
-            true => Wire::Withdrawn {
-                queue: queue.0,
-                holder,
-                entries: late.entries.iter().map(|entry| entry.0).collect(),
-            },
-            false => Wire::TimedOut { holder, timeout_ms },
-        };
-        self.say(at, &word);
+        let (holder, timeout_ms) = (late.channel.0, late.timeout_ms);
+        let word =
+            match late.action != TimeoutAction::CloseChannel && self.supports_forwarded_ops(at) {
+                true => Wire::Withdrawn {
+                    queue: queue.0,
+                    channel_id: holder,
+                    entries: late.entries.iter().map(|entry| entry.0).collect(),
+                },
+                false => Wire::TimedOut {
+                    channel_id: holder,
+                    timeout_ms,
+                },
+            };
+        self.send_to(at, &word);
     }
 }

@@ -7,135 +7,166 @@ use std::sync::atomic::Ordering;
 use broker_core::ConsumerTag;
 use broker_core::metadata::QueueId;
 use broker_core::queue::{Consumer, ConsumerId, EntryId, Pause};
-use cluster::{NodeId, Skill};
+use cluster::{Capability, NodeId};
 
 use super::queue_ops;
 use crate::format::batch::Blob;
-use crate::queue::deliver::shown_properties;
+use crate::queue::deliver::delivery_properties;
 use crate::queue::get::Fetched;
-use crate::queue::{After, Queue};
+use crate::queue::{Deferred, Queue};
 use crate::replication::Replication;
-use crate::replication::protocol::{Answer, Attach, Call, Wire, WireFault, WireMessage};
-use crate::replication::rpc::Place;
+use crate::replication::protocol::{
+    AttachRequest, Call, CallResponse, Wire, WireError, WireMessage,
+};
+use crate::replication::rpc::Leader;
 
 impl Replication {
     /// Returns the queue if this node leads it and is not shutting down.
     pub(in crate::replication) fn led_queue(&self, queue: u64) -> Option<Arc<Queue>> {
         let queue = self.queue(QueueId(queue))?;
-        let is_ending = self.is_ending.load(Ordering::Acquire);
-        (self.place(&queue) == Place::Here && !is_ending).then_some(queue)
+        let is_ending = self.is_shutting_down.load(Ordering::Acquire);
+        (self.queue_leader(&queue) == Leader::Local && !is_ending).then_some(queue)
     }
 
-    pub(in crate::replication) fn called(&self, from: NodeId, number: u64, queue: u64, call: Call) {
+    pub(in crate::replication) fn on_call(
+        &self,
+        from: NodeId,
+        number: u64,
+        queue: u64,
+        call: Call,
+    ) {
         match call {
-            Call::Tell(question) => self.enquired(from, number, question),
-            Call::Backup { id, step } => self.backup_step_for(from, number, id, step),
+            Call::Query(question) => self.on_query(from, number, question),
+            Call::Backup { id, step } => self.on_backup_step(from, number, id, step),
             Call::Purge if let Some(queue) = self.led_queue(queue) => {
-                self.purge_for(from, number, queue)
+                self.serve_purge(from, number, queue)
             }
             call => {
-                let answer = self.answer_call(from, queue, call);
-                self.say(from, &Wire::Answered { number, answer });
+                let answer = self.serve_call(from, queue, call);
+                self.send_to(
+                    from,
+                    &Wire::Response {
+                        number,
+                        response: answer,
+                    },
+                );
             }
         }
     }
 
     /// Runs a purge in its own task. The link also carries the heartbeats of all groups, so it must
     /// not wait for a long purge or for its commit.
-    fn purge_for(&self, from: NodeId, number: u64, queue: Arc<Queue>) {
+    fn serve_purge(&self, from: NodeId, number: u64, queue: Arc<Queue>) {
         let Some(this) = self.weak_self.upgrade() else {
             return;
         };
         tokio::spawn(async move {
             let answer = match this.purge(&queue).await {
-                Ok(messages) => Answer::Purged { messages },
-                Err(_) => Answer::Fault(WireFault::NotHere),
+                Ok(messages) => CallResponse::Purged { messages },
+                Err(_) => CallResponse::Error(WireError::Unavailable),
             };
-            this.say(from, &Wire::Answered { number, answer });
+            this.send_to(
+                from,
+                &Wire::Response {
+                    number,
+                    response: answer,
+                },
+            );
         });
     }
 
-    fn answer_call(&self, from: NodeId, queue: u64, call: Call) -> Answer {
-        if let Call::Copy = call {
-            return self.answer_copy(from, queue);
+    fn serve_call(&self, from: NodeId, queue: u64, call: Call) -> CallResponse {
+        if let Call::ReplicaStatus = call {
+            return self.serve_replica_status(from, queue);
         }
         let Some(queue) = self.led_queue(queue) else {
-            return Answer::Fault(WireFault::NotHere);
+            return CallResponse::Error(WireError::Unavailable);
         };
         match call {
-            Call::Counts | Call::Declared | Call::EndIf { .. } => {
-                match queue_ops::count(&queue, &call) {
-                    Some((ready, consumers)) => Answer::Counts { ready, consumers },
+            Call::Counts | Call::Redeclare | Call::PrepareDelete { .. } => {
+                match queue_ops::local_counts(&queue, &call) {
+                    Some((ready, consumers)) => CallResponse::Counts { ready, consumers },
                     // The caller retries and soon finds that the queue is gone.
-                    None => Answer::Fault(WireFault::NotHere),
+                    None => CallResponse::Error(WireError::Unavailable),
                 }
             }
-            Call::Copy => self.answer_copy(from, queue.id.0),
+            Call::ReplicaStatus => self.serve_replica_status(from, queue.id.0),
             // These calls can be slow, so `on_call` runs them in their own tasks.
-            Call::Tell(_) | Call::Purge | Call::Backup { .. } => Answer::Fault(WireFault::NotHere),
+            Call::Query(_) | Call::Purge | Call::Backup { .. } => {
+                CallResponse::Error(WireError::Unavailable)
+            }
             // The caller retries shortly.
-            Call::Get { .. } if self.withholds(queue.lane) || self.is_starting() => {
-                Answer::Fault(WireFault::NotHere)
+            Call::Get { .. } if self.is_fenced(queue.driver) || self.is_starting() => {
+                CallResponse::Error(WireError::Unavailable)
             }
-            Call::Get { holder, no_ack } => self.guest_get(from, &queue, holder, no_ack),
+            Call::Get {
+                channel_id: holder,
+                no_ack,
+            } => self.serve_get(from, &queue, holder, no_ack),
             Call::Attach(attach) => {
-                self.guest_attach(from, &queue, &attach, attach.consumer.id.to_string())
+                self.serve_attach(from, &queue, &attach, attach.consumer.id.to_string())
             }
-            Call::AttachAs(attach, tag) => self.guest_attach(from, &queue, &attach, tag),
+            Call::AttachWithTag(attach, tag) => self.serve_attach(from, &queue, &attach, tag),
         }
     }
 
-    fn answer_copy(&self, from: NodeId, queue: u64) -> Answer {
-        let is_extended = self.links.has(from, Skill::ExtendedStats);
+    fn serve_replica_status(&self, from: NodeId, queue: u64) -> CallResponse {
+        let is_extended = self.links.supports(from, Capability::ExtendedStats);
         let queue = self.queue(QueueId(queue));
-        match queue.and_then(|queue| self.copy_of(&queue)) {
-            Some(copy) if is_extended => Answer::ExtendedCopy {
+        match queue.and_then(|queue| self.local_replica_status(&queue)) {
+            Some(copy) if is_extended => CallResponse::ExtendedReplicaStatus {
                 term: copy.term,
                 last_index: copy.last_index,
                 commit_index: copy.commit_index,
                 applied_index: copy.applied_index,
-                saved_index: copy.saved_index,
+                checkpoint_index: copy.checkpoint_index,
                 messages: copy.messages,
-                votes: copy.votes,
+                is_voter: copy.is_voter,
             },
-            Some(copy) => Answer::Copy {
+            Some(copy) => CallResponse::ReplicaStatus {
                 term: copy.term,
                 last_index: copy.last_index,
                 applied_index: copy.applied_index,
-                saved_index: copy.saved_index,
+                checkpoint_index: copy.checkpoint_index,
                 messages: copy.messages,
-                votes: copy.votes,
+                is_voter: copy.is_voter,
             },
-            None => Answer::Fault(WireFault::NotHere),
+            None => CallResponse::Error(WireError::Unavailable),
         }
     }
 
-    fn guest_get(&self, from: NodeId, queue: &Arc<Queue>, holder: u64, no_ack: bool) -> Answer {
-        let guest = self.guest(from, holder, 0);
+    fn serve_get(
+        &self,
+        from: NodeId,
+        queue: &Arc<Queue>,
+        holder: u64,
+        no_ack: bool,
+    ) -> CallResponse {
+        let guest = self.remote_channel(from, holder, 0);
         if queue.counts().ready > 0
-            && let Some(group) = queue.wants_first_mark(self)
+            && let Some(group) = queue.needs_first_watermark(self)
         {
-            self.groups.hurry(group);
+            self.groups.flush_group(group);
             // The caller retries shortly, by which time the delivery watermark should be logged.
-            return Answer::Fault(WireFault::NotHere);
+            return CallResponse::Error(WireError::Unavailable);
         }
-        let mut after = After::default();
+        let mut after = Deferred::default();
         queue.touch();
         let got = queue.get(self, &guest, no_ack, &mut after);
-        self.carry_out(queue, after);
+        self.run_deferred(queue, after);
         match got {
-            Err(fault) => Answer::Fault(WireFault::of(fault)),
-            Ok(None) => Answer::Empty,
+            Err(fault) => CallResponse::Error(WireError::of(fault)),
+            Ok(None) => CallResponse::Empty,
             Ok(Some(Fetched { got, loaded })) => {
                 let Some(blob): Option<Blob<'_>> = loaded.blob() else {
-                    return Answer::Empty;
+                    return CallResponse::Empty;
                 };
-                let shown = shown_properties(queue.kind, &got.delivery, &blob);
+                let shown = delivery_properties(queue.kind, &got.delivery, &blob);
                 let mut view = blob.view(loaded.owner());
                 if let Some(properties) = &shown {
                     view.properties = properties;
                 }
-                Answer::Got {
+                CallResponse::Fetched {
                     entry: got.delivery.entry.0,
                     redelivered: got.delivery.redelivered,
                     ready_left: got.ready_left,
@@ -145,27 +176,27 @@ impl Replication {
         }
     }
 
-    fn guest_attach(
+    fn serve_attach(
         &self,
         from: NodeId,
         queue: &Arc<Queue>,
-        attach: &Attach,
+        attach: &AttachRequest,
         tag: String,
-    ) -> Answer {
-        let Attach {
-            holder,
-            channel,
+    ) -> CallResponse {
+        let AttachRequest {
+            channel_id: holder,
+            channel_number: channel,
             consumer,
-            held,
+            unacked: held,
         } = attach;
-        let guest = self.guest(from, *holder, *channel);
-        if let Some(group) = queue.wants_first_mark(self) {
-            self.groups.hurry(group);
+        let guest = self.remote_channel(from, *holder, *channel);
+        if let Some(group) = queue.needs_first_watermark(self) {
+            self.groups.flush_group(group);
         }
         let held: Vec<EntryId> = held.iter().copied().map(EntryId).collect();
         let consumer = Consumer {
             id: ConsumerId(consumer.id),
-            holder: guest.id,
+            channel: guest.id,
             tag: ConsumerTag::new(tag),
             prefetch: consumer.prefetch,
             priority: consumer.priority,
@@ -175,12 +206,12 @@ impl Replication {
             cancel_notify: consumer.cancel_notify,
             paused: Pause::from_bits(consumer.paused),
         };
-        let mut after = After::default();
-        let taken = queue.take_back(self, &guest, consumer, &held, &mut after);
-        self.carry_out(queue, after);
+        let mut after = Deferred::default();
+        let taken = queue.reattach_consumer(self, &guest, consumer, &held, &mut after);
+        self.run_deferred(queue, after);
         match taken {
-            Ok(()) => Answer::Attached,
-            Err(fault) => Answer::Fault(WireFault::of(fault)),
+            Ok(()) => CallResponse::Attached,
+            Err(fault) => CallResponse::Error(WireError::of(fault)),
         }
     }
 }

@@ -2,37 +2,37 @@
 //! sent yet.
 
 use broker_core::metadata::QueueId;
-use broker_core::queue::{EntryId, HolderId, Settlement};
+use broker_core::queue::{ChannelId, EntryId, Settlement};
 use cluster::NodeId;
 use parking_lot::Mutex;
 
-use crate::queue::{After, Queue};
+use crate::queue::{Deferred, Queue};
 use crate::replication::Replication;
 use crate::replication::protocol::{Wire, WireSettlement};
-use crate::replication::rpc::Place;
+use crate::replication::rpc::Leader;
 
 /// Settlements that could not be sent to a leader yet. Bounded by the channels' unacknowledged
 /// deliveries.
 #[derive(Default)]
-pub(in crate::replication) struct Unsent(Mutex<Vec<UnsentSettle>>);
+pub(in crate::replication) struct UnsentSettlements(Mutex<Vec<UnsentSettlement>>);
 
-pub(in crate::replication) struct UnsentSettle {
+pub(in crate::replication) struct UnsentSettlement {
     pub(in crate::replication) queue: QueueId,
-    pub(super) holder: HolderId,
+    pub(super) channel: ChannelId,
     entries: Vec<EntryId>,
     pub(in crate::replication) how: Settlement,
 }
 
-impl Unsent {
-    pub(in crate::replication) fn forget(&self, which: impl Fn(&UnsentSettle) -> bool) {
+impl UnsentSettlements {
+    pub(in crate::replication) fn remove_where(&self, which: impl Fn(&UnsentSettlement) -> bool) {
         self.0.lock().retain(|settle| !which(settle));
     }
 
-    pub(super) fn of(&self, queue: QueueId, holder: HolderId) -> Vec<EntryId> {
+    pub(super) fn entries_of(&self, queue: QueueId, holder: ChannelId) -> Vec<EntryId> {
         let unsent = self.0.lock();
         let own = unsent
             .iter()
-            .filter(|settle| settle.queue == queue && settle.holder == holder);
+            .filter(|settle| settle.queue == queue && settle.channel == holder);
         own.flat_map(|settle| settle.entries.iter().copied())
             .collect()
     }
@@ -40,25 +40,25 @@ impl Unsent {
 
 impl Replication {
     /// Sends a settlement to the queue's leader. Returns `false` if it was kept to be sent later.
-    pub(crate) fn settle_away(
+    pub(crate) fn settle_remote(
         &self,
         queue: &Queue,
-        holder: HolderId,
+        holder: ChannelId,
         entries: &[EntryId],
         how: Settlement,
     ) -> bool {
-        let settle = UnsentSettle {
+        let settle = UnsentSettlement {
             queue: queue.id,
-            holder,
+            channel: holder,
             entries: entries.to_vec(),
             how,
         };
-        let unsent = &self.unsent.0;
+        let unsent = &self.unsent_settlements.0;
         let waits = unsent
             .lock()
             .iter()
-            .any(|waiting| waiting.queue == queue.id && waiting.holder == holder);
-        let is_sent = !waits && self.send_settle(queue, &settle);
+            .any(|waiting| waiting.queue == queue.id && waiting.channel == holder);
+        let is_sent = !waits && self.send_settlement(queue, &settle);
         if !is_sent {
             unsent.lock().push(settle);
         }
@@ -67,72 +67,75 @@ impl Replication {
 
     /// Sends a settlement to the queue's leader, if all consumers that the channel has on the queue
     /// are attached to it. Returns whether it was sent.
-    fn send_settle(&self, queue: &Queue, settle: &UnsentSettle) -> bool {
-        let Place::At(node) = self.place(queue) else {
+    fn send_settlement(&self, queue: &Queue, settle: &UnsentSettlement) -> bool {
+        let Leader::Remote(node) = self.queue_leader(queue) else {
             return false;
         };
-        if !self.are_at(node, queue, settle.holder) {
+        if !self.is_channel_attached_to(node, queue, settle.channel) {
             return false;
         }
-        self.say(
+        self.send_to(
             node,
             &Wire::Settle {
                 queue: queue.id.0,
-                holder: settle.holder.0,
+                channel_id: settle.channel.0,
                 entries: settle.entries.iter().map(|entry| entry.0).collect(),
                 how: WireSettlement::of(settle.how),
             },
         )
     }
 
-    pub(super) fn send_unsent(&self) {
-        let unsent = std::mem::take(&mut *self.unsent.0.lock());
+    pub(super) fn send_unsent_settlements(&self) {
+        let unsent = std::mem::take(&mut *self.unsent_settlements.0.lock());
         let mut left = Vec::new();
         for settle in unsent {
             let Some(queue) = self.queue(settle.queue) else {
                 continue;
             };
-            let sent = match self.place(&queue) {
-                Place::Here => {
-                    let is_here = self.are_at(self.me(), &queue, settle.holder);
+            let sent = match self.queue_leader(&queue) {
+                Leader::Local => {
+                    let is_here = self.is_channel_attached_to(self.me(), &queue, settle.channel);
                     if is_here {
-                        let mut after = After::default();
-                        queue.settle_here(
+                        let mut after = Deferred::default();
+                        queue.settle_local(
                             self,
-                            settle.holder,
+                            settle.channel,
                             &settle.entries,
                             settle.how,
                             &mut after,
                         );
-                        self.carry_out(&queue, after);
+                        self.run_deferred(&queue, after);
                     }
                     is_here
                 }
-                _ => self.send_settle(&queue, &settle),
+                _ => self.send_settlement(&queue, &settle),
             };
             if !sent {
                 left.push(settle);
             }
         }
         if !left.is_empty() {
-            let mut unsent = self.unsent.0.lock();
+            let mut unsent = self.unsent_settlements.0.lock();
             left.append(&mut unsent);
             *unsent = left;
         }
     }
 
     /// Returns whether all consumers that the channel has on the queue are attached to `node`.
-    fn are_at(&self, node: NodeId, queue: &Queue, holder: HolderId) -> bool {
-        let consumers = self.attachments.at_queue(queue.id, holder..=holder);
+    fn is_channel_attached_to(&self, node: NodeId, queue: &Queue, holder: ChannelId) -> bool {
+        let consumers = self.attachments.of_queue(queue.id, holder..=holder);
         let mut own = consumers
             .iter()
             .filter_map(|consumer| self.attachments.get(consumer));
-        own.all(|own| own.is_at(node))
+        own.all(|own| own.is_attached_to(node))
     }
 
     /// Returns whether there are unsent settlements for any queue that `which` selects.
-    pub(in crate::replication) fn has_unsent(&self, which: impl Fn(QueueId) -> bool) -> bool {
-        let unsent = self.unsent.0.lock();
+    pub(in crate::replication) fn has_unsent_settlements(
+        &self,
+        which: impl Fn(QueueId) -> bool,
+    ) -> bool {
+        let unsent = self.unsent_settlements.0.lock();
         unsent.iter().any(|settle| which(settle.queue))
     }
 }

@@ -17,21 +17,21 @@ use broker_core::refusal::Tenant;
 use bytes::Bytes;
 use storage::{Item, Location, StorageError, StreamId, Tier};
 
-use super::send::{Message, SnapshotError, newest_on_disk};
+use super::send::{SnapshotError, SnapshotMessage, newest_on_disk};
 use crate::base::clock;
 use crate::engine::{Engine, delayed};
 use crate::format::attributes::{Attributes, uncounted};
 use crate::format::batch;
-use crate::format::delivery_state::Counted;
+use crate::format::delivery_state::DeliveryState;
 use crate::format::ids::{ENTRY_ID_MAX, METADATA_STORE, first_id_after};
-use crate::format::message_ref::Content;
+use crate::format::message_ref::MessageRef;
 use crate::queue::{Queue, QueueState};
 use crate::replication::Replication;
 
-const NEWS_LOOK: Duration = Duration::from_millis(5);
+const DECLARATION_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Consecutive messages of one queue within one chunk.
-type Run = Result<Vec<Message>, SnapshotError>;
+type MessageRun = Result<Vec<SnapshotMessage>, SnapshotError>;
 
 pub(super) fn install_metadata(
     replication: &Replication,
@@ -44,14 +44,14 @@ pub(super) fn install_metadata(
         .put(&[(METADATA_STORE, index, blob)])?;
     let tenants_before = tenants(replication);
     replication.metadata.restore(blob)?;
-    replication.metadata.ask_again();
+    replication.metadata.on_snapshot_installed();
     forget_exchanges(replication);
-    replication.firehose.adjust(&replication.metadata.read());
+    replication.firehose.update(&replication.metadata.read());
     replication.refresh_nodes();
     let left = declare_missing(replication);
-    let next = replication.metadata.read().next_queue();
-    replication.heard_of_queues_below(next.0);
-    replication.forget_early_below(next);
+    let next = replication.metadata.read().next_queue_id();
+    replication.mark_queues_known_below(next.0);
+    replication.discard_early_batches_below(next);
     for queue in replication.all_queues() {
         if !left.contains(&queue.id) {
             replication.remove_queue(queue.id);
@@ -59,20 +59,20 @@ pub(super) fn install_metadata(
     }
     // Drop the stores of deleted queues whose declarations have not been replayed since the start.
     replication.drop_deleted_stores(replication.storage.segments().stores());
-    tell_tenants(replication, tenants_before);
+    update_tenants(replication, tenants_before);
     Ok(())
 }
 
 /// Drops the state that is kept by exchange name, for exchanges that may have been deleted in the
 /// changes that this node missed.
 fn forget_exchanges(replication: &Replication) {
-    replication.histories.forget_all();
+    replication.recent_histories.clear();
     let metadata = replication.metadata.read();
     replication
         .stats
         .traffic
         .exchanges
-        .forget_where(|vhost, name| {
+        .remove_where(|vhost, name| {
             let vhost = metadata.vhost(vhost).ok();
             vhost.and_then(|vhost| vhost.exchange(name)).is_none()
         });
@@ -89,10 +89,10 @@ fn tenants(replication: &Replication) -> HashSet<Tenant> {
 
 /// Closes the connections of deleted tenants, and updates the others, whose limits may have
 /// changed.
-fn tell_tenants(replication: &Replication, before: HashSet<Tenant>) {
+fn update_tenants(replication: &Replication, before: HashSet<Tenant>) {
     let now = tenants(replication);
     now.iter()
-        .for_each(|tenant| replication.in_hand_limits_changed(tenant));
+        .for_each(|tenant| replication.on_unacked_limit_changed(tenant));
     let gone = before.into_iter().filter(|tenant| !now.contains(tenant));
     let events = gone.map(|tenant| match tenant {
         Tenant::User(user) => MetadataEvent::UserDeleted { user },
@@ -127,10 +127,12 @@ fn declare_missing(replication: &Replication) -> HashSet<QueueId> {
     missing.sort_unstable_by_key(|queue| queue.id);
     let declared: Vec<_> = missing
         .into_iter()
-        .map(|queue| replication.declared(queue))
+        .map(|queue| replication.add_declared_queue(queue))
         .collect();
     // Run the queues only after all possible dead-letter targets exist.
-    declared.iter().for_each(|queue| replication.awake(queue));
+    declared
+        .iter()
+        .for_each(|queue| replication.activate_queue(queue));
     for record in known {
         if let Some(queue) = replication.queue(record.id) {
             replication.reconfigure(&queue, &record.settings);
@@ -149,25 +151,25 @@ pub(super) fn install_group(
     chunks: &mut dyn Iterator<Item = io::Result<Bytes>>,
 ) -> Result<(), SnapshotError> {
     let mut runs = chunks
-        .flat_map(|chunk| runs_of(chunk).unwrap_or_else(|error| vec![Err(error)]))
+        .flat_map(|chunk| decode_runs(chunk).unwrap_or_else(|error| vec![Err(error)]))
         .peekable();
     let mut installed = HashSet::new();
     while let Some(first) = runs.next().transpose()? {
         let id = QueueId(first[0].queue);
-        await_news(replication, id)?;
+        wait_for_declaration(replication, id)?;
         // The queue is missing only if it has been deleted.
         let Some(queue) = replication.queue(id) else {
             continue;
         };
-        let is_own = |run: &Run| !run.as_ref().is_ok_and(|run| run[0].queue != id.0);
+        let is_own = |run: &MessageRun| !run.as_ref().is_ok_and(|run| run[0].queue != id.0);
         let own = iter::once(Ok(first)).chain(iter::from_fn(|| runs.next_if(is_own)));
         install_queue(replication, &queue, index, own)?;
         installed.insert(id);
     }
     // Every queue that is not in the snapshot is empty, including those whose declarations have not
     // been replayed yet.
-    newest_on_disk(replication).map_or(Ok(()), |id| await_news(replication, id))?;
-    replication.forget_early(stream, index);
+    newest_on_disk(replication).map_or(Ok(()), |id| wait_for_declaration(replication, id))?;
+    replication.discard_early_batches(stream, index);
     let mut others = replication.queues_of(stream);
     others.retain(|queue| !installed.contains(&queue.id));
     others
@@ -176,9 +178,9 @@ pub(super) fn install_group(
 }
 
 /// Decodes a chunk and splits it by queue. No run is empty.
-fn runs_of(chunk: io::Result<Bytes>) -> Result<Vec<Run>, SnapshotError> {
-    let mut runs: Vec<Run> = Vec::new();
-    for message in postcard::from_bytes::<Vec<Message>>(&chunk?)? {
+fn decode_runs(chunk: io::Result<Bytes>) -> Result<Vec<MessageRun>, SnapshotError> {
+    let mut runs: Vec<MessageRun> = Vec::new();
+    for message in postcard::from_bytes::<Vec<SnapshotMessage>>(&chunk?)? {
         if message.entry > ENTRY_ID_MAX {
             return Err(SnapshotError::EntryId(message.entry));
         }
@@ -192,12 +194,12 @@ fn runs_of(chunk: io::Result<Bytes>) -> Result<Vec<Run>, SnapshotError> {
 
 /// Blocks until the queue's declaration has been applied. It comes through the metadata group and
 /// may arrive after the queue's messages.
-fn await_news(replication: &Replication, queue: QueueId) -> Result<(), SnapshotError> {
-    while !replication.knows_of(queue) {
-        if replication.is_ending.load(Ordering::Acquire) {
-            return Err(SnapshotError::Gone);
+fn wait_for_declaration(replication: &Replication, queue: QueueId) -> Result<(), SnapshotError> {
+    while !replication.is_known_queue(queue) {
+        if replication.is_shutting_down.load(Ordering::Acquire) {
+            return Err(SnapshotError::Stopping);
         }
-        std::thread::sleep(NEWS_LOOK);
+        std::thread::sleep(DECLARATION_POLL_INTERVAL);
     }
     Ok(())
 }
@@ -206,21 +208,21 @@ fn install_queue(
     replication: &Replication,
     queue: &Arc<Queue>,
     index: u64,
-    runs: impl Iterator<Item = Run>,
+    runs: impl Iterator<Item = MessageRun>,
 ) -> Result<(), SnapshotError> {
     let (store, segments) = (queue.store(), replication.storage.segments());
-    let mut successor = Successor {
+    let mut successor = QueueBuilder {
         engine: replication,
         queue,
         machine: QueueMachine::new(queue.kind, &replication.settings_of(queue), clock::now()),
-        counted: Vec::new(),
+        delivery_states: Vec::new(),
     };
     let checkpoint = segments.without_compaction(|| {
         for run in runs {
-            successor.take(&run?)?;
+            successor.add_messages(&run?)?;
         }
         segments.sync(&[store])?;
-        Ok::<_, SnapshotError>(queue.with_state(|state| successor.take_over(state, index)))
+        Ok::<_, SnapshotError>(queue.with_state(|state| successor.finish(state, index)))
     })?;
     replication
         .storage
@@ -237,23 +239,23 @@ fn install_queue(
 }
 
 /// Builds the state of a queue from a snapshot.
-struct Successor<'a> {
+struct QueueBuilder<'a> {
     engine: &'a Engine,
     queue: &'a Queue,
-    machine: QueueMachine<Content>,
+    machine: QueueMachine<MessageRef>,
     /// The delivery state of the messages that have been requeued or are being dead-lettered.
-    counted: Vec<(EntryId, Counted)>,
+    delivery_states: Vec<(EntryId, DeliveryState)>,
 }
 
-impl Successor<'_> {
+impl QueueBuilder<'_> {
     /// Adds messages, and writes those that are not in a segment yet to one. A copy in the journal
     /// is not enough, because entries before the snapshot are never replayed.
-    fn take(&mut self, messages: &[Message]) -> Result<(), StorageError> {
+    fn add_messages(&mut self, messages: &[SnapshotMessage]) -> Result<(), StorageError> {
         let queue = self.queue;
         let found: Vec<_> = queue.with_state(|state| {
             messages
                 .iter()
-                .map(|message| stored(state, message))
+                .map(|message| segment_location(state, message))
                 .collect()
         });
         let missing = messages.iter().zip(&found).filter(|(_, at)| at.is_none());
@@ -274,10 +276,10 @@ impl Successor<'_> {
             .map_while(|at| at.or_else(|| written.next()));
         for (message, place) in messages.iter().zip(places) {
             self.machine
-                .restore(entry_of(queue, message, Content::Stored(place)));
-            let counted = message.counted();
-            if counted != Counted::default() {
-                self.counted.push((EntryId(message.entry), counted));
+                .restore(entry_of(queue, message, MessageRef::Stored(place)));
+            let counted = message.delivery_state();
+            if counted != DeliveryState::default() {
+                self.delivery_states.push((EntryId(message.entry), counted));
             }
         }
         Ok(())
@@ -285,16 +287,16 @@ impl Successor<'_> {
 
     /// Replaces the queue's state, and frees the messages that only the old state had. Returns the
     /// checkpoint of the new state.
-    fn take_over(self, state: &mut QueueState, index: u64) -> Vec<u8> {
+    fn finish(self, state: &mut QueueState, index: u64) -> Vec<u8> {
         // Keep the record of removed messages, because their bytes are still in the segments.
-        let mut ledger = state.ledger.dead_only();
+        let mut ledger = state.checkpoint.removed_only();
         for old in state.machine.live_from(EntryId(0)) {
-            state.memory.leaves(&old.content);
+            state.memory.remove(&old.content);
             let new = self.machine.entry(old.id);
-            if let Some((tier, place)) = old.content.place()
-                && new.is_none_or(|new| new.content.place() != Some((tier, place)))
+            if let Some((tier, place)) = old.content.segment_location()
+                && new.is_none_or(|new| new.content.segment_location() != Some((tier, place)))
             {
-                ledger.ended(old.id, tier == Tier::Durable);
+                ledger.record_removal(old.id, tier == Tier::Durable);
                 self.engine
                     .storage
                     .tier(tier)
@@ -303,46 +305,46 @@ impl Successor<'_> {
         }
         let mut floor = first_id_after(index);
         for new in self.machine.live_from(EntryId(0)) {
-            ledger.lives(new.id);
+            ledger.mark_live(new.id);
             floor = floor.min(new.id.0);
         }
-        for (id, counted) in self.counted {
-            ledger.returned(id, counted);
+        for (id, counted) in self.delivery_states {
+            ledger.record_return(id, counted);
         }
         let mut checkpoint = Vec::new();
         ledger.write(floor, &mut checkpoint);
-        state.ledger = ledger;
-        state.replace(self.machine);
+        state.checkpoint = ledger;
+        state.replace_machine(self.machine);
         checkpoint
     }
 }
 
 /// Returns the message's location in the queue's durable segments, if it is stored there.
-fn stored(state: &QueueState, message: &Message) -> Option<Location> {
+fn segment_location(state: &QueueState, message: &SnapshotMessage) -> Option<Location> {
     match *state.machine.entry(EntryId(message.entry))?.content {
-        Content::Stored(place) => Some(place),
-        Content::Resident { .. } | Content::Paged(_) => None,
+        MessageRef::Stored(place) => Some(place),
+        MessageRef::Resident { .. } | MessageRef::Paged(_) => None,
     }
 }
 
-fn counted_bytes(queue: &Queue, message: &Message) -> u32 {
+fn logical_bytes(queue: &Queue, message: &SnapshotMessage) -> u32 {
     queue.logical_bytes(batch::blob_lengths(&message.blob).unwrap_or_default())
 }
 
-fn attributes_of(queue: &Queue, message: &Message) -> Attributes {
+fn attributes_of(queue: &Queue, message: &SnapshotMessage) -> Attributes {
     Attributes {
-        uncounted_bytes: uncounted(message.blob.len(), counted_bytes(queue, message)),
+        uncounted_bytes: uncounted(message.blob.len(), logical_bytes(queue, message)),
         expires_at: message.expires_at.map(Timestamp),
         priority: Some(message.priority),
     }
 }
 
-fn entry_of(queue: &Queue, message: &Message, content: Content) -> Entry<Content> {
-    let counted = message.counted();
+fn entry_of(queue: &Queue, message: &SnapshotMessage, content: MessageRef) -> Entry<MessageRef> {
+    let counted = message.delivery_state();
     Entry {
         id: EntryId(message.entry),
         content,
-        bytes: counted_bytes(queue, message),
+        bytes: logical_bytes(queue, message),
         priority: Some(message.priority),
         persistent: message.persistent,
         expires_at: message.expires_at.map(Timestamp),
@@ -358,16 +360,16 @@ mod tests {
     #[test]
     fn a_snapshot_with_an_impossible_message_id_is_refused() {
         let read = |entry| {
-            let message = Message {
+            let message = SnapshotMessage {
                 queue: 1,
                 entry,
                 priority: 0,
                 persistent: true,
                 expires_at: None,
-                counted: Vec::new(),
+                delivery_state: Vec::new(),
                 blob: Bytes::new(),
             };
-            runs_of(Ok(postcard::to_stdvec(&vec![message]).unwrap().into()))
+            decode_runs(Ok(postcard::to_stdvec(&vec![message]).unwrap().into()))
         };
         assert!(read(ENTRY_ID_MAX).is_ok());
         assert!(matches!(read(u64::MAX), Err(SnapshotError::EntryId(_))));

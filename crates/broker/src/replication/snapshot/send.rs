@@ -11,14 +11,14 @@ use broker_core::queue::{EntryId, EntryState, EntryView};
 use bytes::Bytes;
 use cluster::{Scratch, SnapshotMachine};
 use serde::{Deserialize, Serialize};
-use storage::{Run, StorageError, Tier};
+use storage::{SegmentBuffer, StorageError, Tier};
 use thiserror::Error;
 
 use super::install::{install_group, install_metadata};
 use crate::base::error::OpenError;
-use crate::format::delivery_state::{Counted, Standing};
+use crate::format::delivery_state::{DeliveryState, RequeueState};
 use crate::format::ids::group_of;
-use crate::format::message_ref::Content;
+use crate::format::message_ref::MessageRef;
 use crate::queue::Queue;
 use crate::replication::Replication;
 use crate::replication::metadata_group::ReplicatedMetadata;
@@ -27,13 +27,13 @@ use crate::replication::queue_group::ReplicatedGroup;
 /// The number of message bytes at which a chunk is sent.
 const CHUNK_BYTES: usize = 1 << 20;
 /// The number of messages read each time the queue's lock is taken.
-const SLICE: usize = 500;
+const MESSAGES_PER_LOCK: usize = 500;
 
 /// Why a snapshot could not be created or installed.
 #[derive(Debug, Error)]
 pub(crate) enum SnapshotError {
     #[error("the node is stopping")]
-    Gone,
+    Stopping,
     #[error("failed to read the snapshot received from another member: {0}")]
     Spool(#[from] io::Error),
     #[error(transparent)]
@@ -49,24 +49,24 @@ pub(crate) enum SnapshotError {
     #[error(
         "cannot send a snapshot yet: this node has messages for queues whose declarations it has not received"
     )]
-    Early,
+    UndeclaredQueues,
 }
 
 #[derive(Serialize, Deserialize)]
-pub(super) struct Message {
+pub(super) struct SnapshotMessage {
     pub(in crate::replication) queue: u64,
     pub(in crate::replication) entry: u64,
     pub(in crate::replication) priority: u8,
     pub(in crate::replication) persistent: bool,
     pub(super) expires_at: Option<u64>,
     /// The delivery state, encoded as in `format::delivery_state`.
-    pub(super) counted: Vec<u8>,
+    pub(super) delivery_state: Vec<u8>,
     pub(in crate::replication) blob: Bytes,
 }
 
-impl Message {
-    pub(super) fn counted(&self) -> Counted {
-        Counted::read(&self.counted).unwrap_or_default()
+impl SnapshotMessage {
+    pub(super) fn delivery_state(&self) -> DeliveryState {
+        DeliveryState::read(&self.delivery_state).unwrap_or_default()
     }
 }
 
@@ -74,7 +74,7 @@ impl SnapshotMachine for ReplicatedMetadata {
     type Error = SnapshotError;
 
     fn snapshot(&self, chunk: &mut dyn FnMut(Bytes) -> bool) -> Result<u64, SnapshotError> {
-        let replication = self.replication().ok_or(SnapshotError::Gone)?;
+        let replication = self.replication().ok_or(SnapshotError::Stopping)?;
         let mut blob = Vec::new();
         let index = replication.metadata.checkpoint(&mut blob);
         chunk(blob.into());
@@ -86,7 +86,7 @@ impl SnapshotMachine for ReplicatedMetadata {
         index: u64,
         chunks: &mut dyn Iterator<Item = io::Result<Bytes>>,
     ) -> Result<(), SnapshotError> {
-        let replication = self.replication().ok_or(SnapshotError::Gone)?;
+        let replication = self.replication().ok_or(SnapshotError::Stopping)?;
         let blob = chunks.next().ok_or(SnapshotError::Empty)??;
         install_metadata(&replication, index, &blob)
     }
@@ -96,25 +96,25 @@ impl SnapshotMachine for ReplicatedGroup {
     type Error = SnapshotError;
 
     fn snapshot(&self, chunk: &mut dyn FnMut(Bytes) -> bool) -> Result<u64, SnapshotError> {
-        let replication = self.replication().ok_or(SnapshotError::Gone)?;
+        let replication = self.replication().ok_or(SnapshotError::Stopping)?;
 
         let knows_all =
-            newest_on_disk(&replication).is_none_or(|queue| replication.knows_of(queue));
-        if !knows_all || replication.has_early(self.stream()) {
-            return Err(SnapshotError::Early);
+            newest_on_disk(&replication).is_none_or(|queue| replication.is_known_queue(queue));
+        if !knows_all || replication.has_early_batches(self.stream()) {
+            return Err(SnapshotError::UndeclaredQueues);
         }
-        let mut out = Outgoing::default();
+        let mut out = ChunkWriter::default();
         for queue in replication.queues_of(self.stream()) {
-            queue.mark_again(&replication);
+            queue.log_watermark_again(&replication);
             let mut from = 0;
             loop {
-                let slice = slice_of(&queue, from);
+                let slice = next_messages(&queue, from);
                 let Some((last, _)) = slice.last() else { break };
                 from = last.entry + 1;
                 let mut ahead = None;
                 for message in slice
                     .into_iter()
-                    .filter_map(|one| loaded(&replication, &queue, one, &mut ahead))
+                    .filter_map(|one| load_message(&replication, &queue, one, &mut ahead))
                 {
                     if !out.add(message, chunk)? {
                         return Ok(0);
@@ -128,7 +128,7 @@ impl SnapshotMachine for ReplicatedGroup {
         // that the majority lacks.
         group_of(self.stream())
             .into_iter()
-            .for_each(|group| replication.groups.await_ends(group));
+            .for_each(|group| replication.groups.wait_for_removals(group));
         Ok(0)
     }
 
@@ -142,7 +142,7 @@ impl SnapshotMachine for ReplicatedGroup {
         index: u64,
         chunks: &mut dyn Iterator<Item = io::Result<Bytes>>,
     ) -> Result<(), SnapshotError> {
-        let replication = self.replication().ok_or(SnapshotError::Gone)?;
+        let replication = self.replication().ok_or(SnapshotError::Stopping)?;
         install_group(&replication, self.stream(), index, chunks)
     }
 }
@@ -160,15 +160,15 @@ pub(super) fn newest_on_disk(replication: &Replication) -> Option<QueueId> {
 }
 
 #[derive(Default)]
-struct Outgoing {
-    messages: Vec<Message>,
+struct ChunkWriter {
+    messages: Vec<SnapshotMessage>,
     bytes: usize,
 }
 
-impl Outgoing {
+impl ChunkWriter {
     fn add(
         &mut self,
-        message: Message,
+        message: SnapshotMessage,
         chunk: &mut dyn FnMut(Bytes) -> bool,
     ) -> Result<bool, SnapshotError> {
         self.bytes += message.blob.len();
@@ -188,17 +188,20 @@ impl Outgoing {
 }
 
 /// Returns the next live messages of a queue, starting at id `from`, without loading their bytes.
-fn slice_of(queue: &Queue, from: u64) -> Vec<(Message, Content)> {
+fn next_messages(queue: &Queue, from: u64) -> Vec<(SnapshotMessage, MessageRef)> {
     queue.with_state(|state| {
-        let live = state.machine.live_from(EntryId(from)).take(SLICE);
+        let live = state
+            .machine
+            .live_from(EntryId(from))
+            .take(MESSAGES_PER_LOCK);
         live.map(|entry| {
-            let message = Message {
+            let message = SnapshotMessage {
                 queue: queue.id.0,
                 entry: entry.id.0,
                 priority: entry.priority,
                 persistent: entry.persistent,
                 expires_at: entry.expires_at.map(|at| at.0),
-                counted: counted_of(&entry),
+                delivery_state: encode_delivery_state(&entry),
                 blob: Bytes::new(),
             };
             (message, entry.content.into_owned())
@@ -209,42 +212,42 @@ fn slice_of(queue: &Queue, from: u64) -> Vec<(Message, Content)> {
 
 /// Loads the bytes of a message. Returns `None` if the message has been removed in the meantime, or
 /// if it cannot be read, which has already been logged.
-fn loaded(
+fn load_message(
     replication: &Replication,
     queue: &Queue,
-    (message, content): (Message, Content),
-    ahead: &mut Option<Run>,
-) -> Option<Message> {
+    (message, content): (SnapshotMessage, MessageRef),
+    ahead: &mut Option<SegmentBuffer>,
+) -> Option<SnapshotMessage> {
     // A compaction may have moved the message. Retry under the queue's lock, which keeps it in
     // place.
     let again = || {
         queue.with_state(|state| {
             let entry = state.machine.entry(EntryId(message.entry))?;
-            replication.load(queue.store(), &entry.content)
+            replication.load_blob(queue.store(), &entry.content)
         })
     };
     let read = match &content {
-        Content::Stored(place) => {
+        MessageRef::Stored(place) => {
             replication.read_ahead(queue.store(), Tier::Durable, place, ahead)
         }
-        content => replication.load(queue.store(), content),
+        content => replication.load_blob(queue.store(), content),
     };
     let blob = read.or_else(again)?.bytes();
-    Some(Message { blob, ..message })
+    Some(SnapshotMessage { blob, ..message })
 }
 
 /// Encodes the delivery state of a message. Which consumer holds it is left out, because only the
 /// leader tracks that.
-fn counted_of(entry: &EntryView<'_, Content>) -> Vec<u8> {
+fn encode_delivery_state(entry: &EntryView<'_, MessageRef>) -> Vec<u8> {
     let standing = match entry.state {
-        EntryState::Delayed { until } => Standing::HeldBack(until),
-        EntryState::DeadLettering { reason } => Standing::Dead(reason),
-        _ => Standing::InLine,
+        EntryState::Delayed { until } => RequeueState::Delayed(until),
+        EntryState::DeadLettering { reason } => RequeueState::DeadLetterPending(reason),
+        _ => RequeueState::Ready,
     };
-    let counted = Counted {
+    let counted = DeliveryState {
         delivery_count: entry.delivery_count,
         acquired_count: entry.acquired_count,
-        standing,
+        requeue_state: standing,
     };
     let mut bytes = Vec::new();
     counted.put(&mut bytes);

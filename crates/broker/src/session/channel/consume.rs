@@ -6,13 +6,13 @@ use std::sync::atomic::Ordering;
 use amqp::Table;
 use broker_core::arguments::ConsumerArguments;
 use broker_core::permission::Operation;
-use broker_core::queue::{Consumer, ConsumerId, Pause, QueueFault};
+use broker_core::queue::{Consumer, ConsumerId, Pause, QueueError};
 use broker_core::{ConsumerTag, QueueName, Refusal};
 
 use super::Channel;
 use crate::base::generated_name;
 use crate::engine::direct_reply::ReplyName;
-use crate::queue::{After, Queue};
+use crate::queue::{Deferred, Queue};
 use crate::replication::rpc::CallError;
 
 /// The arguments of `basic.consume`.
@@ -38,7 +38,7 @@ impl Channel {
     // rabbitmq: a global limit is applied per consumer.
     pub fn qos(&mut self, prefetch_size: u32, prefetch_count: u16) -> Result<(), Refusal> {
         self.prefetch.set(prefetch_size, prefetch_count)?;
-        self.holder
+        self.state
             .facts
             .prefetch
             .store(prefetch_count, Ordering::Relaxed);
@@ -52,8 +52,8 @@ impl Channel {
     /// Access is refused, the queue is missing, locked or in exclusive use, the tag is in use, or
     /// an argument is invalid.
     pub async fn consume(&mut self, consume: Consume) -> Result<ConsumerTag, Refusal> {
-        self.settle_down().await;
-        let queue = self.named(consume.queue)?;
+        self.flush_and_wait().await;
+        let queue = self.resolve_queue_name(consume.queue)?;
         let tag = match consume.consumer_tag.as_str().is_empty() {
             true => generated_name::consumer_tag(),
             false => consume.consumer_tag,
@@ -76,16 +76,16 @@ impl Channel {
                 queue: queue.as_str(),
             },
         )?;
-        if self.is_open_reply_name(&queue) {
+        if self.is_active_reply_name(&queue) {
             let vhost = self.vhost();
             return Err(Refusal::VolatileQueueConsume { queue, vhost });
         }
-        self.node.check_consumer_limit(&self.holder.session)?;
-        let record = self.open_queue(&queue)?;
+        self.node.check_consumer_limit(&self.state.connection)?;
+        let record = self.accessible_queue(&queue)?;
         let arguments =
             ConsumerArguments::parse(&consume.arguments, record.kind, &record.name, &record.vhost)?;
-        let queue = self.live(&record)?;
-        self.mark_first(&queue).await;
+        let queue = self.live_queue(&record)?;
+        self.await_delivery_watermark(&queue).await;
         let id = ConsumerId(self.node.next_id());
         let mut paused = Pause::WINDOW;
         if !self.flowing {
@@ -93,29 +93,30 @@ impl Channel {
         }
         let consumer = Consumer {
             id,
-            holder: self.holder.id,
+            channel: self.state.id,
             tag: tag.clone(),
             prefetch: self.prefetch.count(),
             priority: arguments.priority,
             exclusive: consume.exclusive,
             no_ack: consume.no_ack,
             timeout_ms: arguments.timeout_ms,
-            cancel_notify: self.holder.session.cancel_notify,
+            cancel_notify: self.state.connection.cancel_notify,
             paused,
         };
-        self.holder
+        self.state
             .deliveries
             .lock()
-            .touch(queue.id, |id| self.node.has_queue(id));
-        self.holder.session.flow.note_consumes();
-        let mut after = After::default();
+            .record_queue(queue.id, |id| self.node.has_queue(id));
+        self.state.connection.flow.set_consumes();
+        let mut after = Deferred::default();
         self.node
-            .attach(&queue, &self.holder, consumer, &mut after)
+            .attach(&queue, &self.state, consumer, &mut after)
             .await
             .map_err(|error| call_refusal(error, &queue))?;
-        self.node.carry_out(&queue, after);
+        self.node.run_deferred(&queue, after);
         if !consume.arguments.is_empty() {
-            self.node.note_arguments(&queue, id, consume.arguments);
+            self.node
+                .set_consumer_arguments(&queue, id, consume.arguments);
         }
         self.consumers.insert(tag.clone(), (queue, id));
         Ok(tag)
@@ -123,12 +124,12 @@ impl Channel {
 
     /// Waits until the queue's delivery watermark is in the log. A durable queue must log that it
     /// has deliveries before it makes the first one.
-    pub(super) async fn mark_first(&mut self, queue: &Queue) {
-        if let Some(group) = queue.wants_first_mark(&self.node) {
+    pub(super) async fn await_delivery_watermark(&mut self, queue: &Queue) {
+        if let Some(group) = queue.needs_first_watermark(&self.node) {
             self.node
                 .groups
-                .barrier(group, &self.node.pressure, &self.holder);
-            self.settle_down().await;
+                .channel_barrier(group, &self.node.write_backlog, &self.state);
+            self.flush_and_wait().await;
         }
     }
 
@@ -141,8 +142,8 @@ impl Channel {
         if self.reply_consumer.is_some() {
             return Err(Refusal::ReplyConsumerExists);
         }
-        let node = self.node.core_node();
-        let name = self.node.replies.open(node, &self.holder, &tag);
+        let node = self.node.node_id();
+        let name = self.node.direct_replies.register(node, &self.state, &tag);
         self.reply_consumer = Some((tag.clone(), name));
         Ok(tag)
     }
@@ -150,15 +151,15 @@ impl Channel {
     /// Cancels the direct reply consumer, if any. Later replies are dropped.
     pub(super) fn stop_replies(&mut self) {
         if let Some((_, name)) = self.reply_consumer.take() {
-            self.node.replies.close(&name);
+            self.node.direct_replies.unregister(&name);
         }
     }
 
     /// Starts deliveries to a consumer that [`Channel::consume`] has created.
     pub fn start_consumer(&mut self, tag: &ConsumerTag) {
         if let Some((queue, consumer)) = self.consumers.get(tag) {
-            let session = &self.holder.session;
-            session.wait_for_room(queue.id, *consumer);
+            let session = &self.state.connection;
+            session.wait_for_outbox(queue.id, *consumer);
             self.node.resume_waiting(session);
         }
     }
@@ -166,7 +167,7 @@ impl Channel {
     /// Handles `basic.cancel`. The consumer's unacked deliveries stay with the channel. An unknown
     /// tag is not an error.
     pub async fn cancel(&mut self, tag: &str) {
-        self.settle_down().await;
+        self.flush_and_wait().await;
         if self
             .reply_consumer
             .as_ref()
@@ -178,17 +179,17 @@ impl Channel {
             return;
         };
         self.node.await_deliveries(&queue, consumer).await;
-        self.node.stop_waiting(&self.holder, consumer);
-        let mut after = After::default();
+        self.node.remove_quota_waiter(&self.state, consumer);
+        let mut after = Deferred::default();
         self.node.remove_consumer(&queue, consumer, &mut after);
-        if let Some(deletion) = self.node.carry_out(&queue, after) {
+        if let Some(deletion) = self.node.run_deferred(&queue, after) {
             let _ = deletion.await;
         }
     }
 
     /// Cancels the consumers of queues that the user may no longer read, and notifies the client.
     // rabbitmq: update-secret
-    pub async fn drop_unreadable(&mut self) {
+    pub async fn cancel_unauthorized_consumers(&mut self) {
         let may_read = |queue: &Queue| {
             let queue = queue.name.as_str();
             let read = Operation::QueueRead { queue };
@@ -202,33 +203,33 @@ impl Channel {
             .collect();
         for tag in lost {
             self.cancel(tag.as_str()).await;
-            self.holder.consumer_cancelled(&tag);
+            self.state.consumer_cancelled(&tag);
         }
     }
 }
 
 pub(super) fn call_refusal(error: CallError, queue: &Arc<Queue>) -> Refusal {
     match error {
-        CallError::Fault(fault) => refusal(fault, queue),
+        CallError::Queue(fault) => queue_refusal(fault, queue),
         CallError::Refused(refusal) => refusal,
     }
 }
 
 /// Converts a queue's error to a refusal, adding the queue and vhost names that the state machine
 /// does not know.
-pub(super) fn refusal(fault: QueueFault, queue: &Arc<Queue>) -> Refusal {
+pub(super) fn queue_refusal(fault: QueueError, queue: &Arc<Queue>) -> Refusal {
     let (name, vhost) = (queue.name.clone(), queue.vhost.clone());
     match fault {
-        QueueFault::ExclusiveUse => Refusal::ExclusiveUse { queue: name, vhost },
-        QueueFault::SingleActiveConsumerGet => {
+        QueueError::ExclusiveUse => Refusal::ExclusiveUse { queue: name, vhost },
+        QueueError::SingleActiveConsumerGet => {
             Refusal::SingleActiveConsumerGet { queue: name, vhost }
         }
-        QueueFault::TooManyConsumers => Refusal::TableFull {
+        QueueError::TooManyConsumers => Refusal::TableFull {
             what: "per-queue consumer".into(),
             limit: broker_core::queue::CONSUMERS_PER_QUEUE_MAX as u64,
         },
-        QueueFault::BeingDeleted => Refusal::QueueNotFound { queue: name, vhost },
-        QueueFault::ConsumerExists => Refusal::Broken {
+        QueueError::BeingDeleted => Refusal::QueueNotFound { queue: name, vhost },
+        QueueError::ConsumerExists => Refusal::Broken {
             what: "duplicate consumer id; this is a bug, please report it".into(),
         },
     }

@@ -4,21 +4,21 @@ use broker_core::permission::Operation;
 use broker_core::{QueueName, Refusal};
 
 use super::Channel;
-use super::consume::{call_refusal, refusal};
+use super::consume::{call_refusal, queue_refusal};
 use crate::client::trace::TraceCopy;
 use crate::engine::firehose;
 use crate::format::batch::Blob;
 use crate::format::message_ref::LoadedBlob;
 use crate::format::message_view::MessageView;
-use crate::queue::deliver::shown_properties;
+use crate::queue::deliver::delivery_properties;
 use crate::queue::get::Fetched;
-use crate::queue::{After, Queue};
-use crate::replication::proxy::queue_ops::RemoteGot;
+use crate::queue::{Deferred, Queue};
+use crate::replication::proxy::queue_ops::RemoteFetched;
 use crate::stats::traffic::QueueTraffic;
 
 /// A message returned by `basic.get`.
 #[derive(Debug)]
-pub struct GotMessage {
+pub struct GetResponse {
     /// The delivery tag on its channel.
     pub delivery_tag: u64,
     /// Whether the message has been delivered before.
@@ -29,7 +29,7 @@ pub struct GotMessage {
     properties: Option<Vec<u8>>,
 }
 
-impl GotMessage {
+impl GetResponse {
     /// Calls `f` with the message. Returns `None` if the stored message is damaged.
     pub fn with_view<R>(&self, f: impl FnOnce(MessageView<'_>) -> R) -> Option<R> {
         let blob: Blob<'_> = self.loaded.blob()?;
@@ -50,107 +50,113 @@ impl Channel {
         &mut self,
         queue: QueueName,
         no_ack: bool,
-    ) -> Result<Option<GotMessage>, Refusal> {
-        self.settle_down().await;
-        let queue = self.named(queue)?;
+    ) -> Result<Option<GetResponse>, Refusal> {
+        self.flush_and_wait().await;
+        let queue = self.resolve_queue_name(queue)?;
         self.access.check(
             &self.node,
             &Operation::QueueRead {
                 queue: queue.as_str(),
             },
         )?;
-        if self.is_open_reply_name(&queue) {
+        if self.is_active_reply_name(&queue) {
             let vhost = self.vhost();
             return Err(Refusal::VolatileQueueGet { queue, vhost });
         }
-        let queue = self.live(&*self.open_queue(&queue)?)?;
+        let queue = self.live_queue(&*self.accessible_queue(&queue)?)?;
         // Skip this for an empty replicated queue, or polling clients would keep the log busy.
-        if !queue.lane.is_replicated() || queue.counts().ready > 0 {
-            self.mark_first(&queue).await;
+        if !queue.driver.is_replicated() || queue.counts().ready > 0 {
+            self.await_delivery_watermark(&queue).await;
         }
         // Released on return. By then the message is counted as unacked, or there is none.
-        let _place = self.node.engine.fetching(&self.holder, no_ack)?;
-        if self.node.is_away(&queue) || self.node.withholds(queue.lane) {
-            let got = self.node.get_away(&queue, &self.holder, no_ack).await;
+        let _place = self.node.engine.reserve_quota(&self.state, no_ack)?;
+        if self.node.is_remote(&queue) || self.node.is_fenced(queue.driver) {
+            let got = self.node.get_remote(&queue, &self.state, no_ack).await;
             if let Some(got) = got.map_err(|error| call_refusal(error, &queue))? {
-                return Ok(got.map(|got| self.got_away(&queue, got, no_ack)));
+                return Ok(got.map(|got| self.record_remote_get(&queue, got, no_ack)));
             }
         }
         queue.touch();
-        self.holder.session.flow.note_consumes();
-        let mut after = After::default();
-        let got = queue.get(&self.node, &self.holder, no_ack, &mut after);
-        self.node.carry_out(&queue, after);
-        let Some(Fetched { got, loaded }) = got.map_err(|fault| refusal(fault, &queue))? else {
+        self.state.connection.flow.set_consumes();
+        let mut after = Deferred::default();
+        let got = queue.get(&self.node, &self.state, no_ack, &mut after);
+        self.node.run_deferred(&queue, after);
+        let Some(Fetched { got, loaded }) = got.map_err(|fault| queue_refusal(fault, &queue))?
+        else {
             let empty = QueueTraffic {
                 get_empty: 1,
                 ..QueueTraffic::default()
             };
-            self.holder.deliveries.lock().taken.add(queue.id, empty);
+            self.state.deliveries.lock().stats.add(queue.id, empty);
             return Ok(None);
         };
         let delivery = got.delivery;
         let properties = loaded
             .blob()
-            .and_then(|blob| shown_properties(queue.kind, &delivery, &blob));
-        let mut deliveries = self.holder.deliveries.lock();
-        deliveries.got(queue.id, no_ack, delivery.redelivered);
+            .and_then(|blob| delivery_properties(queue.kind, &delivery, &blob));
+        let mut deliveries = self.state.deliveries.lock();
+        deliveries.record_get(queue.id, no_ack, delivery.redelivered);
         let delivery_tag = match no_ack {
-            true => deliveries.unacked.pass().0,
+            true => deliveries.unacked.next_tag().0,
             false => {
-                deliveries.touch(queue.id, |id| self.node.has_queue(id));
+                deliveries.record_queue(queue.id, |id| self.node.has_queue(id));
                 deliveries.unacked.push(queue.id, delivery.entry, None).0
             }
         };
         drop(deliveries);
         if no_ack {
-            self.node.taken_for_good(&queue, delivery.entry);
+            self.node.record_no_ack_delivery(&queue, delivery.entry);
         }
-        let got = GotMessage {
+        let got = GetResponse {
             delivery_tag,
             redelivered: delivery.redelivered,
             message_count: u32::try_from(got.ready_left).unwrap_or(u32::MAX),
             loaded,
             properties,
         };
-        self.tell_taken(&queue, &got);
+        self.trace_get(&queue, &got);
         Ok(Some(got))
     }
 
     /// Records the delivery of a message that was fetched from a remote queue.
-    fn got_away(&mut self, queue: &Queue, got: RemoteGot, no_ack: bool) -> GotMessage {
-        let RemoteGot {
+    fn record_remote_get(
+        &mut self,
+        queue: &Queue,
+        got: RemoteFetched,
+        no_ack: bool,
+    ) -> GetResponse {
+        let RemoteFetched {
             entry,
             redelivered,
             ready_left,
             message,
         } = got;
-        let mut deliveries = self.holder.deliveries.lock();
-        deliveries.got(queue.id, no_ack, redelivered);
-        deliveries.touch(queue.id, |id| self.node.has_queue(id));
+        let mut deliveries = self.state.deliveries.lock();
+        deliveries.record_get(queue.id, no_ack, redelivered);
+        deliveries.record_queue(queue.id, |id| self.node.has_queue(id));
         let delivery_tag = match no_ack {
-            true => deliveries.unacked.pass().0,
+            true => deliveries.unacked.next_tag().0,
             false => deliveries.unacked.push(queue.id, entry, None).0,
         };
         drop(deliveries);
         if no_ack {
-            self.node.taken_for_good(queue, entry);
+            self.node.record_no_ack_delivery(queue, entry);
         }
-        let got = GotMessage {
+        let got = GetResponse {
             delivery_tag,
             redelivered,
             message_count: u32::try_from(ready_left).unwrap_or(u32::MAX),
             loaded: message,
             properties: None,
         };
-        self.tell_taken(queue, &got);
+        self.trace_get(queue, &got);
         got
     }
 
     /// Publishes a firehose copy of a fetched message, if its vhost is traced.
-    fn tell_taken(&self, queue: &Queue, got: &GotMessage) {
-        let (node, holder) = (&self.node, &self.holder);
-        if !node.firehose.runs_in(&queue.vhost) {
+    fn trace_get(&self, queue: &Queue, got: &GetResponse) {
+        let (node, holder) = (&self.node, &self.state);
+        if !node.firehose.is_tracing(&queue.vhost) {
             return;
         }
         let name = queue.name.as_str();

@@ -9,14 +9,14 @@ use broker_core::{ExchangeName, Millis, Refusal, Timestamp, expiration};
 
 use super::Channel;
 use super::publish::Publish;
-use super::publish_batch::RUN_BODY_BYTES_MAX;
+use super::publish_batch::BATCHED_BODY_BYTES_MAX;
 use crate::engine::direct_reply::REPLY_QUEUE;
 use crate::engine::route::Route;
 use crate::format::batch::{EntryMeta, NewMessage};
 use crate::format::routing_key::RoutingKey;
-use crate::log::republish_progress::Progress;
+use crate::log::republish_progress::RepublishProgress;
 use crate::queue::Queue;
-use crate::session::control_exchange::Door;
+use crate::session::control_exchange::ControlExchange;
 use crate::session::node::Node;
 
 impl Channel {
@@ -26,7 +26,7 @@ impl Channel {
         &mut self,
         publish: &Publish<'_>,
         is_cut_off: bool,
-    ) -> Result<Prepared, Refusal> {
+    ) -> Result<PreparedPublish, Refusal> {
         let properties = Properties::trusted(publish.properties);
         self.access.check_publish(
             &self.node,
@@ -36,13 +36,13 @@ impl Channel {
         )?;
         self.access.check_size(publish.body.len())?;
         let scan = properties.scan();
-        let door = Door::of(publish.exchange);
+        let door = ControlExchange::of(publish.exchange);
         let escaped_key = self.check_key(publish.routing_key)?;
         let route = match door.is_some() {
             true => Ok(Arc::default()),
             false => self.routes.route(
                 &self.node,
-                &self.holder.session.options.vhost,
+                &self.state.connection.options.vhost,
                 publish.exchange,
                 publish.routing_key,
                 properties,
@@ -61,18 +61,18 @@ impl Channel {
             self.access.check_user_id(&self.node, claimed)?;
         }
         if let Some(door) = door {
-            let taken = door.publish(&self.node, &self.holder, publish)?;
-            return Ok(Prepared {
-                is_taken: taken,
-                ..Prepared::default()
+            let taken = door.publish(&self.node, &self.state, publish)?;
+            return Ok(PreparedPublish {
+                counts_as_routed: taken,
+                ..PreparedPublish::default()
             });
         }
-        Ok(Prepared {
+        Ok(PreparedPublish {
             persistent: scan.delivery_mode == Some(2),
             priority: scan.priority,
             expiration,
-            is_unsure: is_cut_off && !names_its_queue(publish, &route),
-            is_taken: route.has_replies(),
+            route_may_be_stale: is_cut_off && !targets_queue_by_name(publish, &route),
+            counts_as_routed: route.has_replies(),
             route,
             escaped_key,
             histories: self.routes.take_histories(),
@@ -123,7 +123,7 @@ impl Channel {
 
 /// Returns whether a publish addresses one queue by name and has found it. No declaration or
 /// binding can add a target to such a route.
-fn names_its_queue(publish: &Publish<'_>, route: &Route) -> bool {
+fn targets_queue_by_name(publish: &Publish<'_>, route: &Route) -> bool {
     let properties = Properties::trusted(publish.properties);
     let is_found = !route.is_empty() || route.has_replies();
     publish.exchange.is_empty() && is_found && !has_carbon_copies(properties)
@@ -131,7 +131,7 @@ fn names_its_queue(publish: &Publish<'_>, route: &Route) -> bool {
 
 /// A publish that has been validated and routed.
 #[derive(Clone, Default)]
-pub(super) struct Prepared {
+pub(super) struct PreparedPublish {
     persistent: bool,
     priority: Option<u8>,
     expiration: Option<Millis>,
@@ -143,17 +143,17 @@ pub(super) struct Prepared {
     /// Whether it has a `BCC` header, which consumers must not see.
     has_bcc: bool,
     /// Whether metadata changes that the node has missed might route it differently.
-    pub(super) is_unsure: bool,
+    pub(super) route_may_be_stale: bool,
     /// Whether it counts as routed without a queue: a direct reply, or a message that a control
     /// exchange accepted.
-    pub(super) is_taken: bool,
+    pub(super) counts_as_routed: bool,
     /// The form in which the routing key is stored, if that differs from the key itself.
     escaped_key: Option<Box<str>>,
 }
 
-impl Prepared {
+impl PreparedPublish {
     /// Removes the queues that have been deleted since it was routed.
-    pub(super) fn forget_deleted(&mut self, node: &Node) {
+    pub(super) fn remove_deleted_queues(&mut self, node: &Node) {
         let is_live = |queue: &&Arc<Queue>| node.queue(queue.id).is_some();
         if self.route.queues().all(|queue| is_live(&queue)) {
             return;
@@ -163,25 +163,25 @@ impl Prepared {
             .with_delays_of(&self.route)
             .with_replies_of(&self.route);
         self.route = Arc::new(match self.route.exchange() {
-            Some(exchange) => live.through_exchange(exchange.clone()),
+            Some(exchange) => live.with_exchange(exchange.clone()),
             None => live,
         });
     }
 
     /// Splits it into one publish for each part of its route that does not have the message yet. An
     /// unroutable publish is kept whole, so that it is returned.
-    pub(super) fn split(mut self, node: &Node, progress: &mut Progress) -> Vec<Self> {
+    pub(super) fn split(mut self, node: &Node, progress: &mut RepublishProgress) -> Vec<Self> {
         let mut histories = std::mem::take(&mut self.histories);
         if progress.in_histories {
             histories.clear();
         }
-        progress.in_histories |= !histories.is_empty() && !self.is_unsure;
+        progress.in_histories |= !histories.is_empty() && !self.route_may_be_stale;
         let mut routes = self.route.parts(node, progress);
         if self.route.is_empty() {
             routes.push(self.route.clone());
         } else if self.route.has_replies() && !progress.replied {
             routes.push(Arc::new(Route::default().with_replies_of(&self.route)));
-            progress.replied = !self.is_unsure;
+            progress.replied = !self.route_may_be_stale;
         }
         let parts = routes.into_iter().map(|route| Self {
             route,
@@ -192,8 +192,8 @@ impl Prepared {
     }
 
     /// Returns whether a message of this size can skip the admission control of all its queues.
-    pub(super) fn is_free(&self, node: &Node, body_bytes: usize) -> bool {
-        self.route.is_free(node, body_bytes)
+    pub(super) fn skips_admission(&self, node: &Node, body_bytes: usize) -> bool {
+        self.route.skips_admission(node, body_bytes)
     }
 
     /// Returns the heap memory that it keeps alive. Its route is not counted if the `previous`
@@ -234,11 +234,12 @@ impl Prepared {
 
     /// Returns the group and its queue ids if the message only needs to be staged there, and can
     /// therefore join the channel's publish batch.
-    pub(super) fn group_of_run(&self, node: &Node, body_bytes: usize) -> Option<(u32, &[u64])> {
+    pub(super) fn batch_group(&self, node: &Node, body_bytes: usize) -> Option<(u32, &[u64])> {
         let group = self.route.sole_group()?;
-        let is_plain =
-            body_bytes <= RUN_BODY_BYTES_MAX && !self.is_unsure && self.histories.is_empty();
-        (is_plain && self.route.is_free(node, body_bytes)).then_some(group)
+        let is_plain = body_bytes <= BATCHED_BODY_BYTES_MAX
+            && !self.route_may_be_stale
+            && self.histories.is_empty();
+        (is_plain && self.route.skips_admission(node, body_bytes)).then_some(group)
     }
 
     /// Returns the attributes that queues need for the message when it is sent at `now`.

@@ -13,21 +13,21 @@ use std::ptr;
 use std::sync::Arc;
 
 use amqp::{Content, Properties};
-use broker_core::channel::{ChannelMode, Verdict};
+use broker_core::channel::{ChannelMode, PublishOutcome};
 use broker_core::{ExchangeName, Refusal};
 
 use super::Channel;
-use super::prepare::Prepared;
-use super::publish_cache::Precedent;
+use super::prepare::PreparedPublish;
+use super::publish_cache::PublishCache;
 use super::publish_counts::Unroutable;
 use crate::client::outbox::Outgoing;
 use crate::client::trace::TraceCopy;
 use crate::engine::{complete, firehose};
-use crate::format::batch::{NewMessage, PutPublish};
-use crate::format::blind_copies::without_blind_copies;
+use crate::format::batch::{EncodedPublish, NewMessage};
+use crate::format::blind_copies::without_bcc;
 use crate::format::message_view::MessageView;
 use crate::format::routing_key::RoutingKey;
-use crate::log::completion::{CommitReceipt, Origin};
+use crate::log::completion::{CommitReceipt, Completion};
 
 /// A message as a client publishes it.
 #[derive(Clone, Copy, Debug)]
@@ -54,7 +54,7 @@ impl Channel {
     /// The exchange is missing or internal, the user may not publish to it, or a property is
     /// invalid.
     pub fn publish(&mut self, publish: Publish<'_>) -> Result<(), Refusal> {
-        self.publish_row(publish, || None)
+        self.publish_run(publish, || None)
     }
 
     /// Checks a publish before its body of this size has been received.
@@ -81,7 +81,7 @@ impl Channel {
     /// # Errors
     /// The same as for [`Channel::publish`]. The publishes before the refused one take effect, and
     /// `more` is not called again.
-    pub fn publish_row<'a>(
+    pub fn publish_run<'a>(
         &mut self,
         first: Publish<'a>,
         mut more: impl FnMut() -> Option<Content<'a>>,
@@ -90,13 +90,13 @@ impl Channel {
             return Err(Refusal::ImmediateNotSupported);
         }
         // The cache is not put back after a refusal, because that closes the channel.
-        let mut precedent = self.precedent.take().unwrap_or_default();
+        let mut precedent = self.publish_cache.take().unwrap_or_default();
         let mut publish = first;
         loop {
-            self.judge(&publish, &mut precedent)?;
-            let next = match self.take(&publish, &precedent.prepared)? {
-                Some(put) if precedent.stands() => {
-                    self.take_alike((&put, publish.properties), &precedent, &mut more)
+            self.validate(&publish, &mut precedent)?;
+            let next = match self.accept(&publish, &precedent.prepared)? {
+                Some(put) if precedent.is_reusable() => {
+                    self.accept_matching((&put, publish.properties), &precedent, &mut more)
                 }
                 _ => more(),
             };
@@ -105,7 +105,7 @@ impl Channel {
             };
             (publish.properties, publish.body) = (next.properties.raw(), next.body);
         }
-        self.precedent = Some(precedent);
+        self.publish_cache = Some(precedent);
         Ok(())
     }
 
@@ -115,10 +115,10 @@ impl Channel {
     /// Metadata, alarms and admission control are not checked again. This is safe because all of
     /// these publishes had already been received when they were checked for the first one.
     #[inline(always)]
-    fn take_alike<'a>(
+    fn accept_matching<'a>(
         &mut self,
-        (put, properties): (&PutPublish, &[u8]),
-        precedent: &Precedent,
+        (put, properties): (&EncodedPublish, &[u8]),
+        precedent: &PublishCache,
         more: &mut impl FnMut() -> Option<Content<'a>>,
     ) -> Option<Content<'a>> {
         let mut taken = 0;
@@ -128,16 +128,16 @@ impl Channel {
             };
             let own = Some(next.properties.raw()).filter(|own| !ptr::eq(*own, properties));
             let bytes = next.body.len();
-            let is_alike = self.run.takes(bytes)
-                && !self.node.flow.memory.must_look(bytes as u64)
+            let is_alike = self.batch.has_capacity_for(bytes)
+                && !self.node.flow.memory.needs_check(bytes as u64)
                 && self.access.check_size(bytes).is_ok()
-                && own.is_none_or(|own| precedent.covers_properties(own));
+                && own.is_none_or(|own| precedent.matches_properties(own));
             if !is_alike {
                 break Some(next);
             }
-            self.access.charge(&self.holder.session, bytes);
-            self.holder.traffic.sizes.published(bytes);
-            self.run.add_alike(put, own, next.body);
+            self.access.charge(&self.state.connection, bytes);
+            self.state.traffic.sizes.record(bytes);
+            self.batch.add_matching(put, own, next.body);
             taken += 1;
         };
         self.count_routed(&precedent.prepared.route, taken, Unroutable::No);
@@ -147,16 +147,19 @@ impl Channel {
     /// Validates and routes a publish, unless the cache matches it. Afterwards the cache holds its
     /// result.
     #[inline(always)]
-    fn judge(&mut self, publish: &Publish<'_>, precedent: &mut Precedent) -> Result<(), Refusal> {
+    fn validate(
+        &mut self,
+        publish: &Publish<'_>,
+        precedent: &mut PublishCache,
+    ) -> Result<(), Refusal> {
         // Read both before routing, because they may change in the meantime.
         let (is_cut_off, version) = (self.node.is_cut_off(), self.node.metadata.version());
-        if !is_cut_off && precedent.covers(publish, version) {
+        if !is_cut_off && precedent.matches(publish, version) {
             return self.access.check_size(publish.body.len());
         }
         let prepared = self.prepare(publish, is_cut_off)?;
-        let holds_for_others = !is_cut_off
-            && prepared.properties.is_none()
-            && self.routes.is_remembered(&prepared.route);
+        let holds_for_others =
+            !is_cut_off && prepared.properties.is_none() && self.routes.is_cached(&prepared.route);
         precedent.set(publish, prepared, holds_for_others.then_some(version));
         Ok(())
     }
@@ -164,36 +167,39 @@ impl Channel {
     /// Accepts a validated publish. Returns its position in the channel's batch if adding it there
     /// was all that it needed.
     #[inline(always)]
-    fn take(
+    fn accept(
         &mut self,
         publish: &Publish<'_>,
-        prepared: &Prepared,
-    ) -> Result<Option<PutPublish>, Refusal> {
-        self.access.charge(&self.holder.session, publish.body.len());
-        let vhost = &self.holder.session.options.vhost;
-        let is_traced = self.node.firehose.runs_in(vhost);
+        prepared: &PreparedPublish,
+    ) -> Result<Option<EncodedPublish>, Refusal> {
+        self.access
+            .charge(&self.state.connection, publish.body.len());
+        let vhost = &self.state.connection.options.vhost;
+        let is_traced = self.node.firehose.is_tracing(vhost);
         if is_traced {
-            self.tell_published(publish, prepared);
+            self.trace_publish(publish, prepared);
         }
         if self.mode == ChannelMode::Tx {
-            return self.hold(publish, prepared.clone()).map(|()| None);
+            return self
+                .buffer_publish(publish, prepared.clone())
+                .map(|()| None);
         }
-        let Some(group) = prepared.group_of_run(&self.node, publish.body.len()) else {
+        let Some(group) = prepared.batch_group(&self.node, publish.body.len()) else {
             self.send(publish, prepared, None);
             return Ok(None);
         };
-        self.count(publish, &prepared.route, false);
+        self.count_publish(publish, &prepared.route, false);
         let meta = prepared.meta(self.turn_time());
-        let put = self.add_to_run(group, &meta, &prepared.message(publish));
+        let put = self.add_to_batch(group, &meta, &prepared.message(publish));
         Ok((!is_traced).then_some(put))
     }
 
     /// Accepts a validated publish, bypassing the channel's batch and any transaction.
-    pub(super) fn take_singly(&mut self, publish: &Publish<'_>, prepared: &Prepared) {
-        let session = &self.holder.session;
+    pub(super) fn accept_unbatched(&mut self, publish: &Publish<'_>, prepared: &PreparedPublish) {
+        let session = &self.state.connection;
         self.access.charge(session, publish.body.len());
-        if self.node.firehose.runs_in(&session.options.vhost) {
-            self.tell_published(publish, prepared);
+        if self.node.firehose.is_tracing(&session.options.vhost) {
+            self.trace_publish(publish, prepared);
         }
         self.send(publish, prepared, None);
     }
@@ -201,7 +207,7 @@ impl Channel {
     /// Publishes a firehose copy of a publish.
     // rabbitmq: a publish in a transaction is traced when it arrives, not at the commit.
     #[cold]
-    fn tell_published(&self, publish: &Publish<'_>, prepared: &Prepared) {
+    fn trace_publish(&self, publish: &Publish<'_>, prepared: &PreparedPublish) {
         let owner = bytes::Bytes::copy_from_slice(publish.body);
         let message = MessageView {
             exchange: publish.exchange,
@@ -211,17 +217,17 @@ impl Channel {
             owner: &owner,
         };
         let queues = prepared.route.queue_names(&self.node);
-        let copy = TraceCopy::published(&self.node.firehose, &self.holder, &message, queues);
-        firehose::publish(&self.node, &self.holder.session.options.vhost, copy);
+        let copy = TraceCopy::published(&self.node.firehose, &self.state, &message, queues);
+        firehose::publish(&self.node, &self.state.connection.options.vhost, copy);
     }
 
     /// Adds the message to the recent-history exchanges that it passed through.
-    fn remember(&self, message: &NewMessage<'_>, histories: &[ExchangeName]) {
-        let vhost = &self.holder.session.options.vhost;
+    fn record_in_histories(&self, message: &NewMessage<'_>, histories: &[ExchangeName]) {
+        let vhost = &self.state.connection.options.vhost;
         for exchange in histories {
             self.node
-                .histories
-                .remember(&self.node, vhost, exchange, message);
+                .recent_histories
+                .record(&self.node, vhost, exchange, message);
         }
     }
 
@@ -231,34 +237,34 @@ impl Channel {
     pub(super) fn send(
         &mut self,
         publish: &Publish<'_>,
-        prepared: &Prepared,
+        prepared: &PreparedPublish,
         receipt: Option<&Arc<CommitReceipt>>,
     ) {
-        self.end_run();
+        self.flush_batch();
         let message = prepared.message(publish);
-        if prepared.is_unsure && self.mode != ChannelMode::Plain {
-            return self.refuse_unsure(receipt);
+        if prepared.route_may_be_stale && self.mode != ChannelMode::Plain {
+            return self.reject_stale_route(receipt);
         }
-        self.remember(&message, &prepared.histories);
+        self.record_in_histories(&message, &prepared.histories);
         let route = &prepared.route;
         route.send_replies(&self.node, &message);
-        let taken = prepared.is_taken;
-        self.count(publish, route, taken);
+        let taken = prepared.counts_as_routed;
+        self.count_publish(publish, route, taken);
         let returned = route.is_empty() && publish.mandatory && !taken;
         if returned {
             self.send_due_confirms();
             self.return_unroutable(&message);
         }
-        if !route.is_free(&self.node, message.body.len()) {
+        if !route.skips_admission(&self.node, message.body.len()) {
             if !route.is_empty() {
-                return self.send_gated(publish, prepared, &message, receipt);
+                return self.send_with_admission(publish, prepared, &message, receipt);
             }
             // rabbitmq: an alarm blocks every publisher, wherever its message goes.
-            self.node.flow.note_alarm(&self.holder.session);
+            self.node.flow.block_if_alarmed(&self.state.connection);
         }
-        let verdicts = route.verdicts();
+        let verdicts = route.outcome_count();
         let number =
-            (self.mode == ChannelMode::Confirm).then(|| self.holder.number_publish(verdicts));
+            (self.mode == ChannelMode::Confirm).then(|| self.state.register_publish(verdicts));
         if verdicts == 0 {
             self.confirms_due |= number.is_some();
             // Clients that match returns with confirms assume that the ack after a return belongs
@@ -269,32 +275,32 @@ impl Channel {
             return;
         }
         let meta = prepared.meta(self.turn_time());
-        self.holder.session.departed(u64::from(verdicts));
-        let holder = &self.holder;
-        let origin = || Origin::publish(holder, number, receipt);
-        route.send(&self.node, &meta, &message, &mut self.inline, origin);
-        self.end_full_turn();
+        self.state.connection.submit(u64::from(verdicts));
+        let holder = &self.state;
+        let origin = || Completion::publish(holder, number, receipt);
+        route.send(&self.node, &meta, &message, &mut self.transient, origin);
+        self.flush_transient_if_full();
     }
 
     /// Rejects a publish whose route may be stale. The message may be meant for a queue that this
     /// node does not know yet, so its publisher must not get a positive confirm.
     #[cold]
-    fn refuse_unsure(&mut self, receipt: Option<&Arc<CommitReceipt>>) {
-        let holder = &self.holder;
+    fn reject_stale_route(&mut self, receipt: Option<&Arc<CommitReceipt>>) {
+        let holder = &self.state;
         holder.traffic.publish.add(1);
-        let number = (self.mode == ChannelMode::Confirm).then(|| holder.number_publish(1));
+        let number = (self.mode == ChannelMode::Confirm).then(|| holder.register_publish(1));
         self.confirms_due |= number.is_some();
-        self.tell_rejected(Origin::publish(holder, number, receipt));
+        self.complete_as_rejected(Completion::publish(holder, number, receipt));
     }
 
-    pub(super) fn tell_rejected(&self, origin: Origin) {
-        origin.departs();
-        complete::tell(&self.node, &[origin], |_| Verdict::Rejected);
+    pub(super) fn complete_as_rejected(&self, origin: Completion) {
+        origin.mark_submitted();
+        complete::report_outcomes(&self.node, &[origin], |_| PublishOutcome::Rejected);
     }
 
-    pub(super) fn end_full_turn(&mut self) {
-        if self.inline.is_full() {
-            self.inline.end(&self.node);
+    pub(super) fn flush_transient_if_full(&mut self) {
+        if self.transient.is_full() {
+            self.transient.flush(&self.node);
         }
     }
 
@@ -303,7 +309,7 @@ impl Channel {
         let owner = bytes::Bytes::copy_from_slice(message.body);
         // rabbitmq: the `BCC` header is removed from a returned message.
         let edited = match message.has_bcc {
-            true => without_blind_copies(Properties::trusted(message.properties)),
+            true => without_bcc(Properties::trusted(message.properties)),
             false => None,
         };
         let view = MessageView {
@@ -313,7 +319,7 @@ impl Channel {
             body: &owner,
             owner: &owner,
         };
-        let outbox = &self.holder.session.options.outbox;
-        outbox.push(self.holder.number, &[Outgoing::Return { message: view }]);
+        let outbox = &self.state.connection.options.outbox;
+        outbox.push(self.state.number, &[Outgoing::Return { message: view }]);
     }
 }

@@ -2,62 +2,62 @@
 
 use std::sync::Arc;
 
-use broker_core::channel::{ChannelMode, Verdict};
+use broker_core::channel::{ChannelMode, PublishOutcome};
 use smallvec::SmallVec;
 
 use super::Channel;
-use super::prepare::Prepared;
+use super::prepare::PreparedPublish;
 use super::publish::Publish;
 use crate::client::outbox::Outgoing;
-use crate::engine::release::tell_parked;
+use crate::engine::release::complete_parked;
 use crate::engine::route::Route;
 use crate::format::batch::NewMessage;
 use crate::format::message_view::MessageView;
 use crate::format::routing_key::RoutingKey;
-use crate::log::completion::{CommitReceipt, Origin};
+use crate::log::completion::{CommitReceipt, Completion};
 use crate::queue::Queue;
 use crate::queue::admission::{Admission, Load};
-use crate::queue::parked::{Parked, ParkedMessage};
+use crate::queue::parked::{ParkedMessage, ParkedPublish};
 use crate::stats::flow::count;
 
 impl Channel {
     /// Sends a publish through the admission control of each target queue. The message is enqueued,
     /// parked or refused separately for each queue.
     #[cold]
-    pub(super) fn send_gated(
+    pub(super) fn send_with_admission(
         &mut self,
         publish: &Publish<'_>,
-        prepared: &Prepared,
+        prepared: &PreparedPublish,
         message: &NewMessage<'_>,
         receipt: Option<&Arc<CommitReceipt>>,
     ) {
         let meta = prepared.meta(self.turn_time());
-        let (node, holder) = (&self.node, &self.holder);
-        node.flow.note_alarm(&holder.session);
+        let (node, holder) = (&self.node, &self.state);
+        node.flow.block_if_alarmed(&holder.connection);
         let mut open: SmallVec<[Arc<Queue>; 4]> = SmallVec::new();
         let mut closed: SmallVec<[(Arc<Queue>, u32); 4]> = SmallVec::new();
         for queue in prepared.route.queues() {
             let bytes = queue.logical_bytes(message.lengths());
             let load = Load::of(bytes, message.blob_len() as u64);
-            match queue.gate.admit(node, queue, holder, load) {
-                Admission::In => open.push(queue.clone()),
-                Admission::Wait => closed.push((queue.clone(), bytes)),
+            match queue.admission.admit(node, queue, holder, load) {
+                Admission::Admit => open.push(queue.clone()),
+                Admission::Park => closed.push((queue.clone(), bytes)),
             }
         }
         let open = Route::of(open.into_iter());
         let route = Arc::new(open.with_delays_of(&prepared.route));
-        let verdicts = route.verdicts() + closed.len() as u32;
-        let number = (self.mode == ChannelMode::Confirm).then(|| holder.number_publish(verdicts));
-        let origin = || Origin::publish(holder, number, receipt);
+        let verdicts = route.outcome_count() + closed.len() as u32;
+        let number = (self.mode == ChannelMode::Confirm).then(|| holder.register_publish(verdicts));
+        let origin = || Completion::publish(holder, number, receipt);
         if !route.is_empty() {
-            holder.session.departed(u64::from(route.verdicts()));
-            route.send(node, &meta, message, &mut self.inline, origin);
+            holder.connection.submit(u64::from(route.outcome_count()));
+            route.send(node, &meta, message, &mut self.transient, origin);
         }
         if closed.is_empty() {
-            return self.end_full_turn();
+            return self.flush_transient_if_full();
         }
         // Flush first, so that earlier messages for the same queues stay ahead of the parked one.
-        self.inline.end(node);
+        self.transient.flush(node);
         let mut waiting: Option<Arc<ParkedMessage>> = None;
         let is_of_commit = receipt.is_some();
         let may_wait = |queue: &Queue| is_of_commit || !holder.is_refused_by(queue.id);
@@ -72,30 +72,30 @@ impl Channel {
                 self.confirms_due |= self.refuse(publish, &queue, origin());
                 continue;
             };
-            let parked = Parked {
+            let parked = ParkedPublish {
                 message,
                 bytes,
-                origin: origin(),
+                completion: origin(),
                 since: meta.published_at,
                 ticket: 0,
             };
-            match queue.gate.park(node, &queue, holder, parked) {
+            match queue.admission.park(node, &queue, holder, parked) {
                 None => node.release_parked(&queue),
-                Some(parked) => tell_parked(node, vec![parked], Verdict::Stored),
+                Some(parked) => complete_parked(node, vec![parked], PublishOutcome::Stored),
             }
         }
     }
 
     /// Refuses a message that cannot be parked for its queue. Returns whether a confirm is due.
-    fn refuse(&self, publish: &Publish<'_>, queue: &Arc<Queue>, origin: Origin) -> bool {
-        let (node, holder) = (&self.node, &self.holder);
-        count(&node.flow.tally.no_room, 1);
+    fn refuse(&self, publish: &Publish<'_>, queue: &Arc<Queue>, origin: Completion) -> bool {
+        let (node, holder) = (&self.node, &self.state);
+        count(&node.flow.counters.not_parked, 1);
         if publish.mandatory {
             self.return_refused(publish, queue);
         }
-        self.tell_rejected(origin);
-        if holder.publishes_plainly() {
-            holder.refused_plainly(&node.flow, &queue.vhost, &queue.name);
+        self.complete_as_rejected(origin);
+        if holder.is_fire_and_forget() {
+            holder.on_unconfirmed_refusal(&node.flow, &queue.vhost, &queue.name);
         }
         self.mode == ChannelMode::Confirm
     }
@@ -110,9 +110,9 @@ impl Channel {
             owner: &owner,
         };
         let queue = queue.name.as_str();
-        let outbox = &self.holder.session.options.outbox;
+        let outbox = &self.state.connection.options.outbox;
         outbox.push(
-            self.holder.number,
+            self.state.number,
             &[Outgoing::ReturnFull { message, queue }],
         );
     }

@@ -6,7 +6,7 @@
 use amqp::Properties;
 use broker_core::router::has_carbon_copies;
 
-use super::prepare::Prepared;
+use super::prepare::PreparedPublish;
 use super::publish::Publish;
 use crate::base::names::is_same_name;
 
@@ -14,41 +14,41 @@ use crate::base::names::is_same_name;
 const PROPERTIES_BYTES_MAX: usize = 512;
 
 #[derive(Default)]
-pub(super) struct Precedent {
+pub(super) struct PublishCache {
     /// The metadata version that the publish was validated against. `None` if the result cannot be
     /// reused.
     version: Option<u64>,
     exchange: String,
     routing_key: Vec<u8>,
     properties: Vec<u8>,
-    pub(super) prepared: Prepared,
+    pub(super) prepared: PreparedPublish,
 }
 
-impl Precedent {
+impl PublishCache {
     /// Returns whether preparing `publish` under this metadata version would give the cached
     /// result.
     #[inline]
-    pub(super) fn covers(&self, publish: &Publish<'_>, version: u64) -> bool {
+    pub(super) fn matches(&self, publish: &Publish<'_>, version: u64) -> bool {
         self.version == Some(version)
             && is_same_name(&self.routing_key, publish.routing_key)
             && is_same_name(&self.exchange, publish.exchange)
-            && self.covers_properties(publish.properties)
+            && self.matches_properties(publish.properties)
     }
 
     /// Returns whether the cached result can be reused for other publishes.
-    pub(super) fn stands(&self) -> bool {
+    pub(super) fn is_reusable(&self) -> bool {
         self.version.is_some()
     }
 
     /// Returns whether a matching publish would still match with these properties.
     #[inline]
-    pub(super) fn covers_properties(&self, properties: &[u8]) -> bool {
-        self.properties == properties || self.decides_as(properties)
+    pub(super) fn matches_properties(&self, properties: &[u8]) -> bool {
+        self.properties == properties || self.has_equivalent_properties(properties)
     }
 
     /// Returns whether the properties agree with the cached ones in everything that is checked.
     /// Ids, timestamps and headers may differ, because routes that depend on them are not cached.
-    fn decides_as(&self, properties: &[u8]) -> bool {
+    fn has_equivalent_properties(&self, properties: &[u8]) -> bool {
         let (own, other) = (
             Properties::trusted(&self.properties),
             Properties::trusted(properties),
@@ -58,7 +58,12 @@ impl Precedent {
 
     /// Stores a prepared publish. If `version` is given, the result is reused for matching
     /// publishes as long as the metadata has that version.
-    pub(super) fn set(&mut self, publish: &Publish<'_>, prepared: Prepared, version: Option<u64>) {
+    pub(super) fn set(
+        &mut self,
+        publish: &Publish<'_>,
+        prepared: PreparedPublish,
+        version: Option<u64>,
+    ) {
         self.prepared = prepared;
         self.version = version.filter(|_| publish.properties.len() <= PROPERTIES_BYTES_MAX);
         if self.version.is_some() {

@@ -7,19 +7,24 @@ use broker_core::channel::ChannelMode;
 
 use super::Channel;
 use super::publish::Publish;
-use crate::client::channel_state::Holder;
+use crate::client::channel_state::ChannelState;
 use crate::engine::route::Route;
-use crate::stats::channel::SentCounts;
+use crate::stats::channel::ExchangePublishCounts;
 
 /// The counts of this turn's consecutive publishes on one route.
 #[derive(Default)]
-pub(crate) struct Sending {
+pub(crate) struct PendingPublishCounts {
     route: Option<Arc<Route>>,
-    counts: SentCounts,
+    counts: ExchangePublishCounts,
 }
 
-impl Sending {
-    pub(crate) fn published(&mut self, holder: &Holder, route: &Arc<Route>, counts: SentCounts) {
+impl PendingPublishCounts {
+    pub(crate) fn add(
+        &mut self,
+        holder: &ChannelState,
+        route: &Arc<Route>,
+        counts: ExchangePublishCounts,
+    ) {
         let goes_on = self
             .route
             .as_ref()
@@ -35,12 +40,12 @@ impl Sending {
         self.counts.published == 0
     }
 
-    pub(crate) fn flush(&mut self, holder: &Holder) {
+    pub(crate) fn flush(&mut self, holder: &ChannelState) {
         let counts = mem::take(&mut self.counts);
         // A publish to a control exchange bypasses routing, so its route has no exchange counters.
         let exchange = self.route.as_ref().and_then(|route| route.exchange());
         if let (Some(route), Some(exchange), 1..) = (&self.route, exchange, counts.published) {
-            exchange.add(counts, route.copies());
+            exchange.add(counts, route.queue_count());
             let queues = route.queues().map(|queue| queue.id);
             holder.traffic.sent.lock().add(exchange, counts, queues);
         }
@@ -58,8 +63,8 @@ pub(super) enum Unroutable {
 impl Channel {
     /// Counts a publish for the channel and for its exchange.
     #[inline(always)]
-    pub(super) fn count(&mut self, publish: &Publish<'_>, route: &Arc<Route>, taken: bool) {
-        self.holder.traffic.sizes.published(publish.body.len());
+    pub(super) fn count_publish(&mut self, publish: &Publish<'_>, route: &Arc<Route>, taken: bool) {
+        self.state.traffic.sizes.record(publish.body.len());
         let unroutable = match (route.is_empty() && !taken, publish.mandatory) {
             (false, _) => Unroutable::No,
             (true, true) => Unroutable::Returned,
@@ -77,18 +82,18 @@ impl Channel {
         unroutable: Unroutable,
     ) {
         let all_if = |holds: bool| if holds { publishes } else { 0 };
-        let counts = SentCounts {
+        let counts = ExchangePublishCounts {
             published: publishes,
             to_confirm: all_if(self.mode == ChannelMode::Confirm),
             returned: all_if(unroutable == Unroutable::Returned),
             dropped: all_if(unroutable == Unroutable::Dropped),
         };
-        let traffic = &self.holder.traffic;
+        let traffic = &self.state.traffic;
         traffic.publish.add(publishes);
         if unroutable != Unroutable::No {
             traffic.return_unroutable.add(counts.returned);
             traffic.drop_unroutable.add(counts.dropped);
         }
-        self.sending.published(&self.holder, route, counts);
+        self.publish_counts.add(&self.state, route, counts);
     }
 }

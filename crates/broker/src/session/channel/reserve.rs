@@ -11,9 +11,9 @@ use broker_core::metadata::QueueId;
 use broker_core::queue::{EntryId, ReturnCause, Settlement};
 
 use super::Channel;
-use super::prepare::Prepared;
+use super::prepare::PreparedPublish;
 use super::publish::Publish;
-use crate::log::republish_progress::{Destination, Progress};
+use crate::log::republish_progress::{RepublishDestination, RepublishProgress};
 use crate::queue::Queue;
 
 /// The move of one reserved message, split into publishes that are confirmed separately. It skips
@@ -22,8 +22,8 @@ pub struct PlannedMove<'a> {
     source: Arc<Queue>,
     entry: EntryId,
     publish: Publish<'a>,
-    progress: Progress,
-    parts: Vec<Prepared>,
+    progress: RepublishProgress,
+    parts: Vec<PreparedPublish>,
 }
 
 impl PlannedMove<'_> {
@@ -36,18 +36,19 @@ impl PlannedMove<'_> {
 impl Channel {
     /// Reserves those of the messages that are ready, and returns their ids. The others are gone or
     /// unacked.
-    pub fn hold_chosen(&mut self, queue: QueueId, entries: &[u64]) -> Vec<u64> {
-        let decides =
-            |queue: &Arc<Queue>| !self.node.is_away(queue) && !self.node.calls_roll(queue.lane);
+    pub fn reserve_messages(&mut self, queue: QueueId, entries: &[u64]) -> Vec<u64> {
+        let decides = |queue: &Arc<Queue>| {
+            !self.node.is_remote(queue) && !self.node.is_resyncing(queue.driver)
+        };
         let Some(queue) = self.node.queue(queue).filter(decides) else {
             return Vec::new();
         };
-        self.holder
+        self.state
             .deliveries
             .lock()
-            .touch(queue.id, |id| self.node.has_queue(id));
+            .record_queue(queue.id, |id| self.node.has_queue(id));
         let entries: Vec<EntryId> = entries.iter().copied().map(EntryId).collect();
-        let held = queue.hold_chosen(&self.node, &self.holder, &entries);
+        let held = queue.reserve_entries(&self.node, &self.state, &entries);
         held.into_iter().map(|id| id.0).collect()
     }
 
@@ -69,7 +70,7 @@ impl Channel {
             return Ok(None);
         };
         let entry = EntryId(entry);
-        let destination = Destination::chosen(publish.exchange, publish.routing_key);
+        let destination = RepublishDestination::chosen(publish.exchange, publish.routing_key);
         let mut progress = source.progress_of(entry, destination);
         let is_cut_off = self.node.is_cut_off();
         let prepared = self.prepare(&publish, is_cut_off)?;
@@ -88,21 +89,21 @@ impl Channel {
     /// # Panics
     /// If `part` is not less than [`PlannedMove::parts`].
     pub fn publish_part(&mut self, planned: &PlannedMove<'_>, part: usize) {
-        self.take_singly(&planned.publish, &planned.parts[part]);
+        self.accept_unbatched(&planned.publish, &planned.parts[part]);
     }
 
     /// Records which parts of a move were confirmed for a message that stays in its queue, so that
     /// a repeated move skips them.
-    pub fn note_confirmed_parts(&self, planned: PlannedMove<'_>, confirmed: &[usize]) {
+    pub fn record_confirmed_parts(&self, planned: PlannedMove<'_>, confirmed: &[usize]) {
         let parts = confirmed.iter().filter_map(|part| planned.parts.get(*part));
-        let taken: Vec<QueueId> = parts.flat_map(Prepared::targets).collect();
+        let taken: Vec<QueueId> = parts.flat_map(PreparedPublish::targets).collect();
         let source = planned.source;
-        source.note_progress(&self.node, planned.entry, planned.progress, &taken);
+        source.record_progress(&self.node, planned.entry, planned.progress, &taken);
     }
 
     /// Ends the reservation of messages. They are removed if `moved` is true, and otherwise
     /// requeued at their original positions. Takes effect at the end of the turn.
-    pub fn settle_chosen(&mut self, queue: QueueId, entries: &[u64], moved: bool) {
+    pub fn settle_reserved(&mut self, queue: QueueId, entries: &[u64], moved: bool) {
         let how = match moved {
             true => Settlement::Ack,
             // This cause blames neither the message nor a consumer.

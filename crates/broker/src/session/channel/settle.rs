@@ -10,9 +10,9 @@ use broker_core::queue::{DiscardCause, ReturnCause, Settlement};
 use smallvec::SmallVec;
 
 use super::Channel;
-use crate::client::channel_state::Deliveries;
-use crate::log::LOCAL_LANE;
-use crate::queue::Lane;
+use crate::client::channel_state::ChannelDeliveries;
+use crate::log::LOCAL_GROUP;
+use crate::queue::QueueDriver;
 use crate::stats::traffic::QueueTraffic;
 
 impl Channel {
@@ -66,11 +66,11 @@ impl Channel {
             return Err(Refusal::RecoverWithoutRequeue);
         }
         self.resolved.clear();
-        let mut deliveries = self.holder.deliveries.lock();
+        let mut deliveries = self.state.deliveries.lock();
         deliveries.unacked.take_all(&mut self.resolved);
-        deliveries.tell();
+        deliveries.update_quotas();
         drop(deliveries);
-        self.gather(Settlement::Requeue(ReturnCause::Recover));
+        self.buffer_settles(Settlement::Requeue(ReturnCause::Recover));
         Ok(())
     }
 
@@ -80,34 +80,34 @@ impl Channel {
         how: Settlement,
     ) -> Result<(), Refusal> {
         self.resolved.clear();
-        let keep = |deliveries: &mut Deliveries, taken: &[_]| match how {
+        let keep = |deliveries: &mut ChannelDeliveries, taken: &[_]| match how {
             _ if !self.node.is_clustered() => {}
             _ if self.mode == ChannelMode::Tx => deliveries.uncommitted.extend_from_slice(taken),
             // Any leader may deliver a requeued message to anyone, so it need not be tracked across
             // a failover.
             Settlement::Requeue(_) => {}
-            _ => deliveries.leaving.extend_from_slice(taken),
+            _ => deliveries.settling.extend_from_slice(taken),
         };
-        let taken = self.holder.take(tags, keep, &mut self.resolved);
-        self.count_late();
+        let taken = self.state.take_settled(tags, keep, &mut self.resolved);
+        self.count_late_settles();
         if self.mode == ChannelMode::Tx {
             let held = self.transaction.settle(how, &mut self.resolved);
-            self.show_uncommitted();
+            self.update_uncommitted_counts();
             return taken.and(held);
         }
-        self.gather(how);
+        self.buffer_settles(how);
         taken
     }
 
     /// Counts settlements that arrived after their delivery had timed out. They are rare, so each
     /// may take its queue's lock.
-    fn count_late(&self) {
+    fn count_late_settles(&self) {
         let late = self.resolved.late();
         self.node.stats.counters.settled_late(late.len() as u64);
         for of_queue in late.chunk_by(|one, other| one == other) {
             if let Some(queue) = self.node.queue(of_queue[0]) {
                 let count = of_queue.len() as u64;
-                queue.with_state(|state| state.machine.settled_late(count));
+                queue.with_state(|state| state.machine.count_late_settles(count));
             }
         }
     }
@@ -115,7 +115,7 @@ impl Channel {
     /// Adds the resolved deliveries to this turn's settlements, sorted by queue. Each queue must
     /// get its part of one method at once, or it would redeliver before all of its requeued
     /// messages are back.
-    fn gather(&mut self, how: Settlement) {
+    fn buffer_settles(&mut self, how: Settlement) {
         let from = self.settles.len();
         let items = self.resolved.items().iter();
         self.settles
@@ -140,14 +140,14 @@ impl Channel {
                     ack: run.len() as u64,
                     ..QueueTraffic::default()
                 };
-                self.holder.deliveries.lock().taken.add(queue.id, acked);
+                self.state.deliveries.lock().stats.add(queue.id, acked);
             }
             self.has_settled_locally |=
-                queue.lane == Lane::Group(LOCAL_LANE) && self.node.is_clustered();
+                queue.driver == QueueDriver::Logged(LOCAL_GROUP) && self.node.is_clustered();
             let entries: SmallVec<[_; 64]> = run.iter().map(|(_, entry, _)| *entry).collect();
             self.node.settle_deliveries(
                 &queue,
-                self.holder.id,
+                self.state.id,
                 &entries,
                 run[0].2,
                 &mut self.last_settles,
@@ -156,8 +156,8 @@ impl Channel {
         self.settles = settles;
         self.settles.clear();
         if self.node.is_clustered() {
-            self.holder.deliveries.lock().left();
+            self.state.deliveries.lock().clear_settling();
         }
-        self.node.room_in_hand(&self.holder);
+        self.node.wake_channel_quotas(&self.state);
     }
 }

@@ -7,8 +7,8 @@ use std::sync::atomic::Ordering;
 use amqp::Table;
 use broker_core::exchange::ExchangeKind;
 use broker_core::metadata::{
-    ConnectionId, Destination, MetadataChange, Outcome, QueueDeclaration, QueueDeletion, QueueGone,
-    QueueRecord,
+    ConnectionId, Destination, MetadataChange, MetadataOutcome, QueueDeclaration,
+    QueueDeleteReason, QueueDeletion, QueueRecord,
 };
 use broker_core::permission::Operation;
 use broker_core::{ExchangeName, QueueName, Refusal, VhostName};
@@ -18,7 +18,7 @@ use super::Channel;
 use crate::base::generated_name;
 use crate::engine::direct_reply::ReplyName;
 use crate::queue::Queue;
-use crate::session::control_exchange::Door;
+use crate::session::control_exchange::ControlExchange;
 
 /// The arguments of `exchange.declare`.
 #[derive(Clone, Debug)]
@@ -107,7 +107,7 @@ struct CheckedBinding {
 }
 
 impl CheckedBinding {
-    fn made(self) -> MetadataChange {
+    fn into_bind(self) -> MetadataChange {
         let Self {
             vhost,
             source,
@@ -126,7 +126,7 @@ impl CheckedBinding {
         }
     }
 
-    fn taken_away(self) -> MetadataChange {
+    fn into_unbind(self) -> MetadataChange {
         let Self {
             vhost,
             source,
@@ -148,15 +148,15 @@ impl CheckedBinding {
 
 impl Channel {
     pub(super) fn vhost(&self) -> VhostName {
-        self.holder.session.options.vhost.clone()
+        self.state.connection.options.vhost.clone()
     }
 
     fn connection(&self) -> Option<ConnectionId> {
-        Some(self.holder.session.id)
+        Some(self.state.connection.id)
     }
 
-    async fn change(&self, change: MetadataChange) -> Result<Outcome, Refusal> {
-        let author = &self.holder.session.options.user;
+    async fn apply_change(&self, change: MetadataChange) -> Result<MetadataOutcome, Refusal> {
+        let author = &self.state.connection.options.user;
         self.node.apply_as(&change, Some(author)).await
     }
 
@@ -166,7 +166,7 @@ impl Channel {
     /// Access is refused, the type is unknown, the name is reserved, or the exchange exists with
     /// different properties.
     pub async fn declare_exchange(&mut self, declare: DeclareExchange) -> Result<(), Refusal> {
-        self.settle_down().await;
+        self.flush_and_wait().await;
         let vhost = self.vhost();
         if declare.exchange.as_str().is_empty() {
             return Err(Refusal::DefaultExchange);
@@ -175,7 +175,7 @@ impl Channel {
             let exchange = declare.exchange.as_str();
             self.access
                 .check(&self.node, &Operation::ExchangeDeclarePassive { exchange })?;
-            if Door::of(exchange).is_some() {
+            if ControlExchange::of(exchange).is_some() {
                 return Ok(());
             }
             let metadata = self.node.metadata.read();
@@ -196,7 +196,7 @@ impl Channel {
                 arguments: &declare.arguments,
             },
         )?;
-        self.change(MetadataChange::DeclareExchange {
+        self.apply_change(MetadataChange::DeclareExchange {
             vhost,
             exchange: declare.exchange,
             exchange_type: declare.exchange_type.into(),
@@ -219,7 +219,7 @@ impl Channel {
         exchange: ExchangeName,
         if_unused: bool,
     ) -> Result<(), Refusal> {
-        self.settle_down().await;
+        self.flush_and_wait().await;
         if exchange.as_str().is_empty() {
             return Err(Refusal::DefaultExchange);
         }
@@ -228,7 +228,7 @@ impl Channel {
         };
         self.access.check(&self.node, &operation)?;
         let vhost = self.vhost();
-        self.change(MetadataChange::DeleteExchange {
+        self.apply_change(MetadataChange::DeleteExchange {
             vhost,
             exchange,
             if_unused,
@@ -243,7 +243,7 @@ impl Channel {
     /// Access is refused, or the source or destination is missing.
     pub async fn bind_exchange(&mut self, bind: BindExchange) -> Result<(), Refusal> {
         let binding = self.exchange_binding(bind).await?;
-        self.change(binding.made()).await?;
+        self.apply_change(binding.into_bind()).await?;
         Ok(())
     }
 
@@ -253,12 +253,12 @@ impl Channel {
     /// Access is refused.
     pub async fn unbind_exchange(&mut self, bind: BindExchange) -> Result<(), Refusal> {
         let binding = self.exchange_binding(bind).await?;
-        self.change(binding.taken_away()).await?;
+        self.apply_change(binding.into_unbind()).await?;
         Ok(())
     }
 
     async fn exchange_binding(&mut self, bind: BindExchange) -> Result<CheckedBinding, Refusal> {
-        self.settle_down().await;
+        self.flush_and_wait().await;
         self.check_exchange_binding(&bind)?;
         Ok(CheckedBinding {
             vhost: self.vhost(),
@@ -300,7 +300,7 @@ impl Channel {
     /// Access is refused, the queue is locked, the name is reserved, the declaration is invalid, a
     /// limit is reached, or the queue exists with different properties.
     pub async fn declare_queue(&mut self, declare: DeclareQueue) -> Result<QueueDeclared, Refusal> {
-        self.settle_down().await;
+        self.flush_and_wait().await;
         if let Some(declared) = self.declare_reply_queue(&declare.queue) {
             return declared;
         }
@@ -311,8 +311,8 @@ impl Channel {
                 queue: queue.as_str(),
             };
             self.access.check(&self.node, &operation)?;
-            let record = self.open_queue(&queue)?;
-            return self.declared(&record).await;
+            let record = self.accessible_queue(&queue)?;
+            return self.declare_ok(&record).await;
         }
         let server_named = declare.queue.as_str().is_empty();
         let queue = if server_named {
@@ -336,23 +336,23 @@ impl Channel {
             auto_delete: declare.auto_delete,
             arguments: declare.arguments,
             connection: self.connection(),
-            user: Some(self.holder.session.options.user.clone()),
+            user: Some(self.state.connection.options.user.clone()),
             node: Default::default(),
             groups: 1,
             group: None,
         };
         if declaration.exclusive {
-            self.holder
-                .session
+            self.state
+                .connection
                 .owns_exclusive
                 .store(true, Ordering::Release);
         }
         let change = MetadataChange::DeclareQueue(declaration);
         let mut tries = 0;
         loop {
-            let outcome = match self.change(change.clone()).await {
+            let outcome = match self.apply_change(change.clone()).await {
                 Err(Refusal::ResourceLocked { queue, .. })
-                    if tries < DECLARE_TRIES_MAX && self.was_orphaned(&queue).await =>
+                    if tries < DECLARE_TRIES_MAX && self.delete_if_orphaned(&queue).await =>
                 {
                     tries += 1;
                     continue;
@@ -366,7 +366,7 @@ impl Channel {
                     what: "queue.declare returned no queue; this is a bug, please report it".into(),
                 })?;
             tries += 1;
-            match self.declared(&record).await {
+            match self.declare_ok(&record).await {
                 // The queue existed but was deleted concurrently. Declare it again.
                 Err(Refusal::QueueNotFound { .. }) if tries < DECLARE_TRIES_MAX => {}
                 // A transient queue does not survive the restart of its node, so it can be
@@ -374,7 +374,7 @@ impl Channel {
                 Err(Refusal::QueueDown { queue, .. })
                     if !record.durable
                         && tries < DECLARE_TRIES_MAX
-                        && self.was_orphaned(&queue).await => {}
+                        && self.delete_if_orphaned(&queue).await => {}
                 declared => return declared,
             }
         }
@@ -384,7 +384,7 @@ impl Channel {
     /// a queue that cannot outlive its node: an exclusive one, whose connection has ended with the
     /// node, or a transient one.
     // rabbitmq: transient queues of a node that goes down are deleted
-    async fn was_orphaned(&self, queue: &QueueName) -> bool {
+    async fn delete_if_orphaned(&self, queue: &QueueName) -> bool {
         let vhost = self.vhost();
         let record = {
             let metadata = self.node.metadata.read();
@@ -392,13 +392,13 @@ impl Channel {
             found.and_then(|found| found.queue(queue.as_str()).cloned())
         };
         let home = |record: &QueueRecord| NodeId(record.home.0);
-        let Some(record) = record.filter(|record| self.node.is_gone(home(record))) else {
+        let Some(record) = record.filter(|record| self.node.is_unreachable(home(record))) else {
             return false;
         };
-        let why = QueueGone::OwnerGone;
+        let why = QueueDeleteReason::OwnerGone;
         let queue = record.id;
         let removal = MetadataChange::RemoveQueue { queue, why };
-        self.change(removal).await.is_ok()
+        self.apply_change(removal).await.is_ok()
     }
 
     /// Answers `queue.declare` for a direct reply name, without declaring anything. A generated
@@ -407,7 +407,7 @@ impl Channel {
     fn declare_reply_queue(&self, queue: &QueueName) -> Option<Result<QueueDeclared, Refusal>> {
         let exists = match ReplyName::of(queue.as_str())? {
             ReplyName::Queue => true,
-            ReplyName::Requester => self.is_open_reply_name(queue),
+            ReplyName::Requester => self.is_active_reply_name(queue),
         };
         Some(match exists {
             true => Ok(QueueDeclared {
@@ -423,15 +423,18 @@ impl Channel {
     }
 
     /// Returns whether this is the generated reply name of an existing requester.
-    pub(super) fn is_open_reply_name(&self, queue: &QueueName) -> bool {
+    pub(super) fn is_active_reply_name(&self, queue: &QueueName) -> bool {
         ReplyName::of(queue.as_str()) == Some(ReplyName::Requester)
-            && self.node.replies.is_open(&self.node, queue.as_str())
+            && self
+                .node
+                .direct_replies
+                .has_requester(&self.node, queue.as_str())
     }
 
-    async fn declared(&mut self, record: &Arc<QueueRecord>) -> Result<QueueDeclared, Refusal> {
+    async fn declare_ok(&mut self, record: &Arc<QueueRecord>) -> Result<QueueDeclared, Refusal> {
         self.last_queue = Some(record.name.clone());
-        let queue = self.live(record)?;
-        let (ready, consumers) = self.node.use_declared(&queue).await?;
+        let queue = self.live_queue(record)?;
+        let (ready, consumers) = self.node.touch_declared(&queue).await?;
         Ok(QueueDeclared {
             queue: record.name.clone(),
             message_count: u32::try_from(ready).unwrap_or(u32::MAX),
@@ -441,7 +444,7 @@ impl Channel {
 
     /// Resolves an empty queue name to the last queue declared on this channel.
     // amqp 1.7.2.3: queue name.
-    pub(super) fn named(&self, queue: QueueName) -> Result<QueueName, Refusal> {
+    pub(super) fn resolve_queue_name(&self, queue: QueueName) -> Result<QueueName, Refusal> {
         match queue.as_str().is_empty() {
             true => self.last_queue.clone().ok_or(Refusal::NoPreviousQueue),
             false => Ok(queue),
@@ -449,7 +452,7 @@ impl Channel {
     }
 
     /// Returns the record of a queue, if it exists and is not exclusive to another connection.
-    pub(super) fn open_queue(&self, queue: &QueueName) -> Result<Arc<QueueRecord>, Refusal> {
+    pub(super) fn accessible_queue(&self, queue: &QueueName) -> Result<Arc<QueueRecord>, Refusal> {
         let vhost = self.vhost();
         let metadata = self.node.metadata.read();
         let Some(record) = metadata.vhost(&vhost)?.queue(queue.as_str()) else {
@@ -458,7 +461,7 @@ impl Channel {
                 vhost: vhost.clone(),
             });
         };
-        if !record.is_open_to(self.connection()) {
+        if !record.is_accessible_from(self.connection()) {
             return Err(Refusal::ResourceLocked {
                 queue: queue.clone(),
                 vhost,
@@ -467,7 +470,7 @@ impl Channel {
         Ok(record.clone())
     }
 
-    pub(super) fn live(&self, record: &QueueRecord) -> Result<Arc<Queue>, Refusal> {
+    pub(super) fn live_queue(&self, record: &QueueRecord) -> Result<Arc<Queue>, Refusal> {
         self.node
             .queue(record.id)
             .ok_or_else(|| Refusal::QueueNotFound {
@@ -482,7 +485,7 @@ impl Channel {
     /// Access is refused, the exchange or queue is missing, or the queue is locked.
     pub async fn bind_queue(&mut self, bind: BindQueue) -> Result<(), Refusal> {
         let binding = self.queue_binding(bind).await?;
-        self.change(binding.made()).await?;
+        self.apply_change(binding.into_bind()).await?;
         Ok(())
     }
 
@@ -492,12 +495,12 @@ impl Channel {
     /// Access is refused, or the queue is locked.
     pub async fn unbind_queue(&mut self, bind: BindQueue) -> Result<(), Refusal> {
         let binding = self.queue_binding(bind).await?;
-        self.change(binding.taken_away()).await?;
+        self.apply_change(binding.into_unbind()).await?;
         Ok(())
     }
 
     async fn queue_binding(&mut self, bind: BindQueue) -> Result<CheckedBinding, Refusal> {
-        self.settle_down().await;
+        self.flush_and_wait().await;
         let bind = self.checked_binding(bind)?;
         Ok(CheckedBinding {
             vhost: self.vhost(),
@@ -513,9 +516,9 @@ impl Channel {
         // amqp: queue.bind; if the queue name and the key are both empty, the key is the name of
         // the last queue declared.
         if bind.queue.as_str().is_empty() && bind.binding_key.is_empty() {
-            bind.binding_key = self.named(bind.queue.clone())?.to_string();
+            bind.binding_key = self.resolve_queue_name(bind.queue.clone())?.to_string();
         }
-        bind.queue = self.named(bind.queue)?;
+        bind.queue = self.resolve_queue_name(bind.queue)?;
         if ReplyName::of(bind.queue.as_str()) == Some(ReplyName::Requester) {
             return Err(Refusal::VolatileQueueBinding);
         }
@@ -532,25 +535,25 @@ impl Channel {
     /// # Errors
     /// Access is refused, or the queue is missing or locked.
     pub async fn purge_queue(&mut self, queue: QueueName) -> Result<u32, Refusal> {
-        self.settle_down().await;
-        let queue = self.named(queue)?;
+        self.flush_and_wait().await;
+        let queue = self.resolve_queue_name(queue)?;
         self.access.check(
             &self.node,
             &Operation::QueueRead {
                 queue: queue.as_str(),
             },
         )?;
-        if self.is_open_reply_name(&queue) {
+        if self.is_active_reply_name(&queue) {
             // Direct replies are never queued.
             return Ok(0);
         }
-        let queue = self.live(&*self.open_queue(&queue)?)?;
+        let queue = self.live_queue(&*self.accessible_queue(&queue)?)?;
         let purged = self.node.purge(&queue).await?;
-        if let Some(group) = queue.lane.group() {
+        if let Some(group) = queue.driver.group() {
             self.node
                 .groups
-                .barrier(group, &self.node.pressure, &self.holder);
-            self.settle_down().await;
+                .channel_barrier(group, &self.node.write_backlog, &self.state);
+            self.flush_and_wait().await;
         }
         Ok(u32::try_from(purged).unwrap_or(u32::MAX))
     }
@@ -565,15 +568,15 @@ impl Channel {
         if_unused: bool,
         if_empty: bool,
     ) -> Result<u32, Refusal> {
-        self.settle_down().await;
-        let queue = self.named(queue)?;
+        self.flush_and_wait().await;
+        let queue = self.resolve_queue_name(queue)?;
         self.access.check(
             &self.node,
             &Operation::QueueDelete {
                 queue: queue.as_str(),
             },
         )?;
-        let record = match self.open_queue(&queue) {
+        let record = match self.accessible_queue(&queue) {
             Ok(record) => Some(record),
             // rabbitmq: deleting a queue that does not exist is not an error.
             Err(Refusal::QueueNotFound { .. }) => None,
@@ -594,7 +597,7 @@ impl Channel {
         };
         // rabbitmq: the channel's own consumers are cancelled after `delete-ok`. Some clients treat
         // a `basic.cancel` that arrives in its place as a failure.
-        self.holder.hold_cancels();
+        self.state.defer_cancels();
         self.cancels_held = true;
         let ready = self.node.delete_queue(&live, deletion).await?;
         Ok(u32::try_from(ready).unwrap_or(u32::MAX))

@@ -7,20 +7,20 @@ use broker_core::Refusal;
 use broker_core::channel::TransactionParts;
 
 use super::Channel;
-use super::prepare::Prepared;
+use super::prepare::PreparedPublish;
 use super::publish::Publish;
-use super::transaction_buffer::{UncommittedBytes, UncommittedStore};
+use super::transaction_buffer::{TransactionBuffer, UncommittedBytes};
 use crate::log::completion::CommitReceipt;
 
 /// A publish that waits for the commit.
-pub(super) struct HeldPublish {
+pub(super) struct UncommittedPublish {
     exchange: String,
     routing_key: Vec<u8>,
     mandatory: bool,
     property_bytes: usize,
     body_bytes: usize,
     content: UncommittedBytes,
-    prepared: Prepared,
+    prepared: PreparedPublish,
 }
 
 impl Channel {
@@ -30,7 +30,7 @@ impl Channel {
     /// The channel is in confirm mode.
     pub fn tx_select(&mut self) -> Result<(), Refusal> {
         self.mode.select_tx()?;
-        self.holder
+        self.state
             .facts
             .transactional
             .store(true, Ordering::Relaxed);
@@ -38,22 +38,22 @@ impl Channel {
     }
 
     /// Buffers a publish until the commit.
-    pub(super) fn hold(
+    pub(super) fn buffer_publish(
         &mut self,
         publish: &Publish<'_>,
-        prepared: Prepared,
+        prepared: PreparedPublish,
     ) -> Result<(), Refusal> {
         let previous = self.transaction.publishes().last();
         // Count the entry twice, because the vector of publishes doubles when it grows.
-        let overhead_bytes = 2 * size_of::<HeldPublish>()
+        let overhead_bytes = 2 * size_of::<UncommittedPublish>()
             + publish.exchange.len()
             + publish.routing_key.len()
             + prepared.heap_bytes(previous.map(|held| &held.prepared));
         let store = self
             .uncommitted
-            .get_or_insert_with(|| Box::new(UncommittedStore::new(self.node.clone())));
-        let content = store.keep([publish.properties, publish.body], overhead_bytes as u64)?;
-        self.transaction.publish(HeldPublish {
+            .get_or_insert_with(|| Box::new(TransactionBuffer::new(self.node.clone())));
+        let content = store.push([publish.properties, publish.body], overhead_bytes as u64)?;
+        self.transaction.publish(UncommittedPublish {
             exchange: publish.exchange.to_owned(),
             routing_key: publish.routing_key.to_owned(),
             mandatory: publish.mandatory,
@@ -62,13 +62,13 @@ impl Channel {
             content,
             prepared,
         })?;
-        self.show_uncommitted();
+        self.update_uncommitted_counts();
         Ok(())
     }
 
     /// Updates the counts of publishes and settled deliveries that wait for the commit.
-    pub(super) fn show_uncommitted(&self) {
-        let facts = &self.holder.facts;
+    pub(super) fn update_uncommitted_counts(&self) {
+        let facts = &self.state.facts;
         let publishes = self.transaction.publishes().len() as u64;
         let acks = self.transaction.len() as u64 - publishes;
         facts.uncommitted.store(publishes, Ordering::Relaxed);
@@ -83,37 +83,38 @@ impl Channel {
     /// The channel is not transactional, or a queue refused a message.
     pub async fn tx_commit(&mut self) -> Result<bool, Refusal> {
         self.mode.check_tx()?;
-        let is_free = |held: &HeldPublish| held.prepared.is_free(&self.node, held.body_bytes);
+        let is_free =
+            |held: &UncommittedPublish| held.prepared.skips_admission(&self.node, held.body_bytes);
         if !self.transaction.publishes().iter().all(is_free) {
-            self.node.flow.check_room_for_commit()?;
+            self.node.flow.check_commit_capacity()?;
         }
         let TransactionParts {
             publishes,
             settlements,
         } = self.transaction.commit();
-        self.show_uncommitted();
+        self.update_uncommitted_counts();
         let receipt = Arc::new(CommitReceipt::default());
         if let Some(mut store) = self.uncommitted.take() {
             for held in publishes {
                 self.commit_publish(held, &mut store, &receipt)?;
                 // A transaction can be larger than the limit of the write backlog.
-                if self.node.pressure.is_high() {
+                if self.node.write_backlog.is_high() {
                     self.end_turn();
-                    self.node.pressure.eased().await;
+                    self.node.write_backlog.wait_drained().await;
                 }
             }
         }
         if !settlements.is_empty() {
             // rabbitmq: the published messages are in their queues before any message is requeued.
-            self.settle_down().await;
+            self.flush_and_wait().await;
         }
-        self.holder.deliveries.lock().commit();
+        self.state.deliveries.lock().commit();
         for (how, items) in settlements {
             self.settles
                 .extend(items.iter().map(|item| (item.queue, item.entry, how)));
         }
-        self.settle_down().await;
-        let done = receipt.settled();
+        self.flush_and_wait().await;
+        let done = receipt.complete_part();
         match done && receipt.was_refused() {
             true => Err(Refusal::PartialTransaction),
             false => Ok(done),
@@ -122,11 +123,11 @@ impl Channel {
 
     fn commit_publish(
         &mut self,
-        mut held: HeldPublish,
-        store: &mut UncommittedStore,
+        mut held: UncommittedPublish,
+        store: &mut TransactionBuffer,
         receipt: &Arc<CommitReceipt>,
     ) -> Result<(), Refusal> {
-        held.prepared.forget_deleted(&self.node);
+        held.prepared.remove_deleted_queues(&self.node);
         let content = store.take(held.content)?;
         let (properties, body) = content.split_at(held.property_bytes);
         let publish = Publish {
@@ -150,12 +151,12 @@ impl Channel {
     pub fn tx_rollback(&mut self) -> Result<(), Refusal> {
         self.mode.check_tx()?;
         self.uncommitted = None;
-        let mut deliveries = self.holder.deliveries.lock();
+        let mut deliveries = self.state.deliveries.lock();
         self.transaction.rollback(&mut deliveries.unacked);
         deliveries.uncommitted = Vec::new();
-        deliveries.tell();
+        deliveries.update_quotas();
         drop(deliveries);
-        self.show_uncommitted();
+        self.update_uncommitted_counts();
         Ok(())
     }
 }

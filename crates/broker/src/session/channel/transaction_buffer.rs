@@ -10,25 +10,25 @@ use broker_core::Refusal;
 use bytes::Bytes;
 
 use crate::base::limits::{TRANSACTION_BYTES_MAX, TRANSACTION_EXEMPT_BYTES};
-use crate::client::spill::{SpillFile, Spot};
-use crate::session::incoming_body::unbuffered;
+use crate::client::spill::{SpillFile, SpillSpan};
+use crate::session::incoming_body::buffering_failed;
 use crate::session::node::Node;
 
 /// The location of an uncommitted publish: its property block, followed by its body.
 pub(crate) enum UncommittedBytes {
     Memory(Bytes),
-    Disk(Spot),
+    Disk(SpillSpan),
 }
 
 /// The message contents of one transaction. Dropping it releases their memory and disk space.
-pub(crate) struct UncommittedStore {
+pub(crate) struct TransactionBuffer {
     node: Node,
     file: SpillFile,
     message_bytes: u64,
     memory_bytes: u64,
 }
 
-impl UncommittedStore {
+impl TransactionBuffer {
     pub(crate) fn new(node: Node) -> Self {
         Self {
             node,
@@ -39,21 +39,24 @@ impl UncommittedStore {
     }
 
     /// Stores a message whose bookkeeping needs `overhead_bytes` of memory.
-    pub(crate) fn keep(
+    pub(crate) fn push(
         &mut self,
         parts: [&[u8]; 2],
         overhead_bytes: u64,
     ) -> Result<UncommittedBytes, Refusal> {
         let bytes = parts.iter().map(|part| part.len() as u64).sum();
         if self.message_bytes + bytes > TRANSACTION_BYTES_MAX {
-            return Err(full("transaction size (bytes)", TRANSACTION_BYTES_MAX));
+            return Err(limit_reached(
+                "transaction size (bytes)",
+                TRANSACTION_BYTES_MAX,
+            ));
         }
         let memory = &self.node.flow.memory;
         let (used, share) = (memory.transactions.used(), memory.buffer_share());
         let is_small = |more| self.memory_bytes + more <= TRANSACTION_EXEMPT_BYTES;
         if used + overhead_bytes > 2 * share && !is_small(overhead_bytes) {
             let what = "memory for the open transactions of this node (bytes)";
-            return Err(full(what, 2 * share));
+            return Err(limit_reached(what, 2 * share));
         }
         let kept = match used + bytes <= share || is_small(bytes + overhead_bytes) {
             true => {
@@ -75,7 +78,7 @@ impl UncommittedStore {
                 self.node.flow.memory.transactions.sub(bytes.len() as u64);
                 Ok(bytes)
             }
-            UncommittedBytes::Disk(spot) => self.file.read(spot).map_err(unbuffered),
+            UncommittedBytes::Disk(spot) => self.file.read(spot).map_err(buffering_failed),
         }
     }
 
@@ -84,7 +87,7 @@ impl UncommittedStore {
         self.node.flow.memory.transactions.add(bytes);
     }
 
-    fn spill(&mut self, parts: [&[u8]; 2], bytes: u64) -> Result<Spot, Refusal> {
+    fn spill(&mut self, parts: [&[u8]; 2], bytes: u64) -> Result<SpillSpan, Refusal> {
         let flow = &self.node.flow;
         let (on_disk, limit) = (
             &flow.uncommitted_disk_bytes,
@@ -92,16 +95,16 @@ impl UncommittedStore {
         );
         if on_disk.load(Ordering::Relaxed) + bytes > limit {
             let what = "disk space for the open transactions of this node (bytes)";
-            return Err(full(what, limit));
+            return Err(limit_reached(what, limit));
         }
         let spot = self.file.write(&self.node.data_dir, &parts);
-        let spot = spot.map_err(unbuffered)?;
+        let spot = spot.map_err(buffering_failed)?;
         on_disk.fetch_add(bytes, Ordering::Relaxed);
         Ok(spot)
     }
 }
 
-impl Drop for UncommittedStore {
+impl Drop for TransactionBuffer {
     fn drop(&mut self) {
         let flow = &self.node.flow;
         flow.memory.transactions.sub(self.memory_bytes);
@@ -110,7 +113,7 @@ impl Drop for UncommittedStore {
     }
 }
 
-fn full(what: &str, limit: u64) -> Refusal {
+fn limit_reached(what: &str, limit: u64) -> Refusal {
     let what = what.into();
     Refusal::TableFull { what, limit }
 }

@@ -60,14 +60,14 @@ async fn a_plain_publisher_that_waits_too_long_loses_its_channel_and_nothing_els
     let mut client = Client::connect(&broker);
     declare(&mut client, "q", "durable", 1, 0).await;
     publish(&mut client, "q", 0, 4);
-    let Signal::CloseChannel { number, refusal } = client.session.signal().await else {
+    let Signal::CloseChannel { number, refusal } = client.session.next_signal().await else {
         panic!("expected the channel to be closed");
     };
     assert_eq!(number, 1);
     assert!(matches!(refusal, Refusal::HeldTooLong { .. }), "{refusal}");
     assert_eq!(
         (refusal.code().number(), refusal.scope()),
-        (406, broker_core::refusal::Scope::Channel)
+        (406, broker_core::refusal::CloseScope::Channel)
     );
 }
 
@@ -81,7 +81,7 @@ async fn an_obedient_client_is_woken_before_it_is_refused() {
     publish(&mut client, "q", 0, 2);
     for active in [false, true] {
         let flow = Signal::Flow { channel: 1, active };
-        assert_eq!(client.session.signal().await, flow);
+        assert_eq!(client.session.next_signal().await, flow);
     }
     client.confirmed(2).await;
     client.publish("", "q", "2");
@@ -108,7 +108,7 @@ async fn what_finds_no_room_to_wait_is_nacked() {
     // One waits in memory, two on disk.
     assert_eq!(flow_of(&broker, "q").parked_messages, 3);
     assert!(broker.parked_bytes().1 > 0);
-    assert!(broker.flow_counts().no_room >= 1);
+    assert!(broker.flow_counts().not_parked >= 1);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -244,5 +244,5 @@ async fn a_commit_that_waits_too_long_ends_with_its_channel() {
     assert!(!client.channel.tx_commit().await.unwrap());
     let refusal = Refusal::PartialTransaction;
     let close = Signal::CloseChannel { number: 1, refusal };
-    assert_eq!(client.session.signal().await, close);
+    assert_eq!(client.session.next_signal().await, close);
 }

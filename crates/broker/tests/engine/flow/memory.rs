@@ -2,7 +2,7 @@
 
 use amqp::Value;
 use broker_core::metadata::MetadataChange;
-use broker_core::term::Term;
+use broker_core::term::PolicyValue;
 
 use super::{KINDS, flow_of, options, publish, until};
 use crate::client::{Client, Left, open_with, quorum};
@@ -193,7 +193,7 @@ async fn every_way_out_of_a_queue_gives_its_memory_back() {
             flow_of(&broker, "dead").resident_bytes > 0
         })
         .await;
-        let why = broker_core::metadata::QueueGone::Expired;
+        let why = broker_core::metadata::QueueDeleteReason::Expired;
         broker.remove_queue(id, why).await.unwrap();
         until("nothing is used", || broker.memory().main.used == 0).await;
     }
@@ -391,7 +391,7 @@ fn vhost_limit(bytes: i64) -> MetadataChange {
     MetadataChange::SetVhostLimit {
         vhost: "/".into(),
         name: "max-memory".into(),
-        value: Term::Integer(bytes),
+        value: PolicyValue::Integer(bytes),
     }
 }
 
@@ -496,7 +496,7 @@ async fn a_consumer_with_more_than_its_share_of_memory_gets_no_more_until_it_ack
                 publisher.publish("", "q", &padded(number));
                 publisher.channel.end_turn();
             }
-            broker.rationed_queues() > 0
+            broker.byte_limited_queues() > 0
         })
         .await;
         // With its deliveries settled it gets all of them.
@@ -511,6 +511,6 @@ async fn a_consumer_with_more_than_its_share_of_memory_gets_no_more_until_it_ack
             hoarder.channel.end_turn();
         }
         assert_eq!(handed_out, number, "{kind}");
-        until("nothing is rationed", || broker.rationed_queues() == 0).await;
+        until("nothing is rationed", || broker.byte_limited_queues() == 0).await;
     }
 }

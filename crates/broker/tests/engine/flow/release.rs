@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use amqp::Value;
-use broker_core::metadata::{MetadataChange, QueueGone};
+use broker_core::metadata::{MetadataChange, QueueDeleteReason};
 use broker_core::policy::PolicyScope;
 
 use super::{KINDS, bodies, declare, flow_of, id_of, numbers, options, publish, until};
@@ -40,7 +40,10 @@ async fn deleting_the_queue_lets_its_channels_go() {
         publish(&mut client, "q", 0, 5);
         client.confirmed(2).await;
         let id = id_of(&broker, "q");
-        broker.remove_queue(id, QueueGone::Expired).await.unwrap();
+        broker
+            .remove_queue(id, QueueDeleteReason::Expired)
+            .await
+            .unwrap();
         client.confirmed(5).await;
         assert!(broker.held_channels().is_empty(), "{kind}");
         assert_eq!(broker.parked_bytes(), (0, 0), "{kind}");

@@ -1,10 +1,10 @@
 //! The arguments and description of every command, grouped by topic.
 
 /// A command's name, arguments and description.
-pub(super) type Entry = (&'static str, &'static str, &'static str);
+pub(super) type HelpEntry = (&'static str, &'static str, &'static str);
 
 /// Every command, by topic.
-pub(super) const TOPICS: &[(&str, &[Entry])] = &[
+pub(super) const TOPICS: &[(&str, &[HelpEntry])] = &[
     (
         "Queues and other objects",
         &[

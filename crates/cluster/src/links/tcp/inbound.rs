@@ -10,14 +10,16 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{self, Instant};
 
-use super::{BEAT_EVERY, ECHO_FORGOTTEN, ECHO_HEARD, ECHO_STRANGER, REDIAL_AFTER_MIN, SILENCE_MAX};
+use super::{
+    ECHO_MEMBER, ECHO_REMOVED, ECHO_UNKNOWN, HEARTBEAT_EVERY, REDIAL_AFTER_MIN, SILENCE_MAX,
+};
 use crate::links::error::LinkError;
 use crate::links::handshake::{self, VERSIONS};
-use crate::links::identity_exchange::{self, Role};
-use crate::links::incoming::Streams;
-use crate::links::peer::{HANDSHAKE_TIME_MAX, LinkTerms, Peers};
+use crate::links::identity_exchange::{self, HandshakeRole};
+use crate::links::incoming::IncomingStreams;
+use crate::links::peer::{HANDSHAKE_TIME_MAX, LinkConfig, Peers};
 use crate::links::relay;
-use crate::links::{Acquaintance, Links};
+use crate::links::{Links, PeerStatus};
 
 /// The largest frame: the largest batch plus a margin.
 const FRAME_BYTES_MAX: usize = 576 << 20;
@@ -26,10 +28,10 @@ const READ_BYTES: usize = 256 << 10;
 pub(super) async fn listen(
     links: Weak<Links>,
     listener: TcpListener,
-    terms: LinkTerms,
+    terms: LinkConfig,
     peers: Arc<Peers>,
 ) {
-    let streams = Arc::new(Streams::default());
+    let streams = Arc::new(IncomingStreams::default());
     loop {
         if links.strong_count() == 0 {
             return;
@@ -70,9 +72,9 @@ pub(super) async fn listen(
 async fn serve(
     links: Weak<Links>,
     stream: TcpStream,
-    terms: &LinkTerms,
+    terms: &LinkConfig,
     peers: &Peers,
-    streams: &Streams,
+    streams: &IncomingStreams,
 ) -> Result<(), LinkError> {
     let number = streams.next_number();
     stream.set_nodelay(true)?;
@@ -80,7 +82,7 @@ async fn serve(
         let mut stream = terms.security.accepted(stream).await?;
         let (from, version) =
             handshake::accept(&mut stream, terms.me, &terms.secret, VERSIONS).await?;
-        let role = Role::Acceptor(from);
+        let role = HandshakeRole::Acceptor(from);
         let claim =
             identity_exchange::exchange(&mut stream, &terms.identity, version, role).await?;
         Ok((stream, from, claim))
@@ -102,22 +104,22 @@ async fn serve(
         let Some(links) = links.upgrade() else {
             return Ok(());
         };
-        let known = links.knows(from);
+        let known = links.peer_status(from);
         while let Some(frame) = next_frame(&mut buffer)? {
             if incoming.is_none()
-                && let Some(to) = relay::wanted(&frame)
+                && let Some(to) = relay::relay_target(&frame)
             {
                 drop(links);
-                let peer = peers.get(to).filter(|_| known == Acquaintance::Member);
+                let peer = peers.get(to).filter(|_| known == PeerStatus::Member);
                 let peer = peer.ok_or(LinkError::NoRelay)?;
-                return relay::carry(stream, &buffer, from, &peer, terms).await;
+                return relay::forward(stream, &buffer, from, &peer, terms).await;
             }
             let incoming = incoming.get_or_insert_with(|| streams.begin(&links, from, number));
             let is_heard = incoming.if_newest(|| match known {
                 _ if frame.is_empty() => {}
-                Acquaintance::Member => links.receive(from, frame),
-                Acquaintance::Stranger | Acquaintance::Forgotten => {
-                    links.receive_from_stranger(from, frame);
+                PeerStatus::Member => links.receive(from, frame),
+                PeerStatus::Unknown | PeerStatus::Removed => {
+                    links.receive_from_non_member(from, frame);
                 }
             });
             if !is_heard {
@@ -125,11 +127,11 @@ async fn serve(
             }
         }
         // Reply to any data, not only to heartbeats, because a busy link sends none.
-        if echoed.elapsed() >= BEAT_EVERY / 2 {
+        if echoed.elapsed() >= HEARTBEAT_EVERY / 2 {
             let echo = match known {
-                Acquaintance::Member => ECHO_HEARD,
-                Acquaintance::Stranger => ECHO_STRANGER,
-                Acquaintance::Forgotten => ECHO_FORGOTTEN,
+                PeerStatus::Member => ECHO_MEMBER,
+                PeerStatus::Unknown => ECHO_UNKNOWN,
+                PeerStatus::Removed => ECHO_REMOVED,
             };
             stream.write_all(&[echo]).await?;
             stream.flush().await?;

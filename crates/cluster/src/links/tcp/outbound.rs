@@ -9,39 +9,39 @@ use bytes::BytesMut;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time;
 
-use super::{BEAT_EVERY, ECHO_FORGOTTEN, ECHO_STRANGER, REDIAL_AFTER_MIN, SILENCE_MAX};
+use super::{ECHO_REMOVED, ECHO_UNKNOWN, HEARTBEAT_EVERY, REDIAL_AFTER_MIN, SILENCE_MAX};
 use crate::links::Links;
-use crate::links::peer::{LinkTerms, Peer, Peers, WAITING_BYTES_MAX};
-use crate::links::relay::{self, Way};
+use crate::links::peer::{LinkConfig, Peer, Peers, WAITING_BYTES_MAX};
+use crate::links::relay::{self, LinkPath};
 use crate::links::security::LinkStream;
 
 /// After a write of this size the service is notified, because a sender may have paused for the
 /// backlog.
-const MUCH_BYTES: usize = 512 << 10;
+const DRAINED_NOTICE_BYTES: usize = 512 << 10;
 const REDIAL_AFTER_MAX: Duration = Duration::from_secs(1);
 
-pub(super) async fn keep_link(
+pub(super) async fn maintain_link(
     links: Weak<Links>,
     peer: Arc<Peer>,
-    terms: LinkTerms,
+    terms: LinkConfig,
     others: Arc<Peers>,
 ) {
     let mut pause = REDIAL_AFTER_MIN;
     let mut told = String::new();
     let mut next = None;
-    while !peer.is_gone() && links.strong_count() > 0 {
+    while !peer.is_closed() && links.strong_count() > 0 {
         let way = match next.take() {
-            Some(stream) => Ok(Way::Straight(stream)),
-            None => relay::find_way(&peer, &terms, &others).await,
+            Some(stream) => Ok(LinkPath::Direct(stream)),
+            None => relay::connect(&peer, &terms, &others).await,
         };
         match way {
             // The first frame on this stream would end the link of the `Peer` that replaced this
             // one.
-            Ok(_) if peer.is_gone() => return,
+            Ok(_) if peer.is_closed() => return,
             Ok(way) => {
                 told.clear();
                 pause = REDIAL_AFTER_MIN;
-                let through = way.through().map(|node| node.0);
+                let through = way.relay_node().map(|node| node.0);
                 let (node, address) = (peer.node.0, &peer.address);
                 tracing::info!(node, address, through, "cluster link is up");
                 next = write_link(&links, &peer, way, &terms).await;
@@ -74,10 +74,10 @@ pub(super) async fn keep_link(
 async fn write_link(
     links: &Weak<Links>,
     peer: &Arc<Peer>,
-    way: Way,
-    terms: &LinkTerms,
+    way: LinkPath,
+    terms: &LinkConfig,
 ) -> Option<Box<dyn LinkStream>> {
-    let is_relayed = way.through().is_some();
+    let is_relayed = way.relay_node().is_some();
     peer.is_relayed.store(is_relayed, Ordering::Release);
     peer.set_up(true);
     if let Some(links) = links.upgrade() {
@@ -93,8 +93,8 @@ async fn write_link(
                 _ => return,
             }
             let why = match beat[0] {
-                ECHO_STRANGER => "this node has not been admitted to its cluster yet",
-                ECHO_FORGOTTEN => "this node was removed from its cluster",
+                ECHO_UNKNOWN => "this node has not been admitted to its cluster yet",
+                ECHO_REMOVED => "this node was removed from its cluster",
                 _ => {
                     // The node has just accepted this one as a member, and ignored all earlier
                     // frames.
@@ -118,10 +118,10 @@ async fn write_link(
     let writing = async {
         let mut out = BytesMut::new();
         loop {
-            let arrived = peer.arrived.notified();
+            let arrived = peer.frame_queued.notified();
             peer.take(&mut out);
             if out.is_empty() {
-                if time::timeout(BEAT_EVERY, arrived).await.is_ok() {
+                if time::timeout(HEARTBEAT_EVERY, arrived).await.is_ok() {
                     continue;
                 }
                 // An empty frame is a heartbeat.
@@ -131,10 +131,10 @@ async fn write_link(
                 write.write_all(&out).await?;
                 write.flush().await
             };
-            if written.await.is_err() || links.strong_count() == 0 || peer.is_gone() {
+            if written.await.is_err() || links.strong_count() == 0 || peer.is_closed() {
                 return;
             }
-            if let (MUCH_BYTES.., Some(links)) = (out.len(), links.upgrade()) {
+            if let (DRAINED_NOTICE_BYTES.., Some(links)) = (out.len(), links.upgrade()) {
                 links.drained();
             }
             out.clear();
@@ -145,7 +145,7 @@ async fn write_link(
     };
     let straight = async {
         match is_relayed {
-            true => relay::straight_way(peer, terms).await,
+            true => relay::await_direct(peer, terms).await,
             false => std::future::pending().await,
         }
     };

@@ -10,13 +10,13 @@ use tokio::time;
 
 use super::*;
 use crate::links::peer::HANDSHAKE_TIME_MAX;
-use crate::links::{Frame, Inbound, Kind, LinkError, LinkStream, Service};
+use crate::links::{Frame, GroupHandler, LinkError, LinkFrameKind, LinkStream, Service};
 
 /// A group that counts its `down` notifications.
 #[derive(Default)]
-struct Asking(AtomicU32);
+struct DownCounter(AtomicU32);
 
-impl Inbound for Asking {
+impl GroupHandler for DownCounter {
     fn receive(&self, _: NodeId, _: Frame) {}
 
     fn down(&self, _: NodeId) {
@@ -24,8 +24,8 @@ impl Inbound for Asking {
     }
 }
 
-impl Asking {
-    async fn was_told(&self, times: u32) {
+impl DownCounter {
+    async fn wait_for(&self, times: u32) {
         while self.0.load(Ordering::Acquire) < times {
             time::sleep(Duration::from_millis(1)).await;
         }
@@ -60,16 +60,16 @@ async fn node(number: u64) -> io::Result<Node> {
 async fn a_node_that_keeps_silent_and_has_no_relay_is_dialled_again() -> io::Result<()> {
     let (here, silent) = (node(1).await?, TcpListener::bind("127.0.0.1:0").await?);
     here.transport
-        .reach(NodeId(2), &silent.local_addr()?.to_string());
+        .set_peer(NodeId(2), &silent.local_addr()?.to_string());
     let _first = silent.accept().await?;
     time::timeout(4 * HANDSHAKE_TIME_MAX, silent.accept()).await??;
     Ok(())
 }
 
 /// A service that forwards everything it receives to a channel.
-struct Hearing(mpsc::UnboundedSender<Bytes>);
+struct RecordingService(mpsc::UnboundedSender<Bytes>);
 
-impl Service for Hearing {
+impl Service for RecordingService {
     fn message(&self, _: NodeId, message: Bytes) {
         let _ = self.0.send(message);
     }
@@ -81,8 +81,8 @@ impl Service for Hearing {
     }
 }
 
-async fn say(stream: &mut Box<dyn LinkStream>, word: &str) -> io::Result<()> {
-    let frame = Frame::write(Kind::Message, StreamId(0), 0, word.as_bytes());
+async fn send_message(stream: &mut Box<dyn LinkStream>, word: &str) -> io::Result<()> {
+    let frame = Frame::write(LinkFrameKind::Message, StreamId(0), 0, word.as_bytes());
     let length = (frame.len() as u32).to_le_bytes();
     stream.write_all(&[&length, &frame[..]].concat()).await
 }
@@ -92,24 +92,24 @@ async fn what_comes_late_on_a_way_that_was_left_does_not_pass_the_new_one() -> R
 {
     let (here, there) = (node(1).await?, node(2).await?);
     let (hearing, mut heard) = mpsc::unbounded_channel();
-    let service: Arc<dyn Service> = Arc::new(Hearing(hearing));
+    let service: Arc<dyn Service> = Arc::new(RecordingService(hearing));
     here.links.serve(Arc::downgrade(&service));
-    let (peer, terms) = (Peer::new(NodeId(1), here.address), &there.transport.terms);
+    let (peer, terms) = (Peer::new(NodeId(1), here.address), &there.transport.config);
     let mut used = peer.dial(terms).await?;
     let unused = peer.dial(terms).await?;
     let mut new = peer.dial(terms).await?;
     let mut words = Vec::new();
 
-    say(&mut used, "first").await?;
+    send_message(&mut used, "first").await?;
     words.extend(heard.recv().await);
-    say(&mut new, "second").await?;
+    send_message(&mut new, "second").await?;
     words.extend(heard.recv().await);
     for mut old in [used, unused] {
-        say(&mut old, "late").await?;
+        send_message(&mut old, "late").await?;
         old.shutdown().await?;
         old.read_to_end(&mut Vec::new()).await?;
     }
-    say(&mut new, "third").await?;
+    send_message(&mut new, "third").await?;
     while words.last().is_some_and(|word| word != "third") {
         words.extend(heard.recv().await);
     }
@@ -120,15 +120,16 @@ async fn what_comes_late_on_a_way_that_was_left_does_not_pass_the_new_one() -> R
 #[tokio::test]
 async fn what_was_asked_while_the_other_node_had_no_way_back_is_given_up() -> io::Result<()> {
     let (here, there) = (node(1).await?, node(2).await?);
-    let group = Arc::new(Asking::default());
-    let inbound: Weak<dyn Inbound> = Arc::downgrade(&(Arc::clone(&group) as Arc<dyn Inbound>));
+    let group = Arc::new(DownCounter::default());
+    let inbound: Weak<dyn GroupHandler> =
+        Arc::downgrade(&(Arc::clone(&group) as Arc<dyn GroupHandler>));
     here.links.register(StreamId(1), inbound);
-    there.transport.reach(NodeId(1), &here.address);
-    group.was_told(1).await;
+    there.transport.set_peer(NodeId(1), &here.address);
+    group.wait_for(1).await;
     // The incoming stream ends and begins again. Both events fail the pending calls.
-    there.transport.leave(NodeId(1));
-    group.was_told(2).await;
-    there.transport.reach(NodeId(1), &here.address);
-    group.was_told(3).await;
+    there.transport.remove_peer(NodeId(1));
+    group.wait_for(2).await;
+    there.transport.set_peer(NodeId(1), &here.address);
+    group.wait_for(3).await;
     Ok(())
 }

@@ -15,7 +15,7 @@ pub trait LogDisk: Send + Sync {
     fn append(&self, stream: StreamId, index: u64, payload: Bytes, done: LogDone);
 
     /// Returns whether the disk is keeping up. If not, publishers should be blocked.
-    fn has_room(&self) -> bool;
+    fn has_capacity(&self) -> bool;
 
     /// Returns the largest payload that `append` accepts.
     fn record_bytes_max(&self) -> u64;
@@ -23,7 +23,7 @@ pub trait LogDisk: Send + Sync {
 
 /// Is notified of the positions of a group's records, so that the group's state can be saved before
 /// their files are recycled.
-pub trait LogNotes: Send + Sync {
+pub trait LogObserver: Send + Sync {
     /// Called when a record is durable at this position. If it is an entry, `index` is its machine
     /// index.
     fn durable(&self, at: Position, index: Option<u64>);

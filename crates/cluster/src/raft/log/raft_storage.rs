@@ -9,7 +9,7 @@ use openraft::storage::{LogFlushed, RaftLogStorage};
 use openraft::{LogState, RaftLogReader, StorageIOError};
 
 use super::{LogDone, RaftLog};
-use crate::raft::control::Control;
+use crate::raft::control::ControlRecord;
 use crate::raft::types::{Entry, LogId, StorageError, TypeConfig, Vote};
 
 /// The most bytes of entries in one request to a lagging member.
@@ -49,7 +49,7 @@ impl RaftLogStorage<TypeConfig> for RaftLog {
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), StorageError> {
         self.0.state.lock().vote = Some(*vote);
-        self.write_control(&Control::Vote(*vote), None)
+        self.write_control(&ControlRecord::Vote(*vote), None)
             .await
             .map_err(|error| StorageIOError::write_vote(&error).into())
     }
@@ -89,7 +89,7 @@ impl RaftLogStorage<TypeConfig> for RaftLog {
             self.append_entry(&mut state, entry, then)
                 .map_err(|error| StorageIOError::write_logs(&error))?;
         }
-        let void = mem::take(&mut state.void);
+        let void = mem::take(&mut state.discarded);
         drop(state);
         drop(void);
         if let Some(callback) = callback {
@@ -100,15 +100,15 @@ impl RaftLogStorage<TypeConfig> for RaftLog {
 
     async fn truncate(&mut self, log_id: LogId) -> Result<(), StorageError> {
         let from = log_id.index;
-        self.0.notes.truncated(from);
+        self.0.observer.truncated(from);
         let durable = {
             let mut state = self.0.state.lock();
             state.truncate(from);
             state.written_leader = None;
-            let void = mem::take(&mut state.void);
+            let void = mem::take(&mut state.discarded);
             drop(state);
             drop(void);
-            self.write_control(&Control::Truncate { from }, None)
+            self.write_control(&ControlRecord::Truncate { from }, None)
         };
         durable
             .await
@@ -126,7 +126,7 @@ impl RaftLogStorage<TypeConfig> for RaftLog {
         let void = {
             let mut state = self.0.state.lock();
             state.purge(log_id);
-            mem::take(&mut state.void)
+            mem::take(&mut state.discarded)
         };
         drop(void);
         Ok(())

@@ -7,17 +7,17 @@ use openraft::EntryPayload;
 use storage::Position;
 
 use crate::group::NodeId;
-use crate::raft::control::Saved;
+use crate::raft::control::GroupCheckpoint;
 use crate::raft::types::{Entry, LeaderId, LogId, StoredMembership, Vote};
 
 /// The in-memory state of a Raft log.
-pub(crate) struct State {
+pub(crate) struct RaftLogState {
     pub(crate) vote: Option<Vote>,
     /// The last entry that was purged.
     pub(crate) purged: Option<LogId>,
     /// The members as of `purged`.
     pub(crate) membership: StoredMembership,
-    pub(crate) entries: VecDeque<Logged>,
+    pub(crate) entries: VecDeque<LoggedEntry>,
     /// See `ControlRecord::Behind`.
     pub(crate) behind: bool,
     /// The last entry that is logged as committed.
@@ -28,15 +28,15 @@ pub(crate) struct State {
     pub(crate) written_leader: Option<LeaderId>,
     /// Entries that were removed. Dropping them notifies their proposers, which must not happen
     /// under the lock.
-    pub(crate) void: Vec<Logged>,
+    pub(crate) discarded: Vec<LoggedEntry>,
 }
 
-pub(crate) struct Logged {
+pub(crate) struct LoggedEntry {
     pub(crate) entry: Entry,
     pub(crate) at: Option<Position>,
 }
 
-impl State {
+impl RaftLogState {
     /// Makes a member that was the leader before a restart give up its leadership. openraft would
     /// continue in the same term. But the others may have entries of that term that are not on this
     /// disk, and the state machine's unlogged decisions were lost with its memory.
@@ -58,7 +58,7 @@ impl State {
         last.or(self.purged)
     }
 
-    pub(super) fn get(&self, index: u64) -> Option<&Logged> {
+    pub(super) fn get(&self, index: u64) -> Option<&LoggedEntry> {
         let at = index.checked_sub(self.first_index())?;
         self.entries.get(at as usize)
     }
@@ -73,15 +73,15 @@ impl State {
         if place as usize > self.entries.len() {
             return false;
         }
-        self.void.extend(self.entries.drain(place as usize..));
-        self.entries.push_back(Logged { entry, at });
+        self.discarded.extend(self.entries.drain(place as usize..));
+        self.entries.push_back(LoggedEntry { entry, at });
         true
     }
 
     pub(crate) fn truncate(&mut self, from: u64) {
         let keep = from.saturating_sub(self.first_index()) as usize;
         if keep < self.entries.len() {
-            self.void.extend(self.entries.drain(keep..));
+            self.discarded.extend(self.entries.drain(keep..));
         }
     }
 
@@ -95,7 +95,7 @@ impl State {
                 let members = StoredMembership::new(log_id, members.clone());
                 self.note_members(members);
             }
-            self.void.extend(self.entries.pop_front());
+            self.discarded.extend(self.entries.pop_front());
         }
         if self.purged.is_none_or(|purged| purged.index < upto.index) {
             self.purged = Some(upto);
@@ -110,7 +110,7 @@ impl State {
     }
 
     /// Returns the state that must outlive the journal files with entries up to `index`.
-    pub(super) fn save(&self, index: Option<u64>) -> Saved {
+    pub(super) fn save(&self, index: Option<u64>) -> GroupCheckpoint {
         let last = self.last_log_id().map(|last| last.index);
         let index = index.min(last).max(self.purged.map(|purged| purged.index));
         let covered = index
@@ -119,7 +119,7 @@ impl State {
             .or(self.purged);
         let mut membership = self.membership.clone();
         let mut leaders: Vec<(u64, LeaderId)> = Vec::new();
-        for Logged { entry, .. } in &self.entries {
+        for LoggedEntry { entry, .. } in &self.entries {
             let log_id = entry.log_id;
             if covered.is_some_and(|covered| log_id.index <= covered.index) {
                 if let EntryPayload::Membership(members) = &entry.payload {
@@ -129,7 +129,7 @@ impl State {
                 leaders.push((log_id.index, log_id.leader_id));
             }
         }
-        Saved {
+        GroupCheckpoint {
             vote: self.vote,
             covered,
             membership,

@@ -10,8 +10,8 @@ use super::*;
 use crate::group::NodeId;
 use crate::raft::types::LeaderId;
 
-fn voted(vote: Vote) -> State {
-    State {
+fn voted(vote: Vote) -> RaftLogState {
+    RaftLogState {
         vote: Some(vote),
         purged: None,
         membership: StoredMembership::default(),
@@ -20,7 +20,7 @@ fn voted(vote: Vote) -> State {
         committed: None,
         control_index: 0,
         written_leader: None,
-        void: Vec::new(),
+        discarded: Vec::new(),
     }
 }
 
@@ -63,7 +63,7 @@ impl LogDisk for Unsynced {
         mem::forget(done);
     }
 
-    fn has_room(&self) -> bool {
+    fn has_capacity(&self) -> bool {
         true
     }
 
@@ -72,7 +72,7 @@ impl LogDisk for Unsynced {
     }
 }
 
-impl LogNotes for Unsynced {
+impl LogObserver for Unsynced {
     fn durable(&self, _: Position, _: Option<u64>) {}
 }
 
@@ -113,7 +113,7 @@ fn nothing_vouches_for_a_state_that_has_arrived_until_it_is_installed() {
         let disk = Arc::new(Unsynced);
         let log = RaftLog::new(StreamId(1), voted(Vote::new(3, 1)), disk.clone(), disk);
         let (machine, applied) = watch::channel(None);
-        log.keep_for(applied);
+        log.track_applied(applied);
         let (arrived, mut own) = (LogId::new(LeaderId::new(2, 2), 40), log.clone());
         let mut purging = Box::pin(own.purge(arrived));
         assert!((&mut purging).now_or_never().is_none());

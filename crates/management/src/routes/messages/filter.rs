@@ -86,7 +86,7 @@ pub(super) fn matches(
 
 /// Parses a filter from the query parameters `reason`, `died_in` and any number of
 /// `header=name=value`.
-pub(super) fn of_query(query: &ListQuery) -> Result<MessageFilter> {
+pub(super) fn filter_from_query(query: &ListQuery) -> Result<MessageFilter> {
     let text = |key: &str| query.get(key).map(str::to_owned);
     let mut headers = Map::new();
     for pair in query.all("header") {
@@ -107,7 +107,7 @@ pub(super) fn of_query(query: &ListQuery) -> Result<MessageFilter> {
 }
 
 /// Returns whether the filter has no conditions.
-pub(super) fn is_open(filter: &MessageFilter) -> bool {
+pub(super) fn matches_everything(filter: &MessageFilter) -> bool {
     *filter == MessageFilter::default()
 }
 

@@ -6,37 +6,37 @@ use std::time::Duration;
 
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use broker::observe::Which;
+use broker::observe::MessageStateFilter;
 use broker_core::metadata::QueueRecord;
 use broker_core::permission::Operation;
 use serde_json::{Value, json};
 
-use super::{enter, move_messages, peek};
+use super::{check_session_access, move_messages, peek};
 use crate::error::{ApiError, Result};
 use crate::list::ListQuery;
-use crate::peers::{self, Errand, Question, Work};
+use crate::peers::{self, PeerQuery, QueueOperation, QueueOperationKind};
 use crate::state::Api;
 
 /// The timeout of a forwarded operation. It exceeds the longest time that a rate-limited move
 /// takes.
-const PATIENCE: Duration = Duration::from_secs(50);
+const FORWARD_TIMEOUT: Duration = Duration::from_secs(50);
 /// The largest response body that is sent to another node.
-const ANSWER_BYTES_MAX: usize = 128 << 20;
+const RESPONSE_BYTES_MAX: usize = 128 << 20;
 
 /// Runs the operation on this node if it leads the queue, and otherwise forwards it to the leader.
-pub(super) async fn run(operation: Errand, api: Api, query: ListQuery) -> Result<Response> {
+pub(super) async fn run(operation: QueueOperation, api: Api, query: ListQuery) -> Result<Response> {
     let Some(node) = api
         .broker()
-        .decided_at(readable_queue(&operation, &api)?.id)
+        .remote_leader_of(readable_queue(&operation, &api)?.id)
     else {
-        return run_here(operation, api, query).await;
+        return run_locally(operation, api, query).await;
     };
-    let told = peers::ask_within(
+    let told = peers::query_node_with_timeout(
         &api,
         node,
-        Question::Errand(Box::new(operation)),
+        PeerQuery::Errand(Box::new(operation)),
         &query,
-        PATIENCE,
+        FORWARD_TIMEOUT,
     )
     .await;
     let (status, body): (u16, String) = serde_json::from_value(told.into()).map_err(|_| {
@@ -50,12 +50,16 @@ pub(super) async fn run(operation: Errand, api: Api, query: ListQuery) -> Result
 }
 
 /// Runs an operation that a peer forwarded. Returns the HTTP status and the body as two rows.
-pub(crate) async fn run_for_peer(operation: Errand, api: Api, query: ListQuery) -> Vec<Value> {
-    let (head, body) = run_here(operation, api, query)
+pub(crate) async fn run_for_peer(
+    operation: QueueOperation,
+    api: Api,
+    query: ListQuery,
+) -> Vec<Value> {
+    let (head, body) = run_locally(operation, api, query)
         .await
         .into_response()
         .into_parts();
-    let body = axum::body::to_bytes(body, ANSWER_BYTES_MAX).await;
+    let body = axum::body::to_bytes(body, RESPONSE_BYTES_MAX).await;
     body.map_or_else(
         |_| Vec::new(),
         |body| {
@@ -67,29 +71,35 @@ pub(crate) async fn run_for_peer(operation: Errand, api: Api, query: ListQuery) 
     )
 }
 
-async fn run_here(operation: Errand, api: Api, query: ListQuery) -> Result<Response> {
+async fn run_locally(operation: QueueOperation, api: Api, query: ListQuery) -> Result<Response> {
     let record = readable_queue(&operation, &api)?;
-    if !api.broker().decides_in(record.id) {
+    if !api.broker().leads_queue(record.id) {
         return Err(ApiError::Unavailable(
             "the queue currently has no leader; try again later".into(),
         ));
     }
     let memory = api.memory().reservation();
     match operation.work {
-        Work::Peek => peek::look(record, query, api, Which::All, memory).await,
-        Work::Unacked => peek::look(record, query, api, Which::Unacked, memory).await,
-        Work::Move(request) => Ok(
-            move_messages::relocate(operation.caller, record, api, *request)
-                .await?
-                .into_response(),
-        ),
+        QueueOperationKind::Peek => {
+            peek::peek_locally(record, query, api, MessageStateFilter::All, memory).await
+        }
+        QueueOperationKind::Unacked => {
+            peek::peek_locally(record, query, api, MessageStateFilter::Unacked, memory).await
+        }
+        QueueOperationKind::Move(request) => {
+            Ok(
+                move_messages::run_move(operation.caller, record, api, *request)
+                    .await?
+                    .into_response(),
+            )
+        }
     }
 }
 
 /// Returns the queue, if the caller has read permission for it.
-fn readable_queue(operation: &Errand, api: &Api) -> Result<Arc<QueueRecord>> {
+fn readable_queue(operation: &QueueOperation, api: &Api) -> Result<Arc<QueueRecord>> {
     let (vhost, queue) = (
-        enter(api, &operation.caller, &operation.vhost)?,
+        check_session_access(api, &operation.caller, &operation.vhost)?,
         &operation.queue,
     );
     let metadata = api.broker().metadata();
@@ -99,6 +109,6 @@ fn readable_queue(operation: &Errand, api: &Api) -> Result<Arc<QueueRecord>> {
         .ok_or(ApiError::ObjectNotFound)?;
     operation
         .caller
-        .permit(&metadata, &vhost, &Operation::QueueRead { queue })?;
+        .check_permission(&metadata, &vhost, &Operation::QueueRead { queue })?;
     Ok(record.clone())
 }

@@ -12,7 +12,7 @@
 use axum::Json;
 use axum::extract::State;
 use axum::response::Response;
-use broker::observe::{MessageState, QueuedMessage, Which};
+use broker::observe::{MessageState, MessageStateFilter, QueuedMessage};
 use broker_core::metadata::{QueueId, QueueRecord};
 use broker_core::permission::Operation;
 use broker_core::{QueueName, VhostName};
@@ -24,20 +24,20 @@ use std::time::Duration;
 use super::filter::{LastDeath, matches};
 use super::forward;
 use crate::access::Caller;
-use crate::blocking::apart;
+use crate::blocking::run_blocking;
 use crate::body::Body;
 use crate::error::{ApiError, Result};
-use crate::internal_client::{Copy, InternalClient};
+use crate::internal_client::{InternalClient, MessageCopy};
 use crate::list::ListQuery;
 use crate::methods::post;
 use crate::path_params::Path;
-use crate::peers::{Errand, Work};
-use crate::routes::Paths;
+use crate::peers::{QueueOperation, QueueOperationKind};
+use crate::routes::RouteTable;
 use crate::state::Api;
 use crate::time::now_ms;
 
-pub(super) fn paths() -> Paths {
-    Paths::new()
+pub(super) fn paths() -> RouteTable {
+    RouteTable::new()
         .route(
             "/queues/{vhost}/{queue}/move",
             post(move_messages)
@@ -61,7 +61,7 @@ const BATCH_COPIES: usize = 3;
 /// The maximum number of sample messages in a dry run's report.
 const SAMPLES_MAX: usize = 20;
 /// The longest time that a rate limit may make one request take.
-const PACE_MAX: Duration = Duration::from_secs(20);
+const DURATION_MAX: Duration = Duration::from_secs(20);
 
 async fn move_messages(
     caller: Caller,
@@ -69,11 +69,11 @@ async fn move_messages(
     State(api): State<Api>,
     body: Body,
 ) -> Result<Response> {
-    let request = parsed(body)?;
+    let request = parse_request(body)?;
     if request.to.is_none() {
-        return Err(ApiError::missing(&["to"]));
+        return Err(ApiError::missing_keys(&["to"]));
     }
-    let operation = Errand::new(caller, path, Work::Move(request.into()));
+    let operation = QueueOperation::new(caller, path, QueueOperationKind::Move(request.into()));
     forward::run(operation, api, ListQuery::default()).await
 }
 
@@ -83,11 +83,15 @@ async fn redrive(
     State(api): State<Api>,
     body: Body,
 ) -> Result<Response> {
-    let operation = Errand::new(caller, path, Work::Move(parsed(body)?.into()));
+    let operation = QueueOperation::new(
+        caller,
+        path,
+        QueueOperationKind::Move(parse_request(body)?.into()),
+    );
     forward::run(operation, api, ListQuery::default()).await
 }
 
-fn parsed(body: Body) -> Result<MoveRequest> {
+fn parse_request(body: Body) -> Result<MoveRequest> {
     let request: MoveRequest = serde_json::from_value(body.0.into())
         .map_err(|error| ApiError::bad_request(error.to_string()))?;
     if let Some(MoveTarget {
@@ -110,7 +114,7 @@ fn parsed(body: Body) -> Result<MoveRequest> {
     Ok(request)
 }
 
-pub(super) async fn relocate(
+pub(super) async fn run_move(
     caller: Caller,
     record: Arc<QueueRecord>,
     api: Api,
@@ -118,7 +122,7 @@ pub(super) async fn relocate(
 ) -> Result<Json<MoveReport>> {
     let vhost = record.vhost.clone();
     check_target(&api, &caller, &vhost, request.to.as_ref())?;
-    let part = Part {
+    let part = MoveJob {
         api,
         vhost,
         record,
@@ -128,7 +132,7 @@ pub(super) async fn relocate(
     let work = tokio::spawn(async move { part.run(&caller).await });
     match work.await {
         Ok(report) => Ok(Json(report?)),
-        Err(error) => Err(ApiError::Broken(format!(
+        Err(error) => Err(ApiError::Internal(format!(
             "failed to move messages: {error}"
         ))),
     }
@@ -145,7 +149,7 @@ fn check_target(
         return Ok(());
     };
     let exchange = to.exchange.as_deref().unwrap_or_default();
-    caller.permit(&metadata, vhost, &Operation::Publish { exchange })?;
+    caller.check_permission(&metadata, vhost, &Operation::Publish { exchange })?;
     let vhost = metadata.vhost(vhost)?;
     match (&to.queue, &to.exchange) {
         (Some(queue), _) if vhost.queue(queue).is_none() => {
@@ -159,7 +163,7 @@ fn check_target(
 }
 
 /// The work of one move request.
-struct Part {
+struct MoveJob {
     api: Api,
     vhost: VhostName,
     record: Arc<QueueRecord>,
@@ -167,13 +171,13 @@ struct Part {
 }
 
 /// A message that matched the filter, with the copy to publish.
-struct Chosen {
+struct SelectedMessage {
     entry: u64,
     death: Option<LastDeath>,
-    copy: Copy,
+    copy: MessageCopy,
 }
 
-impl Part {
+impl MoveJob {
     /// Moves the next messages, in batches that are bounded by bytes.
     async fn run(self, caller: &Caller) -> Result<MoveReport> {
         let (part, begun) = (Arc::new(self), tokio::time::Instant::now());
@@ -181,14 +185,14 @@ impl Part {
         let first = request.after.map_or(0, |after| after.saturating_add(1));
         // With a rate limit, list only as many messages as can be moved within `DURATION_MAX`.
         let paced = request.rate.map_or(EXAMINED_MAX, |rate| {
-            (rate * PACE_MAX.as_secs_f64()).ceil() as usize
+            (rate * DURATION_MAX.as_secs_f64()).ceil() as usize
         });
         let count = EXAMINED_MAX.min(paced.max(1));
         let (api, queue) = (part.api.clone(), part.record.id);
-        let listed = apart(move || {
+        let listed = run_blocking(move || {
             Ok(api
                 .broker()
-                .list_messages(queue, Which::All, first, 0, count))
+                .list_messages(queue, MessageStateFilter::All, first, 0, count))
         });
         let mut listed = VecDeque::from(listed.await?);
         let listed_count = listed.len();
@@ -197,19 +201,20 @@ impl Part {
             ..MoveReport::default()
         };
         let limit = request.limit.unwrap_or(u64::MAX);
-        while !listed.is_empty() && report.matched < limit && begun.elapsed() < PACE_MAX {
+        while !listed.is_empty() && report.matched < limit && begun.elapsed() < DURATION_MAX {
             let (batch, bytes) = next_batch(&mut listed);
             let memory = part.api.memory().reservation();
             memory.resize(BATCH_COPIES * bytes).await?;
             let looking = part.clone();
-            let (updated, chosen) = apart(move || Ok(looking.choose(batch, report))).await?;
+            let (updated, chosen) =
+                run_blocking(move || Ok(looking.select_batch(batch, report))).await?;
             report = updated;
             if request.dry_run {
                 let room = SAMPLES_MAX - report.samples.len();
                 report.samples.extend(chosen.iter().take(room).map(sample));
             } else if !chosen.is_empty() {
                 let mut client = InternalClient::open(part.api.broker(), caller, &part.vhost)?;
-                let outcome = move_chosen(&mut client, queue, &chosen).await;
+                let outcome = move_selected(&mut client, queue, &chosen).await;
                 client.close().await;
                 let (moved, refused) = outcome?;
                 report.moved += moved;
@@ -218,18 +223,18 @@ impl Part {
         }
         report.more = listed_count == count || report.examined < listed_count as u64;
         if let Some(rate) = request.rate {
-            let seconds = (report.moved as f64 / rate).min(PACE_MAX.as_secs_f64());
+            let seconds = (report.moved as f64 / rate).min(DURATION_MAX.as_secs_f64());
             tokio::time::sleep_until(begun + Duration::from_secs_f64(seconds)).await;
         }
         Ok(report)
     }
 
     /// Reads a batch and selects the ready messages that match the filter.
-    fn choose(
+    fn select_batch(
         &self,
         batch: Vec<QueuedMessage>,
         mut report: MoveReport,
-    ) -> (MoveReport, Vec<Chosen>) {
+    ) -> (MoveReport, Vec<SelectedMessage>) {
         let (limit, now_ms) = (self.request.limit.unwrap_or(u64::MAX), now_ms());
         let mut chosen = Vec::new();
         for message in batch {
@@ -242,7 +247,7 @@ impl Part {
                 continue;
             }
             let message = self.api.broker().load_message(self.record.id, message);
-            if let Some(one) = self.chosen(&message, now_ms) {
+            if let Some(one) = self.select(&message, now_ms) {
                 report.matched += 1;
                 chosen.push(one);
             }
@@ -250,7 +255,7 @@ impl Part {
         (report, chosen)
     }
 
-    fn chosen(&self, message: &QueuedMessage, now_ms: u64) -> Option<Chosen> {
+    fn select(&self, message: &QueuedMessage, now_ms: u64) -> Option<SelectedMessage> {
         message.with_view(|view| {
             let properties = amqp::Properties::trusted(view.properties);
             let death = LastDeath::of(&properties);
@@ -259,12 +264,12 @@ impl Part {
             }
             let (exchange, routing_key) = match &self.request.to {
                 Some(to) => target(to, &view.routing_key.bytes()),
-                None => self.origin(death.as_ref()?, view.routing_key),
+                None => self.redrive_target(death.as_ref()?, view.routing_key),
             };
-            Some(Chosen {
+            Some(SelectedMessage {
                 entry: message.entry,
                 death,
-                copy: Copy {
+                copy: MessageCopy {
                     exchange,
                     routing_key,
                     properties: view.properties.to_vec(),
@@ -277,7 +282,11 @@ impl Part {
     /// Returns the exchange and routing key for redriving a dead letter. The target is only the
     /// queue that dead-lettered it. If that queue is deleted, or is the source of the redrive, the
     /// target is the exchange that the message was published to.
-    fn origin(&self, death: &LastDeath, own_key: broker::RoutingKey<'_>) -> (String, Vec<u8>) {
+    fn redrive_target(
+        &self,
+        death: &LastDeath,
+        own_key: broker::RoutingKey<'_>,
+    ) -> (String, Vec<u8>) {
         let metadata = self.api.broker().metadata();
         let vhost = metadata.vhost(&self.vhost);
         let is_there = vhost.is_ok_and(|vhost| vhost.queue(&death.queue).is_some());
@@ -316,7 +325,7 @@ fn target(to: &MoveTarget, own_key: &[u8]) -> (String, Vec<u8>) {
     }
 }
 
-fn sample(chosen: &Chosen) -> MoveSample {
+fn sample(chosen: &SelectedMessage) -> MoveSample {
     let death = chosen.death.as_ref();
     MoveSample {
         entry: chosen.entry,
@@ -328,19 +337,19 @@ fn sample(chosen: &Chosen) -> MoveSample {
 }
 
 /// Returns how many messages were moved, and how many stay because a target did not accept them.
-async fn move_chosen(
+async fn move_selected(
     client: &mut InternalClient,
     queue: QueueId,
-    chosen: &[Chosen],
+    chosen: &[SelectedMessage],
 ) -> Result<(u64, u64)> {
     let entries: Vec<u64> = chosen.iter().map(|chosen| chosen.entry).collect();
-    let held = client.channel().hold_chosen(queue, &entries);
+    let held = client.channel().reserve_messages(queue, &entries);
     // Skip messages that were delivered to a consumer in the meantime.
-    let ours: Vec<&Chosen> = chosen
+    let ours: Vec<&SelectedMessage> = chosen
         .iter()
         .filter(|chosen| held.binary_search(&chosen.entry).is_ok())
         .collect();
-    let copies: Vec<(u64, &Copy)> = ours
+    let copies: Vec<(u64, &MessageCopy)> = ours
         .iter()
         .map(|chosen| (chosen.entry, &chosen.copy))
         .collect();
@@ -354,8 +363,8 @@ async fn move_chosen(
         }
     }
     let channel = client.channel();
-    channel.settle_chosen(queue, &moved, true);
-    channel.settle_chosen(queue, &refused, false);
+    channel.settle_reserved(queue, &moved, true);
+    channel.settle_reserved(queue, &refused, false);
     channel.end_turn();
     Ok((moved.len() as u64, refused.len() as u64))
 }

@@ -4,29 +4,29 @@ use std::sync::Arc;
 
 use axum::extract::State;
 use axum::response::Response;
-use broker::observe::{MessageState, Which};
+use broker::observe::{MessageState, MessageStateFilter};
 use broker_core::metadata::{QueueId, QueueRecord};
 use management_api::{MessageFilter, QueuedMessage};
 use serde_json::json;
 
-use super::filter::{LastDeath, is_open, matches, of_query};
+use super::filter::{LastDeath, filter_from_query, matches, matches_everything};
 use super::forward;
-use super::{RESPONSE_COPIES, content, shown_bytes};
+use super::{RESPONSE_COPIES, content, rendered_bytes};
 use crate::access::Caller;
-use crate::blocking::apart;
+use crate::blocking::run_blocking;
 use crate::error::{ApiError, Result};
 use crate::list::ListQuery;
 use crate::memory_budget::Reservation;
 use crate::methods::get;
 use crate::path_params::Path;
-use crate::peers::{Errand, Work};
+use crate::peers::{QueueOperation, QueueOperationKind};
 use crate::render;
-use crate::routes::Paths;
+use crate::routes::RouteTable;
 use crate::state::Api;
 use crate::time::now_ms;
 
-pub(super) fn paths() -> Paths {
-    Paths::new()
+pub(super) fn paths() -> RouteTable {
+    RouteTable::new()
         .route(
             "/queues/{vhost}/{queue}/peek",
             get(peek).returns_list::<QueuedMessage>(),
@@ -41,7 +41,7 @@ pub(super) fn paths() -> Paths {
 const PEEK_COUNT_DEFAULT: usize = 10;
 const PEEK_COUNT_MAX: usize = 1_000;
 /// The maximum number of messages that a filtered peek examines.
-const SIFTED_MAX: usize = 100_000;
+const SCANNED_MAX: usize = 100_000;
 /// The default number of bytes returned of each message body.
 const PEEK_TRUNCATE_DEFAULT: usize = 64 << 10;
 
@@ -52,7 +52,7 @@ async fn peek(
     query: ListQuery,
     State(api): State<Api>,
 ) -> Result<Response> {
-    let operation = Errand::new(caller, path, Work::Peek);
+    let operation = QueueOperation::new(caller, path, QueueOperationKind::Peek);
     forward::run(operation, api, query).await
 }
 
@@ -63,15 +63,15 @@ async fn unacked(
     query: ListQuery,
     State(api): State<Api>,
 ) -> Result<Response> {
-    let operation = Errand::new(caller, path, Work::Unacked);
+    let operation = QueueOperation::new(caller, path, QueueOperationKind::Unacked);
     forward::run(operation, api, query).await
 }
 
-pub(super) async fn look(
+pub(super) async fn peek_locally(
     record: Arc<QueueRecord>,
     query: ListQuery,
     api: Api,
-    which: Which,
+    which: MessageStateFilter,
     memory: Reservation,
 ) -> Result<Response> {
     let number = |key, default| match query.get(key) {
@@ -83,10 +83,10 @@ pub(super) async fn look(
     let offset = number("offset", 0)?;
     let count = number("count", PEEK_COUNT_DEFAULT)?.min(PEEK_COUNT_MAX);
     let truncate = number("truncate", PEEK_TRUNCATE_DEFAULT)?;
-    let filter = of_query(&query)?;
+    let filter = filter_from_query(&query)?;
     // This reads from disk and has to skip the messages before the offset.
-    apart(move || {
-        let mut page = Page {
+    run_blocking(move || {
+        let mut page = PeekPage {
             api: &api,
             queue: record.id,
             memory,
@@ -95,17 +95,17 @@ pub(super) async fn look(
             messages: Vec::new(),
             bytes: 0,
         };
-        match is_open(&filter) {
+        match matches_everything(&filter) {
             true => page.fill(which, offset)?,
             false => page.fill_filtered(which, &filter, offset)?,
         }
-        Ok(query.answer_whole(page.messages, render::json))
+        Ok(query.respond_unpaged(page.messages, render::json))
     })
     .await
 }
 
 /// The messages of one response. They are read one at a time, and only the truncated form is kept.
-struct Page<'a> {
+struct PeekPage<'a> {
     api: &'a Api,
     queue: QueueId,
     memory: Reservation,
@@ -115,8 +115,8 @@ struct Page<'a> {
     bytes: usize,
 }
 
-impl Page<'_> {
-    fn fill(&mut self, which: Which, offset: usize) -> Result<()> {
+impl PeekPage<'_> {
+    fn fill(&mut self, which: MessageStateFilter, offset: usize) -> Result<()> {
         let broker = self.api.broker();
         for listed in broker.list_messages(self.queue, which, 0, offset, self.count) {
             if self.is_full() {
@@ -130,13 +130,13 @@ impl Page<'_> {
     /// Adds the messages that match the filter, after the first `offset` of them.
     fn fill_filtered(
         &mut self,
-        which: Which,
+        which: MessageStateFilter,
         filter: &MessageFilter,
         mut offset: usize,
     ) -> Result<()> {
         let (broker, now_ms) = (self.api.broker(), now_ms());
         let mut first = 0;
-        for _ in 0..SIFTED_MAX / PEEK_COUNT_MAX {
+        for _ in 0..SCANNED_MAX / PEEK_COUNT_MAX {
             let part = broker.list_messages(self.queue, which, first, 0, PEEK_COUNT_MAX);
             let Some(last) = part.last() else { break };
             first = last.entry + 1;
@@ -181,14 +181,18 @@ impl Page<'_> {
     }
 
     fn add(&mut self, message: &broker::observe::QueuedMessage) {
-        let bytes = message.with_view(|view| shown_bytes(&view, self.truncate));
+        let bytes = message.with_view(|view| rendered_bytes(&view, self.truncate));
         self.bytes += bytes.unwrap_or(0);
         self.messages
-            .push(queued(message, self.truncate, self.api.node()));
+            .push(render_message(message, self.truncate, self.api.node()));
     }
 }
 
-fn queued(message: &broker::observe::QueuedMessage, truncate: usize, node: &str) -> QueuedMessage {
+fn render_message(
+    message: &broker::observe::QueuedMessage,
+    truncate: usize,
+    node: &str,
+) -> QueuedMessage {
     let (state, holder) = match &message.state {
         MessageState::Ready => ("ready", None),
         MessageState::Delayed { .. } => ("delayed", None),

@@ -3,10 +3,10 @@
 
 use amqp::{Properties, PropertiesBuilder, Table};
 use broker_core::storable;
-use broker_core::term::Term;
+use broker_core::term::PolicyValue;
 use serde_json::{Map, Value, json};
 
-use crate::body::to_term;
+use crate::body::to_policy_value;
 use crate::error::{ApiError, Result};
 use crate::render;
 
@@ -68,9 +68,9 @@ fn headers(value: &Value) -> Result<Table> {
     if has_null(value) {
         return Err(ApiError::bad_request("null_not_allowed"));
     }
-    match to_term(value)? {
-        headers @ Term::Map(_) => Ok(storable::table_of(&headers, "the header table")?),
-        Term::List(elements) if elements.is_empty() => Ok(Table::default()),
+    match to_policy_value(value)? {
+        headers @ PolicyValue::Map(_) => Ok(storable::table_of(&headers, "the header table")?),
+        PolicyValue::List(elements) if elements.is_empty() => Ok(Table::default()),
         _ => Err(ApiError::bad_request(json!([
             "not_object",
             "headers",
@@ -90,7 +90,7 @@ fn has_null(value: &Value) -> bool {
 
 /// Converts a property block to JSON. An empty block becomes an empty array.
 // rabbitmq: get
-pub(super) fn shown(block: &[u8]) -> Value {
+pub(super) fn to_json(block: &[u8]) -> Value {
     let properties = Properties::trusted(block);
     let text = |octets: &[u8]| json!(String::from_utf8_lossy(octets));
     let mut shown = Map::new();
@@ -154,13 +154,13 @@ mod tests {
             "cluster_id": "k",
         });
         let block = encode(Some(&properties)).expect("a block");
-        assert_eq!(shown(&block), properties);
+        assert_eq!(to_json(&block), properties);
     }
 
     #[test]
     fn no_property_is_an_empty_array() {
         let block = encode(Some(&json!({}))).expect("a block");
-        assert_eq!(shown(&block), json!([]));
+        assert_eq!(to_json(&block), json!([]));
     }
 
     #[test]

@@ -15,7 +15,7 @@ fn parse(flags: &str) -> Result<LoadOptions, clap::Error> {
     Flags::try_parse_from(words).map(|flags| flags.load)
 }
 
-fn fault(flags: &str) -> OptionFault {
+fn fault(flags: &str) -> OptionError {
     parse(flags).unwrap().check().unwrap_err()
 }
 
@@ -57,37 +57,37 @@ fn numbered_queues_take_their_number_from_the_pattern() {
 
 #[test]
 fn what_cannot_be_carried_out_is_refused() {
-    assert_eq!(fault("--rate 0"), OptionFault::NotPositive("rate"));
-    assert_eq!(fault("--rate nan"), OptionFault::NotPositive("rate"));
-    assert_eq!(fault("--messages 0"), OptionFault::NotPositive("messages"));
+    assert_eq!(fault("--rate 0"), OptionError::NotPositive("rate"));
+    assert_eq!(fault("--rate nan"), OptionError::NotPositive("rate"));
+    assert_eq!(fault("--messages 0"), OptionError::NotPositive("messages"));
     assert_eq!(
         fault("--producers 0 --consumers 0"),
-        OptionFault::NothingToDo
+        OptionError::NothingToDo
     );
     assert_eq!(
         fault("--confirm-window 5 --tx 5"),
-        OptionFault::ConfirmsAndTransactions
+        OptionError::ConfirmsAndTransactions
     );
     assert_eq!(
         fault("--ack-every 20 --prefetch 10"),
-        OptionFault::AckBeyondPrefetch {
+        OptionError::AckBeyondPrefetch {
             ack_every: 20,
             prefetch: 10
         }
     );
-    assert_eq!(fault("--verify --size 7"), OptionFault::TooSmallToVerify);
+    assert_eq!(fault("--verify --size 7"), OptionError::TooSmallToVerify);
     assert_eq!(
         fault("--verify --producers 0"),
-        OptionFault::NothingToVerify
+        OptionError::NothingToVerify
     );
-    assert_eq!(fault("--producers 20000"), OptionFault::TooManyProducers);
+    assert_eq!(fault("--producers 20000"), OptionError::TooManyProducers);
     assert_eq!(
         fault("--queue-type classic --queue-args {\"x-queue-type\":\"quorum\"}"),
-        OptionFault::TwoQueueTypes
+        OptionError::TwoQueueTypes
     );
     assert_eq!(
         fault("--consume-after 9 --messages 5"),
-        OptionFault::ConsumeNever {
+        OptionError::ConsumeNever {
             after: 9,
             messages: 5
         }
@@ -95,7 +95,7 @@ fn what_cannot_be_carried_out_is_refused() {
     let name = "n".repeat(256);
     assert_eq!(
         fault(&format!("--queue {name}")),
-        OptionFault::NameTooLong(name)
+        OptionError::NameTooLong(name)
     );
 }
 
@@ -119,11 +119,11 @@ fn ill_formed_values_are_refused_with_the_flags_name() {
 fn messages_that_are_held_back_need_acks_and_room() {
     assert!(matches!(
         fault("--lag 1000"),
-        OptionFault::LagBeyondPrefetch { lag: 1_000, .. }
+        OptionError::LagBeyondPrefetch { lag: 1_000, .. }
     ));
     assert_eq!(
         fault("--lag 10 --ack-every 0 --prefetch 0"),
-        OptionFault::HeldWithoutAcks
+        OptionError::HeldWithoutAcks
     );
     let load = parse("--lag 10 --stuck-every 5 --prefetch 0").unwrap();
     assert_eq!(load.check(), Ok(()));
