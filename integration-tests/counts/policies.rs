@@ -3,7 +3,7 @@
 use broker_core::QueueName;
 use broker_core::metadata::{ClusterDefaults, FilePolicy, Metadata, MetadataChange, VhostRecord};
 use broker_core::policy::{ApplyTo, PolicyForm, PolicyScope};
-use broker_core::term::PolicyValue;
+use broker_core::policy_value::PolicyValue;
 
 use crate::case::Case;
 use crate::counting::counted;

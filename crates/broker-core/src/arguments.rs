@@ -13,12 +13,12 @@ pub(crate) use equivalence::{compare_flag, compare_text, compare_value, is_same_
 
 use crate::names::{QueueName, VhostName};
 use crate::policy::{is_max_age, retry_multiplier};
+use crate::policy_value::{ErlangBinary, PolicyValue};
 use crate::refusal::{ArgumentError, Refusal, Resource, Result};
 use crate::settings::{
     ConsumerTimeoutAction, DeadLetterStrategy, DeliveryLimitCounts, LeaderLocator, Overflow,
     QueueKind, RETRY_MULTIPLIER_MAX, TIME_MS_MAX,
 };
-use crate::term::{ErlangBinary, PolicyValue};
 
 /// The argument that selects the queue type.
 pub const QUEUE_TYPE: &str = "x-queue-type";

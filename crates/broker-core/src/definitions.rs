@@ -23,8 +23,8 @@ pub use unsupported::{
 
 use crate::names::{ExchangeName, QueueName, UserName, VhostName};
 use crate::policy::PolicyForm;
+use crate::policy_value::PolicyValue;
 use crate::refusal::ResourceKind;
-use crate::term::PolicyValue;
 
 /// The definitions of a cluster or of one vhost. Sections that are `None` are not serialized.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

@@ -16,22 +16,22 @@ pub mod exchange;
 pub mod expiration;
 pub mod flow;
 mod ids;
-pub mod in_place;
 mod message_view;
 pub mod metadata;
 pub mod names;
 pub mod pattern;
 pub mod permission;
 pub mod policy;
+pub mod policy_value;
+pub mod push_in_place;
 pub mod queue;
-pub mod rate;
+pub mod rate_limit;
 pub mod refusal;
 pub mod router;
 pub mod settings;
 mod settlement;
-pub mod storable;
-pub mod term;
 pub mod time;
+pub mod value_checks;
 
 #[cfg(test)]
 mod tests;

@@ -69,9 +69,9 @@ pub(crate) use vhost_lifecycle::is_standard_exchange;
 pub use crate::ids::{ConnectionId, NodeId, QueueId};
 
 use crate::names::{ExchangeName, NAME_BYTES_MAX, UserName, VhostName};
+use crate::policy_value::PolicyValue;
 use crate::refusal::{Refusal, Result};
 use crate::settings::{QueueKind, QueueSettings, QuorumDefaults};
-use crate::term::PolicyValue;
 
 /// Cluster-wide defaults and limits, which apply unless a more specific setting overrides them. The
 /// server reads them from its configuration and proposes them as a change, so that all nodes use

@@ -27,9 +27,9 @@ pub(crate) use reselection::{PolicyNames, Reselection};
 
 use crate::names::VhostName;
 use crate::pattern::Pattern;
+use crate::policy_value::PolicyValue;
 use crate::refusal::{PolicyError, Refusal, Result};
 use crate::settings::QueueKind;
-use crate::term::PolicyValue;
 
 /// The keys and values of a policy, sorted by key.
 pub type Definition = BTreeMap<Box<str>, PolicyValue>;

@@ -15,7 +15,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use broker_core::metadata::{Metadata, MetadataChange, MetadataOutcome};
-use broker_core::{Refusal, UserName, pattern, storable};
+use broker_core::{Refusal, UserName, pattern, value_checks};
 use cluster::Staging;
 use parking_lot::{MappedRwLockReadGuard, Mutex, RwLock, RwLockReadGuard};
 use serde::{Deserialize, Serialize};
@@ -157,7 +157,7 @@ impl MetadataStore {
         is_up_to_date: impl FnOnce() -> bool,
     ) -> oneshot::Receiver<ProposalResult> {
         let (answer, receiver) = oneshot::channel();
-        if let Err(refusal) = storable::check_change(change) {
+        if let Err(refusal) = value_checks::check_change(change) {
             // The receiver is still alive, so this cannot fail.
             let _ = answer.send((0, Err(refusal)));
             return receiver;

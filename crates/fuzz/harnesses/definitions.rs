@@ -2,7 +2,7 @@
 
 use broker_core::definitions::{Definitions, ExporterInfo};
 use broker_core::metadata::ClusterDefaults;
-use broker_core::{Metadata, MetadataChange, VhostName, storable};
+use broker_core::{Metadata, MetadataChange, VhostName, value_checks};
 use serde_json::{Value, json};
 
 /// Runs one input. Returns whether all of it was imported.
@@ -30,7 +30,7 @@ fn apply(metadata: &mut Metadata, changes: &[MetadataChange]) -> bool {
     let mut applied = 0;
     for change in changes
         .iter()
-        .filter(|change| storable::check_change(change).is_ok())
+        .filter(|change| value_checks::check_change(change).is_ok())
     {
         let logged = serde_json::to_vec(change).expect("a change can be logged");
         let replayed: MetadataChange =

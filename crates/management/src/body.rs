@@ -5,8 +5,8 @@ use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use broker_core::storable;
-use broker_core::term::PolicyValue;
+use broker_core::policy_value::PolicyValue;
+use broker_core::value_checks;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
@@ -138,7 +138,7 @@ impl Body {
             None => Ok(amqp::Table::default()),
             Some(Value::Array(items)) if items.is_empty() => Ok(amqp::Table::default()),
             Some(object) if contains_null(object) => Err(ApiError::bad_request("null_not_allowed")),
-            Some(object @ Value::Object(_)) => Ok(storable::table_of(
+            Some(object @ Value::Object(_)) => Ok(value_checks::table_of(
                 &to_policy_value(object)?,
                 "the argument table",
             )?),

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use broker_core::storable;
+use broker_core::value_checks;
 use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 use serde_json::{Map, Value};
 
@@ -22,7 +22,7 @@ pub(crate) fn parse(bytes: &[u8], not_json: &str) -> Result<Value> {
     match parsed.and_then(|value| parser.end().map(|()| value)) {
         Ok(value) => Ok(value),
         // `DepthLimited` accepts every type, so its limit is the only cause of a data error.
-        Err(error) if error.is_data() => Err(storable::too_deep("the request body").into()),
+        Err(error) if error.is_data() => Err(value_checks::too_deep("the request body").into()),
         Err(_) => Err(ApiError::bad_request(not_json)),
     }
 }

@@ -24,7 +24,7 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use broker_core::metadata::{Limits, PermissionRecord, TopicPermissionRecord, UserRecord};
 use broker_core::policy::{Policy, PolicyOrigin};
-use broker_core::term::PolicyValue;
+use broker_core::policy_value::PolicyValue;
 use broker_core::{ExchangeName, UserName, VhostName};
 use serde::Serialize;
 use serde_json::Value;

@@ -11,7 +11,7 @@ use broker::Broker;
 use broker_core::Metadata;
 use broker_core::definitions::{Definitions, inactive_parameter_warning};
 use broker_core::metadata::{MetadataChange, Parameter};
-use broker_core::term::PolicyValue;
+use broker_core::policy_value::PolicyValue;
 use settings::{Problem, Settings, SettingsError, TextPosition};
 use sha2::{Digest, Sha256};
 

@@ -2,7 +2,7 @@
 
 use broker_core::definitions::{Definitions, ImportPlan, ImportProgress};
 use broker_core::metadata::VhostRecord;
-use broker_core::{Metadata, MetadataChange, Refusal, storable};
+use broker_core::{Metadata, MetadataChange, Refusal, value_checks};
 
 const MUST_EXIST: &str = "the start fails unless the data directory has it";
 
@@ -32,7 +32,8 @@ impl DryRun {
             let Some(pending) = progress.begin(change, &self.metadata) else {
                 continue;
             };
-            let applied = storable::check_change(change).and_then(|()| self.metadata.apply(change));
+            let applied =
+                value_checks::check_change(change).and_then(|()| self.metadata.apply(change));
             let Err(error) = progress.finish(pending, applied, &self.metadata) else {
                 continue;
             };

@@ -2,7 +2,7 @@
 
 use broker::Broker;
 use broker_core::pattern::Pattern;
-use broker_core::term::PolicyValue;
+use broker_core::policy_value::PolicyValue;
 use broker_core::{Metadata, MetadataChange};
 use settings::VhostLimits;
 

@@ -2,7 +2,7 @@
 
 use std::fmt::Display;
 
-use broker_core::storable;
+use broker_core::value_checks;
 
 /// What both parsers report for a document with more than about 128 levels.
 const RECURSION_LIMIT: &str = "recursion limit exceeded";
@@ -16,7 +16,7 @@ pub(crate) fn is_too_deep(error: &impl Display) -> bool {
 /// nesting limit instead of the parser's.
 pub fn parse_error_text(error: impl Display) -> String {
     if is_too_deep(&error) {
-        return storable::too_deep("a value").to_string();
+        return value_checks::too_deep("a value").to_string();
     }
     error.to_string()
 }

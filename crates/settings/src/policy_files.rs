@@ -11,9 +11,9 @@ use broker_core::metadata::{FileDefaults, FilePolicy};
 use broker_core::policy::{
     Policy, PolicyForm, PolicyKeyUnit, PolicyOrigin, PolicyScope, policy_key_names, policy_key_unit,
 };
+use broker_core::policy_value::PolicyValue;
 use broker_core::refusal::{PolicyError, Refusal};
-use broker_core::storable;
-use broker_core::term::PolicyValue;
+use broker_core::value_checks;
 use serde_yaml::Value;
 
 use crate::error::{Diagnostic, Problem, SettingsError};
@@ -359,7 +359,7 @@ impl PolicyFileReader<'_> {
             }
         }
         let definition = PolicyValue::Map(definition);
-        if let Err(refusal) = storable::check_depth(definition.depth(), "the definition") {
+        if let Err(refusal) = value_checks::check_depth(definition.depth(), "the definition") {
             self.report_definition_refusal(path, scope, &refusal);
         }
         definition

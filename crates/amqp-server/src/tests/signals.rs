@@ -277,7 +277,7 @@ async fn a_client_that_publishes_faster_than_it_may_waits_and_stays() {
     let change = broker_core::metadata::MetadataChange::SetUserLimit {
         user: UserName::new("guest"),
         name: "max-publish-rate".into(),
-        value: broker_core::term::PolicyValue::Integer(1),
+        value: broker_core::policy_value::PolicyValue::Integer(1),
     };
     broker.apply(&change).await.expect("a limit");
     let mut client = world.open_channel().await;

@@ -11,8 +11,8 @@ use super::{
 use crate::metadata::{Binding, Destination, Limits, Metadata, Vhost};
 use crate::names::VhostName;
 use crate::policy::PolicyScope;
+use crate::policy_value::PolicyValue;
 use crate::refusal::Result;
-use crate::term::PolicyValue;
 
 const STANDARD_PREFIX: &str = "amq.";
 

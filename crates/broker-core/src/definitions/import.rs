@@ -20,10 +20,10 @@ use crate::metadata::{
 };
 use crate::names::{ExchangeName, QueueName, UserName, VhostName};
 use crate::policy::{Policy, PolicyForm, PolicyOrigin, PolicyScope};
+use crate::policy_value::PolicyValue;
 use crate::refusal::{Refusal, ResourceKind, Result};
 use crate::settings::QueueKind;
-use crate::storable::table_of;
-use crate::term::PolicyValue;
+use crate::value_checks::table_of;
 
 /// The hashing algorithm of a user that names none.
 const HASHING_ALGORITHM_DEFAULT: &str = "rabbit_password_hashing_sha256";

@@ -13,8 +13,8 @@ use crate::metadata::{
 };
 use crate::names::{QueueName, VhostName};
 use crate::policy::Policy;
+use crate::policy_value::PolicyValue;
 use crate::refusal::Refusal;
-use crate::term::PolicyValue;
 
 /// The state of an import in progress.
 #[derive(Debug)]

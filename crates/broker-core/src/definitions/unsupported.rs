@@ -3,7 +3,7 @@
 use crate::metadata::{Metadata, MetadataChange};
 use crate::names::{QueueName, VhostName};
 use crate::policy::PolicyForm;
-use crate::term::PolicyValue;
+use crate::policy_value::PolicyValue;
 
 /// The global parameter that lists the streams which imports have skipped, for `sluicectl doctor`.
 pub const SKIPPED_STREAMS_PARAMETER: &str = "skipped_streams";

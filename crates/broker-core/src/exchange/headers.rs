@@ -9,8 +9,8 @@ use amqp::{ShortString, Table, Value};
 
 use super::table::{BindingTarget, BindingTargets};
 use crate::arguments::render_value;
+use crate::policy_value::ErlangBinary;
 use crate::refusal::BindingError;
-use crate::term::ErlangBinary;
 
 const X_MATCH: &str = "x-match";
 

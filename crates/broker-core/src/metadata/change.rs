@@ -12,7 +12,7 @@ use super::record::{Destination, VhostRecord};
 use crate::ids::{ConnectionId, NodeId, QueueId};
 use crate::names::{ExchangeName, QueueName, UserName, VhostName};
 use crate::policy::{PolicyForm, PolicyScope};
-use crate::term::PolicyValue;
+use crate::policy_value::PolicyValue;
 
 /// One change to the metadata.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

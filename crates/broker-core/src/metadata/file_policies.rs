@@ -17,9 +17,9 @@ use crate::names::VhostName;
 use crate::policy::{
     Definition, POLICIES_PER_VHOST_MAX, Policy, PolicyOrigin, PolicyScope, parse_vhost_defaults,
 };
+use crate::policy_value::PolicyValue;
 use crate::refusal::Result;
 use crate::settings::SettingOrigin;
-use crate::term::PolicyValue;
 
 const SCOPES: [PolicyScope; 2] = [PolicyScope::User, PolicyScope::Operator];
 

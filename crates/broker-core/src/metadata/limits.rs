@@ -9,8 +9,8 @@ use super::Metadata;
 use super::event::MetadataEvent;
 use super::record::Limits;
 use crate::names::{UserName, VhostName};
+use crate::policy_value::PolicyValue;
 use crate::refusal::{LimitError, Refusal, Result, Tenant, TenantLimitKind};
-use crate::term::PolicyValue;
 
 pub(super) const MAX_QUEUES: &str = "max-queues";
 const MAX_CONNECTIONS: &str = "max-connections";

@@ -5,8 +5,8 @@ use super::record::Parameter;
 use super::size_limits::PARAMETERS_MAX;
 use super::{Metadata, check_capacity, check_name_length};
 use crate::names::VhostName;
+use crate::policy_value::PolicyValue;
 use crate::refusal::{Refusal, Result};
-use crate::term::PolicyValue;
 
 /// The components that may have parameters. Policies, operator policies and limits have their own
 /// changes.

@@ -9,8 +9,8 @@ use super::{Metadata, MetadataChange};
 use crate::names::{ExchangeName, QueueName, VhostName};
 use crate::pattern::{Pattern, PatternError, SLOW_MATCH_STEPS, backtracks, check_size, is_slow_on};
 use crate::policy::{ApplyTo, PolicyForm, PolicyScope};
+use crate::policy_value::PolicyValue;
 use crate::refusal::{PolicyError, Refusal, Result};
-use crate::term::PolicyValue;
 
 /// The maximum number of existing names on which a new policy pattern may exceed
 /// [`SLOW_MATCH_STEPS`]. Applying a policy matches it against all names in its vhost, and other

@@ -13,9 +13,9 @@ use crate::policy::{
     PolicyOrigin, PolicyScope, SettingsInputs, VHOST_DEFAULTS, effective_settings,
     merge_definitions, parse_vhost_defaults,
 };
+use crate::policy_value::PolicyValue;
 use crate::refusal::{Refusal, Result};
 use crate::settings::{QueueKind, QueueSettings};
-use crate::term::PolicyValue;
 
 impl Metadata {
     /// Returns a queue's settings with the origin of each value.

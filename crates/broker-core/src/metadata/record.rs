@@ -12,9 +12,9 @@ use crate::exchange::ExchangeKind;
 use crate::ids::{ConnectionId, NodeId, QueueId};
 use crate::names::{ExchangeName, QueueName, UserName, VhostName};
 use crate::pattern::Pattern;
+use crate::policy_value::PolicyValue;
 use crate::refusal::ResourceKind;
 use crate::settings::{QueueKind, QueueSettings};
-use crate::term::PolicyValue;
 
 /// A declared queue.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

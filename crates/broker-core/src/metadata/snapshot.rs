@@ -17,8 +17,8 @@ use super::{
 };
 use crate::names::{ExchangeName, UserName, VhostName};
 use crate::policy::{Definition, Policy, PolicyForm, PolicyOrigin, PolicyScope};
+use crate::policy_value::PolicyValue;
 use crate::refusal::{Refusal, Result};
-use crate::term::PolicyValue;
 
 /// A serializable copy of the persistent state of `Metadata`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

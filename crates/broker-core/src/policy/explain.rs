@@ -2,8 +2,8 @@
 //! see why a queue has a given limit.
 
 use super::merge::{EffectiveSettings, SettingSource};
+use crate::policy_value::PolicyValue;
 use crate::settings::{DelayedRetry, QueueSettings, SettingOrigin};
-use crate::term::PolicyValue;
 
 impl EffectiveSettings {
     /// Returns one entry for each setting that a queue can have, in a fixed order and under its

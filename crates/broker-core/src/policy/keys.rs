@@ -3,12 +3,12 @@
 
 use super::merge::retry_multiplier;
 use super::{Definition, PolicyScope};
+use crate::policy_value::PolicyValue;
 use crate::refusal::PolicyError;
 use crate::settings::{
     ConsumerTimeoutAction, DeadLetterStrategy, DeliveryLimitCounts, LeaderLocator, Overflow,
     QueueKind,
 };
-use crate::term::PolicyValue;
 
 /// The values that a key accepts.
 #[derive(Clone, Copy)]

@@ -13,12 +13,12 @@ use amqp::{Table, Value};
 
 use super::{Definition, Policy};
 use crate::names::ExchangeName;
+use crate::policy_value::PolicyValue;
 use crate::settings::{
     ConsumerTimeoutAction, DeadLetterStrategy, DelayedRetry, DelayedRetryKind, DeliveryLimitCounts,
     LeaderLocator, Overflow, QueueKind, QueueSettings, QuorumDefaults, RETRY_MULTIPLIER_MAX,
     SettingOrigin,
 };
-use crate::term::PolicyValue;
 
 /// The merged policy and operator policy of an object, with the origin of each value.
 pub type EffectiveDefinition = BTreeMap<Box<str>, (PolicyValue, SettingOrigin)>;

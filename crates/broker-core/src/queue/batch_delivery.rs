@@ -16,7 +16,7 @@ use super::message::{Message, State};
 use super::round_robin::RoundRobin;
 use super::table::{RangeCursor, TablePosition};
 use super::unacked::UnackedSlab;
-use crate::in_place;
+use crate::push_in_place;
 use crate::settings::QueueKind;
 use crate::time::Timestamp;
 
@@ -113,7 +113,7 @@ impl<C: ContentHandle> BatchDispatcher<'_, C> {
         let is_handed_on = self.first_new_dead_letter <= entry && message.state == State::Ready;
         let redelivered = message.acquired_count > 0 && !is_handed_on;
         if !lease.no_ack {
-            in_place::push(self.out, || {
+            push_in_place::push(self.out, || {
                 Effect::Deliver(Delivery {
                     redelivered,
                     ..manual_ack_delivery(entry, message, to)
@@ -129,7 +129,7 @@ impl<C: ContentHandle> BatchDispatcher<'_, C> {
             self.unacked.add(message.bytes);
             stretch.advance();
         } else if let Some((entry, message)) = stretch.take() {
-            in_place::push(self.out, || {
+            push_in_place::push(self.out, || {
                 Effect::Deliver(Delivery {
                     redelivered,
                     ..no_ack_delivery(entry, message, to)

@@ -11,7 +11,7 @@ use super::round_robin::RoundRobin;
 use super::table::TablePosition;
 use super::unacked::UnackedDelivery;
 use crate::dead_letter::{Attempt, AttemptOutcome, DeathReason};
-use crate::in_place;
+use crate::push_in_place;
 use crate::settings::QueueKind;
 use crate::settlement::{DiscardCause, ReturnCause, Settlement};
 use crate::time::{Millis, Timestamp};
@@ -150,7 +150,7 @@ impl<C: ContentHandle> QueueMachine<C> {
                 let (id, message) = stretch.take()?;
                 acked.add(message.bytes);
                 last = Some(place);
-                in_place::push(out, || Effect::Removed {
+                push_in_place::push(out, || Effect::Removed {
                     id,
                     content: message.content,
                     why: RemovalReason::Acked,

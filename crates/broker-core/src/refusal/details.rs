@@ -6,8 +6,8 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::names::{UserName, VhostName};
+use crate::policy_value::{ErlangBinary, PolicyValue};
 use crate::settings::QueueKind;
-use crate::term::{ErlangBinary, PolicyValue};
 
 /// The maximum number of `#` words in a topic binding key.
 // rabbitmq: 4.3.5, topic binding keys

@@ -9,8 +9,8 @@ use proptest::prelude::*;
 use crate::metadata::*;
 use crate::names::{ExchangeName, QueueName, VhostName};
 use crate::policy::{ApplyTo, PolicyForm, PolicyScope};
+use crate::policy_value::PolicyValue;
 use crate::router::{NoMessage, RouteRequest, RouteResult, RouteVia};
-use crate::term::PolicyValue;
 
 const EXCHANGES: [&str; 4] = ["a", "b", "c", "amq.topic"];
 const QUEUES: [&str; 4] = ["p", "q", "r", "s"];

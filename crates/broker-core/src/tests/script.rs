@@ -19,9 +19,9 @@ use crate::exchange::ALTERNATE_EXCHANGE;
 use crate::metadata::*;
 use crate::names::{ExchangeName, QueueName, UserName, VhostName};
 use crate::policy::{PolicyForm, PolicyScope};
+use crate::policy_value::PolicyValue;
 use crate::router::{RouteRequest, RouteResult};
 use crate::settings::SettingOrigin;
-use crate::term::PolicyValue;
 
 /// Runs a script.
 pub(super) fn check(story: &str) {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use broker_core::Refusal;
-use broker_core::rate::RateLimiter;
+use broker_core::rate_limit::RateLimiter;
 use broker_core::refusal::{Tenant, TenantLimitKind};
 use parking_lot::Mutex;
 

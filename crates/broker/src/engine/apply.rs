@@ -13,8 +13,8 @@ use std::sync::atomic::AtomicU32;
 use std::sync::{Arc, Weak};
 
 use broker_core::channel::PublishOutcome;
-use broker_core::in_place;
 use broker_core::metadata::QueueId;
+use broker_core::push_in_place;
 use bytes::Bytes;
 use cluster::{Abandoned, CommittedEntry, ReplicaGroup, Staging, StateMachine};
 use storage::{ReplayedRecord, StreamId};
@@ -70,7 +70,7 @@ impl<'a> BatchContents<'a> {
                 self.blobs.push(BlobSpan::default());
                 break self.blobs.len() - 1;
             };
-            in_place::push(&mut self.blobs, || place);
+            push_in_place::push(&mut self.blobs, || place);
             if is_shared {
                 self.shared.push((at, AtomicU32::new(0)));
             }

@@ -5,7 +5,7 @@
 
 use std::ops::Range;
 
-use broker_core::in_place;
+use broker_core::push_in_place;
 
 use super::batch::IdList;
 
@@ -36,7 +36,7 @@ impl<'a, M> MessagesByQueue<'a, M> {
             self.end_range();
             self.targets = targets;
         }
-        in_place::push(&mut self.messages, || message);
+        push_in_place::push(&mut self.messages, || message);
     }
 
     fn end_range(&mut self) {

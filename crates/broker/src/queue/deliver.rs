@@ -6,7 +6,7 @@ use std::sync::Arc;
 use amqp::{Properties, PropertiesBuilder, Value};
 use broker_core::queue::{ConsumerId, Delivery, Effect, EntryId, QueueMachine};
 use broker_core::settings::QueueKind;
-use broker_core::{ConsumerTag, in_place};
+use broker_core::{ConsumerTag, push_in_place};
 use bytes::Bytes;
 use rustc_hash::FxHashMap;
 use smallvec::SmallVec;
@@ -168,7 +168,7 @@ fn prepare<'a>(
             ready.edited.push((ready.out.len(), properties));
         }
         ready.deliveries.push(delivery);
-        in_place::push(&mut ready.out, || Outgoing::Deliver {
+        push_in_place::push(&mut ready.out, || Outgoing::Deliver {
             consumer_tag,
             delivery_tag: 0,
             redelivered: delivery.redelivered,

@@ -14,7 +14,7 @@ use broker::observe::{IncidentKind, QueueFlowView};
 use broker::{Broker, BrokerOptions};
 use broker_core::metadata::{MetadataChange, QueueId};
 use broker_core::policy::{PolicyForm, PolicyScope};
-use broker_core::term::PolicyValue;
+use broker_core::policy_value::PolicyValue;
 
 use crate::client::{Client, Left, open_with, quorum};
 

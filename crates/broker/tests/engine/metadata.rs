@@ -8,8 +8,8 @@ use broker_core::metadata::{
     Destination, Metadata, MetadataChange, NodeId, QueueDeclaration, VhostRecord,
 };
 use broker_core::policy::{ApplyTo, PolicyForm, PolicyScope};
+use broker_core::policy_value::PolicyValue;
 use broker_core::refusal::RefusalCode;
-use broker_core::term::PolicyValue;
 use broker_core::{ExchangeName, QueueName, UserName, VhostName};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};

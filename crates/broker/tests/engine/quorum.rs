@@ -8,9 +8,9 @@ use broker::observe::{DeadLetterFailure, IncidentKind};
 use broker::{Broker, DeclareExchange, Publish};
 use broker_core::metadata::{MetadataChange, QueueRecord};
 use broker_core::policy::{ApplyTo, PolicyForm, PolicyScope};
+use broker_core::policy_value::PolicyValue;
 use broker_core::queue::QueueCounts;
 use broker_core::settings::SettingOrigin;
-use broker_core::term::PolicyValue;
 use broker_core::{QueueName, VhostName};
 use std::sync::Arc;
 

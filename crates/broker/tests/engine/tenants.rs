@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use broker::{Broker, Channel, Consume, DeclareQueue, Publish};
 use broker_core::metadata::MetadataChange;
-use broker_core::term::PolicyValue;
+use broker_core::policy_value::PolicyValue;
 use broker_core::{ConsumerTag, QueueName, Refusal, UserName, VhostName};
 
 use crate::client::{Client, Left, open};

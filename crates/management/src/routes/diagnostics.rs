@@ -12,7 +12,7 @@ use broker::observe::{ChannelView, ConnectionView, QueueFlowView};
 use broker_core::VhostName;
 use broker_core::metadata::QueueRecord;
 use broker_core::settings::SettingOrigin;
-use broker_core::storable;
+use broker_core::value_checks;
 use management_api::text::counted;
 use management_api::{
     Consumer, ConsumerLoad, HoldReason, PublisherWhy, QueueSetting, QueueSettings, QueueWhy,
@@ -278,7 +278,7 @@ async fn route(
     caller.check_vhost_access(&api.broker().metadata(), &vhost)?;
     let question: RouteQuestion = serde_json::from_value(body.0.into())
         .map_err(|error| ApiError::bad_request(error.to_string()))?;
-    let headers = storable::table_of(
+    let headers = value_checks::table_of(
         &to_policy_value(&question.headers.into())?,
         "the header table",
     )?;

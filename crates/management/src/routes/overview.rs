@@ -8,8 +8,8 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use broker::observe::TrafficCounts;
 use broker_core::metadata::MetadataChange;
+use broker_core::policy_value::PolicyValue;
 use broker_core::queue::QueueCounts;
-use broker_core::term::PolicyValue;
 use management_api::{
     ClusterName, Context, ExchangeType, Listener, MessageStats, ObjectTotals, Overview,
     QueueTotals, SampleRetentionPolicies, WhoAmI,

@@ -10,7 +10,7 @@ use broker_core::VhostName;
 use broker_core::definitions::inactive_parameter_warning;
 use broker_core::metadata::{MetadataChange, MetadataOutcome, Vhost};
 use broker_core::policy::{PolicyForm, PolicyScope};
-use broker_core::term::PolicyValue;
+use broker_core::policy_value::PolicyValue;
 use management_api::{GlobalParameter, Parameter};
 use serde_json::json;
 

@@ -9,7 +9,7 @@ use crate::metadata::{
 };
 use crate::names::{QueueName, UserName, VhostName};
 use crate::policy::{ApplyTo, PolicyForm, PolicyScope};
-use crate::term::PolicyValue;
+use crate::policy_value::PolicyValue;
 
 fn vhost() -> VhostName {
     VhostName::new("/")

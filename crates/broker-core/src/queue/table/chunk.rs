@@ -7,7 +7,7 @@ use super::super::handle::ContentHandle;
 use super::super::message::Message;
 use super::COMPACT_BELOW;
 use super::packed::PackedCells;
-use crate::in_place;
+use crate::push_in_place;
 
 #[derive(Debug)]
 pub(super) struct Cell<C> {
@@ -72,7 +72,7 @@ impl<C: ContentHandle> Chunk<C> {
         };
         let before = cells.len();
         for (message, id) in messages.zip(first_id.0..) {
-            in_place::push(cells, || Cell {
+            push_in_place::push(cells, || Cell {
                 id: EntryId(id),
                 message: Some(message),
             });

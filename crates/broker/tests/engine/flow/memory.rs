@@ -2,7 +2,7 @@
 
 use amqp::Value;
 use broker_core::metadata::MetadataChange;
-use broker_core::term::PolicyValue;
+use broker_core::policy_value::PolicyValue;
 
 use super::{KINDS, flow_of, options, publish, until};
 use crate::client::{Client, Left, open_with, quorum};

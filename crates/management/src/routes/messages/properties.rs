@@ -2,8 +2,8 @@
 //! property names.
 
 use amqp::{Properties, PropertiesBuilder, Table};
-use broker_core::storable;
-use broker_core::term::PolicyValue;
+use broker_core::policy_value::PolicyValue;
+use broker_core::value_checks;
 use serde_json::{Map, Value, json};
 
 use crate::body::to_policy_value;
@@ -69,7 +69,7 @@ fn headers(value: &Value) -> Result<Table> {
         return Err(ApiError::bad_request("null_not_allowed"));
     }
     match to_policy_value(value)? {
-        headers @ PolicyValue::Map(_) => Ok(storable::table_of(&headers, "the header table")?),
+        headers @ PolicyValue::Map(_) => Ok(value_checks::table_of(&headers, "the header table")?),
         PolicyValue::List(elements) if elements.is_empty() => Ok(Table::default()),
         _ => Err(ApiError::bad_request(json!([
             "not_object",

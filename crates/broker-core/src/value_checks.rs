@@ -9,8 +9,8 @@ use amqp::{SHORT_STRING_BYTES_MAX, TABLE_DEPTH_MAX, Table};
 
 use crate::metadata::MetadataChange;
 use crate::policy::PolicyForm;
+use crate::policy_value::PolicyValue;
 use crate::refusal::{Refusal, Result};
-use crate::term::PolicyValue;
 
 /// Checks every field table and `PolicyValue` in a change.
 ///

@@ -90,7 +90,7 @@ impl PolicyValue {
     }
 
     /// Converts a map to an argument table. Integers become `long` and other numbers `double`.
-    /// Entries whose key is too long for a short string are omitted, whereas `storable::table_of`
+    /// Entries whose key is too long for a short string are omitted, whereas `value_checks::table_of`
     /// refuses them.
     // rabbitmq: arguments of the HTTP API
     pub fn to_table(&self) -> Table {
