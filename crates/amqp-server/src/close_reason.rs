@@ -57,8 +57,8 @@ impl From<Refusal> for FailureCause {
 }
 
 impl From<ProtocolError> for FailureCause {
-    fn from(fault: ProtocolError) -> Self {
-        Self::Protocol(fault)
+    fn from(error: ProtocolError) -> Self {
+        Self::Protocol(error)
     }
 }
 

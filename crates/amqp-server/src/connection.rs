@@ -94,7 +94,7 @@ pub(crate) async fn serve_connection<R, W>(
         reader, writer, endpoint, &context, &shutdown,
     ));
     match opening.await {
-        Err(fault) => tracing::info!(%peer, reason = %fault, "connection handshake failed"),
+        Err(error) => tracing::info!(%peer, reason = %error, "connection handshake failed"),
         Ok(opened) => {
             let traits = &opened.capabilities;
             tracing::info!(

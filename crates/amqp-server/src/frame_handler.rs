@@ -123,9 +123,9 @@ impl FrameHandler {
             let (frame, used) = match self.decoder.next(&bytes[at..]) {
                 Ok(Some(cut)) => cut,
                 Ok(None) => return (at, Ok(())),
-                Err(fault) => {
+                Err(error) => {
                     let failure =
-                        FailureCause::from(ProtocolError::Frame(fault)).in_method(MethodId::NONE);
+                        FailureCause::from(ProtocolError::Frame(error)).in_method(MethodId::NONE);
                     return (at, Box::pin(self.handle_failure(0, failure)).await);
                 }
             };
@@ -195,8 +195,8 @@ impl FrameHandler {
         match frame.kind {
             FrameKind::Method => self.handle_method(frame, rest),
             FrameKind::Header | FrameKind::Body if frame.channel == 0 => {
-                let fault = ProtocolError::Frame(FrameError::unexpected(&frame));
-                Err(FailureCause::from(fault).in_method(MethodId::NONE))
+                let error = ProtocolError::Frame(FrameError::unexpected(&frame));
+                Err(FailureCause::from(error).in_method(MethodId::NONE))
             }
             FrameKind::Header | FrameKind::Body => self.handle_content(frame),
             FrameKind::Heartbeat => Ok(DONE),
@@ -218,8 +218,8 @@ impl FrameHandler {
                     Some(_) if MethodId::of(frame.payload) == MethodId::CHANNEL_CLOSE => {
                         self.discard_assembly(frame.channel);
                     }
-                    Some(fault) => {
-                        return Err(FailureCause::from(fault).in_method(MethodId::BASIC_PUBLISH));
+                    Some(error) => {
+                        return Err(FailureCause::from(error).in_method(MethodId::BASIC_PUBLISH));
                     }
                 }
             }
@@ -239,14 +239,14 @@ impl FrameHandler {
             Err(MethodError::NotUtf8 { .. }) if self.channels.get_open(number).is_some() => {
                 return self.raw_publish(&frame, rest);
             }
-            Err(fault) => return Err(decode_failure(fault, &frame)),
+            Err(error) => return Err(decode_failure(error, &frame)),
         };
         // The fast path needs an open channel. `dispatch` handles everything else.
         let Some(open) = self.channels.touch(number) else {
             return Ok(FrameOutcome::SlowPath(method));
         };
         let at = MethodId::of(frame.payload);
-        let mut sequel = FrameRun::new(self.decoder, number, rest);
+        let mut frame_run = FrameRun::new(self.decoder, number, rest);
         let settled = match method {
             Method::BasicPublish(publish) => {
                 let call = BasicPublish {
@@ -260,7 +260,7 @@ impl FrameHandler {
             Method::BasicAck(ack) => {
                 let first = iter::once((ack.delivery_tag, ack.multiple));
                 open.channel
-                    .ack_each(first.chain(iter::from_fn(|| sequel.next_ack())))
+                    .ack_each(first.chain(iter::from_fn(|| frame_run.next_ack())))
             }
             Method::BasicNack(nack) => {
                 open.channel
@@ -271,7 +271,7 @@ impl FrameHandler {
         };
         settled.map_err(|refusal| FailureCause::from(refusal).in_method(at))?;
         Ok(FrameOutcome::Done {
-            taken: sequel.consumed,
+            taken: frame_run.consumed,
         })
     }
 }
@@ -297,13 +297,13 @@ fn is_allowed_while_closing(payload: &[u8]) -> bool {
     )
 }
 
-fn decode_failure(fault: MethodError, frame: &Frame<'_>) -> FrameFailure {
-    let (class, method) = fault.ids(frame.channel);
+fn decode_failure(error: MethodError, frame: &Frame<'_>) -> FrameFailure {
+    let (class, method) = error.ids(frame.channel);
     let at = MethodId { class, method };
-    match fault.reply_code(frame.channel) {
+    match error.reply_code(frame.channel) {
         None => FailureCause::UnknownClass(MethodId::of(frame.payload).class).in_method(at),
         Some(code) => {
-            let text = fault.explanation(frame.channel, frame.payload);
+            let text = error.explanation(frame.channel, frame.payload);
             FailureCause::from(ProtocolError::Method { code, text }).in_method(at)
         }
     }

@@ -121,13 +121,13 @@ where
     };
     match outcome {
         Ok(ready) => Ok(ready.into_result(wire)),
-        Err(fault) => {
+        Err(error) => {
             let delay = context.options.refusal_delay;
             tokio::select! {
                 () = shutdown.cancelled() => {}
-                () = close_after_failure(&mut wire, &fault, delay) => {}
+                () = close_after_failure(&mut wire, &error, delay) => {}
             }
-            Err(fault)
+            Err(error)
         }
     }
 }
@@ -136,11 +136,11 @@ where
 /// disconnect.
 async fn close_after_failure(
     wire: &mut HandshakeTransport<impl AsyncRead + Unpin, impl AsyncWrite + Unpin>,
-    fault: &HandshakeError,
+    error: &HandshakeError,
     delay: Duration,
 ) {
     // Write errors are ignored, because the socket is dropped next.
-    match fault {
+    match error {
         HandshakeError::UnsupportedProtocol(_) => {
             let _ = wire.send(&amqp::PROTOCOL_HEADER).await;
             wire.shutdown().await;
@@ -262,7 +262,7 @@ impl AwaitTuneOk {
         let tuned = self
             .offer
             .negotiate(&answer)
-            .map_err(|fault| HandshakeError::Tune(Close::tune(&fault)))?;
+            .map_err(|error| HandshakeError::Tune(Close::tune(&error)))?;
         wire.decoder = FrameDecoder::new(tuned.frame_max);
         Ok(AwaitOpen {
             authenticated: self,
@@ -292,7 +292,7 @@ impl AwaitOpen {
                 connection::AMQPMethod::Open(open) => Ok(open),
                 method => Err(unexpected(&method, "opening")),
             });
-        let open = open.map_err(|fault| fault.into_close_error(tuned.heartbeat_s))?;
+        let open = open.map_err(|error| error.into_close_error(tuned.heartbeat_s))?;
         let AwaitTuneOk {
             user,
             mechanism,
@@ -407,8 +407,8 @@ impl HandshakeError {
     /// `connection.close`. This applies once tuning is complete.
     fn into_close_error(self, heartbeat_s: u16) -> Self {
         let close = match self {
-            Self::UnexpectedFrame(fault) => {
-                Close::protocol_error(&ProtocolError::Frame(fault), MethodId::NONE)
+            Self::UnexpectedFrame(error) => {
+                Close::protocol_error(&ProtocolError::Frame(error), MethodId::NONE)
             }
             Self::UnexpectedMethod { at, .. } => {
                 Close::protocol_error(&ProtocolError::UnexpectedInOpening, at)

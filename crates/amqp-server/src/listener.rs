@@ -232,10 +232,10 @@ async fn serve_encrypted(
     host: Arc<ListenerShared>,
     shutdown: CancellationToken,
 ) {
-    let patience = host.options.current().handshake_timeout;
+    let timeout = host.options.current().handshake_timeout;
     let accepted = tokio::select! {
         () = shutdown.cancelled() => return,
-        accepted = tokio::time::timeout(patience, door.acceptor.accept(stream)) => accepted,
+        accepted = tokio::time::timeout(timeout, door.acceptor.accept(stream)) => accepted,
     };
     let accepted = match accepted {
         Ok(Ok(accepted)) => accepted,

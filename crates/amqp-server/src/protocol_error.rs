@@ -115,8 +115,8 @@ pub(crate) enum ProtocolError {
 impl ProtocolError {
     /// Converts the error for a content header that cannot be decoded.
     #[cold]
-    pub(crate) fn of_header(fault: ContentHeaderError) -> Self {
-        match fault {
+    pub(crate) fn of_header(error: ContentHeaderError) -> Self {
+        match error {
             ContentHeaderError::Properties(PropertyError::Headers(TableError::TooDeep)) => {
                 Self::HeadersTooDeep
             }
@@ -134,7 +134,7 @@ impl ProtocolError {
                 ReplyCode::FrameError
             }
             Self::Method { code, .. } => *code,
-            Self::Frame(fault) => fault.reply_code(),
+            Self::Frame(error) => error.reply_code(),
             Self::MalformedProperties => ReplyCode::InternalError,
             Self::ChannelNotOpen
             | Self::ChannelOpenTwice

@@ -42,18 +42,18 @@ impl Close {
     }
 
     /// Creates the close for a protocol error.
-    pub(crate) fn protocol_error(fault: &ProtocolError, at: MethodId) -> Self {
-        Self::new(fault.code(), &fault.to_string(), at)
+    pub(crate) fn protocol_error(error: &ProtocolError, at: MethodId) -> Self {
+        Self::new(error.code(), &error.to_string(), at)
     }
 
     /// Creates the close for an invalid `tune-ok`. RabbitMQ drops the socket without a close, so
     /// its clients never learn the reason. Sending one harms no client.
-    pub(crate) fn tune(fault: &TuneError) -> Self {
+    pub(crate) fn tune(error: &TuneError) -> Self {
         const TUNE_OK: MethodId = MethodId {
             class: 10,
             method: 31,
         };
-        Self::new(ReplyCode::NotAllowed, &fault.to_string(), TUNE_OK)
+        Self::new(ReplyCode::NotAllowed, &error.to_string(), TUNE_OK)
     }
 
     /// Returns this close as `connection.close`.
@@ -303,8 +303,8 @@ mod tests {
                 "COMMAND_INVALID - unimplemented method",
             ),
         ];
-        for (fault, code, text) in cases {
-            let close = Close::protocol_error(&fault, MethodId::NONE);
+        for (error, code, text) in cases {
+            let close = Close::protocol_error(&error, MethodId::NONE);
             assert_eq!((close.code.number(), close.text.as_str()), (code, text));
         }
     }

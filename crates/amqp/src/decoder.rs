@@ -218,8 +218,8 @@ mod tests {
     const DECODER: FrameDecoder = FrameDecoder::new(131_072);
 
     fn fault(bytes: &[u8]) -> (u16, String) {
-        let fault = DECODER.next(bytes).expect_err("a fault");
-        (fault.reply_code().number(), fault.explanation())
+        let error = DECODER.next(bytes).expect_err("a fault");
+        (error.reply_code().number(), error.explanation())
     }
 
     fn head(type_octet: u8, channel: u16, size: u32) -> Vec<u8> {

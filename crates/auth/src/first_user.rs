@@ -177,8 +177,8 @@ mod tests {
 
     #[test]
     fn a_file_holds_the_value_with_or_without_a_line_break() {
-        let folder = tempfile::tempdir().expect("a temporary folder");
-        let path = folder.path().join("secret");
+        let dir = tempfile::tempdir().expect("a temporary folder");
+        let path = dir.path().join("secret");
         for (content, password) in [
             ("a b", "a b"),
             ("x\n", "x"),

@@ -119,9 +119,7 @@ fn read_plain(response: &[u8]) -> Result<Credentials, MalformedResponse> {
 fn read_amqplain(response: &[u8]) -> Result<Credentials, MalformedResponse> {
     let table = Table::decode(response).map_err(|_| MalformedResponse::InvalidTable)?;
     let field = |name: &str| match table.get(name) {
-        Some(Value::LongString(octets) | Value::ByteArray(octets)) => {
-            Ok(octets.as_bytes().to_vec())
-        }
+        Some(Value::LongString(bytes) | Value::ByteArray(bytes)) => Ok(bytes.as_bytes().to_vec()),
         _ => Err(MalformedResponse::MissingField),
     };
     Ok(Credentials::Password {
@@ -172,10 +170,10 @@ mod tests {
     }
 
     /// Encodes one table entry by hand: name, type letter, length and value.
-    fn entry(name: &str, letter: u8, octets: &[u8]) -> Vec<u8> {
-        let length = u32::try_from(octets.len()).expect("short").to_be_bytes();
+    fn entry(name: &str, letter: u8, bytes: &[u8]) -> Vec<u8> {
+        let length = u32::try_from(bytes.len()).expect("short").to_be_bytes();
         let name_length = u8::try_from(name.len()).expect("short");
-        [&[name_length], name.as_bytes(), &[letter], &length, octets].concat()
+        [&[name_length], name.as_bytes(), &[letter], &length, bytes].concat()
     }
 
     #[test]

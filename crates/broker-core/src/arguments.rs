@@ -362,11 +362,11 @@ fn check_value(
             word if accepts(word) => Ok(()),
             word => Err(ArgumentError::UnknownWord(word.into())),
         },
-        ArgumentCheck::Keyword(accepts, fault) => {
+        ArgumentCheck::Keyword(accepts, error) => {
             if accepts(text(value)?) {
                 Ok(())
             } else {
-                Err(fault.clone())
+                Err(error.clone())
             }
         }
         ArgumentCheck::DeadLetterRoutingKey => {

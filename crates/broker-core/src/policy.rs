@@ -387,9 +387,9 @@ fn parse_pattern(pattern: &PolicyValue) -> Result<Pattern, PolicyError> {
     let Some(text) = pattern.as_text() else {
         return Err(PolicyError::PatternNotString(pattern.clone()));
     };
-    Pattern::compile(text).map_err(|fault| PolicyError::Pattern {
-        problem: fault.problem,
-        position: fault.position,
+    Pattern::compile(text).map_err(|error| PolicyError::Pattern {
+        problem: error.problem,
+        position: error.position,
     })
 }
 

@@ -108,12 +108,12 @@ impl CommandBuffer {
     /// Ties the buffered removals to this batch, so that they are committed or abandoned with it.
     /// Call just before the commands are written into the batch.
     fn submit_removals(&mut self, staged: &mut StagingGuard<'_, Completion>) {
-        if let Some(lot) = self
+        if let Some(removal_batch) = self
             .pending_removals
             .as_mut()
             .and_then(PendingRemovals::submit)
         {
-            staged.commands(0, true, Some(Completion::Removals(lot)), |_| {});
+            staged.commands(0, true, Some(Completion::Removals(removal_batch)), |_| {});
         }
     }
 
@@ -200,10 +200,10 @@ impl GroupLogs {
     /// Opens the group that forwards to another node, unless it is already open.
     pub(crate) fn open_remote(
         &self,
-        lane: u32,
+        driver: u32,
         staging: impl FnOnce() -> Arc<Staging<Completion>>,
     ) {
-        self.remote.entry(lane).or_insert_with(|| GroupLog {
+        self.remote.entry(driver).or_insert_with(|| GroupLog {
             staging: staging(),
             buffer: Mutex::default(),
         });
@@ -232,9 +232,9 @@ impl GroupLogs {
     pub(crate) fn publish(
         &self,
         group: u32,
-        pressure: &WriteBacklog,
+        backlog: &WriteBacklog,
         publication: &PublishCommand<'_>,
-        origin: Completion,
+        completion: Completion,
     ) {
         let PublishCommand {
             queues,
@@ -243,8 +243,8 @@ impl GroupLogs {
             logged,
         } = publication;
         self.with_group(group, |group| {
-            pressure.add(message.blob_len());
-            group.staging.stage(*logged, Some(origin), |batch| {
+            backlog.add(message.blob_len());
+            group.staging.stage(*logged, Some(completion), |batch| {
                 begin_batch(batch);
                 batch::put_publish(batch, meta, queues.iter().copied(), message);
             });
@@ -255,19 +255,19 @@ impl GroupLogs {
     /// buffered commands are added to the same batch.
     pub(crate) fn publish_batch(
         &self,
-        pressure: &WriteBacklog,
+        backlog: &WriteBacklog,
         run: EncodedPublishes,
-        origin: Completion,
+        completion: Completion,
     ) {
         self.with_group(run.group, |group| {
-            pressure.add(run.blob_bytes);
+            backlog.add(run.blob_bytes);
             let mut settles = run.logged.then(|| group.buffer.lock());
             let mut staged = group.staging.begin();
             staged.prepare_for(run.batch.len());
             if let Some(settles) = &mut settles {
                 settles.submit_removals(&mut staged);
             }
-            staged.commands(run.count as usize, run.logged, Some(origin), |batch| {
+            staged.commands(run.count as usize, run.logged, Some(completion), |batch| {
                 if batch.is_empty() && run.batch.len() >= BATCH_LARGE_BYTES {
                     *batch = run.batch;
                 } else {
@@ -313,7 +313,8 @@ impl GroupLogs {
             let Some(open_ends) = &mut settles.pending_removals else {
                 return;
             };
-            completion::removal_batches(origins).for_each(|lot| open_ends.reopen(lot));
+            completion::removal_batches(origins)
+                .for_each(|removal_batch| open_ends.reopen(removal_batch));
             for command in BatchCommands::of(payload).into_iter().flatten().flatten() {
                 match command {
                     BatchCommand::Remove { queue, entries } => {
@@ -337,8 +338,8 @@ impl GroupLogs {
 
     /// Marks the removals of a committed batch as committed.
     pub(crate) fn on_committed(&self, group: u32, origins: &[Completion]) {
-        for lot in completion::removal_batches(origins) {
-            self.with_pending_removals(group, |ends| ends.on_committed(lot));
+        for removal_batch in completion::removal_batches(origins) {
+            self.with_pending_removals(group, |ends| ends.on_committed(removal_batch));
         }
     }
 
@@ -351,9 +352,11 @@ impl GroupLogs {
     }
 
     /// Returns the commit status of this removal batch and all earlier ones.
-    pub(crate) fn commit_status(&self, group: u32, lot: RemovalBatchId) -> CommitStatus {
-        self.with_pending_removals(group, |ends| ends.commit_status(lot, Instant::now()))
-            .unwrap_or(CommitStatus::Committed)
+    pub(crate) fn commit_status(&self, group: u32, removal_batch: RemovalBatchId) -> CommitStatus {
+        self.with_pending_removals(group, |ends| {
+            ends.commit_status(removal_batch, Instant::now())
+        })
+        .unwrap_or(CommitStatus::Committed)
     }
 
     /// Calls `look` with each uncommitted removal of a queue. Call under the queue's lock.
@@ -368,10 +371,10 @@ impl GroupLogs {
 
     /// Blocks until all removals so far are committed or overdue.
     pub(crate) fn wait_for_removals(&self, group: u32) {
-        let Some(lot) = self.flush_removals(group) else {
+        let Some(removal_batch) = self.flush_removals(group) else {
             return;
         };
-        while self.commit_status(group, lot) == CommitStatus::Pending {
+        while self.commit_status(group, removal_batch) == CommitStatus::Pending {
             std::thread::sleep(COMMIT_POLL_INTERVAL);
         }
     }
@@ -417,15 +420,15 @@ impl GroupLogs {
     pub(crate) fn channel_barrier(
         &self,
         group: u32,
-        pressure: &WriteBacklog,
-        holder: &Arc<ChannelState>,
+        backlog: &WriteBacklog,
+        channel: &Arc<ChannelState>,
     ) {
-        holder.connection.submit(1);
-        self.stage_barrier(group, pressure, Completion::publish(holder, None, None));
+        channel.connection.submit(1);
+        self.stage_barrier(group, backlog, Completion::publish(channel, None, None));
     }
 
     /// Stages the buffered commands, followed by a barrier whose outcome is reported to `origin`.
-    pub(crate) fn stage_barrier(&self, group: u32, pressure: &WriteBacklog, origin: Completion) {
+    pub(crate) fn stage_barrier(&self, group: u32, backlog: &WriteBacklog, completion: Completion) {
         if self.with_group(group, GroupLog::flush).is_none() {
             return;
         }
@@ -435,7 +438,7 @@ impl GroupLogs {
             message: &NewMessage::EMPTY,
             logged: true,
         };
-        self.publish(group, pressure, &publication, origin);
+        self.publish(group, backlog, &publication, completion);
     }
 
     /// Stages the buffered commands of one group.
@@ -449,8 +452,8 @@ impl GroupLogs {
         for group in self.groups.get().into_iter().flatten() {
             waited |= group.flush();
         }
-        for lane in &self.remote {
-            waited |= lane.flush();
+        for driver in &self.remote {
+            waited |= driver.flush();
         }
         waited
     }

@@ -202,7 +202,7 @@ const DELETION_TIMEOUT: Millis = Millis(METADATA_MS_MAX + 1_000);
 const YIELD_DELAY: Millis = Millis(10);
 
 impl Queue {
-    pub(crate) fn new(record: &QueueRecord, lane: QueueDriver, memory: QueueMemory) -> Self {
+    pub(crate) fn new(record: &QueueRecord, driver: QueueDriver, memory: QueueMemory) -> Self {
         let state = QueueState {
             machine: QueueMachine::new(record.kind, &record.settings, clock::now()),
             clients: LazyClients::default(),
@@ -228,7 +228,7 @@ impl Queue {
             vhost: record.vhost.clone(),
             name: record.name.clone(),
             kind: record.kind,
-            driver: lane,
+            driver,
             home: record.home,
             auto_delete: record.auto_delete,
             admission: AdmissionControl::new(&record.settings),
@@ -276,13 +276,13 @@ impl Queue {
     pub(crate) fn settle_local(
         self: &Arc<Self>,
         context: &QueueContext,
-        holder: ChannelId,
+        channel: ChannelId,
         entries: &[EntryId],
         how: Settlement,
-        after: &mut Deferred,
+        deferred: &mut Deferred,
     ) {
-        self.with_machine(context, after, |machine, now, effects| {
-            let held = machine.settle(now, holder, entries, how, effects);
+        self.with_machine(context, deferred, |machine, now, effects| {
+            let held = machine.settle(now, channel, entries, how, effects);
             // The remaining entries were requeued while their node was unreachable. The client does
             // not know that and has processed them, so settle them anyway. Only in a replicated log
             // are the ids certain to still name the same messages.
@@ -299,9 +299,9 @@ impl Queue {
         context: &QueueContext,
         entries: &[EntryId],
         how: Settlement,
-        after: &mut Deferred,
+        deferred: &mut Deferred,
     ) {
-        self.with_machine(context, after, |machine, now, effects| {
+        self.with_machine(context, deferred, |machine, now, effects| {
             machine.settle_after_failover(now, entries, how, effects);
         });
     }
@@ -311,7 +311,7 @@ impl Queue {
     fn with_machine(
         self: &Arc<Self>,
         context: &QueueContext,
-        after: &mut Deferred,
+        deferred: &mut Deferred,
         call: impl FnOnce(&mut QueueMachine<MessageRef>, Timestamp, &mut Effects<MessageRef>),
     ) {
         // Only the leader runs queue rules. Followers apply the results from the log.
@@ -326,7 +326,7 @@ impl Queue {
         self.suspend_if_fenced(context, &mut state);
         let (machine, effects) = state.machine_and_effects();
         call(machine, now, effects);
-        self.run(context, now, &mut state, after);
+        self.run(context, now, &mut state, deferred);
     }
 
     /// Marks the queue as used, after a redeclare or a `basic.get`. Returns false if it is being
@@ -339,11 +339,11 @@ impl Queue {
 
     /// Removes the messages that exceed the queue's limits, and starts its deadlines. A node that
     /// is still starting does this afterwards.
-    pub(crate) fn enforce_rules(self: &Arc<Self>, context: &QueueContext, after: &mut Deferred) {
+    pub(crate) fn enforce_rules(self: &Arc<Self>, context: &QueueContext, deferred: &mut Deferred) {
         if context.is_starting() {
             return;
         }
-        self.with_machine(context, after, QueueMachine::enforce_rules);
+        self.with_machine(context, deferred, QueueMachine::enforce_rules);
     }
 
     /// Sets the settings that apply to messages enqueued from now on.
@@ -360,9 +360,9 @@ impl Queue {
     }
 
     /// Handles the deadlines that are due.
-    pub(crate) fn on_deadline(self: &Arc<Self>, context: &QueueContext, after: &mut Deferred) {
+    pub(crate) fn on_deadline(self: &Arc<Self>, context: &QueueContext, deferred: &mut Deferred) {
         self.state.lock().deadline = None;
-        self.with_machine(context, after, |machine, now, effects| {
+        self.with_machine(context, deferred, |machine, now, effects| {
             // Repeat while a deadline is due, but bound the work of one call.
             while machine.next_deadline().is_some_and(|at| at <= now) {
                 machine.on_deadline(now, effects);
@@ -379,7 +379,7 @@ impl Queue {
         context: &QueueContext,
         now: Timestamp,
         state: &mut QueueState,
-        after: &mut Deferred,
+        deferred: &mut Deferred,
     ) {
         let mut set_aside = 0;
         loop {
@@ -387,8 +387,8 @@ impl Queue {
                 messages: DISPATCH_SLICE as u32,
                 bytes: DISPATCH_SLICE_BYTES as u64,
             };
-            let end = self.dispatch(context, now, state, &mut budget, after);
-            let unreadable = self.execute_effects(context, state, after);
+            let end = self.dispatch(context, now, state, &mut budget, deferred);
+            let unreadable = self.execute_effects(context, state, deferred);
             self.delay_unreadable(context, state, now, &unreadable);
             self.log_removals(context, state);
             set_aside += unreadable.len();
@@ -403,7 +403,7 @@ impl Queue {
         }
         state.release_buffers();
         self.schedule(context, state);
-        after.has_capacity |= self.report_size(context, now, state);
+        deferred.has_capacity |= self.report_size(context, now, state);
     }
 
     /// Reports the queue's current size to the memory tree and to admission control. Returns
@@ -509,10 +509,10 @@ impl QueueState {
     pub(crate) fn merge_removed_ranges(&mut self) {
         let Self {
             machine,
-            checkpoint: ledger,
+            checkpoint,
             ..
         } = self;
-        ledger.merge_ranges(|id| {
+        checkpoint.merge_ranges(|id| {
             machine
                 .live_from(EntryId(id))
                 .next()

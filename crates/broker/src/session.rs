@@ -62,9 +62,9 @@ impl Session {
     }
 
     /// Counts one socket read of this many bytes.
-    pub fn record_read(&self, octets: usize) {
+    pub fn record_read(&self, bytes: usize) {
         let (sum, reads) = &self.state.received;
-        sum.fetch_add(octets as u64, Ordering::Relaxed);
+        sum.fetch_add(bytes as u64, Ordering::Relaxed);
         reads.fetch_add(1, Ordering::Relaxed);
     }
 
@@ -76,16 +76,16 @@ impl Session {
         self.node.check_channel_limit(&self.state)?;
         let id = ChannelId(self.node.next_id());
         let bounds = self.node.flow.options.bounds;
-        let holder = Arc::new(ChannelState::new(id, number, self.state.clone(), bounds));
+        let channel = Arc::new(ChannelState::new(id, number, self.state.clone(), bounds));
         let mut channels = self.state.channels.lock();
         let place = channels.partition_point(|other| other.id < id);
-        channels.insert(place, holder.clone());
+        channels.insert(place, channel.clone());
         drop(channels);
-        self.node.init_quotas(&holder);
+        self.node.init_quotas(&channel);
         if !self.state.is_internal() {
             self.node.stats.traffic.channel_opened();
         }
-        Ok(Channel::new(self.node.clone(), holder))
+        Ok(Channel::new(self.node.clone(), channel))
     }
 
     /// Checks that the user still has access to the vhost.
@@ -196,9 +196,11 @@ impl Session {
         self.state.is_closing.store(true, Ordering::Release);
         self.stop_deliveries();
         let holders = std::mem::take(&mut *self.state.channels.lock());
-        for holder in holders {
-            self.node.detach(&holder, ReturnCause::ConnectionLost).await;
-            holder.record_close(&self.node.stats);
+        for channel in holders {
+            self.node
+                .detach(&channel, ReturnCause::ConnectionLost)
+                .await;
+            channel.record_close(&self.node.stats);
         }
         if self.state.owns_exclusive.swap(false, Ordering::AcqRel) {
             self.node.end_connection(self.state.id).await;

@@ -84,8 +84,8 @@ impl SavedContexts {
         };
         let text = serde_yaml::to_string(self)
             .map_err(|error| Failure::new(EX_SOFTWARE, error.to_string()))?;
-        let folder = path.parent().unwrap_or(&path);
-        fs::create_dir_all(folder).map_err(cannot)?;
+        let dir = path.parent().unwrap_or(&path);
+        fs::create_dir_all(dir).map_err(cannot)?;
         let draft = path.with_extension("yaml.new");
         let mut options = fs::OpenOptions::new();
         options.write(true).create(true).truncate(true);
@@ -149,15 +149,15 @@ fn path() -> Result<PathBuf> {
     if let Some(path) = from("SLUICECTL_CONFIG") {
         return Ok(path.into());
     }
-    let folder = from("XDG_CONFIG_HOME")
+    let dir = from("XDG_CONFIG_HOME")
         .map(PathBuf::from)
         .or_else(|| from("HOME").map(|home| PathBuf::from(home).join(".config")));
-    let folder = folder.ok_or_else(|| {
+    let dir = dir.ok_or_else(|| {
         Failure::new(EX_SOFTWARE, "cannot determine where to store contexts")
             .why("none of SLUICECTL_CONFIG, XDG_CONFIG_HOME and HOME is set")
             .next_step("set SLUICECTL_CONFIG to a file path")
     })?;
-    Ok(folder.join("sluicectl").join("contexts.yaml"))
+    Ok(dir.join("sluicectl").join("contexts.yaml"))
 }
 
 #[cfg(test)]

@@ -72,9 +72,9 @@ pub(crate) fn run(words: Vec<String>) -> Result<()> {
         let verb = verb_index(&words).and_then(|at| words.get(at));
         return help::show(verb.map(String::as_str));
     }
-    let asked = CommandLine::parse(&words)?;
-    match asked.verb() {
-        "help" | "" => help::show(asked.arguments().first().map(String::as_str)),
+    let command_line = CommandLine::parse(&words)?;
+    match command_line.verb() {
+        "help" | "" => help::show(command_line.arguments().first().map(String::as_str)),
         "version" => {
             crate::terminal::print(&format!("{VERSION}\n"));
             Ok(())
@@ -82,10 +82,10 @@ pub(crate) fn run(words: Vec<String>) -> Result<()> {
         verb => match find(verb) {
             None => Err(unknown_command(verb)),
             Some(run) => {
-                options::check(&asked)?;
-                let shell = CommandContext::new(asked.global_options()?)?;
-                options::check_node(&shell, &asked)?;
-                run(&shell, &asked).map_err(with_rabbitmq_exit_code)
+                options::check(&command_line)?;
+                let context = CommandContext::new(command_line.global_options()?)?;
+                options::check_node(&context, &command_line)?;
+                run(&context, &command_line).map_err(with_rabbitmq_exit_code)
             }
         },
     }

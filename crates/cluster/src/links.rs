@@ -55,8 +55,8 @@ pub trait Transport: Send + Sync {
     fn is_up(&self, to: NodeId) -> bool;
     /// Returns whether the node's release has the capability; false until the node has been
     /// reached.
-    fn supports(&self, to: NodeId, skill: Capability) -> bool {
-        let _ = (to, skill);
+    fn supports(&self, to: NodeId, capability: Capability) -> bool {
+        let _ = (to, capability);
         true
     }
     /// Returns the other nodes.
@@ -257,9 +257,9 @@ impl Links {
     }
 
     /// Returns whether the node's release has the capability.
-    pub fn supports(&self, node: NodeId, skill: Capability) -> bool {
+    pub fn supports(&self, node: NodeId, capability: Capability) -> bool {
         let transport = self.transport.get();
-        transport.is_some_and(|transport| transport.supports(node, skill))
+        transport.is_some_and(|transport| transport.supports(node, capability))
     }
 
     /// Sends a request to join the cluster to every reachable node.

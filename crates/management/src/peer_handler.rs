@@ -45,8 +45,8 @@ async fn handle_request(api: Api, asked: PeerRequest) -> Vec<Value> {
         PeerQuery::Why { vhost, queue } => {
             return routes::diagnostics::diagnose_for_peer(api, &vhost, &queue).await;
         }
-        PeerQuery::Errand(errand) => {
-            return routes::messages::forward::run_for_peer(*errand, api, query).await;
+        PeerQuery::Errand(operation) => {
+            return routes::messages::forward::run_for_peer(*operation, api, query).await;
         }
         _ => {}
     }

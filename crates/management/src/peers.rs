@@ -112,11 +112,11 @@ pub(crate) async fn query_node_with_timeout(
     node: u64,
     question: PeerQuery,
     query: &ListQuery,
-    patience: Duration,
+    timeout: Duration,
 ) -> Vec<Value> {
     let answer = api
         .broker()
-        .query_peer_with_timeout(node, encode_request(question, None, query), patience)
+        .query_peer_with_timeout(node, encode_request(question, None, query), timeout)
         .await;
     answer.map_or_else(Vec::new, |answer| decode_rows(&answer))
 }

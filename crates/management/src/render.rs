@@ -54,8 +54,8 @@ fn field(value: &amqp::Value) -> Value {
     match value {
         amqp::Value::Table(inner) => table(inner),
         amqp::Value::Array(elements) => elements.iter().map(field).collect(),
-        other => match other.as_bytes().filter(|octets| !is_text(octets)) {
-            Some(octets) => text(octets).into(),
+        other => match other.as_bytes().filter(|bytes| !is_text(bytes)) {
+            Some(bytes) => text(bytes).into(),
             None => json(&PolicyValue::from(other)),
         },
     }
@@ -70,8 +70,8 @@ pub(crate) fn text(bytes: &[u8]) -> String {
     }
 }
 
-fn is_text(octets: &[u8]) -> bool {
-    std::str::from_utf8(octets).is_ok()
+fn is_text(bytes: &[u8]) -> bool {
+    std::str::from_utf8(bytes).is_ok()
 }
 
 pub(crate) fn strings(words: &[Box<str>]) -> Vec<String> {

@@ -35,7 +35,7 @@ impl FromStr for JsonTable {
 
     fn from_str(text: &str) -> Result<Self, ArgumentError> {
         let object: serde_json::Map<String, Json> = serde_json::from_str(text)
-            .map_err(|fault| ArgumentError::NotAnObject(fault.to_string()))?;
+            .map_err(|error| ArgumentError::NotAnObject(error.to_string()))?;
         Ok(Self {
             table: table(&object)?,
             text: text.to_owned(),

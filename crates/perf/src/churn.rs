@@ -69,14 +69,14 @@ impl ChurnPlan {
                     directives: orders,
                     live,
                 };
-                let fault = worker.run().await.err();
+                let error = worker.run().await.err();
                 worker.stats.counts.producers_done = 1;
                 worker.live.publish(&worker.stats.counts);
                 ConnectionOutcome {
                     stats: worker.stats,
                     published: Vec::new(),
                     reordered: 0,
-                    error: fault,
+                    error,
                 }
             });
         }

@@ -188,9 +188,9 @@ impl TargetResult {
                     failure,
                 }
             }
-            Err(fault) => Round {
+            Err(error) => Round {
                 report: None,
-                failure: Some(fault.to_string()),
+                failure: Some(error.to_string()),
             },
         };
         if let Some(failure) = &round.failure {

@@ -209,7 +209,7 @@ async fn measure_one(
                 .collect();
             record.failure = report.fault;
         }
-        Err(fault) => record.failure = Some(fault.to_string()),
+        Err(error) => record.failure = Some(error.to_string()),
     }
     progress.label("");
     record

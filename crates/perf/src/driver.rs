@@ -46,12 +46,12 @@ pub(crate) struct ConnectionOutcome {
 
 impl ConnectionOutcome {
     /// Returns the outcome of a connection that failed before its loop started.
-    pub(crate) fn failed(tally: ConnectionStats, fault: ClientError) -> Self {
+    pub(crate) fn failed(tally: ConnectionStats, error: ClientError) -> Self {
         Self {
             stats: tally,
             published: Vec::new(),
             reordered: 0,
-            error: Some(fault),
+            error: Some(error),
         }
     }
 }
@@ -96,10 +96,10 @@ impl Driver {
 
     /// Runs until every role is done, the connection is abandoned, or an error occurs.
     pub(crate) async fn run(mut self) -> ConnectionOutcome {
-        let fault = self.run_turns().await.err();
+        let error = self.run_turns().await.err();
         self.live.publish(&self.stats.counts);
         let abandoned = self.directives.abandon;
-        if fault.is_none() && !abandoned {
+        if error.is_none() && !abandoned {
             // Every role has closed its channel cleanly, so a failed close affects no result.
             let _courtesy = self.connection.close().await;
         }
@@ -115,7 +115,7 @@ impl Driver {
             stats: self.stats,
             published,
             reordered,
-            error: fault,
+            error,
         }
     }
 

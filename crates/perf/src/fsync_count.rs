@@ -34,7 +34,7 @@ impl SyncCounter {
     pub(crate) fn start(pid: u32) -> Result<Self, String> {
         let tracing = TRACING.iter().map(Path::new);
         let found = tracing
-            .map(|folder| folder.join("instances"))
+            .map(|dir| dir.join("instances"))
             .find(|at| at.is_dir());
         let Some(instances) = found else {
             return Err(format!(

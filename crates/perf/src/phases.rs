@@ -89,7 +89,7 @@ struct RunController<'a> {
 
 /// Steps the run until all workers have finished.
 pub(crate) async fn run(
-    crew: WorkerPool,
+    workers: WorkerPool,
     orders: watch::Sender<Directives>,
     schedule: Schedule,
     watched: &MonitoredBroker,
@@ -102,7 +102,7 @@ pub(crate) async fn run(
     let copies = schedule.copies;
     let mut course = RunController {
         copies,
-        workers: crew,
+        workers,
         directives: orders,
         state_machine: PhaseMachine::new(schedule, start_ns),
         monitored: watched,
@@ -165,9 +165,9 @@ impl RunController<'_> {
     }
 
     fn record_outcome(&mut self, mut outcome: ConnectionOutcome) {
-        if let Some(fault) = outcome.error.take() {
+        if let Some(error) = outcome.error.take() {
             // Abort the run: the other connections would wait forever for this one.
-            self.record.error.get_or_insert(fault);
+            self.record.error.get_or_insert(error);
             self.directives.send_modify(|orders| orders.abandon = true);
         }
         self.record.outcomes.push(outcome);
@@ -215,7 +215,7 @@ impl RunController<'_> {
             published: counts.published,
             live_messages: self.live_messages(&counts),
             disk_bytes: (self.monitored.data_dir.as_ref())
-                .and_then(|folder| process::directory_bytes(folder).ok()),
+                .and_then(|dir| process::directory_bytes(dir).ok()),
         };
         self.progress.print_sample(&second, &counts);
         if self.record.seconds.len() < SECONDS_MAX {

@@ -58,10 +58,10 @@ pub(crate) fn sample_self() -> io::Result<ProcessSample> {
     sample_in(&Path::new(PROC).join("self"))
 }
 
-fn sample_in(folder: &Path) -> io::Result<ProcessSample> {
-    let stat = fs::read_to_string(folder.join("stat"))?;
-    let status = fs::read_to_string(folder.join("status"))?;
-    let io = fs::read_to_string(folder.join("io")).ok();
+fn sample_in(dir: &Path) -> io::Result<ProcessSample> {
+    let stat = fs::read_to_string(dir.join("stat"))?;
+    let status = fs::read_to_string(dir.join("status"))?;
+    let io = fs::read_to_string(dir.join("io")).ok();
     let ticks_per_second = rustix::param::clock_ticks_per_second();
     Ok(ProcessSample {
         cpu_seconds: cpu_ticks(&stat).unwrap_or(0) as f64 / ticks_per_second as f64,
@@ -105,13 +105,13 @@ fn number_after(text: &str, name: &str) -> u64 {
 ///
 /// # Errors
 /// The directory itself cannot be read.
-pub(crate) fn directory_bytes(folder: &Path) -> io::Result<u64> {
-    directory_bytes_within(folder, DIRECTORY_DEPTH_MAX)
+pub(crate) fn directory_bytes(dir: &Path) -> io::Result<u64> {
+    directory_bytes_within(dir, DIRECTORY_DEPTH_MAX)
 }
 
-fn directory_bytes_within(folder: &Path, depth: u32) -> io::Result<u64> {
+fn directory_bytes_within(dir: &Path, depth: u32) -> io::Result<u64> {
     let mut bytes = 0;
-    for entry in fs::read_dir(folder)? {
+    for entry in fs::read_dir(dir)? {
         let Ok(entry) = entry else { continue };
         let Ok(metadata) = entry.metadata() else {
             continue;
@@ -160,14 +160,14 @@ mod tests {
 
     #[test]
     fn a_folder_counts_the_blocks_of_all_files_below_it() {
-        let folder = std::env::temp_dir().join(format!("sluicemq-perf-{}", std::process::id()));
-        let inner = folder.join("inner");
+        let dir = std::env::temp_dir().join(format!("sluicemq-perf-{}", std::process::id()));
+        let inner = dir.join("inner");
         fs::create_dir_all(&inner).unwrap();
-        fs::write(folder.join("a"), vec![1; 10_000]).unwrap();
+        fs::write(dir.join("a"), vec![1; 10_000]).unwrap();
         fs::write(inner.join("b"), vec![1; 10_000]).unwrap();
-        let bytes = directory_bytes(&folder);
-        fs::remove_dir_all(&folder).unwrap();
+        let bytes = directory_bytes(&dir);
+        fs::remove_dir_all(&dir).unwrap();
         assert!(bytes.unwrap() >= 20_000);
-        assert!(directory_bytes(&folder).is_err());
+        assert!(directory_bytes(&dir).is_err());
     }
 }

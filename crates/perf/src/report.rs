@@ -289,8 +289,8 @@ fn examples(evidence: &ReportInputs<'_>) -> Vec<String> {
 }
 
 fn abort_reason(record: &RunRecord) -> Option<String> {
-    if let Some(fault) = &record.error {
-        return Some(fault.to_string());
+    if let Some(error) = &record.error {
+        return Some(error.to_string());
     }
     record
         .stalled

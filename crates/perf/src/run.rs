@@ -138,10 +138,18 @@ async fn run_churn(
     progress: &mut Progress,
 ) -> FinishedRun {
     let (orders, listeners) = watch::channel(Directives::wait());
-    let crew = churn.start(&listeners);
-    let connections = crew.size();
+    let workers = churn.start(&listeners);
+    let connections = workers.size();
     let schedule = Schedule::of(&spec.load, connections, 0, 1);
-    let record = phases::run(crew, orders, schedule, &spec.monitored, interrupt, progress).await;
+    let record = phases::run(
+        workers,
+        orders,
+        schedule,
+        &spec.monitored,
+        interrupt,
+        progress,
+    )
+    .await;
     FinishedRun {
         record,
         findings: Findings::default(),
@@ -158,15 +166,22 @@ async fn run_messages(
     let ledgers = Arc::new(QueueTrackers::new(&plan.shares));
     let (orders, listeners) = watch::channel(Directives::wait());
     let materials = worker_config(spec, plan, &ledgers)?;
-    let crew = tokio::select! {
+    let workers = tokio::select! {
         assembled = WorkerPool::connect(Arc::new(materials), &listeners) => assembled?,
         () = interrupt.wait() => return Err(RunError::Interrupted),
     };
-    let connections = crew.size();
+    let connections = workers.size();
     let (producers, consumers) = (plan.producers.len(), plan.consumers.len());
     let schedule = Schedule::of(&spec.load, producers, consumers, plan.copies);
-    let mut record =
-        phases::run(crew, orders, schedule, &spec.monitored, interrupt, progress).await;
+    let mut record = phases::run(
+        workers,
+        orders,
+        schedule,
+        &spec.monitored,
+        interrupt,
+        progress,
+    )
+    .await;
     let findings = if unverifiable(&spec.load).is_none() {
         ledgers.findings(&published(&mut record, producers))
     } else {
@@ -271,11 +286,11 @@ fn check_monitored(watched: &MonitoredBroker) -> Result<Option<u64>, RunError> {
     if let Some(pid) = watched.pid {
         process::sample(pid).map_err(|_| RunError::NoProcess(pid))?;
     }
-    let Some(folder) = &watched.data_dir else {
+    let Some(dir) = &watched.data_dir else {
         return Ok(None);
     };
-    let bytes = process::directory_bytes(folder).map_err(|source| RunError::NoDirectory {
-        path: folder.display().to_string(),
+    let bytes = process::directory_bytes(dir).map_err(|source| RunError::NoDirectory {
+        path: dir.display().to_string(),
         source,
     })?;
     Ok(Some(bytes))
@@ -297,6 +312,6 @@ fn sync_count(syncs: Option<Result<SyncCounter, String>>) -> (Option<u64>, Optio
 }
 
 fn data_dir_bytes(watched: &MonitoredBroker) -> Option<u64> {
-    let folder = watched.data_dir.as_ref()?;
-    process::directory_bytes(folder).ok()
+    let dir = watched.data_dir.as_ref()?;
+    process::directory_bytes(dir).ok()
 }

@@ -295,8 +295,8 @@ impl Scenario {
     fn parse(name: &str, about: &str, text: &str) -> Result<Self, ScenarioError> {
         let name = name.to_owned();
         let words = words(text).ok_or_else(|| ScenarioError::OpenQuote { name: name.clone() })?;
-        let flags = ScenarioFlags::try_parse_from(&words).map_err(|fault| {
-            let reason = fault.to_string();
+        let flags = ScenarioFlags::try_parse_from(&words).map_err(|error| {
+            let reason = error.to_string();
             ScenarioError::Flags {
                 name: name.clone(),
                 reason: reason.trim_start_matches("error: ").trim_end().to_owned(),

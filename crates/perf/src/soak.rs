@@ -273,7 +273,7 @@ fn report(
         error_messages: complaints,
     } = stage.totals();
     let sample = options.broker.pid.and_then(|pid| process::sample(pid).ok());
-    let folder = options.broker.data_dir.as_ref();
+    let dir = options.broker.data_dir.as_ref();
     SoakReport {
         seed,
         seconds: crate::report::round(seconds_between(began_ns, now_ns()), 1),
@@ -294,7 +294,7 @@ fn report(
         complaints,
         broker,
         rss_bytes: sample.map(|sample| sample.rss_bytes),
-        disk_bytes: folder.and_then(|folder| process::directory_bytes(folder).ok()),
+        disk_bytes: dir.and_then(|dir| process::directory_bytes(dir).ok()),
         machine,
     }
 }

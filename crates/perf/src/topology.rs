@@ -73,11 +73,11 @@ impl ControlConnection {
     async fn exists(&mut self, question: &AMQPClass) -> Result<bool, ClientError> {
         match self.connection.call(CHANNEL, question).await {
             Ok(_) => Ok(true),
-            Err(fault) if fault.is_not_found() => {
+            Err(error) if error.is_not_found() => {
                 self.connection.open_channel(CHANNEL).await?;
                 Ok(false)
             }
-            Err(fault) => Err(fault),
+            Err(error) => Err(error),
         }
     }
 
@@ -197,13 +197,13 @@ impl Topology {
         let mut topology = Self::default();
         match topology.declare_all(control, load, queues).await {
             Ok(()) => Ok(topology),
-            Err(fault) => {
+            Err(error) => {
                 // The error may have closed the channel, so reopen it. If the connection is dead,
                 // that fails too, and the first error is the one to report.
                 if control.connection.open_channel(CHANNEL).await.is_ok() {
                     let _best_effort = topology.delete(control).await;
                 }
-                Err(fault)
+                Err(error)
             }
         }
     }

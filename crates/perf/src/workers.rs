@@ -80,7 +80,7 @@ impl WorkerPool {
                 };
                 let tally = ConnectionStats::for_connections(count);
                 match set_up {
-                    Err(fault) => ConnectionOutcome::failed(tally, fault),
+                    Err(error) => ConnectionOutcome::failed(tally, error),
                     Ok((connection, roles)) => {
                         // The receiver is gone only if another connection has failed.
                         let _heard = ready.send(()).await;

@@ -140,12 +140,12 @@ fn files_at(path: &Path) -> Result<Vec<PathBuf>, SettingsError> {
 }
 
 fn read_one(path: &Path, hash: &mut Sha256) -> Result<Definitions, SettingsError> {
-    let octets =
+    let bytes =
         std::fs::read(path).map_err(|error| SettingsError::unreadable(path, error.to_string()))?;
-    hash.update(&octets);
-    let is_json = octets.trim_ascii_start().starts_with(b"{");
+    hash.update(&bytes);
+    let is_json = bytes.trim_ascii_start().starts_with(b"{");
     let mut definitions: Definitions = if is_json {
-        serde_json::from_slice(&octets).map_err(|error| {
+        serde_json::from_slice(&bytes).map_err(|error| {
             let place = TextPosition {
                 line: error.line(),
                 column: error.column(),

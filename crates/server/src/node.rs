@@ -89,8 +89,8 @@ pub(crate) async fn run(
     let cause = run_until_stop(&mut serving, &broker, &mut reload, &mut signals).await;
     tracing::info!("stopping");
     systemd::stopping();
-    let patience = reload.settings().shutdown.drain_timeout.as_duration();
-    let ended = match drain(stop(serving, &broker), signals.wait_for_stop(), patience).await {
+    let timeout = reload.settings().shutdown.drain_timeout.as_duration();
+    let ended = match drain(stop(serving, &broker), signals.wait_for_stop(), timeout).await {
         DrainOutcome::Completed(ended) => ended,
         DrainOutcome::TimedOut => Err(Failure::ShutdownTimedOut),
         DrainOutcome::Interrupted => Err(Failure::ShutdownInterrupted),

@@ -104,10 +104,10 @@ pub(crate) enum Task {
 impl Options {
     /// Returns the sources of the settings: these options and the process's environment.
     pub(crate) fn sources(&self) -> Sources {
-        let data_dir = self.data_dir.iter().map(|folder| Assignment::Named {
+        let data_dir = self.data_dir.iter().map(|dir| Assignment::Named {
             option: "--data-dir",
             key: "node.data_dir",
-            value: folder.clone(),
+            value: dir.clone(),
         });
         let set = self.assignments.iter().cloned().map(Assignment::Set);
         Sources {

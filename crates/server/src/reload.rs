@@ -205,9 +205,9 @@ impl<'a> Reloader<'a> {
         }
     }
 
-    fn report_configuration_errors(&self, faults: impl Iterator<Item = String>) {
-        let faults: Vec<String> = faults.collect();
-        for fault in &faults {
+    fn report_configuration_errors(&self, errors: impl Iterator<Item = String>) {
+        let errors: Vec<String> = errors.collect();
+        for fault in &errors {
             tracing::error!(
                 fault,
                 "failed to reload the configuration; keeping the previous one"
@@ -215,10 +215,10 @@ impl<'a> Reloader<'a> {
         }
         self.components
             .broker
-            .emit_reload_event(ReloadEvent::ConfigurationRefused, &faults.join("; "));
+            .emit_reload_event(ReloadEvent::ConfigurationRefused, &errors.join("; "));
         self.requests.update_status(|status| {
             status.configuration.failures += 1;
-            status.configuration.faults = faults;
+            status.configuration.faults = errors;
         });
     }
 
@@ -319,26 +319,26 @@ impl<'a> Reloader<'a> {
         match read_policies(self.settings.policies.path.clone()).await {
             Ok(files) => self.apply_policies(files).await,
             Err(error) => {
-                let faults: Vec<String> = error.errors.iter().map(ToString::to_string).collect();
-                for fault in &faults {
+                let errors: Vec<String> = error.errors.iter().map(ToString::to_string).collect();
+                for fault in &errors {
                     tracing::error!(
                         fault,
                         "failed to apply the policy files; policies are unchanged"
                     );
                 }
                 self.pending_policies = None;
-                self.report_policy_errors(faults);
+                self.report_policy_errors(errors);
             }
         }
     }
 
-    fn report_policy_errors(&self, faults: Vec<String>) {
+    fn report_policy_errors(&self, errors: Vec<String>) {
         self.components
             .broker
-            .emit_reload_event(ReloadEvent::PoliciesRefused, &faults.join("; "));
+            .emit_reload_event(ReloadEvent::PoliciesRefused, &errors.join("; "));
         self.requests.update_status(|status| {
             status.policies.failures += 1;
-            status.policies.faults = faults;
+            status.policies.faults = errors;
         });
     }
 

@@ -62,14 +62,14 @@ pub(crate) enum DrainOutcome<T> {
 pub(crate) async fn drain<T>(
     work: impl Future<Output = T>,
     again: impl Future<Output = ()>,
-    patience: Duration,
+    timeout: Duration,
 ) -> DrainOutcome<T> {
     tokio::select! {
         // Finished work wins, even if the timeout expires at the same moment.
         biased;
         result = work => DrainOutcome::Completed(result),
         () = again => DrainOutcome::Interrupted,
-        () = tokio::time::sleep(patience) => DrainOutcome::TimedOut,
+        () = tokio::time::sleep(timeout) => DrainOutcome::TimedOut,
     }
 }
 

@@ -7,17 +7,17 @@
 /// # Errors
 /// The bytes are not valid in that encoding. The message says what to do and, for UTF-8, names the
 /// line.
-pub fn decode_text(octets: Vec<u8>) -> Result<String, String> {
-    match octets.as_slice() {
+pub fn decode_text(bytes: Vec<u8>) -> Result<String, String> {
+    match bytes.as_slice() {
         [0xFF, 0xFE, text @ ..] => decode_utf16(text, u16::from_le_bytes),
         [0xFE, 0xFF, text @ ..] => decode_utf16(text, u16::from_be_bytes),
-        [0xEF, 0xBB, 0xBF, ..] => decode_utf8(octets.get(3..).unwrap_or_default().to_vec()),
-        _ => decode_utf8(octets),
+        [0xEF, 0xBB, 0xBF, ..] => decode_utf8(bytes.get(3..).unwrap_or_default().to_vec()),
+        _ => decode_utf8(bytes),
     }
 }
 
-fn decode_utf8(octets: Vec<u8>) -> Result<String, String> {
-    String::from_utf8(octets).map_err(|error| {
+fn decode_utf8(bytes: Vec<u8>) -> Result<String, String> {
+    String::from_utf8(bytes).map_err(|error| {
         let valid = error.utf8_error().valid_up_to();
         let before = error.as_bytes().get(..valid).unwrap_or_default();
         let line = 1 + before.iter().filter(|octet| **octet == b'\n').count();
@@ -25,8 +25,8 @@ fn decode_utf8(octets: Vec<u8>) -> Result<String, String> {
     })
 }
 
-fn decode_utf16(octets: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, String> {
-    let (pairs, rest) = octets.as_chunks::<2>();
+fn decode_utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, String> {
+    let (pairs, rest) = bytes.as_chunks::<2>();
     let units: Vec<u16> = pairs.iter().map(|pair| unit(*pair)).collect();
     match String::from_utf16(&units) {
         Ok(text) if rest.is_empty() => Ok(text),
@@ -49,8 +49,8 @@ mod tests {
         let little = units.iter().flat_map(|unit| unit.to_le_bytes()).collect();
         let big = units.iter().flat_map(|unit| unit.to_be_bytes()).collect();
         let marked = format!("\u{feff}{text}").into_bytes();
-        for octets in [text.as_bytes().to_vec(), marked, little, big] {
-            assert_eq!(decode_text(octets), Ok(text.to_owned()));
+        for bytes in [text.as_bytes().to_vec(), marked, little, big] {
+            assert_eq!(decode_text(bytes), Ok(text.to_owned()));
         }
     }
 

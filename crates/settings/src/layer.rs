@@ -87,7 +87,7 @@ pub(crate) fn from_file(
     keys: &Keys,
     path: &Path,
     text: String,
-    faults: &mut Vec<Diagnostic>,
+    errors: &mut Vec<Diagnostic>,
 ) -> Option<Layer> {
     let read = yaml::read(&text);
     let source = LayerSource::File {
@@ -95,13 +95,13 @@ pub(crate) fn from_file(
         text,
     };
     match read {
-        Ok(tree) => Some(validate_layer(keys, source, tree, faults)),
-        Err(fault) => {
-            let origin = source.origin(fault.position);
-            faults.push(Diagnostic {
+        Ok(tree) => Some(validate_layer(keys, source, tree, errors)),
+        Err(error) => {
+            let origin = source.origin(error.position);
+            errors.push(Diagnostic {
                 origin,
-                key: fault.key,
-                problem: fault.problem,
+                key: error.key,
+                problem: error.problem,
             });
             None
         }
@@ -114,7 +114,7 @@ pub(crate) fn from_text(
     source: LayerSource,
     key: &str,
     text: &str,
-    faults: &mut Vec<Diagnostic>,
+    errors: &mut Vec<Diagnostic>,
 ) -> Layer {
     let path = KeyPath::dotted(key);
     let value = match keys.look_up(&path) {
@@ -122,7 +122,7 @@ pub(crate) fn from_text(
         KeyLookup::Section => Value::String(text.to_owned()),
         KeyLookup::Unknown => {
             let problem = unknown_key(keys, &KeyPath::default(), &path);
-            faults.push(
+            errors.push(
                 UnlocatedError {
                     path,
                     aim: LocateTarget::Key,
@@ -136,7 +136,7 @@ pub(crate) fn from_text(
             };
         }
     };
-    from_value(keys, source, key, value, faults)
+    from_value(keys, source, key, value, errors)
 }
 
 /// Builds a layer from one existing key and its value.
@@ -145,7 +145,7 @@ pub(crate) fn from_value(
     source: LayerSource,
     key: &str,
     value: Value,
-    faults: &mut Vec<Diagnostic>,
+    errors: &mut Vec<Diagnostic>,
 ) -> Layer {
     let tree = KeyPath::dotted(key)
         .steps()
@@ -157,7 +157,7 @@ pub(crate) fn from_value(
             }
             Step::Index(_) => inner,
         });
-    validate_layer(keys, source, tree, faults)
+    validate_layer(keys, source, tree, errors)
 }
 
 /// Parses the text as the same YAML type as the key's default. A text that does not parse stays a
@@ -187,28 +187,28 @@ fn validate_layer(
     keys: &Keys,
     source: LayerSource,
     mut tree: Value,
-    faults: &mut Vec<Diagnostic>,
+    errors: &mut Vec<Diagnostic>,
 ) -> Layer {
     let mut found = check_structure(keys, &mut tree);
     // serde stops at its first error. To report all of them, remove the invalid value and retry.
     while found.len() <= yaml::ERRORS_MAX
-        && let Err(fault) = check_types(&tree)
+        && let Err(error) = check_types(&tree)
     {
-        let removed = fault
+        let removed = error
             .path
             .without_trailing_indexes()
             .remove(&mut tree)
             .is_some();
-        found.push(fault);
+        found.push(error);
         if !removed {
             break;
         }
     }
     let has_more = found.len() > yaml::ERRORS_MAX;
     found.truncate(yaml::ERRORS_MAX);
-    faults.extend(found.into_iter().map(|fault| fault.locate_in(&source)));
+    errors.extend(found.into_iter().map(|error| error.locate_in(&source)));
     if has_more {
-        faults.push(Diagnostic {
+        errors.push(Diagnostic {
             origin: source.origin(None),
             key: None,
             problem: yaml::too_many_errors(),

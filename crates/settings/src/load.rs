@@ -114,10 +114,10 @@ pub fn load(sources: &Sources) -> Result<LoadedSettings, SettingsError> {
         &sources.assignments,
         &mut later_faults,
     ));
-    let mut faults = Vec::new();
-    let mut rabbitmq = rabbitmq_conf::read(&keys, sources, &later, &mut faults);
-    faults.extend(later_faults);
-    fail_if_any(faults)?;
+    let mut errors = Vec::new();
+    let mut rabbitmq = rabbitmq_conf::read(&keys, sources, &later, &mut errors);
+    errors.extend(later_faults);
+    fail_if_any(errors)?;
 
     let mut layers = vec![Layer {
         source: LayerSource::Default,
@@ -145,36 +145,36 @@ pub fn load(sources: &Sources) -> Result<LoadedSettings, SettingsError> {
     })
 }
 
-fn fail_if_any(faults: Vec<Diagnostic>) -> Result<(), SettingsError> {
-    if faults.is_empty() {
+fn fail_if_any(errors: Vec<Diagnostic>) -> Result<(), SettingsError> {
+    if errors.is_empty() {
         Ok(())
     } else {
-        Err(SettingsError { errors: faults })
+        Err(SettingsError { errors })
     }
 }
 
 /// Returns the file itself, followed by `conf.d/*.yaml` beside it, sorted by name.
-pub(crate) fn config_files(file: &Path, faults: &mut Vec<Diagnostic>) -> Vec<PathBuf> {
+pub(crate) fn config_files(file: &Path, errors: &mut Vec<Diagnostic>) -> Vec<PathBuf> {
     let mut files = vec![file.to_owned()];
-    let folder = file.with_file_name("conf.d");
-    if !folder.is_dir() {
+    let dir = file.with_file_name("conf.d");
+    if !dir.is_dir() {
         return files;
     }
-    match yaml_files(&folder) {
+    match yaml_files(&dir) {
         Ok(found) => files.extend(found),
-        Err(why) => faults.push(unreadable(&folder, why)),
+        Err(why) => errors.push(unreadable(&dir, why)),
     }
     files
 }
 
-pub(crate) fn yaml_files(folder: &Path) -> Result<Vec<PathBuf>, String> {
-    files_in(folder, "yaml")
+pub(crate) fn yaml_files(dir: &Path) -> Result<Vec<PathBuf>, String> {
+    files_in(dir, "yaml")
 }
 
 /// Returns the directory's files with this extension, sorted by name. Hidden files are skipped.
-pub(crate) fn files_in(folder: &Path, ending: &str) -> Result<Vec<PathBuf>, String> {
+pub(crate) fn files_in(dir: &Path, ending: &str) -> Result<Vec<PathBuf>, String> {
     let mut found = Vec::new();
-    for entry in fs::read_dir(folder).map_err(|error| error.to_string())? {
+    for entry in fs::read_dir(dir).map_err(|error| error.to_string())? {
         let entry = entry.map_err(|error| error.to_string())?;
         let path = entry.path();
         // Kubernetes keeps hidden directories and links beside the mounted files.
@@ -197,15 +197,15 @@ pub(crate) fn files_in(folder: &Path, ending: &str) -> Result<Vec<PathBuf>, Stri
     Ok(found)
 }
 
-pub(crate) fn read_text(path: &Path, faults: &mut Vec<Diagnostic>) -> Option<String> {
-    read_bounded_text(path, FILE_BYTES_MAX, faults)
+pub(crate) fn read_text(path: &Path, errors: &mut Vec<Diagnostic>) -> Option<String> {
+    read_bounded_text(path, FILE_BYTES_MAX, errors)
 }
 
 /// Returns the file's text. Records an error if the file cannot be read, is larger than `bytes_max`
 /// or cannot be decoded.
-fn read_bounded_text(path: &Path, bytes_max: u64, faults: &mut Vec<Diagnostic>) -> Option<String> {
+fn read_bounded_text(path: &Path, bytes_max: u64, errors: &mut Vec<Diagnostic>) -> Option<String> {
     let text = match read_bounded_bytes(path, bytes_max) {
-        Ok(Some(octets)) => decode_text(octets).map_err(|why| Diagnostic {
+        Ok(Some(bytes)) => decode_text(bytes).map_err(|why| Diagnostic {
             origin: file_origin(path),
             key: None,
             problem: Problem::Malformed { why },
@@ -213,7 +213,7 @@ fn read_bounded_text(path: &Path, bytes_max: u64, faults: &mut Vec<Diagnostic>) 
         Ok(None) => Err(too_large(path, bytes_max)),
         Err(error) => Err(unreadable(path, error.to_string())),
     };
-    text.map_err(|fault| faults.push(fault)).ok()
+    text.map_err(|fault| errors.push(fault)).ok()
 }
 
 fn too_large(path: &Path, max_bytes: u64) -> Diagnostic {
@@ -226,12 +226,12 @@ fn too_large(path: &Path, max_bytes: u64) -> Diagnostic {
 
 /// Returns the file's bytes, or `None` if it is larger than `bytes_max`.
 fn read_bounded_bytes(path: &Path, bytes_max: u64) -> std::io::Result<Option<Vec<u8>>> {
-    let mut octets = Vec::new();
+    let mut bytes = Vec::new();
     // Reading one extra byte detects an oversized file without trusting its reported size.
     fs::File::open(path)?
         .take(bytes_max + 1)
-        .read_to_end(&mut octets)?;
-    Ok((octets.len() as u64 <= bytes_max).then_some(octets))
+        .read_to_end(&mut bytes)?;
+    Ok((bytes.len() as u64 <= bytes_max).then_some(bytes))
 }
 
 pub(crate) fn file_origin(path: &Path) -> ConfigOrigin {
@@ -252,7 +252,7 @@ pub(crate) fn unreadable(path: &Path, why: String) -> Diagnostic {
 fn variable_layers(
     keys: &Keys,
     variables: &[(OsString, OsString)],
-    faults: &mut Vec<Diagnostic>,
+    errors: &mut Vec<Diagnostic>,
 ) -> Vec<Layer> {
     // Sort by name, because the order of the environment is arbitrary.
     let ours: BTreeMap<&str, &OsString> = variables
@@ -268,9 +268,9 @@ fn variable_layers(
         match value.to_str() {
             Some(value) => {
                 let source = LayerSource::Variable(name.to_owned());
-                layers.push(layer::from_text(keys, source, &key, value, faults));
+                layers.push(layer::from_text(keys, source, &key, value, errors));
             }
-            None => faults.push(invalid_utf8_error(name, key)),
+            None => errors.push(invalid_utf8_error(name, key)),
         }
     }
     layers
@@ -292,7 +292,7 @@ fn invalid_utf8_error(variable: &str, key: String) -> Diagnostic {
 fn assignment_layers(
     keys: &Keys,
     assignments: &[Assignment],
-    faults: &mut Vec<Diagnostic>,
+    errors: &mut Vec<Diagnostic>,
 ) -> Vec<Layer> {
     let mut layers = Vec::new();
     for assignment in assignments {
@@ -302,7 +302,7 @@ fn assignment_layers(
                 Some((key, value)) => ("--set", key.trim(), value.trim()),
                 None => {
                     let origin = ConfigOrigin::Option(format!("--set {text}"));
-                    faults.push(Diagnostic {
+                    errors.push(Diagnostic {
                         origin,
                         key: None,
                         problem: Problem::NoAssignment,
@@ -321,7 +321,7 @@ fn assignment_layers(
             LayerSource::Option(name),
             key,
             value,
-            faults,
+            errors,
         ));
     }
     layers
@@ -331,7 +331,7 @@ fn assignment_layers(
 /// default of `policies.path`.
 fn resolve_paths(settings: &mut Settings, file: Option<&Path>) {
     let Some(file) = file else { return };
-    let folder = file.with_file_name("");
+    let dir = file.with_file_name("");
     let (tls, https) = (&mut settings.tls, &mut settings.management_tls);
     let paths = [
         &mut settings.policies.path,
@@ -348,18 +348,18 @@ fn resolve_paths(settings: &mut Settings, file: Option<&Path>) {
         .iter_mut()
         .chain(&mut https.revocation_lists);
     for path in paths.into_iter().flatten().chain(lists) {
-        *path = folder.join(&*path);
+        *path = dir.join(&*path);
     }
     for entry in &mut tls.certificates_by_name {
         if let Some((name, certificate, key)) = Tls::named_certificate(entry) {
-            let [certificate, key] = [certificate, key].map(|path| folder.join(path));
+            let [certificate, key] = [certificate, key].map(|path| dir.join(path));
             *entry = format!("{name}={}:{}", certificate.display(), key.display());
         }
     }
     if settings.policies.path.is_none() {
         settings.policies.path = ["policies.yaml", "policies.d"]
             .into_iter()
-            .map(|name| folder.join(name))
+            .map(|name| dir.join(name))
             .find(|path| path.exists());
     }
 }
@@ -369,9 +369,9 @@ fn resolve_paths(settings: &mut Settings, file: Option<&Path>) {
 /// # Errors
 /// The file cannot be read, is not valid YAML, or does not match `T`.
 pub fn read_structured<T: serde::de::DeserializeOwned>(path: &Path) -> Result<T, SettingsError> {
-    let mut faults = Vec::new();
-    let Some(text) = read_bounded_text(path, STRUCTURED_BYTES_MAX, &mut faults) else {
-        return Err(SettingsError { errors: faults });
+    let mut errors = Vec::new();
+    let Some(text) = read_bounded_text(path, STRUCTURED_BYTES_MAX, &mut errors) else {
+        return Err(SettingsError { errors });
     };
     let fault = |place, key, problem| SettingsError {
         errors: vec![Diagnostic {

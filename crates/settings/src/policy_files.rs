@@ -40,35 +40,35 @@ pub struct PolicyFiles {
 /// # Errors
 /// Returns the errors of every file, up to a limit per file. None of the files may then be applied.
 pub fn load_policies(path: &Path) -> Result<PolicyFiles, SettingsError> {
-    let mut faults = Vec::new();
-    let files = files_of(path, &mut faults);
+    let mut errors = Vec::new();
+    let files = files_of(path, &mut errors);
     let mut read = PolicyFiles::default();
     let mut seen = SeenDefinitions::default();
     for file in &files {
-        let Some(text) = read_text(file, &mut faults) else {
+        let Some(text) = read_text(file, &mut errors) else {
             continue;
         };
-        read_file(file, text, &mut read, &mut seen, &mut faults);
+        read_file(file, text, &mut read, &mut seen, &mut errors);
     }
     read.files = files;
-    if faults.is_empty() {
+    if errors.is_empty() {
         Ok(read)
     } else {
-        Err(SettingsError { errors: faults })
+        Err(SettingsError { errors })
     }
 }
 
 /// Returns the policy files that a path refers to.
-pub(crate) fn files_of(path: &Path, faults: &mut Vec<Diagnostic>) -> Vec<PathBuf> {
-    let (mut files, folder) = if path.is_dir() {
+pub(crate) fn files_of(path: &Path, errors: &mut Vec<Diagnostic>) -> Vec<PathBuf> {
+    let (mut files, dir) = if path.is_dir() {
         (Vec::new(), path.to_owned())
     } else {
         (vec![path.to_owned()], path.with_extension("d"))
     };
-    if folder.is_dir() {
-        match yaml_files(&folder) {
+    if dir.is_dir() {
+        match yaml_files(&dir) {
             Ok(found) => files.extend(found),
-            Err(why) => faults.push(unreadable(&folder, why)),
+            Err(why) => errors.push(unreadable(&dir, why)),
         }
     }
     files
@@ -87,7 +87,7 @@ fn read_file(
     text: String,
     read: &mut PolicyFiles,
     seen: &mut SeenDefinitions,
-    faults: &mut Vec<Diagnostic>,
+    errors: &mut Vec<Diagnostic>,
 ) {
     let tree = yaml::read(&text);
     let source = LayerSource::File {
@@ -100,14 +100,14 @@ fn read_file(
             source: &source,
             read,
             seen,
-            errors: faults,
+            errors,
             error_count: 0,
         }
         .document(&tree),
-        Err(fault) => faults.push(Diagnostic {
-            origin: source.origin(fault.position),
-            key: fault.key,
-            problem: fault.problem,
+        Err(error) => errors.push(Diagnostic {
+            origin: source.origin(error.position),
+            key: error.key,
+            problem: error.problem,
         }),
     }
 }

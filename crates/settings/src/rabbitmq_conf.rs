@@ -48,27 +48,27 @@ pub(crate) fn read(
     keys: &Keys,
     sources: &Sources,
     later: &[Layer],
-    faults: &mut Vec<Diagnostic>,
+    errors: &mut Vec<Diagnostic>,
 ) -> RabbitMqConfig {
     let mut environment = Environment::new(&sources.variables);
     let mut report = ConfReport::default();
     let given = sources.rabbitmq_conf.as_deref();
-    let (files, mut entries) = files::read(given, &mut environment, &mut report, faults);
+    let (files, mut entries) = files::read(given, &mut environment, &mut report, errors);
     entries.extend(environment.erlang_arguments(&mut report));
     syntax::mark_overridden(&mut entries);
-    substitution::expand(&mut entries, &sources.variables, faults);
+    substitution::expand(&mut entries, &sources.variables, errors);
 
     let mut translation = Translation::new(&entries, later, sources.file.is_some());
     listeners::translate(&mut translation);
     tls::translate(&mut translation);
     access::translate(&mut translation, &mut report);
-    let (mut layers, lines, required) = translation.finish(keys, &mut report, faults);
+    let (mut layers, lines, required) = translation.finish(keys, &mut report, errors);
 
-    let unknown_variables = environment.finish(keys, &mut layers, &mut report, faults);
+    let unknown_variables = environment.finish(keys, &mut layers, &mut report, errors);
     for (origin, listener) in report.closed {
         let name = listener.to_owned();
         let source = LayerSource::RabbitMq { origin, name };
-        layers.push(layer::from_text(keys, source, listener, "off", faults));
+        layers.push(layer::from_text(keys, source, listener, "off", errors));
     }
     RabbitMqConfig {
         layers,
@@ -82,12 +82,12 @@ pub(crate) fn read(
 
 impl RabbitMqConfig {
     /// Replaces the error about an unset key by one that names the entry which needs the key.
-    pub(crate) fn reword_error(&self, fault: Diagnostic) -> Diagnostic {
+    pub(crate) fn reword_error(&self, error: Diagnostic) -> Diagnostic {
         let is_unset =
-            |key: &str| fault.origin == ConfigOrigin::Default && fault.key.as_deref() == Some(key);
+            |key: &str| error.origin == ConfigOrigin::Default && error.key.as_deref() == Some(key);
         match self.required.iter().find(|(key, _)| is_unset(key)) {
             Some((_, restated)) => restated.clone(),
-            None => fault,
+            None => error,
         }
     }
 }

@@ -48,21 +48,21 @@ fn variable(name: &str, value: &str) -> (OsString, OsString) {
 }
 
 fn load_text(text: &str) -> Result<Settings, SettingsError> {
-    let folder = ConfigDir::new().with("broker.yaml", text);
-    load(&folder.sources()).map(|loaded| loaded.settings)
+    let dir = ConfigDir::new().with("broker.yaml", text);
+    load(&dir.sources()).map(|loaded| loaded.settings)
 }
 
 /// Returns the error messages for one file, with the directory removed from its path.
 fn error_text(text: &str) -> String {
-    let folder = ConfigDir::new().with("broker.yaml", text);
+    let dir = ConfigDir::new().with("broker.yaml", text);
     without_directory(
-        &folder,
-        &load(&folder.sources()).expect_err("the text has a fault"),
+        &dir,
+        &load(&dir.sources()).expect_err("the text has a fault"),
     )
 }
 
-fn without_directory(folder: &ConfigDir, error: &SettingsError) -> String {
-    let prefix = format!("{}/", folder.0.path().display());
+fn without_directory(dir: &ConfigDir, error: &SettingsError) -> String {
+    let prefix = format!("{}/", dir.0.path().display());
     error.to_string().replace(&prefix, "")
 }
 

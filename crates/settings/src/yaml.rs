@@ -67,16 +67,16 @@ pub(crate) fn read(text: &str) -> Result<Value, YamlError> {
 /// # Errors
 /// A message with the line and column, if the text is invalid or is not a `T`.
 pub fn parse_yaml<T: serde::de::DeserializeOwned>(text: &str) -> Result<T, String> {
-    let describe = |fault: YamlError| {
-        let fault = Diagnostic {
+    let describe = |error: YamlError| {
+        let error = Diagnostic {
             origin: ConfigOrigin::File {
                 path: "input".into(),
-                position: fault.position,
+                position: error.position,
             },
-            key: fault.key,
-            problem: fault.problem,
+            key: error.key,
+            problem: error.problem,
         };
-        fault.to_string()
+        error.to_string()
     };
     if merge::is_used(text) {
         let tree = read(text).map_err(describe)?;

@@ -25,7 +25,7 @@ fn main() -> ExitCode {
             .init();
     }
     let steps = u32::try_from(steps).unwrap_or(u32::MAX);
-    let faults = Faults {
+    let errors = Faults {
         nodes,
         steps,
         ..Faults::default()
@@ -33,7 +33,7 @@ fn main() -> ExitCode {
     let (mut failed, mut confirmed, mut crashes, mut cuts) = (0, 0, 0, 0);
     for seed in first..first.saturating_add(count) {
         let restless = seed.is_multiple_of(10).then(|| run_churn(seed));
-        match restless.transpose().and_then(|_| run(seed, faults)) {
+        match restless.transpose().and_then(|_| run(seed, errors)) {
             Ok(outcome) => {
                 confirmed += outcome.confirmed;
                 crashes += outcome.crashes;

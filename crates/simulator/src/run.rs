@@ -69,8 +69,8 @@ pub struct RunSummary {
 ///
 /// # Errors
 /// The invariant that was violated.
-pub fn run(seed: u64, faults: Faults) -> Result<RunSummary, Violation> {
-    in_virtual_time(async { Cluster::new(seed, faults).run_with_faults().await })
+pub fn run(seed: u64, errors: Faults) -> Result<RunSummary, Violation> {
+    in_virtual_time(async { Cluster::new(seed, errors).run_with_faults().await })
 }
 
 /// Starts the members of a new group one after another, and crashes the leader as soon as it has
@@ -253,8 +253,8 @@ impl Cluster {
     }
 
     /// Proposes through this node until a proposal is confirmed.
-    async fn confirm_one(&mut self, node: u64, patience: Duration) -> Result<(), Violation> {
-        let end = Instant::now() + patience;
+    async fn confirm_one(&mut self, node: u64, timeout: Duration) -> Result<(), Violation> {
+        let end = Instant::now() + timeout;
         let mut tickets = Vec::new();
         while !tickets
             .iter()

@@ -151,7 +151,7 @@ impl Manifest {
         dir: &Path,
         segments_dir: &Path,
         stored: Option<StoredManifest>,
-        bell: Arc<Notifier>,
+        notifier: Arc<Notifier>,
     ) -> Result<Self> {
         let mut files = Vec::new();
         for name in NAMES {
@@ -180,7 +180,7 @@ impl Manifest {
         Ok(Self {
             disk,
             segments_dir: segments_dir.to_path_buf(),
-            notifier: bell,
+            notifier,
             checkpoint_serial: AtomicU64::new(listing.checkpoint_serial),
             journal: Mutex::new(listing.journal),
             segments: Mutex::new(listing.segments),

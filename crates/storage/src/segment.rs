@@ -133,7 +133,7 @@ impl SegmentStore {
         dir: &Path,
         tier: Tier,
         options: &Options,
-        bell: Arc<Notifier>,
+        notifier: Arc<Notifier>,
         manifest: Option<Arc<Manifest>>,
     ) -> Result<Self> {
         let mut names = disk.list(dir).during("list", dir)?;
@@ -169,7 +169,7 @@ impl SegmentStore {
             compaction_queue: Mutex::default(),
             stores: Mutex::new(stores),
             dead: Mutex::default(),
-            notifier: bell,
+            notifier,
             links_refused: AtomicBool::new(false),
             compaction_lock: RwLock::default(),
         })

@@ -133,14 +133,14 @@ impl Storage {
         if !losses.is_empty() {
             return Err(StorageError::Lost(losses));
         }
-        let bell = Arc::new(Notifier::default());
+        let notifier = Arc::new(Notifier::default());
         // Before the checkpoint file is created or upgraded, because its format implies a manifest.
         let manifest = Arc::new(Manifest::open(
             Arc::clone(&disk),
             dir,
             &segments_dir,
             stored,
-            Arc::clone(&bell),
+            Arc::clone(&notifier),
         )?);
         let checkpoints = Checkpoints::open(
             Arc::clone(&disk),
@@ -149,9 +149,10 @@ impl Storage {
             Arc::clone(&manifest),
         )?;
         let open_segments = |dir: &Path, tier: Tier| {
-            let bell = Arc::clone(&bell);
+            let notifier = Arc::clone(&notifier);
             let manifest = (tier == Tier::Durable).then(|| Arc::clone(&manifest));
-            SegmentStore::open(Arc::clone(&disk), dir, tier, &options, bell, manifest).map(Arc::new)
+            SegmentStore::open(Arc::clone(&disk), dir, tier, &options, notifier, manifest)
+                .map(Arc::new)
         };
         let segments = open_segments(&segments_dir, Tier::Durable)?;
         let paged = open_segments(&paged_dir, Tier::Paged)?;
@@ -173,7 +174,7 @@ impl Storage {
             page_out: Arc::default(),
             checkpoints,
             manifest,
-            notifier: bell,
+            notifier,
             retry: room,
             stop: Arc::default(),
             running: Mutex::new(None),
@@ -424,11 +425,11 @@ impl Drop for Storage {
 /// Waits until the journal thread has written all records. If it is still waiting for a file or for
 /// disk space after the timeout, that wait is aborted.
 fn wait_for_journal(running: &Running, room: &ShortageRetry) {
-    let patience = running
+    let timeout = running
         .background
         .as_ref()
         .map_or(Duration::ZERO, |_| DRAIN_TIME_MAX);
-    let deadline = Instant::now() + patience;
+    let deadline = Instant::now() + timeout;
     let finished = || running.journal.as_ref().is_none_or(JoinHandle::is_finished);
     while !finished() && Instant::now() < deadline {
         std::thread::sleep(DRAIN_POLL);

@@ -103,7 +103,7 @@ impl TlsAcceptor {
     /// client does not block the accept loop. The handshake fails after the given timeout. A
     /// refused certificate is logged here, because the reader of the stream sees only a failed
     /// read.
-    pub fn accept_lazily(&self, stream: TcpStream, patience: Duration) -> ListenerStream {
+    pub fn accept_lazily(&self, stream: TcpStream, timeout: Duration) -> ListenerStream {
         let acceptor = tokio_rustls::TlsAcceptor::from(self.config.load_full());
         let peer = stream.peer_addr();
         let handshake = async move {
@@ -115,6 +115,6 @@ impl TlsAcceptor {
             }
             result
         };
-        ListenerStream::handshaking(Box::pin(handshake), patience)
+        ListenerStream::handshaking(Box::pin(handshake), timeout)
     }
 }

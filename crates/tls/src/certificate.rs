@@ -124,12 +124,12 @@ pub(crate) fn expires_at_s(der: &[u8]) -> Option<u64> {
     Some(not_after.to_unix_duration().as_secs())
 }
 
-fn text(octets: &[u8]) -> Option<String> {
-    String::from_utf8(octets.to_vec()).ok()
+fn text(bytes: &[u8]) -> Option<String> {
+    String::from_utf8(bytes.to_vec()).ok()
 }
 
-fn hexadecimal(octets: &[u8]) -> String {
-    octets.iter().map(|octet| format!("{octet:02x}")).collect()
+fn hexadecimal(bytes: &[u8]) -> String {
+    bytes.iter().map(|octet| format!("{octet:02x}")).collect()
 }
 
 fn alternative_name(name: GeneralName) -> Option<(SanKind, String)> {
@@ -139,10 +139,10 @@ fn alternative_name(name: GeneralName) -> Option<(SanKind, String)> {
         GeneralName::UniformResourceIdentifier(name) => {
             Some((SanKind::Uri, name.as_str().to_owned()))
         }
-        GeneralName::IpAddress(octets) => {
-            let octets = octets.as_bytes();
-            let four = <[u8; 4]>::try_from(octets).map(IpAddr::from);
-            let address = four.or_else(|_| <[u8; 16]>::try_from(octets).map(IpAddr::from));
+        GeneralName::IpAddress(bytes) => {
+            let bytes = bytes.as_bytes();
+            let four = <[u8; 4]>::try_from(bytes).map(IpAddr::from);
+            let address = four.or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from));
             Some((SanKind::Ip, address.ok()?.to_string()))
         }
         GeneralName::OtherName(name) => {

@@ -32,10 +32,10 @@ impl ListenerStream {
         Self(State::Plain(stream))
     }
 
-    pub(crate) fn handshaking(accept: Handshake, patience: Duration) -> Self {
+    pub(crate) fn handshaking(accept: Handshake, timeout: Duration) -> Self {
         Self(State::Handshaking {
             accept,
-            end: Box::pin(tokio::time::sleep(patience)),
+            end: Box::pin(tokio::time::sleep(timeout)),
         })
     }
 

@@ -48,8 +48,8 @@ fn complete(step: Result<AssemblyStep, ProtocolError>) -> AssembledMessage {
 }
 
 fn expect_error(step: Result<AssemblyStep, ProtocolError>) -> (u16, String) {
-    let fault = step.expect_err("a fault");
-    (fault.code().number(), fault.to_string())
+    let error = step.expect_err("a fault");
+    (error.code().number(), error.to_string())
 }
 
 /// Returns the frames of a publish without its method frame.

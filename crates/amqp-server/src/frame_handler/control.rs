@@ -25,9 +25,9 @@ impl FrameHandler {
             FailureCause::UnknownClass(class) => {
                 Err(CloseReason::Dropped(format!("unknown class {class}")))
             }
-            FailureCause::Protocol(fault) => {
-                let close = Close::protocol_error(&fault, at);
-                Err(if fault.is_fatal() {
+            FailureCause::Protocol(error) => {
+                let close = Close::protocol_error(&error, at);
+                Err(if error.is_fatal() {
                     CloseReason::Fatal(close)
                 } else {
                     CloseReason::ClosedByServer(close)

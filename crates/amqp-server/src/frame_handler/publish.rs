@@ -57,9 +57,9 @@ impl FrameHandler {
         let Some(open) = self.channels.touch(frame.channel) else {
             return Ok(DONE);
         };
-        let mut sequel = FrameRun::new(self.decoder, frame.channel, rest);
+        let mut frame_run = FrameRun::new(self.decoder, frame.channel, rest);
         let (method, size_max) = (frame.payload, self.message_size_max);
-        let Some(first) = sequel.first_content(size_max) else {
+        let Some(first) = frame_run.first_content(size_max) else {
             open.assembly = Some(Assembly::AwaitHeader(PublishMethod::new(exchange, call)));
             return Ok(DONE);
         };
@@ -81,14 +81,14 @@ impl FrameHandler {
                 if self.session.rate_limit_delay().is_some() {
                     return None;
                 }
-                let content = sequel.next_content(method, size_max)?;
+                let content = frame_run.next_content(method, size_max)?;
                 self.publishes += 1;
                 Some(content)
             },
         );
         taken.map_err(refused_publish)?;
         Ok(FrameOutcome::Done {
-            taken: sequel.consumed,
+            taken: frame_run.consumed,
         })
     }
 
@@ -115,9 +115,9 @@ impl FrameHandler {
             FrameKind::Header => assembly.add_header(frame.payload),
             _ => assembly.add_body(frame.payload, self.message_size_max),
         };
-        let failed = |fault: ProtocolError| {
-            let at = fault.method_of_content();
-            FailureCause::from(fault).in_method(at)
+        let failed = |error: ProtocolError| {
+            let at = error.method_of_content();
+            FailureCause::from(error).in_method(at)
         };
         match step.map_err(failed)? {
             AssemblyStep::More(assembly) => {
@@ -193,9 +193,9 @@ impl FrameHandler {
             return Ok(());
         };
         let seconds = STALL_TIME.as_secs();
-        let fault = ProtocolError::BodyStalled { channel, seconds };
+        let error = ProtocolError::BodyStalled { channel, seconds };
         Err(CloseReason::ClosedByServer(Close::protocol_error(
-            &fault,
+            &error,
             MethodId::BASIC_PUBLISH,
         )))
     }

@@ -44,7 +44,7 @@ impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> HandshakeTransport<R, W> {
     ) -> Result<(connection::AMQPMethod, Table), HandshakeError> {
         loop {
             let cut = self.decoder.next(self.input.bytes());
-            let cut = cut.map_err(|fault| HandshakeError::Protocol(fault.explanation()))?;
+            let cut = cut.map_err(|error| HandshakeError::Protocol(error.explanation()))?;
             let Some((frame, used)) = cut else {
                 self.fill().await?;
                 continue;
@@ -88,7 +88,7 @@ impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> HandshakeTransport<R, W> {
 
 fn connection_method(payload: &[u8]) -> Result<(connection::AMQPMethod, Table), HandshakeError> {
     let method = Method::decode(payload);
-    let method = method.map_err(|fault| HandshakeError::Protocol(describe(fault, payload)))?;
+    let method = method.map_err(|error| HandshakeError::Protocol(describe(error, payload)))?;
     if let Method::Other(other) = method
         && let AMQPClass::Connection(method) = other.call
     {

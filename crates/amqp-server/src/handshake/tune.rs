@@ -89,7 +89,7 @@ mod tests {
                 frame_max,
                 heartbeat,
             })
-            .map_err(|fault| fault.to_string())
+            .map_err(|error| error.to_string())
     }
 
     #[test]

@@ -71,10 +71,10 @@ fn whatever_a_client_says_harms_nobody() {
 fn the_committed_scripts_are_answered_and_harm_nobody() {
     let runtime = Runtime::new().expect("a runtime");
     let world = runtime.block_on(TestBroker::new());
-    let folder = format!("{}/fuzz/corpus/connection", env!("CARGO_MANIFEST_DIR"));
+    let dir = format!("{}/fuzz/corpus/connection", env!("CARGO_MANIFEST_DIR"));
     let mut n_scripts = 0;
     let mut n_answers = 0;
-    for entry in std::fs::read_dir(folder).expect("the folder exists") {
+    for entry in std::fs::read_dir(dir).expect("the folder exists") {
         let data = std::fs::read(entry.expect("an entry").path()).expect("a file");
         n_answers += runtime.block_on(run_script(&world, &data));
         n_scripts += 1;

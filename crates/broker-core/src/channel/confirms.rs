@@ -137,12 +137,12 @@ impl Confirms {
 
     /// Records the outcome from one target of this publish. Numbers that are not waiting are
     /// ignored.
-    pub fn settled(&mut self, number: u64, verdict: PublishOutcome) {
-        self.settled_range(number..=number, verdict);
+    pub fn settled(&mut self, number: u64, outcome: PublishOutcome) {
+        self.settled_range(number..=number, outcome);
     }
 
     /// Records the outcome from one target of each of these publishes.
-    pub fn settled_range(&mut self, numbers: RangeInclusive<u64>, verdict: PublishOutcome) {
+    pub fn settled_range(&mut self, numbers: RangeInclusive<u64>, outcome: PublishOutcome) {
         let (mut from, to) = numbers.into_inner();
         while from <= to {
             let Some((first, run)) = self.run_at_or_after(from) else {
@@ -154,7 +154,7 @@ impl Confirms {
             let part_first = first.max(from);
             let part_last = run.last.min(to);
             self.split_run(first, run, part_first, part_last);
-            let rejected = run.rejected || verdict == PublishOutcome::Rejected;
+            let rejected = run.rejected || outcome == PublishOutcome::Rejected;
             if run.targets == 1 {
                 let confirm = if rejected {
                     Confirm::Nack

@@ -169,8 +169,8 @@ proptest! {
                     unconfirmed.insert(number, ());
                 }
                 Step::Settle { from, len, rejected } => {
-                    let verdict = if rejected { PublishOutcome::Rejected } else { PublishOutcome::Stored };
-                    confirms.settled_range(from..=from + len - 1, verdict);
+                    let outcome = if rejected { PublishOutcome::Rejected } else { PublishOutcome::Stored };
+                    confirms.settled_range(from..=from + len - 1, outcome);
                     for (_, (targets, any_rejected)) in model.range_mut(from..from + len) {
                         if *targets > 0 {
                             *targets -= 1;

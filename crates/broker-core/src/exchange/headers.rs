@@ -65,7 +65,7 @@ impl HeadersMatch {
 /// Formats a value for this exchange's error texts, which show strings as Erlang binaries.
 fn render_for_error(value: &Value) -> String {
     match value.as_bytes() {
-        Some(octets) => ErlangBinary(&String::from_utf8_lossy(octets)).to_string(),
+        Some(bytes) => ErlangBinary(&String::from_utf8_lossy(bytes)).to_string(),
         None => render_value(value),
     }
 }

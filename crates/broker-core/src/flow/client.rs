@@ -74,7 +74,7 @@ impl ClientFlow {
     /// both.
     pub fn of(
         client_properties: &Table,
-        levers: &FlowPolicy,
+        flow_policy: &FlowPolicy,
         user: &UserName,
         vhost: &VhostName,
     ) -> Self {
@@ -86,14 +86,14 @@ impl ClientFlow {
             capabilities.get(name)?.as_bool()
         };
         let obeys = capability("channel_flow_aware")
-            .or_else(|| levers.client_override(product, platform, |word| word.obeys_flow))
+            .or_else(|| flow_policy.client_override(product, platform, |word| word.obeys_flow))
             .unwrap_or_else(|| obeys_flow(product, platform));
-        let stops_acks = levers
+        let stops_acks = flow_policy
             .client_override(product, platform, |word| word.stops_acks)
             .unwrap_or_else(|| STOPS_ACKS_WHEN_BLOCKED.contains(&product));
-        let notice = levers.blocked_notice(user);
+        let notice = flow_policy.blocked_notice(user);
         Self {
-            obeys_flow: levers.channel_flow(user, vhost).resolve(obeys),
+            obeys_flow: flow_policy.channel_flow(user, vhost).resolve(obeys),
             // `connection.blocked` breaks clients that lack the capability, so even "always"
             // requires it.
             accepts_blocked: capability("connection.blocked") == Some(true)
@@ -135,10 +135,10 @@ mod tests {
         table
     }
 
-    fn judged(properties: &Table, levers: &FlowPolicy) -> ClientFlow {
+    fn judged(properties: &Table, flow_policy: &FlowPolicy) -> ClientFlow {
         ClientFlow::of(
             properties,
-            levers,
+            flow_policy,
             &UserName::new("batch"),
             &VhostName::new("bulk"),
         )
@@ -224,7 +224,7 @@ mod tests {
             obeys_flow: Some(obeys),
             ..word(product, platform)
         };
-        let levers = knowing(vec![
+        let flow_policy = knowing(vec![
             obeys("my library", "", true),
             obeys("RabbitMQ", "Java 8", false),
         ]);
@@ -234,16 +234,19 @@ mod tests {
             ("RabbitMQ", "Java 8u400", false),
             ("RabbitMQ", "Java 21", true),
         ] {
-            let client = judged(&client(product, platform, &[]), &levers);
+            let client = judged(&client(product, platform, &[]), &flow_policy);
             assert_eq!(client.obeys_flow, expected, "{product} {platform}");
         }
         let unaware = client("my library", "", &[("channel_flow_aware", false)]);
-        assert!(!judged(&unaware, &levers).obeys_flow, "it knows better");
+        assert!(
+            !judged(&unaware, &flow_policy).obeys_flow,
+            "it knows better"
+        );
     }
 
     #[test]
     fn of_several_words_about_a_library_the_first_that_says_something_counts() {
-        let levers = knowing(vec![
+        let flow_policy = knowing(vec![
             ClientOverride {
                 obeys_flow: Some(true),
                 ..word("lapin", "rust")
@@ -255,10 +258,10 @@ mod tests {
             },
         ]);
         let can: &[(&str, bool)] = &[("connection.blocked", true)];
-        let found = judged(&client("lapin", "rust", can), &levers);
+        let found = judged(&client("lapin", "rust", can), &flow_policy);
         assert!(found.obeys_flow);
         assert!(found.may_send_blocked(true), "the second one says it");
-        let first_only = knowing(levers.libraries[..1].to_vec());
+        let first_only = knowing(flow_policy.libraries[..1].to_vec());
         let found = judged(&client("lapin", "rust", can), &first_only);
         assert!(!found.may_send_blocked(true), "the built-in table says it");
     }
@@ -266,24 +269,29 @@ mod tests {
     #[test]
     fn a_users_word_wins_over_the_vhosts_and_the_vhosts_over_the_one_for_all() {
         let java = client("RabbitMQ", "Java", &[]);
-        let mut levers = flow(SignalMode::Never);
-        assert!(!judged(&java, &levers).obeys_flow);
-        levers
+        let mut flow_policy = flow(SignalMode::Never);
+        assert!(!judged(&java, &flow_policy).obeys_flow);
+        flow_policy
             .vhosts
             .insert(VhostName::new("bulk"), SignalMode::Auto);
-        assert!(judged(&java, &levers).obeys_flow, "the vhost's");
+        assert!(judged(&java, &flow_policy).obeys_flow, "the vhost's");
         let user = |channel_flow| UserOverride {
             channel_flow,
             ..UserOverride::default()
         };
         let batch = UserName::new("batch");
-        levers.users.insert(batch.clone(), user(None));
-        assert!(judged(&java, &levers).obeys_flow, "the user's is silent");
-        levers.users.insert(batch, user(Some(SignalMode::Never)));
-        assert!(!judged(&java, &levers).obeys_flow, "the user's");
+        flow_policy.users.insert(batch.clone(), user(None));
+        assert!(
+            judged(&java, &flow_policy).obeys_flow,
+            "the user's is silent"
+        );
+        flow_policy
+            .users
+            .insert(batch, user(Some(SignalMode::Never)));
+        assert!(!judged(&java, &flow_policy).obeys_flow, "the user's");
         let other = ClientFlow::of(
             &java,
-            &levers,
+            &flow_policy,
             &UserName::new("other"),
             &VhostName::new("bulk"),
         );
@@ -294,15 +302,15 @@ mod tests {
     fn a_users_word_about_notices_wins_over_the_one_for_all() {
         let can: &[(&str, bool)] = &[("connection.blocked", true)];
         let lapin = client("lapin", "rust", can);
-        let mut levers = notice(SignalMode::Never);
-        assert!(!judged(&lapin, &levers).may_send_blocked(false));
+        let mut flow_policy = notice(SignalMode::Never);
+        assert!(!judged(&lapin, &flow_policy).may_send_blocked(false));
         let always = UserOverride {
             blocked_notice: Some(SignalMode::Always),
             ..UserOverride::default()
         };
-        levers.users.insert(UserName::new("batch"), always);
-        assert!(judged(&lapin, &levers).may_send_blocked(true));
+        flow_policy.users.insert(UserName::new("batch"), always);
+        assert!(judged(&lapin, &flow_policy).may_send_blocked(true));
         let mute = client("lapin", "rust", &[]);
-        assert!(!judged(&mute, &levers).may_send_blocked(true));
+        assert!(!judged(&mute, &flow_policy).may_send_blocked(true));
     }
 }

@@ -98,21 +98,21 @@ impl NewPatterns {
     /// `InvalidPattern` for a permission and `InvalidPolicy` for a policy.
     pub fn check(&self) -> Result<()> {
         for text in &self.permissions {
-            check_size(text).map_err(|fault| Refusal::InvalidPattern {
+            check_size(text).map_err(|error| Refusal::InvalidPattern {
                 pattern: text.clone(),
-                problem: fault.problem,
+                problem: error.problem,
             })?;
         }
         for (vhost, of_vhost) in &self.policies {
             for pattern in &of_vhost.patterns {
                 of_vhost
                     .check(pattern)
-                    .map_err(|fault| Refusal::InvalidPolicy {
+                    .map_err(|error| Refusal::InvalidPolicy {
                         policy: pattern.policy.clone(),
                         vhost: vhost.clone(),
                         why: PolicyError::Pattern {
-                            problem: fault.problem,
-                            position: fault.position,
+                            problem: error.problem,
+                            position: error.position,
                         },
                     })?;
             }

@@ -221,9 +221,9 @@ impl Metadata {
 }
 
 fn compile(text: &str) -> Result<Pattern> {
-    Pattern::compile_permission(text).map_err(|fault| Refusal::InvalidPattern {
+    Pattern::compile_permission(text).map_err(|error| Refusal::InvalidPattern {
         pattern: text.into(),
-        problem: fault.problem,
+        problem: error.problem,
     })
 }
 
@@ -240,9 +240,9 @@ fn compile_topic(text: &str, user: &UserName, vhost: &VhostName) -> Result<Patte
         .replace(VHOST_VARIABLE, &escaped(vhost.as_str()));
     pattern
         .with_expanded(&expanded)
-        .map_err(|fault| Refusal::InvalidPattern {
+        .map_err(|error| Refusal::InvalidPattern {
             pattern: text.into(),
-            problem: fault.problem,
+            problem: error.problem,
         })
 }
 

@@ -156,9 +156,9 @@ impl Driver {
     }
 
     fn consume(&mut self, prefetch: u16, no_ack: bool) {
-        let (id, holder) = (ConsumerId(self.consumers), ChannelId(self.consumers % 2));
+        let (id, channel) = (ConsumerId(self.consumers), ChannelId(self.consumers % 2));
         self.consumers += 1;
-        let mut consumer = Consumer::new(id, holder, ConsumerTag::new(id.0.to_string()));
+        let mut consumer = Consumer::new(id, channel, ConsumerTag::new(id.0.to_string()));
         (consumer.prefetch, consumer.no_ack) = (prefetch, no_ack);
         let added = self.queue.add_consumer(self.now, consumer, &mut self.out);
         added.expect("none is exclusive");
@@ -195,12 +195,13 @@ impl Driver {
         held.map(|entry| entry.id).collect()
     }
 
-    fn settle(&mut self, holder: ChannelId, ids: &[EntryId], how: Settlement) {
+    fn settle(&mut self, channel: ChannelId, ids: &[EntryId], how: Settlement) {
         // Requeues are not split: limits are enforced only after a call has requeued all its
         // messages.
         let is_apart = !self.at_once && how == Settlement::Ack;
         for ids in ids.chunks(if is_apart { 1 } else { usize::MAX }) {
-            self.queue.settle(self.now, holder, ids, how, &mut self.out);
+            self.queue
+                .settle(self.now, channel, ids, how, &mut self.out);
         }
     }
 }

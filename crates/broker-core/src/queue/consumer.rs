@@ -110,10 +110,10 @@ pub struct Consumer {
 
 impl Consumer {
     /// Creates a consumer with manual acks, no prefetch limit and priority 0.
-    pub fn new(id: ConsumerId, holder: ChannelId, tag: ConsumerTag) -> Self {
+    pub fn new(id: ConsumerId, channel: ChannelId, tag: ConsumerTag) -> Self {
         Self {
             id,
-            channel: holder,
+            channel,
             tag,
             prefetch: 0,
             priority: 0,

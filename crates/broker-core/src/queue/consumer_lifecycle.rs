@@ -139,15 +139,15 @@ impl<C: ContentHandle> QueueMachine<C> {
     }
 
     /// Returns the consumers of a channel.
-    pub fn consumers_of(&self, holder: ChannelId) -> impl Iterator<Item = ConsumerId> {
-        let leases = self.slots.of_channel(holder).into_iter();
+    pub fn consumers_of(&self, channel: ChannelId) -> impl Iterator<Item = ConsumerId> {
+        let leases = self.slots.of_channel(channel).into_iter();
         leases.filter_map(|at| self.slots.get(at).consumer)
     }
 
     /// Stops all deliveries to a channel that is about to be detached, so that it does not get
     /// messages that other channels requeue in the meantime.
-    pub fn stop_deliveries(&mut self, holder: ChannelId) {
-        for at in self.slots.of_channel(holder) {
+    pub fn stop_deliveries(&mut self, channel: ChannelId) {
+        for at in self.slots.of_channel(channel) {
             self.slots.get_mut(at).paused |= Pause::TIMED_OUT;
         }
     }
@@ -221,11 +221,11 @@ impl<C: ContentHandle> QueueMachine<C> {
     pub fn detach(
         &mut self,
         now: Timestamp,
-        holder: ChannelId,
+        channel: ChannelId,
         cause: ReturnCause,
         out: &mut Effects<C>,
     ) {
-        let leases = self.slots.of_channel(holder);
+        let leases = self.slots.of_channel(channel);
         if leases.is_empty() {
             return;
         }
@@ -240,7 +240,7 @@ impl<C: ContentHandle> QueueMachine<C> {
                 self.requeue(now, place, cause, out);
             }
         }
-        for at in self.slots.of_channel(holder) {
+        for at in self.slots.of_channel(channel) {
             self.slots.remove_if_idle(at);
         }
         self.after_settle(now, Settlement::Requeue(cause), out);

@@ -208,10 +208,10 @@ impl ConsumerSlots {
     }
 
     /// Returns a channel's slots, oldest first.
-    pub(super) fn of_channel(&self, holder: ChannelId) -> SmallVec<[u32; 2]> {
+    pub(super) fn of_channel(&self, channel: ChannelId) -> SmallVec<[u32; 2]> {
         let all = self
-            .channel_range(holder, false)
-            .chain(self.channel_range(holder, true));
+            .channel_range(channel, false)
+            .chain(self.channel_range(channel, true));
         let mut leases: SmallVec<[u32; 2]> = all.collect();
         leases.sort_by_key(|at| self.get(*at).slot_seq);
         leases
@@ -220,22 +220,22 @@ impl ConsumerSlots {
     /// Returns the channel's oldest slot that has no consumer and matches the predicate.
     pub(super) fn find_without_consumer(
         &self,
-        holder: ChannelId,
+        channel: ChannelId,
         such: impl Fn(&ConsumerSlot) -> bool,
     ) -> Option<u32> {
-        self.channel_range(holder, false)
+        self.channel_range(channel, false)
             .find(|at| such(self.get(*at)))
     }
 
-    fn channel_range(&self, holder: ChannelId, consumers: bool) -> impl Iterator<Item = u32> {
-        let keys = (holder, consumers, 0)..=(holder, consumers, u64::MAX);
+    fn channel_range(&self, channel: ChannelId, consumers: bool) -> impl Iterator<Item = u32> {
+        let keys = (channel, consumers, 0)..=(channel, consumers, u64::MAX);
         let found = self.index.as_ref().map(|to| to.by_channel.range(keys));
         found.into_iter().flatten().map(|(_, at)| *at)
     }
 
     /// Returns the slot for the channel's `basic.get` deliveries.
-    pub(super) fn fetch_slot_of(&self, holder: ChannelId) -> Option<u32> {
-        self.find_without_consumer(holder, |lease| matches!(lease.role, SlotRole::Fetch))
+    pub(super) fn fetch_slot_of(&self, channel: ChannelId) -> Option<u32> {
+        self.find_without_consumer(channel, |lease| matches!(lease.role, SlotRole::Fetch))
     }
 
     /// Marks the slot's consumer as cancelled. Its unacked deliveries stay.

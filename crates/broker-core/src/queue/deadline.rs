@@ -168,8 +168,8 @@ impl<C: ContentHandle> QueueMachine<C> {
 
     /// Restarts the consumer timeout of one delivery. Returns whether the channel holds that
     /// delivery.
-    pub fn extend_timeout(&mut self, now: Timestamp, holder: ChannelId, id: EntryId) -> bool {
-        let Some((place, hold)) = self.find_unacked(holder, id) else {
+    pub fn extend_timeout(&mut self, now: Timestamp, channel: ChannelId, id: EntryId) -> bool {
+        let Some((place, hold)) = self.find_unacked(channel, id) else {
             return false;
         };
         let at = self.unacked_slab.get(hold).slot;
@@ -298,7 +298,7 @@ impl<C: ContentHandle> QueueMachine<C> {
 
     fn apply_timeout_action(&mut self, at: u32, action: TimeoutAction, out: &mut Effects<C>) {
         let lease = self.slots.get(at);
-        let holder = lease.channel;
+        let channel = lease.channel;
         match action {
             TimeoutAction::ReturnOnly => {}
             TimeoutAction::CancelConsumer => {
@@ -308,12 +308,12 @@ impl<C: ContentHandle> QueueMachine<C> {
                 self.cancel_consumer(at, true);
                 out.push(Effect::ConsumerCancelled {
                     consumer,
-                    channel: holder,
+                    channel,
                     why: CancelCause::Timeout,
                 });
             }
             TimeoutAction::CloseChannel => {
-                for of_channel in self.slots.of_channel(holder) {
+                for of_channel in self.slots.of_channel(channel) {
                     self.slots.get_mut(of_channel).paused |= Pause::TIMED_OUT;
                 }
             }

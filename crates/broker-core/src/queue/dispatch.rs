@@ -231,7 +231,7 @@ impl<C: ContentHandle> QueueMachine<C> {
     pub fn get(
         &mut self,
         now: Timestamp,
-        holder: ChannelId,
+        channel: ChannelId,
         no_ack: bool,
         out: &mut Effects<C>,
     ) -> Result<Option<FetchedMessage<C>>, QueueError> {
@@ -245,10 +245,10 @@ impl<C: ContentHandle> QueueMachine<C> {
         };
         let lease = match no_ack {
             true => None,
-            false => Some(self.fetch_slot(holder)?),
+            false => Some(self.fetch_slot(channel)?),
         };
         self.unlink(head.position);
-        let to = (None, holder);
+        let to = (None, channel);
         let delivery = match lease {
             None => {
                 take_history(&mut self.histories, head.position);
@@ -279,8 +279,8 @@ impl<C: ContentHandle> QueueMachine<C> {
     }
 
     /// Returns the slot for this channel's `basic.get` deliveries, creating it if necessary.
-    pub(super) fn fetch_slot(&mut self, holder: ChannelId) -> Result<u32, QueueError> {
-        if let Some(at) = self.slots.fetch_slot_of(holder) {
+    pub(super) fn fetch_slot(&mut self, channel: ChannelId) -> Result<u32, QueueError> {
+        if let Some(at) = self.slots.fetch_slot_of(channel) {
             return Ok(at);
         }
         if self.slots.len() >= CONSUMERS_PER_QUEUE_MAX {
@@ -288,7 +288,7 @@ impl<C: ContentHandle> QueueMachine<C> {
         }
         let joined = self.slots.next_seq();
         Ok(self.slots.add(ConsumerSlot {
-            channel: holder,
+            channel,
             unacked: UnackedList::EMPTY,
             role: SlotRole::Fetch,
             credit: NO_LIMIT,

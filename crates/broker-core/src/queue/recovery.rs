@@ -157,13 +157,13 @@ impl<C: ContentHandle> QueueMachine<C> {
     pub fn restore_unacked(
         &mut self,
         now: Timestamp,
-        holder: ChannelId,
+        channel: ChannelId,
         consumer: Option<ConsumerId>,
         ids: &[EntryId],
     ) -> u32 {
         let lease = match consumer.and_then(|consumer| self.slots.find(consumer)) {
             Some(at) => at,
-            None => match self.fetch_slot(holder) {
+            None => match self.fetch_slot(channel) {
                 Ok(at) => at,
                 Err(_) => return 0,
             },

@@ -142,21 +142,21 @@ impl ScriptRunner {
             }
             "set-aside" => {
                 let (id, until) = (self.ids[rest[0]], self.now + Millis(number(rest[1])));
-                let holder = self.channel_of(id);
+                let channel = self.channel_of(id);
                 assert!(
                     self.queue
-                        .delay_unreadable(holder, id, until, &mut self.out)
+                        .delay_unreadable(channel, id, until, &mut self.out)
                 );
             }
             "late-ack" => self.late_ack(rest),
             "get" => return self.get(rest),
             "extend" => {
-                let (holder, id) = (self.channel(rest[0]), self.ids[rest[1]]);
-                assert!(self.queue.extend_timeout(self.now, holder, id));
+                let (channel, id) = (self.channel(rest[0]), self.ids[rest[1]]);
+                assert!(self.queue.extend_timeout(self.now, channel, id));
             }
             "reason" => {
-                let (holder, id) = (self.channel(rest[0]), self.ids[rest[1]]);
-                assert!(self.queue.set_application_reason(holder, id, rest[2]));
+                let (channel, id) = (self.channel(rest[0]), self.ids[rest[1]]);
+                assert!(self.queue.set_application_reason(channel, id, rest[2]));
             }
             "retry-dead-letters" => self.queue.retry_dead_letters(&mut self.out),
             "touch" => self.queue.touch(self.now),
@@ -196,10 +196,12 @@ impl ScriptRunner {
                 return;
             }
             "hold-again" => {
-                let holder = self.channel(rest[0]);
+                let channel = self.channel(rest[0]);
                 let ids: Vec<_> = rest[1..].iter().map(|name| self.ids[*name]).collect();
                 let consumer = self.consumers.get(rest[0]).map(|known| known.0);
-                let held = self.queue.restore_unacked(self.now, holder, consumer, &ids);
+                let held = self
+                    .queue
+                    .restore_unacked(self.now, channel, consumer, &ids);
                 assert_eq!(held as usize, ids.len());
                 return;
             }
@@ -315,9 +317,9 @@ impl ScriptRunner {
     fn consumer(&mut self, words: &[&str]) -> Consumer {
         let name = words[0];
         let id = ConsumerId(self.consumers.len() as u64 + 100);
-        let holder = options(words).into_iter().find(|(key, _)| *key == "on");
-        let holder = self.channel(holder.map_or(name, |(_, holder)| holder));
-        let mut consumer = Consumer::new(id, holder, ConsumerTag::new(name));
+        let channel = options(words).into_iter().find(|(key, _)| *key == "on");
+        let channel = self.channel(channel.map_or(name, |(_, channel)| channel));
+        let mut consumer = Consumer::new(id, channel, ConsumerTag::new(name));
         for (key, value) in options(&words[1..]) {
             match key {
                 "prefetch" => consumer.prefetch = number(value) as u16,
@@ -331,7 +333,7 @@ impl ScriptRunner {
                 other => panic!("no option {other}"),
             }
         }
-        self.consumers.insert(name.to_owned(), (id, holder));
+        self.consumers.insert(name.to_owned(), (id, channel));
         consumer
     }
 
@@ -347,24 +349,24 @@ impl ScriptRunner {
         assert_eq!(added, Err(QueueError::ExclusiveUse), "{words:?}");
     }
 
-    fn detach(&mut self, holder: &str, cause: ReturnCause) {
-        let holder = self.channel(holder);
-        self.queue.detach(self.now, holder, cause, &mut self.out);
+    fn detach(&mut self, channel: &str, cause: ReturnCause) {
+        let channel = self.channel(channel);
+        self.queue.detach(self.now, channel, cause, &mut self.out);
     }
 
     fn settle(&mut self, names: &[&str], how: Settlement) {
         let ids: Vec<_> = names.iter().map(|name| self.ids[*name]).collect();
         let mut from = 0;
         while from < ids.len() {
-            let holder = self.channel_of(ids[from]);
+            let channel = self.channel_of(ids[from]);
             let same = ids[from..]
                 .iter()
-                .take_while(|id| self.channel_of(**id) == holder)
+                .take_while(|id| self.channel_of(**id) == channel)
                 .count();
             let to = from + same;
             let settled = self
                 .queue
-                .settle(self.now, holder, &ids[from..to], how, &mut self.out);
+                .settle(self.now, channel, &ids[from..to], how, &mut self.out);
             assert_eq!(settled as usize, same);
             from = to;
         }
@@ -378,29 +380,27 @@ impl ScriptRunner {
 
     fn channel_of(&self, id: EntryId) -> ChannelId {
         match self.queue.entry(id).map(|entry| entry.state) {
-            Some(EntryState::Unacked {
-                channel: holder, ..
-            }) => holder,
+            Some(EntryState::Unacked { channel, .. }) => channel,
             other => panic!("{id:?} is {other:?}"),
         }
     }
 
     fn late_ack(&mut self, words: &[&str]) {
-        let (holder, id) = (self.channel(words[0]), self.ids[words[1]]);
+        let (channel, id) = (self.channel(words[0]), self.ids[words[1]]);
         let late_before = self.queue.counts().late_settles;
         let ids = [id];
         assert_eq!(
             self.queue
-                .settle(self.now, holder, &ids, Settlement::Ack, &mut self.out),
+                .settle(self.now, channel, &ids, Settlement::Ack, &mut self.out),
             0
         );
         assert_eq!(self.queue.counts().late_settles, late_before + 1);
     }
 
     fn get(&mut self, words: &[&str]) {
-        let holder = self.channel(words[0]);
+        let channel = self.channel(words[0]);
         let no_ack = words.contains(&"no-ack");
-        match self.queue.get(self.now, holder, no_ack, &mut self.out) {
+        match self.queue.get(self.now, channel, no_ack, &mut self.out) {
             Ok(Some(got)) => {
                 assert_eq!(got.ready_left, self.queue.counts().ready);
                 let got = self.show(&Effect::Deliver(got.delivery));
@@ -448,9 +448,9 @@ impl ScriptRunner {
     /// Asserts the order of all ready messages by fetching them with no-ack, which removes them
     /// from the queue.
     fn order(&mut self, words: &[&str]) {
-        let holder = ChannelId(u64::MAX);
+        let channel = ChannelId(u64::MAX);
         let mut names = Vec::new();
-        while let Ok(Some(got)) = self.queue.get(self.now, holder, true, &mut self.out) {
+        while let Ok(Some(got)) = self.queue.get(self.now, channel, true, &mut self.out) {
             names.push(got.delivery.content);
         }
         assert_eq!(names, words, "order");
@@ -478,7 +478,7 @@ impl ScriptRunner {
     }
 
     fn channel_name(&self, id: ChannelId) -> &str {
-        let found = self.channels.iter().find(|(_, holder)| **holder == id);
+        let found = self.channels.iter().find(|(_, channel)| **channel == id);
         found.map_or("?", |(name, _)| name)
     }
 
@@ -519,12 +519,12 @@ impl ScriptRunner {
             }
             Effect::PoisonLoop {
                 id,
-                channel: holder,
+                channel,
                 consumer,
                 returns,
             } => {
                 let who = consumer.as_ref().map(ConsumerTag::as_str);
-                let who = who.unwrap_or_else(|| self.channel_name(*holder));
+                let who = who.unwrap_or_else(|| self.channel_name(*channel));
                 format!("poison({who},{},{returns})", self.entry_name(*id))
             }
             Effect::Returned { id, until, .. } => {

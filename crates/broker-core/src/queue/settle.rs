@@ -31,7 +31,7 @@ impl<C: ContentHandle> QueueMachine<C> {
     pub fn settle(
         &mut self,
         now: Timestamp,
-        holder: ChannelId,
+        channel: ChannelId,
         ids: &[EntryId],
         how: Settlement,
         out: &mut Effects<C>,
@@ -39,12 +39,12 @@ impl<C: ContentHandle> QueueMachine<C> {
         let (mut settled, mut rest) = (0, ids);
         while let Some(id) = rest.first() {
             let done = match how {
-                Settlement::Ack => self.ack(holder, rest, out),
-                Settlement::Discard(cause) => self.find_unacked(holder, *id).map(|(place, _)| {
+                Settlement::Ack => self.ack(channel, rest, out),
+                Settlement::Discard(cause) => self.find_unacked(channel, *id).map(|(place, _)| {
                     self.discard(now, place, cause, out);
                     1
                 }),
-                Settlement::Requeue(cause) => self.find_unacked(holder, *id).map(|(place, _)| {
+                Settlement::Requeue(cause) => self.find_unacked(channel, *id).map(|(place, _)| {
                     self.requeue(now, place, cause, out);
                     1
                 }),
@@ -97,12 +97,12 @@ impl<C: ContentHandle> QueueMachine<C> {
     /// held it.
     pub fn delay_unreadable(
         &mut self,
-        holder: ChannelId,
+        channel: ChannelId,
         id: EntryId,
         until: Timestamp,
         out: &mut Effects<C>,
     ) -> bool {
-        let Some((place, hold)) = self.find_unacked(holder, id) else {
+        let Some((place, hold)) = self.find_unacked(channel, id) else {
             return false;
         };
         let lease = self.unacked_slab.get(hold).slot;
@@ -124,7 +124,7 @@ impl<C: ContentHandle> QueueMachine<C> {
     /// The fast path for acks. Acks the first id, and the following ids for as long as they are
     /// adjacent in the table. Returns how many were acked, or `None` if the channel does not hold
     /// the first.
-    fn ack(&mut self, holder: ChannelId, ids: &[EntryId], out: &mut Effects<C>) -> Option<usize> {
+    fn ack(&mut self, channel: ChannelId, ids: &[EntryId], out: &mut Effects<C>) -> Option<usize> {
         let spot = self.table.locate_id(*ids.first()?)?;
         let (mut acked, mut last) = (Amount::default(), None);
         self.table.with_cursor(spot, |stretch| {
@@ -139,7 +139,7 @@ impl<C: ContentHandle> QueueMachine<C> {
                     ..
                 } = *self.unacked_slab.get(hold);
                 let lease = self.slots.get_mut(at);
-                if lease.channel != holder {
+                if lease.channel != channel {
                     return None;
                 }
                 self.unacked_slab.remove(&mut lease.unacked, hold);
@@ -165,7 +165,7 @@ impl<C: ContentHandle> QueueMachine<C> {
 
     pub(super) fn find_unacked(
         &mut self,
-        holder: ChannelId,
+        channel: ChannelId,
         id: EntryId,
     ) -> Option<(TablePosition, u32)> {
         let place = self.table.find(id)?;
@@ -173,7 +173,7 @@ impl<C: ContentHandle> QueueMachine<C> {
             return None;
         };
         let lease = self.unacked_slab.get(hold).slot;
-        (self.slots.get(lease).channel == holder).then_some((place, hold))
+        (self.slots.get(lease).channel == channel).then_some((place, hold))
     }
 
     fn discard(
@@ -296,8 +296,13 @@ impl<C: ContentHandle> QueueMachine<C> {
     /// Stores the application's reason for a delivery that it holds, for the headers of a later
     /// dead letter. Returns false if the channel does not hold the delivery or the history limit is
     /// reached.
-    pub fn set_application_reason(&mut self, holder: ChannelId, id: EntryId, reason: &str) -> bool {
-        let Some((place, _)) = self.find_unacked(holder, id) else {
+    pub fn set_application_reason(
+        &mut self,
+        channel: ChannelId,
+        id: EntryId,
+        reason: &str,
+    ) -> bool {
+        let Some((place, _)) = self.find_unacked(channel, id) else {
             return false;
         };
         self.histories

@@ -406,7 +406,7 @@ fn a_difference_tells_what_was_received_and_what_is() {
 
 #[test]
 fn a_bad_argument_tells_its_fault() {
-    let faults = [
+    let errors = [
         (ArgumentError::Negative(-1), "{value_negative,-1}"),
         (ArgumentError::Zero, "{value_zero,0}"),
         (
@@ -441,7 +441,7 @@ fn a_bad_argument_tells_its_fault() {
         ),
         (ArgumentError::LeaderLocator, "invalid_queue_locator_arg"),
     ];
-    for (why, text) in faults {
+    for (why, text) in errors {
         on_channel(
             Refusal::InvalidArgument {
                 key: "x-a".into(),
@@ -457,7 +457,7 @@ fn a_bad_argument_tells_its_fault() {
 
 #[test]
 fn a_bad_binding_tells_its_fault() {
-    let faults = [
+    let errors = [
         (
             BindingError::TooManyHashes {
                 key: "#.a.#.b.#".into(),
@@ -495,7 +495,7 @@ fn a_bad_binding_tells_its_fault() {
             "The binding key must be greater than 0",
         ),
     ];
-    for (why, text) in faults {
+    for (why, text) in errors {
         on_channel(
             Refusal::InvalidBinding {
                 source_exchange: exchange("x"),

@@ -135,7 +135,7 @@ impl ConnectionView {
         let channels = self.0.channels.lock();
         channels
             .iter()
-            .any(|holder| holder.flow.lock().hold.since().is_some())
+            .any(|channel| channel.flow.lock().hold.since().is_some())
     }
 
     /// Returns the number of open channels.
@@ -149,7 +149,7 @@ impl ConnectionView {
             .channels
             .lock()
             .iter()
-            .map(|holder| ChannelView(holder.clone(), self.1.clone()))
+            .map(|channel| ChannelView(channel.clone(), self.1.clone()))
             .collect()
     }
 }
@@ -159,8 +159,8 @@ impl ConnectionView {
 pub struct ChannelView(Arc<ChannelState>, Weak<Engine>);
 
 impl ChannelView {
-    pub(super) fn new(engine: &Engine, holder: Arc<ChannelState>) -> Self {
-        Self(holder, engine.weak_engine.clone())
+    pub(super) fn new(engine: &Engine, channel: Arc<ChannelState>) -> Self {
+        Self(channel, engine.weak_engine.clone())
     }
 
     /// Returns the channel number.

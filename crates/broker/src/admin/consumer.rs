@@ -73,12 +73,12 @@ impl ConsumerInfo {
     pub(crate) fn new(
         engine: &Engine,
         consumer: &Consumer,
-        holder: &Arc<ChannelState>,
+        channel: &Arc<ChannelState>,
         arguments: Table,
     ) -> Self {
         Self {
             tag: consumer.tag.clone(),
-            channel: ChannelView::new(engine, holder.clone()),
+            channel: ChannelView::new(engine, channel.clone()),
             prefetch: consumer.prefetch,
             priority: consumer.priority,
             exclusive: consumer.exclusive,
@@ -92,20 +92,20 @@ impl ConsumerInfo {
         engine: &Engine,
         state: &QueueState,
         consumer: &Consumer,
-        holder: &Arc<ChannelState>,
+        channel: &Arc<ChannelState>,
     ) -> Self {
         let arguments = state.clients.arguments.get(&consumer.id).cloned();
-        Self::new(engine, consumer, holder, arguments.unwrap_or_default())
+        Self::new(engine, consumer, channel, arguments.unwrap_or_default())
     }
 }
 
 impl ConsumerStatus {
-    fn of(view: &ConsumerView<'_>, holder: &ChannelState) -> Self {
+    fn of(view: &ConsumerView<'_>, channel: &ChannelState) -> Self {
         let is_held = view.paused.contains(Pause::TENANT);
         Self {
             state: view.state,
             unacked: view.unacked,
-            held_by: is_held.then(|| holder.exhausted_quota()).flatten(),
+            held_by: is_held.then(|| channel.exhausted_quota()).flatten(),
         }
     }
 }
@@ -154,13 +154,13 @@ fn local_consumers(
     queue.with_state(|state| {
         let views = state.machine.consumers();
         let seen = views.filter_map(|view| {
-            let holder = state.clients.channels.get(&view.consumer.channel)?;
-            let is_own = !holder.connection.is_remote();
+            let channel = state.clients.channels.get(&view.consumer.channel)?;
+            let is_own = !channel.connection.is_remote();
             Some(ConsumerSnapshot {
                 id: view.consumer.id.0,
                 queue: record.clone(),
-                info: is_own.then(|| ConsumerInfo::of(engine, state, view.consumer, holder)),
-                status: Some(ConsumerStatus::of(&view, holder)),
+                info: is_own.then(|| ConsumerInfo::of(engine, state, view.consumer, channel)),
+                status: Some(ConsumerStatus::of(&view, channel)),
             })
         });
         seen.collect()

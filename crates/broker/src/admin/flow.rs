@@ -156,9 +156,9 @@ impl AlarmView {
 }
 
 impl HoldView {
-    pub(super) fn of(engine: &Engine, holder: &ChannelState) -> Option<Self> {
-        let session = &holder.connection;
-        let flow = holder.flow.lock();
+    pub(super) fn of(engine: &Engine, channel: &ChannelState) -> Option<Self> {
+        let session = &channel.connection;
+        let flow = channel.flow.lock();
         let since = flow.hold.since()?;
         let causes = flow.hold.causes().filter_map(|(id, since)| {
             let (queue, cause) = flow.queues.iter().find(|(queue, _)| *queue == id)?;
@@ -175,7 +175,7 @@ impl HoldView {
             flow_sent: flow.hold.is_asked_to_pause(),
             reading_stopped: session.flow.is_read_paused(),
             blocked_sent: session.flow.is_blocked(),
-            confirms_withheld: !holder.is_fire_and_forget() && flow.hold.parked_messages() > 0,
+            confirms_withheld: !channel.is_fire_and_forget() && flow.hold.parked_messages() > 0,
         };
         // Lock order: a queue's admission control is locked before a channel's flow state.
         drop(flow);
@@ -233,7 +233,7 @@ impl Broker {
     pub fn held_channels(&self) -> Vec<ChannelView> {
         let held = self.node().flow.held_channels();
         held.into_iter()
-            .map(|holder| ChannelView::new(self.node(), holder))
+            .map(|channel| ChannelView::new(self.node(), channel))
             .collect()
     }
 
@@ -247,8 +247,8 @@ impl Broker {
             (state.memory.resident_bytes(), paged)
         });
         Some(queue.admission.with_state(|state| {
-            let held = state.held().map(|(holder, messages, bytes)| HeldChannel {
-                channel: ChannelView::new(self.node(), holder.clone()),
+            let held = state.held().map(|(channel, messages, bytes)| HeldChannel {
+                channel: ChannelView::new(self.node(), channel.clone()),
                 parked_messages: messages,
                 parked_bytes: bytes,
             });
@@ -336,8 +336,8 @@ impl Broker {
 
     /// Sets the flow policy for new connections. Open connections keep their policy, because a
     /// client that was asked to pause must also receive the signal to resume.
-    pub fn set_flow_policy(&self, levers: FlowPolicy) {
-        *self.node().flow.policy.write() = levers;
+    pub fn set_flow_policy(&self, flow_policy: FlowPolicy) {
+        *self.node().flow.policy.write() = flow_policy;
     }
 
     /// Sets the free disk space below which publishers are blocked.

@@ -205,15 +205,15 @@ pub(super) fn state_of(
         EntryState::Delayed { until } => MessageState::Delayed { until_ms: until.0 },
         EntryState::DeadLettering { reason } => MessageState::DeadLettering { reason },
         EntryState::Unacked {
-            channel: holder,
+            channel,
             consumer,
             since,
         } => MessageState::Unacked {
             channel: state
                 .clients
                 .channels
-                .get(&holder)
-                .map(|holder| ChannelView::new(engine, holder.clone())),
+                .get(&channel)
+                .map(|channel| ChannelView::new(engine, channel.clone())),
             consumer: consumer.and_then(|consumer| state.machine.tag_of(consumer).cloned()),
             since_ms: since.0,
         },

@@ -38,9 +38,9 @@ impl Broker {
         &self,
         node: u64,
         question: Bytes,
-        patience: Duration,
+        timeout: Duration,
     ) -> Option<Bytes> {
         let replication = self.node().replication.as_ref()?;
-        replication.query(NodeId(node), question, patience).await
+        replication.query(NodeId(node), question, timeout).await
     }
 }

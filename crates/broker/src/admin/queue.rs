@@ -163,14 +163,14 @@ impl Broker {
             let mut ages = FxHashMap::default();
             for entry in state.machine.live_from(EntryId(0)).take(AGES_SCANNED_MAX) {
                 let EntryState::Unacked {
-                    channel: holder,
+                    channel,
                     consumer,
                     since,
                 } = entry.state
                 else {
                     continue;
                 };
-                let age = ages.entry((holder, consumer)).or_insert(UnackedAge {
+                let age = ages.entry((channel, consumer)).or_insert(UnackedAge {
                     consumer: consumer.map(|id| id.0),
                     since_ms: since.0,
                 });

@@ -151,13 +151,13 @@ impl ChannelState {
     pub(crate) fn reserve_parking(
         self: &Arc<Self>,
         node_flow: &FlowControl,
-        pressure: &WriteBacklog,
+        backlog: &WriteBacklog,
         len: u64,
         is_of_commit: bool,
     ) -> ParkLocation {
         let room = node_flow.can_park_on_disk(len)
             && self.spill.lock().len() + len <= 2 * node_flow.options.bounds.spill_bytes;
-        let memory = node_flow.can_park_in_memory(len, pressure.staged_bytes());
+        let memory = node_flow.can_park_in_memory(len, backlog.staged_bytes());
         let mut flow = self.flow.lock();
         let (place, effects) = match is_of_commit {
             true => flow.hold.park_beyond_bounds(len, memory),

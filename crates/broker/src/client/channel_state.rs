@@ -187,11 +187,11 @@ impl ChannelState {
     }
 
     /// Records the outcome that one log entry or queue reports for a range of publishes.
-    pub(crate) fn complete_publishes(&self, numbers: RangeInclusive<u64>, verdict: PublishOutcome) {
+    pub(crate) fn complete_publishes(&self, numbers: RangeInclusive<u64>, outcome: PublishOutcome) {
         self.confirms
             .lock()
             .confirms
-            .settled_range(numbers, verdict);
+            .settled_range(numbers, outcome);
     }
 
     /// Sends the acks and nacks that are due.

@@ -181,11 +181,8 @@ impl ConnectionState {
 
     /// Returns the bytes read from the client, and the number of reads.
     pub(crate) fn received(&self) -> (u64, u64) {
-        let (octets, reads) = &self.received;
-        (
-            octets.load(Ordering::Relaxed),
-            reads.load(Ordering::Relaxed),
-        )
+        let (bytes, reads) = &self.received;
+        (bytes.load(Ordering::Relaxed), reads.load(Ordering::Relaxed))
     }
 
     /// Returns how much longer a publish rate limit pauses the connection, and which limit it is.

@@ -127,10 +127,10 @@ pub(crate) struct FlowControl {
 }
 
 impl FlowControl {
-    pub(crate) fn new(options: FlowOptions, levers: FlowPolicy) -> Self {
+    pub(crate) fn new(options: FlowOptions, flow_policy: FlowPolicy) -> Self {
         Self {
             options,
-            policy: RwLock::new(levers),
+            policy: RwLock::new(flow_policy),
             alarms: Alarms::new(options.memory_limit_bytes, options.disk_free_limit_bytes),
             trim: Arc::default(),
             counters: FlowCounters::default(),
@@ -166,12 +166,12 @@ impl FlowControl {
         }
     }
 
-    pub(crate) fn channel_held(&self, holder: &Arc<ChannelState>) {
-        self.held.lock().insert(holder.id, holder.clone());
+    pub(crate) fn channel_held(&self, channel: &Arc<ChannelState>) {
+        self.held.lock().insert(channel.id, channel.clone());
     }
 
-    pub(crate) fn channel_released(&self, holder: &ChannelState) {
-        self.held.lock().remove(&holder.id);
+    pub(crate) fn channel_released(&self, channel: &ChannelState) {
+        self.held.lock().remove(&channel.id);
     }
 
     pub(crate) fn held_channels(&self) -> Vec<Arc<ChannelState>> {

@@ -36,12 +36,12 @@ impl ConnectionRates {
         };
         let per_second = NonZeroU64::new(per_second).ok_or_else(refused)?;
         let now_us = clock::now_us();
-        let mut gates = self.0.lock();
-        if gates.len() >= CONNECTION_RATES_MAX {
-            gates.retain(|_, gate| !gate.is_idle(now_us));
+        let mut limiters = self.0.lock();
+        if limiters.len() >= CONNECTION_RATES_MAX {
+            limiters.retain(|_, limiter| !limiter.is_idle(now_us));
         }
-        let gate = gates.entry(tenant.clone()).or_default();
-        let wait_us = gate.reserve(now_us, per_second, CONNECTION_WAIT_MS_MAX * 1_000);
+        let limiter = limiters.entry(tenant.clone()).or_default();
+        let wait_us = limiter.reserve(now_us, per_second, CONNECTION_WAIT_MS_MAX * 1_000);
         wait_us.map(Duration::from_micros).ok_or_else(refused)
     }
 }
@@ -65,8 +65,8 @@ impl PublishLimit {
             TenantLimitKind::PublishBytesRate => body_bytes as u64,
             _ => 1,
         };
-        let mut gate = self.limiter.lock();
-        let wait_us = gate.charge(now_us, self.per_second, amount, PUBLISH_WAIT_US_MAX);
+        let mut limiter = self.limiter.lock();
+        let wait_us = limiter.charge(now_us, self.per_second, amount, PUBLISH_WAIT_US_MAX);
         (wait_us > 0).then(|| Throttle {
             until_us: now_us + wait_us,
             reason: Refusal::TenantLimit {
@@ -115,16 +115,18 @@ type SharedLimiter = Arc<Mutex<RateLimiter>>;
 
 impl PublishRates {
     pub(crate) fn remove(&self, tenant: &Tenant) {
-        self.0.lock().retain(|(_, holder), _| holder != tenant);
+        self.0.lock().retain(|(_, owner), _| owner != tenant);
     }
 
-    pub(crate) fn limiter(&self, what: TenantLimitKind, holder: &Tenant) -> SharedLimiter {
-        let mut gates = self.0.lock();
-        if gates.len() >= PUBLISH_RATES_MAX {
+    pub(crate) fn limiter(&self, what: TenantLimitKind, tenant: &Tenant) -> SharedLimiter {
+        let mut limiters = self.0.lock();
+        if limiters.len() >= PUBLISH_RATES_MAX {
             let now_us = clock::now_us();
-            gates.retain(|_, gate| Arc::strong_count(gate) > 1 || !gate.lock().is_idle(now_us));
+            limiters.retain(|_, limiter| {
+                Arc::strong_count(limiter) > 1 || !limiter.lock().is_idle(now_us)
+            });
         }
-        gates.entry((what, holder.clone())).or_default().clone()
+        limiters.entry((what, tenant.clone())).or_default().clone()
     }
 }
 

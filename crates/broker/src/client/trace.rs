@@ -66,7 +66,7 @@ impl TraceCopy {
     /// Creates the copy of a published message. `queues` are the queues that it was routed to.
     pub(crate) fn published(
         firehose: &Firehose,
-        holder: &ChannelState,
+        channel: &ChannelState,
         message: &MessageView<'_>,
         queues: Vec<String>,
     ) -> Option<Self> {
@@ -74,7 +74,7 @@ impl TraceCopy {
         let key = format!("publish.{}", message.exchange);
         Self::of(
             firehose,
-            holder,
+            channel,
             message,
             key,
             ("routed_queues", queues.into()),
@@ -84,20 +84,26 @@ impl TraceCopy {
     /// Creates the copy of a delivered message.
     pub(crate) fn delivered(
         firehose: &Firehose,
-        holder: &ChannelState,
+        channel: &ChannelState,
         message: &MessageView<'_>,
         queue: &str,
         redelivered: bool,
     ) -> Option<Self> {
         let redelivered = Value::I32(redelivered.into());
         let key = format!("deliver.{queue}");
-        Self::of(firehose, holder, message, key, ("redelivered", redelivered))
+        Self::of(
+            firehose,
+            channel,
+            message,
+            key,
+            ("redelivered", redelivered),
+        )
     }
 
     /// Returns `None` for a message that is itself a trace copy, or the dead letter of one.
     fn of(
         firehose: &Firehose,
-        holder: &ChannelState,
+        channel: &ChannelState,
         message: &MessageView<'_>,
         mut key: String,
         (about, told): (&str, Value),
@@ -107,7 +113,7 @@ impl TraceCopy {
             return None;
         }
         key.truncate(key.floor_char_boundary(KEY_BYTES_MAX));
-        let options = &holder.connection.options;
+        let options = &channel.connection.options;
         let mut headers = Table::new();
         headers.push("exchange_name", message.exchange);
         headers.push("routing_keys", routing_keys(message));
@@ -115,8 +121,8 @@ impl TraceCopy {
         headers.push("node", firehose.node_name.as_str());
         headers.push(about, told);
         headers.push("vhost", options.vhost.as_str());
-        headers.push("connection", holder.connection.name());
-        headers.push("channel", i32::from(holder.number));
+        headers.push("connection", channel.connection.name());
+        headers.push("channel", i32::from(channel.number));
         headers.push("user", options.user.as_str());
         headers.sort();
         Some(Self {
@@ -145,8 +151,8 @@ fn routing_keys(message: &MessageView<'_>) -> Vec<Value> {
     keys.map(long_string).collect()
 }
 
-fn long_string(octets: &[u8]) -> Value {
-    Value::LongString(octets.into())
+fn long_string(bytes: &[u8]) -> Value {
+    Value::LongString(bytes.into())
 }
 
 /// Returns the properties that are set as a table, in reverse wire order.

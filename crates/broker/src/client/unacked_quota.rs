@@ -47,9 +47,9 @@ pub(crate) struct QuotaWaiter {
 }
 
 impl UnackedQuota {
-    pub(crate) fn new(holder: Tenant, limit: u64) -> Self {
+    pub(crate) fn new(tenant: Tenant, limit: u64) -> Self {
         Self {
-            tenant: holder,
+            tenant,
             limit: AtomicU64::new(limit),
             count: AtomicU64::new(0),
             waiting: Mutex::new(QuotaWaiters {
@@ -165,11 +165,11 @@ impl QuotaShare {
         Ok(())
     }
 
-    fn report(&mut self, in_hand: usize) {
+    fn report(&mut self, unacked: usize) {
         if self.quotas.is_empty() {
             return;
         }
-        let now = in_hand as u64 + self.reserved;
+        let now = unacked as u64 + self.reserved;
         for count in &self.quotas {
             // A decrease wraps around, so the addition subtracts it.
             count
@@ -179,13 +179,13 @@ impl QuotaShare {
         self.reported = now;
     }
 
-    pub(crate) fn replace(&mut self, counts: Quotas, in_hand: usize) -> Quotas {
+    pub(crate) fn replace(&mut self, counts: Quotas, unacked: usize) -> Quotas {
         for count in &self.quotas {
             count.count.fetch_sub(self.reported, Ordering::SeqCst);
         }
         self.reported = 0;
         let before = std::mem::replace(&mut self.quotas, counts);
-        self.report(in_hand);
+        self.report(unacked);
         before
     }
 }
@@ -214,18 +214,18 @@ impl ChannelDeliveries {
 /// Runs under the queue's lock. After releasing it, the caller must wake the quotas in `looked_at`.
 pub(crate) fn reserve_or_wait(
     queue: QueueId,
-    (holder, consumer): (&Arc<ChannelState>, ConsumerId),
+    (channel, consumer): (&Arc<ChannelState>, ConsumerId),
     looked_at: &mut Quotas,
     exists: impl Fn(QueueId) -> bool,
 ) -> bool {
-    let mut deliveries = holder.deliveries.lock();
+    let mut deliveries = channel.deliveries.lock();
     let Err(count) = deliveries.quota_share.try_reserve() else {
         return true;
     };
     let waiter = QuotaWaiter {
         queue,
         consumer,
-        channel: holder.id,
+        channel: channel.id,
     };
     count.wait(waiter, exists);
     // Wake all of the quotas: another consumer may be waiting for a slot that the failed
@@ -295,7 +295,7 @@ impl UnackedQuotas {
     /// Assigns a channel to the quotas of the tenants that `limits` returns.
     pub(crate) fn assign(
         &self,
-        holder: &ChannelState,
+        channel: &ChannelState,
         limits: impl FnOnce() -> SmallVec<[(Tenant, u64); 2]>,
     ) {
         // Read the limits under the table's lock, so that a later caller also sees later limits.
@@ -309,10 +309,10 @@ impl UnackedQuotas {
         });
         let counts: Quotas = counts.collect();
         self.tenant_count.store(table.len(), Ordering::Release);
-        let mut deliveries = holder.deliveries.lock();
+        let mut deliveries = channel.deliveries.lock();
         if deliveries.open {
-            let in_hand = deliveries.unacked.active_len();
-            deliveries.quota_share.replace(counts, in_hand);
+            let unacked = deliveries.unacked.active_len();
+            deliveries.quota_share.replace(counts, unacked);
         }
     }
 }

@@ -192,8 +192,8 @@ impl Engine {
         } = self.read_batch(stream, entry, completion::message_count(origins));
         for (queue, up_to_index) in marks {
             if let Some(queue) = self.queue(queue) {
-                self.with_queue(&queue, |after| {
-                    queue.on_watermark_committed(self, up_to_index, after)
+                self.with_queue(&queue, |deferred| {
+                    queue.on_watermark_committed(self, up_to_index, deferred)
                 });
             }
         }
@@ -215,13 +215,13 @@ impl Engine {
                 }
                 continue;
             };
-            let mut after = Deferred::default();
+            let mut deferred = Deferred::default();
             let rows = run.clone().map(|new| IncomingRun {
                 first_id: Some(entry_id(entry.index, new.ordinals.start)),
                 meta: &new.meta,
                 blobs: &blobs[new.ordinals.clone()],
             });
-            queue.enqueue(self, now, &batch, rows, &mut after);
+            queue.enqueue(self, now, &batch, rows, &mut deferred);
             let ordinals = run.clone().flat_map(|new| new.ordinals.clone());
             let mut ids = ordinals.map(|ordinal| entry_id(entry.index, ordinal));
             if run
@@ -232,8 +232,8 @@ impl Engine {
                 let last = ids.next_back().unwrap_or(first);
                 self.unpinner.track(&batch, queue.id, first, last, now);
             }
-            rejected.extend(after.refused.drain(..).map(ordinal));
-            self.run_deferred(&queue, after);
+            rejected.extend(deferred.refused.drain(..).map(ordinal));
+            self.run_deferred(&queue, deferred);
             enqueued(&queue);
         }
         rejected.sort_unstable();

@@ -25,20 +25,15 @@ pub(crate) fn report_outcomes(
     let mut at = 0;
     for run in origins.chunk_by(is_same_channel) {
         match &run[0] {
-            Completion::Channel {
-                channel: holder, ..
-            } => confirm_channel(holder, run, at, &verdict_of),
-            Completion::Commit {
-                channel: holder,
-                receipt,
-            } => {
+            Completion::Channel { channel, .. } => confirm_channel(channel, run, at, &verdict_of),
+            Completion::Commit { channel, receipt } => {
                 if verdict_of(at) == PublishOutcome::Rejected {
                     receipt.refused.store(true, Ordering::Release);
                 }
                 if receipt.complete_part() {
-                    finish_parked_commit(holder, receipt);
+                    finish_parked_commit(channel, receipt);
                 }
-                holder.connection.complete(1);
+                channel.connection.complete(1);
             }
             Completion::DeadLetter { receipt, targets } => {
                 if receipt.add_outcome(targets, verdict_of(at)) {
@@ -56,21 +51,21 @@ pub(crate) fn report_outcomes(
 }
 
 /// Answers a `tx.commit` whose last parked message has completed.
-fn finish_parked_commit(holder: &ChannelState, receipt: &CommitReceipt) {
+fn finish_parked_commit(channel: &ChannelState, receipt: &CommitReceipt) {
     // The channel has closed, and a new one may be using its number.
-    if holder.flow.lock().is_closed {
+    if channel.flow.lock().is_closed {
         return;
     }
-    let session = &holder.connection;
+    let session = &channel.connection;
     match receipt.was_refused() {
         false => {
             session
                 .options
                 .outbox
-                .push(holder.number, &[Outgoing::CommitOk]);
+                .push(channel.number, &[Outgoing::CommitOk]);
         }
         true => session.signals.send(Signal::CloseChannel {
-            number: holder.number,
+            number: channel.number,
             refusal: Refusal::PartialTransaction,
         }),
     }
@@ -88,42 +83,42 @@ fn is_same_channel(one: &Completion, other: &Completion) -> bool {
 /// Confirms the publishes of one channel, merging consecutive sequence numbers with the same
 /// outcome into ranges.
 fn confirm_channel(
-    holder: &Arc<ChannelState>,
+    channel: &Arc<ChannelState>,
     origins: &[Completion],
     first: usize,
     verdict_of: &impl Fn(usize) -> PublishOutcome,
 ) {
     let mut open: Option<(u64, u64, PublishOutcome)> = None;
     let mut end = first;
-    for origin in origins {
-        let places = end..end + origin.message_count();
+    for completion in origins {
+        let places = end..end + completion.message_count();
         end = places.end;
         let Completion::Channel {
             first_seq: Some(first_number),
             ..
-        } = origin
+        } = completion
         else {
             continue;
         };
-        for (verdict, number) in places.map(verdict_of).zip(*first_number..) {
+        for (outcome, number) in places.map(verdict_of).zip(*first_number..) {
             open = match open {
-                Some((from, to, same)) if same == verdict && number == to + 1 => {
-                    Some((from, number, verdict))
+                Some((from, to, same)) if same == outcome && number == to + 1 => {
+                    Some((from, number, outcome))
                 }
                 previous => {
-                    if let Some((from, to, verdict)) = previous {
-                        holder.complete_publishes(from..=to, verdict);
+                    if let Some((from, to, outcome)) = previous {
+                        channel.complete_publishes(from..=to, outcome);
                     }
-                    Some((number, number, verdict))
+                    Some((number, number, outcome))
                 }
             };
         }
     }
-    if let Some((from, to, verdict)) = open {
-        holder.complete_publishes(from..=to, verdict);
-        holder.send_confirms();
+    if let Some((from, to, outcome)) = open {
+        channel.complete_publishes(from..=to, outcome);
+        channel.send_confirms();
     }
-    holder.connection.complete((end - first) as u64);
+    channel.connection.complete((end - first) as u64);
 }
 
 /// Reports to the source queue of a dead letter whether all targets have accepted it.

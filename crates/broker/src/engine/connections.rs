@@ -14,9 +14,9 @@ use crate::queue::Deferred;
 impl Engine {
     /// Removes a channel's consumers from all its queues and requeues its unacked deliveries.
     /// Auto-delete queues that lose their last consumer are deleted before this returns.
-    pub(crate) async fn detach(&self, holder: &Arc<ChannelState>, cause: ReturnCause) {
-        let in_hand = holder.deliveries.lock().unacked.len() as u64;
-        for gone in offload::in_place(in_hand, || self.detach_now(holder, cause)) {
+    pub(crate) async fn detach(&self, channel: &Arc<ChannelState>, cause: ReturnCause) {
+        let unacked = channel.deliveries.lock().unacked.len() as u64;
+        for gone in offload::in_place(unacked, || self.detach_now(channel, cause)) {
             let _ = gone.await;
         }
     }
@@ -24,10 +24,10 @@ impl Engine {
     /// Stops deliveries to all channels of a connection that is about to close.
     pub(crate) fn stop_deliveries(&self, session: &ConnectionState) {
         let holders = session.channels.lock().clone();
-        for holder in &holders {
-            let queues = holder.deliveries.lock().queues.to_vec();
+        for channel in &holders {
+            let queues = channel.deliveries.lock().queues.to_vec();
             for queue in queues.into_iter().filter_map(|id| self.queue(id)) {
-                queue.stop_deliveries(holder.id);
+                queue.stop_deliveries(channel.id);
             }
         }
         if holders.len() > 1
@@ -39,31 +39,31 @@ impl Engine {
 
     pub(super) fn detach_now(
         &self,
-        holder: &Arc<ChannelState>,
+        channel: &Arc<ChannelState>,
         cause: ReturnCause,
     ) -> Vec<PendingDeletion> {
-        holder.end_hold(&self.flow, |queue, keeps_parked| {
+        channel.end_hold(&self.flow, |queue, keeps_parked| {
             // A deleted queue has already unblocked its channels.
             match self.queue(queue) {
-                Some(queue) if keeps_parked => queue.admission.keep_parked(holder),
-                Some(queue) => queue.admission.discard_parked(holder),
+                Some(queue) if keeps_parked => queue.admission.keep_parked(channel),
+                Some(queue) => queue.admission.discard_parked(channel),
                 None => {}
             }
         });
         let queues = {
-            let mut deliveries = holder.deliveries.lock();
+            let mut deliveries = channel.deliveries.lock();
             deliveries.open = false;
             std::mem::take(&mut deliveries.queues).to_vec()
         };
         let queues = queues.into_iter().filter_map(|id| self.queue(id));
         let gone = queues
             .filter_map(|queue| {
-                let mut after = Deferred::default();
-                self.detach_from(&queue, holder.id, cause, &mut after);
-                self.run_deferred(&queue, after)
+                let mut deferred = Deferred::default();
+                self.detach_from(&queue, channel.id, cause, &mut deferred);
+                self.run_deferred(&queue, deferred)
             })
             .collect();
-        self.release_quotas(holder);
+        self.release_quotas(channel);
         gone
     }
 
@@ -77,19 +77,19 @@ impl Engine {
         let holders = session.channels.lock().clone();
         holders
             .iter()
-            .map(|holder| self.channel_consumer_count(holder))
+            .map(|channel| self.channel_consumer_count(channel))
             .sum()
     }
 
     /// Counts a channel's consumers, on both local and remote queues.
-    pub(crate) fn channel_consumer_count(&self, holder: &ChannelState) -> usize {
-        let queues = holder.deliveries.lock().queues.to_vec();
+    pub(crate) fn channel_consumer_count(&self, channel: &ChannelState) -> usize {
+        let queues = channel.deliveries.lock().queues.to_vec();
         let mut consumers = FxHashSet::default();
         for queue in queues.into_iter().filter_map(|id| self.queue(id)) {
-            queue.with_state(|state| consumers.extend(state.machine.consumers_of(holder.id)));
+            queue.with_state(|state| consumers.extend(state.machine.consumers_of(channel.id)));
         }
         if let Some(cluster) = self.cluster() {
-            consumers.extend(cluster.attached_consumers(holder));
+            consumers.extend(cluster.attached_consumers(channel));
         }
         consumers.len()
     }

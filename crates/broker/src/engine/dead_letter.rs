@@ -275,7 +275,7 @@ impl Engine {
         let holding: Vec<QueueId> = self.holding_dead_letters.lock().iter().copied().collect();
         for queue in holding.into_iter().filter_map(|id| self.queue(id)) {
             if which(&queue) {
-                self.with_queue(&queue, |after| queue.retry_dead_letters(self, after));
+                self.with_queue(&queue, |deferred| queue.retry_dead_letters(self, deferred));
             }
         }
     }

@@ -31,7 +31,7 @@ pub(crate) async fn run(timers: Arc<Timers>, engine: Weak<Engine>) {
         }
         for id in timers.take_due(now) {
             if let Some(queue) = alive.queue(id) {
-                alive.with_queue(&queue, |after| queue.on_deadline(&alive, after));
+                alive.with_queue(&queue, |deferred| queue.on_deadline(&alive, deferred));
             }
         }
         drop(alive);

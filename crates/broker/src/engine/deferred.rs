@@ -18,9 +18,9 @@ impl Engine {
         queue: &Arc<Queue>,
         work: impl FnOnce(&mut Deferred) -> R,
     ) -> R {
-        let mut after = Deferred::default();
-        let result = work(&mut after);
-        self.run_deferred(queue, after);
+        let mut deferred = Deferred::default();
+        let result = work(&mut deferred);
+        self.run_deferred(queue, deferred);
         result
     }
 
@@ -29,24 +29,24 @@ impl Engine {
     pub(crate) fn run_deferred(
         &self,
         queue: &Arc<Queue>,
-        after: Deferred,
+        deferred: Deferred,
     ) -> Option<PendingDeletion> {
-        if !after.trace_copies.is_empty() {
-            firehose::publish(self, &queue.vhost, after.trace_copies);
+        if !deferred.trace_copies.is_empty() {
+            firehose::publish(self, &queue.vhost, deferred.trace_copies);
         }
-        if after.has_dead_letters {
+        if deferred.has_dead_letters {
             dead_letter::publish_pending(self, queue);
         }
-        if after.has_capacity {
+        if deferred.has_capacity {
             self.release_parked(queue);
         }
-        for (holder, timed_out, told) in after.timed_out {
+        for (channel, timed_out, told) in deferred.timed_out {
             self.report_incident(queue, told);
-            self.on_ack_timeout(&holder, &timed_out);
-            self.wake_channel_quotas(&holder);
+            self.on_ack_timeout(&channel, &timed_out);
+            self.wake_channel_quotas(&channel);
         }
-        self.wake_quotas(&after.exhausted_quotas);
-        after
+        self.wake_quotas(&deferred.exhausted_quotas);
+        deferred
             .delete_reason
             .map(|why| self.delete_by_broker(queue.id, why))
     }
@@ -56,19 +56,19 @@ impl Engine {
     }
 
     /// Handles a consumer's ack timeout by closing its channel, if that is the configured action.
-    fn on_ack_timeout(&self, holder: &Arc<ChannelState>, timed_out: &TimedOut) {
-        let channel = holder.number;
+    fn on_ack_timeout(&self, channel_state: &Arc<ChannelState>, timed_out: &TimedOut) {
+        let channel = channel_state.number;
 
         if timed_out.action == TimeoutAction::CloseChannel {
             let refusal = Refusal::DeliveryTimedOut {
                 channel,
                 timeout_ms: timed_out.timeout_ms,
             };
-            holder.connection.signals.send(Signal::CloseChannel {
+            channel_state.connection.signals.send(Signal::CloseChannel {
                 number: channel,
                 refusal,
             });
-            self.detach_now(holder, ReturnCause::Timeout);
+            self.detach_now(channel_state, ReturnCause::Timeout);
         }
     }
 }

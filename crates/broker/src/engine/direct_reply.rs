@@ -63,7 +63,7 @@ impl DirectReplies {
     pub(crate) fn register(
         &self,
         node: broker_core::metadata::NodeId,
-        holder: &Arc<ChannelState>,
+        channel: &Arc<ChannelState>,
         consumer_tag: &ConsumerTag,
     ) -> QueueName {
         // rabbitmq: two base64 words, the second one padded. The test suites of client libraries
@@ -74,7 +74,7 @@ impl DirectReplies {
         );
         let name = QueueName::new(format!("{REPLY_PREFIX}{requester}.{key}=="));
         let requester = Requester {
-            channel: holder.clone(),
+            channel: channel.clone(),
             consumer_tag: consumer_tag.clone(),
         };
         self.requesters.insert(name.as_str().into(), requester);
@@ -111,7 +111,7 @@ impl DirectReplies {
 
     /// Delivers a reply to the requester with this name on this node.
     pub(crate) fn deliver_local(&self, engine: &Engine, name: &str, reply: &NewMessage<'_>) {
-        let Some((holder, consumer_tag)) = self.requester(name) else {
+        let Some((channel, consumer_tag)) = self.requester(name) else {
             return;
         };
         let owner = Bytes::copy_from_slice(reply.body);
@@ -122,7 +122,7 @@ impl DirectReplies {
             body: &owner,
             owner: &owner,
         };
-        let mut deliveries = holder.deliveries.lock();
+        let mut deliveries = channel.deliveries.lock();
         if !deliveries.open {
             return;
         }
@@ -132,11 +132,11 @@ impl DirectReplies {
             redelivered: false,
             message,
         };
-        let options = &holder.connection.options;
-        options.outbox.push(holder.number, &[deliver]);
+        let options = &channel.connection.options;
+        options.outbox.push(channel.number, &[deliver]);
         drop(deliveries);
         if engine.firehose.is_tracing(&options.vhost) {
-            let copy = TraceCopy::delivered(&engine.firehose, &holder, &message, name, false);
+            let copy = TraceCopy::delivered(&engine.firehose, &channel, &message, name, false);
             firehose::publish(engine, &options.vhost, copy);
         }
     }

@@ -66,8 +66,8 @@ impl Engine {
             }
             self.release_parked(&queue);
         }
-        for holder in self.flow.held_channels() {
-            holder.tick_hold(&self.flow);
+        for channel in self.flow.held_channels() {
+            channel.tick_hold(&self.flow);
         }
     }
 

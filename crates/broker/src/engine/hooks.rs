@@ -32,7 +32,7 @@ pub(crate) trait ClusterHooks: Send + Sync {
     fn settle_remote(
         &self,
         queue: &Queue,
-        holder: ChannelId,
+        channel: ChannelId,
         entries: &[EntryId],
         how: Settlement,
     ) -> bool;
@@ -50,16 +50,16 @@ pub(crate) trait ClusterHooks: Send + Sync {
     fn pause_remote_consumers(&self, connection: ConnectionId);
 
     /// Forgets the consumers that a closing channel has on a queue.
-    fn forget_channel(&self, queue: &Queue, holder: ChannelId);
+    fn forget_channel(&self, queue: &Queue, channel: ChannelId);
 
     /// Notifies the queue's leader that a channel has closed.
-    fn detach_remote(&self, queue: &Queue, holder: ChannelId, cause: ReturnCause);
+    fn detach_remote(&self, queue: &Queue, channel: ChannelId, cause: ReturnCause);
 
     /// Cancels this node's consumers of a deleted queue.
     fn cancel_attached(&self, queue: QueueId);
 
     /// Returns the consumers of a channel, wherever their queues are led.
-    fn attached_consumers(&self, holder: &ChannelState) -> SmallVec<[ConsumerId; 4]>;
+    fn attached_consumers(&self, channel: &ChannelState) -> SmallVec<[ConsumerId; 4]>;
 
     /// Returns the node that grants the queue's capacity to publishers, if it is another node.
     fn capacity_leader(&self, queue: &Queue) -> Option<NodeId>;

@@ -185,8 +185,8 @@ impl Engine {
         rationed.extend(queues.iter().map(|(queue, _)| queue.id));
         drop(rationed);
         for (queue, _) in queues {
-            self.with_queue(queue, |after| {
-                queue.set_byte_credit(self, Some(share), after)
+            self.with_queue(queue, |deferred| {
+                queue.set_byte_credit(self, Some(share), deferred)
             });
         }
     }
@@ -194,7 +194,9 @@ impl Engine {
     fn clear_byte_limits(&self) {
         let rationed = std::mem::take(&mut *self.flow.byte_limited.lock());
         for queue in rationed.into_iter().filter_map(|id| self.queue(id)) {
-            self.with_queue(&queue, |after| queue.set_byte_credit(self, None, after));
+            self.with_queue(&queue, |deferred| {
+                queue.set_byte_credit(self, None, deferred)
+            });
         }
     }
 

@@ -27,7 +27,9 @@ impl Engine {
                 MetadataEvent::QueueReconfigured { record } => {
                     if let Some(queue) = self.queue(record.id) {
                         self.reconfigure(&queue, &record.settings);
-                        self.with_queue(&queue, |after| queue.retry_dead_letters(self, after));
+                        self.with_queue(&queue, |deferred| {
+                            queue.retry_dead_letters(self, deferred)
+                        });
                     }
                 }
                 MetadataEvent::Bound {

@@ -19,18 +19,18 @@ impl Engine {
     pub(crate) fn settle(
         &self,
         queue: &Arc<Queue>,
-        holder: ChannelId,
+        channel: ChannelId,
         entries: &[EntryId],
         how: Settlement,
-        after: &mut Deferred,
+        deferred: &mut Deferred,
     ) -> bool {
         // During a resync, the state machine may not know yet which channel holds them.
         if self.is_remote(queue) || self.is_resyncing(queue.driver) {
             return self
                 .cluster()
-                .is_some_and(|cluster| cluster.settle_remote(queue, holder, entries, how));
+                .is_some_and(|cluster| cluster.settle_remote(queue, channel, entries, how));
         }
-        queue.settle_local(self, holder, entries, how, after);
+        queue.settle_local(self, channel, entries, how, deferred);
         true
     }
 
@@ -53,7 +53,9 @@ impl Engine {
                 return cluster.resume_remote(queue, consumer, pause);
             }
         }
-        self.with_queue(queue, |after| queue.resume(self, consumer, pause, after));
+        self.with_queue(queue, |deferred| {
+            queue.resume(self, consumer, pause, deferred)
+        });
     }
 
     /// Like [`Engine::resume`]. Does nothing for a deleted queue, whose consumers have been
@@ -74,13 +76,13 @@ impl Engine {
         &self,
         queue: &Arc<Queue>,
         consumer: ConsumerId,
-        after: &mut Deferred,
+        deferred: &mut Deferred,
     ) {
         if let Some(peers) = self.peers() {
             peers.consumer_removed(queue, consumer);
         }
         if !self.is_remote(queue) {
-            queue.remove_consumer(self, consumer, after);
+            queue.remove_consumer(self, consumer, deferred);
         }
     }
 
@@ -89,23 +91,23 @@ impl Engine {
     pub(crate) fn detach_from(
         &self,
         queue: &Arc<Queue>,
-        holder: ChannelId,
+        channel: ChannelId,
         cause: ReturnCause,
-        after: &mut Deferred,
+        deferred: &mut Deferred,
     ) {
         if let Some(cluster) = self.cluster() {
-            cluster.forget_channel(queue, holder);
+            cluster.forget_channel(queue, channel);
             if self.is_remote(queue) {
-                return cluster.detach_remote(queue, holder, cause);
+                return cluster.detach_remote(queue, channel, cause);
             }
         }
-        queue.detach(self, holder, cause, after);
+        queue.detach(self, channel, cause, deferred);
     }
 
     /// Removes the ready messages of a queue that this node leads. Returns how many.
     pub(crate) fn purge_local(&self, queue: &Arc<Queue>) -> u64 {
         offload::in_place(queue.counts().messages(), || {
-            self.with_queue(queue, |after| queue.purge(self, after))
+            self.with_queue(queue, |deferred| queue.purge(self, deferred))
         })
     }
 
@@ -118,14 +120,14 @@ impl Engine {
         // Followers need the rules too: they use them to compute the expiry of messages, and may
         // become the leader.
         queue.set_rules(settings);
-        self.with_queue(queue, |after| queue.enforce_rules(self, after));
+        self.with_queue(queue, |deferred| queue.enforce_rules(self, deferred));
         self.release_parked(queue);
     }
 
     /// Starts the deliveries and timers of a queue that this node begins to lead, and runs the
     /// deferred work.
     pub(crate) fn activate_queue(&self, queue: &Arc<Queue>) {
-        self.with_queue(queue, |after| queue.start_leading(self, after));
+        self.with_queue(queue, |deferred| queue.start_leading(self, deferred));
     }
 
     /// Reports the outcome of an at-least-once dead letter to its source queue, and runs the
@@ -136,8 +138,8 @@ impl Engine {
         entry: EntryId,
         outcome: Result<(), DeadLetterFailure>,
     ) {
-        self.with_queue(queue, |after| {
-            queue.complete_dead_letter(self, entry, outcome, after)
+        self.with_queue(queue, |deferred| {
+            queue.complete_dead_letter(self, entry, outcome, deferred)
         });
     }
 

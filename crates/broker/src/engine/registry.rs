@@ -68,11 +68,11 @@ impl Engine {
         }
         // Node ids start at 1 and are bounded by `NODES_MAX`, so these group numbers follow the
         // real ones and are bounded too.
-        let lane = self.group_count + record.home.0 as u32;
-        self.groups.open_remote(lane, || {
-            self.new_staging(lane, hooks.remote_group(cluster::NodeId(record.home.0)))
+        let driver = self.group_count + record.home.0 as u32;
+        self.groups.open_remote(driver, || {
+            self.new_staging(driver, hooks.remote_group(cluster::NodeId(record.home.0)))
         });
-        Some(QueueDriver::Remote(lane))
+        Some(QueueDriver::Remote(driver))
     }
 
     /// Inserts a queue into the node's queue map.

@@ -65,9 +65,9 @@ impl Engine {
             let by_queue = ttl_ms.map(|ttl_ms| meta.published_at + Millis(ttl_ms));
             meta.expires_at = meta.expires_at.into_iter().chain(by_queue).min();
             parked.completion.mark_submitted();
-            let mut origin = Some(parked.completion);
+            let mut completion = Some(parked.completion);
             route.send(self, &meta, &message, &mut turn, || {
-                origin.take().unwrap_or(Completion::Ignored)
+                completion.take().unwrap_or(Completion::Ignored)
             });
         }
         turn.flush(self);
@@ -83,12 +83,12 @@ impl Engine {
             self.report_incident(queue, IncidentKind::WaitedTooLong { messages });
             complete_parked(self, expired.messages, PublishOutcome::Rejected);
         }
-        for holder in expired
+        for channel in expired
             .channels
             .iter()
-            .filter(|holder| holder.is_fire_and_forget())
+            .filter(|channel| channel.is_fire_and_forget())
         {
-            holder.close_for_refusal(&self.flow, &queue.vhost, &queue.name);
+            channel.close_for_refusal(&self.flow, &queue.vhost, &queue.name);
         }
         expired.needs_another_check
     }
@@ -98,11 +98,11 @@ impl Engine {
 pub(crate) fn complete_parked(
     engine: &Engine,
     parked: Vec<ParkedPublish>,
-    verdict: PublishOutcome,
+    outcome: PublishOutcome,
 ) {
     let origins: Vec<Completion> = parked.into_iter().map(|parked| parked.completion).collect();
-    for origin in &origins {
-        origin.mark_submitted();
+    for completion in &origins {
+        completion.mark_submitted();
     }
-    complete::report_outcomes(engine, &origins, |_| verdict);
+    complete::report_outcomes(engine, &origins, |_| outcome);
 }

@@ -58,7 +58,7 @@ pub(crate) fn restore_batch(
         shared: Box::default(),
     });
     let commands =
-        BatchCommands::of(&record.payload).map_err(|fault| unreadable(&fault.to_string()))?;
+        BatchCommands::of(&record.payload).map_err(|error| unreadable(&error.to_string()))?;
     let mut publishes = 0;
     // Most batches concern a single queue, so the last lookup is cached.
     let mut last: Option<(u64, Option<Arc<Queue>>)> = None;
@@ -71,7 +71,7 @@ pub(crate) fn restore_batch(
         }
     };
     for command in commands {
-        match command.map_err(|fault| unreadable(&fault.to_string()))? {
+        match command.map_err(|error| unreadable(&error.to_string()))? {
             BatchCommand::Publish {
                 meta,
                 targets,

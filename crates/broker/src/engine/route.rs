@@ -163,7 +163,7 @@ impl Route {
                 parts.push(Route::of(std::iter::once(queue.clone())));
                 continue;
             }
-            match lanes.iter_mut().find(|(lane, _)| *lane == queue.driver) {
+            match lanes.iter_mut().find(|(driver, _)| *driver == queue.driver) {
                 Some((_, queues)) => queues.push(queue.clone()),
                 None => lanes.push((queue.driver, vec![queue.clone()])),
             }
@@ -258,15 +258,15 @@ impl Route {
         meta: &EntryMeta,
         message: &NewMessage<'_>,
         turn: &mut TransientBatch,
-        mut origin: impl FnMut() -> Completion,
+        mut completion: impl FnMut() -> Completion,
     ) {
-        self.send_to_queues(engine, meta, message, turn, &mut origin);
+        self.send_to_queues(engine, meta, message, turn, &mut completion);
         for (store, delay_ms) in &self.delays {
             let meta = EntryMeta {
                 expires_at: Some(meta.published_at + Millis(*delay_ms)),
                 ..*meta
             };
-            store.send_to_queues(engine, &meta, message, turn, &mut origin);
+            store.send_to_queues(engine, &meta, message, turn, &mut completion);
         }
     }
 

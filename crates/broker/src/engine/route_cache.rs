@@ -53,11 +53,11 @@ impl RouteCache {
         };
         let extra_keys = match extra_keys {
             Ok(keys) => keys,
-            Err(fault) => {
+            Err(error) => {
                 // An error about the exchange takes precedence.
                 let request = RouteRequest::publish(exchange, routing_key, &message);
                 self.find(engine, vhost, &request)?;
-                return Err(fault);
+                return Err(error);
             }
         };
         if extra_keys.is_empty()

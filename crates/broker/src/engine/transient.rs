@@ -43,7 +43,7 @@ impl TransientBatch {
         route: &Arc<Route>,
         meta: &EntryMeta,
         message: &NewMessage<'_>,
-        origin: Completion,
+        completion: Completion,
     ) {
         let at = self.bytes.len();
         batch::put_blob(&mut self.bytes, message);
@@ -53,7 +53,7 @@ impl TransientBatch {
             lengths: message.lengths(),
             dead_lettered: message.dead_lettered,
         });
-        self.completions.push(origin);
+        self.completions.push(completion);
         let end = self.blobs.len();
         match self.runs.last_mut() {
             Some(row) if Arc::ptr_eq(&row.route, route) && row.meta == *meta => {
@@ -88,20 +88,20 @@ impl TransientBatch {
         for run in self.runs.chunk_by(|a, b| Arc::ptr_eq(&a.route, &b.route)) {
             let (first, end) = (run[0].messages.start, run[run.len() - 1].messages.end);
             for queue in &run[0].route.transient {
-                let mut after = Deferred::default();
+                let mut deferred = Deferred::default();
                 let rows = run.iter().map(|row| IncomingRun {
                     first_id: None,
                     meta: &row.meta,
                     blobs: &self.blobs[row.messages.clone()],
                 });
-                let base = queue.enqueue(engine, now, &batch, rows, &mut after);
+                let base = queue.enqueue(engine, now, &batch, rows, &mut deferred);
                 let last = EntryId(base + (end - first) as u64 - 1);
                 engine
                     .unpinner
                     .track(&batch, queue.id, EntryId(base), last, now);
-                let refused = after.refused.iter();
+                let refused = deferred.refused.iter();
                 rejected.extend(refused.map(|id| first + (id.0 - base) as usize));
-                engine.run_deferred(queue, after);
+                engine.run_deferred(queue, deferred);
             }
         }
         rejected.sort_unstable();

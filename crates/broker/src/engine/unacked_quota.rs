@@ -33,37 +33,34 @@ impl Engine {
     /// The user or the vhost has reached its limit of unacked deliveries.
     pub(crate) fn reserve_quota(
         self: &Arc<Self>,
-        holder: &Arc<ChannelState>,
+        channel: &Arc<ChannelState>,
         no_ack: bool,
     ) -> Result<Option<QuotaReservation>, Refusal> {
         if no_ack || !self.unacked_quotas.any() {
             return Ok(None);
         }
-        let taken = holder.deliveries.lock().quota_share.try_reserve();
+        let taken = channel.deliveries.lock().quota_share.try_reserve();
         if let Err(full) = taken {
             // The failed attempt may have briefly taken a slot of the other quota, which a consumer
             // may now be waiting for.
-            self.wake_channel_quotas(holder);
+            self.wake_channel_quotas(channel);
             return Err(full.refusal());
         }
-        let (engine, holder) = (self.clone(), holder.clone());
-        Ok(Some(QuotaReservation {
-            engine,
-            channel: holder,
-        }))
+        let (engine, channel) = (self.clone(), channel.clone());
+        Ok(Some(QuotaReservation { engine, channel }))
     }
 
-    fn quotas_of(&self, holder: &ChannelState) -> Quotas {
+    fn quotas_of(&self, channel: &ChannelState) -> Quotas {
         match self.unacked_quotas.any() {
-            true => holder.deliveries.lock().quota_share.quotas.clone(),
+            true => channel.deliveries.lock().quota_share.quotas.clone(),
             false => Quotas::new(),
         }
     }
 
     /// Resumes the consumers that wait for a channel's quotas, after its unacked count has dropped.
     /// Must not be called under a queue's lock.
-    pub(crate) fn wake_channel_quotas(&self, holder: &ChannelState) {
-        self.wake_quotas(&self.quotas_of(holder));
+    pub(crate) fn wake_channel_quotas(&self, channel: &ChannelState) {
+        self.wake_quotas(&self.quotas_of(channel));
     }
 
     /// Resumes the consumers that wait for these quotas, as far as there are free slots.
@@ -78,10 +75,10 @@ impl Engine {
     pub(crate) fn check_quota_after_remote_delivery(
         &self,
         queue: &Arc<Queue>,
-        holder: &Arc<ChannelState>,
+        channel: &Arc<ChannelState>,
         consumer: ConsumerId,
     ) {
-        let counts = self.quotas_of(holder);
+        let counts = self.quotas_of(channel);
         let Some(full) = counts.iter().find(|count| !count.has_capacity()) else {
             return;
         };
@@ -91,39 +88,39 @@ impl Engine {
         let waiter = QuotaWaiter {
             queue: queue.id,
             consumer,
-            channel: holder.id,
+            channel: channel.id,
         };
         full.wait(waiter, |id| self.has_queue(id));
         self.wake_quota(full);
     }
 
     /// Removes a cancelled consumer from the wait lists of its quotas.
-    pub(crate) fn remove_quota_waiter(&self, holder: &ChannelState, consumer: ConsumerId) {
-        for count in &self.quotas_of(holder) {
+    pub(crate) fn remove_quota_waiter(&self, channel: &ChannelState, consumer: ConsumerId) {
+        for count in &self.quotas_of(channel) {
             count.remove_waiters(|waiter| waiter.consumer == consumer);
         }
     }
 
     /// Releases the quota slots of a closed channel and resumes the consumers that wait for them.
-    pub(super) fn release_quotas(&self, holder: &ChannelState) {
-        let counts = holder.deliveries.lock().release_quotas();
+    pub(super) fn release_quotas(&self, channel: &ChannelState) {
+        let counts = channel.deliveries.lock().release_quotas();
         for count in &counts {
-            count.remove_waiters(|waiter| waiter.channel == holder.id);
+            count.remove_waiters(|waiter| waiter.channel == channel.id);
         }
         self.wake_quotas(&counts);
     }
 
     /// Starts counting a new channel's deliveries if its user or vhost has a limit.
-    pub(crate) fn init_quotas(&self, holder: &ChannelState) {
-        let ConnectionState { options, .. } = &*holder.connection;
+    pub(crate) fn init_quotas(&self, channel: &ChannelState) {
+        let ConnectionState { options, .. } = &*channel.connection;
         let is_limited = || {
             let metadata = self.metadata.read();
             let mut limits = metadata.unacked_limits(&options.user, &options.vhost);
             limits.next().is_some()
         };
         // A remote channel is counted on its own node.
-        if !holder.connection.is_remote() && is_limited() {
-            self.assign_quotas(holder);
+        if !channel.connection.is_remote() && is_limited() {
+            self.assign_quotas(channel);
         }
     }
 
@@ -144,7 +141,9 @@ impl Engine {
                 continue;
             }
             let holders = session.channels.lock().clone();
-            holders.iter().for_each(|holder| self.assign_quotas(holder));
+            holders
+                .iter()
+                .for_each(|channel| self.assign_quotas(channel));
         }
         if let Some(count) = self.unacked_quotas.set_limit(tenant, limit) {
             self.wake_quota(&count);
@@ -152,9 +151,9 @@ impl Engine {
     }
 
     /// Assigns a channel's deliveries to the quotas that its user and vhost currently have.
-    fn assign_quotas(&self, holder: &ChannelState) {
-        let ConnectionState { options, .. } = &*holder.connection;
-        self.unacked_quotas.assign(holder, || {
+    fn assign_quotas(&self, channel: &ChannelState) {
+        let ConnectionState { options, .. } = &*channel.connection;
+        self.unacked_quotas.assign(channel, || {
             let metadata = self.metadata.read();
             let limits = metadata.unacked_limits(&options.user, &options.vhost);
             limits.collect()

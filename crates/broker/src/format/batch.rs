@@ -644,11 +644,11 @@ mod tests {
         }
     }
 
-    fn counted(standing: RequeueState) -> DeliveryState {
+    fn counted(requeue_state: RequeueState) -> DeliveryState {
         DeliveryState {
             delivery_count: 1,
             acquired_count: 2,
-            requeue_state: standing,
+            requeue_state,
         }
     }
 

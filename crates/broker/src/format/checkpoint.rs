@@ -334,14 +334,14 @@ mod tests {
 
     #[test]
     fn a_checkpoint_keeps_exceptions_above_the_floor_only() {
-        let mut ledger = CheckpointState::default();
+        let mut checkpoint = CheckpointState::default();
         for id in [1, 2, 5, 9] {
-            ledger.record_removal(EntryId(id), true);
+            checkpoint.record_removal(EntryId(id), true);
         }
-        ledger.record_removal(EntryId(6), false);
-        ledger.record_return(EntryId(7), COUNTED);
+        checkpoint.record_removal(EntryId(6), false);
+        checkpoint.record_return(EntryId(7), COUNTED);
         let mut bytes = Vec::new();
-        ledger.write(4, &mut bytes);
+        checkpoint.write(4, &mut bytes);
         let read = QueueCheckpoint::read(&bytes).unwrap();
         assert_eq!(read.floor, 4);
         assert_eq!(read.removed.iter().collect::<Vec<_>>(), [(5, 5), (9, 9)]);
@@ -353,13 +353,13 @@ mod tests {
 
     #[test]
     fn a_checkpoint_says_that_entries_live_whose_ends_are_not_committed() {
-        let mut ledger = CheckpointState::default();
+        let mut checkpoint = CheckpointState::default();
         (1..=20)
             .filter(|id| *id != 10)
-            .for_each(|id| ledger.record_removal(EntryId(id), true));
+            .for_each(|id| checkpoint.record_removal(EntryId(id), true));
         let mut living = |open| {
             let mut bytes = Vec::new();
-            ledger.write_with_pending(10, open, &mut bytes);
+            checkpoint.write_with_pending(10, open, &mut bytes);
             let read = QueueCheckpoint::read(&bytes).unwrap();
             Vec::from_iter((1..=20).filter(|id| !read.is_removed(*id)))
         };
@@ -372,11 +372,11 @@ mod tests {
 
     #[test]
     fn the_counts_of_an_entry_end_with_it() {
-        let mut ledger = CheckpointState::default();
-        ledger.record_return(EntryId(7), COUNTED);
-        ledger.record_removal(EntryId(7), true);
+        let mut checkpoint = CheckpointState::default();
+        checkpoint.record_return(EntryId(7), COUNTED);
+        checkpoint.record_removal(EntryId(7), true);
         let mut bytes = Vec::new();
-        ledger.write(8, &mut bytes);
+        checkpoint.write(8, &mut bytes);
         assert_eq!(
             QueueCheckpoint::read(&bytes).unwrap(),
             QueueCheckpoint {
@@ -388,14 +388,14 @@ mod tests {
 
     #[test]
     fn a_mark_is_due_at_first_and_then_once_in_dozens_of_entries() {
-        let mut ledger = CheckpointState::default();
+        let mut checkpoint = CheckpointState::default();
         let marks: Vec<u64> = (1..=10_000)
-            .filter_map(|index| ledger.record_delivery(index))
+            .filter_map(|index| checkpoint.record_delivery(index))
             .collect();
         assert!(marks.len() <= 10_000 / 32, "{} marks", marks.len());
         assert!(marks.windows(2).all(|pair| pair[0] < pair[1]));
         let mut bytes = Vec::new();
-        ledger.write(1, &mut bytes);
+        checkpoint.write(1, &mut bytes);
         let read = QueueCheckpoint::read(&bytes).unwrap();
         assert!(read.watermark >= 10_000);
     }
@@ -403,9 +403,9 @@ mod tests {
     #[test]
     fn a_cut_checkpoint_is_none() {
         let mut bytes = Vec::new();
-        let mut ledger = CheckpointState::default();
-        ledger.record_return(EntryId(7), COUNTED);
-        ledger.write(3, &mut bytes);
+        let mut checkpoint = CheckpointState::default();
+        checkpoint.record_return(EntryId(7), COUNTED);
+        checkpoint.write(3, &mut bytes);
         for len in 0..bytes.len() {
             assert_eq!(QueueCheckpoint::read(&bytes[..len]), None, "cut at {len}");
         }

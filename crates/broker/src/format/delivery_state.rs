@@ -68,7 +68,7 @@ impl DeliveryState {
         let (kind, rest) = rest.split_first()?;
         let (value, rest) = rest.split_first_chunk::<8>()?;
         let value = u64::from_le_bytes(*value);
-        let standing = match *kind {
+        let requeue_state = match *kind {
             READY => RequeueState::Ready,
             DELAYED => RequeueState::Delayed(Timestamp(value)),
             DEAD_LETTER_PENDING => {
@@ -79,7 +79,7 @@ impl DeliveryState {
         rest.is_empty().then_some(Self {
             delivery_count: u32::from_le_bytes(*delivery),
             acquired_count: u32::from_le_bytes(*acquired),
-            requeue_state: standing,
+            requeue_state,
         })
     }
 
@@ -110,11 +110,11 @@ mod tests {
     fn every_standing_comes_back_as_it_went() {
         let dead = REASONS.map(RequeueState::DeadLetterPending);
         let others = [RequeueState::Ready, RequeueState::Delayed(Timestamp(77))];
-        for standing in dead.into_iter().chain(others) {
+        for requeue_state in dead.into_iter().chain(others) {
             let counted = DeliveryState {
                 delivery_count: 3,
                 acquired_count: 4,
-                requeue_state: standing,
+                requeue_state,
             };
             let mut bytes = Vec::new();
             counted.put(&mut bytes);

@@ -108,11 +108,11 @@ fn read_checkpoint(bytes: &[u8]) -> bool {
     true
 }
 
-fn sample_state(standing: RequeueState) -> DeliveryState {
+fn sample_state(requeue_state: RequeueState) -> DeliveryState {
     DeliveryState {
         delivery_count: 1,
         acquired_count: 2,
-        requeue_state: standing,
+        requeue_state,
     }
 }
 
@@ -140,12 +140,12 @@ pub(crate) fn valid_batch() -> Vec<u8> {
     let first = batch::put_publish(&mut batch, &meta, [1_u64, 2].into_iter(), &message);
     first.append_similar(&mut batch, None, b"another body");
     batch::put_remove(&mut batch, 1, &[3, 4]);
-    for standing in [
+    for requeue_state in [
         RequeueState::Ready,
         RequeueState::Delayed(Timestamp(5)),
         RequeueState::DeadLetterPending(DeathReason::Expired),
     ] {
-        batch::put_returned(&mut batch, 1, 5, &sample_state(standing));
+        batch::put_returned(&mut batch, 1, 5, &sample_state(requeue_state));
     }
     batch::put_watermark(&mut batch, 1, 64);
     batch

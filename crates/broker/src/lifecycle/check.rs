@@ -88,8 +88,8 @@ pub struct QueueReport {
 /// error, and is listed in the report.
 pub fn check_data(dir: &Path, salvage: Option<&Path>) -> Result<DataReport, CheckError> {
     let (known, _) = StoredState::read(dir, None)?;
-    if let Some(folder) = salvage {
-        std::fs::create_dir_all(folder).map_err(write_error(folder))?;
+    if let Some(directory) = salvage {
+        std::fs::create_dir_all(directory).map_err(write_error(directory))?;
     }
     let mut saving = MessageScanner {
         stored: &known,
@@ -210,7 +210,7 @@ impl MessageScanner<'_> {
         };
         let saved_to = self
             .salvage_dir
-            .map(|folder| folder.join(file_name(queue, name.as_deref())));
+            .map(|dir| dir.join(file_name(queue, name.as_deref())));
         if let Some(path) = &saved_to
             && self.error.is_none()
             && let Err(source) = self.save(queue, path, id, &blob)

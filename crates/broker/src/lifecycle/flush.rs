@@ -182,9 +182,10 @@ impl Owner for StoreOwner {
         // A thread that holds the queue's lock may have released a segment location without having
         // passed the removal to the group yet.
         queue.with_state_unloaded(|state| queue.log_removals(&node, state));
-        let (lot, node) = (node.groups.flush_removals(group)?, self.node.clone());
-        let is_committed =
-            move |node: Node| node.groups.commit_status(group, lot) == CommitStatus::Committed;
+        let (removal_batch, node) = (node.groups.flush_removals(group)?, self.node.clone());
+        let is_committed = move |node: Node| {
+            node.groups.commit_status(group, removal_batch) == CommitStatus::Committed
+        };
         Some(Box::new(move || node.upgrade().is_some_and(is_committed)))
     }
 

@@ -52,7 +52,7 @@ fn load_queues(node: &Node, stop: &AtomicBool) {
         if stop.load(Ordering::Acquire) {
             return;
         }
-        node.with_queue(queue, |after| queue.finish_loading(node, after));
+        node.with_queue(queue, |deferred| queue.finish_loading(node, deferred));
     }
     node.preload.finish();
     let elapsed_ms = started.elapsed().as_millis() as u64;

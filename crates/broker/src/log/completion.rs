@@ -45,24 +45,24 @@ pub(crate) enum Completion {
 /// Collects the outcomes that a cluster member waits for.
 pub(crate) trait PeerReceipt: Send + Sync {
     /// Records the outcome of the message at this position of the request.
-    fn complete(&self, position: u32, verdict: PublishOutcome);
+    fn complete(&self, position: u32, outcome: PublishOutcome);
 }
 
 impl Completion {
     /// Returns the completion of a client's publish. `receipt` is set if the publish is part of a
     /// transaction commit.
     pub(crate) fn publish(
-        holder: &Arc<ChannelState>,
+        channel: &Arc<ChannelState>,
         number: Option<u64>,
         receipt: Option<&Arc<CommitReceipt>>,
     ) -> Self {
         match receipt {
             None => Completion::Channel {
-                channel: holder.clone(),
+                channel: channel.clone(),
                 first_seq: number,
                 count: 1,
             },
-            Some(receipt) => Completion::commit(holder, receipt),
+            Some(receipt) => Completion::commit(channel, receipt),
         }
     }
 
@@ -77,10 +77,10 @@ impl Completion {
 
     /// Returns the completion of one more part of a transaction commit, and counts that part as
     /// pending.
-    fn commit(holder: &Arc<ChannelState>, receipt: &Arc<CommitReceipt>) -> Self {
+    fn commit(channel: &Arc<ChannelState>, receipt: &Arc<CommitReceipt>) -> Self {
         receipt.pending.fetch_add(1, Ordering::AcqRel);
         Completion::Commit {
-            channel: holder.clone(),
+            channel: channel.clone(),
             receipt: receipt.clone(),
         }
     }
@@ -89,13 +89,8 @@ impl Completion {
     /// complete.
     pub(crate) fn mark_submitted(&self) {
         match self {
-            Completion::Channel {
-                channel: holder, ..
-            }
-            | Completion::Commit {
-                channel: holder, ..
-            } => {
-                holder.connection.submit(self.message_count() as u64);
+            Completion::Channel { channel, .. } | Completion::Commit { channel, .. } => {
+                channel.connection.submit(self.message_count() as u64);
             }
             Completion::DeadLetter { .. }
             | Completion::Peer(..)
@@ -167,8 +162,8 @@ impl DeadLetterReceipt {
     }
 
     /// Records the outcome for these targets. Returns whether it was the last pending outcome.
-    pub(crate) fn add_outcome(&self, targets: &[QueueId], verdict: PublishOutcome) -> bool {
-        match verdict {
+    pub(crate) fn add_outcome(&self, targets: &[QueueId], outcome: PublishOutcome) -> bool {
+        match outcome {
             PublishOutcome::Stored => self.accepted.lock().extend_from_slice(targets),
             PublishOutcome::Rejected => self.rejected.store(true, Ordering::Release),
         }
@@ -189,8 +184,8 @@ pub(crate) fn message_count(origins: &[Completion]) -> usize {
 
 /// Returns the removal batches among these completions.
 pub(crate) fn removal_batches(origins: &[Completion]) -> impl Iterator<Item = RemovalBatchId> {
-    origins.iter().filter_map(|origin| match origin {
-        Completion::Removals(lot) => Some(*lot),
+    origins.iter().filter_map(|completion| match completion {
+        Completion::Removals(removal_batch) => Some(*removal_batch),
         _ => None,
     })
 }

@@ -71,14 +71,17 @@ pub(super) struct PendingRemovals {
 impl PendingRemovals {
     /// Adds removals to the current removal batch.
     pub(super) fn add(&mut self, queue: QueueId, ended: RemovedMessages) {
-        let lot = self.current.get_or_insert_with(|| {
+        let removal_batch = self.current.get_or_insert_with(|| {
             self.last_id.0 += 1;
             self.last_id
         });
-        let open = self.batches.entry(*lot).or_insert_with(|| RemovalBatch {
-            since: Instant::now(),
-            removed: Vec::new(),
-        });
+        let open = self
+            .batches
+            .entry(*removal_batch)
+            .or_insert_with(|| RemovalBatch {
+                since: Instant::now(),
+                removed: Vec::new(),
+            });
         open.removed.push((queue, ended));
     }
 
@@ -96,19 +99,19 @@ impl PendingRemovals {
 
     /// Reopens a removal batch whose log batch was abandoned. It is merged with the current removal
     /// batch, and the older of the two ids then stands for both.
-    pub(super) fn reopen(&mut self, lot: RemovalBatchId) {
-        if let Some(other) = self.current.replace(lot) {
-            self.current = Some(lot.min(other));
-            if let Some(newer) = self.batches.remove(&lot.max(other))
-                && let Some(older) = self.batches.get_mut(&lot.min(other))
+    pub(super) fn reopen(&mut self, removal_batch: RemovalBatchId) {
+        if let Some(other) = self.current.replace(removal_batch) {
+            self.current = Some(removal_batch.min(other));
+            if let Some(newer) = self.batches.remove(&removal_batch.max(other))
+                && let Some(older) = self.batches.get_mut(&removal_batch.min(other))
             {
                 older.removed.extend(newer.removed);
             }
         }
     }
 
-    pub(super) fn on_committed(&mut self, lot: RemovalBatchId) {
-        self.batches.remove(&lot);
+    pub(super) fn on_committed(&mut self, removal_batch: RemovalBatchId) {
+        self.batches.remove(&removal_batch);
         self.last_commit = Some(Instant::now());
     }
 
@@ -158,10 +161,11 @@ mod tests {
         let (mut ends, now) = (PendingRemovals::default(), Instant::now());
         let lots = [(); 2].map(|()| send(&mut ends));
         ends.add(QueueId(2), RemovedMessages::default());
-        lots.iter().for_each(|lot| ends.reopen(*lot));
+        lots.iter()
+            .for_each(|removal_batch| ends.reopen(*removal_batch));
         let again = send(&mut ends);
         assert_eq!(
-            lots.map(|lot| ends.commit_status(lot, now)),
+            lots.map(|removal_batch| ends.commit_status(removal_batch, now)),
             [CommitStatus::Pending; 2]
         );
         assert_eq!(ends.of_queue(QueueId(1)).count(), 3);

@@ -106,8 +106,8 @@ impl MetadataProposer {
         };
 
         runtime.spawn(async move {
-            let patience = Duration::from_millis(METADATA_MS_MAX);
-            let answered = timeout(patience, request.run(has_majority))
+            let time_limit = Duration::from_millis(METADATA_MS_MAX);
+            let answered = timeout(time_limit, request.run(has_majority))
                 .await
                 .ok()
                 .flatten();

@@ -29,8 +29,8 @@ impl Queue {
             if late.action == TimeoutAction::CloseChannel {
                 continue;
             }
-            if let Some(holder) = state.clients.channels.get(&late.channel) {
-                holder.withdraw(self.id, &late.entries);
+            if let Some(channel) = state.clients.channels.get(&late.channel) {
+                channel.withdraw(self.id, &late.entries);
             }
         }
     }
@@ -47,17 +47,21 @@ impl Queue {
             _ => None,
         });
         let told = late.filter_map(|late| {
-            let holder = state.clients.channels.get(&late.channel)?;
-            let tag = holder.deliveries.lock().unacked.tag_of(self.id, late.entry);
+            let channel = state.clients.channels.get(&late.channel)?;
+            let tag = channel
+                .deliveries
+                .lock()
+                .unacked
+                .tag_of(self.id, late.entry);
             let kind = IncidentKind::DeliveryTimedOut {
                 consumer: late.tag.clone(),
-                client: holder.connection.client_name(),
-                channel: holder.number,
+                client: channel.connection.client_name(),
+                channel: channel.number,
                 delivery_tag: tag.map(|tag| tag.0),
                 timeout_ms: late.timeout_ms,
                 action: late.action,
             };
-            Some((holder.clone(), late.clone(), kind))
+            Some((channel.clone(), late.clone(), kind))
         });
         told.collect()
     }
@@ -66,13 +70,13 @@ impl Queue {
     pub(crate) fn extend_timeout(
         self: &Arc<Self>,
         context: &QueueContext,
-        holder: ChannelId,
+        channel: ChannelId,
         entry: EntryId,
-        after: &mut Deferred,
+        deferred: &mut Deferred,
     ) -> bool {
         let mut extended = false;
-        self.with_machine(context, after, |machine, now, _| {
-            extended = machine.extend_timeout(now, holder, entry);
+        self.with_machine(context, deferred, |machine, now, _| {
+            extended = machine.extend_timeout(now, channel, entry);
         });
         extended
     }

@@ -264,17 +264,17 @@ impl AdmissionState {
 
 impl AdmissionControl {
     pub(crate) fn new(settings: &QueueSettings) -> Self {
-        let gate = Self {
+        let admission = Self {
             flags: AtomicU8::new(0),
             resident_bytes: AtomicU64::new(0),
             state: Mutex::new(None),
         };
         if !needs_no_state(settings) {
             let state = AdmissionState::new(settings);
-            gate.set_flags(&state);
-            *gate.state.lock() = Some(Box::new(state));
+            admission.set_flags(&state);
+            *admission.state.lock() = Some(Box::new(state));
         }
-        gate
+        admission
     }
 
     fn state(&self) -> MappedMutexGuard<'_, AdmissionState> {
@@ -317,7 +317,7 @@ impl AdmissionControl {
         &self,
         context: &QueueContext,
         queue: &Arc<Queue>,
-        holder: &Arc<ChannelState>,
+        channel: &Arc<ChannelState>,
         load: Load,
     ) -> Admission {
         let now = clock::now();
@@ -326,14 +326,14 @@ impl AdmissionControl {
             return Admission::Admit;
         }
         if state.must_park(context, now) || !state.has_memory(context, queue, load) {
-            self.hold(context, queue, &mut state, holder);
+            self.hold(context, queue, &mut state, channel);
             return Admission::Park;
         }
         state.add_in_flight(now, load);
         state.round_robin.record_admitted(now);
         self.update_fullness(context, queue, now, &mut state);
         if state.fullness.is_overfull() {
-            self.hold(context, queue, &mut state, holder);
+            self.hold(context, queue, &mut state, channel);
         }
         Admission::Admit
     }
@@ -357,7 +357,7 @@ impl AdmissionControl {
         context: &QueueContext,
         queue: &Arc<Queue>,
         state: &mut AdmissionState,
-        holder: &Arc<ChannelState>,
+        channel: &Arc<ChannelState>,
     ) -> bool {
         let cause = match context.flow.alarms.reason() {
             Some(reason) if !state.fullness.is_overfull() => HoldReason::Alarm(reason),
@@ -366,9 +366,9 @@ impl AdmissionControl {
                 .cause(&queue.name)
                 .unwrap_or(HoldReason::Capacity(&queue.name)),
         };
-        let held = holder.hold(&context.flow, queue.id, cause);
+        let held = channel.hold(&context.flow, queue.id, cause);
         if held {
-            state.wait_list.hold(holder.id, holder.clone());
+            state.wait_list.hold(channel.id, channel.clone());
             context.flow.watch(queue.id);
             self.set_flags(state);
         }
@@ -380,17 +380,17 @@ impl AdmissionControl {
         &self,
         context: &QueueContext,
         queue: &Arc<Queue>,
-        holder: &Arc<ChannelState>,
+        channel: &Arc<ChannelState>,
         mut parked: ParkedPublish,
     ) -> Option<ParkedPublish> {
         let mut state = self.state();
         // Hold the channel again, because it may have been released since `admit`.
-        if state.closed || !self.hold(context, queue, &mut state, holder) {
+        if state.closed || !self.hold(context, queue, &mut state, channel) {
             return Some(parked);
         }
-        let waiting = state.wait_list.parked_of(holder.id).len();
-        parked.ticket = state.round_robin.issue_ticket(holder.id, waiting);
-        state.wait_list.park(holder.id, parked)
+        let waiting = state.wait_list.parked_of(channel.id).len();
+        parked.ticket = state.round_robin.issue_ticket(channel.id, waiting);
+        state.wait_list.park(channel.id, parked)
     }
 
     /// Updates the queue's size. `arrived` was enqueued since the last call. Returns whether parked
@@ -536,17 +536,17 @@ impl AdmissionControl {
     }
 
     /// Handles a closed channel whose parked messages are still to be enqueued.
-    pub(crate) fn keep_parked(&self, holder: &ChannelState) {
+    pub(crate) fn keep_parked(&self, channel: &ChannelState) {
         let mut state = self.state();
-        state.wait_list.close_channel(holder.id);
+        state.wait_list.close_channel(channel.id);
         self.set_flags(&state);
     }
 
     /// Discards the parked messages of a closed channel.
-    pub(crate) fn discard_parked(&self, holder: &ChannelState) {
+    pub(crate) fn discard_parked(&self, channel: &ChannelState) {
         let gone = {
             let mut state = self.state();
-            let gone = state.wait_list.remove(holder.id);
+            let gone = state.wait_list.remove(channel.id);
             self.set_flags(&state);
             gone
         };
@@ -616,7 +616,8 @@ impl AdmissionControl {
     /// them.
     fn release_idle(&self, context: &QueueContext, queue: &Queue, state: &mut AdmissionState) {
         if state.is_open(context) {
-            let let_go = |holder: &Arc<ChannelState>| holder.release_hold(&context.flow, queue.id);
+            let let_go =
+                |channel: &Arc<ChannelState>| channel.release_hold(&context.flow, queue.id);
             state.wait_list.release_idle(let_go);
         }
         self.set_flags(state);
@@ -645,9 +646,9 @@ impl AdmissionControl {
             context.page_out(queue, keep_bytes);
         }
         let (overdue, late) = state.take_overdue(context, queue.id, now);
-        for holder in &late {
+        for channel in &late {
             // This resumes a client that obeys `channel.flow`, before its publishes are refused.
-            holder.time_out_hold(&context.flow, queue.id);
+            channel.time_out_hold(&context.flow, queue.id);
         }
         self.set_flags(&state);
         let again = !state.wait_list.is_empty()
@@ -696,7 +697,7 @@ impl AdmissionState {
             .wait_list
             .take_heads(|head| is_late(head.since) && may_time_out(head));
         let late = self.wait_list.iter().map(|line| &line.channel);
-        let late = late.filter(|holder| holder.held_since(queue).is_some_and(is_late));
+        let late = late.filter(|channel| channel.held_since(queue).is_some_and(is_late));
         (overdue, late.cloned().collect())
     }
 }

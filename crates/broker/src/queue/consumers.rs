@@ -34,16 +34,16 @@ pub(crate) struct QueueClients {
 impl QueueClients {
     pub(super) fn add_consumer(
         &mut self,
-        holder: &Arc<ChannelState>,
+        channel: &Arc<ChannelState>,
         id: ConsumerId,
         tag: ConsumerTag,
     ) {
         self.tags.insert(id, tag);
-        self.add_channel(holder);
+        self.add_channel(channel);
     }
 
-    pub(super) fn add_channel(&mut self, holder: &Arc<ChannelState>) {
-        self.channels.insert(holder.id, holder.clone());
+    pub(super) fn add_channel(&mut self, channel: &Arc<ChannelState>) {
+        self.channels.insert(channel.id, channel.clone());
     }
 
     /// Removes a consumer and returns its tag.
@@ -91,9 +91,9 @@ impl Queue {
     pub(crate) fn add_consumer(
         self: &Arc<Self>,
         context: &QueueContext,
-        holder: &Arc<ChannelState>,
+        channel: &Arc<ChannelState>,
         consumer: Consumer,
-        after: &mut Deferred,
+        deferred: &mut Deferred,
     ) -> Result<(), QueueError> {
         let now = clock::now();
         let mut state = self.state.lock();
@@ -106,8 +106,8 @@ impl Queue {
         let (id, tag) = (consumer.id, consumer.tag.clone());
         let (machine, effects) = state.machine_and_effects();
         machine.add_consumer(now, consumer, effects)?;
-        state.clients.add_consumer(holder, id, tag);
-        self.run(context, now, &mut state, after);
+        state.clients.add_consumer(channel, id, tag);
+        self.run(context, now, &mut state, deferred);
         Ok(())
     }
 
@@ -130,9 +130,9 @@ impl Queue {
         context: &QueueContext,
         consumer: ConsumerId,
         pause: Pause,
-        after: &mut Deferred,
+        deferred: &mut Deferred,
     ) {
-        self.with_machine(context, after, |machine, _, _| {
+        self.with_machine(context, deferred, |machine, _, _| {
             machine.resume(consumer, pause);
         });
     }
@@ -147,12 +147,12 @@ impl Queue {
         self: &Arc<Self>,
         context: &QueueContext,
         bytes: Option<u64>,
-        after: &mut Deferred,
+        deferred: &mut Deferred,
     ) {
         let now = clock::now();
         let mut state = self.state.lock();
         if state.machine.set_byte_credit(bytes) {
-            self.run(context, now, &mut state, after);
+            self.run(context, now, &mut state, deferred);
         }
     }
 
@@ -161,17 +161,17 @@ impl Queue {
         self: &Arc<Self>,
         context: &QueueContext,
         consumer: ConsumerId,
-        after: &mut Deferred,
+        deferred: &mut Deferred,
     ) {
         let now = clock::now();
         let mut state = self.state.lock();
         let (machine, effects) = state.machine_and_effects();
         let removed = machine.remove_consumer(now, consumer, effects);
         state.clients.remove_consumer(consumer);
-        self.run(context, now, &mut state, after);
+        self.run(context, now, &mut state, deferred);
         if removed && self.should_auto_delete(&state) {
             state.deleting_since = Some(now);
-            after.delete_reason = Some(QueueDeleteReason::AutoDeleted);
+            deferred.delete_reason = Some(QueueDeleteReason::AutoDeleted);
         }
     }
 
@@ -179,32 +179,32 @@ impl Queue {
     pub(crate) fn detach(
         self: &Arc<Self>,
         context: &QueueContext,
-        holder: ChannelId,
+        channel: ChannelId,
         cause: ReturnCause,
-        after: &mut Deferred,
+        deferred: &mut Deferred,
     ) {
         let now = clock::now();
         let mut state = self.state.lock();
         if state.deleted {
             return;
         }
-        let consumers = Vec::from_iter(state.machine.consumers_of(holder));
+        let consumers = Vec::from_iter(state.machine.consumers_of(channel));
         let (machine, effects) = state.machine_and_effects();
-        machine.detach(now, holder, cause, effects);
-        state.clients.channels.remove(&holder);
-        self.run(context, now, &mut state, after);
+        machine.detach(now, channel, cause, effects);
+        state.clients.channels.remove(&channel);
+        self.run(context, now, &mut state, deferred);
         for consumer in &consumers {
             state.clients.remove_consumer(*consumer);
         }
         if !consumers.is_empty() && self.should_auto_delete(&state) {
             state.deleting_since = Some(now);
-            after.delete_reason = Some(QueueDeleteReason::AutoDeleted);
+            deferred.delete_reason = Some(QueueDeleteReason::AutoDeleted);
         }
     }
 
     /// Stops all deliveries to a channel that is about to be detached.
-    pub(crate) fn stop_deliveries(&self, holder: ChannelId) {
-        self.state.lock().machine.stop_deliveries(holder);
+    pub(crate) fn stop_deliveries(&self, channel: ChannelId) {
+        self.state.lock().machine.stop_deliveries(channel);
     }
 
     fn should_auto_delete(&self, state: &QueueState) -> bool {

@@ -125,8 +125,8 @@ impl QueueContext {
 
     /// Returns whether this node runs the rules of queues with this driver.
     #[inline]
-    pub(crate) fn leads(&self, lane: QueueDriver) -> bool {
-        match lane {
+    pub(crate) fn leads(&self, driver: QueueDriver) -> bool {
+        match driver {
             QueueDriver::Transient | QueueDriver::Logged(_) => true,
             QueueDriver::Replicated(group) => self.leaders.is_leading(group),
             QueueDriver::Remote(_) => false,
@@ -141,15 +141,15 @@ impl QueueContext {
 
     /// Returns whether queues with this driver wait for the resync that follows a change of leader.
     #[inline]
-    pub(crate) fn is_resyncing(&self, lane: QueueDriver) -> bool {
-        matches!(lane, QueueDriver::Replicated(group) if self.leaders.is_resyncing(group))
+    pub(crate) fn is_resyncing(&self, driver: QueueDriver) -> bool {
+        matches!(driver, QueueDriver::Replicated(group) if self.leaders.is_resyncing(group))
     }
 
     /// Returns whether queues with this driver must not deliver or remove messages now. They are
     /// run again when the fence is lifted.
     #[inline]
-    pub(crate) fn is_fenced(&self, lane: QueueDriver) -> bool {
-        matches!(lane, QueueDriver::Replicated(group) if self.leaders.is_fenced(group))
+    pub(crate) fn is_fenced(&self, driver: QueueDriver) -> bool {
+        matches!(driver, QueueDriver::Replicated(group) if self.leaders.is_fenced(group))
     }
 
     pub(crate) fn has_queue(&self, id: QueueId) -> bool {

@@ -70,7 +70,7 @@ impl Queue {
         context: &QueueContext,
         state: &mut QueueState,
         letter: DeadLetterEffect,
-        after: &mut Deferred,
+        deferred: &mut Deferred,
     ) {
         // Load the message before its storage is released.
         let loaded = context.load_blob(self.store(), &letter.content);
@@ -79,7 +79,7 @@ impl Queue {
             self.record_removal(context, state, letter.id, &letter.content);
         }
         context.dead_letters_in_flight.submit();
-        after.has_dead_letters = true;
+        deferred.has_dead_letters = true;
         let letters = state.dead_letters.get_or_insert_default();
         let progress = letters
             .progress
@@ -134,9 +134,9 @@ impl Queue {
         context: &QueueContext,
         entry: EntryId,
         outcome: Result<(), DeadLetterFailure>,
-        after: &mut Deferred,
+        deferred: &mut Deferred,
     ) {
-        self.with_machine(context, after, |machine, now, effects| match outcome {
+        self.with_machine(context, deferred, |machine, now, effects| match outcome {
             Ok(()) => machine.dead_letter_confirmed(&[entry], effects),
             Err(_) => machine.dead_letter_failed(now, &[entry], effects),
         });
@@ -150,9 +150,9 @@ impl Queue {
     pub(crate) fn retry_dead_letters(
         self: &Arc<Self>,
         context: &QueueContext,
-        after: &mut Deferred,
+        deferred: &mut Deferred,
     ) {
-        self.with_machine(context, after, |machine, _, effects| {
+        self.with_machine(context, deferred, |machine, _, effects| {
             machine.retry_dead_letters(effects);
         });
     }
@@ -187,11 +187,11 @@ impl Queue {
     /// that delivery.
     pub(crate) fn set_application_reason(
         &self,
-        holder: ChannelId,
+        channel: ChannelId,
         entry: EntryId,
         reason: &str,
     ) -> bool {
-        self.with_state(|state| state.machine.set_application_reason(holder, entry, reason))
+        self.with_state(|state| state.machine.set_application_reason(channel, entry, reason))
     }
 }
 

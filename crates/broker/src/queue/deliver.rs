@@ -77,20 +77,20 @@ pub(crate) fn deliver(
     let mut rest = &mut out[..];
     for run in deliveries.chunk_by(|a, b| a.channel == b.channel) {
         let out = rest.split_off_mut(..run.len()).unwrap_or_default();
-        let Some(holder) = clients.channels.get(&run[0].channel) else {
+        let Some(channel) = clients.channels.get(&run[0].channel) else {
             continue;
         };
         // The deliveries of a remote channel are traced on its own node.
-        if is_traced && !holder.connection.is_remote() {
+        if is_traced && !channel.connection.is_remote() {
             copies.extend(
                 out.iter()
-                    .filter_map(|one| trace(context, holder, queue, one)),
+                    .filter_map(|one| trace(context, channel, queue, one)),
             );
         }
-        if push_to_channel(context, queue, holder, run, out, &mut clients.traffic)
+        if push_to_channel(context, queue, channel, run, out, &mut clients.traffic)
             > OUTBOX_HIGH_WATER
         {
-            pause_until_drained(queue, &mut state.machine, holder, run);
+            pause_until_drained(queue, &mut state.machine, channel, run);
         }
         record_no_ack(queue, context, run);
     }
@@ -99,7 +99,7 @@ pub(crate) fn deliver(
 
 fn trace(
     context: &QueueContext,
-    holder: &ChannelState,
+    channel: &ChannelState,
     queue: &Queue,
     out: &Outgoing<'_>,
 ) -> Option<TraceCopy> {
@@ -113,7 +113,7 @@ fn trace(
     };
     TraceCopy::delivered(
         &context.firehose,
-        holder,
+        channel,
         message,
         queue.name.as_str(),
         *redelivered,
@@ -251,18 +251,18 @@ fn edited_properties(
 fn push_to_channel(
     context: &QueueContext,
     queue: &Queue,
-    holder: &ChannelState,
+    channel: &ChannelState,
     run: &[&Delivery<MessageRef>],
     out: &mut [Outgoing<'_>],
     of_queue: &mut QueueTraffic,
 ) -> usize {
-    let mut deliveries = holder.deliveries.lock();
+    let mut deliveries = channel.deliveries.lock();
     if !deliveries.open {
         // The channel is about to be detached from this queue, which requeues these deliveries.
         return 0;
     }
     deliveries.record_queue(queue.id, |id| context.has_queue(id));
-    let is_guest = holder.connection.is_remote();
+    let is_guest = channel.connection.is_remote();
     let mut had_places = 0;
     let mut traffic = QueueTraffic::default();
     for (delivery, out) in run.iter().zip(&mut *out) {
@@ -284,19 +284,19 @@ fn push_to_channel(
     *of_queue += traffic;
     deliveries.use_reservations(had_places);
     deliveries.stats.add(queue.id, traffic);
-    holder.connection.options.outbox.push(holder.number, out)
+    channel.connection.options.outbox.push(channel.number, out)
 }
 
 /// Pauses the consumers of these deliveries until the connection's writer has drained the outbox.
 fn pause_until_drained(
     queue: &Arc<Queue>,
     machine: &mut QueueMachine<MessageRef>,
-    holder: &ChannelState,
+    channel: &ChannelState,
     run: &[&Delivery<MessageRef>],
 ) {
     let each = run.chunk_by(|a, b| a.consumer == b.consumer);
     let consumers: SmallVec<[ConsumerId; 4]> = each.filter_map(|own| own[0].consumer).collect();
-    let session = &holder.connection;
+    let session = &channel.connection;
     for consumer in &consumers {
         machine.pause(*consumer, session.outbox_pause());
         session.wait_for_outbox(queue.id, *consumer);

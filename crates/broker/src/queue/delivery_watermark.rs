@@ -137,13 +137,13 @@ impl Queue {
         self: &Arc<Self>,
         context: &QueueContext,
         up_to_index: u64,
-        after: &mut Deferred,
+        deferred: &mut Deferred,
     ) {
         self.with_state(|state| {
             state.checkpoint.raise_watermark(up_to_index);
             let own = state.uncommitted.get_or_insert_default();
             own.committed_watermark = own.committed_watermark.max(up_to_index);
         });
-        self.with_machine(context, after, |_, _, _| {});
+        self.with_machine(context, deferred, |_, _, _| {});
     }
 }

@@ -37,12 +37,12 @@ impl Queue {
         now: Timestamp,
         state: &mut QueueState,
         (row, messages): (EnqueueRun, impl ExactSizeIterator<Item = (MessageRef, u32)>),
-        after: &mut Deferred,
+        deferred: &mut Deferred,
     ) {
         let mut ask = self.quota_check(
             context,
             &state.clients.channels,
-            &mut after.exhausted_quotas,
+            &mut deferred.exhausted_quotas,
         );
         let (machine, effects) = (&mut state.machine, state.scratch.effects());
         machine.enqueue_run(now, row, messages, effects, &mut ask);
@@ -55,7 +55,7 @@ impl Queue {
         now: Timestamp,
         state: &mut QueueState,
         budget: &mut DispatchBudget,
-        after: &mut Deferred,
+        deferred: &mut Deferred,
     ) -> DispatchEnd {
         if self.suspend_if_fenced(context, state) {
             return DispatchEnd::NoCredit;
@@ -64,7 +64,7 @@ impl Queue {
         let mut ask = self.quota_check(
             context,
             &state.clients.channels,
-            &mut after.exhausted_quotas,
+            &mut deferred.exhausted_quotas,
         );
         let (machine, effects) = (&mut state.machine, state.scratch.effects());
         let Some(unmarked) = unmarked else {
@@ -85,14 +85,14 @@ impl Queue {
         looked_at: &'a mut Quotas,
     ) -> impl FnMut(ConsumerId, ChannelId) -> bool + 'a {
         let is_limited = context.unacked_quotas.any();
-        move |consumer, holder| {
+        move |consumer, channel| {
             if !is_limited {
                 return true;
             }
-            let Some(holder) = holders.get(&holder) else {
+            let Some(channel) = holders.get(&channel) else {
                 return true;
             };
-            unacked_quota::reserve_or_wait(self.id, (holder, consumer), looked_at, |id| {
+            unacked_quota::reserve_or_wait(self.id, (channel, consumer), looked_at, |id| {
                 context.has_queue(id)
             })
         }

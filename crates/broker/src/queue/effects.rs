@@ -24,22 +24,22 @@ impl Queue {
         self: &Arc<Self>,
         context: &QueueContext,
         state: &mut QueueState,
-        after: &mut Deferred,
+        deferred: &mut Deferred,
     ) -> Vec<UnreadableDelivery> {
         if state.scratch.effects().is_empty() {
             return Vec::new();
         }
         let mut effects = std::mem::take(state.scratch.effects());
         if effects.iter().any(|one| matches!(one, Effect::TimedOut(_))) {
-            after
+            deferred
                 .timed_out
                 .extend(self.timeout_incidents(state, &effects));
             self.withdraw_timed_out(context, state, &effects);
         }
-        let unreadable = deliver(self, context, state, &effects, &mut after.trace_copies);
+        let unreadable = deliver(self, context, state, &effects, &mut deferred.trace_copies);
         let acked_before = state.clients.traffic.ack;
         for effect in effects.drain(..) {
-            self.execute_effect(context, state, effect, after);
+            self.execute_effect(context, state, effect, deferred);
         }
         context
             .stats
@@ -58,7 +58,7 @@ impl Queue {
         context: &QueueContext,
         state: &mut QueueState,
         effect: Effect<MessageRef>,
-        after: &mut Deferred,
+        deferred: &mut Deferred,
     ) {
         match effect {
             // `deliver` has already sent it.
@@ -72,7 +72,7 @@ impl Queue {
                         context.report_incident(self, IncidentKind::PublishesRefused { messages });
                     }
                 }
-                after.refused.push(id);
+                deferred.refused.push(id);
             }
             Effect::Removed { id, content, why } => {
                 state.memory.remove(&content);
@@ -104,7 +104,7 @@ impl Queue {
                     kept,
                     history: past,
                 };
-                self.enqueue_dead_letter(context, state, letter, after);
+                self.enqueue_dead_letter(context, state, letter, deferred);
             }
             Effect::DeadLetterPending {
                 id,
@@ -124,10 +124,10 @@ impl Queue {
             }
             Effect::PoisonLoop {
                 id,
-                channel: holder,
+                channel,
                 consumer,
                 returns,
-            } => self.report_poison_loop(context, state, id, (holder, consumer), returns),
+            } => self.report_poison_loop(context, state, id, (channel, consumer), returns),
             Effect::Returned {
                 id,
                 delivery_count,
@@ -139,23 +139,21 @@ impl Queue {
                 self.record_requeue(context, state, id, counts, standing);
             }
             Effect::ConsumerCancelled {
-                consumer,
-                channel: holder,
-                ..
+                consumer, channel, ..
             } => {
                 if let Some(peers) = context.peers() {
                     peers.consumer_removed(self, consumer);
                 }
                 let tag = state.clients.remove_consumer(consumer);
-                if let (Some(tag), Some(holder)) = (tag, state.clients.channels.get(&holder)) {
-                    holder.consumer_cancelled(&tag);
+                if let (Some(tag), Some(channel)) = (tag, state.clients.channels.get(&channel)) {
+                    channel.consumer_cancelled(&tag);
                 }
             }
             Effect::TimedOut(_) => {}
             Effect::ActiveConsumer { .. } => {}
             Effect::QueueExpired => {
                 state.deleting_since = Some(clock::now());
-                after.delete_reason = Some(QueueDeleteReason::Expired);
+                deferred.delete_reason = Some(QueueDeleteReason::Expired);
             }
         }
     }
@@ -168,8 +166,8 @@ impl Queue {
         giver: (ChannelId, Option<ConsumerTag>),
         returns: u32,
     ) {
-        let holder = state.clients.channels.get(&giver.0);
-        let client = holder.map_or_else(String::new, |holder| holder.connection.client_name());
+        let channel = state.clients.channels.get(&giver.0);
+        let client = channel.map_or_else(String::new, |channel| channel.connection.client_name());
         let kind = IncidentKind::PoisonLoop {
             consumer: giver.1,
             client,

@@ -50,7 +50,7 @@ impl Queue {
         now: Timestamp,
         batch: &Arc<ResidentBatch>,
         rows: impl Iterator<Item = IncomingRun<'a>>,
-        after: &mut Deferred,
+        deferred: &mut Deferred,
     ) -> u64 {
         let mut state = self.state.lock();
         let first_inline_id = state.next_transient_id;
@@ -62,7 +62,7 @@ impl Queue {
             let row = arrivals.to_enqueue_run(&mut state.next_transient_id);
             if state.is_deleting_if_empty && state.is_deleting(now) {
                 let ids = (row.first_id.0..).take(arrivals.blobs.len());
-                after.refused.extend(ids.map(EntryId));
+                deferred.refused.extend(ids.map(EntryId));
             }
             // Until the queue is deleted, even refused messages are enqueued: the members of a
             // group must agree, and the deletion may still fail.
@@ -74,19 +74,19 @@ impl Queue {
             let before = priority.replace(row.priority);
             if before.is_some_and(|before| !state.machine.same_priority_level(before, row.priority))
             {
-                self.run(context, now, &mut state, after);
+                self.run(context, now, &mut state, deferred);
             }
             self.count_and_enqueue(
                 context,
                 now,
                 &mut state,
                 (batch, row, arrivals.blobs),
-                after,
+                deferred,
             );
         }
         if !state.deleted {
-            self.run(context, now, &mut state, after);
-            self.expire_zero_ttl(context, now, &mut state, after);
+            self.run(context, now, &mut state, deferred);
+            self.expire_zero_ttl(context, now, &mut state, deferred);
         }
         first_inline_id
     }
@@ -98,7 +98,7 @@ impl Queue {
         now: Timestamp,
         state: &mut QueueState,
         (batch, row, blobs): (&Arc<ResidentBatch>, EnqueueRun, &[BlobSpan]),
-        after: &mut Deferred,
+        deferred: &mut Deferred,
     ) {
         let (mut arrived, mut published) = (Load::default(), 0);
         for blob in blobs {
@@ -113,7 +113,7 @@ impl Queue {
             let bytes = self.logical_bytes(blob.lengths);
             (resident(batch, blob.at, blob.len), bytes)
         });
-        self.enqueue_run(context, now, state, (row, messages), after);
+        self.enqueue_run(context, now, state, (row, messages), deferred);
     }
 
     /// Expires the messages that are due on arrival. Any consumer that was ready has already
@@ -124,7 +124,7 @@ impl Queue {
         context: &QueueContext,
         now: Timestamp,
         state: &mut QueueState,
-        after: &mut Deferred,
+        deferred: &mut Deferred,
     ) {
         let soon = now + Millis(1);
         let is_due = |next: Timestamp| next <= soon;
@@ -132,6 +132,6 @@ impl Queue {
             return;
         }
         state.machine.expire(soon, state.scratch.effects());
-        self.run(context, now, state, after);
+        self.run(context, now, state, deferred);
     }
 }

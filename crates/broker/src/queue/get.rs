@@ -22,9 +22,9 @@ impl Queue {
     pub(crate) fn get(
         self: &Arc<Self>,
         context: &QueueContext,
-        holder: &Arc<ChannelState>,
+        channel: &Arc<ChannelState>,
         no_ack: bool,
-        after: &mut Deferred,
+        deferred: &mut Deferred,
     ) -> Result<Option<Fetched>, QueueError> {
         let now = clock::now();
         let mut state = self.state.lock();
@@ -38,7 +38,7 @@ impl Queue {
         let mut fetched = None;
         for _ in 0..DISPATCH_SLICE {
             let (machine, effects) = state.machine_and_effects();
-            let Some(mut got) = machine.get(now, holder.id, no_ack, effects)? else {
+            let Some(mut got) = machine.get(now, channel.id, no_ack, effects)? else {
                 break;
             };
             // rabbitmq: expired messages behind the fetched one are removed at once.
@@ -59,7 +59,7 @@ impl Queue {
             );
         }
         if let Some(Fetched { got, .. }) = &fetched {
-            state.clients.add_channel(holder);
+            state.clients.add_channel(channel);
             state
                 .clients
                 .traffic
@@ -67,7 +67,7 @@ impl Queue {
         } else {
             state.clients.traffic.get_empty += 1;
         }
-        self.run(context, now, &mut state, after);
+        self.run(context, now, &mut state, deferred);
         Ok(fetched)
     }
 
@@ -76,20 +76,20 @@ impl Queue {
     pub(crate) fn reserve_entries(
         &self,
         context: &QueueContext,
-        holder: &Arc<ChannelState>,
+        channel: &Arc<ChannelState>,
         entries: &[EntryId],
     ) -> Vec<EntryId> {
         let mut state = self.state.lock();
         if state.deleted || self.has_stepped_down(context, &state) {
             return Vec::new();
         }
-        state.clients.add_channel(holder);
+        state.clients.add_channel(channel);
         let machine = &mut state.machine;
-        machine.restore_unacked(clock::now(), holder.id, None, entries);
+        machine.restore_unacked(clock::now(), channel.id, None, entries);
         let is_held = |id: &&EntryId| {
             let entry = machine.entry(**id);
             entry.is_some_and(|entry| {
-                matches!(entry.state, EntryState::Unacked { channel: by, .. } if by == holder.id)
+                matches!(entry.state, EntryState::Unacked { channel: by, .. } if by == channel.id)
             })
         };
         entries.iter().filter(is_held).copied().collect()

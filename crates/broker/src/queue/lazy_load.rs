@@ -63,11 +63,11 @@ fn load_all(state: &mut QueueState) {
             context.fail(&error.to_string());
         }
     }
-    let lane = state.unloaded.take().map(|cold| cold.lane);
+    let driver = state.unloaded.take().map(|cold| cold.lane);
     // Only the leader runs queue rules. A follower does this when it becomes the leader.
     let leads = failing
-        .zip(lane)
-        .is_some_and(|(context, lane)| context.leads(lane));
+        .zip(driver)
+        .is_some_and(|(context, driver)| context.leads(driver));
     if leads {
         state.mark_redelivered();
     }
@@ -231,10 +231,10 @@ impl QueueState {
 impl Unloaded {
     /// Returns the next items with ids less than `below` that can be restored together: a single
     /// item, or a run for `restore_run`.
-    fn next_run(&self, below: u64, ledger: &CheckpointState) -> Option<&[RecoveredItem]> {
+    fn next_run(&self, below: u64, checkpoint: &CheckpointState) -> Option<&[RecoveredItem]> {
         let left = &self.items[self.loaded..];
         let first = left.first().filter(|first| first.id < below)?;
-        let end = ledger
+        let end = checkpoint
             .next_with_state(first.id)
             .unwrap_or(u64::MAX)
             .min(below);
@@ -257,7 +257,7 @@ impl Unloaded {
     fn read_next_group(
         &mut self,
         below: u64,
-        ledger: &CheckpointState,
+        checkpoint: &CheckpointState,
     ) -> Result<bool, StorageError> {
         let mut groups = match self.groups.take() {
             Some(groups) => groups,
@@ -270,7 +270,7 @@ impl Unloaded {
         let next = groups.pop_if(|group| begins_below(group));
         let read = next
             .as_ref()
-            .map(|group| self.read_live_items(group, ledger));
+            .map(|group| self.read_live_items(group, checkpoint));
         // Put an unreadable group back, so that later calls cannot skip it and treat the queue as
         // complete.
         if matches!(read, Some(Err(_))) {
@@ -291,7 +291,7 @@ impl Unloaded {
     fn read_live_items(
         &mut self,
         group: &[SegmentSpan],
-        ledger: &CheckpointState,
+        checkpoint: &CheckpointState,
     ) -> Result<(), StorageError> {
         self.items.clear();
         self.loaded = 0;
@@ -312,7 +312,7 @@ impl Unloaded {
         self.items.retain(|item| {
             // A duplicate that a crash left next to a complete copy is released too.
             let alive =
-                item.id >= self.floor && !ledger.is_removed(item.id) && last != Some(item.id);
+                item.id >= self.floor && !checkpoint.is_removed(item.id) && last != Some(item.id);
             last = Some(item.id);
             if !alive {
                 dead.push(item.location);

@@ -57,7 +57,7 @@ impl Queue {
         context: &QueueContext,
         id: EntryId,
         counted: DeliveryState,
-        after: &mut Deferred,
+        deferred: &mut Deferred,
     ) {
         self.with_state(|state| {
             let is_news = state.machine.entry(id).is_some_and(|entry| {
@@ -68,7 +68,7 @@ impl Queue {
                 state.checkpoint.record_return(id, counted);
             }
         });
-        self.enforce_rules(context, after);
+        self.enforce_rules(context, deferred);
     }
 
     /// Adds a consumer together with the unacked deliveries that it has from an earlier leader.
@@ -78,10 +78,10 @@ impl Queue {
     pub(crate) fn reattach_consumer(
         self: &Arc<Self>,
         context: &QueueContext,
-        holder: &Arc<ChannelState>,
+        channel: &Arc<ChannelState>,
         consumer: Consumer,
         held: &[EntryId],
-        after: &mut Deferred,
+        deferred: &mut Deferred,
     ) -> Result<(), QueueError> {
         let now = clock::now();
         let id = consumer.id;
@@ -91,7 +91,7 @@ impl Queue {
         }
         let is_ending = state.is_deleting(now);
         let (machine, effects) = state.machine_and_effects();
-        let tag = match holder.connection.is_remote() {
+        let tag = match channel.connection.is_remote() {
             true => ConsumerTag::new(id.0.to_string()),
             false => consumer.tag.clone(),
         };
@@ -101,16 +101,16 @@ impl Queue {
                 let given = given.into_iter();
                 let astray: Vec<EntryId> = given.filter(|entry| !kept.contains(entry)).collect();
                 let back = Settlement::Requeue(ReturnCause::NodeDown);
-                machine.settle(now, holder.id, &astray, back, effects);
+                machine.settle(now, channel.id, &astray, back, effects);
                 machine.resume(id, Pause::from_bits(u8::MAX));
                 machine.pause(id, consumer.paused);
             }
             None if is_ending => return Err(QueueError::BeingDeleted),
             None => machine.add_consumer(now, consumer, effects)?,
         }
-        machine.restore_unacked(now, holder.id, Some(id), held);
-        state.clients.add_consumer(holder, id, tag);
-        self.run(context, now, &mut state, after);
+        machine.restore_unacked(now, channel.id, Some(id), held);
+        state.clients.add_consumer(channel, id, tag);
+        self.run(context, now, &mut state, deferred);
         Ok(())
     }
 }

@@ -36,25 +36,25 @@ impl ParkedMessage {
     /// may already be enqueued.
     pub(crate) fn new(
         context: &QueueContext,
-        holder: &Arc<ChannelState>,
+        channel: &Arc<ChannelState>,
         meta: EntryMeta,
         message: &NewMessage<'_>,
         is_of_commit: bool,
     ) -> Option<Arc<Self>> {
         let len = message.blob_len() as u64;
         let place =
-            holder.reserve_parking(&context.flow, &context.write_backlog, len, is_of_commit);
+            channel.reserve_parking(&context.flow, &context.write_backlog, len, is_of_commit);
         let mut blob = Vec::with_capacity(len as usize);
         let bytes = match place {
             ParkLocation::Rejected => return None,
             ParkLocation::Memory => {
                 batch::put_blob(&mut blob, message);
-                holder.connection.memory.parked.add(len);
+                channel.connection.memory.parked.add(len);
                 ParkedBytes::Memory(blob.into())
             }
             ParkLocation::Disk => {
                 batch::put_blob(&mut blob, message);
-                match holder.spill.lock().write(&context.data_dir, &[&blob]) {
+                match channel.spill.lock().write(&context.data_dir, &[&blob]) {
                     Ok(spot) => {
                         context
                             .flow
@@ -64,7 +64,7 @@ impl ParkedMessage {
                     }
                     Err(error) => {
                         tracing::error!(%error, "failed to write a blocked publisher's message to disk");
-                        holder.unpark(&context.flow, len, ParkLocation::Disk);
+                        channel.unpark(&context.flow, len, ParkLocation::Disk);
                         return None;
                     }
                 }
@@ -74,7 +74,7 @@ impl ParkedMessage {
             bytes,
             len,
             meta,
-            channel: holder.clone(),
+            channel: channel.clone(),
             context: context.weak_context.clone(),
         }))
     }

@@ -18,7 +18,7 @@ impl Queue {
     fn log_watermark_if_due(
         &self,
         context: &QueueContext,
-        ledger: &mut CheckpointState,
+        checkpoint: &mut CheckpointState,
         delivery: &Delivery<MessageRef>,
     ) {
         let Some(group) = self.driver.group() else {
@@ -27,7 +27,7 @@ impl Queue {
         if !delivery.content.is_logged() {
             return;
         }
-        if let Some(up_to_index) = ledger.record_delivery(index_of(delivery.entry)) {
+        if let Some(up_to_index) = checkpoint.record_delivery(index_of(delivery.entry)) {
             context
                 .groups
                 .log_delivery_watermark(group, self.id, up_to_index);
@@ -83,7 +83,7 @@ impl Queue {
                 .clients
                 .channels
                 .values()
-                .any(|holder| holder.connection.is_remote())
+                .any(|channel| channel.connection.is_remote())
             && state.checkpoint.watermark() > 0
         {
             context.groups.log_delivery_watermark(group, self.id, 0);
@@ -97,18 +97,22 @@ impl Queue {
     }
 
     /// Loads the remaining segments, and starts the deadlines of the restored messages.
-    pub(crate) fn finish_loading(self: &Arc<Self>, context: &QueueContext, after: &mut Deferred) {
+    pub(crate) fn finish_loading(
+        self: &Arc<Self>,
+        context: &QueueContext,
+        deferred: &mut Deferred,
+    ) {
         drop(self.state.lock());
         if context.is_clustered() {
             // The queue's settings may have changed while the node was down.
-            return self.enforce_rules(context, after);
+            return self.enforce_rules(context, deferred);
         }
-        self.with_machine(context, after, |_, _, _| {});
+        self.with_machine(context, deferred, |_, _, _| {});
     }
 
     /// Called when this node starts to lead the queue. Marks the messages that may have been
     /// delivered as redelivered, and starts the deadlines of the restored messages.
-    pub(crate) fn start_leading(self: &Arc<Self>, context: &QueueContext, after: &mut Deferred) {
+    pub(crate) fn start_leading(self: &Arc<Self>, context: &QueueContext, deferred: &mut Deferred) {
         if !context.leads(self.driver) {
             return;
         }
@@ -118,7 +122,7 @@ impl Queue {
         }
         // This node does not know when the queue was last used.
         self.touch();
-        self.enforce_rules(context, after);
+        self.enforce_rules(context, deferred);
     }
 
     /// Called just before a delivery is sent. Advances the watermark, and removes the message if it

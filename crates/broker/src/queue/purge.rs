@@ -15,11 +15,11 @@ use crate::format::message_ref::MessageRef;
 
 impl Queue {
     /// Removes the ready messages and returns their number.
-    pub(crate) fn purge(self: &Arc<Self>, context: &QueueContext, after: &mut Deferred) -> u64 {
+    pub(crate) fn purge(self: &Arc<Self>, context: &QueueContext, deferred: &mut Deferred) -> u64 {
         let mut purged = 0;
         loop {
             let mut slice = 0;
-            self.with_machine(context, after, |machine, _, effects| {
+            self.with_machine(context, deferred, |machine, _, effects| {
                 slice = machine.purge(DISPATCH_SLICE as u32, effects);
             });
             purged += u64::from(slice);
@@ -57,9 +57,9 @@ impl Queue {
         offload::in_background(context.runtime.as_ref(), messages, move || {
             this.release_memory(&machine)
         });
-        for (holder, tag) in consumers {
-            if let Some(holder) = clients.channels.get(&holder) {
-                holder.consumer_cancelled(&tag);
+        for (channel, tag) in consumers {
+            if let Some(channel) = clients.channels.get(&channel) {
+                channel.consumer_cancelled(&tag);
             }
         }
     }

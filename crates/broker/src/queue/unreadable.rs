@@ -73,14 +73,9 @@ impl Queue {
         };
         let (machine, effects) = state.machine_and_effects();
         let mut kept = 0;
-        for UnreadableDelivery {
-            channel: holder,
-            entry,
-            ..
-        } in unreadable
-        {
+        for UnreadableDelivery { channel, entry, .. } in unreadable {
             kept +=
-                u64::from(machine.delay_unreadable(*holder, *entry, now + RETRY_DELAY, effects));
+                u64::from(machine.delay_unreadable(*channel, *entry, now + RETRY_DELAY, effects));
         }
         let storms = state.throttles.get_or_insert_default();
         storms.retries.add(now, kept);

@@ -71,9 +71,9 @@ impl<H, P> WaitList<H, P> {
     }
 
     /// Adds a channel without parked messages, unless it is held already.
-    pub(super) fn hold(&mut self, id: ChannelId, holder: H) {
+    pub(super) fn hold(&mut self, id: ChannelId, channel: H) {
         self.held.entry(id).or_insert_with(|| WaitListEntry {
-            channel: holder,
+            channel,
             parked: VecDeque::new(),
             is_closed: false,
         });

@@ -26,11 +26,11 @@ impl ClusterHooks for Replication {
     fn settle_remote(
         &self,
         queue: &Queue,
-        holder: ChannelId,
+        channel: ChannelId,
         entries: &[EntryId],
         how: Settlement,
     ) -> bool {
-        Self::settle_remote(self, queue, holder, entries, how)
+        Self::settle_remote(self, queue, channel, entries, how)
     }
 
     fn record_pause(&self, consumer: ConsumerId, why: Pause, paused: bool) {
@@ -49,20 +49,20 @@ impl ClusterHooks for Replication {
         Self::pause_remote_consumers(self, connection);
     }
 
-    fn forget_channel(&self, queue: &Queue, holder: ChannelId) {
-        Self::forget_channel(self, queue, holder);
+    fn forget_channel(&self, queue: &Queue, channel: ChannelId) {
+        Self::forget_channel(self, queue, channel);
     }
 
-    fn detach_remote(&self, queue: &Queue, holder: ChannelId, cause: ReturnCause) {
-        Self::detach_remote(self, queue, holder, cause);
+    fn detach_remote(&self, queue: &Queue, channel: ChannelId, cause: ReturnCause) {
+        Self::detach_remote(self, queue, channel, cause);
     }
 
     fn cancel_attached(&self, queue: QueueId) {
         Self::cancel_attached(self, queue);
     }
 
-    fn attached_consumers(&self, holder: &ChannelState) -> SmallVec<[ConsumerId; 4]> {
-        self.attachments.of_channel(holder)
+    fn attached_consumers(&self, channel: &ChannelState) -> SmallVec<[ConsumerId; 4]> {
+        self.attachments.of_channel(channel)
     }
 
     fn capacity_leader(&self, queue: &Queue) -> Option<NodeId> {

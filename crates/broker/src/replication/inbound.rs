@@ -57,8 +57,8 @@ impl Service for Replication {
             .remote_channels
             .channels
             .iter()
-            .filter(|guest| guest.value().0 == node)
-            .map(|guest| *guest.key())
+            .filter(|remote_channel| remote_channel.value().0 == node)
+            .map(|remote_channel| *remote_channel.key())
             .collect();
         if gone.is_empty() {
             return;
@@ -66,14 +66,14 @@ impl Service for Replication {
         for queue in self.all_queues() {
             let own: BTreeSet<ChannelId> = queue.with_state(|state| {
                 let holders = state.clients.channels.keys().copied();
-                holders.filter(|holder| gone.contains(holder)).collect()
+                holders.filter(|channel| gone.contains(channel)).collect()
             });
-            for holder in own {
-                self.detach_remote_channel(&queue, holder, ReturnCause::NodeDown);
+            for channel in own {
+                self.detach_remote_channel(&queue, channel, ReturnCause::NodeDown);
             }
         }
-        for holder in gone {
-            self.remote_channels.channels.remove(&holder);
+        for channel in gone {
+            self.remote_channels.channels.remove(&channel);
         }
     }
 }
@@ -117,17 +117,17 @@ impl Replication {
             ),
             Wire::Cancelled { consumer } => self.on_consumer_cancelled(ConsumerId(consumer)),
             Wire::TimedOut {
-                channel_id: holder,
+                channel_id: channel,
                 timeout_ms,
-            } => self.close_timed_out_channel(ChannelId(holder), timeout_ms),
+            } => self.close_timed_out_channel(ChannelId(channel), timeout_ms),
             Wire::Withdrawn {
                 queue,
-                channel_id: holder,
+                channel_id: channel,
                 entries,
             } => {
                 self.on_deliveries_withdrawn(
                     QueueId(queue),
-                    ChannelId(holder),
+                    ChannelId(channel),
                     &entry_ids(entries),
                 );
             }
@@ -210,26 +210,26 @@ impl Replication {
     fn dispatch_to_led_queue(&self, from: NodeId, queue: &Arc<Queue>, message: Wire) {
         match message {
             Wire::Cancel { consumer, .. } => {
-                self.with_queue(queue, |after| {
-                    self.remove_consumer(queue, ConsumerId(consumer), after)
+                self.with_queue(queue, |deferred| {
+                    self.remove_consumer(queue, ConsumerId(consumer), deferred)
                 });
             }
             Wire::Settle {
-                channel_id: holder,
+                channel_id: channel_state,
                 entries,
                 how,
                 ..
             } => {
-                let (holder, entries) = (ChannelId(holder), entry_ids(entries));
-                self.with_queue(queue, |after| {
-                    queue.settle_local(self, holder, &entries, how.settlement(), after)
+                let (channel_state, entries) = (ChannelId(channel_state), entry_ids(entries));
+                self.with_queue(queue, |deferred| {
+                    queue.settle_local(self, channel_state, &entries, how.settlement(), deferred)
                 });
             }
             Wire::Detach {
-                channel_id: holder,
+                channel_id: channel_state,
                 cause,
                 ..
-            } => self.detach_remote_channel(queue, ChannelId(holder), cause.cause()),
+            } => self.detach_remote_channel(queue, ChannelId(channel_state), cause.cause()),
             Wire::Pause { consumer, why, .. } => {
                 queue.pause(ConsumerId(consumer), Pause::from_bits(why))
             }
@@ -239,33 +239,33 @@ impl Replication {
                 Pause::from_bits(why),
             ),
             Wire::ExtendTimeout {
-                channel_id: holder,
+                channel_id: channel_state,
                 entry,
                 ..
             } => {
-                self.with_queue(queue, |after| {
-                    queue.extend_timeout(self, ChannelId(holder), EntryId(entry), after)
+                self.with_queue(queue, |deferred| {
+                    queue.extend_timeout(self, ChannelId(channel_state), EntryId(entry), deferred)
                 });
             }
             Wire::SetReason {
-                channel_id: holder,
+                channel_id: channel_state,
                 entry,
                 reason,
                 ..
             } => {
-                queue.set_application_reason(ChannelId(holder), EntryId(entry), &reason);
+                queue.set_application_reason(ChannelId(channel_state), EntryId(entry), &reason);
             }
             Wire::CancelDelete { .. } => queue.cancel_deletion(),
             Wire::Blocked { reports, .. } => self.on_blocked_channels(queue, from.0, reports),
             Wire::Unacked {
-                channel_id: holder,
+                channel_id: channel_state,
                 channel_number: channel,
                 entries,
                 ..
             } => self.restore_remote_unacked(
                 from,
                 queue.id,
-                (ChannelId(holder), channel),
+                (ChannelId(channel_state), channel),
                 &entry_ids(entries),
             ),
             other => debug_assert!(false, "not a message for a leader: {other:?}"),

@@ -46,9 +46,9 @@ impl Replication {
         if let Some(log) = logs.get_mut(&stream) {
             files.record_store(Some(at), stream, index, control_store(stream));
             let taken = log.batch(index, record.payload.clone(), at);
-            taken.map_err(|fault| match fault {
+            taken.map_err(|error| match error {
                 LogError::NotReplicated { .. } => OpenError::NotClustered,
-                fault => fault.into(),
+                error => error.into(),
             })?;
             files.truncate(stream, log.last_index());
             return Ok(true);

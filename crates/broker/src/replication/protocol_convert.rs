@@ -70,8 +70,8 @@ impl WireCause {
 }
 
 impl WireError {
-    pub(super) fn of(fault: QueueError) -> Self {
-        match fault {
+    pub(super) fn of(error: QueueError) -> Self {
+        match error {
             QueueError::ExclusiveUse => Self::ExclusiveUse,
             QueueError::SingleActiveConsumerGet => Self::SingleActiveConsumerGet,
             QueueError::TooManyConsumers => Self::TooManyConsumers,

@@ -234,8 +234,8 @@ fn apply_previous_leader_commands(replication: &Replication, payload: &[u8]) {
                 delivery_state: counted,
             } => {
                 if let Some(queue) = replication.queue(QueueId(queue)) {
-                    replication.with_queue(&queue, |after| {
-                        queue.restore_returned(replication, EntryId(entry), counted, after)
+                    replication.with_queue(&queue, |deferred| {
+                        queue.restore_returned(replication, EntryId(entry), counted, deferred)
                     });
                 }
             }
@@ -254,6 +254,6 @@ pub(crate) fn decode_rejected(answer: &Bytes) -> Vec<usize> {
 }
 
 pub(crate) fn encode_rejected(places: &[usize]) -> Bytes {
-    let octets = places.iter().map(|place| (*place as u32).to_le_bytes());
-    octets.flatten().collect::<Vec<u8>>().into()
+    let bytes = places.iter().map(|place| (*place as u32).to_le_bytes());
+    bytes.flatten().collect::<Vec<u8>>().into()
 }

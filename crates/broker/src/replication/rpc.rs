@@ -102,8 +102,8 @@ impl Replication {
         queue: QueueId,
         call: Call,
     ) -> Option<CallResponse> {
-        let patience = Duration::from_millis(REMOTE_CALL_MS_MAX);
-        self.call_with_timeout(to, queue, call, patience).await
+        let timeout = Duration::from_millis(REMOTE_CALL_MS_MAX);
+        self.call_with_timeout(to, queue, call, timeout).await
     }
 
     pub(super) async fn call_with_timeout(
@@ -111,7 +111,7 @@ impl Replication {
         to: NodeId,
         queue: QueueId,
         call: Call,
-        patience: Duration,
+        time_limit: Duration,
     ) -> Option<CallResponse> {
         let calls = &self.pending_calls;
         let call = match call {
@@ -136,7 +136,10 @@ impl Replication {
             },
         );
         let answer = match asked {
-            true => timeout(patience, answered).await.ok().and_then(Result::ok),
+            true => timeout(time_limit, answered)
+                .await
+                .ok()
+                .and_then(Result::ok),
             false => None,
         };
         calls.waiting.lock().remove(&number);
@@ -162,8 +165,8 @@ impl Replication {
                 Leader::Local => return Ok(None),
                 Leader::Remote(node) => match self.call(node, queue.id, call.clone()).await {
                     Some(CallResponse::Error(WireError::Unavailable)) | None => {}
-                    Some(CallResponse::Error(fault)) => {
-                        return Err(CallError::Queue(fault.queue_error()));
+                    Some(CallResponse::Error(error)) => {
+                        return Err(CallError::Queue(error.queue_error()));
                     }
                     Some(answer) => return Ok(Some((node, answer))),
                 },

@@ -45,7 +45,7 @@ impl TrimSchedule {
         is_alarmed: bool,
     ) -> bool {
         let unexplained_bytes = used_bytes.saturating_sub(explained_bytes);
-        let patience = match is_alarmed {
+        let timeout = match is_alarmed {
             _ if unexplained_bytes >= self.last_unexplained_bytes + TRIM_BYTES_MIN => {
                 INTERVAL_GROWING
             }
@@ -54,7 +54,7 @@ impl TrimSchedule {
         };
         let waits = self
             .last_at
-            .is_some_and(|last| now.since(last).0 < patience.0);
+            .is_some_and(|last| now.since(last).0 < timeout.0);
         if waits || unexplained_bytes < TRIM_BYTES_MIN {
             return false;
         }

@@ -93,11 +93,11 @@ pub struct Channel {
 }
 
 impl Channel {
-    pub(crate) fn new(node: Node, holder: Arc<ChannelState>) -> Self {
-        let access = ChannelAccess::new(&holder.connection.options);
+    pub(crate) fn new(node: Node, channel: Arc<ChannelState>) -> Self {
+        let access = ChannelAccess::new(&channel.connection.options);
         Self {
             node,
-            state: holder,
+            state: channel,
             mode: ChannelMode::Plain,
             access,
             routes: RouteCache::default(),
@@ -146,8 +146,8 @@ impl Channel {
     /// Returns whether at least half of the prefetch window is free, or there is no prefetch limit.
     fn has_prefetch_headroom(&self) -> bool {
         let prefetch = usize::from(self.state.facts.prefetch.load(Ordering::Relaxed));
-        let in_hand = self.state.deliveries.lock().unacked.len();
-        prefetch == 0 || in_hand <= prefetch / 2
+        let unacked = self.state.deliveries.lock().unacked.len();
+        prefetch == 0 || unacked <= prefetch / 2
     }
 
     /// Executes the work that this turn's methods have collected. Call it after all frames of one
@@ -224,12 +224,12 @@ impl Channel {
     /// assumes that its acks have taken effect, so the next leader must know of them even if this
     /// node dies a moment later.
     async fn wait_for_settlements(&mut self) {
-        let (node, holder) = (&self.node, &self.state);
+        let (node, channel) = (&self.node, &self.state);
         if self.has_settled_locally {
             node.groups
-                .channel_barrier(LOCAL_GROUP, &node.write_backlog, holder);
+                .channel_barrier(LOCAL_GROUP, &node.write_backlog, channel);
             // The timeout keeps a full disk from blocking the close.
-            let _ = timeout(SETTLE_LOG_WAIT_MAX, holder.connection.wait_all_completed()).await;
+            let _ = timeout(SETTLE_LOG_WAIT_MAX, channel.connection.wait_all_completed()).await;
         }
         node.wait_for_settlements(&self.last_settles).await;
     }
@@ -247,7 +247,7 @@ impl Channel {
         self.state.close_confirms();
         let ended = {
             let mut channels = session.channels.lock();
-            let place = channels.binary_search_by_key(&self.state.id, |holder| holder.id);
+            let place = channels.binary_search_by_key(&self.state.id, |channel| channel.id);
             place.map(|place| channels.remove(place)).is_ok()
         };
         if ended {

@@ -47,7 +47,7 @@ impl ControlExchange {
     pub(crate) fn publish(
         self,
         node: &Node,
-        holder: &Arc<ChannelState>,
+        channel_state: &Arc<ChannelState>,
         publish: &Publish<'_>,
     ) -> Result<bool, Refusal> {
         let fault = |why: &str| Refusal::DoorMessage {
@@ -66,13 +66,13 @@ impl ControlExchange {
         };
         let tag = number(TAG_HEADER)?
             .ok_or_else(|| fault(&format!("header '{TAG_HEADER}' is missing")))?;
-        let channel = number(CHANNEL_HEADER)?.unwrap_or(holder.number.into());
+        let channel = number(CHANNEL_HEADER)?.unwrap_or(channel_state.number.into());
         let reason = match self {
             ControlExchange::Deadline => "",
             ControlExchange::Reason => std::str::from_utf8(publish.body)
                 .map_err(|_| fault("the body is not valid UTF-8"))?,
         };
-        let channels = holder.connection.channels.lock();
+        let channels = channel_state.connection.channels.lock();
         let named = channels.iter().find(|of| u64::from(of.number) == channel);
         let named = named.cloned();
         drop(channels);

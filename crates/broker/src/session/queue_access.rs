@@ -21,14 +21,14 @@ impl Node {
     pub(super) async fn attach(
         &self,
         queue: &Arc<Queue>,
-        holder: &Arc<ChannelState>,
+        channel: &Arc<ChannelState>,
         consumer: Consumer,
-        after: &mut Deferred,
+        deferred: &mut Deferred,
     ) -> Result<(), CallError> {
         match &self.replication {
-            Some(replication) => replication.attach(queue, holder, consumer, after).await,
+            Some(replication) => replication.attach(queue, channel, consumer, deferred).await,
             None => queue
-                .add_consumer(self, holder, consumer, after)
+                .add_consumer(self, channel, consumer, deferred)
                 .map_err(CallError::Queue),
         }
     }
@@ -68,11 +68,11 @@ impl Node {
     pub(super) async fn get_remote(
         &self,
         queue: &Queue,
-        holder: &Arc<ChannelState>,
+        channel: &Arc<ChannelState>,
         no_ack: bool,
     ) -> Result<Option<Option<RemoteFetched>>, CallError> {
         match &self.replication {
-            Some(replication) => replication.get_remote(queue, holder, no_ack).await,
+            Some(replication) => replication.get_remote(queue, channel, no_ack).await,
             None => Ok(None),
         }
     }
@@ -89,7 +89,7 @@ impl Node {
     pub(super) fn settle_deliveries(
         &self,
         queue: &Arc<Queue>,
-        holder: ChannelId,
+        channel: ChannelId,
         entries: &[EntryId],
         how: Settlement,
         last: &mut LastSettlements,
@@ -101,12 +101,12 @@ impl Node {
             last.record(sending);
         }
         offload::in_place(entries.len() as u64, || {
-            let mut after = Deferred::default();
-            let is_sent = self.settle(queue, holder, entries, how, &mut after);
+            let mut deferred = Deferred::default();
+            let is_sent = self.settle(queue, channel, entries, how, &mut deferred);
             if let Some(replication) = replication {
                 replication.mark_settlement_sent(sending.filter(|_| is_sent));
             }
-            self.run_deferred(queue, after);
+            self.run_deferred(queue, deferred);
         });
     }
 
@@ -122,16 +122,16 @@ impl Node {
     pub(super) fn extend_timeout(
         &self,
         queue: &Arc<Queue>,
-        holder: ChannelId,
+        channel: ChannelId,
         entry: EntryId,
     ) -> bool {
         match &self.replication {
             Some(replication) if self.is_remote(queue) => {
-                replication.extend_timeout_remote(queue, holder, entry);
+                replication.extend_timeout_remote(queue, channel, entry);
                 true
             }
-            _ => self.with_queue(queue, |after| {
-                queue.extend_timeout(self, holder, entry, after)
+            _ => self.with_queue(queue, |deferred| {
+                queue.extend_timeout(self, channel, entry, deferred)
             }),
         }
     }
@@ -140,15 +140,15 @@ impl Node {
     pub(super) fn set_application_reason(
         &self,
         queue: &Queue,
-        holder: ChannelId,
+        channel: ChannelId,
         entry: EntryId,
         reason: &str,
     ) -> bool {
         match &self.replication {
             Some(replication) if self.is_remote(queue) => {
-                replication.set_reason_remote(queue, holder, entry, reason)
+                replication.set_reason_remote(queue, channel, entry, reason)
             }
-            _ => queue.set_application_reason(holder, entry, reason),
+            _ => queue.set_application_reason(channel, entry, reason),
         }
     }
 

@@ -274,14 +274,14 @@ impl NodeTraffic {
     }
 
     /// Counts a closed connection, and keeps its socket traffic in the totals.
-    pub(crate) fn connection_closed(&self, octets: SocketCounts) {
+    pub(crate) fn connection_closed(&self, bytes: SocketCounts) {
         count(&self.connections_closed);
 
         let add = |counter: &AtomicU64, count| counter.fetch_add(count, Ordering::Relaxed);
-        add(&self.socket_counts.received, octets.received);
-        add(&self.socket_counts.reads, octets.reads);
-        add(&self.socket_counts.sent, octets.sent);
-        add(&self.socket_counts.writes, octets.writes);
+        add(&self.socket_counts.received, bytes.received);
+        add(&self.socket_counts.reads, bytes.reads);
+        add(&self.socket_counts.sent, bytes.sent);
+        add(&self.socket_counts.writes, bytes.writes);
     }
 
     /// Returns the socket traffic of closed connections.

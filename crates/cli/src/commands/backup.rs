@@ -24,13 +24,13 @@ pub(crate) struct Backup {
 }
 
 impl Backup {
-    pub(crate) fn run(&self, shell: &CommandContext) -> Result<()> {
+    pub(crate) fn run(&self, context: &CommandContext) -> Result<()> {
         if self.file == Path::new("-") {
             if io::stdout().is_terminal() {
                 let failure = Failure::usage("a backup cannot be written to a terminal");
                 return Err(failure.next_step("sluicectl backup FILE"));
             }
-            return self.download(shell, &mut io::stdout().lock()).map(|_| ());
+            return self.download(context, &mut io::stdout().lock()).map(|_| ());
         }
         if self.file.exists() {
             let failure = Failure::usage(format!("{} already exists", self.file.display()));
@@ -48,7 +48,7 @@ impl Backup {
             .mode(0o600)
             .open(&partial);
         let mut file = file.map_err(|error| self.cannot_write(&error))?;
-        let saved = self.download(shell, &mut file).and_then(|bytes| {
+        let saved = self.download(context, &mut file).and_then(|bytes| {
             let published = publish(&file, Path::new(&partial), &self.file);
             published.map_err(|error| self.cannot_write(&error))?;
             Ok(bytes)
@@ -56,14 +56,14 @@ impl Backup {
         // Ignore a failed cleanup, so that the original error is reported.
         let bytes = saved.inspect_err(|_| drop(fs::remove_file(&partial)))?;
         let (size, path) = (HumanBytes(bytes), self.file.display());
-        shell.print_status(format!("saved a backup of {size} to {path}"));
+        context.print_status(format!("saved a backup of {size} to {path}"));
         Ok(())
     }
 
-    fn download(&self, shell: &CommandContext, output: &mut dyn Write) -> Result<u64> {
+    fn download(&self, context: &CommandContext, output: &mut dyn Write) -> Result<u64> {
         let path = format!("/api/backup?skip_unreachable={}", self.skip_unreachable);
-        let (total_bytes, mut archive) = shell.streaming_client()?.download(&path)?;
-        let bar = progress::bytes(total_bytes, "backup", shell.quiet());
+        let (total_bytes, mut archive) = context.streaming_client()?.download(&path)?;
+        let bar = progress::bytes(total_bytes, "backup", context.quiet());
         let mut buffer = vec![0; 1 << 20];
         while bar.position() < total_bytes {
             let read = match archive.read(&mut buffer) {

@@ -52,13 +52,13 @@ impl Bind {
             .unwrap_or_default()
     }
 
-    fn path(&self, shell: &CommandContext) -> String {
+    fn path(&self, context: &CommandContext) -> String {
         let (kind, destination) = match self.to {
             DestinationType::Queue => ("q", self.destination()),
             DestinationType::Exchange => ("e", exchange_in_path(self.destination())),
         };
         let source = exchange_in_path(self.source());
-        api_path(["bindings", shell.vhost(), "e", source, kind, destination])
+        api_path(["bindings", context.vhost(), "e", source, kind, destination])
     }
 
     fn describe(&self) -> String {
@@ -70,22 +70,22 @@ impl Bind {
         )
     }
 
-    pub(crate) fn bind(&self, shell: &CommandContext) -> Result<()> {
+    pub(crate) fn bind(&self, context: &CommandContext) -> Result<()> {
         let body = json!({"routing_key": self.key, "arguments": self.arguments.object()?});
-        shell
+        context
             .client()?
-            .post(&self.path(shell), &body)
+            .post(&self.path(context), &body)
             .map_err(|error| {
                 Failure::from(error).while_doing(&format!("create {}", self.describe()))
             })?;
-        shell.print_status(format!("{}: created", self.describe()));
+        context.print_status(format!("{}: created", self.describe()));
         Ok(())
     }
 
-    pub(crate) fn unbind(&self, shell: &CommandContext) -> Result<()> {
+    pub(crate) fn unbind(&self, context: &CommandContext) -> Result<()> {
         let wanted = self.arguments.object()?;
-        let client = shell.client()?;
-        let between = client.get(&self.path(shell))?;
+        let client = context.client()?;
+        let between = client.get(&self.path(context))?;
         let rows = between.as_array().map(Vec::as_slice).unwrap_or_default();
         let Some(found) = rows.iter().find(|row| self.matches_row(row, &wanted)) else {
             return Err(
@@ -94,9 +94,9 @@ impl Bind {
             );
         };
         let key = found["properties_key"].as_str().unwrap_or("~");
-        let path = format!("{}/{}", self.path(shell), management_api::encoded(key));
+        let path = format!("{}/{}", self.path(context), management_api::encoded(key));
         client.delete(&path)?;
-        shell.print_status(format!("{}: removed", self.describe()));
+        context.print_status(format!("{}: removed", self.describe()));
         Ok(())
     }
 

@@ -46,8 +46,8 @@ pub(crate) struct CloseReason {
 
 /// Returns a client that sends `reason` with its close requests. Without a reason, the broker uses
 /// its default text.
-pub(crate) fn client(shell: &CommandContext, reason: Option<&str>) -> Result<Client> {
-    let client = shell.client()?.clone();
+pub(crate) fn client(context: &CommandContext, reason: Option<&str>) -> Result<Client> {
+    let client = context.client()?.clone();
     Ok(match reason {
         None | Some("") => client,
         Some(reason) => client.with_reason(reason),
@@ -55,30 +55,30 @@ pub(crate) fn client(shell: &CommandContext, reason: Option<&str>) -> Result<Cli
 }
 
 impl Close {
-    pub(crate) fn run(&self, shell: &CommandContext) -> Result<()> {
+    pub(crate) fn run(&self, context: &CommandContext) -> Result<()> {
         match self {
             Self::Connection { name, why } => {
-                client(shell, why.reason.as_deref())?
+                client(context, why.reason.as_deref())?
                     .delete(&api_path(["connections", name]))
                     .map_err(|error| {
                         Failure::from(error)
                             .while_doing(&format!("close connection '{name}'"))
                             .next_step("sluicectl list connections")
                     })?;
-                shell.print_status(format!("connection '{name}': closed"));
+                context.print_status(format!("connection '{name}': closed"));
             }
             Self::User { user, why } => {
-                let client = client(shell, why.reason.as_deref())?;
+                let client = client(context, why.reason.as_deref())?;
                 client.delete(&api_path(["connections", "username", user]))?;
-                shell.print_status(format!("connections of user '{user}': closed"));
+                context.print_status(format!("connections of user '{user}': closed"));
             }
             Self::All { why } => {
                 let selection = ConnectionSelection {
-                    vhost: shell.explicit_vhost(),
+                    vhost: context.explicit_vhost(),
                     ..ConnectionSelection::default()
                 };
-                let closed = close_selected(shell, &selection, why.reason.as_deref())?;
-                shell.print_status(format!("{} closed", count_of(closed, "connections")));
+                let closed = close_selected(context, &selection, why.reason.as_deref())?;
+                context.print_status(format!("{} closed", count_of(closed, "connections")));
             }
         }
         Ok(())
@@ -98,11 +98,11 @@ pub(crate) struct ConnectionSelection<'a> {
 
 /// Closes the selected connections and returns their number.
 pub(crate) fn close_selected(
-    shell: &CommandContext,
+    context: &CommandContext,
     selection: &ConnectionSelection<'_>,
     reason: Option<&str>,
 ) -> Result<u64> {
-    let client = client(shell, reason)?;
+    let client = client(context, reason)?;
     let list = match selection.vhost {
         Some(vhost) => api_path(["vhosts", vhost, "connections"]),
         None => "/api/connections".to_owned(),
@@ -115,7 +115,7 @@ pub(crate) fn close_selected(
         .filter_map(|row| row["name"].as_str())
         .take(selection.limit.unwrap_or(usize::MAX))
         .collect();
-    let bar = progress::bar(names.len() as u64, "closed", shell.quiet());
+    let bar = progress::bar(names.len() as u64, "closed", context.quiet());
     let mut closed = 0;
     for name in names {
         if closed > 0 {

@@ -38,12 +38,12 @@ const COLUMNS: [(&str, &str); 7] = [
 ];
 
 impl Cluster {
-    pub(crate) fn run(&self, shell: &CommandContext) -> Result<()> {
+    pub(crate) fn run(&self, context: &CommandContext) -> Result<()> {
         match self {
             Self::Nodes => {
-                let nodes = shell.client()?.get("/api/cluster/nodes")?;
+                let nodes = context.client()?.get("/api/cluster/nodes")?;
                 let nodes = nodes.as_array().cloned().unwrap_or_default();
-                shell.print_rows(&nodes, &COLUMNS, "name")
+                context.print_rows(&nodes, &COLUMNS, "name")
             }
             Self::Join { node } => {
                 let Some((number, address)) = node.split_once('@') else {
@@ -52,13 +52,13 @@ impl Cluster {
                         .next_step("sluicectl cluster join 4@10.0.0.4:25672"));
                 };
                 let path = api_path(["cluster", "nodes", number]);
-                shell.client()?.put(&path, &json!({"address": address}))?;
-                shell.print_status(format!("node {number}: allowed to join at {address}"));
+                context.client()?.put(&path, &json!({"address": address}))?;
+                context.print_status(format!("node {number}: allowed to join at {address}"));
                 Ok(())
             }
             Self::Forget { node } => {
-                forget(shell, node)?;
-                shell.print_status(format!("node {node}: removed from the cluster"));
+                forget(context, node)?;
+                context.print_status(format!("node {node}: removed from the cluster"));
                 Ok(())
             }
         }
@@ -66,8 +66,8 @@ impl Cluster {
 }
 
 /// Removes a node, given by number or name, from the cluster.
-pub(crate) fn forget(shell: &CommandContext, node: &str) -> Result<()> {
-    let forgotten = shell
+pub(crate) fn forget(context: &CommandContext, node: &str) -> Result<()> {
+    let forgotten = context
         .client()?
         .delete(&api_path(["cluster", "nodes", node]));
     forgotten.map(|_| ()).map_err(|error| {

@@ -414,13 +414,13 @@ fn user_body(secret: Option<&str>, password_hash: Option<&str>, tags: &[String])
 }
 
 impl Declare {
-    pub(crate) fn run(&self, shell: &CommandContext) -> Result<()> {
-        let vhost = shell.vhost();
+    pub(crate) fn run(&self, context: &CommandContext) -> Result<()> {
+        let vhost = context.vhost();
         let (what, path, body) = match self.what.request(vhost)? {
-            Declaration::Bind(bind) => return bind.bind(shell),
+            Declaration::Bind(bind) => return bind.bind(context),
             Declaration::Put { what, path, body } => (what, path, body),
         };
-        put(shell, &what, &path, &body)?;
+        put(context, &what, &path, &body)?;
         if let DeclareTarget::Parameter {
             component, name, ..
         } = &self.what
@@ -431,13 +431,13 @@ impl Declare {
     }
 }
 
-fn put(shell: &CommandContext, what: &str, path: &str, body: &Value) -> Result<()> {
-    let created = shell
+fn put(context: &CommandContext, what: &str, path: &str, body: &Value) -> Result<()> {
+    let created = context
         .client()?
         .put(path, body)
         .map_err(|error| Failure::from(error).while_doing(&format!("declare {what}")))?;
     let word = if created { "created" } else { "up to date" };
-    shell.print_status(format!("{what}: {word}"));
+    context.print_status(format!("{what}: {word}"));
     Ok(())
 }
 

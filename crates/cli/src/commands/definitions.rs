@@ -40,15 +40,15 @@ pub(crate) enum Definitions {
 }
 
 impl Definitions {
-    pub(crate) fn run(&self, shell: &CommandContext) -> Result<()> {
+    pub(crate) fn run(&self, context: &CommandContext) -> Result<()> {
         match self {
-            Self::Export { file } => export(shell, file),
+            Self::Export { file } => export(context, file),
             Self::Import {
                 file,
                 dry_run: true,
-            } => diff(shell, file).map(|_| ()),
-            Self::Import { file, .. } => import(shell, file),
-            Self::Diff { file } => match diff(shell, file)? {
+            } => diff(context, file).map(|_| ()),
+            Self::Import { file, .. } => import(context, file),
+            Self::Diff { file } => match diff(context, file)? {
                 0 => Ok(()),
                 differences => Err(Failure::new(
                     EX_DATAERR,
@@ -60,18 +60,18 @@ impl Definitions {
     }
 }
 
-fn path(shell: &CommandContext) -> String {
-    match shell.explicit_vhost() {
+fn path(context: &CommandContext) -> String {
+    match context.explicit_vhost() {
         Some(vhost) => api_path(["definitions", vhost]),
         None => api_path(["definitions"]),
     }
 }
 
-pub(crate) fn export(shell: &CommandContext, file: &str) -> Result<()> {
-    let definitions = shell.client()?.get(&path(shell))?;
+pub(crate) fn export(context: &CommandContext, file: &str) -> Result<()> {
+    let definitions = context.client()?.get(&path(context))?;
     let is_yaml = file.ends_with(".yaml")
         || file.ends_with(".yml")
-        || (file == "-" && shell.format() == Format::Yaml);
+        || (file == "-" && context.format() == Format::Yaml);
     let format = if is_yaml { Format::Yaml } else { Format::Json };
     let text = crate::output::object(&definitions, format)?;
     if file == "-" {
@@ -81,18 +81,18 @@ pub(crate) fn export(shell: &CommandContext, file: &str) -> Result<()> {
     fs::write(file, text).map_err(|error| {
         Failure::new(EX_DATAERR, format!("cannot write {file}")).why(error.to_string())
     })?;
-    shell.print_status(format!("{file}: {}", summarize_counts(&definitions)));
+    context.print_status(format!("{file}: {}", summarize_counts(&definitions)));
     Ok(())
 }
 
-pub(crate) fn import(shell: &CommandContext, file: &str) -> Result<()> {
+pub(crate) fn import(context: &CommandContext, file: &str) -> Result<()> {
     let definitions = read(file)?;
     let sign = progress::spinner(
         &format!("importing {}", summarize_counts(&definitions)),
-        shell.quiet(),
+        context.quiet(),
     );
-    let path = format!("{}?report=true", path(shell));
-    let imported = shell.client()?.post(&path, &definitions);
+    let path = format!("{}?report=true", path(context));
+    let imported = context.client()?.post(&path, &definitions);
     sign.finish_and_clear();
     let answer = imported.map_err(|error| {
         Failure::from(error)
@@ -101,22 +101,22 @@ pub(crate) fn import(shell: &CommandContext, file: &str) -> Result<()> {
     })?;
     // RabbitMQ and earlier releases send no report.
     if answer.is_null() {
-        shell.print_status(format!(
+        context.print_status(format!(
             "sent {}; the broker did not report what it imported",
             summarize_counts(&definitions)
         ));
         return Ok(());
     }
-    match shell.format() {
-        Format::Json | Format::Yaml => shell.print_object(&answer)?,
-        _ => print_report(shell, &serde_json::from_value::<ImportReport>(answer)?),
+    match context.format() {
+        Format::Json | Format::Yaml => context.print_object(&answer)?,
+        _ => print_report(context, &serde_json::from_value::<ImportReport>(answer)?),
     }
     Ok(())
 }
 
 /// Prints an import report. Skipped objects and warnings are printed even with `--quiet`.
-fn print_report(shell: &CommandContext, report: &ImportReport) {
-    if !shell.quiet() {
+fn print_report(context: &CommandContext, report: &ImportReport) {
+    if !context.quiet() {
         for (verb, items) in [("created", &report.created), ("changed", &report.changed)] {
             for item in items {
                 print_line(&format!("{verb} {}", describe(item)));
@@ -128,7 +128,7 @@ fn print_report(shell: &CommandContext, report: &ImportReport) {
             print_error(&format!("{label} {}", describe(item)));
         }
     }
-    shell.print_status(format!(
+    context.print_status(format!(
         "imported: {} created, {} changed, {} unchanged, {} skipped",
         report.created.len(),
         report.changed.len(),
@@ -152,15 +152,15 @@ fn read(file: &str) -> Result<Value> {
     let cannot = |error: std::io::Error| {
         Failure::new(EX_DATAERR, format!("cannot read {file}")).why(error.to_string())
     };
-    let octets = match file {
+    let bytes = match file {
         "-" => {
-            let mut octets = Vec::new();
-            std::io::stdin().read_to_end(&mut octets).map_err(cannot)?;
-            octets
+            let mut bytes = Vec::new();
+            std::io::stdin().read_to_end(&mut bytes).map_err(cannot)?;
+            bytes
         }
         file => fs::read(file).map_err(cannot)?,
     };
-    let text = settings::decode_text(octets)
+    let text = settings::decode_text(bytes)
         .map_err(|why| Failure::new(EX_DATAERR, format!("cannot read {file}")).why(why))?;
     // JSON is also valid YAML, but the JSON parser is faster and its errors refer to JSON.
     let is_json = text.trim_start().starts_with('{');
@@ -219,15 +219,15 @@ fn summarize_counts(definitions: &Value) -> String {
 }
 
 /// Prints the differences between the broker and the file, and returns their number.
-fn diff(shell: &CommandContext, file: &str) -> Result<usize> {
+fn diff(context: &CommandContext, file: &str) -> Result<usize> {
     let theirs = read(file)?;
-    let ours = shell.client()?.get(&path(shell))?;
+    let ours = context.client()?.get(&path(context))?;
     let differences = differences(&ours, &theirs);
-    match shell.format() {
+    match context.format() {
         Format::Table => print(&differences.iter().map(Difference::line).collect::<String>()),
         _ => {
             let rows: Vec<Value> = differences.iter().map(Difference::json).collect();
-            shell.print_rows(
+            context.print_rows(
                 &rows,
                 &[("CHANGE", "change"), ("LIST", "list"), ("ITEM", "item")],
                 "item",
@@ -235,7 +235,7 @@ fn diff(shell: &CommandContext, file: &str) -> Result<usize> {
         }
     }
     if differences.is_empty() {
-        shell.print_status("no differences");
+        context.print_status("no differences");
     }
     Ok(differences.len())
 }

@@ -113,10 +113,10 @@ struct NamedObject {
 }
 
 impl Delete {
-    pub(crate) fn run(&self, shell: &CommandContext) -> Result<()> {
-        let vhost = shell.vhost();
+    pub(crate) fn run(&self, context: &CommandContext) -> Result<()> {
+        let vhost = context.vhost();
         let (what, path, if_there) = match &self.what {
-            DeleteTarget::Binding(bind) => return bind.unbind(shell),
+            DeleteTarget::Binding(bind) => return bind.unbind(context),
             DeleteTarget::Queue {
                 named,
                 if_empty,
@@ -178,7 +178,7 @@ impl Delete {
                 (format!("limit '{name}' of user '{user}'"), path, false)
             }
         };
-        remove(shell, &what, &path, if_there)
+        remove(context, &what, &path, if_there)
     }
 }
 
@@ -190,11 +190,11 @@ impl NamedObject {
     }
 }
 
-fn remove(shell: &CommandContext, what: &str, path: &str, if_there: bool) -> Result<()> {
-    match shell.client()?.delete(path) {
-        Ok(()) => shell.print_status(format!("{what}: deleted")),
+fn remove(context: &CommandContext, what: &str, path: &str, if_there: bool) -> Result<()> {
+    match context.client()?.delete(path) {
+        Ok(()) => context.print_status(format!("{what}: deleted")),
         Err(error) if if_there && is_not_found(&error) => {
-            shell.print_status(format!("{what}: does not exist"))
+            context.print_status(format!("{what}: does not exist"))
         }
         Err(error) => return Err(Failure::from(error).while_doing(&format!("delete {what}"))),
     }

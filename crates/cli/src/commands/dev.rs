@@ -70,8 +70,8 @@ enum NodeEvent {
 
 impl DevCluster {
     fn run(&self) -> Result<()> {
-        let folder = match &self.data_dir {
-            Some(folder) => folder.clone(),
+        let dir = match &self.data_dir {
+            Some(dir) => dir.clone(),
             None => std::env::temp_dir().join(format!("sluicemq-cluster-{}", std::process::id())),
         };
         let addresses = free_addresses(self.nodes)?;
@@ -87,7 +87,7 @@ impl DevCluster {
         let (output, written) = io::pipe().map_err(no_pipe)?;
         let mut children = Vec::new();
         for (number, address) in (1..).zip(&addresses) {
-            let mut command = self.command(number, &folder.join(format!("node{number}")));
+            let mut command = self.command(number, &dir.join(format!("node{number}")));
             command
                 .arg("--set")
                 .arg(format!("listeners.cluster={address}"));
@@ -107,7 +107,7 @@ impl DevCluster {
         }
         drop(written);
         let ids: Vec<u32> = children.iter().map(|(_, child)| child.id()).collect();
-        let temporary = self.data_dir.is_none().then_some(folder.as_path());
+        let temporary = self.data_dir.is_none().then_some(dir.as_path());
         // Keep the handle until the end. The watchdog acts when its standard input closes, which
         // happens on `wait` or when this process exits.
         let mut watch = spawn_watchdog(&ids, output, temporary)?;
@@ -183,10 +183,10 @@ fn free_addresses(count: u16) -> Result<Vec<String>> {
 /// Starts the watchdog in its own process group, so that Ctrl-C does not kill it. `output` is the
 /// pipe that the processes write to. Its end-of-file shows that they have exited, even if no
 /// process reaps them.
-fn spawn_watchdog(processes: &[u32], output: PipeReader, folder: Option<&Path>) -> Result<Child> {
+fn spawn_watchdog(processes: &[u32], output: PipeReader, dir: Option<&Path>) -> Result<Child> {
     Command::new("sh")
         .args(["-c", WATCHDOG_SCRIPT, "watch"])
-        .arg(folder.unwrap_or(Path::new("")))
+        .arg(dir.unwrap_or(Path::new("")))
         .args(processes.iter().map(ToString::to_string))
         .stdin(Stdio::piped())
         .stdout(output)

@@ -26,20 +26,20 @@ pub(crate) struct Disk {
 }
 
 impl Disk {
-    pub(crate) fn run(&self, shell: &CommandContext) -> Result<()> {
-        watch(refresh_interval(self.watch), || self.show(shell))
+    pub(crate) fn run(&self, context: &CommandContext) -> Result<()> {
+        watch(refresh_interval(self.watch), || self.show(context))
     }
 
-    fn show(&self, shell: &CommandContext) -> Result<()> {
-        let client = shell.client()?;
+    fn show(&self, context: &CommandContext) -> Result<()> {
+        let client = context.client()?;
         let Some(queue) = &self.queue else {
             let disk = client.get("/api/disk")?;
-            return shell.print_result(&disk, || self.format_node(&disk));
+            return context.print_result(&disk, || self.format_node(&disk));
         };
-        let vhost = encoded(shell.vhost());
+        let vhost = encoded(context.vhost());
         let disk = client.get(&format!("/api/queues/{vhost}/{}/disk", encoded(queue)))?;
         let alone = std::slice::from_ref(&disk);
-        shell.print_result(&disk, || self.format_queues(alone))
+        context.print_result(&disk, || self.format_queues(alone))
     }
 
     fn format_node(&self, disk: &Value) -> String {

@@ -49,8 +49,8 @@ const SKIPPED_STREAMS: &str = "skipped_streams";
 const LOW_FRACTION: f64 = 0.2;
 
 impl Doctor {
-    pub(crate) fn run(&self, shell: &CommandContext) -> Result<()> {
-        let client = shell.client()?;
+    pub(crate) fn run(&self, context: &CommandContext) -> Result<()> {
+        let client = context.client()?;
         let get = |path: &str| client.get(path).unwrap_or_default();
         let queues = format!(
             "/api/queues?page=1&page_size={QUEUES_CHECKED_MAX}&sort=messages_ready&sort_reverse=true"
@@ -68,12 +68,12 @@ impl Doctor {
         };
         let mut risks = seen.risks();
         risks.sort_by_key(|risk| risk.severity);
-        match shell.format() {
+        match context.format() {
             Format::Table => print(&text(&risks)),
             _ => {
                 let rows: Vec<Value> = risks.iter().map(Risk::json).collect();
                 let usual = [("GRADE", "grade"), ("RISK", "risk"), ("NEXT", "next")];
-                shell.print_rows(&rows, &usual, "risk")?;
+                context.print_rows(&rows, &usual, "risk")?;
             }
         }
         Ok(())

@@ -21,8 +21,8 @@ pub(crate) struct Events {
 }
 
 impl Events {
-    pub(crate) fn run(&self, shell: &CommandContext) -> Result<()> {
-        let client = shell.streaming_client()?;
+    pub(crate) fn run(&self, context: &CommandContext) -> Result<()> {
+        let client = context.streaming_client()?;
         let path = match &self.kind {
             None => "/api/events".to_owned(),
             Some(kind) => format!("/api/events?type={}", encoded(kind)),
@@ -39,7 +39,7 @@ impl Events {
             let Some(data) = line.strip_prefix("data:") else {
                 continue;
             };
-            show(shell, &serde_json::from_str(data.trim())?)?;
+            show(context, &serde_json::from_str(data.trim())?)?;
             seen += 1;
             if self.count == Some(seen) {
                 break;
@@ -49,12 +49,12 @@ impl Events {
     }
 }
 
-fn show(shell: &CommandContext, event: &Value) -> Result<()> {
-    if shell.format() == Format::Json {
+fn show(context: &CommandContext, event: &Value) -> Result<()> {
+    if context.format() == Format::Json {
         print(&format!("{event}\n"));
         return Ok(());
     }
-    shell.print_result(event, || {
+    context.print_result(event, || {
         let field = |key: &str| cell(event.get(key));
         format!(
             "{}  {:<24} {}\n",

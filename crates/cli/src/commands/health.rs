@@ -19,14 +19,16 @@ pub(crate) struct HealthCheck {
 }
 
 impl HealthCheck {
-    pub(crate) fn run(&self, shell: &CommandContext) -> Result<()> {
+    pub(crate) fn run(&self, context: &CommandContext) -> Result<()> {
         let check = self.check.replace('_', "-");
         let answer = match check.as_str() {
-            "live" | "ready" => probe(&shell.health_client()?, &check),
-            _ => shell.client()?.get(&format!("/api/health/checks/{check}")),
+            "live" | "ready" => probe(&context.health_client()?, &check),
+            _ => context
+                .client()?
+                .get(&format!("/api/health/checks/{check}")),
         };
         match answer {
-            Ok(ok) => shell.print_result(&ok, || format!("{check}: ok\n")),
+            Ok(ok) => context.print_result(&ok, || format!("{check}: ok\n")),
             Err(ClientError::Refused {
                 status: 503,
                 reason,

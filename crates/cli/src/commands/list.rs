@@ -44,25 +44,25 @@ pub(super) fn refresh_interval(seconds: Option<f64>) -> Option<Duration> {
 }
 
 impl List {
-    pub(crate) fn run(&self, shell: &CommandContext) -> Result<()> {
+    pub(crate) fn run(&self, context: &CommandContext) -> Result<()> {
         watch(refresh_interval(self.watch), || {
-            let rows = self.fetch(shell)?;
-            shell.print_rows(&rows, self.kind.columns(), self.kind.name_field())
+            let rows = self.fetch(context)?;
+            context.print_rows(&rows, self.kind.columns(), self.kind.name_field())
         })
     }
 
-    fn fetch(&self, shell: &CommandContext) -> Result<Vec<Value>> {
-        let client = shell.client()?;
+    fn fetch(&self, context: &CommandContext) -> Result<Vec<Value>> {
+        let client = context.client()?;
         let node = match self.kind {
-            ObjectKind::AuthAttempts => node_name(shell)?,
+            ObjectKind::AuthAttempts => node_name(context)?,
             _ => String::new(),
         };
-        let path = self.kind.list_path(shell.explicit_vhost(), &node);
+        let path = self.kind.list_path(context.explicit_vhost(), &node);
         let fits_page = self
             .limit
             .map_or(self.name.is_some(), |limit| limit <= PAGE_MAX);
         let is_page = self.kind.is_paged() && fits_page;
-        let mut rows = match client.get(&self.with_query(shell, path, is_page))? {
+        let mut rows = match client.get(&self.with_query(context, path, is_page))? {
             Value::Array(rows) => rows,
             mut object => {
                 let key = if self.kind == ObjectKind::Listeners {
@@ -85,7 +85,7 @@ impl List {
         Ok(rows)
     }
 
-    fn with_query(&self, shell: &CommandContext, path: String, is_page: bool) -> String {
+    fn with_query(&self, context: &CommandContext, path: String, is_page: bool) -> String {
         let mut query = Vec::new();
         if is_page {
             let size = self.limit.unwrap_or(PAGE_MAX).clamp(1, PAGE_MAX);
@@ -102,9 +102,9 @@ impl List {
         }
         // Request only the displayed fields to keep the response small. Nested fields still arrive
         // whole, and so does JSON output without `--columns`.
-        let fields = shell.columns(self.kind.columns());
+        let fields = context.columns(self.kind.columns());
         let is_narrow =
-            shell.has_columns() || matches!(shell.format(), Format::Table | Format::Csv);
+            context.has_columns() || matches!(context.format(), Format::Table | Format::Csv);
         if self.kind == ObjectKind::Queues && is_narrow {
             let mut fields: Vec<_> = fields.into_iter().map(|column| column.field).collect();
             fields.push(self.kind.name_field().into());
@@ -140,7 +140,7 @@ pub(super) fn compile_pattern(pattern: &str) -> Result<fancy_regex::Regex> {
 }
 
 /// Returns the name of the node that serves the API requests.
-pub(crate) fn node_name(shell: &CommandContext) -> Result<String> {
-    let overview = shell.client()?.get("/api/overview")?;
+pub(crate) fn node_name(context: &CommandContext) -> Result<String> {
+    let overview = context.client()?.get("/api/overview")?;
     Ok(overview["node"].as_str().unwrap_or_default().to_owned())
 }

@@ -51,7 +51,7 @@ pub(crate) struct Publish {
 }
 
 impl Publish {
-    pub(crate) fn run(&self, shell: &CommandContext) -> Result<()> {
+    pub(crate) fn run(&self, context: &CommandContext) -> Result<()> {
         let body = json!({
             "properties": self.properties()?,
             "routing_key": self.key,
@@ -59,9 +59,9 @@ impl Publish {
             "payload_encoding": "base64",
         });
         let exchange = exchange_in_path(&self.exchange);
-        let path = api_path(["exchanges", shell.vhost(), exchange, "publish"]);
-        let client = shell.client()?;
-        let bar = crate::progress::bar(self.count, "published", shell.quiet() || self.count < 2);
+        let path = api_path(["exchanges", context.vhost(), exchange, "publish"]);
+        let client = context.client()?;
+        let bar = crate::progress::bar(self.count, "published", context.quiet() || self.count < 2);
         for _ in 0..self.count {
             let answer = client
                 .post(&path, &body)
@@ -72,7 +72,7 @@ impl Publish {
             bar.inc(1);
         }
         bar.finish_and_clear();
-        shell.print_status(format!("published {}", count_of(self.count, "messages")));
+        context.print_status(format!("published {}", count_of(self.count, "messages")));
         Ok(())
     }
 
@@ -170,11 +170,17 @@ pub(crate) struct Get {
 }
 
 impl Get {
-    pub(crate) fn run(&self, shell: &CommandContext) -> Result<()> {
+    pub(crate) fn run(&self, context: &CommandContext) -> Result<()> {
         let queue = self.queue.as_deref().or(self.queue_option.as_deref());
         let queue = queue.unwrap_or_default();
-        let got = fetch_messages(shell.client()?, shell.vhost(), queue, self.count, self.ack)?;
-        show_messages(shell, &got)
+        let got = fetch_messages(
+            context.client()?,
+            context.vhost(),
+            queue,
+            self.count,
+            self.ack,
+        )?;
+        show_messages(context, &got)
     }
 }
 
@@ -218,19 +224,19 @@ const CONSUME_BATCH: u64 = 1;
 const CONSUME_POLL_INTERVAL: std::time::Duration = std::time::Duration::from_millis(500);
 
 impl Consume {
-    pub(crate) fn run(&self, shell: &CommandContext) -> Result<()> {
+    pub(crate) fn run(&self, context: &CommandContext) -> Result<()> {
         let mut taken = 0;
         while self.count == 0 || taken < self.count {
             let got = fetch_messages(
-                shell.client()?,
-                shell.vhost(),
+                context.client()?,
+                context.vhost(),
                 &self.queue,
                 CONSUME_BATCH,
                 AckMode::Ack,
             )?;
             taken += got.len() as u64;
             if !got.is_empty() {
-                show_messages(shell, &got)?;
+                show_messages(context, &got)?;
             } else if self.until_empty {
                 break;
             } else {
@@ -268,11 +274,11 @@ pub(crate) struct Peek {
 }
 
 impl Peek {
-    pub(crate) fn run(&self, shell: &CommandContext) -> Result<()> {
+    pub(crate) fn run(&self, context: &CommandContext) -> Result<()> {
         let which = if self.unacked { "unacked" } else { "peek" };
         let mut path = format!(
             "{}?offset={}&count={}&truncate={}",
-            api_path(["queues", shell.vhost(), &self.queue, which]),
+            api_path(["queues", context.vhost(), &self.queue, which]),
             self.offset,
             self.count,
             self.truncate
@@ -283,11 +289,11 @@ impl Peek {
         for pair in &self.headers {
             path.push_str(&format!("&header={}", encoded(pair)));
         }
-        let seen = shell.client()?.get(&path).map_err(|error| {
+        let seen = context.client()?.get(&path).map_err(|error| {
             Failure::from(error).while_doing(&format!(
                 "peek at queue '{}' in vhost '{}'",
                 self.queue,
-                shell.vhost()
+                context.vhost()
             ))
         })?;
         let rows: Vec<Value> = seen.as_array().cloned().unwrap_or_default();
@@ -301,22 +307,22 @@ impl Peek {
             ("CONSUMER", "consumer_tag"),
             ("BODY", "message.payload"),
         ];
-        shell.print_rows(&rows, &usual, "entry")
+        context.print_rows(&rows, &usual, "entry")
     }
 }
 
-fn show_messages(shell: &CommandContext, messages: &[Value]) -> Result<()> {
-    if shell.format() == Format::Name {
+fn show_messages(context: &CommandContext, messages: &[Value]) -> Result<()> {
+    if context.format() == Format::Name {
         for message in messages {
             print_data(&(unescaped(message.get("payload")) + "\n"));
         }
         return Ok(());
     }
-    if shell.format() != Format::Table || shell.has_columns() {
-        return shell.print_rows(messages, &[("PAYLOAD", "payload")], "payload");
+    if context.format() != Format::Table || context.has_columns() {
+        return context.print_rows(messages, &[("PAYLOAD", "payload")], "payload");
     }
     if messages.is_empty() {
-        shell.print_status("the queue is empty");
+        context.print_status("the queue is empty");
     }
     for message in messages {
         print_data(&text(message));

@@ -49,13 +49,13 @@ pub(crate) enum Policy {
 }
 
 impl Policy {
-    pub(crate) fn run(&self, shell: &CommandContext) -> Result<()> {
+    pub(crate) fn run(&self, context: &CommandContext) -> Result<()> {
         match self {
-            Self::Check { file } => check(shell, file),
-            Self::Plan { file } => plan(shell, file),
-            Self::Apply { file, prune } => apply(shell, file, *prune),
-            Self::Drift { file } => drift(shell, file),
-            Self::Why(about) => why(shell, about),
+            Self::Check { file } => check(context, file),
+            Self::Plan { file } => plan(context, file),
+            Self::Apply { file, prune } => apply(context, file, *prune),
+            Self::Drift { file } => drift(context, file),
+            Self::Why(about) => why(context, about),
         }
     }
 }
@@ -94,9 +94,9 @@ const OPERATOR: &str = "operator-policies";
 
 fn read(file: &Path) -> Result<DesiredPolicies> {
     let files = settings::load_policies(file).map_err(|error| {
-        let faults: Vec<String> = error.errors.iter().map(ToString::to_string).collect();
+        let errors: Vec<String> = error.errors.iter().map(ToString::to_string).collect();
         Failure::new(EX_DATAERR, format!("{} is not valid", file.display()))
-            .why_each(faults)
+            .why_each(errors)
             .next_step("see config/policies.yaml for all supported keys")
     })?;
     Ok(DesiredPolicies::new(
@@ -160,20 +160,20 @@ fn normalize(policy: &Value) -> Value {
     })
 }
 
-fn check(shell: &CommandContext, file: &Path) -> Result<()> {
+fn check(context: &CommandContext, file: &Path) -> Result<()> {
     let wanted = read(file)?;
-    shell.print_status(format!("{} is valid: {}", file.display(), wanted.summary()));
+    context.print_status(format!("{} is valid: {}", file.display(), wanted.summary()));
     Ok(())
 }
 
-fn plan(shell: &CommandContext, file: &Path) -> Result<()> {
+fn plan(context: &CommandContext, file: &Path) -> Result<()> {
     let wanted = read(file)?;
     let body = json!({"policies": wanted.policies, "defaults": wanted.defaults});
-    let plan = shell
+    let plan = context
         .client()?
         .post(&api_path(["policy-files", "plan"]), &body)
         .map_err(|error| Failure::from(error).while_doing(&format!("plan {}", file.display())))?;
-    shell.print_result(&plan, || plan_text(&plan))
+    context.print_result(&plan, || plan_text(&plan))
 }
 
 fn plan_text(plan: &Value) -> String {
@@ -290,10 +290,10 @@ impl PolicyDrift {
 }
 
 /// Returns the broker's policies, each with whether it comes from the broker's own policy files.
-fn fetch_policies(shell: &CommandContext) -> Result<BTreeMap<PolicyId, (Value, bool)>> {
+fn fetch_policies(context: &CommandContext) -> Result<BTreeMap<PolicyId, (Value, bool)>> {
     let mut found = BTreeMap::new();
     for list in [USER, OPERATOR] {
-        let policies = shell.client()?.get(&api_path([list]))?;
+        let policies = context.client()?.get(&api_path([list]))?;
         for policy in policies.as_array().into_iter().flatten() {
             let key = PolicyId {
                 list,
@@ -307,11 +307,11 @@ fn fetch_policies(shell: &CommandContext) -> Result<BTreeMap<PolicyId, (Value, b
 }
 
 /// Returns the policies that differ, in the virtual hosts that the file or the command line names.
-fn find_drift(shell: &CommandContext, wanted: &DesiredPolicies) -> Result<Vec<PolicyDrift>> {
-    let ours = fetch_policies(shell)?;
+fn find_drift(context: &CommandContext, wanted: &DesiredPolicies) -> Result<Vec<PolicyDrift>> {
+    let ours = fetch_policies(context)?;
     let keys: BTreeSet<&PolicyId> = ours.keys().chain(wanted.by_key.keys()).collect();
     let is_meant = |key: &&PolicyId| {
-        wanted.vhosts.contains(&key.vhost) || shell.explicit_vhost() == Some(key.vhost.as_str())
+        wanted.vhosts.contains(&key.vhost) || context.explicit_vhost() == Some(key.vhost.as_str())
     };
     let all = keys.into_iter().filter(is_meant).map(|key| {
         let found = ours.get(key);
@@ -325,16 +325,16 @@ fn find_drift(shell: &CommandContext, wanted: &DesiredPolicies) -> Result<Vec<Po
     Ok(all.filter(|one| one.on_broker != one.in_file).collect())
 }
 
-fn drift(shell: &CommandContext, file: &Path) -> Result<()> {
+fn drift(context: &CommandContext, file: &Path) -> Result<()> {
     let wanted = read(file)?;
-    let drifted = find_drift(shell, &wanted)?;
+    let drifted = find_drift(context, &wanted)?;
     let rows: Vec<Value> = drifted.iter().map(PolicyDrift::json).collect();
-    shell.print_result(&Value::Array(rows), || {
+    context.print_result(&Value::Array(rows), || {
         drifted.iter().map(PolicyDrift::text).collect()
     })?;
     match drifted.len() {
         0 => {
-            shell.print_status("no differences");
+            context.print_status("no differences");
             Ok(())
         }
         differences => {
@@ -354,7 +354,7 @@ fn drift(shell: &CommandContext, file: &Path) -> Result<()> {
     }
 }
 
-fn apply(shell: &CommandContext, file: &Path, prune: bool) -> Result<()> {
+fn apply(context: &CommandContext, file: &Path, prune: bool) -> Result<()> {
     let wanted = read(file)?;
     if wanted
         .defaults
@@ -368,7 +368,7 @@ fn apply(shell: &CommandContext, file: &Path, prune: bool) -> Result<()> {
         .why("defaults are read only from the broker's own policy files")
         .next_step("copy the file to the location set by policies.path on the broker"));
     }
-    let drifted = find_drift(shell, &wanted)?;
+    let drifted = find_drift(context, &wanted)?;
     let (set, gone): (Vec<&PolicyDrift>, Vec<&PolicyDrift>) =
         drifted.iter().partition(|one| one.in_file.is_some());
     if let Some(held) = set.iter().find(|one| one.is_file_managed) {
@@ -381,7 +381,7 @@ fn apply(shell: &CommandContext, file: &Path, prune: bool) -> Result<()> {
             .next_step("edit the broker's policy file, or remove the policy from it"));
     }
     if !set.is_empty() {
-        shell
+        context
             .client()?
             .post(&api_path(["definitions"]), &definitions(&set))
             .map_err(|error| {
@@ -393,14 +393,14 @@ fn apply(shell: &CommandContext, file: &Path, prune: bool) -> Result<()> {
         // Policies from the broker's own files can be removed only by editing those files.
         for one in gone.into_iter().filter(|one| !one.is_file_managed) {
             let PolicyId { list, vhost, name } = &one.key;
-            shell
+            context
                 .client()?
                 .delete(&api_path([*list, vhost.as_str(), name.as_str()]))?;
             done.push_str(&one.text());
         }
     }
     match done.is_empty() {
-        true => shell.print_status("nothing to change"),
+        true => context.print_status("nothing to change"),
         false => print(&done),
     }
     Ok(())
@@ -436,9 +436,9 @@ fn definitions(set: &[&PolicyDrift]) -> Value {
     json!({"policies": policies, "parameters": operator})
 }
 
-fn why(shell: &CommandContext, about: &QueueArgument) -> Result<()> {
-    let settings = about.fetch(shell, "settings")?;
-    shell.print_result(&settings, || {
+fn why(context: &CommandContext, about: &QueueArgument) -> Result<()> {
+    let settings = about.fetch(context, "settings")?;
+    context.print_result(&settings, || {
         let mut text = String::new();
         for (word, key) in [("policy", "policy"), ("operator policy", "operator_policy")] {
             text.push_str(&format!("{word}: {}\n", format_value(&settings[key])));

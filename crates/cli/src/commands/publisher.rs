@@ -19,15 +19,15 @@ pub(crate) enum Publisher {
 }
 
 impl Publisher {
-    pub(crate) fn run(&self, shell: &CommandContext) -> Result<()> {
+    pub(crate) fn run(&self, context: &CommandContext) -> Result<()> {
         let Self::Why { id } = self;
         let path = api_path(["publishers", id, "why"]);
-        let why = shell.client()?.get(&path).map_err(|error| {
+        let why = context.client()?.get(&path).map_err(|error| {
             Failure::from(error)
                 .while_doing(&format!("inspect publisher '{id}'"))
                 .next_step("sluicectl list channels")
         })?;
-        shell.print_result(&why, || text(&why))
+        context.print_result(&why, || text(&why))
     }
 }
 

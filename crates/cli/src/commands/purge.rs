@@ -17,14 +17,14 @@ pub(crate) struct Purge {
 }
 
 impl Purge {
-    pub(crate) fn run(&self, shell: &CommandContext) -> Result<()> {
+    pub(crate) fn run(&self, context: &CommandContext) -> Result<()> {
         let name = self.named.get();
-        let client = shell.client()?;
-        let path = api_path(["queues", shell.vhost(), name]);
+        let client = context.client()?;
+        let path = api_path(["queues", context.vhost(), name]);
         let failed = |error| {
             Failure::from(error).while_doing(&format!(
                 "purge queue '{name}' in vhost '{}'",
-                shell.vhost()
+                context.vhost()
             ))
         };
         let before = ready(client, &path).map_err(failed)?;
@@ -32,12 +32,12 @@ impl Purge {
         // takes long.
         let bar = progress::spinner(
             &format!("purging {}", count_of(before, "messages")),
-            shell.quiet(),
+            context.quiet(),
         );
         let purged = client.delete(&format!("{path}/contents"));
         bar.finish_and_clear();
         purged.map_err(failed)?;
-        shell.print_status(format!(
+        context.print_status(format!(
             "queue '{name}': purged {}",
             count_of(before, "messages")
         ));

@@ -29,35 +29,35 @@ pub(crate) struct QueueArgument {
 }
 
 impl Queue {
-    pub(crate) fn run(&self, shell: &CommandContext) -> Result<()> {
+    pub(crate) fn run(&self, context: &CommandContext) -> Result<()> {
         match self {
             Self::Why(about) => {
-                let why = about.fetch(shell, "why")?;
-                shell.print_result(&why, || why_text(about.named.get(), &why))
+                let why = about.fetch(context, "why")?;
+                context.print_result(&why, || why_text(about.named.get(), &why))
             }
             Self::Settings(about) => {
-                let settings = about.fetch(shell, "settings")?;
+                let settings = about.fetch(context, "settings")?;
                 let rows = settings["settings"].as_array().cloned().unwrap_or_default();
                 let usual = [("SETTING", "key"), ("VALUE", "value"), ("FROM", "origin")];
-                shell.print_rows(&rows, &usual, "key")
+                context.print_rows(&rows, &usual, "key")
             }
             Self::Disk(about) => {
-                let disk = about.fetch(shell, "disk")?;
-                shell.print_object(&disk)
+                let disk = about.fetch(context, "disk")?;
+                context.print_object(&disk)
             }
         }
     }
 }
 
 impl QueueArgument {
-    pub(super) fn fetch(&self, shell: &CommandContext, question: &str) -> Result<Value> {
+    pub(super) fn fetch(&self, context: &CommandContext, question: &str) -> Result<Value> {
         let name = self.named.get();
-        let path = api_path(["queues", shell.vhost(), name, question]);
-        shell.client()?.get(&path).map_err(|error| {
+        let path = api_path(["queues", context.vhost(), name, question]);
+        context.client()?.get(&path).map_err(|error| {
             Failure::from(error)
                 .while_doing(&format!(
                     "inspect queue '{name}' in vhost '{}'",
-                    shell.vhost()
+                    context.vhost()
                 ))
                 .next_step("sluicectl list queues --vhost VHOST")
         })

@@ -89,47 +89,47 @@ pub(crate) struct Redrive {
 }
 
 impl Move {
-    pub(crate) fn run(&self, shell: &CommandContext) -> Result<()> {
+    pub(crate) fn run(&self, context: &CommandContext) -> Result<()> {
         let target = MoveTarget {
             queue: self.to.clone(),
             exchange: self.exchange.clone(),
             routing_key: self.key.clone(),
         };
-        move_messages(shell, &self.from, "move", Some(target), &self.selection)
+        move_messages(context, &self.from, "move", Some(target), &self.selection)
     }
 }
 
 impl Redrive {
-    pub(crate) fn run(&self, shell: &CommandContext) -> Result<()> {
+    pub(crate) fn run(&self, context: &CommandContext) -> Result<()> {
         let target = self.to.clone().map(|queue| MoveTarget {
             queue: Some(queue),
             ..MoveTarget::default()
         });
-        move_messages(shell, &self.queue, "redrive", target, &self.selection)
+        move_messages(context, &self.queue, "redrive", target, &self.selection)
     }
 }
 
 /// Requests batches until all messages have been examined or the limit is reached.
 fn move_messages(
-    shell: &CommandContext,
+    context: &CommandContext,
     queue: &str,
     verb: &str,
     to: Option<MoveTarget>,
     selection: &MessageSelection,
 ) -> Result<()> {
-    let client = shell.client()?;
+    let client = context.client()?;
     let failed = |error| {
         Failure::from(error).while_doing(&format!(
             "{verb} messages from queue '{queue}' in vhost '{}'",
-            shell.vhost()
+            context.vhost()
         ))
     };
     let counts = client
-        .get(&api_path(["queues", shell.vhost(), queue]))
+        .get(&api_path(["queues", context.vhost(), queue]))
         .map_err(failed)?;
     let total = counts["messages_ready"].as_u64().unwrap_or_default();
-    let path = api_path(["queues", shell.vhost(), queue, verb]);
-    let bar = progress::bar(total, "examined", shell.quiet());
+    let path = api_path(["queues", context.vhost(), queue, verb]);
+    let bar = progress::bar(total, "examined", context.quiet());
     let mut request = MoveRequest {
         to,
         filter: selection.filter()?,
@@ -156,7 +156,7 @@ fn move_messages(
         }
     }
     bar.finish_and_clear();
-    show(shell, &sum)
+    show(context, &sum)
 }
 
 fn add(sum: &mut MoveReport, part: MoveReport) {
@@ -169,12 +169,12 @@ fn add(sum: &mut MoveReport, part: MoveReport) {
     sum.samples.extend(part.samples);
 }
 
-fn show(shell: &CommandContext, report: &MoveReport) -> Result<()> {
+fn show(context: &CommandContext, report: &MoveReport) -> Result<()> {
     let json = json!(report);
-    if shell.format() == Format::Table {
+    if context.format() == Format::Table {
         print(&text(report));
     } else {
-        shell.print_object(&json)?;
+        context.print_object(&json)?;
     }
     if report.refused > 0 {
         return Err(Failure::new(

@@ -24,24 +24,24 @@ pub(crate) struct Route {
 }
 
 impl Route {
-    pub(crate) fn run(&self, shell: &CommandContext) -> Result<()> {
+    pub(crate) fn run(&self, context: &CommandContext) -> Result<()> {
         let headers: serde_json::Map<String, Value> = self
             .headers
             .iter()
             .map(|pair| key_value(pair))
             .collect::<Result<_>>()?;
         let exchange = exchange_in_path(&self.exchange);
-        let path = api_path(["exchanges", shell.vhost(), exchange, "route"]);
+        let path = api_path(["exchanges", context.vhost(), exchange, "route"]);
         let body = json!({"routing_key": self.key, "headers": headers});
-        let answer = shell.client()?.post(&path, &body).map_err(|error| {
+        let answer = context.client()?.post(&path, &body).map_err(|error| {
             Failure::from(error)
                 .while_doing("find the route")
                 .next_step("sluicectl list exchanges")
         })?;
         let rows = answer["queues"].as_array().cloned().unwrap_or_default();
         if rows.is_empty() {
-            shell.print_status("the message would not be routed to any queue");
+            context.print_status("the message would not be routed to any queue");
         }
-        shell.print_rows(&rows, &[("QUEUE", "queue"), ("WHY", "why")], "queue")
+        context.print_rows(&rows, &[("QUEUE", "queue"), ("WHY", "why")], "queue")
     }
 }

@@ -18,19 +18,19 @@ pub(crate) struct Show {
 }
 
 impl Show {
-    pub(crate) fn run(&self, shell: &CommandContext) -> Result<()> {
+    pub(crate) fn run(&self, context: &CommandContext) -> Result<()> {
         let name = self.named.get();
-        let Some(path) = self.kind.object_path(shell.vhost(), name) else {
+        let Some(path) = self.kind.object_path(context.vhost(), name) else {
             return Err(
                 Failure::usage("objects of this kind have no name and can only be listed")
                     .next_step("sluicectl list KIND"),
             );
         };
-        let shown = shell.client()?.get(&path).map_err(|error| {
+        let shown = context.client()?.get(&path).map_err(|error| {
             Failure::from(error)
                 .while_doing(&format!("show '{name}'"))
                 .next_step("sluicectl list KIND")
         })?;
-        shell.print_object(&shown)
+        context.print_object(&shown)
     }
 }

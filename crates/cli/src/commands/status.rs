@@ -19,14 +19,14 @@ pub(crate) struct Status {
 }
 
 impl Status {
-    pub(crate) fn run(&self, shell: &CommandContext) -> Result<()> {
+    pub(crate) fn run(&self, context: &CommandContext) -> Result<()> {
         watch(refresh_interval(self.watch), || {
-            let client = shell.client()?;
+            let client = context.client()?;
             let overview = client.get("/api/overview")?;
             // Listing nodes needs the monitoring tag. Without it, show the rest.
             let nodes = client.get("/api/nodes").unwrap_or_else(|_| json!([]));
             let whole = json!({"overview": overview, "nodes": nodes});
-            shell.print_result(&whole, || text(&whole["overview"], &whole["nodes"]))
+            context.print_result(&whole, || text(&whole["overview"], &whole["nodes"]))
         })
     }
 }
@@ -111,9 +111,9 @@ fn node_summary(node: &Value) -> String {
 }
 
 /// Prints the current user's name and tags.
-pub(crate) fn whoami(shell: &CommandContext) -> Result<()> {
-    let me = shell.client()?.get("/api/whoami")?;
-    shell.print_result(&me, || {
+pub(crate) fn whoami(context: &CommandContext) -> Result<()> {
+    let me = context.client()?.get("/api/whoami")?;
+    context.print_result(&me, || {
         let tags = cell(me.get("tags"));
         format!("{} ({tags})\n", cell(me.get("name")))
     })

@@ -55,21 +55,21 @@ pub(crate) struct Top {
 }
 
 impl Top {
-    pub(crate) fn run(&self, shell: &CommandContext) -> Result<()> {
+    pub(crate) fn run(&self, context: &CommandContext) -> Result<()> {
         let every = if self.once {
             None
         } else {
             refresh_interval(Some(self.every))
         };
-        watch(every, || self.show(shell))
+        watch(every, || self.show(context))
     }
 
-    fn show(&self, shell: &CommandContext) -> Result<()> {
-        let list = crate::object_kinds::ObjectKind::Queues.list_path(shell.explicit_vhost(), "");
+    fn show(&self, context: &CommandContext) -> Result<()> {
+        let list = crate::object_kinds::ObjectKind::Queues.list_path(context.explicit_vhost(), "");
         let size = self.count.clamp(1, 500);
         let sort = encoded(self.by.field());
         let path = format!("{list}?page=1&page_size={size}&sort={sort}&sort_reverse=true");
-        let page = shell.client()?.get(&path)?;
+        let page = context.client()?.get(&path)?;
         let rows: Vec<Value> = page["items"].as_array().cloned().unwrap_or_default();
         let usual = [
             ("VHOST", "vhost"),
@@ -82,6 +82,6 @@ impl Top {
             ("ACK/S", "message_stats.ack_details.rate"),
             ("CONSUMERS", "consumers"),
         ];
-        shell.print_rows(&rows, &usual, "name")
+        context.print_rows(&rows, &usual, "name")
     }
 }

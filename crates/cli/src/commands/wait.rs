@@ -46,8 +46,8 @@ pub(crate) enum Wait {
 }
 
 impl Wait {
-    pub(crate) fn run(&self, shell: &CommandContext) -> Result<()> {
-        wait_until(shell, &self.describe(), || self.is_met(shell))
+    pub(crate) fn run(&self, context: &CommandContext) -> Result<()> {
+        wait_until(context, &self.describe(), || self.is_met(context))
     }
 
     fn describe(&self) -> String {
@@ -66,30 +66,30 @@ impl Wait {
         }
     }
 
-    fn is_met(&self, shell: &CommandContext) -> Result<bool> {
+    fn is_met(&self, context: &CommandContext) -> Result<bool> {
         match self {
-            Self::Ready => is_ready(shell),
-            Self::Queue { name } => Ok(queue(shell, name)?.is_some()),
+            Self::Ready => is_ready(context),
+            Self::Queue { name } => Ok(queue(context, name)?.is_some()),
             Self::Empty { queue: name } => {
-                Ok(queue(shell, name)?.is_some_and(|queue| queue["messages"] == 0))
+                Ok(queue(context, name)?.is_some_and(|queue| queue["messages"] == 0))
             }
-            Self::Consumers { queue: name, count } => at_least(shell, name, "consumers", *count),
-            Self::Messages { queue: name, count } => at_least(shell, name, "messages", *count),
+            Self::Consumers { queue: name, count } => at_least(context, name, "consumers", *count),
+            Self::Messages { queue: name, count } => at_least(context, name, "messages", *count),
         }
     }
 }
 
-fn at_least(shell: &CommandContext, name: &str, field: &str, count: u64) -> Result<bool> {
-    let queue = queue(shell, name)?;
+fn at_least(context: &CommandContext, name: &str, field: &str, count: u64) -> Result<bool> {
+    let queue = queue(context, name)?;
     Ok(queue
         .and_then(|queue| queue[field].as_u64())
         .is_some_and(|has| has >= count))
 }
 
-fn queue(shell: &CommandContext, name: &str) -> Result<Option<Value>> {
-    match shell
+fn queue(context: &CommandContext, name: &str) -> Result<Option<Value>> {
+    match context
         .client()?
-        .get(&api_path(["queues", shell.vhost(), name]))
+        .get(&api_path(["queues", context.vhost(), name]))
     {
         Ok(queue) => Ok(Some(queue)),
         Err(error) if super::delete::is_not_found(&error) => Ok(None),
@@ -98,8 +98,8 @@ fn queue(shell: &CommandContext, name: &str) -> Result<Option<Value>> {
 }
 
 /// Returns whether the broker serves clients. A broker that is unreachable is not ready.
-pub(crate) fn is_ready(shell: &CommandContext) -> Result<bool> {
-    match shell
+pub(crate) fn is_ready(context: &CommandContext) -> Result<bool> {
+    match context
         .client()?
         .get("/api/health/checks/ready-to-serve-clients")
     {
@@ -111,7 +111,7 @@ pub(crate) fn is_ready(shell: &CommandContext) -> Result<bool> {
         ) => Ok(false),
         // The login was refused, so use the readiness probe, which needs none.
         Err(ClientError::Refused { status: 401, .. }) => {
-            Ok(shell.health_client()?.probe("/healthz/ready").is_ok())
+            Ok(context.health_client()?.probe("/healthz/ready").is_ok())
         }
         Err(error) => Err(error.into()),
     }
@@ -119,16 +119,16 @@ pub(crate) fn is_ready(shell: &CommandContext) -> Result<bool> {
 
 /// Polls `holds` until it returns true or the timeout expires.
 pub(crate) fn wait_until(
-    shell: &CommandContext,
+    context: &CommandContext,
     what: &str,
     mut holds: impl FnMut() -> Result<bool>,
 ) -> Result<()> {
-    let deadline = Instant::now() + shell.timeout();
-    let sign = crate::progress::spinner(&format!("waiting until {what}"), shell.quiet());
+    let deadline = Instant::now() + context.timeout();
+    let sign = crate::progress::spinner(&format!("waiting until {what}"), context.quiet());
     while !holds()? {
         if Instant::now() >= deadline {
             sign.finish_and_clear();
-            let waited = shell.timeout().as_secs_f64();
+            let waited = context.timeout().as_secs_f64();
             return Err(
                 Failure::new(EX_TEMPFAIL, format!("timed out waiting until {what}"))
                     .why(format!("waited {waited} s"))
@@ -138,6 +138,6 @@ pub(crate) fn wait_until(
         std::thread::sleep(POLL_INTERVAL);
     }
     sign.finish_and_clear();
-    shell.print_status(what);
+    context.print_status(what);
     Ok(())
 }

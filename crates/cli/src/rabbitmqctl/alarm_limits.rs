@@ -10,50 +10,53 @@ use crate::failure::{EX_USAGE, Failure, Result};
 use super::command_line::CommandLine;
 
 pub(super) fn set_vm_memory_high_watermark(
-    shell: &CommandContext,
-    asked: &CommandLine,
+    context: &CommandContext,
+    command_line: &CommandLine,
 ) -> Result<()> {
-    let limits = match asked.argument_strs().as_slice() {
+    let limits = match command_line.argument_strs().as_slice() {
         ["absolute", size] => json!({"memory_bytes": bytes(size)?}),
         _ => {
-            let [share] = asked.exact_arguments(["fraction"])?;
+            let [share] = command_line.exact_arguments(["fraction"])?;
             json!({"memory_share": number(share)?})
         }
     };
-    asked.banner(&format!(
+    command_line.banner(&format!(
         "Setting memory threshold on {} to {} ...",
-        node_name(shell)?,
-        asked.argument_strs().join(" ")
+        node_name(context)?,
+        command_line.argument_strs().join(" ")
     ));
-    set_alarm_limits(shell, &limits)
+    set_alarm_limits(context, &limits)
 }
 
-pub(super) fn set_disk_free_limit(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
-    let limits = match asked.argument_strs().as_slice() {
+pub(super) fn set_disk_free_limit(
+    context: &CommandContext,
+    command_line: &CommandLine,
+) -> Result<()> {
+    let limits = match command_line.argument_strs().as_slice() {
         ["mem_relative", share] => json!({"disk_free_memory_share": number(share)?}),
         _ => {
-            let [size] = asked.exact_arguments(["disk_limit"])?;
+            let [size] = command_line.exact_arguments(["disk_limit"])?;
             json!({"disk_free_bytes": bytes(size)?})
         }
     };
-    asked.banner(&format!(
+    command_line.banner(&format!(
         "Setting disk free limit on {} to {} ...",
-        node_name(shell)?,
-        asked.argument_strs().join(" ")
+        node_name(context)?,
+        command_line.argument_strs().join(" ")
     ));
-    set_alarm_limits(shell, &limits)
+    set_alarm_limits(context, &limits)
 }
 
-pub(super) fn set_alarm_limits(shell: &CommandContext, limits: &Value) -> Result<()> {
-    let path = management_api::api_path(["nodes", &node_name(shell)?, "alarm-limits"]);
-    shell.client()?.put(&path, limits)?;
+pub(super) fn set_alarm_limits(context: &CommandContext, limits: &Value) -> Result<()> {
+    let path = management_api::api_path(["nodes", &node_name(context)?, "alarm-limits"]);
+    context.client()?.put(&path, limits)?;
     Ok(())
 }
 
 fn bytes(text: &str) -> Result<u64> {
     let size = text.parse::<ByteSize>();
     size.map(ByteSize::as_bytes)
-        .map_err(|fault| Failure::new(EX_USAGE, fault.to_string()))
+        .map_err(|error| Failure::new(EX_USAGE, error.to_string()))
 }
 
 fn number(text: &str) -> Result<f64> {

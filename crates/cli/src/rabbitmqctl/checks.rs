@@ -58,8 +58,8 @@ pub(super) const VERBS: HandlerTable = &[
 ];
 
 /// Runs a health check of the API. Returns the reason if it fails.
-fn check(shell: &CommandContext, name: &str) -> Result<Option<String>> {
-    match shell.client()?.get(&format!("/api/health/checks/{name}")) {
+fn check(context: &CommandContext, name: &str) -> Result<Option<String>> {
+    match context.client()?.get(&format!("/api/health/checks/{name}")) {
         Ok(_) => Ok(None),
         Err(ClientError::Refused {
             status: 503,
@@ -84,14 +84,14 @@ struct RespondingNode {
 
 /// Checks that the node responds. If the login is refused, this falls back to a health probe,
 /// because RabbitMQ's tools need no login on the node's own machine.
-fn probe_node(shell: &CommandContext, health_check: &str) -> Result<RespondingNode> {
-    match shell.client()?.get("/api/overview") {
+fn probe_node(context: &CommandContext, health_check: &str) -> Result<RespondingNode> {
+    match context.client()?.get("/api/overview") {
         Ok(overview) => Ok(RespondingNode {
             node: overview["node"].as_str().unwrap_or_default().to_owned(),
             is_logged_in: true,
         }),
         Err(ClientError::Refused { status: 401, .. }) => {
-            let health = shell.health_client()?;
+            let health = context.health_client()?;
             health.probe(&format!("/healthz/{health_check}"))?;
             Ok(RespondingNode {
                 node: health.url().to_owned(),
@@ -102,23 +102,23 @@ fn probe_node(shell: &CommandContext, health_check: &str) -> Result<RespondingNo
     }
 }
 
-fn ping(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
-    let RespondingNode { node, .. } = probe_node(shell, "live")?;
-    let ms = shell.timeout().as_millis();
-    asked.banner(&format!("Will ping {node}. Timeout: {ms} ms."));
+fn ping(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+    let RespondingNode { node, .. } = probe_node(context, "live")?;
+    let ms = context.timeout().as_millis();
+    command_line.banner(&format!("Will ping {node}. Timeout: {ms} ms."));
     print("Ping succeeded\n");
     Ok(())
 }
 
-fn check_running(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
+fn check_running(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     let RespondingNode {
         node,
         is_logged_in: may_ask,
-    } = probe_node(shell, "ready")?;
-    asked.banner(&format!(
+    } = probe_node(context, "ready")?;
+    command_line.banner(&format!(
         "Checking if RabbitMQ is running on node {node} ..."
     ));
-    if may_ask && let Some(why) = check(shell, "is-in-service")? {
+    if may_ask && let Some(why) = check(context, "is-in-service")? {
         return Err(failed(format!("RabbitMQ is not running on node {node}")).why(why));
     }
     print_line(&format!(
@@ -128,38 +128,38 @@ fn check_running(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
 }
 
 /// A node that responds has finished booting.
-fn is_booting(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
-    let RespondingNode { node, .. } = probe_node(shell, "live")?;
-    asked.banner(&format!("Asking node {node} for its boot status ..."));
+fn is_booting(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+    let RespondingNode { node, .. } = probe_node(context, "live")?;
+    command_line.banner(&format!("Asking node {node} for its boot status ..."));
     print_line(&format!(
         "RabbitMQ on node {node} is fully booted and running"
     ));
     Ok(())
 }
 
-fn check_alarms(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
-    let node = node_name(shell)?;
-    asked.banner(&format!(
+fn check_alarms(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+    let node = node_name(context)?;
+    command_line.banner(&format!(
         "Asking node {node} to report any local resource alarms ..."
     ));
-    if check(shell, "alarms")?.is_none() {
+    if check(context, "alarms")?.is_none() {
         print_line(&format!(
             "Node {node} reported no alarms, local or clusterwide"
         ));
         return Ok(());
     }
-    Err(failed(alarm_messages(&node_alarms(shell)?).join("; ")))
+    Err(failed(alarm_messages(&node_alarms(context)?).join("; ")))
 }
 
 /// Lists the alarms. Succeeds even if there are some.
-fn alarms(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
-    let node = node_name(shell)?;
-    asked.banner(&format!(
+fn alarms(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+    let node = node_name(context)?;
+    command_line.banner(&format!(
         "Asking node {node} to report any known resource alarms ..."
     ));
-    let alarms = node_alarms(shell)?;
+    let alarms = node_alarms(context)?;
     let (here, elsewhere): (Vec<_>, Vec<_>) = alarms.iter().partition(|(name, _)| *name == node);
-    if asked.option("formatter") == Some("json") {
+    if command_line.option("formatter") == Some("json") {
         let told = match alarms.is_empty() {
             true => json!({"node": node, "result": "ok", "alarms": []}),
             false => json!({
@@ -189,8 +189,8 @@ fn alarm_messages<'a>(alarms: impl IntoIterator<Item = &'a (String, &'static str
 }
 
 /// Returns each alarm as the node's name and the resource that is low.
-pub(super) fn node_alarms(shell: &CommandContext) -> Result<Vec<(String, &'static str)>> {
-    let nodes = shell.client()?.get("/api/nodes")?;
+pub(super) fn node_alarms(context: &CommandContext) -> Result<Vec<(String, &'static str)>> {
+    let nodes = context.client()?.get("/api/nodes")?;
     let mut alarms = Vec::new();
     for node in nodes.as_array().into_iter().flatten() {
         let name = node["name"].as_str().unwrap_or_default();
@@ -207,16 +207,16 @@ pub(super) fn node_alarms(shell: &CommandContext) -> Result<Vec<(String, &'stati
 }
 
 // rabbitmq: as documented up to 4.2; in 4.3 the command does nothing
-fn check_local_alarms(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
-    let node = node_name(shell)?;
-    asked.banner(&format!(
+fn check_local_alarms(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+    let node = node_name(context)?;
+    command_line.banner(&format!(
         "Asking node {node} to report any local resource alarms ..."
     ));
-    let Some(why) = check(shell, "local-alarms")? else {
+    let Some(why) = check(context, "local-alarms")? else {
         print_line(&format!("Node {node} reported no local alarms"));
         return Ok(());
     };
-    let alarms = node_alarms(shell)?;
+    let alarms = node_alarms(context)?;
     let local = alarm_messages(alarms.iter().filter(|(name, _)| *name == node));
     // The alarm may have cleared between the two requests.
     Err(failed(if local.is_empty() {
@@ -234,13 +234,13 @@ fn node_health_check(_: &CommandContext, _: &CommandLine) -> Result<()> {
     Ok(())
 }
 
-fn check_port_listener(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
-    let [port] = asked.exact_arguments(["port"])?;
-    let node = node_name(shell)?;
-    asked.banner(&format!(
+fn check_port_listener(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+    let [port] = command_line.exact_arguments(["port"])?;
+    let node = node_name(context)?;
+    command_line.banner(&format!(
         "Asking node {node} if there's an active listener on port {port} ..."
     ));
-    let open = listeners(shell)?;
+    let open = listeners(context)?;
     let ports: Vec<String> = open.iter().map(|open| open["port"].to_string()).collect();
     if ports.iter().any(|open| open == port) {
         print_line(&format!(
@@ -255,10 +255,10 @@ fn check_port_listener(shell: &CommandContext, asked: &CommandLine) -> Result<()
     )))
 }
 
-fn check_protocol_listener(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
-    let [protocol] = asked.exact_arguments(["protocol"])?;
-    let node = node_name(shell)?;
-    asked.banner(&format!(
+fn check_protocol_listener(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+    let [protocol] = command_line.exact_arguments(["protocol"])?;
+    let node = node_name(context)?;
+    command_line.banner(&format!(
         "Asking node {node} if there's an active listener for protocol {protocol} ..."
     ));
     let wanted = match protocol {
@@ -267,7 +267,7 @@ fn check_protocol_listener(shell: &CommandContext, asked: &CommandLine) -> Resul
         "management" => "http",
         other => other,
     };
-    let open = listeners(shell)?;
+    let open = listeners(context)?;
     if open.iter().any(|open| open["protocol"] == wanted) {
         print_line(&format!(
             "A listener for protocol {protocol} is running on node {node}."
@@ -288,23 +288,26 @@ fn check_protocol_listener(shell: &CommandContext, asked: &CommandLine) -> Resul
 /// The timeout for one TCP connection attempt.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-fn check_port_connectivity(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
-    let node = node_name(shell)?;
-    asked.banner(&format!(
+fn check_port_connectivity(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+    let node = node_name(context)?;
+    command_line.banner(&format!(
         "Testing TCP connections to all active listeners on node {node} using hostname resolution ..."
     ));
-    let api_host = host_of(shell.client()?.url());
-    let host = asked.option("address").unwrap_or(api_host).to_owned();
+    let api_host = host_of(context.client()?.url());
+    let host = command_line
+        .option("address")
+        .unwrap_or(api_host)
+        .to_owned();
     let mut ports = Vec::new();
     let mut unreached = Vec::new();
-    for listener in listeners(shell)? {
+    for listener in listeners(context)? {
         let port = listener["port"]
             .as_u64()
             .and_then(|port| u16::try_from(port).ok());
         let Some(port) = port else {
             continue;
         };
-        asked.banner(&format!("Will connect to {host}:{port}"));
+        command_line.banner(&format!("Will connect to {host}:{port}"));
         let mut addresses = (host.as_str(), port)
             .to_socket_addrs()
             .into_iter()
@@ -335,12 +338,12 @@ fn host_of(url: &str) -> &str {
     }
 }
 
-fn check_virtual_hosts(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
-    let node = node_name(shell)?;
-    asked.banner(&format!(
+fn check_virtual_hosts(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+    let node = node_name(context)?;
+    command_line.banner(&format!(
         "Checking if all vhosts are running on node {node} ..."
     ));
-    match check(shell, "virtual-hosts")? {
+    match check(context, "virtual-hosts")? {
         None => {
             print_line(&format!("Node {node} reported all vhosts as running"));
             Ok(())
@@ -349,14 +352,17 @@ fn check_virtual_hosts(shell: &CommandContext, asked: &CommandLine) -> Result<()
     }
 }
 
-fn check_certificate_expiration(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
-    let within = asked.option("within").unwrap_or("4");
-    let unit = asked.option("unit").unwrap_or("weeks");
-    let node = node_name(shell)?;
-    asked.banner(&format!(
+fn check_certificate_expiration(
+    context: &CommandContext,
+    command_line: &CommandLine,
+) -> Result<()> {
+    let within = command_line.option("within").unwrap_or("4");
+    let unit = command_line.option("unit").unwrap_or("weeks");
+    let node = node_name(context)?;
+    command_line.banner(&format!(
         "Checking certificate expiration on node {node} within {within} {unit} ..."
     ));
-    match check(shell, &format!("certificate-expiration/{within}/{unit}"))? {
+    match check(context, &format!("certificate-expiration/{within}/{unit}"))? {
         None => {
             print_line(&format!(
                 "No certificates will expire before {within} {unit} have passed."
@@ -367,12 +373,15 @@ fn check_certificate_expiration(shell: &CommandContext, asked: &CommandLine) -> 
     }
 }
 
-fn check_if_node_is_quorum_critical(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
-    let node = node_name(shell)?;
-    asked.banner(&format!(
+fn check_if_node_is_quorum_critical(
+    context: &CommandContext,
+    command_line: &CommandLine,
+) -> Result<()> {
+    let node = node_name(context)?;
+    command_line.banner(&format!(
         "Checking if node {node} is critical for quorum of any quorum queues ..."
     ));
-    match check(shell, "node-is-quorum-critical")? {
+    match check(context, "node-is-quorum-critical")? {
         None => {
             print_line(&format!(
                 "Node {node} reported no quorum queues with minimum quorum"
@@ -391,10 +400,14 @@ const QUORUM_WAIT_TIMEOUT: Duration = Duration::from_secs(120);
 const QUORUM_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 // rabbitmq: rabbitmq-upgrade, before a node is stopped
-fn await_online_quorum_plus_one(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
-    asked.banner("Will wait for a quorum + 1 of nodes to be online for all quorum queues ...");
-    let end = Instant::now() + shell.timeout_or(QUORUM_WAIT_TIMEOUT);
-    while let Some(why) = check(shell, "node-is-quorum-critical")? {
+fn await_online_quorum_plus_one(
+    context: &CommandContext,
+    command_line: &CommandLine,
+) -> Result<()> {
+    command_line
+        .banner("Will wait for a quorum + 1 of nodes to be online for all quorum queues ...");
+    let end = Instant::now() + context.timeout_or(QUORUM_WAIT_TIMEOUT);
+    while let Some(why) = check(context, "node-is-quorum-critical")? {
         if Instant::now() >= end {
             let what = "Timed out while waiting for a quorum + 1 of nodes to be online";
             return Err(failed(what.to_owned()).why(why));
@@ -405,19 +418,22 @@ fn await_online_quorum_plus_one(shell: &CommandContext, asked: &CommandLine) -> 
 }
 
 fn check_for_quorum_queues_without_an_elected_leader(
-    shell: &CommandContext,
-    asked: &CommandLine,
+    context: &CommandContext,
+    command_line: &CommandLine,
 ) -> Result<()> {
-    let vhost = asked.vhost();
-    let pattern = asked.arguments().first().map_or(".*", String::as_str);
+    let vhost = command_line.vhost();
+    let pattern = command_line
+        .arguments()
+        .first()
+        .map_or(".*", String::as_str);
     let pattern = management_api::encoded(pattern);
-    asked.banner("Checking for quorum queues without an elected leader ...");
-    let place = match asked.has("all") || asked.has("across-all-vhosts") {
+    command_line.banner("Checking for quorum queues without an elected leader ...");
+    let place = match command_line.has("all") || command_line.has("across-all-vhosts") {
         true => format!("all-vhosts/pattern/{pattern}"),
         false => format!("vhost/{}/pattern/{pattern}", management_api::encoded(vhost)),
     };
     match check(
-        shell,
+        context,
         &format!("quorum-queues-without-elected-leaders/{place}"),
     )? {
         None => {
@@ -428,16 +444,16 @@ fn check_for_quorum_queues_without_an_elected_leader(
     }
 }
 
-fn check_metadata_store(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
-    let node = node_name(shell)?;
-    asked.banner(&format!(
+fn check_metadata_store(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+    let node = node_name(context)?;
+    command_line.banner(&format!(
         "Checking if the metadata store on node {node} is initialized ..."
     ));
-    let name = match asked.verb().ends_with("data") {
+    let name = match command_line.verb().ends_with("data") {
         true => "metadata-store/initialized/with-data",
         false => "metadata-store/initialized",
     };
-    match check(shell, name)? {
+    match check(context, name)? {
         None => {
             print_line(&format!("Metadata store on node {node} is initialized"));
             Ok(())
@@ -448,9 +464,9 @@ fn check_metadata_store(shell: &CommandContext, asked: &CommandLine) -> Result<(
     }
 }
 
-fn check_deprecated(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
-    asked.banner("Checking if any deprecated features are used ...");
-    let used = shell.client()?.get("/api/deprecated-features/used")?;
+fn check_deprecated(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+    command_line.banner("Checking if any deprecated features are used ...");
+    let used = context.client()?.get("/api/deprecated-features/used")?;
     let names: Vec<_> = used
         .as_array()
         .into_iter()
@@ -467,9 +483,12 @@ fn check_deprecated(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
     )))
 }
 
-fn has_reached_target_cluster_size(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
-    asked.banner("Checking if the cluster has reached its target size ...");
-    match check(shell, "reached-target-cluster-size")? {
+fn has_reached_target_cluster_size(
+    context: &CommandContext,
+    command_line: &CommandLine,
+) -> Result<()> {
+    command_line.banner("Checking if the cluster has reached its target size ...");
+    match check(context, "reached-target-cluster-size")? {
         None => {
             print("true\n");
             Ok(())
@@ -478,12 +497,12 @@ fn has_reached_target_cluster_size(shell: &CommandContext, asked: &CommandLine) 
     }
 }
 
-fn list_listeners(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
-    let node = node_name(shell)?;
-    asked.banner(&format!(
+fn list_listeners(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+    let node = node_name(context)?;
+    command_line.banner(&format!(
         "Asking node {node} to report its protocol listeners ..."
     ));
-    for listener in listeners(shell)? {
+    for listener in listeners(context)? {
         print(&listener_line(&listener));
     }
     Ok(())

@@ -12,19 +12,19 @@ use super::command_line::CommandLine;
 use super::listeners::{listener_line, listeners_json};
 use super::status::bullet_list;
 
-pub(super) fn cluster_status(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
-    let client = shell.client()?;
+pub(super) fn cluster_status(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+    let client = context.client()?;
     let overview = client.get("/api/overview")?;
     let nodes = client.get("/api/nodes")?;
     let flags = client.get("/api/feature-flags")?;
-    let alarms = node_alarms(shell)?;
-    if asked.option("formatter") == Some("json") {
+    let alarms = node_alarms(context)?;
+    if command_line.option("formatter") == Some("json") {
         let whole = cluster_json(&overview, &nodes, &flags, &alarms);
         print(&format!("{whole}\n"));
         return Ok(());
     }
     let name = overview["node"].as_str().unwrap_or_default();
-    asked.banner(&format!("Cluster status of node {name} ..."));
+    command_line.banner(&format!("Cluster status of node {name} ..."));
     print(&cluster_text(&overview, &nodes, &flags, &alarms));
     Ok(())
 }

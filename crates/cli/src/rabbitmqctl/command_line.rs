@@ -60,13 +60,13 @@ pub(super) struct CommandLine {
 impl CommandLine {
     /// Parses a command line whose first word is the program's name.
     pub(super) fn parse(line: &[String]) -> Result<Self> {
-        let mut asked = Self::default();
+        let mut command_line = Self::default();
         let mut rest = line.iter().skip(1);
         let mut only_words = false;
         while let Some(word) = rest.next() {
             let is_option = word.starts_with('-') && word.len() > 1 && word.parse::<f64>().is_err();
             if only_words || !is_option {
-                asked.words.push(word.clone());
+                command_line.words.push(word.clone());
                 continue;
             }
             if word == "--" {
@@ -82,9 +82,9 @@ impl CommandLine {
                     .ok_or_else(|| Failure::new(EX_USAGE, format!("option {word} needs a value")))?
                     .clone(),
             };
-            asked.options.insert(name, value);
+            command_line.options.insert(name, value);
         }
-        Ok(asked)
+        Ok(command_line)
     }
 
     pub(super) fn verb(&self) -> &str {

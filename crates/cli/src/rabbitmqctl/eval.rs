@@ -24,19 +24,19 @@ enum Expression {
     Password { user: String, password: String },
 }
 
-pub(super) fn eval(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
-    match parse_expression(&asked.argument_strs().join(" ")) {
+pub(super) fn eval(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+    match parse_expression(&command_line.argument_strs().join(" ")) {
         Some(Expression::Alarm(limits)) => {
-            set_alarm_limits(shell, &limits)?;
+            set_alarm_limits(context, &limits)?;
             print("ok\n");
             Ok(())
         }
         Some(Expression::Node) => {
-            print(&format!("'{}'\n", node_name(shell)?));
+            print(&format!("'{}'\n", node_name(context)?));
             Ok(())
         }
         Some(Expression::Password { user, password }) => {
-            print(&match is_password_valid(shell, &user, &password)? {
+            print(&match is_password_valid(context, &user, &password)? {
                 true => format!("{{ok,{{user,<<\"{user}\">>,[],[]}}}}\n"),
                 false => format!(
                     "{{refused,<<\"{user}\">>,\"user '~ts' - invalid credentials\",[<<\"{user}\">>]}}\n"
@@ -45,15 +45,15 @@ pub(super) fn eval(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
             Ok(())
         }
         None => Err(
-            unsupported(asked, "SluiceMQ cannot evaluate Erlang expressions")
+            unsupported(command_line, "SluiceMQ cannot evaluate Erlang expressions")
                 .next_step("use sluicectl status, sluicectl show or the HTTP API instead"),
         ),
     }
 }
 
 fn parse_expression(expression: &str) -> Option<Expression> {
-    if let Some(asked) = parse_password_check(expression) {
-        return Some(asked);
+    if let Some(command_line) = parse_password_check(expression) {
+        return Some(command_line);
     }
     let mut compact = expression.replace(char::is_whitespace, "");
     if compact.ends_with('.') {

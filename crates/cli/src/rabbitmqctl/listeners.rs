@@ -29,8 +29,8 @@ pub(super) fn listener_line(listener: &Value) -> String {
     format!("Interface: {address}, port: {port}, protocol: {protocol}, purpose: {purpose}\n")
 }
 
-pub(super) fn listeners(shell: &CommandContext) -> Result<Vec<Value>> {
-    let mut overview = shell.client()?.get("/api/overview")?;
+pub(super) fn listeners(context: &CommandContext) -> Result<Vec<Value>> {
+    let mut overview = context.client()?.get("/api/overview")?;
     Ok(match overview["listeners"].take() {
         Value::Array(listeners) => listeners,
         _ => Vec::new(),

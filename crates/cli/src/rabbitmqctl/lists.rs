@@ -24,8 +24,8 @@ pub(super) const VERBS: HandlerTable = &[
     ("list_deprecated_features", list_deprecated_features),
 ];
 
-pub(super) fn fetch(shell: &CommandContext, path: &str) -> Result<Vec<Value>> {
-    Ok(match shell.client()?.get(path)? {
+pub(super) fn fetch(context: &CommandContext, path: &str) -> Result<Vec<Value>> {
+    Ok(match context.client()?.get(path)? {
         Value::Array(rows) => rows,
         _ => Vec::new(),
     })
@@ -34,12 +34,12 @@ pub(super) fn fetch(shell: &CommandContext, path: &str) -> Result<Vec<Value>> {
 /// Fetches a list of a virtual host. For an unknown virtual host the list is empty.
 // rabbitmq: list_queues of an unknown vhost prints nothing and succeeds
 fn fetch_in_vhost(
-    shell: &CommandContext,
-    asked: &CommandLine,
+    context: &CommandContext,
+    command_line: &CommandLine,
     kind: ObjectKind,
 ) -> Result<Vec<Value>> {
-    let path = kind.list_path(Some(asked.vhost()), "");
-    match shell.client()?.get(&path) {
+    let path = kind.list_path(Some(command_line.vhost()), "");
+    match context.client()?.get(&path) {
         Ok(Value::Array(rows)) => Ok(rows),
         Ok(_) => Ok(Vec::new()),
         Err(error) if crate::commands::delete::is_not_found(&error) => Ok(Vec::new()),
@@ -91,43 +91,46 @@ const QUEUE: &[Field] = &[
 ];
 
 /// Returns the queues of the virtual host; with `--local`, only those that the node leads.
-fn fetch_queues(shell: &CommandContext, asked: &CommandLine) -> Result<Vec<Value>> {
-    let mut queues = fetch_in_vhost(shell, asked, ObjectKind::Queues)?;
-    if asked.has("local") {
-        let node = named_node(shell, asked)?;
+fn fetch_queues(context: &CommandContext, command_line: &CommandLine) -> Result<Vec<Value>> {
+    let mut queues = fetch_in_vhost(context, command_line, ObjectKind::Queues)?;
+    if command_line.has("local") {
+        let node = named_node(context, command_line)?;
         queues.retain(|queue| queue["node"] == node.as_str());
     }
     Ok(queues)
 }
 
-fn list_queues(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
-    let fields = rows::select_fields(asked, QUEUE, &["name", "messages"])?;
-    let timeout = shell.timeout().as_secs_f64();
-    asked.banner(&format!("Timeout: {timeout:.1} seconds ..."));
-    asked.banner(&format!("Listing queues for vhost {} ...", asked.vhost()));
-    let mut queues = fetch_queues(shell, asked)?;
+fn list_queues(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+    let fields = rows::select_fields(command_line, QUEUE, &["name", "messages"])?;
+    let timeout = context.timeout().as_secs_f64();
+    command_line.banner(&format!("Timeout: {timeout:.1} seconds ..."));
+    command_line.banner(&format!(
+        "Listing queues for vhost {} ...",
+        command_line.vhost()
+    ));
+    let mut queues = fetch_queues(context, command_line)?;
     let is_offline = |queue: &Value| !matches!(queue["state"].as_str(), Some("running"));
-    if asked.has("offline") {
+    if command_line.has("offline") {
         queues.retain(is_offline);
-    } else if asked.has("online") {
+    } else if command_line.has("online") {
         queues.retain(|queue| !is_offline(queue));
     }
-    rows::show(asked, &queues, &fields)
+    rows::show(command_line, &queues, &fields)
 }
 
 /// Lists queues that are down or have crashed. Any other queue responds whenever the broker does.
-fn list_unresponsive_queues(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
-    let fields = rows::select_fields(asked, QUEUE, &["name"])?;
-    asked.banner(&format!(
+fn list_unresponsive_queues(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+    let fields = rows::select_fields(command_line, QUEUE, &["name"])?;
+    command_line.banner(&format!(
         "Listing unresponsive queues for vhost {} ...",
-        asked.vhost()
+        command_line.vhost()
     ));
-    let mut queues = fetch_queues(shell, asked)?;
+    let mut queues = fetch_queues(context, command_line)?;
     queues.retain(|queue| matches!(queue["state"].as_str(), Some("down" | "crashed")));
-    rows::show(asked, &queues, &fields)
+    rows::show(command_line, &queues, &fields)
 }
 
-fn list_exchanges(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
+fn list_exchanges(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     const FIELDS: &[Field] = &[
         ("name", "name"),
         ("type", "type"),
@@ -139,19 +142,19 @@ fn list_exchanges(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
         ("user_who_performed_action", "user_who_performed_action"),
         ("vhost", "vhost"),
     ];
-    let fields = rows::select_fields(asked, FIELDS, &["name", "type"])?;
-    asked.banner(&format!(
+    let fields = rows::select_fields(command_line, FIELDS, &["name", "type"])?;
+    command_line.banner(&format!(
         "Listing exchanges for vhost {} ...",
-        asked.vhost()
+        command_line.vhost()
     ));
     rows::show(
-        asked,
-        &fetch_in_vhost(shell, asked, ObjectKind::Exchanges)?,
+        command_line,
+        &fetch_in_vhost(context, command_line, ObjectKind::Exchanges)?,
         &fields,
     )
 }
 
-fn list_bindings(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
+fn list_bindings(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     const FIELDS: &[Field] = &[
         ("source_name", "source"),
         ("source_kind", "source_kind"),
@@ -169,16 +172,19 @@ fn list_bindings(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
         "routing_key",
         "arguments",
     ];
-    let fields = rows::select_fields(asked, FIELDS, &usual)?;
-    asked.banner(&format!("Listing bindings for vhost {}...", asked.vhost()));
-    let mut bindings = fetch_in_vhost(shell, asked, ObjectKind::Bindings)?;
+    let fields = rows::select_fields(command_line, FIELDS, &usual)?;
+    command_line.banner(&format!(
+        "Listing bindings for vhost {}...",
+        command_line.vhost()
+    ));
+    let mut bindings = fetch_in_vhost(context, command_line, ObjectKind::Bindings)?;
     for binding in &mut bindings {
         binding["source_kind"] = json!("exchange");
     }
-    rows::show(asked, &bindings, &fields)
+    rows::show(command_line, &bindings, &fields)
 }
 
-fn list_connections(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
+fn list_connections(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     const FIELDS: &[Field] = &[
         ("pid", "pid"),
         ("name", "name"),
@@ -213,18 +219,22 @@ fn list_connections(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
         ("send_pend", "send_pend"),
         ("node", "node"),
     ];
-    let fields = rows::select_fields(asked, FIELDS, &["user", "peer_host", "peer_port", "state"])?;
-    asked.banner("Listing connections ...");
-    let mut connections = fetch(shell, "/api/connections")?;
+    let fields = rows::select_fields(
+        command_line,
+        FIELDS,
+        &["user", "peer_host", "peer_port", "state"],
+    )?;
+    command_line.banner("Listing connections ...");
+    let mut connections = fetch(context, "/api/connections")?;
     for connection in &mut connections {
         // One word, so that scripts can cut the line into columns.
         let name = connection["name"].as_str().unwrap_or_default();
         connection["pid"] = name.replace(' ', "").into();
     }
-    rows::show(asked, &connections, &fields)
+    rows::show(command_line, &connections, &fields)
 }
 
-fn list_channels(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
+fn list_channels(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     const FIELDS: &[Field] = &[
         ("pid", "name"),
         ("connection", "connection_details.name"),
@@ -243,12 +253,12 @@ fn list_channels(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
         ("state", "state"),
     ];
     let usual = ["pid", "user", "consumer_count", "messages_unacknowledged"];
-    let fields = rows::select_fields(asked, FIELDS, &usual)?;
-    asked.banner("Listing channels ...");
-    rows::show(asked, &fetch(shell, "/api/channels")?, &fields)
+    let fields = rows::select_fields(command_line, FIELDS, &usual)?;
+    command_line.banner("Listing channels ...");
+    rows::show(command_line, &fetch(context, "/api/channels")?, &fields)
 }
 
-fn list_consumers(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
+fn list_consumers(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     const FIELDS: &[Field] = &[
         ("queue_name", "queue.name"),
         ("channel_pid", "channel_details.name"),
@@ -270,16 +280,19 @@ fn list_consumers(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
         "active",
         "arguments",
     ];
-    let fields = rows::select_fields(asked, FIELDS, &usual)?;
-    asked.banner(&format!("Listing consumers in vhost {} ...", asked.vhost()));
+    let fields = rows::select_fields(command_line, FIELDS, &usual)?;
+    command_line.banner(&format!(
+        "Listing consumers in vhost {} ...",
+        command_line.vhost()
+    ));
     rows::show(
-        asked,
-        &fetch_in_vhost(shell, asked, ObjectKind::Consumers)?,
+        command_line,
+        &fetch_in_vhost(context, command_line, ObjectKind::Consumers)?,
         &fields,
     )
 }
 
-fn list_feature_flags(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
+fn list_feature_flags(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     const FIELDS: &[Field] = &[
         ("name", "name"),
         ("state", "state"),
@@ -288,12 +301,16 @@ fn list_feature_flags(shell: &CommandContext, asked: &CommandLine) -> Result<()>
         ("desc", "desc"),
         ("doc_url", "doc_url"),
     ];
-    let fields = rows::select_fields(asked, FIELDS, &["name", "state"])?;
-    asked.banner("Listing feature flags ...");
-    rows::show(asked, &fetch(shell, "/api/feature-flags")?, &fields)
+    let fields = rows::select_fields(command_line, FIELDS, &["name", "state"])?;
+    command_line.banner("Listing feature flags ...");
+    rows::show(
+        command_line,
+        &fetch(context, "/api/feature-flags")?,
+        &fields,
+    )
 }
 
-fn list_deprecated_features(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
+fn list_deprecated_features(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     const FIELDS: &[Field] = &[
         ("name", "name"),
         ("deprecation_phase", "deprecation_phase"),
@@ -301,11 +318,15 @@ fn list_deprecated_features(shell: &CommandContext, asked: &CommandLine) -> Resu
         ("provided_by", "provided_by"),
         ("desc", "desc"),
     ];
-    let fields = rows::select_fields(asked, FIELDS, &["name", "deprecation_phase", "state"])?;
-    asked.banner("Listing deprecated features ...");
-    let path = match asked.has("used") {
+    let fields = rows::select_fields(
+        command_line,
+        FIELDS,
+        &["name", "deprecation_phase", "state"],
+    )?;
+    command_line.banner("Listing deprecated features ...");
+    let path = match command_line.has("used") {
         true => api_path(["deprecated-features", "used"]),
         false => api_path(["deprecated-features"]),
     };
-    rows::show(asked, &fetch(shell, &path)?, &fields)
+    rows::show(command_line, &fetch(context, &path)?, &fields)
 }

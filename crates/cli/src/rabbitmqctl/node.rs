@@ -52,10 +52,10 @@ pub(super) const VERBS: HandlerTable = &[
     ("set_log_level", refuse_set_log_level),
 ];
 
-fn forget_cluster_node(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
-    let [node] = asked.exact_arguments(["node"])?;
-    asked.banner(&format!("Removing node {node} from the cluster"));
-    cluster::forget(shell, node)
+fn forget_cluster_node(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+    let [node] = command_line.exact_arguments(["node"])?;
+    command_line.banner(&format!("Removing node {node} from the cluster"));
+    cluster::forget(context, node)
 }
 
 /// Always fails: a node joins through its configuration, not while it is running.
@@ -66,52 +66,52 @@ fn join_cluster(_: &CommandContext, _: &CommandLine) -> Result<()> {
     Err(Failure::new(EX_USAGE, what).next_step("sluicectl cluster nodes"))
 }
 
-fn server_version(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
-    let overview = shell.client()?.get("/api/overview")?;
+fn server_version(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+    let overview = context.client()?.get("/api/overview")?;
     let node = cell(overview.get("node"));
-    asked.banner(&format!("Asking node {node} for its RabbitMQ version..."));
+    command_line.banner(&format!("Asking node {node} for its RabbitMQ version..."));
     print(&format!("{}\n", cell(overview.get("rabbitmq_version"))));
     Ok(())
 }
 
-fn set_cluster_name(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
-    let [name] = asked.exact_arguments(["name"])?;
-    asked.banner(&format!("Setting cluster name to {name} ..."));
-    shell
+fn set_cluster_name(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+    let [name] = command_line.exact_arguments(["name"])?;
+    command_line.banner(&format!("Setting cluster name to {name} ..."));
+    context
         .client()?
         .put("/api/cluster-name", &json!({"name": name}))?;
     Ok(())
 }
 
-fn enable_feature_flag(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
-    let [flag] = asked.exact_arguments(["feature_flag"])?;
+fn enable_feature_flag(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+    let [flag] = command_line.exact_arguments(["feature_flag"])?;
     if flag == "all" {
         // All feature flags are enabled from the start.
-        asked.banner("Enabling all feature flags ...");
+        command_line.banner("Enabling all feature flags ...");
         return Ok(());
     }
-    asked.banner(&format!("Enabling feature flag {flag} ..."));
+    command_line.banner(&format!("Enabling feature flag {flag} ..."));
     let path = management_api::api_path(["feature-flags", flag, "enable"]);
-    shell.client()?.put(&path, &json!({}))?;
+    context.client()?.put(&path, &json!({}))?;
     Ok(())
 }
 
-fn environment(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
-    asked.banner(&format!(
+fn environment(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+    command_line.banner(&format!(
         "Application environment of node {} ...",
-        node_name(shell)?
+        node_name(context)?
     ));
-    let settings = shell.client()?.get("/api/config/effective")?;
+    let settings = context.client()?.get("/api/config/effective")?;
     let text = serde_json::to_string_pretty(&settings)?;
     print(&format!("{text}\n"));
     Ok(())
 }
 
-fn report(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
-    asked.banner("Reporting server status ...");
-    cluster_status(shell, asked)?;
-    status(shell, asked)?;
-    let client = shell.client()?;
+fn report(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+    command_line.banner("Reporting server status ...");
+    cluster_status(context, command_line)?;
+    status(context, command_line)?;
+    let client = context.client()?;
     for path in [
         "/api/vhosts",
         "/api/connections",
@@ -130,26 +130,26 @@ fn report(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
 
 /// Refuses the start, stop and reset commands. The process supervisor starts, stops and monitors
 /// the broker.
-fn refuse_lifecycle_command(_: &CommandContext, asked: &CommandLine) -> Result<()> {
+fn refuse_lifecycle_command(_: &CommandContext, command_line: &CommandLine) -> Result<()> {
     Err(
-        unsupported(asked, "the broker starts and stops with its process").next_step(
+        unsupported(command_line, "the broker starts and stops with its process").next_step(
             "stop it with SIGTERM (systemctl stop, docker stop) and start it with sluicemq",
         ),
     )
 }
 
 /// Runs `drain`, `revive`, `suspend_listeners` or `resume_listeners`.
-fn run_node_action(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
-    let node = node_name(shell)?;
-    let verb = asked.verb().replace('-', "_");
-    asked.banner(&match verb.as_str() {
+fn run_node_action(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+    let node = node_name(context)?;
+    let verb = command_line.verb().replace('-', "_");
+    command_line.banner(&match verb.as_str() {
         "drain" => format!("Will put node {node} into maintenance mode. The node will no longer serve any client traffic!"),
         "revive" => format!("Will bring node {node} back from maintenance mode"),
         "suspend_listeners" => format!("Will suspend client connection listeners on node {node} ..."),
         _ => format!("Will resume client connection listeners on node {node} ..."),
     });
     let path = api_path(["nodes", &node, "actions"]);
-    shell.client()?.post(&path, &json!({"action": verb}))?;
+    context.client()?.post(&path, &json!({"action": verb}))?;
     Ok(())
 }
 
@@ -158,9 +158,9 @@ fn nothing_to_do(_: &CommandContext, _: &CommandLine) -> Result<()> {
     Ok(())
 }
 
-fn refuse_set_log_level(_: &CommandContext, asked: &CommandLine) -> Result<()> {
+fn refuse_set_log_level(_: &CommandContext, command_line: &CommandLine) -> Result<()> {
     Err(unsupported(
-        asked,
+        command_line,
         "the log level is set by log.level in the broker's configuration",
     )
     .next_step(
@@ -169,10 +169,10 @@ fn refuse_set_log_level(_: &CommandContext, asked: &CommandLine) -> Result<()> {
     ))
 }
 
-pub(super) fn unsupported(asked: &CommandLine, why: &str) -> Failure {
+pub(super) fn unsupported(command_line: &CommandLine, why: &str) -> Failure {
     Failure::new(
         EX_SOFTWARE,
-        format!("{} is not supported by SluiceMQ", asked.verb()),
+        format!("{} is not supported by SluiceMQ", command_line.verb()),
     )
     .why(why)
 }

@@ -29,13 +29,13 @@ fn messages(client: &Client, path: &str, field: &str) -> Result<u64, ClientError
     Ok(client.get(path)?[field].as_u64().unwrap_or_default())
 }
 
-fn delete_queue(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
-    let [queue] = asked.exact_arguments(["queue_name"])?;
-    let vhost = asked.vhost();
-    asked.banner(&format!("Deleting queue '{queue}' on vhost '{vhost}' ..."));
-    let client = shell.client()?;
+fn delete_queue(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+    let [queue] = command_line.exact_arguments(["queue_name"])?;
+    let vhost = command_line.vhost();
+    command_line.banner(&format!("Deleting queue '{queue}' on vhost '{vhost}' ..."));
+    let client = context.client()?;
     let path = api_path(["queues", vhost, queue]);
-    let (if_empty, if_unused) = (asked.has("if-empty"), asked.has("if-unused"));
+    let (if_empty, if_unused) = (command_line.has("if-empty"), command_line.has("if-unused"));
     let deleted = messages(client, &path, "messages_ready").and_then(|messages| {
         client.delete(&format!("{path}?if-empty={if_empty}&if-unused={if_unused}"))?;
         Ok(messages)
@@ -55,12 +55,12 @@ fn delete_queue(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
     }
 }
 
-fn purge_queue(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
-    let [queue] = asked.exact_arguments(["queue"])?;
-    let vhost = asked.vhost();
-    asked.banner(&format!("Purging queue '{queue}' in vhost '{vhost}' ..."));
+fn purge_queue(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+    let [queue] = command_line.exact_arguments(["queue"])?;
+    let vhost = command_line.vhost();
+    command_line.banner(&format!("Purging queue '{queue}' in vhost '{vhost}' ..."));
     let path = api_path(["queues", vhost, queue, "contents"]);
-    match shell.client()?.delete(&path) {
+    match context.client()?.delete(&path) {
         Ok(()) => Ok(()),
         Err(error) if is_not_found(&error) => {
             let what = "Object (queue, stream, exchange, etc) was not found";
@@ -70,21 +70,21 @@ fn purge_queue(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
     }
 }
 
-fn close_connection(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
-    let (name, reason) = match asked.arguments() {
+fn close_connection(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+    let (name, reason) = match command_line.arguments() {
         [name] => (name.as_str(), ""),
         _ => {
-            let [name, reason] = asked.exact_arguments(["connectionpid", "explanation"])?;
+            let [name, reason] = command_line.exact_arguments(["connectionpid", "explanation"])?;
             (name, reason)
         }
     };
-    asked.banner(&format!("Closing connection {name}, reason: {reason}..."));
+    command_line.banner(&format!("Closing connection {name}, reason: {reason}..."));
     // Accept the full name, or the `pid` of `list_connections`, which has no spaces.
     let name = match name.contains(' ') {
         true => name.to_owned(),
         false => name.replace("->", " -> "),
     };
-    let client = close::client(shell, Some(reason))?;
+    let client = close::client(context, Some(reason))?;
     ignore_not_found(client.delete(&api_path(["connections", &name])))
 }
 
@@ -95,37 +95,39 @@ fn ignore_not_found(closed: Result<(), ClientError>) -> Result<()> {
     }
 }
 
-fn close_all_connections(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
+fn close_all_connections(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     // rabbitmq: --global means every virtual host, on one node
-    let only_node = asked
+    let only_node = command_line
         .has("global")
-        .then(|| named_node(shell, asked))
+        .then(|| named_node(context, command_line))
         .transpose()?;
-    let delay_ms = asked.number::<u64>("per-connection-delay")?;
+    let delay_ms = command_line.number::<u64>("per-connection-delay")?;
     let selection = close::ConnectionSelection {
-        vhost: asked.option("vhost").filter(|_| only_node.is_none()),
+        vhost: command_line.option("vhost").filter(|_| only_node.is_none()),
         node: only_node.as_deref(),
         // rabbitmq: 0 means no limit
-        limit: asked.number::<usize>("limit")?.filter(|limit| *limit > 0),
+        limit: command_line
+            .number::<usize>("limit")?
+            .filter(|limit| *limit > 0),
         delay: Duration::from_millis(delay_ms.unwrap_or_default()),
     };
-    let reason = asked.arguments().first().map(String::as_str);
-    asked.banner("Closing all connections ...");
-    let closed = close::close_selected(shell, &selection, reason)?;
+    let reason = command_line.arguments().first().map(String::as_str);
+    command_line.banner("Closing all connections ...");
+    let closed = close::close_selected(context, &selection, reason)?;
     print(&format!("Closed {closed} connections\n"));
     Ok(())
 }
 
-fn close_all_user_connections(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
-    let mut words = asked.arguments().iter().map(String::as_str);
+fn close_all_user_connections(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+    let mut words = command_line.arguments().iter().map(String::as_str);
     let user = words.next().unwrap_or_default();
-    asked.banner(&format!("Closing connections of user {user} ..."));
-    let client = close::client(shell, words.next())?;
+    command_line.banner(&format!("Closing connections of user {user} ..."));
+    let client = close::client(context, words.next())?;
     ignore_not_found(client.delete(&api_path(["connections", "username", user])))
 }
 
-fn require_json(asked: &CommandLine) -> Result<()> {
-    match asked.option("format") {
+fn require_json(command_line: &CommandLine) -> Result<()> {
+    match command_line.option("format") {
         Some(format) if !format.eq_ignore_ascii_case("json") => {
             let what = format!("definitions in the format '{format}' are not supported");
             Err(Failure::new(EX_USAGE, what).next_step("use --format json"))
@@ -134,24 +136,24 @@ fn require_json(asked: &CommandLine) -> Result<()> {
     }
 }
 
-fn export_definitions(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
-    require_json(asked)?;
-    let file = asked.arguments().first().map_or("-", String::as_str);
+fn export_definitions(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+    require_json(command_line)?;
+    let file = command_line.arguments().first().map_or("-", String::as_str);
     if file != "-" {
-        asked.banner(&format!(
+        command_line.banner(&format!(
             "Exporting definitions in JSON to a file at \"{file}\" ..."
         ));
     }
-    definitions::export(shell, file)
+    definitions::export(context, file)
 }
 
-fn import_definitions(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
-    require_json(asked)?;
-    let file = asked.arguments().first().map_or("-", String::as_str);
-    asked.banner(&format!(
+fn import_definitions(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+    require_json(command_line)?;
+    let file = command_line.arguments().first().map_or("-", String::as_str);
+    command_line.banner(&format!(
         "Importing definitions in JSON from a file at \"{file}\" ..."
     ));
-    definitions::import(shell, file)?;
-    asked.banner("Successfully started definition import. This process is asynchronous and can take some time.");
+    definitions::import(context, file)?;
+    command_line.banner("Successfully started definition import. This process is asynchronous and can take some time.");
     Ok(())
 }

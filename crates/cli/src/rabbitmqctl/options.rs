@@ -69,14 +69,14 @@ const READ_ONE_NODE: [&str; 19] = [
 ];
 
 /// Fails unless each option is a common one or appears in the command's help.
-pub(super) fn check(asked: &CommandLine) -> Result<()> {
-    let verb = asked.verb();
+pub(super) fn check(command_line: &CommandLine) -> Result<()> {
+    let verb = command_line.verb();
     let usage = help::arguments(verb);
     let is_known = |option: &str| {
         let mut words = usage.split([' ', '[', ']', '|']);
         COMMON.contains(&option) || words.any(|word| word.strip_prefix("--") == Some(option))
     };
-    match asked.option_names().find(|option| !is_known(option)) {
+    match command_line.option_names().find(|option| !is_known(option)) {
         None => Ok(()),
         Some(option) => Err(
             Failure::new(EX_USAGE, format!("{verb} does not support --{option}"))
@@ -87,21 +87,21 @@ pub(super) fn check(asked: &CommandLine) -> Result<()> {
 
 /// Fails if the command is specific to one node and `--node` names a node other than the one that
 /// serves the API.
-pub(super) fn check_node(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
-    let Some(wanted) = asked.option("node") else {
+pub(super) fn check_node(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+    let Some(wanted) = command_line.option("node") else {
         return Ok(());
     };
-    let verb = asked.verb().replace('-', "_");
+    let verb = command_line.verb().replace('-', "_");
     let changes = CHANGE_ONE_NODE.contains(&verb.as_str());
     if !changes && !READ_ONE_NODE.contains(&verb.as_str()) {
         return Ok(());
     }
     // Health checks also run without a login, and before the node has started.
-    let Ok(nodes) = shell.client()?.get("/api/nodes") else {
+    let Ok(nodes) = context.client()?.get("/api/nodes") else {
         return Ok(());
     };
     let members = names(&nodes);
-    let answering = node_name(shell)?;
+    let answering = node_name(context)?;
     if is_acceptable(wanted, &answering, &members, changes) {
         return Ok(());
     }
@@ -113,12 +113,12 @@ pub(super) fn check_node(shell: &CommandContext, asked: &CommandLine) -> Result<
 }
 
 /// Returns the member that `--node` names, or else the node that serves the API.
-pub(super) fn named_node(shell: &CommandContext, asked: &CommandLine) -> Result<String> {
-    let answering = node_name(shell)?;
-    let Some(wanted) = asked.option("node") else {
+pub(super) fn named_node(context: &CommandContext, command_line: &CommandLine) -> Result<String> {
+    let answering = node_name(context)?;
+    let Some(wanted) = command_line.option("node") else {
         return Ok(answering);
     };
-    let nodes = shell.client()?.get("/api/nodes")?;
+    let nodes = context.client()?.get("/api/nodes")?;
     let members = names(&nodes);
     if members.contains(&wanted) {
         return Ok(wanted.to_owned());

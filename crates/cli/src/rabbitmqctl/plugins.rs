@@ -172,8 +172,8 @@ fn read_enabled(file: &Path) -> BTreeSet<String> {
 /// the file does not affect what the broker runs.
 fn write_enabled(file: &Path, names: &BTreeSet<String>) {
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
-    if let Some(folder) = file.parent() {
-        let _ = std::fs::create_dir_all(folder);
+    if let Some(dir) = file.parent() {
+        let _ = std::fs::create_dir_all(dir);
     }
     let _ = std::fs::write(file, format!("[{}].\n", names.join(",")));
 }
@@ -183,8 +183,8 @@ mod tests {
     use super::*;
 
     fn output_of(line: &str) -> Result<String, String> {
-        let folder = tempfile::tempdir().expect("a folder");
-        output_with_file(line, &folder.path().join("enabled_plugins"))
+        let dir = tempfile::tempdir().expect("a folder");
+        output_with_file(line, &dir.path().join("enabled_plugins"))
     }
 
     fn output_with_file(line: &str, file: &Path) -> Result<String, String> {
@@ -194,8 +194,8 @@ mod tests {
 
     #[test]
     fn whoever_looks_again_finds_what_was_asked_for() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let file = folder.path().join("etc/enabled_plugins");
+        let dir = tempfile::tempdir().expect("a folder");
+        let file = dir.path().join("etc/enabled_plugins");
         let listed = || output_with_file("p list -E -m -q", &file).unwrap();
         assert_eq!(listed(), "rabbitmq_management\nrabbitmq_prometheus\n");
         assert!(output_with_file("p disable rabbitmq_prometheus", &file).is_ok());

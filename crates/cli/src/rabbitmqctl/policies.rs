@@ -52,12 +52,13 @@ const OPERATOR: PolicyKind = PolicyKind {
     plural: "operator policy overrides",
 };
 
-fn set(shell: &CommandContext, asked: &CommandLine, sort: PolicyKind) -> Result<()> {
-    let [name, pattern, definition] = asked.exact_arguments(["name", "pattern", "definition"])?;
-    let vhost = asked.vhost();
-    let priority = asked.option("priority").unwrap_or("0");
+fn set(context: &CommandContext, command_line: &CommandLine, sort: PolicyKind) -> Result<()> {
+    let [name, pattern, definition] =
+        command_line.exact_arguments(["name", "pattern", "definition"])?;
+    let vhost = command_line.vhost();
+    let priority = command_line.option("priority").unwrap_or("0");
     let word = sort.singular;
-    asked.banner(&format!(
+    command_line.banner(&format!(
         "Setting {word} \"{name}\" for pattern \"{pattern}\" to \"{definition}\" with priority \
          \"{priority}\" for vhost \"{vhost}\" ..."
     ));
@@ -68,26 +69,26 @@ fn set(shell: &CommandContext, asked: &CommandLine, sort: PolicyKind) -> Result<
         "pattern": pattern,
         "definition": crate::arguments::json_object(definition)?,
         "priority": number,
-        "apply-to": asked.option("apply-to").unwrap_or("all"),
+        "apply-to": command_line.option("apply-to").unwrap_or("all"),
     });
-    shell
+    context
         .client()?
         .put(&api_path([sort.path, vhost, name]), &body)?;
     Ok(())
 }
 
-fn clear(shell: &CommandContext, asked: &CommandLine, sort: PolicyKind) -> Result<()> {
-    let [name] = asked.exact_arguments(["name"])?;
-    let vhost = asked.vhost();
-    asked.banner(&format!(
+fn clear(context: &CommandContext, command_line: &CommandLine, sort: PolicyKind) -> Result<()> {
+    let [name] = command_line.exact_arguments(["name"])?;
+    let vhost = command_line.vhost();
+    command_line.banner(&format!(
         "Clearing {} \"{name}\" on vhost \"{vhost}\" ...",
         sort.singular
     ));
-    delete(shell, &api_path([sort.path, vhost, name]))
+    delete(context, &api_path([sort.path, vhost, name]))
 }
 
-fn delete(shell: &CommandContext, path: &str) -> Result<()> {
-    match shell.client()?.delete(path) {
+fn delete(context: &CommandContext, path: &str) -> Result<()> {
+    match context.client()?.delete(path) {
         Ok(()) => Ok(()),
         // rabbitmq: its tools treat policies as parameters
         Err(error) if is_not_found(&error) => {
@@ -106,8 +107,12 @@ const FIELDS: [&Field; 6] = [
     &("priority", "priority"),
 ];
 
-fn show(asked: &CommandLine, policies: Vec<Value>) -> Result<()> {
-    rows::show(asked, &with_json_as_text("definition", policies), &FIELDS)
+fn show(command_line: &CommandLine, policies: Vec<Value>) -> Result<()> {
+    rows::show(
+        command_line,
+        &with_json_as_text("definition", policies),
+        &FIELDS,
+    )
 }
 
 /// Replaces a field, such as a definition or a value, by a string that holds its JSON.
@@ -119,20 +124,20 @@ fn with_json_as_text(field: &str, mut rows: Vec<Value>) -> Vec<Value> {
     rows
 }
 
-fn list(shell: &CommandContext, asked: &CommandLine, sort: PolicyKind) -> Result<()> {
-    let vhost = asked.vhost();
-    asked.banner(&format!(
+fn list(context: &CommandContext, command_line: &CommandLine, sort: PolicyKind) -> Result<()> {
+    let vhost = command_line.vhost();
+    command_line.banner(&format!(
         "Listing {} for vhost \"{vhost}\" ...",
         sort.plural
     ));
-    show(asked, fetch(shell, &api_path([sort.path, vhost]))?)
+    show(command_line, fetch(context, &api_path([sort.path, vhost]))?)
 }
 
-fn matching(shell: &CommandContext, asked: &CommandLine, sort: PolicyKind) -> Result<()> {
-    let [object] = asked.exact_arguments(["name"])?;
-    let vhost = asked.vhost();
-    let kind = asked.option("object-type").unwrap_or("queue");
-    asked.banner(&format!(
+fn matching(context: &CommandContext, command_line: &CommandLine, sort: PolicyKind) -> Result<()> {
+    let [object] = command_line.exact_arguments(["name"])?;
+    let vhost = command_line.vhost();
+    let kind = command_line.option("object-type").unwrap_or("queue");
+    command_line.banner(&format!(
         "Listing {} that match {kind} '{object}' in vhost '{vhost}' ...",
         sort.plural
     ));
@@ -141,7 +146,7 @@ fn matching(shell: &CommandContext, asked: &CommandLine, sort: PolicyKind) -> Re
     } else {
         "queues"
     };
-    let found = match shell.client()?.get(&api_path([place, vhost, object])) {
+    let found = match context.client()?.get(&api_path([place, vhost, object])) {
         Ok(found) => found,
         Err(error) if is_not_found(&error) => {
             let what = format!("{kind} '{object}' was not found in virtual host '{vhost}'");
@@ -162,103 +167,107 @@ fn matching(shell: &CommandContext, asked: &CommandLine, sort: PolicyKind) -> Re
         };
         fits && regex.is_ok_and(|regex| regex.is_match(object).unwrap_or(false))
     };
-    let mut policies = fetch(shell, &api_path([sort.path, vhost]))?;
+    let mut policies = fetch(context, &api_path([sort.path, vhost]))?;
     policies.retain(is_for);
     policies.sort_by_key(|policy| std::cmp::Reverse(policy["priority"].as_i64()));
-    show(asked, policies)
+    show(command_line, policies)
 }
 
-fn set_policy(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
-    set(shell, asked, POLICY)
+fn set_policy(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+    set(context, command_line, POLICY)
 }
 
-fn clear_policy(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
-    clear(shell, asked, POLICY)
+fn clear_policy(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+    clear(context, command_line, POLICY)
 }
 
-fn list_policies(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
-    list(shell, asked, POLICY)
+fn list_policies(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+    list(context, command_line, POLICY)
 }
 
-fn list_policies_that_match(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
-    matching(shell, asked, POLICY)
+fn list_policies_that_match(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+    matching(context, command_line, POLICY)
 }
 
-fn set_operator_policy(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
-    set(shell, asked, OPERATOR)
+fn set_operator_policy(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+    set(context, command_line, OPERATOR)
 }
 
-fn clear_operator_policy(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
-    clear(shell, asked, OPERATOR)
+fn clear_operator_policy(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+    clear(context, command_line, OPERATOR)
 }
 
-fn list_operator_policies(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
-    list(shell, asked, OPERATOR)
+fn list_operator_policies(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+    list(context, command_line, OPERATOR)
 }
 
-fn list_operator_policies_that_match(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
-    matching(shell, asked, OPERATOR)
+fn list_operator_policies_that_match(
+    context: &CommandContext,
+    command_line: &CommandLine,
+) -> Result<()> {
+    matching(context, command_line, OPERATOR)
 }
 
-fn set_parameter(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
-    let [component, name, value] = asked.exact_arguments(["component_name", "name", "value"])?;
-    let vhost = asked.vhost();
-    asked.banner(&format!(
+fn set_parameter(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+    let [component, name, value] =
+        command_line.exact_arguments(["component_name", "name", "value"])?;
+    let vhost = command_line.vhost();
+    command_line.banner(&format!(
         "Setting runtime parameter \"{name}\" for component \"{component}\" to \"{value}\" in vhost \"{vhost}\" ..."
     ));
     let value: Value = serde_json::from_str(value)?;
     let path = api_path(["parameters", component, vhost, name]);
-    shell.client()?.put(&path, &json!({"value": value}))?;
+    context.client()?.put(&path, &json!({"value": value}))?;
     warn_if_unsupported(component, vhost, name);
     Ok(())
 }
 
-fn clear_parameter(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
-    let [component, name] = asked.exact_arguments(["component_name", "name"])?;
-    let vhost = asked.vhost();
-    asked.banner(&format!(
+fn clear_parameter(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+    let [component, name] = command_line.exact_arguments(["component_name", "name"])?;
+    let vhost = command_line.vhost();
+    command_line.banner(&format!(
         "Clearing runtime parameter \"{name}\" for component \"{component}\" on vhost \"{vhost}\" ..."
     ));
-    delete(shell, &api_path(["parameters", component, vhost, name]))
+    delete(context, &api_path(["parameters", component, vhost, name]))
 }
 
-fn list_parameters(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
-    let vhost = asked.vhost();
-    asked.banner(&format!(
+fn list_parameters(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+    let vhost = command_line.vhost();
+    command_line.banner(&format!(
         "Listing runtime parameters for vhost \"{vhost}\" ..."
     ));
-    let mut rows = fetch(shell, "/api/parameters")?;
+    let mut rows = fetch(context, "/api/parameters")?;
     rows.retain(|row| row["vhost"] == vhost);
     let fields: [&Field; 3] = [
         &("component", "component"),
         &("name", "name"),
         &("value", "value"),
     ];
-    rows::show(asked, &with_json_as_text("value", rows), &fields)
+    rows::show(command_line, &with_json_as_text("value", rows), &fields)
 }
 
-fn set_global_parameter(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
-    let [name, value] = asked.exact_arguments(["name", "value"])?;
-    asked.banner(&format!(
+fn set_global_parameter(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+    let [name, value] = command_line.exact_arguments(["name", "value"])?;
+    command_line.banner(&format!(
         "Setting global runtime parameter \"{name}\" to \"{value}\" ..."
     ));
     let value: Value = serde_json::from_str(value)?;
     let body = Map::from_iter([("value".to_owned(), value)]);
-    shell
+    context
         .client()?
         .put(&api_path(["global-parameters", name]), &body.into())?;
     Ok(())
 }
 
-fn clear_global_parameter(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
-    let [name] = asked.exact_arguments(["name"])?;
-    asked.banner(&format!("Clearing global runtime parameter \"{name}\" ..."));
-    delete(shell, &api_path(["global-parameters", name]))
+fn clear_global_parameter(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+    let [name] = command_line.exact_arguments(["name"])?;
+    command_line.banner(&format!("Clearing global runtime parameter \"{name}\" ..."));
+    delete(context, &api_path(["global-parameters", name]))
 }
 
-fn list_global_parameters(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
-    asked.banner("Listing global runtime parameters ...");
+fn list_global_parameters(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+    command_line.banner("Listing global runtime parameters ...");
     let fields: [&Field; 2] = [&("name", "name"), &("value", "value")];
-    let rows = fetch(shell, "/api/global-parameters")?;
-    rows::show(asked, &with_json_as_text("value", rows), &fields)
+    let rows = fetch(context, "/api/global-parameters")?;
+    rows::show(command_line, &with_json_as_text("value", rows), &fields)
 }

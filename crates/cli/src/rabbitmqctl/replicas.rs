@@ -22,14 +22,14 @@ pub(super) const VERBS: HandlerTable = &[
     ("rebalance", rebalance),
 ];
 
-fn quorum_status(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
-    let [queue] = asked.exact_arguments(["queue"])?;
-    let vhost = asked.vhost();
-    let node = list::node_name(shell)?;
-    asked.banner(&format!(
+fn quorum_status(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+    let [queue] = command_line.exact_arguments(["queue"])?;
+    let vhost = command_line.vhost();
+    let node = list::node_name(context)?;
+    command_line.banner(&format!(
         "Status of quorum queue {queue} on node {node} ..."
     ));
-    match shell
+    match context
         .client()?
         .get(&api_path(["queues", "quorum", vhost, queue, "status"]))
     {
@@ -46,7 +46,7 @@ fn quorum_status(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
                 &("Term", "Term"),
                 &("Messages", "Messages"),
             ];
-            rows::show(asked, &members, &fields)
+            rows::show(command_line, &members, &fields)
         }
         Ok(_) => Ok(()),
         Err(error) if is_not_found(&error) => {
@@ -58,64 +58,66 @@ fn quorum_status(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
 }
 
 /// Returns the API path of an operation on a queue's replica group.
-fn group_path(asked: &CommandLine, queue: &str, deed: &[&str]) -> String {
-    let path = ["queues", "quorum", asked.vhost(), queue];
+fn group_path(command_line: &CommandLine, queue: &str, deed: &[&str]) -> String {
+    let path = ["queues", "quorum", command_line.vhost(), queue];
     api_path(path.into_iter().chain(deed.iter().copied()))
 }
 
-fn add_member(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
-    let [queue, node] = asked.exact_arguments(["queue", "node"])?;
-    asked.banner(&format!(
+fn add_member(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+    let [queue, node] = command_line.exact_arguments(["queue", "node"])?;
+    command_line.banner(&format!(
         "Adding a replica for queue {queue} on node {node}..."
     ));
-    let path = group_path(asked, queue, &["replicas", "add"]);
-    shell.client()?.post(&path, &json!({"node": node}))?;
+    let path = group_path(command_line, queue, &["replicas", "add"]);
+    context.client()?.post(&path, &json!({"node": node}))?;
     Ok(())
 }
 
-fn delete_member(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
-    let [queue, node] = asked.exact_arguments(["queue", "node"])?;
-    asked.banner(&format!(
+fn delete_member(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+    let [queue, node] = command_line.exact_arguments(["queue", "node"])?;
+    command_line.banner(&format!(
         "Removing a replica of queue {queue} on node {node}..."
     ));
-    let path = group_path(asked, queue, &["replicas", "delete"]);
-    shell.client()?.delete_with(&path, &json!({"node": node}))?;
+    let path = group_path(command_line, queue, &["replicas", "delete"]);
+    context
+        .client()?
+        .delete_with(&path, &json!({"node": node}))?;
     Ok(())
 }
 
-fn transfer_leadership(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
-    let [queue, node] = asked.exact_arguments(["queue", "node"])?;
-    asked.banner(&format!(
+fn transfer_leadership(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+    let [queue, node] = command_line.exact_arguments(["queue", "node"])?;
+    command_line.banner(&format!(
         "Transferring leadership of queue {queue} to node {node}..."
     ));
-    let path = group_path(asked, queue, &["leader"]);
-    shell.client()?.post(&path, &json!({"node": node}))?;
+    let path = group_path(command_line, queue, &["leader"]);
+    context.client()?.post(&path, &json!({"node": node}))?;
     Ok(())
 }
 
-fn grow(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
-    let [node, strategy] = asked.exact_arguments(["node", "strategy"])?;
+fn grow(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+    let [node, strategy] = command_line.exact_arguments(["node", "strategy"])?;
     if !matches!(strategy, "all" | "even") {
         let what = format!("unknown strategy '{strategy}'");
         return Err(Failure::new(EX_USAGE, what).next_step("grow NODE all|even"));
     }
-    asked.banner(&format!("Growing {strategy} quorum queues on {node}..."));
+    command_line.banner(&format!("Growing {strategy} quorum queues on {node}..."));
     let path = api_path(["queues", "quorum", "replicas", "on", node, "grow"]);
-    let results = shell
+    let results = context
         .client()?
         .post(&path, &json!({"strategy": strategy}))?;
-    show_results(asked, &results)
+    show_results(command_line, &results)
 }
 
-fn shrink(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
-    let [node] = asked.exact_arguments(["node"])?;
-    asked.banner(&format!("Shrinking quorum queues on {node}..."));
+fn shrink(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+    let [node] = command_line.exact_arguments(["node"])?;
+    command_line.banner(&format!("Shrinking quorum queues on {node}..."));
     let path = api_path(["queues", "quorum", "replicas", "on", node, "shrink"]);
-    let results = shell.client()?.delete_with(&path, &json!({}))?;
-    show_results(asked, &results)
+    let results = context.client()?.delete_with(&path, &json!({}))?;
+    show_results(command_line, &results)
 }
 
-fn show_results(asked: &CommandLine, results: &Value) -> Result<()> {
+fn show_results(command_line: &CommandLine, results: &Value) -> Result<()> {
     let fields: [&Field; 4] = [
         &("vhost", "vhost"),
         &("name", "name"),
@@ -123,18 +125,23 @@ fn show_results(asked: &CommandLine, results: &Value) -> Result<()> {
         &("result", "result"),
     ];
     let mut rows = results.as_array().cloned().unwrap_or_default();
-    if asked.has("errors-only") {
+    if command_line.has("errors-only") {
         rows.retain(|row| row["result"] != "ok");
     }
-    rows::show(asked, &rows, &fields)
+    rows::show(command_line, &rows, &fields)
 }
 
-fn rebalance(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
-    if !matches!(asked.argument_strs().as_slice(), [] | ["all" | "quorum"]) {
+fn rebalance(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+    if !matches!(
+        command_line.argument_strs().as_slice(),
+        [] | ["all" | "quorum"]
+    ) {
         let what = "only the leaders of quorum queues can be rebalanced";
         return Err(Failure::new(EX_USAGE, what).next_step("rebalance quorum"));
     }
-    asked.banner("Rebalancing queues ...");
-    shell.client()?.post("/api/rebalance/queues", &json!({}))?;
+    command_line.banner("Rebalancing queues ...");
+    context
+        .client()?
+        .post("/api/rebalance/queues", &json!({}))?;
     Ok(())
 }

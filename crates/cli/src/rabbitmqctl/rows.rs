@@ -14,11 +14,11 @@ pub(super) type Field = (&'static str, &'static str);
 
 /// Returns the columns named on the command line, or else `usual`.
 pub(super) fn select_fields<'a>(
-    asked: &CommandLine,
+    command_line: &CommandLine,
     known: &'a [Field],
     usual: &[&str],
 ) -> Result<Vec<&'a Field>> {
-    let words = asked.arguments().iter();
+    let words = command_line.arguments().iter();
     let mut names: Vec<&str> = words.flat_map(|word| word.split([',', ' '])).collect();
     names.retain(|name| !name.is_empty());
     if names.is_empty() {
@@ -42,17 +42,17 @@ pub(super) fn select_fields<'a>(
 }
 
 /// Prints rows of these columns.
-pub(super) fn show(asked: &CommandLine, rows: &[Value], fields: &[&Field]) -> Result<()> {
-    let text = text(asked, rows, fields)?;
-    match asked.option("formatter") {
+pub(super) fn show(command_line: &CommandLine, rows: &[Value], fields: &[&Field]) -> Result<()> {
+    let text = text(command_line, rows, fields)?;
+    match command_line.option("formatter") {
         Some("csv") => print_data(&text),
         _ => print(&text),
     }
     Ok(())
 }
 
-fn text(asked: &CommandLine, rows: &[Value], fields: &[&Field]) -> Result<String> {
-    let with_heads = !asked.has("silent") && !asked.has("no-table-headers");
+fn text(command_line: &CommandLine, rows: &[Value], fields: &[&Field]) -> Result<String> {
+    let with_heads = !command_line.has("silent") && !command_line.has("no-table-headers");
     let heads = || fields.iter().map(|(name, _)| (*name).to_owned());
     let cells = |row: &Value| -> Vec<String> {
         fields
@@ -60,7 +60,7 @@ fn text(asked: &CommandLine, rows: &[Value], fields: &[&Field]) -> Result<String
             .map(|(_, field)| escape::line(&format_value(field_at(row, field))))
             .collect()
     };
-    Ok(match asked.option("formatter").unwrap_or("table") {
+    Ok(match command_line.option("formatter").unwrap_or("table") {
         "json" => json_lines(rows, fields),
         "json_stream" => objects(rows, fields)
             .map(|row| row.to_string() + "\n")
@@ -178,7 +178,7 @@ mod tests {
 
     fn shown(line: &str) -> String {
         let words: Vec<String> = line.split(' ').map(str::to_owned).collect();
-        let asked = CommandLine::parse(&words).expect("a command line");
+        let command_line = CommandLine::parse(&words).expect("a command line");
         let rows = [
             json!({"name": "a", "messages": 1, "arguments": {"x-queue-type": "quorum", "x-n": 5}}),
             json!({"name": "b", "messages": 0, "arguments": {}}),
@@ -188,8 +188,8 @@ mod tests {
             ("messages", "messages"),
             ("arguments", "arguments"),
         ];
-        let fields = select_fields(&asked, &known, &["name", "messages"]).expect("columns");
-        text(&asked, &rows, &fields).expect("text")
+        let fields = select_fields(&command_line, &known, &["name", "messages"]).expect("columns");
+        text(&command_line, &rows, &fields).expect("text")
     }
 
     #[test]
@@ -229,9 +229,10 @@ mod tests {
 
     #[test]
     fn unknown_columns_are_a_fault_of_usage() {
-        let asked =
+        let command_line =
             CommandLine::parse(&["x".into(), "list_queues".into(), "bogus".into()]).expect("words");
-        let refused = select_fields(&asked, &[("name", "name")], &["name"]).expect_err("unknown");
+        let refused =
+            select_fields(&command_line, &[("name", "name")], &["name"]).expect_err("unknown");
         assert_eq!(refused.code, EX_USAGE);
         assert!(
             refused

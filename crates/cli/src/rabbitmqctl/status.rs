@@ -19,8 +19,11 @@ struct Unit {
 }
 
 impl Unit {
-    fn of(asked: &CommandLine) -> Result<Self> {
-        let unit = asked.option("unit").unwrap_or("gb").to_ascii_lowercase();
+    fn of(command_line: &CommandLine) -> Result<Self> {
+        let unit = command_line
+            .option("unit")
+            .unwrap_or("gb")
+            .to_ascii_lowercase();
         let (name, bytes) = match unit.as_str() {
             "bytes" => ("bytes", 1.0),
             "kb" | "kilobytes" => ("kb", 1e3),
@@ -55,26 +58,26 @@ pub(super) fn bullet_list(items: &Value) -> String {
     }
 }
 
-pub(super) fn status(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
-    let client = shell.client()?;
+pub(super) fn status(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+    let client = context.client()?;
     let overview = client.get("/api/overview")?;
     let name = overview["node"].as_str().unwrap_or_default();
     let found = client.get(&management_api::api_path(["nodes", name]))?;
     let memory = client.get(&management_api::api_path(["nodes", name, "memory"]))?;
     let vhosts = client.get("/api/vhosts?columns=name")?;
     let vhosts = vhosts.as_array().map_or(0, Vec::len);
-    if asked.option("formatter") == Some("json") {
+    if command_line.option("formatter") == Some("json") {
         let whole = status_json(&overview, &found, &memory["memory"], vhosts);
         print(&format!("{whole}\n"));
         return Ok(());
     }
-    asked.banner(&format!("Status of node {name} ..."));
+    command_line.banner(&format!("Status of node {name} ..."));
     print(&status_text(
         &overview,
         &found,
         &memory["memory"],
         vhosts,
-        Unit::of(asked)?,
+        Unit::of(command_line)?,
     ));
     Ok(())
 }
@@ -197,17 +200,17 @@ fn breakdown(memory: &Value, unit: Unit) -> String {
     parts.iter().map(line).collect()
 }
 
-pub(super) fn memory_breakdown(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
-    let node = node_name(shell)?;
-    let memory = shell
+pub(super) fn memory_breakdown(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+    let node = node_name(context)?;
+    let memory = context
         .client()?
         .get(&management_api::api_path(["nodes", &node, "memory"]))?;
-    if asked.option("formatter") == Some("json") {
+    if command_line.option("formatter") == Some("json") {
         print(&format!("{}\n", memory["memory"]));
         return Ok(());
     }
-    asked.banner(&format!("Reporting memory breakdown on node {node}..."));
-    print(&breakdown(&memory["memory"], Unit::of(asked)?));
+    command_line.banner(&format!("Reporting memory breakdown on node {node}..."));
+    print(&breakdown(&memory["memory"], Unit::of(command_line)?));
     Ok(())
 }
 

@@ -69,8 +69,8 @@ fn change(client: &Client, mut found: Value, fields: Value) -> Result<()> {
 }
 
 /// Returns the user and password arguments. A missing password is read from standard input.
-fn user_and_password(asked: &CommandLine) -> Result<(&str, String)> {
-    match asked.arguments() {
+fn user_and_password(command_line: &CommandLine) -> Result<(&str, String)> {
+    match command_line.arguments() {
         [user] => match crate::commands::declare::read_secret("-")? {
             // rabbitmq: an empty password changes nothing
             none if none.is_empty() => Err(Failure::new(
@@ -80,15 +80,15 @@ fn user_and_password(asked: &CommandLine) -> Result<(&str, String)> {
             password => Ok((user, password)),
         },
         _ => {
-            let [user, password] = asked.exact_arguments(["username", "password"])?;
+            let [user, password] = command_line.exact_arguments(["username", "password"])?;
             Ok((user, password.to_owned()))
         }
     }
 }
 
-fn add_user(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
-    let (user, password) = user_and_password(asked)?;
-    let body = match asked.has("pre-hashed-password") {
+fn add_user(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+    let (user, password) = user_and_password(command_line)?;
+    let body = match command_line.has("pre-hashed-password") {
         false => json!({"password": password, "tags": ""}),
         true if BASE64_STANDARD.decode(&password).is_ok() => {
             json!({"password_hash": password, "tags": ""})
@@ -98,8 +98,8 @@ fn add_user(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
             return Err(Failure::new(EX_USAGE, what).next_step("hash_password PASSWORD"));
         }
     };
-    asked.banner(&format!("Adding user \"{user}\" ..."));
-    let client = shell.client()?;
+    command_line.banner(&format!("Adding user \"{user}\" ..."));
+    let client = context.client()?;
     if find(client, user)?.is_some() {
         return Err(
             Failure::new(EX_SOFTWARE, format!("User \"{user}\" already exists"))
@@ -107,7 +107,7 @@ fn add_user(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
         );
     }
     client.put(&api_path(["users", user]), &body)?;
-    asked.banner(
+    command_line.banner(
         "Done. Don't forget to grant the user permissions to some virtual hosts! \
          See 'sluicectl declare permissions --help' to learn more.",
     );
@@ -115,10 +115,10 @@ fn add_user(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
 }
 
 // rabbitmq: deleting an unknown user is a success
-fn delete_user(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
-    let [user] = asked.exact_arguments(["username"])?;
-    asked.banner(&format!("Deleting user \"{user}\" ..."));
-    let client = shell.client()?;
+fn delete_user(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+    let [user] = command_line.exact_arguments(["username"])?;
+    command_line.banner(&format!("Deleting user \"{user}\" ..."));
+    let client = context.client()?;
     let Some(found) = find(client, user)? else {
         return Ok(());
     };
@@ -132,39 +132,39 @@ fn delete_user(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
     }
 }
 
-fn change_password(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
-    let (user, password) = user_and_password(asked)?;
-    asked.banner(&format!("Changing password for user \"{user}\" ..."));
-    let client = shell.client()?;
+fn change_password(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+    let (user, password) = user_and_password(command_line)?;
+    command_line.banner(&format!("Changing password for user \"{user}\" ..."));
+    let client = context.client()?;
     let found = existing(client, user)?;
     change(client, found, json!({"password": password}))
 }
 
-fn clear_password(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
-    let [user] = asked.exact_arguments(["username"])?;
-    asked.banner(&format!("Clearing password for user \"{user}\" ..."));
-    let client = shell.client()?;
+fn clear_password(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+    let [user] = command_line.exact_arguments(["username"])?;
+    command_line.banner(&format!("Clearing password for user \"{user}\" ..."));
+    let client = context.client()?;
     let found = existing(client, user)?;
     change(client, found, json!({"password_hash": ""}))
 }
 
-fn set_user_tags(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
-    let Some((user, tags)) = asked.arguments().split_first() else {
-        return asked.exact_arguments(["username"]).map(|_| ());
+fn set_user_tags(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+    let Some((user, tags)) = command_line.arguments().split_first() else {
+        return command_line.exact_arguments(["username"]).map(|_| ());
     };
     let listed = tags.join(", ");
-    asked.banner(&format!(
+    command_line.banner(&format!(
         "Setting tags for user \"{user}\" to [{listed}] ..."
     ));
-    let client = shell.client()?;
+    let client = context.client()?;
     let found = existing(client, user)?;
     change(client, found, json!({"tags": tags}))
 }
 
-fn authenticate_user(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
-    let (user, password) = user_and_password(asked)?;
-    asked.banner(&format!("Authenticating user \"{user}\" ..."));
-    if !is_password_valid(shell, user, &password)? {
+fn authenticate_user(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+    let (user, password) = user_and_password(command_line)?;
+    command_line.banner(&format!("Authenticating user \"{user}\" ..."));
+    if !is_password_valid(context, user, &password)? {
         let what = format!("Error: failed to authenticate user \"{user}\"");
         return Err(
             Failure::new(EX_DATAERR, what).why(format!("user '{user}' - invalid credentials"))
@@ -176,11 +176,11 @@ fn authenticate_user(shell: &CommandContext, asked: &CommandLine) -> Result<()> 
 
 /// Returns whether the broker accepts this password for the user.
 pub(super) fn is_password_valid(
-    shell: &CommandContext,
+    context: &CommandContext,
     user: &str,
     password: &str,
 ) -> Result<bool> {
-    let client = shell.client()?.clone().with_credentials(user, password);
+    let client = context.client()?.clone().with_credentials(user, password);
     match client.get("/api/whoami") {
         Ok(_) => Ok(true),
         // The password is correct, but the user has no tag that allows HTTP API access.
@@ -190,43 +190,43 @@ pub(super) fn is_password_valid(
     }
 }
 
-fn hash_password(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
-    let [password] = asked.exact_arguments(["password"])?;
-    asked.banner(&format!("Will hash password {password}"));
-    let hash = shell
+fn hash_password(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+    let [password] = command_line.exact_arguments(["password"])?;
+    command_line.banner(&format!("Will hash password {password}"));
+    let hash = context
         .client()?
         .get(&format!("/api/auth/hash_password/{}", encoded(password)))?;
     print(&format!("{}\n", hash["ok"].as_str().unwrap_or_default()));
     Ok(())
 }
 
-fn list_users(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
-    asked.banner("Listing users ...");
+fn list_users(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+    command_line.banner("Listing users ...");
     let fields: [&Field; 2] = [&("user", "name"), &("tags", "tags")];
-    rows::show(asked, &fetch(shell, "/api/users")?, &fields)
+    rows::show(command_line, &fetch(context, "/api/users")?, &fields)
 }
 
-fn set_permissions(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
+fn set_permissions(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     let [user, configure, write, read] =
-        asked.exact_arguments(["username", "conf", "write", "read"])?;
-    let vhost = asked.vhost();
-    asked.banner(&format!(
+        command_line.exact_arguments(["username", "conf", "write", "read"])?;
+    let vhost = command_line.vhost();
+    command_line.banner(&format!(
         "Setting permissions for user \"{user}\" in vhost \"{vhost}\" ..."
     ));
-    let client = shell.client()?;
+    let client = context.client()?;
     existing(client, user)?;
     let body = json!({"configure": configure, "write": write, "read": read});
     client.put(&api_path(["permissions", vhost, user]), &body)?;
     Ok(())
 }
 
-fn clear_permissions(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
-    let [user] = asked.exact_arguments(["username"])?;
-    let vhost = asked.vhost();
-    asked.banner(&format!(
+fn clear_permissions(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+    let [user] = command_line.exact_arguments(["username"])?;
+    let vhost = command_line.vhost();
+    command_line.banner(&format!(
         "Clearing permissions for user \"{user}\" in vhost \"{vhost}\" ..."
     ));
-    let client = shell.client()?;
+    let client = context.client()?;
     existing(client, user)?;
     match client.delete(&api_path(["permissions", vhost, user])) {
         Err(error) if !is_not_found(&error) => Err(error.into()),
@@ -240,43 +240,43 @@ const PERMISSION: [&Field; 3] = [
     &("read", "read"),
 ];
 
-fn list_permissions(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
-    let vhost = asked.vhost();
-    asked.banner(&format!("Listing permissions for vhost \"{vhost}\" ..."));
-    let rows = fetch(shell, &api_path(["vhosts", vhost, "permissions"]))?;
+fn list_permissions(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+    let vhost = command_line.vhost();
+    command_line.banner(&format!("Listing permissions for vhost \"{vhost}\" ..."));
+    let rows = fetch(context, &api_path(["vhosts", vhost, "permissions"]))?;
     let fields: Vec<&Field> = [&("user", "user")].into_iter().chain(PERMISSION).collect();
-    rows::show(asked, &rows, &fields)
+    rows::show(command_line, &rows, &fields)
 }
 
-fn list_user_permissions(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
-    let [user] = asked.exact_arguments(["username"])?;
-    asked.banner(&format!("Listing permissions for user \"{user}\" ..."));
-    existing(shell.client()?, user)?;
-    let rows = fetch(shell, &api_path(["users", user, "permissions"]))?;
+fn list_user_permissions(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+    let [user] = command_line.exact_arguments(["username"])?;
+    command_line.banner(&format!("Listing permissions for user \"{user}\" ..."));
+    existing(context.client()?, user)?;
+    let rows = fetch(context, &api_path(["users", user, "permissions"]))?;
     let fields: Vec<&Field> = [&("vhost", "vhost")]
         .into_iter()
         .chain(PERMISSION)
         .collect();
-    rows::show(asked, &rows, &fields)
+    rows::show(command_line, &rows, &fields)
 }
 
-fn set_topic_permissions(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
+fn set_topic_permissions(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     let [user, exchange, write, read] =
-        asked.exact_arguments(["username", "exchange", "write", "read"])?;
-    let vhost = asked.vhost();
-    asked.banner(&format!(
+        command_line.exact_arguments(["username", "exchange", "write", "read"])?;
+    let vhost = command_line.vhost();
+    command_line.banner(&format!(
         "Setting topic permissions on \"{exchange}\" for user \"{user}\" in vhost \"{vhost}\" ..."
     ));
-    let client = shell.client()?;
+    let client = context.client()?;
     existing(client, user)?;
     let body = json!({"exchange": exchange, "write": write, "read": read});
     client.put(&api_path(["topic-permissions", vhost, user]), &body)?;
     Ok(())
 }
 
-fn clear_topic_permissions(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
-    let vhost = asked.vhost();
-    let user = asked.arguments().first().map_or("", String::as_str);
+fn clear_topic_permissions(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+    let vhost = command_line.vhost();
+    let user = command_line.arguments().first().map_or("", String::as_str);
     let place = |user: &str| {
         vec![
             "topic-permissions".to_owned(),
@@ -284,21 +284,21 @@ fn clear_topic_permissions(shell: &CommandContext, asked: &CommandLine) -> Resul
             user.to_owned(),
         ]
     };
-    let path = match asked.arguments() {
+    let path = match command_line.arguments() {
         [user, exchange] => {
             let mut place = place(user);
             place.push(exchange.clone());
             api_path(place)
         }
         _ => {
-            let [user] = asked.exact_arguments(["username"])?;
+            let [user] = command_line.exact_arguments(["username"])?;
             api_path(place(user))
         }
     };
-    asked.banner(&format!(
+    command_line.banner(&format!(
         "Clearing topic permissions for user \"{user}\" in vhost \"{vhost}\" ..."
     ));
-    match shell.client()?.delete(&path) {
+    match context.client()?.delete(&path) {
         Err(error) if !is_not_found(&error) => Err(error.into()),
         _ => Ok(()),
     }
@@ -310,33 +310,33 @@ const TOPIC: [&Field; 3] = [
     &("read", "read"),
 ];
 
-fn list_topic_permissions(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
-    let vhost = asked.vhost();
-    asked.banner(&format!(
+fn list_topic_permissions(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+    let vhost = command_line.vhost();
+    command_line.banner(&format!(
         "Listing topic permissions for vhost \"{vhost}\" ..."
     ));
-    let rows = fetch(shell, &api_path(["vhosts", vhost, "topic-permissions"]))?;
+    let rows = fetch(context, &api_path(["vhosts", vhost, "topic-permissions"]))?;
     let fields: Vec<&Field> = [&("user", "user")].into_iter().chain(TOPIC).collect();
-    rows::show(asked, &rows, &fields)
+    rows::show(command_line, &rows, &fields)
 }
 
-fn list_user_topic_permissions(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
-    let [user] = asked.exact_arguments(["username"])?;
-    asked.banner(&format!(
+fn list_user_topic_permissions(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+    let [user] = command_line.exact_arguments(["username"])?;
+    command_line.banner(&format!(
         "Listing topic permissions for user \"{user}\" ..."
     ));
-    existing(shell.client()?, user)?;
-    let rows = fetch(shell, &api_path(["users", user, "topic-permissions"]))?;
+    existing(context.client()?, user)?;
+    let rows = fetch(context, &api_path(["users", user, "topic-permissions"]))?;
     let fields: Vec<&Field> = [&("vhost", "vhost")].into_iter().chain(TOPIC).collect();
-    rows::show(asked, &rows, &fields)
+    rows::show(command_line, &rows, &fields)
 }
 
-fn set_user_limits(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
-    let [user, limits] = asked.exact_arguments(["username", "definition"])?;
-    asked.banner(&format!(
+fn set_user_limits(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+    let [user, limits] = command_line.exact_arguments(["username", "definition"])?;
+    command_line.banner(&format!(
         "Setting user limits to \"{limits}\" for user \"{user}\" ..."
     ));
-    let client = shell.client()?;
+    let client = context.client()?;
     existing(client, user)?;
     let limits: Map<String, Value> = crate::arguments::json_object(limits)?;
     for (name, value) in limits {
@@ -346,10 +346,10 @@ fn set_user_limits(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
     Ok(())
 }
 
-fn clear_user_limits(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
-    let [user, which] = asked.exact_arguments(["username", "limit|all"])?;
-    asked.banner(&format!("Clearing {which} limits for user \"{user}\" ..."));
-    let client = shell.client()?;
+fn clear_user_limits(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+    let [user, which] = command_line.exact_arguments(["username", "limit|all"])?;
+    command_line.banner(&format!("Clearing {which} limits for user \"{user}\" ..."));
+    let client = context.client()?;
     existing(client, user)?;
     match which {
         "all" => limits::clear_all(client, "user-limits", user),
@@ -357,15 +357,15 @@ fn clear_user_limits(shell: &CommandContext, asked: &CommandLine) -> Result<()> 
     }
 }
 
-fn list_user_limits(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
-    let client = shell.client()?;
-    if asked.has("global") {
-        asked.banner("Listing limits for all users ...");
+fn list_user_limits(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+    let client = context.client()?;
+    if command_line.has("global") {
+        command_line.banner("Listing limits for all users ...");
         let fields: [&Field; 2] = [&("user", "user"), &("limits", "value")];
-        return rows::show(asked, &fetch(shell, "/api/user-limits")?, &fields);
+        return rows::show(command_line, &fetch(context, "/api/user-limits")?, &fields);
     }
-    let user = asked.option("user").unwrap_or("guest");
-    asked.banner(&format!("Listing limits for user \"{user}\" ..."));
+    let user = command_line.option("user").unwrap_or("guest");
+    command_line.banner(&format!("Listing limits for user \"{user}\" ..."));
     let value = limits::fetch(client, "user-limits", user)?;
     print(&format!("{}\n", Value::Object(value)));
     Ok(())

@@ -35,8 +35,8 @@ fn no_vhost(vhost: &str) -> Failure {
         .next_step("list_vhosts")
 }
 
-fn existing(shell: &CommandContext, vhost: &str) -> Result<Value> {
-    match shell.client()?.get(&api_path(["vhosts", vhost])) {
+fn existing(context: &CommandContext, vhost: &str) -> Result<Value> {
+    match context.client()?.get(&api_path(["vhosts", vhost])) {
         Ok(found) => Ok(found),
         Err(error) if is_not_found(&error) => Err(no_vhost(vhost)),
         Err(error) => Err(error.into()),
@@ -44,30 +44,30 @@ fn existing(shell: &CommandContext, vhost: &str) -> Result<Value> {
 }
 
 /// Returns the virtual host metadata that the options set.
-fn metadata_from_options(asked: &CommandLine) -> Map<String, Value> {
+fn metadata_from_options(command_line: &CommandLine) -> Map<String, Value> {
     let names = [
         ("description", "description"),
         ("tags", "tags"),
         ("default-queue-type", "default_queue_type"),
     ];
     let given = names.iter().filter_map(|(option, field)| {
-        let value = asked.option(option)?;
+        let value = command_line.option(option)?;
         Some(((*field).to_owned(), json!(value)))
     });
     given.collect()
 }
 
 // rabbitmq: adding an existing vhost succeeds and changes nothing
-fn add_vhost(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
-    let [vhost] = asked.exact_arguments(["vhost"])?;
-    asked.banner(&format!("Adding vhost \"{vhost}\" ..."));
-    let client = shell.client()?;
+fn add_vhost(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+    let [vhost] = command_line.exact_arguments(["vhost"])?;
+    command_line.banner(&format!("Adding vhost \"{vhost}\" ..."));
+    let client = context.client()?;
     match client.get(&api_path(["vhosts", vhost])) {
         Ok(_) => Ok(()),
         Err(error) if is_not_found(&error) => {
             client.put(
                 &api_path(["vhosts", vhost]),
-                &metadata_from_options(asked).into(),
+                &metadata_from_options(command_line).into(),
             )?;
             // rabbitmq: the HTTP API grants the creator permissions, but rabbitmqctl grants none
             let whoami = client.get("/api/whoami")?;
@@ -81,17 +81,17 @@ fn add_vhost(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
     }
 }
 
-fn delete_vhost(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
-    let [vhost] = asked.exact_arguments(["vhost"])?;
-    asked.banner(&format!("Deleting vhost \"{vhost}\" ..."));
-    match shell.client()?.delete(&api_path(["vhosts", vhost])) {
+fn delete_vhost(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+    let [vhost] = command_line.exact_arguments(["vhost"])?;
+    command_line.banner(&format!("Deleting vhost \"{vhost}\" ..."));
+    match context.client()?.delete(&api_path(["vhosts", vhost])) {
         Ok(()) => Ok(()),
         Err(error) if is_not_found(&error) => Err(no_vhost(vhost)),
         Err(error) => Err(error.into()),
     }
 }
 
-fn list_vhosts(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
+fn list_vhosts(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     const FIELDS: &[Field] = &[
         ("name", "name"),
         ("tracing", "tracing"),
@@ -102,9 +102,9 @@ fn list_vhosts(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
         ("metadata", "metadata"),
         ("protected_from_deletion", "protected_from_deletion"),
     ];
-    let fields = rows::select_fields(asked, FIELDS, &["name"])?;
-    asked.banner("Listing vhosts ...");
-    rows::show(asked, &fetch(shell, "/api/vhosts")?, &fields)
+    let fields = rows::select_fields(command_line, FIELDS, &["name"])?;
+    command_line.banner("Listing vhosts ...");
+    rows::show(command_line, &fetch(context, "/api/vhosts")?, &fields)
 }
 
 /// Returns the fields of a virtual host that an update must send again to preserve them.
@@ -123,70 +123,70 @@ fn preserved_fields(found: &Value) -> Map<String, Value> {
     kept.collect()
 }
 
-fn change(shell: &CommandContext, vhost: &str, changes: Map<String, Value>) -> Result<()> {
-    let mut body = preserved_fields(&existing(shell, vhost)?);
+fn change(context: &CommandContext, vhost: &str, changes: Map<String, Value>) -> Result<()> {
+    let mut body = preserved_fields(&existing(context, vhost)?);
     body.extend(changes);
-    shell
+    context
         .client()?
         .put(&api_path(["vhosts", vhost]), &body.into())?;
     Ok(())
 }
 
-fn update_vhost_metadata(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
-    let [vhost] = asked.exact_arguments(["vhost"])?;
-    asked.banner(&format!("Updating metadata of vhost \"{vhost}\" ..."));
-    change(shell, vhost, metadata_from_options(asked))
+fn update_vhost_metadata(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+    let [vhost] = command_line.exact_arguments(["vhost"])?;
+    command_line.banner(&format!("Updating metadata of vhost \"{vhost}\" ..."));
+    change(context, vhost, metadata_from_options(command_line))
 }
 
-fn set_vhost_tags(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
-    let Some((vhost, tags)) = asked.arguments().split_first() else {
-        return asked.exact_arguments(["vhost"]).map(|_| ());
+fn set_vhost_tags(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+    let Some((vhost, tags)) = command_line.arguments().split_first() else {
+        return command_line.exact_arguments(["vhost"]).map(|_| ());
     };
     let listed = tags.join(", ");
-    asked.banner(&format!(
+    command_line.banner(&format!(
         "Setting tags for vhost \"{vhost}\" to [{listed}] ..."
     ));
     change(
-        shell,
+        context,
         vhost,
         Map::from_iter([("tags".to_owned(), json!(tags))]),
     )
 }
 
-fn protect(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
-    let [vhost] = asked.exact_arguments(["vhost"])?;
-    asked.banner(&format!("Protecting vhost \"{vhost}\" from deletion ..."));
-    existing(shell, vhost)?;
+fn protect(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+    let [vhost] = command_line.exact_arguments(["vhost"])?;
+    command_line.banner(&format!("Protecting vhost \"{vhost}\" from deletion ..."));
+    existing(context, vhost)?;
     let path = api_path(["vhosts", vhost, "deletion", "protection"]);
-    shell.client()?.post(&path, &json!({}))?;
+    context.client()?.post(&path, &json!({}))?;
     Ok(())
 }
 
-fn unprotect(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
-    let [vhost] = asked.exact_arguments(["vhost"])?;
-    asked.banner(&format!(
+fn unprotect(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+    let [vhost] = command_line.exact_arguments(["vhost"])?;
+    command_line.banner(&format!(
         "Removing deletion protection from vhost \"{vhost}\" ..."
     ));
-    existing(shell, vhost)?;
+    existing(context, vhost)?;
     let path = api_path(["vhosts", vhost, "deletion", "protection"]);
-    shell.client()?.delete(&path)?;
+    context.client()?.delete(&path)?;
     Ok(())
 }
 
 /// Only checks that the virtual host exists. Virtual hosts never stop on their own in this broker.
-fn restart_vhost(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
-    let vhost = asked.vhost();
-    asked.banner(&format!("Trying to restart vhost '{vhost}' ..."));
-    existing(shell, vhost)?;
+fn restart_vhost(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+    let vhost = command_line.vhost();
+    command_line.banner(&format!("Trying to restart vhost '{vhost}' ..."));
+    existing(context, vhost)?;
     print_line(&format!("Vhost '{vhost}' is running"));
     Ok(())
 }
 
-fn trace_on(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
-    let vhost = asked.vhost();
-    asked.banner(&format!("Starting tracing for vhost \"{vhost}\" ..."));
+fn trace_on(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+    let vhost = command_line.vhost();
+    command_line.banner(&format!("Starting tracing for vhost \"{vhost}\" ..."));
     change(
-        shell,
+        context,
         vhost,
         Map::from_iter([("tracing".to_owned(), json!(true))]),
     )?;
@@ -194,11 +194,11 @@ fn trace_on(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
     Ok(())
 }
 
-fn trace_off(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
-    let vhost = asked.vhost();
-    asked.banner(&format!("Stopping tracing for vhost \"{vhost}\" ..."));
+fn trace_off(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+    let vhost = command_line.vhost();
+    command_line.banner(&format!("Stopping tracing for vhost \"{vhost}\" ..."));
     change(
-        shell,
+        context,
         vhost,
         Map::from_iter([("tracing".to_owned(), json!(false))]),
     )?;
@@ -206,34 +206,34 @@ fn trace_off(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
     Ok(())
 }
 
-fn set_vhost_limits(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
-    let [limits] = asked.exact_arguments(["definition"])?;
-    let vhost = asked.vhost();
-    asked.banner(&format!(
+fn set_vhost_limits(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+    let [limits] = command_line.exact_arguments(["definition"])?;
+    let vhost = command_line.vhost();
+    command_line.banner(&format!(
         "Setting vhost limits to \"{limits}\" for vhost \"{vhost}\" ..."
     ));
     for (name, value) in crate::arguments::json_object(limits)? {
         let path = api_path(["vhost-limits", vhost, &name]);
-        shell.client()?.put(&path, &json!({"value": value}))?;
+        context.client()?.put(&path, &json!({"value": value}))?;
     }
     Ok(())
 }
 
-fn clear_vhost_limits(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
-    let vhost = asked.vhost();
-    asked.banner(&format!("Clearing vhost \"{vhost}\" limits ..."));
-    limits::clear_all(shell.client()?, "vhost-limits", vhost)
+fn clear_vhost_limits(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+    let vhost = command_line.vhost();
+    command_line.banner(&format!("Clearing vhost \"{vhost}\" limits ..."));
+    limits::clear_all(context.client()?, "vhost-limits", vhost)
 }
 
-fn list_vhost_limits(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
-    if asked.has("global") {
-        asked.banner("Listing limits for all vhosts ...");
+fn list_vhost_limits(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+    if command_line.has("global") {
+        command_line.banner("Listing limits for all vhosts ...");
         let fields: [&Field; 2] = [&("vhost", "vhost"), &("limits", "value")];
-        return rows::show(asked, &fetch(shell, "/api/vhost-limits")?, &fields);
+        return rows::show(command_line, &fetch(context, "/api/vhost-limits")?, &fields);
     }
-    let vhost = asked.vhost();
-    asked.banner(&format!("Listing limits for vhost \"{vhost}\" ..."));
-    let value = limits::fetch(shell.client()?, "vhost-limits", vhost)?;
+    let vhost = command_line.vhost();
+    command_line.banner(&format!("Listing limits for vhost \"{vhost}\" ..."));
+    let value = limits::fetch(context.client()?, "vhost-limits", vhost)?;
     print(&format!("{}\n", Value::Object(value)));
     Ok(())
 }

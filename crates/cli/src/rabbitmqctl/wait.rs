@@ -11,22 +11,22 @@ use crate::output::count_of;
 
 use super::command_line::CommandLine;
 
-pub(super) fn await_startup(shell: &CommandContext, _: &CommandLine) -> Result<()> {
-    wait_until(shell, "the broker is ready", || is_ready(shell))
+pub(super) fn await_startup(context: &CommandContext, _: &CommandLine) -> Result<()> {
+    wait_until(context, "the broker is ready", || is_ready(context))
 }
 
 /// Waits until the broker is ready, or the process given with `--pid` exits. A PID file is not
 /// read: the broker writes none, so an existing one was left by RabbitMQ.
-pub(super) fn wait(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
-    let Some(number) = asked.number::<i32>("pid")? else {
-        return await_startup(shell, asked);
+pub(super) fn wait(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+    let Some(number) = command_line.number::<i32>("pid")? else {
+        return await_startup(context, command_line);
     };
     let pid = Some(number)
         .filter(|number| *number > 0)
         .and_then(Pid::from_raw);
     let pid = pid.ok_or_else(|| Failure::usage(format!("'{number}' is not a process ID")))?;
-    wait_until(shell, "the broker is ready", || {
-        if is_ready(shell)? {
+    wait_until(context, "the broker is ready", || {
+        if is_ready(context)? {
             return Ok(true);
         }
         if test_kill_process(pid) != Err(Errno::SRCH) {
@@ -37,25 +37,28 @@ pub(super) fn wait(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
     })
 }
 
-pub(super) fn await_online_nodes(shell: &CommandContext, asked: &CommandLine) -> Result<()> {
-    let [count] = asked.exact_arguments(["count"])?;
+pub(super) fn await_online_nodes(
+    context: &CommandContext,
+    command_line: &CommandLine,
+) -> Result<()> {
+    let [count] = command_line.exact_arguments(["count"])?;
     let count: usize = count
         .parse()
         .map_err(|_| Failure::usage(format!("'{count}' is not a number")))?;
-    asked.banner(&format!(
+    command_line.banner(&format!(
         "Will wait for at least {count} nodes to join the cluster ..."
     ));
     wait_until(
-        shell,
+        context,
         &format!(
             "the cluster has at least {} online",
             count_of(count, "nodes")
         ),
         || {
-            if !is_ready(shell)? {
+            if !is_ready(context)? {
                 return Ok(false);
             }
-            let nodes = shell.client()?.get("/api/nodes")?;
+            let nodes = context.client()?.get("/api/nodes")?;
             let nodes = nodes.as_array().into_iter().flatten();
             Ok(nodes.filter(|node| node["running"] == json!(true)).count() >= count)
         },

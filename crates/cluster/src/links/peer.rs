@@ -109,8 +109,8 @@ impl Peer {
         self.up.load(Ordering::Acquire) && !self.is_relayed.load(Ordering::Acquire)
     }
 
-    pub(super) fn supports(&self, skill: Capability) -> bool {
-        self.version.load(Ordering::Acquire) >= skill.since()
+    pub(super) fn supports(&self, capability: Capability) -> bool {
+        self.version.load(Ordering::Acquire) >= capability.since()
     }
 
     pub(super) fn push(&self, frame: Bytes) -> bool {

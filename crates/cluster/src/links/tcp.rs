@@ -132,8 +132,10 @@ impl Transport for TcpTransport {
             .is_some_and(|peer| peer.up.load(Ordering::Acquire))
     }
 
-    fn supports(&self, to: NodeId, skill: Capability) -> bool {
-        self.peers.get(to).is_some_and(|peer| peer.supports(skill))
+    fn supports(&self, to: NodeId, capability: Capability) -> bool {
+        self.peers
+            .get(to)
+            .is_some_and(|peer| peer.supports(capability))
     }
 
     fn nodes(&self) -> Vec<NodeId> {

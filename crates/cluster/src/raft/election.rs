@@ -98,12 +98,12 @@ pub(super) async fn run_election_timer<M: SnapshotMachine>(
     times: RaftTimeouts,
 ) {
     let metrics = raft.server_metrics();
-    let mut patience = ElectionTimeout {
+    let mut timeout = ElectionTimeout {
         times,
         failed_elections: 0,
     };
     let mut since = Instant::now();
-    let mut wait = patience.after_pre_vote();
+    let mut wait = timeout.after_pre_vote();
     let mut look = Instant::now();
     loop {
         // Wake at the exact timeout too, or members that started together would pre-vote on the
@@ -125,7 +125,7 @@ pub(super) async fn run_election_timer<M: SnapshotMachine>(
         let is_voter = voters.contains(&shared.links.node().0);
         if leads || heard.is_some() || !is_voter {
             since = heard.unwrap_or_else(Instant::now);
-            wait = patience.after_leader_contact();
+            wait = timeout.after_leader_contact();
             continue;
         }
         if since.elapsed() < wait {
@@ -142,9 +142,9 @@ pub(super) async fn run_election_timer<M: SnapshotMachine>(
                 if raft.trigger().elect().await.is_err() {
                     return;
                 }
-                patience.after_election()
+                timeout.after_election()
             }
-            false => patience.after_pre_vote(),
+            false => timeout.after_pre_vote(),
         };
     }
 }
@@ -157,7 +157,7 @@ impl<M: SnapshotMachine> GroupState<M> {
             return false;
         };
         let question: Arc<[u8]> = question.into();
-        let patience = Duration::from_millis(times.election_ms_min);
+        let time_limit = Duration::from_millis(times.election_ms_min);
         let (answers, mut coming) = mpsc::channel(voters.len().max(1));
         for node in voters.iter().copied().map(NodeId).filter(|n| *n != here) {
             let (this, question, answers) = (Arc::clone(self), question.clone(), answers.clone());
@@ -165,7 +165,7 @@ impl<M: SnapshotMachine> GroupState<M> {
                 let asking = this
                     .links
                     .call(node, LinkFrameKind::PreVote, this.stream, &question);
-                let answer = timeout(patience, asking).await;
+                let answer = timeout(time_limit, asking).await;
                 let yes = matches!(answer, Ok(Ok(answer)) if answer.first() == Some(&1));
                 // The receiver is gone if enough others have replied.
                 let _ = answers.send(yes).await;

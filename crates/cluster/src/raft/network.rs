@@ -178,14 +178,14 @@ impl MemberClient {
         }
         let read = reading.await.map_err(|error| NetworkError::new(&error))?;
         read.map_err(|why| NetworkError::new(&std::io::Error::other(why)))?;
-        let patience = match self.links.supports(self.to, Capability::SnapshotEndRetry) {
+        let timeout = match self.links.supports(self.to, Capability::SnapshotEndRetry) {
             true => RESEND_END_EVERY,
             false => RESEND_END_LEGACY_AFTER,
         };
         let answer = loop {
             self.send_piece(call.0, &SnapshotPiece::End { chunks: number })
                 .await?;
-            if let Ok(answer) = tokio::time::timeout(patience, &mut answer).await {
+            if let Ok(answer) = tokio::time::timeout(timeout, &mut answer).await {
                 break answer.map_err(|error| NetworkError::new(&error))?;
             }
         };

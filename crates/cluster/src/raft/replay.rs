@@ -47,9 +47,9 @@ impl ReplayedLog {
     /// Starts from the group's checkpoint, if there is one.
     pub fn new(stream: StreamId, saved: Option<&[u8]>) -> Result<Self, LogError> {
         let saved: GroupCheckpoint = match saved {
-            Some(bytes) => control::read(bytes).map_err(|fault| LogError::Unreadable {
+            Some(bytes) => control::read(bytes).map_err(|error| LogError::Unreadable {
                 stream,
-                why: fault.to_string(),
+                why: error.to_string(),
             })?,
             None => GroupCheckpoint::default(),
         };
@@ -109,9 +109,9 @@ impl ReplayedLog {
     pub fn control(&mut self, index: u64, record: &[u8]) -> Result<Option<u64>, LogError> {
         self.state.control_index = self.state.control_index.max(index);
         let record: ControlRecord =
-            control::read(record).map_err(|fault| LogError::Unreadable {
+            control::read(record).map_err(|error| LogError::Unreadable {
                 stream: self.stream,
-                why: fault.to_string(),
+                why: error.to_string(),
             })?;
         match record {
             // The vote in the checkpoint may be newer than this record.

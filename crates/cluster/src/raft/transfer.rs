@@ -127,8 +127,8 @@ impl<M: SnapshotMachine> GroupState<M> {
     }
 
     /// Sends a permit to a member once it has the whole log. Returns whether it was sent.
-    async fn transfer_with_permit(&self, raft: &Raft, to: NodeId, patience: Duration) -> bool {
-        let has_all = self.await_replicated(raft, to, patience).await;
+    async fn transfer_with_permit(&self, raft: &Raft, to: NodeId, timeout: Duration) -> bool {
+        let has_all = self.await_replicated(raft, to, timeout).await;
         let Some(term) = self.leading_term().filter(|_| has_all) else {
             return false;
         };
@@ -149,8 +149,8 @@ impl<M: SnapshotMachine> GroupState<M> {
 
     /// Waits until a member has the whole log, without which it would not be elected. Returns false
     /// on timeout.
-    async fn await_replicated(&self, raft: &Raft, member: NodeId, patience: Duration) -> bool {
-        let end = Instant::now() + patience;
+    async fn await_replicated(&self, raft: &Raft, member: NodeId, timeout: Duration) -> bool {
+        let end = Instant::now() + timeout;
         let (taken, all_taken) = oneshot::channel();
         // Wait for threads that saw `transferring` as false and are still proposing under these
         // locks.

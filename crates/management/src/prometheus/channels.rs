@@ -411,11 +411,11 @@ pub(super) fn write_connections(api: &Api, scope: &Scope, out: &mut Exposition) 
     );
     // Use the node's totals, so that the sum does not decrease when a connection closes.
     let closed = scope.is_aggregated().then(|| api.broker().socket_counts());
-    let all = closed.map(|octets| {
+    let all = closed.map(|bytes| {
         vec![ConnectionMetrics {
             name: String::new(),
             channels: 0,
-            socket_counts: octets,
+            socket_counts: bytes,
             pending_bytes: 0,
         }]
     });
@@ -424,20 +424,18 @@ pub(super) fn write_connections(api: &Api, scope: &Scope, out: &mut Exposition) 
         scope.write(out, Counter, name, help, counted, |c| of(&c.socket_counts));
     };
     let help = "Bytes received from clients.";
-    count("connection_incoming_bytes_total", help, |octets| {
-        octets.received
+    count("connection_incoming_bytes_total", help, |bytes| {
+        bytes.received
     });
     let help = "Bytes sent to clients.";
-    count("connection_outgoing_bytes_total", help, |octets| {
-        octets.sent
-    });
+    count("connection_outgoing_bytes_total", help, |bytes| bytes.sent);
     let help = "Socket reads on client connections.";
-    count("connection_incoming_packets_total", help, |octets| {
-        octets.reads
+    count("connection_incoming_packets_total", help, |bytes| {
+        bytes.reads
     });
     let help = "Socket writes on client connections.";
-    count("connection_outgoing_packets_total", help, |octets| {
-        octets.writes
+    count("connection_outgoing_packets_total", help, |bytes| {
+        bytes.writes
     });
 }
 

@@ -341,7 +341,7 @@ pub(crate) fn vhost(
     metadata: &Metadata,
     vhost: &metadata::Vhost,
     traffic: &TrafficCounts,
-    octets: &VhostBytes,
+    bytes: &VhostBytes,
     histories: HistoryRanges,
 ) -> Vhost {
     let record = vhost.record();
@@ -386,10 +386,10 @@ pub(crate) fn vhost(
         messages_unacknowledged: totals.unacked,
         messages_unacknowledged_details: stats::rate(series, UNACKED, histories.lengths),
         message_stats: stats::message_stats(traffic, series, histories.messages),
-        recv_oct: Some(octets.received),
-        recv_oct_details: rate_alone(octets.received_per_s),
-        send_oct: Some(octets.sent),
-        send_oct_details: rate_alone(octets.sent_per_s),
+        recv_oct: Some(bytes.received),
+        recv_oct_details: rate_alone(bytes.received_per_s),
+        send_oct: Some(bytes.sent),
+        send_oct_details: rate_alone(bytes.sent_per_s),
     }
 }
 
@@ -409,11 +409,11 @@ pub(crate) fn bytes_by_vhost(api: &Api) -> HashMap<VhostName, VhostBytes> {
     let statistics = api.statistics().lock();
     for view in connections {
         let series = statistics.connection(view.id());
-        let octets = by_vhost.entry(view.vhost().clone()).or_default();
-        octets.received += view.received().0;
-        octets.received_per_s += stats::rate(series, RECEIVED, None).rate;
-        octets.sent += view.sent().bytes;
-        octets.sent_per_s += stats::rate(series, SENT, None).rate;
+        let bytes = by_vhost.entry(view.vhost().clone()).or_default();
+        bytes.received += view.received().0;
+        bytes.received_per_s += stats::rate(series, RECEIVED, None).rate;
+        bytes.sent += view.sent().bytes;
+        bytes.sent_per_s += stats::rate(series, SENT, None).rate;
     }
     by_vhost
 }

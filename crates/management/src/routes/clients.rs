@@ -260,9 +260,9 @@ async fn close_remote(api: &Api, shown: &Value, reason: &str) {
 
 /// Decodes a header value. Some clients send UTF-8 and others Latin-1.
 fn header_text(value: &HeaderValue) -> String {
-    let octets = value.as_bytes();
-    let latin = || octets.iter().copied().map(char::from).collect();
-    std::str::from_utf8(octets).map_or_else(|_| latin(), str::to_owned)
+    let bytes = value.as_bytes();
+    let latin = || bytes.iter().copied().map(char::from).collect();
+    std::str::from_utf8(bytes).map_or_else(|_| latin(), str::to_owned)
 }
 
 async fn close_connection(
@@ -421,8 +421,8 @@ mod tests {
 
     #[test]
     fn a_reason_is_read_in_either_way_that_clients_write_it() {
-        for octets in ["für heute".as_bytes(), b"f\xfcr heute"] {
-            let value = HeaderValue::from_bytes(octets).expect("a header");
+        for bytes in ["für heute".as_bytes(), b"f\xfcr heute"] {
+            let value = HeaderValue::from_bytes(bytes).expect("a header");
             assert_eq!(header_text(&value), "für heute");
         }
     }

@@ -165,7 +165,7 @@ fn group_of(api: &Api, record: &QueueRecord) -> Result<u32> {
 fn outcome(done: Result<(), ReplicaChangeError>, status: StatusCode) -> Result<StatusCode> {
     match done {
         Ok(()) => Ok(status),
-        Err(fault) => Err(ApiError::bad_request(fault.to_string())),
+        Err(error) => Err(ApiError::bad_request(error.to_string())),
     }
 }
 
@@ -300,7 +300,7 @@ fn results(
             None if done.is_ok() => return None,
             None => (String::new(), format!("(group {group})")),
         };
-        let said = done.map_or_else(|fault| fault.to_string(), |()| "ok".to_owned());
+        let said = done.map_or_else(|error| error.to_string(), |()| "ok".to_owned());
         Some(json!({"vhost": vhost, "name": name, "size": size, "result": said}))
     });
     axum::Json(shown.collect())

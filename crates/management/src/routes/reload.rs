@@ -31,12 +31,12 @@ async fn reload(Administrator(caller): Administrator, State(api): State<Api>) ->
     let door = api.reload_handle().ok_or(ApiError::ObjectNotFound)?;
     tracing::info!(user = %caller.user, "reload requested through the HTTP API");
     let status = door.reload().await;
-    let faults = [&status.configuration.faults, &status.policies.faults];
-    let faults: Vec<&str> = faults.into_iter().flatten().map(String::as_str).collect();
-    if faults.is_empty() {
+    let errors = [&status.configuration.faults, &status.policies.faults];
+    let errors: Vec<&str> = errors.into_iter().flatten().map(String::as_str).collect();
+    if errors.is_empty() {
         return Ok(Json(status).into_response());
     }
-    Err(ApiError::bad_request(faults.join("\n")))
+    Err(ApiError::bad_request(errors.join("\n")))
 }
 
 #[derive(Deserialize)]

@@ -50,15 +50,15 @@ async fn list(caller: Caller, query: ListQuery, State(api): State<Api>) -> Resul
     };
     run_blocking(move || {
         let (traffic, _) = api.broker().traffic();
-        let octets = render::bytes_by_vhost(&api);
+        let bytes = render::bytes_by_vhost(&api);
         let histories = HistoryRanges::of(&query);
         query.respond(
             names,
             |name| name.as_str(),
             |name| {
                 let traffic = traffic.get(name).copied().unwrap_or_default();
-                let octets = octets.get(name).copied().unwrap_or_default();
-                let shown = render_vhost(&api, name, (&traffic, &octets), histories);
+                let bytes = bytes.get(name).copied().unwrap_or_default();
+                let shown = render_vhost(&api, name, (&traffic, &bytes), histories);
                 // The vhost was deleted while the list was being rendered.
                 shown.unwrap_or_else(|| json!({"name": name.as_str()}))
             },
@@ -76,22 +76,22 @@ async fn one(
     let name = VhostName::new(vhost);
     let (traffic, _) = api.broker().traffic();
     let traffic = traffic.get(&name).copied().unwrap_or_default();
-    let octets = render::bytes_by_vhost(&api);
-    let octets = octets.get(&name).copied().unwrap_or_default();
-    let shown = render_vhost(&api, &name, (&traffic, &octets), HistoryRanges::of(&query));
+    let bytes = render::bytes_by_vhost(&api);
+    let bytes = bytes.get(&name).copied().unwrap_or_default();
+    let shown = render_vhost(&api, &name, (&traffic, &bytes), HistoryRanges::of(&query));
     Ok(query.respond_one(shown.ok_or(ApiError::ObjectNotFound)?))
 }
 
 fn render_vhost(
     api: &Api,
     name: &VhostName,
-    (traffic, octets): (&TrafficCounts, &VhostBytes),
+    (traffic, bytes): (&TrafficCounts, &VhostBytes),
     histories: HistoryRanges,
 ) -> Option<Value> {
     let metadata = api.broker().metadata();
     let vhost = metadata.vhost(name).ok()?;
     Some(render::json(&render::vhost(
-        api, &metadata, vhost, traffic, octets, histories,
+        api, &metadata, vhost, traffic, bytes, histories,
     )))
 }
 

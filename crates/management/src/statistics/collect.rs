@@ -131,7 +131,7 @@ impl CounterSnapshot {
         let channels = connections
             .iter()
             .flat_map(|connection| connection.channels());
-        let octets = connections
+        let bytes = connections
             .iter()
             .map(|view| (view.id(), [view.received().0, view.sent().bytes]))
             .collect();
@@ -143,7 +143,7 @@ impl CounterSnapshot {
             channels: channels
                 .map(|channel| (channel.id(), traffic_values(&channel.traffic(), [0; 3])))
                 .collect(),
-            connections: octets,
+            connections: bytes,
             exchanges,
             vhosts,
             node: traffic_values(&total, all),

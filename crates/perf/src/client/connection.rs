@@ -151,7 +151,7 @@ impl Connection {
                     self.written += bytes;
                     wrote = true;
                 }
-                Poll::Ready(Err(fault)) => return Err(self.close_reason_or(cx, fault.into())),
+                Poll::Ready(Err(error)) => return Err(self.close_reason_or(cx, error.into())),
                 Poll::Pending => return Ok(false),
             }
             if self.written == self.out.len() {
@@ -178,7 +178,7 @@ impl Connection {
                 self.input.end += bytes;
                 Ok(true)
             }
-            Poll::Ready(Err(fault)) => Err(fault.into()),
+            Poll::Ready(Err(error)) => Err(error.into()),
             Poll::Pending => Ok(false),
         }
     }
@@ -186,7 +186,7 @@ impl Connection {
     /// Returns the broker's close reason if one can still be read, and otherwise the write error. A
     /// closing broker may stop reading while we are still writing, and its reason is more useful
     /// than a broken pipe.
-    fn close_reason_or(&mut self, cx: &mut Context<'_>, fault: ClientError) -> ClientError {
+    fn close_reason_or(&mut self, cx: &mut Context<'_>, error: ClientError) -> ClientError {
         while let Ok(true) = self.poll_in(cx) {
             while let Ok(Some(frame)) = self.input.next_frame() {
                 if let Some(closed) = close_error(&frame) {
@@ -194,7 +194,7 @@ impl Connection {
                 }
             }
         }
-        fault
+        error
     }
 
     /// Sends a heartbeat, and fails if nothing was received for two heartbeat intervals. Call this

@@ -31,7 +31,7 @@ pub(crate) async fn connect(
     TlsConnector::from(Arc::new(config(trust)?))
         .connect(name, socket)
         .await
-        .map_err(|fault| ClientError::Tls(fault.to_string()))
+        .map_err(|error| ClientError::Tls(error.to_string()))
 }
 
 fn config(trust: &TlsClientOptions) -> Result<ClientConfig, ClientError> {
@@ -49,7 +49,7 @@ fn config(trust: &TlsClientOptions) -> Result<ClientConfig, ClientError> {
     match &trust.identity {
         None => Ok(builder.with_no_client_auth()),
         Some((chain, key)) => {
-            let key = PrivateKeyDer::from_pem_file(key).map_err(|fault| bad_file(key, &fault))?;
+            let key = PrivateKeyDer::from_pem_file(key).map_err(|error| bad_file(key, &error))?;
             builder
                 .with_client_auth_cert(certificates(chain)?, key)
                 .map_err(tls_error)
@@ -73,15 +73,15 @@ fn authorities(trust: &TlsClientOptions) -> Result<RootCertStore, ClientError> {
 fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, ClientError> {
     CertificateDer::pem_file_iter(path)
         .and_then(Iterator::collect)
-        .map_err(|fault| bad_file(path, &fault))
+        .map_err(|error| bad_file(path, &error))
 }
 
 fn bad_file(path: &Path, fault: &dyn std::fmt::Debug) -> ClientError {
     ClientError::Tls(format!("cannot read {}: {fault:?}", path.display()))
 }
 
-fn tls_error(fault: TlsError) -> ClientError {
-    ClientError::Tls(fault.to_string())
+fn tls_error(error: TlsError) -> ClientError {
+    ClientError::Tls(error.to_string())
 }
 
 /// Accepts any certificate, for `--tls-insecure`. Handshake signatures are still verified.

@@ -351,10 +351,10 @@ fn a_cancelled_consumer_is_a_fault_that_names_it() {
         consumer_tag: "0".into(),
         nowait: true,
     });
-    let fault = bench
+    let error = bench
         .receive(1, other(AMQPClass::Basic(cancel)))
         .unwrap_err();
-    assert!(fault.to_string().contains("cancelled consumer \"0\""));
+    assert!(error.to_string().contains("cancelled consumer \"0\""));
 }
 
 fn acks(bench: &mut ConsumerFixture) -> Vec<(u64, bool)> {

@@ -70,8 +70,8 @@ impl SoakContext {
         write(&mut self.totals.lock().unwrap_or_else(PoisonError::into_inner));
     }
 
-    fn record_outage(&self, fault: &ClientError) {
-        let complaint = fault.to_string();
+    fn record_outage(&self, error: &ClientError) {
+        let complaint = error.to_string();
         self.update_totals(|diary| {
             diary.outages += 1;
             if diary.error_messages.len() < ERROR_MESSAGES_MAX
@@ -140,7 +140,7 @@ pub(super) async fn produce(
             Ok(connection)
         };
         match prepared.await {
-            Err(fault) => pause_after(&stage, &fault, &mut over).await,
+            Err(error) => pause_after(&stage, &error, &mut over).await,
             Ok(connection) => {
                 stage.oracle.channel_begins(producer, next_sequence);
                 let publisher = Publisher::new(plan(connection.frame_bytes_max));
@@ -175,7 +175,7 @@ pub(super) async fn consume(
             service_ns,
         };
         match subscribe(&stage, number, habits).await {
-            Err(fault) => pause_after(&stage, &fault, &mut over).await,
+            Err(error) => pause_after(&stage, &error, &mut over).await,
             Ok((connection, role)) => {
                 run_session(&stage, connection, role, life, &mut over).await;
             }
@@ -199,7 +199,7 @@ pub(super) async fn drain(stage: Arc<SoakContext>, queue: u32, mut over: watch::
     };
     while !*over.borrow() {
         match subscribe(&stage, queue as usize, habits).await {
-            Err(fault) => pause_after(&stage, &fault, &mut over).await,
+            Err(error) => pause_after(&stage, &error, &mut over).await,
             Ok((connection, role)) => {
                 run_session(&stage, connection, role, life, &mut over).await;
             }
@@ -251,8 +251,8 @@ async fn connect(stage: &SoakContext, number: usize) -> Result<Connection, Clien
 
 /// Records a connection error and pauses. The broker may come back, because restarts are part of a
 /// soak test.
-async fn pause_after(stage: &SoakContext, fault: &ClientError, over: &mut watch::Receiver<bool>) {
-    stage.record_outage(fault);
+async fn pause_after(stage: &SoakContext, error: &ClientError, over: &mut watch::Receiver<bool>) {
+    stage.record_outage(error);
     wait_until_over(over, RECONNECT_PAUSE).await;
 }
 
@@ -315,8 +315,8 @@ fn record_session(stage: &SoakContext, outcome: &ConnectionOutcome, life: Sessio
     for record in &outcome.published {
         stage.oracle.published(record);
     }
-    if let Some(fault) = &outcome.error {
-        stage.record_outage(fault);
+    if let Some(error) = &outcome.error {
+        stage.record_outage(error);
     }
     let unanswered: u64 = outcome.published.iter().map(|its| its.unanswered).sum();
     stage.update_totals(|diary| {

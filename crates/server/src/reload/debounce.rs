@@ -46,8 +46,8 @@ mod tests {
 
     #[test]
     fn a_change_counts_when_the_file_has_come_to_rest_and_only_once() {
-        let folder = tempfile::tempdir().expect("a temporary folder");
-        let file = folder.path().join("x.yaml");
+        let dir = tempfile::tempdir().expect("a temporary folder");
+        let file = dir.path().join("x.yaml");
         let print = |path: &Path| Fingerprint::of_files([path]);
         let mut watched = ChangeDetector::new(print(&file));
         assert!(!watched.changed(print(&file)));
@@ -61,8 +61,8 @@ mod tests {
 
     #[test]
     fn a_link_that_is_turned_is_a_change() {
-        let folder = tempfile::tempdir().expect("a temporary folder");
-        let at = |name: &str| folder.path().join(name);
+        let dir = tempfile::tempdir().expect("a temporary folder");
+        let at = |name: &str| dir.path().join(name);
         for version in ["v1", "v2"] {
             std::fs::create_dir(at(version)).expect("a folder");
             std::fs::write(at(version).join("p.yaml"), "same").expect("written");
@@ -73,7 +73,7 @@ mod tests {
         };
         turn("v1");
         std::os::unix::fs::symlink(at("..data").join("p.yaml"), at("p.yaml")).expect("a link");
-        let print = || Fingerprint::of_policies(folder.path());
+        let print = || Fingerprint::of_policies(dir.path());
         let mut watched = ChangeDetector::new(print());
         turn("v2");
         assert!(!watched.changed(print()));

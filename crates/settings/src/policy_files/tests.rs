@@ -24,10 +24,10 @@ impl PolicyDir {
     fn errors(&self, text: &str) -> Vec<String> {
         let path = self.write("policies.yaml", text);
         let error = load_policies(&path).expect_err("faults");
-        let folder = format!("{}/", self.0.path().display());
-        let faults = error.errors.iter();
-        faults
-            .map(|fault| fault.to_string().replace(&folder, ""))
+        let dir = format!("{}/", self.0.path().display());
+        let errors = error.errors.iter();
+        errors
+            .map(|fault| fault.to_string().replace(&dir, ""))
             .collect()
     }
 }
@@ -51,8 +51,8 @@ vhosts:
 
 #[test]
 fn the_example_of_the_design_is_read_with_its_units() {
-    let folder = PolicyDir::new();
-    let read = load_policies(&folder.write("policies.yaml", ORDERS)).expect("no faults");
+    let dir = PolicyDir::new();
+    let read = load_policies(&dir.write("policies.yaml", ORDERS)).expect("no faults");
     let [policy] = read.policies.as_slice() else {
         panic!("{read:?}")
     };
@@ -79,12 +79,12 @@ fn the_example_of_the_design_is_read_with_its_units() {
 
 #[test]
 fn a_folder_is_read_by_name_and_hidden_entries_are_left_alone() {
-    let folder = PolicyDir::new();
-    folder.write("d/b.yaml", &ORDERS.replace("orders", "b"));
-    folder.write("d/a.yaml", &ORDERS.replace("orders", "a"));
-    folder.write("d/.hidden.yaml", "not: [valid");
-    folder.write("d/notes.txt", "not: [valid");
-    let read = load_policies(&folder.0.path().join("d")).expect("no faults");
+    let dir = PolicyDir::new();
+    dir.write("d/b.yaml", &ORDERS.replace("orders", "b"));
+    dir.write("d/a.yaml", &ORDERS.replace("orders", "a"));
+    dir.write("d/.hidden.yaml", "not: [valid");
+    dir.write("d/notes.txt", "not: [valid");
+    let read = load_policies(&dir.0.path().join("d")).expect("no faults");
     let names: Vec<_> = read
         .policies
         .iter()
@@ -95,31 +95,31 @@ fn a_folder_is_read_by_name_and_hidden_entries_are_left_alone() {
 
 #[test]
 fn the_folder_beside_a_file_is_read_with_it() {
-    let folder = PolicyDir::new();
-    let file = folder.write("policies.yaml", ORDERS);
-    folder.write("policies.d/more.yaml", &ORDERS.replace("orders", "more"));
+    let dir = PolicyDir::new();
+    let file = dir.write("policies.yaml", ORDERS);
+    dir.write("policies.d/more.yaml", &ORDERS.replace("orders", "more"));
     assert_eq!(load_policies(&file).expect("no faults").policies.len(), 2);
 }
 
 #[test]
 fn an_empty_file_and_empty_sections_hold_nothing() {
-    let folder = PolicyDir::new();
+    let dir = PolicyDir::new();
     for text in [
         "",
         "vhosts:",
         "vhosts:\n  /:\n    policies:\n",
         "# nothing\n",
     ] {
-        let read = load_policies(&folder.write("policies.yaml", text)).expect("no faults");
+        let read = load_policies(&dir.write("policies.yaml", text)).expect("no faults");
         assert_eq!(read.policies, [], "{text:?}");
     }
 }
 
 #[test]
 fn vhost_defaults_are_a_definition_without_a_pattern() {
-    let folder = PolicyDir::new();
+    let dir = PolicyDir::new();
     let text = "vhosts:\n  /:\n    defaults:\n      message-ttl: 1m\n";
-    let read = load_policies(&folder.write("policies.yaml", text)).expect("no faults");
+    let read = load_policies(&dir.write("policies.yaml", text)).expect("no faults");
     let definition = PolicyValue::Map(vec![("message-ttl".into(), PolicyValue::Integer(60_000))]);
     assert_eq!(
         read.defaults,
@@ -185,10 +185,10 @@ vhosts:
 
 #[test]
 fn a_name_that_is_written_twice_is_a_fault_even_across_files() {
-    let folder = PolicyDir::new();
-    folder.write("d/a.yaml", ORDERS);
-    folder.write("d/b.yaml", ORDERS);
-    let error = load_policies(&folder.0.path().join("d")).expect_err("a fault");
+    let dir = PolicyDir::new();
+    dir.write("d/a.yaml", ORDERS);
+    dir.write("d/b.yaml", ORDERS);
+    let error = load_policies(&dir.0.path().join("d")).expect_err("a fault");
     let told = error.to_string();
     assert!(
         told.contains("b.yaml:4:15") && told.contains("defined twice, first in"),
@@ -198,17 +198,17 @@ fn a_name_that_is_written_twice_is_a_fault_even_across_files() {
 
 #[test]
 fn a_duplicate_key_and_a_tab_are_faults_of_the_text() {
-    let folder = PolicyDir::new();
-    let twice = folder.errors("vhosts:\n  /: {}\n  /: {}\n");
+    let dir = PolicyDir::new();
+    let twice = dir.errors("vhosts:\n  /: {}\n  /: {}\n");
     assert!(twice[0].contains("appears twice"), "{twice:?}");
-    let tab = folder.errors("vhosts:\n\t/: {}\n");
+    let tab = dir.errors("vhosts:\n\t/: {}\n");
     assert!(tab[0].contains("tab"), "{tab:?}");
 }
 
 #[test]
 fn an_absent_file_is_told() {
-    let folder = PolicyDir::new();
-    let error = load_policies(&folder.0.path().join("none.yaml")).expect_err("a fault");
+    let dir = PolicyDir::new();
+    let error = load_policies(&dir.0.path().join("none.yaml")).expect_err("a fault");
     assert!(error.to_string().contains("cannot be read"), "{error}");
 }
 
@@ -224,8 +224,8 @@ fn the_example_file_holds_every_key_and_is_valid_with_and_without_its_comments()
         .skip_while(|line| *line != "# vhosts:")
         .filter_map(|line| line.strip_prefix("# "))
         .fold(String::new(), |text, line| text + line + "\n");
-    let folder = PolicyDir::new();
-    let read = load_policies(&folder.write("p.yaml", &uncommented)).expect("no faults");
+    let dir = PolicyDir::new();
+    let read = load_policies(&dir.write("p.yaml", &uncommented)).expect("no faults");
     let definition = read.policies[0].policy.definition.as_ref();
     for key in policy_key_names(PolicyScope::User) {
         let value = definition.and_then(|definition| definition.get(key));
@@ -259,8 +259,8 @@ vhosts:
         name: b
         definition: {<<: *limits, max-length: 2}
 ";
-    let folder = PolicyDir::new();
-    let read = load_policies(&folder.write("policies.yaml", text)).expect("no faults");
+    let dir = PolicyDir::new();
+    let read = load_policies(&dir.write("policies.yaml", text)).expect("no faults");
     let second = &read.policies[1].policy;
     assert_eq!(
         (&*second.name, &second.pattern),

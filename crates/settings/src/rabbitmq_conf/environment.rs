@@ -88,7 +88,7 @@ impl<'a> Environment<'a> {
         keys: &Keys,
         layers: &mut Vec<Layer>,
         report: &mut ConfReport,
-        faults: &mut Vec<Diagnostic>,
+        errors: &mut Vec<Diagnostic>,
     ) -> Vec<String> {
         let mut unknown = Vec::new();
         for (name, value) in self.0 {
@@ -106,7 +106,7 @@ impl<'a> Environment<'a> {
             };
             let value = match name == plain {
                 true => Some(value.to_owned()),
-                false => read_text(Path::new(value), faults)
+                false => read_text(Path::new(value), errors)
                     .map(|text| text.trim_end_matches(['\r', '\n']).to_owned()),
             };
             let Some(mut value) = value else { continue };
@@ -114,7 +114,7 @@ impl<'a> Environment<'a> {
                 value = amqp_listener(layers, plain, value);
             }
             let source = LayerSource::Variable(name.to_owned());
-            layers.push(layer::from_text(keys, source, key, &value, faults));
+            layers.push(layer::from_text(keys, source, key, &value, errors));
         }
         unknown
     }

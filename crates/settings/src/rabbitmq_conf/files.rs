@@ -24,13 +24,13 @@ pub(super) fn read(
     given: Option<&Path>,
     environment: &mut Environment<'_>,
     report: &mut ConfReport,
-    faults: &mut Vec<Diagnostic>,
+    errors: &mut Vec<Diagnostic>,
 ) -> (Vec<PathBuf>, Vec<ConfEntry>) {
     let mut reader = ConfFileReader {
         files: Vec::new(),
         entries: Vec::new(),
         report,
-        errors: faults,
+        errors,
     };
     let mut directories = Vec::new();
     let mut roots = Vec::new();
@@ -61,8 +61,8 @@ pub(super) fn read(
     let (erlang, roots): (Vec<PathBuf>, Vec<PathBuf>) = roots
         .into_iter()
         .partition(|file| file.is_file() && file.extension().is_some_and(|end| end == "config"));
-    if let Err(fault) = roots.iter().try_for_each(|file| reader.read(file, 0)) {
-        reader.errors.push(*fault);
+    if let Err(error) = roots.iter().try_for_each(|file| reader.read(file, 0)) {
+        reader.errors.push(*error);
     }
     erlang_terms::report_files(erlang, &directories, environment, reader.report);
     (reader.files, reader.entries)

@@ -17,7 +17,7 @@ const VALUE_BYTES_MAX: usize = 64 << 10;
 pub(super) fn expand(
     entries: &mut Vec<ConfEntry>,
     variables: &[(OsString, OsString)],
-    faults: &mut Vec<Diagnostic>,
+    errors: &mut Vec<Diagnostic>,
 ) {
     let mut values = Vec::new();
     for entry in entries.iter() {
@@ -35,7 +35,7 @@ pub(super) fn expand(
     for (entry, value) in std::mem::take(entries).into_iter().zip(values) {
         match value {
             Ok(value) => entries.push(ConfEntry { value, ..entry }),
-            Err(why) => faults.push(entry.error(Problem::Refused { why })),
+            Err(why) => errors.push(entry.error(Problem::Refused { why })),
         }
     }
 }
@@ -74,11 +74,11 @@ impl Expansion<'_> {
             )
         })?;
         if let Some(file) = name.strip_prefix('<') {
-            let mut faults = Vec::new();
-            let text = read_text(&entry.directory().join(file.trim()), &mut faults);
+            let mut errors = Vec::new();
+            let text = read_text(&entry.directory().join(file.trim()), &mut errors);
             return text
                 .map(|text| text.trim_end_matches(['\r', '\n']).to_owned())
-                .ok_or_else(|| faults.iter().map(ToString::to_string).collect());
+                .ok_or_else(|| errors.iter().map(ToString::to_string).collect());
         }
         let entries = self.entries;
         if let Some(other) = entries.iter().rfind(|other| other.name == name) {

@@ -193,8 +193,8 @@ impl<'a> Translation<'a> {
     /// Records that the entry needs `key`, which `rabbitmq.conf` calls `name`.
     pub(super) fn require(&mut self, index: usize, key: &'static str, name: &str) {
         let why = format!("this needs {name}, which is not set; set it to a PEM file");
-        let fault = self.entries[index].error(Problem::Refused { why });
-        self.required.push((key, fault));
+        let error = self.entries[index].error(Problem::Refused { why });
+        self.required.push((key, error));
     }
 
     pub(super) fn is_set_later(&self, key: &str) -> bool {
@@ -207,9 +207,9 @@ impl<'a> Translation<'a> {
         self,
         keys: &Keys,
         report: &mut ConfReport,
-        faults: &mut Vec<Diagnostic>,
+        errors: &mut Vec<Diagnostic>,
     ) -> (Vec<Layer>, Vec<ConfLine>, Vec<(&'static str, Diagnostic)>) {
-        faults.extend(self.errors);
+        errors.extend(self.errors);
         let mut layers = Vec::new();
         for (key, (index, value)) in self.values {
             let source = LayerSource::RabbitMq {
@@ -217,8 +217,8 @@ impl<'a> Translation<'a> {
                 name: self.entries[index].name.clone(),
             };
             layers.push(match value {
-                Value::String(text) => layer::from_text(keys, source, key, &text, faults),
-                value => layer::from_value(keys, source, key, value, faults),
+                Value::String(text) => layer::from_text(keys, source, key, &text, errors),
+                value => layer::from_value(keys, source, key, value, errors),
             });
         }
         let mut lines = Vec::new();

@@ -311,7 +311,7 @@ fn a_faulty_password_is_not_shown() {
 
 #[test]
 fn every_fault_of_every_layer_is_told_at_once() {
-    let folder = ConfigDir::new()
+    let dir = ConfigDir::new()
         .with(
             "broker.yaml",
             "log:\n  levle: info\nlimits:\n  channel_max: x\n  frame_max: y\n",
@@ -324,11 +324,11 @@ fn every_fault_of_every_layer_is_told_at_once() {
             set("nothing"),
             set("limits=1"),
         ],
-        ..folder.sources()
+        ..dir.sources()
     };
     let error = load(&sources).expect_err("faults everywhere");
     assert_eq!(
-        without_directory(&folder, &error),
+        without_directory(&dir, &error),
         format!(
             "broker.yaml:2:3: unknown key `log.levle`; did you mean `log.level`?\n\
              broker.yaml:4:16: `limits.channel_max`: found \"x\", \
@@ -378,11 +378,11 @@ fn a_missing_file_is_told_with_its_path() {
 
 #[test]
 fn a_file_that_is_no_text_is_told_so() {
-    let folder = ConfigDir::new();
-    fs::write(folder.path("broker.yaml"), [0xff, 0xfe, 0x00]).expect("file written");
-    let error = load(&folder.sources()).expect_err("no text");
+    let dir = ConfigDir::new();
+    fs::write(dir.path("broker.yaml"), [0xff, 0xfe, 0x00]).expect("file written");
+    let error = load(&dir.sources()).expect_err("no text");
     assert_eq!(
-        without_directory(&folder, &error),
+        without_directory(&dir, &error),
         "broker.yaml: the file has a UTF-16 byte order mark but is not valid UTF-16; save the \
          file as UTF-8"
     );
@@ -390,10 +390,10 @@ fn a_file_that_is_no_text_is_told_so() {
 
 #[test]
 fn a_huge_file_is_not_read() {
-    let folder = ConfigDir::new().with("broker.yaml", &"#".repeat(FILE_BYTES_MAX as usize + 1));
-    let error = load(&folder.sources()).expect_err("too large");
+    let dir = ConfigDir::new().with("broker.yaml", &"#".repeat(FILE_BYTES_MAX as usize + 1));
+    let error = load(&dir.sources()).expect_err("too large");
     assert_eq!(
-        without_directory(&folder, &error),
+        without_directory(&dir, &error),
         "broker.yaml: the file is larger than the limit of 1048576 bytes; check that it is a \
          configuration file"
     );
@@ -434,10 +434,10 @@ fn values_that_the_broker_cannot_run_with_are_refused_where_they_were_set() {
 
 #[test]
 fn a_value_that_a_later_layer_replaces_is_not_held_against_anybody() {
-    let folder = ConfigDir::new().with("broker.yaml", "limits: {frame_max: 4096}");
+    let dir = ConfigDir::new().with("broker.yaml", "limits: {frame_max: 4096}");
     let sources = Sources {
         assignments: vec![set("limits.frame_max=16KiB")],
-        ..folder.sources()
+        ..dir.sources()
     };
     let settings = load(&sources).expect("the last layer is right").settings;
     assert_eq!(settings.limits.frame_max, ByteSize::bytes(16384));
@@ -454,8 +454,8 @@ fn a_value_that_a_later_layer_replaces_is_not_held_against_anybody() {
 
 #[test]
 fn parts_of_a_fault_are_data() {
-    let folder = ConfigDir::new().with("broker.yaml", "limits:\n  channel_maxx: 7\n");
-    let error = load(&folder.sources()).expect_err("an unknown key");
+    let dir = ConfigDir::new().with("broker.yaml", "limits:\n  channel_maxx: 7\n");
+    let error = load(&dir.sources()).expect_err("an unknown key");
     let Diagnostic {
         origin,
         key,
@@ -465,7 +465,7 @@ fn parts_of_a_fault_are_data() {
     assert_eq!(
         *origin,
         ConfigOrigin::File {
-            path: folder.path("broker.yaml"),
+            path: dir.path("broker.yaml"),
             position: place
         }
     );

@@ -20,12 +20,12 @@ fn an_empty_file_and_empty_sections_leave_the_defaults() {
 
 #[test]
 fn each_layer_wins_over_the_one_before() {
-    let folder = ConfigDir::new()
+    let dir = ConfigDir::new()
         .with("broker.yaml", "listeners: {amqp: 1}\nlog: {level: debug}")
         .with("conf.d/20.yaml", "listeners: {amqp: 3}")
         .with("conf.d/10.yaml", "listeners: {amqp: 2}")
         .with("conf.d/30.yaml.off", "listeners: {amqp: 9}");
-    let mut sources = folder.sources();
+    let mut sources = dir.sources();
     let port = |sources: &Sources| load(sources).expect("no faults").settings.listeners.amqp;
     assert_eq!(port(&sources), Listen::AllInterfaces(3));
 
@@ -42,15 +42,15 @@ fn each_layer_wins_over_the_one_before() {
     assert_eq!(loaded.settings.listeners.amqp, Listen::AllInterfaces(6));
     assert_eq!(loaded.settings.log.level, "debug");
     let files = ["broker.yaml", "conf.d/10.yaml", "conf.d/20.yaml"];
-    assert_eq!(loaded.files, files.map(|name| folder.path(name)));
+    assert_eq!(loaded.files, files.map(|name| dir.path(name)));
 }
 
 #[test]
 fn a_list_is_replaced_and_not_joined() {
-    let folder = ConfigDir::new()
+    let dir = ConfigDir::new()
         .with("broker.yaml", "auth: {loopback_users: [a, b]}")
         .with("conf.d/1.yaml", "auth: {loopback_users: [c]}");
-    let mut sources = folder.sources();
+    let mut sources = dir.sources();
     assert_eq!(load(&sources).unwrap().settings.auth.loopback_users, ["c"]);
 
     sources.assignments.push(set("auth.loopback_users=[]"));
@@ -107,42 +107,35 @@ fn variables_without_the_prefix_are_not_ours() {
 
 #[test]
 fn a_null_takes_an_optional_value_away() {
-    let folder = ConfigDir::new()
+    let dir = ConfigDir::new()
         .with("broker.yaml", "auth: {anonymous_user: somebody}")
         .with("conf.d/1.yaml", "auth: {anonymous_user: null}");
     assert_eq!(
-        load(&folder.sources())
-            .unwrap()
-            .settings
-            .auth
-            .anonymous_user,
+        load(&dir.sources()).unwrap().settings.auth.anonymous_user,
         None
     );
 }
 
 #[test]
 fn the_policies_path_is_relative_to_the_configuration_file() {
-    let folder = ConfigDir::new().with("broker.yaml", "policies: {path: policies.d}");
-    let path = load(&folder.sources()).unwrap().settings.policies.path;
-    assert_eq!(path, Some(folder.path("policies.d")));
+    let dir = ConfigDir::new().with("broker.yaml", "policies: {path: policies.d}");
+    let path = load(&dir.sources()).unwrap().settings.policies.path;
+    assert_eq!(path, Some(dir.path("policies.d")));
 }
 
 #[test]
 fn a_policies_file_beside_the_configuration_file_is_the_default() {
-    let folder = ConfigDir::new().with("broker.yaml", "");
-    assert_eq!(
-        load(&folder.sources()).unwrap().settings.policies.path,
-        None
-    );
-    let folder = folder.with("policies.yaml", "vhosts: {}");
-    let path = load(&folder.sources()).unwrap().settings.policies.path;
-    assert_eq!(path, Some(folder.path("policies.yaml")));
+    let dir = ConfigDir::new().with("broker.yaml", "");
+    assert_eq!(load(&dir.sources()).unwrap().settings.policies.path, None);
+    let dir = dir.with("policies.yaml", "vhosts: {}");
+    let path = load(&dir.sources()).unwrap().settings.policies.path;
+    assert_eq!(path, Some(dir.path("policies.yaml")));
 }
 
 #[test]
 fn what_differs_from_the_defaults_is_told_with_its_origin() {
-    let folder = ConfigDir::new().with("broker.yaml", "log:\n  level: debug\n  format: auto\n");
-    let mut sources = folder.sources();
+    let dir = ConfigDir::new().with("broker.yaml", "log:\n  level: debug\n  format: auto\n");
+    let mut sources = dir.sources();
     sources
         .variables
         .push(variable("SLUICEMQ__AUTH__DEFAULT_PASSWORD", "hunter2"));
@@ -165,7 +158,7 @@ fn what_differs_from_the_defaults_is_told_with_its_origin() {
                 .to_owned(),
             format!(
                 "log.level = debug ({}:2:10)",
-                folder.path("broker.yaml").display()
+                dir.path("broker.yaml").display()
             ),
         ]
     );
@@ -194,8 +187,8 @@ fn a_secret_does_not_print_in_a_dump_of_the_settings() {
 
 #[test]
 fn a_factor_is_a_number_in_files_and_a_text_in_options() {
-    let folder = ConfigDir::new().with("broker.yaml", "quorum: {delayed_retry_multiplier: 2}");
-    let mut sources = folder.sources();
+    let dir = ConfigDir::new().with("broker.yaml", "quorum: {delayed_retry_multiplier: 2}");
+    let mut sources = dir.sources();
     let factor = |sources: &Sources| {
         let loaded = load(sources)?;
         Ok::<_, SettingsError>(loaded.settings.quorum.delayed_retry_multiplier)
@@ -218,7 +211,7 @@ fn a_factor_is_a_number_in_files_and_a_text_in_options() {
 
 #[test]
 fn names_come_to_names_and_their_keys_to_keys() {
-    let folder = ConfigDir::new()
+    let dir = ConfigDir::new()
         .with(
             "broker.yaml",
             "flow:\n  users:\n    A.b: {channel_flow: never, blocked_notice: never}\n    '7': {}\n",
@@ -227,7 +220,7 @@ fn names_come_to_names_and_their_keys_to_keys() {
             "conf.d/1.yaml",
             "flow: {users: {A.b: {channel_flow: always}, 'c[0]': {channel_flow: auto}}}",
         );
-    let mut sources = folder.sources();
+    let mut sources = dir.sources();
     sources.variables.push(variable(
         "SLUICEMQ__FLOW__USERS__BATCH__BLOCKED_NOTICE",
         "always",

@@ -528,9 +528,9 @@ mod tests {
             FreeFile { id, bytes }
         });
         let (disk, free) = (Arc::new(RealDisk), free.collect());
-        let bell = Arc::new(Notifier::default());
+        let notifier = Arc::new(Notifier::default());
         let dir = dir.to_path_buf();
-        Pool::new(disk, dir, &options, FileId(9), free, Vec::new(), bell).expect("it opens")
+        Pool::new(disk, dir, &options, FileId(9), free, Vec::new(), notifier).expect("it opens")
     }
 
     #[test]

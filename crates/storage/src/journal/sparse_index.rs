@@ -45,14 +45,14 @@ mod tests {
 
     #[test]
     fn a_search_begins_at_a_record_near_by_however_many_there_are() {
-        let mut landmarks = SparseIndex::default();
+        let mut sparse_index = SparseIndex::default();
         (40..1_000_000)
             .step_by(48)
-            .for_each(|start| landmarks.add_record(start));
-        assert!(landmarks.offsets().len() <= 1_000_000 / DISTANCE_BYTES as usize + 1);
-        assert_eq!(landmarks.floor(39), None);
+            .for_each(|start| sparse_index.add_record(start));
+        assert!(sparse_index.offsets().len() <= 1_000_000 / DISTANCE_BYTES as usize + 1);
+        assert_eq!(sparse_index.floor(39), None);
         for offset in [40, 87, 500_000, 1_100_000] {
-            let start = landmarks.floor(offset).expect("the first record is one");
+            let start = sparse_index.floor(offset).expect("the first record is one");
             assert!(start <= offset && (start - 40).is_multiple_of(48));
             assert!(offset - start < DISTANCE_BYTES + 48 || offset > 1_000_000);
         }

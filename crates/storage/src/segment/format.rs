@@ -247,15 +247,15 @@ pub(super) fn encode_adoption(
     records: &RecordIndex,
     end: u64,
 ) -> Vec<u8> {
-    let landmarks = records.sparse_index.offsets();
+    let sparse_index = records.sparse_index.offsets();
     let mut out = encode_header(SegmentKind::Adopted, key, count_u32(entries.len()));
     let table = out.len();
     encode_entries(&mut out, entries);
     out.extend_from_slice(&records.file.0.to_le_bytes());
-    landmarks
+    sparse_index
         .iter()
         .for_each(|start| out.extend_from_slice(&start.to_le_bytes()));
-    let count = count_u32(landmarks.len());
+    let count = count_u32(sparse_index.len());
     encode_trailer(&mut out, table, entries, end + FILE_HEADER_BYTES, count);
     out
 }
@@ -275,7 +275,7 @@ fn encode_trailer(
     table: usize,
     entries: &[FooterEntry],
     entries_offset: u64,
-    landmarks: u32,
+    sparse_index: u32,
 ) {
     let entries_crc = crc32c::crc32c(out.get(table..).unwrap_or_default());
     let item_bytes: u64 = entries.iter().map(|entry| u64::from(entry.len)).sum();
@@ -285,7 +285,7 @@ fn encode_trailer(
     out.extend_from_slice(&entries_crc.to_le_bytes());
     out.extend_from_slice(&item_bytes.to_le_bytes());
     out.extend_from_slice(&entries_offset.to_le_bytes());
-    out.extend_from_slice(&landmarks.to_le_bytes());
+    out.extend_from_slice(&sparse_index.to_le_bytes());
     let crc = crc32c::crc32c(out.get(start..).unwrap_or_default());
     out.extend_from_slice(&crc.to_le_bytes());
 }
@@ -319,11 +319,8 @@ pub(super) fn decode_trailer(bytes: &[u8], file_bytes: u64) -> Option<Trailer> {
 /// Decodes the file id and sparse index that follow the entries of an adopted file.
 pub(super) fn decode_record_index(fields: &mut &[u8]) -> Option<RecordIndex> {
     let file = FileId(fields.try_get_u64_le().ok()?);
-    let landmarks = std::iter::from_fn(|| fields.try_get_u32_le().ok()).collect();
-    Some(RecordIndex {
-        file,
-        sparse_index: landmarks,
-    })
+    let sparse_index = std::iter::from_fn(|| fields.try_get_u32_le().ok()).collect();
+    Some(RecordIndex { file, sparse_index })
 }
 
 pub(super) fn decode_entry(fields: &mut &[u8]) -> Option<FooterEntry> {

@@ -279,7 +279,7 @@ impl AdmissionControl {
     pub(crate) fn unblock_idle(&self, context: &QueueContext, queue: QueueId, leader: LeaderState) {
         let mut state = self.state();
         if leader.is_open && !state.lacks_memory() && !context.flow.alarms.any() {
-            let let_go = |holder: &Arc<ChannelState>| holder.release_hold(&context.flow, queue);
+            let let_go = |channel: &Arc<ChannelState>| channel.release_hold(&context.flow, queue);
             state.wait_list.release_idle(let_go);
             self.set_flags(&state);
         }

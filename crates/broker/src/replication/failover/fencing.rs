@@ -19,7 +19,7 @@ impl Replication {
             .into_iter()
             .filter(|group| !self.is_fenced(QueueDriver::Replicated(*group)));
         for queue in free.flat_map(|group| self.queues_of(stream_of(group))) {
-            self.with_queue(&queue, |after| queue.enforce_rules(self, after));
+            self.with_queue(&queue, |deferred| queue.enforce_rules(self, deferred));
         }
     }
 }

@@ -238,9 +238,9 @@ impl Replication {
         how: Settlement,
     ) {
         if let Some(queue) = self.queue(queue) {
-            let mut after = Deferred::default();
-            queue.settle_after_failover(self, entries, how, &mut after);
-            self.run_deferred(&queue, after);
+            let mut deferred = Deferred::default();
+            queue.settle_after_failover(self, entries, how, &mut deferred);
+            self.run_deferred(&queue, deferred);
         }
     }
 
@@ -251,8 +251,8 @@ impl Replication {
         for session in &self.connections {
             holders.extend(session.channels.lock().iter().cloned());
         }
-        for holder in holders {
-            let deliveries = holder.deliveries.lock();
+        for channel in holders {
+            let deliveries = channel.deliveries.lock();
             let mut loose: BTreeMap<QueueId, Vec<EntryId>> = BTreeMap::new();
             for own in deliveries.outstanding() {
                 if own.consumer.is_none_or(|id| !self.has_attachment(id)) {
@@ -265,32 +265,32 @@ impl Replication {
             });
             if leader == self.me() {
                 drop(deliveries);
-                self.restore_local_unacked(&holder, &loose);
+                self.restore_local_unacked(&channel, &loose);
                 continue;
             }
             // Send under the lock, so that if the channel closes, its detach message follows this
             // one.
             for (queue, entries) in loose.iter().filter(|_| deliveries.open) {
-                let in_hand = Wire::Unacked {
+                let unacked = Wire::Unacked {
                     queue: queue.0,
-                    channel_id: holder.id.0,
-                    channel_number: holder.number,
+                    channel_id: channel.id.0,
+                    channel_number: channel.number,
                     entries: entries.iter().map(|entry| entry.0).collect(),
                 };
-                self.send_to(leader, &in_hand);
+                self.send_to(leader, &unacked);
             }
         }
     }
 
     fn restore_local_unacked(
         &self,
-        holder: &Arc<ChannelState>,
+        channel: &Arc<ChannelState>,
         loose: &BTreeMap<QueueId, Vec<EntryId>>,
     ) {
         for (queue, entries) in loose {
             if let Some(queue) = self.queue(*queue) {
-                queue.reserve_entries(self, holder, entries);
-                self.detach_if_closed(&queue, holder);
+                queue.reserve_entries(self, channel, entries);
+                self.detach_if_closed(&queue, channel);
             }
         }
     }
@@ -349,15 +349,15 @@ impl Replication {
     pub(in crate::replication) fn detach_if_closed(
         &self,
         queue: &Arc<Queue>,
-        holder: &ChannelState,
+        channel: &ChannelState,
     ) {
-        if holder.deliveries.lock().open {
+        if channel.deliveries.lock().open {
             return;
         }
-        let mut after = Deferred::default();
+        let mut deferred = Deferred::default();
         let cause = broker_core::queue::ReturnCause::ChannelClosed;
-        self.detach_from(queue, holder.id, cause, &mut after);
-        self.run_deferred(queue, after);
+        self.detach_from(queue, channel.id, cause, &mut deferred);
+        self.run_deferred(queue, deferred);
     }
 
     /// Marks these messages as unacknowledged deliveries of a channel on another node.
@@ -365,15 +365,15 @@ impl Replication {
         &self,
         from: NodeId,
         queue: QueueId,
-        (holder, channel): (ChannelId, u16),
+        (channel_state, channel): (ChannelId, u16),
         entries: &[EntryId],
     ) {
-        let (queue, guest) = (
+        let (queue, remote_channel) = (
             self.queue(queue),
-            self.remote_channel(from, holder.0, channel),
+            self.remote_channel(from, channel_state.0, channel),
         );
         if let Some(queue) = queue {
-            queue.reserve_entries(self, &guest, entries);
+            queue.reserve_entries(self, &remote_channel, entries);
         }
     }
 }

@@ -354,9 +354,9 @@ impl Replication {
             barrier: mark,
             step_downs: self.step_downs(group),
         };
-        let origin = Completion::Peer(Arc::new(receipt), 0);
+        let completion = Completion::Peer(Arc::new(receipt), 0);
         self.groups
-            .stage_barrier(group, &self.write_backlog, origin);
+            .stage_barrier(group, &self.write_backlog, completion);
     }
 
     /// Confirms a committed barrier to the node that requested it. Does nothing if this node has
@@ -390,8 +390,8 @@ struct BarrierReceipt {
 }
 
 impl PeerReceipt for BarrierReceipt {
-    fn complete(&self, _position: u32, verdict: PublishOutcome) {
-        if verdict == PublishOutcome::Stored
+    fn complete(&self, _position: u32, outcome: PublishOutcome) {
+        if outcome == PublishOutcome::Stored
             && let Some(replication) = self.replication.upgrade()
         {
             replication.confirm_barrier(self.from, self.group, self.barrier, self.step_downs);

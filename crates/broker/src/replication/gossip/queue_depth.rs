@@ -41,8 +41,8 @@ fn queue_depth(queue: &Queue) -> (u64, u64) {
 impl Replication {
     /// Returns whether `node` has its own replica of the queues with this driver, and so knows
     /// their depth.
-    pub(crate) fn has_replica(&self, node: NodeId, lane: QueueDriver) -> bool {
-        match lane {
+    pub(crate) fn has_replica(&self, node: NodeId, driver: QueueDriver) -> bool {
+        match driver {
             QueueDriver::Replicated(group) => self
                 .groups
                 .status(group)

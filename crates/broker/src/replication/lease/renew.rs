@@ -129,9 +129,11 @@ impl MetadataLease {
 
 impl Replication {
     /// Returns whether the metadata leader is reachable and runs a release without this capability.
-    pub(super) fn metadata_leader_lacks(&self, skill: Capability) -> bool {
+    pub(super) fn metadata_leader_lacks(&self, capability: Capability) -> bool {
         let leader = self.metadata_group().and_then(|metadata| metadata.leader());
-        leader.is_some_and(|leader| self.links.is_up(leader) && !self.links.supports(leader, skill))
+        leader.is_some_and(|leader| {
+            self.links.is_up(leader) && !self.links.supports(leader, capability)
+        })
     }
 
     /// Returns whether this node holds a lease, and so has applied every change that any node has

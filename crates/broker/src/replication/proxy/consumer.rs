@@ -113,13 +113,13 @@ impl Replication {
     pub(crate) async fn attach(
         &self,
         queue: &Arc<Queue>,
-        holder: &Arc<ChannelState>,
+        channel: &Arc<ChannelState>,
         consumer: Consumer,
-        after: &mut Deferred,
+        deferred: &mut Deferred,
     ) -> Result<(), CallError> {
         let id = consumer.id;
         let attachment = Attachment {
-            channel: holder.clone(),
+            channel: channel.clone(),
             queue: queue.clone(),
             paused: consumer.paused,
             consumer: consumer.clone(),
@@ -134,14 +134,14 @@ impl Replication {
         self.attachments.insert(id, attachment);
         let attached = match self.is_remote(queue) {
             true => {
-                self.attach_remote(queue, holder, &consumer, Vec::new())
+                self.attach_remote(queue, channel, &consumer, Vec::new())
                     .await
             }
             false => Ok(None),
         };
         let attached = match attached {
             Ok(None) => queue
-                .add_consumer(self, holder, consumer, after)
+                .add_consumer(self, channel, consumer, deferred)
                 .map(|()| self.me())
                 .map_err(CallError::Queue),
             Ok(Some(at)) => Ok(at),
@@ -185,13 +185,13 @@ impl Replication {
     async fn attach_remote(
         &self,
         queue: &Queue,
-        holder: &ChannelState,
+        channel: &ChannelState,
         consumer: &Consumer,
         held: Vec<EntryId>,
     ) -> Result<Option<NodeId>, CallError> {
         let attach = AttachRequest {
-            channel_id: holder.id.0,
-            channel_number: holder.number,
+            channel_id: channel.id.0,
+            channel_number: channel.number,
             consumer: consumer.into(),
             unacked: held.into_iter().map(|entry| entry.0).collect(),
         };
@@ -316,7 +316,7 @@ impl Replication {
         });
     }
 
-    pub(crate) fn detach_remote(&self, queue: &Queue, holder: ChannelId, cause: ReturnCause) {
+    pub(crate) fn detach_remote(&self, queue: &Queue, channel: ChannelId, cause: ReturnCause) {
         let leaders = match self.queue_leader(queue) {
             Leader::Remote(node) => vec![node],
             // There may be a leader that this node does not know of, so notify all nodes.
@@ -327,7 +327,7 @@ impl Replication {
                 node,
                 &Wire::Detach {
                     queue: queue.id.0,
-                    channel_id: holder.0,
+                    channel_id: channel.0,
                     cause: WireCause::of(cause),
                 },
             );
@@ -336,19 +336,19 @@ impl Replication {
 
     /// Removes a closing channel's attachments to a queue. Its unsent settlements are replayed to
     /// the leader, so that those messages are not requeued with the channel's other deliveries.
-    pub(crate) fn forget_channel(&self, queue: &Queue, holder: ChannelId) {
-        for consumer in self.attachments.of_queue(queue.id, holder..=holder) {
+    pub(crate) fn forget_channel(&self, queue: &Queue, channel: ChannelId) {
+        for consumer in self.attachments.of_queue(queue.id, channel..=channel) {
             self.attachments.remove(consumer);
         }
         if self
             .unsent_settlements
-            .entries_of(queue.id, holder)
+            .entries_of(queue.id, channel)
             .is_empty()
         {
             return;
         }
         self.unsent_settlements
-            .remove_where(|settle| settle.queue == queue.id && settle.channel == holder);
+            .remove_where(|settle| settle.queue == queue.id && settle.channel == channel);
         if let Some(group) = queue.driver.group()
             && let Some(leader) = self.group_leader(group)
         {
@@ -364,7 +364,7 @@ impl Replication {
         redelivered: bool,
         message: &WireMessage,
     ) {
-        let Some((holder, queue, tag, no_ack)) = self.attachments.get(&consumer).map(|own| {
+        let Some((channel, queue, tag, no_ack)) = self.attachments.get(&consumer).map(|own| {
             (
                 own.channel.clone(),
                 own.queue.clone(),
@@ -374,7 +374,7 @@ impl Replication {
         }) else {
             return;
         };
-        let mut deliveries = holder.deliveries.lock();
+        let mut deliveries = channel.deliveries.lock();
         // Check under the deliveries lock, which a reattach also takes to collect the consumer's
         // unacknowledged deliveries.
         let own = self.attachments.get(&consumer);
@@ -403,20 +403,20 @@ impl Replication {
         if no_ack {
             self.record_no_ack_deliveries(&queue, &[entry], Some(from));
         }
-        let outbox = &holder.connection.options.outbox;
-        let waiting = outbox.push(holder.number, &[deliver]);
+        let outbox = &channel.connection.options.outbox;
+        let waiting = outbox.push(channel.number, &[deliver]);
         drop(deliveries);
         if self.firehose.is_tracing(&queue.vhost) {
             let name = queue.name.as_str();
             let copy =
-                TraceCopy::delivered(&self.firehose, &holder, &message.view(), name, redelivered);
+                TraceCopy::delivered(&self.firehose, &channel, &message.view(), name, redelivered);
             firehose::publish(self, &queue.vhost, copy);
         }
         if !no_ack {
-            self.check_quota_after_remote_delivery(&queue, &holder, consumer);
+            self.check_quota_after_remote_delivery(&queue, &channel, consumer);
         }
         if waiting > OUTBOX_HIGH_WATER && !is_paused {
-            self.pause_for_full_outbox(&holder.connection, (queue, consumer), waiting);
+            self.pause_for_full_outbox(&channel.connection, (queue, consumer), waiting);
         }
     }
 

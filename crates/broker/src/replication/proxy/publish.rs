@@ -158,8 +158,8 @@ pub(crate) struct RemoteBatchReceipt {
 }
 
 impl PeerReceipt for RemoteBatchReceipt {
-    fn complete(&self, position: u32, verdict: PublishOutcome) {
-        if verdict == PublishOutcome::Rejected {
+    fn complete(&self, position: u32, outcome: PublishOutcome) {
+        if outcome == PublishOutcome::Rejected {
             self.rejected.lock().push(position);
         }
         self.complete_part();

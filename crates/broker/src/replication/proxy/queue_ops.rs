@@ -88,14 +88,14 @@ impl Replication {
     }
 
     /// Asks the queue's leader to restart the acknowledgement timeout of a delivery.
-    pub(crate) fn extend_timeout_remote(&self, queue: &Queue, holder: ChannelId, entry: EntryId) {
-        let (holder, entry) = (holder.0, entry.0);
+    pub(crate) fn extend_timeout_remote(&self, queue: &Queue, channel: ChannelId, entry: EntryId) {
+        let (channel, entry) = (channel.0, entry.0);
         // If the message is lost, the timeout restarts under the next leader anyway.
         self.send_to_leader(
             queue,
             &Wire::ExtendTimeout {
                 queue: queue.id.0,
-                channel_id: holder,
+                channel_id: channel,
                 entry,
             },
         );
@@ -106,39 +106,39 @@ impl Replication {
     pub(crate) fn set_reason_remote(
         &self,
         queue: &Queue,
-        holder: ChannelId,
+        channel: ChannelId,
         entry: EntryId,
         reason: &str,
     ) -> bool {
-        let (holder, entry, reason) = (holder.0, entry.0, reason.to_owned());
+        let (channel, entry, reason) = (channel.0, entry.0, reason.to_owned());
         self.send_to_leader(
             queue,
             &Wire::SetReason {
                 queue: queue.id.0,
-                channel_id: holder,
+                channel_id: channel,
                 entry,
                 reason,
             },
         )
     }
 
-    fn send_to_leader(&self, queue: &Queue, errand: &Wire) -> bool {
-        matches!(self.queue_leader(queue), Leader::Remote(node) if self.supports_forwarded_ops(node) && self.send_to(node, errand))
+    fn send_to_leader(&self, queue: &Queue, operation: &Wire) -> bool {
+        matches!(self.queue_leader(queue), Leader::Remote(node) if self.supports_forwarded_ops(node) && self.send_to(node, operation))
     }
 
     /// Closes a channel that did not acknowledge a delivery from a remote queue in time.
     pub(in crate::replication) fn close_timed_out_channel(
         &self,
-        holder: ChannelId,
+        channel: ChannelId,
         timeout_ms: u64,
     ) {
-        if let Some(holder) = self.find_channel(holder) {
-            let number = holder.number;
+        if let Some(channel) = self.find_channel(channel) {
+            let number = channel.number;
             let refusal = Refusal::DeliveryTimedOut {
                 channel: number,
                 timeout_ms,
             };
-            holder
+            channel
                 .connection
                 .signals
                 .send(Signal::CloseChannel { number, refusal });
@@ -149,22 +149,22 @@ impl Replication {
     pub(in crate::replication) fn on_deliveries_withdrawn(
         &self,
         queue: QueueId,
-        holder: ChannelId,
+        channel: ChannelId,
         entries: &[EntryId],
     ) {
-        if let Some(holder) = self.find_channel(holder) {
-            holder.withdraw(queue, entries);
-            self.wake_channel_quotas(&holder);
+        if let Some(channel) = self.find_channel(channel) {
+            channel.withdraw(queue, entries);
+            self.wake_channel_quotas(&channel);
         }
     }
 
-    fn find_channel(&self, holder: ChannelId) -> Option<Arc<ChannelState>> {
+    fn find_channel(&self, channel_state: ChannelId) -> Option<Arc<ChannelState>> {
         self.connections.iter().find_map(|session| {
             session
                 .channels
                 .lock()
                 .iter()
-                .find(|channel| channel.id == holder)
+                .find(|channel| channel.id == channel_state)
                 .cloned()
         })
     }
@@ -191,9 +191,9 @@ impl Replication {
     async fn commit_removals(&self, queue: &Queue) -> Result<(), Refusal> {
         let end = Instant::now() + Duration::from_millis(REMOTE_CALL_MS_MAX);
         if let Some(group) = queue.driver.group()
-            && let Some(lot) = self.groups.flush_removals(group)
+            && let Some(removal_batch) = self.groups.flush_removals(group)
         {
-            while self.groups.commit_status(group, lot) != CommitStatus::Committed {
+            while self.groups.commit_status(group, removal_batch) != CommitStatus::Committed {
                 if Instant::now() >= end {
                     return Err(no_leader_refusal(queue));
                 }
@@ -208,15 +208,15 @@ impl Replication {
     pub(crate) async fn get_remote(
         &self,
         queue: &Queue,
-        holder: &Arc<ChannelState>,
+        channel: &Arc<ChannelState>,
         no_ack: bool,
     ) -> Result<Option<Option<RemoteFetched>>, CallError> {
-        let holder = holder.id.0;
+        let channel = channel.id.0;
         let answer = self
             .call_leader(
                 queue,
                 Call::Get {
-                    channel_id: holder,
+                    channel_id: channel,
                     no_ack,
                 },
             )

@@ -32,33 +32,25 @@ pub(crate) struct Attachments {
 
 impl Attachments {
     pub(in crate::replication) fn insert(&self, consumer: ConsumerId, attachment: Attachment) {
-        let Attachment {
-            queue,
-            channel: holder,
-            ..
-        } = &attachment;
+        let Attachment { queue, channel, .. } = &attachment;
         self.by_queue
             .write()
-            .insert((queue.id, holder.id, consumer));
+            .insert((queue.id, channel.id, consumer));
         self.by_connection
             .write()
-            .insert((holder.connection.id, consumer));
+            .insert((channel.connection.id, consumer));
         self.by_consumer.insert(consumer, attachment);
     }
 
     pub(in crate::replication) fn remove(&self, consumer: ConsumerId) -> Option<Attachment> {
         let (_, attachment) = self.by_consumer.remove(&consumer)?;
-        let Attachment {
-            queue,
-            channel: holder,
-            ..
-        } = &attachment;
+        let Attachment { queue, channel, .. } = &attachment;
         self.by_queue
             .write()
-            .remove(&(queue.id, holder.id, consumer));
+            .remove(&(queue.id, channel.id, consumer));
         self.by_connection
             .write()
-            .remove(&(holder.connection.id, consumer));
+            .remove(&(channel.connection.id, consumer));
         Some(attachment)
     }
 
@@ -97,11 +89,11 @@ impl Attachments {
         own.map(|(_, consumer)| *consumer).collect()
     }
 
-    pub(crate) fn of_channel(&self, holder: &ChannelState) -> Consumers {
-        let mut consumers = self.of_connection(holder.connection.id);
+    pub(crate) fn of_channel(&self, channel: &ChannelState) -> Consumers {
+        let mut consumers = self.of_connection(channel.connection.id);
         consumers.retain(|consumer| {
             self.get(consumer)
-                .is_some_and(|own| own.channel.id == holder.id)
+                .is_some_and(|own| own.channel.id == channel.id)
         });
         consumers
     }

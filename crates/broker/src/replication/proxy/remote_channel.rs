@@ -83,7 +83,7 @@ impl RemoteChannels {
         &self,
         replication: &Replication,
         from: NodeId,
-        holder: ChannelId,
+        channel_state: ChannelId,
         channel: u16,
     ) -> Arc<ChannelState> {
         let make = || {
@@ -108,7 +108,7 @@ impl RemoteChannels {
                 mechanism: REMOTE_MECHANISM.to_owned(),
                 tls: None,
             };
-            let id = ConnectionId(holder.0);
+            let id = ConnectionId(channel_state.0);
             // Flow-control signals are sent by the node that has the client's socket.
             let client = ClientFlow::default();
             let memory = replication.flow.memory.connection();
@@ -117,10 +117,14 @@ impl RemoteChannels {
             let bounds = replication.flow.options.bounds;
             (
                 from,
-                Arc::new(ChannelState::new(holder, channel, session, bounds)),
+                Arc::new(ChannelState::new(channel_state, channel, session, bounds)),
             )
         };
-        self.channels.entry(holder).or_insert_with(make).1.clone()
+        self.channels
+            .entry(channel_state)
+            .or_insert_with(make)
+            .1
+            .clone()
     }
 
     /// Resumes the consumers that were paused for a full link, if that link has drained.
@@ -128,13 +132,13 @@ impl RemoteChannels {
         let mut guests: Vec<_> = self
             .channels
             .iter()
-            .map(|guest| guest.value().clone())
+            .map(|remote_channel| remote_channel.value().clone())
             .collect();
         // Shuffle for fairness, because the first channel may fill the link again.
         guests.shuffle(&mut rand::rng());
-        for (at, guest) in guests {
+        for (at, remote_channel) in guests {
             if replication.links.waiting_bytes(at) <= OUTBOX_HIGH_WATER / 2 {
-                replication.resume_waiting(&guest.connection);
+                replication.resume_waiting(&remote_channel.connection);
             }
         }
     }
@@ -144,11 +148,11 @@ impl Replication {
     pub(in crate::replication) fn remote_channel(
         &self,
         from: NodeId,
-        holder: u64,
+        channel_state: u64,
         channel: u16,
     ) -> Arc<ChannelState> {
         self.remote_channels
-            .get_or_create(self, from, ChannelId(holder), channel)
+            .get_or_create(self, from, ChannelId(channel_state), channel)
     }
 
     /// Handles a resume from a consumer's node. Deliveries continue once the link has capacity.
@@ -158,35 +162,39 @@ impl Replication {
         consumer: ConsumerId,
         why: Pause,
     ) {
-        let guest = queue.with_state(|state| {
-            let guest = state
+        let remote_channel = queue.with_state(|state| {
+            let remote_channel = state
                 .clients
                 .channels
                 .get(&state.machine.channel_of(consumer)?)?;
             state
                 .machine
-                .pause(consumer, guest.connection.outbox_pause());
-            Some(guest.clone())
+                .pause(consumer, remote_channel.connection.outbox_pause());
+            Some(remote_channel.clone())
         });
         self.resume(queue, consumer, why);
-        if let Some(guest) = guest {
-            guest.connection.wait_for_outbox(queue.id, consumer);
-            self.resume_waiting(&guest.connection);
+        if let Some(remote_channel) = remote_channel {
+            remote_channel
+                .connection
+                .wait_for_outbox(queue.id, consumer);
+            self.resume_waiting(&remote_channel.connection);
         }
     }
 
     pub(in crate::replication) fn detach_remote_channel(
         &self,
         queue: &Arc<Queue>,
-        holder: ChannelId,
+        channel: ChannelId,
         cause: ReturnCause,
     ) {
-        let mut after = Deferred::default();
-        self.detach_from(queue, holder, cause, &mut after);
-        self.run_deferred(queue, after);
+        let mut deferred = Deferred::default();
+        self.detach_from(queue, channel, cause, &mut deferred);
+        self.run_deferred(queue, deferred);
         // Drop the remote channel if no other queue refers to it.
         let guests = &self.remote_channels.channels;
-        guests.remove_if(&holder, |_, (_, guest)| Arc::strong_count(guest) == 1);
+        guests.remove_if(&channel, |_, (_, remote_channel)| {
+            Arc::strong_count(remote_channel) == 1
+        });
     }
 
     /// Notifies a remote channel's node that deliveries have timed out, so that it withdraws them
@@ -197,20 +205,20 @@ impl Replication {
             .remote_channels
             .channels
             .get(&late.channel)
-            .map(|guest| guest.0)
+            .map(|remote_channel| remote_channel.0)
         else {
             return;
         };
-        let (holder, timeout_ms) = (late.channel.0, late.timeout_ms);
+        let (channel, timeout_ms) = (late.channel.0, late.timeout_ms);
         let word =
             match late.action != TimeoutAction::CloseChannel && self.supports_forwarded_ops(at) {
                 true => Wire::Withdrawn {
                     queue: queue.0,
-                    channel_id: holder,
+                    channel_id: channel,
                     entries: late.entries.iter().map(|entry| entry.0).collect(),
                 },
                 false => Wire::TimedOut {
-                    channel_id: holder,
+                    channel_id: channel,
                     timeout_ms,
                 },
             };

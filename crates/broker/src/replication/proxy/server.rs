@@ -100,9 +100,9 @@ impl Replication {
                 CallResponse::Error(WireError::Unavailable)
             }
             Call::Get {
-                channel_id: holder,
+                channel_id: channel,
                 no_ack,
-            } => self.serve_get(from, &queue, holder, no_ack),
+            } => self.serve_get(from, &queue, channel, no_ack),
             Call::Attach(attach) => {
                 self.serve_attach(from, &queue, &attach, attach.consumer.id.to_string())
             }
@@ -139,10 +139,10 @@ impl Replication {
         &self,
         from: NodeId,
         queue: &Arc<Queue>,
-        holder: u64,
+        channel: u64,
         no_ack: bool,
     ) -> CallResponse {
-        let guest = self.remote_channel(from, holder, 0);
+        let remote_channel = self.remote_channel(from, channel, 0);
         if queue.counts().ready > 0
             && let Some(group) = queue.needs_first_watermark(self)
         {
@@ -150,12 +150,12 @@ impl Replication {
             // The caller retries shortly, by which time the delivery watermark should be logged.
             return CallResponse::Error(WireError::Unavailable);
         }
-        let mut after = Deferred::default();
+        let mut deferred = Deferred::default();
         queue.touch();
-        let got = queue.get(self, &guest, no_ack, &mut after);
-        self.run_deferred(queue, after);
+        let got = queue.get(self, &remote_channel, no_ack, &mut deferred);
+        self.run_deferred(queue, deferred);
         match got {
-            Err(fault) => CallResponse::Error(WireError::of(fault)),
+            Err(error) => CallResponse::Error(WireError::of(error)),
             Ok(None) => CallResponse::Empty,
             Ok(Some(Fetched { got, loaded })) => {
                 let Some(blob): Option<Blob<'_>> = loaded.blob() else {
@@ -184,19 +184,19 @@ impl Replication {
         tag: String,
     ) -> CallResponse {
         let AttachRequest {
-            channel_id: holder,
+            channel_id: channel_state,
             channel_number: channel,
             consumer,
             unacked: held,
         } = attach;
-        let guest = self.remote_channel(from, *holder, *channel);
+        let remote_channel = self.remote_channel(from, *channel_state, *channel);
         if let Some(group) = queue.needs_first_watermark(self) {
             self.groups.flush_group(group);
         }
         let held: Vec<EntryId> = held.iter().copied().map(EntryId).collect();
         let consumer = Consumer {
             id: ConsumerId(consumer.id),
-            channel: guest.id,
+            channel: remote_channel.id,
             tag: ConsumerTag::new(tag),
             prefetch: consumer.prefetch,
             priority: consumer.priority,
@@ -206,12 +206,12 @@ impl Replication {
             cancel_notify: consumer.cancel_notify,
             paused: Pause::from_bits(consumer.paused),
         };
-        let mut after = Deferred::default();
-        let taken = queue.reattach_consumer(self, &guest, consumer, &held, &mut after);
-        self.run_deferred(queue, after);
+        let mut deferred = Deferred::default();
+        let taken = queue.reattach_consumer(self, &remote_channel, consumer, &held, &mut deferred);
+        self.run_deferred(queue, deferred);
         match taken {
             Ok(()) => CallResponse::Attached,
-            Err(fault) => CallResponse::Error(WireError::of(fault)),
+            Err(error) => CallResponse::Error(WireError::of(error)),
         }
     }
 }

@@ -28,11 +28,11 @@ impl UnsentSettlements {
         self.0.lock().retain(|settle| !which(settle));
     }
 
-    pub(super) fn entries_of(&self, queue: QueueId, holder: ChannelId) -> Vec<EntryId> {
+    pub(super) fn entries_of(&self, queue: QueueId, channel: ChannelId) -> Vec<EntryId> {
         let unsent = self.0.lock();
         let own = unsent
             .iter()
-            .filter(|settle| settle.queue == queue && settle.channel == holder);
+            .filter(|settle| settle.queue == queue && settle.channel == channel);
         own.flat_map(|settle| settle.entries.iter().copied())
             .collect()
     }
@@ -43,13 +43,13 @@ impl Replication {
     pub(crate) fn settle_remote(
         &self,
         queue: &Queue,
-        holder: ChannelId,
+        channel: ChannelId,
         entries: &[EntryId],
         how: Settlement,
     ) -> bool {
         let settle = UnsentSettlement {
             queue: queue.id,
-            channel: holder,
+            channel,
             entries: entries.to_vec(),
             how,
         };
@@ -57,7 +57,7 @@ impl Replication {
         let waits = unsent
             .lock()
             .iter()
-            .any(|waiting| waiting.queue == queue.id && waiting.channel == holder);
+            .any(|waiting| waiting.queue == queue.id && waiting.channel == channel);
         let is_sent = !waits && self.send_settlement(queue, &settle);
         if !is_sent {
             unsent.lock().push(settle);
@@ -96,15 +96,15 @@ impl Replication {
                 Leader::Local => {
                     let is_here = self.is_channel_attached_to(self.me(), &queue, settle.channel);
                     if is_here {
-                        let mut after = Deferred::default();
+                        let mut deferred = Deferred::default();
                         queue.settle_local(
                             self,
                             settle.channel,
                             &settle.entries,
                             settle.how,
-                            &mut after,
+                            &mut deferred,
                         );
-                        self.run_deferred(&queue, after);
+                        self.run_deferred(&queue, deferred);
                     }
                     is_here
                 }
@@ -122,8 +122,8 @@ impl Replication {
     }
 
     /// Returns whether all consumers that the channel has on the queue are attached to `node`.
-    fn is_channel_attached_to(&self, node: NodeId, queue: &Queue, holder: ChannelId) -> bool {
-        let consumers = self.attachments.of_queue(queue.id, holder..=holder);
+    fn is_channel_attached_to(&self, node: NodeId, queue: &Queue, channel: ChannelId) -> bool {
+        let consumers = self.attachments.of_queue(queue.id, channel..=channel);
         let mut own = consumers
             .iter()
             .filter_map(|consumer| self.attachments.get(consumer));

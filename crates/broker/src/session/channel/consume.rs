@@ -108,12 +108,12 @@ impl Channel {
             .lock()
             .record_queue(queue.id, |id| self.node.has_queue(id));
         self.state.connection.flow.set_consumes();
-        let mut after = Deferred::default();
+        let mut deferred = Deferred::default();
         self.node
-            .attach(&queue, &self.state, consumer, &mut after)
+            .attach(&queue, &self.state, consumer, &mut deferred)
             .await
             .map_err(|error| call_refusal(error, &queue))?;
-        self.node.run_deferred(&queue, after);
+        self.node.run_deferred(&queue, deferred);
         if !consume.arguments.is_empty() {
             self.node
                 .set_consumer_arguments(&queue, id, consume.arguments);
@@ -180,9 +180,9 @@ impl Channel {
         };
         self.node.await_deliveries(&queue, consumer).await;
         self.node.remove_quota_waiter(&self.state, consumer);
-        let mut after = Deferred::default();
-        self.node.remove_consumer(&queue, consumer, &mut after);
-        if let Some(deletion) = self.node.run_deferred(&queue, after) {
+        let mut deferred = Deferred::default();
+        self.node.remove_consumer(&queue, consumer, &mut deferred);
+        if let Some(deletion) = self.node.run_deferred(&queue, deferred) {
             let _ = deletion.await;
         }
     }
@@ -217,9 +217,9 @@ pub(super) fn call_refusal(error: CallError, queue: &Arc<Queue>) -> Refusal {
 
 /// Converts a queue's error to a refusal, adding the queue and vhost names that the state machine
 /// does not know.
-pub(super) fn queue_refusal(fault: QueueError, queue: &Arc<Queue>) -> Refusal {
+pub(super) fn queue_refusal(error: QueueError, queue: &Arc<Queue>) -> Refusal {
     let (name, vhost) = (queue.name.clone(), queue.vhost.clone());
-    match fault {
+    match error {
         QueueError::ExclusiveUse => Refusal::ExclusiveUse { queue: name, vhost },
         QueueError::SingleActiveConsumerGet => {
             Refusal::SingleActiveConsumerGet { queue: name, vhost }

@@ -78,9 +78,9 @@ impl Channel {
         }
         queue.touch();
         self.state.connection.flow.set_consumes();
-        let mut after = Deferred::default();
-        let got = queue.get(&self.node, &self.state, no_ack, &mut after);
-        self.node.run_deferred(&queue, after);
+        let mut deferred = Deferred::default();
+        let got = queue.get(&self.node, &self.state, no_ack, &mut deferred);
+        self.node.run_deferred(&queue, deferred);
         let Some(Fetched { got, loaded }) = got.map_err(|fault| queue_refusal(fault, &queue))?
         else {
             let empty = QueueTraffic {
@@ -155,13 +155,13 @@ impl Channel {
 
     /// Publishes a firehose copy of a fetched message, if its vhost is traced.
     fn trace_get(&self, queue: &Queue, got: &GetResponse) {
-        let (node, holder) = (&self.node, &self.state);
+        let (node, channel) = (&self.node, &self.state);
         if !node.firehose.is_tracing(&queue.vhost) {
             return;
         }
         let name = queue.name.as_str();
         let told = |view: MessageView<'_>| {
-            TraceCopy::delivered(&node.firehose, holder, &view, name, got.redelivered)
+            TraceCopy::delivered(&node.firehose, channel, &view, name, got.redelivered)
         };
         firehose::publish(node, &queue.vhost, got.with_view(told).flatten());
     }

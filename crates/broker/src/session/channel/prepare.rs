@@ -51,7 +51,7 @@ impl Channel {
         // rabbitmq: if there are several errors, the order of precedence is the exchange,
         // `reply_to`, the expiration, the `CC` and `BCC` headers, and `user_id`.
         let route = match route {
-            Err(fault) if !matches!(fault, Refusal::InvalidCarbonCopy { .. }) => return Err(fault),
+            Err(error) if !matches!(error, Refusal::InvalidCarbonCopy { .. }) => return Err(error),
             route => route,
         };
         let wants_replies = self.check_reply_to(scan.reply_to)?;

@@ -90,13 +90,13 @@ impl Channel {
             return Err(Refusal::ImmediateNotSupported);
         }
         // The cache is not put back after a refusal, because that closes the channel.
-        let mut precedent = self.publish_cache.take().unwrap_or_default();
+        let mut cache = self.publish_cache.take().unwrap_or_default();
         let mut publish = first;
         loop {
-            self.validate(&publish, &mut precedent)?;
-            let next = match self.accept(&publish, &precedent.prepared)? {
-                Some(put) if precedent.is_reusable() => {
-                    self.accept_matching((&put, publish.properties), &precedent, &mut more)
+            self.validate(&publish, &mut cache)?;
+            let next = match self.accept(&publish, &cache.prepared)? {
+                Some(put) if cache.is_reusable() => {
+                    self.accept_matching((&put, publish.properties), &cache, &mut more)
                 }
                 _ => more(),
             };
@@ -105,7 +105,7 @@ impl Channel {
             };
             (publish.properties, publish.body) = (next.properties.raw(), next.body);
         }
-        self.publish_cache = Some(precedent);
+        self.publish_cache = Some(cache);
         Ok(())
     }
 
@@ -118,7 +118,7 @@ impl Channel {
     fn accept_matching<'a>(
         &mut self,
         (put, properties): (&EncodedPublish, &[u8]),
-        precedent: &PublishCache,
+        cache: &PublishCache,
         more: &mut impl FnMut() -> Option<Content<'a>>,
     ) -> Option<Content<'a>> {
         let mut taken = 0;
@@ -131,7 +131,7 @@ impl Channel {
             let is_alike = self.batch.has_capacity_for(bytes)
                 && !self.node.flow.memory.needs_check(bytes as u64)
                 && self.access.check_size(bytes).is_ok()
-                && own.is_none_or(|own| precedent.matches_properties(own));
+                && own.is_none_or(|own| cache.matches_properties(own));
             if !is_alike {
                 break Some(next);
             }
@@ -140,27 +140,23 @@ impl Channel {
             self.batch.add_matching(put, own, next.body);
             taken += 1;
         };
-        self.count_routed(&precedent.prepared.route, taken, Unroutable::No);
+        self.count_routed(&cache.prepared.route, taken, Unroutable::No);
         other
     }
 
     /// Validates and routes a publish, unless the cache matches it. Afterwards the cache holds its
     /// result.
     #[inline(always)]
-    fn validate(
-        &mut self,
-        publish: &Publish<'_>,
-        precedent: &mut PublishCache,
-    ) -> Result<(), Refusal> {
+    fn validate(&mut self, publish: &Publish<'_>, cache: &mut PublishCache) -> Result<(), Refusal> {
         // Read both before routing, because they may change in the meantime.
         let (is_cut_off, version) = (self.node.is_cut_off(), self.node.metadata.version());
-        if !is_cut_off && precedent.matches(publish, version) {
+        if !is_cut_off && cache.matches(publish, version) {
             return self.access.check_size(publish.body.len());
         }
         let prepared = self.prepare(publish, is_cut_off)?;
         let holds_for_others =
             !is_cut_off && prepared.properties.is_none() && self.routes.is_cached(&prepared.route);
-        precedent.set(publish, prepared, holds_for_others.then_some(version));
+        cache.set(publish, prepared, holds_for_others.then_some(version));
         Ok(())
     }
 
@@ -276,9 +272,9 @@ impl Channel {
         }
         let meta = prepared.meta(self.turn_time());
         self.state.connection.submit(u64::from(verdicts));
-        let holder = &self.state;
-        let origin = || Completion::publish(holder, number, receipt);
-        route.send(&self.node, &meta, &message, &mut self.transient, origin);
+        let channel = &self.state;
+        let completion = || Completion::publish(channel, number, receipt);
+        route.send(&self.node, &meta, &message, &mut self.transient, completion);
         self.flush_transient_if_full();
     }
 
@@ -286,16 +282,16 @@ impl Channel {
     /// node does not know yet, so its publisher must not get a positive confirm.
     #[cold]
     fn reject_stale_route(&mut self, receipt: Option<&Arc<CommitReceipt>>) {
-        let holder = &self.state;
-        holder.traffic.publish.add(1);
-        let number = (self.mode == ChannelMode::Confirm).then(|| holder.register_publish(1));
+        let channel = &self.state;
+        channel.traffic.publish.add(1);
+        let number = (self.mode == ChannelMode::Confirm).then(|| channel.register_publish(1));
         self.confirms_due |= number.is_some();
-        self.complete_as_rejected(Completion::publish(holder, number, receipt));
+        self.complete_as_rejected(Completion::publish(channel, number, receipt));
     }
 
-    pub(super) fn complete_as_rejected(&self, origin: Completion) {
-        origin.mark_submitted();
-        complete::report_outcomes(&self.node, &[origin], |_| PublishOutcome::Rejected);
+    pub(super) fn complete_as_rejected(&self, completion: Completion) {
+        completion.mark_submitted();
+        complete::report_outcomes(&self.node, &[completion], |_| PublishOutcome::Rejected);
     }
 
     pub(super) fn flush_transient_if_full(&mut self) {

@@ -90,16 +90,16 @@ impl Channel {
         }
         let run = std::mem::take(&mut self.batch.publications);
         self.batch.last_bytes = run.batch.len();
-        let holder = self.state.clone();
-        let number = (self.mode == ChannelMode::Confirm).then(|| holder.register_publishes(count));
-        let origin = Completion::Channel {
-            channel: holder,
+        let channel = self.state.clone();
+        let number = (self.mode == ChannelMode::Confirm).then(|| channel.register_publishes(count));
+        let completion = Completion::Channel {
+            channel,
             first_seq: number,
             count,
         };
-        origin.mark_submitted();
+        completion.mark_submitted();
         self.node
             .groups
-            .publish_batch(&self.node.write_backlog, run, origin);
+            .publish_batch(&self.node.write_backlog, run, completion);
     }
 }

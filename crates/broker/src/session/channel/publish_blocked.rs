@@ -32,14 +32,14 @@ impl Channel {
         receipt: Option<&Arc<CommitReceipt>>,
     ) {
         let meta = prepared.meta(self.turn_time());
-        let (node, holder) = (&self.node, &self.state);
-        node.flow.block_if_alarmed(&holder.connection);
+        let (node, channel) = (&self.node, &self.state);
+        node.flow.block_if_alarmed(&channel.connection);
         let mut open: SmallVec<[Arc<Queue>; 4]> = SmallVec::new();
         let mut closed: SmallVec<[(Arc<Queue>, u32); 4]> = SmallVec::new();
         for queue in prepared.route.queues() {
             let bytes = queue.logical_bytes(message.lengths());
             let load = Load::of(bytes, message.blob_len() as u64);
-            match queue.admission.admit(node, queue, holder, load) {
+            match queue.admission.admit(node, queue, channel, load) {
                 Admission::Admit => open.push(queue.clone()),
                 Admission::Park => closed.push((queue.clone(), bytes)),
             }
@@ -47,10 +47,11 @@ impl Channel {
         let open = Route::of(open.into_iter());
         let route = Arc::new(open.with_delays_of(&prepared.route));
         let verdicts = route.outcome_count() + closed.len() as u32;
-        let number = (self.mode == ChannelMode::Confirm).then(|| holder.register_publish(verdicts));
-        let origin = || Completion::publish(holder, number, receipt);
+        let number =
+            (self.mode == ChannelMode::Confirm).then(|| channel.register_publish(verdicts));
+        let origin = || Completion::publish(channel, number, receipt);
         if !route.is_empty() {
-            holder.connection.submit(u64::from(route.outcome_count()));
+            channel.connection.submit(u64::from(route.outcome_count()));
             route.send(node, &meta, message, &mut self.transient, origin);
         }
         if closed.is_empty() {
@@ -60,10 +61,10 @@ impl Channel {
         self.transient.flush(node);
         let mut waiting: Option<Arc<ParkedMessage>> = None;
         let is_of_commit = receipt.is_some();
-        let may_wait = |queue: &Queue| is_of_commit || !holder.is_refused_by(queue.id);
+        let may_wait = |queue: &Queue| is_of_commit || !channel.is_refused_by(queue.id);
         for (queue, bytes) in closed {
             if waiting.is_none() && may_wait(&queue) {
-                waiting = ParkedMessage::new(node, holder, meta, message, is_of_commit);
+                waiting = ParkedMessage::new(node, channel, meta, message, is_of_commit);
             }
             // If there is no space to park the message, every queue that it would wait for refuses
             // it.
@@ -79,7 +80,7 @@ impl Channel {
                 since: meta.published_at,
                 ticket: 0,
             };
-            match queue.admission.park(node, &queue, holder, parked) {
+            match queue.admission.park(node, &queue, channel, parked) {
                 None => node.release_parked(&queue),
                 Some(parked) => complete_parked(node, vec![parked], PublishOutcome::Stored),
             }
@@ -87,15 +88,15 @@ impl Channel {
     }
 
     /// Refuses a message that cannot be parked for its queue. Returns whether a confirm is due.
-    fn refuse(&self, publish: &Publish<'_>, queue: &Arc<Queue>, origin: Completion) -> bool {
-        let (node, holder) = (&self.node, &self.state);
+    fn refuse(&self, publish: &Publish<'_>, queue: &Arc<Queue>, completion: Completion) -> bool {
+        let (node, channel) = (&self.node, &self.state);
         count(&node.flow.counters.not_parked, 1);
         if publish.mandatory {
             self.return_refused(publish, queue);
         }
-        self.complete_as_rejected(origin);
-        if holder.is_fire_and_forget() {
-            holder.on_unconfirmed_refusal(&node.flow, &queue.vhost, &queue.name);
+        self.complete_as_rejected(completion);
+        if channel.is_fire_and_forget() {
+            channel.on_unconfirmed_refusal(&node.flow, &queue.vhost, &queue.name);
         }
         self.mode == ChannelMode::Confirm
     }

@@ -21,7 +21,7 @@ pub(crate) struct PendingPublishCounts {
 impl PendingPublishCounts {
     pub(crate) fn add(
         &mut self,
-        holder: &ChannelState,
+        channel: &ChannelState,
         route: &Arc<Route>,
         counts: ExchangePublishCounts,
     ) {
@@ -30,7 +30,7 @@ impl PendingPublishCounts {
             .as_ref()
             .is_some_and(|own| Arc::ptr_eq(own, route));
         if !goes_on {
-            self.flush(holder);
+            self.flush(channel);
             self.route = Some(Arc::clone(route));
         }
         self.counts += counts;
@@ -40,14 +40,14 @@ impl PendingPublishCounts {
         self.counts.published == 0
     }
 
-    pub(crate) fn flush(&mut self, holder: &ChannelState) {
+    pub(crate) fn flush(&mut self, channel: &ChannelState) {
         let counts = mem::take(&mut self.counts);
         // A publish to a control exchange bypasses routing, so its route has no exchange counters.
         let exchange = self.route.as_ref().and_then(|route| route.exchange());
         if let (Some(route), Some(exchange), 1..) = (&self.route, exchange, counts.published) {
             exchange.add(counts, route.queue_count());
             let queues = route.queues().map(|queue| queue.id);
-            holder.traffic.sent.lock().add(exchange, counts, queues);
+            channel.traffic.sent.lock().add(exchange, counts, queues);
         }
     }
 }

@@ -92,7 +92,7 @@ fn has_null(value: &Value) -> bool {
 // rabbitmq: get
 pub(super) fn to_json(block: &[u8]) -> Value {
     let properties = Properties::trusted(block);
-    let text = |octets: &[u8]| json!(String::from_utf8_lossy(octets));
+    let text = |bytes: &[u8]| json!(String::from_utf8_lossy(bytes));
     let mut shown = Map::new();
     let texts = [
         ("content_type", properties.content_type()),
@@ -106,9 +106,9 @@ pub(super) fn to_json(block: &[u8]) -> Value {
         ("app_id", properties.app_id()),
         ("cluster_id", properties.cluster_id()),
     ];
-    for (name, octets) in texts {
-        if let Some(octets) = octets {
-            shown.insert(name.to_owned(), text(octets));
+    for (name, bytes) in texts {
+        if let Some(bytes) = bytes {
+            shown.insert(name.to_owned(), text(bytes));
         }
     }
     let numbers = [

@@ -109,7 +109,7 @@ fn ill_formed_values_are_refused_with_the_flags_name() {
         ("--exchange-type fanout", "--exchange"),
         ("--churn sometimes", "--churn"),
     ] {
-        let message = parse(flags).err().map(|fault| fault.to_string());
+        let message = parse(flags).err().map(|error| error.to_string());
         let message = message.unwrap_or_else(|| panic!("{flags} was taken"));
         assert!(message.contains(named), "{flags}: {message}");
     }

@@ -86,7 +86,7 @@ impl Replication {
     }
 
     async fn reattach(&self, id: ConsumerId) {
-        let Some((holder, queue, mut consumer)) = self.attachments.get(&id).map(|own| {
+        let Some((channel, queue, mut consumer)) = self.attachments.get(&id).map(|own| {
             let mut consumer = own.consumer.clone();
             consumer.paused = own.paused;
             (own.channel.clone(), own.queue.clone(), consumer)
@@ -94,14 +94,14 @@ impl Replication {
             return;
         };
         let mut held: Vec<EntryId> = {
-            let deliveries = holder.deliveries.lock();
+            let deliveries = channel.deliveries.lock();
             deliveries
                 .outstanding()
                 .filter(|own| own.queue == queue.id && own.consumer == Some(id))
                 .map(|own| own.entry)
                 .collect()
         };
-        held.extend(self.unsent_settlements.entries_of(queue.id, holder.id));
+        held.extend(self.unsent_settlements.entries_of(queue.id, channel.id));
         // Attach the consumer paused, because deliveries that arrive before the response would be
         // ignored.
         let silent = Consumer {
@@ -109,17 +109,17 @@ impl Replication {
             ..consumer.clone()
         };
         let attached = self
-            .attach_remote(&queue, &holder, &silent, held.clone())
+            .attach_remote(&queue, &channel, &silent, held.clone())
             .await;
         let at = match attached {
             Ok(Some(at)) => Some(at),
             Ok(None) => {
                 // The consumer's exclusivity was already checked when it was first attached.
                 consumer.exclusive = false;
-                let mut after = Deferred::default();
+                let mut deferred = Deferred::default();
                 let paused = consumer.paused;
-                let taken = queue.reattach_consumer(self, &holder, consumer, &held, &mut after);
-                self.run_deferred(&queue, after);
+                let taken = queue.reattach_consumer(self, &channel, consumer, &held, &mut deferred);
+                self.run_deferred(&queue, deferred);
                 if taken.is_err() {
                     self.on_consumer_cancelled(id);
                 }
@@ -143,7 +143,7 @@ impl Replication {
             None => false,
         };
         if !is_wanted {
-            self.undo_attach(&queue, &holder, id, at);
+            self.undo_attach(&queue, &channel, id, at);
         }
         tracing::info!(queue = %queue.name, consumer = id.0, at = at.map(|node| node.0), held = held.len(),
             "reattached a consumer to its queue's leader");
@@ -180,20 +180,20 @@ impl Replication {
     fn undo_attach(
         &self,
         queue: &Arc<Queue>,
-        holder: &ChannelState,
+        channel: &ChannelState,
         consumer: ConsumerId,
         at: Option<NodeId>,
     ) {
         match at {
             Some(at) if at != self.me() => self.send_cancel(at, queue, consumer),
             Some(_) => {
-                let mut after = Deferred::default();
-                self.remove_consumer(queue, consumer, &mut after);
-                self.run_deferred(queue, after);
+                let mut deferred = Deferred::default();
+                self.remove_consumer(queue, consumer, &mut deferred);
+                self.run_deferred(queue, deferred);
             }
             None => {}
         }
-        self.detach_if_closed(queue, holder);
+        self.detach_if_closed(queue, channel);
     }
 
     /// Invalidates all attachments to `node` and fails the pending calls to it. Called when its
