@@ -19,13 +19,5 @@ pub use mode::{ChannelMode, Prefetch};
 pub use transaction::{Transaction, TransactionParts};
 pub use unacked::{DeliveryTag, SettledTags, Unacked, Unsettled};
 
-/// Maximum number of unsettled delivery tags of one channel. At this number, [`Unacked::is_full`]
-/// tells the caller to stop delivering to it.
-pub const UNACKED_PER_CHANNEL_MAX: usize = 1 << 22;
-
-/// Maximum number of unconfirmed publishes of one channel. At this number, [`Confirms::is_full`]
-/// tells the caller to hold the channel.
-pub const UNCONFIRMED_PER_CHANNEL_MAX: u64 = 1 << 22;
-
 /// Maximum number of publishes and settled deliveries in one transaction.
 pub const TRANSACTION_ITEMS_MAX: usize = 1 << 20;

@@ -10,7 +10,7 @@ mod details;
 
 use serde::{Deserialize, Serialize};
 
-pub use code::{CloseScope, RefusalCategory, RefusalCode};
+pub use code::{CloseScope, RefusalCode};
 pub use details::{
     ArgumentError, BindingError, DeclareDifference, DeleteCondition, ExchangeArgumentError,
     ExpirationError, LimitError, Permission, PolicyError, Resource, ResourceKind, TOPIC_HASHES_MAX,

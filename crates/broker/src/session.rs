@@ -18,7 +18,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use broker_core::flow::Threshold;
 use broker_core::metadata::ConnectionId;
 use broker_core::queue::{ChannelId, ReturnCause};
 use broker_core::{Refusal, UserName, VhostName};
@@ -147,14 +146,6 @@ impl Session {
         self.node.write_backlog.wait_drained().await;
     }
 
-    /// Changes the memory charged to this connection for announced bodies from `before` to `after`
-    /// bytes. Both are totals, and include bytes that have not arrived yet.
-    pub fn announce(&self, before: u64, after: u64) {
-        let ingest = &self.state.memory.ingest;
-        ingest.add(after.saturating_sub(before));
-        ingest.sub(before.saturating_sub(after));
-    }
-
     /// Returns the accounting for this connection's partly received messages.
     pub fn incoming_bodies(&self) -> IncomingBodies {
         IncomingBodies::new(self.node.clone(), self.state.clone())
@@ -163,12 +154,6 @@ impl Session {
     /// Returns whether the client consumes messages or has done so.
     pub fn has_consumed(&self) -> bool {
         self.state.flow.consumes()
-    }
-
-    /// Returns whether a body that is being received must wait for memory.
-    pub fn lacks_memory(&self) -> bool {
-        let pool = self.node.flow.memory.producer_pool();
-        pool.meter.threshold() == Threshold::Full && !self.state.flow.consumes()
     }
 
     /// Returns how long the socket must not be read because a publish rate limit of the user or the

@@ -113,15 +113,7 @@ const STARTUP_CONNECTIONS_MAX: usize = 16;
 
 impl HttpServer {
     /// Binds a temporary listener on the metrics address, for probes that arrive before the broker
-    /// is open. Must be called within a Tokio runtime.
-    ///
-    /// # Errors
-    /// The address is in use, not permitted or not available.
-    pub fn bind_while_starting(address: SocketAddr) -> io::Result<Self> {
-        Self::bind_startup_probes(address, Startup::default())
-    }
-
-    /// Like [`HttpServer::bind_while_starting`], and reports the progress in `startup`.
+    /// is open, and reports the progress in `startup`. Must be called within a Tokio runtime.
     ///
     /// # Errors
     /// The address is in use, not permitted or not available.

@@ -7,8 +7,6 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
-use super::UNCONFIRMED_PER_CHANNEL_MAX;
-
 /// What one target did with a publish.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum PublishOutcome {
@@ -86,12 +84,6 @@ impl Confirms {
     /// Returns the number of publishes for which [`Self::take`] has returned a nack.
     pub fn nacked(&self) -> u64 {
         self.nacked
-    }
-
-    /// Returns whether `UNCONFIRMED_PER_CHANNEL_MAX` is reached, in which case the caller should
-    /// hold the publisher.
-    pub fn is_full(&self) -> bool {
-        self.unconfirmed >= UNCONFIRMED_PER_CHANNEL_MAX
     }
 
     /// Returns the smallest sequence number that is still waiting for a target.

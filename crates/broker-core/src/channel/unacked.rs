@@ -5,7 +5,6 @@
 
 use std::collections::VecDeque;
 
-use super::UNACKED_PER_CHANNEL_MAX;
 use crate::queue::{ConsumerId, EntryId};
 use crate::refusal::Refusal;
 
@@ -83,12 +82,6 @@ impl<K: Copy + Ord> Unacked<K> {
     /// Returns whether no tag is outstanding.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
-    }
-
-    /// Returns whether `UNACKED_PER_CHANNEL_MAX` is reached, in which case the caller should pause
-    /// the channel's consumers.
-    pub fn is_full(&self) -> bool {
-        self.len() >= UNACKED_PER_CHANNEL_MAX
     }
 
     /// Registers a delivery that must be settled, and returns its tag.

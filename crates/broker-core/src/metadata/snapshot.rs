@@ -191,12 +191,6 @@ impl Metadata {
         Ok(restored)
     }
 
-    /// Recomputes all settings from arguments, policies and defaults. `restore` already does this.
-    pub fn recompute(&mut self) {
-        self.default_settings = DefaultQueueSettings::of(&self.defaults);
-        self.reconfigure_all(ChangedPolicies::everything, &mut Vec::new());
-    }
-
     fn restore_vhost(&mut self, stored: StoredVhost) -> Result<()> {
         let mut vhost = Vhost::new(stored.name.clone(), stored.record);
         vhost.limits = stored.limits;

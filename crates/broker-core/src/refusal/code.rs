@@ -41,21 +41,6 @@ pub enum CloseScope {
     Connection,
 }
 
-/// The category of a refusal, by its cause.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum RefusalCategory {
-    /// The client violated the protocol.
-    Protocol,
-    /// The operation is forbidden to the client.
-    Forbidden,
-    /// The request cannot be fulfilled.
-    Request,
-    /// A limit is reached.
-    Resource,
-    /// The broker had an internal error.
-    Internal,
-}
-
 impl Refusal {
     /// Returns the reply code. Refusals that only the HTTP API can cause count as failed
     /// preconditions.
@@ -131,62 +116,6 @@ impl Refusal {
                 | RefusalCode::PreconditionFailed,
             ) => CloseScope::Channel,
             _ => CloseScope::Connection,
-        }
-    }
-
-    /// Returns the category of the refusal, by which a log level can be chosen.
-    pub fn category(&self) -> RefusalCategory {
-        use Refusal as R;
-        match self {
-            R::ConsumerTagInUse { .. }
-            | R::ConfirmAfterTx
-            | R::DoorMessage { .. }
-            | R::InvalidCarbonCopy { .. }
-            | R::InvalidExpiration { .. }
-            | R::NotTransactional
-            | R::ReplyConsumerAcknowledges
-            | R::ReplyConsumerExists
-            | R::ReplyConsumerMissing
-            | R::TxAfterConfirm
-            | R::UnknownDeliveryTag { .. }
-            | R::UserIdMismatch { .. } => RefusalCategory::Protocol,
-            R::AccessRefused { .. }
-            | R::BuiltInExchange { .. }
-            | R::DefaultExchange
-            | R::DeletionOfSystemExchange { .. }
-            | R::ExclusiveUse { .. }
-            | R::InternalExchange { .. }
-            | R::LoginRefused { .. }
-            | R::PolicyReadOnly { .. }
-            | R::ReservedPrefix { .. }
-            | R::ResourceLocked { .. }
-            | R::SingleActiveConsumerGet { .. }
-            | R::TopicAccessRefused { .. }
-            | R::VhostAccessRefused { .. }
-            | R::NodeForgotten { .. }
-            | R::VhostProtected { .. }
-            | R::VolatileQueueBinding
-            | R::VolatileQueueConsume { .. }
-            | R::VolatileQueueGet { .. } => RefusalCategory::Forbidden,
-            R::ChannelMaxReached { .. }
-            | R::ClusterExchangeLimit { .. }
-            | R::ClusterQueueLimit { .. }
-            | R::ClusterVhostLimit { .. }
-            | R::ConsumersPerChannel { .. }
-            | R::MemoryExhausted { .. }
-            | R::MessageTooLarge { .. }
-            | R::NoMajority { .. }
-            | R::NodeChannelLimit { .. }
-            | R::NodeConnectionLimit { .. }
-            | R::TableFull { .. }
-            | R::TenantLimit { .. }
-            | R::UserChannelLimit { .. }
-            | R::UserConnectionLimit { .. }
-            | R::UserQueueLimit { .. }
-            | R::VhostConnectionLimit { .. }
-            | R::VhostQueueLimit { .. } => RefusalCategory::Resource,
-            R::Broken { .. } | R::VhostDown { .. } => RefusalCategory::Internal,
-            _ => RefusalCategory::Request,
         }
     }
 }

@@ -729,27 +729,3 @@ fn the_http_api_gets_the_same_texts() {
         "Validation failed\n\ncomponent bogus not found\n",
     );
 }
-
-#[test]
-fn each_fault_is_laid_at_the_right_door() {
-    assert_eq!(
-        Refusal::UnknownDeliveryTag { tag: 1 }.category(),
-        RefusalCategory::Protocol
-    );
-    assert_eq!(
-        Refusal::DefaultExchange.category(),
-        RefusalCategory::Forbidden
-    );
-    assert_eq!(
-        Refusal::NoPreviousQueue.category(),
-        RefusalCategory::Request
-    );
-    assert_eq!(
-        Refusal::NodeConnectionLimit { limit: 1 }.category(),
-        RefusalCategory::Resource
-    );
-    assert_eq!(
-        Refusal::Broken { what: "x".into() }.category(),
-        RefusalCategory::Internal
-    );
-}
