@@ -27,7 +27,7 @@ use crate::settings::SettingOrigin;
 pub(super) fn check(story: &str) {
     let mut stage = MetadataScriptRunner::new();
     for line in story.lines().map(str::trim).filter(|line| !line.is_empty()) {
-        let (command, expected) = match line.split_once(" => ") {
+        let (command, expected) = match line.split_once(" =>") {
             Some((command, expected)) => (command, Some(expected.trim())),
             None => (line, None),
         };
