@@ -44,3 +44,14 @@ fn a_drained_node_sends_its_clients_away_and_leads_nothing_until_it_is_revived()
     let back = trio.channel(1);
     back.expect_ready("cluster.0", 10);
 }
+
+#[test]
+fn a_node_that_is_in_service_keeps_listening_when_it_is_revived_or_resumed() {
+    let trio = Trio::start();
+    let actions = format!("/api/nodes/{}/actions", name_of(1));
+    for action in ["resume_listeners", "revive", "resume_listeners"] {
+        let body = json!({"action": action});
+        trio.http(1).ok("POST", &actions, Some(&body));
+        declare_all(&trio.channel(1));
+    }
+}

@@ -151,7 +151,11 @@ impl AmqpServer {
                 // ignored.
                 Ok(()) = admission.changed() => {
                     let admits = *admission.borrow_and_update();
-                    listener = if admits { self.shared.listen_again(address) } else { None };
+                    listener = match admits {
+                        // Binding again would fail while the socket is still open.
+                        true => listener.or_else(|| self.shared.listen_again(address)),
+                        false => None,
+                    };
                 }
                 accepted = accept(listener.as_ref()) => match accepted {
                     Ok((stream, peer)) => {
