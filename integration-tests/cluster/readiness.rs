@@ -67,3 +67,18 @@ fn a_node_that_is_not_a_member_of_every_group_is_ready() {
         expect_readiness(&trio, node, 200, "ok");
     }
 }
+
+#[test]
+fn the_metrics_count_the_nodes_that_are_down() {
+    let mut trio = Trio::start();
+    let expect_unreachable = |trio: &Trio, count: u64| {
+        let wanted = format!("rabbitmq_unreachable_cluster_peers_count {count}");
+        expect_soon(&wanted, &true, || {
+            let metrics = probe(trio, 1, "/metrics").text;
+            metrics.lines().any(|line| line == wanted)
+        });
+    };
+    expect_unreachable(&trio, 0);
+    trio.kill(3);
+    expect_unreachable(&trio, 1);
+}

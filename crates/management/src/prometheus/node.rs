@@ -97,12 +97,13 @@ pub(super) fn write_limits(api: &Api, prefix: &str, out: &mut Exposition) {
     let uptime_s = api.uptime_ms() as f64 / MS_PER_S;
     out.add(Gauge, &name("erlang_uptime_seconds"), help, &[], uptime_s);
     let help = "Other nodes of the cluster that cannot be reached.";
+    let nodes = api.broker().cluster_nodes();
     out.add(
         Gauge,
         &name("unreachable_cluster_peers_count"),
         help,
         &[],
-        0_u64,
+        nodes.iter().filter(|node| !node.is_up).count() as u64,
     );
 }
 
