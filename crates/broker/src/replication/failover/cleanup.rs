@@ -66,9 +66,10 @@ impl Replication {
         *missed_s = gone
             .map(|node| (node, missed_s.get(&node).map_or(0, |before| before + 1)))
             .collect();
+        // Repeated at the same interval, in case a proposal was refused.
         for (node, _) in missed_s
             .iter()
-            .filter(|(_, for_s)| **for_s == ORPHANED_AFTER_S)
+            .filter(|(_, for_s)| **for_s > 0 && for_s.is_multiple_of(ORPHANED_AFTER_S))
         {
             let metadata = self.metadata.read();
             let orphans = metadata
