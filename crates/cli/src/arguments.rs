@@ -241,6 +241,12 @@ pub(crate) fn key_value(pair: &str) -> Result<(String, Value)> {
     Ok((key.to_owned(), value))
 }
 
+/// Parses an interval in seconds.
+pub(crate) fn seconds(text: &str) -> std::result::Result<f64, &'static str> {
+    let number = text.parse().ok().filter(|number: &f64| !number.is_nan());
+    number.ok_or("expected a number of seconds")
+}
+
 #[cfg(test)]
 mod tests {
     use std::collections::HashSet;

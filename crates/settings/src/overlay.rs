@@ -32,7 +32,7 @@ pub(crate) fn merge_layers(layers: &[Layer]) -> Result<Settings, SettingsError> 
         .map_err(|error| {
             // Not expected: each layer alone deserialized as `Settings`, so the merged tree does
             // too.
-            let problem = Problem::Unreadable {
+            let problem = Problem::MergeFailed {
                 why: error.to_string(),
             };
             SettingsError {

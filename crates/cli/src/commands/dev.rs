@@ -70,6 +70,12 @@ enum NodeEvent {
 
 impl DevCluster {
     fn run(&self) -> Result<()> {
+        if let Some(first) = self.amqp_port
+            && first.checked_add(self.nodes - 1).is_none()
+        {
+            let what = format!("{} ports from {first} on exceed port 65535", self.nodes);
+            return Err(Failure::usage(what).next_step("choose a lower --amqp-port"));
+        }
         let dir = match &self.data_dir {
             Some(dir) => dir.clone(),
             None => std::env::temp_dir().join(format!("sluicemq-cluster-{}", std::process::id())),
@@ -138,7 +144,7 @@ impl DevCluster {
     }
 
     fn command(&self, number: u16, data_dir: &Path) -> Command {
-        let amqp = self.amqp_port.map_or(0, |first| first + number - 1);
+        let amqp = self.amqp_port.map_or(0, |first| first + (number - 1));
         let mut command = Command::new(program());
         command.arg("--data-dir").arg(data_dir);
         let usual = [

@@ -21,7 +21,7 @@ pub(crate) struct Disk {
     #[arg(short = 'n', long, default_value_t = 10)]
     count: usize,
     /// Refresh at this interval (2 seconds if no value is given).
-    #[arg(short, long, value_name = "SECONDS", num_args = 0..=1, default_missing_value = "2")]
+    #[arg(short, long, value_name = "SECONDS", num_args = 0..=1, default_missing_value = "2", value_parser = crate::arguments::seconds)]
     watch: Option<f64>,
 }
 

@@ -34,7 +34,7 @@ pub(crate) struct List {
     #[arg(long, value_name = "COUNT")]
     limit: Option<usize>,
     /// Refresh at this interval (2 seconds if no value is given).
-    #[arg(short, long, value_name = "SECONDS", num_args = 0..=1, default_missing_value = "2")]
+    #[arg(short, long, value_name = "SECONDS", num_args = 0..=1, default_missing_value = "2", value_parser = crate::arguments::seconds)]
     watch: Option<f64>,
 }
 

@@ -14,7 +14,7 @@ use super::list::refresh_interval;
 #[derive(Args, Debug)]
 pub(crate) struct Status {
     /// Refresh at this interval (2 seconds if no value is given).
-    #[arg(short, long, value_name = "SECONDS", num_args = 0..=1, default_missing_value = "2")]
+    #[arg(short, long, value_name = "SECONDS", num_args = 0..=1, default_missing_value = "2", value_parser = crate::arguments::seconds)]
     watch: Option<f64>,
 }
 

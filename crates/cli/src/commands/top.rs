@@ -47,7 +47,7 @@ pub(crate) struct Top {
     #[arg(short = 'n', long, default_value_t = 20)]
     count: usize,
     /// Seconds between refreshes.
-    #[arg(short, long, default_value_t = 2.0)]
+    #[arg(short, long, default_value_t = 2.0, value_parser = crate::arguments::seconds)]
     every: f64,
     /// Print once and exit.
     #[arg(long)]

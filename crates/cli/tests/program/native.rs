@@ -213,3 +213,12 @@ fn manual_pages_are_written_for_every_subcommand() {
         assert!(page.expect(name).contains(".SH SYNOPSIS"), "{name}");
     }
 }
+
+#[test]
+fn numbers_that_cannot_be_used_are_usage_errors() {
+    let stage = Stage::set();
+    let error = stage.run("status --watch nan").fails_with(64);
+    assert!(error.contains("a number of seconds"), "{error}");
+    let error = stage.run("dev cluster 3 --amqp-port 65534").fails_with(64);
+    assert!(error.contains("exceed port 65535"), "{error}");
+}

@@ -236,9 +236,10 @@ async fn put(
     if let Some(node) = body.text("node")?
         && node != api.node()
     {
-        return Err(ApiError::bad_request(format!(
-            "Node {node} is not a cluster member"
-        )));
+        return Err(ApiError::bad_request(match api.node_number(node) {
+            Some(_) => format!("to declare a queue on node {node}, send the request to that node"),
+            None => format!("Node {node} is not a cluster member"),
+        }));
     }
     let operation = Operation::QueueDeclare {
         queue: queue.as_str(),
