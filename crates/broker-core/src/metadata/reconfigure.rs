@@ -34,16 +34,6 @@ impl ChangedPolicies {
         }
     }
 
-    pub(super) fn everything(vhost: &Vhost) -> Self {
-        let mut changed = Self::defaults();
-        for scope in [PolicyScope::User, PolicyScope::Operator] {
-            for policy in vhost.policies(scope).iter() {
-                changed.add(scope, &policy.name);
-            }
-        }
-        changed
-    }
-
     /// Collects, per vhost, the changes of policies and vhost defaults that these events report.
     pub(super) fn by_vhost(events: &[MetadataEvent]) -> BTreeMap<VhostName, Self> {
         let mut changed: BTreeMap<VhostName, Self> = BTreeMap::new();

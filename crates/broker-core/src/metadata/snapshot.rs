@@ -7,7 +7,6 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize, Serializer};
 
-use super::reconfigure::ChangedPolicies;
 use super::record::{
     Binding, ExchangeRecord, Limits, Parameter, QueueRecord, UserRecord, VhostRecord,
 };
