@@ -9,14 +9,14 @@ use broker_core::metadata::{
     Destination, MetadataChange, QueueDeclaration, QueueDeletion, QueueRecord, Vhost,
 };
 use broker_core::permission::Operation;
-use broker_core::{QueueName, Refusal, VhostName};
+use broker_core::{QueueName, Refusal, UserName, VhostName};
 use management_api::Binding;
 use serde_json::{Value, json};
 
 use super::bindings::to_destination;
 use super::consumers;
 use super::{RouteTable, put_status};
-use crate::access::Caller;
+use crate::access::{Administrator, Caller};
 use crate::blocking::run_blocking;
 use crate::body::Body;
 use crate::error::{ApiError, Result};
@@ -55,6 +55,7 @@ pub(super) fn paths() -> RouteTable {
         )
         .route("/queues/{vhost}/{queue}/contents", on_delete(purge))
         .route("/queues/{vhost}/{queue}/actions", post(run_action))
+        .route("/users/{user}/queues", get(list_of_user))
 }
 
 /// Returns the queues of a vhost, sorted by name.
@@ -112,6 +113,28 @@ async fn list_of_vhost(
             let metadata = api.broker().metadata();
             caller.check_vhost_access(&metadata, &vhost)?;
             sorted(metadata.vhost(&vhost)?)
+        };
+        list_response(&api, &query, rows, requested_detail(&query))
+    })
+    .await
+}
+
+/// Lists the queues that a user has declared.
+async fn list_of_user(
+    _: Administrator,
+    Path(user): Path<String>,
+    query: ListQuery,
+    State(api): State<Api>,
+) -> Result<Response> {
+    let user = UserName::new(user);
+    run_blocking(move || {
+        let rows = {
+            let metadata = api.broker().metadata();
+            metadata.user(&user).ok_or(ApiError::ObjectNotFound)?;
+            let queues = metadata.vhosts().flat_map(sorted);
+            queues
+                .filter(|record| record.declared_by.as_ref() == Some(&user))
+                .collect()
         };
         list_response(&api, &query, rows, requested_detail(&query))
     })

@@ -31,7 +31,6 @@ pub(super) fn paths() -> RouteTable {
         )
         .route("/users/{user}/permissions", get(permissions))
         .route("/users/{user}/topic-permissions", get(topic_permissions))
-        .route("/users/{user}/queues", get(queues))
 }
 
 async fn list(_: Administrator, query: ListQuery, State(api): State<Api>) -> Result<Response> {
@@ -210,19 +209,6 @@ async fn topic_permissions(
         .filter(|(user, _, _, _)| **user == name);
     let rows = of_user.map(|(u, v, x, record)| render::topic_permission(u, v, x, record));
     Ok(query.respond_unpaged(rows.collect(), render::json))
-}
-
-/// Returns an empty list for any existing user. Listing queues by owner is not implemented.
-async fn queues(
-    _: Administrator,
-    Path(user): Path<String>,
-    State(api): State<Api>,
-) -> Result<axum::Json<Vec<Value>>> {
-    let metadata = api.broker().metadata();
-    metadata
-        .user(&UserName::new(user))
-        .ok_or(ApiError::ObjectNotFound)?;
-    Ok(axum::Json(Vec::new()))
 }
 
 #[cfg(test)]

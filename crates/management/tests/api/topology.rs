@@ -226,3 +226,20 @@ async fn policies_merge_with_operator_policies_on_queues() {
     admin.delete("/api/policies/%2F/u").await.expect_status(204);
     admin.delete("/api/policies/%2F/u").await.expect_status(404);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_user_has_the_queues_that_it_declared() {
+    let stage = Stage::set().await;
+    let admin = stage.admin();
+    for (path, body) in [
+        ("/api/users/ann", r#"{"password": "p", "tags": ""}"#),
+        ("/api/queues/%2F/q", r#"{"durable": true}"#),
+    ] {
+        admin.send("PUT", path, body).await.expect_status(201);
+    }
+    let of_guest = admin.get("/api/users/guest/queues").await.json();
+    assert_eq!(of_guest[0]["name"], "q");
+    let of_ann = admin.get("/api/users/ann/queues").await.json();
+    assert_eq!(of_ann, serde_json::json!([]));
+    admin.get("/api/users/bob/queues").await.expect_status(404);
+}
