@@ -69,6 +69,12 @@ pub(crate) const BUILT_IN: &[BuiltIn] = &[
          --ack-every 1 --prefetch 1000 --time 10",
     ),
     built_in(
+        "quorum-confirm-1k-single",
+        "quorum-confirm-1k with one publish per write",
+        "--queue-type quorum --size 1024 --persistent --confirm-window 1000 --ack-every 1 \
+         --prefetch 1000 --time 10",
+    ),
+    built_in(
         "confirm-window-1",
         "1 KiB messages, each waits for its confirm, quorum queue",
         "--queue-type quorum --size 1024 --persistent --confirm-window 1 --time 10",
@@ -379,6 +385,7 @@ mod tests {
             "confirm-16",
             "confirm-1k",
             "quorum-confirm-1k",
+            "quorum-confirm-1k-single",
             "confirm-window-1",
             "confirm-window-100",
             "confirm-window-1000",
