@@ -110,7 +110,7 @@ impl AmqpServer {
         broker: Broker,
         authenticator: Authenticator,
         options: impl Into<LiveOptions>,
-        door: ListenerTls,
+        tls: ListenerTls,
     ) -> io::Result<Self> {
         let options = options.into();
         let listener = platform::listen(address, options.current().backlog)?;
@@ -120,7 +120,7 @@ impl AmqpServer {
                 broker,
                 authenticator,
                 options,
-                tls: Some(door),
+                tls: Some(tls),
             }),
         })
     }
@@ -212,8 +212,8 @@ fn spawn_connection(
     let endpoint = SocketAddresses { peer, local };
     let (host, shutdown) = (Arc::clone(host), shutdown.clone());
     match host.tls.clone() {
-        Some(door) => {
-            let serving = serve_encrypted(stream, door, endpoint, host, shutdown);
+        Some(tls) => {
+            let serving = serve_encrypted(stream, tls, endpoint, host, shutdown);
             connections.spawn(serving.map(move |()| drop(permit)));
         }
         None => {
@@ -231,7 +231,7 @@ fn spawn_connection(
 /// connection.
 async fn serve_encrypted(
     stream: TcpStream,
-    door: ListenerTls,
+    tls: ListenerTls,
     endpoint: SocketAddresses,
     host: Arc<ListenerShared>,
     shutdown: CancellationToken,
@@ -239,7 +239,7 @@ async fn serve_encrypted(
     let timeout = host.options.current().handshake_timeout;
     let accepted = tokio::select! {
         () = shutdown.cancelled() => return,
-        accepted = tokio::time::timeout(timeout, door.acceptor.accept(stream)) => accepted,
+        accepted = tokio::time::timeout(timeout, tls.acceptor.accept(stream)) => accepted,
     };
     let accepted = match accepted {
         Ok(Ok(accepted)) => accepted,
@@ -253,7 +253,7 @@ async fn serve_encrypted(
         }
     };
     let context = host.context(
-        Some(client_tls(&accepted, door.login_from)),
+        Some(client_tls(&accepted, tls.login_from)),
         // No direct writes to the socket, because all output must be encrypted.
         Weak::new(),
     );

@@ -110,7 +110,7 @@ mod tests {
         assert_eq!(
             brake.record_failure(REMOTE, NOW_MS, DELAY),
             DELAY,
-            "a flood does not open the door"
+            "a flood does not lift the throttle"
         );
         brake.record_failure(REMOTE, NOW_MS + FAILURE_EXPIRY_MS, DELAY);
         assert_eq!(brake.by_address.len(), 1);

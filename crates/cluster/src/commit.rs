@@ -70,18 +70,14 @@ enum CommitWork {
 impl CommitWork {
     fn run(self) {
         match self {
-            CommitWork::Committed {
-                target: door,
-                index,
-                at,
-            } => door.committed(index, at),
-            CommitWork::Abandon { target: door, why } => door.abandon(why),
+            CommitWork::Committed { target, index, at } => target.committed(index, at),
+            CommitWork::Abandon { target, why } => target.abandon(why),
         }
     }
 
     fn can_apply_inline(&self) -> bool {
         match self {
-            CommitWork::Committed { target: door, .. } => door.can_apply_inline(),
+            CommitWork::Committed { target, .. } => target.can_apply_inline(),
             CommitWork::Abandon { .. } => false,
         }
     }
@@ -182,8 +178,8 @@ impl CommitShards {
     pub fn applied(&self, last: &[(StreamId, u64)]) -> bool {
         let groups = self.groups.read();
         last.iter().all(|(stream, index)| {
-            let door = groups.get(stream).and_then(Weak::upgrade);
-            door.is_none_or(|door| door.has_applied(*stream, *index))
+            let target = groups.get(stream).and_then(Weak::upgrade);
+            target.is_none_or(|target| target.has_applied(*stream, *index))
         })
     }
 
@@ -199,9 +195,9 @@ impl CommitShards {
             let _ = thread.join();
         }
         let why: Arc<str> = "the node is shut down".into();
-        for door in self.targets() {
-            door.stop(&why);
-            door.abandon(Abandoned::Closed);
+        for target in self.targets() {
+            target.stop(&why);
+            target.abandon(Abandoned::Closed);
         }
     }
 
@@ -210,8 +206,8 @@ impl CommitShards {
         stream.0 as usize % self.shards.len()
     }
 
-    pub(crate) fn register(&self, stream: StreamId, door: Weak<dyn CommitTarget>) {
-        self.groups.write().insert(stream, door);
+    pub(crate) fn register(&self, stream: StreamId, target: Weak<dyn CommitTarget>) {
+        self.groups.write().insert(stream, target);
     }
 
     fn targets(&self) -> Vec<Arc<dyn CommitTarget>> {
@@ -252,8 +248,8 @@ impl CommitShards {
 
     fn stop_groups(&self, why: &str) {
         let reason: Arc<str> = why.into();
-        for door in self.targets() {
-            door.stop(&reason);
+        for target in self.targets() {
+            target.stop(&reason);
         }
         (self.on_stop)(why);
     }
@@ -333,21 +329,14 @@ impl FlushSink<Tag> for CommitShards {
     fn flushed(&self, done: &mut Vec<Flushed<Tag>>) {
         let mut sorted = self.sorted.lock();
         for Flushed {
-            tag: Tag {
-                target: door,
-                shard,
-            },
+            tag: Tag { target, shard },
             index,
             at,
             ..
         } in done.drain(..)
         {
             if let Some(work) = sorted.get_mut(shard) {
-                work.push(CommitWork::Committed {
-                    target: door,
-                    index,
-                    at,
-                });
+                work.push(CommitWork::Committed { target, index, at });
             }
         }
         for (shard, work) in self.shards.iter().zip(sorted.iter_mut()) {
@@ -362,12 +351,12 @@ impl FlushSink<Tag> for CommitShards {
             .groups
             .read()
             .iter()
-            .filter_map(|(stream, door)| Some((*stream, door.upgrade()?)))
+            .filter_map(|(stream, target)| Some((*stream, target.upgrade()?)))
             .collect();
-        for (stream, door) in groups {
+        for (stream, target) in groups {
             // Queued after the entries that are already durable, which are applied as usual.
             let mut work = vec![CommitWork::Abandon {
-                target: door,
+                target,
                 why: Abandoned::Poisoned,
             }];
             if let Some(shard) = self.shards.get(self.shard_of(stream)) {

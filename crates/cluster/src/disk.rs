@@ -51,8 +51,8 @@ impl JournalDisk {
             this: Weak::clone(this),
         });
         for stream in [stream, control_stream(stream)] {
-            let door: Weak<Self> = Arc::downgrade(&disk);
-            commits.register(stream, door);
+            let target: Weak<Self> = Arc::downgrade(&disk);
+            commits.register(stream, target);
         }
         disk
     }
@@ -68,9 +68,9 @@ impl JournalDisk {
     }
 
     fn tag(&self) -> Option<Tag> {
-        let door = self.this.upgrade()?;
+        let target = self.this.upgrade()?;
         Some(Tag {
-            target: door,
+            target,
             shard: self.shard,
         })
     }

@@ -83,8 +83,8 @@ impl<M: StateMachine> SoloGroup<M> {
             observer: RwLock::new(None),
             this: Weak::clone(this),
         });
-        let door: Weak<Self> = Arc::downgrade(&group);
-        commits.register(stream, door);
+        let target: Weak<Self> = Arc::downgrade(&group);
+        commits.register(stream, target);
         group
     }
 
@@ -94,9 +94,9 @@ impl<M: StateMachine> SoloGroup<M> {
     }
 
     fn tag(&self) -> Option<Tag> {
-        let door = self.this.upgrade()?;
+        let target = self.this.upgrade()?;
         Some(Tag {
-            target: door,
+            target,
             shard: self.shard,
         })
     }

@@ -30,11 +30,11 @@ pub struct ReloadRequests {
 pub fn reload_channel() -> (ReloadHandle, ReloadRequests) {
     let (sender, requests) = mpsc::channel(REQUESTS_MAX);
     let status = Arc::<Mutex<ReloadStatus>>::default();
-    let door = ReloadHandle {
+    let reload_handle = ReloadHandle {
         requests: sender,
         status: status.clone(),
     };
-    (door, ReloadRequests { requests, status })
+    (reload_handle, ReloadRequests { requests, status })
 }
 
 impl ReloadHandle {

@@ -65,8 +65,8 @@ pub(crate) async fn run(
         () = signals.wait_for_stop() => return Ok(()),
     };
     let mut serving = ListenerTasks::default();
-    let (door, requests) = management::reload_channel();
-    let begun = prepare_and_bind(&loaded, &broker, first_user, door, level).await;
+    let (handle, requests) = management::reload_channel();
+    let begun = prepare_and_bind(&loaded, &broker, first_user, handle, level).await;
     let started = match begun {
         Ok((begun, parts)) => {
             let mut reload = Reloader::new(sources, &loaded, parts, requests);
@@ -209,7 +209,7 @@ async fn prepare_and_bind(
     loaded: &LoadedSettings,
     broker: &Broker,
     first_user: &FirstUser,
-    door: ReloadHandle,
+    handle: ReloadHandle,
     level: LogLevel,
 ) -> Result<(BoundListeners, LiveComponents), Failure> {
     let settings = &loaded.settings;
@@ -221,7 +221,7 @@ async fn prepare_and_bind(
     let load = |options: tls::TlsOptions| TlsAcceptor::load(&options);
     let tls = wiring::tls_options(settings).map(load).transpose()?;
     let https = wiring::https_options(settings).map(load).transpose()?;
-    let mut http = wiring::management_options(settings, &loaded.files, door);
+    let mut http = wiring::management_options(settings, &loaded.files, handle);
     http.configuration_findings = wiring::configuration_findings(loaded);
     let management = Management::new(
         broker.clone(),
@@ -323,14 +323,14 @@ fn bind_amqps(
     begun: &mut BoundListeners,
 ) -> Result<(), Failure> {
     let listeners = &settings.listeners;
-    let door = ListenerTls {
+    let handle = ListenerTls {
         acceptor: acceptor.clone(),
         login_from: wiring::login_from(settings),
     };
     let encrypted = |address: SocketAddr| {
         let (broker, authenticator) = (parts.broker.clone(), parts.authenticator.clone());
         let options = parts.amqp.clone();
-        AmqpServer::bind_tls(address, broker, authenticator, options, door.clone())
+        AmqpServer::bind_tls(address, broker, authenticator, options, handle.clone())
     };
     if let Some(server) = listen::bind(AMQPS, listeners.amqps, encrypted)? {
         begun.addresses.amqps = server.local_addr().ok();

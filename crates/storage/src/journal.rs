@@ -274,13 +274,13 @@ pub(crate) fn start<T: Send + 'static>(
 ) -> std::io::Result<StartedJournal<T>> {
     let waiting = Arc::new(AppendQueue::new(Arc::clone(&sink), last));
     let writer = JournalWriter::new(Arc::clone(&waiting), Arc::clone(pool), manifest, sink);
-    let door: Arc<dyn JournalHandle> = Arc::clone(&waiting) as Arc<dyn JournalHandle>;
-    let thread_door = Arc::clone(&door);
+    let handle: Arc<dyn JournalHandle> = Arc::clone(&waiting) as Arc<dyn JournalHandle>;
+    let thread_handle = Arc::clone(&handle);
     let thread = std::thread::Builder::new()
         .name("journal".to_owned())
         .spawn(move || {
             if let Err(error) = catch_panic(|| writer.run()) {
-                thread_door.poison(&error);
+                thread_handle.poison(&error);
             }
         })?;
     let journal = Journal {
@@ -291,7 +291,7 @@ pub(crate) fn start<T: Send + 'static>(
     };
     Ok(StartedJournal {
         journal,
-        handle: door,
+        handle,
         thread,
     })
 }

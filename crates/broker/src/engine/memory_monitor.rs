@@ -46,20 +46,20 @@ impl Engine {
     /// are blocked. If that does not help within a second, all publishers are blocked.
     pub(super) fn enforce_memory_limits(&self, now: Timestamp) {
         let memory = &self.flow.memory;
-        let mut guilty = FxHashSet::default();
+        let mut over_share = FxHashSet::default();
         let (mut is_tight, exhausted) =
-            self.enforce_pool_limit(now, memory.producer_pool(), None, &mut guilty);
+            self.enforce_pool_limit(now, memory.producer_pool(), None, &mut over_share);
         self.flow.alarms.set_pool_full(exhausted);
         is_tight |= memory.node_pool().is_almost_full();
         for (name, vhost) in memory.vhosts() {
             let limit = self.metadata.read().memory_limit(&name);
             vhost.pool.meter.set_limit(limit.unwrap_or(0));
             is_tight |= self
-                .enforce_pool_limit(now, &vhost.pool, Some(&name), &mut guilty)
+                .enforce_pool_limit(now, &vhost.pool, Some(&name), &mut over_share)
                 .0;
         }
         memory.set_near_limit(is_tight);
-        self.block_over_share(guilty);
+        self.block_over_share(over_share);
         self.limit_unacked_memory();
         #[cfg(debug_assertions)]
         memory.check_invariants(crate::base::limits::UNCHECKED_BYTES_MAX);
@@ -89,14 +89,14 @@ impl Engine {
     }
 
     /// Checks the pool of the node or of a vhost, and adds the queues whose publishers must be
-    /// blocked to `guilty`. Returns whether the pool is almost full, and whether blocking those
+    /// blocked to `over_share`. Returns whether the pool is almost full, and whether blocking those
     /// publishers has failed to free memory.
     fn enforce_pool_limit(
         &self,
         now: Timestamp,
         pool: &MemoryPool,
         vhost: Option<&VhostName>,
-        guilty: &mut FxHashSet<QueueId>,
+        over_share: &mut FxHashSet<QueueId>,
     ) -> (bool, bool) {
         let Some(limit) = pool.meter.limit() else {
             self.clear_pool_full(pool, vhost);
@@ -122,7 +122,7 @@ impl Engine {
         if holds {
             let all = exhausted && vhost.is_some();
             let held = queues.iter().filter(|(_, bytes)| all || *bytes > share);
-            guilty.extend(held.map(|(queue, _)| queue.id));
+            over_share.extend(held.map(|(queue, _)| queue.id));
         }
         (true, exhausted)
     }
@@ -136,13 +136,13 @@ impl Engine {
 
     /// Blocks the publishers of exactly these queues for their memory use, and lifts that block
     /// from all other queues.
-    fn block_over_share(&self, guilty: FxHashSet<QueueId>) {
-        let before = std::mem::replace(&mut *self.flow.over_share.lock(), guilty.clone());
-        for id in before.symmetric_difference(&guilty) {
+    fn block_over_share(&self, over_share: FxHashSet<QueueId>) {
+        let before = std::mem::replace(&mut *self.flow.over_share.lock(), over_share.clone());
+        for id in before.symmetric_difference(&over_share) {
             if let Some(queue) = self.queue(*id) {
                 queue
                     .admission
-                    .set_over_share(self, &queue, guilty.contains(id));
+                    .set_over_share(self, &queue, over_share.contains(id));
             }
         }
         if !self.flow.alarms.any() {

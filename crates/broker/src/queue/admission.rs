@@ -524,12 +524,12 @@ impl AdmissionControl {
     }
 
     /// Sets whether the queue exceeds its share of a full memory pool.
-    pub(crate) fn set_over_share(&self, context: &QueueContext, queue: &Queue, guilty: bool) {
+    pub(crate) fn set_over_share(&self, context: &QueueContext, queue: &Queue, over_share: bool) {
         let mut state = self.state();
         // A queue without flow control accepts everything and pages out instead.
-        let guilty = guilty && state.memory.holds_publishers;
-        if state.over_share != guilty {
-            state.over_share = guilty;
+        let over_share = over_share && state.memory.holds_publishers;
+        if state.over_share != over_share {
+            state.over_share = over_share;
             self.set_flags(&state);
             context.flow.watch(queue.id);
         }

@@ -82,7 +82,7 @@ impl<M: SnapshotMachine> RaftGroup<M> {
             alone.map_err(|error| error.to_string())?;
         }
         let remembers_nothing = log.is_blank() && !log.is_behind();
-        let newcomer = Bootstrap::new(remembers_nothing, log.is_behind(), members);
+        let bootstrap = Bootstrap::new(remembers_nothing, log.is_behind(), members);
         let shared = Arc::new_cyclic(|this| GroupState {
             this: Weak::clone(this),
             stream,
@@ -97,7 +97,7 @@ impl<M: SnapshotMachine> RaftGroup<M> {
             lease_ms: times.election_ms_max,
             last_contact: LastContact::default(),
             non_member: NonMemberView::default(),
-            bootstrap: newcomer,
+            bootstrap,
             closed: AtomicBool::new(false),
             transferring: AtomicBool::new(false),
             transfer_permit: TransferPermit::default(),
@@ -134,8 +134,8 @@ impl<M: SnapshotMachine> RaftGroup<M> {
     /// Returns whether this node has finished its part in initializing the group. Until then the
     /// group needs every one of its members.
     pub fn is_initialized(&self) -> bool {
-        let newcomer = &self.shared.bootstrap;
-        newcomer.is_behind() || newcomer.may_vote() && self.shared.log.last_index() > 0
+        let bootstrap = &self.shared.bootstrap;
+        bootstrap.is_behind() || bootstrap.may_vote() && self.shared.log.last_index() > 0
     }
 
     /// Returns the group's state machine.

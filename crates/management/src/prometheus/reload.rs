@@ -6,10 +6,10 @@ use super::exposition::MetricType::{Counter, Gauge};
 use crate::state::Api;
 
 pub(super) fn write(api: &Api, out: &mut Exposition) {
-    let Some(door) = api.reload_handle() else {
+    let Some(reload_handle) = api.reload_handle() else {
         return;
     };
-    let status = door.status();
+    let status = reload_handle.status();
     for (what, files) in [
         ("configuration", &status.configuration),
         ("policy_files", &status.policies),

@@ -22,15 +22,15 @@ pub(super) fn paths() -> RouteTable {
 }
 
 async fn status(_: Monitor, State(api): State<Api>) -> Result<Response> {
-    let door = api.reload_handle().ok_or(ApiError::ObjectNotFound)?;
-    Ok(Json(door.status()).into_response())
+    let reload_handle = api.reload_handle().ok_or(ApiError::ObjectNotFound)?;
+    Ok(Json(reload_handle.status()).into_response())
 }
 
 /// Reloads the files. Returns 200 with the status, or 400 with the errors in the files.
 async fn reload(Administrator(caller): Administrator, State(api): State<Api>) -> Result<Response> {
-    let door = api.reload_handle().ok_or(ApiError::ObjectNotFound)?;
+    let reload_handle = api.reload_handle().ok_or(ApiError::ObjectNotFound)?;
     tracing::info!(user = %caller.user, "reload requested through the HTTP API");
-    let status = door.reload().await;
+    let status = reload_handle.reload().await;
     let errors = [&status.configuration.faults, &status.policies.faults];
     let errors: Vec<&str> = errors.into_iter().flatten().map(String::as_str).collect();
     if errors.is_empty() {

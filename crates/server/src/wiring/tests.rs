@@ -203,13 +203,13 @@ fn tls_with_files(settings: &Settings) -> [Option<(Option<String>, TlsOptions)>;
 fn wired_options(settings: &Settings) -> String {
     let first = first_user(settings, |_| None).expect("no variables");
     let auth = auth_policy(settings);
-    let (door, _) = management::reload_channel();
+    let (handle, _) = management::reload_channel();
     let broker = broker_options(settings);
     format!(
         "{:?} {:?} {:?} {:?} {:?} {:?} {:?} {:?} {:?} {:?} {:?}",
         amqp_options(settings),
         {
-            let options = management_options(settings, &[], door.clone());
+            let options = management_options(settings, &[], handle.clone());
             (
                 (options.path_prefix, options.metrics_per_object),
                 (
@@ -253,7 +253,7 @@ fn wired_options(settings: &Settings) -> String {
         ),
         node_name(settings),
         settings.node.product,
-        management_options(settings, &[], door).product_name,
+        management_options(settings, &[], handle).product_name,
     )
 }
 

@@ -334,18 +334,18 @@ mod tests {
 
     #[test]
     fn only_what_has_changed_is_told() {
-        let hearsay = RemoteStats::default();
+        let remote_stats = RemoteStats::default();
         let (first, second) = (QueueId(1), QueueId(2));
-        let news = |figures: Vec<_>| hearsay.take_changed(figures.into_iter(), true);
+        let news = |figures: Vec<_>| remote_stats.take_changed(figures.into_iter(), true);
         assert_eq!(
             news(vec![(first, ready(1)), (second, WireQueueStats::default())]),
             [(1, ready(1))]
         );
         assert_eq!(news(vec![(first, ready(1))]), []);
         assert_eq!(news(vec![(first, ready(2))]), [(1, ready(2))]);
-        hearsay.resend_all();
+        remote_stats.resend_all();
         assert_eq!(news(vec![(first, ready(2))]), [(1, ready(2))]);
-        let some = |figures: Vec<_>| hearsay.take_changed(figures.into_iter(), false);
+        let some = |figures: Vec<_>| remote_stats.take_changed(figures.into_iter(), false);
         assert_eq!(some(vec![]), []);
         assert_eq!(some(vec![(first, ready(2))]), []);
         assert_eq!(some(vec![(first, ready(3))]), [(1, ready(3))]);
@@ -353,11 +353,11 @@ mod tests {
 
     #[test]
     fn a_new_leader_corrects_what_the_one_before_has_said() {
-        let hearsay = RemoteStats::default();
-        hearsay.receive(NodeId(2), vec![(1, ready(9))]);
+        let remote_stats = RemoteStats::default();
+        remote_stats.receive(NodeId(2), vec![(1, ready(9))]);
         let now = [(QueueId(1), WireQueueStats::default())];
         assert_eq!(
-            hearsay.take_changed(now.into_iter(), true),
+            remote_stats.take_changed(now.into_iter(), true),
             [(1, WireQueueStats::default())]
         );
     }

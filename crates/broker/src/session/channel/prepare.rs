@@ -36,9 +36,9 @@ impl Channel {
         )?;
         self.access.check_size(publish.body.len())?;
         let scan = properties.scan();
-        let door = ControlExchange::of(publish.exchange);
+        let control_exchange = ControlExchange::of(publish.exchange);
         let escaped_key = self.check_key(publish.routing_key)?;
-        let route = match door.is_some() {
+        let route = match control_exchange.is_some() {
             true => Ok(Arc::default()),
             false => self.routes.route(
                 &self.node,
@@ -60,8 +60,8 @@ impl Channel {
         if let Some(claimed) = scan.user_id {
             self.access.check_user_id(&self.node, claimed)?;
         }
-        if let Some(door) = door {
-            let taken = door.publish(&self.node, &self.state, publish)?;
+        if let Some(control_exchange) = control_exchange {
+            let taken = control_exchange.publish(&self.node, &self.state, publish)?;
             return Ok(PreparedPublish {
                 counts_as_routed: taken,
                 ..PreparedPublish::default()
