@@ -65,8 +65,7 @@ impl<C: ContentHandle> QueueMachine<C> {
         if self.slots.consumer_count() > 0 || self.expiry_reported || is_held {
             return None;
         }
-        let span_ms = self.rules.expires_ms?;
-        Some(self.last_used + Millis(span_ms))
+        Some(self.last_used + self.rules.expires_after()?)
     }
 
     fn next_expiry(&self) -> Option<Timestamp> {

@@ -43,7 +43,8 @@ pub(super) struct QueueRules {
     pub(super) max_length: u64,
     pub(super) max_bytes: u64,
     ttl_ms: Option<u64>,
-    pub(super) expires_ms: Option<u64>,
+    /// `NO_LIMIT` means that the queue does not expire.
+    expires_ms: u64,
     pub(super) delivery_limit: Option<u32>,
     pub(super) expire_anywhere: bool,
     pub(super) poison_loop_returns: Option<u32>,
@@ -86,7 +87,7 @@ impl QueueRules {
             max_length: settings.max_length.unwrap_or(u64::MAX),
             max_bytes: settings.max_length_bytes.unwrap_or(u64::MAX),
             ttl_ms: settings.message_ttl_ms,
-            expires_ms: settings.expires_ms,
+            expires_ms: settings.expires_ms.unwrap_or(NO_LIMIT),
             delivery_limit: settings.delivery_limit,
             expire_anywhere: settings.expire_anywhere,
             poison_loop_returns: settings.poison_loop_returns,
@@ -101,6 +102,12 @@ impl QueueRules {
     // rabbitmq: quorum, consumer timeout
     pub(super) fn timeout_of(&self, own: Option<u64>) -> u64 {
         own.unwrap_or(self.consumer_timeout_ms).max(1)
+    }
+
+    /// Returns how long the queue may be unused, or `None` if it does not expire.
+    #[inline]
+    pub(super) fn expires_after(&self) -> Option<Millis> {
+        (self.expires_ms != NO_LIMIT).then_some(Millis(self.expires_ms))
     }
 
     /// Returns whether the queue has any length limit.
