@@ -47,6 +47,7 @@
 #           poison-loop-returns: 10        # more requeues within a minute are reported
 #           consumer-timeout: 30m
 #           consumer-timeout-action: close # cancel, return
+#           max-consumers: 4               # further consumers are refused
 #
 #           # block publishers instead of dropping messages
 #           capacity: 10MiB

@@ -42,3 +42,5 @@ differences:
     reason: "RabbitMQ may deliver what was under way to the channel's writer when it closes it; AMQP 0-9-1 section 1.5.2.5 wants nothing more on the channel."
   - test: queue::arguments::the_master_locator_is_the_older_name_of_the_leader_locator
     reason: "RabbitMQ 4.3 closes the connection (541) unless its deprecated feature queue_master_locator is permitted; Spring's anonymous queues always send the argument."
+  - test: basic::prefetch::a_global_limit_raises_and_lowers_that_of_existing_consumers
+    reason: "RabbitMQ 4.3 ignores the global flag, so a running consumer cannot change its prefetch; Celery needs that for tasks with an ETA."

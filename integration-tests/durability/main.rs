@@ -8,6 +8,7 @@ mod flood;
 mod interrupted;
 mod load;
 mod oracle;
+mod paused;
 mod requeue_storm;
 mod restart;
 mod retries;

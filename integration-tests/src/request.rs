@@ -339,6 +339,11 @@ pub fn basic_qos(prefetch: u16) -> Method {
     method!("basic.qos", 0u32, prefetch, false)
 }
 
+/// `basic.qos` with `global`
+pub fn basic_qos_global(prefetch: u16) -> Method {
+    method!("basic.qos", 0u32, prefetch, true)
+}
+
 /// `basic.get`
 pub fn basic_get(queue: &str, no_ack: bool) -> Method {
     method!("basic.get", TICKET, queue, no_ack)

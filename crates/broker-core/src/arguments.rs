@@ -33,6 +33,9 @@ pub const QUEUE_LEADER_LOCATOR: &str = "x-queue-leader-locator";
 /// it.
 pub const QUEUE_MASTER_LOCATOR: &str = "x-queue-master-locator";
 
+/// The argument that limits the number of a queue's consumers.
+pub const MAX_CONSUMERS: &str = "x-max-consumers";
+
 const MESSAGE_TTL: &str = "x-message-ttl";
 pub(crate) const DEAD_LETTER_ROUTING_KEY: &str = "x-dead-letter-routing-key";
 const PRIORITY: &str = "x-priority";
@@ -194,6 +197,8 @@ const ARGUMENTS: &[ArgumentSpec] = &[
         ArgumentCheck::Multiplier,
     ),
     argument("x-delayed-retry-jitter", BOTH, ArgumentCheck::Percent),
+    // See `check_max_consumers`.
+    argument(MAX_CONSUMERS, BOTH, ArgumentCheck::Anything),
     argument("x-expire-anywhere", BOTH, ArgumentCheck::Bool),
     argument("x-poison-loop-returns", BOTH, ArgumentCheck::NonNegative),
     argument(
@@ -258,6 +263,24 @@ pub(crate) fn check_dead_letter_exchange(
             resource: Resource::queue(queue, vhost),
         }),
         _ => Ok(()),
+    }
+}
+
+/// Checks that `x-max-consumers` is an integer of at least 1.
+///
+/// Earlier releases accepted any value, and a replay of their logs must create those queues again.
+/// So `value_checks` makes this check before a declaration is logged, and applying one does not.
+///
+/// # Errors
+/// `InvalidArgument`.
+pub(crate) fn check_max_consumers(
+    arguments: &Table,
+    queue: &QueueName,
+    vhost: &VhostName,
+) -> Result<()> {
+    match arguments.get(MAX_CONSUMERS).map(at_least_one) {
+        Some(Err(why)) => Err(invalid_argument(MAX_CONSUMERS, why, queue, vhost)),
+        Some(Ok(_)) | None => Ok(()),
     }
 }
 

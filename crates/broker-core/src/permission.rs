@@ -41,6 +41,8 @@ pub enum Operation<'a> {
     QueueDeclarePassive { queue: &'a str },
     /// `queue.delete`.
     QueueDelete { queue: &'a str },
+    /// Pausing or resuming a queue.
+    QueuePause { queue: &'a str },
     /// `queue.bind`, `queue.unbind`, `exchange.bind`, `exchange.unbind`.
     Bind {
         source: &'a str,
@@ -113,7 +115,9 @@ impl<'a> Operation<'a> {
             | Operation::ExchangeDeclarePassive { exchange } => {
                 smallvec![required(Configure, Exchange, exchange)]
             }
-            Operation::QueueDelete { queue } | Operation::QueueDeclarePassive { queue } => {
+            Operation::QueueDelete { queue }
+            | Operation::QueuePause { queue }
+            | Operation::QueueDeclarePassive { queue } => {
                 smallvec![required(Configure, Queue, queue)]
             }
             Operation::Bind {

@@ -31,6 +31,7 @@ mod batch_delivery;
 mod consumer;
 mod consumer_lifecycle;
 mod consumer_slots;
+mod controls;
 mod counts;
 mod dead_letters;
 mod deadline;

@@ -96,6 +96,16 @@ pub enum Refusal {
     /// has consumers.
     #[error("queue '{queue}' in vhost '{vhost}' in exclusive use")]
     ExclusiveUse { queue: QueueName, vhost: VhostName },
+    /// The queue has as many consumers as its `max-consumers` allows.
+    #[error(
+        "max-consumers limit ({limit}) of queue '{queue}' in vhost '{vhost}' is reached; cancel a \
+         consumer or raise the limit"
+    )]
+    QueueConsumerLimit {
+        queue: QueueName,
+        vhost: VhostName,
+        limit: u32,
+    },
     /// A client published to an internal exchange, which accepts messages only from other
     /// exchanges.
     #[error("cannot publish to internal exchange '{exchange}' in vhost '{vhost}'")]

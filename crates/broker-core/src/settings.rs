@@ -312,6 +312,11 @@ pub struct QueueSettings {
     pub max_priority: Option<u8>,
     /// Whether only one consumer at a time receives messages.
     pub single_active_consumer: bool,
+    /// The number of consumers at which further ones are refused, at least 1.
+    pub max_consumers: Option<u64>,
+    /// Whether deliveries and `basic.get` are paused. This comes from the queue's record, not from
+    /// an argument or a policy.
+    pub paused: bool,
     /// The maximum number of counted returns of a message. One more removes the message.
     pub delivery_limit: Option<u32>,
     /// Which returns count towards the delivery limit.

@@ -1,4 +1,5 @@
-//! Checks that a value from a client or an operator can be stored and read back unchanged.
+//! Checks that a value from a client or an operator can be stored and read back unchanged, and
+//! checks the arguments that earlier releases accepted with any value.
 //!
 //! The checks run before a change is proposed, never when it is applied. Logs hold changes that an
 //! earlier release accepted, and every node and every replay must apply those in the same way.
@@ -7,6 +8,7 @@ use std::fmt::Display;
 
 use amqp::{SHORT_STRING_BYTES_MAX, TABLE_DEPTH_MAX, Table};
 
+use crate::arguments::check_max_consumers;
 use crate::metadata::MetadataChange;
 use crate::policy::PolicyForm;
 use crate::policy_value::PolicyValue;
@@ -15,14 +17,17 @@ use crate::refusal::{Refusal, Result};
 /// Checks every field table and `PolicyValue` in a change.
 ///
 /// # Errors
-/// `NestedTooDeep` and `NumberNotFinite`.
+/// `NestedTooDeep`, `NumberNotFinite` and `InvalidArgument`.
 pub fn check_change(change: &MetadataChange) -> Result<()> {
     use MetadataChange as C;
     match change {
-        C::DeclareQueue(wanted) => check_depth(
-            wanted.arguments.depth(),
-            format_args!("the argument table of queue '{}'", wanted.queue),
-        ),
+        C::DeclareQueue(wanted) => {
+            check_depth(
+                wanted.arguments.depth(),
+                format_args!("the argument table of queue '{}'", wanted.queue),
+            )?;
+            check_max_consumers(&wanted.arguments, &wanted.queue, &wanted.vhost)
+        }
         C::DeclareExchange {
             exchange,
             arguments,

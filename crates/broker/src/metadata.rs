@@ -8,7 +8,7 @@
 
 mod json;
 mod proposal;
-mod revision;
+pub(crate) mod revision;
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};

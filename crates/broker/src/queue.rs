@@ -77,6 +77,7 @@ use crate::resources::memory::QueueMemory;
 use crate::stats::deaths::QueueDeaths;
 use crate::stats::incidents::IncidentKind;
 
+pub(crate) use self::consumers::AttachKind;
 pub(crate) use self::enqueue::IncomingRun;
 pub(crate) use self::unreadable::UnreadableDelivery;
 

@@ -8,6 +8,7 @@
 //! |---|---|
 //! | `start`, `journal`, `tick` | Opening the groups, their records in the journal, periodic work |
 //! | `metadata_group`, `queue_group` | The state machines of the Raft groups |
+//! | `queue_controls` | Metadata changes that are refused until all nodes are upgraded |
 //! | `early_batches`, `snapshot` | Batches that precede their queue; members that are far behind |
 //! | `protocol`, `rpc`, `inbound` | The messages between nodes; sending and receiving them |
 //! | `proxy` | Client access to queues that another node leads |
@@ -35,6 +36,7 @@ mod protocol_convert;
 mod protocol_key;
 mod protocol_validate;
 pub(crate) mod proxy;
+mod queue_controls;
 pub(crate) mod queue_group;
 pub(crate) mod rpc;
 mod snapshot;

@@ -32,7 +32,7 @@ pub struct Queue {
     pub arguments: Value,
     /// The node that hosts the queue or its leader.
     pub node: String,
-    /// `running`, `flow`, `minority`, `down`.
+    /// `running`, `paused`, `flow`, `minority`, `down`.
     pub state: String,
     /// Whether the broker created it for internal use.
     #[serde(skip_serializing_if = "Option::is_none")]

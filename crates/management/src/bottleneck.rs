@@ -11,6 +11,9 @@ use management_api::text::counted;
 pub(crate) struct QueueLoad {
     pub(crate) ready: u64,
     pub(crate) unacked: u64,
+    /// Whether an operator has paused the queue.
+    pub(crate) is_paused: bool,
+    pub(crate) max_consumers: Option<u64>,
     /// The number of channels that the queue blocks. `parked` counts their waiting messages.
     pub(crate) blocked_publishers: usize,
     pub(crate) parked: u64,
@@ -77,6 +80,14 @@ impl QueueLoad {
             text,
             next_step: next,
         };
+        if self.is_paused {
+            let text = format!(
+                "the queue is paused: {} ready",
+                counted(self.ready, "message")
+            );
+            let next = "resume it with `sluicectl queue resume`";
+            return of("paused", text, Some(next.into()));
+        }
         if self.ready > 0 && count == 0 {
             let text = format!("no consumers: {} ready", counted(self.ready, "message"));
             return of("no_consumer", text, Some("start a consumer".into()));
@@ -188,11 +199,17 @@ impl QueueLoad {
             }
             false => 1,
         };
+        let prerequisite = match self.max_consumers {
+            Some(limit) if count.saturating_add(more) as u64 > limit => {
+                format!("raise max-consumers ({limit}) and ")
+            }
+            _ => String::new(),
+        };
         QueueDiagnosis {
             name: "consumers_are_the_limit",
             text,
             next_step: Some(format!(
-                "add about {}, or raise the prefetch count",
+                "{prerequisite}add about {}, or raise the prefetch count",
                 counted(more, "consumer")
             )),
         }
@@ -259,6 +276,14 @@ mod tests {
         assert_eq!(
             verdict.next_step.as_deref(),
             Some("add about 4 consumers, or raise the prefetch count")
+        );
+        let limited = QueueLoad {
+            max_consumers: Some(5),
+            ..figures
+        };
+        assert_eq!(
+            limited.diagnose().next_step.as_deref(),
+            Some("raise max-consumers (5) and add about 4 consumers, or raise the prefetch count")
         );
     }
 

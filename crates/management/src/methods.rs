@@ -113,6 +113,12 @@ impl Methods {
         self.with_response(ResponseForm::Pages, SchemaGenerator::subschema_for::<T>)
     }
 
+    /// Declares that the response is 204.
+    pub(crate) fn returns_no_content(mut self) -> Self {
+        self.last().has_no_content = true;
+        self
+    }
+
     fn with_response(mut self, form: ResponseForm, schema: SchemaFn) -> Self {
         self.last().response = Some((form, schema));
         self

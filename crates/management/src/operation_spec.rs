@@ -15,6 +15,8 @@ pub(crate) struct OperationSpec {
     pub(crate) request: Option<SchemaFn>,
     /// The JSON body of a successful response, if it is described.
     pub(crate) response: Option<(ResponseForm, SchemaFn)>,
+    /// Whether success is always 204, whatever is usual for the method.
+    pub(crate) has_no_content: bool,
 }
 
 impl OperationSpec {
@@ -25,6 +27,7 @@ impl OperationSpec {
             query: &[],
             request: None,
             response: None,
+            has_no_content: false,
         }
     }
 }

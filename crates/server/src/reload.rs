@@ -70,8 +70,8 @@ pub(crate) struct Reloader<'a> {
     certificates: ChangeDetector,
     policies: ChangeDetector,
     vhost_defaults: VhostDefaults,
-    /// Policies that wait for a virtual host to be created, and the metadata version in which it
-    /// was missing.
+    /// Policies that wait for a virtual host to be created or for the cluster to be upgraded, and
+    /// the metadata version in which they were refused.
     pending_policies: Option<(PolicyFiles, u64)>,
     /// The policies that this node applied, and the last metadata version in which they were in
     /// effect.
@@ -382,7 +382,10 @@ impl<'a> Reloader<'a> {
                     "failed to apply the policy files; policies are unchanged"
                 );
                 self.report_policy_errors(vec![fault]);
-                if matches!(refusal, Refusal::VhostNotFound { .. }) {
+                if matches!(
+                    refusal,
+                    Refusal::VhostNotFound { .. } | Refusal::UpgradeUnfinished { .. }
+                ) {
                     self.pending_policies = Some((files, version));
                 }
             }

@@ -1,6 +1,6 @@
 //! basic.qos: how many messages a consumer may hold.
 
-use integration_tests::request::basic_qos;
+use integration_tests::request::{basic_qos, basic_qos_global};
 use integration_tests::{Close, ConsumerSpec, Method, conformance};
 
 use super::{BOTH, filled};
@@ -79,12 +79,33 @@ fn a_limit_is_for_consumers_that_start_later() {
 fn a_global_limit_is_taken_for_one_of_each_consumer() {
     conformance(|trial| {
         let (channel, queue) = filled(trial, "classic", &["a", "b", "c"]);
-        let global = Method::new("basic.qos", vec![0u32.into(), 1u16.into(), true.into()]);
-        channel.call(&global);
+        channel.call(&basic_qos_global(1));
         channel.consume(&ConsumerSpec::of(&queue));
         channel.consume(&ConsumerSpec::of(&queue));
         channel.expect_deliveries(2);
         channel.expect_no_delivery();
+    });
+}
+
+// RabbitMQ 4.3 leaves existing consumers as they are.
+#[test]
+fn a_global_limit_raises_and_lowers_that_of_existing_consumers() {
+    conformance(|trial| {
+        for kind in BOTH {
+            let (channel, queue) = filled(trial, kind, &["a", "b", "c", "d", "e", "f"]);
+            channel.call(&basic_qos_global(1));
+            channel.consume(&ConsumerSpec::of(&queue));
+            let first = channel.expect_delivery();
+            channel.call(&basic_qos_global(3));
+            let more = channel.expect_deliveries(2);
+            channel.call(&basic_qos_global(1));
+            channel.ack(&first);
+            more.iter().for_each(|delivery| channel.ack(delivery));
+            assert_eq!(channel.expect_texts(1), ["d"], "{kind}");
+            channel.expect_ready(&queue, 2);
+            channel.call(&basic_qos_global(0));
+            assert_eq!(channel.expect_texts(2), ["e", "f"], "{kind}");
+        }
     });
 }
 

@@ -1,6 +1,7 @@
 //! Class queue: declaring, deleting, purging, and what arguments make of a queue.
 
 mod arguments;
+mod controls;
 mod dead_letter;
 mod declare;
 mod delete;

@@ -16,9 +16,12 @@ pub(super) async fn basic(
     payload: &[u8],
 ) -> MethodResult {
     match method {
-        // rabbitmq: ignores the `global` flag
         Basic::Qos(qos) => {
-            on.open.channel.qos(prefetch_size(payload), qos.prefetch_count)?;
+            let (size, count) = (prefetch_size(payload), qos.prefetch_count);
+            match qos.global {
+                true => on.open.channel.qos_global(size, count).await?,
+                false => on.open.channel.qos(size, count)?,
+            }
             on.reply(&reply::qos_ok());
             Ok(())
         }

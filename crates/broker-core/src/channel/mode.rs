@@ -45,7 +45,7 @@ impl ChannelMode {
     }
 }
 
-/// The prefetch set by `basic.qos`. It applies to consumers that start afterwards.
+/// The prefetch set by `basic.qos`, with which the channel's next consumers start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Prefetch {
     count: u16,

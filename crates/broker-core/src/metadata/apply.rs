@@ -140,7 +140,10 @@ impl Metadata {
                 .map(|_| ()),
             C::DeclareQueue(declaration) => self.check_declare_queue(declaration).map(|_| ()),
             C::DeleteQueue(deletion) => self.check_delete_queue(deletion).map(|_| ()),
-            C::RemoveQueue { .. } | C::EndConnection { .. } | C::DropTransient { .. } => Ok(()),
+            C::RemoveQueue { .. }
+            | C::SetQueuePaused { .. }
+            | C::EndConnection { .. }
+            | C::DropTransient { .. } => Ok(()),
             C::Bind {
                 vhost,
                 source,
@@ -212,6 +215,7 @@ impl Metadata {
             | C::DeclareQueue(_)
             | C::DeleteQueue(_)
             | C::RemoveQueue { .. }
+            | C::SetQueuePaused { .. }
             | C::EndConnection { .. }
             | C::DropTransient { .. }
             | C::Bind { .. }
@@ -394,6 +398,10 @@ impl Metadata {
             C::DeleteQueue(deletion) => self.delete_queue(deletion, events),
             C::RemoveQueue { queue, why } => {
                 self.remove_queue(*queue, *why, events);
+                Ok(())
+            }
+            C::SetQueuePaused { queue, paused } => {
+                self.set_queue_paused(*queue, *paused, events);
                 Ok(())
             }
             C::EndConnection { connection } => {

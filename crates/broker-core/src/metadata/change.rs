@@ -167,6 +167,9 @@ pub enum MetadataChange {
         queue: QueueId,
         why: QueueDeleteReason,
     },
+    /// Pauses or resumes the deliveries of a queue. Does nothing if it does not exist. Must not be
+    /// proposed while any node runs a release without it.
+    SetQueuePaused { queue: QueueId, paused: bool },
     /// Deletes the exclusive queues of a closed connection.
     EndConnection { connection: ConnectionId },
     /// Deletes the queues that do not survive a restart, on one node or, with `None`, on all.

@@ -149,6 +149,8 @@ pub enum MetadataEvent {
         record: Arc<QueueRecord>,
         created: bool,
     },
+    /// A queue was paused or resumed. Its `QueueReconfigured` precedes this event.
+    QueuePauseChanged { record: Arc<QueueRecord> },
     /// A queue was deleted.
     QueueDeleted {
         record: Arc<QueueRecord>,

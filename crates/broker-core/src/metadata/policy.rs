@@ -63,13 +63,15 @@ impl Metadata {
         let is_plain = record.policy.is_none()
             && record.operator_policy.is_none()
             && vhost.defaults.is_empty()
+            && !record.paused
             && record.arguments.len() <= 1;
         match (is_plain, record.kind) {
             (true, QueueKind::Classic) => self.default_settings.classic.clone(),
             (true, QueueKind::Quorum) => self.default_settings.quorum.clone(),
-            (false, _) => {
-                Arc::new(effective_settings(self.settings_inputs(vhost, record)).settings)
-            }
+            (false, _) => Arc::new(QueueSettings {
+                paused: record.paused,
+                ..effective_settings(self.settings_inputs(vhost, record)).settings
+            }),
         }
     }
 

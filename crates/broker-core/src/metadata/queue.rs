@@ -1,4 +1,4 @@
-//! Declares and deletes queues, on behalf of clients and of the broker.
+//! Declares, pauses and deletes queues, on behalf of clients and of the broker.
 
 use std::sync::Arc;
 
@@ -165,6 +165,7 @@ impl Metadata {
             home: wanted.node,
             policy: None,
             operator_policy: None,
+            paused: false,
             settings: Arc::default(),
         };
         let record = Arc::new(self.with_queue_settings(record));
@@ -323,6 +324,29 @@ impl Metadata {
             record: record.clone(),
             why,
         });
+    }
+
+    pub(super) fn set_queue_paused(
+        &mut self,
+        queue: QueueId,
+        paused: bool,
+        events: &mut Vec<MetadataEvent>,
+    ) {
+        let Some(current) = self.queues.get(&queue).filter(|own| own.paused != paused) else {
+            return;
+        };
+        let record = Arc::new(self.with_queue_settings(QueueRecord {
+            paused,
+            ..QueueRecord::clone(current)
+        }));
+        self.queues.insert(queue, record.clone());
+        if let Some(vhost) = self.vhosts.get_mut(&record.vhost) {
+            vhost.update_queue(record.clone());
+        }
+        events.push(MetadataEvent::QueueReconfigured {
+            record: record.clone(),
+        });
+        events.push(MetadataEvent::QueuePauseChanged { record });
     }
 
     /// Makes a node the home node of all queues.

@@ -51,6 +51,9 @@ pub struct QueueRecord {
     /// The name of the operator policy that applies.
     #[serde(default)]
     pub operator_policy: Option<Arc<str>>,
+    /// Whether an operator has paused the queue's deliveries.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub paused: bool,
     /// The effective settings, merged from arguments, policies and defaults. They are not stored,
     /// but recomputed when a snapshot is restored.
     #[serde(skip)]

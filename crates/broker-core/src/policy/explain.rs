@@ -61,6 +61,7 @@ fn values(settings: &QueueSettings) -> Vec<(&'static str, PolicyValue)> {
             "single-active-consumer",
             PolicyValue::Bool(s.single_active_consumer),
         ),
+        ("max-consumers", number(s.max_consumers)),
         ("delivery-limit", number(s.delivery_limit)),
         (
             "delivery-limit-counts",

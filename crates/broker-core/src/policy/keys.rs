@@ -262,6 +262,13 @@ const KEYS: &[PolicyKeySpec] = &[
     ),
     // SluiceMQ extensions.
     key(
+        "max-consumers",
+        "maximum number of consumers. Must be a positive integer",
+        ValueRule::AtLeast(1),
+        true,
+        NONE,
+    ),
+    key(
         "delayed-retry-multiplier",
         "delayed retry multiplier",
         ValueRule::Multiplier,

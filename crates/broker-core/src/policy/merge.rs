@@ -173,6 +173,9 @@ impl SettingsMerger<'_> {
                 .unwrap_or(base.dead_letter_strategy),
             max_priority: self.max_priority(),
             single_active_consumer: self.single_active_consumer(),
+            max_consumers: self.smaller_limit("max-consumers", ""),
+            // `Metadata::settings_of` takes this from the queue's record.
+            paused: false,
             delivery_limit: self.delivery_limit(base.delivery_limit),
             delivery_limit_counts: self
                 .keyword("delivery-limit-counts", DeliveryLimitCounts::parse)

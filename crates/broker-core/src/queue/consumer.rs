@@ -8,7 +8,7 @@ use crate::names::ConsumerTag;
 /// A set of reasons for which a consumer gets no deliveries. Deliveries resume when the set is
 /// empty.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-pub struct Pause(u8);
+pub struct Pause(u16);
 
 impl Pause {
     /// The empty set: the consumer is not paused.
@@ -32,10 +32,12 @@ impl Pause {
     pub(super) const INACTIVE: Pause = Pause(1 << 6);
     /// The slot has no consumer: it was cancelled, or the slot is for `basic.get`.
     pub(super) const NO_CONSUMER: Pause = Pause(1 << 7);
+    /// An operator has paused the queue.
+    pub(super) const QUEUE: Pause = Pause(1 << 8);
 
     /// Returns only the reasons that callers may set, without those that the machine sets itself.
     pub(super) fn external(self) -> Pause {
-        self.without(Pause::TIMED_OUT | Pause::INACTIVE | Pause::NO_CONSUMER)
+        self.without(Pause::TIMED_OUT | Pause::INACTIVE | Pause::NO_CONSUMER | Pause::QUEUE)
     }
 
     /// Returns whether the set contains `reason`.
@@ -45,12 +47,13 @@ impl Pause {
 
     /// Encodes the reasons that callers may set as a number.
     pub fn bits(self) -> u8 {
-        self.external().0
+        // These reasons are all in the low byte.
+        self.external().0 as u8
     }
 
     /// Decodes the result of [`Pause::bits`]. Reasons that only the machine sets are dropped.
     pub fn from_bits(bits: u8) -> Pause {
-        Pause(bits).external()
+        Pause(u16::from(bits)).external()
     }
 
     /// Returns whether the set is empty.
@@ -142,7 +145,7 @@ pub enum ConsumerState {
 /// A consumer and its current state, for listings.
 #[derive(Clone, Copy, Debug)]
 pub struct ConsumerView<'a> {
-    /// The consumer as it was added.
+    /// The consumer and its options.
     pub consumer: &'a Consumer,
     /// Its activity status.
     pub state: ConsumerState,

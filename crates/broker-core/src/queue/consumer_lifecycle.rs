@@ -92,11 +92,16 @@ impl<C: ContentHandle> QueueMachine<C> {
         }
     }
 
-    fn new_slot(&mut self, consumer: Consumer) -> ConsumerSlot {
-        let credit = match consumer.no_ack {
+    /// Returns the credit of a consumer's slot. Deliveries without acks use none.
+    pub(super) fn credit_of(&self, consumer: &Consumer) -> u64 {
+        match consumer.no_ack {
             true => NO_LIMIT,
-            false => self.effective_prefetch(&consumer),
-        };
+            false => self.effective_prefetch(consumer),
+        }
+    }
+
+    fn new_slot(&mut self, consumer: Consumer) -> ConsumerSlot {
+        let credit = self.credit_of(&consumer);
         let benched = if self.rules.single_active {
             Pause::INACTIVE
         } else {
@@ -112,7 +117,7 @@ impl<C: ContentHandle> QueueMachine<C> {
             consumer_seq: joined,
             slot_seq: joined,
             priority: consumer.priority,
-            paused: consumer.paused.external() | benched,
+            paused: consumer.paused.external() | benched | self.rules.pause(),
             consumer: Some(consumer.id),
             identity: Some((consumer.id, consumer.tag.clone())),
             no_ack: consumer.no_ack,

@@ -226,7 +226,7 @@ impl<C: ContentHandle> QueueMachine<C> {
     }
 
     /// Handles `basic.get`: delivers the next message to this channel. Expired messages ahead of it
-    /// are removed first.
+    /// are removed first. A paused queue delivers nothing.
     // rabbitmq: basic.get
     pub fn get(
         &mut self,
@@ -239,6 +239,9 @@ impl<C: ContentHandle> QueueMachine<C> {
             return Err(QueueError::SingleActiveConsumerGet);
         }
         self.touch(now);
+        if self.rules.is_paused {
+            return Ok(None);
+        }
         // A TTL of 0 has one millisecond of grace, which applies only to waiting consumers.
         let Some(head) = self.unexpired_head(now + Millis(1), out) else {
             return Ok(None);

@@ -229,6 +229,12 @@ pub enum QueueError {
     /// `CONSUMERS_PER_QUEUE_MAX` is reached.
     #[error("the queue has reached its consumer limit")]
     TooManyConsumers,
+    /// The queue has as many consumers as its `max-consumers`, which is this number.
+    #[error("the queue allows only {0} consumers")]
+    ConsumerLimit(u32),
+    /// The queue has a `max-consumers`, and its new leader does not know all consumers yet.
+    #[error("the queue's consumers are not known yet")]
+    ConsumersUnknown,
     /// The caller passed a consumer id that is already in use on this queue.
     #[error("the queue already has a consumer with this id")]
     ConsumerExists,

@@ -133,13 +133,16 @@ impl<C: ContentHandle> QueueMachine<C> {
     /// The first half of `reconfigure`: stores the settings without removing any message. Use it
     /// when applying decisions that were made on another node or before a restart.
     pub fn set_rules(&mut self, now: Timestamp, settings: &QueueSettings) {
-        let single_active = self.rules.single_active;
+        let (single_active, was_paused) = (self.rules.single_active, self.rules.is_paused);
         self.rules = QueueRules::new(self.rules.kind, settings);
         // rabbitmq: any policy change restarts the idle time of a queue
         self.last_used = self.last_used.max(now);
         // This is a queue argument, not a policy key, and the existing consumers were added under
         // it.
         self.rules.single_active = single_active;
+        if self.rules.is_paused != was_paused {
+            self.sync_queue_pause();
+        }
         self.reset_timeouts();
         self.sync_expiry_heap();
     }

@@ -1,12 +1,15 @@
 //! A queue's settings in the form that the state machine uses: compact, without names, and with the
 //! differences between queue types resolved.
 
+use std::num::NonZeroU32;
+
 use crate::settings::{
     ConsumerTimeoutAction, DeadLetterStrategy, DelayedRetry, DelayedRetryKind, DeliveryLimitCounts,
     Overflow, QueueKind, QueueSettings,
 };
 use crate::time::{Millis, Timestamp};
 
+use super::consumer::Pause;
 use super::consumer_slots::NO_LIMIT;
 use super::entry::EntryId;
 use super::{QUORUM_PRIORITY_DEFAULT, QUORUM_PRIORITY_MAX};
@@ -37,6 +40,8 @@ pub(super) struct QueueRules {
     pub(super) overflow: OverflowAction,
     pub(super) dead_letter_mode: DeadLetterMode,
     pub(super) single_active: bool,
+    pub(super) is_paused: bool,
+    pub(super) max_consumers: Option<NonZeroU32>,
     pub(super) timeout_action: ConsumerTimeoutAction,
     delivery_limit_counts: DeliveryLimitCounts,
     priority_max: u8,
@@ -78,6 +83,10 @@ impl QueueRules {
             overflow: at_limit,
             dead_letter_mode: on_death,
             single_active: settings.single_active_consumer,
+            is_paused: settings.paused,
+            max_consumers: settings
+                .max_consumers
+                .and_then(|limit| NonZeroU32::new(u32::try_from(limit).unwrap_or(u32::MAX))),
             timeout_action: settings.consumer_timeout_action,
             delivery_limit_counts: settings.delivery_limit_counts,
             priority_max: match kind {
@@ -108,6 +117,14 @@ impl QueueRules {
     #[inline]
     pub(super) fn expires_after(&self) -> Option<Millis> {
         (self.expires_ms != NO_LIMIT).then_some(Millis(self.expires_ms))
+    }
+
+    /// Returns the pause reason that all consumers of the queue have, if any.
+    pub(super) fn pause(&self) -> Pause {
+        match self.is_paused {
+            true => Pause::QUEUE,
+            false => Pause::NONE,
+        }
     }
 
     /// Returns whether the queue has any length limit.

@@ -2,6 +2,7 @@
 //! reference.
 
 mod consumers;
+mod controls;
 mod dead_letters;
 mod delayed_retry;
 mod delivery_limit;

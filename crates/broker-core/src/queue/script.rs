@@ -126,6 +126,15 @@ impl ScriptRunner {
             "node-down" => self.detach(rest[0], ReturnCause::NodeDown),
             "pause" => self.queue.pause(self.consumers[rest[0]].0, pause(rest[1])),
             "resume" => drop(self.queue.resume(self.consumers[rest[0]].0, pause(rest[1]))),
+            "prefetch" => {
+                let (id, _) = self.consumers[rest[0]];
+                self.queue.set_prefetch(id, number(rest[1]) as u16);
+            }
+            "check-limit" => {
+                let checked = self.queue.check_consumer_limit(rest.contains(&"resyncing"));
+                self.seen
+                    .extend(checked.err().map(|error| format!("{error:?}")));
+            }
             "byte-credit" => {
                 let bytes = (rest[0] != "none").then(|| number(rest[0]));
                 self.queue.set_byte_credit(bytes);
@@ -238,6 +247,8 @@ impl ScriptRunner {
                 "at-least-once" => s.dead_letter_strategy = DeadLetterStrategy::AtLeastOnce,
                 "at-most-once" => s.dead_letter_strategy = DeadLetterStrategy::AtMostOnce,
                 "sac" => s.single_active_consumer = true,
+                "max-consumers" => s.max_consumers = limit(value),
+                "paused" => s.paused = value != "no",
                 "delivery-limit" => s.delivery_limit = limit(value).map(|limit| limit as u32),
                 "counts" => {
                     s.delivery_limit_counts = DeliveryLimitCounts::parse(value).expect(value);

@@ -56,6 +56,7 @@ impl Refusal {
             | R::InternalExchange { .. }
             | R::LoginRefused { .. }
             | R::PolicyReadOnly { .. }
+            | R::QueueConsumerLimit { .. }
             | R::ReservedPrefix { .. }
             | R::TopicAccessRefused { .. }
             | R::VolatileQueueBinding => RefusalCode::AccessRefused,

@@ -70,6 +70,7 @@ fn record(exchange: &ExchangeRecord) -> Option<QueueRecord> {
         home: Default::default(),
         policy: None,
         operator_policy: None,
+        paused: false,
         settings: Arc::new(settings(&exchange.name)),
     })
 }

@@ -32,6 +32,13 @@ impl Engine {
                         });
                     }
                 }
+                MetadataEvent::QueuePauseChanged { record } => {
+                    let (vhost, queue) = (record.vhost.as_str(), record.name.as_str());
+                    match record.paused {
+                        true => tracing::info!(vhost, queue, "paused the deliveries of a queue"),
+                        false => tracing::info!(vhost, queue, "resumed the deliveries of a queue"),
+                    }
+                }
                 MetadataEvent::Bound {
                     vhost,
                     binding,

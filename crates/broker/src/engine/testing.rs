@@ -43,6 +43,7 @@ pub(crate) fn transient_queue() -> QueueRecord {
         home: NodeId(0),
         policy: None,
         operator_policy: None,
+        paused: false,
         settings: Arc::default(),
     }
 }

@@ -1,19 +1,44 @@
-//! Queue declarations that release 0.1.0 refused and this release accepts.
+//! Changes that an earlier release refused and this release accepts.
 //!
 //! Refused changes are in the log too. Accepting one in a replay would shift the ids of all later
 //! queues, and so misplace their messages. A declaration with such arguments therefore creates a
 //! queue only if it was logged with `"revision": 2`, which is written once all nodes know it.
+//!
+//! Likewise, a policy with `max-consumers` must not take effect in a replay after its author was
+//! told that it is invalid. It applies only if it was logged with `"revision": 3`.
 
 use broker_core::Refusal;
 use broker_core::arguments::refused_by_first_release;
 use broker_core::metadata::{Metadata, MetadataChange};
+use broker_core::policy::PolicyForm;
+use broker_core::policy_value::PolicyValue;
 use serde::Deserialize;
 
 const REVISION: u32 = 2;
+const REVISION_WITH_MAX_CONSUMERS: u32 = 3;
 
 #[derive(Deserialize)]
 struct LoggedRevision {
     revision: u32,
+}
+
+fn has_revision(json: &[u8], revision: u32) -> bool {
+    serde_json::from_slice::<LoggedRevision>(json).is_ok_and(|logged| logged.revision >= revision)
+}
+
+/// Returns whether a change sets the key `max-consumers` in a policy or in vhost defaults.
+pub(crate) fn sets_max_consumers(change: &MetadataChange) -> bool {
+    let has_key = |definition: &PolicyValue| definition.get("max-consumers").is_some();
+    let in_policy = |policy: &PolicyForm| policy.definition.as_ref().is_some_and(has_key);
+    match change {
+        MetadataChange::SetPolicy { policy, .. } => in_policy(policy),
+        MetadataChange::SetVhostDefaults { definition, .. } => has_key(definition),
+        MetadataChange::ReplaceFilePolicies { policies, defaults } => {
+            policies.iter().any(|file| in_policy(&file.policy))
+                || defaults.iter().any(|file| has_key(&file.definition))
+        }
+        _ => false,
+    }
 }
 
 /// Returns the revision to log with a change, if it needs one and all nodes understand it.
@@ -21,27 +46,34 @@ pub(super) fn for_change(
     change: &MetadataChange,
     is_upgraded: impl FnOnce() -> bool,
 ) -> Option<u32> {
+    // A cluster member does not propose such a change before all nodes know the key.
+    if sets_max_consumers(change) {
+        return Some(REVISION_WITH_MAX_CONSUMERS);
+    }
     let MetadataChange::DeclareQueue(wanted) = change else {
         return None;
     };
     (refused_by_first_release(&wanted.arguments).is_some() && is_upgraded()).then_some(REVISION)
 }
 
-/// Refuses a change, logged as `json`, that would create a queue which release 0.1.0 refused to
-/// create.
+/// Refuses a change, logged as `json`, that the release which logged it has refused.
 pub(super) fn check(
     metadata: &Metadata,
     change: &MetadataChange,
     json: &[u8],
 ) -> Result<(), Refusal> {
+    if sets_max_consumers(change) && !has_revision(json, REVISION_WITH_MAX_CONSUMERS) {
+        return Err(Refusal::UpgradeUnfinished {
+            what: "the policy key 'max-consumers'".into(),
+        });
+    }
     let MetadataChange::DeclareQueue(wanted) = change else {
         return Ok(());
     };
     let Some(argument) = refused_by_first_release(&wanted.arguments) else {
         return Ok(());
     };
-    let is_revised = serde_json::from_slice::<LoggedRevision>(json)
-        .is_ok_and(|logged| logged.revision >= REVISION);
+    let is_revised = has_revision(json, REVISION);
     let vhost = metadata.vhost(&wanted.vhost)?;
     if is_revised || vhost.queue(wanted.queue.as_str()).is_some() {
         return Ok(());
@@ -56,7 +88,7 @@ pub(super) fn check(
 mod tests {
     use amqp::{Table, Value};
     use broker_core::metadata::{QueueDeclaration, VhostRecord};
-    use broker_core::{QueueName, VhostName};
+    use broker_core::{QueueName, VhostName, value_checks};
 
     use super::*;
     use crate::metadata::json::{read_change, write_change};
@@ -102,5 +134,33 @@ mod tests {
             assert_eq!(read_change(&new).unwrap(), change);
             assert!(check(&metadata, &change, &new).is_ok());
         }
+    }
+
+    #[test]
+    fn max_consumers_in_the_log_of_an_earlier_release_has_the_outcome_that_it_had() {
+        let mut metadata = Metadata::default();
+        let put_vhost = MetadataChange::PutVhost {
+            vhost: VhostName::new("/"),
+            record: VhostRecord::default(),
+        };
+        metadata.apply(&put_vhost).unwrap();
+
+        let refused = br#"{"change": "set_policy", "vhost": "/", "scope": "user", "policy":
+            {"name": "p", "pattern": "", "definition": {"max-consumers": 1}}}"#;
+        let policy = read_change(refused).unwrap();
+        assert!(check(&metadata, &policy, refused).is_err());
+        let new = write_change(&policy, None, for_change(&policy, || true)).unwrap();
+        assert_eq!(read_change(&new).unwrap(), policy);
+        assert!(check(&metadata, &policy, &new).is_ok());
+
+        let accepted = declaration("x-max-consumers", Value::I32(-1));
+        assert!(value_checks::check_change(&accepted).is_err());
+        let old = serde_json::to_vec(&accepted).unwrap();
+        assert!(check(&metadata, &accepted, &old).is_ok());
+        let outcome = metadata.apply(&accepted).unwrap();
+        assert_eq!(
+            outcome.declared_queue().unwrap().settings.max_consumers,
+            None
+        );
     }
 }

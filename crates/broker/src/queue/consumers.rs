@@ -18,6 +18,15 @@ use crate::base::clock;
 use crate::client::channel_state::ChannelState;
 use crate::stats::traffic::QueueTraffic;
 
+/// Whether a consumer is attached to its queue for the first time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum AttachKind {
+    /// The client has sent `basic.consume`, so `max-consumers` applies.
+    New,
+    /// The consumer was accepted earlier, and its queue's leader or the link to it has changed.
+    Existing,
+}
+
 /// The channels and consumers that use a queue.
 #[derive(Default)]
 pub(crate) struct QueueClients {
@@ -103,6 +112,9 @@ impl Queue {
         if self.has_stepped_down(context, &state) {
             return Ok(());
         }
+        state
+            .machine
+            .check_consumer_limit(context.is_resyncing(self.driver))?;
         let (id, tag) = (consumer.id, consumer.tag.clone());
         let (machine, effects) = state.machine_and_effects();
         machine.add_consumer(now, consumer, effects)?;
@@ -140,6 +152,20 @@ impl Queue {
     /// Pauses a consumer for this reason.
     pub(crate) fn pause(&self, consumer: ConsumerId, pause: Pause) {
         self.state.lock().machine.pause(consumer, pause);
+    }
+
+    /// Changes the prefetch of a consumer, and dispatches. Does nothing if another node leads the
+    /// queue.
+    pub(crate) fn set_prefetch(
+        self: &Arc<Self>,
+        context: &QueueContext,
+        consumer: ConsumerId,
+        prefetch: u16,
+        deferred: &mut Deferred,
+    ) {
+        self.with_machine(context, deferred, |machine, _, _| {
+            machine.set_prefetch(consumer, prefetch);
+        });
     }
 
     /// Limits the unacked bytes of each consumer. `None` removes the limit.

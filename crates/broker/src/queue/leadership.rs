@@ -11,7 +11,7 @@ use broker_core::queue::{
 use broker_core::settings::QueueSettings;
 
 use super::context::QueueContext;
-use super::{Deferred, Queue, QueueState};
+use super::{AttachKind, Deferred, Queue, QueueState};
 use crate::base::clock;
 use crate::client::channel_state::ChannelState;
 use crate::format::delivery_state::DeliveryState;
@@ -81,6 +81,7 @@ impl Queue {
         channel: &Arc<ChannelState>,
         consumer: Consumer,
         held: &[EntryId],
+        kind: AttachKind,
         deferred: &mut Deferred,
     ) -> Result<(), QueueError> {
         let now = clock::now();
@@ -104,9 +105,15 @@ impl Queue {
                 machine.settle(now, channel.id, &astray, back, effects);
                 machine.resume(id, Pause::from_bits(u8::MAX));
                 machine.pause(id, consumer.paused);
+                machine.set_prefetch(id, consumer.prefetch);
             }
             None if is_ending => return Err(QueueError::BeingDeleted),
-            None => machine.add_consumer(now, consumer, effects)?,
+            None => {
+                if kind == AttachKind::New {
+                    machine.check_consumer_limit(context.is_resyncing(self.driver))?;
+                }
+                machine.add_consumer(now, consumer, effects)?;
+            }
         }
         machine.restore_unacked(now, channel.id, Some(id), held);
         state.clients.add_consumer(channel, id, tag);

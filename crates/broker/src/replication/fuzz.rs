@@ -80,6 +80,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
         response: answer,
     };
     let messages = [
+        ask(Call::AttachNew(attach.clone(), "tag".to_owned())),
         ask(Call::AttachWithTag(attach, "tag".to_owned())),
         ask(Call::Query(Bytes::from_static(b"{}"))),
         ask(Call::Backup {

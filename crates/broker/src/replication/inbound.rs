@@ -95,6 +95,7 @@ impl Replication {
             | Wire::Detach { queue, .. }
             | Wire::Pause { queue, .. }
             | Wire::Resume { queue, .. }
+            | Wire::SetPrefetch { queue, .. }
             | Wire::ExtendTimeout { queue, .. }
             | Wire::SetReason { queue, .. }
             | Wire::CancelDelete { queue }
@@ -238,6 +239,13 @@ impl Replication {
                 ConsumerId(consumer),
                 Pause::from_bits(why),
             ),
+            Wire::SetPrefetch {
+                consumer, prefetch, ..
+            } => {
+                self.with_queue(queue, |deferred| {
+                    queue.set_prefetch(self, ConsumerId(consumer), prefetch, deferred)
+                });
+            }
             Wire::ExtendTimeout {
                 channel_id: channel_state,
                 entry,

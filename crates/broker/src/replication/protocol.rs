@@ -70,6 +70,9 @@ pub(crate) enum WireError {
     ConsumerExists,
     /// The node does not lead the queue, does not know it, or cannot serve the call yet.
     Unavailable,
+    // From here on: `Capability::QueueControls`, in response to `Call::AttachNew` only.
+    ConsumerLimit(u32),
+    ConsumersUnknown,
 }
 
 /// The response to a [`Call`].
@@ -157,6 +160,9 @@ pub(crate) enum Call {
         id: u64,
         step: BackupStep,
     },
+    // From here on: `Capability::QueueControls`.
+    /// Like `AttachWithTag`, for a consumer that no leader has accepted yet.
+    AttachNew(AttachRequest, String),
 }
 
 /// A message between nodes.
@@ -355,6 +361,13 @@ pub(super) enum Wire {
     DirectReplyTo {
         name: String,
         message: WireMessage,
+    },
+    // From here on: `Capability::QueueControls`.
+    /// To the leader: changes the prefetch of a consumer.
+    SetPrefetch {
+        queue: u64,
+        consumer: u64,
+        prefetch: u16,
     },
 }
 

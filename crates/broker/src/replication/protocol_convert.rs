@@ -75,6 +75,8 @@ impl WireError {
             QueueError::ExclusiveUse => Self::ExclusiveUse,
             QueueError::SingleActiveConsumerGet => Self::SingleActiveConsumerGet,
             QueueError::TooManyConsumers => Self::TooManyConsumers,
+            QueueError::ConsumerLimit(limit) => Self::ConsumerLimit(limit),
+            QueueError::ConsumersUnknown => Self::ConsumersUnknown,
             QueueError::ConsumerExists => Self::ConsumerExists,
             // The caller retries and soon finds that the queue is gone.
             QueueError::BeingDeleted => Self::Unavailable,
@@ -86,6 +88,8 @@ impl WireError {
             Self::ExclusiveUse => QueueError::ExclusiveUse,
             Self::SingleActiveConsumerGet => QueueError::SingleActiveConsumerGet,
             Self::TooManyConsumers => QueueError::TooManyConsumers,
+            Self::ConsumerLimit(limit) => QueueError::ConsumerLimit(limit),
+            Self::ConsumersUnknown => QueueError::ConsumersUnknown,
             Self::ConsumerExists | Self::Unavailable => QueueError::ConsumerExists,
         }
     }

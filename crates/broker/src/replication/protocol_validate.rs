@@ -16,7 +16,7 @@ const TENANT_COUNT_MAX: u64 = 1 << 32;
 pub(super) fn is_valid(message: &Wire) -> bool {
     match message {
         Wire::Call {
-            call: Call::Attach(attach) | Call::AttachWithTag(attach, _),
+            call: Call::Attach(attach) | Call::AttachWithTag(attach, _) | Call::AttachNew(attach, _),
             ..
         } => are_valid_entry_ids(&attach.unacked),
         Wire::Deliver { entry, message, .. }

@@ -62,7 +62,7 @@ pub(crate) enum CallError {
     Refused(Refusal),
 }
 
-pub(super) fn no_leader_refusal(queue: &Queue) -> Refusal {
+pub(crate) fn no_leader_refusal(queue: &Queue) -> Refusal {
     let Queue { name, vhost, .. } = queue;
     let what = format!("queue '{name}' in vhost '{vhost}' has no reachable leader");
     Refusal::NoMajority { what: what.into() }
@@ -118,8 +118,13 @@ impl Replication {
             Call::Redeclare | Call::PrepareDelete { .. } if !self.supports_forwarded_ops(to) => {
                 Call::Counts
             }
-            Call::AttachWithTag(attach, _) if !self.supports_forwarded_ops(to) => {
+            Call::AttachWithTag(attach, _) | Call::AttachNew(attach, _)
+                if !self.supports_forwarded_ops(to) =>
+            {
                 Call::Attach(attach)
+            }
+            Call::AttachNew(attach, tag) if !self.links.supports(to, Capability::QueueControls) => {
+                Call::AttachWithTag(attach, tag)
             }
             call => call,
         };

@@ -7,6 +7,7 @@ use amqp::Table;
 use broker_core::Refusal;
 use broker_core::metadata::{MetadataChange, QueueDeletion};
 use broker_core::queue::{ChannelId, Consumer, ConsumerId, EntryId, Settlement};
+use cluster::NodeId;
 
 use super::node::Node;
 use crate::base::offload;
@@ -44,6 +45,23 @@ impl Node {
             Some(replication) => replication.set_consumer_arguments(queue, consumer, arguments),
             None => queue.set_consumer_arguments(consumer, arguments),
         }
+    }
+
+    /// Changes the prefetch of a consumer. Returns the queue's leader if the change was sent to
+    /// another node.
+    pub(super) fn set_prefetch(
+        &self,
+        queue: &Arc<Queue>,
+        consumer: ConsumerId,
+        prefetch: u16,
+    ) -> Option<NodeId> {
+        let replication = self.replication.as_deref();
+        let sent_to =
+            replication.and_then(|replication| replication.set_prefetch(consumer, prefetch));
+        self.with_queue(queue, |deferred| {
+            queue.set_prefetch(self, consumer, prefetch, deferred)
+        });
+        sent_to
     }
 
     /// Returns whether a local consumer is still subscribed to the queue.

@@ -222,6 +222,11 @@ impl EventBus {
                     record.name.to_string()
                 });
             }
+            E::QueuePauseChanged { record } => self.emit(
+                put(record.paused, "queue.paused", "queue.resumed"),
+                Some(&record.vhost),
+                || record.name.to_string(),
+            ),
             E::QueueDeleted { record, why } => {
                 self.emit("queue.deleted", Some(&record.vhost), || {
                     format!("{} ({why:?})", record.name)

@@ -391,6 +391,15 @@ fn check_queue(queue: &Value, add: &mut impl FnMut(Severity, String, &str)) {
             );
             add(Severity::Now, what, &why);
         }
+        Some("paused") => {
+            let what = format!("queue '{name}' in vhost '{vhost}' is paused");
+            let resume = format!(
+                "sluicectl queue resume {} --vhost {}",
+                quoted(name),
+                quoted(vhost)
+            );
+            add(Severity::Soon, what, &resume);
+        }
         Some("flow") => {
             add(
                 Severity::Now,

@@ -1,5 +1,5 @@
 //! `sluicectl queue`: shows what limits a queue, its settings and their sources, and its disk
-//! usage.
+//! usage. Also pauses and resumes it.
 
 use clap::{Args, Subcommand};
 use management_api::api_path;
@@ -10,7 +10,7 @@ use crate::command_context::CommandContext;
 use crate::failure::{Failure, Result};
 use crate::output::{Table, cell, duration_ms, escape};
 
-/// Diagnose a queue.
+/// Diagnose, pause or resume a queue.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Queue {
     /// Explain what is limiting a queue, with the supporting statistics.
@@ -19,9 +19,13 @@ pub(crate) enum Queue {
     Settings(QueueArgument),
     /// Show a queue's disk usage and the messages that prevent space from being reclaimed.
     Disk(QueueArgument),
+    /// Stop deliveries from a queue until it is resumed. It still accepts messages.
+    Pause(QueueArgument),
+    /// Resume deliveries from a paused queue.
+    Resume(QueueArgument),
 }
 
-/// The queue to inspect.
+/// The queue that a command is about.
 #[derive(Args, Debug)]
 pub(crate) struct QueueArgument {
     #[command(flatten)]
@@ -45,11 +49,24 @@ impl Queue {
                 let disk = about.fetch(context, "disk")?;
                 context.print_object(&disk)
             }
+            Self::Pause(about) => about.change(context, "pause", "paused"),
+            Self::Resume(about) => about.change(context, "resume", "resumed"),
         }
     }
 }
 
 impl QueueArgument {
+    /// Sends `PUT` to the queue's route named `verb`, and reports the change as `done`.
+    fn change(&self, context: &CommandContext, verb: &str, done: &str) -> Result<()> {
+        let (vhost, name) = (context.vhost(), self.named.get());
+        let path = api_path(["queues", vhost, name, verb]);
+        context.client()?.put(&path, &json!({})).map_err(|error| {
+            Failure::from(error).while_doing(&format!("{verb} queue '{name}' in vhost '{vhost}'"))
+        })?;
+        context.print_status(format!("queue '{name}': {done}"));
+        Ok(())
+    }
+
     pub(super) fn fetch(&self, context: &CommandContext, question: &str) -> Result<Value> {
         let name = self.named.get();
         let path = api_path(["queues", context.vhost(), name, question]);

@@ -109,7 +109,7 @@ fn list_queues(context: &CommandContext, command_line: &CommandLine) -> Result<(
         command_line.vhost()
     ));
     let mut queues = fetch_queues(context, command_line)?;
-    let is_offline = |queue: &Value| !matches!(queue["state"].as_str(), Some("running"));
+    let is_offline = |queue: &Value| !matches!(queue["state"].as_str(), Some("running" | "paused"));
     if command_line.has("offline") {
         queues.retain(is_offline);
     } else if command_line.has("online") {

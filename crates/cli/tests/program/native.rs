@@ -54,6 +54,22 @@ fn a_message_goes_in_and_comes_out() {
 }
 
 #[test]
+fn a_queue_is_paused_and_resumed() {
+    let stage = Stage::set();
+    stage.run("declare queue q").ok();
+    let state = || stage.run("list queues --columns state -o csv").ok();
+    stage.run("queue pause q").ok();
+    assert_eq!(state(), "state\npaused\n");
+    let why = stage.run("queue why q").ok();
+    assert!(why.starts_with("q: the queue is paused"), "{why}");
+    let online = stage.run("list_queues name state --online").ok();
+    assert!(online.contains("paused"), "{online}");
+    stage.run("queue resume q").ok();
+    assert_eq!(state(), "state\nrunning\n");
+    stage.run("queue pause none").fails_with(65);
+}
+
+#[test]
 fn what_no_queue_takes_is_a_failure_with_the_next_step() {
     let stage = Stage::set();
     insta::assert_snapshot!(stage.run("publish -k nowhere x").fails_with(65), @r"

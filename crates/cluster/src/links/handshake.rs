@@ -24,7 +24,7 @@ const MAGIC: [u8; 4] = *b"SLMQ";
 /// The protocol versions that this release supports. For rolling upgrades, each release must
 /// support the newest version of the previous one: `max` is raised first, and `min` a release
 /// later.
-pub(super) const VERSIONS: Versions = Versions { min: 1, max: 12 };
+pub(super) const VERSIONS: Versions = Versions { min: 1, max: 13 };
 
 /// A feature that was added to the cluster protocol after its first version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -62,6 +62,8 @@ pub enum Capability {
     /// Routing keys are any bytes, a direct reply may have another key than its address, and queue
     /// declarations may be of revision 2.
     Routing,
+    /// Queues can be paused and can limit their consumers, and a consumer's prefetch can change.
+    QueueControls,
 }
 
 impl Capability {
@@ -79,6 +81,7 @@ impl Capability {
             Self::Identities => 10,
             Self::Backups | Self::SharedCapacity => 11,
             Self::ExtendedStats | Self::Routing => 12,
+            Self::QueueControls => 13,
         }
     }
 }

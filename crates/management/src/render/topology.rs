@@ -41,7 +41,7 @@ pub(crate) enum QueueDetail {
     Single,
 }
 
-/// Returns the queue's `state`, which says whether it is currently available.
+/// Returns the queue's `state`, which says whether it is currently available and delivers.
 // rabbitmq: a queue without a majority has the state `minority`
 pub(crate) fn queue_state(api: &Api, record: &QueueRecord) -> &'static str {
     let is_led = |group: GroupView| group.leader.is_some() && group.has_majority();
@@ -52,8 +52,9 @@ pub(crate) fn queue_state(api: &Api, record: &QueueRecord) -> &'static str {
     match group.map(is_led) {
         Some(false) => "minority",
         _ if api.broker().is_queue_down(record) => "down",
-        _ if api.broker().queue_counts(record.id).is_some() => "running",
-        _ => "down",
+        _ if api.broker().queue_counts(record.id).is_none() => "down",
+        _ if record.paused => "paused",
+        _ => "running",
     }
 }
 

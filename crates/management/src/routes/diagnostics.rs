@@ -198,6 +198,8 @@ fn queue_load(
     QueueLoad {
         ready: counts.ready,
         unacked: counts.unacked,
+        is_paused: record.paused,
+        max_consumers: record.settings.max_consumers,
         blocked_publishers: held_publishers,
         over_memory_share: flow.is_some_and(|flow| flow.over_memory_share),
         alarm_resource: flow
@@ -230,6 +232,9 @@ fn render_diagnosis(figures: QueueLoad, flow: Option<management_api::QueueFlow>)
     ]
     .map(|(name, value)| (name.to_owned(), value))
     .into();
+    if let Some(limit) = figures.max_consumers {
+        shown.insert("max_consumers".into(), json!(limit));
+    }
     if let Some(ms) = figures.oldest_ready_ms {
         shown.insert("oldest_message_ms".into(), json!(ms));
     }

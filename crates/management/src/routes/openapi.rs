@@ -120,6 +120,7 @@ fn operation(
                "schema": {"type": parameter.json_type}})
     }));
     let success = match method {
+        _ if spec.has_no_content => "204",
         "get" | "post" => "200",
         "put" => "201",
         _ => "204",
@@ -198,6 +199,13 @@ mod tests {
             assert!(parameters.iter().any(|it| it["name"] == "report"));
             assert!(export["responses"]["200"].get("content").is_none());
         }
+    }
+
+    #[test]
+    fn a_put_that_creates_nothing_is_described_with_204() {
+        let document = describe("x", "1");
+        let responses = &document["paths"]["/api/queues/{vhost}/{queue}/pause"]["put"]["responses"];
+        assert!(responses.get("204").is_some() && responses.get("201").is_none());
     }
 
     #[test]

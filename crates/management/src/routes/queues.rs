@@ -21,7 +21,7 @@ use crate::blocking::run_blocking;
 use crate::body::Body;
 use crate::error::{ApiError, Result};
 use crate::list::ListQuery;
-use crate::methods::{delete as on_delete, get, post};
+use crate::methods::{delete as on_delete, get, post, put as on_put};
 use crate::path_params::Path;
 use crate::peers::ConsumerFilter;
 use crate::render::stats::{self, HistoryRanges};
@@ -54,6 +54,14 @@ pub(super) fn paths() -> RouteTable {
             get(bindings).returns_list::<Binding>(),
         )
         .route("/queues/{vhost}/{queue}/contents", on_delete(purge))
+        .route(
+            "/queues/{vhost}/{queue}/pause",
+            on_put(pause).returns_no_content(),
+        )
+        .route(
+            "/queues/{vhost}/{queue}/resume",
+            on_put(resume).returns_no_content(),
+        )
         .route("/queues/{vhost}/{queue}/actions", post(run_action))
         .route("/users/{user}/queues", get(list_of_user))
 }
@@ -342,6 +350,38 @@ async fn purge(
     }
     let purged = api.broker().purge(record.id).await;
     purged.ok_or(ApiError::ObjectNotFound)??;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+async fn pause(
+    caller: Caller,
+    Path((vhost, queue)): Path<(String, String)>,
+    State(api): State<Api>,
+) -> Result<StatusCode> {
+    set_paused(&api, &caller, &VhostName::new(vhost), &queue, true).await
+}
+
+async fn resume(
+    caller: Caller,
+    Path((vhost, queue)): Path<(String, String)>,
+    State(api): State<Api>,
+) -> Result<StatusCode> {
+    set_paused(&api, &caller, &VhostName::new(vhost), &queue, false).await
+}
+
+/// Pauses or resumes a queue. Succeeds if it is in that state already.
+async fn set_paused(
+    api: &Api,
+    caller: &Caller,
+    vhost: &VhostName,
+    queue: &str,
+    paused: bool,
+) -> Result<StatusCode> {
+    let id = find(api, caller, vhost, queue)?.id;
+    let operation = Operation::QueuePause { queue };
+    caller.check_permission(&api.broker().metadata(), vhost, &operation)?;
+    api.apply(MetadataChange::SetQueuePaused { queue: id, paused })
+        .await?;
     Ok(StatusCode::NO_CONTENT)
 }
 

@@ -4,23 +4,28 @@
 //! that is. When the leader changes or the link to it breaks, the consumer is attached again
 //! together with its unacknowledged deliveries, so that its acks stay valid (`reattach`).
 
+mod prefetch;
 mod reattach;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use amqp::Table;
 use broker_core::metadata::{ConnectionId, QueueId};
-use broker_core::queue::{ChannelId, Consumer, ConsumerId, EntryId, Pause, ReturnCause};
+use broker_core::queue::{
+    ChannelId, Consumer, ConsumerId, EntryId, Pause, QueueError, ReturnCause,
+};
 use cluster::NodeId;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
+use crate::base::limits::REMOTE_CALL_MS_MAX;
 use crate::client::channel_state::ChannelState;
 use crate::client::connection_state::ConnectionState;
 use crate::client::outbox::{OUTBOX_HIGH_WATER, Outgoing};
 use crate::client::trace::TraceCopy;
 use crate::engine::firehose;
-use crate::queue::{Deferred, Queue};
+use crate::queue::{AttachKind, Deferred, Queue};
 use crate::replication::Replication;
 use crate::replication::protocol::{AttachRequest, Call, Wire, WireCause, WireMessage};
 use crate::replication::rpc::{CallError, Leader};
@@ -29,6 +34,9 @@ use crate::stats::traffic::QueueTraffic;
 /// When a connection's outbox holds this many bytes, all of its remote consumers are paused at
 /// once, instead of each after its own next deliveries.
 const PAUSE_ALL_BYTES: usize = 8 * OUTBOX_HIGH_WATER;
+
+/// The delay before a new consumer is attached again while its queue's leader is resyncing.
+const RESYNC_RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// A consumer of this node on a queue that another node may lead.
 pub(crate) struct Attachment {
@@ -110,7 +118,34 @@ impl Attachment {
 
 impl Replication {
     /// Adds a consumer to a queue, whichever node leads it.
+    ///
+    /// If the queue limits its consumers, this waits for the resync of a new leader, so that the
+    /// consumer cannot take the place of an existing one. It has no attachment while it waits,
+    /// because the resync in turn waits for all attachments.
     pub(crate) async fn attach(
+        &self,
+        queue: &Arc<Queue>,
+        channel: &Arc<ChannelState>,
+        consumer: Consumer,
+        deferred: &mut Deferred,
+    ) -> Result<(), CallError> {
+        let end = Instant::now() + Duration::from_millis(REMOTE_CALL_MS_MAX);
+        loop {
+            let attached = self
+                .try_attach(queue, channel, consumer.clone(), deferred)
+                .await;
+            let must_wait = matches!(
+                attached,
+                Err(CallError::Queue(QueueError::ConsumersUnknown))
+            );
+            if !must_wait || Instant::now() >= end {
+                return attached;
+            }
+            sleep(RESYNC_RETRY_DELAY).await;
+        }
+    }
+
+    async fn try_attach(
         &self,
         queue: &Arc<Queue>,
         channel: &Arc<ChannelState>,
@@ -134,7 +169,7 @@ impl Replication {
         self.attachments.insert(id, attachment);
         let attached = match self.is_remote(queue) {
             true => {
-                self.attach_remote(queue, channel, &consumer, Vec::new())
+                self.attach_remote(queue, channel, &consumer, Vec::new(), AttachKind::New)
                     .await
             }
             false => Ok(None),
@@ -188,6 +223,7 @@ impl Replication {
         channel: &ChannelState,
         consumer: &Consumer,
         held: Vec<EntryId>,
+        kind: AttachKind,
     ) -> Result<Option<NodeId>, CallError> {
         let attach = AttachRequest {
             channel_id: channel.id.0,
@@ -195,7 +231,10 @@ impl Replication {
             consumer: consumer.into(),
             unacked: held.into_iter().map(|entry| entry.0).collect(),
         };
-        let call = Call::AttachWithTag(attach, consumer.tag.to_string());
+        let call = match kind {
+            AttachKind::New => Call::AttachNew(attach, consumer.tag.to_string()),
+            AttachKind::Existing => Call::AttachWithTag(attach, consumer.tag.to_string()),
+        };
         let answered = self.call_leader(queue, call).await?;
         Ok(answered.map(|(node, _)| node))
     }

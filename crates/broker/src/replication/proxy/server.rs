@@ -13,7 +13,7 @@ use super::queue_ops;
 use crate::format::batch::Blob;
 use crate::queue::deliver::delivery_properties;
 use crate::queue::get::Fetched;
-use crate::queue::{Deferred, Queue};
+use crate::queue::{AttachKind, Deferred, Queue};
 use crate::replication::Replication;
 use crate::replication::protocol::{
     AttachRequest, Call, CallResponse, Wire, WireError, WireMessage,
@@ -104,9 +104,15 @@ impl Replication {
                 no_ack,
             } => self.serve_get(from, &queue, channel, no_ack),
             Call::Attach(attach) => {
-                self.serve_attach(from, &queue, &attach, attach.consumer.id.to_string())
+                let tag = attach.consumer.id.to_string();
+                self.serve_attach(from, &queue, &attach, tag, AttachKind::Existing)
             }
-            Call::AttachWithTag(attach, tag) => self.serve_attach(from, &queue, &attach, tag),
+            Call::AttachWithTag(attach, tag) => {
+                self.serve_attach(from, &queue, &attach, tag, AttachKind::Existing)
+            }
+            Call::AttachNew(attach, tag) => {
+                self.serve_attach(from, &queue, &attach, tag, AttachKind::New)
+            }
         }
     }
 
@@ -182,6 +188,7 @@ impl Replication {
         queue: &Arc<Queue>,
         attach: &AttachRequest,
         tag: String,
+        kind: AttachKind,
     ) -> CallResponse {
         let AttachRequest {
             channel_id: channel_state,
@@ -207,7 +214,8 @@ impl Replication {
             paused: Pause::from_bits(consumer.paused),
         };
         let mut deferred = Deferred::default();
-        let taken = queue.reattach_consumer(self, &remote_channel, consumer, &held, &mut deferred);
+        let taken =
+            queue.reattach_consumer(self, &remote_channel, consumer, &held, kind, &mut deferred);
         self.run_deferred(queue, deferred);
         match taken {
             Ok(()) => CallResponse::Attached,

@@ -1,5 +1,6 @@
 //! Consumers: `basic.qos`, `basic.consume` and `basic.cancel`.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -13,7 +14,7 @@ use super::Channel;
 use crate::base::generated_name;
 use crate::engine::direct_reply::ReplyName;
 use crate::queue::{Deferred, Queue};
-use crate::replication::rpc::CallError;
+use crate::replication::rpc::{CallError, no_leader_refusal};
 
 /// The arguments of `basic.consume`.
 #[derive(Clone, Debug)]
@@ -31,11 +32,10 @@ pub struct Consume {
 }
 
 impl Channel {
-    /// Handles `basic.qos`. The limit applies to consumers that start later.
+    /// Handles `basic.qos` without `global`. The limit applies to consumers that start later.
     ///
     /// # Errors
     /// `prefetch_size` is not 0, which is not implemented.
-    // rabbitmq: a global limit is applied per consumer.
     pub fn qos(&mut self, prefetch_size: u32, prefetch_count: u16) -> Result<(), Refusal> {
         self.prefetch.set(prefetch_size, prefetch_count)?;
         self.state
@@ -45,12 +45,39 @@ impl Channel {
         Ok(())
     }
 
+    /// Handles `basic.qos` with `global`. The limit applies to each of the channel's consumers,
+    /// both the existing ones and those that start later.
+    ///
+    /// # Errors
+    /// Those of [`Channel::qos`].
+    // rabbitmq: a global limit is applied per consumer, but only to those that start later.
+    pub async fn qos_global(
+        &mut self,
+        prefetch_size: u32,
+        prefetch_count: u16,
+    ) -> Result<(), Refusal> {
+        self.qos(prefetch_size, prefetch_count)?;
+        let mut leaders = BTreeMap::new();
+        for (queue, consumer) in self.consumers.values() {
+            if let Some(leader) = self.node.set_prefetch(queue, *consumer, prefetch_count) {
+                leaders.insert(leader, queue.id);
+            }
+        }
+        self.end_turn();
+        if let Some(replication) = &self.node.replication {
+            for (leader, queue) in leaders {
+                replication.await_prefetch(leader, queue).await;
+            }
+        }
+        Ok(())
+    }
+
     /// Handles `basic.consume`. The consumer gets no deliveries until [`Channel::start_consumer`],
     /// so that `consume-ok` can be written first.
     ///
     /// # Errors
-    /// Access is refused, the queue is missing, locked or in exclusive use, the tag is in use, or
-    /// an argument is invalid.
+    /// Access is refused, the queue is missing, locked, in exclusive use or at its consumer limit,
+    /// the tag is in use, or an argument is invalid.
     pub async fn consume(&mut self, consume: Consume) -> Result<ConsumerTag, Refusal> {
         self.flush_and_wait().await;
         let queue = self.resolve_queue_name(consume.queue)?;
@@ -228,6 +255,12 @@ pub(super) fn queue_refusal(error: QueueError, queue: &Arc<Queue>) -> Refusal {
             what: "per-queue consumer".into(),
             limit: broker_core::queue::CONSUMERS_PER_QUEUE_MAX as u64,
         },
+        QueueError::ConsumerLimit(limit) => Refusal::QueueConsumerLimit {
+            queue: name,
+            vhost,
+            limit,
+        },
+        QueueError::ConsumersUnknown => no_leader_refusal(queue),
         QueueError::BeingDeleted => Refusal::QueueNotFound { queue: name, vhost },
         QueueError::ConsumerExists => Refusal::Broken {
             what: "duplicate consumer id; this is a bug, please report it".into(),

@@ -42,7 +42,7 @@ impl GetResponse {
 }
 
 impl Channel {
-    /// Handles `basic.get`. Returns `None` if the queue is empty.
+    /// Handles `basic.get`. Returns `None` if the queue is empty or paused.
     ///
     /// # Errors
     /// Access is refused, or the queue is missing, locked or does not support `basic.get`.

@@ -10,7 +10,7 @@ use storage::StreamId;
 use super::Attachment;
 use crate::client::channel_state::ChannelState;
 use crate::format::ids::stream_of;
-use crate::queue::{Deferred, Queue, QueueDriver};
+use crate::queue::{AttachKind, Deferred, Queue, QueueDriver};
 use crate::replication::Replication;
 use crate::replication::protocol::Wire;
 use crate::replication::rpc::{CallError, Leader};
@@ -109,7 +109,13 @@ impl Replication {
             ..consumer.clone()
         };
         let attached = self
-            .attach_remote(&queue, &channel, &silent, held.clone())
+            .attach_remote(
+                &queue,
+                &channel,
+                &silent,
+                held.clone(),
+                AttachKind::Existing,
+            )
             .await;
         let at = match attached {
             Ok(Some(at)) => Some(at),
@@ -118,11 +124,19 @@ impl Replication {
                 consumer.exclusive = false;
                 let mut deferred = Deferred::default();
                 let paused = consumer.paused;
-                let taken = queue.reattach_consumer(self, &channel, consumer, &held, &mut deferred);
+                let taken = queue.reattach_consumer(
+                    self,
+                    &channel,
+                    consumer,
+                    &held,
+                    AttachKind::Existing,
+                    &mut deferred,
+                );
                 self.run_deferred(&queue, deferred);
                 if taken.is_err() {
                     self.on_consumer_cancelled(id);
                 }
+                self.sync_local_prefetch(&queue, id, silent.prefetch);
                 self.sync_local_pause(&queue, id, paused);
                 Some(self.me())
             }
@@ -136,6 +150,9 @@ impl Replication {
             Some(mut own) => {
                 own.finish_attach(at);
                 if let Some(at) = own.attached_to.filter(|at| *at != self.me()) {
+                    if own.consumer.prefetch != silent.prefetch {
+                        self.send_prefetch(at, &own);
+                    }
                     self.sync_remote_pause(at, &own, silent.paused);
                 }
                 true

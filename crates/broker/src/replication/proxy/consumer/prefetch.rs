@@ -1,0 +1,67 @@
+//! Changes the prefetch of an attached consumer.
+//!
+//! The attachment holds the current value, so that every later leader receives it. A change during
+//! a reattach is passed on when the reattach ends.
+
+use std::sync::Arc;
+
+use broker_core::metadata::QueueId;
+use broker_core::queue::ConsumerId;
+use cluster::{Capability, NodeId};
+
+use super::Attachment;
+use crate::queue::Queue;
+use crate::replication::Replication;
+use crate::replication::protocol::{Call, Wire};
+
+impl Replication {
+    /// Records a consumer's prefetch, and sends it to the queue's leader if that is another node.
+    /// Returns that node if a change was sent.
+    pub(crate) fn set_prefetch(&self, consumer: ConsumerId, prefetch: u16) -> Option<NodeId> {
+        let mut sent_to = None;
+        self.update_attachment(consumer, |own, away| {
+            if std::mem::replace(&mut own.consumer.prefetch, prefetch) != prefetch {
+                sent_to = away.filter(|at| self.send_prefetch(*at, own));
+            }
+        });
+        sent_to
+    }
+
+    /// Waits for a round trip to a queue's leader. It has then applied the prefetch that was sent to
+    /// it, and the deliveries that it made under the previous one have arrived.
+    pub(crate) async fn await_prefetch(&self, leader: NodeId, queue: QueueId) {
+        self.call(leader, queue, Call::Counts).await;
+    }
+
+    /// Sends a consumer's prefetch to its leader, and returns whether it was sent. A leader of an
+    /// earlier release keeps the prefetch with which the consumer was attached.
+    pub(super) fn send_prefetch(&self, at: NodeId, own: &Attachment) -> bool {
+        let message = Wire::SetPrefetch {
+            queue: own.queue.id.0,
+            consumer: own.consumer.id.0,
+            prefetch: own.consumer.prefetch,
+        };
+        self.links.supports(at, Capability::QueueControls) && self.send_to(at, &message)
+    }
+
+    /// Brings the prefetch of a consumer that was just attached to a local queue, with `applied`,
+    /// up to date. Repeats, because the client may set a newer value that this call overwrites.
+    pub(super) fn sync_local_prefetch(
+        &self,
+        queue: &Arc<Queue>,
+        consumer: ConsumerId,
+        mut applied: u16,
+    ) {
+        loop {
+            let mut wanted = applied;
+            self.update_attachment(consumer, |own, _| wanted = own.consumer.prefetch);
+            if wanted == applied {
+                return;
+            }
+            self.with_queue(queue, |deferred| {
+                queue.set_prefetch(self, consumer, wanted, deferred)
+            });
+            applied = wanted;
+        }
+    }
+}
