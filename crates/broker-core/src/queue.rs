@@ -27,6 +27,7 @@
 //! calls [`QueueMachine::on_deadline`] at the time that [`QueueMachine::next_deadline`] returns.
 //! Recovery and followers use [`QueueMachine::restore`] and related methods, which apply no rules.
 
+mod ack_latency;
 mod batch_delivery;
 mod consumer;
 mod consumer_lifecycle;
@@ -57,6 +58,8 @@ mod unacked;
 
 #[cfg(test)]
 mod batch_tests;
+#[cfg(test)]
+mod load_tests;
 #[cfg(test)]
 mod memory_tests;
 #[cfg(test)]

@@ -37,7 +37,7 @@ pub use self::flow::{
 pub use self::journal::{JournalView, LogView, SYNC_BUCKETS_US, SegmentsView, SyncTimes};
 pub use self::messages::{MessageState, MessageStateFilter, QueuedMessage};
 pub use self::nodes::NodeMembershipError;
-pub use self::queue::{QueueIdRange, QueueView, UnackedAge, persistent};
+pub use self::queue::{QueueIdRange, QueueView, persistent};
 pub use self::readiness::NotReady;
 pub use self::replicas::{MemberView, ReplicaChangeError};
 pub use self::route::RoutedQueue;

@@ -356,7 +356,9 @@ impl Queue {
     /// queue.
     pub(crate) fn on_clock_jump(self: &Arc<Self>, context: &QueueContext) {
         let mut state = self.state.lock_unloaded();
-        state.machine.on_clock_jump(clock::now());
+        let now = clock::now();
+        state.machine.on_clock_jump(now);
+        state.clients.on_clock_jump(now);
         self.schedule(context, &mut state);
     }
 
@@ -402,6 +404,8 @@ impl Queue {
                 break;
             }
         }
+        let is_at_prefetch = state.machine.is_limited_by_prefetch();
+        state.clients.set_at_prefetch(now, is_at_prefetch);
         state.release_buffers();
         self.schedule(context, state);
         deferred.has_capacity |= self.report_size(context, now, state);

@@ -213,6 +213,10 @@ impl ObjectKind {
                 ("PREFETCH", "prefetch_count"),
                 ("ACK", "ack_required"),
                 ("CHANNEL", "channel_details.name"),
+                ("CLIENT", "client_name"),
+                ("UNACKED", "messages_unacknowledged"),
+                ("OLDEST UNACKED MS", "oldest_unacked_ms"),
+                ("ACK LATENCY MS", "ack_latency_ms"),
             ],
             Self::Vhosts => &[
                 ("NAME", "name"),

@@ -206,6 +206,19 @@ pub struct Consumer {
     pub queue: QueueRef,
     /// Its channel.
     pub channel_details: ChannelDetails,
+    /// The client-provided connection name, or else the connection's addresses.
+    #[serde(default)]
+    pub client_name: String,
+    /// Number of unacknowledged deliveries; absent if the queue's leader does not report it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub messages_unacknowledged: Option<u64>,
+    /// Age of the oldest unacknowledged delivery in milliseconds; absent if there is none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub oldest_unacked_ms: Option<u64>,
+    /// Recent mean time from delivery to acknowledgement in milliseconds; absent before the first
+    /// acknowledgement.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ack_latency_ms: Option<u64>,
 }
 
 /// A reference to a queue.

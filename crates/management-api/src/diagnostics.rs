@@ -41,6 +41,9 @@ pub struct ConsumerLoad {
     /// Its channel.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub channel: Option<String>,
+    /// The client-provided connection name, or else the connection's addresses.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub client_name: Option<String>,
     /// Prefetch count; 0 means no limit.
     pub prefetch: u16,
     /// Number of unacknowledged deliveries.
@@ -48,6 +51,9 @@ pub struct ConsumerLoad {
     /// Age of the oldest unacknowledged delivery, in milliseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub oldest_unacked_ms: Option<u64>,
+    /// Recent mean time from delivery to acknowledgement, in milliseconds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ack_latency_ms: Option<u64>,
     /// The user or virtual host limit that prevents further deliveries.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub held_by: Option<String>,

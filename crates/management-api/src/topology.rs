@@ -148,6 +148,10 @@ pub struct QueueFigures {
     pub consumer_capacity: f64,
     /// Former name of `consumer_capacity`.
     pub consumer_utilisation: f64,
+    /// Whether messages are ready and every consumer is at its prefetch.
+    pub at_prefetch: bool,
+    /// Total time for which that has been the case, in milliseconds.
+    pub at_prefetch_ms: u64,
     /// Bytes of memory used by the queue, excluding message bodies.
     pub memory: u64,
     /// Message counters and rates; absent until there is activity.

@@ -227,6 +227,8 @@ mod tests {
             prefetch,
             unacked,
             oldest_unacked_ms: (unacked > 0).then_some(oldest_ms),
+            client_name: None,
+            ack_latency_ms: None,
             held_by: None,
         }
     }

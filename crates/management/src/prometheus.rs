@@ -4,6 +4,7 @@
 //! its dashboards work unchanged. Metrics that only this broker has begin with `sluicemq_`.
 
 mod channels;
+mod consumers;
 mod exchanges;
 mod exposition;
 mod extensions;
@@ -105,6 +106,7 @@ async fn aggregated(State(api): State<Api>) -> Result<Response> {
         storage::write(api, out);
         storage::write_logs(api, &scope, out);
         incidents::write(api, &scope, out);
+        consumers::write(api, &scope, out);
         flow::write_queues(api, &scope, out);
         flow::write_meters(api, out);
     })
@@ -127,6 +129,7 @@ async fn per_object(State(api): State<Api>) -> Result<Response> {
         storage::write(api, out);
         storage::write_logs(api, &scope, out);
         incidents::write(api, &scope, out);
+        consumers::write(api, &scope, out);
         flow::write_queues(api, &scope, out);
         flow::write_meters(api, out);
     })
@@ -155,6 +158,7 @@ const DETAILED_FAMILIES: &[(&[&str], WriteFn)] = &[
         queues::write_info,
     ),
     (&["queue_flow_metrics"], flow::write_queues),
+    (&["queue_consumer_metrics"], consumers::write),
     (&["queue_delivery_metrics"], queues::write_deliveries),
     (&["exchange_metrics"], exchanges::write_publishes),
     (&["queue_exchange_metrics"], exchanges::write_routed_traffic),

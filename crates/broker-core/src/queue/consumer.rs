@@ -4,6 +4,7 @@ use std::ops::{BitOr, BitOrAssign};
 
 use super::entry::{ChannelId, ConsumerId};
 use crate::names::ConsumerTag;
+use crate::time::{Millis, Timestamp};
 
 /// A set of reasons for which a consumer gets no deliveries. Deliveries resume when the set is
 /// empty.
@@ -153,4 +154,8 @@ pub struct ConsumerView<'a> {
     pub paused: Pause,
     /// The number of its unacked deliveries.
     pub unacked: u32,
+    /// When its oldest unacked delivery began, or had its timeout last restarted.
+    pub oldest_unacked: Option<Timestamp>,
+    /// The recent mean time from delivery to ack. `None` before its first ack.
+    pub ack_latency: Option<Millis>,
 }

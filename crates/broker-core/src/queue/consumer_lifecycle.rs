@@ -1,5 +1,6 @@
 //! Adding, pausing, resuming and cancelling consumers, and detaching channels.
 
+use super::ack_latency::AckLatency;
 use super::consumer::{Consumer, ConsumerState, ConsumerView, Pause};
 use super::consumer_slots::{ConsumerSlot, NO_LIMIT, SlotRole};
 use super::effect::{Effects, QueueError};
@@ -122,6 +123,8 @@ impl<C: ContentHandle> QueueMachine<C> {
             identity: Some((consumer.id, consumer.tag.clone())),
             no_ack: consumer.no_ack,
             ring_links: None,
+            is_held_back: false,
+            ack_latency: AckLatency::default(),
             role: SlotRole::Consumer(Box::new(consumer)),
         }
     }
@@ -270,11 +273,14 @@ impl<C: ContentHandle> QueueMachine<C> {
                 (true, true) => ConsumerState::SingleActive,
                 (true, false) => ConsumerState::Waiting,
             };
+            let oldest = lease.unacked.first();
             Some(ConsumerView {
                 consumer: lease.consumer()?,
                 state,
                 paused: lease.paused.external(),
                 unacked: lease.unacked.len(),
+                oldest_unacked: oldest.map(|hold| self.unacked_slab.get(hold).since),
+                ack_latency: lease.ack_latency.mean(),
             })
         })
     }

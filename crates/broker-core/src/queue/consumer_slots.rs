@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use rustc_hash::FxHashMap;
 use smallvec::SmallVec;
 
+use super::ack_latency::AckLatency;
 use super::consumer::{Consumer, Pause};
 use super::entry::{ChannelId, ConsumerId};
 use super::round_robin::RingLinks;
@@ -52,6 +53,9 @@ pub(super) struct ConsumerSlot {
     pub(super) no_ack: bool,
     /// Set while the slot is in a round-robin ring.
     pub(super) ring_links: Option<RingLinks>,
+    /// Whether the slot is counted in `SlotIndex::held_back`.
+    pub(super) is_held_back: bool,
+    pub(super) ack_latency: AckLatency,
 }
 
 impl ConsumerSlot {
@@ -80,6 +84,12 @@ impl ConsumerSlot {
     /// deliveries.
     pub(super) fn is_stepping_down(&self) -> bool {
         self.is_timed_out() || self.paused.contains(Pause::INACTIVE)
+    }
+
+    /// Returns whether the slot has as many unacked deliveries as its prefetch allows.
+    #[inline]
+    pub(super) fn is_at_prefetch(&self) -> bool {
+        u64::from(self.unacked.len()) >= self.credit
     }
 
     /// Returns whether the slot is below both its prefetch and its byte limit.
@@ -113,6 +123,9 @@ struct SlotIndex {
     free: Vec<u32>,
     by_consumer: FxHashMap<ConsumerId, u32>,
     by_channel: BTreeMap<SlotKey, u32>,
+    /// The number of consumers that are below their prefetch but in no ring, because they are
+    /// paused or at their byte limit.
+    held_back: u32,
 }
 
 impl SlotIndex {
@@ -245,6 +258,28 @@ impl ConsumerSlots {
             lease.paused |= Pause::NO_CONSUMER;
             lease.consumer = None;
         });
+        self.update_held_back(at);
+    }
+
+    /// Updates the count of held-back consumers after this slot has joined or left a ring, or has
+    /// failed to join one.
+    #[inline]
+    pub(super) fn update_held_back(&mut self, at: u32) {
+        let slot = self.get_mut(at);
+        let is_held_back = !slot.is_in_ring() && slot.consumer.is_some() && !slot.is_at_prefetch();
+        if std::mem::replace(&mut slot.is_held_back, is_held_back) != is_held_back
+            && let Some(index) = &mut self.index
+        {
+            match is_held_back {
+                true => index.held_back += 1,
+                false => index.held_back -= 1,
+            }
+        }
+    }
+
+    /// Returns whether something other than its prefetch keeps a consumer out of the rings.
+    pub(super) fn has_held_back(&self) -> bool {
+        self.index.as_ref().is_some_and(|index| index.held_back > 0)
     }
 
     /// Frees the slot if it has neither a consumer nor unacked deliveries.

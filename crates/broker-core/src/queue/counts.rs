@@ -131,6 +131,21 @@ impl<C: ContentHandle> QueueMachine<C> {
         (counts.ready, counts.consumers.min(consumers_max))
     }
 
+    /// Returns whether messages are ready and every consumer is at its prefetch. With a single
+    /// active consumer, only that one counts. Call it after a dispatch, which takes the consumers
+    /// that cannot receive out of the round robin.
+    #[inline]
+    pub fn is_limited_by_prefetch(&self) -> bool {
+        if self.amounts.ready.messages == 0 || self.slots.consumer_count() == 0 {
+            return false;
+        }
+        if self.rules.single_active {
+            let is_full = |at| self.slots.is_consumer(at) && self.slots.get(at).is_at_prefetch();
+            return self.active.is_some_and(is_full);
+        }
+        self.round_robin.is_empty() && !self.slots.has_held_back()
+    }
+
     /// Returns the times at which the first and the last delayed message become ready again.
     pub fn delayed_until(&self) -> Option<(Timestamp, Timestamp)> {
         let delayed = self.delayed.as_ref()?;

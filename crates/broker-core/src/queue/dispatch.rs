@@ -1,5 +1,6 @@
 //! Delivering messages: round robin to consumers, or to a channel that calls `basic.get`.
 
+use super::ack_latency::AckLatency;
 use super::batch_delivery::{
     BatchDispatcher, manual_ack_delivery, no_ack_delivery, update_next_timeout,
 };
@@ -305,6 +306,8 @@ impl<C: ContentHandle> QueueMachine<C> {
             identity: None,
             no_ack: false,
             ring_links: None,
+            is_held_back: false,
+            ack_latency: AckLatency::default(),
         }))
     }
 }

@@ -38,8 +38,11 @@ impl RoundRobin {
     /// Appends a slot to the ring of its priority, if it can receive and is not in the ring yet.
     pub(super) fn join(&mut self, at: u32, leases: &mut ConsumerSlots) {
         let lease = leases.get(at);
-        if lease.is_in_ring() || !lease.can_receive() {
+        if lease.is_in_ring() {
             return;
+        }
+        if !lease.can_receive() {
+            return leases.update_held_back(at);
         }
         let priority = lease.priority;
         let (ahead, behind) = match self.ring_of(priority) {
@@ -61,6 +64,13 @@ impl RoundRobin {
         leases.get_mut(at).ring_links = Some(RingLinks { ahead, behind });
         link(leases, ahead, at);
         link(leases, at, behind);
+        leases.update_held_back(at);
+    }
+
+    /// Returns whether no slot is in a ring.
+    #[inline]
+    pub(super) fn is_empty(&self) -> bool {
+        self.rings.is_empty()
     }
 
     /// Returns the slot that gets the next message. It stays first until `advance` or `leave` is
@@ -97,6 +107,7 @@ impl RoundRobin {
         else {
             return;
         };
+        leases.update_held_back(at);
         if behind == at {
             self.rings.remove(index);
             return;

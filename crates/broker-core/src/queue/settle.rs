@@ -39,7 +39,7 @@ impl<C: ContentHandle> QueueMachine<C> {
         let (mut settled, mut rest) = (0, ids);
         while let Some(id) = rest.first() {
             let done = match how {
-                Settlement::Ack => self.ack(channel, rest, out),
+                Settlement::Ack => self.ack(now, channel, rest, out),
                 Settlement::Discard(cause) => self.find_unacked(channel, *id).map(|(place, _)| {
                     self.discard(now, place, cause, out);
                     1
@@ -124,7 +124,13 @@ impl<C: ContentHandle> QueueMachine<C> {
     /// The fast path for acks. Acks the first id, and the following ids for as long as they are
     /// adjacent in the table. Returns how many were acked, or `None` if the channel does not hold
     /// the first.
-    fn ack(&mut self, channel: ChannelId, ids: &[EntryId], out: &mut Effects<C>) -> Option<usize> {
+    fn ack(
+        &mut self,
+        now: Timestamp,
+        channel: ChannelId,
+        ids: &[EntryId],
+        out: &mut Effects<C>,
+    ) -> Option<usize> {
         let spot = self.table.locate_id(*ids.first()?)?;
         let (mut acked, mut last) = (Amount::default(), None);
         self.table.with_cursor(spot, |stretch| {
@@ -136,6 +142,7 @@ impl<C: ContentHandle> QueueMachine<C> {
                 let UnackedDelivery {
                     slot: at,
                     position: place,
+                    since,
                     ..
                 } = *self.unacked_slab.get(hold);
                 let lease = self.slots.get_mut(at);
@@ -143,6 +150,7 @@ impl<C: ContentHandle> QueueMachine<C> {
                     return None;
                 }
                 self.unacked_slab.remove(&mut lease.unacked, hold);
+                lease.ack_latency.record(now, since);
                 if !lease.is_in_ring() {
                     refresh_slot(&mut self.slots, &mut self.round_robin, at);
                 }

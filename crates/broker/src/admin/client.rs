@@ -39,6 +39,11 @@ impl ConnectionView {
         self.0.name()
     }
 
+    /// Returns the client-provided connection name, or else the result of [`Self::name`].
+    pub fn client_name(&self) -> String {
+        self.0.client_name()
+    }
+
     /// Returns the client's address.
     pub fn peer(&self) -> SocketAddr {
         self.0.options.peer

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use amqp::Table;
 use broker_core::metadata::{QueueId, QueueRecord};
 use broker_core::queue::{Consumer, ConsumerState, ConsumerView, Pause};
-use broker_core::{ConsumerTag, Refusal};
+use broker_core::{ConsumerTag, Millis, Refusal, Timestamp};
 use rustc_hash::FxHashMap;
 
 use super::client::ChannelView;
@@ -48,6 +48,10 @@ pub struct ConsumerStatus {
     pub state: ConsumerState,
     /// The number of unacknowledged deliveries.
     pub unacked: u32,
+    /// When the oldest of them began.
+    pub oldest_unacked: Option<Timestamp>,
+    /// The recent mean time from delivery to ack. `None` before the first ack.
+    pub ack_latency: Option<Millis>,
     /// The user or vhost limit that currently prevents further deliveries.
     pub held_by: Option<Refusal>,
 }
@@ -105,6 +109,8 @@ impl ConsumerStatus {
         Self {
             state: view.state,
             unacked: view.unacked,
+            oldest_unacked: view.oldest_unacked,
+            ack_latency: view.ack_latency,
             held_by: is_held.then(|| channel.exhausted_quota()).flatten(),
         }
     }

@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use broker_core::metadata::{ExchangeRecord, QueueId, QueueRecord};
 use broker_core::policy::SettingSource;
-use broker_core::queue::{ConsumerState, EntryId, EntryState, QueueCounts};
+use broker_core::queue::{ConsumerState, EntryId, QueueCounts};
 use broker_core::settings::QueueKind;
-use broker_core::{ConsumerTag, Timestamp};
-use rustc_hash::FxHashMap;
+use broker_core::time::Stopwatch;
+use broker_core::{ConsumerTag, Millis, Timestamp};
 
 use crate::base::clock;
 use crate::broker::Broker;
@@ -45,6 +45,13 @@ pub struct QueueView {
     /// When the first and the last of the delayed messages become ready (milliseconds since the
     /// epoch).
     pub delayed_until_ms: Option<(u64, u64)>,
+    /// The time with messages ready and every consumer at its prefetch, since the queue was created
+    /// or its leader's node started.
+    pub at_prefetch: Stopwatch,
+    /// When the oldest unacknowledged delivery to any consumer began. Only the leader knows it.
+    pub oldest_unacked: Option<Timestamp>,
+    /// The highest ack latency among the consumers. Only the leader knows it.
+    pub highest_ack_latency: Option<Millis>,
 }
 
 /// Returns the number and bytes of the messages that survive a restart: all in a quorum queue, the
@@ -86,6 +93,15 @@ impl QueueView {
                 delayed_until_ms: machine
                     .delayed_until()
                     .map(|(first, last)| (first.0, last.0)),
+                at_prefetch: state.clients.at_prefetch,
+                oldest_unacked: machine
+                    .consumers()
+                    .filter_map(|view| view.oldest_unacked)
+                    .min(),
+                highest_ack_latency: machine
+                    .consumers()
+                    .filter_map(|view| view.ack_latency)
+                    .max(),
                 record,
             }
         })
@@ -100,18 +116,6 @@ pub struct QueueIdRange {
     /// The id of the newest message ever enqueued, which may have left the queue.
     pub newest: u64,
 }
-
-/// How long a consumer has held its oldest unacknowledged delivery.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct UnackedAge {
-    /// The consumer's id, or `None` if the message was fetched with `basic.get`.
-    pub consumer: Option<u64>,
-    /// When the message was delivered, in milliseconds since the epoch.
-    pub since_ms: u64,
-}
-
-/// The maximum number of messages that [`Broker::unacked_ages`] scans.
-const AGES_SCANNED_MAX: usize = 100_000;
 
 impl Broker {
     /// Returns the ids of a queue's oldest and newest message, or `None` if the queue is empty or
@@ -153,35 +157,6 @@ impl Broker {
         })
     }
 
-    /// Returns the time of the oldest unacknowledged delivery of each of a queue's consumers,
-    /// oldest first. Scans at most the 100,000 oldest messages.
-    pub fn unacked_ages(&self, queue: QueueId) -> Vec<UnackedAge> {
-        let Some(queue) = self.node().queue(queue) else {
-            return Vec::new();
-        };
-        let mut ages = queue.with_state(|state| {
-            let mut ages = FxHashMap::default();
-            for entry in state.machine.live_from(EntryId(0)).take(AGES_SCANNED_MAX) {
-                let EntryState::Unacked {
-                    channel,
-                    consumer,
-                    since,
-                } = entry.state
-                else {
-                    continue;
-                };
-                let age = ages.entry((channel, consumer)).or_insert(UnackedAge {
-                    consumer: consumer.map(|id| id.0),
-                    since_ms: since.0,
-                });
-                age.since_ms = age.since_ms.min(since.0);
-            }
-            ages.into_values().collect::<Vec<_>>()
-        });
-        ages.sort_by_key(|age| age.since_ms);
-        ages
-    }
-
     /// Returns a queue's counts, or `None` if the queue no longer exists.
     pub fn queue_counts(&self, queue: QueueId) -> Option<QueueCounts> {
         let queue = self.node().queue(queue)?;
@@ -195,6 +170,11 @@ impl Broker {
         let mut view = QueueView::of(&queue, record.clone());
         if let Some(figures) = self.remote_stats(&queue) {
             (view.counts, view.traffic, view.resident) = figures;
+        }
+        if let Some(replication) = &self.node().replication
+            && let Some(at_prefetch) = replication.time_at_prefetch_from_leader(&queue)
+        {
+            view.at_prefetch = at_prefetch;
         }
         Some(view)
     }

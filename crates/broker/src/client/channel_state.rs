@@ -4,7 +4,7 @@
 //! queue, channel, outbox.
 
 use std::ops::RangeInclusive;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use broker_core::channel::{
     Confirm, ConfirmRun, Confirms, PublishOutcome, SettledTags, Unacked, Unsettled,
@@ -44,6 +44,9 @@ pub(crate) struct ChannelState {
     pub(crate) flow: Mutex<ChannelFlow>,
     /// The channel's parked messages on disk.
     pub(crate) spill: Mutex<SpillFile>,
+    /// For a channel of another node, the client name and the channel number that the node has
+    /// sent.
+    pub(crate) remote_client: OnceLock<Box<(String, u16)>>,
 }
 
 /// The outstanding deliveries of a channel. Tags are assigned and frames are pushed under the same
@@ -135,6 +138,16 @@ impl ChannelState {
             deferred_cancels: Mutex::default(),
             flow: Mutex::new(ChannelFlow::new(hold)),
             spill: Mutex::default(),
+            remote_client: OnceLock::new(),
+        }
+    }
+
+    /// Returns the client name and the channel number to report, whichever node the client is
+    /// connected to.
+    pub(crate) fn client_and_number(&self) -> (String, u16) {
+        match self.remote_client.get() {
+            Some(sent) => (sent.0.clone(), sent.1),
+            None => (self.connection.client_name(), self.number),
         }
     }
 

@@ -86,7 +86,7 @@ pub struct TlsDetails {
 }
 
 /// A client-provided connection name is truncated to this length when it is reported.
-const CLIENT_NAME_BYTES_MAX: usize = 255;
+pub(crate) const CLIENT_NAME_BYTES_MAX: usize = 255;
 
 /// The part of a session that queues, channels and listings share.
 pub(crate) struct ConnectionState {

@@ -53,10 +53,11 @@ impl Queue {
                 .lock()
                 .unacked
                 .tag_of(self.id, late.entry);
+            let (client, number) = channel.client_and_number();
             let kind = IncidentKind::DeliveryTimedOut {
                 consumer: late.tag.clone(),
-                client: channel.connection.client_name(),
-                channel: channel.number,
+                client,
+                channel: number,
                 delivery_tag: tag.map(|tag| tag.0),
                 timeout_ms: late.timeout_ms,
                 action: late.action,

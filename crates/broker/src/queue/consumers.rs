@@ -7,9 +7,10 @@ use std::ops::{Deref, DerefMut};
 use std::sync::{Arc, LazyLock};
 
 use amqp::Table;
-use broker_core::ConsumerTag;
 use broker_core::metadata::QueueDeleteReason;
 use broker_core::queue::{ChannelId, Consumer, ConsumerId, Pause, QueueError, ReturnCause};
+use broker_core::time::Stopwatch;
+use broker_core::{ConsumerTag, Timestamp};
 use rustc_hash::FxHashMap;
 
 use super::context::QueueContext;
@@ -38,6 +39,8 @@ pub(crate) struct QueueClients {
     pub(crate) arguments: FxHashMap<ConsumerId, Table>,
     /// The queue's message counters, which are updated under its lock.
     pub(crate) traffic: QueueTraffic,
+    /// The time with messages ready and every consumer at its prefetch.
+    pub(crate) at_prefetch: Stopwatch,
 }
 
 impl QueueClients {
@@ -67,14 +70,34 @@ impl QueueClients {
 pub(crate) struct LazyClients(Option<Box<QueueClients>>);
 
 impl LazyClients {
-    /// Removes and returns all clients. The message counters are kept.
+    /// Removes and returns all clients. The statistics are kept.
     pub(super) fn take_all(&mut self) -> QueueClients {
         let Some(clients) = &mut self.0 else {
             return QueueClients::default();
         };
         let were = std::mem::take(&mut **clients);
         clients.traffic = were.traffic;
+        clients.at_prefetch = were.at_prefetch;
+        clients.at_prefetch.set_running(clock::now(), false);
         were
+    }
+
+    /// Records whether the queue is limited by the prefetch of its consumers. Only a queue that has
+    /// had clients can be.
+    #[inline]
+    pub(super) fn set_at_prefetch(&mut self, now: Timestamp, is_at_prefetch: bool) {
+        if let Some(clients) = &mut self.0
+            && clients.at_prefetch.is_running() != is_at_prefetch
+        {
+            clients.at_prefetch.set_running(now, is_at_prefetch);
+        }
+    }
+
+    /// Keeps a jump of the clock out of the statistics.
+    pub(super) fn on_clock_jump(&mut self, now: Timestamp) {
+        if let Some(clients) = &mut self.0 {
+            clients.at_prefetch.on_clock_jump(now);
+        }
     }
 }
 

@@ -167,7 +167,7 @@ impl Queue {
         returns: u32,
     ) {
         let channel = state.clients.channels.get(&giver.0);
-        let client = channel.map_or_else(String::new, |channel| channel.connection.client_name());
+        let client = channel.map_or_else(String::new, |channel| channel.client_and_number().0);
         let kind = IncidentKind::PoisonLoop {
             consumer: giver.1,
             client,

@@ -127,6 +127,12 @@ pub fn seeds() -> Vec<Vec<u8>> {
         )]),
         Wire::QueueStats(vec![(2, WireQueueStats::default())]),
         Wire::ExtendedQueueStats(vec![(2, WireQueueStats::default(), [3, 2, 1, 300])]),
+        Wire::TimeAtPrefetch(vec![(2, 1_500, true)]),
+        Wire::ChannelClient {
+            channel_id: 2,
+            channel_number: 1,
+            client_name: "billing".to_owned(),
+        },
         Wire::WithoutLease {
             index: 9,
             nodes: vec![2, 3],

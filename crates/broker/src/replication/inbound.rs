@@ -185,6 +185,12 @@ impl Replication {
             } => self.on_queue_depth(QueueId(queue), messages, bytes),
             Wire::QueueStats(figures) => self.remote_stats.receive(from, figures),
             Wire::ExtendedQueueStats(figures) => self.remote_stats.receive_extended(from, figures),
+            Wire::TimeAtPrefetch(rows) => self.remote_stats.receive_time_at_prefetch(from, rows),
+            Wire::ChannelClient {
+                channel_id,
+                channel_number,
+                client_name,
+            } => self.on_channel_client(ChannelId(channel_id), channel_number, client_name),
             Wire::MetadataApplied { index } => self.pass_apply_barrier([from], index),
             Wire::WithoutLease { index, nodes } => {
                 self.pass_apply_barrier(nodes.into_iter().map(NodeId), index)

@@ -369,6 +369,17 @@ pub(super) enum Wire {
         consumer: u64,
         prefetch: u16,
     },
+    // From here on: `Capability::ConsumerStats`.
+    /// To the leader: how its incidents should name a channel that has just attached a consumer or
+    /// got a delivery.
+    ChannelClient {
+        channel_id: u64,
+        channel_number: u16,
+        client_name: String,
+    },
+    /// Follows `ExtendedQueueStats`. Each row has a queue, its milliseconds with every consumer at
+    /// its prefetch, and whether that time is still growing.
+    TimeAtPrefetch(Vec<(u64, u64, bool)>),
 }
 
 pub(super) fn encode(message: &Wire) -> Option<Vec<u8>> {

@@ -5,6 +5,7 @@ use amqp::SHORT_STRING_BYTES_MAX;
 
 use super::NODES_MAX;
 use super::protocol::{Call, CallResponse, Wire, WireMessage};
+use crate::client::connection_state::CLIENT_NAME_BYTES_MAX;
 use crate::format::ids::ENTRY_ID_MAX;
 
 /// The most messages or bytes that a peer may report for one queue.
@@ -41,6 +42,8 @@ pub(super) fn is_valid(message: &Wire) -> bool {
         Wire::ExtendedQueueStats(queues) => queues.iter().all(|(_, figures, resident)| {
             resident.iter().copied().fold(figures.largest(), u64::max) <= QUEUE_COUNT_MAX
         }),
+        Wire::TimeAtPrefetch(queues) => queues.iter().all(|(_, ms, _)| *ms <= QUEUE_COUNT_MAX),
+        Wire::ChannelClient { client_name, .. } => client_name.len() <= CLIENT_NAME_BYTES_MAX,
         Wire::TenantUsage(tenants) => tenants.iter().all(|(_, open)| {
             open.connections.max(open.channels).max(open.consumers) <= TENANT_COUNT_MAX
         }),
@@ -76,7 +79,15 @@ mod tests {
     #[test]
     fn a_message_is_read_only_if_its_values_are_within_their_limits() {
         type Case = (u64, fn(u64) -> Wire);
-        let cases: [Case; 5] = [
+        let cases: [Case; 7] = [
+            (QUEUE_COUNT_MAX, |ms| {
+                Wire::TimeAtPrefetch(vec![(1, ms, true)])
+            }),
+            (255, |len| Wire::ChannelClient {
+                channel_id: 1,
+                channel_number: 1,
+                client_name: "a".repeat(len as usize),
+            }),
             (ENTRY_ID_MAX, |entry| Wire::ReplaySettlements {
                 queue: 1,
                 entries: vec![1, entry],

@@ -63,7 +63,8 @@ pub enum IncidentKind {
         client: String,
         /// The channel number.
         channel: u16,
-        /// The delivery tag, or `None` if the channel has settled the delivery in the meantime.
+        /// The delivery tag, or `None` if the channel has settled the delivery in the meantime or
+        /// is on another node.
         delivery_tag: Option<u64>,
         /// The timeout that applied.
         timeout_ms: u64,

@@ -103,19 +103,24 @@ fn why_text(name: &str, why: &Value) -> String {
     if !consumers.is_empty() {
         let mut table = Table::new([
             "CONSUMER",
+            "CLIENT",
             "CHANNEL",
             "PREFETCH",
             "UNACKED",
             "OLDEST UNACKED",
+            "ACK LATENCY",
         ]);
         for consumer in consumers {
             let oldest = consumer["oldest_unacked_ms"].as_u64().map(duration_ms);
+            let latency = consumer["ack_latency_ms"].as_u64().map(duration_ms);
             table.push([
                 cell(consumer.get("consumer_tag")),
+                cell(consumer.get("client_name")),
                 cell(consumer.get("channel")),
                 cell(consumer.get("prefetch")),
                 cell(consumer.get("unacked")),
                 oldest.unwrap_or_default(),
+                latency.unwrap_or_default(),
             ]);
         }
         text.push_str(&table.to_string());
@@ -138,15 +143,16 @@ mod tests {
             "next": "sluicectl close connection '1.2.3.4:5 -> 6.7.8.9:5672'",
             "figures": {"ready": 10, "oldest_ready_ms": 125_000},
             "consumers": [{"consumer_tag": "c1", "channel": "x (1)", "prefetch": 1, "unacked": 1,
-                           "oldest_unacked_ms": 120_000}],
+                           "oldest_unacked_ms": 120_000, "client_name": "billing",
+                           "ack_latency_ms": 40}],
         });
         insta::assert_snapshot!(why_text("orders", &why), @r"
         orders: a consumer is stuck: tag c1 has held a message for 2 min 0 s
           next: sluicectl close connection '1.2.3.4:5 -> 6.7.8.9:5672'
           oldest ready  2 min 5 s
           ready         10
-        CONSUMER  CHANNEL  PREFETCH  UNACKED  OLDEST UNACKED
-        c1        x (1)           1        1  2 min 0 s
+        CONSUMER  CLIENT   CHANNEL  PREFETCH  UNACKED  OLDEST UNACKED  ACK LATENCY
+        c1        billing  x (1)           1        1  2 min 0 s       40 ms
         ");
     }
 }

@@ -64,6 +64,9 @@ pub enum Capability {
     Routing,
     /// Queues can be paused and can limit their consumers, and a consumer's prefetch can change.
     QueueControls,
+    /// A channel's node tells a queue's leader the name of its client, and queue statistics include
+    /// the time at prefetch.
+    ConsumerStats,
 }
 
 impl Capability {
@@ -81,7 +84,7 @@ impl Capability {
             Self::Identities => 10,
             Self::Backups | Self::SharedCapacity => 11,
             Self::ExtendedStats | Self::Routing => 12,
-            Self::QueueControls => 13,
+            Self::QueueControls | Self::ConsumerStats => 13,
         }
     }
 }

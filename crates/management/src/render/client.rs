@@ -147,7 +147,8 @@ pub(crate) fn channel(api: &Api, view: &ChannelView, histories: HistoryRanges) -
     }
 }
 
-/// Renders a consumer. Returns `None` if its client is connected to another node.
+/// Renders a consumer, without the load that its queue's leader reports. Returns `None` if its
+/// client is connected to another node.
 pub(crate) fn consumer(sight: &ConsumerSnapshot, node: &str) -> Option<Consumer> {
     let (info, record) = (sight.info.as_ref()?, &sight.queue);
     let state = sight.status.as_ref().map(|standing| standing.state);
@@ -167,6 +168,10 @@ pub(crate) fn consumer(sight: &ConsumerSnapshot, node: &str) -> Option<Consumer>
             vhost: record.vhost.to_string(),
         },
         channel_details: channel_details(&info.channel, node),
+        client_name: info.channel.connection().client_name(),
+        messages_unacknowledged: None,
+        oldest_unacked_ms: None,
+        ack_latency_ms: None,
     })
 }
 

@@ -8,7 +8,7 @@ use broker::observe::{GroupView, QueueView, TrafficCounts, persistent};
 use broker_core::metadata::{self, ExchangeRecord, Metadata, QueueRecord};
 use broker_core::queue::QueueCounts;
 use broker_core::settings::QueueKind;
-use broker_core::{QueueName, UserName, VhostName};
+use broker_core::{QueueName, Timestamp, UserName, VhostName};
 use management_api::{
     Binding, Exchange, Queue, QueueCountsOnly, QueueFigures, Rate, Vhost, VhostMetadata,
 };
@@ -218,6 +218,8 @@ fn queue_stats(
         consumers: counts.consumers,
         consumer_capacity: consumer_capacity(counts),
         consumer_utilisation: consumer_capacity(counts),
+        at_prefetch: view.is_some_and(|view| view.at_prefetch.is_running()),
+        at_prefetch_ms: view.map_or(0, |view| view.at_prefetch.total(Timestamp(now_ms())).0),
         memory: view.map_or(0, |view| view.memory_bytes as u64),
         single_active_consumer_tag: shown_tag(view.and_then(|view| view.active_consumer.as_ref())),
         ..QueueFigures::default()

@@ -8,7 +8,7 @@ use std::collections::HashMap;
 
 use axum::extract::State;
 use axum::response::Response;
-use broker::observe::ConsumerSnapshot;
+use broker::observe::{ConsumerSnapshot, ConsumerStatus};
 use broker_core::VhostName;
 use management_api::Consumer;
 use serde::{Deserialize, Serialize};
@@ -24,6 +24,7 @@ use crate::path_params::Path;
 use crate::peers::{self, ConsumerFilter, PeerQuery};
 use crate::render;
 use crate::state::Api;
+use crate::time::now_ms;
 
 pub(super) fn paths() -> RouteTable {
     RouteTable::new()
@@ -43,6 +44,28 @@ struct ConsumerReport {
     consumer: Option<Consumer>,
     /// Set by the queue's leader: whether the consumer is active, and its activity status.
     activity: Option<(bool, String)>,
+    /// Set by the queue's leader, unless it runs an earlier release.
+    #[serde(default)]
+    load: Option<LoadReport>,
+}
+
+/// A consumer's load. It has durations and no times, so that the nodes' clocks need not agree.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub(super) struct LoadReport {
+    pub(super) unacked: u64,
+    pub(super) oldest_unacked_ms: Option<u64>,
+    pub(super) ack_latency_ms: Option<u64>,
+}
+
+impl LoadReport {
+    pub(super) fn of(status: &ConsumerStatus) -> Self {
+        let oldest = status.oldest_unacked;
+        Self {
+            unacked: status.unacked.into(),
+            oldest_unacked_ms: oldest.map(|since| now_ms().saturating_sub(since.0)),
+            ack_latency_ms: status.ack_latency.map(|latency| latency.0),
+        }
+    }
 }
 
 impl ConsumerReport {
@@ -52,6 +75,7 @@ impl ConsumerReport {
             id: sight.id,
             consumer: render::consumer(sight, node),
             activity: standing.map(|standing| render::activity(standing.state)),
+            load: standing.map(LoadReport::of),
         }
     }
 }
@@ -94,10 +118,21 @@ fn merge_reports(told: Vec<ConsumerReport>) -> Vec<(u64, Consumer)> {
         .iter()
         .filter_map(|part| Some((part.id, part.activity.clone()?)));
     let mut doing: HashMap<u64, (bool, String)> = doing.collect();
+    let loads = told.iter().filter_map(|part| Some((part.id, part.load?)));
+    let loads: HashMap<u64, LoadReport> = loads.collect();
     let known = told.into_iter().filter_map(|part| {
         let mut consumer = part.consumer?;
         if let Some(activity) = doing.remove(&part.id) {
             (consumer.active, consumer.activity_status) = activity;
+        }
+        if let Some(load) = loads.get(&part.id) {
+            consumer.messages_unacknowledged = Some(load.unacked);
+            consumer.oldest_unacked_ms = load.oldest_unacked_ms;
+            consumer.ack_latency_ms = load.ack_latency_ms;
+        }
+        // A node of an earlier release sends no client name.
+        if consumer.client_name.is_empty() {
+            consumer.client_name = consumer.channel_details.connection_name.clone();
         }
         Some((part.id, consumer))
     });

@@ -9,10 +9,9 @@ use axum::extract::State;
 use axum::response::Response;
 use broker::Broker;
 use broker::observe::{ChannelView, ConnectionView, QueueFlowView};
-use broker_core::VhostName;
 use broker_core::metadata::QueueRecord;
 use broker_core::settings::SettingOrigin;
-use broker_core::value_checks;
+use broker_core::{Timestamp, VhostName, value_checks};
 use management_api::text::counted;
 use management_api::{
     Consumer, ConsumerLoad, HoldReason, PublisherWhy, QueueSetting, QueueSettings, QueueWhy,
@@ -20,6 +19,7 @@ use management_api::{
 };
 use serde_json::{Value, json};
 
+use super::consumers::LoadReport;
 use super::queues::find;
 use super::{RouteTable, consumers};
 use crate::access::Caller;
@@ -101,7 +101,7 @@ async fn diagnose_locally(api: Api, record: Arc<QueueRecord>) -> Result<QueueWhy
             .await?
             .into_iter()
             .collect();
-    // The diagnosis scans the unacked messages, so it runs on the blocking pool.
+    // The diagnosis takes the queue's lock and scans its consumers, so it runs on the blocking pool.
     let group = api.broker().group_of(record.id);
     let down = api
         .broker()
@@ -134,6 +134,11 @@ async fn diagnose_locally(api: Api, record: Arc<QueueRecord>) -> Result<QueueWhy
             ));
         }
         let view = api.broker().queue_view(&record);
+        if let Some(view) = &view {
+            let total = view.at_prefetch.total(Timestamp(now_ms()));
+            let figure = ("at_prefetch_ms".to_owned(), json!(total.0));
+            shown.figures.extend([figure]);
+        }
         if let Some((why, _)) = view.and_then(|view| view.dead_letters_held) {
             shown
                 .text
@@ -168,22 +173,20 @@ fn queue_load(
     let broker = api.broker();
     let counts = broker.queue_counts(record.id).unwrap_or_default();
     let now_ms = now_ms();
-    let ages = broker.unacked_ages(record.id);
-    let age_of = |consumer: u64| {
-        let age = ages.iter().find(|age| age.consumer == Some(consumer));
-        age.map(|age| now_ms.saturating_sub(age.since_ms))
-    };
     let consumers = broker.consumers_of(std::slice::from_ref(record));
     let consumers = consumers.into_iter().map(|sight| {
         let client = clients.get(&sight.id);
         let standing = sight.status.as_ref();
         let held_by = standing.and_then(|own| own.held_by.as_ref());
+        let load = standing.map(LoadReport::of);
         ConsumerLoad {
-            oldest_unacked_ms: age_of(sight.id),
+            oldest_unacked_ms: load.and_then(|load| load.oldest_unacked_ms),
+            ack_latency_ms: load.and_then(|load| load.ack_latency_ms),
+            client_name: client.map(|client| client.client_name.clone()),
             consumer_tag: client.map(|client| client.consumer_tag.clone()),
             channel: client.map(|client| client.channel_details.name.clone()),
             prefetch: client.map_or(0, |client| client.prefetch_count),
-            unacked: standing.map_or(0, |own| u64::from(own.unacked)),
+            unacked: load.map_or(0, |load| load.unacked),
             held_by: held_by.map(|limit| limit.to_string()),
         }
     });

@@ -278,6 +278,7 @@ impl Replication {
                     entries: entries.iter().map(|entry| entry.0).collect(),
                 };
                 self.send_to(leader, &unacked);
+                self.send_channel_client(leader, &channel);
             }
         }
     }

@@ -7,12 +7,15 @@ use std::time::Duration;
 
 use broker_core::metadata::QueueId;
 use broker_core::queue::QueueCounts;
+use broker_core::time::Stopwatch;
+use broker_core::{Millis, Timestamp};
 use cluster::{Capability, NodeId};
 use dashmap::DashMap;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
+use crate::base::clock;
 use crate::queue::Queue;
 use crate::queue::resident::ResidentCounts;
 use crate::replication::Replication;
@@ -36,6 +39,9 @@ pub(in crate::replication) struct WireQueueStats {
     /// separately.
     #[serde(skip)]
     resident: ResidentCounts,
+    /// Not part of the encoding either. `Wire::TimeAtPrefetch` carries it.
+    #[serde(skip)]
+    at_prefetch: Stopwatch,
 }
 
 impl WireQueueStats {
@@ -76,6 +82,7 @@ impl WireQueueStats {
                 traffic.redeliver,
             ],
             resident: ResidentCounts::default(),
+            at_prefetch: Stopwatch::default(),
         }
     }
 
@@ -195,17 +202,38 @@ impl RemoteStats {
                 unacked,
                 bytes,
             };
-            self.received.insert(
-                QueueId(queue),
-                (
-                    from,
-                    WireQueueStats {
-                        resident,
-                        ..figures
-                    },
-                ),
-            );
+            // The time at prefetch follows in its own message. Until then the last one is kept.
+            let at_prefetch = self.time_at_prefetch(QueueId(queue), from);
+            let figures = WireQueueStats {
+                resident,
+                at_prefetch: at_prefetch.unwrap_or_default(),
+                ..figures
+            };
+            self.received.insert(QueueId(queue), (from, figures));
         }
+    }
+
+    /// Stores the times at prefetch. One that is still growing continues on this node's clock,
+    /// because the leader sends nothing while its queue does not change.
+    pub(in crate::replication) fn receive_time_at_prefetch(
+        &self,
+        from: NodeId,
+        rows: Vec<(u64, u64, bool)>,
+    ) {
+        let now = clock::now();
+        for (queue, total_ms, is_running) in rows {
+            if let Some(mut received) = self.received.get_mut(&QueueId(queue))
+                && received.0 == from
+            {
+                received.1.at_prefetch = Stopwatch::showing(now, Millis(total_ms), is_running);
+            }
+        }
+    }
+
+    fn time_at_prefetch(&self, queue: QueueId, leader: NodeId) -> Option<Stopwatch> {
+        let received = self.received.get(&queue)?;
+        let (from, figures) = &*received;
+        (*from == leader).then_some(figures.at_prefetch)
     }
 
     /// Returns those of the given statistics that have to be sent, and records them as sent.
@@ -248,6 +276,17 @@ fn extended_row(&(queue, figures): &(u64, WireQueueStats)) -> (u64, WireQueueSta
     (queue, figures, [messages, ready, unacked, bytes])
 }
 
+/// Returns the rows of `Wire::TimeAtPrefetch`. Queues that were never at prefetch are left out.
+fn prefetch_rows(now: Timestamp, stats: &[(u64, WireQueueStats)]) -> Vec<(u64, u64, bool)> {
+    let watches = stats
+        .iter()
+        .map(|(queue, figures)| (*queue, figures.at_prefetch));
+    watches
+        .filter(|(_, watch)| *watch != Stopwatch::default())
+        .map(|(queue, watch)| (queue, watch.total(now).0, watch.is_running()))
+        .collect()
+}
+
 impl Replication {
     /// Records that the statistics of a queue have changed.
     pub(crate) fn mark_stats_changed(&self, queue: QueueId) {
@@ -266,6 +305,14 @@ impl Replication {
         let heard = self.remote_stats.received.get(&queue.id)?;
         let (from, figures) = &*heard;
         (*from == node).then(|| (figures.counts(), figures.traffic(), figures.resident))
+    }
+
+    /// Like `stats_from_leader`, for the time with every consumer at its prefetch.
+    pub(crate) fn time_at_prefetch_from_leader(&self, queue: &Queue) -> Option<Stopwatch> {
+        let Leader::Remote(node) = self.queue_leader(queue) else {
+            return None;
+        };
+        self.remote_stats.time_at_prefetch(queue.id, node)
     }
 
     /// Sends the changed statistics to the other nodes, at most once a second. Called on each tick.
@@ -299,6 +346,7 @@ impl Replication {
                 let counts = state.machine.counts();
                 (!state.is_unloaded()).then(|| WireQueueStats {
                     resident: ResidentCounts::of(state),
+                    at_prefetch: state.clients.at_prefetch,
                     ..WireQueueStats::of(&counts, &state.clients.traffic)
                 })
             });
@@ -308,11 +356,15 @@ impl Replication {
         let news = self.remote_stats.take_changed(figures, are_all);
         for some in news.chunks(QUEUES_PER_MESSAGE) {
             let message = Wire::ExtendedQueueStats(some.iter().map(extended_row).collect());
+            let times = prefetch_rows(clock::now(), some);
             for node in self.other_nodes() {
                 if self.links.supports(node, Capability::ExtendedStats) {
                     self.send_to(node, &message);
                 } else if self.links.supports(node, Capability::Resync) {
                     self.send_to(node, &Wire::QueueStats(some.to_vec()));
+                }
+                if !times.is_empty() && self.links.supports(node, Capability::ConsumerStats) {
+                    self.send_to(node, &Wire::TimeAtPrefetch(times.clone()));
                 }
             }
         }
@@ -366,8 +418,26 @@ mod tests {
     fn messages_in_memory_do_not_alter_the_encoding_that_older_nodes_read() {
         let mut figures = ready(3);
         figures.resident.messages = 2;
+        figures.at_prefetch.set_running(Timestamp(5), true);
         let released = postcard::to_stdvec(&(figures.counts, figures.traffic)).unwrap();
         assert_eq!(postcard::to_stdvec(&figures).unwrap(), released);
+    }
+
+    #[test]
+    fn the_time_at_prefetch_is_kept_until_another_node_reports_the_queue() {
+        let remote_stats = RemoteStats::default();
+        let report = |node| remote_stats.receive_extended(node, vec![(1, ready(9), [0; 4])]);
+        let total = |node| {
+            let watch = remote_stats.time_at_prefetch(QueueId(1), node);
+            watch.map(|watch| watch.total(Timestamp(0)).0)
+        };
+        report(NodeId(2));
+        remote_stats.receive_time_at_prefetch(NodeId(2), vec![(1, 70, false)]);
+        report(NodeId(2));
+        assert_eq!(total(NodeId(2)), Some(70));
+        report(NodeId(3));
+        remote_stats.receive_time_at_prefetch(NodeId(2), vec![(1, 80, false)]);
+        assert_eq!((total(NodeId(2)), total(NodeId(3))), (None, Some(0)));
     }
 
     #[test]

@@ -236,7 +236,11 @@ impl Replication {
             AttachKind::Existing => Call::AttachWithTag(attach, consumer.tag.to_string()),
         };
         let answered = self.call_leader(queue, call).await?;
-        Ok(answered.map(|(node, _)| node))
+        let leader = answered.map(|(node, _)| node);
+        if let Some(leader) = leader {
+            self.send_channel_client(leader, channel);
+        }
+        Ok(leader)
     }
 
     /// Returns whether this node has an attachment for the consumer, whichever node leads its

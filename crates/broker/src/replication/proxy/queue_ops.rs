@@ -211,16 +211,18 @@ impl Replication {
         channel: &Arc<ChannelState>,
         no_ack: bool,
     ) -> Result<Option<Option<RemoteFetched>>, CallError> {
-        let channel = channel.id.0;
         let answer = self
             .call_leader(
                 queue,
                 Call::Get {
-                    channel_id: channel,
+                    channel_id: channel.id.0,
                     no_ack,
                 },
             )
             .await?;
+        if !no_ack && let Some((leader, CallResponse::Fetched { .. })) = &answer {
+            self.send_channel_client(*leader, channel);
+        }
         Ok(match answer.map(|(_, answer)| answer) {
             None => None,
             Some(CallResponse::Fetched {

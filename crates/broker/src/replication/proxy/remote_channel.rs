@@ -12,7 +12,7 @@ use broker_core::flow::ClientFlow;
 use broker_core::metadata::{ConnectionId, QueueId};
 use broker_core::queue::{ChannelId, ConsumerId, Pause, ReturnCause, TimedOut, TimeoutAction};
 use broker_core::{UserName, VhostName};
-use cluster::NodeId;
+use cluster::{Capability, NodeId};
 use dashmap::DashMap;
 use rand::seq::SliceRandom;
 
@@ -86,11 +86,17 @@ impl RemoteChannels {
         channel_state: ChannelId,
         channel: u16,
     ) -> Arc<ChannelState> {
+        if let Some(known) = self.channels.get(&channel_state) {
+            return known.1.clone();
+        }
+        // Used until the node has sent the client's name, which an earlier release never does.
+        let name = format!("(a client of node {})", replication.node_name(from));
         let make = || {
             let mut capabilities = Table::new();
             capabilities.insert("consumer_cancel_notify", Value::Bool(true));
             let mut properties = Table::new();
             properties.insert("capabilities", Value::Table(capabilities));
+            properties.insert("connection_name", Value::from(name.as_str()));
             let nowhere = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0);
             let options = SessionOptions {
                 user: UserName::new(""),
@@ -153,6 +159,34 @@ impl Replication {
     ) -> Arc<ChannelState> {
         self.remote_channels
             .get_or_create(self, from, ChannelId(channel_state), channel)
+    }
+
+    /// Tells a queue's leader whose channel this is. Call it after the request that makes the
+    /// leader create its remote channel.
+    pub(in crate::replication) fn send_channel_client(&self, to: NodeId, channel: &ChannelState) {
+        if self.links.supports(to, Capability::ConsumerStats) {
+            let message = Wire::ChannelClient {
+                channel_id: channel.id.0,
+                channel_number: channel.number,
+                client_name: channel.connection.client_name(),
+            };
+            self.send_to(to, &message);
+        }
+    }
+
+    /// Handles `Wire::ChannelClient`. Does nothing if the channel has been detached since.
+    pub(in crate::replication) fn on_channel_client(
+        &self,
+        channel: ChannelId,
+        number: u16,
+        name: String,
+    ) {
+        if let Some(known) = self.remote_channels.channels.get(&channel) {
+            known
+                .1
+                .remote_client
+                .get_or_init(|| Box::new((name, number)));
+        }
     }
 
     /// Handles a resume from a consumer's node. Deliveries continue once the link has capacity.

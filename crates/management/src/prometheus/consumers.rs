@@ -1,0 +1,74 @@
+//! Metrics of the load on each queue's consumers: time at prefetch, the oldest unacknowledged
+//! delivery and ack latency.
+
+use broker::observe::QueueView;
+use broker_core::{Millis, Timestamp};
+
+use super::exposition::Exposition;
+use super::exposition::MetricType::{Counter, Gauge};
+use super::queues;
+use super::scope::{Labelled, Scope};
+use crate::state::Api;
+use crate::time::now_ms;
+
+pub(super) fn write(api: &Api, scope: &Scope, out: &mut Exposition) {
+    let views = queues::views(api, scope);
+    let now = Timestamp(now_ms());
+    write_at_prefetch(&views, scope, now, out);
+    let name = "sluicemq_queue_oldest_unacked_age_seconds";
+    let help = "Age of the oldest unacknowledged delivery to a consumer, in seconds.";
+    write_highest(&views, scope, (name, help), out, |view| {
+        view.oldest_unacked.map(|since| now.since(since))
+    });
+    let name = "sluicemq_queue_ack_latency_seconds";
+    let help = "Recent mean time from delivery to acknowledgement of the slowest consumer.";
+    write_highest(&views, scope, (name, help), out, |view| {
+        view.highest_ack_latency
+    });
+}
+
+/// Writes which queues are limited by prefetch, and for how long each has been. The times of
+/// different queues overlap, so they are not added up.
+fn write_at_prefetch(views: &[QueueView], scope: &Scope, now: Timestamp, out: &mut Exposition) {
+    let name = "sluicemq_queue_at_prefetch";
+    let help = "Queues with messages ready and every consumer at its prefetch.";
+    let limited = |view: &QueueView| u64::from(view.at_prefetch.is_running());
+    if scope.is_aggregated() {
+        let queues: u64 = views.iter().map(limited).sum();
+        out.add(Gauge, name, help, &[], queues);
+        return;
+    }
+    let total_name = "sluicemq_queue_at_prefetch_seconds_total";
+    let total_help = "Time with messages ready and every consumer at its prefetch.";
+    for view in views {
+        let total = seconds(view.at_prefetch.total(now));
+        view.with_labels(|labels| {
+            out.add(Gauge, name, help, labels, limited(view));
+            out.add(Counter, total_name, total_help, labels, total);
+        });
+    }
+}
+
+/// Writes a duration for each queue that has one, or the maximum over all queues.
+fn write_highest(
+    views: &[QueueView],
+    scope: &Scope,
+    (name, help): (&str, &str),
+    out: &mut Exposition,
+    of: impl Fn(&QueueView) -> Option<Millis>,
+) {
+    if scope.is_aggregated() {
+        let highest = views.iter().filter_map(of).max().unwrap_or_default();
+        out.add(Gauge, name, help, &[], seconds(highest));
+        return;
+    }
+    for view in views {
+        if let Some(duration) = of(view) {
+            view.with_labels(|labels| out.add(Gauge, name, help, labels, seconds(duration)));
+        }
+    }
+}
+
+fn seconds(duration: Millis) -> f64 {
+    duration.0 as f64 / 1000.0
+}
