@@ -28,6 +28,7 @@ mod net;
 mod overview;
 mod partitions;
 mod paused_leader;
+mod pools;
 mod queue_controls;
 mod readiness;
 mod replicas;

@@ -10,6 +10,7 @@
 
 pub mod arguments;
 pub mod channel;
+pub mod client_patterns;
 pub mod dead_letter;
 pub mod definitions;
 pub mod exchange;

@@ -312,6 +312,7 @@ impl Broker {
             .map(|own| own.value().clone())
             .collect();
         for session in sessions {
+            session.patterns.mark_closed_by_broker();
             node.stop_deliveries(&session);
         }
     }

@@ -8,6 +8,7 @@ mod connection_block;
 pub(crate) mod connection_state;
 pub(crate) mod flow;
 pub(crate) mod outbox;
+pub(crate) mod patterns;
 pub(crate) mod rate_limit;
 pub(crate) mod signals;
 pub(crate) mod spill;

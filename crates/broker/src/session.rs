@@ -27,6 +27,7 @@ use self::incoming_body::IncomingBodies;
 use self::node::Node;
 use crate::client::channel_state::ChannelState;
 use crate::client::connection_state::{ConnectionState, SessionOptions};
+use crate::client::patterns::PatternWatcher;
 use crate::client::signals::Signal;
 
 /// The longest time that a reply waits for the connection's earlier publishes.
@@ -79,7 +80,11 @@ impl Session {
         let mut channels = self.state.channels.lock();
         let place = channels.partition_point(|other| other.id < id);
         channels.insert(place, channel.clone());
+        let open = channels.len();
         drop(channels);
+        if let Some(watcher) = PatternWatcher::of(&self.state, &self.node.stats) {
+            watcher.on_channel_open(open);
+        }
         self.node.init_quotas(&channel);
         if !self.state.is_internal() {
             self.node.stats.traffic.channel_opened();

@@ -1,10 +1,12 @@
 //! The node's counters, incidents and events. The modules that serve clients and run queues record
 //! them, and `admin` reads them.
 //!
-//! Counters feed listings and metrics. An *incident* is a problem in a queue that is logged,
-//! counted and kept for a while. An *event* is sent to the current subscribers and not kept.
+//! Counters feed listings and metrics. An *incident* is a problem with a queue or a client that is
+//! logged, counted and kept for a while. An *event* is sent to the current subscribers and not
+//! kept.
 
 pub(crate) mod channel;
+pub(crate) mod client_patterns;
 pub(crate) mod counters;
 pub(crate) mod deaths;
 pub(crate) mod events;
@@ -14,10 +16,13 @@ pub(crate) mod incidents;
 pub(crate) mod sizes;
 pub(crate) mod traffic;
 
+use std::sync::atomic::AtomicU64;
+
+use self::client_patterns::SharedPatterns;
 use self::counters::MessageCounters;
 use self::deaths::DeathLog;
 use self::events::EventBus;
-use self::incidents::Incidents;
+use self::incidents::{Incident, Incidents};
 use self::traffic::NodeTraffic;
 
 /// Everything that the node counts and reports.
@@ -28,4 +33,15 @@ pub(crate) struct Stats {
     pub(crate) events: EventBus,
     pub(crate) incidents: Incidents,
     pub(crate) death_log: DeathLog,
+    pub(crate) patterns: SharedPatterns,
+    /// The milliseconds that deleted queues spent with every consumer at its prefetch.
+    pub(crate) deleted_at_prefetch_ms: AtomicU64,
+}
+
+impl Stats {
+    /// Sends an incident as an event, and logs, counts and keeps it.
+    pub(crate) fn report(&self, incident: Incident) {
+        self.events.incident(&incident);
+        self.incidents.record(incident);
+    }
 }

@@ -24,6 +24,9 @@ pub(crate) enum ObjectKind {
     /// Consumers.
     #[value(alias = "consumer")]
     Consumers,
+    /// Recent incidents of one node, newest first.
+    #[value(alias = "incident")]
+    Incidents,
     /// Virtual hosts.
     #[value(alias = "vhost")]
     Vhosts,
@@ -83,6 +86,7 @@ impl ObjectKind {
             (Self::Exchanges, _) => within("exchanges"),
             (Self::Bindings, _) => within("bindings"),
             (Self::Consumers, _) => within("consumers"),
+            (Self::Incidents, _) => within("incidents"),
             (Self::Policies, _) => within("policies"),
             (Self::OperatorPolicies, _) => within("operator-policies"),
             (Self::VhostLimits, _) => within("vhost-limits"),
@@ -125,6 +129,7 @@ impl ObjectKind {
             Self::Nodes => api_path(["nodes", name]),
             Self::Bindings
             | Self::Consumers
+            | Self::Incidents
             | Self::TopicPermissions
             | Self::Parameters
             | Self::VhostLimits
@@ -149,6 +154,7 @@ impl ObjectKind {
         match self {
             Self::Bindings => "properties_key",
             Self::Consumers => "consumer_tag",
+            Self::Incidents => "kind",
             Self::Permissions | Self::TopicPermissions | Self::UserLimits => "user",
             Self::VhostLimits => "vhost",
             Self::Listeners => "protocol",
@@ -217,6 +223,13 @@ impl ObjectKind {
                 ("UNACKED", "messages_unacknowledged"),
                 ("OLDEST UNACKED MS", "oldest_unacked_ms"),
                 ("ACK LATENCY MS", "ack_latency_ms"),
+            ],
+            Self::Incidents => &[
+                ("TIME", "time"),
+                ("KIND", "kind"),
+                ("VHOST", "vhost"),
+                ("QUEUE", "queue"),
+                ("DETAILS", "text"),
             ],
             Self::Vhosts => &[
                 ("NAME", "name"),

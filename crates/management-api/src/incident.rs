@@ -1,19 +1,21 @@
-//! Problems in queues: incidents, and dead letters that cannot be delivered.
+//! Problems with queues and clients: incidents, and dead letters that cannot be delivered.
 
 use serde::{Deserialize, Serialize};
 
-/// An event in a queue that may need attention.
+/// An event with a queue or a client that may need attention.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Incident {
     /// `poison-loop`, `delivery-timed-out`, `dead-letters-held`, `dead-letters-released`,
-    /// `queue-overfull`, `queue-underfull`, `waited-too-long`, `publishes-refused`, `messages-unreadable`.
+    /// `queue-overfull`, `queue-underfull`, `waited-too-long`, `publishes-refused`,
+    /// `messages-unreadable`, `empty-polling`, `connection-churn`, `channel-leak`,
+    /// `closed-with-unacked`.
     pub kind: String,
     /// When it happened, ISO 8601.
     pub time: String,
-    /// The queue's vhost.
+    /// The vhost of the queue or the client.
     pub vhost: String,
-    /// The queue.
+    /// The queue; empty for `connection-churn` and `channel-leak`.
     pub queue: String,
     /// Human-readable explanation.
     pub text: String,
@@ -23,6 +25,12 @@ pub struct Incident {
     /// The client-provided connection name, or else the connection's addresses.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub client: Option<String>,
+    /// The client's user; only for incidents about how a client uses the broker.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub user: Option<String>,
+    /// The client's IP address; present with `user`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub peer_host: Option<String>,
     /// The channel's number.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub channel: Option<u16>,

@@ -14,7 +14,6 @@ use crate::broker::Broker;
 use crate::client::channel_state::ChannelState;
 use crate::client::connection_state::{ConnectionState, TlsDetails};
 use crate::client::outbox::OutboxStats;
-use crate::client::signals::Signal;
 use crate::engine::Engine;
 use crate::stats::channel::ExchangePublishView;
 use crate::stats::traffic::TrafficCounts;
@@ -299,8 +298,7 @@ impl Broker {
         // new ones to appear.
         let (_, session) = self.node().connections.remove(&id)?;
         session.record_close(&self.node().stats);
-        let refusal = refusal.clone();
-        session.signals.send(Signal::CloseConnection { refusal });
+        session.request_close(refusal.clone());
         Some(session)
     }
 

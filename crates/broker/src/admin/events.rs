@@ -16,7 +16,7 @@ impl Broker {
         self.node().stats.events.subscribe()
     }
 
-    /// Returns the most recent incidents of all queues, oldest first. At most
+    /// Returns the most recent incidents, oldest first. At most
     /// [`INCIDENTS_KEPT_MAX`](super::INCIDENTS_KEPT_MAX) are kept.
     pub fn recent_incidents(&self) -> Vec<Incident> {
         self.node().stats.incidents.recent()

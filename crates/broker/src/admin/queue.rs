@@ -1,6 +1,7 @@
 //! The state and statistics of queues, for listings and metrics.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use broker_core::metadata::{ExchangeRecord, QueueId, QueueRecord};
 use broker_core::policy::SettingSource;
@@ -155,6 +156,20 @@ impl Broker {
             let waiting = storms.map_or(0, |storms| storms.retries.waiting(now));
             waiting.min(state.machine.counts().delayed)
         })
+    }
+
+    /// Returns the sum of the times that queues have spent at prefetch while this node led them.
+    /// Deleted queues are included, so that the sum does not decrease.
+    pub fn time_at_prefetch(&self) -> Millis {
+        let (node, now) = (self.node(), clock::now());
+        let mut total_ms = node.stats.deleted_at_prefetch_ms.load(Ordering::Relaxed);
+        for queue in node.all_queues() {
+            total_ms += queue.with_state_unloaded(|state| match state.is_deleted() {
+                true => 0,
+                false => state.clients.at_prefetch.total(now).0,
+            });
+        }
+        Millis(total_ms)
     }
 
     /// Returns a queue's counts, or `None` if the queue no longer exists.

@@ -4,6 +4,7 @@
 //! queue, channel, outbox.
 
 use std::ops::RangeInclusive;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 
 use broker_core::channel::{
@@ -18,6 +19,7 @@ use parking_lot::Mutex;
 use super::channel_block::ChannelFlow;
 use super::connection_state::ConnectionState;
 use super::outbox::Outgoing;
+use super::signals::Signal;
 use super::spill::SpillFile;
 use super::unacked_quota::QuotaShare;
 use super::used_queues::UsedQueues;
@@ -262,6 +264,20 @@ impl ChannelState {
         let mut deliveries = self.deliveries.lock();
         deliveries.unacked.withdraw(queue, entries);
         deliveries.update_quotas();
+    }
+
+    /// Asks the connection's task to close the channel, because a delivery was not acknowledged in
+    /// time.
+    pub(crate) fn request_close_for_timeout(&self, timeout_ms: u64) {
+        self.facts.has_timed_out.store(true, Ordering::Release);
+        let number = self.number;
+        let refusal = Refusal::DeliveryTimedOut {
+            channel: number,
+            timeout_ms,
+        };
+        self.connection
+            .signals
+            .send(Signal::CloseChannel { number, refusal });
     }
 
     /// Sends `basic.cancel` for a consumer, if the client supports it.

@@ -17,8 +17,9 @@ use tokio::sync::Notify;
 use super::channel_state::ChannelState;
 use super::connection_block::ConnectionFlow;
 use super::outbox::{OUTBOX_HIGH_WATER, Outbox};
+use super::patterns::{ConnectionPatterns, PatternWatcher};
 use super::rate_limit::Throttle;
-use super::signals::Signals;
+use super::signals::{Signal, Signals};
 use crate::base::wait::until;
 use crate::resources::memory::ConnectionMemory;
 use crate::stats::Stats;
@@ -119,6 +120,7 @@ pub(crate) struct ConnectionState {
     pub(crate) received: (AtomicU64, AtomicU64),
     /// Whether the connection is closing. Any final close frame is already in the outbox.
     pub(crate) is_closing: AtomicBool,
+    pub(crate) patterns: ConnectionPatterns,
 }
 
 /// Converts an IPv4-mapped address, which an IPv6 listener reports for an IPv4 client, to IPv4.
@@ -129,11 +131,17 @@ fn unmapped(address: SocketAddr) -> SocketAddr {
 impl ConnectionState {
     /// Returns the client-provided connection name, or else the result of `name`.
     pub(crate) fn client_name(&self) -> String {
+        self.provided_name()
+            .map_or_else(|| self.name(), str::to_owned)
+    }
+
+    /// Returns the client-provided connection name, unless it is missing or empty.
+    pub(super) fn provided_name(&self) -> Option<&str> {
         let named = self.options.client_properties.get("connection_name");
-        match named.and_then(Value::as_str) {
-            Some(name) => name[..name.floor_char_boundary(CLIENT_NAME_BYTES_MAX)].to_owned(),
-            None => self.name(),
-        }
+        let name = named
+            .and_then(Value::as_str)
+            .filter(|name| !name.is_empty())?;
+        Some(&name[..name.floor_char_boundary(CLIENT_NAME_BYTES_MAX)])
     }
 
     /// Returns `peer -> local`, the name that operators see.
@@ -170,7 +178,14 @@ impl ConnectionState {
             is_throttled: AtomicBool::new(false),
             received: Default::default(),
             is_closing: AtomicBool::new(false),
+            patterns: ConnectionPatterns::default(),
         }
+    }
+
+    /// Asks the connection's task to close it with this reason.
+    pub(crate) fn request_close(&self, refusal: Refusal) {
+        self.patterns.mark_closed_by_broker();
+        self.signals.send(Signal::CloseConnection { refusal });
     }
 
     /// Returns whether the connection is closing and its outbox is empty: the close was written, or
@@ -277,6 +292,9 @@ impl ConnectionState {
         if !self.is_internal() {
             stats.traffic.connection_opened();
             self.send_event(stats, true);
+        }
+        if let Some(watcher) = PatternWatcher::of(self, stats) {
+            watcher.on_connection_open();
         }
     }
 

@@ -9,6 +9,7 @@ use super::{Engine, PendingDeletion};
 use crate::base::offload;
 use crate::client::channel_state::ChannelState;
 use crate::client::connection_state::ConnectionState;
+use crate::client::patterns::PatternWatcher;
 use crate::queue::Deferred;
 
 impl Engine {
@@ -70,6 +71,9 @@ impl Engine {
     pub(crate) fn remove_session(&self, session: &ConnectionState) {
         if self.connections.remove(&session.id).is_some() {
             session.record_close(&self.stats);
+            if let Some(watcher) = PatternWatcher::of(session, &self.stats) {
+                watcher.on_connection_close();
+            }
         }
     }
 

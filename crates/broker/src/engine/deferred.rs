@@ -2,13 +2,11 @@
 
 use std::sync::Arc;
 
-use broker_core::Refusal;
 use broker_core::metadata::{MetadataChange, QueueDeleteReason, QueueId};
 use broker_core::queue::{ReturnCause, TimedOut, TimeoutAction};
 
 use super::{Engine, PendingDeletion, dead_letter, firehose};
 use crate::client::channel_state::ChannelState;
-use crate::client::signals::Signal;
 use crate::queue::{Deferred, Queue};
 
 impl Engine {
@@ -57,17 +55,8 @@ impl Engine {
 
     /// Handles a consumer's ack timeout by closing its channel, if that is the configured action.
     fn on_ack_timeout(&self, channel_state: &Arc<ChannelState>, timed_out: &TimedOut) {
-        let channel = channel_state.number;
-
         if timed_out.action == TimeoutAction::CloseChannel {
-            let refusal = Refusal::DeliveryTimedOut {
-                channel,
-                timeout_ms: timed_out.timeout_ms,
-            };
-            channel_state.connection.signals.send(Signal::CloseChannel {
-                number: channel,
-                refusal,
-            });
+            channel_state.request_close_for_timeout(timed_out.timeout_ms);
             self.detach_now(channel_state, ReturnCause::Timeout);
         }
     }

@@ -25,7 +25,6 @@ use super::{Queue, QueueDriver};
 use crate::base::fatal::NodeFailure;
 use crate::client::connection_state::ConnectionState;
 use crate::client::flow::FlowControl;
-use crate::client::signals::Signal;
 use crate::client::trace::Firehose;
 use crate::client::unacked_quota::UnackedQuotas;
 use crate::format::message_ref::{LoadedBlob, MessageRef};
@@ -180,8 +179,7 @@ impl QueueContext {
     /// Reports an event in a queue that an operator may want to investigate.
     pub(crate) fn report_incident(&self, queue: &Queue, kind: IncidentKind) {
         let incident = Incident::new(&queue.vhost, &queue.name, kind);
-        self.stats.events.incident(&incident);
-        self.stats.incidents.record(incident);
+        self.stats.report(incident);
     }
 
     /// Fails the node after a storage error. It accepts no more work and closes all connections.
@@ -198,9 +196,7 @@ impl QueueContext {
     ) {
         for session in &self.connections {
             if which(session.value()) {
-                session.signals.send(Signal::CloseConnection {
-                    refusal: refusal.clone(),
-                });
+                session.request_close(refusal.clone());
             }
         }
     }

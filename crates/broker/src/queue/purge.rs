@@ -2,6 +2,7 @@
 //! slices or in the background, where it does not delay others.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use broker_core::queue::{ChannelId, EntryId, QueueMachine};
 use broker_core::settings::QueueSettings;
@@ -45,6 +46,9 @@ impl Queue {
             })
             .collect();
         let clients = state.clients.take_all();
+        let at_prefetch = clients.at_prefetch.total(clock::now());
+        let deleted = &context.stats.deleted_at_prefetch_ms;
+        deleted.fetch_add(at_prefetch.0, Ordering::Relaxed);
         if let Some(peers) = context.peers() {
             for consumer in clients.tags.keys() {
                 peers.consumer_removed(self, *consumer);

@@ -7,6 +7,7 @@
 
 mod consume;
 mod get;
+mod patterns;
 mod prepare;
 mod publish;
 mod publish_batch;
@@ -70,6 +71,8 @@ pub struct Channel {
     settles: Vec<(QueueId, EntryId, Settlement)>,
     resolved: SettledTags<QueueId>,
     consumers: HashMap<ConsumerTag, (Arc<Queue>, ConsumerId)>,
+    /// Whether the connection counts this channel as one that has a consumer.
+    is_consuming: bool,
     /// The tag of the direct reply consumer, and the name that its replies are published to.
     reply_consumer: Option<(ConsumerTag, QueueName)>,
     last_queue: Option<QueueName>,
@@ -108,6 +111,7 @@ impl Channel {
             settles: Vec::new(),
             resolved: SettledTags::new(),
             consumers: HashMap::new(),
+            is_consuming: false,
             reply_consumer: None,
             last_queue: None,
             prefetch: Prefetch::default(),
@@ -237,7 +241,7 @@ impl Channel {
     /// Closes the channel: cancels its consumers and requeues its unacked deliveries.
     pub async fn close(mut self) {
         self.end_turn();
-
+        self.watch_close();
         self.stop_replies();
         let session = self.state.connection.clone();
         self.node

@@ -9,7 +9,7 @@ use broker_core::metadata::MetadataEvent;
 use broker_core::{UserName, VhostName};
 use tokio::sync::broadcast;
 
-use super::incidents::Incident;
+use super::incidents::{Incident, IncidentKind};
 use crate::base::clock;
 
 /// The maximum number of events buffered for the slowest subscriber.
@@ -91,9 +91,16 @@ impl EventBus {
     }
 
     pub(crate) fn incident(&self, incident: &Incident) {
-        self.emit(incident.kind.name(), Some(&incident.vhost), || {
-            incident.queue.to_string()
-        });
+        self.emit(
+            incident.kind.name(),
+            Some(&incident.vhost),
+            || match &incident.kind {
+                IncidentKind::Client { client, .. } if incident.queue.as_str().is_empty() => {
+                    client.clone()
+                }
+                _ => incident.queue.to_string(),
+            },
+        );
     }
 
     /// Reports that a client's connection was opened or closed.

@@ -1,13 +1,15 @@
-//! Incidents: problems in a queue that an operator may want to investigate.
+//! Incidents: problems with a queue or a client that an operator may want to investigate.
 //!
 //! Each incident is logged and counted, and the most recent ones are kept for listings.
 
 use std::collections::VecDeque;
 use std::fmt;
+use std::net::IpAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use broker_core::client_patterns::ClientPattern;
 use broker_core::queue::TimeoutAction;
-use broker_core::{ConsumerTag, QueueName, VhostName};
+use broker_core::{ConsumerTag, QueueName, UserName, VhostName};
 use parking_lot::Mutex;
 
 use crate::base::clock;
@@ -110,11 +112,24 @@ pub enum IncidentKind {
         /// The error for the first of them, with the file and the offset.
         why: String,
     },
+    /// A client uses the broker in a way that is probably a mistake.
+    Client {
+        /// What it does.
+        pattern: ClientPattern,
+        /// The client-provided connection name, or else the connection's addresses.
+        client: String,
+        /// The client's user.
+        user: UserName,
+        /// The client's IP address.
+        address: IpAddr,
+        /// The consumer involved, if there is one and it has not been cancelled.
+        consumer: Option<ConsumerTag>,
+    },
 }
 
 impl IncidentKind {
     /// The names of all kinds, in the order of the counters.
-    pub const NAMES: [&'static str; 9] = [
+    pub const NAMES: [&'static str; 13] = [
         "poison-loop",
         "delivery-timed-out",
         "dead-letters-held",
@@ -124,6 +139,10 @@ impl IncidentKind {
         "waited-too-long",
         "publishes-refused",
         "messages-unreadable",
+        "empty-polling",
+        "connection-churn",
+        "channel-leak",
+        "closed-with-unacked",
     ];
 
     fn index(&self) -> usize {
@@ -137,6 +156,12 @@ impl IncidentKind {
             IncidentKind::WaitedTooLong { .. } => 6,
             IncidentKind::PublishesRefused { .. } => 7,
             IncidentKind::MessagesUnreadable { .. } => 8,
+            IncidentKind::Client { pattern, .. } => match pattern {
+                ClientPattern::EmptyPolling { .. } => 9,
+                ClientPattern::ConnectionChurn { .. } => 10,
+                ClientPattern::ChannelLeak { .. } => 11,
+                ClientPattern::ClosedWithUnacked { .. } => 12,
+            },
         }
     }
 
@@ -146,14 +171,14 @@ impl IncidentKind {
     }
 }
 
-/// An incident in a queue.
+/// An incident with a queue or a client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Incident {
     /// When the incident occurred, in milliseconds since the epoch.
     pub at_ms: u64,
-    /// The queue's vhost.
+    /// The vhost of the queue or the client.
     pub vhost: VhostName,
-    /// The queue's name.
+    /// The queue's name. Empty if the incident concerns no queue.
     pub queue: QueueName,
     /// What happened.
     pub kind: IncidentKind,
@@ -265,5 +290,16 @@ fn log_incident(incident: &Incident) {
             "failed to read messages from disk; skipping them and retrying in five minutes. To \
              find the damage, stop the node and run `sluicemq check-data`"
         ),
+        IncidentKind::Client {
+            pattern,
+            client,
+            user,
+            address,
+            consumer,
+        } => {
+            let queue = Some(queue.as_str()).filter(|name| !name.is_empty());
+            let consumer = consumer.as_ref().map(ConsumerTag::as_str);
+            tracing::warn!(%vhost, queue, consumer, client, %user, %address, "a client {pattern}");
+        }
     }
 }

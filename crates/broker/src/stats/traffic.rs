@@ -171,6 +171,8 @@ pub(crate) struct ChannelInfo {
     pub(crate) prefetch: AtomicU16,
     pub(crate) uncommitted: AtomicU64,
     pub(crate) uncommitted_acks: AtomicU64,
+    /// Whether the broker is closing the channel because a delivery timed out.
+    pub(crate) has_timed_out: AtomicBool,
 }
 
 /// The final counts of a channel.

@@ -238,3 +238,16 @@ fn numbers_that_cannot_be_used_are_usage_errors() {
     let error = stage.run("dev cluster 3 --amqp-port 65534").fails_with(64);
     assert!(error.contains("exceed port 65535"), "{error}");
 }
+
+#[test]
+fn a_client_that_leaks_channels_is_listed_as_an_incident_with_the_next_step() {
+    let stage = Stage::set();
+    let session = stage.connect(40_001);
+    let open = |number| session.open_channel(number).expect("a channel");
+    let _leaked = Vec::from_iter((1..=1_100).map(open));
+    assert_eq!(stage.run("list incidents -o name").ok(), "channel-leak\n");
+    let listed = stage.run("list incidents").ok();
+    for part in ["127.0.0.1:40001", "has 1000 channels", "close each channel"] {
+        assert!(listed.contains(part), "{listed}");
+    }
+}

@@ -14,7 +14,7 @@ use crate::time::now_ms;
 pub(super) fn write(api: &Api, scope: &Scope, out: &mut Exposition) {
     let views = queues::views(api, scope);
     let now = Timestamp(now_ms());
-    write_at_prefetch(&views, scope, now, out);
+    write_at_prefetch(api, &views, scope, out);
     let name = "sluicemq_queue_oldest_unacked_age_seconds";
     let help = "Age of the oldest unacknowledged delivery to a consumer, in seconds.";
     write_highest(&views, scope, (name, help), out, |view| {
@@ -27,19 +27,21 @@ pub(super) fn write(api: &Api, scope: &Scope, out: &mut Exposition) {
     });
 }
 
-/// Writes which queues are limited by prefetch, and for how long each has been. The times of
-/// different queues overlap, so they are not added up.
-fn write_at_prefetch(views: &[QueueView], scope: &Scope, now: Timestamp, out: &mut Exposition) {
+/// Writes which queues are limited by prefetch, and for how long they have been.
+fn write_at_prefetch(api: &Api, views: &[QueueView], scope: &Scope, out: &mut Exposition) {
     let name = "sluicemq_queue_at_prefetch";
     let help = "Queues with messages ready and every consumer at its prefetch.";
+    let total_name = "sluicemq_queue_at_prefetch_seconds_total";
+    let total_help = "Time with messages ready and every consumer at its prefetch.";
     let limited = |view: &QueueView| u64::from(view.at_prefetch.is_running());
     if scope.is_aggregated() {
         let queues: u64 = views.iter().map(limited).sum();
         out.add(Gauge, name, help, &[], queues);
+        let total = seconds(api.broker().time_at_prefetch());
+        out.add(Counter, total_name, total_help, &[], total);
         return;
     }
-    let total_name = "sluicemq_queue_at_prefetch_seconds_total";
-    let total_help = "Time with messages ready and every consumer at its prefetch.";
+    let now = Timestamp(now_ms());
     for view in views {
         let total = seconds(view.at_prefetch.total(now));
         view.with_labels(|labels| {

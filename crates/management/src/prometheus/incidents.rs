@@ -47,7 +47,7 @@ const QUEUE_METRICS: [QueueMetric; 4] = [
 
 pub(super) fn write(api: &Api, scope: &Scope, out: &mut Exposition) {
     for (kind, count) in api.broker().incident_counts() {
-        let help = "Incidents in queues since the node started.";
+        let help = "Incidents since the node started.";
         let labels = [("kind", kind)];
         out.add(Counter, "sluicemq_incidents_total", help, &labels, count);
     }

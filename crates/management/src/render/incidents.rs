@@ -170,6 +170,20 @@ pub(crate) fn incident(incident: &Incident) -> management_api::Incident {
             ),
             ..about
         },
+        IncidentKind::Client {
+            pattern,
+            client,
+            user,
+            address,
+            consumer,
+        } => management_api::Incident {
+            text: format!("client '{client}' of user '{user}' at {address} {pattern}"),
+            consumer_tag: consumer.as_ref().map(ToString::to_string),
+            client: Some(client.clone()),
+            user: Some(user.to_string()),
+            peer_host: Some(address.to_string()),
+            ..about
+        },
     }
 }
 

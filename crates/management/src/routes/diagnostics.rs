@@ -101,7 +101,7 @@ async fn diagnose_locally(api: Api, record: Arc<QueueRecord>) -> Result<QueueWhy
             .await?
             .into_iter()
             .collect();
-    // The diagnosis takes the queue's lock and scans its consumers, so it runs on the blocking pool.
+    // The diagnosis scans the queue's consumers, so it runs on the blocking pool.
     let group = api.broker().group_of(record.id);
     let down = api
         .broker()

@@ -1,4 +1,4 @@
-//! Routes for incidents in queues: the most recent ones, and a count for each kind.
+//! Routes for incidents: the most recent ones, and a count for each kind.
 
 use axum::Json;
 use axum::extract::State;

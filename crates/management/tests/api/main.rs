@@ -12,6 +12,7 @@ mod hardening;
 mod lists;
 mod messages;
 mod metrics;
+mod pools;
 mod support;
 #[path = "../test_broker/mod.rs"]
 mod test_broker;

@@ -14,7 +14,6 @@ use tokio::time::{Instant, sleep};
 
 use crate::base::limits::REMOTE_CALL_MS_MAX;
 use crate::client::channel_state::ChannelState;
-use crate::client::signals::Signal;
 use crate::format::message_ref::LoadedBlob;
 use crate::log::{COMMIT_POLL_INTERVAL, CommitStatus};
 use crate::queue::Queue;
@@ -133,15 +132,7 @@ impl Replication {
         timeout_ms: u64,
     ) {
         if let Some(channel) = self.find_channel(channel) {
-            let number = channel.number;
-            let refusal = Refusal::DeliveryTimedOut {
-                channel: number,
-                timeout_ms,
-            };
-            channel
-                .connection
-                .signals
-                .send(Signal::CloseChannel { number, refusal });
+            channel.request_close_for_timeout(timeout_ms);
         }
     }
 

@@ -146,6 +146,7 @@ impl Channel {
                 .set_consumer_arguments(&queue, id, consume.arguments);
         }
         self.consumers.insert(tag.clone(), (queue, id));
+        self.set_consuming(true);
         Ok(tag)
     }
 
@@ -205,6 +206,7 @@ impl Channel {
         let Some((queue, consumer)) = self.consumers.remove(tag) else {
             return;
         };
+        self.set_consuming(!self.consumers.is_empty());
         self.node.await_deliveries(&queue, consumer).await;
         self.node.remove_quota_waiter(&self.state, consumer);
         let mut deferred = Deferred::default();

@@ -73,6 +73,7 @@ impl Channel {
         if self.node.is_remote(&queue) || self.node.is_fenced(queue.driver) {
             let got = self.node.get_remote(&queue, &self.state, no_ack).await;
             if let Some(got) = got.map_err(|error| call_refusal(error, &queue))? {
+                self.watch_get(&queue, got.is_none());
                 return Ok(got.map(|got| self.record_remote_get(&queue, got, no_ack)));
             }
         }
@@ -81,8 +82,9 @@ impl Channel {
         let mut deferred = Deferred::default();
         let got = queue.get(&self.node, &self.state, no_ack, &mut deferred);
         self.node.run_deferred(&queue, deferred);
-        let Some(Fetched { got, loaded }) = got.map_err(|fault| queue_refusal(fault, &queue))?
-        else {
+        let got = got.map_err(|fault| queue_refusal(fault, &queue))?;
+        self.watch_get(&queue, got.is_none());
+        let Some(Fetched { got, loaded }) = got else {
             let empty = QueueTraffic {
                 get_empty: 1,
                 ..QueueTraffic::default()

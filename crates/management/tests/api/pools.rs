@@ -1,0 +1,167 @@
+//! What the API shows about consumers and about clients that misuse their connections.
+
+use broker::{Channel, Consume, Session};
+use broker_core::{ConsumerTag, QueueName};
+use serde_json::{Value, json};
+
+use crate::support::Stage;
+
+/// Returns a broker whose queue `q` has this many messages.
+async fn with_messages(count: usize) -> Stage {
+    let stage = Stage::set().await;
+    let admin = stage.admin();
+    let declared = admin.put("/api/queues/%2F/q", json!({"durable": true}));
+    declared.await.expect_status(201);
+    for _ in 0..count {
+        let message = json!({
+            "properties": {}, "routing_key": "q", "payload": "x", "payload_encoding": "string",
+        });
+        let published = admin.post("/api/exchanges/%2F/amq.default/publish", message);
+        published.await.expect_status(200);
+    }
+    stage
+}
+
+/// Opens a channel with a consumer of `q` whose prefetch is 1.
+async fn consume(session: &Session, number: u16) -> Channel {
+    let mut channel = session.open_channel(number).expect("a channel");
+    channel.qos(0, 1).expect("a prefetch");
+    let consume = Consume {
+        queue: QueueName::new("q"),
+        consumer_tag: ConsumerTag::new("worker"),
+        no_ack: false,
+        exclusive: false,
+        arguments: amqp::Table::default(),
+    };
+    let tag = channel.consume(consume).await.expect("a consumer");
+    channel.start_consumer(&tag);
+    channel
+}
+
+/// Returns the kind, queue, client and consumer of each incident.
+async fn incidents(stage: &Stage) -> Value {
+    let listed = stage.admin().get("/api/incidents").await.json();
+    let rows = listed.as_array().expect("a list").iter();
+    rows.map(|row| {
+        json!([
+            row["kind"],
+            row["queue"],
+            row["client"],
+            row["consumer_tag"]
+        ])
+    })
+    .collect()
+}
+
+async fn metric(stage: &Stage, path: &str, series: &str) -> f64 {
+    let text = stage.scraper().get(path).await.text;
+    let mut samples = text.lines().filter_map(|line| line.rsplit_once(' '));
+    let (_, value) = samples.find(|(name, _)| *name == series).expect(series);
+    value.parse().expect("a number")
+}
+
+#[tokio::test]
+async fn a_consumer_shows_its_load_and_its_queue_the_time_at_prefetch() {
+    let stage = with_messages(2).await;
+    let (admin, session) = (stage.admin(), stage.connect(40_001));
+    let mut channel = consume(&session, 1).await;
+    let consumer = admin.get("/api/consumers").await.json()[0].take();
+    assert_eq!(consumer["client_name"], "story");
+    assert_eq!(consumer["messages_unacknowledged"], 1);
+    assert!(consumer["oldest_unacked_ms"].is_u64(), "{consumer}");
+    assert!(consumer["ack_latency_ms"].is_null(), "{consumer}");
+    loop {
+        let queue = admin.get("/api/queues/%2F/q").await.json();
+        assert_eq!(queue["at_prefetch"], true);
+        if queue["at_prefetch_ms"].as_u64().expect("a time") > 0 {
+            break;
+        }
+    }
+    let limited = metric(&stage, "/metrics", "sluicemq_queue_at_prefetch").await;
+    assert_eq!(limited, 1.0);
+
+    // The consumer is at its prefetch again, but no message is ready.
+    channel.ack(1, false).expect("a delivery");
+    channel.end_turn();
+    let queue = admin.get("/api/queues/%2F/q").await.json();
+    assert_eq!(queue["at_prefetch"], false);
+    let latency = &queue["consumer_details"][0]["ack_latency_ms"];
+    assert!(latency.as_u64().expect("a latency") > 0);
+    let why = admin.get("/api/queues/%2F/q/why").await.json();
+    assert_eq!(why["figures"]["at_prefetch_ms"], queue["at_prefetch_ms"]);
+    assert_eq!(why["consumers"][0]["ack_latency_ms"], *latency);
+    assert_eq!(why["consumers"][0]["client_name"], "story");
+
+    let seconds = queue["at_prefetch_ms"].as_f64().expect("a time") / 1000.0;
+    let name = "sluicemq_queue_at_prefetch_seconds_total";
+    let series = format!(r#"{name}{{vhost="/",queue="q"}}"#);
+    assert_eq!(
+        metric(&stage, "/metrics/per-object", &series).await,
+        seconds
+    );
+    admin.delete("/api/queues/%2F/q").await.expect_status(204);
+    assert_eq!(metric(&stage, "/metrics", name).await, seconds);
+}
+
+#[tokio::test]
+async fn a_client_that_polls_in_a_loop_is_reported_once() {
+    let stage = with_messages(0).await;
+    let session = stage.connect(40_001);
+    let mut channel = session.open_channel(1).expect("a channel");
+    for _ in 0..3_000 {
+        let got = channel.get(QueueName::new("q"), false).await;
+        assert!(got.expect("a queue").is_none());
+    }
+    let wanted = json!([["empty-polling", "q", "story", null]]);
+    assert_eq!(incidents(&stage).await, wanted);
+}
+
+#[tokio::test]
+async fn a_client_that_connects_for_each_job_is_reported_once() {
+    let stage = Stage::set().await;
+    for port in 40_001..40_100 {
+        stage.connect(port).close().await;
+    }
+    let wanted = json!([["connection-churn", "", "story", null]]);
+    assert_eq!(incidents(&stage).await, wanted);
+}
+
+#[tokio::test]
+async fn a_consumer_that_keeps_closing_with_unacked_messages_is_reported_but_a_stop_is_not() {
+    let stage = with_messages(3).await;
+    let session = stage.connect(40_001);
+    let mut pool = Vec::new();
+    for number in 1..=3 {
+        pool.push(consume(&session, number).await);
+    }
+    for channel in pool {
+        channel.close().await;
+    }
+    consume(&session, 1).await.close().await;
+    assert_eq!(incidents(&stage).await, json!([]));
+    for _ in 0..2 {
+        consume(&session, 1).await.close().await;
+    }
+    let wanted = json!([["closed-with-unacked", "q", "story", "worker"]]);
+    assert_eq!(incidents(&stage).await, wanted);
+}
+
+#[tokio::test]
+async fn closes_by_the_broker_and_channels_with_consumers_are_not_held_against_a_client() {
+    let stage = with_messages(1).await;
+    for port in 40_001..40_030 {
+        let session = stage.connect(port);
+        let channel = consume(&session, 1).await;
+        stage
+            .broker
+            .close_connections(broker_core::Refusal::Shutdown);
+        channel.close().await;
+        session.close().await;
+    }
+    let session = stage.connect(40_100);
+    let mut channels = Vec::new();
+    for number in 1..=1_001 {
+        channels.push(consume(&session, number).await);
+    }
+    assert_eq!(incidents(&stage).await, json!([]));
+}
