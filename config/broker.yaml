@@ -281,6 +281,10 @@ quorum:
   # What counts towards delivery_limit. returns: every nack, reject, recover, lost connection and
   # timeout. failures: only rejects and lost connections, as in RabbitMQ 4.3.
   delivery_limit_counts: returns
+  # What happens to a message that exceeded its delivery limit and is then dead-lettered back to
+  # the same queue, as in a retry loop. keep: it is enqueued again. drop: it is dropped as a
+  # dead-letter cycle, as in RabbitMQ.
+  delivery_limit_cycles: keep
   # The guarantee for dead letters. at-most-once: published once, without waiting for a confirm.
   # at-least-once: kept by the source queue until every target has confirmed them.
   dead_letter_strategy: at-most-once

@@ -7,7 +7,7 @@ use std::sync::{Mutex, MutexGuard, OnceLock};
 use integration_tests::differences::differences;
 use integration_tests::request::{basic_nack, basic_recover};
 use integration_tests::{
-    BrokerProcess, Channel, Connection, ConsumerSpec, QueueSpec, Value, own_broker,
+    BrokerProcess, Channel, Connection, ConsumerSpec, QueueSpec, Value, expect_soon, own_broker,
 };
 
 /// A broker with nothing set, shared by the tests of this file.
@@ -73,6 +73,49 @@ fn by_default_every_return_counts_towards_the_delivery_limit() {
         }
         channel.expect_ready("returns", 0);
         assert_eq!(channel.get("returns"), None);
+    });
+}
+
+/// Declares a work queue with a delivery limit of 0, and a queue whose messages expire back into it.
+fn retry_loop(channel: &Channel, work: &str, wait: &str) {
+    let dead_letters_to = |spec: QueueSpec, target: &str| {
+        spec.argument("x-dead-letter-exchange", "")
+            .argument("x-dead-letter-routing-key", target)
+    };
+    let limited = QueueSpec::quorum(work).argument("x-delivery-limit", 0);
+    channel.declare(&dead_letters_to(limited, wait));
+    let expiring = QueueSpec::durable(wait).argument("x-message-ttl", 1);
+    channel.declare(&dead_letters_to(expiring, work));
+}
+
+// Our own default: exceeding the delivery limit does not make a dead-letter cycle.
+#[test]
+fn by_default_a_retry_loop_through_the_delivery_limit_keeps_its_message() {
+    own_broker(|| {
+        let channel = Connection::open(broker().address()).channel(1);
+        retry_loop(&channel, "loop.work", "loop.wait");
+        channel.put_all("loop.work", ["a"]);
+        for _ in 0..3 {
+            channel.requeue(&channel.get_soon("loop.work"));
+        }
+        let delivery = channel.get_soon("loop.work");
+        let header = |name| delivery.properties.get(name).and_then(Value::as_text);
+        assert_eq!(header("x-first-death-reason"), Some("delivery_limit"));
+        assert_eq!(header("x-last-death-queue"), Some("loop.wait"));
+    });
+}
+
+#[test]
+fn rabbitmqs_rule_drops_the_message_of_a_retry_loop() {
+    own_broker(|| {
+        let broker = BrokerProcess::start_with(&["quorum.delivery_limit_cycles=drop"]);
+        let channel = Connection::open(broker.address()).channel(1);
+        retry_loop(&channel, "work", "wait");
+        channel.put_all("work", ["a"]);
+        channel.requeue(&channel.get_soon("work"));
+        let is_logged = || broker.stderr_tail().contains("dead-letter cycle detected");
+        expect_soon("the cycle is logged", &true, is_logged);
+        assert_eq!((channel.ready("work"), channel.ready("wait")), (0, 0));
     });
 }
 

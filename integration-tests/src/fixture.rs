@@ -30,6 +30,7 @@ const LED_ELSEWHERE: &str = "SLUICEMQ_TEST_LED_ELSEWHERE";
 const AS_RABBITMQ: &[&str] = &[
     "quorum.consumer_timeout_action=cancel",
     "quorum.delivery_limit_counts=failures",
+    "quorum.delivery_limit_cycles=drop",
 ];
 
 /// The broker that the tests of this process share.

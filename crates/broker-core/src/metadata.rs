@@ -71,7 +71,7 @@ pub use crate::ids::{ConnectionId, NodeId, QueueId};
 use crate::names::{ExchangeName, NAME_BYTES_MAX, UserName, VhostName};
 use crate::policy_value::PolicyValue;
 use crate::refusal::{Refusal, Result};
-use crate::settings::{QueueKind, QueueSettings, QuorumDefaults};
+use crate::settings::{DeliveryLimitCycles, QueueKind, QueueSettings, QuorumDefaults};
 
 /// Cluster-wide defaults and limits, which apply unless a more specific setting overrides them. The
 /// server reads them from its configuration and proposes them as a change, so that all nodes use
@@ -92,6 +92,8 @@ pub struct ClusterDefaults {
     /// Whether an existing quorum queue may be redeclared as a classic one.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub relaxed_redeclaration: bool,
+    /// What happens to a dead letter that returns to a queue after exceeding its delivery limit.
+    pub delivery_limit_cycles: DeliveryLimitCycles,
 }
 
 /// The complete metadata of a cluster or a standalone node.

@@ -165,6 +165,18 @@ impl DeliveryLimitCounts {
     }
 }
 
+/// What happens to a dead letter that is routed back to a queue in which it exceeded the delivery
+/// limit, as in a retry loop.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum DeliveryLimitCycles {
+    /// It is enqueued, like a message that a consumer rejected.
+    #[default]
+    Keep,
+    /// It is dropped as a dead-letter cycle, as in RabbitMQ.
+    Drop,
+}
+
 /// What happens when a consumer leaves a delivery unacknowledged for too long.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]

@@ -19,8 +19,8 @@ use management::{
     ConfigurationFinding, CorsOptions, ListenerInfo, ManagementOptions, ReloadHandle,
 };
 use settings::{
-    DeadLetterStrategy, DeliveryLimitCounts, FlowSignalMode, Listen, LoadedSettings, LoginFrom,
-    QueueType, Quorum, SanType, Settings, TimeoutAction,
+    DeadLetterStrategy, DeliveryLimitCounts, DeliveryLimitCycles, FlowSignalMode, Listen,
+    LoadedSettings, LoginFrom, QueueType, Quorum, SanType, Settings, TimeoutAction,
 };
 use tls::{CertificateName, ClientCertificates, NamedCertificate, SanKind, TlsOptions, TlsVersion};
 
@@ -208,6 +208,10 @@ pub(crate) fn defaults(settings: &Settings) -> ClusterDefaults {
         exchange_limit: settings.limits.max_exchanges.limit().map(u64::from),
         vhost_limit: settings.limits.max_vhosts.limit().map(u64::from),
         relaxed_redeclaration: settings.quorum.relaxed_redeclaration,
+        delivery_limit_cycles: match settings.quorum.delivery_limit_cycles {
+            DeliveryLimitCycles::Keep => core::DeliveryLimitCycles::Keep,
+            DeliveryLimitCycles::Drop => core::DeliveryLimitCycles::Drop,
+        },
     }
 }
 

@@ -39,8 +39,9 @@ pub use policy_files::{PolicyFiles, load_policies};
 pub use rabbitmq_conf::{ConfLine, ConfOutcome, Finding};
 pub use scalar::{
     ByteSize, ClientCertificates, CountLimit, DeadLetterStrategy, DelayedRetry,
-    DeliveryLimitCounts, FlowSignalMode, Listen, LogFormat, LoginFrom, Port, QueueType, SanType,
-    ScalarError, Secret, TimeSpan, Timeout, TimeoutAction, TlsVersion, Watermark,
+    DeliveryLimitCounts, DeliveryLimitCycles, FlowSignalMode, Listen, LogFormat, LoginFrom, Port,
+    QueueType, SanType, ScalarError, Secret, TimeSpan, Timeout, TimeoutAction, TlsVersion,
+    Watermark,
 };
 pub use sections::{
     Auth, Definitions, Disk, Flow, FlowClient, FlowUser, FlowVhost, Limits, Listeners, Log,

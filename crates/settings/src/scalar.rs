@@ -16,8 +16,8 @@ pub use byte_size::ByteSize;
 pub use count_limit::CountLimit;
 pub use duration::TimeSpan;
 pub use enums::{
-    ClientCertificates, DeadLetterStrategy, DelayedRetry, DeliveryLimitCounts, FlowSignalMode,
-    LogFormat, LoginFrom, QueueType, SanType, TimeoutAction, TlsVersion,
+    ClientCertificates, DeadLetterStrategy, DelayedRetry, DeliveryLimitCounts, DeliveryLimitCycles,
+    FlowSignalMode, LogFormat, LoginFrom, QueueType, SanType, TimeoutAction, TlsVersion,
 };
 pub use listen::{Listen, Port};
 pub use secret::Secret;

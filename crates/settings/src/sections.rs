@@ -13,8 +13,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::scalar::{
     ByteSize, ClientCertificates, CountLimit, DeadLetterStrategy, DelayedRetry,
-    DeliveryLimitCounts, Listen, LogFormat, LoginFrom, QueueType, SanType, Secret, TimeSpan,
-    Timeout, TimeoutAction, TlsVersion, Watermark,
+    DeliveryLimitCounts, DeliveryLimitCycles, Listen, LogFormat, LoginFrom, QueueType, SanType,
+    Secret, TimeSpan, Timeout, TimeoutAction, TlsVersion, Watermark,
 };
 pub use flow::{Flow, FlowClient, FlowUser, FlowVhost};
 pub use management_tls::ManagementTls;
@@ -341,6 +341,8 @@ pub struct Quorum {
     pub delivery_limit: CountLimit,
     /// Which requeues count towards `delivery_limit`.
     pub delivery_limit_counts: DeliveryLimitCounts,
+    /// What happens to a dead letter that returns to a queue after exceeding its delivery limit.
+    pub delivery_limit_cycles: DeliveryLimitCycles,
     /// The delivery guarantee for dead letters.
     pub dead_letter_strategy: DeadLetterStrategy,
     /// Which requeued messages are delayed.
@@ -538,6 +540,7 @@ impl Default for Quorum {
             consumer_timeout_action: TimeoutAction::Close,
             delivery_limit: CountLimit::AtMost(20),
             delivery_limit_counts: DeliveryLimitCounts::Returns,
+            delivery_limit_cycles: DeliveryLimitCycles::Keep,
             dead_letter_strategy: DeadLetterStrategy::AtMostOnce,
             delayed_retry_type: DelayedRetry::Disabled,
             delayed_retry_min: TimeSpan::seconds(1),

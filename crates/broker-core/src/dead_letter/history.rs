@@ -10,6 +10,7 @@ use amqp::{Properties, PropertiesBuilder, Table, TableError, Value};
 
 use super::{DeathReason, DeliveryHistory};
 use crate::message_view::MessageView;
+use crate::settings::DeliveryLimitCycles;
 use crate::time::Timestamp;
 
 const HISTORY: &str = "x-death";
@@ -201,9 +202,12 @@ fn carbon_copies(headers: &Table) -> Vec<Value> {
 }
 
 /// Returns whether delivering this dead letter to the queue would form a cycle: it was
-/// dead-lettered from that queue before, and has not been rejected then or since. This ends loops
-/// caused by expiry or the delivery limit, but not those that a client keeps going with rejects.
-pub fn is_cycle(message: &dyn MessageView, queue: &str) -> bool {
+/// dead-lettered from that queue before, and no consumer has caused a death then or since. This
+/// ends loops that expiry and length limits keep going by themselves.
+///
+/// A consumer causes a death by rejecting the message or, unless `cycles` selects RabbitMQ's rule,
+/// by returning it more often than the delivery limit allows.
+pub fn is_cycle(message: &dyn MessageView, queue: &str, cycles: DeliveryLimitCycles) -> bool {
     let Some(Value::Array(events)) = message.headers().and_then(|headers| headers.get(HISTORY))
     else {
         return false;
@@ -214,10 +218,14 @@ pub fn is_cycle(message: &dyn MessageView, queue: &str) -> bool {
     else {
         return false;
     };
-    let rejected = DeathReason::Rejected.name();
+    let is_caused_by_consumer = |reason: &str| {
+        reason == DeathReason::Rejected.name()
+            || (cycles == DeliveryLimitCycles::Keep && reason == DeathReason::DeliveryLimit.name())
+    };
     !events[..=been_there]
         .iter()
-        .any(|event| reason_of(event) == Some(rejected))
+        .filter_map(reason_of)
+        .any(is_caused_by_consumer)
 }
 
 #[cfg(test)]
@@ -401,7 +409,7 @@ mod tests {
         let cycle = |deaths: &[Death<'_>], queue| {
             let block = with_deaths(deaths, PropertiesBuilder::new().build());
             let headers = Properties::trusted(&block).headers().unwrap().unwrap();
-            is_cycle(&headers, queue)
+            is_cycle(&headers, queue, DeliveryLimitCycles::Drop)
         };
         let (expired, rejected) = (DeathReason::Expired, DeathReason::Rejected);
         assert!(cycle(&[death("a", expired, 1)], "a"));
@@ -415,5 +423,23 @@ mod tests {
             "a"
         ));
         assert!(!cycle(&[death("a", rejected, 1)], "a"));
+    }
+
+    #[test]
+    fn the_delivery_limit_keeps_a_retry_loop_going_unless_rabbitmqs_rule_is_selected() {
+        let cycle = |deaths: &[Death<'_>], queue, cycles| {
+            let block = with_deaths(deaths, PropertiesBuilder::new().build());
+            let headers = Properties::trusted(&block).headers().unwrap().unwrap();
+            is_cycle(&headers, queue, cycles)
+        };
+        let failed = death("work", DeathReason::DeliveryLimit, 1);
+        let waited = death("wait", DeathReason::Expired, 2);
+        let keep = DeliveryLimitCycles::Keep;
+        assert!(cycle(&[failed, waited], "work", DeliveryLimitCycles::Drop));
+        assert!(!cycle(&[failed, waited], "work", keep));
+        assert!(!cycle(&[failed, waited, failed], "wait", keep));
+        // A later round without a consumer is a cycle again.
+        let unattended = death("work", DeathReason::Expired, 3);
+        assert!(cycle(&[failed, waited, unattended], "wait", keep));
     }
 }

@@ -18,6 +18,7 @@ use broker_core::dead_letter::{self, Death};
 use broker_core::metadata::QueueId;
 use broker_core::queue::EntryId;
 use broker_core::router::{RouteRequest, RouteResult, carbon_copy_keys};
+use broker_core::settings::DeliveryLimitCycles;
 use broker_core::{ExchangeName, VhostName};
 
 use super::route::Route;
@@ -240,21 +241,22 @@ impl DeadLetterRouting<'_> {
             ..RouteRequest::publish(exchange.as_str(), self.routing_key, self.headers)
         };
         let mut routed = RouteResult::default();
-        engine
-            .metadata
-            .read()
+        let metadata = engine.metadata.read();
+        metadata
             .vhost(&from.vhost)
             .and_then(|vhost| vhost.route(&request, &mut routed))
             .map_err(|_| DeadLetterFailure::ExchangeMissing)?;
+        let cycles = metadata.defaults().delivery_limit_cycles;
+        drop(metadata);
         routed.queues.retain(|id| {
             let to = engine.queue(*id);
-            to.is_some_and(|to| !self.forms_cycle(from, &to))
+            to.is_some_and(|to| !self.forms_cycle(from, &to, cycles))
         });
         Ok(Route::resolve(engine, &from.vhost, &routed))
     }
 
-    fn forms_cycle(&self, from: &Queue, to: &Queue) -> bool {
-        let cycle = dead_letter::is_cycle(self.headers, to.name.as_str());
+    fn forms_cycle(&self, from: &Queue, to: &Queue, cycles: DeliveryLimitCycles) -> bool {
+        let cycle = dead_letter::is_cycle(self.headers, to.name.as_str(), cycles);
         if cycle {
             tracing::warn!(vhost = %from.vhost, from = %from.name, to = %to.name,
                 "dropped a dead-lettered message: dead-letter cycle detected; check the \

@@ -62,6 +62,7 @@ pub(crate) const NON_DEFAULT_VALUES: &[(&str, &str)] = &[
     ("quorum.consumer_timeout_action", "return"),
     ("quorum.delivery_limit", "7"),
     ("quorum.delivery_limit_counts", "failures"),
+    ("quorum.delivery_limit_cycles", "drop"),
     ("quorum.dead_letter_strategy", "at-least-once"),
     ("quorum.delayed_retry_type", "all"),
     ("quorum.delayed_retry_min", "2s"),

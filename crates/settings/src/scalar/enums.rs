@@ -76,6 +76,15 @@ word! {
 }
 
 word! {
+    /// What happens to a dead letter that returns to a queue after exceeding its delivery limit.
+    DeliveryLimitCycles, "one of keep, drop",
+    /// It is enqueued.
+    Keep = "keep",
+    /// It is dropped as a dead-letter cycle.
+    Drop = "drop",
+}
+
+word! {
     /// Which clients receive a flow control signal (`channel.flow` or `connection.blocked`).
     FlowSignalMode, "one of auto, always, never",
     /// Clients that are known to handle the signal.
