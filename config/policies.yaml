@@ -75,5 +75,5 @@
 #           federation-upstream-pattern: '.*'
 #
 #     operator_policies: []              # the same format; they limit what policies can set
-#     defaults: {}                       # a definition for keys that no policy sets
+#     defaults: {}                       # a definition for keys that no policy or argument sets
 vhosts: {}

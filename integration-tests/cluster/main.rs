@@ -38,6 +38,7 @@ mod small_journal;
 mod soak;
 mod tenants;
 mod unacked;
+mod vhost_defaults;
 mod via_follower;
 
 use std::collections::BTreeSet;

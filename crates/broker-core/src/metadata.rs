@@ -32,6 +32,7 @@ mod queue;
 mod queue_checks;
 mod reconfigure;
 mod record;
+mod rule_upgrade;
 mod size_limits;
 mod snapshot;
 mod user;
@@ -68,6 +69,7 @@ pub(crate) use vhost_lifecycle::is_standard_exchange;
 
 pub use crate::ids::{ConnectionId, NodeId, QueueId};
 
+use self::rule_upgrade::UpgradedRules;
 use crate::names::{ExchangeName, NAME_BYTES_MAX, UserName, VhostName};
 use crate::policy_value::PolicyValue;
 use crate::refusal::{Refusal, Result};
@@ -125,6 +127,8 @@ pub struct Metadata {
     permission_version: u64,
     /// The settings of queues without arguments and policies, by queue type.
     default_settings: DefaultQueueSettings,
+    /// `None` while the rules of release 0.1.0 apply.
+    upgraded_rules: Option<UpgradedRules>,
 }
 
 /// A user's record and limits.
@@ -160,7 +164,8 @@ impl DefaultQueueSettings {
 }
 
 impl Metadata {
-    /// Creates metadata without vhosts and users.
+    /// Creates metadata without vhosts and users. Every log is replayed onto this value, so it has
+    /// the rules of release 0.1.0 until [`MetadataChange::UpgradeRules`] is applied.
     pub fn new(defaults: ClusterDefaults) -> Self {
         Self {
             defaults,

@@ -10,6 +10,7 @@ mod explain;
 mod keys;
 mod merge;
 mod reselection;
+mod vhost_defaults;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -24,6 +25,7 @@ pub(crate) use merge::retry_multiplier;
 pub use merge::{EffectiveDefinition, EffectiveSettings, SettingSource};
 pub(crate) use merge::{SettingsInputs, effective_settings, merge_definitions};
 pub(crate) use reselection::{PolicyNames, Reselection};
+pub(crate) use vhost_defaults::DefaultsPrecedence;
 
 use crate::names::VhostName;
 use crate::pattern::Pattern;

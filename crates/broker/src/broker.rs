@@ -31,6 +31,7 @@ use crate::lifecycle::{data_loss, recovery};
 use crate::log::completion::Completion;
 use crate::metadata::ProposalWaiter;
 use crate::options::BrokerOptions;
+use crate::resources::disk_space::RESERVE_FOR_ACKS_BYTES;
 use crate::session::Session;
 use crate::session::node::{Node, WeakNode};
 use crate::stats::counters::MessageCounts;
@@ -87,8 +88,12 @@ impl Broker {
         startup.mark_recovered(&broker.node);
         // Transient state is deleted by a logged change, so that a replay applies later changes to
         // the same state.
+        let prepare = async {
+            broker.drop_transient().await;
+            broker.upgrade_standalone_rules().await;
+        };
         tokio::select! {
-            () = broker.drop_transient() => {}
+            () = prepare => {}
             // A failed member would wait for a majority forever.
             why = broker.failed() => return Err(OpenError::Failed(why)),
         }
@@ -97,6 +102,7 @@ impl Broker {
             // This must happen before the first confirm, so that the log of another cluster can
             // never replace this one afterwards.
             replication.agree_on_cluster_id().await;
+            replication.upgrade_rules().await;
             replication.wait_for_group_init().await;
             replication.mark_started();
         }
@@ -143,6 +149,22 @@ impl Broker {
             }
             tracing::warn!(%refusal, "waiting for a majority of the cluster before accepting clients");
             tokio::time::sleep(MAJORITY_RETRY_INTERVAL).await;
+        }
+    }
+
+    /// Switches a standalone node to the current metadata rules, unless its log has done so.
+    async fn upgrade_standalone_rules(&self) {
+        let node = &self.node;
+        if node.replication.is_some() || node.metadata.read().has_upgraded_rules() {
+            return;
+        }
+        let applied = node.propose(&MetadataChange::UpgradeRules);
+        // A node with a full disk must start, so that consumers can free space. Later changes are
+        // logged behind this one whether or not the start waits for it.
+        let free_bytes = node.storage.free_bytes().unwrap_or(u64::MAX);
+        if free_bytes >= RESERVE_FOR_ACKS_BYTES {
+            // This fails only if the node has failed, which is reported elsewhere.
+            let _ = applied.await;
         }
     }
 

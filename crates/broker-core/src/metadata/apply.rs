@@ -171,7 +171,8 @@ impl Metadata {
             | C::AssignClusterId { .. }
             | C::AssignHome { .. }
             | C::SetMember { .. }
-            | C::SetDefaults { .. } => Ok(()),
+            | C::SetDefaults { .. }
+            | C::UpgradeRules => Ok(()),
         }
     }
 
@@ -225,7 +226,8 @@ impl Metadata {
             | C::AssignHome { .. }
             | C::ForgetNode { .. }
             | C::SetMember { .. }
-            | C::SetDefaults { .. } => self.apply_cluster_change(change, events),
+            | C::SetDefaults { .. }
+            | C::UpgradeRules => self.apply_cluster_change(change, events),
         }
     }
 
@@ -473,6 +475,10 @@ impl Metadata {
             }
             C::SetDefaults { defaults } => {
                 self.set_defaults(*defaults, events);
+                Ok(())
+            }
+            C::UpgradeRules => {
+                self.upgrade_rules(events);
                 Ok(())
             }
             _ => unreachable!("the caller passes only cluster changes"),

@@ -225,6 +225,9 @@ pub enum MetadataChange {
 
     /// Replaces the cluster-wide defaults and limits.
     SetDefaults { defaults: ClusterDefaults },
+    /// Replaces the rules of release 0.1.0 with the current ones, unless that has been done. Must
+    /// not be proposed while any node runs a release that does not know this change.
+    UpgradeRules,
 }
 
 /// The fields of `queue.declare`.

@@ -175,6 +175,6 @@ pub enum MetadataEvent {
     /// The cluster was given its id.
     ClusterIdAssigned,
 
-    /// The cluster's defaults changed.
+    /// The cluster's defaults changed, or the rules by which defaults apply.
     DefaultsChanged,
 }

@@ -90,6 +90,7 @@ impl Metadata {
             policy: find(PolicyScope::User, &record.policy),
             operator: find(PolicyScope::Operator, &record.operator_policy),
             vhost_defaults: &vhost.defaults,
+            precedence: self.defaults_precedence(record.id),
             defaults: &self.defaults.quorum,
         }
     }

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize, Serializer};
 use super::record::{
     Binding, ExchangeRecord, Limits, Parameter, QueueRecord, UserRecord, VhostRecord,
 };
+use super::rule_upgrade::UpgradedRules;
 use super::vhost::Vhost;
 use super::{
     ClusterDefaults, ClusterMembership, DefaultQueueSettings, Metadata, QueueId, UserEntry,
@@ -33,6 +34,8 @@ pub struct MetadataSnapshot {
     next_queue: u64,
     next_binding: u64,
     version: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    upgraded_rules: Option<UpgradedRules>,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -134,6 +137,7 @@ impl Metadata {
             next_queue: self.next_queue_id,
             next_binding: self.next_binding_sequence,
             version: self.version,
+            upgraded_rules: self.upgraded_rules.clone(),
         }
     }
 
@@ -149,6 +153,7 @@ impl Metadata {
             next_queue_id: snapshot.next_queue,
             next_binding_sequence: snapshot.next_binding,
             version: snapshot.version,
+            upgraded_rules: snapshot.upgraded_rules,
             global_parameters: snapshot.global_parameters.into_iter().collect(),
             ..Self::default()
         };

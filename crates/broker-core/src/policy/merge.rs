@@ -1,16 +1,17 @@
 //! Merges a queue's policy, operator policy and arguments, the vhost defaults and the broker's
 //! defaults into its effective settings.
 //!
-//! The definitions are merged first: the policy overrides the vhost defaults, and the operator
-//! policy limits the result. That is then merged with the queue's arguments, by a rule that depends
-//! on the key. Each value keeps its origin, so that an operator can see why a queue has a given
-//! limit.
+//! A vhost default is left out if the queue has its own argument for the key. The definitions are
+//! merged next: the policy overrides the remaining defaults, and the operator policy limits the
+//! result. That is then merged with the queue's arguments, by a rule that depends on the key. Each
+//! value keeps its origin, so that an operator can see why a queue has a given limit.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use amqp::{Table, Value};
 
+use super::vhost_defaults::{DefaultsPrecedence, applicable_defaults};
 use super::{Definition, Policy};
 use crate::names::ExchangeName;
 use crate::policy_value::PolicyValue;
@@ -116,6 +117,7 @@ pub(crate) struct SettingsInputs<'a> {
     pub(crate) policy: Option<&'a Policy>,
     pub(crate) operator: Option<&'a Policy>,
     pub(crate) vhost_defaults: &'a Definition,
+    pub(crate) precedence: DefaultsPrecedence,
     pub(crate) defaults: &'a QuorumDefaults,
 }
 
@@ -124,7 +126,7 @@ pub(crate) fn effective_settings(say: SettingsInputs<'_>) -> EffectiveSettings {
     let mut definition = EffectiveDefinition::new();
     overlay(
         &mut definition,
-        say.vhost_defaults,
+        &applicable_defaults(say.vhost_defaults, say.arguments, say.precedence),
         &SettingOrigin::VhostDefault,
     );
     if let Some(policy) = say.policy {

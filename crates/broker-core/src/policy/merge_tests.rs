@@ -170,8 +170,52 @@ fn effective(
         policy,
         operator,
         vhost_defaults: &Definition::new(),
+        precedence: DefaultsPrecedence::BelowArguments,
         defaults: &QuorumDefaults::default(),
     })
+}
+
+/// Each key is set to a smaller and a larger value, or to two different words.
+#[test]
+fn a_queue_with_an_argument_has_the_same_settings_with_and_without_a_default_for_that_key() {
+    let words = |key| match key {
+        "overflow" => Some(["drop-head", "reject-publish"]),
+        "delayed-retry-type" => Some(["all", "failed"]),
+        "queue-leader-locator" => Some(["client-local", "balanced"]),
+        "dead-letter-strategy" => Some(["at-most-once", "at-least-once"]),
+        "delivery-limit-counts" => Some(["returns", "failures"]),
+        "consumer-timeout-action" => Some(["close", "return"]),
+        "dead-letter-exchange" | "dead-letter-routing-key" => Some(["a", "b"]),
+        _ => None,
+    };
+    for key in crate::policy::policy_key_names(PolicyScope::User) {
+        let values = match words(key) {
+            Some(words) => words.map(Value::from),
+            None if key == "expire-anywhere" => [false, true].map(Value::Bool),
+            None => [2, 9].map(Value::I64),
+        };
+        for (own, other) in [(&values[0], &values[1]), (&values[1], &values[0])] {
+            // The other retry keys count only if retries are enabled.
+            let mut arguments = Table::new();
+            arguments.insert("x-delayed-retry-type", "all");
+            arguments.insert("x-delayed-retry-min", Value::I64(1));
+            arguments.insert(format!("x-{key}").as_str(), own.clone());
+            let vhost_defaults = Definition::from([(key.into(), PolicyValue::from(other))]);
+            for kind in [QueueKind::Classic, QueueKind::Quorum] {
+                let with_default = effective_settings(SettingsInputs {
+                    kind,
+                    arguments: &arguments,
+                    policy: None,
+                    operator: None,
+                    vhost_defaults: &vhost_defaults,
+                    precedence: DefaultsPrecedence::BelowArguments,
+                    defaults: &QuorumDefaults::default(),
+                });
+                let without = effective(kind, &arguments, None, None);
+                assert_eq!(with_default, without, "{key}, {kind:?}");
+            }
+        }
+    }
 }
 
 fn kinds() -> impl Strategy<Value = QueueKind> {

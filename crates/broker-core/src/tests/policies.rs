@@ -175,6 +175,76 @@ fn the_defaults_of_a_vhost_hold_when_nobody_says_more() {
 }
 
 #[test]
+fn an_argument_overrides_a_vhost_default_but_not_a_policy() {
+    check(
+        "
+        upgrade-rules
+        vhost-defaults / max-length=50
+        queue q x-max-length=1000
+        settings q => max-length=1000(argument)
+        operator-policy o .* queues 0 max-length=100
+        settings q => max-length=100(operator:o)
+        policy p .* queues 0 max-length=70
+        settings q => max-length=70(policy:p)
+        ",
+    );
+}
+
+#[test]
+fn aliases_and_unlimited_override_a_vhost_default_and_ignored_arguments_do_not() {
+    check(
+        "
+        upgrade-rules
+        vhost-defaults / capacity=50 flow-resume-capacity=40
+        queue alias x-qpid-capacity=1000 x-qpid-flow-resume-capacity=900
+        settings alias => capacity=1000(argument) flow-resume-capacity=900(argument)
+        queue unlimited x-capacity=0
+        settings unlimited => flow-resume-capacity=40(vhost)
+        vhost-defaults / delivery-limit=5
+        queue endless x-queue-type=quorum x-delivery-limit=-1
+        settings endless => consumer-timeout=1800000(default) delivery-limit=-1(argument)
+        queue ignored x-queue-type=quorum x-delivery-limit=many
+        settings ignored => consumer-timeout=1800000(default) delivery-limit=5(vhost)
+        ",
+    );
+}
+
+#[test]
+fn the_rule_for_vhost_defaults_changes_only_with_the_logged_upgrade() {
+    let before = "
+        vhost-defaults / max-length=50
+        queue plain
+        queue q x-max-length=1000
+        settings q => max-length=50(vhost)
+        ";
+    check(before);
+    check(&format!(
+        "{before}
+        upgrade-rules => defaults; reconfigured q
+        settings q => max-length=1000(argument)
+        upgrade-rules => nothing
+        "
+    ));
+}
+
+#[test]
+fn the_upgrade_makes_no_existing_queue_drop_messages() {
+    let limited = "x-queue-type=quorum x-max-length=1 x-overflow=drop-head";
+    let common =
+        "consumer-timeout=1800000(default) delivery-limit=20(default) max-length=1(argument)";
+    check(&format!(
+        "
+        vhost-defaults / overflow=flow-to-disk
+        queue old {limited}
+        upgrade-rules => defaults
+        queue new {limited}
+        settings old => {common} overflow=flow-to-disk(vhost)
+        settings new => {common} overflow=drop-head(argument)
+        "
+    ));
+}
+
+#[test]
 fn the_clusters_defaults_reach_quorum_queues() {
     check(
         "

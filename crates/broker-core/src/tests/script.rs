@@ -353,6 +353,7 @@ impl MetadataScriptRunner {
             "clear-global-parameter" => MetadataChange::ClearGlobalParameter {
                 name: words.next().into(),
             },
+            "upgrade-rules" => MetadataChange::UpgradeRules,
             "defaults" => {
                 let mut defaults = ClusterDefaults::default();
                 let limit = |n: u64| (n > 0).then_some(n);

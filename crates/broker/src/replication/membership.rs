@@ -9,4 +9,5 @@ pub(crate) mod nodes;
 pub(crate) mod rebalance;
 mod reconcile;
 pub(crate) mod replicas;
+mod rule_upgrade;
 mod transfer;

@@ -67,6 +67,8 @@ pub enum Capability {
     /// A channel's node tells a queue's leader the name of its client, and queue statistics include
     /// the time at prefetch.
     ConsumerStats,
+    /// The metadata can be switched from the rules of release 0.1.0 to the current ones.
+    RuleUpgrade,
 }
 
 impl Capability {
@@ -84,7 +86,7 @@ impl Capability {
             Self::Identities => 10,
             Self::Backups | Self::SharedCapacity => 11,
             Self::ExtendedStats | Self::Routing => 12,
-            Self::QueueControls | Self::ConsumerStats => 13,
+            Self::QueueControls | Self::ConsumerStats | Self::RuleUpgrade => 13,
         }
     }
 }

@@ -98,6 +98,30 @@ fn a_policy_file_applies_to_live_queues_when_it_changes_and_is_read_only_over_ht
 }
 
 #[test]
+fn a_queue_that_asks_for_more_than_the_vhost_default_keeps_its_messages_after_a_kill() {
+    let folder = folder();
+    let (data, file) = (
+        folder.path().join("data"),
+        folder.path().join("policies.yaml"),
+    );
+    fs::write(&file, "vhosts:\n  /:\n    defaults: {max-length: 1}\n").expect("written");
+    let (program, management) = start(&data, &file);
+    let queue = r#"{"durable":true,"arguments":{"x-max-length":10}}"#;
+    assert_eq!(http(management, "PUT", "/api/queues/%2F/q", queue).0, 201);
+    let message = r#"{"routing_key":"q","properties":{"delivery_mode":2},"payload":"a",
+                      "payload_encoding":"string"}"#;
+    for _ in 0..3 {
+        let publish = "/api/exchanges/%2F/amq.default/publish";
+        assert_eq!(http(management, "POST", publish, message).0, 200);
+    }
+    assert_eq!(json(management, "/api/queues/%2F/q")["messages"], 3);
+    drop(program);
+
+    let (_program, management) = start(&data, &file);
+    assert_eq!(json(management, "/api/queues/%2F/q")["messages"], 3);
+}
+
+#[test]
 fn a_broken_policy_file_leaves_the_old_state_and_is_told_in_log_metrics_and_api() {
     let folder = folder();
     let file = folder.path().join("policies.yaml");

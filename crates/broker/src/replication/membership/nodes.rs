@@ -107,14 +107,15 @@ impl ClusterNodes {
 pub(in crate::replication) async fn run_membership_task(replication: Weak<Replication>) {
     while let Some(this) = replication.upgrade() {
         this.tick_membership();
-        // Only the leader proposes an id here, so that there is one proposer at a time. A starting
-        // node makes its own proposal.
+        // Only the leader proposes these changes here, so that there is one proposer at a time. A
+        // starting node makes its own proposals.
         if !this.is_starting()
             && this
                 .metadata_group()
                 .is_some_and(|group| group.is_leading())
         {
             this.agree_on_cluster_id().await;
+            this.upgrade_rules().await;
         }
         drop(this);
         tokio::time::sleep(TICK_INTERVAL).await;
