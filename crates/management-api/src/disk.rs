@@ -49,8 +49,8 @@ pub struct QueueDisk {
     pub vhost: String,
     /// The queue, or the exchange for messages waiting in a delayed exchange.
     pub queue: String,
-    /// Whether its segments have been loaded since the node started; if not, only the journal is
-    /// counted.
+    /// Always true: the report loads the queue. Release 0.1.0 reported false, and no sizes, for a
+    /// queue that had not been loaded since the node started.
     pub recovered: bool,
     /// Segment files.
     pub segments: u64,

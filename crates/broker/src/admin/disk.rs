@@ -2,7 +2,8 @@
 //!
 //! A segment is deleted when it has no live messages, and compacted when it has few. Until then it
 //! is *pinned*, and the report names its oldest live message. The report scans each queue's live
-//! messages once, in slices.
+//! messages once, in slices. A queue that has not been loaded since the start is loaded first,
+//! because its size is unknown until then.
 
 use std::collections::BTreeMap;
 
@@ -56,9 +57,6 @@ pub struct QueueDiskUsage {
     pub vhost: VhostName,
     /// The queue's name.
     pub name: QueueName,
-    /// Whether the queue's segments have been loaded since startup. If not, its messages are not
-    /// scanned, so `journal_bytes` is 0 and `pins` is empty.
-    pub is_loaded: bool,
     /// The number of segment files.
     pub segments: u64,
     /// Bytes of live messages in segments.
@@ -104,9 +102,11 @@ impl Broker {
     /// Returns the node's disk usage. Scans the live messages of all queues, in slices.
     pub fn disk_report(&self) -> DiskReport {
         let node = self.node();
-        let usage = node.storage.disk_usage();
         let queues = node.all_queues();
         let queues = queues.iter().map(|queue| QueueDiskUsage::of(node, queue));
+        let queues = queues.filter(QueueDiskUsage::uses_disk).collect();
+        // The totals count only loaded segments, so they are read after the queues.
+        let usage = node.storage.disk_usage();
         DiskReport {
             journal_bytes: usage.journal_bytes,
             segment_bytes: usage.segment_bytes,
@@ -116,7 +116,7 @@ impl Broker {
             free_limit_bytes: node.flow.alarms.disk_free_limit(),
             is_low: node.flow.alarms.is_low_on_disk(),
             forecast: node.disk_space.forecast(node.flow.alarms.disk_free_limit()),
-            queues: queues.filter(QueueDiskUsage::uses_disk).collect(),
+            queues,
         }
     }
 
@@ -142,9 +142,10 @@ struct QueueScan {
 
 impl QueueDiskUsage {
     fn of(node: &Node, queue: &Queue) -> Self {
-        let recovered = !queue.with_state_unloaded(|state| state.is_unloaded());
+        // Load in pieces, so that the lock is free in between. The scan completes the loading.
+        while queue.load_some() {}
         let mut walk = QueueScan::default();
-        let mut from = recovered.then_some(EntryId(0));
+        let mut from = Some(EntryId(0));
         while let Some(first) = from {
             from = queue.with_state(|state| walk.scan_slice(node, state, first));
         }
@@ -169,7 +170,6 @@ impl QueueDiskUsage {
             queue: queue.id,
             vhost: queue.vhost.clone(),
             name: queue.name.clone(),
-            is_loaded: recovered,
             segments: usage.segments,
             live_bytes: usage.live_bytes,
             dead_bytes: usage.dead_bytes,
@@ -214,5 +214,68 @@ impl QueueScan {
             }
         }
         last.filter(|_| seen == SLICE).map(|id| EntryId(id.0 + 1))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use amqp::Table;
+    use broker_core::metadata::{MetadataChange, NodeId, QueueDeclaration, VhostRecord};
+
+    use super::*;
+    use crate::options::BrokerOptions;
+
+    /// Reopens a directory without the thread that loads the queues in the background.
+    async fn reopen_unloaded(broker: Broker, options: BrokerOptions) -> Broker {
+        broker.shutdown().await.unwrap();
+        drop(broker);
+        Broker::open_without_timers(options).await.unwrap()
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_queue_that_is_not_loaded_yet_is_reported_with_its_messages() {
+        let dir = tempfile::tempdir().unwrap();
+        let options = BrokerOptions::new(dir.path());
+        let broker = Broker::open(options.clone()).await.unwrap();
+        let vhost = VhostName::new("/");
+        let put_vhost = MetadataChange::PutVhost {
+            vhost: vhost.clone(),
+            record: VhostRecord::default(),
+        };
+        let declare = MetadataChange::DeclareQueue(QueueDeclaration {
+            vhost,
+            queue: QueueName::new("q"),
+            server_named: false,
+            durable: true,
+            exclusive: false,
+            auto_delete: false,
+            arguments: Table::new(),
+            connection: None,
+            user: None,
+            node: NodeId::default(),
+            groups: 1,
+            group: None,
+        });
+        for change in [put_vhost, declare] {
+            broker.apply(&change).await.unwrap();
+        }
+        let store = broker.node().all_queues()[0].store();
+        let item = storage::Item {
+            id: 1,
+            attributes: 0,
+            parts: &[&[0; 500]],
+        };
+        let segments = broker.node().storage.segments().clone();
+        segments.append(store, &[item]).unwrap();
+        segments.sync(&[store]).unwrap();
+        drop(segments);
+
+        let broker = reopen_unloaded(broker, options).await;
+        let queue = broker.node().all_queues().remove(0);
+        assert!(queue.with_state_unloaded(|state| state.is_unloaded()));
+        let report = broker.disk_report();
+        assert_eq!(report.queues[0].live_bytes, 500);
+        assert!(report.segment_bytes >= 500, "{report:?}");
+        broker.shutdown().await.unwrap();
     }
 }

@@ -31,7 +31,7 @@ pub(crate) fn queue_disk(queue: &QueueDiskUsage) -> management_api::QueueDisk {
     management_api::QueueDisk {
         vhost: queue.vhost.to_string(),
         queue: queue.name.to_string(),
-        recovered: queue.is_loaded,
+        recovered: true,
         segments: queue.segments,
         live_bytes: queue.live_bytes,
         dead_bytes: queue.dead_bytes,
