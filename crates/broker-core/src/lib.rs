@@ -26,6 +26,7 @@ pub mod policy;
 pub mod policy_value;
 pub mod push_in_place;
 pub mod queue;
+pub mod queue_forecast;
 pub mod rate_limit;
 pub mod refusal;
 pub mod router;

@@ -24,7 +24,7 @@ pub struct Disk {
     /// Forecast based on the last few minutes; absent in the first seconds after a start.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub forecast: Option<DiskForecast>,
-    /// Queues that have data on disk.
+    /// Queues that have data on disk, or have recently written some.
     pub queues: Vec<QueueDisk>,
 }
 
@@ -32,9 +32,10 @@ pub struct Disk {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct DiskForecast {
-    /// Average growth in bytes per second; negative when usage shrinks.
+    /// Average growth in bytes per second; negative when usage shrinks. The journal counts only
+    /// beyond its cap.
     pub growth_bytes_per_s: i64,
-    /// Seconds until publishers are blocked; absent if that is not expected.
+    /// Seconds until publishers are blocked; absent if that is not expected within a year.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub full_in_s: Option<u64>,
     /// Length of the observation period in seconds.
@@ -62,8 +63,31 @@ pub struct QueueDisk {
     pub journal_bytes: u64,
     /// Paged-out messages that do not survive a restart.
     pub paged_bytes: u64,
+    /// Forecast for the queue; absent unless this node stores the queue durably.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub forecast: Option<QueueDiskForecast>,
     /// Up to 64 segments, each with the message that prevents its deletion; most dead bytes first.
     pub pinned_by: Vec<DiskPin>,
+}
+
+/// An estimate of the space that a queue's live messages will take, at its recent publish rate.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct QueueDiskForecast {
+    /// Bytes per second that arrive and are stored.
+    pub incoming_bytes_per_s: u64,
+    /// Growth of the stored messages in bytes per second; negative when they shrink.
+    pub growth_bytes_per_s: i64,
+    /// Length of the observation period in seconds.
+    pub watched_s: u64,
+    /// Seconds for which one message can stall the consumers: the acknowledgement timeout times the
+    /// deliveries that the delivery limit allows. Absent if nothing ends such a stall.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub worst_case_s: Option<u64>,
+    /// Stored bytes at the end of that stall, within the queue's limits and message TTL. Absent if
+    /// nothing bounds them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub worst_case_bytes: Option<u64>,
 }
 
 /// A segment and its oldest live message.

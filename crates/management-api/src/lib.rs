@@ -43,7 +43,7 @@ pub use diagnostics::{
     ConsumerLoad, EventShape, HoldReason, PublisherWhy, QueueSetting, QueueSettings, QueueWhy,
     RouteAnswer, RouteQuestion, RoutedTo,
 };
-pub use disk::{Disk, DiskForecast, DiskPin, QueueDisk};
+pub use disk::{Disk, DiskForecast, DiskPin, QueueDisk, QueueDiskForecast};
 pub use error::ErrorBody;
 pub use feature::{DeprecatedFeature, FeatureFlag};
 pub use flow::{AlarmLimits, ChannelHold, HeldBy, HeldChannel, QueueFlow};

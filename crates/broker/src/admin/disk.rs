@@ -9,10 +9,12 @@ use std::collections::BTreeMap;
 
 use broker_core::metadata::QueueId;
 use broker_core::queue::EntryId;
+use broker_core::queue_forecast::QueueForecast;
 use broker_core::{QueueName, VhostName};
 use storage::{SegmentUsage, Tier};
 
 use super::messages::{MessageState, state_of};
+use crate::base::clock;
 use crate::broker::Broker;
 use crate::format::ids::{index_of, stream_of};
 use crate::format::message_ref::MessageRef;
@@ -44,7 +46,7 @@ pub struct DiskReport {
     pub is_low: bool,
     /// The projected growth, or `None` in the first seconds after startup.
     pub forecast: Option<Forecast>,
-    /// The queues that have data on disk.
+    /// The queues that have data on disk, or have recently written some.
     pub queues: Vec<QueueDiskUsage>,
 }
 
@@ -67,6 +69,8 @@ pub struct QueueDiskUsage {
     pub journal_bytes: u64,
     /// Bytes of the files with paged-out messages that do not survive a restart.
     pub paged_bytes: u64,
+    /// The expected growth and the worst case. `None` unless this node stores the queue durably.
+    pub forecast: Option<QueueForecast>,
     /// The segments and the messages that pin them, those with the most dead bytes first.
     pub pins: Vec<PinnedSegment>,
 }
@@ -175,13 +179,29 @@ impl QueueDiskUsage {
             dead_bytes: usage.dead_bytes,
             journal_bytes: walk.journal_bytes,
             paged_bytes: node.storage.paged().usage(store).file_bytes,
+            forecast: forecast_of(node, queue),
             pins,
         }
     }
 
     fn uses_disk(&self) -> bool {
-        self.segments > 0 || self.journal_bytes > 0 || self.paged_bytes > 0
+        let is_receiving = |forecast: QueueForecast| forecast.incoming_bytes_per_s > 0;
+        self.segments > 0
+            || self.journal_bytes > 0
+            || self.paged_bytes > 0
+            || self.forecast.is_some_and(is_receiving)
     }
+}
+
+fn forecast_of(node: &Node, queue: &Queue) -> Option<QueueForecast> {
+    // The store of a delayed exchange has no consumers that could stall it.
+    if queue.driver.group().is_none() || queue.delayed_exchange.is_some() {
+        return None;
+    }
+    let settings = node.settings_of(queue);
+    let (arrivals, counts) =
+        queue.with_state(|state| (state.clients.arrivals, state.machine.counts()));
+    Some(arrivals.forecast(clock::now(), queue.kind, &settings, &counts))
 }
 
 fn published_ms(node: &Node, queue: &Queue, entry: u64) -> Option<u64> {

@@ -110,6 +110,8 @@ pub(crate) fn restore_batch(
                         // Load up to and including this id: if the message was paged out, it is in
                         // a segment too.
                         state.load_below(id.0 + 1)?;
+                        let load = Load::of(entry.bytes, blob_len.into());
+                        queue.record_stored_arrivals(state, meta.published_at, load);
                         restore_entry(&queue, state, entry);
                         Ok::<_, StorageError>(())
                     })?;

@@ -9,6 +9,7 @@ use std::sync::{Arc, LazyLock};
 use amqp::Table;
 use broker_core::metadata::QueueDeleteReason;
 use broker_core::queue::{ChannelId, Consumer, ConsumerId, Pause, QueueError, ReturnCause};
+use broker_core::queue_forecast::RecentArrivals;
 use broker_core::time::Stopwatch;
 use broker_core::{ConsumerTag, Timestamp};
 use rustc_hash::FxHashMap;
@@ -41,6 +42,8 @@ pub(crate) struct QueueClients {
     pub(crate) traffic: QueueTraffic,
     /// The time with messages ready and every consumer at its prefetch.
     pub(crate) at_prefetch: Stopwatch,
+    /// The input of the queue's disk forecast.
+    pub(crate) arrivals: RecentArrivals,
 }
 
 impl QueueClients {

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use broker_core::queue::{EnqueueRun, EntryId};
+use broker_core::queue_forecast::MessageVolume;
 use broker_core::settings::QueueKind;
 use broker_core::{Millis, Timestamp};
 
@@ -109,11 +110,27 @@ impl Queue {
         }
         state.arrived.add(arrived);
         state.clients.traffic.publish += published;
+        if row.persistent || self.kind == QueueKind::Quorum {
+            self.record_stored_arrivals(state, now, arrived);
+        }
         let messages = blobs.iter().map(|blob| {
             let bytes = self.logical_bytes(blob.lengths);
             (resident(batch, blob.at, blob.len), bytes)
         });
         self.enqueue_run(context, now, state, (row, messages), deferred);
+    }
+
+    /// Counts messages that are written to disk, for the queue's disk forecast. Call it before they
+    /// are enqueued.
+    #[inline]
+    pub(crate) fn record_stored_arrivals(&self, state: &mut QueueState, at: Timestamp, load: Load) {
+        let arrived = MessageVolume {
+            messages: load.messages,
+            bytes: load.bytes,
+        };
+        let machine = &state.machine;
+        let stored = || MessageVolume::stored(self.kind, &machine.counts());
+        state.clients.arrivals.record(at, arrived, stored);
     }
 
     /// Expires the messages that are due on arrival. Any consumer that was ready has already

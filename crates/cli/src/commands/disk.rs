@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use crate::command_context::CommandContext;
 use crate::failure::Result;
-use crate::output::{Table, bytes, cell, count_of};
+use crate::output::{Table, bytes, cell, count_of, duration_ms};
 use crate::terminal::watch;
 
 use super::list::refresh_interval;
@@ -72,11 +72,13 @@ impl Disk {
                 segments,
             ]);
         }
-        let pinned = self.format_pinned_segments(queues);
-        match pinned.is_empty() {
-            true => table.to_string(),
-            false => format!("{table}\n{pinned}"),
-        }
+        let mut parts = vec![
+            table.to_string(),
+            format_forecasts(queues),
+            self.format_pinned_segments(queues),
+        ];
+        parts.retain(|part| !part.is_empty());
+        parts.join("\n")
     }
 
     /// Lists the message that pins each segment. Across all queues, segments with the most dead
@@ -125,6 +127,49 @@ impl Disk {
     }
 }
 
+/// Lists the rates and the worst case of each queue that has a forecast.
+fn format_forecasts(queues: &[Value]) -> String {
+    let has_forecast = |queue: &Value| queue["forecast"].is_object();
+    if !queues.iter().any(has_forecast) {
+        return String::new();
+    }
+    let mut table = Table::new([
+        "VHOST",
+        "QUEUE",
+        "INCOMING",
+        "GROWTH",
+        "LONGEST STALL",
+        "WORST CASE",
+    ]);
+    for queue in queues.iter().filter(|queue| has_forecast(queue)) {
+        let forecast = &queue["forecast"];
+        let rate = |key: &str| byte_rate(forecast[key].as_i64().unwrap_or_default());
+        let bound = |key: &str, format: fn(u64) -> String| {
+            forecast[key]
+                .as_u64()
+                .map_or_else(|| "unbounded".to_owned(), format)
+        };
+        table.push([
+            cell(queue.get("vhost")),
+            cell(queue.get("queue")),
+            rate("incoming_bytes_per_s"),
+            rate("growth_bytes_per_s"),
+            bound("worst_case_s", duration_s),
+            bound("worst_case_bytes", bytes),
+        ]);
+    }
+    table.to_string()
+}
+
+fn byte_rate(bytes_per_s: i64) -> String {
+    let sign = if bytes_per_s < 0 { "-" } else { "" };
+    format!("{sign}{}/s", bytes(bytes_per_s.unsigned_abs()))
+}
+
+fn duration_s(seconds: u64) -> String {
+    duration_ms(seconds.saturating_mul(1000))
+}
+
 fn number(value: &Value, key: &str) -> u64 {
     value[key].as_u64().unwrap_or_default()
 }
@@ -160,10 +205,9 @@ fn summary(disk: &Value) -> String {
     line("free", format!("{free}, limit {limit}{held}"));
     let forecast = &disk["forecast"];
     if let Some(growth) = forecast["growth_bytes_per_s"].as_i64() {
-        let sign = if growth < 0 { "-" } else { "" };
-        let mut text = format!("{sign}{}/s", bytes(growth.unsigned_abs()));
+        let mut text = byte_rate(growth);
         if let Some(full_in_s) = forecast["full_in_s"].as_u64() {
-            let left = crate::output::duration_ms(full_in_s.saturating_mul(1000));
+            let left = duration_s(full_in_s);
             text.push_str(&format!(", publishers will be blocked in {left}"));
         }
         line("growth", text);
@@ -216,5 +260,25 @@ mod tests {
         orders        2  300 B  8.6 MiB             9  2026-01-01T00:00:00Z  unacked  c1 on 1.2.3.4:5 -> 6.7.8.9:5672 (1)  2026-01-02T00:00:00Z
         and 1 more segment
         ");
+    }
+
+    #[test]
+    fn a_queue_is_shown_with_its_worst_case() {
+        let queues = [
+            json!({"vhost": "/", "queue": "orders", "forecast": {
+                "incoming_bytes_per_s": 1_024, "growth_bytes_per_s": -10, "watched_s": 60,
+                "worst_case_s": 37_800, "worst_case_bytes": 38_707_200}}),
+            json!({"vhost": "/", "queue": "logs", "forecast": {
+                "incoming_bytes_per_s": 5, "growth_bytes_per_s": 5, "watched_s": 60}}),
+            json!({"vhost": "/", "queue": "transient"}),
+        ];
+        let shown = format_forecasts(&queues);
+        let words = |line: &str| line.split_whitespace().collect::<Vec<_>>().join(" ");
+        let rows: Vec<String> = shown.lines().skip(1).map(words).collect();
+        let expected = [
+            "/ orders 1.0 KiB/s -10 B/s 10 h 30 min 36.9 MiB",
+            "/ logs 5 B/s 5 B/s unbounded unbounded",
+        ];
+        assert_eq!(rows, expected);
     }
 }

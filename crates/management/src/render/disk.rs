@@ -1,6 +1,7 @@
 //! Renders disk usage reports.
 
 use broker::observe::{DiskReport, Forecast, MessageState, PinnedSegment, QueueDiskUsage};
+use broker_core::queue_forecast::QueueForecast;
 use management_api::DiskPin;
 
 use crate::time::iso8601;
@@ -37,7 +38,18 @@ pub(crate) fn queue_disk(queue: &QueueDiskUsage) -> management_api::QueueDisk {
         dead_bytes: queue.dead_bytes,
         journal_bytes: queue.journal_bytes,
         paged_bytes: queue.paged_bytes,
+        forecast: queue.forecast.map(queue_forecast),
         pinned_by: queue.pins.iter().map(pin).collect(),
+    }
+}
+
+fn queue_forecast(forecast: QueueForecast) -> management_api::QueueDiskForecast {
+    management_api::QueueDiskForecast {
+        incoming_bytes_per_s: forecast.incoming_bytes_per_s,
+        growth_bytes_per_s: forecast.growth_bytes_per_s,
+        watched_s: forecast.watched_s,
+        worst_case_s: forecast.worst_case_s,
+        worst_case_bytes: forecast.worst_case_bytes,
     }
 }
 

@@ -33,11 +33,11 @@ async fn the_disk_report_tells_the_room_that_a_queue_takes() {
     assert_eq!(of_queue["pinned_by"], json!([]), "it is in no segment");
 
     let disk = admin.get("/api/disk").await.json();
-    assert_eq!(
-        disk["queues"],
-        json!([of_queue]),
-        "the empty queue takes no room"
-    );
+    let listed = disk["queues"].as_array().expect("a list");
+    assert_eq!(listed.len(), 1, "the empty queue takes no room: {disk}");
+    for key in ["queue", "journal_bytes", "pinned_by"] {
+        assert_eq!(listed[0][key], of_queue[key], "{key}");
+    }
     assert!(disk["journal_bytes"].as_u64() > Some(BODY_BYTES), "{disk}");
 
     admin
@@ -48,4 +48,32 @@ async fn the_disk_report_tells_the_room_that_a_queue_takes() {
     watcher.get("/api/disk").await.expect_status(200);
     let app = stage.add_user("app", "management").await;
     app.get("/api/disk").await.expect_status(401);
+}
+
+#[tokio::test]
+async fn a_queue_has_a_worst_case_from_its_timeout_and_delivery_limit() {
+    let stage = Stage::set().await;
+    let admin = stage.admin();
+    let arguments = json!({
+        "x-queue-type": "quorum", "x-consumer-timeout": 600_000, "x-delivery-limit": 5,
+    });
+    let queue = json!({"durable": true, "arguments": arguments});
+    admin
+        .put("/api/queues/%2F/q", queue)
+        .await
+        .expect_status(201);
+    let message = json!({
+        "properties": {}, "routing_key": "q", "payload_encoding": "string",
+        "payload": "x".repeat(BODY_BYTES as usize),
+    });
+    admin
+        .post("/api/exchanges/%2F/amq.default/publish", message)
+        .await
+        .expect_status(200);
+    let disk = admin.get("/api/queues/%2F/q/disk").await.json();
+    let figure = |key: &str| disk["forecast"][key].as_u64().expect("a number");
+    assert_eq!(figure("worst_case_s"), 6 * 600);
+    assert!(figure("incoming_bytes_per_s") > 0, "{disk}");
+    // The stall is at least twelve times as long as the period in which the message arrived.
+    assert!(figure("worst_case_bytes") > 12 * BODY_BYTES, "{disk}");
 }
