@@ -340,6 +340,11 @@ impl Storage {
         }
     }
 
+    /// The size at which the journal stops growing and recycles its files.
+    pub fn journal_cap_bytes(&self) -> u64 {
+        self.options.journal_bytes_max
+    }
+
     /// Returns whether a sealed journal file, such as a replayed one, is waiting to be flushed.
     pub fn has_sealed_journal_files(&self) -> bool {
         let running = self.running.lock();

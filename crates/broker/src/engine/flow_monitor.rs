@@ -129,6 +129,9 @@ impl Engine {
             Ok(false) => {}
             Err(error) => self.fail(&error.to_string()),
         }
-        self.disk_space.sample(&self.storage, now);
+        // Segments count only once they are loaded, so loading them would look like growth.
+        if self.preload.is_finished() {
+            self.disk_space.sample(&self.storage, now);
+        }
     }
 }

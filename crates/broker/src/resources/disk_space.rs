@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use broker_core::Timestamp;
 use parking_lot::Mutex;
-use storage::{Storage, StorageError};
+use storage::{DiskUsage, Storage, StorageError};
 
 use super::alarm::Alarms;
 
@@ -19,13 +19,16 @@ pub const RESERVE_FOR_ACKS_BYTES: u64 = 64 << 20;
 const SAMPLE_EVERY_MS: u64 = 1_000;
 /// The number of samples kept, which covers five minutes.
 const SAMPLES_MAX: usize = 300;
+/// A disk that would be full later than this, in seconds, is not expected to fill.
+const HORIZON_S: i128 = 365 * 86_400;
 
 /// A linear forecast of disk usage, based on the last few minutes.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Forecast {
-    /// Average growth of the stored data in bytes per second. Negative if it shrinks.
+    /// Average growth of the stored data in bytes per second. Negative if it shrinks. The journal
+    /// counts only beyond its cap, because its growth ends there.
     pub growth_bytes_per_s: i64,
-    /// Seconds until the disk alarm blocks publishers, or `None` if usage is not growing.
+    /// Seconds until the disk alarm blocks publishers, or `None` if that is not expected.
     pub full_in_s: Option<u64>,
     /// The length of the observed period in seconds.
     pub watched_s: u64,
@@ -40,7 +43,24 @@ pub(crate) struct DiskSpace {
 #[derive(Clone, Copy, Debug)]
 struct UsageSample {
     at: Timestamp,
-    used_bytes: u64,
+    /// The size of the journal, up to its cap.
+    journal_bytes: u64,
+    /// The bytes by which the journal can still grow.
+    journal_headroom_bytes: u64,
+    /// All other usage, which no cap bounds.
+    uncapped_bytes: u64,
+}
+
+impl UsageSample {
+    fn new(at: Timestamp, usage: DiskUsage, journal_cap_bytes: u64) -> Self {
+        let journal_bytes = usage.journal_bytes.min(journal_cap_bytes);
+        Self {
+            at,
+            journal_bytes,
+            journal_headroom_bytes: journal_cap_bytes - journal_bytes,
+            uncapped_bytes: usage.total_bytes() - journal_bytes,
+        }
+    }
 }
 
 impl DiskSpace {
@@ -104,11 +124,12 @@ impl DiskSpace {
         if last.is_some_and(|last| now.0 < last.0 + SAMPLE_EVERY_MS) {
             return;
         }
-        let used_bytes = storage.disk_usage().total_bytes();
-        samples.push_back(UsageSample {
-            at: now,
-            used_bytes,
-        });
+        let journal_cap_bytes = storage.journal_cap_bytes();
+        samples.push_back(UsageSample::new(
+            now,
+            storage.disk_usage(),
+            journal_cap_bytes,
+        ));
         if samples.len() > SAMPLES_MAX {
             samples.pop_front();
         }
@@ -128,9 +149,20 @@ impl DiskSpace {
 
 fn forecast(first: UsageSample, last: UsageSample, room_bytes: u64) -> Option<Forecast> {
     let watched_ms = i128::from(last.at.0.checked_sub(first.at.0).filter(|ms| *ms > 0)?);
-    let grown_bytes = i128::from(last.used_bytes) - i128::from(first.used_bytes);
-    let growth = grown_bytes * 1_000 / watched_ms;
-    let full_in_s = (growth > 0).then(|| i128::from(room_bytes) / growth);
+    let rate = |from: u64, to: u64| (i128::from(to) - i128::from(from)) * 1_000 / watched_ms;
+    let growth = rate(first.uncapped_bytes, last.uncapped_bytes);
+    let journal_growth = rate(first.journal_bytes, last.journal_bytes).max(0);
+    let total_growth = growth + journal_growth;
+    let (room, headroom) = (
+        i128::from(room_bytes),
+        i128::from(last.journal_headroom_bytes),
+    );
+    // The disk fills either while the journal still grows, or after it has reached its cap.
+    let full_in_s = match journal_growth * room <= headroom * total_growth {
+        true => (total_growth > 0).then(|| room / total_growth),
+        false => (growth > 0).then(|| (room - headroom) / growth),
+    };
+    let full_in_s = full_in_s.filter(|seconds| *seconds <= HORIZON_S);
     Some(Forecast {
         growth_bytes_per_s: i64::try_from(growth).unwrap_or(i64::MAX),
         full_in_s: full_in_s.and_then(|seconds| u64::try_from(seconds).ok()),
@@ -142,11 +174,41 @@ fn forecast(first: UsageSample, last: UsageSample, room_bytes: u64) -> Option<Fo
 mod tests {
     use super::*;
 
-    fn sample(at_s: u64, used_bytes: u64) -> UsageSample {
-        UsageSample {
-            at: Timestamp(at_s * 1_000),
-            used_bytes,
-        }
+    const JOURNAL_CAP_BYTES: u64 = 10_000;
+
+    fn with_journal(at_s: u64, segment_bytes: u64, journal_bytes: u64) -> UsageSample {
+        let usage = DiskUsage {
+            journal_bytes,
+            segment_bytes,
+            ..DiskUsage::default()
+        };
+        UsageSample::new(Timestamp(at_s * 1_000), usage, JOURNAL_CAP_BYTES)
+    }
+
+    fn sample(at_s: u64, segment_bytes: u64) -> UsageSample {
+        with_journal(at_s, segment_bytes, JOURNAL_CAP_BYTES)
+    }
+
+    #[test]
+    fn the_journal_is_expected_to_grow_only_up_to_its_cap() {
+        let after_ten_seconds = |segment_bytes, journal_bytes, room_bytes| {
+            let last = with_journal(10, segment_bytes, journal_bytes);
+            let found = forecast(with_journal(0, 0, 0), last, room_bytes).unwrap();
+            (found.growth_bytes_per_s, found.full_in_s)
+        };
+        assert_eq!(after_ten_seconds(0, 4_000, 50_000), (0, None));
+        // The disk has no space for the rest of the journal.
+        assert_eq!(after_ten_seconds(0, 4_000, 2_000), (0, Some(5)));
+        // The journal takes 6,000 of the free bytes, and segments the rest.
+        assert_eq!(after_ten_seconds(1_000, 4_000, 50_000), (100, Some(440)));
+        // A cluster's journal can exceed its cap.
+        assert_eq!(after_ten_seconds(0, 15_000, 50_000), (500, Some(100)));
+    }
+
+    #[test]
+    fn growth_that_would_take_years_predicts_no_full_disk() {
+        let found = forecast(sample(0, 0), sample(10, 100), 1 << 40).unwrap();
+        assert_eq!((found.growth_bytes_per_s, found.full_in_s), (10, None));
     }
 
     #[test]
