@@ -3,17 +3,24 @@
 //!
 //! If any user exists, none is created, so a deleted `guest` does not come back. The exception is a
 //! user named in the environment, which is created whenever it is missing.
+//!
+//! The user and its permission are separate changes. A global parameter names the user until both
+//! are logged, so that the next start completes a setup that was interrupted.
 
 use std::path::Path;
 
 use auth::{FirstUser, HashedPassword, HashingAlgorithm};
 use broker::Broker;
-use broker_core::metadata::{ClusterDefaults, MetadataChange, initial_changes};
+use broker_core::metadata::{ClusterDefaults, Metadata, MetadataChange, initial_changes};
+use broker_core::policy_value::PolicyValue;
 use broker_core::{Refusal, UserName, VhostName};
 use settings::Auth;
 
 /// The maximum number of users listed in the log at startup.
 const USERS_LOGGED_MAX: usize = 20;
+
+/// The global parameter that names the first user while it is being created.
+const UNFINISHED_PARAMETER: &str = "sluicemq_unfinished_first_user";
 
 /// Creates the first user and virtual host if there is no user yet, or if the environment names a
 /// user that is missing. Then logs the existing users and where they came from.
@@ -23,28 +30,14 @@ pub(crate) async fn populate(
     rights: &Auth,
     imported: Option<&Path>,
 ) -> Result<(), Refusal> {
-    let (has_users, has_first) = {
-        let metadata = broker.metadata();
-        let has_users = metadata.users().next().is_some();
-        (
-            has_users,
-            metadata.user(&UserName::new(&first.user)).is_some(),
-        )
-    };
-    let made = !has_users || (first.is_explicit && !has_first);
+    let missing = missing_changes(&broker.metadata(), first, rights);
+    for change in &missing {
+        broker.apply(change).await?;
+    }
+    let made = missing
+        .iter()
+        .any(|change| matches!(change, MetadataChange::SetPermission { .. }));
     if made {
-        let has_vhost = broker
-            .metadata()
-            .vhost(&VhostName::new(&first.vhost))
-            .is_ok();
-        let [vhost, user, permission] = changes(first, rights);
-        if !has_vhost {
-            broker.apply(&vhost).await?;
-        }
-        // Create the user after the vhost. If the process is killed in between, the next start
-        // still finds no user and completes the setup.
-        broker.apply(&user).await?;
-        broker.apply(&permission).await?;
         tracing::info!(
             user = first.user,
             vhost = first.vhost,
@@ -53,6 +46,42 @@ pub(crate) async fn populate(
     }
     log_users(broker, first, made, imported);
     Ok(())
+}
+
+/// Returns the changes that the setup of the first user still needs, in order. An existing user is
+/// never replaced, and gets a permission only if its creation was interrupted.
+fn missing_changes(metadata: &Metadata, first: &FirstUser, rights: &Auth) -> Vec<MetadataChange> {
+    let name = UserName::new(&first.user);
+    let exists = metadata.user(&name).is_some();
+    let is_new = !exists && (first.is_explicit || metadata.users().next().is_none());
+    let unfinished = metadata
+        .global_parameters()
+        .find(|(parameter, _)| *parameter == UNFINISHED_PARAMETER);
+    let lacks_permission = exists
+        && unfinished.is_some_and(|(_, user)| user.as_text() == Some(name.as_str()))
+        && !metadata.permissions().any(|(user, ..)| *user == name);
+
+    let mut missing = Vec::new();
+    if is_new || lacks_permission {
+        let [vhost, user, permission] = changes(first, rights);
+        if metadata.vhost(&VhostName::new(&first.vhost)).is_err() {
+            missing.push(vhost);
+        }
+        if is_new {
+            missing.push(MetadataChange::SetGlobalParameter {
+                name: UNFINISHED_PARAMETER.into(),
+                value: PolicyValue::text(&first.user),
+            });
+            missing.push(user);
+        }
+        missing.push(permission);
+    }
+    if is_new || unfinished.is_some() {
+        missing.push(MetadataChange::ClearGlobalParameter {
+            name: UNFINISHED_PARAMETER.into(),
+        });
+    }
+    missing
 }
 
 fn log_users(broker: &Broker, first: &FirstUser, made: bool, imported: Option<&Path>) {
@@ -119,4 +148,48 @@ fn changes(first: &FirstUser, rights: &Auth) -> [MetadataChange; 3] {
         }
     }
     changes
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Runs a start that is killed after at most this many changes. Returns how many it had planned.
+    fn start(metadata: &mut Metadata, changes_max: usize) -> usize {
+        let first = FirstUser {
+            user: "ann".to_owned(),
+            password: "secret".to_owned(),
+            vhost: "shop".to_owned(),
+            is_explicit: false,
+        };
+        let missing = missing_changes(metadata, &first, &Auth::default());
+        for change in missing.iter().take(changes_max) {
+            metadata.apply(change).unwrap();
+        }
+        missing.len()
+    }
+
+    #[test]
+    fn the_next_start_completes_a_setup_that_was_killed_at_any_point() {
+        for killed_after in 0..=start(&mut Metadata::default(), 0) {
+            let mut metadata = Metadata::default();
+            start(&mut metadata, killed_after);
+            start(&mut metadata, usize::MAX);
+            let permission = metadata.permission(&UserName::new("ann"), &VhostName::new("shop"));
+            assert!(permission.is_some(), "killed after {killed_after} changes");
+            assert_eq!(metadata.global_parameters().count(), 0);
+        }
+    }
+
+    #[test]
+    fn a_permission_that_an_operator_removed_does_not_come_back() {
+        let mut metadata = Metadata::default();
+        start(&mut metadata, usize::MAX);
+        let clear = MetadataChange::ClearPermission {
+            user: UserName::new("ann"),
+            vhost: VhostName::new("shop"),
+        };
+        metadata.apply(&clear).unwrap();
+        assert_eq!(start(&mut metadata, 0), 0);
+    }
 }
