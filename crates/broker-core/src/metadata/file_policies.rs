@@ -37,11 +37,7 @@ impl Metadata {
     }
 
     fn parse_file_policies(&self, policies: &[FilePolicy]) -> Result<ParsedPolicies> {
-        check_capacity(
-            "policy",
-            policies.len().saturating_sub(1),
-            POLICIES_PER_VHOST_MAX,
-        )?;
+        self.check_file_policy_counts(policies)?;
         let parse = |file: &FilePolicy| {
             let FilePolicy {
                 vhost,
@@ -54,6 +50,30 @@ impl Metadata {
             Ok((vhost.clone(), *scope, policy))
         };
         policies.iter().map(parse).collect()
+    }
+
+    /// Refuses file policies with which a vhost would have too many policies of one scope.
+    fn check_file_policy_counts(&self, policies: &[FilePolicy]) -> Result<()> {
+        let check = |count: usize| {
+            check_capacity("policy", count.saturating_sub(1), POLICIES_PER_VHOST_MAX)
+        };
+        // Release 0.1.0 counted the policies of all vhosts together. A change that it logged and
+        // refused must stay refused in a replay.
+        if !self.has_upgraded_rules() {
+            return check(policies.len());
+        }
+        let mut lists: BTreeMap<(&VhostName, PolicyScope), BTreeSet<&str>> = BTreeMap::new();
+        for file in policies {
+            let names = lists.entry((&file.vhost, file.scope)).or_default();
+            names.insert(&file.policy.name);
+        }
+        for ((vhost, scope), mut names) in lists {
+            let current = self.vhost(vhost)?.policies(scope).iter();
+            let kept = current.filter(|policy| policy.origin != PolicyOrigin::File);
+            names.extend(kept.map(|policy| &*policy.name));
+            check(names.len())?;
+        }
+        Ok(())
     }
 
     fn parse_file_defaults(

@@ -4,7 +4,8 @@
 //! reads it. A rule that gives a logged change another result therefore starts at a position in the
 //! log, that of `MetadataChange::UpgradeRules`. From there on:
 //!
-//! - a queue's own argument overrides a vhost default.
+//! - a queue's own argument overrides a vhost default;
+//! - file policies count against the limit of their own vhost.
 
 use std::collections::BTreeSet;
 

@@ -2,3 +2,4 @@
 
 mod policy_cost;
 mod serialization;
+mod size_limits;
