@@ -92,7 +92,12 @@ impl Metadata {
             why,
         })?;
         check_exclusive_access(found, wanted.destination, connection)?;
-        check_capacity("binding", self.binding_count, BINDINGS_MAX)?;
+        if let Err(full) = check_capacity("binding", self.binding_count, BINDINGS_MAX) {
+            // Repeating an existing binding adds nothing.
+            let arguments = &wanted.binding().arguments;
+            let existing = found.find_binding(ends.source, ends.target, wanted.key, arguments);
+            existing.ok_or(full)?;
+        }
         Ok(ends)
     }
 

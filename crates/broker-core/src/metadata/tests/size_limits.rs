@@ -1,6 +1,10 @@
 //! Tests of the hard limits on the number of objects.
 
-use crate::metadata::{FilePolicy, Metadata, MetadataChange, VhostRecord};
+use amqp::Table;
+
+use crate::metadata::{
+    BINDINGS_MAX, Destination, FilePolicy, Metadata, MetadataChange, VhostRecord,
+};
 use crate::names::VhostName;
 use crate::policy::{ApplyTo, POLICIES_PER_VHOST_MAX, PolicyForm, PolicyScope};
 use crate::policy_value::PolicyValue;
@@ -63,4 +67,23 @@ fn file_policies_count_against_the_limit_of_their_own_vhost() {
     };
     metadata.apply(&set_over_http).unwrap();
     assert!(is_full(metadata.check(&fitting)));
+}
+
+#[test]
+fn an_existing_binding_can_be_repeated_at_the_limit() {
+    let bind = |key: &str| MetadataChange::Bind {
+        vhost: VhostName::new("/"),
+        source: "amq.direct".into(),
+        destination: Destination::Exchange("amq.fanout".into()),
+        key: key.into(),
+        arguments: Table::new(),
+        connection: None,
+    };
+    let mut metadata = with_vhosts(&["/"]);
+    metadata.binding_count = BINDINGS_MAX - 1;
+    for _ in 0..2 {
+        metadata.apply(&bind("last")).unwrap();
+        assert_eq!(metadata.binding_count(), BINDINGS_MAX);
+    }
+    assert!(is_full(metadata.apply(&bind("new"))));
 }
