@@ -6,26 +6,10 @@ use broker_core::definitions::{
     ImportError, ImportPlan, ImportProgress, ImportReport, record_skipped_streams,
 };
 use broker_core::metadata::MetadataChange;
-use broker_core::{QueueName, Refusal, VhostName};
 
 use crate::broker::Broker;
 
 impl Broker {
-    /// Like [`Broker::import_plan`], but returns only the queues that were skipped.
-    ///
-    /// # Errors
-    /// The first refusal.
-    pub async fn import(
-        &self,
-        changes: Vec<MetadataChange>,
-    ) -> Result<Vec<(VhostName, QueueName)>, Refusal> {
-        let report = ImportReport::default();
-        match self.import_plan(ImportPlan { changes, report }).await {
-            Ok(report) => Ok(report.unsupported_queues),
-            Err(error) => Err(error.refusal),
-        }
-    }
-
     /// Applies the changes in order. Queues of an unsupported type are skipped with their bindings,
     /// so that the definitions of a RabbitMQ cluster can be imported without its streams.
     ///
