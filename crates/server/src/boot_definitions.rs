@@ -53,7 +53,7 @@ pub(crate) async fn import(
         tracing::info!(file = %file.display(), "importing definitions");
         let plan = definitions.plan(&broker.metadata());
         let plan = plan.map_err(|refusal| refused(file, refusal.to_string()))?;
-        let imported = broker.import_plan(plan).await;
+        let imported = broker.import_plan(plan, None).await;
         imported.map_err(|error| refused(file, error.to_string()))?;
     }
     let remember = MetadataChange::SetGlobalParameter {

@@ -231,6 +231,11 @@ impl Metadata {
             .unwrap_or_default()
     }
 
+    /// Returns whether the number of queues that a user may declare is limited.
+    pub fn has_queue_limit(&self, user: &UserName) -> bool {
+        self.user_limit(user, limits::MAX_QUEUES).is_some()
+    }
+
     /// Validates a deletion. Returns the queue if it exists.
     pub(super) fn check_delete_queue(
         &self,

@@ -2,6 +2,7 @@
 
 use std::mem::{Discriminant, discriminant};
 
+use broker_core::UserName;
 use broker_core::definitions::{
     ImportError, ImportPlan, ImportProgress, ImportReport, record_skipped_streams,
 };
@@ -13,24 +14,31 @@ impl Broker {
     /// Applies the changes in order. Queues of an unsupported type are skipped with their bindings,
     /// so that the definitions of a RabbitMQ cluster can be imported without its streams.
     ///
+    /// New exchanges and queues record `author`, the user who requested the import.
+    ///
     /// # Errors
     /// The first refusal. The remaining changes of the same kind are still applied; later kinds
     /// are not.
     // rabbitmq: definitions import
-    pub async fn import_plan(&self, plan: ImportPlan) -> Result<ImportReport, Box<ImportError>> {
+    pub async fn import_plan(
+        &self,
+        plan: ImportPlan,
+        author: Option<&UserName>,
+    ) -> Result<ImportReport, Box<ImportError>> {
         let mut progress = ImportProgress::new(plan.report);
         let mut refused: Option<(Discriminant<MetadataChange>, Box<ImportError>)> = None;
-        for change in plan.changes {
+        for mut change in plan.changes {
             if let Some((kind, _)) = &refused
                 && *kind != discriminant(&change)
             {
                 break;
             }
+            self.set_declaring_user(&mut change, author);
             let pending = progress.begin(&change, &self.metadata());
             let Some(pending) = pending else {
                 continue;
             };
-            let applied = self.apply(&change).await;
+            let applied = self.apply_as(&change, author).await;
             let finished = progress.finish(pending, applied, &self.metadata());
             if let Err(error) = finished {
                 refused.get_or_insert((discriminant(&change), error));
@@ -42,6 +50,17 @@ impl Broker {
         match refused {
             Some((_, error)) => Err(error),
             None => Ok(report),
+        }
+    }
+
+    /// Makes `author` the user of a queue declaration, unless the author has a queue limit. The
+    /// queue would count against that limit, which must not keep a backup from being restored.
+    fn set_declaring_user(&self, change: &mut MetadataChange, author: Option<&UserName>) {
+        if let MetadataChange::DeclareQueue(declaration) = change {
+            let metadata = self.metadata();
+            declaration.user = author
+                .filter(|user| !metadata.has_queue_limit(user))
+                .cloned();
         }
     }
 

@@ -138,7 +138,7 @@ async fn import(
         }
         plan
     };
-    apply(&api, plan, query.is_true("report")).await
+    apply(&api, plan, caller.broker_user(), query.is_true("report")).await
 }
 
 /// Grants `user` full permissions in each vhost that the changes create. Permissions for that user
@@ -168,7 +168,7 @@ fn with_access_for(
 }
 
 async fn import_vhost(
-    _: Administrator,
+    Administrator(caller): Administrator,
     Path(vhost): Path<String>,
     query: ListQuery,
     State(api): State<Api>,
@@ -178,7 +178,7 @@ async fn import_vhost(
     api.broker().metadata().vhost(&vhost)?;
     let definitions = parse(&body.read(LARGE_BYTES_MAX).await?)?;
     let plan = definitions.plan_in(&api.broker().metadata(), &vhost)?;
-    apply(&api, plan, query.is_true("report")).await
+    apply(&api, plan, caller.broker_user(), query.is_true("report")).await
 }
 
 /// Parses definitions from a JSON body, or from the first part of a multipart form.
@@ -231,8 +231,13 @@ const SKIPPED_HEADER: HeaderName = HeaderName::from_static("x-skipped-queues");
 
 /// Runs the import. Responds with the report if it was requested, or if the import is incomplete.
 // rabbitmq: 204 without a body, which clients of a complete import expect
-async fn apply(api: &Api, plan: ImportPlan, wants_report: bool) -> Result<Response> {
-    let imported = api.broker().import_plan(plan).await;
+async fn apply(
+    api: &Api,
+    plan: ImportPlan,
+    author: Option<&UserName>,
+    wants_report: bool,
+) -> Result<Response> {
+    let imported = api.broker().import_plan(plan, author).await;
     let mut report = imported.map_err(|error| definitions_error(error.refusal))?;
     let skipped = std::mem::take(&mut report.unsupported_queues);
     let mut response = match wants_report || report.is_incomplete {

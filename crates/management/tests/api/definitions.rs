@@ -205,3 +205,29 @@ async fn users_of_every_hashing_algorithm_log_in_and_leave_as_they_came() {
     let digest = Sha256::digest([&bytes[..4], b"test12"].concat());
     assert_eq!(bytes[4..], digest[..]);
 }
+
+#[tokio::test]
+async fn an_import_records_its_user_and_is_not_stopped_by_that_users_queue_limit() {
+    let stage = Stage::set().await;
+    let ann = stage.add_user("ann", "administrator").await;
+    let definitions = |name: &str| {
+        json!({
+            "exchanges": [{"vhost": "/", "name": name, "type": "direct", "durable": true}],
+            "queues": [{"vhost": "/", "name": name, "durable": true}],
+        })
+    };
+    for (path, name) in [("/api/definitions", "a"), ("/api/definitions/%2F", "b")] {
+        ann.post(path, definitions(name)).await.expect_status(204);
+        let exchange = ann.get(&format!("/api/exchanges/%2F/{name}")).await;
+        assert_eq!(exchange.json()["user_who_performed_action"], "ann");
+    }
+    let limit = ann.put("/api/user-limits/ann/max-queues", json!({"value": 2}));
+    limit.await.expect_status(204);
+    let imported = ann.post("/api/definitions", definitions("c"));
+    imported.await.expect_status(204);
+    ann.get("/api/queues/%2F/c").await.expect_status(200);
+    let own = ann.get("/api/users/ann/queues").await.json();
+    let own = own.as_array().expect("a list").iter();
+    let names: Vec<_> = own.map(|queue| queue["name"].clone()).collect();
+    assert_eq!(names, ["a", "b"]);
+}
