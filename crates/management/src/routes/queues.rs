@@ -68,7 +68,11 @@ pub(super) fn paths() -> RouteTable {
 
 /// Returns the queues of a vhost, sorted by name.
 fn sorted(vhost: &Vhost) -> Vec<Arc<QueueRecord>> {
-    let mut records: Vec<_> = vhost.queues().cloned().collect();
+    sorted_by_name(vhost.queues())
+}
+
+fn sorted_by_name<'a>(queues: impl Iterator<Item = &'a Arc<QueueRecord>>) -> Vec<Arc<QueueRecord>> {
+    let mut records: Vec<_> = queues.cloned().collect();
     records.sort_unstable_by(|one, other| one.name.cmp(&other.name));
     records
 }
@@ -139,9 +143,10 @@ async fn list_of_user(
         let rows = {
             let metadata = api.broker().metadata();
             metadata.user(&user).ok_or(ApiError::ObjectNotFound)?;
-            let queues = metadata.vhosts().flat_map(sorted);
-            queues
-                .filter(|record| record.declared_by.as_ref() == Some(&user))
+            let is_own = |record: &&Arc<QueueRecord>| record.declared_by.as_ref() == Some(&user);
+            metadata
+                .vhosts()
+                .flat_map(|vhost| sorted_by_name(vhost.queues().filter(is_own)))
                 .collect()
         };
         list_response(&api, &query, rows, requested_detail(&query))
