@@ -64,7 +64,7 @@ pub use log_messages::{
 #[cfg(debug_assertions)]
 pub use meter::SumMismatch;
 pub use meter::{Meter, Threshold};
-pub use paging::{Paging, unacked_resident_bytes};
+pub use paging::unacked_resident_bytes;
 pub use policy::{ClientOverride, FlowPolicy, UserOverride};
 
 /// Default for the longest time that a message waits for an overfull queue, in milliseconds.

@@ -1,10 +1,10 @@
-//! Checks the worked example of the flow-control design, with its steps and figures: a queue with a
-//! capacity, a memory limit and 100 KiB messages, from the first publish until its publishers are
-//! released.
+//! Checks the admission steps of the worked example of the flow-control design: a queue with a
+//! capacity and 100 KiB messages, from the first publish until its publishers are released. The
+//! engine's tests run the whole example, including the paging.
 
 use super::{
     AdmissionRequest, CapacityLimits, ChannelHold, Fullness, FullnessChange, HoldBounds,
-    HoldEffect, HoldState, Meter, OverfullLine, Paging, ParkLocation, UnderfullLine, can_admit,
+    HoldEffect, HoldState, Meter, OverfullLine, ParkLocation, UnderfullLine, can_admit,
 };
 use crate::settings::QueueSettings;
 use crate::time::Timestamp;
@@ -13,10 +13,6 @@ const MESSAGE: u64 = 102_400;
 const MIB: u64 = 1 << 20;
 
 struct Fixture {
-    producers: std::sync::Arc<Meter>,
-    consumers: std::sync::Arc<Meter>,
-    leaf: std::sync::Arc<Meter>,
-    paging: Paging,
     fullness: Fullness,
     logical_bytes: u64,
     messages: u64,
@@ -24,20 +20,12 @@ struct Fixture {
 
 impl Fixture {
     fn new() -> Self {
-        let main = Meter::root(1_024 * MIB);
-        let producers = main.child(1_024 * MIB * 60 / 100);
-        let consumers = main.child(1_024 * MIB * 40 / 100);
         let settings = QueueSettings {
             capacity_bytes: Some(10_485_760),
             flow_resume_capacity_bytes: Some(8_388_608),
-            memory_limit_bytes: Some(5 * MIB),
             ..QueueSettings::default()
         };
         Self {
-            leaf: producers.child(5 * MIB),
-            producers,
-            consumers,
-            paging: Paging::new(settings.memory_limit_bytes),
             fullness: Fullness::new(CapacityLimits::of(&settings)),
             logical_bytes: 0,
             messages: 0,
@@ -49,9 +37,6 @@ impl Fixture {
         for _ in 0..count {
             self.logical_bytes += MESSAGE;
             self.messages += 1;
-            if self.paging.try_cache(MESSAGE) {
-                self.leaf.add(MESSAGE);
-            }
             told = told.or(self.update());
         }
         told
@@ -62,22 +47,9 @@ impl Fixture {
             .update(Timestamp(0), self.logical_bytes, self.messages)
     }
 
-    /// Delivers messages: their resident bytes move to the consumers' meter, and the next messages
-    /// are read ahead.
-    fn deliver(&mut self, count: u64) {
-        for _ in 0..count {
-            self.paging.remove_resident(MESSAGE);
-            self.leaf.move_to(&self.consumers, MESSAGE);
-        }
-        while self.paging.read_ahead(MESSAGE) {
-            self.leaf.add(MESSAGE);
-        }
-    }
-
     fn ack(&mut self) -> Option<FullnessChange> {
         self.logical_bytes -= MESSAGE;
         self.messages -= 1;
-        self.consumers.sub(MESSAGE);
         self.update()
     }
 }
@@ -85,26 +57,10 @@ impl Fixture {
 #[test]
 fn the_worked_example_holds_number_by_number() {
     let mut scene = Fixture::new();
-    assert_eq!(scene.producers.limit(), Some(644_245_094), "614.4 MiB");
-    assert_eq!(scene.consumers.limit(), Some(429_496_729), "409.6 MiB");
 
-    // Step 1: 35 messages are resident.
-    assert_eq!(scene.publish(35), None);
-    assert_eq!(scene.logical_bytes, 3_584_000);
-    assert_eq!(scene.paging.resident_bytes(), 3_584_000);
-    assert_eq!(scene.producers.used(), 3_584_000);
-
-    // Step 2: the 36th would pass 70 %, 3,670,016 bytes, and is paged.
-    assert_eq!(scene.publish(1), None);
-    assert_eq!(scene.logical_bytes, 3_686_400);
-    assert_eq!(scene.paging.resident_bytes(), 3_584_000);
-    assert_eq!(scene.paging.paged_messages(), 1);
-    assert_eq!(scene.producers.used(), 3_584_000);
-
-    // Step 3: the 102nd is below the capacity.
-    assert_eq!(scene.publish(66), None);
+    // Steps 1 to 3: the 102nd message is below the capacity.
+    assert_eq!(scene.publish(102), None);
     assert_eq!(scene.logical_bytes, 10_444_800);
-    assert_eq!(scene.paging.paged_messages(), 67);
 
     // Step 4: the 103rd is accepted and makes the queue overfull.
     assert_eq!(scene.publish(1), Some(FullnessChange::Overfull));
@@ -120,32 +76,14 @@ fn the_worked_example_holds_number_by_number() {
         "QUE-1003 : Overfull : Size : 10,547,200 bytes, Capacity : 10,485,760"
     );
 
-    // Step 6: a consumer with a prefetch of 20 attaches.
-    scene.deliver(20);
-    assert_eq!(
-        scene.paging.resident_bytes(),
-        3_584_000,
-        "15 stay, 20 are read"
-    );
-    assert_eq!(scene.consumers.used(), 2_048_000);
-    assert_eq!(
-        scene.producers.used(),
-        3_584_000,
-        "less 2,048,000, plus as much"
-    );
-    assert_eq!(scene.logical_bytes, 10_547_200, "unacked messages count");
-
     // Step 7: 21 acks do not yet reach the resume capacity.
-    for _ in 0..20 {
+    for _ in 0..21 {
         assert_eq!(scene.ack(), None);
-        scene.deliver(1);
     }
-    assert_eq!(scene.ack(), None);
     assert_eq!(scene.logical_bytes, 8_396_800);
     assert!(scene.fullness.is_overfull());
 
     // Step 8: the 22nd does.
-    scene.deliver(1);
     assert_eq!(scene.ack(), Some(FullnessChange::Underfull));
     assert_eq!(scene.logical_bytes, 8_294_400);
     let line = UnderfullLine {
