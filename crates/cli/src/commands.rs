@@ -27,6 +27,7 @@ pub(crate) mod show;
 pub(crate) mod status;
 pub(crate) mod top;
 pub(crate) mod wait;
+mod watch;
 
 use clap::Parser;
 

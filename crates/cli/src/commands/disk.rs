@@ -8,9 +8,8 @@ use serde_json::{Value, json};
 use crate::command_context::CommandContext;
 use crate::failure::Result;
 use crate::output::{Table, bytes, cell, count_of, duration_ms};
-use crate::terminal::watch;
 
-use super::list::refresh_interval;
+use super::watch::WatchOption;
 
 /// Show disk usage and the messages that prevent space from being reclaimed.
 #[derive(Args, Debug)]
@@ -20,14 +19,13 @@ pub(crate) struct Disk {
     /// Number of segments to list, those with the most dead bytes first.
     #[arg(short = 'n', long, default_value_t = 10)]
     count: usize,
-    /// Refresh at this interval (2 seconds if no value is given).
-    #[arg(short, long, value_name = "SECONDS", num_args = 0..=1, default_missing_value = "2", value_parser = crate::arguments::seconds)]
-    watch: Option<f64>,
+    #[command(flatten)]
+    watch: WatchOption,
 }
 
 impl Disk {
     pub(crate) fn run(&self, context: &CommandContext) -> Result<()> {
-        watch(refresh_interval(self.watch), || self.show(context))
+        self.watch.run(|| self.show(context))
     }
 
     fn show(&self, context: &CommandContext) -> Result<()> {
@@ -242,7 +240,7 @@ mod tests {
         let shown = Disk {
             queue: None,
             count: 1,
-            watch: None,
+            watch: WatchOption::default(),
         };
         insta::assert_snapshot!(shown.format_node(&disk), @r"
         journal      128.0 MiB

@@ -1,7 +1,5 @@
 //! `sluicectl list`: lists objects of any kind, once or repeatedly.
 
-use std::time::Duration;
-
 use clap::Args;
 use management_api::encoded;
 use serde_json::Value;
@@ -10,7 +8,8 @@ use crate::command_context::CommandContext;
 use crate::failure::Result;
 use crate::object_kinds::ObjectKind;
 use crate::output::Format;
-use crate::terminal::watch;
+
+use super::watch::WatchOption;
 
 /// The API's largest page size.
 const PAGE_MAX: usize = 500;
@@ -33,19 +32,13 @@ pub(crate) struct List {
     /// Maximum number of rows to show.
     #[arg(long, value_name = "COUNT")]
     limit: Option<usize>,
-    /// Refresh at this interval (2 seconds if no value is given).
-    #[arg(short, long, value_name = "SECONDS", num_args = 0..=1, default_missing_value = "2", value_parser = crate::arguments::seconds)]
-    watch: Option<f64>,
-}
-
-/// Converts `--watch` seconds to a refresh interval, clamped to between 0.1 seconds and one day.
-pub(super) fn refresh_interval(seconds: Option<f64>) -> Option<Duration> {
-    seconds.map(|seconds| Duration::from_secs_f64(seconds.clamp(0.1, 86_400.0)))
+    #[command(flatten)]
+    watch: WatchOption,
 }
 
 impl List {
     pub(crate) fn run(&self, context: &CommandContext) -> Result<()> {
-        watch(refresh_interval(self.watch), || {
+        self.watch.run(|| {
             let rows = self.fetch(context)?;
             context.print_rows(&rows, self.kind.columns(), self.kind.name_field())
         })

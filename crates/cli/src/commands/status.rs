@@ -6,21 +6,19 @@ use serde_json::{Value, json};
 use crate::command_context::CommandContext;
 use crate::failure::Result;
 use crate::output::{Table, bytes, cell, count_of, duration_ms};
-use crate::terminal::watch;
 
-use super::list::refresh_interval;
+use super::watch::WatchOption;
 
 /// Show an overview of the broker.
 #[derive(Args, Debug)]
 pub(crate) struct Status {
-    /// Refresh at this interval (2 seconds if no value is given).
-    #[arg(short, long, value_name = "SECONDS", num_args = 0..=1, default_missing_value = "2", value_parser = crate::arguments::seconds)]
-    watch: Option<f64>,
+    #[command(flatten)]
+    watch: WatchOption,
 }
 
 impl Status {
     pub(crate) fn run(&self, context: &CommandContext) -> Result<()> {
-        watch(refresh_interval(self.watch), || {
+        self.watch.run(|| {
             let client = context.client()?;
             let overview = client.get("/api/overview")?;
             // Listing nodes needs the monitoring tag. Without it, show the rest.

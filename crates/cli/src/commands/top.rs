@@ -8,7 +8,7 @@ use crate::command_context::CommandContext;
 use crate::failure::Result;
 use crate::terminal::watch;
 
-use super::list::refresh_interval;
+use super::watch::refresh_interval;
 
 /// The metric that queues are sorted by.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -56,11 +56,7 @@ pub(crate) struct Top {
 
 impl Top {
     pub(crate) fn run(&self, context: &CommandContext) -> Result<()> {
-        let every = if self.once {
-            None
-        } else {
-            refresh_interval(Some(self.every))
-        };
+        let every = (!self.once).then(|| refresh_interval(self.every));
         watch(every, || self.show(context))
     }
 
