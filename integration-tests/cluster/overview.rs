@@ -80,8 +80,16 @@ fn every_node_tells_of_the_machines_of_all() {
         .http(1)
         .ok("GET", "/api/nodes/rabbit-3@127.0.0.1", None);
     assert!(one["disk_free"].is_u64(), "{one}");
-    trio.kill(3);
     let http = trio.http(1);
+    let overview = http.ok("GET", "/api/overview", None);
+    let mut listeners = overview["listeners"].as_array().into_iter().flatten();
+    let for_nodes = listeners.find(|listener| listener["protocol"] == "clustering");
+    let port = for_nodes.and_then(|listener| listener["port"].as_u64());
+    assert_eq!(port, Some(u64::from(trio.address(1).port())), "{overview}");
+    let partitions = || http.ok("GET", "/api/nodes/rabbit-1@127.0.0.1", None)["partitions"].clone();
+    expect_soon("all nodes are reached", &json!([]), partitions);
+    trio.kill(3);
+    expect_soon("one is missed", &json!(["rabbit-3@127.0.0.1"]), partitions);
     let running = || {
         let nodes = list(&http, "/api/nodes");
         let running = nodes.iter().map(|node| node["running"].as_bool());

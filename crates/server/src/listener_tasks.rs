@@ -19,6 +19,8 @@ pub(crate) struct Addresses {
     pub(crate) management: Option<SocketAddr>,
     pub(crate) management_tls: Option<SocketAddr>,
     pub(crate) metrics: Option<SocketAddr>,
+    /// The listener for other nodes, which is not part of the `ready` line.
+    pub(crate) cluster: Option<SocketAddr>,
     pub(crate) additional_amqp: Vec<SocketAddr>,
     pub(crate) additional_amqps: Vec<SocketAddr>,
 }

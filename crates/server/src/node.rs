@@ -269,7 +269,10 @@ fn bind(
 ) -> Result<BoundListeners, Failure> {
     let listeners = &settings.listeners;
     let mut begun = BoundListeners {
-        addresses: Addresses::default(),
+        addresses: Addresses {
+            cluster: parts.broker.cluster_listener(),
+            ..Addresses::default()
+        },
         amqp: Vec::new(),
         http: Vec::new(),
     };

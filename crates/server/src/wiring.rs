@@ -435,6 +435,7 @@ pub(crate) fn listener_infos(addresses: &Addresses) -> Vec<ListenerInfo> {
         info("http", addresses.management),
         info("https", addresses.management_tls),
         info("http/prometheus", addresses.metrics),
+        info("clustering", addresses.cluster),
     ]
     .into_iter()
     .chain(plain)

@@ -1,6 +1,8 @@
 //! Reports the cluster's nodes and the state of its replica groups, and runs operator actions that
 //! may involve other nodes: purge, queue deletion and rebalancing.
 
+use std::net::SocketAddr;
+
 use broker_core::metadata::{QueueDeletion, QueueId, QueueRecord};
 use broker_core::settings::QueueKind;
 use cluster::{GroupStatus, NodeId, Role};
@@ -100,6 +102,19 @@ impl Broker {
                 address: member.address,
             })
             .collect()
+    }
+
+    /// Returns the address on which this node listens for its peers, or `None` for a standalone
+    /// node.
+    pub fn cluster_listener(&self) -> Option<SocketAddr> {
+        let replication = self.node().replication.as_ref()?;
+        replication.options.listener.local_addr().ok()
+    }
+
+    /// Returns whether the links between the nodes use TLS.
+    pub fn has_encrypted_links(&self) -> bool {
+        let replication = self.node().replication.as_ref();
+        replication.is_some_and(|own| own.options.security.is_some())
     }
 
     /// Returns the replica group that holds users, policies and topology.

@@ -127,6 +127,7 @@ impl BrokerSnapshot {
         };
         for node in items(&self.nodes) {
             check_node(node, &mut add);
+            check_partitions(node, &self.nodes, &mut add);
             check_data_dir(node, &mut add);
             check_configuration(node, &mut add);
         }
@@ -258,12 +259,19 @@ fn check_node(node: &Value, add: &mut impl FnMut(Severity, String, &str)) {
             "raise the limit (ulimit -n, LimitNOFILE)",
         );
     }
-    if items(&node["partitions"]).count() > 0 {
-        add(
-            Severity::Now,
-            format!("node {name} cannot reach some other nodes"),
-            "sluicectl list nodes",
-        );
+}
+
+/// Reports the running nodes that a node cannot reach. Nodes that are down have their own finding.
+fn check_partitions(node: &Value, nodes: &Value, add: &mut impl FnMut(Severity, String, &str)) {
+    let name = node["name"].as_str().unwrap_or_default();
+    for other in items(&node["partitions"]).filter_map(Value::as_str) {
+        if items(nodes).any(|listed| listed["name"] == other && listed["running"] == true) {
+            add(
+                Severity::Now,
+                format!("node {name} cannot reach node {other}"),
+                "check the network between the two nodes",
+            );
+        }
     }
 }
 
@@ -468,6 +476,22 @@ mod tests {
             ..BrokerSnapshot::default()
         };
         assert_eq!(text(&seen.risks()), "no risks found\n");
+    }
+
+    #[test]
+    fn an_unreachable_node_is_reported_once() {
+        let seen = BrokerSnapshot {
+            nodes: json!([
+                {"name": "a", "running": true, "partitions": ["b", "c"]},
+                {"name": "b", "running": true},
+                {"name": "c", "running": false},
+            ]),
+            policies: json!([{"name": "p"}]),
+            ..BrokerSnapshot::default()
+        };
+        let risks = seen.risks().into_iter();
+        let found: Vec<String> = risks.map(|risk| risk.description).collect();
+        assert_eq!(found, ["node a cannot reach node b", "node c is down"]);
     }
 
     fn report(node: Value, parameters: Value) -> String {

@@ -301,6 +301,10 @@ fn check_port_connectivity(context: &CommandContext, command_line: &CommandLine)
     let mut ports = Vec::new();
     let mut unreached = Vec::new();
     for listener in listeners(context)? {
+        // The port for other nodes is usually closed to clients, and its node logs strangers.
+        if listener["protocol"] == "clustering" {
+            continue;
+        }
         let port = listener["port"]
             .as_u64()
             .and_then(|port| u16::try_from(port).ok());

@@ -29,6 +29,12 @@ pub(super) fn cluster_status(context: &CommandContext, command_line: &CommandLin
     Ok(())
 }
 
+/// Returns the names of the nodes that a node cannot reach.
+fn unreachable_from(node: &Value) -> Vec<String> {
+    let names = node["partitions"].as_array().into_iter().flatten();
+    names.map(|name| cell(Some(name))).collect()
+}
+
 fn cluster_json(
     overview: &Value,
     nodes: &Value,
@@ -52,7 +58,10 @@ fn cluster_json(
         "disk_nodes": nodes.iter().map(|node| &node["name"]).collect::<Vec<_>>(),
         "running_nodes": running().map(|node| &node["name"]).collect::<Vec<_>>(),
         "alarms": alarms.iter().map(alarm).collect::<Vec<_>>(),
-        "partitions": {},
+        "partitions": running()
+            .filter(|node| !unreachable_from(node).is_empty())
+            .map(|node| (cell(node.get("name")), node["partitions"].clone()))
+            .collect::<Map<String, Value>>(),
         "listeners": by_node(&|node| json!(listeners_json(overview, &node["name"]))),
         "cpu_cores": by_node(&|node| node["processors"].clone()),
         "versions": by_node(&|node| json!({
@@ -88,6 +97,14 @@ fn cluster_text(
         .iter()
         .map(|(node, word)| json!(format!("{word} alarm on node {node}")))
         .collect();
+    let mut partitions = lines(&|node| {
+        let others = unreachable_from(node).join(", ");
+        (!others.is_empty())
+            .then(|| format!("Node {} cannot communicate with {others}", name(node)))
+    });
+    if partitions.is_empty() {
+        partitions.push_str("(none)");
+    }
     let listeners = overview["listeners"].as_array().into_iter().flatten();
     let listeners: String = listeners
         .map(|open| {
@@ -113,7 +130,7 @@ fn cluster_text(
     format!(
         "Basics\n\nCluster name: {}\nTotal CPU cores available cluster-wide: {cores}\n\n\
          Disk Nodes\n\n{}\n\nRunning Nodes\n\n{}\n\nVersions\n\n{}\n\nAlarms\n\n{}\n\
-         Network Partitions\n\n(none)\n\nListeners\n\n{listeners}\nFeature flags\n\n{flags}",
+         Network Partitions\n\n{partitions}\n\nListeners\n\n{listeners}\nFeature flags\n\n{flags}",
         cell(overview.get("cluster_name")),
         lines(&|node| Some(name(node))),
         lines(&|node| (node["running"] == json!(true)).then(|| name(node))),
@@ -123,4 +140,24 @@ fn cluster_text(
         }),
         bullet_list(&json!(alarms)),
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn nodes_that_cannot_be_reached_are_listed_as_partitions() {
+        let nodes = json!([
+            {"name": "a", "running": true, "partitions": ["c"]},
+            {"name": "b", "running": true, "partitions": []},
+            {"name": "c", "running": false},
+        ]);
+        let none = Value::Null;
+        let whole = cluster_json(&none, &nodes, &none, &[]);
+        assert_eq!(whole["partitions"], json!({"a": ["c"]}));
+        let text = cluster_text(&none, &nodes, &none, &[]);
+        let section = "Network Partitions\n\nNode a cannot communicate with c\n\n";
+        assert!(text.contains(section), "{text}");
+    }
 }

@@ -146,6 +146,7 @@ fn node(api: &Api, histories: HistoryRanges) -> Node {
     let options = api.options();
     let process = ProcessStats::read(&options.data_dir);
     let churn_counts = api.broker().churn();
+    let partitions = unreachable_nodes(api);
     let statistics = api.statistics().lock();
     let rate = |counter| statistics.process().details(counter, histories.node);
     let application = |name: &str, description: &str, version: &str| Application {
@@ -183,7 +184,7 @@ fn node(api: &Api, histories: HistoryRanges) -> Node {
         proc_used: process.threads,
         proc_used_details: rate(3),
         proc_total: process.threads_max,
-        partitions: Vec::new(),
+        partitions,
         net_ticktime: NET_TICK_S,
         db_dir: options.data_dir.display().to_string(),
         config_files: options
@@ -218,6 +219,16 @@ fn node(api: &Api, histories: HistoryRanges) -> Node {
         churn: stats::churn(&churn_counts, statistics.churn(), histories.node),
         counters: counters(),
     }
+}
+
+/// Returns the names of the nodes that this node cannot reach. It cannot tell a node that is down
+/// from one that is behind a network partition.
+fn unreachable_nodes(api: &Api) -> Vec<String> {
+    let nodes = api.broker().cluster_nodes().into_iter();
+    nodes
+        .filter(|node| !node.is_up)
+        .map(|node| node.name)
+        .collect()
 }
 
 /// Erlang runtime and file I/O counters that do not apply to this broker. They are reported as 0,
