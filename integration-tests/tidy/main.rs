@@ -20,6 +20,8 @@ const CRATE_LAYERS: &[&[&str]] = &[
     &["broker", "auth", "settings"],
     &["broker-core", "cluster"],
     &["amqp", "storage", "management-api", "tls", "platform"],
+    // The library for applications. As the lowest layer, it can use no crate of the broker.
+    &["listener"],
 ];
 
 /// Crates that only support tests. They may use any layer, and are only ever dev-dependencies.
@@ -49,7 +51,13 @@ const BROKER_MODULES: &[&str] = &[
 const FOREIGN_IMPLS: &[(&str, &str)] = &[("admin", "Broker")];
 
 /// Crates whose top-level modules have no fixed order, but must not form a cycle.
-const ACYCLIC_CRATES: &[&str] = &["broker-core", "amqp-server", "storage", "management"];
+const ACYCLIC_CRATES: &[&str] = &[
+    "broker-core",
+    "amqp-server",
+    "storage",
+    "management",
+    "listener",
+];
 
 fn repository() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
