@@ -3,6 +3,7 @@
 
 mod alarms;
 mod amqprs_flow;
+mod consumer_pools;
 mod flow_scenarios;
 mod lapin_client;
 mod lapin_fixture;
