@@ -19,6 +19,7 @@ use rand::seq::SliceRandom;
 use crate::base::clock;
 use crate::client::channel_state::ChannelState;
 use crate::client::connection_state::{ConnectionState, REMOTE_MECHANISM, SessionOptions};
+use crate::client::flow::FlowControl;
 use crate::client::outbox::{OUTBOX_HIGH_WATER, Outbox, Outgoing};
 use crate::queue::{Deferred, Queue};
 use crate::replication::Replication;
@@ -78,6 +79,43 @@ impl Outbox for RemoteOutbox {
     }
 }
 
+impl RemoteOutbox {
+    /// Creates the state of a channel that writes to this outbox.
+    fn into_channel(
+        self,
+        flow: &FlowControl,
+        client_name: &str,
+        id: ChannelId,
+        number: u16,
+    ) -> Arc<ChannelState> {
+        let mut capabilities = Table::new();
+        capabilities.insert("consumer_cancel_notify", Value::Bool(true));
+        let mut properties = Table::new();
+        properties.insert("capabilities", Value::Table(capabilities));
+        properties.insert("connection_name", Value::from(client_name));
+        let nowhere = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0);
+        let options = SessionOptions {
+            user: UserName::new(""),
+            vhost: VhostName::new(""),
+            peer: nowhere,
+            local: nowhere,
+            client_properties: properties,
+            outbox: Arc::new(self),
+            channel_max: 0,
+            frame_max: 0,
+            heartbeat_s: 0,
+            mechanism: REMOTE_MECHANISM.to_owned(),
+            tls: None,
+        };
+        // Flow-control signals are sent by the node that has the client's socket.
+        let client = ClientFlow::default();
+        let (memory, opened) = (flow.memory.connection(), clock::now().0);
+        let session = ConnectionState::new(ConnectionId(id.0), options, opened, client, memory);
+        let bounds = flow.options.bounds;
+        Arc::new(ChannelState::new(id, number, Arc::new(session), bounds))
+    }
+}
+
 impl RemoteChannels {
     fn get_or_create(
         &self,
@@ -92,39 +130,12 @@ impl RemoteChannels {
         // Used until the node has sent the client's name, which an earlier release never does.
         let name = format!("(a client of node {})", replication.node_name(from));
         let make = || {
-            let mut capabilities = Table::new();
-            capabilities.insert("consumer_cancel_notify", Value::Bool(true));
-            let mut properties = Table::new();
-            properties.insert("capabilities", Value::Table(capabilities));
-            properties.insert("connection_name", Value::from(name.as_str()));
-            let nowhere = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0);
-            let options = SessionOptions {
-                user: UserName::new(""),
-                vhost: VhostName::new(""),
-                peer: nowhere,
-                local: nowhere,
-                client_properties: properties,
-                outbox: Arc::new(RemoteOutbox {
-                    replication: replication.weak_self.clone(),
-                    to: from,
-                }),
-                channel_max: 0,
-                frame_max: 0,
-                heartbeat_s: 0,
-                mechanism: REMOTE_MECHANISM.to_owned(),
-                tls: None,
+            let outbox = RemoteOutbox {
+                replication: replication.weak_self.clone(),
+                to: from,
             };
-            let id = ConnectionId(channel_state.0);
-            // Flow-control signals are sent by the node that has the client's socket.
-            let client = ClientFlow::default();
-            let memory = replication.flow.memory.connection();
-            let opened = clock::now().0;
-            let session = Arc::new(ConnectionState::new(id, options, opened, client, memory));
-            let bounds = replication.flow.options.bounds;
-            (
-                from,
-                Arc::new(ChannelState::new(channel_state, channel, session, bounds)),
-            )
+            let state = outbox.into_channel(&replication.flow, &name, channel_state, channel);
+            (from, state)
         };
         self.channels
             .entry(channel_state)
