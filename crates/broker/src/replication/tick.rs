@@ -7,6 +7,7 @@ use super::Replication;
 impl Replication {
     /// Runs the periodic work of the cluster protocols. Called by the broker's tick task.
     pub(crate) fn tick_cluster(self: &Arc<Self>) {
+        self.remote_channels.drop_unused();
         self.remote_channels.resume(self);
         self.tick_attachments();
         self.respond_to_resyncs();

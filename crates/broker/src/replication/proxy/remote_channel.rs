@@ -144,6 +144,13 @@ impl RemoteChannels {
             .clone()
     }
 
+    /// Drops the channels that no queue refers to. Their nodes do not report every such case: not
+    /// after an empty `basic.get`, a queue's deletion or a change of leader.
+    pub(in crate::replication) fn drop_unused(&self) {
+        self.channels
+            .retain(|_, (_, channel)| Arc::strong_count(channel) > 1);
+    }
+
     /// Resumes the consumers that were paused for a full link, if that link has drained.
     pub(in crate::replication) fn resume(&self, replication: &Replication) {
         let mut guests: Vec<_> = self
@@ -235,11 +242,6 @@ impl Replication {
         let mut deferred = Deferred::default();
         self.detach_from(queue, channel, cause, &mut deferred);
         self.run_deferred(queue, deferred);
-        // Drop the remote channel if no other queue refers to it.
-        let guests = &self.remote_channels.channels;
-        guests.remove_if(&channel, |_, (_, remote_channel)| {
-            Arc::strong_count(remote_channel) == 1
-        });
     }
 
     /// Notifies a remote channel's node that deliveries have timed out, so that it withdraws them
@@ -268,5 +270,44 @@ impl Replication {
                 },
             };
         self.send_to(at, &word);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use broker_core::ConsumerTag;
+    use broker_core::queue::Consumer;
+
+    use super::*;
+    use crate::engine::testing;
+
+    #[test]
+    fn a_remote_channel_is_kept_only_while_a_queue_refers_to_it() {
+        let dir = tempfile::tempdir().unwrap();
+        let engine = &testing::engine(dir.path());
+        let queue = engine.add_declared_queue(engine.new_queue(&testing::transient_queue()));
+        let remote = RemoteChannels::default();
+        let open = |id: ChannelId| {
+            let (replication, to) = (Weak::new(), NodeId(2));
+            let channel = RemoteOutbox { replication, to }.into_channel(&engine.flow, "app", id, 1);
+            remote.channels.insert(id, (to, channel.clone()));
+            channel
+        };
+        let kept = || {
+            remote.drop_unused();
+            Vec::from_iter(remote.channels.iter().map(|entry| *entry.key()))
+        };
+        let (polling, consuming) = (ChannelId(1), ChannelId(2));
+        let deferred = &mut Deferred::default();
+
+        let got = queue.get(engine, &open(polling), false, deferred);
+        assert!(matches!(got, Ok(None)));
+        let consumer = Consumer::new(ConsumerId(3), consuming, ConsumerTag::new("tag"));
+        let added = queue.add_consumer(engine, &open(consuming), consumer, deferred);
+        assert!(added.is_ok());
+        assert_eq!(kept(), [consuming]);
+
+        queue.step_down(&engine.settings_of(&queue));
+        assert!(kept().is_empty());
     }
 }
