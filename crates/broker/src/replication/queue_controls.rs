@@ -1,38 +1,30 @@
-//! Refuses to pause a queue or to limit its consumers while a node lacks
-//! [`Capability::QueueControls`]. Such a node would skip the change, so its metadata would differ
-//! from that of the others.
+//! Refuses to pause a queue or to limit its consumers while a node may run an earlier release. Such
+//! a node would skip the change, so its metadata would differ from that of the others.
+//!
+//! `MetadataChange::UpgradeRules` is the logged evidence that all nodes know these changes,
+//! including the nodes that are down.
 
 use std::time::Duration;
 
 use broker_core::Refusal;
 use broker_core::arguments::MAX_CONSUMERS;
 use broker_core::metadata::{Metadata, MetadataChange};
-use cluster::{Capability, NodeId};
+use cluster::NodeId;
 use tokio::time::{Instant, sleep};
 
 use super::Replication;
 use crate::metadata::revision::sets_max_consumers;
 
-/// How long a change waits for the first link to a node. The nodes of a new cluster serve clients
-/// as soon as a majority has started.
-const FIRST_LINK_WAIT: Duration = Duration::from_secs(5);
-const FIRST_LINK_POLL: Duration = Duration::from_millis(50);
+/// How long a change waits for the upgrade of the rules, or for this node's first link to another.
+const UPGRADE_WAIT: Duration = Duration::from_secs(5);
+const UPGRADE_POLL: Duration = Duration::from_millis(50);
 
-/// What this node knows about the release of another one.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum PeerRelease {
-    Current,
-    Earlier,
-    /// There has been no link to the node since this one started.
-    Unknown,
-}
-
-/// Returns a description of the change if it needs the capability on all nodes.
+/// Returns a description of the change if all nodes must be upgraded for it.
 fn describe_if_new(metadata: &Metadata, change: &MetadataChange) -> Option<String> {
     match change {
         MetadataChange::SetQueuePaused { queue, paused } => {
             let record = metadata.queue_by_id(*queue);
-            // All nodes had the capability when the queue was paused.
+            // All nodes had been upgraded when the queue was paused.
             if record.is_some_and(|record| record.paused) {
                 return None;
             }
@@ -64,44 +56,22 @@ impl Replication {
         };
         // Every release stores a queue's arguments, so a declaration cannot make the nodes differ.
         let is_stored_by_all = matches!(change, MetadataChange::DeclareQueue(_));
-        let end = Instant::now() + FIRST_LINK_WAIT;
+        let end = Instant::now() + UPGRADE_WAIT;
         loop {
-            if let Some(node) = self.node_with(PeerRelease::Earlier) {
+            if let Some(node) = self.node_of_earlier_release() {
                 return Err(refusal(node, "runs an earlier release"));
             }
-            // Release 0.1.0 cannot join a cluster that has an id.
-            if is_stored_by_all || self.identity().cluster_id().is_some() {
+            if is_stored_by_all || self.metadata.read().has_upgraded_rules() {
                 return Ok(());
             }
-            let mut others = self.other_nodes().into_iter();
-            let Some(node) = others.find(|node| self.release_of(*node) != PeerRelease::Current)
-            else {
+            let Some(node) = self.node_not_seen_upgraded() else {
                 return Ok(());
             };
             if Instant::now() >= end {
-                return Err(refusal(
-                    node,
-                    "has not connected, so its release is unknown",
-                ));
+                let why = "has not connected, so its release is unknown";
+                return Err(refusal(node, why));
             }
-            sleep(FIRST_LINK_POLL).await;
-        }
-    }
-
-    fn node_with(&self, release: PeerRelease) -> Option<NodeId> {
-        let mut others = self.other_nodes().into_iter();
-        others.find(|node| self.release_of(*node) == release)
-    }
-
-    /// Returns the release that a node ran when it was last linked to this one.
-    fn release_of(&self, node: NodeId) -> PeerRelease {
-        // Every release has this capability, so a node without it has never been linked.
-        if !self.links.supports(node, Capability::Joining) {
-            return PeerRelease::Unknown;
-        }
-        match self.links.supports(node, Capability::QueueControls) {
-            true => PeerRelease::Current,
-            false => PeerRelease::Earlier,
+            sleep(UPGRADE_POLL).await;
         }
     }
 }
