@@ -86,10 +86,7 @@ fn every_node_tells_of_the_machines_of_all() {
     let for_nodes = listeners.find(|listener| listener["protocol"] == "clustering");
     let port = for_nodes.and_then(|listener| listener["port"].as_u64());
     assert_eq!(port, Some(u64::from(trio.address(1).port())), "{overview}");
-    let partitions = || http.ok("GET", "/api/nodes/rabbit-1@127.0.0.1", None)["partitions"].clone();
-    expect_soon("all nodes are reached", &json!([]), partitions);
     trio.kill(3);
-    expect_soon("one is missed", &json!(["rabbit-3@127.0.0.1"]), partitions);
     let running = || {
         let nodes = list(&http, "/api/nodes");
         let running = nodes.iter().map(|node| node["running"].as_bool());
@@ -97,6 +94,8 @@ fn every_node_tells_of_the_machines_of_all() {
     };
     let wanted = vec![Some(true), Some(true), Some(false)];
     expect_soon("one is gone", &wanted, running);
+    let partitions = || http.ok("GET", "/api/nodes/rabbit-1@127.0.0.1", None)["partitions"].clone();
+    expect_soon("a stopped node is no partition", &json!([]), partitions);
 }
 
 #[test]

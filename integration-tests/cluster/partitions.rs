@@ -26,6 +26,14 @@ fn two_nodes_that_a_third_one_reaches_serve_each_others_clients() {
         expect_soon(&format!("a confirm for {queue}"), &true, publish);
         assert_eq!(channel.get_soon(queue).text(), "!");
     }
+    let partitions = || {
+        let http = trio.http(1);
+        let own = http.ok("GET", "/api/overview", None)["node"].take();
+        let path = format!("/api/nodes/{}", own.as_str().expect("A node has a name."));
+        let listed = http.ok("GET", &path, None)["partitions"].take();
+        listed.as_array().map(Vec::len)
+    };
+    expect_soon("the broken link is reported", &Some(1), partitions);
     trio.net().heal();
     sleep(FAULT);
     for (channel, queue) in [(&here, "there"), (&there, "here")] {

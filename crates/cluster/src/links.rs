@@ -53,6 +53,11 @@ pub trait Transport: Send + Sync {
     fn send(&self, to: NodeId, frame: Bytes) -> bool;
     /// Returns whether the link to the node is currently up.
     fn is_up(&self, to: NodeId) -> bool;
+    /// Returns whether the link to the node is up and goes through another node.
+    fn is_relayed(&self, to: NodeId) -> bool {
+        let _ = to;
+        false
+    }
     /// Returns whether the node's release has the capability; false until the node has been
     /// reached.
     fn supports(&self, to: NodeId, capability: Capability) -> bool {
@@ -185,6 +190,11 @@ impl Links {
     /// Returns whether the link to the node is currently up.
     pub fn is_up(&self, node: NodeId) -> bool {
         self.transport.get().is_some_and(|to| to.is_up(node))
+    }
+
+    /// Returns whether the link to the node is up and goes through another node.
+    pub fn is_relayed(&self, node: NodeId) -> bool {
+        self.transport.get().is_some_and(|to| to.is_relayed(node))
     }
 
     /// Returns the bytes that are queued for the node.

@@ -281,7 +281,7 @@ pub struct Node {
     pub proc_used_details: Rate,
     /// Thread limit.
     pub proc_total: u64,
-    /// Nodes that cannot be reached.
+    /// Running nodes that can be reached only through another node.
     pub partitions: Vec<String>,
     /// Seconds after which an unresponsive node is considered down.
     pub net_ticktime: u64,

@@ -21,6 +21,8 @@ pub struct ClusterNodeView {
     pub address: String,
     /// Whether the node is this one or is reachable from it.
     pub is_up: bool,
+    /// Whether the node is reachable only through another node.
+    pub is_relayed: bool,
 }
 
 /// A replica group, as this node sees it.
@@ -99,6 +101,7 @@ impl Broker {
                 node: member.node,
                 name: member.name(),
                 is_up: self.is_up(NodeId(member.node)),
+                is_relayed: replication.links.is_relayed(NodeId(member.node)),
                 address: member.address,
             })
             .collect()

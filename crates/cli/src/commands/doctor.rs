@@ -127,7 +127,7 @@ impl BrokerSnapshot {
         };
         for node in items(&self.nodes) {
             check_node(node, &mut add);
-            check_partitions(node, &self.nodes, &mut add);
+            check_partitions(node, &mut add);
             check_data_dir(node, &mut add);
             check_configuration(node, &mut add);
         }
@@ -261,17 +261,15 @@ fn check_node(node: &Value, add: &mut impl FnMut(Severity, String, &str)) {
     }
 }
 
-/// Reports the running nodes that a node cannot reach. Nodes that are down have their own finding.
-fn check_partitions(node: &Value, nodes: &Value, add: &mut impl FnMut(Severity, String, &str)) {
+/// Reports the running nodes that a node cannot reach directly.
+fn check_partitions(node: &Value, add: &mut impl FnMut(Severity, String, &str)) {
     let name = node["name"].as_str().unwrap_or_default();
     for other in items(&node["partitions"]).filter_map(Value::as_str) {
-        if items(nodes).any(|listed| listed["name"] == other && listed["running"] == true) {
-            add(
-                Severity::Now,
-                format!("node {name} cannot reach node {other}"),
-                "check the network between the two nodes",
-            );
-        }
+        add(
+            Severity::Soon,
+            format!("node {name} reaches node {other} only through another node"),
+            "check the network between the two nodes",
+        );
     }
 }
 
@@ -479,19 +477,18 @@ mod tests {
     }
 
     #[test]
-    fn an_unreachable_node_is_reported_once() {
+    fn a_broken_link_is_reported_with_both_nodes() {
         let seen = BrokerSnapshot {
             nodes: json!([
-                {"name": "a", "running": true, "partitions": ["b", "c"]},
+                {"name": "a", "running": true, "partitions": ["b"]},
                 {"name": "b", "running": true},
-                {"name": "c", "running": false},
             ]),
             policies: json!([{"name": "p"}]),
             ..BrokerSnapshot::default()
         };
         let risks = seen.risks().into_iter();
         let found: Vec<String> = risks.map(|risk| risk.description).collect();
-        assert_eq!(found, ["node a cannot reach node b", "node c is down"]);
+        assert_eq!(found, ["node a reaches node b only through another node"]);
     }
 
     fn report(node: Value, parameters: Value) -> String {

@@ -29,7 +29,7 @@ pub(super) fn cluster_status(context: &CommandContext, command_line: &CommandLin
     Ok(())
 }
 
-/// Returns the names of the nodes that a node cannot reach.
+/// Returns the names of the nodes that a node cannot reach directly.
 fn unreachable_from(node: &Value) -> Vec<String> {
     let names = node["partitions"].as_array().into_iter().flatten();
     names.map(|name| cell(Some(name))).collect()
@@ -151,7 +151,7 @@ mod tests {
         let nodes = json!([
             {"name": "a", "running": true, "partitions": ["c"]},
             {"name": "b", "running": true, "partitions": []},
-            {"name": "c", "running": false},
+            {"name": "c", "running": true},
         ]);
         let none = Value::Null;
         let whole = cluster_json(&none, &nodes, &none, &[]);

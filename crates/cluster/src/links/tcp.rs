@@ -132,6 +132,12 @@ impl Transport for TcpTransport {
             .is_some_and(|peer| peer.up.load(Ordering::Acquire))
     }
 
+    fn is_relayed(&self, to: NodeId) -> bool {
+        self.peers.get(to).is_some_and(|peer| {
+            peer.up.load(Ordering::Acquire) && peer.is_relayed.load(Ordering::Acquire)
+        })
+    }
+
     fn supports(&self, to: NodeId, capability: Capability) -> bool {
         self.peers
             .get(to)

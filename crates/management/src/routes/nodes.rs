@@ -146,7 +146,7 @@ fn node(api: &Api, histories: HistoryRanges) -> Node {
     let options = api.options();
     let process = ProcessStats::read(&options.data_dir);
     let churn_counts = api.broker().churn();
-    let partitions = unreachable_nodes(api);
+    let partitions = partitioned_nodes(api);
     let statistics = api.statistics().lock();
     let rate = |counter| statistics.process().details(counter, histories.node);
     let application = |name: &str, description: &str, version: &str| Application {
@@ -221,12 +221,13 @@ fn node(api: &Api, histories: HistoryRanges) -> Node {
     }
 }
 
-/// Returns the names of the nodes that this node cannot reach. It cannot tell a node that is down
-/// from one that is behind a network partition.
-fn unreachable_nodes(api: &Api) -> Vec<String> {
+/// Returns the names of the running nodes that this node cannot reach directly. A node that no
+/// other node reaches either may have been stopped, and is left out.
+// rabbitmq: a stopped node is not a partition
+fn partitioned_nodes(api: &Api) -> Vec<String> {
     let nodes = api.broker().cluster_nodes().into_iter();
     nodes
-        .filter(|node| !node.is_up)
+        .filter(|node| node.is_relayed)
         .map(|node| node.name)
         .collect()
 }
