@@ -133,10 +133,13 @@ impl<C: ContentHandle> QueueMachine<C> {
 
     /// Returns whether messages are ready and every consumer is at its prefetch. With a single
     /// active consumer, only that one counts. Call it after a dispatch, which takes the consumers
-    /// that cannot receive out of the round robin.
+    /// that cannot receive out of the round robin. A paused queue is not limited by its consumers.
     #[inline]
     pub fn is_limited_by_prefetch(&self) -> bool {
-        if self.amounts.ready.messages == 0 || self.slots.consumer_count() == 0 {
+        if self.amounts.ready.messages == 0
+            || self.slots.consumer_count() == 0
+            || self.rules.is_paused
+        {
             return false;
         }
         if self.rules.single_active {

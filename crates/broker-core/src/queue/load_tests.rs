@@ -73,6 +73,18 @@ fn prefetch_is_the_limit_only_with_ready_messages_and_every_consumer_at_it() {
 }
 
 #[test]
+fn a_paused_queue_is_not_limited_by_prefetch() {
+    let mut settings = QueueSettings::default();
+    let queue = &mut filled(QueueKind::Classic, &settings);
+    consume(queue, 1, 1, Pause::NONE);
+    for paused in [false, true, false] {
+        settings.paused = paused;
+        queue.set_rules(NOW, &settings);
+        assert_eq!(dispatch(queue, NOW), !paused);
+    }
+}
+
+#[test]
 fn a_consumer_at_its_byte_limit_is_not_at_its_prefetch() {
     for kind in [QueueKind::Classic, QueueKind::Quorum] {
         let queue = &mut filled(kind, &QueueSettings::default());
