@@ -104,16 +104,22 @@ async fn a_consumer_shows_its_load_and_its_queue_the_time_at_prefetch() {
 }
 
 #[tokio::test]
-async fn a_client_that_polls_in_a_loop_is_reported_once() {
+async fn a_client_that_polls_in_a_loop_is_reported_once_unless_the_queue_is_paused() {
     let stage = with_messages(0).await;
-    let session = stage.connect(40_001);
+    let (admin, session) = (stage.admin(), stage.connect(40_001));
     let mut channel = session.open_channel(1).expect("a channel");
-    for _ in 0..3_000 {
-        let got = channel.get(QueueName::new("q"), false).await;
-        assert!(got.expect("a queue").is_none());
+    let reported = json!([["empty-polling", "q", "story", null]]);
+    for (path, wanted) in [
+        ("/api/queues/%2F/q/pause", json!([])),
+        ("/api/queues/%2F/q/resume", reported),
+    ] {
+        admin.put(path, json!({})).await.expect_status(204);
+        for _ in 0..3_000 {
+            let got = channel.get(QueueName::new("q"), false).await;
+            assert!(got.expect("a queue").is_none());
+        }
+        assert_eq!(incidents(&stage).await, wanted, "{path}");
     }
-    let wanted = json!([["empty-polling", "q", "story", null]]);
-    assert_eq!(incidents(&stage).await, wanted);
 }
 
 #[tokio::test]

@@ -63,7 +63,8 @@ impl Channel {
             let vhost = self.vhost();
             return Err(Refusal::VolatileQueueGet { queue, vhost });
         }
-        let queue = self.live_queue(&*self.accessible_queue(&queue)?)?;
+        let record = self.accessible_queue(&queue)?;
+        let queue = self.live_queue(&record)?;
         // Skip this for an empty replicated queue, or polling clients would keep the log busy.
         if !queue.driver.is_replicated() || queue.counts().ready > 0 {
             self.await_delivery_watermark(&queue).await;
@@ -73,7 +74,7 @@ impl Channel {
         if self.node.is_remote(&queue) || self.node.is_fenced(queue.driver) {
             let got = self.node.get_remote(&queue, &self.state, no_ack).await;
             if let Some(got) = got.map_err(|error| call_refusal(error, &queue))? {
-                self.watch_get(&queue, got.is_none());
+                self.watch_get(&record, got.is_none());
                 return Ok(got.map(|got| self.record_remote_get(&queue, got, no_ack)));
             }
         }
@@ -83,7 +84,7 @@ impl Channel {
         let got = queue.get(&self.node, &self.state, no_ack, &mut deferred);
         self.node.run_deferred(&queue, deferred);
         let got = got.map_err(|fault| queue_refusal(fault, &queue))?;
-        self.watch_get(&queue, got.is_none());
+        self.watch_get(&record, got.is_none());
         let Some(Fetched { got, loaded }) = got else {
             let empty = QueueTraffic {
                 get_empty: 1,

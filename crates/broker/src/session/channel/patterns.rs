@@ -4,20 +4,20 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::Ordering;
 
 use broker_core::ConsumerTag;
-use broker_core::metadata::QueueId;
+use broker_core::metadata::{QueueId, QueueRecord};
 use broker_core::queue::{ChannelId, ConsumerId};
 
 use super::Channel;
 use crate::client::patterns::{PatternWatcher, UnackedAtClose};
-use crate::queue::Queue;
 
 impl Channel {
     fn watcher(&self) -> Option<PatternWatcher<'_>> {
         PatternWatcher::of(&self.state.connection, &self.node.stats)
     }
 
-    pub(super) fn watch_get(&self, queue: &Queue, is_empty: bool) {
-        if let Some(watcher) = self.watcher() {
+    /// Records a get, unless the queue is paused: the client is not the reason that it finds nothing.
+    pub(super) fn watch_get(&self, queue: &QueueRecord, is_empty: bool) {
+        if let Some(watcher) = self.watcher().filter(|_| !queue.paused) {
             watcher.on_get(&queue.name, is_empty);
         }
     }
