@@ -80,6 +80,7 @@ impl LazyClients {
         };
         let were = std::mem::take(&mut **clients);
         clients.traffic = were.traffic;
+        clients.arrivals = were.arrivals;
         clients.at_prefetch = were.at_prefetch;
         clients.at_prefetch.set_running(clock::now(), false);
         were
