@@ -6,8 +6,9 @@
 //! step  = sender u8 · kind u8 · length u8 · body
 //! ```
 //!
-//! An even sender is node 2 and an odd one node 3. From 128 on, the body is the whole frame. A
-//! reply gets the number of the last call to its sender.
+//! An even sender is node 2 and an odd one node 3. From 128 on, the body is the whole frame. With
+//! bit 6 of the sender, the next frame arrives before the node has handled this one. A reply gets
+//! the number of the last call to its sender.
 
 use std::collections::{BTreeSet, HashMap};
 use std::io;
@@ -40,6 +41,8 @@ const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
 /// All steps together take less time than any of the group's randomized timers.
 const STEPS_MAX: usize = 32;
 const STEP_TIME: Duration = Duration::from_millis(3);
+/// The bit of a step's sender that omits the pause after it.
+const NO_PAUSE: u8 = 64;
 const RECORD_BYTES_MAX: u64 = 100;
 
 /// The machine, disk and network of the node under test.
@@ -182,6 +185,9 @@ async fn send_steps(environment: &Arc<Environment>, mut input: &[u8]) {
         frame[0] = *kind;
         let frame = if *sender < 128 { frame } else { body.to_vec() };
         links.receive(from, frame.into());
+        if sender & NO_PAUSE != 0 && !input.is_empty() {
+            continue;
+        }
         // A paused clock advances only when every task waits.
         tokio::time::sleep(STEP_TIME).await;
         if environment.failure.lock().is_some() {
@@ -232,6 +238,13 @@ fn batch(log_id: LogId) -> Entry {
     }
 }
 
+fn change(log_id: LogId, membership: Membership<u64, EmptyNode>) -> Entry {
+    Entry {
+        log_id,
+        payload: EntryPayload::Membership(membership),
+    }
+}
+
 fn append(term: u64, from: u8, previous: LogId, entries: Vec<Entry>, commit: LogId) -> Vec<u8> {
     let request = AppendEntriesRequest::<TypeConfig> {
         vote: Vote::new_committed(term, from.into()),
@@ -242,17 +255,14 @@ fn append(term: u64, from: u8, previous: LogId, entries: Vec<Entry>, commit: Log
     step(from, LinkFrameKind::Append, &request)
 }
 
-/// Returns valid inputs: the node follows, installs a snapshot, and leads.
+/// Returns valid inputs: the node follows, installs a snapshot, leads, and removes itself.
 pub fn seeds() -> Vec<Vec<u8>> {
-    vec![following(), installing(), leading(1)]
+    vec![following(), installing(), leading(), leaving()]
 }
 
 fn following() -> Vec<u8> {
     let (first, second, replaced) = (id(1, 2, 1), id(1, 2, 2), id(2, 3, 2));
-    let removal = Entry {
-        log_id: id(2, 3, 3),
-        payload: EntryPayload::Membership(members(&[2, 3])),
-    };
+    let removal = change(id(2, 3, 3), members(&[2, 3]));
     let shown = Announcement {
         term: 2,
         members: BTreeSet::from([2, 3]),
@@ -281,61 +291,96 @@ fn following() -> Vec<u8> {
     .concat()
 }
 
-fn installing() -> Vec<u8> {
-    let (last, next) = (id(1, 2, 9), id(1, 2, 10));
+/// The three steps of a snapshot that ends at `last`, from the leader of that entry.
+fn snapshot(last: LogId, last_membership: StoredMembership) -> Vec<u8> {
     let meta = SnapshotMeta {
         last_log_id: Some(last),
-        last_membership: StoredMembership::new(Some(LogId::default()), members(&[1, 2, 3])),
+        last_membership,
         snapshot_id: String::new(),
     };
-    let (vote, bytes) = (Vote::new_committed(1, 2), Bytes::from_static(b"state"));
+    let LeaderId { term, node_id } = last.leader_id;
+    let vote = Vote::new_committed(term, node_id);
+    let bytes = Bytes::from_static(b"state");
+    let pieces = [
+        SnapshotPiece::Begin { vote, meta },
+        SnapshotPiece::Chunk { number: 0, bytes },
+        SnapshotPiece::End { chunks: 1 },
+    ];
+    let steps = pieces.map(|piece| step(node_id as u8, LinkFrameKind::Snapshot, &piece));
+    steps.concat()
+}
+
+fn installing() -> Vec<u8> {
+    let (last, next) = (id(1, 2, 9), id(1, 2, 10));
+    let membership = StoredMembership::new(Some(id(0, 0, 0)), members(&[1, 2, 3]));
     [
-        step(
-            2,
-            LinkFrameKind::Snapshot,
-            &SnapshotPiece::Begin { vote, meta },
-        ),
-        step(
-            2,
-            LinkFrameKind::Snapshot,
-            &SnapshotPiece::Chunk { number: 0, bytes },
-        ),
-        step(
-            2,
-            LinkFrameKind::Snapshot,
-            &SnapshotPiece::End { chunks: 1 },
-        ),
+        snapshot(last, membership),
         append(1, 2, last, vec![batch(next)], next),
     ]
     .concat()
 }
 
-/// `leave` is the term in the transfer permit that the node receives.
-fn leading(leave: u64) -> Vec<u8> {
-    let granted = VoteResponse::<u64>::new(Vote::new(2, 1), Some(LogId::default()), true);
-    let success = step(
-        2,
-        LinkFrameKind::Reply,
-        &Ok::<_, ()>(AppendEntriesResponse::<u64>::Success),
-    );
+fn vote_reply(from: u8, vote: Vote, is_granted: bool) -> Vec<u8> {
+    let response = VoteResponse::<u64>::new(vote, None, is_granted);
+    step(from, LinkFrameKind::Reply, &Ok::<_, ()>(response))
+}
+
+fn append_reply(from: u8, response: AppendEntriesResponse<u64>) -> Vec<u8> {
+    step(from, LinkFrameKind::Reply, &Ok::<_, ()>(response))
+}
+
+fn success(from: u8) -> Vec<u8> {
+    append_reply(from, AppendEntriesResponse::Success)
+}
+
+/// Node 2 transfers its leadership to the node, and votes for it in term 2.
+fn elected() -> Vec<u8> {
     [
-        step(2, LinkFrameKind::TimeoutNow, &leave),
-        step(2, LinkFrameKind::Reply, &Ok::<_, ()>(granted)),
-        success.repeat(3),
+        step(2, LinkFrameKind::TimeoutNow, &1_u64),
+        vote_reply(2, Vote::new(2, 1), true),
+    ]
+    .concat()
+}
+
+/// Asks for these voters, in the form that names no single node.
+fn ask_for_voters(voters: &[u64]) -> Vec<u8> {
+    step(3, LinkFrameKind::Members, &voters)
+}
+
+fn leading() -> Vec<u8> {
+    [
+        elected(),
+        success(2).repeat(3),
         step(3, LinkFrameKind::Propose, b"batch"),
         step(
             3,
             LinkFrameKind::ProposeInTerm,
             &(2_u64.to_le_bytes(), b"batch"),
         ),
-        success.repeat(5),
+        success(2).repeat(5),
         step(
             3,
             LinkFrameKind::Members,
             &(BTreeSet::from([1_u64, 2]), 3_u64),
         ),
-        success.repeat(4),
+        success(2).repeat(4),
         step(2, LinkFrameKind::TransferRequest, &2_u64),
+    ]
+    .concat()
+}
+
+/// The node leads, removes itself, and is asked for another change before it has stepped down.
+fn leaving() -> Vec<u8> {
+    let both = [success(2), success(3)].concat();
+    [
+        elected(),
+        both.repeat(2),
+        step(3, LinkFrameKind::Propose, b"batch"),
+        both.repeat(2),
+        ask_for_voters(&[2, 3]),
+        both.repeat(6),
+        ask_for_voters(&[2]),
+        both.repeat(3),
     ]
     .concat()
 }
@@ -345,36 +390,4 @@ fn leading(leave: u64) -> Vec<u8> {
 mod mutation;
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn mutated_frames_never_panic_a_member() {
-        mutation::check(run, &seeds(), 1_000);
-    }
-
-    #[test]
-    fn a_member_drops_invalid_messages_and_goes_on() {
-        let (start, first) = (LogId::default(), id(1, 2, 1));
-        let oversized = [vec![2, LinkFrameKind::Propose as u8, 200], vec![0; 200]].concat();
-        let invalid = [
-            append(1, 2, start, vec![batch(id(1, 2, 5))], start),
-            append(1, 2, start, vec![batch(first)], id(0, 9, 50)),
-            append(1, 2, id(1, 2, u64::MAX), vec![batch(first)], start),
-        ];
-        for input in invalid {
-            assert!(!run(&input));
-            assert!(run(&[input, following()].concat()));
-        }
-        assert!(run(&leading(u64::MAX)));
-        let granted = VoteResponse::<u64>::new(Vote::new(2, 1), Some(start), true);
-        let conflict = AppendEntriesResponse::<u64>::Conflict;
-        let misled_leader = [
-            step(2, LinkFrameKind::TimeoutNow, &()),
-            step(2, LinkFrameKind::Reply, &Ok::<_, ()>(granted)),
-            step(2, LinkFrameKind::Reply, &Ok::<_, ()>(conflict)),
-            oversized,
-        ];
-        assert!(!run(&misled_leader.concat()));
-    }
-}
+mod tests;

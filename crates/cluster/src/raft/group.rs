@@ -89,6 +89,7 @@ impl<M: SnapshotMachine> RaftGroup<M> {
             machine,
             links: Arc::clone(links),
             log,
+            changing_log: tokio::sync::Mutex::default(),
             raft: OnceLock::new(),
             proposals: OnceLock::new(),
             machine_role: Mutex::default(),

@@ -88,6 +88,7 @@ impl<M: SnapshotMachine> GroupState<M> {
             if !is_outvoted && !self.may_follow(request.vote).await {
                 return;
             }
+            let _changing = self.changing_log.lock().await;
             let entries = request.entries.iter().map(|entry| entry.log_id);
             let ids = Vec::from_iter(entries.chain(request.prev_log_id));
             if self.stop_if_diverged(from, request.vote, ids.iter().copied()) {
@@ -176,18 +177,32 @@ impl<M: SnapshotMachine> GroupState<M> {
             self.log_invalid(from, error);
             return None;
         }
-        if !self.may_follow(vote).await
-            || self.stop_if_diverged(from, vote, meta.last_log_id.into_iter())
-        {
+        if !self.may_follow(vote).await {
+            return None;
+        }
+        let _changing = self.changing_log.lock().await;
+        if self.stop_if_diverged(from, vote, meta.last_log_id.into_iter()) {
             return None;
         }
         // An outvoted leader is not checked: openraft refuses it, and it must learn that.
         let is_outvoted = self.log.vote() > Some(vote);
-        if let Some(end) = meta.last_log_id.filter(|_| !is_outvoted)
-            && let Err(error) = self.check_snapshot_end(&raft, end).await
-        {
+        if !is_outvoted && let Err(error) = self.check_snapshot_history(&raft, &meta).await {
             self.log_invalid(from, error);
             return None;
+        }
+        // If the log has another entry where the snapshot ends, openraft truncates all that it does
+        // not know to be committed, and that can include a membership that it has inferred to be.
+        // The leader's heartbeat for the same entry truncates only from there.
+        if let Some(end) = meta.last_log_id
+            && self.log.log_id(end.index).is_some_and(|own| own != end)
+        {
+            let heartbeat = AppendEntriesRequest {
+                vote,
+                prev_log_id: Some(end),
+                entries: Vec::new(),
+                leader_commit: None,
+            };
+            raft.append_entries(heartbeat).await.ok()?;
         }
         tracing::info!(stream = %self.stream, chunks = chunks.len(), from = from.0,
             "installing a snapshot from another member");

@@ -70,12 +70,32 @@ impl<M: SnapshotMachine> GroupState<M> {
             changed.map(drop).map_err(|error| error.to_string())
         };
         for node in members.difference(&self.members()) {
+            self.check_change(raft, &members).await?;
             if !self.catch_up_learner(raft, *node).await? {
                 change(ChangeMembers::RemoveNodes([*node].into())).await?;
                 return Err(format!("node {node} did not catch up with the leader"));
             }
         }
+        self.check_change(raft, &members).await?;
         change(ChangeMembers::ReplaceAllVoters(members)).await
+    }
+
+    /// Checks that this node may append the entries that lead to these voters. A leader that has
+    /// removed itself keeps leading for a moment, but must not append another membership.
+    async fn check_change(&self, raft: &Raft, members: &BTreeSet<u64>) -> Result<(), String> {
+        let current = raft.with_raft_state(|state| {
+            let membership = state.membership_state.effective().membership();
+            membership.get_joint_config().clone()
+        });
+        let sets = current.await.map_err(|error| error.to_string())?;
+        if !sets.iter().any(|set| set.contains(&self.links.node().0)) {
+            return Err("this node is no longer a member".to_owned());
+        }
+        // Going from one joint consensus to another could remove this node halfway.
+        if sets.len() > 1 && sets.last() != Some(members) {
+            return Err("an earlier change is not finished yet".to_owned());
+        }
+        Ok(())
     }
 
     /// Adds the node as a learner and waits until it has the log up to now. Returns whether it

@@ -247,8 +247,9 @@ impl RaftNetwork<TypeConfig> for MemberClient {
                 self.transfer_permit.write_vote(&request),
             )
             .await?;
-        validation::check_term(answer.vote.leader_id.term).map_err(|error| self.invalid(error))?;
-        Ok(answer)
+        let vote = validation::replied_vote(answer.vote, request.vote)
+            .map_err(|error| self.invalid(error))?;
+        Ok(VoteResponse { vote, ..answer })
     }
 
     async fn full_snapshot(

@@ -123,6 +123,10 @@ impl<M: SnapshotMachine> GroupState<M> {
                 .get()
                 .is_none_or(|at| at.elapsed() > NO_CONTACT_AFTER)
         };
+        // The lock is taken while a snapshot is being installed, which resolves the entries too.
+        let Ok(_changing) = self.changing_log.try_lock() else {
+            return;
+        };
         // Check this first. openraft relies on all entries that it accepted from this leader, and
         // only committed ones are safe from truncation.
         if shown.committed < self.log.last_log_id() || !heartbeat(None).await || !is_left_alone() {

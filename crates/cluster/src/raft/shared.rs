@@ -36,6 +36,9 @@ pub(super) struct GroupState<M: SnapshotMachine> {
     pub(super) machine: Arc<M>,
     pub(super) links: Arc<Links>,
     pub(super) log: RaftLog,
+    /// Held from the validation of a leader's request until openraft has handled it, so that the
+    /// log does not change in between.
+    pub(super) changing_log: tokio::sync::Mutex<()>,
     pub(super) raft: OnceLock<Raft>,
     pub(super) proposals: OnceLock<mpsc::UnboundedSender<ProposerRequest>>,
     pub(super) machine_role: Mutex<MachineRole>,

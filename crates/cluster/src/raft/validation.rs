@@ -29,6 +29,8 @@ pub(super) enum InvalidMessage {
     Order,
     #[error("the membership has an empty set of voters, or a voter that is not among its nodes")]
     Membership,
+    #[error("it names other members than this node's entry with the same id")]
+    OtherMembers,
     #[error("an entry has {bytes} bytes, but this node's journal accepts at most {bytes_max}")]
     TooLarge { bytes: u64, bytes_max: u64 },
     #[error("it contradicts committed entry {0}")]
@@ -135,10 +137,10 @@ pub(super) fn check_snapshot(
 /// Returns the vote of a reply in a form that can only make this node step down.
 ///
 /// A peer may remember a vote for this node that this node has lost with its disk. openraft would
-/// go on leading under it, so it becomes a vote for nobody in the same term.
+/// go on leading or campaigning under it, so it becomes a vote for nobody in the same term.
 pub(super) fn replied_vote(vote: Vote, own: Vote) -> Result<Vote, InvalidMessage> {
     check_term(vote.leader_id.term)?;
-    if vote > own && vote.leader_id.node_id == own.leader_id.node_id {
+    if vote.leader_id > own.leader_id && vote.leader_id.node_id == own.leader_id.node_id {
         return Ok(Vote::new(vote.leader_id.term, u64::MAX));
     }
     Ok(vote)
@@ -208,16 +210,25 @@ impl<M: SnapshotMachine> GroupState<M> {
         require(ids.iter().all(fits), InvalidMessage::Committed(committed))
     }
 
-    /// As `check_history`, for the last entry of a snapshot.
-    pub(super) async fn check_snapshot_end(
+    /// As `check_history`, for the last entry and the membership of a snapshot.
+    pub(super) async fn check_snapshot_history(
         &self,
         raft: &Raft,
-        end: LogId,
+        meta: &SnapshotMeta,
     ) -> Result<(), InvalidMessage> {
-        let last = self.log.last_log_id();
-        let is_in_order = last.is_none_or(|last| end.index <= last.index || end > last);
-        require(is_in_order, InvalidMessage::Order)?;
-        self.check_history(raft, &[end]).await
+        let Some(end) = meta.last_log_id else {
+            return Ok(());
+        };
+        let last = self.log.last_log_id().filter(|last| last.index < end.index);
+        let before = last.or_else(|| self.log.log_id(end.index.checked_sub(1)?));
+        require(before < Some(end), InvalidMessage::Order)?;
+        self.check_history(raft, &[end]).await?;
+        let own = raft.with_raft_state(|state| state.membership_state.committed().clone());
+        let theirs = &meta.last_membership;
+        let differs = own.await.is_ok_and(|own| {
+            own.log_id() == theirs.log_id() && own.membership() != theirs.membership()
+        });
+        require(!differs, InvalidMessage::OtherMembers)
     }
 }
 
