@@ -8,6 +8,7 @@
 //! | `adapter` | Applying entries, and telling the state machine its role |
 //! | `forwarding`, `pending`, `former_leaders` | Getting batches to the leader in order |
 //! | `network`, `inflight_append`, `inbound`, `snapshot_receive` | Sending and receiving Raft messages |
+//! | `types`, `encoding` | openraft's types, and their bytes in frames and control records |
 //! | `election`, `followers`, `transfer` | Pre-vote, the leader lease and leadership transfer |
 //! | `bootstrap`, `membership`, `non_member` | Members with an empty log, and changes of membership |
 //! | `validation`, `divergence` | Protection against invalid messages and diverged histories |
@@ -22,6 +23,7 @@ mod control;
 mod conversion;
 mod divergence;
 mod election;
+mod encoding;
 mod followers;
 mod force_new_cluster;
 mod former_leaders;

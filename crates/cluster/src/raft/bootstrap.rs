@@ -43,6 +43,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::SetOnce;
 use tokio::time::{Instant, sleep, timeout};
 
+use super::encoding;
 use super::shared::GroupState;
 use super::types::{LogId, Raft, TypeConfig, Vote};
 use crate::group::NodeId;
@@ -73,7 +74,9 @@ pub struct InitialMemberFlag(Arc<SetOnce<bool>>);
 /// A member's last entry and vote, as it reports them to a probe.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub(super) struct LogSummary {
+    #[serde(with = "encoding")]
     last: Option<LogId>,
+    #[serde(with = "encoding")]
     vote: Option<Vote>,
 }
 

@@ -7,6 +7,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::encoding;
 use super::types::{LeaderId, LogId, StoredMembership, Vote};
 
 /// The version byte of control records and checkpoints.
@@ -18,38 +19,53 @@ const VERSION_MIN: u8 = 2;
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) enum ControlRecord {
     /// This member's vote.
-    Vote(Vote),
+    Vote(#[serde(with = "encoding")] Vote),
     /// The batches from this index on were appended by this leader.
-    Leader { from: u64, leader: LeaderId },
+    Leader {
+        from: u64,
+        #[serde(with = "encoding")]
+        leader: LeaderId,
+    },
     /// The empty entry with which a leader begins its term.
-    Blank { log_id: LogId },
+    Blank {
+        #[serde(with = "encoding")]
+        log_id: LogId,
+    },
     /// A membership entry.
     Members {
+        #[serde(with = "encoding")]
         log_id: LogId,
+        #[serde(with = "encoding")]
         membership: openraft::Membership<u64, openraft::EmptyNode>,
     },
     /// The entries from this index on were never committed and are discarded.
     Truncate { from: u64 },
     /// A snapshot from another member was installed.
     Installed {
+        #[serde(with = "encoding")]
         log_id: LogId,
+        #[serde(with = "encoding")]
         membership: StoredMembership,
     },
     /// Whether this member has lost its disk and not caught up yet.
     Behind(bool),
     /// Entries up to this one are committed. See `divergence`.
-    Committed(LogId),
+    Committed(#[serde(with = "encoding")] LogId),
 }
 
 /// The Raft state that must survive the recycling of journal files.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct GroupCheckpoint {
+    #[serde(with = "encoding")]
     pub(crate) vote: Option<Vote>,
     /// The last entry that the state machine's own checkpoints cover.
+    #[serde(with = "encoding")]
     pub(crate) covered: Option<LogId>,
     /// The members as of `covered`.
+    #[serde(with = "encoding")]
     pub(crate) membership: StoredMembership,
     /// For the entries after `covered`: the first index of each leader.
+    #[serde(with = "encoding")]
     pub(crate) leaders: Vec<(u64, LeaderId)>,
     /// As in `ControlRecord::Behind`.
     pub(crate) behind: bool,

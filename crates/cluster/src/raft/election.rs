@@ -20,6 +20,7 @@ use rand::RngExt;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until, timeout};
 
+use super::encoding;
 use super::options::RaftTimeouts;
 use super::shared::GroupState;
 use super::types::{LogId, Raft};
@@ -153,7 +154,7 @@ impl<M: SnapshotMachine> GroupState<M> {
     /// Runs a pre-vote. Returns whether a majority would vote for this member.
     async fn pre_vote(self: &Arc<Self>, voters: &BTreeSet<u64>, times: RaftTimeouts) -> bool {
         let here = self.links.node();
-        let Ok(question) = postcard::to_stdvec(&self.log.last_log_id()) else {
+        let Ok(question) = encoding::encode(&self.log.last_log_id()) else {
             return false;
         };
         let question: Arc<[u8]> = question.into();

@@ -24,6 +24,7 @@ use serde::Serialize;
 use storage::{FileId, Position, StreamId};
 
 use super::control::{self, ControlRecord};
+use super::encoding::Encoded;
 use super::network::SnapshotPiece;
 use super::non_member::Announcement;
 use super::types::{
@@ -252,7 +253,7 @@ fn append(term: u64, from: u8, previous: LogId, entries: Vec<Entry>, commit: Log
         entries,
         leader_commit: Some(commit),
     };
-    step(from, LinkFrameKind::Append, &request)
+    step(from, LinkFrameKind::Append, &request.to_form())
 }
 
 /// Returns valid inputs: the node follows, installs a snapshot, leads, and removes itself.
@@ -276,15 +277,15 @@ fn following() -> Vec<u8> {
             vec![batch(first), batch(second)],
             first,
         ),
-        step(3, LinkFrameKind::PreVote, &Some(second)),
+        step(3, LinkFrameKind::PreVote, &Some(second).to_form()),
         step(3, LinkFrameKind::Probe, &()),
         step(2, LinkFrameKind::TransferNotice, &()),
-        step(3, LinkFrameKind::Vote, &(candidate, 1_u64)),
+        step(3, LinkFrameKind::Vote, &(candidate.to_form(), 1_u64)),
         append(2, 3, first, vec![batch(replaced), removal], replaced),
         step(
             3,
             LinkFrameKind::LeaderAnnouncement,
-            &(shown, Some(id(2, 3, 3))),
+            &(shown, Some(id(2, 3, 3)).to_form()),
         ),
         step(3, LinkFrameKind::Outcome, &1_u8),
     ]
@@ -322,11 +323,11 @@ fn installing() -> Vec<u8> {
 
 fn vote_reply(from: u8, vote: Vote, is_granted: bool) -> Vec<u8> {
     let response = VoteResponse::<u64>::new(vote, None, is_granted);
-    step(from, LinkFrameKind::Reply, &Ok::<_, ()>(response))
+    step(from, LinkFrameKind::Reply, &Ok(response).to_form())
 }
 
 fn append_reply(from: u8, response: AppendEntriesResponse<u64>) -> Vec<u8> {
-    step(from, LinkFrameKind::Reply, &Ok::<_, ()>(response))
+    step(from, LinkFrameKind::Reply, &Ok(response).to_form())
 }
 
 fn success(from: u8) -> Vec<u8> {

@@ -5,11 +5,12 @@ use std::sync::atomic::Ordering;
 
 use bytes::{Buf, Bytes};
 use openraft::Snapshot;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse};
+use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
 use serde::Serialize;
 use tokio::time::Instant;
 
 use super::bootstrap;
+use super::encoding::{self, Encoded, GroupStopped};
 use super::forwarding::{ForwardedBatch, ProposerRequest};
 use super::network::SnapshotPiece;
 use super::non_member::Announcement;
@@ -17,7 +18,7 @@ use super::pending::{PendingProposal, ProposalOutcome, Proposer};
 use super::shared::GroupState;
 use super::snapshot_receive::{ReceivedSnapshot, SnapshotEnd, Spool};
 use super::transfer;
-use super::types::{Command, SnapshotContent, TypeConfig};
+use super::types::{Command, SnapshotContent, TypeConfig, Vote};
 use super::validation;
 use crate::group::NodeId;
 use crate::links::{Frame, GroupHandler, LinkFrameKind};
@@ -71,8 +72,7 @@ impl<M: SnapshotMachine> GroupState<M> {
     }
 
     fn on_append(self: Arc<Self>, from: NodeId, frame: Frame) {
-        let mut request: AppendEntriesRequest<TypeConfig> = match postcard::from_bytes(&frame.body)
-        {
+        let mut request: AppendEntriesRequest<TypeConfig> = match encoding::decode(&frame.body) {
             Ok(request) => request,
             Err(error) => return log_decode_error(from, &error),
         };
@@ -104,7 +104,7 @@ impl<M: SnapshotMachine> GroupState<M> {
                 self.last_contact.record();
                 self.check_caught_up(committed).await;
             }
-            self.reply(from, frame.number, &answer);
+            self.reply(from, frame.number, &answer.map_err(|_| GroupStopped).to_form());
         });
     }
 
@@ -128,7 +128,11 @@ impl<M: SnapshotMachine> GroupState<M> {
             if answer.as_ref().is_ok_and(|answer| answer.vote_granted) {
                 self.last_contact.record();
             }
-            self.reply(from, frame.number, &answer);
+            self.reply(
+                from,
+                frame.number,
+                &answer.map_err(|_| GroupStopped).to_form(),
+            );
         });
     }
 
@@ -156,21 +160,18 @@ impl<M: SnapshotMachine> GroupState<M> {
             SnapshotEnd::Complete(parts) => parts,
             SnapshotEnd::BeingInstalled => return,
             SnapshotEnd::Rejected => {
-                return self.reply(from, number, &None::<SnapshotResponse<u64>>);
+                return self.reply(from, number, &None::<Vote>.to_form());
             }
         };
         self.links.runtime().clone().spawn(async move {
             let answer = self.install(from, *parts).await;
-            self.reply(from, number, &answer);
+            self.reply(from, number, &answer.to_form());
             self.incoming_snapshots.installed();
         });
     }
 
-    async fn install(
-        &self,
-        from: NodeId,
-        parts: ReceivedSnapshot,
-    ) -> Option<SnapshotResponse<u64>> {
+    /// Installs a snapshot. Returns this member's vote, or `None` if it refuses the snapshot.
+    async fn install(&self, from: NodeId, parts: ReceivedSnapshot) -> Option<Vote> {
         let ReceivedSnapshot { vote, meta, chunks } = parts;
         let raft = self.raft()?;
         if let Err(error) = validation::check_snapshot(vote, &meta, self.links.node()) {
@@ -211,7 +212,7 @@ impl<M: SnapshotMachine> GroupState<M> {
             .install_full_snapshot(vote, Snapshot { meta, snapshot })
             .await;
         self.last_contact.record();
-        answer.ok()
+        answer.ok().map(|answer| answer.vote)
     }
 
     /// Handles a batch that another node forwarded to this one as the leader.
@@ -282,7 +283,7 @@ impl<M: SnapshotMachine> GroupState<M> {
                 if let Err(error) = validation::check_term(shown.term) {
                     return self.log_invalid(from, error);
                 }
-                let committed = postcard::from_bytes(rest).unwrap_or_default();
+                let committed = encoding::decode(rest).unwrap_or_default();
                 self.depose_stale_leader(from, &shown);
                 self.non_member.record(from, shown, committed);
             }
@@ -291,7 +292,7 @@ impl<M: SnapshotMachine> GroupState<M> {
     }
 
     fn on_pre_vote(self: Arc<Self>, from: NodeId, frame: Frame) {
-        match postcard::from_bytes(&frame.body) {
+        match encoding::decode(&frame.body) {
             Ok(last) => {
                 self.links.runtime().clone().spawn(async move {
                     let yes = self.would_vote_for(last) && self.may_vote_for(last).await;

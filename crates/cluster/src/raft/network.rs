@@ -14,11 +14,11 @@ use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse,
 };
 use openraft::{EmptyNode, Snapshot};
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use storage::StreamId;
 use tokio::sync::{RwLock, mpsc};
 
+use super::encoding::{self, Encoded, GroupStopped};
 use super::followers::FollowerAcks;
 use super::inflight_append::InflightAppend;
 use super::transfer::TransferPermit;
@@ -71,7 +71,9 @@ pub(super) struct MemberClient {
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum SnapshotPiece {
     Begin {
+        #[serde(with = "encoding")]
         vote: Vote,
+        #[serde(with = "encoding")]
         meta: SnapshotMeta,
     },
     /// Chunks are numbered from 0, because a link may lose or reorder frames and a partial snapshot
@@ -84,12 +86,6 @@ pub(super) enum SnapshotPiece {
         chunks: u64,
     },
 }
-
-/// The error in a reply. Its details are not decoded: openraft's errors nest without a limit, so a
-/// peer could overflow the stack with one.
-#[derive(Debug, Deserialize, thiserror::Error)]
-#[error("the replica group has stopped on the other node; its log has the reason")]
-struct RemoteFailure;
 
 type CallError<E> = RPCError<u64, EmptyNode, RaftError<u64, E>>;
 
@@ -111,7 +107,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
 }
 
 impl MemberClient {
-    async fn call<A: DeserializeOwned>(
+    async fn call<A: Encoded>(
         &self,
         kind: LinkFrameKind,
         question: Result<Vec<u8>, postcard::Error>,
@@ -122,12 +118,9 @@ impl MemberClient {
     }
 
     #[allow(clippy::result_large_err, reason = "openraft's own type")]
-    fn read<A: DeserializeOwned>(
-        &self,
-        answer: &[u8],
-    ) -> Result<A, CallError<openraft::error::Infallible>> {
-        let answer: Result<A, RemoteFailure> =
-            postcard::from_bytes(answer).map_err(|error| NetworkError::new(&error))?;
+    fn read<A: Encoded>(&self, answer: &[u8]) -> Result<A, CallError<openraft::error::Infallible>> {
+        let answer: Result<A, GroupStopped> =
+            encoding::decode(answer).map_err(|error| NetworkError::new(&error))?;
         answer.map_err(|error| NetworkError::new(&error).into())
     }
 
@@ -189,12 +182,11 @@ impl MemberClient {
                 break answer.map_err(|error| NetworkError::new(&error))?;
             }
         };
-        let answer: Option<SnapshotResponse<u64>> =
-            postcard::from_bytes(&answer).map_err(|error| NetworkError::new(&error))?;
+        let answer: Option<Vote> =
+            encoding::decode(&answer).map_err(|error| NetworkError::new(&error))?;
         let answer =
             answer.ok_or_else(|| NotReachable::new(&crate::links::Unreachable(self.to)))?;
-        let vote =
-            validation::replied_vote(answer.vote, vote).map_err(|error| self.invalid(error))?;
+        let vote = validation::replied_vote(answer, vote).map_err(|error| self.invalid(error))?;
         Ok(SnapshotResponse { vote })
     }
 }
@@ -216,7 +208,7 @@ impl RaftNetwork<TypeConfig> for MemberClient {
         let mut call = InflightAppend::resume_or_start(&request, slot.take(), &self.links, to)
             .map_err(|_| unreachable())?;
         if call.should_send() {
-            let body = postcard::to_stdvec(&request).map_err(|error| NetworkError::new(&error))?;
+            let body = encoding::encode(&request).map_err(|error| NetworkError::new(&error))?;
             if !self
                 .links
                 .send(to, LinkFrameKind::Append, self.stream, call.call.0, &body)
@@ -267,23 +259,5 @@ impl RaftNetwork<TypeConfig> for MemberClient {
 
     fn backoff(&self) -> Backoff {
         Backoff::new(std::iter::repeat(RETRY_AFTER))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use openraft::{AnyError, StorageIOError};
-
-    use super::*;
-
-    #[test]
-    fn the_error_in_a_reply_is_recognized_without_decoding_it() {
-        let cause = StorageIOError::<u64>::write_logs(AnyError::error("disk"));
-        let error = RaftError::<u64>::Fatal(Fatal::StorageError(cause.into()));
-        let reply = postcard::to_stdvec(&Err::<u64, _>(error)).unwrap();
-        for reply in [&reply[..], &reply[..1]] {
-            let read = postcard::from_bytes::<Result<u64, RemoteFailure>>(reply);
-            assert!(matches!(read, Ok(Err(RemoteFailure))));
-        }
     }
 }

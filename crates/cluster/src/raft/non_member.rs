@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
+use super::encoding::{self, Encoded};
 use super::shared::GroupState;
 use super::types::{LeaderId, LogId, Raft, Vote};
 use crate::group::NodeId;
@@ -165,7 +166,7 @@ impl<M: SnapshotMachine> GroupState<M> {
             Some(LogId::new(LeaderId::new(term, nobody), 0)),
         );
         if shown.term < term
-            && let Ok(body) = postcard::to_stdvec(&request)
+            && let Ok(body) = encoding::encode(&request)
         {
             self.links.send(
                 leader,
@@ -192,7 +193,7 @@ impl<M: SnapshotMachine> GroupState<M> {
         if outside.is_empty() {
             return;
         }
-        let committed = self.applied_in(term);
+        let committed = self.applied_in(term).to_form();
         if let Ok(body) = postcard::to_stdvec(&(Announcement { term, members }, committed)) {
             for node in outside {
                 // An unreachable node gets the next announcement.

@@ -27,6 +27,7 @@ use openraft::raft::{AppendEntriesRequest, VoteRequest};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
+use super::encoding::{self, Encoded};
 use super::forwarding::ProposerRequest;
 use super::inbound::log_decode_error;
 use super::shared::GroupState;
@@ -51,7 +52,7 @@ impl TransferPermit {
         &self,
         request: &VoteRequest<u64>,
     ) -> Result<Vec<u8>, postcard::Error> {
-        let body = postcard::to_stdvec(request)?;
+        let body = encoding::encode(request)?;
         let term = self.0.load(Ordering::Acquire);
         match term > 0 && term.checked_add(1) == Some(request.vote.leader_id().get_term()) {
             true => postcard::to_extend(&term, body),
@@ -63,7 +64,7 @@ impl TransferPermit {
 /// Decodes a vote request and the term of the candidate's permit, if it has one.
 pub(super) fn read_vote(body: &[u8]) -> Result<(VoteRequest<u64>, Option<u64>), postcard::Error> {
     let (request, rest) = postcard::take_from_bytes(body)?;
-    Ok((request, postcard::from_bytes(rest).ok()))
+    Ok((Encoded::from_form(request), postcard::from_bytes(rest).ok()))
 }
 
 impl<M: SnapshotMachine> GroupState<M> {

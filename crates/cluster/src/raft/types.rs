@@ -5,7 +5,6 @@ use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use serde::{Deserialize, Serialize};
 
 openraft::declare_raft_types!(
     /// The types that openraft is instantiated with.
@@ -30,12 +29,11 @@ pub(crate) type StorageError = openraft::StorageError<u64>;
 pub(crate) type Raft = openraft::Raft<TypeConfig>;
 
 /// One batch of commands.
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Clone)]
 pub(crate) struct Command {
     pub(crate) payload: Bytes,
     /// The `PendingProposal`, which exists only on the leader that accepted the batch. If the last
     /// copy is dropped before the entry is applied, the proposal is refused.
-    #[serde(skip)]
     pub(crate) proposal: Option<Arc<dyn Any + Send + Sync>>,
 }
 

@@ -27,7 +27,7 @@ pub(super) enum InvalidMessage {
     Vote,
     #[error("the log ids are not in order")]
     Order,
-    #[error("the membership has an empty set of voters, or a voter that is not among its nodes")]
+    #[error("the membership has an empty set of voters")]
     Membership,
     #[error("it names other members than this node's entry with the same id")]
     OtherMembers,
@@ -78,10 +78,7 @@ fn check_membership(membership: &Membership<u64, EmptyNode>) -> Result<(), Inval
         .get_joint_config()
         .iter()
         .all(|set| !set.is_empty());
-    let has_nodes = membership
-        .voter_ids()
-        .all(|id| membership.get_node(&id).is_some());
-    require(has_voters && has_nodes, InvalidMessage::Membership)
+    require(has_voters, InvalidMessage::Membership)
 }
 
 pub(super) fn check_vote_request(

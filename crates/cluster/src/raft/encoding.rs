@@ -1,0 +1,313 @@
+//! The encoding of openraft's types in frames and in control records.
+//!
+//! postcard is positional, so a field that a release of openraft adds would change the bytes and
+//! break a rolling upgrade. openraft is therefore built without its `serde` feature, and each of
+//! its types is converted to a *form* that is defined here. A form never changes.
+//!
+//! For a field of such a type, use `#[serde(with = "encoding")]`.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest, VoteResponse};
+use openraft::{EmptyNode, EntryPayload, Membership};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+use super::types::{
+    Command, Entry, LeaderId, LogId, SnapshotMeta, StoredMembership, TypeConfig, Vote,
+};
+
+/// A type that is sent or stored in a fixed form.
+pub(super) trait Encoded: Sized {
+    type Form: Serialize + DeserializeOwned;
+
+    fn to_form(&self) -> Self::Form;
+    fn from_form(form: Self::Form) -> Self;
+}
+
+pub(super) type Form<T> = <T as Encoded>::Form;
+
+pub(super) fn encode<T: Encoded>(value: &T) -> postcard::Result<Vec<u8>> {
+    postcard::to_stdvec(&value.to_form())
+}
+
+/// Decodes a value. Bytes after it are ignored.
+pub(super) fn decode<T: Encoded>(bytes: &[u8]) -> postcard::Result<T> {
+    postcard::from_bytes(bytes).map(T::from_form)
+}
+
+pub(super) fn serialize<T: Encoded, S: Serializer>(value: &T, to: S) -> Result<S::Ok, S::Error> {
+    value.to_form().serialize(to)
+}
+
+pub(super) fn deserialize<'a, T: Encoded, D: Deserializer<'a>>(from: D) -> Result<T, D::Error> {
+    T::Form::deserialize(from).map(T::from_form)
+}
+
+/// The error in a reply. Older releases send openraft's error, whose details are not decoded: they
+/// nest without a limit, so a peer could overflow the stack with one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, thiserror::Error)]
+#[error("the replica group has stopped on the other node; its log has the reason")]
+pub(super) struct GroupStopped;
+
+impl Serialize for GroupStopped {
+    /// Writes what release 0.1.0 decodes as `RaftError::Fatal(Fatal::Stopped)`.
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        (1_u8, 2_u8).serialize(to)
+    }
+}
+
+impl<T: Encoded> Encoded for Result<T, GroupStopped> {
+    type Form = Result<T::Form, GroupStopped>;
+
+    fn to_form(&self) -> Self::Form {
+        self.as_ref().map(T::to_form).map_err(|error| *error)
+    }
+
+    fn from_form(form: Self::Form) -> Self {
+        form.map(T::from_form)
+    }
+}
+
+impl<T: Encoded> Encoded for Option<T> {
+    type Form = Option<T::Form>;
+
+    fn to_form(&self) -> Self::Form {
+        self.as_ref().map(T::to_form)
+    }
+
+    fn from_form(form: Self::Form) -> Self {
+        form.map(T::from_form)
+    }
+}
+
+impl<T: Encoded> Encoded for Vec<T> {
+    type Form = Vec<T::Form>;
+
+    fn to_form(&self) -> Self::Form {
+        self.iter().map(T::to_form).collect()
+    }
+
+    fn from_form(form: Self::Form) -> Self {
+        form.into_iter().map(T::from_form).collect()
+    }
+}
+
+impl<T: Encoded> Encoded for (u64, T) {
+    type Form = (u64, T::Form);
+
+    fn to_form(&self) -> Self::Form {
+        (self.0, self.1.to_form())
+    }
+
+    fn from_form((number, form): Self::Form) -> Self {
+        (number, T::from_form(form))
+    }
+}
+
+impl Encoded for LeaderId {
+    type Form = (u64, u64);
+
+    fn to_form(&self) -> Self::Form {
+        (self.term, self.node_id)
+    }
+
+    fn from_form((term, node): Self::Form) -> Self {
+        Self::new(term, node)
+    }
+}
+
+impl Encoded for Vote {
+    type Form = (Form<LeaderId>, bool);
+
+    fn to_form(&self) -> Self::Form {
+        (self.leader_id.to_form(), self.committed)
+    }
+
+    fn from_form((leader, committed): Self::Form) -> Self {
+        Self {
+            leader_id: Encoded::from_form(leader),
+            committed,
+        }
+    }
+}
+
+impl Encoded for LogId {
+    type Form = (Form<LeaderId>, u64);
+
+    fn to_form(&self) -> Self::Form {
+        (self.leader_id.to_form(), self.index)
+    }
+
+    fn from_form((leader, index): Self::Form) -> Self {
+        Self::new(Encoded::from_form(leader), index)
+    }
+}
+
+impl Encoded for Membership<u64, EmptyNode> {
+    /// The sets of voters, and all nodes including the learners.
+    type Form = (Vec<BTreeSet<u64>>, BTreeSet<u64>);
+
+    fn to_form(&self) -> Self::Form {
+        let nodes = self.nodes().map(|(node, _)| *node);
+        (self.get_joint_config().clone(), nodes.collect())
+    }
+
+    /// Adds voters that are missing from the nodes, because openraft relies on finding them.
+    fn from_form((voters, nodes): Self::Form) -> Self {
+        Self::new(voters, nodes)
+    }
+}
+
+impl Encoded for StoredMembership {
+    type Form = (Form<Option<LogId>>, Form<Membership<u64, EmptyNode>>);
+
+    fn to_form(&self) -> Self::Form {
+        (self.log_id().to_form(), self.membership().to_form())
+    }
+
+    fn from_form((log_id, membership): Self::Form) -> Self {
+        Self::new(Encoded::from_form(log_id), Encoded::from_form(membership))
+    }
+}
+
+impl Encoded for SnapshotMeta {
+    type Form = (Form<Option<LogId>>, Form<StoredMembership>, String);
+
+    fn to_form(&self) -> Self::Form {
+        (
+            self.last_log_id.to_form(),
+            self.last_membership.to_form(),
+            self.snapshot_id.clone(),
+        )
+    }
+
+    fn from_form((last, membership, snapshot_id): Self::Form) -> Self {
+        Self {
+            last_log_id: Encoded::from_form(last),
+            last_membership: Encoded::from_form(membership),
+            snapshot_id,
+        }
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) enum PayloadForm {
+    Blank,
+    Batch(Bytes),
+    Membership(Form<Membership<u64, EmptyNode>>),
+}
+
+impl Encoded for Entry {
+    type Form = (Form<LogId>, PayloadForm);
+
+    fn to_form(&self) -> Self::Form {
+        let payload = match &self.payload {
+            EntryPayload::Blank => PayloadForm::Blank,
+            EntryPayload::Normal(command) => PayloadForm::Batch(command.payload.clone()),
+            EntryPayload::Membership(members) => PayloadForm::Membership(members.to_form()),
+        };
+        (self.log_id.to_form(), payload)
+    }
+
+    fn from_form((log_id, payload): Self::Form) -> Self {
+        let payload = match payload {
+            PayloadForm::Blank => EntryPayload::Blank,
+            PayloadForm::Batch(payload) => EntryPayload::Normal(Command {
+                payload,
+                proposal: None,
+            }),
+            PayloadForm::Membership(form) => EntryPayload::Membership(Encoded::from_form(form)),
+        };
+        Self {
+            log_id: Encoded::from_form(log_id),
+            payload,
+        }
+    }
+}
+
+impl Encoded for AppendEntriesRequest<TypeConfig> {
+    type Form = (
+        Form<Vote>,
+        Form<Option<LogId>>,
+        Form<Vec<Entry>>,
+        Form<Option<LogId>>,
+    );
+
+    fn to_form(&self) -> Self::Form {
+        (
+            self.vote.to_form(),
+            self.prev_log_id.to_form(),
+            self.entries.to_form(),
+            self.leader_commit.to_form(),
+        )
+    }
+
+    fn from_form((vote, previous, entries, commit): Self::Form) -> Self {
+        Self {
+            vote: Encoded::from_form(vote),
+            prev_log_id: Encoded::from_form(previous),
+            entries: Encoded::from_form(entries),
+            leader_commit: Encoded::from_form(commit),
+        }
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) enum AppendReplyForm {
+    Success,
+    PartialSuccess(Form<Option<LogId>>),
+    Conflict,
+    HigherVote(Form<Vote>),
+}
+
+impl Encoded for AppendEntriesResponse<u64> {
+    type Form = AppendReplyForm;
+
+    fn to_form(&self) -> Self::Form {
+        match self {
+            Self::Success => AppendReplyForm::Success,
+            Self::PartialSuccess(last) => AppendReplyForm::PartialSuccess(last.to_form()),
+            Self::Conflict => AppendReplyForm::Conflict,
+            Self::HigherVote(vote) => AppendReplyForm::HigherVote(vote.to_form()),
+        }
+    }
+
+    fn from_form(form: Self::Form) -> Self {
+        match form {
+            AppendReplyForm::Success => Self::Success,
+            AppendReplyForm::PartialSuccess(last) => Self::PartialSuccess(Encoded::from_form(last)),
+            AppendReplyForm::Conflict => Self::Conflict,
+            AppendReplyForm::HigherVote(vote) => Self::HigherVote(Encoded::from_form(vote)),
+        }
+    }
+}
+
+impl Encoded for VoteRequest<u64> {
+    type Form = (Form<Vote>, Form<Option<LogId>>);
+
+    fn to_form(&self) -> Self::Form {
+        (self.vote.to_form(), self.last_log_id.to_form())
+    }
+
+    fn from_form((vote, last): Self::Form) -> Self {
+        Self::new(Encoded::from_form(vote), Encoded::from_form(last))
+    }
+}
+
+impl Encoded for VoteResponse<u64> {
+    type Form = (Form<Vote>, bool, Form<Option<LogId>>);
+
+    fn to_form(&self) -> Self::Form {
+        let last = self.last_log_id.to_form();
+        (self.vote.to_form(), self.vote_granted, last)
+    }
+
+    fn from_form((vote, is_granted, last): Self::Form) -> Self {
+        Self::new(Vote::from_form(vote), Encoded::from_form(last), is_granted)
+    }
+}
+
+#[cfg(test)]
+mod tests;
