@@ -310,6 +310,7 @@ impl RaftLog {
         self.0.observer.durable(at, Some(log_id.index + 1));
     }
 
+    /// Returns those entries of the range that the log has, until they reach `bytes_max`.
     fn read(&self, range: impl RangeBounds<u64>, bytes_max: usize) -> Vec<Entry> {
         let state = self.0.state.lock();
         let first = state.first_index();
@@ -318,11 +319,7 @@ impl RaftLog {
             Bound::Excluded(before) => before + 1,
             Bound::Unbounded => 0,
         };
-        // If the start of the range is purged, return nothing rather than later entries.
-        let Some(skip) = from.checked_sub(first) else {
-            return Vec::new();
-        };
-        let (skip, mut bytes) = (skip as usize, 0);
+        let (skip, mut bytes) = (from.saturating_sub(first) as usize, 0);
         let wanted = state.entries.iter().skip(skip).map(|logged| &logged.entry);
         wanted
             .take_while(|entry| range.contains(&entry.log_id.index))
@@ -338,5 +335,7 @@ impl RaftLog {
     }
 }
 
+#[cfg(test)]
+mod storage_suite;
 #[cfg(test)]
 mod tests;

@@ -28,7 +28,15 @@ impl RaftLogReader<TypeConfig> for RaftLog {
         start: u64,
         end: u64,
     ) -> Result<Vec<Entry>, StorageError> {
-        Ok(self.read(start..end, READ_BYTES_MAX))
+        let mut entries = self.read(start..end, READ_BYTES_MAX);
+        // If the start of the range is purged, send nothing rather than later entries.
+        if entries
+            .first()
+            .is_some_and(|first| first.log_id.index != start)
+        {
+            entries.clear();
+        }
+        Ok(entries)
     }
 }
 

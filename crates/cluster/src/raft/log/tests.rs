@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use futures::FutureExt;
+use openraft::RaftLogReader;
 use openraft::storage::RaftLogStorage;
 
 use super::*;
@@ -135,4 +136,18 @@ fn a_member_that_followed_remembers_its_leader() {
     let mut state = voted(Vote::new_committed(3, 2));
     state.resign(NodeId(1));
     assert_eq!(state.vote, Some(Vote::new_committed(3, 2)));
+}
+
+#[tokio::test]
+async fn a_member_is_sent_no_entries_when_the_first_that_it_needs_is_purged() {
+    let id = |index| LogId::new(LeaderId::new(1, 1), index);
+    let mut state = voted(Vote::new(1, 1));
+    for log_id in (0..4).map(id) {
+        let payload = EntryPayload::Blank;
+        assert!(state.put(Entry { log_id, payload }, None));
+    }
+    state.purge(id(1));
+    let mut log = RaftLog::new(StreamId(1), state, Arc::new(Unsynced), Arc::new(Unsynced));
+    assert_eq!(log.limited_get_log_entries(1, 4).await.unwrap().len(), 0);
+    assert_eq!(log.limited_get_log_entries(2, 4).await.unwrap().len(), 2);
 }
