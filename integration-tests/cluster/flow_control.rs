@@ -1,10 +1,12 @@
 //! A queue with a capacity holds the publishers of every node, wherever it lives, and only them.
 
-use integration_tests::{ConsumerSpec, ExchangeSpec, Publication, QueueSpec, expect_soon};
+use integration_tests::{
+    Close, ConsumerSpec, ExchangeSpec, Method, Publication, QueueSpec, expect_soon,
+};
 
 use serde_json::json;
 
-use crate::local_cluster::{NODES, Trio};
+use crate::local_cluster::{NODES, Trio, others};
 
 const CAPACITY: u64 = 10;
 const PUBLISHED: u64 = 60;
@@ -75,6 +77,44 @@ fn a_message_that_waits_for_one_queue_reaches_another_on_its_own_node() {
     }
     home.consume(&ConsumerSpec::of("elsewhere"));
     assert_eq!(home.expect_texts(3), ["a", "b", "c"]);
+}
+
+#[test]
+fn a_commit_through_another_node_takes_effect_completely_or_not_at_all() {
+    let trio = Trio::start();
+    let home = trio.channel(1);
+    home.declare(&QueueSpec::quorum("free"));
+    let commit = Method::new("tx.commit", vec![]);
+    let limited = |spec: QueueSpec| spec.argument("x-capacity-messages", 1);
+    let begin = |queue: &str, node: u64| {
+        // A message that this node has sent itself is certain to be in its view of the queue.
+        let channel = trio.channel(node);
+        channel.put_all(queue, ["first"]);
+        let channel = channel.connection().channel(2);
+        channel.call(&Method::new("tx.select", vec![]));
+        for (target, text) in [("free", "a"), (queue, "b"), (queue, "c")] {
+            channel.put(target, text);
+        }
+        channel
+    };
+
+    home.declare(&limited(QueueSpec::durable("classic")).argument("x-hold-timeout", 300));
+    let text = "PRECONDITION_FAILED - transaction rolled back: timed out waiting for queue \
+                'classic' in vhost '/', which is blocked by its capacity; nothing was published \
+                or acknowledged, retry later";
+    let close = begin("classic", 2).refused(&commit);
+    assert_eq!(close, Close::channel(406, text, "tx.commit"));
+    assert_eq!((home.ready("classic"), home.ready("free")), (1, 0));
+
+    home.declare(&limited(QueueSpec::quorum("quorum")));
+    let channel = begin("quorum", others(trio.leader("quorum", 1))[0]);
+    channel.send(&commit);
+    channel.sync();
+    assert_eq!((home.ready("quorum"), home.ready("free")), (1, 0));
+    home.consume(&ConsumerSpec::of("quorum").no_ack());
+    channel.wait_for(&["tx.commit-ok"]);
+    assert_eq!(home.expect_texts(3), ["first", "b", "c"]);
+    assert_eq!(home.ready("free"), 1);
 }
 
 /// What a queue holds and who consumes is known where it is led, and told everywhere.

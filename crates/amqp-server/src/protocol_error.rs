@@ -35,6 +35,12 @@ impl MethodId {
         method: 40,
     };
 
+    /// `tx.commit`, which may be refused after it has waited for a queue.
+    pub(crate) const TX_COMMIT: Self = Self {
+        class: 90,
+        method: 20,
+    };
+
     /// Reads the ids from the start of a method frame's payload. A missing id is 0.
     pub(crate) fn of(payload: &[u8]) -> Self {
         let number = |at: usize| match payload.get(at..at + 2) {

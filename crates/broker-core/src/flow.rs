@@ -18,6 +18,8 @@
 //! it considers the next, so a release cannot overshoot the capacity. The one exception is a
 //! message larger than the whole capacity, which would otherwise never fit.
 //!
+//! The messages of a transaction are admitted together or not at all ([`can_admit_commit`]).
+//!
 //! # Holding a channel
 //!
 //! [`ChannelHold`] escalates in steps. At first, confirms are withheld, and clients that obey
@@ -51,7 +53,7 @@ mod policy;
 #[cfg(test)]
 mod example_tests;
 
-pub use admission::{AdmissionRequest, can_admit, fair_share};
+pub use admission::{AdmissionRequest, can_admit, can_admit_commit, fair_share};
 pub use capacity::{CapacityLimits, Fullness, FullnessChange};
 pub use channel_block::{
     ChannelHold, HoldBounds, HoldEffect, HoldEffects, HoldState, ParkLocation,

@@ -409,6 +409,22 @@ pub enum Refusal {
     /// Messages for an overfull queue were parked for too long, or too many were parked.
     #[error("flow control of queue '{queue}' in vhost '{vhost}' ignored or timed out")]
     HeldTooLong { queue: QueueName, vhost: VhostName },
+    /// A commit waited for a queue until the hold timeout. `limit` names what the queue had reached.
+    #[error(
+        "transaction rolled back: timed out waiting for queue '{queue}' in vhost '{vhost}', which \
+         is blocked by {limit}; nothing was published or acknowledged, retry later"
+    )]
+    CommitTimedOut {
+        queue: QueueName,
+        vhost: VhostName,
+        limit: Box<str>,
+    },
+    /// A transaction was routed while the node may have missed changes of bindings.
+    #[error(
+        "transaction rolled back: this node was cut off from the cluster majority; nothing was \
+         published or acknowledged, retry through another node"
+    )]
+    CommitCutOff,
     /// The node's channel limit is reached.
     #[error(
         "number of channels opened on node '{node}' has reached the maximum allowed limit of {limit}"

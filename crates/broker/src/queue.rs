@@ -12,7 +12,7 @@
 //!
 //! | Subject | Modules |
 //! |---|---|
-//! | Publishing | `admission`, `parked`, `wait_list`, `remote_wait_list`, `enqueue` |
+//! | Publishing | `admission`, `parked`, `commit_turn`, `wait_list`, `remote_wait_list`, `enqueue` |
 //! | Delivering | `consumers`, `dispatch`, `deliver`, `get`, `ack_timeout` |
 //! | Removing | `effects`, `dead_letter`, `purge` |
 //! | Durability | `persist`, `lazy_load`, `unreadable` |
@@ -20,6 +20,7 @@
 
 mod ack_timeout;
 pub(crate) mod admission;
+pub(crate) mod commit_turn;
 mod consumers;
 pub(crate) mod context;
 pub(crate) mod dead_letter;

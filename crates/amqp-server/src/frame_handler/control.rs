@@ -118,6 +118,16 @@ impl FrameHandler {
                 }
                 Ok(())
             }
+            Signal::ResumeCommits { channel } => {
+                let Some(open) = self.channels.get_open(channel) else {
+                    return Ok(());
+                };
+                let Err(refusal) = open.channel.resume_commits().await else {
+                    return Ok(());
+                };
+                let failure = FailureCause::from(refusal).in_method(MethodId::TX_COMMIT);
+                self.handle_failure(channel, failure).await
+            }
         }
     }
 }

@@ -28,6 +28,30 @@ pub fn can_admit(
     fits || oversized
 }
 
+/// Returns whether a queue has capacity for all `count` messages of a transaction, whose total size
+/// is `size.next_bytes`.
+///
+/// As with single publishes, the last message may exceed the capacity. A transaction that does not
+/// fit even into the empty queue is admitted once the queue is down to its resume capacity.
+pub fn can_admit_commit(
+    limits: Option<CapacityLimits>,
+    size: AdmissionRequest,
+    count: u64,
+) -> bool {
+    let Some(limits) = limits else {
+        return true;
+    };
+    let messages_before_last = count.saturating_sub(1);
+    let bytes_before_last = size.next_bytes - size.next_bytes / count.max(1);
+    let fits_beside = |bytes: u64, messages: u64| {
+        bytes.saturating_add(bytes_before_last) <= limits.capacity_bytes()
+            && messages.saturating_add(messages_before_last) <= limits.capacity_messages()
+    };
+    let is_drained =
+        size.bytes <= limits.resume_bytes() && size.messages <= limits.resume_messages();
+    fits_beside(size.bytes, size.messages) || (is_drained && !fits_beside(0, 0))
+}
+
 /// A queue's current size, and the size of the message to be admitted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AdmissionRequest {
@@ -86,6 +110,19 @@ mod tests {
         full.update(crate::Timestamp(0), 101, 1);
         assert!(!can_admit(limits(), &full, size(60, 1)));
         assert!(can_admit(None, &Fullness::new(None), size(1 << 40, 1)));
+    }
+
+    #[test]
+    fn a_commit_is_admitted_if_only_its_last_message_exceeds_the_capacity() {
+        assert!(can_admit_commit(limits(), size(40, 90), 3));
+        assert!(!can_admit_commit(limits(), size(41, 90), 3));
+        assert!(can_admit_commit(None, size(1 << 40, 90), 3));
+    }
+
+    #[test]
+    fn a_commit_that_can_never_fit_is_admitted_at_the_resume_capacity() {
+        assert!(can_admit_commit(limits(), size(50, 900), 3));
+        assert!(!can_admit_commit(limits(), size(51, 900), 3));
     }
 
     #[test]

@@ -38,7 +38,7 @@ pub struct HoldView {
     pub held_by: Vec<HoldCause>,
     /// When the hold began, in milliseconds since the epoch.
     pub since_ms: u64,
-    /// The number of parked messages.
+    /// The number of parked messages, including those of commits that wait.
     pub parked_messages: u64,
     /// Bytes parked in memory.
     pub parked_bytes: u64,
@@ -165,17 +165,18 @@ impl HoldView {
             Some((*queue, cause.clone(), since))
         });
         let causes: Vec<_> = causes.collect();
+        let parked_messages = flow.hold.parked_messages() + flow.waiting_commit_messages;
         let mut view = Self {
             stage: flow.hold.state(),
             held_by: Vec::new(),
             since_ms: since.0,
-            parked_messages: flow.hold.parked_messages(),
+            parked_messages,
             parked_bytes: flow.hold.memory_bytes(),
             spilled_bytes: flow.hold.spilled_bytes(),
             flow_sent: flow.hold.is_asked_to_pause(),
             reading_stopped: session.flow.is_read_paused(),
             blocked_sent: session.flow.is_blocked(),
-            confirms_withheld: !channel.is_fire_and_forget() && flow.hold.parked_messages() > 0,
+            confirms_withheld: !channel.is_fire_and_forget() && parked_messages > 0,
         };
         // Lock order: a queue's admission control is locked before a channel's flow state.
         drop(flow);

@@ -28,6 +28,10 @@ pub(crate) const ROUTES_CACHED_MAX: usize = 1_024;
 /// Maximum bytes of publishes in one transaction.
 pub(crate) const TRANSACTION_BYTES_MAX: u64 = 256 << 20;
 
+/// Maximum commits of one channel that wait for admission. Most clients wait for each reply, and so
+/// have at most one.
+pub(crate) const WAITING_COMMITS_MAX: usize = 1_024;
+
 /// Memory that a transaction may always use, so that large transactions cannot starve small ones.
 pub(crate) const TRANSACTION_EXEMPT_BYTES: u64 = 16 << 10;
 

@@ -43,6 +43,15 @@ impl HoldReason<'_> {
             HoldReason::Alarm(_) => 2,
         }
     }
+
+    /// Returns the name of the limit that was reached, for a refusal.
+    pub(crate) fn limit_name(&self) -> &'static str {
+        match self {
+            HoldReason::Capacity(_) => "its capacity",
+            HoldReason::Memory(_) => "a memory limit",
+            HoldReason::Alarm(_) => "a resource alarm",
+        }
+    }
 }
 
 impl Display for HoldReason<'_> {
@@ -62,6 +71,8 @@ pub(crate) struct ChannelFlow {
     pub(crate) queues: Vec<(QueueId, String)>,
     /// Whether this channel has blocked its connection.
     pub(crate) blocks_connection: bool,
+    /// The number of messages in the channel's commits that wait for admission.
+    pub(crate) waiting_commit_messages: u64,
     /// When the first publish was refused that the client could not be notified of.
     pub(crate) refused_since: Option<Timestamp>,
     /// Whether the channel is closing or closed. It can then no longer be held.
@@ -74,6 +85,7 @@ impl ChannelFlow {
             hold,
             queues: Vec::new(),
             blocks_connection: false,
+            waiting_commit_messages: 0,
             refused_since: None,
             is_closed: false,
         }
@@ -181,7 +193,7 @@ impl ChannelState {
     ///   assurance that such a client gets. They are discarded if the channel was closed for a
     ///   refusal.
     /// - With confirms, they are discarded, because they were never confirmed.
-    /// - A transaction commit that has begun is completed.
+    /// - A commit that was admitted is completed. One that still waits for admission is dropped.
     ///
     /// `leave` is called for each queue that held the channel, with whether its parked messages
     /// stay.

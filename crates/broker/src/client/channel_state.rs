@@ -58,7 +58,8 @@ pub(crate) struct ChannelDeliveries {
     /// Deliveries that the client settled in this turn, but whose queues have not been notified
     /// yet. Used only in a cluster, where a queue's next leader must not treat them as lost.
     pub(crate) settling: Vec<Unsettled<QueueId>>,
-    /// Like `settling`, for deliveries that are settled in a transaction that is still open.
+    /// Like `settling`, for deliveries that are settled in a transaction that is still open or
+    /// whose commit waits. Oldest first.
     pub(crate) uncommitted: Vec<Unsettled<QueueId>>,
     /// The queues that have delivered on this channel. They are notified when it closes.
     pub(crate) queues: UsedQueues,
@@ -77,9 +78,12 @@ impl ChannelDeliveries {
             .chain(&self.uncommitted)
     }
 
-    /// Moves a transaction's settlements to `settling`, just before their queues are notified.
-    pub(crate) fn commit(&mut self) {
-        self.settling.extend(std::mem::take(&mut self.uncommitted));
+    /// Moves the `count` settlements of the oldest transaction to `settling`, just before their
+    /// queues are notified.
+    pub(crate) fn commit(&mut self, count: usize) {
+        let count = count.min(self.uncommitted.len());
+        self.settling.extend(self.uncommitted.drain(..count));
+        self.uncommitted.shrink_to_fit();
     }
 
     /// Records that the queues have been notified of all settlements.

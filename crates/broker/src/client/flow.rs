@@ -16,6 +16,8 @@
 //! New publishes are parked while any message waits, so they cannot overtake it. In a cluster, the
 //! queue's leader grants the turns (`queue::remote_wait_list`).
 //!
+//! A transaction waits as a whole, before any of it takes effect (`session::channel::commit_wait`).
+//!
 //! # Backpressure
 //!
 //! A held channel first sees its confirms delayed, and gets `channel.flow` if its client obeys that

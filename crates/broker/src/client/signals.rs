@@ -36,6 +36,12 @@ pub enum Signal {
         /// Whether the client may publish.
         active: bool,
     },
+    /// Call [`Channel::resume_commits`](crate::Channel::resume_commits), because a commit no longer
+    /// waits for its queue.
+    ResumeCommits {
+        /// The channel number.
+        channel: u16,
+    },
 }
 
 /// A connection's mailbox of signals.
@@ -47,11 +53,15 @@ pub(crate) struct Signals {
 
 impl Signals {
     /// Adds a signal. Beyond [`SIGNALS_MAX`] the oldest one is dropped, because a connection that
-    /// no longer reads its signals is already closing.
+    /// no longer reads its signals is already closing. `ResumeCommits` is never dropped: a channel
+    /// has at most one, and its commit would wait forever.
     pub(crate) fn send(&self, signal: Signal) {
         let mut waiting = self.waiting.lock();
-        if waiting.len() >= SIGNALS_MAX {
-            waiting.pop_front();
+        let may_drop = |old: &Signal| !matches!(old, Signal::ResumeCommits { .. });
+        if waiting.len() >= SIGNALS_MAX
+            && let Some(oldest) = waiting.iter().position(may_drop)
+        {
+            waiting.remove(oldest);
         }
         waiting.push_back(signal);
         drop(waiting);
@@ -63,7 +73,7 @@ impl Signals {
     pub(crate) fn forget_channel(&self, closed: u16) {
         self.waiting.lock().retain(|signal| match signal {
             Signal::CloseChannel { number, .. } => *number != closed,
-            Signal::Flow { channel, .. } => *channel != closed,
+            Signal::Flow { channel, .. } | Signal::ResumeCommits { channel } => *channel != closed,
             _ => true,
         });
     }

@@ -7,12 +7,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use broker_core::ExchangeName;
-use broker_core::channel::PublishOutcome;
 use broker_core::metadata::{QueueId, QueueRecord};
 use broker_core::settings::{QueueKind, QueueSettings};
 use storage::{StoreId, StreamId};
 
-use super::release::complete_parked;
+use super::release::complete_for_deleted_queue;
 use super::{Engine, delayed};
 use crate::format::ids::stream_of;
 use crate::log::LOCAL_GROUP;
@@ -107,8 +106,7 @@ impl Engine {
             cluster.cancel_attached(id);
         }
         for parked in queue.admission.close(self, &queue) {
-            // Confirm them, like messages that are routed to a queue that has just been deleted.
-            complete_parked(self, parked, PublishOutcome::Stored);
+            complete_for_deleted_queue(self, parked);
         }
         match queue.driver {
             QueueDriver::Transient => self.storage.paged().drop_store(queue.store()),

@@ -14,7 +14,8 @@ use crate::format::batch::Blob;
 use crate::log::completion::Completion;
 use crate::queue::Queue;
 use crate::queue::admission::ReleasedBatch;
-use crate::queue::parked::ParkedPublish;
+use crate::queue::commit_turn::TurnState;
+use crate::queue::parked::{ParkedContent, ParkedPublish};
 use crate::stats::flow::count;
 use crate::stats::incidents::IncidentKind;
 
@@ -54,18 +55,32 @@ impl Engine {
         let route = Arc::new(Route::of(std::iter::once(queue.clone())));
         let mut turn = TransientBatch::default();
         for parked in batch {
-            let bytes = parked.message.blob();
+            let (stored, completion) = match parked.content {
+                ParkedContent::Message {
+                    message,
+                    completion,
+                } => (message, completion),
+                ParkedContent::Commit(commit) => {
+                    if !commit.finish(TurnState::Granted) {
+                        queue
+                            .admission
+                            .release_reservation(self, queue, commit.load);
+                    }
+                    continue;
+                }
+            };
+            completion.mark_submitted();
+            let bytes = stored.blob();
             let Some(blob) = bytes.as_deref().and_then(Blob::parse) else {
-                complete_parked(self, vec![parked], PublishOutcome::Rejected);
+                complete::report_outcomes(self, &[completion], |_| PublishOutcome::Rejected);
                 continue;
             };
             let message = blob.as_new_message();
-            let mut meta = parked.message.meta;
+            let mut meta = stored.meta;
             // The time spent parked counts towards the queue's message TTL.
             let by_queue = ttl_ms.map(|ttl_ms| meta.published_at + Millis(ttl_ms));
             meta.expires_at = meta.expires_at.into_iter().chain(by_queue).min();
-            parked.completion.mark_submitted();
-            let mut completion = Some(parked.completion);
+            let mut completion = Some(completion);
             route.send(self, &meta, &message, &mut turn, || {
                 completion.take().unwrap_or(Completion::Ignored)
             });
@@ -78,10 +93,12 @@ impl Engine {
     pub(super) fn expire_parked(&self, queue: &Queue, now: Timestamp) -> bool {
         let expired = queue.admission.poll(self, queue, now);
         if !expired.messages.is_empty() {
-            let messages = expired.messages.len() as u64;
+            let each = expired.messages.iter().map(|parked| parked.load().messages);
+            let messages: u64 = each.sum();
             count(&self.flow.counters.timed_out, messages);
             self.report_incident(queue, IncidentKind::WaitedTooLong { messages });
-            complete_parked(self, expired.messages, PublishOutcome::Rejected);
+            let outcomes = (PublishOutcome::Rejected, TurnState::TimedOut(expired.limit));
+            complete_parked(self, expired.messages, outcomes);
         }
         for channel in expired
             .channels
@@ -94,15 +111,29 @@ impl Engine {
     }
 }
 
-/// Reports an outcome to the publishers of parked messages that will not be enqueued.
-pub(crate) fn complete_parked(
+/// Completes what was parked for a queue that has been deleted. Its messages are confirmed, like
+/// those that are routed to a queue that has just been deleted, and its commits continue.
+pub(crate) fn complete_for_deleted_queue(engine: &Engine, parked: Vec<ParkedPublish>) {
+    complete_parked(engine, parked, (PublishOutcome::Stored, TurnState::Granted));
+}
+
+/// Reports one outcome for the parked messages that will not be enqueued, and one for the commits.
+fn complete_parked(
     engine: &Engine,
     parked: Vec<ParkedPublish>,
-    outcome: PublishOutcome,
+    (of_messages, of_commits): (PublishOutcome, TurnState),
 ) {
-    let origins: Vec<Completion> = parked.into_iter().map(|parked| parked.completion).collect();
-    for completion in &origins {
-        completion.mark_submitted();
+    let mut origins: Vec<Completion> = Vec::new();
+    for parked in parked {
+        match parked.content {
+            ParkedContent::Message { completion, .. } => {
+                completion.mark_submitted();
+                origins.push(completion);
+            }
+            ParkedContent::Commit(commit) => {
+                commit.finish(of_commits);
+            }
+        }
     }
-    complete::report_outcomes(engine, &origins, |_| outcome);
+    complete::report_outcomes(engine, &origins, |_| of_messages);
 }

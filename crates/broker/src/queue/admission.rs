@@ -12,6 +12,7 @@
 //! [`AdmissionControl::poll`]. If the queue has no limits and holds no channel, all of this costs a
 //! publisher one relaxed atomic load.
 
+mod commit;
 mod round_robin;
 
 use std::sync::Arc;
@@ -116,6 +117,8 @@ pub(crate) struct AdmissionState {
     memory: MemoryLimit,
     hold_timeout_ms: Option<u64>,
     message_ttl_ms: Option<u64>,
+    /// Whether a message of an admitted commit has been parked since the wait list was last empty.
+    may_have_commit_parts: bool,
     releasing: bool,
     closed: bool,
 }
@@ -142,6 +145,8 @@ pub(crate) struct ExpiredWaits {
     /// The caller rejects them.
     pub(crate) messages: Vec<ParkedPublish>,
     pub(crate) channels: Vec<Arc<ChannelState>>,
+    /// The name of the limit that they waited for.
+    pub(crate) limit: &'static str,
     /// Whether the queue must be polled again.
     pub(crate) needs_another_check: bool,
 }
@@ -168,6 +173,7 @@ impl AdmissionState {
             memory: MemoryLimit::of(settings),
             hold_timeout_ms: settings.hold_timeout_ms,
             message_ttl_ms: settings.message_ttl_ms,
+            may_have_commit_parts: false,
             releasing: false,
             closed: false,
         }
@@ -177,8 +183,11 @@ impl AdmissionState {
     /// here.
     pub(crate) fn held(&self) -> impl Iterator<Item = (&Arc<ChannelState>, u64, u64)> {
         self.wait_list.iter().map(|line| {
-            let bytes = line.parked.iter().map(|parked| u64::from(parked.bytes));
-            (&line.channel, line.parked.len() as u64, bytes.sum())
+            let mut total = Load::default();
+            for parked in &line.parked {
+                total.add(parked.load());
+            }
+            (&line.channel, total.messages, total.bytes)
         })
     }
 
@@ -213,13 +222,18 @@ impl AdmissionState {
         (bytes + reserved.bytes, messages + reserved.messages)
     }
 
+    /// Returns whether no shortage of the queue or the node keeps publishes out, whatever the
+    /// queue's capacity.
+    fn has_resources(&self, context: &QueueContext) -> bool {
+        !self.lacks_memory() && !context.flow.alarms.any()
+    }
+
     fn must_park(&self, context: &QueueContext, now: Timestamp) -> bool {
         self.fullness.is_overfull()
             || self.wait_list.any_parked()
             || self.round_robin.is_contended(now)
             || self.releasing
-            || self.lacks_memory()
-            || context.flow.alarms.any()
+            || !self.has_resources(context)
     }
 
     fn add_in_flight(&mut self, now: Timestamp, load: Load) {
@@ -257,8 +271,7 @@ impl AdmissionState {
     fn is_open(&self, context: &QueueContext) -> bool {
         !self.fullness.is_overfull()
             && !self.fullness.is_reported_overfull()
-            && !self.lacks_memory()
-            && !context.flow.alarms.any()
+            && self.has_resources(context)
     }
 }
 
@@ -319,13 +332,18 @@ impl AdmissionControl {
         queue: &Arc<Queue>,
         channel: &Arc<ChannelState>,
         load: Load,
+        is_of_commit: bool,
     ) -> Admission {
         let now = clock::now();
         let mut state = self.state();
         if state.closed {
             return Admission::Admit;
         }
-        if state.must_park(context, now) || !state.has_memory(context, queue, load) {
+        let must_park = match is_of_commit {
+            true => state.must_park_commit_part(context, channel.id),
+            false => state.must_park(context, now),
+        };
+        if must_park || !state.has_memory(context, queue, load) {
             self.hold(context, queue, &mut state, channel);
             return Admission::Park;
         }
@@ -390,6 +408,7 @@ impl AdmissionControl {
         }
         let waiting = state.wait_list.parked_of(channel.id).len();
         parked.ticket = state.round_robin.issue_ticket(channel.id, waiting);
+        state.may_have_commit_parts |= parked.is_commit_part();
         state.wait_list.park(channel.id, parked)
     }
 
@@ -434,7 +453,8 @@ impl AdmissionControl {
         self.update_fullness(context, queue, now, state);
         let is_awaited =
             !state.wait_list.is_empty() || state.round_robin.remote.waiting_channels() > 0;
-        let has_capacity = !state.fullness.is_overfull() && !state.lacks_memory();
+        let has_capacity =
+            (!state.fullness.is_overfull() || state.may_have_commit_parts) && !state.lacks_memory();
         is_awaited && has_capacity || state.has_delayed_reports()
     }
 
@@ -535,9 +555,13 @@ impl AdmissionControl {
         }
     }
 
-    /// Handles a closed channel whose parked messages are still to be enqueued.
+    /// Handles a closed channel whose parked messages are still to be enqueued. A commit that waits
+    /// for admission is dropped.
     pub(crate) fn keep_parked(&self, channel: &ChannelState) {
         let mut state = self.state();
+        state
+            .wait_list
+            .remove_last_if(channel.id, ParkedPublish::is_waiting_commit);
         state.wait_list.close_channel(channel.id);
         self.set_flags(&state);
     }
@@ -590,7 +614,8 @@ impl AdmissionControl {
         if state.releasing || state.closed {
             return released;
         }
-        let can_publish = !state.lacks_memory() && !context.flow.alarms.any();
+        released.messages = state.take_commit_parts(context, queue, now);
+        let can_publish = released.messages.is_empty() && state.has_resources(context);
         let needs_grants = has_leader && state.fullness.limits().is_some();
         if !needs_grants {
             state.clear_grants();
@@ -656,9 +681,12 @@ impl AdmissionControl {
             || !state.round_robin.remote.is_empty()
             || state.over_share
             || rest.is_some();
+        let cause = state.cause(&queue.name);
+        let cause = cause.unwrap_or(HoldReason::Capacity(&queue.name));
         ExpiredWaits {
             messages: overdue,
             channels: late,
+            limit: cause.limit_name(),
             needs_another_check: again,
         }
     }
@@ -688,11 +716,12 @@ impl AdmissionState {
         }
         let over_since = alarms.cleared_at();
         let is_late = |since: Timestamp| now.since(since.max(over_since)) >= Millis(timeout_ms);
-        // Only the queue's own capacity may time out a part of a commit. A memory shortage ends by
-        // paging.
-        let is_for_memory = !self.fullness.is_overfull()
-            && (self.lacks_memory() || self.is_out_of_memory || alarms.any());
-        let may_time_out = |head: &ParkedPublish| !(is_for_memory && head.is_transactional());
+        // An admitted commit is never refused, and a waiting one outlasts a memory alarm.
+        let is_for_alarm = alarms.any() && !self.fullness.is_overfull();
+        let may_time_out = |head: &ParkedPublish| match head.is_waiting_commit() {
+            true => !is_for_alarm,
+            false => !head.is_commit_part(),
+        };
         let overdue = self
             .wait_list
             .take_heads(|head| is_late(head.since) && may_time_out(head));

@@ -9,6 +9,7 @@ use broker_core::flow::ParkLocation;
 use bytes::Bytes;
 
 use super::admission::Load;
+use super::commit_turn::CommitTurn;
 use super::context::QueueContext;
 use crate::client::channel_state::ChannelState;
 use crate::client::spill::SpillSpan;
@@ -116,25 +117,59 @@ impl Drop for ParkedMessage {
     }
 }
 
-/// A message that is parked for one queue.
+/// A message or a commit that is parked for one queue.
 pub(crate) struct ParkedPublish {
-    pub(crate) message: Arc<ParkedMessage>,
+    pub(crate) content: ParkedContent,
     /// The bytes that the queue's limits count.
     pub(crate) bytes: u32,
-    pub(crate) completion: Completion,
     pub(crate) since: Timestamp,
     /// The message's sequence number among those parked for the queue on this node. Admission
     /// control assigns it.
     pub(crate) ticket: u64,
 }
 
+/// What waits for the queue.
+pub(crate) enum ParkedContent {
+    Message {
+        message: Arc<ParkedMessage>,
+        completion: Completion,
+    },
+    /// A commit that waits for admission. None of its messages is enqueued yet.
+    Commit(Arc<CommitTurn>),
+}
+
 impl ParkedPublish {
-    /// Returns whether the message belongs to a transaction that is being committed.
-    pub(crate) fn is_transactional(&self) -> bool {
-        matches!(self.completion, Completion::Commit { .. })
+    /// Returns the entry that stands for a waiting commit.
+    pub(crate) fn of_commit(turn: Arc<CommitTurn>, now: Timestamp) -> Self {
+        Self {
+            bytes: u32::try_from(turn.load.bytes).unwrap_or(u32::MAX),
+            content: ParkedContent::Commit(turn),
+            since: now,
+            ticket: 0,
+        }
+    }
+
+    /// Returns whether this is a commit that waits for admission.
+    pub(crate) fn is_waiting_commit(&self) -> bool {
+        matches!(self.content, ParkedContent::Commit(_))
+    }
+
+    /// Returns whether this is a message of a commit that has been admitted. Other messages of that
+    /// commit may already be enqueued.
+    pub(crate) fn is_commit_part(&self) -> bool {
+        matches!(
+            self.content,
+            ParkedContent::Message {
+                completion: Completion::Commit { .. },
+                ..
+            }
+        )
     }
 
     pub(crate) fn load(&self) -> Load {
-        Load::of(self.bytes, self.message.len)
+        match &self.content {
+            ParkedContent::Message { message, .. } => Load::of(self.bytes, message.len),
+            ParkedContent::Commit(turn) => turn.load,
+        }
     }
 }

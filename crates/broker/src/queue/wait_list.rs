@@ -129,6 +129,19 @@ impl<H, P> WaitList<H, P> {
         taken
     }
 
+    /// Removes a channel's last message if it meets the condition.
+    pub(super) fn remove_last_if(&mut self, id: ChannelId, meets: impl FnOnce(&P) -> bool) {
+        let Some(line) = self.held.get_mut(&id) else {
+            return;
+        };
+        if line.parked.back().is_some_and(meets) {
+            line.parked.pop_back();
+            if line.parked.is_empty() {
+                self.turns.retain(|turn| *turn != id);
+            }
+        }
+    }
+
     /// Removes the channels that have no parked messages, and calls `let_go` for each.
     pub(super) fn release_idle(&mut self, mut let_go: impl FnMut(&H)) {
         // A channel is in `turns` at most once, so equal lengths mean that none is idle.
@@ -230,6 +243,15 @@ mod tests {
         assert_eq!(lines.take_heads(|parked| *parked == 20), [20]);
         assert_eq!(rest(&mut lines), [10, 11, 12]);
         assert!(lines.is_empty());
+    }
+
+    #[test]
+    fn a_channel_whose_last_message_is_removed_loses_its_turn() {
+        let mut lines = three();
+        lines.remove_last_if(ANN, |parked| *parked == 11);
+        lines.remove_last_if(BEN, |parked| *parked == 20);
+        assert_eq!(lines.waiting_channels(), 1);
+        assert_eq!(rest(&mut lines), [10, 11, 12]);
     }
 
     #[test]

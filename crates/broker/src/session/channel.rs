@@ -5,6 +5,7 @@
 //! wait, such as declarations and `basic.get`, first end the turn and wait until earlier publishes
 //! are in their queues, so that a client reads its own writes.
 
+mod commit_wait;
 mod consume;
 mod get;
 mod patterns;
@@ -20,7 +21,7 @@ mod topology;
 mod transaction;
 mod transaction_buffer;
 
-use std::collections::HashMap;
+use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -31,6 +32,7 @@ use broker_core::queue::{ConsumerId, EntryId, ReturnCause, Settlement};
 use broker_core::{ConsumerTag, QueueName, Refusal, Timestamp};
 use tokio::time::timeout;
 
+use self::commit_wait::WaitingCommit;
 use self::publish_counts::PendingPublishCounts;
 use self::transaction_buffer::TransactionBuffer;
 use super::access::ChannelAccess;
@@ -88,6 +90,8 @@ pub struct Channel {
     transaction: Transaction<transaction::UncommittedPublish, QueueId>,
     /// The contents of the publishes in the open transaction, if there are any.
     uncommitted: Option<Box<TransactionBuffer>>,
+    /// The commits that wait for admission, oldest first.
+    waiting_commits: VecDeque<WaitingCommit>,
     /// The channel's latest settlements in replicated queues.
     last_settles: LastSettlements,
     /// Whether the channel has settled a delivery of a durable classic queue on this node while in
@@ -121,6 +125,7 @@ impl Channel {
             publish_counts: PendingPublishCounts::default(),
             transaction: Transaction::new(),
             uncommitted: None,
+            waiting_commits: VecDeque::new(),
             last_settles: LastSettlements::default(),
             has_settled_locally: false,
         }
@@ -242,6 +247,9 @@ impl Channel {
     pub async fn close(mut self) {
         self.end_turn();
         self.watch_close();
+        for commit in self.waiting_commits.drain(..) {
+            commit.abandon(&self.node);
+        }
         self.stop_replies();
         let session = self.state.connection.clone();
         self.node

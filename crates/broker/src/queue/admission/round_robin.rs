@@ -104,10 +104,13 @@ impl AdmissionState {
                     .grants
                     .extend(self.round_robin.remote.grant_next(now));
             } else {
-                let Some(load) = self.wait_list.peek().map(ParkedPublish::load) else {
+                let Some(next) = self.wait_list.peek() else {
                     return;
                 };
-                if !self.has_capacity_for(load.bytes) || !self.has_memory(context, queue, load) {
+                let load = next.load();
+                let fits = self.has_capacity_for(load.bytes)
+                    && (!next.is_waiting_commit() || self.has_capacity_for_commit(load));
+                if !fits || !self.has_memory(context, queue, load) {
                     return;
                 }
                 released.messages.extend(self.wait_list.take_next());
@@ -144,7 +147,9 @@ impl AdmissionState {
     }
 
     /// Takes the messages that the leader has granted. This node's own view of the queue's size
-    /// lags behind the leader's, so it is not consulted.
+    /// lags behind the leader's, so it is consulted only for a commit, which the leader counts as
+    /// one message. While other channels compete for the queue, a commit enters in its turn anyway,
+    /// because they would use the capacity that it waits for.
     pub(super) fn take_granted(
         &mut self,
         context: &QueueContext,
@@ -155,15 +160,18 @@ impl AdmissionState {
         let mut batch_bytes = 0;
         while let Some((&channel, &up_to_ticket)) = self.round_robin.granted.iter().next() {
             let head = self.wait_list.parked_of(channel).next();
-            let Some(load) = head
+            let Some((load, is_commit)) = head
                 .filter(|head| head.ticket <= up_to_ticket)
-                .map(ParkedPublish::load)
+                .map(|head| (head.load(), head.is_waiting_commit()))
             else {
                 self.round_robin.granted.remove(&channel);
                 self.round_robin.unreported.insert(channel);
                 continue;
             };
-            if batch_bytes >= BATCH_BYTES_MAX || !self.has_memory(context, queue, load) {
+            let fits = !is_commit
+                || self.round_robin.is_contended(now)
+                || self.has_capacity_for_commit(load);
+            if !fits || batch_bytes >= BATCH_BYTES_MAX || !self.has_memory(context, queue, load) {
                 return;
             }
             released
@@ -278,7 +286,7 @@ impl AdmissionControl {
     /// Releases the channels without parked messages, if the leader reports that the queue is open.
     pub(crate) fn unblock_idle(&self, context: &QueueContext, queue: QueueId, leader: LeaderState) {
         let mut state = self.state();
-        if leader.is_open && !state.lacks_memory() && !context.flow.alarms.any() {
+        if leader.is_open && state.has_resources(context) {
             let let_go = |channel: &Arc<ChannelState>| channel.release_hold(&context.flow, queue);
             state.wait_list.release_idle(let_go);
             self.set_flags(&state);

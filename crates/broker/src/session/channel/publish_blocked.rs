@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
-use broker_core::channel::{ChannelMode, PublishOutcome};
+use broker_core::channel::ChannelMode;
 use smallvec::SmallVec;
 
 use super::Channel;
 use super::prepare::PreparedPublish;
 use super::publish::Publish;
 use crate::client::outbox::Outgoing;
-use crate::engine::release::complete_parked;
+use crate::engine::release::complete_for_deleted_queue;
 use crate::engine::route::Route;
 use crate::format::batch::NewMessage;
 use crate::format::message_view::MessageView;
@@ -17,7 +17,7 @@ use crate::format::routing_key::RoutingKey;
 use crate::log::completion::{CommitReceipt, Completion};
 use crate::queue::Queue;
 use crate::queue::admission::{Admission, Load};
-use crate::queue::parked::{ParkedMessage, ParkedPublish};
+use crate::queue::parked::{ParkedContent, ParkedMessage, ParkedPublish};
 use crate::stats::flow::count;
 
 impl Channel {
@@ -34,12 +34,16 @@ impl Channel {
         let meta = prepared.meta(self.turn_time());
         let (node, channel) = (&self.node, &self.state);
         node.flow.block_if_alarmed(&channel.connection);
+        let is_of_commit = receipt.is_some();
         let mut open: SmallVec<[Arc<Queue>; 4]> = SmallVec::new();
         let mut closed: SmallVec<[(Arc<Queue>, u32); 4]> = SmallVec::new();
         for queue in prepared.route.queues() {
             let bytes = queue.logical_bytes(message.lengths());
             let load = Load::of(bytes, message.blob_len() as u64);
-            match queue.admission.admit(node, queue, channel, load) {
+            match queue
+                .admission
+                .admit(node, queue, channel, load, is_of_commit)
+            {
                 Admission::Admit => open.push(queue.clone()),
                 Admission::Park => closed.push((queue.clone(), bytes)),
             }
@@ -60,7 +64,6 @@ impl Channel {
         // Flush first, so that earlier messages for the same queues stay ahead of the parked one.
         self.transient.flush(node);
         let mut waiting: Option<Arc<ParkedMessage>> = None;
-        let is_of_commit = receipt.is_some();
         let may_wait = |queue: &Queue| is_of_commit || !channel.is_refused_by(queue.id);
         for (queue, bytes) in closed {
             if waiting.is_none() && may_wait(&queue) {
@@ -74,15 +77,17 @@ impl Channel {
                 continue;
             };
             let parked = ParkedPublish {
-                message,
+                content: ParkedContent::Message {
+                    message,
+                    completion: origin(),
+                },
                 bytes,
-                completion: origin(),
                 since: meta.published_at,
                 ticket: 0,
             };
             match queue.admission.park(node, &queue, channel, parked) {
                 None => node.release_parked(&queue),
-                Some(parked) => complete_parked(node, vec![parked], PublishOutcome::Stored),
+                Some(parked) => complete_for_deleted_queue(node, vec![parked]),
             }
         }
     }

@@ -1,15 +1,22 @@
-//! Transactions: publishes and settlements are buffered until `tx.commit`.
+//! Transactions: publishes and settlements are buffered until `tx.commit`. If flow control holds
+//! one of the queues, the whole commit waits (`commit_wait`).
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use broker_core::Refusal;
 use broker_core::channel::TransactionParts;
+use broker_core::metadata::QueueId;
 
 use super::Channel;
+use super::commit_wait::WaitingCommit;
 use super::prepare::PreparedPublish;
 use super::publish::Publish;
 use super::transaction_buffer::{TransactionBuffer, UncommittedBytes};
+use crate::base::limits::WAITING_COMMITS_MAX;
+use crate::client::outbox::Outgoing;
+use crate::engine::route::Route;
+use crate::format::batch::MessageLengths;
 use crate::log::completion::CommitReceipt;
 
 /// A publish that waits for the commit.
@@ -21,6 +28,28 @@ pub(super) struct UncommittedPublish {
     body_bytes: usize,
     content: UncommittedBytes,
     prepared: PreparedPublish,
+}
+
+impl UncommittedPublish {
+    pub(super) fn route(&self) -> &Route {
+        &self.prepared.route
+    }
+
+    pub(super) fn lengths(&self) -> MessageLengths {
+        MessageLengths {
+            properties: self.property_bytes as u32,
+            body: self.body_bytes as u32,
+        }
+    }
+}
+
+/// A transaction that its client has committed, and that has not taken effect yet.
+pub(super) struct Commit {
+    pub(super) parts: TransactionParts<UncommittedPublish, QueueId>,
+    /// The number of deliveries that it settles.
+    settled: usize,
+    /// The contents of its publishes, if it has any.
+    contents: Option<Box<TransactionBuffer>>,
 }
 
 impl Channel {
@@ -69,32 +98,111 @@ impl Channel {
     /// Updates the counts of publishes and settled deliveries that wait for the commit.
     pub(super) fn update_uncommitted_counts(&self) {
         let facts = &self.state.facts;
-        let publishes = self.transaction.publishes().len() as u64;
-        let acks = self.transaction.len() as u64 - publishes;
-        facts.uncommitted.store(publishes, Ordering::Relaxed);
-        facts.uncommitted_acks.store(acks, Ordering::Relaxed);
+        let open_publishes = self.transaction.publishes().len();
+        let (waiting_publishes, waiting_acks) = self.waiting_counts();
+        let publishes = open_publishes + waiting_publishes;
+        let acks = self.transaction.len() - open_publishes + waiting_acks;
+        facts.uncommitted.store(publishes as u64, Ordering::Relaxed);
+        facts.uncommitted_acks.store(acks as u64, Ordering::Relaxed);
+    }
+
+    /// Returns the publishes and the settled deliveries of the commits that wait for admission.
+    fn waiting_counts(&self) -> (usize, usize) {
+        let commits = self.waiting_commits.iter().map(|waiting| &waiting.commit);
+        commits.fold((0, 0), |(publishes, settled), commit| {
+            let own = commit.parts.publishes.len();
+            (publishes + own, settled + commit.settled)
+        })
+    }
+
+    /// Updates the statistics after a commit has begun or ceased to wait.
+    fn update_waiting_counts(&self) {
+        self.state.flow.lock().waiting_commit_messages = self.waiting_counts().0 as u64;
+        self.update_uncommitted_counts();
     }
 
     /// Handles `tx.commit`: executes the buffered publishes and settlements, and returns true when
-    /// they are all safe. Returns false if a message is parked for its queue. In that case
-    /// [`Outgoing::CommitOk`](crate::Outgoing::CommitOk) is sent later.
+    /// they are all safe. Returns false if flow control makes the commit wait. In that case
+    /// [`Outgoing::CommitOk`] is sent later.
     ///
     /// # Errors
-    /// The channel is not transactional, or a queue refused a message.
+    /// The channel is not transactional, a limit is reached, or a queue refused a message.
     pub async fn tx_commit(&mut self) -> Result<bool, Refusal> {
         self.mode.check_tx()?;
-        let is_free =
-            |held: &UncommittedPublish| held.prepared.skips_admission(&self.node, held.body_bytes);
-        if !self.transaction.publishes().iter().all(is_free) {
-            self.node.flow.check_commit_capacity()?;
+        let publishes = self.transaction.publishes();
+        if publishes
+            .iter()
+            .any(|held| held.prepared.route_may_be_stale)
+        {
+            return Err(Refusal::CommitCutOff);
         }
+        let is_first = self.waiting_commits.is_empty();
+        let is_free = publishes
+            .iter()
+            .all(|held| held.prepared.skips_admission(&self.node, held.body_bytes));
+        let settled = self.transaction.len() - publishes.len();
+        let commit = Commit {
+            parts: self.transaction.commit(),
+            settled,
+            contents: self.uncommitted.take(),
+        };
+        if is_first && is_free {
+            self.update_uncommitted_counts();
+            return self.execute_commit(commit).await;
+        }
+        if self.waiting_commits.len() >= WAITING_COMMITS_MAX {
+            return Err(Refusal::TableFull {
+                what: "blocked commits per channel".into(),
+                limit: WAITING_COMMITS_MAX as u64,
+            });
+        }
+        self.waiting_commits.push_back(WaitingCommit::new(commit));
+        self.update_waiting_counts();
+        if is_first && let Some(commit) = self.take_admitted_commit()? {
+            return self.execute_commit(commit).await;
+        }
+        Ok(false)
+    }
+
+    /// Handles [`Signal::ResumeCommits`](crate::Signal::ResumeCommits): executes the waiting commits
+    /// that their queues now admit, and replies to them.
+    ///
+    /// # Errors
+    /// A commit has waited until the hold timeout, or failed as in [`Channel::tx_commit`]. The caller
+    /// must close the channel, which requeues the deliveries that a refused commit had settled.
+    pub async fn resume_commits(&mut self) -> Result<(), Refusal> {
+        while let Some(commit) = self.take_admitted_commit()? {
+            if self.execute_commit(commit).await? {
+                let outbox = &self.state.connection.options.outbox;
+                outbox.push(self.state.number, &[Outgoing::CommitOk]);
+            }
+        }
+        Ok(())
+    }
+
+    /// Takes the oldest waiting commit if all of its queues admit it.
+    fn take_admitted_commit(&mut self) -> Result<Option<Commit>, Refusal> {
+        let Some(oldest) = self.waiting_commits.front_mut() else {
+            return Ok(None);
+        };
+        if !oldest.seek_admission(&self.node, &self.state)? {
+            return Ok(None);
+        }
+        self.node.flow.check_commit_capacity()?;
+        let admitted = self.waiting_commits.pop_front();
+        self.update_waiting_counts();
+        Ok(admitted.map(|waiting| waiting.commit))
+    }
+
+    /// Executes an admitted commit. Returns false if one of its messages is parked for lack of
+    /// memory, so that the reply is sent when the last one is stored.
+    async fn execute_commit(&mut self, commit: Commit) -> Result<bool, Refusal> {
         let TransactionParts {
             publishes,
             settlements,
-        } = self.transaction.commit();
-        self.update_uncommitted_counts();
+        } = commit.parts;
         let receipt = Arc::new(CommitReceipt::default());
-        if let Some(mut store) = self.uncommitted.take() {
+        if let Some(mut store) = commit.contents {
             for held in publishes {
                 self.commit_publish(held, &mut store, &receipt)?;
                 // A transaction can be larger than the limit of the write backlog.
@@ -108,7 +216,7 @@ impl Channel {
             // rabbitmq: the published messages are in their queues before any message is requeued.
             self.flush_and_wait().await;
         }
-        self.state.deliveries.lock().commit();
+        self.state.deliveries.lock().commit(commit.settled);
         for (how, items) in settlements {
             self.settles
                 .extend(items.iter().map(|item| (item.queue, item.entry, how)));
@@ -153,7 +261,8 @@ impl Channel {
         self.uncommitted = None;
         let mut deliveries = self.state.deliveries.lock();
         self.transaction.rollback(&mut deliveries.unacked);
-        deliveries.uncommitted = Vec::new();
+        deliveries.uncommitted.truncate(self.waiting_counts().1);
+        deliveries.uncommitted.shrink_to_fit();
         deliveries.update_quotas();
         drop(deliveries);
         self.update_uncommitted_counts();

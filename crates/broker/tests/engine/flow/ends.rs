@@ -6,7 +6,7 @@ use broker_core::Refusal;
 use super::{declare, flow_of, id_of, numbers, options, publish, until};
 use crate::client::{Client, Left, open_with};
 
-fn impatient(dir: &std::path::Path) -> BrokerOptions {
+pub(super) fn impatient(dir: &std::path::Path) -> BrokerOptions {
     let mut options = options(dir);
     options.flow.hold_timeout_ms = 100;
     options.flow.bounds.grace_ms = 0;
@@ -210,39 +210,4 @@ async fn a_cycle_of_two_full_queues_ends_by_itself() {
         })
         .await;
     }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_commit_is_answered_when_its_messages_are_in() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = open_with(options(dir.path())).await;
-    let mut client = Client::connect(&broker);
-    declare(&mut client, "q", "durable", 1, 0).await;
-    client.channel.tx_select().unwrap();
-    publish(&mut client, "q", 0, 4);
-    assert!(!client.channel.tx_commit().await.unwrap());
-    assert_eq!(flow_of(&broker, "q").parked_messages, 2);
-    let mut other = Client::connect(&broker);
-    let mut got = Vec::new();
-    while got.len() < 4 {
-        got.extend(other.drain("q").await);
-    }
-    assert_eq!(got, numbers(0..4));
-    assert_eq!(client.left(1).await, [Left::CommitOk]);
-    publish(&mut client, "q", 4, 1);
-    assert!(client.channel.tx_commit().await.unwrap());
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_commit_that_waits_too_long_ends_with_its_channel() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = open_with(impatient(dir.path())).await;
-    let mut client = Client::connect(&broker);
-    declare(&mut client, "q", "durable", 1, 0).await;
-    client.channel.tx_select().unwrap();
-    publish(&mut client, "q", 0, 4);
-    assert!(!client.channel.tx_commit().await.unwrap());
-    let refusal = Refusal::PartialTransaction;
-    let close = Signal::CloseChannel { number: 1, refusal };
-    assert_eq!(client.session.next_signal().await, close);
 }

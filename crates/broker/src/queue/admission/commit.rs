@@ -1,0 +1,97 @@
+//! The admission of transactions.
+//!
+//! A commit is admitted as a whole ([`AdmissionControl::holds_commit`]). From then on its messages,
+//! the *parts*, wait only for memory and for alarms, and are never refused.
+
+use broker_core::Timestamp;
+use broker_core::flow::{AdmissionRequest, can_admit_commit};
+use broker_core::queue::ChannelId;
+
+use super::{AdmissionControl, AdmissionState, BATCH_BYTES_MAX, BATCH_MESSAGES_MAX, Load};
+use crate::base::clock;
+use crate::queue::Queue;
+use crate::queue::context::QueueContext;
+use crate::queue::parked::ParkedPublish;
+
+impl AdmissionState {
+    /// Returns whether the queue has capacity for all of a commit's messages.
+    pub(super) fn has_capacity_for_commit(&self, load: Load) -> bool {
+        let (bytes, messages) = self.size();
+        let size = AdmissionRequest {
+            bytes,
+            messages,
+            next_bytes: load.bytes,
+        };
+        can_admit_commit(self.fullness.limits(), size, load.messages)
+    }
+
+    /// Returns whether the parts of admitted commits may enter the queue.
+    pub(super) fn accepts_commit_parts(&self, context: &QueueContext) -> bool {
+        !self.lacks_memory() && !context.flow.alarms.any()
+    }
+
+    /// Returns whether a part must be parked. It must not overtake the earlier messages of its
+    /// channel, which may be parked or in the batch that is being released.
+    pub(super) fn must_park_commit_part(&self, context: &QueueContext, channel: ChannelId) -> bool {
+        !self.accepts_commit_parts(context)
+            || self.releasing
+            || self.wait_list.parked_of(channel).next().is_some()
+    }
+
+    /// Takes the parked parts that fit in memory, out of turn and regardless of the capacity.
+    pub(super) fn take_commit_parts(
+        &mut self,
+        context: &QueueContext,
+        queue: &Queue,
+        now: Timestamp,
+    ) -> Vec<ParkedPublish> {
+        self.may_have_commit_parts &= self.wait_list.any_parked();
+        if !self.may_have_commit_parts || !self.accepts_commit_parts(context) {
+            return Vec::new();
+        }
+        let mut wait_list = std::mem::take(&mut self.wait_list);
+        let mut batch = Load::default();
+        let parts = wait_list.take_heads(|head| {
+            let load = head.load();
+            let is_taken = head.is_commit_part()
+                && batch.messages < BATCH_MESSAGES_MAX as u64
+                && batch.bytes < BATCH_BYTES_MAX
+                && self.has_memory(context, queue, load);
+            if is_taken {
+                batch.add(load);
+                self.add_in_flight(now, load);
+            }
+            is_taken
+        });
+        self.wait_list = wait_list;
+        parts
+    }
+}
+
+impl AdmissionControl {
+    /// Returns whether a commit with this load must wait for the queue. One that has had its turn
+    /// does not wait for capacity again, or it could alternate between two busy queues forever.
+    pub(crate) fn holds_commit(
+        &self,
+        context: &QueueContext,
+        load: Load,
+        has_had_turn: bool,
+    ) -> bool {
+        if self.is_unrestricted() && !context.flow.alarms.any() {
+            return false;
+        }
+        let state = self.state();
+        let must_wait = match has_had_turn {
+            true => !state.has_resources(context),
+            false => state.must_park(context, clock::now()) || !state.has_capacity_for_commit(load),
+        };
+        must_wait && !state.closed
+    }
+
+    /// Releases the capacity that was reserved when a commit's turn was granted.
+    pub(crate) fn release_reservation(&self, context: &QueueContext, queue: &Queue, load: Load) {
+        let mut state = self.state();
+        state.estimate.remove_in_flight(load);
+        self.update_fullness(context, queue, clock::now(), &mut state);
+    }
+}
