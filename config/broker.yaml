@@ -173,6 +173,12 @@ storage:
   # Size of the files for messages that outlive the journal, 64KiB to 1GiB. Space is freed in
   # whole segments: smaller ones free it sooner, larger ones read faster.
   segment_size: 16MiB
+  # Size of this node's persistent messages at which publishers are blocked, those of the largest
+  # queues first: a size, or off. Only messages that are still in a queue count, not the files.
+  store_limit: off
+  # The same for transient messages that were moved out of memory, and for messages of blocked
+  # publishers that wait on disk. At this limit no more of them are moved to disk.
+  temp_limit: off
 
 memory:
   # Publishers are blocked while the broker uses more memory than this: a fraction from 0 to 1 of
@@ -262,7 +268,7 @@ limits:
   # Limits for virtual hosts that have none of their own. The first entry whose pattern matches
   # the name applies. They are stored as the virtual host's limits within a second of its creation,
   # and again if they are cleared; set a limit to -1 to lift it.
-  #   vhost_defaults: [{pattern: ^tenant-, max_connections: 100, max_queues: 500}]
+  #   vhost_defaults: [{pattern: ^tenant-, max_connections: 100, max_queues: 500, max_disk: 10GiB}]
   vhost_defaults: []
 
 # Defaults for quorum queues, used where no policy or queue argument sets a value.

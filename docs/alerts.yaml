@@ -25,6 +25,12 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "A disk alarm blocks all publishers; run sluicectl disk"
+      - alert: SluiceMQUsageLimitReached
+        expr: sluicemq_usage_limit_reached{resource=~"store|temp"} == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The {{ $labels.resource }} limit blocks publishers; run sluicectl status"
       - alert: SluiceMQDiskFillingUp
         expr: >-
           predict_linear(rabbitmq_disk_space_available_bytes{job="sluicemq"}[1h], 6 * 3600)

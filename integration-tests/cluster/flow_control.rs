@@ -1,5 +1,7 @@
 //! A queue with a capacity holds the publishers of every node, wherever it lives, and only them.
 
+use std::cell::Cell;
+
 use integration_tests::{
     Close, ConsumerSpec, ExchangeSpec, Method, Publication, QueueSpec, expect_soon,
 };
@@ -115,6 +117,38 @@ fn a_commit_through_another_node_takes_effect_completely_or_not_at_all() {
     channel.wait_for(&["tx.commit-ok"]);
     assert_eq!(home.expect_texts(3), ["first", "b", "c"]);
     assert_eq!(home.ready("free"), 1);
+}
+
+#[test]
+fn a_disk_limit_blocks_the_publishers_of_other_nodes_until_the_queue_is_drained() {
+    let trio = Trio::start();
+    let home = trio.channel(1);
+    home.declare(&QueueSpec::durable("classic"));
+    home.declare(&QueueSpec::quorum("quorum"));
+    let limit = json!({"value": 5_000});
+    trio.http(3)
+        .ok("PUT", "/api/vhost-limits/%2F/max-disk", Some(&limit));
+    for (queue, node) in [
+        ("classic", 2),
+        ("quorum", others(trio.leader("quorum", 1))[0]),
+    ] {
+        let (publisher, http) = (trio.channel(node), trio.http(node));
+        publisher.confirm_select();
+        let published = Cell::new(0);
+        expect_soon(&format!("{queue} blocks its publisher"), &true, || {
+            publisher.put(queue, &"x".repeat(1_000));
+            published.set(published.get() + 1);
+            let channels = http.ok("GET", "/api/channels", None).to_string();
+            channels.contains(&format!("Queue {queue}, max-disk"))
+        });
+        publisher.connection().wait_for(0, &["connection.blocked"]);
+        home.consume(&ConsumerSpec::of(queue).no_ack());
+        home.expect_deliveries(published.get());
+        assert!(publisher.outcomes().iter().all(|(_, is_ack)| *is_ack));
+        publisher
+            .connection()
+            .wait_for(0, &["connection.unblocked"]);
+    }
 }
 
 /// What a queue holds and who consumes is known where it is led, and told everywhere.

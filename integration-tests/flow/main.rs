@@ -3,6 +3,7 @@
 
 mod bounded;
 mod crash;
+mod disk_limits;
 mod hostile_memory;
 mod signals;
 

@@ -40,11 +40,16 @@
 //! paged out to disk. At its limit, publishers are held, starting with those of queues that use
 //! more than their [`fair_share`]. Producers and consumers have separate shares of the memory, so
 //! consumers can still drain queues while publishers are held.
+//!
+//! # Disk
+//!
+//! A [`DiskLimit`] also holds the publishers of the largest queues first ([`DiskDecision`]).
 
 mod admission;
 mod capacity;
 mod channel_block;
 mod client;
+mod disk_limit;
 mod log_messages;
 mod meter;
 mod paging;
@@ -59,6 +64,7 @@ pub use channel_block::{
     ChannelHold, HoldBounds, HoldEffect, HoldEffects, HoldState, ParkLocation,
 };
 pub use client::{ClientFlow, SignalMode};
+pub use disk_limit::{DiskDecision, DiskLimit};
 pub use log_messages::{
     ChannelSubject, FlowEnforcedLine, FlowIgnoredLine, FlowRemovedLine, OverfullLine, QueueSubject,
     SendDelayedLine, UnderfullLine,

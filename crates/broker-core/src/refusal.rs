@@ -409,7 +409,8 @@ pub enum Refusal {
     /// Messages for an overfull queue were parked for too long, or too many were parked.
     #[error("flow control of queue '{queue}' in vhost '{vhost}' ignored or timed out")]
     HeldTooLong { queue: QueueName, vhost: VhostName },
-    /// A commit waited for a queue until the hold timeout. `limit` names what the queue had reached.
+    /// A commit waited for a queue until the hold timeout. `limit` names what the queue had
+    /// reached.
     #[error(
         "transaction rolled back: timed out waiting for queue '{queue}' in vhost '{vhost}', which \
          is blocked by {limit}; nothing was published or acknowledged, retry later"

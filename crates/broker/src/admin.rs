@@ -26,6 +26,7 @@ mod readiness;
 mod replicas;
 mod route;
 mod traffic;
+mod usage;
 
 pub use self::client::{ChannelView, ConnectionView};
 pub use self::cluster::{ClusterNodeView, GroupView};
@@ -41,6 +42,7 @@ pub use self::queue::{QueueIdRange, QueueView, persistent};
 pub use self::readiness::NotReady;
 pub use self::replicas::{MemberView, ReplicaChangeError};
 pub use self::route::RoutedQueue;
+pub use self::usage::{Usage, UsageView, VhostUsage};
 pub use crate::client::connection_state::{INTERNAL_MECHANISM, OPERATOR_MECHANISM};
 pub use crate::queue::resident::ResidentCounts;
 pub use crate::replication::membership::replicas::ReplicaStatus;

@@ -25,6 +25,7 @@ pub(crate) mod deadlines;
 mod deferred;
 pub(crate) mod delayed;
 pub(crate) mod direct_reply;
+pub(crate) mod disk_monitor;
 pub(crate) mod firehose;
 pub(crate) mod flow_monitor;
 pub(crate) mod hooks;

@@ -12,10 +12,11 @@
 //!
 //! | Subject | Modules |
 //! |---|---|
-//! | Publishing | `admission`, `parked`, `commit_turn`, `wait_list`, `remote_wait_list`, `enqueue` |
+//! | Publishing | `admission`, `parked`, `wait_list`, `remote_wait_list`, `enqueue` |
+//! | Transactions | `commit_turn` |
 //! | Delivering | `consumers`, `dispatch`, `deliver`, `get`, `ack_timeout` |
 //! | Removing | `effects`, `dead_letter`, `purge` |
-//! | Durability | `persist`, `lazy_load`, `unreadable` |
+//! | Durability | `persist`, `lazy_load`, `unreadable`, `disk_usage` |
 //! | Replication | `leadership`, `delivery_watermark`, `peer_events` |
 
 mod ack_timeout;
@@ -26,6 +27,7 @@ pub(crate) mod context;
 pub(crate) mod dead_letter;
 pub(crate) mod deliver;
 mod delivery_watermark;
+pub(crate) mod disk_usage;
 mod dispatch;
 mod effects;
 mod enqueue;

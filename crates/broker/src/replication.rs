@@ -8,7 +8,7 @@
 //! |---|---|
 //! | `start`, `journal`, `tick` | Opening the groups, their records in the journal, periodic work |
 //! | `metadata_group`, `queue_group` | The state machines of the Raft groups |
-//! | `queue_controls` | Metadata changes that are refused until all nodes are upgraded |
+//! | `upgrade_check` | Metadata changes that are refused until all nodes are upgraded |
 //! | `early_batches`, `snapshot` | Batches that precede their queue; members that are far behind |
 //! | `protocol`, `rpc`, `inbound` | The messages between nodes; sending and receiving them |
 //! | `proxy` | Client access to queues that another node leads |
@@ -36,12 +36,12 @@ mod protocol_convert;
 mod protocol_key;
 mod protocol_validate;
 pub(crate) mod proxy;
-mod queue_controls;
 pub(crate) mod queue_group;
 pub(crate) mod rpc;
 mod snapshot;
 mod start;
 mod tick;
+mod upgrade_check;
 
 use std::collections::{BTreeSet, HashMap};
 use std::ops::Deref;
@@ -56,7 +56,7 @@ use tokio::time::Instant;
 use self::early_batches::EarlyBatches;
 use self::failover::{cleanup, resync, settle_replay};
 use self::gossip::tenant_usage::RemoteUsage;
-use self::gossip::{alarms, queue_depth, queue_stats};
+use self::gossip::{alarms, disk_holds, queue_depth, queue_stats};
 use self::lease::{barrier, grant, renew};
 use self::membership::{address_book, group_size, nodes, rebalance};
 use self::metadata_group::ReplicatedMetadata;
@@ -107,6 +107,7 @@ pub(crate) struct Replication {
     granted_leases: grant::GrantedLeases,
     metadata_lease: renew::MetadataLease,
     sent_alarms: alarms::SentAlarms,
+    sent_disk_holds: disk_holds::SentDiskHolds,
     /// The other nodes that are in maintenance mode and must not lead.
     drained_nodes: Mutex<BTreeSet<NodeId>>,
     remote_stats: queue_stats::RemoteStats,
@@ -181,6 +182,7 @@ impl Replication {
             granted_leases: grant::GrantedLeases::default(),
             metadata_lease: renew::MetadataLease::default(),
             sent_alarms: alarms::SentAlarms::default(),
+            sent_disk_holds: disk_holds::SentDiskHolds::default(),
             drained_nodes: Mutex::default(),
             remote_stats: queue_stats::RemoteStats::default(),
             pending_resyncs: resync::PendingResyncs::default(),

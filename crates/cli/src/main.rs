@@ -19,6 +19,7 @@ mod progress;
 mod rabbitmqadmin;
 mod rabbitmqctl;
 mod terminal;
+mod usage;
 
 use std::process::ExitCode;
 

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use crate::rate::{MessageStats, Rate};
+use crate::usage::NodeUsage;
 
 /// An overview of the cluster.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -263,6 +264,9 @@ pub struct Node {
     pub disk_free_limit: u64,
     /// Whether the disk alarm is in effect.
     pub disk_free_alarm: bool,
+    /// The usage of the limits on memory, persistent messages and temporary files.
+    #[serde(default)]
+    pub usage: NodeUsage,
     /// Open file descriptors.
     pub fd_used: u64,
     /// Rate of change of `fd_used`.

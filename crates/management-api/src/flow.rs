@@ -37,6 +37,10 @@ pub struct QueueFlow {
     pub memory_high_water_bytes: Option<u64>,
     /// Whether the queue blocks its publishers because of its memory use.
     pub over_memory_share: bool,
+    /// The disk limit that blocks the queue's publishers: `storage.store_limit`,
+    /// `storage.temp_limit` or `max-disk`. Absent if none does.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub disk_limit: Option<String>,
     /// Bytes of its messages in memory, including their index entries.
     pub resident_bytes: u64,
     /// Messages that are on disk only.

@@ -45,7 +45,8 @@ pub struct Health {
 pub struct Alarm {
     /// Node name.
     pub node: String,
-    /// `memory` or `disk`.
+    /// `memory`, `disk` (free space), `store` (`storage.store_limit`) or `temp`
+    /// (`storage.temp_limit`).
     pub resource: String,
 }
 

@@ -27,6 +27,7 @@ mod rate;
 mod reload;
 pub mod text;
 mod topology;
+mod usage;
 mod vhost;
 
 pub use access::{Permission, TopicPermission, User, WhoAmI};
@@ -64,4 +65,5 @@ pub use policy::{GlobalParameter, Limits, Parameter, Policy};
 pub use rate::{MessageStats, Rate, Sample};
 pub use reload::{FilesStatus, PolicyFileBody, ReloadStatus};
 pub use topology::{Binding, Exchange, Queue, QueueCountsOnly, QueueFigures};
+pub use usage::{NodeUsage, Usage, VhostUsage};
 pub use vhost::{Vhost, VhostMetadata};

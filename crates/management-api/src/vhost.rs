@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::rate::{MessageStats, Rate};
+use crate::usage::VhostUsage;
 
 /// A virtual host.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -38,6 +39,9 @@ pub struct Vhost {
     pub messages_unacknowledged: u64,
     /// Rate of change of `messages_unacknowledged`.
     pub messages_unacknowledged_details: Rate,
+    /// The usage of `max-memory` and `max-disk` on the node that responds.
+    #[serde(default)]
+    pub usage: VhostUsage,
     /// Message counters and rates; absent until there is activity.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub message_stats: Option<MessageStats>,

@@ -3,6 +3,7 @@
 //! [`QueueLoad::diagnose`] is a pure function from a queue's statistics to an explanation and a
 //! suggested next step. `routes::diagnostics` collects the statistics.
 
+use broker_core::flow::DiskLimit;
 use management_api::ConsumerLoad;
 use management_api::text::counted;
 
@@ -19,6 +20,8 @@ pub(crate) struct QueueLoad {
     pub(crate) parked: u64,
     /// Whether the channels are blocked by the queue's memory use instead of its capacity.
     pub(crate) over_memory_share: bool,
+    /// The disk limit that blocks the queue's publishers, on any node.
+    pub(crate) disk_limit: Option<DiskLimit>,
     /// The resource that the node is low on, if an alarm blocks the channels instead of the queue.
     pub(crate) alarm_resource: Option<&'static str>,
     /// Messages per second over the last sampling interval, like the two rates below.
@@ -60,13 +63,20 @@ impl QueueLoad {
         if self.blocked_publishers > 0 {
             verdict.text = format!(
                 "{}: {} blocked with {} waiting; {}",
-                match (self.over_memory_share, self.alarm_resource) {
-                    (true, _) => "over its memory limit".to_owned(),
-                    (false, Some(what)) => format!("resource alarm (low on {what})"),
-                    (false, None) => "over capacity".to_owned(),
+                match (self.disk_limit, self.over_memory_share, self.alarm_resource) {
+                    (Some(limit), ..) => format!("{limit} is reached"),
+                    (None, true, _) => "over its memory limit".to_owned(),
+                    (None, false, Some(what)) => format!("resource alarm (low on {what})"),
+                    (None, false, None) => "over capacity".to_owned(),
                 },
                 counted(self.blocked_publishers, "publisher"),
                 counted(self.parked, "message"),
+                verdict.text
+            );
+        } else if let Some(limit) = self.disk_limit {
+            // Its publishers may be on other nodes.
+            verdict.text = format!(
+                "{limit} is reached: publishers are blocked; {}",
                 verdict.text
             );
         }

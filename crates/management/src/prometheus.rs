@@ -17,6 +17,7 @@ mod reload;
 mod scope;
 mod storage;
 mod totals;
+mod usage;
 
 use axum::Router;
 use axum::extract::State;
@@ -109,6 +110,7 @@ async fn aggregated(State(api): State<Api>) -> Result<Response> {
         consumers::write(api, &scope, out);
         flow::write_queues(api, &scope, out);
         flow::write_meters(api, out);
+        usage::write(api, out);
     })
     .await
 }
@@ -132,6 +134,7 @@ async fn per_object(State(api): State<Api>) -> Result<Response> {
         consumers::write(api, &scope, out);
         flow::write_queues(api, &scope, out);
         flow::write_meters(api, out);
+        usage::write(api, out);
     })
     .await
 }

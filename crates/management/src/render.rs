@@ -6,6 +6,7 @@ mod flow;
 mod incidents;
 pub(crate) mod stats;
 mod topology;
+mod usage;
 
 pub(crate) use client::{
     activity, channel, channel_details, connection, consumer, user_connection,
@@ -17,6 +18,7 @@ pub(crate) use topology::{
     QueueDetail, VhostBytes, binding, bytes_by_vhost, exchange, implicit_binding, properties_key,
     queue, queue_state, vhost,
 };
+pub(crate) use usage::node_usage;
 
 use std::collections::BTreeMap;
 

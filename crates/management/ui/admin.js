@@ -110,7 +110,7 @@ function policiesTable(kind, all) {
 }
 
 const LIMITS = ['max-connections', 'max-channels', 'max-queues', 'max-consumers', 'max-unacked', 'max-message-size',
-  'max-connection-rate', 'max-publish-rate', 'max-publish-bytes-rate', 'max-memory'];
+  'max-connection-rate', 'max-publish-rate', 'max-publish-bytes-rate', 'max-memory', 'max-disk'];
 const LIMITED = { vhost: 'Virtual host', user: 'User' };
 
 function limitsParts() {

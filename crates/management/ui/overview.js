@@ -76,6 +76,8 @@ function nodes(all) {
 
 function nodeState(isRunning, node) {
   const alarms = [!isRunning && 'not running', node.mem_alarm && 'memory alarm: publishers blocked',
-    node.disk_free_alarm && 'disk alarm: publishers blocked'].filter(Boolean);
+    node.disk_free_alarm && 'disk alarm: publishers blocked',
+    node.usage?.store.reached && 'store limit reached: publishers blocked',
+    node.usage?.temp.reached && 'temporary limit reached: publishers blocked'].filter(Boolean);
   return alarms.length > 0 ? element('strong', { class: 'bad' }, alarms.join(', ')) : 'running, no alarms';
 }

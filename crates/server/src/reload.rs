@@ -268,7 +268,7 @@ impl<'a> Reloader<'a> {
         });
     }
 
-    /// Applies changed alarm thresholds immediately.
+    /// Applies changed alarm thresholds and disk limits immediately.
     fn set_alarm_limits(&self, wanted: &Settings) {
         let limits = wiring::flow_options(wanted, broker::memory_limit_bytes());
         let broker = &self.components.broker;
@@ -277,6 +277,9 @@ impl<'a> Reloader<'a> {
         }
         if wanted.disk != self.settings.disk {
             broker.set_disk_free_limit(limits.disk_free_limit_bytes);
+        }
+        if wanted.storage != self.settings.storage {
+            broker.set_disk_limits(limits.store_limit_bytes, limits.temp_limit_bytes);
         }
     }
 

@@ -50,17 +50,21 @@ impl VhostDefaults {
             let mut rules = self.rules.iter();
             let rule = rules.find(|(pattern, _)| pattern.matches(vhost.name().as_str()));
             let Some((_, limits)) = rule else { continue };
-            for (name, cap) in [
-                ("max-connections", limits.max_connections),
-                ("max-queues", limits.max_queues),
+            for (name, limit) in [
+                (
+                    "max-connections",
+                    limits.max_connections.limit().map(u64::from),
+                ),
+                ("max-queues", limits.max_queues.limit().map(u64::from)),
+                ("max-disk", limits.max_disk.as_bytes()),
             ] {
-                if let Some(limit) = cap.limit()
+                if let Some(limit) = limit
                     && !vhost.limits().contains_key(name)
                 {
                     changes.push(MetadataChange::SetVhostLimit {
                         vhost: vhost.name().clone(),
                         name: name.into(),
-                        value: PolicyValue::Integer(limit.into()),
+                        value: PolicyValue::Integer(i64::try_from(limit).unwrap_or(i64::MAX)),
                     });
                 }
             }

@@ -132,6 +132,8 @@ pub(crate) fn flow_options(settings: &Settings, memory_bytes: Option<u64>) -> Fl
             .map(|bytes| settings.memory.high_watermark.bytes_of(bytes)),
         producer_percent: settings.memory.producer_percent.into(),
         disk_free_limit_bytes: disk.free_limit.as_bytes().max(relative_bytes as u64),
+        store_limit_bytes: settings.storage.store_limit.as_bytes(),
+        temp_limit_bytes: settings.storage.temp_limit.as_bytes(),
         ..FlowOptions::default()
     }
 }

@@ -40,8 +40,8 @@ pub use rabbitmq_conf::{ConfLine, ConfOutcome, Finding};
 pub use scalar::{
     ByteSize, ClientCertificates, CountLimit, DeadLetterStrategy, DelayedRetry,
     DeliveryLimitCounts, DeliveryLimitCycles, FlowSignalMode, Listen, LogFormat, LoginFrom, Port,
-    QueueType, SanType, ScalarError, Secret, TimeSpan, Timeout, TimeoutAction, TlsVersion,
-    Watermark,
+    QueueType, SanType, ScalarError, Secret, SizeLimit, TimeSpan, Timeout, TimeoutAction,
+    TlsVersion, Watermark,
 };
 pub use sections::{
     Auth, Definitions, Disk, Flow, FlowClient, FlowUser, FlowVhost, Limits, Listeners, Log,

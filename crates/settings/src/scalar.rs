@@ -9,6 +9,7 @@ mod duration;
 mod enums;
 mod listen;
 mod secret;
+mod size_limit;
 mod timeout;
 mod watermark;
 
@@ -21,6 +22,7 @@ pub use enums::{
 };
 pub use listen::{Listen, Port};
 pub use secret::Secret;
+pub use size_limit::SizeLimit;
 pub use timeout::Timeout;
 pub use watermark::Watermark;
 

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use crate::scalar::{
     ByteSize, ClientCertificates, CountLimit, DeadLetterStrategy, DelayedRetry,
     DeliveryLimitCounts, DeliveryLimitCycles, Listen, LogFormat, LoginFrom, QueueType, SanType,
-    Secret, TimeSpan, Timeout, TimeoutAction, TlsVersion, Watermark,
+    Secret, SizeLimit, TimeSpan, Timeout, TimeoutAction, TlsVersion, Watermark,
 };
 pub use flow::{Flow, FlowClient, FlowUser, FlowVhost};
 pub use management_tls::ManagementTls;
@@ -247,7 +247,7 @@ pub struct Policies {
     pub path: Option<PathBuf>,
 }
 
-/// `storage`: journal and segment sizes.
+/// `storage`: journal and segment sizes, and the limits on disk usage.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Storage {
@@ -257,6 +257,10 @@ pub struct Storage {
     pub journal_cap: ByteSize,
     /// Size of one segment file.
     pub segment_size: ByteSize,
+    /// Size of the node's persistent messages at which publishers are blocked.
+    pub store_limit: SizeLimit,
+    /// Size of the node's paged and parked messages on disk at which publishers are blocked.
+    pub temp_limit: SizeLimit,
 }
 
 /// `memory`: the memory limit that blocks publishers.
@@ -317,6 +321,8 @@ pub struct VhostLimits {
     pub max_connections: CountLimit,
     /// Most queues in each matching virtual host.
     pub max_queues: CountLimit,
+    /// Most disk space for the messages of each matching virtual host, on each node.
+    pub max_disk: SizeLimit,
 }
 
 impl Default for VhostLimits {
@@ -325,6 +331,7 @@ impl Default for VhostLimits {
             pattern: String::new(),
             max_connections: CountLimit::Unlimited,
             max_queues: CountLimit::Unlimited,
+            max_disk: SizeLimit::Off,
         }
     }
 }
@@ -494,6 +501,8 @@ impl Default for Storage {
             journal_file_size: ByteSize::mib(64),
             journal_cap: ByteSize::mib(256),
             segment_size: ByteSize::mib(16),
+            store_limit: SizeLimit::Off,
+            temp_limit: SizeLimit::Off,
         }
     }
 }

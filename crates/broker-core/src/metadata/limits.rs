@@ -8,6 +8,7 @@ use std::ops::AddAssign;
 use super::Metadata;
 use super::event::MetadataEvent;
 use super::record::Limits;
+use crate::flow::DiskLimit;
 use crate::names::{UserName, VhostName};
 use crate::policy_value::PolicyValue;
 use crate::refusal::{LimitError, Refusal, Result, Tenant, TenantLimitKind};
@@ -22,9 +23,10 @@ const MAX_CONNECTION_RATE: &str = "max-connection-rate";
 const MAX_PUBLISH_RATE: &str = "max-publish-rate";
 const MAX_PUBLISH_BYTES_RATE: &str = "max-publish-bytes-rate";
 const MAX_MEMORY: &str = "max-memory";
+const MAX_DISK: &str = DiskLimit::Vhost.name();
 
 /// The limits that a vhost can have. All but the first two are SluiceMQ extensions.
-const VHOST_LIMITS: [&str; 10] = [
+const VHOST_LIMITS: [&str; 11] = [
     MAX_CONNECTIONS,
     MAX_QUEUES,
     MAX_CHANNELS,
@@ -35,6 +37,7 @@ const VHOST_LIMITS: [&str; 10] = [
     MAX_PUBLISH_RATE,
     MAX_PUBLISH_BYTES_RATE,
     MAX_MEMORY,
+    MAX_DISK,
 ];
 
 /// The limits that a user can have. All but the first two are SluiceMQ extensions.
@@ -357,6 +360,13 @@ impl Metadata {
     /// queues use more bytes of memory than this.
     pub fn memory_limit(&self, vhost: &VhostName) -> Option<u64> {
         self.vhost_limit(vhost, MAX_MEMORY)
+    }
+
+    /// Returns the vhosts that have a disk limit, each with the bytes that its messages may use on
+    /// the disk of one node.
+    pub fn disk_limits(&self) -> impl Iterator<Item = (&VhostName, u64)> {
+        self.vhosts()
+            .filter_map(|vhost| Some((vhost.name(), limit_value(&vhost.limits, MAX_DISK)?)))
     }
 
     /// Returns the user's and the vhost's limits on new connections per second, each with its

@@ -2,10 +2,10 @@
 //! changes its limits at run time.
 //!
 //! A channel is *held* while a queue that it publishes to cannot accept more, because of the
-//! queue's capacity, a memory limit or an alarm. Its messages are then *parked*: they wait outside
-//! the queue, in memory or spilled to disk.
+//! queue's capacity, a memory or disk limit or an alarm. Its messages are then *parked*: they wait
+//! outside the queue, in memory or spilled to disk.
 
-use broker_core::flow::{CapacityLimits, FlowPolicy, HoldState, Meter};
+use broker_core::flow::{CapacityLimits, DiskLimit, FlowPolicy, HoldState, Meter};
 use broker_core::metadata::QueueId;
 use broker_core::{QueueName, VhostName};
 
@@ -85,6 +85,8 @@ pub struct QueueFlowView {
     /// Whether the queue has reached its own memory limit, or memory is full and the queue uses
     /// more than its share.
     pub over_memory_share: bool,
+    /// The disk limit that holds the queue's publishers, if any.
+    pub disk_limit: Option<DiskLimit>,
     /// Bytes of the messages in memory, including their index entries.
     pub resident_bytes: u64,
     /// The number of messages that are only on disk.
@@ -262,6 +264,7 @@ impl Broker {
                 memory_limit_bytes: state.memory_limit().map(|(limit, _)| limit),
                 memory_high_water_bytes: state.memory_limit().map(|(_, mark)| mark),
                 over_memory_share: state.lacks_memory(),
+                disk_limit: state.disk_limit(),
                 resident_bytes,
                 paged_messages,
                 parked_messages: held_channels.iter().map(|held| held.parked_messages).sum(),

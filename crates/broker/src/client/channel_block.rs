@@ -10,8 +10,8 @@ use std::sync::atomic::Ordering;
 
 use amqp::Value;
 use broker_core::flow::{
-    ChannelHold, ChannelSubject, FlowEnforcedLine, FlowIgnoredLine, FlowRemovedLine, HoldEffect,
-    HoldEffects, ParkLocation, SendDelayedLine,
+    ChannelHold, ChannelSubject, DiskLimit, FlowEnforcedLine, FlowIgnoredLine, FlowRemovedLine,
+    HoldEffect, HoldEffects, ParkLocation, SendDelayedLine,
 };
 use broker_core::metadata::QueueId;
 use broker_core::{QueueName, Refusal, Timestamp, VhostName};
@@ -32,6 +32,8 @@ pub(crate) enum HoldReason<'a> {
     Memory(&'a QueueName),
     /// A node-wide alarm, with its reason.
     Alarm(&'static str),
+    /// A limit on disk usage is reached, on this node or on another that stores the queue.
+    Disk(&'a QueueName, DiskLimit),
 }
 
 impl HoldReason<'_> {
@@ -41,6 +43,7 @@ impl HoldReason<'_> {
             HoldReason::Capacity(_) => 0,
             HoldReason::Memory(_) => 1,
             HoldReason::Alarm(_) => 2,
+            HoldReason::Disk(..) => 3,
         }
     }
 
@@ -50,6 +53,7 @@ impl HoldReason<'_> {
             HoldReason::Capacity(_) => "its capacity",
             HoldReason::Memory(_) => "a memory limit",
             HoldReason::Alarm(_) => "a resource alarm",
+            HoldReason::Disk(_, limit) => limit.name(),
         }
     }
 }
@@ -60,6 +64,7 @@ impl Display for HoldReason<'_> {
             HoldReason::Capacity(queue) => write!(f, "Queue {queue}"),
             HoldReason::Memory(queue) => write!(f, "Queue {queue}, memory"),
             HoldReason::Alarm(reason) => write!(f, "Broker {reason}"),
+            HoldReason::Disk(queue, limit) => write!(f, "Queue {queue}, {limit}"),
         }
     }
 }
@@ -71,6 +76,8 @@ pub(crate) struct ChannelFlow {
     pub(crate) queues: Vec<(QueueId, String)>,
     /// Whether this channel has blocked its connection.
     pub(crate) blocks_connection: bool,
+    /// The queues that hold the channel for a disk limit. Together they block its connection once.
+    disk_holds: Vec<QueueId>,
     /// The number of messages in the channel's commits that wait for admission.
     pub(crate) waiting_commit_messages: u64,
     /// When the first publish was refused that the client could not be notified of.
@@ -85,6 +92,7 @@ impl ChannelFlow {
             hold,
             queues: Vec::new(),
             blocks_connection: false,
+            disk_holds: Vec::new(),
             waiting_commit_messages: 0,
             refused_since: None,
             is_closed: false,
@@ -129,12 +137,42 @@ impl ChannelState {
         self.execute_effects(node_flow, &mut flow, effects);
         let effects = flow.hold.on_publish(now);
         self.execute_effects(node_flow, &mut flow, effects);
+        drop(flow);
+        if let HoldReason::Disk(_, limit) = cause {
+            self.block_for_disk(queue, limit);
+        }
         true
+    }
+
+    /// Blocks the connection until the queue's hold ends or times out. Only consumers can free disk
+    /// space, so the client is told at once, as during an alarm. Called under the queue's admission
+    /// lock.
+    pub(crate) fn block_for_disk(&self, queue: QueueId, limit: DiskLimit) {
+        let mut flow = self.flow.lock();
+        if flow.is_closed || flow.hold.rejects(queue) || flow.disk_holds.contains(&queue) {
+            return;
+        }
+        flow.disk_holds.push(queue);
+        if flow.disk_holds.len() == 1 {
+            let (session, reason) = (&self.connection, format!("low on disk: {limit} is reached"));
+            session.flow.block_for_channel(&session.signals, &reason);
+        }
+    }
+
+    /// Undoes `block_for_disk` for the queues that `ends` selects.
+    fn unblock_for_disk(&self, flow: &mut ChannelFlow, ends: impl Fn(QueueId) -> bool) {
+        let was_blocked = !flow.disk_holds.is_empty();
+        flow.disk_holds.retain(|queue| !ends(*queue));
+        if was_blocked && flow.disk_holds.is_empty() {
+            let session = &self.connection;
+            session.flow.unblock_for_channel(&session.signals);
+        }
     }
 
     /// Ends the queue's hold on this channel. Called under the queue's admission lock.
     pub(crate) fn release_hold(self: &Arc<Self>, node_flow: &FlowControl, queue: QueueId) {
         let mut flow = self.flow.lock();
+        self.unblock_for_disk(&mut flow, |held_by| held_by == queue);
         let effects = flow.hold.release(queue);
         self.execute_effects(node_flow, &mut flow, effects);
         flow.queues.retain(|(held_by, _)| *held_by != queue);
@@ -144,6 +182,7 @@ impl ChannelState {
     /// admission lock.
     pub(crate) fn time_out_hold(self: &Arc<Self>, node_flow: &FlowControl, queue: QueueId) {
         let mut flow = self.flow.lock();
+        self.unblock_for_disk(&mut flow, |held_by| held_by == queue);
         let effects = flow.hold.time_out(queue);
         self.execute_effects(node_flow, &mut flow, effects);
     }
@@ -215,6 +254,7 @@ impl ChannelState {
             );
         }
         let mut flow = self.flow.lock();
+        self.unblock_for_disk(&mut flow, |_| true);
         if std::mem::take(&mut flow.blocks_connection) {
             self.connection
                 .flow

@@ -13,7 +13,7 @@ use crate::base::wait::until;
 #[derive(Debug)]
 pub(crate) struct ConnectionFlow {
     pub(crate) client: ClientFlow,
-    /// The number of channels that have parked so much that they block the connection.
+    /// The number of `block_for_channel` calls that have not been undone.
     blocking_channels: AtomicU32,
     /// Whether the connection has published during the current alarm.
     alarmed: AtomicBool,
@@ -73,7 +73,8 @@ impl ConnectionFlow {
         until(&self.readable, || !self.is_read_paused()).await;
     }
 
-    /// Blocks the connection because a channel's parked messages no longer fit in memory.
+    /// Blocks the connection because a channel's parked messages no longer fit in memory, or wait
+    /// for a disk limit.
     pub(crate) fn block_for_channel(&self, signals: &Signals, reason: &str) {
         self.blocking_channels.fetch_add(1, Ordering::AcqRel);
         self.block(signals, reason, |blocked| blocked.channels += 1);

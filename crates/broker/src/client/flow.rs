@@ -28,7 +28,8 @@
 //!
 //! Memory and disk shortages use the same mechanism. A full memory pool holds the publishers of the
 //! queues that are over their share (`resources::memory`), and an alarm holds all publishers
-//! (`resources::alarm`).
+//! (`resources::alarm`). A limit on disk usage holds those of the largest queues first
+//! (`resources::disk_limits`).
 //!
 //! # Why it does not deadlock
 //!
@@ -54,6 +55,7 @@ use rustc_hash::{FxHashMap, FxHashSet};
 use super::channel_state::ChannelState;
 use super::connection_state::ConnectionState;
 use crate::resources::alarm::Alarms;
+use crate::resources::disk_limits::DiskLimits;
 use crate::resources::memory::MemoryTree;
 use crate::resources::trim::TrimSchedule;
 use crate::stats::flow::FlowCounters;
@@ -84,6 +86,12 @@ pub struct FlowOptions {
     /// `admin::RESERVE_FOR_ACKS_BYTES` is added to it.
     // rabbitmq: disk_free_limit
     pub disk_free_limit_bytes: u64,
+    /// The size of the node's persistent messages at which publishers are blocked. `None` means
+    /// unlimited.
+    pub store_limit_bytes: Option<u64>,
+    /// The size of the node's paged and parked messages on disk at which publishers are blocked.
+    /// `None` means unlimited.
+    pub temp_limit_bytes: Option<u64>,
 }
 
 impl Default for FlowOptions {
@@ -97,6 +105,8 @@ impl Default for FlowOptions {
             producer_percent: broker_core::flow::PRODUCER_SHARE_DEFAULT_PERCENT,
             page_out_percent: 70,
             disk_free_limit_bytes: 50_000_000,
+            store_limit_bytes: None,
+            temp_limit_bytes: None,
         }
     }
 }
@@ -110,6 +120,7 @@ pub(crate) struct FlowControl {
     pub(crate) trim: Arc<Mutex<TrimSchedule>>,
     pub(crate) counters: FlowCounters,
     pub(crate) memory: MemoryTree,
+    pub(crate) disk: DiskLimits,
     pub(crate) parked_disk_bytes: AtomicU64,
     pub(crate) incoming_disk_bytes: AtomicU64,
     pub(crate) uncommitted_disk_bytes: AtomicU64,
@@ -144,6 +155,7 @@ impl FlowControl {
                     percent => percent,
                 },
             ),
+            disk: DiskLimits::new(options.store_limit_bytes, options.temp_limit_bytes),
             parked_disk_bytes: AtomicU64::new(0),
             incoming_disk_bytes: AtomicU64::new(0),
             uncommitted_disk_bytes: AtomicU64::new(0),
@@ -188,9 +200,10 @@ impl FlowControl {
 
     /// Returns whether the node can park a message on disk.
     pub(super) fn can_park_on_disk(&self, bytes: u64) -> bool {
+        let parked_bytes = self.parked_disk_bytes.load(Ordering::Relaxed);
         !self.alarms.is_low_on_disk()
-            && self.parked_disk_bytes.load(Ordering::Relaxed) + bytes
-                <= self.options.parked_disk_max_bytes
+            && self.disk.has_temp_space(parked_bytes)
+            && parked_bytes + bytes <= self.options.parked_disk_max_bytes
     }
 
     /// Refuses a commit that might have to be parked while earlier commits have already exceeded

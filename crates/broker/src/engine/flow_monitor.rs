@@ -1,9 +1,10 @@
 //! The periodic task of flow control.
 //!
 //! Most of flow control reacts to events, such as a publish or an ack. [`run`] does the rest: it
-//! raises and clears alarms, enforces the memory limits (see `memory_monitor`), rejects parked
-//! messages that have waited too long, and sends flow notifications that are due. Between ticks, it
-//! also checks the process's memory whenever a fixed fraction of the watermark has been stored.
+//! raises and clears alarms, enforces the memory and disk limits (see `memory_monitor` and
+//! `disk_monitor`), rejects parked messages that have waited too long, and sends flow notifications
+//! that are due. Between ticks, it also checks the process's memory whenever a fixed fraction of
+//! the watermark has been stored, and the disk limits whenever that is requested.
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
@@ -17,31 +18,43 @@ use crate::base::clock;
 /// The time between two ticks.
 const TICK_INTERVAL: Duration = Duration::from_millis(250);
 
+/// Why the monitor has woken.
+enum Wakeup {
+    Tick,
+    StepStored,
+    DiskCheckDue,
+}
+
 /// Runs the monitor until the engine is dropped.
 pub(crate) async fn run(engine: Weak<Engine>) {
     let mut rounds = tokio::time::interval(TICK_INTERVAL);
     rounds.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    let Some(step_stored) = engine
-        .upgrade()
-        .map(|engine| engine.write_backlog.step_stored.clone())
-    else {
+    let Some((step_stored, disk_check_due)) = engine.upgrade().map(|engine| {
+        let step_stored = engine.write_backlog.step_stored.clone();
+        (step_stored, engine.flow.disk.check_due.clone())
+    }) else {
         return;
     };
     loop {
-        let is_round = tokio::select! {
+        let wakeup = tokio::select! {
             biased;
-            _ = rounds.tick() => true,
-            () = step_stored.notified() => false,
+            _ = rounds.tick() => Wakeup::Tick,
+            () = step_stored.notified() => Wakeup::StepStored,
+            () = disk_check_due.notified() => Wakeup::DiskCheckDue,
         };
         let Some(engine) = engine.upgrade() else {
             return;
         };
-        if is_round {
-            engine.check_resources();
-            engine.tick_flow_control();
-        } else {
-            engine.flow.alarms.check_memory();
-            engine.page_out_near_watermark(0);
+        match wakeup {
+            Wakeup::Tick => {
+                engine.check_resources();
+                engine.tick_flow_control();
+            }
+            Wakeup::StepStored => {
+                engine.flow.alarms.check_memory();
+                engine.page_out_near_watermark(0);
+            }
+            Wakeup::DiskCheckDue => engine.enforce_disk_limits(),
         }
     }
 }
@@ -51,6 +64,7 @@ impl Engine {
         let now = clock::now();
         self.enforce_memory_limits(now);
         self.page_out_near_watermark(0);
+        self.enforce_disk_limits();
         let watched: Vec<_> = self.flow.watched.lock().iter().copied().collect();
         for id in watched {
             let Some(queue) = self.queue(id) else {

@@ -79,6 +79,7 @@ impl Engine {
                 }
                 MetadataEvent::VhostLimitsChanged { vhost } => {
                     self.on_unacked_limit_changed(&Tenant::Vhost(vhost.clone()));
+                    self.flow.disk.check_due.notify_one();
                 }
                 MetadataEvent::VhostTracing { .. } => {
                     self.firehose.update(&self.metadata.read());

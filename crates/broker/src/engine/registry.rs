@@ -78,6 +78,7 @@ impl Engine {
     pub(crate) fn register_queue(&self, queue: Arc<Queue>) {
         let id = queue.id;
         self.queues.insert(id, queue.clone());
+        self.add_to_disk_pools(&queue);
         if let Some(peers) = self.peers() {
             peers.limits_changed(&queue);
         }

@@ -55,11 +55,12 @@ impl Engine {
         let route = Arc::new(Route::of(std::iter::once(queue.clone())));
         let mut turn = TransientBatch::default();
         for parked in batch {
-            let (stored, completion) = match parked.content {
+            let (stored, completion, delay_ms) = match parked.content {
                 ParkedContent::Message {
                     message,
                     completion,
-                } => (message, completion),
+                    delay_ms,
+                } => (message, completion, delay_ms),
                 ParkedContent::Commit(commit) => {
                     if !commit.finish(TurnState::Granted) {
                         queue
@@ -80,6 +81,10 @@ impl Engine {
             // The time spent parked counts towards the queue's message TTL.
             let by_queue = ttl_ms.map(|ttl_ms| meta.published_at + Millis(ttl_ms));
             meta.expires_at = meta.expires_at.into_iter().chain(by_queue).min();
+            if let Some(delay_ms) = delay_ms {
+                // In a delay store, the expiry is the end of the delay.
+                meta.expires_at = Some(meta.published_at + Millis(delay_ms));
+            }
             let mut completion = Some(completion);
             route.send(self, &meta, &message, &mut turn, || {
                 completion.take().unwrap_or(Completion::Ignored)

@@ -71,11 +71,17 @@ impl Route {
         route
     }
 
-    /// Returns this route with the delay stores of `other`. A delayed message does not wait for the
-    /// admission control of queues.
+    /// Returns this route with the delay stores of `other`.
     pub(crate) fn with_delays_of(self, other: &Route) -> Self {
         let delays = other.delays.clone();
         Self { delays, ..self }
+    }
+
+    /// Returns this route without the delay stores that `is_excluded` selects.
+    pub(crate) fn without_delay_stores(mut self, is_excluded: impl Fn(QueueId) -> bool) -> Self {
+        self.delays
+            .retain(|(store, _)| !store.queues().any(|store| is_excluded(store.id)));
+        self
     }
 
     /// Returns this route with the direct reply addresses of `other`.
@@ -140,11 +146,18 @@ impl Route {
         self.transient.iter().chain(&self.grouped)
     }
 
+    /// Returns the target queues, and the delay stores with the message's delay in milliseconds.
+    pub(crate) fn queues_and_stores(&self) -> impl Iterator<Item = (&Arc<Queue>, Option<u64>)> {
+        let stores = self.delays.iter().flat_map(|(store, delay_ms)| {
+            store.queues().map(move |store| (store, Some(*delay_ms)))
+        });
+        self.queues().map(|queue| (queue, None)).chain(stores)
+    }
+
     /// Returns the ids of the target queues and delay stores.
     pub(crate) fn targets(&self) -> Vec<QueueId> {
-        let stores = self.delays.iter().flat_map(|(store, _)| store.queues());
-        let targets = self.queues().chain(stores);
-        targets.map(|target| target.id).collect()
+        let targets = self.queues_and_stores();
+        targets.map(|(target, _)| target.id).collect()
     }
 
     /// Splits the targets that do not have the message yet into routes with one outcome each.
@@ -200,11 +213,18 @@ impl Route {
             .collect()
     }
 
-    /// Returns whether a publish of this size can skip the admission control of its queues.
+    /// Returns whether a publish of this size can skip the admission control of its queues and
+    /// delay stores.
     pub(crate) fn skips_admission(&self, engine: &Engine, body_bytes: usize) -> bool {
         !engine.flow.alarms.any()
             && !engine.flow.memory.needs_check(body_bytes as u64)
             && self.queues().all(|queue| queue.admission.is_unrestricted())
+            && (self.delays.is_empty() || self.are_delay_stores_unrestricted())
+    }
+
+    fn are_delay_stores_unrestricted(&self) -> bool {
+        let mut stores = self.delays.iter().flat_map(|(store, _)| store.queues());
+        stores.all(|store| store.admission.is_unrestricted())
     }
 
     /// Admits a message that the broker publishes itself into its queues, however full they are.

@@ -151,6 +151,16 @@ fn add_pending_removals(
     }
 }
 
+/// Returns the bytes that may still be paged out to this tier. Transient messages beyond
+/// `storage.temp_limit` stay in memory, where the memory limits bound them.
+fn pageable_bytes(node: &Node, tier: Tier) -> u64 {
+    let limit = node.flow.disk.temp_limit().filter(|_| tier == Tier::Paged);
+    limit.map_or(u64::MAX, |limit| {
+        let paged_bytes = node.storage.paged().usage_of_all().live_bytes;
+        limit.saturating_sub(paged_bytes + node.flow.parked_bytes().1)
+    })
+}
+
 impl Owner for StoreOwner {
     fn applied(&self, file: FileId, last: &[(StreamId, u64)]) -> bool {
         let Some(node) = self.node.upgrade() else {
@@ -304,8 +314,15 @@ impl Owner for StoreOwner {
     }
 
     fn pageable(&self, tier: Tier, store: StoreId, from: u64, out: &mut Vec<LiveItem>) {
-        let Some(queue) = self.queue(store) else {
+        let (Some(node), Some(queue)) = (self.node.upgrade(), self.queue(store)) else {
             return;
+        };
+        let mut bytes_left = pageable_bytes(&node, tier);
+        // The item that reaches the limit is still taken, so that the limit shows as reached.
+        let mut has_space = |item: &LiveItem| {
+            let had_space = bytes_left > 0;
+            bytes_left = bytes_left.saturating_sub(item.bytes.len() as u64);
+            had_space
         };
         queue.with_state(|state| {
             let live = state.machine.live_from(EntryId(from));
@@ -317,9 +334,10 @@ impl Owner for StoreOwner {
             out.extend(
                 leaving
                     .filter_map(|entry| live_item(&entry))
+                    .take_while(&mut has_space)
                     .take(LIVE_ITEMS_SLICE),
             );
-            if let (Some(node), Some(last)) = (self.node.upgrade(), out.last()) {
+            if let Some(last) = out.last() {
                 add_pending_removals(&node, &queue, from..last.id, None, out);
             }
         });

@@ -4,18 +4,20 @@
 //! queues, and so misplace their messages. A declaration with such arguments therefore creates a
 //! queue only if it was logged with `"revision": 2`, which is written once all nodes know it.
 //!
-//! Likewise, a policy with `max-consumers` must not take effect in a replay after its author was
-//! told that it is invalid. It applies only if it was logged with `"revision": 3`.
+//! Likewise, a policy with `max-consumers` or the vhost limit `max-disk` must not take effect in a
+//! replay after its author was told that it is invalid. It applies only if it was logged with
+//! `"revision": 3`.
 
 use broker_core::Refusal;
 use broker_core::arguments::refused_by_first_release;
+use broker_core::flow::DiskLimit;
 use broker_core::metadata::{Metadata, MetadataChange};
 use broker_core::policy::PolicyForm;
 use broker_core::policy_value::PolicyValue;
 use serde::Deserialize;
 
 const REVISION: u32 = 2;
-const REVISION_WITH_MAX_CONSUMERS: u32 = 3;
+const REVISION_WITH_NEW_KEYS: u32 = 3;
 
 #[derive(Deserialize)]
 struct LoggedRevision {
@@ -26,8 +28,15 @@ fn has_revision(json: &[u8], revision: u32) -> bool {
     serde_json::from_slice::<LoggedRevision>(json).is_ok_and(|logged| logged.revision >= revision)
 }
 
-/// Returns whether a change sets the key `max-consumers` in a policy or in vhost defaults.
-pub(crate) fn sets_max_consumers(change: &MetadataChange) -> bool {
+/// Returns a description of the policy key or limit of revision 3 that a change sets, if any.
+pub(crate) fn new_key(change: &MetadataChange) -> Option<&'static str> {
+    if sets_max_consumers(change) {
+        return Some("the policy key 'max-consumers'");
+    }
+    sets_disk_limit(change).then_some("the limit 'max-disk'")
+}
+
+fn sets_max_consumers(change: &MetadataChange) -> bool {
     let has_key = |definition: &PolicyValue| definition.get("max-consumers").is_some();
     let in_policy = |policy: &PolicyForm| policy.definition.as_ref().is_some_and(has_key);
     match change {
@@ -41,14 +50,26 @@ pub(crate) fn sets_max_consumers(change: &MetadataChange) -> bool {
     }
 }
 
+fn sets_disk_limit(change: &MetadataChange) -> bool {
+    let wanted = DiskLimit::Vhost.name();
+    match change {
+        MetadataChange::SetVhostLimit { name, .. } => &**name == wanted,
+        MetadataChange::SetVhostLimits {
+            limits: PolicyValue::Map(limits),
+            ..
+        } => limits.iter().any(|(name, _)| &**name == wanted),
+        _ => false,
+    }
+}
+
 /// Returns the revision to log with a change, if it needs one and all nodes understand it.
 pub(super) fn for_change(
     change: &MetadataChange,
     is_upgraded: impl FnOnce() -> bool,
 ) -> Option<u32> {
     // A cluster member does not propose such a change before all nodes know the key.
-    if sets_max_consumers(change) {
-        return Some(REVISION_WITH_MAX_CONSUMERS);
+    if new_key(change).is_some() {
+        return Some(REVISION_WITH_NEW_KEYS);
     }
     let MetadataChange::DeclareQueue(wanted) = change else {
         return None;
@@ -62,10 +83,10 @@ pub(super) fn check(
     change: &MetadataChange,
     json: &[u8],
 ) -> Result<(), Refusal> {
-    if sets_max_consumers(change) && !has_revision(json, REVISION_WITH_MAX_CONSUMERS) {
-        return Err(Refusal::UpgradeUnfinished {
-            what: "the policy key 'max-consumers'".into(),
-        });
+    if let Some(key) = new_key(change)
+        && !has_revision(json, REVISION_WITH_NEW_KEYS)
+    {
+        return Err(Refusal::UpgradeUnfinished { what: key.into() });
     }
     let MetadataChange::DeclareQueue(wanted) = change else {
         return Ok(());
@@ -73,9 +94,8 @@ pub(super) fn check(
     let Some(argument) = refused_by_first_release(&wanted.arguments) else {
         return Ok(());
     };
-    let is_revised = has_revision(json, REVISION);
     let vhost = metadata.vhost(&wanted.vhost)?;
-    if is_revised || vhost.queue(wanted.queue.as_str()).is_some() {
+    if has_revision(json, REVISION) || vhost.queue(wanted.queue.as_str()).is_some() {
         return Ok(());
     }
     metadata.check(change)?;
@@ -113,8 +133,16 @@ mod tests {
         })
     }
 
+    fn vhost_limit(name: &str) -> MetadataChange {
+        MetadataChange::SetVhostLimit {
+            vhost: VhostName::new("/"),
+            name: name.into(),
+            value: PolicyValue::Integer(5),
+        }
+    }
+
     #[test]
-    fn a_declaration_that_the_first_release_refused_stays_refused_in_a_replay() {
+    fn a_change_that_the_first_release_refused_stays_refused_in_a_replay() {
         let mut metadata = Metadata::default();
         let put_vhost = MetadataChange::PutVhost {
             vhost: VhostName::new("/"),
@@ -123,6 +151,7 @@ mod tests {
         metadata.apply(&put_vhost).unwrap();
         let binary = Value::LongString(b"\xff"[..].into());
         for (change, was_refused) in [
+            (vhost_limit("max-queues"), false),
             (declaration("x-queue-master-locator", "random".into()), true),
             (declaration("x-dead-letter-routing-key", binary), true),
             (declaration("x-dead-letter-routing-key", "k".into()), false),
@@ -137,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn max_consumers_in_the_log_of_an_earlier_release_has_the_outcome_that_it_had() {
+    fn a_new_key_in_the_log_of_an_earlier_release_has_the_outcome_that_it_had() {
         let mut metadata = Metadata::default();
         let put_vhost = MetadataChange::PutVhost {
             vhost: VhostName::new("/"),
@@ -152,6 +181,17 @@ mod tests {
         let new = write_change(&policy, None, for_change(&policy, || true)).unwrap();
         assert_eq!(read_change(&new).unwrap(), policy);
         assert!(check(&metadata, &policy, &new).is_ok());
+
+        let all_limits = MetadataChange::SetVhostLimits {
+            vhost: VhostName::new("/"),
+            limits: PolicyValue::Map(vec![("max-disk".into(), PolicyValue::Integer(5))]),
+        };
+        for limit in [vhost_limit("max-disk"), all_limits] {
+            let old = serde_json::to_vec(&limit).unwrap();
+            assert!(check(&metadata, &limit, &old).is_err());
+            let new = write_change(&limit, None, for_change(&limit, || true)).unwrap();
+            assert!(check(&metadata, &limit, &new).is_ok());
+        }
 
         let accepted = declaration("x-max-consumers", Value::I32(-1));
         assert!(value_checks::check_change(&accepted).is_err());

@@ -13,13 +13,14 @@
 //! publisher one relaxed atomic load.
 
 mod commit;
+mod disk;
 mod round_robin;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 
 use broker_core::flow::{
-    CapacityLimits, Fullness, FullnessChange, OverfullLine, QueueSubject, UnderfullLine,
+    CapacityLimits, DiskLimit, Fullness, FullnessChange, OverfullLine, QueueSubject, UnderfullLine,
 };
 use broker_core::metadata::QueueId;
 use broker_core::queue::QueueCounts;
@@ -30,6 +31,7 @@ use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use self::round_robin::RoundRobinState;
 use super::Queue;
 use super::context::QueueContext;
+use super::disk_usage::DiskCharge;
 use super::memory_limit::MemoryLimit;
 use super::parked::ParkedPublish;
 use super::size_estimate::SizeEstimate;
@@ -43,9 +45,10 @@ use crate::stats::incidents::IncidentKind;
 
 pub(crate) use self::round_robin::{LeaderState, ReleasedBatch};
 
-/// Flag: the queue has a capacity or a memory limit.
+/// Flag: the queue has a capacity or a memory limit, or is under a disk limit that is near.
 const LIMITED: u8 = 1;
-/// Flag: a channel is held, memory is short, or a change of fullness has yet to be reported.
+/// Flag: a channel is held, memory or disk space is short, or a change of fullness has yet to be
+/// reported.
 const BUSY: u8 = 2;
 
 /// The most messages that are released between two checks of the queue's size.
@@ -115,6 +118,10 @@ pub(crate) struct AdmissionState {
     /// The queue's own memory limit. If the overflow mode holds no publishers at the capacity, it
     /// holds none at this limit either.
     memory: MemoryLimit,
+    /// The disk limit, of this node or another, that holds the queue's publishers.
+    disk_hold: Option<DiskLimit>,
+    /// Set while a disk limit of this node that counts the queue is near.
+    disk_charge: Option<Box<DiskCharge>>,
     hold_timeout_ms: Option<u64>,
     message_ttl_ms: Option<u64>,
     /// Whether a message of an admitted commit has been parked since the wait list was last empty.
@@ -129,6 +136,15 @@ pub(crate) struct QueueSize<'a> {
     pub(crate) counts: &'a QueueCounts,
     /// The bytes of its messages in memory.
     pub(crate) resident_bytes: u64,
+}
+
+/// A publish that asks for admission.
+#[derive(Clone, Copy)]
+pub(crate) struct IncomingPublish {
+    pub(crate) load: Load,
+    pub(crate) is_persistent: bool,
+    /// Whether it belongs to a commit that has been admitted.
+    pub(crate) is_of_commit: bool,
 }
 
 /// The decision about one publish.
@@ -171,6 +187,8 @@ impl AdmissionState {
             over_share: false,
             is_out_of_memory: false,
             memory: MemoryLimit::of(settings),
+            disk_hold: None,
+            disk_charge: None,
             hold_timeout_ms: settings.hold_timeout_ms,
             message_ttl_ms: settings.message_ttl_ms,
             may_have_commit_parts: false,
@@ -209,6 +227,9 @@ impl AdmissionState {
     /// Returns why the queue holds its publishers, or `None` if it has no cause of its own, as
     /// during an alarm.
     pub(crate) fn cause<'a>(&self, queue: &'a QueueName) -> Option<HoldReason<'a>> {
+        if let Some(limit) = self.disk_limit() {
+            return Some(HoldReason::Disk(queue, limit));
+        }
         if self.lacks_memory() || self.is_out_of_memory {
             return Some(HoldReason::Memory(queue));
         }
@@ -225,7 +246,12 @@ impl AdmissionState {
     /// Returns whether no shortage of the queue or the node keeps publishes out, whatever the
     /// queue's capacity.
     fn has_resources(&self, context: &QueueContext) -> bool {
-        !self.lacks_memory() && !context.flow.alarms.any()
+        !self.lacks_memory() && self.disk_limit().is_none() && !context.flow.alarms.any()
+    }
+
+    /// Returns whether only consumers can end the hold on the queue's publishers.
+    fn needs_draining(&self) -> bool {
+        self.fullness.is_overfull() || self.disk_limit().is_some()
     }
 
     fn must_park(&self, context: &QueueContext, now: Timestamp) -> bool {
@@ -308,8 +334,11 @@ impl AdmissionControl {
     }
 
     fn set_flags(&self, state: &AdmissionState) {
-        let limited = state.fullness.limits().is_some() || state.memory.limit_bytes.is_some();
+        let limited = state.fullness.limits().is_some()
+            || state.memory.limit_bytes.is_some()
+            || state.disk_charge.is_some();
         let busy = state.lacks_memory()
+            || state.disk_hold.is_some()
             || !state.wait_list.is_empty()
             || state.fullness.has_unreported_change();
         let flags = (u8::from(limited) * LIMITED) | (u8::from(busy) * BUSY);
@@ -331,15 +360,14 @@ impl AdmissionControl {
         context: &QueueContext,
         queue: &Arc<Queue>,
         channel: &Arc<ChannelState>,
-        load: Load,
-        is_of_commit: bool,
+        publish: IncomingPublish,
     ) -> Admission {
-        let now = clock::now();
+        let (now, load) = (clock::now(), publish.load);
         let mut state = self.state();
         if state.closed {
             return Admission::Admit;
         }
-        let must_park = match is_of_commit {
+        let must_park = match publish.is_of_commit {
             true => state.must_park_commit_part(context, channel.id),
             false => state.must_park(context, now),
         };
@@ -348,6 +376,7 @@ impl AdmissionControl {
             return Admission::Park;
         }
         state.add_in_flight(now, load);
+        state.charge_disk(load, publish.is_persistent);
         state.round_robin.record_admitted(now);
         self.update_fullness(context, queue, now, &mut state);
         if state.fullness.is_overfull() {
@@ -446,6 +475,9 @@ impl AdmissionControl {
             .memory
             .update(resident_bytes, state.estimate.in_flight().memory_bytes);
         state.estimate.set_local(counts.messages(), counts.bytes());
+        if let Some(charge) = &mut state.disk_charge {
+            charge.size_changed(counts, arrived.memory_bytes);
+        }
         if let Some(keep_bytes) = state.memory.page_out() {
             context.page_out(queue, keep_bytes);
             context.flow.watch(queue.id);
@@ -454,7 +486,7 @@ impl AdmissionControl {
         let is_awaited =
             !state.wait_list.is_empty() || state.round_robin.remote.waiting_channels() > 0;
         let has_capacity =
-            (!state.fullness.is_overfull() || state.may_have_commit_parts) && !state.lacks_memory();
+            (!state.needs_draining() || state.may_have_commit_parts) && !state.lacks_memory();
         is_awaited && has_capacity || state.has_delayed_reports()
     }
 
@@ -589,6 +621,7 @@ impl AdmissionControl {
             let lines = std::mem::take(&mut state.wait_list);
             state.round_robin = RoundRobinState::default();
             state.fullness.set_limits(None);
+            state.disk_charge = None;
             self.set_flags(&state);
             for line in lines.iter() {
                 line.channel.release_hold(&context.flow, queue.id);
@@ -709,7 +742,7 @@ impl AdmissionState {
             .hold_timeout_ms
             .unwrap_or(context.flow.options.hold_timeout_ms);
         let alarms = &context.flow.alarms;
-        if alarms.any() && !self.fullness.is_overfull() && !self.lacks_memory() {
+        if alarms.any() && !self.needs_draining() && !self.lacks_memory() {
             // An alarm is not a cycle between clients. As in RabbitMQ, publishers wait until it
             // clears, and their timeout starts then.
             return (Vec::new(), Vec::new());
@@ -717,7 +750,7 @@ impl AdmissionState {
         let over_since = alarms.cleared_at();
         let is_late = |since: Timestamp| now.since(since.max(over_since)) >= Millis(timeout_ms);
         // An admitted commit is never refused, and a waiting one outlasts a memory alarm.
-        let is_for_alarm = alarms.any() && !self.fullness.is_overfull();
+        let is_for_alarm = alarms.any() && !self.needs_draining();
         let may_time_out = |head: &ParkedPublish| match head.is_waiting_commit() {
             true => !is_for_alarm,
             false => !head.is_commit_part(),

@@ -133,6 +133,8 @@ pub(crate) enum ParkedContent {
     Message {
         message: Arc<ParkedMessage>,
         completion: Completion,
+        /// The message's delay, if the queue is the store of a delayed exchange.
+        delay_ms: Option<u64>,
     },
     /// A commit that waits for admission. None of its messages is enqueued yet.
     Commit(Arc<CommitTurn>),
@@ -164,6 +166,11 @@ impl ParkedPublish {
                 ..
             }
         )
+    }
+
+    /// Returns whether this is a message that was published as persistent.
+    pub(crate) fn is_persistent(&self) -> bool {
+        matches!(&self.content, ParkedContent::Message { message, .. } if message.meta.persistent)
     }
 
     pub(crate) fn load(&self) -> Load {

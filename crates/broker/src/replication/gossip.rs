@@ -1,6 +1,8 @@
-//! State that nodes send to each other when it changes: alarms, queue statistics and tenant usage.
+//! State that nodes send to each other when it changes: alarms, disk holds, queue statistics
+//! and tenant usage.
 
 pub(crate) mod alarms;
+pub(crate) mod disk_holds;
 pub(crate) mod queue_depth;
 pub(crate) mod queue_stats;
 pub(crate) mod tenant_usage;

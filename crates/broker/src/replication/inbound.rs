@@ -11,6 +11,7 @@ use cluster::{NodeId, PeerStatus, Service};
 use super::Replication;
 use super::protocol::{self, Wire};
 use crate::queue::Queue;
+use crate::resources::disk_limits::DiskHolds;
 
 impl Service for Replication {
     fn message(&self, from: NodeId, message: Bytes) {
@@ -52,6 +53,7 @@ impl Service for Replication {
         self.reject_remote_batches(node);
         self.sent_depths.forget(node);
         self.flow.alarms.set_remote(node.0, false, false);
+        self.flow.disk.set_remote(node.0, DiskHolds::default());
         self.remote_stats.forget(node);
         let gone: BTreeSet<ChannelId> = self
             .remote_channels
@@ -208,6 +210,7 @@ impl Replication {
                     .deliver_local(self, &name, &message.as_new_message())
             }
             Wire::Alarms { memory, disk } => self.on_peer_alarms(from, memory, disk),
+            Wire::DiskHolds(holds) => self.flow.disk.set_remote(from.0, holds),
             Wire::Maintenance { is_drained } => self.on_peer_maintenance(from, is_drained),
             Wire::Rebalance => self.rebalance_now(),
         }
@@ -290,6 +293,7 @@ impl Replication {
     /// link is re-established, because earlier messages may have been lost.
     fn on_link_reset(&self, node: NodeId) {
         self.sent_depths.forget(node);
+        self.resend_disk_holds(node);
         self.resync_after_reconnect(node);
         self.restart_dead_letter_retries();
     }

@@ -28,7 +28,7 @@ impl Replication {
         author: Option<&UserName>,
     ) -> Result<MetadataOutcome, Refusal> {
         self.metadata.check_patterns(change).await?;
-        self.check_queue_controls(change).await?;
+        self.check_all_upgraded(change).await?;
         let renamed = self.with_renamed_locator(change);
         let change = renamed.as_ref().unwrap_or(change);
         let placed = self.with_placement(change, |wanted| self.groups_for(wanted));

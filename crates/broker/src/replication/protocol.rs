@@ -17,6 +17,7 @@ use super::protocol_validate;
 use crate::engine::backup_source::{BackupReply, BackupStep};
 use crate::queue::admission::LeaderState;
 use crate::queue::remote_wait_list::{CapacityGrant, ParkedReport};
+use crate::resources::disk_limits::DiskHolds;
 
 const VERSION: u8 = 1;
 
@@ -380,6 +381,9 @@ pub(super) enum Wire {
     /// Follows `ExtendedQueueStats`. Each row has a queue, its milliseconds with every consumer at
     /// its prefetch, and whether that time is still growing.
     TimeAtPrefetch(Vec<(u64, u64, bool)>),
+    // From here on: `Capability::DiskLimits`.
+    /// The publishers that the sender's disk limits hold. Replaces its previous report.
+    DiskHolds(DiskHolds),
 }
 
 pub(super) fn encode(message: &Wire) -> Option<Vec<u8>> {

@@ -17,6 +17,7 @@ impl Replication {
         self.tick_depths();
         self.tick_queue_stats();
         self.tick_alarms();
+        self.tick_disk_holds();
         self.tick_lease();
         match self.maintenance.is_drained() {
             // A drained node can still win an election.

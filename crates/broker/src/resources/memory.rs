@@ -66,6 +66,11 @@ impl MemoryPool {
         limit.is_some_and(|limit| self.meter.used() >= limit / 10 * 9)
     }
 
+    /// Returns whether the pool was full at the last periodic check.
+    pub(crate) fn is_full(&self) -> bool {
+        self.full_state.lock().0.is_some()
+    }
+
     /// Returns whether a queue with this many resident bytes is over its share. Until the monitor
     /// has computed the share, it is half of the limit.
     fn is_over_share(&self, bytes: u64) -> bool {

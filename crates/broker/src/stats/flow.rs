@@ -16,6 +16,8 @@ pub struct FlowCounts {
     pub holds_for_memory: u64,
     /// Holds caused by a resource alarm.
     pub holds_for_alarms: u64,
+    /// Holds caused by a limit on disk usage.
+    pub holds_for_disk: u64,
     /// `channel.flow` frames sent.
     pub flow_frames: u64,
     /// How often a client ignored a request to pause or had a channel closed by flow control.
@@ -36,8 +38,8 @@ const PRODUCTS_MAX: usize = 64;
 /// The flow-control counters since the node started.
 #[derive(Debug, Default)]
 pub(crate) struct FlowCounters {
-    /// Indexed by cause: capacity, memory, alarm.
-    pub(crate) holds: [AtomicU64; 3],
+    /// Indexed by cause: capacity, memory, alarm, disk.
+    pub(crate) holds: [AtomicU64; 4],
     pub(crate) flow_frames: AtomicU64,
     /// Keyed by the `product` in the client properties. Bounded by [`PRODUCTS_MAX`].
     ignored: Mutex<BTreeMap<Box<str>, u64>>,
@@ -77,6 +79,7 @@ impl FlowCounters {
             holds_for_capacity: load(&self.holds[0]),
             holds_for_memory: load(&self.holds[1]),
             holds_for_alarms: load(&self.holds[2]),
+            holds_for_disk: load(&self.holds[3]),
             flow_frames: load(&self.flow_frames),
             flow_ignored: self.ignored.lock().values().sum(),
             timed_out: load(&self.timed_out),

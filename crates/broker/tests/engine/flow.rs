@@ -1,6 +1,7 @@
 //! Flow control without a socket: who is held by an overfull queue, who is not, and how it ends.
 
 mod commits;
+mod disk_limits;
 mod ends;
 mod levers;
 mod memory;

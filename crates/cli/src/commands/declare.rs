@@ -159,7 +159,7 @@ enum DeclareTarget {
     /// Set a virtual host limit.
     #[command(alias = "vhost-limits", alias = "vhost_limit")]
     VhostLimit {
-        /// max-connections, max-queues, max-channels, max-consumers, max-unacked, …
+        /// max-connections, max-queues, max-channels, max-consumers, max-memory, max-disk, …
         name: String,
         /// Value of the limit.
         #[arg(allow_negative_numbers = true)]

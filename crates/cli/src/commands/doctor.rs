@@ -7,6 +7,7 @@ use crate::command_context::CommandContext;
 use crate::failure::Result;
 use crate::output::{Format, bytes, count_of, escape};
 use crate::terminal::{print, print_error};
+use crate::usage;
 
 /// Check the broker for problems and list them, most severe first.
 #[derive(Args, Debug)]
@@ -201,6 +202,29 @@ fn number(object: &Value, key: &str) -> f64 {
     object[key].as_f64().unwrap_or_default()
 }
 
+fn check_disk_limits(name: &str, node: &Value, add: &mut impl FnMut(Severity, String, &str)) {
+    let Some(found) = usage::of_node(node) else {
+        return;
+    };
+    let of_node = [
+        ("storage.store_limit".to_owned(), found.store),
+        ("storage.temp_limit".to_owned(), found.temp),
+    ];
+    let vhosts = found.vhosts.iter();
+    let of_vhosts = vhosts.map(|(vhost, used)| (format!("max-disk of vhost {vhost}"), used.disk));
+    for (limit, used) in of_node.into_iter().chain(of_vhosts) {
+        let (severity, state) = match used.percent {
+            _ if used.reached => (Severity::Now, "is blocking publishers at"),
+            Some(percent) if percent > 100.0 * (1.0 - LOW_FRACTION) => {
+                (Severity::Soon, "is close to")
+            }
+            _ => continue,
+        };
+        let what = format!("node {name} {state} {limit}: {}", usage::text(&used));
+        add(severity, what, "sluicectl top --by bytes");
+    }
+}
+
 fn check_node(node: &Value, add: &mut impl FnMut(Severity, String, &str)) {
     let name = node["name"].as_str().unwrap_or_default();
     if node["running"] == json!(false) {
@@ -246,6 +270,7 @@ fn check_node(node: &Value, add: &mut impl FnMut(Severity, String, &str)) {
             "sluicectl top --by bytes; sluicectl queue disk NAME",
         );
     }
+    check_disk_limits(name, node, add);
     if number(node, "fd_total") > 0.0
         && number(node, "fd_used") > number(node, "fd_total") * (1.0 - LOW_FRACTION)
     {

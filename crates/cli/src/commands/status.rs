@@ -1,11 +1,13 @@
 //! `sluicectl status` and `whoami`: an overview of the broker, and the current user.
 
 use clap::Args;
+use management_api::{NodeUsage, Usage};
 use serde_json::{Value, json};
 
 use crate::command_context::CommandContext;
 use crate::failure::Result;
 use crate::output::{Table, bytes, cell, count_of, duration_ms};
+use crate::usage;
 
 use super::watch::WatchOption;
 
@@ -79,6 +81,10 @@ fn text(overview: &Value, nodes: &Value) -> String {
     for node in nodes.as_array().into_iter().flatten() {
         let name = cell(node.get("name"));
         line(&format!("node {name}"), node_summary(node));
+        for (resource, used) in usage::of_node(node).iter().flat_map(usage_rows) {
+            let mark = if used.reached { ", LIMIT REACHED" } else { "" };
+            line(&format!("  {resource}"), usage::text(&used) + mark);
+        }
     }
     for listener in overview["listeners"].as_array().into_iter().flatten() {
         let part = |key: &str| cell(listener.get(key));
@@ -86,6 +92,23 @@ fn text(overview: &Value, nodes: &Value) -> String {
         line("listener", format!("{protocol} on {address}:{port}"));
     }
     table.to_string()
+}
+
+/// Returns the node's three resources, and each limit of a virtual host, with their usage.
+fn usage_rows(node: &NodeUsage) -> Vec<(String, Usage)> {
+    let mut rows = vec![
+        ("memory".to_owned(), node.memory),
+        ("store".to_owned(), node.store),
+        ("temp".to_owned(), node.temp),
+    ];
+    for (name, vhost) in &node.vhosts {
+        for (resource, used) in [("memory", vhost.memory), ("disk", vhost.disk)] {
+            if used.limit_bytes.is_some() {
+                rows.push((format!("vhost {name} {resource}"), used));
+            }
+        }
+    }
+    rows
 }
 
 fn node_summary(node: &Value) -> String {
@@ -131,9 +154,20 @@ mod tests {
             "message_stats": {"publish_details": {"rate": 12.25}},
             "listeners": [{"protocol": "amqp", "ip_address": "::", "port": 5672}],
         });
+        let used = |limit: Option<u64>, percent: Option<f64>| {
+            let reached = percent == Some(100.0);
+            json!({"used_bytes": 1 << 20, "limit_bytes": limit, "percent": percent,
+                   "reached": reached})
+        };
+        let unlimited = used(None, None);
+        let usage = json!({
+            "memory": used(Some(1 << 30), Some(0.1)), "store": used(Some(1 << 20), Some(100.0)),
+            "temp": unlimited,
+            "vhosts": {"/": {"memory": unlimited, "disk": used(Some(4 << 20), Some(25.0))}},
+        });
         let nodes = json!([
             {"name": "rabbit@here", "running": true, "uptime": 61_000, "mem_used": 1 << 20,
-             "mem_limit": 1 << 30, "mem_alarm": true, "disk_free": 5_u64 << 30},
+             "mem_limit": 1 << 30, "mem_alarm": true, "disk_free": 5_u64 << 30, "usage": usage},
             {"name": "rabbit@there", "running": false},
         ]);
         insta::assert_snapshot!(text(&overview, &nodes), @r"
@@ -144,6 +178,10 @@ mod tests {
         messages           10 ready, 2 unacked
         rates              12.2/s published, 0.0/s delivered, 0.0/s acked
         node rabbit@here   up 1 min 1 s, memory 1.0 MiB of 1.0 GiB, disk free 5.0 GiB, MEMORY ALARM
+          memory           1.0 MiB of 1.0 GiB (0.1%)
+          store            1.0 MiB of 1.0 MiB (100.0%), LIMIT REACHED
+          temp             1.0 MiB, no limit
+          vhost / disk     1.0 MiB of 4.0 MiB (25.0%)
         node rabbit@there  down
         listener           amqp on :::5672
         ");

@@ -195,10 +195,12 @@ pub(super) fn node_alarms(context: &CommandContext) -> Result<Vec<(String, &'sta
     for node in nodes.as_array().into_iter().flatten() {
         let name = node["name"].as_str().unwrap_or_default();
         for (field, word) in [
-            ("mem_alarm", "Memory"),
-            ("disk_free_alarm", "Free disk space"),
+            ("/mem_alarm", "Memory"),
+            ("/disk_free_alarm", "Free disk space"),
+            ("/usage/store/reached", "Store limit"),
+            ("/usage/temp/reached", "Temporary limit"),
         ] {
-            if node[field] == Value::Bool(true) {
+            if node.pointer(field) == Some(&Value::Bool(true)) {
                 alarms.push((name.to_owned(), word));
             }
         }

@@ -69,6 +69,8 @@ pub enum Capability {
     ConsumerStats,
     /// The metadata can be switched from the rules of release 0.1.0 to the current ones.
     RuleUpgrade,
+    /// Nodes report the queues whose publishers their disk limits hold.
+    DiskLimits,
 }
 
 impl Capability {
@@ -86,7 +88,7 @@ impl Capability {
             Self::Identities => 10,
             Self::Backups | Self::SharedCapacity => 11,
             Self::ExtendedStats | Self::Routing => 12,
-            Self::QueueControls | Self::ConsumerStats | Self::RuleUpgrade => 13,
+            Self::QueueControls | Self::ConsumerStats | Self::RuleUpgrade | Self::DiskLimits => 13,
         }
     }
 }

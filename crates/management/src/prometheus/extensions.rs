@@ -115,6 +115,7 @@ pub(super) fn write_flow(api: &Api, out: &mut Exposition) {
         ("capacity", counts.holds_for_capacity),
         ("memory", counts.holds_for_memory),
         ("alarm", counts.holds_for_alarms),
+        ("disk", counts.holds_for_disk),
     ];
     for (cause, value) in causes {
         let name = "sluicemq_flow_holds_total";

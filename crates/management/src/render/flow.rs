@@ -10,10 +10,11 @@ use crate::time::now_ms;
 const HELD_CHANNELS_MAX: usize = 100;
 
 /// Renders a queue's flow control state. Returns `None` if the queue has no limit, is within its
-/// memory share and blocks no channel.
+/// shares of memory and disk, and blocks no channel.
 pub(crate) fn queue_flow(flow: &observe::QueueFlowView) -> Option<QueueFlow> {
     let has_limit = flow.limits.is_some() || flow.memory_limit_bytes.is_some();
-    if !has_limit && !flow.over_memory_share && flow.held_channels.is_empty() {
+    let is_blocking = flow.over_memory_share || flow.disk_limit.is_some();
+    if !has_limit && !is_blocking && flow.held_channels.is_empty() {
         return None;
     }
     let now_ms = now_ms();
@@ -38,6 +39,7 @@ pub(crate) fn queue_flow(flow: &observe::QueueFlowView) -> Option<QueueFlow> {
         memory_limit_bytes: flow.memory_limit_bytes,
         memory_high_water_bytes: flow.memory_high_water_bytes,
         over_memory_share: flow.over_memory_share,
+        disk_limit: flow.disk_limit.map(|limit| limit.to_string()),
         resident_bytes: flow.resident_bytes,
         paged_messages: flow.paged_messages,
         parked_messages: flow.parked_messages,

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
-use broker::observe::{GroupView, QueueView, TrafficCounts, persistent};
+use broker::observe::{GroupView, QueueView, TrafficCounts, UsageView, persistent};
 use broker_core::metadata::{self, ExchangeRecord, Metadata, QueueRecord};
 use broker_core::queue::QueueCounts;
 use broker_core::settings::QueueKind;
@@ -15,6 +15,7 @@ use management_api::{
 use serde_json::{Value, json};
 
 use super::stats::{self, HistoryRanges};
+use super::usage::vhost_usage;
 use super::{client, flow, incidents, strings, table};
 use crate::delayed_counts::DelayedCounts;
 use crate::paths;
@@ -345,6 +346,7 @@ pub(crate) fn vhost(
     vhost: &metadata::Vhost,
     traffic: &TrafficCounts,
     bytes: &VhostBytes,
+    usage: &UsageView,
     histories: HistoryRanges,
 ) -> Vhost {
     let record = vhost.record();
@@ -388,6 +390,11 @@ pub(crate) fn vhost(
         messages_ready_details: stats::rate(series, READY, histories.lengths),
         messages_unacknowledged: totals.unacked,
         messages_unacknowledged_details: stats::rate(series, UNACKED, histories.lengths),
+        usage: usage
+            .vhosts
+            .get(vhost.name())
+            .map(vhost_usage)
+            .unwrap_or_default(),
         message_stats: stats::message_stats(traffic, series, histories.messages),
         recv_oct: Some(bytes.received),
         recv_oct_details: rate_alone(bytes.received_per_s),

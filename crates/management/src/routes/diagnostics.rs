@@ -205,6 +205,7 @@ fn queue_load(
         max_consumers: record.settings.max_consumers,
         blocked_publishers: held_publishers,
         over_memory_share: flow.is_some_and(|flow| flow.over_memory_share),
+        disk_limit: flow.and_then(|flow| flow.disk_limit),
         alarm_resource: flow
             .filter(|flow| flow.overfull_since_ms.is_none())
             .and_then(|_| broker.alarms().alarmed_resources().next()),

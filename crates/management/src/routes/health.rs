@@ -6,6 +6,7 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use broker::observe::GroupView;
 use broker_core::VhostName;
+use broker_core::flow::DiskLimit;
 use broker_core::metadata::QueueRecord;
 use broker_core::settings::QueueKind;
 use management_api::{Alarm, Health};
@@ -125,7 +126,10 @@ async fn node_check(_: Caller, State(api): State<Api>) -> Response {
 async fn alarms(_: Caller, State(api): State<Api>) -> Response {
     let elsewhere = api.broker().remote_alarms().into_iter();
     let elsewhere = elsewhere.flat_map(|(node, short)| active_alarms(&api.node_name(node), short));
-    let alarms = node_alarms(&api).into_iter().chain(elsewhere).collect();
+    let limits = api.broker().remote_disk_limit_alarms().into_iter();
+    let limits = limits.map(|(node, limit)| limit_alarm(&api.node_name(node), limit));
+    let alarms = node_alarms(&api).into_iter().chain(elsewhere);
+    let alarms = alarms.chain(limits).collect();
     alarms_response(alarms, "There are alarms in effect in the cluster")
 }
 
@@ -135,7 +139,22 @@ async fn local_alarms(_: Caller, State(api): State<Api>) -> Response {
 
 fn node_alarms(api: &Api) -> Vec<Alarm> {
     let found = api.broker().alarms();
-    active_alarms(api.node(), (found.memory, found.disk))
+    let mut alarms = active_alarms(api.node(), (found.memory, found.disk));
+    let limits = api.broker().disk_limit_alarms().into_iter();
+    alarms.extend(limits.map(|limit| limit_alarm(api.node(), limit)));
+    alarms
+}
+
+fn limit_alarm(node: &str, limit: DiskLimit) -> Alarm {
+    let resource = match limit {
+        DiskLimit::Store => "store",
+        DiskLimit::Temp => "temp",
+        DiskLimit::Vhost => "disk",
+    };
+    Alarm {
+        node: node.to_owned(),
+        resource: resource.to_owned(),
+    }
 }
 
 fn active_alarms(node: &str, (memory, disk): (bool, bool)) -> Vec<Alarm> {

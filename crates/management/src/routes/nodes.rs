@@ -147,6 +147,7 @@ fn node(api: &Api, histories: HistoryRanges) -> Node {
     let process = ProcessStats::read(&options.data_dir);
     let churn_counts = api.broker().churn();
     let partitions = partitioned_nodes(api);
+    let usage = render::node_usage(&api.broker().usage());
     let statistics = api.statistics().lock();
     let rate = |counter| statistics.process().details(counter, histories.node);
     let application = |name: &str, description: &str, version: &str| Application {
@@ -175,6 +176,7 @@ fn node(api: &Api, histories: HistoryRanges) -> Node {
         disk_free_details: rate(1),
         disk_free_limit: alarms.disk_free_limit,
         disk_free_alarm: alarms.disk,
+        usage,
         fd_used: process.open_files,
         fd_used_details: rate(2),
         fd_total: process.open_files_max,

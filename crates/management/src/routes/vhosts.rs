@@ -3,7 +3,7 @@
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Response;
-use broker::observe::TrafficCounts;
+use broker::observe::{TrafficCounts, UsageView};
 use broker_core::VhostName;
 use broker_core::definitions::{parse_default_queue_type, parse_tags};
 use broker_core::metadata::{MetadataChange, VhostRecord};
@@ -51,6 +51,7 @@ async fn list(caller: Caller, query: ListQuery, State(api): State<Api>) -> Resul
     run_blocking(move || {
         let (traffic, _) = api.broker().traffic();
         let bytes = render::bytes_by_vhost(&api);
+        let usage = api.broker().usage();
         let histories = HistoryRanges::of(&query);
         query.respond(
             names,
@@ -58,7 +59,7 @@ async fn list(caller: Caller, query: ListQuery, State(api): State<Api>) -> Resul
             |name| {
                 let traffic = traffic.get(name).copied().unwrap_or_default();
                 let bytes = bytes.get(name).copied().unwrap_or_default();
-                let shown = render_vhost(&api, name, (&traffic, &bytes), histories);
+                let shown = render_vhost(&api, name, (&traffic, &bytes, &usage), histories);
                 // The vhost was deleted while the list was being rendered.
                 shown.unwrap_or_else(|| json!({"name": name.as_str()}))
             },
@@ -78,20 +79,21 @@ async fn one(
     let traffic = traffic.get(&name).copied().unwrap_or_default();
     let bytes = render::bytes_by_vhost(&api);
     let bytes = bytes.get(&name).copied().unwrap_or_default();
-    let shown = render_vhost(&api, &name, (&traffic, &bytes), HistoryRanges::of(&query));
+    let (usage, histories) = (api.broker().usage(), HistoryRanges::of(&query));
+    let shown = render_vhost(&api, &name, (&traffic, &bytes, &usage), histories);
     Ok(query.respond_one(shown.ok_or(ApiError::ObjectNotFound)?))
 }
 
 fn render_vhost(
     api: &Api,
     name: &VhostName,
-    (traffic, bytes): (&TrafficCounts, &VhostBytes),
+    (traffic, bytes, usage): (&TrafficCounts, &VhostBytes, &UsageView),
     histories: HistoryRanges,
 ) -> Option<Value> {
     let metadata = api.broker().metadata();
     let vhost = metadata.vhost(name).ok()?;
     Some(render::json(&render::vhost(
-        api, &metadata, vhost, traffic, bytes, histories,
+        api, &metadata, vhost, traffic, bytes, usage, histories,
     )))
 }
 

@@ -34,6 +34,8 @@ const LIVE_PREFIXES: &[&str] = &[
     "quorum.expire_anywhere",
     "quorum.poison_loop_returns",
     "quorum.relaxed_redeclaration",
+    "storage.store_limit",
+    "storage.temp_limit",
     "tls.certificate",
     "tls.private_key",
     "tls.key_password",
@@ -59,7 +61,11 @@ pub(super) fn merge_live(old: &Settings, new: &Settings) -> Settings {
     live.listeners = old.listeners.clone();
     live.management = old.management.clone();
     live.definitions = old.definitions.clone();
-    live.storage = old.storage.clone();
+    live.storage = settings::Storage {
+        store_limit: new.storage.store_limit,
+        temp_limit: new.storage.temp_limit,
+        ..old.storage.clone()
+    };
     live.cluster = old.cluster.clone();
     live.memory.producer_percent = old.memory.producer_percent;
     live.flow = settings::Flow {

@@ -37,6 +37,8 @@ pub(crate) const NON_DEFAULT_VALUES: &[(&str, &str)] = &[
     ("storage.journal_file_size", "32MiB"),
     ("storage.journal_cap", "512MiB"),
     ("storage.segment_size", "8MiB"),
+    ("storage.store_limit", "1GiB"),
+    ("storage.temp_limit", "1GiB"),
     ("memory.high_watermark", "0.5"),
     ("memory.producer_percent", "50"),
     ("disk.free_limit", "1GB"),

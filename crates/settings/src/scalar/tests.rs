@@ -141,6 +141,16 @@ fn spans_without_order_or_measure_are_refused() {
 }
 
 #[test]
+fn size_limits_may_be_off_but_not_zero() {
+    reads(&[
+        ("off", SizeLimit::Off),
+        ("10MiB", SizeLimit::AtMost(ByteSize::mib(10))),
+    ]);
+    refuses::<SizeLimit>(&["", "0", "0MB", "-1", "10G", "lots"]);
+    hints::<SizeLimit>("0", "use off for no limit");
+}
+
+#[test]
 fn timeouts_may_be_off() {
     reads(&[
         ("off", Timeout::Off),

@@ -38,7 +38,8 @@ impl AdmissionState {
             || self.wait_list.parked_of(channel).next().is_some()
     }
 
-    /// Takes the parked parts that fit in memory, out of turn and regardless of the capacity.
+    /// Takes the parked parts that fit in memory, out of turn and regardless of the capacity and
+    /// the disk limits.
     pub(super) fn take_commit_parts(
         &mut self,
         context: &QueueContext,
@@ -60,6 +61,7 @@ impl AdmissionState {
             if is_taken {
                 batch.add(load);
                 self.add_in_flight(now, load);
+                self.charge_disk(load, head.is_persistent());
             }
             is_taken
         });

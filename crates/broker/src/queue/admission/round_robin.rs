@@ -94,6 +94,7 @@ impl AdmissionState {
         let mut batch_bytes = 0;
         while released.messages.len() + released.grants.len() < BATCH_MESSAGES_MAX
             && batch_bytes < BATCH_BYTES_MAX
+            && self.disk_limit().is_none()
         {
             if self.is_turn_of_remote_channel() {
                 let next_bytes = self.round_robin.remote.next_bytes();
@@ -107,7 +108,7 @@ impl AdmissionState {
                 let Some(next) = self.wait_list.peek() else {
                     return;
                 };
-                let load = next.load();
+                let (load, is_persistent) = (next.load(), next.is_persistent());
                 let fits = self.has_capacity_for(load.bytes)
                     && (!next.is_waiting_commit() || self.has_capacity_for_commit(load));
                 if !fits || !self.has_memory(context, queue, load) {
@@ -116,6 +117,7 @@ impl AdmissionState {
                 released.messages.extend(self.wait_list.take_next());
                 batch_bytes += load.bytes;
                 self.add_in_flight(now, load);
+                self.charge_disk(load, is_persistent);
             }
             self.round_robin.turns_left_in_round =
                 self.round_robin.turns_left_in_round.saturating_sub(1);
@@ -160,9 +162,9 @@ impl AdmissionState {
         let mut batch_bytes = 0;
         while let Some((&channel, &up_to_ticket)) = self.round_robin.granted.iter().next() {
             let head = self.wait_list.parked_of(channel).next();
-            let Some((load, is_commit)) = head
+            let Some((load, is_commit, is_persistent)) = head
                 .filter(|head| head.ticket <= up_to_ticket)
-                .map(|head| (head.load(), head.is_waiting_commit()))
+                .map(|head| (head.load(), head.is_waiting_commit(), head.is_persistent()))
             else {
                 self.round_robin.granted.remove(&channel);
                 self.round_robin.unreported.insert(channel);
@@ -171,7 +173,8 @@ impl AdmissionState {
             let fits = !is_commit
                 || self.round_robin.is_contended(now)
                 || self.has_capacity_for_commit(load);
-            if !fits || batch_bytes >= BATCH_BYTES_MAX || !self.has_memory(context, queue, load) {
+            let must_stop = batch_bytes >= BATCH_BYTES_MAX || self.disk_limit().is_some();
+            if !fits || must_stop || !self.has_memory(context, queue, load) {
                 return;
             }
             released
@@ -179,6 +182,7 @@ impl AdmissionState {
                 .extend(self.wait_list.take_head_of(channel));
             batch_bytes += load.bytes;
             self.add_in_flight(now, load);
+            self.charge_disk(load, is_persistent);
         }
     }
 

@@ -29,6 +29,7 @@ impl Replication {
     pub(in crate::replication) fn send_alarms(&self, to: NodeId) {
         if self.links.supports(to, Capability::AppliedNotices) {
             let (memory, disk) = self.flow.alarms.local();
+            let disk = disk || self.needs_alarm_for_disk_holds(to);
             self.send_to(to, &Wire::Alarms { memory, disk });
         }
     }

@@ -1,9 +1,9 @@
 //! Makes a commit wait as a whole, so that a hold timeout finds nothing of it enqueued or settled.
 //!
-//! The commit's messages stay in their transaction buffer. The commit waits for one queue at a time,
-//! as a [`CommitTurn`] among the queue's parked messages, and so shares the capacity with other
-//! channels and other nodes as a message does. It keeps no capacity in one queue while it waits for
-//! another, so two commits cannot wait for each other.
+//! The commit's messages stay in their transaction buffer. The commit waits for one queue at a
+//! time, as a [`CommitTurn`] among the queue's parked messages, and so shares the capacity with
+//! other channels and other nodes as a message does. It keeps no capacity in one queue while it
+//! waits for another, so two commits cannot wait for each other.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -118,12 +118,12 @@ impl WaitingCommit {
 
 /// Returns the queues that a commit publishes to.
 ///
-/// A commit needs no capacity in a queue from which it removes as many messages as it adds. It would
-/// otherwise wait for the capacity that its own acks free.
+/// A commit needs no capacity in a queue from which it removes as many messages as it adds. It
+/// would otherwise wait for the capacity that its own acks free.
 fn targets_of(commit: &Commit) -> Vec<CommitTarget> {
     let mut targets: BTreeMap<QueueId, CommitTarget> = BTreeMap::new();
     for publish in &commit.parts.publishes {
-        for queue in publish.route().queues() {
+        for (queue, _) in publish.route().queues_and_stores() {
             let target = targets.entry(queue.id).or_insert_with(|| CommitTarget {
                 queue: queue.clone(),
                 load: Load::default(),

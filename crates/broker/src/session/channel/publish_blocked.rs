@@ -16,13 +16,13 @@ use crate::format::message_view::MessageView;
 use crate::format::routing_key::RoutingKey;
 use crate::log::completion::{CommitReceipt, Completion};
 use crate::queue::Queue;
-use crate::queue::admission::{Admission, Load};
+use crate::queue::admission::{Admission, IncomingPublish, Load};
 use crate::queue::parked::{ParkedContent, ParkedMessage, ParkedPublish};
 use crate::stats::flow::count;
 
 impl Channel {
-    /// Sends a publish through the admission control of each target queue. The message is enqueued,
-    /// parked or refused separately for each queue.
+    /// Sends a publish through the admission control of each target queue and delay store. The
+    /// message is enqueued, parked or refused separately for each of them.
     #[cold]
     pub(super) fn send_with_admission(
         &mut self,
@@ -36,20 +36,24 @@ impl Channel {
         node.flow.block_if_alarmed(&channel.connection);
         let is_of_commit = receipt.is_some();
         let mut open: SmallVec<[Arc<Queue>; 4]> = SmallVec::new();
-        let mut closed: SmallVec<[(Arc<Queue>, u32); 4]> = SmallVec::new();
-        for queue in prepared.route.queues() {
+        let mut closed: SmallVec<[_; 4]> = SmallVec::new();
+        for (queue, delay_ms) in prepared.route.queues_and_stores() {
             let bytes = queue.logical_bytes(message.lengths());
-            let load = Load::of(bytes, message.blob_len() as u64);
-            match queue
-                .admission
-                .admit(node, queue, channel, load, is_of_commit)
-            {
+            let incoming = IncomingPublish {
+                load: Load::of(bytes, message.blob_len() as u64),
+                is_persistent: meta.persistent,
+                is_of_commit,
+            };
+            match queue.admission.admit(node, queue, channel, incoming) {
+                Admission::Admit if delay_ms.is_some() => {}
                 Admission::Admit => open.push(queue.clone()),
-                Admission::Park => closed.push((queue.clone(), bytes)),
+                Admission::Park => closed.push((queue.clone(), bytes, delay_ms)),
             }
         }
-        let open = Route::of(open.into_iter());
-        let route = Arc::new(open.with_delays_of(&prepared.route));
+        let open = Route::of(open.into_iter())
+            .with_delays_of(&prepared.route)
+            .without_delay_stores(|store| closed.iter().any(|(queue, ..)| queue.id == store));
+        let route = Arc::new(open);
         let verdicts = route.outcome_count() + closed.len() as u32;
         let number =
             (self.mode == ChannelMode::Confirm).then(|| channel.register_publish(verdicts));
@@ -65,7 +69,7 @@ impl Channel {
         self.transient.flush(node);
         let mut waiting: Option<Arc<ParkedMessage>> = None;
         let may_wait = |queue: &Queue| is_of_commit || !channel.is_refused_by(queue.id);
-        for (queue, bytes) in closed {
+        for (queue, bytes, delay_ms) in closed {
             if waiting.is_none() && may_wait(&queue) {
                 waiting = ParkedMessage::new(node, channel, meta, message, is_of_commit);
             }
@@ -80,6 +84,7 @@ impl Channel {
                 content: ParkedContent::Message {
                     message,
                     completion: origin(),
+                    delay_ms,
                 },
                 bytes,
                 since: meta.published_at,

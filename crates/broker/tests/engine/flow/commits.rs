@@ -10,7 +10,7 @@ use super::{KINDS, declare, flow_of, id_of, numbers, options, publish, until};
 use crate::client::{Client, Left, open_with};
 
 /// Waits until the client's commit no longer waits for a queue, and continues it.
-pub(super) async fn resume(client: &mut Client) -> Result<(), Refusal> {
+async fn resume(client: &mut Client) -> Result<(), Refusal> {
     let signalled = async {
         while client.session.next_signal().await != (Signal::ResumeCommits { channel: 1 }) {}
     };
@@ -19,7 +19,7 @@ pub(super) async fn resume(client: &mut Client) -> Result<(), Refusal> {
     client.channel.resume_commits().await
 }
 
-pub(super) fn length(broker: &Broker, queue: &str) -> u64 {
+fn length(broker: &Broker, queue: &str) -> u64 {
     let counts = broker.queue_counts(id_of(broker, queue)).unwrap();
     counts.messages()
 }

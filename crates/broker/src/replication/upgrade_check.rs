@@ -1,5 +1,6 @@
-//! Refuses to pause a queue or to limit its consumers while a node may run an earlier release. Such
-//! a node would skip the change, so its metadata would differ from that of the others.
+//! Refuses to pause a queue, to limit its consumers or to set `max-disk` while a node may run an
+//! earlier release. Such a node would skip the change, so its metadata would differ from that of
+//! the others.
 //!
 //! `MetadataChange::UpgradeRules` is the logged evidence that all nodes know these changes,
 //! including the nodes that are down.
@@ -13,7 +14,7 @@ use cluster::NodeId;
 use tokio::time::{Instant, sleep};
 
 use super::Replication;
-use crate::metadata::revision::sets_max_consumers;
+use crate::metadata::revision::new_key;
 
 /// How long a change waits for the upgrade of the rules, or for this node's first link to another.
 const UPGRADE_WAIT: Duration = Duration::from_secs(5);
@@ -37,16 +38,13 @@ fn describe_if_new(metadata: &Metadata, change: &MetadataChange) -> Option<Strin
             let is_new = vhost.queue(wanted.queue.as_str()).is_none();
             is_new.then(|| format!("'{MAX_CONSUMERS}' for queue '{}'", wanted.queue))
         }
-        _ => sets_max_consumers(change).then(|| "the policy key 'max-consumers'".to_owned()),
+        _ => new_key(change).map(str::to_owned),
     }
 }
 
 impl Replication {
-    /// Checks that all nodes can apply a change, if it is one of the queue controls.
-    pub(super) async fn check_queue_controls(
-        &self,
-        change: &MetadataChange,
-    ) -> Result<(), Refusal> {
+    /// Checks that all nodes can apply a change, if an earlier release does not know it.
+    pub(super) async fn check_all_upgraded(&self, change: &MetadataChange) -> Result<(), Refusal> {
         let described = describe_if_new(&self.metadata.read(), change);
         let Some(what) = described else {
             return Ok(());

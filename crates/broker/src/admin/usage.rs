@@ -1,0 +1,132 @@
+//! Reports how much of its usage limits the node has used, and changes the disk limits at run time.
+
+use std::collections::BTreeMap;
+
+use broker_core::VhostName;
+use broker_core::flow::DiskLimit;
+
+use crate::broker::Broker;
+use crate::resources::disk_limits::DiskScope;
+
+/// The usage of one resource.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Usage {
+    /// The bytes in use.
+    pub used_bytes: u64,
+    /// The limit, or `None` if there is none.
+    pub limit_bytes: Option<u64>,
+    /// Whether the limit is reached, so that publishers are blocked.
+    pub is_reached: bool,
+}
+
+impl Usage {
+    /// Returns the usage as a percentage of the limit, to one decimal place. It can exceed 100, and
+    /// is 100 for a limit of 0.
+    pub fn percent(&self) -> Option<f64> {
+        self.limit_bytes.map(|limit| match limit {
+            0 => 100.0,
+            _ => (self.used_bytes as f64 * 1_000.0 / limit as f64).round() / 10.0,
+        })
+    }
+}
+
+/// What one vhost uses on this node.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct VhostUsage {
+    /// Its waiting messages in memory, and `max-memory`.
+    pub memory: Usage,
+    /// Its persistent and paged messages, and `max-disk`.
+    pub disk: Usage,
+}
+
+/// What this node uses.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct UsageView {
+    /// The memory of the process, and the watermark.
+    pub memory: Usage,
+    /// The persistent messages, and the store limit.
+    pub store: Usage,
+    /// The paged messages and the parked ones on disk, and the temporary limit.
+    pub temp: Usage,
+    /// Every vhost with its usage.
+    pub vhosts: BTreeMap<VhostName, VhostUsage>,
+}
+
+impl Broker {
+    /// Returns the node's usage. Locks each queue briefly.
+    pub fn usage(&self) -> UsageView {
+        let node = self.node();
+        let (flow, status) = (&node.flow, node.flow.disk.status());
+        let of_disk = |scope: DiskScope, used_bytes: u64, limit_bytes: Option<u64>| Usage {
+            used_bytes,
+            limit_bytes,
+            is_reached: status.reached.contains_key(&scope),
+        };
+        let mut vhosts = self.vhost_limits();
+        let (mut store_bytes, mut temp_bytes) = (0, flow.parked_bytes().1);
+        for (name, queues) in node.measure_queues(|queue| queue.disk_bytes(node)) {
+            let store: u64 = queues.iter().map(|(_, bytes)| bytes.store).sum();
+            let temp: u64 = queues.iter().map(|(_, bytes)| bytes.temp).sum();
+            store_bytes += store;
+            temp_bytes += temp;
+            if let Some(vhost) = vhosts.get_mut(&name) {
+                vhost.disk.used_bytes = store + temp;
+            }
+        }
+        for (name, vhost) in &mut vhosts {
+            let scope = DiskScope::Vhost(name.clone());
+            vhost.disk = of_disk(scope, vhost.disk.used_bytes, vhost.disk.limit_bytes);
+        }
+        for (name, memory) in flow.memory.vhosts() {
+            if let Some(vhost) = vhosts.get_mut(&name) {
+                vhost.memory.used_bytes = memory.pool.meter.used();
+                vhost.memory.is_reached = memory.pool.is_full();
+            }
+        }
+        UsageView {
+            memory: Usage {
+                used_bytes: flow.alarms.memory_used(),
+                limit_bytes: flow.alarms.memory_limit(),
+                is_reached: flow.alarms.is_low_on_memory(),
+            },
+            store: of_disk(DiskScope::Store, store_bytes, flow.disk.store_limit()),
+            temp: of_disk(DiskScope::Temp, temp_bytes, flow.disk.temp_limit()),
+            vhosts,
+        }
+    }
+
+    /// Returns every vhost with its limits, and without its usage.
+    fn vhost_limits(&self) -> BTreeMap<VhostName, VhostUsage> {
+        let metadata = self.node().metadata.read();
+        let disk_limits: BTreeMap<&VhostName, u64> = metadata.disk_limits().collect();
+        let mut vhosts = BTreeMap::new();
+        for vhost in metadata.vhosts() {
+            let (name, mut usage) = (vhost.name(), VhostUsage::default());
+            // To a memory meter, 0 means no limit.
+            usage.memory.limit_bytes = metadata.memory_limit(name).filter(|limit| *limit > 0);
+            usage.disk.limit_bytes = disk_limits.get(name).copied();
+            vhosts.insert(name.clone(), usage);
+        }
+        vhosts
+    }
+
+    /// Returns which of the store limit and the temporary limit this node has reached.
+    pub fn disk_limit_alarms(&self) -> Vec<DiskLimit> {
+        self.node().flow.disk.status().holds.alarms.clone()
+    }
+
+    /// Like [`Broker::disk_limit_alarms`] for the other nodes, each limit with its node's number.
+    pub fn remote_disk_limit_alarms(&self) -> Vec<(u64, DiskLimit)> {
+        let remote = self.node().flow.disk.remote.lock();
+        let mut alarms = Vec::new();
+        for (node, holds) in &*remote {
+            alarms.extend(holds.alarms.iter().map(|limit| (*node, *limit)));
+        }
+        alarms
+    }
+
+    /// Sets the store limit and the temporary limit. `None` removes a limit.
+    pub fn set_disk_limits(&self, store_bytes: Option<u64>, temp_bytes: Option<u64>) {
+        self.node().flow.disk.set_limits(store_bytes, temp_bytes);
+    }
+}

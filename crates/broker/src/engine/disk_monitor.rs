@@ -1,0 +1,240 @@
+//! Keeps the node within its disk limits: `storage.store_limit`, `storage.temp_limit` and each
+//! vhost's `max-disk`.
+//!
+//! The flow monitor calls [`Engine::enforce_disk_limits`] on every tick, and sooner when a pool is
+//! exhausted, a limit changes or another node reports its holds. Without limits nothing is
+//! measured.
+//!
+//! Each node decides about the messages that it stores. A queue's publishers are held on all nodes
+//! while any node holds the queue (`replication::gossip::disk_holds`).
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use broker_core::VhostName;
+use broker_core::flow::{DiskDecision, DiskLimit};
+use broker_core::settings::QueueKind;
+use cluster::NodeId;
+
+use super::Engine;
+use crate::queue::disk_usage::QueueDiskBytes;
+use crate::queue::{Queue, QueueDriver};
+use crate::resources::disk_limits::{DiskPool, DiskPools, DiskScope, DiskStatus};
+
+/// A limit is near when less than this is left, which is more than publishers can store between two
+/// ticks. Its queues then take the slower path through admission control.
+const NEAR_LIMIT_BYTES: u64 = 512 << 20;
+
+/// The queues that this node stores, by vhost, each with its usage.
+pub(crate) type MeasuredQueues = BTreeMap<VhostName, Vec<(Arc<Queue>, QueueDiskBytes)>>;
+
+/// Returns whether the queue's messages are stored on a node that is a member of these groups. What
+/// a removed replica has left behind does not count, because no consumer can drain it.
+fn is_stored_here(queue: &Queue, own_groups: &[u32]) -> bool {
+    match queue.driver {
+        QueueDriver::Transient | QueueDriver::Logged(_) => true,
+        QueueDriver::Replicated(group) => own_groups.contains(&group),
+        QueueDriver::Remote(_) => false,
+    }
+}
+
+/// Returns the pools that count the queue's persistent messages.
+fn pools_for(queue: &Queue, status: &DiskStatus) -> DiskPools {
+    match queue.driver.group().is_some() && is_stored_here(queue, &status.own_groups) {
+        true => status.pools_of(&queue.vhost),
+        false => DiskPools::new(),
+    }
+}
+
+/// Returns the bytes that a limit counts for a queue, or `None` if such a queue has no messages of
+/// that kind.
+fn counted_bytes(scope: &DiskScope, queue: &Queue, bytes: QueueDiskBytes) -> Option<u64> {
+    match scope {
+        DiskScope::Store => queue.driver.group().map(|_| bytes.store),
+        DiskScope::Temp => (queue.kind == QueueKind::Classic).then_some(bytes.temp),
+        DiskScope::Vhost(_) => Some(bytes.store + bytes.temp),
+    }
+}
+
+impl Engine {
+    /// Compares the usage with every disk limit, and holds or releases the publishers of each
+    /// queue.
+    pub(super) fn enforce_disk_limits(&self) {
+        let disk = &self.flow.disk;
+        let (limits, before) = (self.disk_limits(), disk.status());
+        let (mut status, mut stops) = (DiskStatus::default(), Vec::new());
+        if !limits.is_empty() {
+            status.own_groups = self.own_groups();
+            let queues = self.measure_queues(|queue| queue.refresh_disk_charge(self));
+            let paged = queues.values().flatten().map(|(_, bytes)| bytes.temp);
+            disk.paged_bytes.store(paged.sum(), Ordering::Relaxed);
+            for (scope, limit) in limits {
+                stops.extend(self.check_disk_limit(scope, limit, &queues, &before, &mut status));
+            }
+        }
+        for scope in before.reached.keys() {
+            if !status.reached.contains_key(scope) {
+                let (limit, vhost) = (scope.limit(), scope.vhost().map(VhostName::as_str));
+                tracing::info!(vhost, "{limit} no longer blocks publishers");
+            }
+        }
+        // The largest queues are held before the pools open their margin to the others.
+        let changed = self.apply_disk_holds(&status);
+        for (pool, bytes) in stops {
+            pool.set_stop_at(bytes);
+        }
+        let status = Arc::new(status);
+        *disk.status.write() = status.clone();
+        if !before.pools.is_empty() || !status.pools.is_empty() {
+            self.update_disk_pools(&status);
+        }
+        for queue in changed {
+            self.release_parked(&queue);
+        }
+    }
+
+    /// Returns the limits that are set, each with its value in bytes.
+    fn disk_limits(&self) -> Vec<(DiskScope, u64)> {
+        let disk = &self.flow.disk;
+        let mut limits = Vec::new();
+        limits.extend(disk.store_limit().map(|limit| (DiskScope::Store, limit)));
+        limits.extend(disk.temp_limit().map(|limit| (DiskScope::Temp, limit)));
+        let metadata = self.metadata.read();
+        for (vhost, limit) in metadata.disk_limits() {
+            limits.push((DiskScope::Vhost(vhost.clone()), limit));
+        }
+        limits
+    }
+
+    /// Measures every queue that this node stores, including the stores of delayed exchanges.
+    pub(crate) fn measure_queues(
+        &self,
+        measure: impl Fn(&Queue) -> QueueDiskBytes,
+    ) -> MeasuredQueues {
+        let (groups, mut measured) = (self.own_groups(), MeasuredQueues::new());
+        for queue in self.all_queues() {
+            if is_stored_here(&queue, &groups) {
+                let bytes = measure(&queue);
+                let of_vhost = measured.entry(queue.vhost.clone()).or_default();
+                of_vhost.push((queue, bytes));
+            }
+        }
+        measured
+    }
+
+    /// Returns the replica groups of which this node is a member.
+    fn own_groups(&self) -> Vec<u32> {
+        let me = NodeId(self.node_id().0);
+        let groups = (1..=self.group_count).filter(|group| {
+            let status = self.groups.status(*group);
+            status.is_some_and(|status| status.members.contains(&me))
+        });
+        groups.collect()
+    }
+
+    /// Adds the state of one limit to `status`. If the limit is near, returns its pool and the
+    /// total at which that pool is to stop.
+    fn check_disk_limit(
+        &self,
+        scope: DiskScope,
+        limit_bytes: u64,
+        queues: &MeasuredQueues,
+        before: &DiskStatus,
+        status: &mut DiskStatus,
+    ) -> Option<(Arc<DiskPool>, u64)> {
+        let in_scope: Vec<&(Arc<Queue>, QueueDiskBytes)> = match scope.vhost() {
+            Some(vhost) => queues.get(vhost).into_iter().flatten().collect(),
+            None => queues.values().flatten().collect(),
+        };
+        let (ids, sizes): (Vec<_>, Vec<u64>) = in_scope
+            .iter()
+            .filter_map(|(queue, bytes)| Some((queue.id, counted_bytes(&scope, queue, *bytes)?)))
+            .unzip();
+        let limit = scope.limit();
+        let parked_bytes = match limit {
+            DiskLimit::Temp => self.flow.parked_bytes().1,
+            DiskLimit::Store | DiskLimit::Vhost => 0,
+        };
+        let was_reached = before.reached.get(&scope) == Some(&limit_bytes);
+        let decision = DiskDecision::new(limit_bytes, was_reached, &sizes, parked_bytes);
+        let used_bytes = decision.used_bytes;
+        for (id, bytes) in ids.into_iter().zip(sizes) {
+            if decision.holds(bytes) {
+                status.holds.queues.entry(id).or_insert(limit);
+            }
+        }
+        if decision.held_from_bytes.is_some() {
+            let vhost = scope.vhost().map(VhostName::as_str);
+            if vhost.is_none() {
+                status.holds.alarms.push(limit);
+            }
+            if !was_reached {
+                tracing::warn!(
+                    vhost,
+                    used_bytes,
+                    limit_bytes,
+                    "{limit} is reached: publishers are blocked, those of the largest queues \
+                     first, until messages are consumed or the limit is raised"
+                );
+            }
+            status.reached.insert(scope.clone(), limit_bytes);
+        }
+        // The temporary limit needs no pool, because paging and parking stop at it by themselves.
+        if limit == DiskLimit::Temp || used_bytes.saturating_add(NEAR_LIMIT_BYTES) < limit_bytes {
+            return None;
+        }
+        let stored_bytes: u64 = in_scope.iter().map(|(_, bytes)| bytes.store).sum();
+        let paged_bytes = used_bytes.saturating_sub(stored_bytes);
+        let pool = before.pools.get(&scope).cloned();
+        let pool = pool.unwrap_or_else(|| self.flow.disk.new_pool(limit));
+        status.pools.insert(scope, pool.clone());
+        Some((pool, decision.stop_at_bytes.saturating_sub(paged_bytes)))
+    }
+
+    /// Makes every queue report to exactly the pools that count it.
+    fn update_disk_pools(&self, status: &DiskStatus) {
+        for queue in self.all_queues() {
+            let pools = pools_for(&queue, status);
+            if queue.admission.set_disk_pools(queue.kind, pools) {
+                queue.refresh_disk_charge(self);
+            }
+        }
+    }
+
+    /// Makes a newly registered queue report to its pools, so that it cannot overshoot a limit
+    /// before the next tick.
+    pub(super) fn add_to_disk_pools(&self, queue: &Queue) {
+        // The lock is kept, so that the monitor cannot retire a pool before the queue has it.
+        let status = self.flow.disk.status.read();
+        if !status.pools.is_empty() {
+            let pools = pools_for(queue, &status);
+            queue.admission.set_disk_pools(queue.kind, pools);
+        }
+    }
+
+    /// Holds the publishers of the queues that this node or another one holds, and lifts all other
+    /// disk holds. Returns the queues whose hold has changed.
+    fn apply_disk_holds(&self, status: &DiskStatus) -> Vec<Arc<Queue>> {
+        let disk = &self.flow.disk;
+        let mut wanted = BTreeMap::new();
+        for holds in disk.remote.lock().values().chain([&status.holds]) {
+            wanted.extend(holds.queues.iter().map(|(id, limit)| (*id, *limit)));
+        }
+        // Another node may hold a queue whose declaration has not arrived here yet.
+        wanted.retain(|id, _| self.has_queue(*id));
+        let before = std::mem::replace(&mut *disk.applied.lock(), wanted.clone());
+        let lifted = before.keys().filter(|id| !wanted.contains_key(*id));
+        let mut changed = Vec::new();
+        for id in lifted.chain(wanted.keys()) {
+            let limit = wanted.get(id).copied();
+            if limit != before.get(id).copied()
+                && let Some(queue) = self.queue(*id)
+            {
+                queue.admission.set_disk_hold(&queue, limit);
+                changed.push(queue);
+            }
+        }
+        changed
+    }
+}

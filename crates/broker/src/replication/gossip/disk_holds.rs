@@ -1,0 +1,50 @@
+//! Shares the holds of each node's disk limits, because a queue that a node stores can be published
+//! to through any other node.
+//!
+//! A node sends all of its holds when they change and when a link is reset. A node of an earlier
+//! release cannot hold single queues for another node, so it is sent a disk alarm instead.
+
+use cluster::{Capability, NodeId};
+use parking_lot::Mutex;
+
+use crate::replication::Replication;
+use crate::replication::protocol::Wire;
+use crate::resources::disk_limits::DiskHolds;
+
+/// This node's holds as they were last sent to the other nodes. Messages are sent under the lock,
+/// so that an older one cannot overtake a newer one.
+#[derive(Default)]
+pub(in crate::replication) struct SentDiskHolds(Mutex<DiskHolds>);
+
+impl Replication {
+    /// Sends this node's holds to the other nodes if they have changed. Called on each tick.
+    pub(in crate::replication) fn tick_disk_holds(&self) {
+        let status = self.flow.disk.status();
+        let mut sent = self.sent_disk_holds.0.lock();
+        if *sent != status.holds {
+            sent.clone_from(&status.holds);
+            for node in self.other_nodes() {
+                self.send_disk_holds(node, &sent);
+            }
+        }
+    }
+
+    /// Sends this node's holds again to a node that may have missed them.
+    pub(in crate::replication) fn resend_disk_holds(&self, to: NodeId) {
+        self.send_disk_holds(to, &self.sent_disk_holds.0.lock());
+    }
+
+    fn send_disk_holds(&self, to: NodeId, holds: &DiskHolds) {
+        if self.links.supports(to, Capability::DiskLimits) {
+            self.send_to(to, &Wire::DiskHolds(holds.clone()));
+        } else {
+            self.send_alarms(to);
+        }
+    }
+
+    /// Returns whether a node must be sent a disk alarm in place of this node's holds.
+    pub(super) fn needs_alarm_for_disk_holds(&self, node: NodeId) -> bool {
+        !self.links.supports(node, Capability::DiskLimits)
+            && !self.flow.disk.status().holds.queues.is_empty()
+    }
+}

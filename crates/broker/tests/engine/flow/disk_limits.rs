@@ -1,0 +1,78 @@
+//! What the disk limits count, and whom they hold.
+
+use amqp::Value;
+use broker_core::flow::DiskLimit;
+
+use super::{flow_of, id_of, options, until};
+use crate::client::{Client, open_with, quorum};
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn usage_follows_the_live_messages_in_the_journal_and_in_segments() {
+    let dir = tempfile::tempdir().unwrap();
+    let broker = open_with(options(dir.path())).await;
+    let mut client = Client::connect(&broker);
+    client.declare("q", true, &[]).await;
+    client.channel.confirm_select().unwrap();
+    for _ in 0..10 {
+        client.publish("", "q", &"p".repeat(1_000));
+        client.publish_transient("", "q", &"t".repeat(5_000));
+    }
+    client.channel.end_turn();
+    client.confirmed(20).await;
+    let used = || {
+        let usage = broker.usage();
+        (usage.store.used_bytes, usage.temp.used_bytes)
+    };
+    let (store, temp) = used();
+    assert!((10_000..12_000).contains(&store) && temp == 0, "{store}");
+
+    broker.page_out(id_of(&broker, "q"), 0);
+    until("all is on disk", || {
+        flow_of(&broker, "q").paged_messages == 20
+    })
+    .await;
+    let (store, temp) = used();
+    assert!((10_000..12_000).contains(&store), "{store}");
+    assert!((50_000..52_000).contains(&temp), "{temp}");
+    let vhosts = broker.usage().vhosts;
+    assert_eq!(vhosts["/"].disk.used_bytes, store + temp);
+
+    assert_eq!(client.drain("q").await.len(), 20);
+    assert_eq!(used(), (0, 0));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn small_queues_are_held_too_once_they_have_added_a_tenth_of_the_limit() {
+    let dir = tempfile::tempdir().unwrap();
+    let broker = open_with(options(dir.path())).await;
+    let mut client = Client::connect(&broker);
+    client.declare("big", true, &quorum()).await;
+    let to_disk = [("x-overflow", Value::from("flow-to-disk"))];
+    client.declare("small", true, &to_disk).await;
+    client.declare("transient", false, &[]).await;
+    client.channel.confirm_select().unwrap();
+    client.publish("", "big", &"x".repeat(100_000));
+    client.channel.end_turn();
+    client.confirmed(1).await;
+    broker.set_disk_limits(Some(100_000), None);
+    until("the limit is reached", || broker.usage().store.is_reached).await;
+    let limit_of = |queue: &str| flow_of(&broker, queue).disk_limit;
+    assert_eq!(limit_of("big"), Some(DiskLimit::Store));
+    assert_eq!(limit_of("small"), None);
+
+    client.publish("", "small", &"x".repeat(11_000));
+    client.publish("", "transient", "x");
+    client.channel.end_turn();
+    client.confirmed(3).await;
+    until("all durable queues are held", || {
+        limit_of("small").is_some()
+    })
+    .await;
+    assert_eq!(limit_of("transient"), None);
+
+    assert_eq!(client.drain("big").await.len(), 1);
+    until("no queue is held", || {
+        limit_of("big").or(limit_of("small")).is_none()
+    })
+    .await;
+}

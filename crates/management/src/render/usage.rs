@@ -1,0 +1,38 @@
+//! Renders the usage of the limits on memory and disk space.
+
+use broker::observe::{self, UsageView};
+use management_api::{NodeUsage, Usage, VhostUsage};
+
+fn usage(usage: &observe::Usage) -> Usage {
+    Usage {
+        used_bytes: usage.used_bytes,
+        limit_bytes: usage.limit_bytes,
+        percent: usage.percent(),
+        reached: usage.is_reached,
+    }
+}
+
+pub(super) fn vhost_usage(vhost: &observe::VhostUsage) -> VhostUsage {
+    VhostUsage {
+        memory: usage(&vhost.memory),
+        disk: usage(&vhost.disk),
+    }
+}
+
+pub(crate) fn node_usage(view: &UsageView) -> NodeUsage {
+    let limited = view.vhosts.iter().filter(|(_, vhost)| {
+        vhost
+            .memory
+            .limit_bytes
+            .or(vhost.disk.limit_bytes)
+            .is_some()
+    });
+    NodeUsage {
+        memory: usage(&view.memory),
+        store: usage(&view.store),
+        temp: usage(&view.temp),
+        vhosts: limited
+            .map(|(name, vhost)| (name.to_string(), vhost_usage(vhost)))
+            .collect(),
+    }
+}
