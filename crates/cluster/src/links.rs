@@ -407,3 +407,6 @@ impl Drop for CallGuard {
         self.1.calls.lock().remove(&self.0);
     }
 }
+
+#[cfg(test)]
+mod tests;
