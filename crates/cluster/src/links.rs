@@ -34,7 +34,7 @@ use tokio::time::Instant;
 
 pub use self::call_ids::CallIds;
 pub use self::error::LinkError;
-pub(crate) use self::frame::{Frame, LinkFrameKind};
+pub(crate) use self::frame::{Frame, LinkFrameKind, OUTCOME_NOT_LEADER};
 pub use self::handshake::{Capability, Secret};
 pub use self::identity::{IdentityError, NodeIdentity, StoreIdentity, StoredIdentity, UniqueId};
 pub use self::security::{LinkSecurity, LinkStream, Securing};
@@ -232,10 +232,21 @@ impl Links {
             LinkFrameKind::Join => self.on_join(from, &frame.body),
             _ => {
                 let group = self.groups.read().get(&frame.group).and_then(Weak::upgrade);
-                if let Some(group) = group {
-                    group.receive(from, frame);
+                match group {
+                    Some(group) => group.receive(from, frame),
+                    None => self.on_frame_without_group(from, &frame),
                 }
             }
+        }
+    }
+
+    /// Handles a frame for a group that is not open, as happens just after a start. Raft repeats
+    /// its own messages, but a forwarded batch is sent once, and later batches wait for its outcome.
+    fn on_frame_without_group(&self, from: NodeId, frame: &Frame) {
+        if let LinkFrameKind::Propose | LinkFrameKind::ProposeInTerm = frame.kind {
+            let (kind, body) = (LinkFrameKind::Outcome, [OUTCOME_NOT_LEADER]);
+            // If the link back is down, the sender abandons the batch when that link comes up.
+            let _ = self.send(from, kind, frame.group, frame.number, &body);
         }
     }
 

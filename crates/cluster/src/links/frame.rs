@@ -9,6 +9,9 @@ use storage::StreamId;
 
 const HEADER_BYTES: usize = 13;
 
+/// The body of an `Outcome` frame for a batch that was not appended and may be sent again.
+pub(crate) const OUTCOME_NOT_LEADER: u8 = 2;
+
 /// The type of a frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum LinkFrameKind {

@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 
 use super::shared::GroupState;
 use crate::group::NodeId;
-use crate::links::LinkFrameKind;
+use crate::links::{LinkFrameKind, OUTCOME_NOT_LEADER};
 use crate::machine::{Abandoned, SnapshotMachine};
 
 /// Who awaits the outcome of a proposal.
@@ -71,14 +71,14 @@ impl ProposalOutcome {
                 out.extend_from_slice(answer);
                 out
             }
-            Self::NotLeader => vec![2],
+            Self::NotLeader => vec![OUTCOME_NOT_LEADER],
         }
     }
 
     pub(super) fn read(body: &Bytes) -> Self {
         match body.first() {
             Some(1) => Self::Committed(body.slice(1..)),
-            Some(2) => Self::NotLeader,
+            Some(&OUTCOME_NOT_LEADER) => Self::NotLeader,
             _ => Self::Refused,
         }
     }
