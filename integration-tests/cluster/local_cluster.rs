@@ -50,6 +50,11 @@ impl Trio {
     /// Starts the nodes in namespaces of their own, where they can be cut off from each other. Says
     /// so where that cannot be had.
     pub(crate) fn in_own_network(machines: Machines) -> Option<Trio> {
+        Trio::in_own_network_with(machines, &SMALL)
+    }
+
+    /// As `in_own_network`, with these settings instead of small journals.
+    pub(crate) fn in_own_network_with(machines: Machines, settings: &[&str]) -> Option<Trio> {
         let net = own_network()?;
         let members = named_one_by_one(&addresses_in_own_network());
         Some(Trio::of(
@@ -57,7 +62,7 @@ impl Trio {
             &members,
             Some(net),
             machines,
-            &SMALL,
+            settings,
         ))
     }
 

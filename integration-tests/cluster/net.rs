@@ -8,6 +8,7 @@ use std::fs;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
 use std::process::{Command, id};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// Part of every name, so that leftovers can be told from others.
 const PREFIX: &str = "sqt";
@@ -18,16 +19,21 @@ const FILES: &str = "/etc/netns";
 /// A name that has the addresses of all nodes, in every node's namespace.
 pub(crate) const ALL_NODES: &str = "nodes.test";
 
+/// Names and addresses depend only on the process, so its tests take turns.
+static TURN: Mutex<()> = Mutex::new(());
+
 /// Namespaces of nodes 1 and up, and one for the bridge between them.
 pub(crate) struct Net {
     nodes: u64,
+    _turn: MutexGuard<'static, ()>,
 }
 
 impl Net {
     /// Builds the network; tells why it cannot be had here.
     pub(crate) fn build(nodes: u64) -> Result<Net, String> {
+        let turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
         remove_leftovers();
-        let net = Net { nodes };
+        let net = Net { nodes, _turn: turn };
         // Dropping it takes away what was built by then.
         net.lay()?;
         Ok(net)

@@ -5,7 +5,7 @@ use std::thread::sleep;
 use integration_tests::{Publication, QueueSpec, expect_soon};
 
 use crate::host::Machines;
-use crate::local_cluster::Trio;
+use crate::local_cluster::{Trio, others};
 use crate::scenario::FAULT;
 
 #[test]
@@ -40,6 +40,28 @@ fn two_nodes_that_a_third_one_reaches_serve_each_others_clients() {
         let publish = || channel.publish_confirmed(&Publication::to_queue(queue, "?"));
         expect_soon(&format!("a confirm for {queue}"), &true, publish);
     }
+}
+
+/// A node that is not a member of the group also forgets who leads it while it is cut off.
+#[test]
+fn an_ack_that_was_lost_with_its_link_is_sent_again_by_a_node_outside_the_group() {
+    let settings = ["cluster.group_size=1"];
+    let Some(trio) = Trio::in_own_network_with(Machines::default(), &settings) else {
+        return;
+    };
+    trio.channel(1).declare(&QueueSpec::quorum("q"));
+    trio.channel(1).put_all("q", ["m"]);
+    let leader = trio.leader("q", 1);
+    let [outside, third] = others(leader);
+    let (consumer, watcher) = (trio.channel(outside), trio.channel(leader));
+    let held = consumer.get_soon("q");
+    trio.net().part(outside, leader);
+    trio.net().part(outside, third);
+    consumer.ack(&held);
+    watcher.expect_ready("q", 1);
+    trio.expect_missed(outside);
+    trio.net().heal();
+    watcher.expect_ready("q", 0);
 }
 
 #[test]
