@@ -49,6 +49,7 @@ impl Service for Replication {
 
     fn down(&self, node: NodeId) {
         self.invalidate_attachments(node);
+        self.settlement_buffer.on_link_change(node);
         self.remote_usage.forget(node);
         self.reject_remote_batches(node);
         self.sent_depths.forget(node);
@@ -294,6 +295,7 @@ impl Replication {
     fn on_link_reset(&self, node: NodeId) {
         self.sent_depths.forget(node);
         self.resend_disk_holds(node);
+        self.settlement_buffer.on_link_change(node);
         self.resync_after_reconnect(node);
         self.restart_dead_letter_retries();
     }

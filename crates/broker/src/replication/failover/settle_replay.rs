@@ -3,7 +3,8 @@
 //!
 //! A leader that fails loses the settlements that it has not committed. Each node therefore keeps
 //! its clients' acks and discards, and records which leader each one was sent to. Any other leader
-//! is sent them again, normally during its resync (`resync`).
+//! is sent them again, normally during its resync (`resync`). So is the same leader after its link
+//! was broken.
 //!
 //! To empty the buffer, the node periodically asks the leader for a *barrier*. The leader stages an
 //! empty command behind the settlements that it has received. It confirms the barrier when that
@@ -11,6 +12,7 @@
 //! of some tens of milliseconds.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -51,6 +53,8 @@ type Entries = SmallVec<[EntryId; 2]>;
 pub(in crate::replication) struct SettlementBuffer {
     groups: DashMap<u32, GroupSettlements>,
     barrier_ids: CallIds,
+    /// How often a link to any node has broken or come up.
+    link_changes: AtomicU64,
     /// Held while replays and barrier requests are sent. A barrier request must not overtake
     /// settlements that are already marked as sent.
     send_lock: Mutex<()>,
@@ -87,6 +91,8 @@ pub(crate) struct SettlementTicket {
     seq: u64,
     /// The leader of the group just before the run was sent.
     leader: Option<NodeId>,
+    /// `SettlementBuffer::link_changes` just before the run was sent.
+    link_changes: u64,
 }
 
 /// The sequence number of a channel's latest run in each group.
@@ -117,6 +123,12 @@ impl GroupSettlements {
         (self.first_seq..self.first_seq + self.runs.len() as u64).contains(&number)
     }
 
+    /// Marks all runs as unsent and forgets the pending barrier.
+    fn mark_unsent(&mut self) {
+        self.barrier = None;
+        self.runs.iter_mut().for_each(|run| run.sent_to = None);
+    }
+
     fn drop_first(&mut self) {
         if let Some(run) = self.runs.pop_front() {
             self.first_seq += 1;
@@ -143,12 +155,36 @@ impl SettlementBuffer {
         number
     }
 
-    fn mark_sent(&self, group: u32, number: u64, leader: Option<NodeId>) {
-        if let Some(mut own) = self.groups.get_mut(&group)
-            && let Some(at) = number.checked_sub(own.first_seq)
+    /// Returns the ticket for a buffered run that is about to be sent to `leader`.
+    fn ticket(&self, group: u32, seq: u64, leader: Option<NodeId>) -> SettlementTicket {
+        SettlementTicket {
+            group,
+            seq,
+            leader,
+            link_changes: self.link_changes.load(Ordering::Acquire),
+        }
+    }
+
+    /// Marks a run as sent, unless a link has changed since the ticket was made.
+    fn mark_sent(&self, ticket: &SettlementTicket) {
+        if let Some(mut own) = self.groups.get_mut(&ticket.group)
+            && self.link_changes.load(Ordering::Acquire) == ticket.link_changes
+            && let Some(at) = ticket.seq.checked_sub(own.first_seq)
             && let Some(run) = own.runs.get_mut(at as usize)
         {
-            run.sent_to = leader;
+            run.sent_to = ticket.leader;
+        }
+    }
+
+    /// Marks the runs that were sent to `node` as unsent, because its link has broken or come up.
+    /// This must not depend on which groups the node is known to lead: a node that is not a member
+    /// of a group forgets its leader during a partition.
+    pub(in crate::replication) fn on_link_change(&self, node: NodeId) {
+        self.link_changes.fetch_add(1, Ordering::AcqRel);
+        for mut own in self.groups.iter_mut() {
+            if own.runs.iter().any(|run| run.sent_to == Some(node)) {
+                own.mark_unsent();
+            }
         }
     }
 
@@ -205,8 +241,7 @@ impl SettlementBuffer {
     /// because what earlier leaders received or confirm no longer counts.
     pub(super) fn reset(&self, group: u32) {
         if let Some(mut own) = self.groups.get_mut(&group) {
-            own.barrier = None;
-            own.runs.iter_mut().for_each(|run| run.sent_to = None);
+            own.mark_unsent();
         }
     }
 
@@ -248,23 +283,18 @@ impl Replication {
             // A requeue needs no replay: a new leader treats the message as ready anyway.
             (QueueDriver::Transient | QueueDriver::Remote(_) | QueueDriver::Logged(_), _)
             | (_, Settlement::Requeue(_)) => None,
-            (QueueDriver::Replicated(group), _) => Some(SettlementTicket {
-                group,
-                seq: self.settlement_buffer.push(group, queue.id, entries, how),
-                leader: self.group_leader(group),
-            }),
+            (QueueDriver::Replicated(group), _) => {
+                let buffer = &self.settlement_buffer;
+                let seq = buffer.push(group, queue.id, entries, how);
+                Some(buffer.ticket(group, seq, self.group_leader(group)))
+            }
         }
     }
 
     /// Records that a buffered settlement has been passed to the queue's leader.
     pub(crate) fn mark_settlement_sent(&self, sending: Option<SettlementTicket>) {
         if let Some(sending) = sending {
-            let SettlementTicket {
-                group,
-                seq: number,
-                leader,
-            } = sending;
-            self.settlement_buffer.mark_sent(group, number, leader);
+            self.settlement_buffer.mark_sent(&sending);
         }
     }
 
@@ -310,7 +340,7 @@ impl Replication {
         let leader_of = |group| {
             let leader = self.group_leader(group)?;
             let has_unsent = self.has_unsent_settlements(|queue| self.is_in_group(queue, group));
-            (!has_unsent).then_some(leader)
+            (!has_unsent && !self.is_unreachable(leader)).then_some(leader)
         };
         for (group, leader, due) in self
             .settlement_buffer
@@ -433,7 +463,7 @@ mod tests {
         let settled = SettlementBuffer::default();
         let first = keep(&settled, &ENTRIES);
         let second = keep(&settled, &ENTRIES[..1]);
-        settled.mark_sent(1, first, Some(LEADER));
+        settled.mark_sent(&settled.ticket(1, first, Some(LEADER)));
         let mark = mark(&settled);
         assert_eq!(
             settled.next_actions(Instant::now(), leader),
@@ -441,7 +471,7 @@ mod tests {
             "one question at a time"
         );
         settled.on_barrier_committed(1, mark);
-        settled.mark_sent(1, second, Some(LEADER));
+        settled.mark_sent(&settled.ticket(1, second, Some(LEADER)));
         assert_eq!(
             settled.take_unsent(1, NEXT),
             [(QueueId(7), vec![EntryId(1)], Settlement::Ack)]
@@ -453,7 +483,7 @@ mod tests {
     fn no_leader_is_asked_about_what_only_another_one_heard() {
         let settled = SettlementBuffer::default();
         let run = keep(&settled, &ENTRIES);
-        settled.mark_sent(1, run, Some(NEXT));
+        settled.mark_sent(&settled.ticket(1, run, Some(NEXT)));
         assert_eq!(
             settled.next_actions(Instant::now(), leader),
             [(1, LEADER, ReplayAction::Replay)]
@@ -466,7 +496,7 @@ mod tests {
     fn the_word_of_a_leader_before_the_last_roll_call_counts_no_more() {
         let settled = SettlementBuffer::default();
         let run = keep(&settled, &ENTRIES);
-        settled.mark_sent(1, run, Some(LEADER));
+        settled.mark_sent(&settled.ticket(1, run, Some(LEADER)));
         let mark = mark(&settled);
         settled.reset(1);
         settled.on_barrier_committed(1, mark);
@@ -481,5 +511,18 @@ mod tests {
             keep(&settled, &many);
         }
         assert_eq!(told(&settled, LEADER), BUFFERED_SETTLEMENTS_MAX);
+    }
+
+    #[test]
+    fn a_barrier_covers_nothing_that_was_sent_on_an_earlier_link() {
+        let settled = SettlementBuffer::default();
+        let [sent, being_sent] =
+            [(); 2].map(|()| settled.ticket(1, keep(&settled, &ENTRIES), Some(LEADER)));
+        settled.mark_sent(&sent);
+        let barrier = mark(&settled);
+        settled.on_link_change(LEADER);
+        settled.mark_sent(&being_sent);
+        settled.on_barrier_committed(1, barrier);
+        assert_eq!(told(&settled, LEADER), 4);
     }
 }
