@@ -96,8 +96,21 @@ fn the_single_active_consumer_stays_the_one_when_the_leader_changes() {
     let next = trio.leader("sac", 1) % NODES + 1;
     trio.move_leader("sac", next, 1);
     publisher.put("sac", "2");
-    assert_eq!(consumers[0].expect_delivery().text(), "2");
+    let second = consumers[0].expect_delivery();
+    assert_eq!(second.text(), "2");
     consumers[0].ack(&first);
+    consumers[0].ack(&second);
+    consumers[0].sync();
+    // It also stays when it has no unacknowledged delivery, whichever node takes over.
+    for turn in 0..NODES {
+        let next = trio.leader("sac", 1) % NODES + 1;
+        trio.move_leader("sac", next, 1);
+        publisher.put("sac", &format!("idle {turn}"));
+        let delivery = consumers[0].expect_delivery();
+        assert_eq!(delivery.text(), format!("idle {turn}"));
+        consumers[0].ack(&delivery);
+        consumers[0].sync();
+    }
 }
 
 #[test]
