@@ -214,6 +214,11 @@ impl ScriptRunner {
                 assert_eq!(held as usize, ids.len());
                 return;
             }
+            "was-active" => {
+                let consumer = self.consumers[rest[0]].0;
+                self.queue.restore_active_consumer(consumer, &mut self.out);
+                assert!(self.queue.active_consumer().is_some());
+            }
             "expect" => return self.expect(rest),
             "order" => return self.order(rest),
             other => panic!("no command {other}"),

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use super::consumer::Pause;
 use super::effect::{Effect, Effects};
+use super::entry::ConsumerId;
 use super::handle::ContentHandle;
 use super::machine::QueueMachine;
 use crate::settings::QueueKind;
@@ -85,6 +86,23 @@ impl<C: ContentHandle> QueueMachine<C> {
     fn best_candidate(&self, except: Option<u32>) -> Option<u32> {
         let mut candidates = self.candidates.as_ref()?.values().rev().copied();
         candidates.find(|at| Some(*at) != except && !self.slots.get(*at).is_timed_out())
+    }
+
+    /// Returns the single active consumer, if there is one.
+    pub fn active_consumer(&self) -> Option<ConsumerId> {
+        let at = self.active.filter(|at| self.slots.is_consumer(*at))?;
+        self.slots.get(at).consumer
+    }
+
+    /// Makes a consumer the single active one again, because it was under the previous leader. It
+    /// does not replace a consumer that has unacked deliveries or a higher priority.
+    pub fn restore_active_consumer(&mut self, consumer: ConsumerId, out: &mut Effects<C>) {
+        if self.rules.single_active
+            && let Some(at) = self.slots.find(consumer)
+        {
+            self.restore_active(at);
+            self.elect(out);
+        }
     }
 
     /// Makes a consumer active because it had unacked deliveries before this member became the

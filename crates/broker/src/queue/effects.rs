@@ -150,7 +150,7 @@ impl Queue {
                 }
             }
             Effect::TimedOut(_) => {}
-            Effect::ActiveConsumer { .. } => {}
+            Effect::ActiveConsumer { .. } => self.announce_active_consumer(context, state),
             Effect::QueueExpired => {
                 state.deleting_since = Some(clock::now());
                 deferred.delete_reason = Some(QueueDeleteReason::Expired);

@@ -6,7 +6,8 @@ use std::sync::Arc;
 
 use broker_core::ConsumerTag;
 use broker_core::queue::{
-    Consumer, Entry, EntryId, EntryState, Pause, QueueError, QueueMachine, ReturnCause, Settlement,
+    Consumer, ConsumerId, Entry, EntryId, EntryState, Pause, QueueError, QueueMachine, ReturnCause,
+    Settlement,
 };
 use broker_core::settings::QueueSettings;
 
@@ -119,6 +120,34 @@ impl Queue {
         state.clients.add_consumer(channel, id, tag);
         self.run(context, now, &mut state, deferred);
         Ok(())
+    }
+
+    /// Handles a report that this consumer was the single active one. After the resync it is too
+    /// late, and the nodes are told which consumer is active instead.
+    pub(crate) fn restore_active_consumer(
+        self: &Arc<Self>,
+        context: &QueueContext,
+        consumer: ConsumerId,
+        deferred: &mut Deferred,
+    ) {
+        self.with_machine(context, deferred, |machine, _, effects| {
+            if context.is_resyncing(self.driver) {
+                machine.restore_active_consumer(consumer, effects);
+            }
+        });
+        self.announce_active_consumer(context, &self.state.lock());
+    }
+
+    /// Tells the nodes which consumer of a replicated queue is the single active one, if any is.
+    /// Does nothing during a resync, when the choice is provisional.
+    pub(super) fn announce_active_consumer(&self, context: &QueueContext, state: &QueueState) {
+        if let Some(consumer) = state.machine.active_consumer()
+            && self.driver.is_replicated()
+            && !context.is_resyncing(self.driver)
+            && let Some(peers) = context.peers()
+        {
+            peers.consumer_activated(self.id, consumer);
+        }
     }
 }
 

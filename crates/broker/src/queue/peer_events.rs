@@ -19,6 +19,9 @@ pub(crate) trait PeerEvents: Send + Sync {
     /// A consumer has left its queue.
     fn consumer_removed(&self, queue: &Queue, consumer: ConsumerId);
 
+    /// This is now the single active consumer of a replicated queue that this node leads.
+    fn consumer_activated(&self, queue: QueueId, consumer: ConsumerId);
+
     /// Deliveries have timed out. Called before they are delivered again.
     fn deliveries_timed_out(&self, queue: QueueId, late: &TimedOut);
 

@@ -120,6 +120,7 @@ impl Queue {
             true => self.state.lock().take_over(),
             false => self.state.lock().mark_redelivered(),
         }
+        self.announce_active_consumer(context, &self.state.lock());
         // This node does not know when the queue was last used.
         self.touch();
         self.enforce_rules(context, deferred);

@@ -13,7 +13,7 @@
 //! leader together with their unacknowledged deliveries, reports the deliveries that have no
 //! consumer, and then reports that it is done. When the last node is done, the leader knows which
 //! messages are really ready. Acks for deliveries of the old leader stay valid, and a leader change
-//! alone causes no duplicates.
+//! alone causes no duplicates. Nor does it replace a single active consumer (`active_consumer`).
 //!
 //! The old leader must not deliver at the same time, even if it has not noticed that it was
 //! replaced. So a leader delivers only while a majority has recently confirmed its leadership
@@ -30,6 +30,7 @@
 //! `cleanup` handles the later consequences: it retries dead letters and deletes the transient
 //! queues of a lost node.
 
+mod active_consumer;
 pub(crate) mod cleanup;
 mod fencing;
 pub(crate) mod resync;

@@ -123,6 +123,10 @@ impl PeerEvents for Replication {
         Self::remove_attachment(self, queue, consumer);
     }
 
+    fn consumer_activated(&self, queue: QueueId, consumer: ConsumerId) {
+        Self::broadcast_active_consumer(self, queue, consumer);
+    }
+
     fn deliveries_timed_out(&self, queue: QueueId, late: &TimedOut) {
         Self::notify_timed_out(self, queue, late);
     }

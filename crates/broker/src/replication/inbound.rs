@@ -103,6 +103,7 @@ impl Replication {
             | Wire::SetReason { queue, .. }
             | Wire::CancelDelete { queue }
             | Wire::Blocked { queue, .. }
+            | Wire::WasActive { queue, .. }
             | Wire::Unacked { queue, .. } => {
                 if let Some(queue) = self.led_queue(queue) {
                     self.dispatch_to_led_queue(from, &queue, message);
@@ -120,6 +121,9 @@ impl Replication {
                 &message,
             ),
             Wire::Cancelled { consumer } => self.on_consumer_cancelled(ConsumerId(consumer)),
+            Wire::ActiveConsumer { queue, consumer } => {
+                self.on_active_consumer(from, QueueId(queue), ConsumerId(consumer))
+            }
             Wire::TimedOut {
                 channel_id: channel,
                 timeout_ms,
@@ -273,6 +277,7 @@ impl Replication {
             } => {
                 queue.set_application_reason(ChannelId(channel_state), EntryId(entry), &reason);
             }
+            Wire::WasActive { consumer, .. } => self.on_was_active(queue, ConsumerId(consumer)),
             Wire::CancelDelete { .. } => queue.cancel_deletion(),
             Wire::Blocked { reports, .. } => self.on_blocked_channels(queue, from.0, reports),
             Wire::Unacked {

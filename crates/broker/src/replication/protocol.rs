@@ -384,6 +384,18 @@ pub(super) enum Wire {
     // From here on: `Capability::DiskLimits`.
     /// The publishers that the sender's disk limits hold. Replaces its previous report.
     DiskHolds(DiskHolds),
+    // From here on: `Capability::ActiveConsumers`.
+    /// From the queue's leader: this is now its single active consumer.
+    ActiveConsumer {
+        queue: u64,
+        consumer: u64,
+    },
+    /// To the queue's leader: this consumer, which has just been attached again, was the single
+    /// active one.
+    WasActive {
+        queue: u64,
+        consumer: u64,
+    },
 }
 
 pub(super) fn encode(message: &Wire) -> Option<Vec<u8>> {

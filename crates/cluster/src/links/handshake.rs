@@ -71,6 +71,8 @@ pub enum Capability {
     RuleUpgrade,
     /// Nodes report the queues whose publishers their disk limits hold.
     DiskLimits,
+    /// Nodes remember which of their consumers is a single active one, and tell the next leader.
+    ActiveConsumers,
 }
 
 impl Capability {
@@ -88,7 +90,11 @@ impl Capability {
             Self::Identities => 10,
             Self::Backups | Self::SharedCapacity => 11,
             Self::ExtendedStats | Self::Routing => 12,
-            Self::QueueControls | Self::ConsumerStats | Self::RuleUpgrade | Self::DiskLimits => 13,
+            Self::QueueControls
+            | Self::ConsumerStats
+            | Self::RuleUpgrade
+            | Self::DiskLimits
+            | Self::ActiveConsumers => 13,
         }
     }
 }

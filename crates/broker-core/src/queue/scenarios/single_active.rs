@@ -162,3 +162,21 @@ fn get_is_refused_on_a_quorum_queue_with_a_single_active_consumer_only() {
         ",
     );
 }
+
+#[test]
+fn the_active_consumer_of_the_previous_leader_is_restored_unless_it_is_outranked() {
+    check(
+        "
+        queue quorum sac
+        consumer c1 => active(c1)
+        consumer c2 => -
+        was-active c2 => -
+        publish a => c2:a
+        was-active c1 => -
+        ack a => a!acked
+        consumer c3 priority=5 => active(c3)
+        was-active c2 => active(c3)
+        publish b => c3:b
+        ",
+    );
+}

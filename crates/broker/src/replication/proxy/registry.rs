@@ -28,6 +28,8 @@ pub(crate) struct Attachments {
     by_consumer: DashMap<ConsumerId, Attachment>,
     by_queue: RwLock<BTreeSet<(QueueId, ChannelId, ConsumerId)>>,
     by_connection: RwLock<BTreeSet<(ConnectionId, ConsumerId)>>,
+    /// The single active consumer of each queue whose active consumer is on this node.
+    active: DashMap<QueueId, ConsumerId>,
 }
 
 impl Attachments {
@@ -51,7 +53,25 @@ impl Attachments {
         self.by_connection
             .write()
             .remove(&(channel.connection.id, consumer));
+        self.clear_active(queue.id, consumer);
         Some(attachment)
+    }
+
+    /// Records a queue's single active consumer, which may be on another node.
+    pub(in crate::replication) fn set_active(&self, queue: QueueId, consumer: ConsumerId) {
+        // Insert first, so that a concurrent `remove` cannot leave the entry behind.
+        self.active.insert(queue, consumer);
+        if !self.by_consumer.contains_key(&consumer) {
+            self.clear_active(queue, consumer);
+        }
+    }
+
+    fn clear_active(&self, queue: QueueId, consumer: ConsumerId) {
+        self.active.remove_if(&queue, |_, own| *own == consumer);
+    }
+
+    pub(in crate::replication) fn is_active(&self, queue: QueueId, consumer: ConsumerId) -> bool {
+        self.active.get(&queue).is_some_and(|own| *own == consumer)
     }
 
     pub(in crate::replication) fn get(

@@ -146,6 +146,9 @@ impl Replication {
             }
             Err(CallError::Refused(_)) => None,
         };
+        if let Some(at) = at {
+            self.report_if_active(at, &queue, id);
+        }
         let is_wanted = match self.attachments.get_mut(&id) {
             Some(mut own) => {
                 own.finish_attach(at);

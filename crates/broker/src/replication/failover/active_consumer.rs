@@ -1,0 +1,74 @@
+//! Keeps a queue's single active consumer across a change of leader.
+//!
+//! Consumers attach to a new leader in any order, so it cannot tell which one was active. The
+//! leader therefore announces each change, and the consumer's own node remembers it. When that node
+//! attaches the consumer again, it reports that the consumer was active. The leader follows such a
+//! report only during its resync, when it has neither delivered nor announced anything. It answers
+//! a later one by announcing its own choice again.
+
+use std::sync::Arc;
+
+use broker_core::metadata::QueueId;
+use broker_core::queue::ConsumerId;
+use cluster::{Capability, NodeId};
+
+use crate::queue::Queue;
+use crate::replication::Replication;
+use crate::replication::protocol::Wire;
+use crate::replication::rpc::Leader;
+
+impl Replication {
+    /// Tells all nodes, including this one, which consumer of a queue is active.
+    pub(in crate::replication) fn broadcast_active_consumer(
+        &self,
+        queue: QueueId,
+        consumer: ConsumerId,
+    ) {
+        self.attachments.set_active(queue, consumer);
+        let (queue, consumer) = (queue.0, consumer.0);
+        for node in self.other_nodes() {
+            if self.links.supports(node, Capability::ActiveConsumers) {
+                self.send_to(node, &Wire::ActiveConsumer { queue, consumer });
+            }
+        }
+    }
+
+    /// Handles an announcement. One from a replaced leader is ignored.
+    pub(in crate::replication) fn on_active_consumer(
+        &self,
+        from: NodeId,
+        queue: QueueId,
+        consumer: ConsumerId,
+    ) {
+        let leader = self.queue(queue).map(|queue| self.queue_leader(&queue));
+        if leader == Some(Leader::Remote(from)) {
+            self.attachments.set_active(queue, consumer);
+        }
+    }
+
+    /// Tells the leader to which a consumer has just been attached if that consumer was active.
+    /// Call before the attach counts as finished, so that the report precedes the end of the resync.
+    pub(in crate::replication) fn report_if_active(
+        &self,
+        leader: NodeId,
+        queue: &Arc<Queue>,
+        consumer: ConsumerId,
+    ) {
+        if !self.attachments.is_active(queue.id, consumer) {
+            return;
+        }
+        if leader == self.me() {
+            self.on_was_active(queue, consumer);
+        } else if self.links.supports(leader, Capability::ActiveConsumers) {
+            let (queue, consumer) = (queue.id.0, consumer.0);
+            self.send_to(leader, &Wire::WasActive { queue, consumer });
+        }
+    }
+
+    /// Handles a report about a queue that this node leads.
+    pub(in crate::replication) fn on_was_active(&self, queue: &Arc<Queue>, consumer: ConsumerId) {
+        self.with_queue(queue, |deferred| {
+            queue.restore_active_consumer(self, consumer, deferred)
+        });
+    }
+}
