@@ -179,6 +179,9 @@ fn a_classic_queue_is_served_through_every_node_and_is_away_with_its_own() {
     assert!(close.text.contains("is down or inaccessible"), "{close:?}");
     trio.channel(2).declare(&QueueSpec::transient("fleeting"));
     assert_eq!(consumer.expect_cancel(), tag);
+    assert!(!publisher.publish_confirmed(&Publication::to_queue("classic", "d")));
+    let log = trio.node(2).stderr_tail();
+    assert!(!log.contains("failed to write a batch"), "{log}");
 }
 
 #[test]

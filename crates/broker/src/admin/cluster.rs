@@ -259,4 +259,10 @@ mod tests {
         let why = group(&[1, 2, 3], None).unavailable_reason();
         assert_eq!(why.as_deref(), Some("its members are electing a leader"));
     }
+
+    #[test]
+    fn a_group_that_elects_without_a_member_names_it() {
+        let why = group(&[1, 3], None).unavailable_reason().unwrap();
+        assert!(why.contains("(unreachable: node 2)"), "{why}");
+    }
 }

@@ -336,6 +336,26 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn a_node_that_stops_in_the_handshake_is_not_said_to_have_another_secret() {
+        let (mut dialer, mut acceptor) = tokio::io::duplex(1024);
+        let stopping = async move {
+            let hello = [
+                &MAGIC[..],
+                &[1, 0, 1, 0],
+                &2u64.to_le_bytes(),
+                &[0; NONCE_BYTES],
+            ];
+            acceptor.write_all(&hello.concat()).await.unwrap();
+            acceptor.read_u8().await.unwrap();
+        };
+        let secret = Secret::new("s");
+        let dialing = dial(&mut dialer, NodeId(1), NodeId(2), &secret, VERSIONS);
+        let (dialed, ()) = tokio::join!(dialing, stopping);
+        let why = dialed.unwrap_err().to_string();
+        assert!(why.starts_with("the other node closed"), "{why}");
+    }
+
+    #[tokio::test]
     async fn a_node_that_is_not_the_expected_one_is_refused() {
         let (dialed, _) = meet("s", "s", 3).await;
         assert!(matches!(dialed, Err(LinkError::WrongNode { .. })));
