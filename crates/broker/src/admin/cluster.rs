@@ -60,7 +60,12 @@ impl GroupView {
             .filter(|node| !self.online.contains(node));
         let missing: Vec<String> = missing.map(|node| format!("node {node}")).collect();
         Some(match self.has_majority() {
-            true => "its members are electing a leader".to_owned(),
+            true if missing.is_empty() => "its members are electing a leader".to_owned(),
+            true => format!(
+                "its members are electing a leader (unreachable: {}); if this lasts, bring those \
+                 nodes back, because a member that lost its data cannot vote yet",
+                missing.join(", ")
+            ),
             false => format!(
                 "{} of {} members can be reached, which is not a majority (unreachable: {}); \
                  publishes wait and are not confirmed until a majority is back",

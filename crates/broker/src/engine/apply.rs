@@ -148,13 +148,22 @@ impl Engine {
         group: Arc<dyn ReplicaGroup<Completion>>,
     ) -> Arc<Staging<Completion>> {
         let engine = self.weak_engine.clone();
+        let is_remote = number > self.group_count;
         Staging::new(group, move |batch, why| {
             let waiting = completion::message_count(&batch.contexts);
-            tracing::error!(
-                waiting,
-                why,
-                "failed to write a batch: its replica group rejected it"
-            );
+            if is_remote {
+                // This happens for every batch while the link is down, which has been logged.
+                tracing::debug!(
+                    waiting,
+                    "rejected publishes to classic queues: their node cannot be reached"
+                );
+            } else {
+                tracing::error!(
+                    waiting,
+                    why,
+                    "failed to write a batch: its replica group rejected it"
+                );
+            }
             if let Some(engine) = engine.upgrade() {
                 engine.write_backlog.remove(message_bytes(&batch.payload));
                 engine

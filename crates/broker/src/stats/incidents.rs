@@ -37,7 +37,9 @@ impl fmt::Display for DeadLetterFailure {
             DeadLetterFailure::NoRoute => {
                 "the dead-letter exchange does not route them to any queue"
             }
-            DeadLetterFailure::Refused => "a target queue is full and rejects them",
+            DeadLetterFailure::Refused => {
+                "a target queue did not accept them: it is full, unreachable or changing its leader"
+            }
             DeadLetterFailure::Unreadable => "a stored message cannot be read",
         })
     }

@@ -19,6 +19,13 @@ pub enum LinkError {
     /// The nodes' secrets differ.
     #[error("the cluster secret differs: cluster.secret must be the same on every node")]
     Secret,
+    /// The other node closed the connection instead of proving the secret. It does that if the
+    /// secrets differ, but also if it is stopping or the network fails.
+    #[error(
+        "the other node closed the connection during the handshake; if this persists, see its log \
+         and check that cluster.secret is the same on every node"
+    )]
+    Closed,
     /// Two nodes have the same address or the same number.
     #[error("expected node {} at this address, but node {} answered; check `cluster.nodes`", expected.0, found.0)]
     WrongNode {

@@ -220,9 +220,9 @@ pub(super) async fn dial<S: AsyncRead + AsyncWrite + Unpin>(
     stream.flush().await?;
     let mut proof = [0; PROOF_BYTES];
     stream.read_exact(&mut proof).await.map_err(|error| {
-        // The acceptor closes the connection if the proof is wrong.
+        // The acceptor also closes the connection if the proof is wrong.
         match error.kind() {
-            io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset => LinkError::Secret,
+            io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset => LinkError::Closed,
             _ => error.into(),
         }
     })?;
@@ -331,7 +331,7 @@ mod tests {
     #[tokio::test]
     async fn a_node_with_another_secret_is_refused_on_both_sides() {
         let (dialed, accepted) = meet("s", "t", 2).await;
-        assert!(matches!(dialed, Err(LinkError::Secret)), "{dialed:?}");
+        assert!(matches!(dialed, Err(LinkError::Closed)), "{dialed:?}");
         assert!(matches!(accepted, Err(LinkError::Secret)), "{accepted:?}");
     }
 
