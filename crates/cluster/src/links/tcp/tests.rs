@@ -66,6 +66,35 @@ async fn a_node_that_keeps_silent_and_has_no_relay_is_dialled_again() -> io::Res
     Ok(())
 }
 
+#[tokio::test]
+async fn a_silent_relay_does_not_keep_the_next_one_from_being_asked() -> Result<(), LinkError> {
+    let (here, there) = (node(1).await?, node(2).await?);
+    let (terms, relays) = (&here.transport.config, Peers::default());
+    let mut silent = Vec::new();
+    for number in [2, 3] {
+        let listener = TcpListener::bind("127.0.0.1:0").await?;
+        let mut relay = Peer::new(NodeId(2), there.address.clone());
+        relay.dial(terms).await?;
+        relay.set_up(true);
+        relay.address = listener.local_addr()?.to_string();
+        relays.0.write().insert(NodeId(number), Arc::new(relay));
+        silent.push(listener);
+    }
+    // Another node answers at its address, so the direct connection fails at once.
+    let target = Peer::new(NodeId(4), there.address.clone());
+    let mut connecting = std::pin::pin!(crate::links::relay::connect(&target, terms, &relays));
+    let both = async { tokio::try_join!(silent[0].accept(), silent[1].accept()) };
+    let ((one, _), (other, _)) = tokio::select! {
+        both = both => both?,
+        _ = &mut connecting => panic!("no relay has answered"),
+    };
+    for stream in [one, other] {
+        let read = stream.into_std()?.peek(&mut [0]);
+        assert!(read.is_err(), "both requests are still open: {read:?}");
+    }
+    Ok(())
+}
+
 /// A service that forwards everything it receives to a channel.
 struct RecordingService(mpsc::UnboundedSender<Bytes>);
 
