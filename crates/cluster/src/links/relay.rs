@@ -13,6 +13,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::stream::{FuturesUnordered, StreamExt};
 use storage::StreamId;
 use tokio::io::{AsyncWriteExt, copy, split};
 use tokio::time::{sleep, timeout};
@@ -26,6 +27,8 @@ use crate::group::NodeId;
 
 /// How long only the direct connection is tried. In a partition it hangs instead of failing.
 const DIRECT_HEAD_START: Duration = Duration::from_millis(500);
+/// How long a relay may be silent before the next one is asked as well.
+const RELAY_HEAD_START: Duration = Duration::from_millis(500);
 /// How often a direct connection is tried while the link is relayed.
 const DIRECT_RETRY_EVERY: Duration = Duration::from_secs(2);
 
@@ -79,17 +82,28 @@ pub(super) async fn connect(
     around.await.ok_or(why)
 }
 
+/// Asks one node after another to relay the link, and returns the first link that comes up.
 async fn connect_relayed(peer: &Peer, terms: &LinkConfig, others: &Peers) -> Option<LinkPath> {
-    let others = others.directly_connected().into_iter();
-    for relay in
-        others.filter(|relay| relay.node != peer.node && relay.supports(Capability::Relays))
-    {
-        let asked = timeout(HANDSHAKE_TIME_MAX, request_relay(&relay, peer, terms)).await;
-        if let Ok(Ok(stream)) = asked {
-            return Some(LinkPath::Relayed(relay.node, stream));
+    let mut relays = others.directly_connected();
+    relays.retain(|relay| relay.node != peer.node && relay.supports(Capability::Relays));
+    let mut requests = FuturesUnordered::new();
+    for relay in &relays {
+        requests.push(connect_through(relay, peer, terms));
+        if let Ok(Some(Some(path))) = timeout(RELAY_HEAD_START, requests.next()).await {
+            return Some(path);
+        }
+    }
+    while let Some(path) = requests.next().await {
+        if path.is_some() {
+            return path;
         }
     }
     None
+}
+
+async fn connect_through(relay: &Peer, peer: &Peer, terms: &LinkConfig) -> Option<LinkPath> {
+    let asked = timeout(HANDSHAKE_TIME_MAX, request_relay(relay, peer, terms)).await;
+    Some(LinkPath::Relayed(relay.node, asked.ok()?.ok()?))
 }
 
 async fn request_relay(
