@@ -162,3 +162,43 @@ async fn what_was_asked_while_the_other_node_had_no_way_back_is_given_up() -> io
     group.wait_for(3).await;
     Ok(())
 }
+
+/// A group that forwards the frames that it receives to a channel.
+struct RecordingGroup(mpsc::UnboundedSender<Frame>);
+
+impl GroupHandler for RecordingGroup {
+    fn receive(&self, _: NodeId, frame: Frame) {
+        let _ = self.0.send(frame);
+    }
+
+    fn down(&self, _: NodeId) {}
+}
+
+#[tokio::test]
+async fn a_vote_overtakes_a_large_frame_which_arrives_once_and_in_order() -> io::Result<()> {
+    let (here, there) = (node(1).await?, node(2).await?);
+    let (sender, mut received) = mpsc::unbounded_channel();
+    let group: Arc<dyn GroupHandler> = Arc::new(RecordingGroup(sender));
+    there.links.register(StreamId(1), Arc::downgrade(&group));
+    here.transport.set_peer(NodeId(2), &there.address);
+    while !here.links.is_up(NodeId(2)) {
+        time::sleep(Duration::from_millis(1)).await;
+    }
+    let large = Vec::from_iter((0..1_000_000_u32).map(|at| (at % 251) as u8));
+    for (kind, number, body) in [
+        (LinkFrameKind::Append, 1, &large[..]),
+        (LinkFrameKind::Append, 1, &large[..]),
+        (LinkFrameKind::Propose, 2, &large[..9]),
+        (LinkFrameKind::Vote, 3, &large[..9]),
+    ] {
+        assert!(here.links.send(NodeId(2), kind, StreamId(1), number, body));
+    }
+    let mut frames = Vec::new();
+    while frames.len() < 3 {
+        frames.extend(received.recv().await);
+    }
+    let numbers = Vec::from_iter(frames.iter().map(|frame| frame.number));
+    assert_eq!(numbers, [3, 1, 2]);
+    assert!(frames[1].body == large, "the large frame has changed");
+    Ok(())
+}
