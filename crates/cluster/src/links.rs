@@ -17,6 +17,7 @@ mod incoming;
 mod peer;
 mod relay;
 mod security;
+mod send_queue;
 mod tcp;
 
 use std::collections::HashMap;
@@ -51,6 +52,10 @@ const ADDRESS_BYTES_MAX: usize = 1_024;
 pub trait Transport: Send + Sync {
     /// Queues a frame. Returns false if the node is unreachable or too much is queued for it.
     fn send(&self, to: NodeId, frame: Bytes) -> bool;
+    /// Like `send`, for a small frame that may overtake earlier ones.
+    fn send_urgent(&self, to: NodeId, frame: Bytes) -> bool {
+        self.send(to, frame)
+    }
     /// Returns whether the link to the node is currently up.
     fn is_up(&self, to: NodeId) -> bool;
     /// Returns whether the link to the node is up and goes through another node.
@@ -206,6 +211,11 @@ impl Links {
     /// Sends a message to the service of another node. Returns false if it cannot be queued.
     pub fn message(&self, to: NodeId, message: &[u8]) -> bool {
         self.send(to, LinkFrameKind::Message, StreamId(0), 0, message)
+    }
+
+    /// Like [`Links::message`], for a small message that may overtake earlier ones.
+    pub fn urgent_message(&self, to: NodeId, message: &[u8]) -> bool {
+        self.send_urgent(to, LinkFrameKind::Message, StreamId(0), 0, message)
     }
 
     /// Dispatches a frame that the transport has received.
@@ -365,7 +375,26 @@ impl Links {
         number: u64,
         body: &[u8],
     ) -> bool {
-        self.send_frame(to, Frame::write(kind, group, number, body))
+        match kind.is_urgent() {
+            true => self.send_urgent(to, kind, group, number, body),
+            false => self.send_frame(to, Frame::write(kind, group, number, body)),
+        }
+    }
+
+    /// Like `send`, for a small frame that must not wait behind large ones, such as a heartbeat.
+    pub(crate) fn send_urgent(
+        &self,
+        to: NodeId,
+        kind: LinkFrameKind,
+        group: StreamId,
+        number: u64,
+        body: &[u8],
+    ) -> bool {
+        let (transport, frame) = (
+            self.transport.get(),
+            Frame::write(kind, group, number, body),
+        );
+        transport.is_some_and(|transport| transport.send_urgent(to, frame))
     }
 
     pub(crate) fn send_frame(&self, to: NodeId, frame: Bytes) -> bool {

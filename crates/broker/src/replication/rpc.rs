@@ -89,7 +89,13 @@ impl Replication {
         let Some(bytes) = protocol::encode(message) else {
             return false;
         };
-        self.links.message(to, &bytes)
+        match message {
+            // A lease that expires behind a large message would stall all clients of the node.
+            Wire::LeaseRequest { .. } | Wire::LeaseGrant { .. } => {
+                self.links.urgent_message(to, &bytes)
+            }
+            _ => self.links.message(to, &bytes),
+        }
     }
 
     pub(super) fn supports_forwarded_ops(&self, node: NodeId) -> bool {

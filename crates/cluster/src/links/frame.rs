@@ -53,6 +53,15 @@ pub(crate) enum LinkFrameKind {
 }
 
 impl LinkFrameKind {
+    /// Returns whether frames of this kind may overtake others. Leadership depends on their prompt
+    /// arrival, and nothing on their order.
+    pub(super) fn is_urgent(self) -> bool {
+        matches!(
+            self,
+            Self::Reply | Self::Vote | Self::PreVote | Self::LeaderAnnouncement
+        )
+    }
+
     fn of(octet: u8) -> Option<Self> {
         Some(match octet {
             1 => Self::Reply,
@@ -118,6 +127,12 @@ impl Frame {
                     | LinkFrameKind::ProposeInTerm
             )
         )
+    }
+
+    /// Returns whether two encoded frames belong to the same `Append` call.
+    pub(super) fn is_same_append(one: &[u8], other: &[u8]) -> bool {
+        one.first() == Some(&(LinkFrameKind::Append as u8))
+            && one.get(..HEADER_BYTES) == other.get(..HEADER_BYTES)
     }
 
     pub(crate) fn parse(mut bytes: Bytes) -> Option<Self> {

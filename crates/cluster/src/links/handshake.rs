@@ -73,6 +73,8 @@ pub enum Capability {
     DiskLimits,
     /// Nodes remember which of their consumers is a single active one, and tell the next leader.
     ActiveConsumers,
+    /// A large frame may arrive in pieces, with urgent frames in between.
+    FramePieces,
 }
 
 impl Capability {
@@ -94,7 +96,8 @@ impl Capability {
             | Self::ConsumerStats
             | Self::RuleUpgrade
             | Self::DiskLimits
-            | Self::ActiveConsumers => 13,
+            | Self::ActiveConsumers
+            | Self::FramePieces => 13,
         }
     }
 }

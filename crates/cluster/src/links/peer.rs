@@ -2,11 +2,11 @@
 //! frames queued for it, and how to connect to it.
 
 use std::collections::HashMap;
+use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
 use std::time::Duration;
-use std::{io, mem};
 
 use bytes::{Bytes, BytesMut};
 use parking_lot::{Mutex, RwLock};
@@ -19,6 +19,7 @@ use super::handshake::{self, Capability, Secret, VERSIONS};
 use super::identity::NodeIdentity;
 use super::identity_exchange::{self, HandshakeRole};
 use super::security::{LinkSecurity, LinkStream};
+use super::send_queue::SendQueue;
 use crate::group::NodeId;
 
 /// The limit of the send queue for one node, which fills when that node stops reading. Above it,
@@ -74,12 +75,6 @@ pub(super) struct Peer {
     closed: AtomicBool,
 }
 
-#[derive(Default)]
-pub(super) struct SendQueue {
-    frames: Vec<Bytes>,
-    pub(super) bytes: usize,
-}
-
 impl Peer {
     pub(super) fn new(node: NodeId, address: String) -> Self {
         Self {
@@ -113,12 +108,11 @@ impl Peer {
         self.version.load(Ordering::Acquire) >= capability.since()
     }
 
-    pub(super) fn push(&self, frame: Bytes) -> bool {
+    pub(super) fn push(&self, frame: Bytes, is_urgent: bool) -> bool {
+        let may_refuse = !is_urgent && super::Frame::is_retried(&frame);
         let mut waiting = self.waiting.lock();
         // Checked under the lock, so that no frame from before a break stays in the queue.
-        if !self.up.load(Ordering::Acquire)
-            || waiting.bytes > WAITING_BYTES_MAX && super::Frame::is_retried(&frame)
-        {
+        if !self.up.load(Ordering::Acquire) || waiting.bytes > WAITING_BYTES_MAX && may_refuse {
             return false;
         }
         if waiting.bytes > FLOODED_BYTES {
@@ -126,8 +120,7 @@ impl Peer {
             self.flooded.notify_one();
             return false;
         }
-        waiting.bytes += frame.len();
-        waiting.frames.push(frame);
+        waiting.push(frame, is_urgent);
         drop(waiting);
         self.frame_queued.notify_one();
         true
@@ -139,16 +132,16 @@ impl Peer {
         self.up.store(up, Ordering::Release);
     }
 
-    /// Moves all queued frames into `out`, each prefixed with its length.
-    pub(super) fn take(&self, out: &mut BytesMut) {
-        let mut waiting = self.waiting.lock();
-        let frames = mem::take(&mut waiting.frames);
-        waiting.bytes = 0;
-        drop(waiting);
-        for frame in frames {
-            out.extend_from_slice(&(frame.len() as u32).to_le_bytes());
-            out.extend_from_slice(&frame);
+    /// Moves the next write into `out`. The other argument and the result are those of
+    /// [`SendQueue::take`].
+    pub(super) fn take(&self, can_split: bool, out: &mut BytesMut) -> usize {
+        let mut parts = Vec::new();
+        let round_bytes = self.waiting.lock().take(can_split, &mut parts);
+        for (prefix, bytes) in parts {
+            out.extend_from_slice(&prefix.to_le_bytes());
+            out.extend_from_slice(&bytes);
         }
+        round_bytes
     }
 
     /// Connects to the node and runs the handshake.

@@ -1,9 +1,9 @@
 //! The TCP transport. Each pair of nodes has one connection per direction, on which the dialer
-//! writes frames. All queued frames go out in one write. While a node cannot be reached directly,
+//! writes frames, in the order that `send_queue` decides. While a node cannot be reached directly,
 //! another node relays the link (`relay`).
 //!
 //! ```text
-//! on the wire = (length u32 · frame)*
+//! on the wire = (length u32 · frame | flagged length u32 · piece of a frame)*
 //! ```
 
 mod inbound;
@@ -123,7 +123,15 @@ impl TcpTransport {
 
 impl Transport for TcpTransport {
     fn send(&self, to: NodeId, frame: Bytes) -> bool {
-        self.peers.get(to).is_some_and(|peer| peer.push(frame))
+        self.peers
+            .get(to)
+            .is_some_and(|peer| peer.push(frame, false))
+    }
+
+    fn send_urgent(&self, to: NodeId, frame: Bytes) -> bool {
+        self.peers
+            .get(to)
+            .is_some_and(|peer| peer.push(frame, true))
     }
 
     fn is_up(&self, to: NodeId) -> bool {

@@ -19,6 +19,7 @@ use crate::links::identity_exchange::{self, HandshakeRole};
 use crate::links::incoming::IncomingStreams;
 use crate::links::peer::{HANDSHAKE_TIME_MAX, LinkConfig, Peers};
 use crate::links::relay;
+use crate::links::send_queue::{LAST_PIECE, MORE_PIECES};
 use crate::links::{Links, PeerStatus};
 
 /// The largest frame: the largest batch plus a margin.
@@ -91,6 +92,7 @@ async fn serve(
         .await
         .unwrap_or(Err(LinkError::TimedOut))?;
     let mut buffer = BytesMut::with_capacity(READ_BYTES);
+    let mut pieces = BytesMut::new();
     let mut incoming = None;
     let mut echoed = Instant::now();
     loop {
@@ -105,7 +107,7 @@ async fn serve(
             return Ok(());
         };
         let known = links.peer_status(from);
-        while let Some(frame) = next_frame(&mut buffer)? {
+        while let Some(frame) = next_frame(&mut buffer, &mut pieces)? {
             if incoming.is_none()
                 && let Some(to) = relay::relay_target(&frame)
             {
@@ -140,17 +142,53 @@ async fn serve(
     }
 }
 
-fn next_frame(buffer: &mut BytesMut) -> Result<Option<Bytes>, LinkError> {
-    let Some(len) = buffer.first_chunk::<4>() else {
-        return Ok(None);
-    };
-    let len = u32::from_le_bytes(*len) as usize;
-    if len > FRAME_BYTES_MAX {
-        return Err(LinkError::NotANode);
+/// Takes the next complete frame from `buffer`. `pieces` collects a frame that arrives in pieces.
+fn next_frame(buffer: &mut BytesMut, pieces: &mut BytesMut) -> Result<Option<Bytes>, LinkError> {
+    while let Some(prefix) = buffer.first_chunk::<4>() {
+        let prefix = u32::from_le_bytes(*prefix);
+        let flags = prefix & (MORE_PIECES | LAST_PIECE);
+        let len = (prefix ^ flags) as usize;
+        let earlier_bytes = if flags == 0 { 0 } else { pieces.len() };
+        if earlier_bytes + len > FRAME_BYTES_MAX {
+            return Err(LinkError::NotANode);
+        }
+        if buffer.len() < 4 + len {
+            break;
+        }
+        buffer.advance(4);
+        if flags == 0 {
+            return Ok(Some(buffer.split_to(len).freeze()));
+        }
+        pieces.extend_from_slice(&buffer[..len]);
+        buffer.advance(len);
+        if flags & LAST_PIECE != 0 {
+            return Ok(Some(std::mem::take(pieces).freeze()));
+        }
     }
-    if buffer.len() < 4 + len {
-        return Ok(None);
+    Ok(None)
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::BufMut;
+
+    use super::*;
+
+    #[test]
+    fn a_frame_is_put_together_around_others_and_has_a_limit() {
+        let (mut buffer, mut pieces) = (BytesMut::new(), BytesMut::new());
+        for (flags, text) in [
+            (MORE_PIECES, "la"),
+            (0, "urgent"),
+            (LAST_PIECE, "rge"),
+            (MORE_PIECES, "x"),
+        ] {
+            buffer.put_u32_le(flags | text.len() as u32);
+            buffer.put_slice(text.as_bytes());
+        }
+        let frames = std::iter::from_fn(|| next_frame(&mut buffer, &mut pieces).unwrap());
+        assert_eq!(Vec::from_iter(frames), ["urgent", "large"]);
+        buffer.put_u32_le(MORE_PIECES | FRAME_BYTES_MAX as u32);
+        assert!(next_frame(&mut buffer, &mut pieces).is_err());
     }
-    buffer.advance(4);
-    Ok(Some(buffer.split_to(len).freeze()))
 }

@@ -11,11 +11,12 @@ use tokio::time;
 
 use super::{ECHO_REMOVED, ECHO_UNKNOWN, HEARTBEAT_EVERY, REDIAL_AFTER_MIN, SILENCE_MAX};
 use crate::links::Links;
+use crate::links::handshake::Capability;
 use crate::links::peer::{LinkConfig, Peer, Peers, WAITING_BYTES_MAX};
 use crate::links::relay::{self, LinkPath};
 use crate::links::security::LinkStream;
 
-/// After a write of this size the service is notified, because a sender may have paused for the
+/// After a round of this size the service is notified, because a sender may have paused for the
 /// backlog.
 const DRAINED_NOTICE_BYTES: usize = 512 << 10;
 const REDIAL_AFTER_MAX: Duration = Duration::from_secs(1);
@@ -117,9 +118,10 @@ async fn write_link(
     };
     let writing = async {
         let mut out = BytesMut::new();
+        let can_split = peer.supports(Capability::FramePieces);
         loop {
             let arrived = peer.frame_queued.notified();
-            peer.take(&mut out);
+            let round_bytes = peer.take(can_split, &mut out);
             if out.is_empty() {
                 if time::timeout(HEARTBEAT_EVERY, arrived).await.is_ok() {
                     continue;
@@ -134,7 +136,7 @@ async fn write_link(
             if written.await.is_err() || links.strong_count() == 0 || peer.is_closed() {
                 return;
             }
-            if let (DRAINED_NOTICE_BYTES.., Some(links)) = (out.len(), links.upgrade()) {
+            if let (DRAINED_NOTICE_BYTES.., Some(links)) = (round_bytes, links.upgrade()) {
                 links.drained();
             }
             out.clear();
