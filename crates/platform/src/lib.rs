@@ -37,8 +37,8 @@ use portable as selected;
 pub use limits::{open_files_limit, raise_open_files_limit, threads_limit};
 pub use listener::{BACKLOG_DEFAULT, listen};
 pub use selected::{
-    abstract_socket_address, lower_thread_priority, memory_limit_bytes, open_files, open_uncached,
-    resident_bytes, sync_tree, threads, total_memory_bytes,
+    abstract_socket_address, limit_unsent_bytes, lower_thread_priority, memory_limit_bytes,
+    open_files, open_uncached, resident_bytes, sync_tree, threads, total_memory_bytes,
 };
 
 /// Returns the host name, with its domain if the system was given one.

@@ -2,6 +2,7 @@
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
+use std::os::fd::AsFd;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::fs::OpenOptionsExt;
 use std::os::unix::net::SocketAddr;
@@ -11,6 +12,14 @@ use rustix::fs::OFlags;
 
 /// How far [`lower_thread_priority`] raises the nice value.
 const NICENESS: i32 = 5;
+
+/// Makes a TCP socket accept no more data while this many bytes wait to be sent. Bytes in transit
+/// do not count, so throughput is not limited. Returns whether the system has such a limit.
+pub fn limit_unsent_bytes(socket: &impl AsFd, bytes: u32) -> bool {
+    socket2::SockRef::from(socket)
+        .set_tcp_notsent_lowat(bytes)
+        .is_ok()
+}
 
 /// Opens an existing file for reading and writing, bypassing the page cache where that is
 /// possible. Offsets, lengths and buffer addresses must be multiples of the disk's sector size.

@@ -2,6 +2,7 @@
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
+use std::os::fd::AsFd;
 use std::os::unix::net::SocketAddr;
 use std::path::Path;
 
@@ -9,6 +10,11 @@ use sysinfo::{MemoryRefreshKind, ProcessRefreshKind, ProcessesToUpdate, System};
 
 /// How deep [`sync_tree`] descends. It follows symbolic links, which may form a cycle.
 const SYNC_DEPTH_MAX: u32 = 8;
+
+/// Returns false, because a TCP socket's unsent bytes cannot be limited here.
+pub fn limit_unsent_bytes(_socket: &impl AsFd, _bytes: u32) -> bool {
+    false
+}
 
 /// Opens an existing file for reading and writing. Writes go through the page cache.
 ///

@@ -25,6 +25,13 @@ macro_rules! contract {
             }
 
             #[test]
+            fn unsent_bytes_are_limited_only_for_a_tcp_socket_on_linux() {
+                let socket = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+                assert_eq!(limit_unsent_bytes(&socket, 4096), $is_linux);
+                assert!(!limit_unsent_bytes(&tempfile::tempfile().unwrap(), 4096));
+            }
+
+            #[test]
             fn open_files_are_counted() {
                 let files: Vec<File> = (0..50).map(|_| tempfile::tempfile().unwrap()).collect();
                 assert!(open_files().unwrap() >= files.len() as u64);

@@ -189,6 +189,7 @@ impl Peer {
         let host = host.map_or(&self.address[..], |(host, _)| host);
         let stream = TcpStream::connect(address).await?;
         stream.set_nodelay(true)?;
+        platform::limit_unsent_bytes(&stream, super::send_queue::SOCKET_UNSENT_BYTES_MAX);
         Ok(terms.security.dialled(stream, host).await?)
     }
 
