@@ -1,0 +1,199 @@
+//! Replica groups on three nodes whose links are slow, on a paused clock.
+#![allow(clippy::unwrap_used)]
+
+use std::collections::HashMap;
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use cluster::{
+    Abandoned, Batch, CommittedEntry, Links, LogDisk, LogDone, LogObserver, NodeId, RaftGroup,
+    RaftTimeouts, ReplayedLog, ReplicaGroup, SnapshotMachine, StartMode, StateMachine, Transport,
+};
+use parking_lot::Mutex;
+use storage::{FileId, Position, StreamId};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+
+const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
+const BYTES_A_SECOND: usize = 256 << 10;
+const LATENCY: Duration = Duration::from_millis(2);
+
+/// The outgoing links of one node. Frames that are not urgent wait for each other.
+struct SlowTransport {
+    from: NodeId,
+    nodes: HashMap<NodeId, Arc<Links>>,
+    busy_until: Mutex<HashMap<NodeId, Instant>>,
+}
+
+impl SlowTransport {
+    fn deliver_at(&self, time: Instant, to: NodeId, frame: Bytes) -> bool {
+        let (from, links) = (self.from, self.nodes[&to].clone());
+        tokio::spawn(async move {
+            sleep_until(time).await;
+            links.receive(from, frame);
+        });
+        true
+    }
+}
+
+impl Transport for SlowTransport {
+    fn send(&self, to: NodeId, frame: Bytes) -> bool {
+        let (now, mut busy_until) = (Instant::now(), self.busy_until.lock());
+        let end = busy_until.entry(to).or_insert(now);
+        let seconds = frame.len() as f64 / BYTES_A_SECOND as f64;
+        *end = now.max(*end) + LATENCY + Duration::from_secs_f64(seconds);
+        self.deliver_at(*end, to, frame)
+    }
+
+    fn send_urgent(&self, to: NodeId, frame: Bytes) -> bool {
+        self.deliver_at(Instant::now() + LATENCY, to, frame)
+    }
+
+    fn is_up(&self, _: NodeId) -> bool {
+        true
+    }
+}
+
+/// The state machine and the disk of one member.
+#[derive(Default)]
+struct Member {
+    applied: AtomicUsize,
+    step_downs: AtomicUsize,
+}
+
+impl StateMachine for Member {
+    type Context = ();
+
+    fn apply(&self, _: CommittedEntry, _: Vec<()>) -> Bytes {
+        self.applied.fetch_add(1, Ordering::Relaxed);
+        Bytes::new()
+    }
+
+    fn abandon(&self, _: Bytes, _: Vec<()>, _: Abandoned) {}
+
+    fn become_follower(&self) {
+        self.step_downs.fetch_add(1, Ordering::Relaxed);
+    }
+}
+
+impl SnapshotMachine for Member {
+    type Error = io::Error;
+
+    fn snapshot(&self, _: &mut dyn FnMut(Bytes) -> bool) -> io::Result<u64> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
+    fn install(&self, _: u64, _: &mut dyn Iterator<Item = io::Result<Bytes>>) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+}
+
+impl LogDisk for Member {
+    fn append(&self, _: StreamId, _: u64, _: Bytes, done: LogDone) {
+        let at = Position {
+            file: FileId(1),
+            offset: 0,
+            len: 0,
+        };
+        // The caller holds a lock that `done` takes.
+        tokio::spawn(async move { done(Ok(Some(at))) });
+    }
+
+    fn has_capacity(&self) -> bool {
+        true
+    }
+
+    fn record_bytes_max(&self) -> u64 {
+        u64::MAX
+    }
+}
+
+impl LogObserver for Member {
+    fn durable(&self, _: Position, _: Option<u64>) {}
+}
+
+async fn until(what: &str, holds: impl Fn() -> bool) {
+    let waiting = async {
+        while !holds() {
+            sleep(Duration::from_millis(100)).await;
+        }
+    };
+    let waited = timeout(Duration::from_secs(60), waiting).await;
+    waited.unwrap_or_else(|_| panic!("never: {what}"));
+}
+
+/// Opens a group on all nodes, and returns its members once the first of them leads.
+async fn open_group(
+    nodes: &HashMap<NodeId, Arc<Links>>,
+    stream: StreamId,
+) -> Vec<Arc<RaftGroup<Member>>> {
+    let mut members = Vec::new();
+    for node in NODES {
+        let member = Arc::new(Member::default());
+        let opening = RaftGroup::<Member>::open(
+            ReplayedLog::new(stream, None).unwrap(),
+            member.clone(),
+            &nodes[&node],
+            member.clone(),
+            member,
+            RaftTimeouts::default(),
+            StartMode::WithMembers(&NODES),
+        );
+        members.push(opening.await.unwrap());
+    }
+    for _ in 0..10 {
+        sleep(Duration::from_secs(3)).await;
+        if members[0].has_quorum_lease() {
+            return members;
+        }
+        // This fails until the node knows that it is a member.
+        let _ = members[0].transfer_leader(NODES[0]);
+    }
+    panic!("the first member never leads");
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_entry_that_takes_seconds_to_transmit_costs_no_group_its_leader() {
+    let nodes = HashMap::from(NODES.map(|node| (node, Links::new(node))));
+    for (node, links) in &nodes {
+        links.connect(Arc::new(SlowTransport {
+            from: *node,
+            nodes: nodes.clone(),
+            busy_until: Mutex::default(),
+        }));
+    }
+    let groups = [
+        open_group(&nodes, StreamId(1)).await,
+        open_group(&nodes, StreamId(2)).await,
+        open_group(&nodes, StreamId(3)).await,
+    ];
+    let leaderships = || {
+        let members = groups.iter().flatten();
+        Vec::from_iter(members.map(|member| {
+            let step_downs = member.machine().step_downs.load(Ordering::Relaxed);
+            (member.status().term, step_downs)
+        }))
+    };
+    let before = leaderships();
+    // The second group's entry waits behind the first one's, and the third group is idle.
+    for (group, bytes) in groups.iter().zip([4 * BYTES_A_SECOND, 1]) {
+        let batch = Batch::<()> {
+            payload: vec![0_u8; bytes].into(),
+            contexts: Vec::new(),
+            logged: true,
+        };
+        group[0].propose(batch).unwrap();
+        sleep(LATENCY).await;
+    }
+    until("both entries are applied everywhere", || {
+        for group in &groups {
+            assert!(group[0].has_quorum_lease(), "a leader may not deliver");
+        }
+        let mut members = groups[..2].iter().flatten();
+        members.all(|member| member.machine().applied.load(Ordering::Relaxed) == 1)
+    })
+    .await;
+    assert_eq!(leaderships(), before);
+}
