@@ -42,6 +42,8 @@ const RESEND_END_LEGACY_AFTER: Duration = Duration::from_secs(30);
 const LINK_BYTES_MAX: usize = 4 << 20;
 /// How soon a member that cannot be reached is tried again.
 const RETRY_AFTER: Duration = Duration::from_millis(200);
+/// How long entries may go unanswered before a heartbeat is sent beside them.
+const HEARTBEAT_BESIDE_AFTER: Duration = Duration::from_millis(100);
 
 /// Held for reading by each task that is sending a snapshot.
 pub(super) type SnapshotSendLock = Arc<RwLock<()>>;
@@ -130,6 +132,61 @@ impl MemberClient {
         NotReachable::new(&error)
     }
 
+    /// Starts or resumes the call for a request, in `heartbeat` or `entries`. Returns false if the
+    /// request cannot be sent.
+    fn send_append(&mut self, request: &AppendEntriesRequest<TypeConfig>) -> bool {
+        let (links, to, stream) = (&self.links, self.to, self.stream);
+        let slot = match request.entries.is_empty() {
+            true => &mut self.heartbeat,
+            false => &mut self.entries,
+        };
+        let Ok(mut call) = InflightAppend::resume_or_start(request, slot.take(), links, to) else {
+            return false;
+        };
+        if call.should_send() {
+            let Ok(body) = encoding::encode(request) else {
+                return false;
+            };
+            let (kind, number) = (LinkFrameKind::Append, call.call.0);
+            let is_sent = match request.entries.is_empty() {
+                true => links.send_urgent(to, kind, stream, number, &body),
+                false => links.send(to, kind, stream, number, &body),
+            };
+            if !is_sent {
+                return false;
+            }
+            call.sent(body.len());
+        }
+        *slot = Some(call);
+        true
+    }
+
+    /// Waits for the reply to entries. openraft sends no heartbeat meanwhile, so if they take long,
+    /// this sends one and returns whichever reply comes first. That of the heartbeat counts as a
+    /// success for no entries, which renews the leader's lease, and openraft then asks again.
+    async fn reply_to_entries(
+        &mut self,
+        request: &AppendEntriesRequest<TypeConfig>,
+    ) -> Option<(InflightAppend, Bytes)> {
+        let soon = tokio::time::timeout(HEARTBEAT_BESIDE_AFTER, reply_to(&mut self.entries)).await;
+        if let Ok(replied) = soon {
+            return replied;
+        }
+        let heartbeat = AppendEntriesRequest {
+            vote: request.vote,
+            prev_log_id: request.prev_log_id,
+            entries: Vec::new(),
+            leader_commit: request.leader_commit,
+        };
+        // openraft accepts no partial success without a previous entry.
+        let is_sent = request.prev_log_id.is_some() && self.send_append(&heartbeat);
+        tokio::select! {
+            biased;
+            replied = reply_to(&mut self.entries) => replied,
+            replied = reply_to(&mut self.heartbeat), if is_sent => replied,
+        }
+    }
+
     async fn send_piece(&self, number: u64, piece: &SnapshotPiece) -> Result<(), StreamError> {
         let body = postcard::to_stdvec(piece).map_err(|error| NetworkError::new(&error))?;
         while self.links.waiting_bytes(self.to) > LINK_BYTES_MAX
@@ -191,6 +248,13 @@ impl MemberClient {
     }
 }
 
+/// Waits for the reply to the call in `slot`, and takes the call. If the wait is cancelled, the call
+/// stays.
+async fn reply_to(slot: &mut Option<InflightAppend>) -> Option<(InflightAppend, Bytes)> {
+    let answer = (&mut slot.as_mut()?.reply).await;
+    slot.take().zip(answer.ok())
+}
+
 type StreamError = StreamingError<TypeConfig, Fatal<u64>>;
 
 impl RaftNetwork<TypeConfig> for MemberClient {
@@ -201,24 +265,14 @@ impl RaftNetwork<TypeConfig> for MemberClient {
     ) -> Result<AppendEntriesResponse<u64>, CallError<openraft::error::Infallible>> {
         let to = self.to;
         let unreachable = || NotReachable::new(&crate::links::Unreachable(to));
-        let slot = match request.entries.is_empty() {
-            true => &mut self.heartbeat,
-            false => &mut self.entries,
-        };
-        let mut call = InflightAppend::resume_or_start(&request, slot.take(), &self.links, to)
-            .map_err(|_| unreachable())?;
-        if call.should_send() {
-            let body = encoding::encode(&request).map_err(|error| NetworkError::new(&error))?;
-            if !self
-                .links
-                .send(to, LinkFrameKind::Append, self.stream, call.call.0, &body)
-            {
-                return Err(unreachable().into());
-            }
-            call.sent(body.len());
+        if !self.send_append(&request) {
+            return Err(unreachable().into());
         }
-        let answer = (&mut slot.insert(call).reply).await;
-        let (call, answer) = slot.take().zip(answer.ok()).ok_or_else(unreachable)?;
+        let replied = match request.entries.is_empty() {
+            true => reply_to(&mut self.heartbeat).await,
+            false => self.reply_to_entries(&request).await,
+        };
+        let (call, answer) = replied.ok_or_else(unreachable)?;
         let answer = validation::append_reply(self.read(&answer)?, &request);
         let answer = call.interpret(answer.map_err(|error| self.invalid(error))?, &request);
         if !matches!(answer, AppendEntriesResponse::HigherVote(_)) {
