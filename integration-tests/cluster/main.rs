@@ -9,6 +9,7 @@ mod clients;
 mod conversion;
 mod cross_node;
 mod deleted_vhost;
+mod delivery_counts;
 mod dev_cluster;
 mod fairness;
 mod faults;
