@@ -40,6 +40,8 @@ use crate::stats::counters::MessageCounts;
 const TICK: Duration = Duration::from_millis(10);
 /// The number of ticks between two checks of the free disk space.
 const DISK_CHECK_TICKS: u32 = 10;
+/// The number of ticks between two checks of the queues' delivery records.
+const RECORD_CHECK_TICKS: u32 = 10;
 
 /// The number of ticks in a second.
 const SECOND_TICKS: u32 = 100;
@@ -431,6 +433,9 @@ async fn tick(node: WeakNode) {
         let now = clock::now();
         if turn.is_multiple_of(DISK_CHECK_TICKS) {
             node.check_disk_space(now);
+        }
+        if turn.is_multiple_of(RECORD_CHECK_TICKS) {
+            node.check_delivery_records();
         }
         node.unpinner.sweep(&node, now);
         if turn.is_multiple_of(LINKS_TICKS)

@@ -16,7 +16,7 @@
 //! | Transactions | `commit_turn` |
 //! | Delivering | `consumers`, `dispatch`, `deliver`, `get`, `ack_timeout` |
 //! | Removing | `effects`, `dead_letter`, `purge` |
-//! | Durability | `persist`, `lazy_load`, `unreadable`, `disk_usage` |
+//! | Durability | `persist`, `delivery_records`, `lazy_load`, `unreadable`, `disk_usage` |
 //! | Replication | `leadership`, `delivery_watermark`, `peer_events` |
 
 mod ack_timeout;
@@ -26,6 +26,7 @@ mod consumers;
 pub(crate) mod context;
 pub(crate) mod dead_letter;
 pub(crate) mod deliver;
+mod delivery_records;
 mod delivery_watermark;
 pub(crate) mod disk_usage;
 mod dispatch;
@@ -411,6 +412,7 @@ impl Queue {
         state.clients.set_at_prefetch(now, is_at_prefetch);
         state.release_buffers();
         self.schedule(context, state);
+        self.schedule_checks(context, state);
         deferred.has_capacity |= self.report_size(context, now, state);
     }
 

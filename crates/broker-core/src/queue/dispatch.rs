@@ -123,6 +123,17 @@ impl<C: ContentHandle> QueueMachine<C> {
         self.table.id_at(self.ready.head()?.position)
     }
 
+    /// Returns whether a quorum queue has ready messages that were returned. They are next.
+    #[inline]
+    pub fn has_returned(&self) -> bool {
+        self.ready.returned() > 0
+    }
+
+    /// Returns whether any consumer can receive a message now.
+    pub fn has_waiting_consumer(&mut self) -> bool {
+        self.round_robin.first(&mut self.slots).is_some()
+    }
+
     /// Runs one dispatch step for messages below `end` and charges it to the budget. Returns the
     /// reason if no step was possible.
     #[inline(always)]

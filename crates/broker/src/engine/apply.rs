@@ -15,6 +15,7 @@ use std::sync::{Arc, Weak};
 use broker_core::channel::PublishOutcome;
 use broker_core::metadata::QueueId;
 use broker_core::push_in_place;
+use broker_core::queue::EntryId;
 use bytes::Bytes;
 use cluster::{Abandoned, CommittedEntry, ReplicaGroup, Staging, StateMachine};
 use storage::{ReplayedRecord, StreamId};
@@ -25,6 +26,7 @@ use crate::base::clock;
 use crate::format::batch::{
     BatchCommand, BatchCommands, BlobSpan, EntryMeta, IdList, message_bytes,
 };
+use crate::format::delivery_state::DeliveryState;
 use crate::format::ids::{entry_id, group_of, ordinal};
 use crate::format::message_ref::ResidentBatch;
 use crate::format::placements::MessagesByQueue;
@@ -48,6 +50,8 @@ struct BatchContents<'a> {
     shared: Vec<(u32, AtomicU32)>,
     /// Delivery watermarks: the log index up to which each queue may deliver messages.
     delivery_watermarks: Vec<(QueueId, u64)>,
+    /// The records of delivery states that messages may be waiting for.
+    delivery_states: Vec<(QueueId, EntryId, DeliveryState)>,
 }
 
 impl<'a> BatchContents<'a> {
@@ -198,11 +202,20 @@ impl Engine {
             bytes,
             shared,
             delivery_watermarks: marks,
+            delivery_states,
         } = self.read_batch(stream, entry, completion::message_count(origins));
         for (queue, up_to_index) in marks {
             if let Some(queue) = self.queue(queue) {
                 self.with_queue(&queue, |deferred| {
                     queue.on_watermark_committed(self, up_to_index, deferred)
+                });
+            }
+        }
+        for run in delivery_states.chunk_by(|one, other| one.0 == other.0) {
+            if let Some(queue) = self.queue(run[0].0) {
+                let records = run.iter().map(|(_, id, record)| (*id, *record));
+                self.with_queue(&queue, |deferred| {
+                    queue.on_records_committed(self, records, deferred)
                 });
             }
         }
@@ -318,6 +331,7 @@ impl Engine {
             bytes: 0,
             shared: Vec::new(),
             delivery_watermarks: Vec::new(),
+            delivery_states: Vec::new(),
         };
         let mut commands = match BatchCommands::of(&entry.payload) {
             Ok(commands) => commands,
@@ -348,7 +362,19 @@ impl Engine {
                             .push((QueueId(queue), up_to_index));
                     }
                 }
-                Ok(BatchCommand::Remove { queue, .. } | BatchCommand::Returned { queue, .. }) => {
+                Ok(BatchCommand::Returned {
+                    queue,
+                    entry: id,
+                    delivery_state,
+                }) => {
+                    self.journal_index
+                        .record(entry.at, stream, entry.index, QueueId(queue));
+                    if is_replicated {
+                        let record = (QueueId(queue), EntryId(id), delivery_state);
+                        contents.delivery_states.push(record);
+                    }
+                }
+                Ok(BatchCommand::Remove { queue, .. }) => {
                     self.journal_index
                         .record(entry.at, stream, entry.index, QueueId(queue));
                 }

@@ -130,6 +130,14 @@ impl Engine {
         self.with_queue(queue, |deferred| queue.start_leading(self, deferred));
     }
 
+    /// Runs the periodic check of the queues that log their deliveries or wait for the log.
+    pub(crate) fn check_delivery_records(&self) {
+        let listed = std::mem::take(&mut *self.queues_to_check.lock());
+        for queue in listed.into_iter().filter_map(|id| self.queue(id)) {
+            self.with_queue(&queue, |deferred| queue.check_records(self, deferred));
+        }
+    }
+
     /// Reports the outcome of an at-least-once dead letter to its source queue, and runs the
     /// deferred work.
     pub(super) fn finish_dead_letter(

@@ -140,6 +140,7 @@ pub(crate) fn restore_batch(
                 queue.with_state_unloaded(|state| {
                     let id = EntryId(entry);
                     state.load_below(entry.saturating_add(1))?;
+                    let counted = counted.or_newer(state.checkpoint.delivery_state_of(entry));
                     if counted.restore(&mut state.machine, id) {
                         state.checkpoint.record_return(id, counted);
                     }

@@ -83,6 +83,14 @@ impl DeliveryState {
         })
     }
 
+    /// Returns this state, or the known one if that follows a later delivery. A replaced leader
+    /// forwards its last records, which can reach the log after those of its successor.
+    pub(crate) fn or_newer(self, known: Option<Self>) -> Self {
+        known
+            .filter(|known| known.acquired_count > self.acquired_count)
+            .unwrap_or(self)
+    }
+
     /// Applies this state to an entry of `machine`. Returns whether the entry exists.
     pub(crate) fn restore<C: ContentHandle>(
         &self,
@@ -124,5 +132,17 @@ mod tests {
                 assert_eq!(DeliveryState::read(&bytes[..len]), None, "cut at {len}");
             }
         }
+    }
+
+    #[test]
+    fn a_late_record_does_not_lower_the_counts() {
+        let after = |returns| DeliveryState {
+            delivery_count: returns,
+            acquired_count: returns,
+            requeue_state: RequeueState::Ready,
+        };
+        assert_eq!(after(1).or_newer(Some(after(5))), after(5));
+        assert_eq!(after(6).or_newer(Some(after(5))), after(6));
+        assert_eq!(after(1).or_newer(None), after(1));
     }
 }

@@ -15,6 +15,7 @@ use broker_core::{ConsumerTag, Timestamp};
 use rustc_hash::FxHashMap;
 
 use super::context::QueueContext;
+use super::delivery_records::DeliveryRecords;
 use super::{Deferred, Queue, QueueState};
 use crate::base::clock;
 use crate::client::channel_state::ChannelState;
@@ -44,6 +45,8 @@ pub(crate) struct QueueClients {
     pub(crate) at_prefetch: Stopwatch,
     /// The input of the queue's disk forecast.
     pub(crate) arrivals: RecentArrivals,
+    /// Present only while deliveries have to be logged, or wait for the log.
+    pub(super) records: Option<Box<DeliveryRecords>>,
 }
 
 impl QueueClients {

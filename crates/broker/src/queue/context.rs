@@ -5,6 +5,7 @@
 //! metadata. A queue returns such work in [`Deferred`](super::Deferred), and `engine` runs it once
 //! the lock is released.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
@@ -55,6 +56,8 @@ pub(crate) struct QueueContext {
     pub(crate) stats: Stats,
     /// Queues with dead letters that could not be published yet.
     pub(crate) holding_dead_letters: Mutex<FxHashSet<QueueId>>,
+    /// Queues that are due for `Queue::check_records`.
+    pub(crate) queues_to_check: Mutex<BTreeSet<QueueId>>,
     pub(crate) preload: PreloadProgress,
     pub(crate) data_dir: PathBuf,
     /// Lets threads outside Tokio spawn tasks.
@@ -88,6 +91,7 @@ impl QueueContext {
             dead_letters_in_flight: DeadLettersInFlight::default(),
             stats: Stats::default(),
             holding_dead_letters: Mutex::default(),
+            queues_to_check: Mutex::default(),
             preload: PreloadProgress::default(),
             data_dir,
             runtime: Handle::try_current().ok(),

@@ -60,6 +60,21 @@ impl Queue {
         if self.suspend_if_fenced(context, state) {
             return DispatchEnd::NoCredit;
         }
+        match self.may_hold_back(state) {
+            true => self.dispatch_recorded(context, now, state, budget, deferred),
+            false => self.dispatch_covered(context, now, state, budget, deferred),
+        }
+    }
+
+    /// Dispatches the messages that the delivery watermark covers, within `budget`.
+    pub(super) fn dispatch_covered(
+        self: &Arc<Self>,
+        context: &QueueContext,
+        now: Timestamp,
+        state: &mut QueueState,
+        budget: &mut DispatchBudget,
+        deferred: &mut Deferred,
+    ) -> DispatchEnd {
         let unmarked = self.driver.is_replicated().then(|| state.first_uncovered());
         let mut ask = self.quota_check(
             context,

@@ -136,7 +136,10 @@ impl Queue {
             } => {
                 let standing = until.map_or(RequeueState::Ready, RequeueState::Delayed);
                 let counts = (delivery_count, acquired_count);
-                self.record_requeue(context, state, id, counts, standing);
+                let record = self.record_requeue(context, state, id, counts, standing);
+                if let Some(record) = record.filter(|_| self.driver.is_replicated()) {
+                    state.await_record(id, record);
+                }
             }
             Effect::ConsumerCancelled {
                 consumer, channel, ..

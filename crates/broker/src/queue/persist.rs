@@ -36,7 +36,7 @@ impl Queue {
 
     /// Returns the queue's group if deliveries need a watermark that is not in the log yet. The
     /// caller must wait for that group before the first delivery.
-    pub(crate) fn needs_first_watermark(&self, context: &QueueContext) -> Option<u32> {
+    pub(super) fn needs_first_watermark(&self, context: &QueueContext) -> Option<u32> {
         let group = self.driver.group()?;
         if self.driver.is_replicated() {
             return (context.leads(self.driver) && self.cover_head(context, group))
@@ -190,7 +190,8 @@ impl Queue {
         }
     }
 
-    /// Logs the new delivery state of a message that stays in the queue.
+    /// Logs the new delivery state of a message that stays in the queue. Returns the record, or
+    /// `None` if the message is not logged.
     pub(super) fn record_requeue(
         &self,
         context: &QueueContext,
@@ -198,17 +199,17 @@ impl Queue {
         id: EntryId,
         counts: (u32, u32),
         standing: RequeueState,
-    ) {
+    ) -> Option<DeliveryState> {
         let entry = state.machine.entry(id);
         let logged = entry.is_some_and(|entry| entry.content.is_logged());
-        if let (Some(group), true) = (self.driver.group(), logged) {
-            let counted = DeliveryState {
-                delivery_count: counts.0,
-                acquired_count: counts.1,
-                requeue_state: standing,
-            };
-            state.checkpoint.record_return(id, counted);
-            context.groups.log_requeue(group, self.id, id, counted);
-        }
+        let group = self.driver.group().filter(|_| logged)?;
+        let counted = DeliveryState {
+            delivery_count: counts.0,
+            acquired_count: counts.1,
+            requeue_state: standing,
+        };
+        state.checkpoint.record_return(id, counted);
+        context.groups.log_requeue(group, self.id, id, counted);
+        Some(counted)
     }
 }

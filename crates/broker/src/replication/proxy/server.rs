@@ -150,10 +150,10 @@ impl Replication {
     ) -> CallResponse {
         let remote_channel = self.remote_channel(from, channel, 0);
         if queue.counts().ready > 0
-            && let Some(group) = queue.needs_first_watermark(self)
+            && let Some(group) = queue.prepare_deliveries(self)
         {
             self.groups.flush_group(group);
-            // The caller retries shortly, by which time the delivery watermark should be logged.
+            // The caller retries shortly, by which time the commit should be done.
             return CallResponse::Error(WireError::Unavailable);
         }
         let mut deferred = Deferred::default();
@@ -197,7 +197,7 @@ impl Replication {
             unacked: held,
         } = attach;
         let remote_channel = self.remote_channel(from, *channel_state, *channel);
-        if let Some(group) = queue.needs_first_watermark(self) {
+        if let Some(group) = queue.prepare_deliveries(self) {
             self.groups.flush_group(group);
         }
         let held: Vec<EntryId> = held.iter().copied().map(EntryId).collect();

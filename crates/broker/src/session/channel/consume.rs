@@ -112,7 +112,7 @@ impl Channel {
         let arguments =
             ConsumerArguments::parse(&consume.arguments, record.kind, &record.name, &record.vhost)?;
         let queue = self.live_queue(&record)?;
-        self.await_delivery_watermark(&queue).await;
+        self.await_log(&queue).await;
         let id = ConsumerId(self.node.next_id());
         let mut paused = Pause::WINDOW;
         if !self.flowing {
@@ -150,10 +150,10 @@ impl Channel {
         Ok(tag)
     }
 
-    /// Waits until the queue's delivery watermark is in the log. A durable queue must log that it
-    /// has deliveries before it makes the first one.
-    pub(super) async fn await_delivery_watermark(&mut self, queue: &Queue) {
-        if let Some(group) = queue.needs_first_watermark(&self.node) {
+    /// Waits until the log has what must precede the queue's next deliveries. For example, a durable
+    /// queue must log that it has deliveries before it makes the first one.
+    pub(super) async fn await_log(&mut self, queue: &Queue) {
+        if let Some(group) = queue.prepare_deliveries(&self.node) {
             self.node
                 .groups
                 .channel_barrier(group, &self.node.write_backlog, &self.state);

@@ -67,7 +67,7 @@ impl Channel {
         let queue = self.live_queue(&record)?;
         // Skip this for an empty replicated queue, or polling clients would keep the log busy.
         if !queue.driver.is_replicated() || queue.counts().ready > 0 {
-            self.await_delivery_watermark(&queue).await;
+            self.await_log(&queue).await;
         }
         // Released on return. By then the message is counted as unacked, or there is none.
         let _place = self.node.engine.reserve_quota(&self.state, no_ack)?;
@@ -76,6 +76,10 @@ impl Channel {
             if let Some(got) = got.map_err(|error| call_refusal(error, &queue))? {
                 self.watch_get(&record, got.is_none());
                 return Ok(got.map(|got| self.record_remote_get(&queue, got, no_ack)));
+            }
+            // This node has just become the leader, or is no longer fenced.
+            if queue.counts().ready > 0 {
+                self.await_log(&queue).await;
             }
         }
         queue.touch();

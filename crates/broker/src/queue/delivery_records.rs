@@ -1,0 +1,174 @@
+//! Holds a message back until the record of its delivery state is committed.
+//!
+//! A replicated queue delivers a requeued message only when its new counts are committed. Otherwise
+//! a consumer could see a count that the next leader does not know. The messages behind it wait
+//! too, to keep their order, but only while a consumer is waiting for it.
+//!
+//! A queue that has such records is checked ten times a second. If the log makes no progress for a
+//! few seconds, for example on a full disk, the queue stops waiting for it.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use broker_core::Timestamp;
+use broker_core::queue::{DispatchBudget, DispatchEnd, Effect, EntryId};
+use broker_core::settings::QueueKind;
+
+use super::context::QueueContext;
+use super::{Deferred, Queue, QueueState};
+use crate::base::clock;
+use crate::format::delivery_state::DeliveryState;
+
+/// After this many checks without a commit, the awaited records no longer hold messages back.
+const STALLED_CHECKS_MAX: u32 = 50;
+
+/// What a leader tracks about its recent records of delivery states.
+#[derive(Default)]
+pub(super) struct DeliveryRecords {
+    /// The latest uncommitted record of each message that must wait for it.
+    awaited: BTreeMap<EntryId, DeliveryState>,
+    stalled_checks: u32,
+    /// Whether the queue is in `QueueContext::queues_to_check`.
+    is_listed: bool,
+}
+
+impl DeliveryRecords {
+    fn may_hold_back(&self) -> bool {
+        !self.awaited.is_empty()
+    }
+}
+
+impl QueueState {
+    /// Holds a message back until this record of it is committed.
+    pub(super) fn await_record(&mut self, id: EntryId, record: DeliveryState) {
+        let records = self.clients.records.get_or_insert_default();
+        records.awaited.insert(id, record);
+    }
+
+    pub(super) fn awaits_record(&self, id: EntryId) -> bool {
+        let records = self.clients.records.as_deref();
+        records.is_some_and(|records| records.awaited.contains_key(&id))
+    }
+}
+
+impl Queue {
+    /// Returns whether some ready message may have to wait for a record.
+    #[inline]
+    pub(super) fn may_hold_back(&self, state: &QueueState) -> bool {
+        if self.kind != QueueKind::Quorum {
+            return false;
+        }
+        let records = state.clients.records.as_deref();
+        records.is_some_and(DeliveryRecords::may_hold_back)
+            || self.driver.is_replicated() && state.machine.has_returned()
+    }
+
+    /// Dispatches one message at a time, up to the first that waits for a record.
+    #[inline(never)]
+    pub(super) fn dispatch_recorded(
+        self: &Arc<Self>,
+        context: &QueueContext,
+        now: Timestamp,
+        state: &mut QueueState,
+        budget: &mut DispatchBudget,
+        deferred: &mut Deferred,
+    ) -> DispatchEnd {
+        let mut effects = state.scratch.effects().iter();
+        if effects.any(|effect| matches!(effect, Effect::Returned { .. })) {
+            // The caller executes the effects, which stages their records, and calls again.
+            return DispatchEnd::Budget;
+        }
+        while budget.messages > 0 && budget.bytes > 0 {
+            if state.machine.has_waiting_consumer()
+                && let Some(group) = self.awaited_group(state)
+            {
+                context.groups.flush_group(group);
+                return DispatchEnd::NoCredit;
+            }
+            let mut one = DispatchBudget {
+                messages: 1,
+                bytes: budget.bytes,
+            };
+            let end = self.dispatch_covered(context, now, state, &mut one, deferred);
+            if end != DispatchEnd::Budget {
+                return end;
+            }
+            budget.messages -= 1;
+            budget.bytes = one.bytes;
+        }
+        DispatchEnd::Budget
+    }
+
+    /// Returns the queue's group if the next message waits for a record.
+    fn awaited_group(&self, state: &QueueState) -> Option<u32> {
+        let next = state.machine.next_ready()?;
+        self.driver.group().filter(|_| state.awaits_record(next))
+    }
+
+    /// Prepares for a client that is about to take messages. Returns the queue's group if the
+    /// client must first wait for a commit.
+    pub(crate) fn prepare_deliveries(&self, context: &QueueContext) -> Option<u32> {
+        self.needs_first_watermark(context)
+            .or_else(|| self.awaited_group(&self.state.lock()))
+    }
+
+    /// Handles committed records, and dispatches the messages that waited for them.
+    pub(crate) fn on_records_committed(
+        self: &Arc<Self>,
+        context: &QueueContext,
+        committed: impl Iterator<Item = (EntryId, DeliveryState)>,
+        deferred: &mut Deferred,
+    ) {
+        let mut state = self.state.lock();
+        let Some(records) = &mut state.clients.records else {
+            return;
+        };
+        let before = records.awaited.len();
+        for (id, record) in committed {
+            if records.awaited.get(&id) == Some(&record) {
+                records.awaited.remove(&id);
+            }
+        }
+        if records.awaited.len() == before {
+            return;
+        }
+        records.stalled_checks = 0;
+        drop(state);
+        self.with_machine(context, deferred, |_, _, _| {});
+    }
+
+    /// Has the queue checked periodically, if it needs that. Called at the end of a turn.
+    #[inline]
+    pub(super) fn schedule_checks(&self, context: &QueueContext, state: &mut QueueState) {
+        if self.kind == QueueKind::Quorum && state.clients.records.is_some() {
+            self.list_for_check(context, state.clients.records.get_or_insert_default());
+        }
+    }
+
+    fn list_for_check(&self, context: &QueueContext, records: &mut DeliveryRecords) {
+        if !std::mem::replace(&mut records.is_listed, true) {
+            context.queues_to_check.lock().insert(self.id);
+        }
+    }
+
+    /// Runs the periodic check of a queue that was taken from `QueueContext::queues_to_check`.
+    pub(crate) fn check_records(self: &Arc<Self>, context: &QueueContext, deferred: &mut Deferred) {
+        let (now, mut state) = (clock::now(), self.state.lock());
+        if state.deleted || self.has_stepped_down(context, &state) {
+            return;
+        }
+        let Some(records) = &mut state.clients.records else {
+            return;
+        };
+        records.is_listed = false;
+        if records.awaited.is_empty() {
+            state.clients.records = None;
+        } else if records.stalled_checks < STALLED_CHECKS_MAX {
+            records.stalled_checks += 1;
+            self.list_for_check(context, records);
+        } else {
+            state.clients.records = None;
+            self.run(context, now, &mut state, deferred);
+        }
+    }
+}
