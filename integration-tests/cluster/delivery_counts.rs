@@ -32,3 +32,28 @@ fn a_count_that_a_consumer_has_seen_outlives_the_leader() {
     let after = count(&trio.channel(others(leader)[0]).get_soon("q"));
     assert!(after >= seen, "the count went from {seen} to {after}");
 }
+
+#[test]
+fn a_delivery_counts_if_it_is_lost_with_the_leader_and_not_if_the_leader_only_moves() {
+    let mut trio = Trio::start();
+    trio.channel(1).declare(&QueueSpec::quorum("q"));
+    trio.channel(1).put_all("q", ["held", "behind"]);
+    let leader = trio.leader("q", 1);
+    let [one, other] = others(leader);
+    let (lost, survivor) = (trio.channel(leader), trio.channel(one));
+    lost.get_soon("q");
+    trio.kill(leader);
+    survivor.expect_ready("q", 2);
+    let held = survivor.get_soon("q");
+    assert_eq!((held.text(), count(&held)), ("held".into(), 1));
+    let next = if trio.leader("q", one) == one {
+        other
+    } else {
+        one
+    };
+    trio.move_leader("q", next, one);
+    let behind = survivor.get_soon("q");
+    assert_eq!((behind.text(), count(&behind)), ("behind".into(), 0));
+    survivor.requeue(&held);
+    assert_eq!(count(&survivor.get_soon("q")), 2);
+}

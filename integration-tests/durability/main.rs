@@ -3,6 +3,7 @@
 
 mod crash;
 mod deleted_vhost;
+mod delivery_limit;
 mod descriptors;
 mod flood;
 mod interrupted;
