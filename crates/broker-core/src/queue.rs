@@ -45,6 +45,7 @@ mod entry;
 mod expiry_heap;
 mod handle;
 mod limits;
+mod lost_deliveries;
 mod machine;
 mod message;
 mod ready;

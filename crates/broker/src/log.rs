@@ -197,6 +197,11 @@ impl GroupLogs {
         debug_assert!(opened.is_ok(), "groups are opened once");
     }
 
+    /// Returns whether commands can be staged. During recovery they cannot.
+    pub(crate) fn is_open(&self) -> bool {
+        self.groups.get().is_some()
+    }
+
     /// Opens the group that forwards to another node, unless it is already open.
     pub(crate) fn open_remote(
         &self,

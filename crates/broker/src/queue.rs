@@ -16,7 +16,7 @@
 //! | Transactions | `commit_turn` |
 //! | Delivering | `consumers`, `dispatch`, `deliver`, `get`, `ack_timeout` |
 //! | Removing | `effects`, `dead_letter`, `purge` |
-//! | Durability | `persist`, `delivery_records`, `lazy_load`, `unreadable`, `disk_usage` |
+//! | Durability | `persist`, `delivery_records`, `lost_deliveries`, `lazy_load`, `unreadable`, `disk_usage` |
 //! | Replication | `leadership`, `delivery_watermark`, `peer_events` |
 
 mod ack_timeout;
@@ -36,6 +36,7 @@ pub(crate) mod get;
 mod lazy_load;
 mod leadership;
 mod log_throttle;
+mod lost_deliveries;
 mod memory_limit;
 pub(crate) mod parked;
 pub(crate) mod peer_events;
@@ -412,7 +413,7 @@ impl Queue {
         state.clients.set_at_prefetch(now, is_at_prefetch);
         state.release_buffers();
         self.schedule(context, state);
-        self.schedule_checks(context, state);
+        self.schedule_checks(context, now, state);
         deferred.has_capacity |= self.report_size(context, now, state);
     }
 

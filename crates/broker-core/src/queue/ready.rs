@@ -48,6 +48,11 @@ impl Fifo {
         self.positions - self.stale
     }
 
+    /// Returns all positions from the front, including the stale ones.
+    fn iter(&self) -> impl Iterator<Item = TablePosition> {
+        self.runs.iter().copied().flat_map(PositionRun::positions)
+    }
+
     fn front(&self) -> Option<TablePosition> {
         self.runs.front().map(|run| run.first)
     }
@@ -293,6 +298,23 @@ impl ReadyQueue {
             .iter()
             .enumerate()
             .find_map(|(at, level)| level.head(at))
+    }
+
+    /// Returns the messages of a quorum queue in the order of delivery.
+    pub(super) fn positions<C: ContentHandle>(
+        &self,
+        table: &MessageTable<C>,
+    ) -> impl Iterator<Item = TablePosition> {
+        let returned = self.returned.iter().flat_map(|returned| {
+            let mut stale = StalePositions(returned.stale.0.clone());
+            returned
+                .fifo
+                .iter()
+                .filter(move |place| !stale.take(*place))
+        });
+        let is_stale = is_stale_in_level(table);
+        let levels = self.levels.iter().flat_map(|level| level.fifo.iter());
+        returned.chain(levels.filter(move |place| !is_stale(*place)))
     }
 
     /// Returns the heads of the returned messages and of each level. Without `expire_anywhere`,

@@ -166,6 +166,15 @@ impl UnackedSlab {
         (next != NONE).then_some(next)
     }
 
+    /// Returns the deliveries of a list, starting with the last.
+    pub(super) fn newest_first(
+        &self,
+        list: &UnackedList,
+    ) -> impl Iterator<Item = &UnackedDelivery> {
+        let at = move |index: u32| (index != NONE).then(|| self.get(index));
+        std::iter::successors(at(list.last), move |delivery| at(delivery.previous))
+    }
+
     /// Returns whether most of the slab is free, so that `compact` is worthwhile.
     pub(super) fn is_sparse(&self) -> bool {
         self.entries.len() > KEPT_ENTRIES && self.live * 4 < self.entries.len()

@@ -26,7 +26,7 @@ use crate::base::clock;
 use crate::format::batch::{
     BatchCommand, BatchCommands, BlobSpan, EntryMeta, IdList, message_bytes,
 };
-use crate::format::delivery_state::DeliveryState;
+use crate::format::delivery_state::{DeliveryState, RequeueState};
 use crate::format::ids::{entry_id, group_of, ordinal};
 use crate::format::message_ref::ResidentBatch;
 use crate::format::placements::MessagesByQueue;
@@ -369,7 +369,7 @@ impl Engine {
                 }) => {
                     self.journal_index
                         .record(entry.at, stream, entry.index, QueueId(queue));
-                    if is_replicated {
+                    if is_replicated || delivery_state.requeue_state == RequeueState::Unacked {
                         let record = (QueueId(queue), EntryId(id), delivery_state);
                         contents.delivery_states.push(record);
                     }

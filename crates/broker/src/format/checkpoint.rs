@@ -36,7 +36,8 @@
 //! had. The watermark is logged ahead of the deliveries instead, and after a crash every message up
 //! to it is marked `redelivered`. This can set the flag on a message that was never delivered. A
 //! clean shutdown requeues unacked messages with their exact counts and clears the watermark.
-//! `queue::delivery_watermark` has the stricter rule for replicated queues.
+//! `queue::delivery_watermark` has the stricter rule for replicated queues, and
+//! `queue::lost_deliveries` logs some deliveries after all, for the delivery limit.
 //!
 //! # Format
 //!

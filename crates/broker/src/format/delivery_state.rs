@@ -1,11 +1,14 @@
-//! The state of a message that is back in its queue after a delivery, or is being dead-lettered:
-//! its delivery counts and what it waits for. Batches and checkpoints use the same encoding.
+//! The state of a message that is delivered, back in its queue after a delivery, or being
+//! dead-lettered: its delivery counts and what it waits for. Batches and checkpoints use the same
+//! encoding.
 //!
 //! ```text
 //! delivery state = delivery_count u32 · acquired_count u32 · requeue state
 //! requeue state  = kind u8 (0 ready · 1 delayed · 2 dead letter pending)
-//!                · value u64 (0 · until, ms · reason)
+//!                · value u64 (0, or 1 if unacked · until, ms · reason)
 //! ```
+//!
+//! Release 0.1.0 ignores the value of kind 0, so it reads an unacked message as ready.
 
 use broker_core::Timestamp;
 use broker_core::dead_letter::DeathReason;
@@ -21,6 +24,9 @@ pub(crate) enum RequeueState {
     Delayed(Timestamp),
     /// Kept until all targets have confirmed its dead letter.
     DeadLetterPending(DeathReason),
+    /// Delivered or about to be, with the counts from before that delivery. The message is restored
+    /// as ready, and `queue::lost_deliveries` decides whether the delivery was lost.
+    Unacked,
 }
 
 /// A message's delivery counts and requeue state.
@@ -37,6 +43,8 @@ pub(crate) const DELIVERY_STATE_BYTES: usize = 17;
 const READY: u8 = 0;
 const DELAYED: u8 = 1;
 const DEAD_LETTER_PENDING: u8 = 2;
+/// The value that turns the kind `READY` into [`RequeueState::Unacked`].
+const UNACKED: u64 = 1;
 
 const REASONS: [DeathReason; 4] = [
     DeathReason::Rejected,
@@ -49,6 +57,7 @@ impl DeliveryState {
     pub(crate) fn put(&self, out: &mut Vec<u8>) {
         let (kind, value) = match self.requeue_state {
             RequeueState::Ready => (READY, 0),
+            RequeueState::Unacked => (READY, UNACKED),
             RequeueState::Delayed(until) => (DELAYED, until.0),
             RequeueState::DeadLetterPending(reason) => {
                 let code = REASONS.iter().position(|known| *known == reason);
@@ -69,6 +78,7 @@ impl DeliveryState {
         let (value, rest) = rest.split_first_chunk::<8>()?;
         let value = u64::from_le_bytes(*value);
         let requeue_state = match *kind {
+            READY if value == UNACKED => RequeueState::Unacked,
             READY => RequeueState::Ready,
             DELAYED => RequeueState::Delayed(Timestamp(value)),
             DEAD_LETTER_PENDING => {
@@ -99,7 +109,9 @@ impl DeliveryState {
     ) -> bool {
         let (delivered, acquired) = (self.delivery_count, self.acquired_count);
         match self.requeue_state {
-            RequeueState::Ready => machine.restore_returned(id, delivered, acquired, None),
+            RequeueState::Ready | RequeueState::Unacked => {
+                machine.restore_returned(id, delivered, acquired, None)
+            }
             RequeueState::Delayed(until) => {
                 machine.restore_returned(id, delivered, acquired, Some(until))
             }
@@ -117,7 +129,11 @@ mod tests {
     #[test]
     fn every_standing_comes_back_as_it_went() {
         let dead = REASONS.map(RequeueState::DeadLetterPending);
-        let others = [RequeueState::Ready, RequeueState::Delayed(Timestamp(77))];
+        let others = [
+            RequeueState::Ready,
+            RequeueState::Unacked,
+            RequeueState::Delayed(Timestamp(77)),
+        ];
         for requeue_state in dead.into_iter().chain(others) {
             let counted = DeliveryState {
                 delivery_count: 3,

@@ -142,6 +142,7 @@ pub(crate) fn valid_batch() -> Vec<u8> {
     batch::put_remove(&mut batch, 1, &[3, 4]);
     for requeue_state in [
         RequeueState::Ready,
+        RequeueState::Unacked,
         RequeueState::Delayed(Timestamp(5)),
         RequeueState::DeadLetterPending(DeathReason::Expired),
     ] {

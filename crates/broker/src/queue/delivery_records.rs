@@ -2,7 +2,8 @@
 //!
 //! A replicated queue delivers a requeued message only when its new counts are committed. Otherwise
 //! a consumer could see a count that the next leader does not know. The messages behind it wait
-//! too, to keep their order, but only while a consumer is waiting for it.
+//! too, to keep their order, but only while a consumer is waiting for it. `lost_deliveries` holds
+//! messages back in the same way.
 //!
 //! A queue that has such records is checked ten times a second. If the log makes no progress for a
 //! few seconds, for example on a full disk, the queue stops waiting for it.
@@ -15,9 +16,10 @@ use broker_core::queue::{DispatchBudget, DispatchEnd, Effect, EntryId};
 use broker_core::settings::QueueKind;
 
 use super::context::QueueContext;
+use super::lost_deliveries::UnackedRecords;
 use super::{Deferred, Queue, QueueState};
 use crate::base::clock;
-use crate::format::delivery_state::DeliveryState;
+use crate::format::delivery_state::{DeliveryState, RequeueState};
 
 /// After this many checks without a commit, the awaited records no longer hold messages back.
 const STALLED_CHECKS_MAX: u32 = 50;
@@ -30,11 +32,12 @@ pub(super) struct DeliveryRecords {
     stalled_checks: u32,
     /// Whether the queue is in `QueueContext::queues_to_check`.
     is_listed: bool,
+    pub(super) unacked: UnackedRecords,
 }
 
 impl DeliveryRecords {
     fn may_hold_back(&self) -> bool {
-        !self.awaited.is_empty()
+        !self.awaited.is_empty() || self.unacked.is_recovering()
     }
 }
 
@@ -78,12 +81,22 @@ impl Queue {
             // The caller executes the effects, which stages their records, and calls again.
             return DispatchEnd::Budget;
         }
+        if !context.groups.is_open() {
+            return DispatchEnd::NoCredit;
+        }
+        if state.count_lost_deliveries(now) {
+            return DispatchEnd::Budget;
+        }
         while budget.messages > 0 && budget.bytes > 0 {
-            if state.machine.has_waiting_consumer()
-                && let Some(group) = self.awaited_group(state)
-            {
-                context.groups.flush_group(group);
-                return DispatchEnd::NoCredit;
+            if state.machine.has_waiting_consumer() {
+                if state.take_commit_ahead() {
+                    let credit = state.machine.free_credit();
+                    self.record_ahead(context, now, state, credit);
+                }
+                if let Some(group) = self.awaited_group(state) {
+                    context.groups.flush_group(group);
+                    return DispatchEnd::NoCredit;
+                }
             }
             let mut one = DispatchBudget {
                 messages: 1,
@@ -105,11 +118,39 @@ impl Queue {
         self.driver.group().filter(|_| state.awaits_record(next))
     }
 
-    /// Prepares for a client that is about to take messages. Returns the queue's group if the
-    /// client must first wait for a commit.
-    pub(crate) fn prepare_deliveries(&self, context: &QueueContext) -> Option<u32> {
-        self.needs_first_watermark(context)
-            .or_else(|| self.awaited_group(&self.state.lock()))
+    /// Prepares for a client that is about to take up to `prefetch` messages, where 0 means no
+    /// limit. Returns the queue's group if the client must first wait for a commit.
+    pub(crate) fn prepare_deliveries(
+        self: &Arc<Self>,
+        context: &QueueContext,
+        prefetch: u16,
+        deferred: &mut Deferred,
+    ) -> Option<u32> {
+        let watermark_group = self.needs_first_watermark(context);
+        if self.kind != QueueKind::Quorum {
+            return watermark_group;
+        }
+        let (now, mut state) = (clock::now(), self.state.lock());
+        if state.deleted
+            || self.has_stepped_down(context, &state)
+            || self.suspend_if_fenced(context, &mut state)
+        {
+            return watermark_group;
+        }
+        let records = state.clients.records.as_deref();
+        let has_records = records.is_some();
+        if records.is_some_and(|records| records.unacked.has_uncounted()) {
+            self.run(context, now, &mut state, deferred);
+        }
+        if watermark_group.is_some() || has_records && state.take_commit_ahead() {
+            let count = match prefetch {
+                0 => u64::MAX,
+                count => u64::from(count),
+            };
+            self.record_ahead(context, now, &mut state, count);
+            self.schedule_checks(context, now, &mut state);
+        }
+        watermark_group.or_else(|| self.awaited_group(&state))
     }
 
     /// Handles committed records, and dispatches the messages that waited for them.
@@ -123,10 +164,13 @@ impl Queue {
         let Some(records) = &mut state.clients.records else {
             return;
         };
-        let before = records.awaited.len();
+        let (now, before) = (clock::now(), records.awaited.len());
         for (id, record) in committed {
             if records.awaited.get(&id) == Some(&record) {
                 records.awaited.remove(&id);
+                if record.requeue_state == RequeueState::Unacked {
+                    records.unacked.on_committed_ahead(now);
+                }
             }
         }
         if records.awaited.len() == before {
@@ -139,9 +183,20 @@ impl Queue {
 
     /// Has the queue checked periodically, if it needs that. Called at the end of a turn.
     #[inline]
-    pub(super) fn schedule_checks(&self, context: &QueueContext, state: &mut QueueState) {
-        if self.kind == QueueKind::Quorum && state.clients.records.is_some() {
-            self.list_for_check(context, state.clients.records.get_or_insert_default());
+    pub(super) fn schedule_checks(
+        &self,
+        context: &QueueContext,
+        now: Timestamp,
+        state: &mut QueueState,
+    ) {
+        if self.kind != QueueKind::Quorum {
+            return;
+        }
+        let tracks_unacked = state.machine.has_delivery_limit() && state.machine.has_unacked();
+        if tracks_unacked || state.clients.records.is_some() {
+            let records = state.clients.records.get_or_insert_default();
+            records.unacked.on_turn(now, !records.is_listed);
+            self.list_for_check(context, records);
         }
     }
 
@@ -155,20 +210,22 @@ impl Queue {
     pub(crate) fn check_records(self: &Arc<Self>, context: &QueueContext, deferred: &mut Deferred) {
         let (now, mut state) = (clock::now(), self.state.lock());
         if state.deleted || self.has_stepped_down(context, &state) {
+            // The records are discarded with the queue's other clients.
             return;
         }
-        let Some(records) = &mut state.clients.records else {
-            return;
-        };
+        let needs_check = self.check_unacked(context, now, &mut state);
+        let records = state.clients.records.get_or_insert_default();
         records.is_listed = false;
-        if records.awaited.is_empty() {
-            state.clients.records = None;
-        } else if records.stalled_checks < STALLED_CHECKS_MAX {
-            records.stalled_checks += 1;
-            self.list_for_check(context, records);
-        } else {
-            state.clients.records = None;
+        records.stalled_checks += u32::from(!records.awaited.is_empty());
+        if records.stalled_checks > STALLED_CHECKS_MAX {
+            records.stalled_checks = 0;
+            records.awaited.clear();
+            records.unacked.stop_recording_ahead();
             self.run(context, now, &mut state, deferred);
+        } else if needs_check || !records.awaited.is_empty() {
+            self.list_for_check(context, records);
+        } else if !records.may_hold_back() {
+            state.clients.records = None;
         }
     }
 }

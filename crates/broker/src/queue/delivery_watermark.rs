@@ -59,7 +59,10 @@ impl QueueState {
     /// this node becomes the leader.
     pub(super) fn take_over(&mut self) {
         self.mark_redelivered_up_to(reach_of(self.checkpoint.watermark(), &self.machine));
-        self.uncommitted.get_or_insert_default().has_taken_over = true;
+        let own = self.uncommitted.get_or_insert_default();
+        if !std::mem::replace(&mut own.has_taken_over, true) {
+            self.start_recovery();
+        }
     }
 
     /// Calls `take_over` unless that was done. Must precede any delivery, because a client can

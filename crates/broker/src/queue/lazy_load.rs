@@ -71,6 +71,10 @@ fn load_all(state: &mut QueueState) {
     if leads {
         state.mark_redelivered();
     }
+    // A replicated queue does this in `take_over`.
+    if matches!(driver, Some(QueueDriver::Logged(_))) {
+        state.start_recovery();
+    }
 }
 
 /// The progress of loading one queue's segments.

@@ -75,7 +75,8 @@ impl Queue {
         if !context.leads(self.driver) {
             return;
         }
-        let state = self.state.lock_unloaded();
+        let mut state = self.state.lock_unloaded();
+        self.withdraw_unused(context, &mut state, |_, _| true);
         // An unloaded queue keeps the watermark of the previous run. A queue with remote channels
         // keeps its watermark too.
         if state.unloaded.is_none()

@@ -150,7 +150,9 @@ impl Replication {
     ) -> CallResponse {
         let remote_channel = self.remote_channel(from, channel, 0);
         if queue.counts().ready > 0
-            && let Some(group) = queue.prepare_deliveries(self)
+            && let Some(group) = self.with_queue(queue, |deferred| {
+                queue.prepare_deliveries(self, 1, deferred)
+            })
         {
             self.groups.flush_group(group);
             // The caller retries shortly, by which time the commit should be done.
@@ -197,7 +199,12 @@ impl Replication {
             unacked: held,
         } = attach;
         let remote_channel = self.remote_channel(from, *channel_state, *channel);
-        if let Some(group) = queue.prepare_deliveries(self) {
+        // A consumer with unacknowledged deliveries has been attached before.
+        if held.is_empty()
+            && let Some(group) = self.with_queue(queue, |deferred| {
+                queue.prepare_deliveries(self, consumer.prefetch, deferred)
+            })
+        {
             self.groups.flush_group(group);
         }
         let held: Vec<EntryId> = held.iter().copied().map(EntryId).collect();

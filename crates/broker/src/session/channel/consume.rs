@@ -112,7 +112,7 @@ impl Channel {
         let arguments =
             ConsumerArguments::parse(&consume.arguments, record.kind, &record.name, &record.vhost)?;
         let queue = self.live_queue(&record)?;
-        self.await_log(&queue).await;
+        self.await_log(&queue, self.prefetch.count()).await;
         let id = ConsumerId(self.node.next_id());
         let mut paused = Pause::WINDOW;
         if !self.flowing {
@@ -151,9 +151,13 @@ impl Channel {
     }
 
     /// Waits until the log has what must precede the queue's next deliveries. For example, a durable
-    /// queue must log that it has deliveries before it makes the first one.
-    pub(super) async fn await_log(&mut self, queue: &Queue) {
-        if let Some(group) = queue.prepare_deliveries(&self.node) {
+    /// queue must log that it has deliveries before it makes the first one. The client will take
+    /// up to `prefetch` messages, where 0 means no limit.
+    pub(super) async fn await_log(&mut self, queue: &Arc<Queue>, prefetch: u16) {
+        let awaited = self.node.with_queue(queue, |deferred| {
+            queue.prepare_deliveries(&self.node, prefetch, deferred)
+        });
+        if let Some(group) = awaited {
             self.node
                 .groups
                 .channel_barrier(group, &self.node.write_backlog, &self.state);

@@ -67,7 +67,7 @@ impl Channel {
         let queue = self.live_queue(&record)?;
         // Skip this for an empty replicated queue, or polling clients would keep the log busy.
         if !queue.driver.is_replicated() || queue.counts().ready > 0 {
-            self.await_log(&queue).await;
+            self.await_log(&queue, 1).await;
         }
         // Released on return. By then the message is counted as unacked, or there is none.
         let _place = self.node.engine.reserve_quota(&self.state, no_ack)?;
@@ -79,7 +79,7 @@ impl Channel {
             }
             // This node has just become the leader, or is no longer fenced.
             if queue.counts().ready > 0 {
-                self.await_log(&queue).await;
+                self.await_log(&queue, 1).await;
             }
         }
         queue.touch();

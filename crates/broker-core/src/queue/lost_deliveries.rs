@@ -1,0 +1,136 @@
+//! What a driver needs to count the deliveries that are lost in a crash: which deliveries to log,
+//! and how to requeue them afterwards.
+
+use super::effect::Effects;
+use super::entry::EntryId;
+use super::handle::ContentHandle;
+use super::machine::QueueMachine;
+use crate::settings::QueueKind;
+use crate::settlement::ReturnCause;
+use crate::time::Timestamp;
+
+impl<C: ContentHandle> QueueMachine<C> {
+    /// Returns whether this is a quorum queue with a delivery limit.
+    #[inline]
+    pub fn has_delivery_limit(&self) -> bool {
+        self.rules.kind == QueueKind::Quorum && self.rules.delivery_limit.is_some()
+    }
+
+    /// Returns whether any delivery is unacked.
+    #[inline]
+    pub fn has_unacked(&self) -> bool {
+        self.amounts.unacked.messages > 0
+    }
+
+    /// Returns how many more deliveries the consumers can receive now. Costs a pass over them.
+    pub fn free_credit(&self) -> u64 {
+        let slots = self.slots.iter().filter(|(_, slot)| slot.can_receive());
+        let credits = slots.map(|(_, slot)| slot.credit - u64::from(slot.unacked.len()));
+        credits.fold(0, u64::saturating_add)
+    }
+
+    /// Returns the ids and sizes of a quorum queue's ready messages, in the order of delivery.
+    pub fn upcoming(&self) -> impl Iterator<Item = (EntryId, u32)> {
+        self.ready.positions(&self.table).filter_map(|place| {
+            let bytes = self.table.get(place)?.bytes;
+            Some((self.table.id_at(place)?, bytes))
+        })
+    }
+
+    /// Returns the unacked messages that were delivered at or after `from` and before `until`, in
+    /// id order. Costs a pass over the consumers and over the deliveries since `from`.
+    pub fn delivered_between(&self, from: Timestamp, until: Timestamp) -> Vec<EntryId> {
+        let mut ids = Vec::new();
+        for (_, slot) in self.slots.iter() {
+            let recent = self.unacked_slab.newest_first(&slot.unacked);
+            let found = recent
+                .take_while(|delivery| delivery.since >= from)
+                .filter(|delivery| delivery.since < until);
+            ids.extend(found.filter_map(|delivery| self.table.id_at(delivery.position)));
+        }
+        ids.sort_unstable();
+        ids
+    }
+
+    /// Requeues a message whose delivery was lost with a node, as if its connection had been lost.
+    /// `acquired_count` is its count at that delivery. Does nothing unless the message is ready,
+    /// because otherwise a channel still holds it.
+    pub fn requeue_lost(
+        &mut self,
+        now: Timestamp,
+        id: EntryId,
+        acquired_count: u32,
+        out: &mut Effects<C>,
+    ) {
+        if let Some(place) = self.table.find(id)
+            && let Some(message) = self.table.get_mut(place)
+            && message.state.is_ready()
+        {
+            // This delivery may already be counted by `mark_maybe_delivered`.
+            message.acquired_count = acquired_count;
+            self.requeue(now, place, ReturnCause::ConnectionLost, out);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::names::ConsumerTag;
+    use crate::queue::{ChannelId, Consumer, ConsumerId, DispatchBudget, Entry};
+    use crate::settings::QueueSettings;
+
+    /// Returns a quorum queue with the messages 1 to 5, of which 5 has a high priority.
+    fn queue() -> QueueMachine<u64> {
+        let settings = QueueSettings {
+            delivery_limit: Some(1),
+            ..QueueSettings::default()
+        };
+        let mut machine = QueueMachine::new(QueueKind::Quorum, &settings, Timestamp(1));
+        for id in 1..=5 {
+            let mut entry = Entry::new(EntryId(id), id, 1);
+            entry.priority = (id == 5).then_some(9);
+            assert!(machine.restore(entry));
+        }
+        machine
+    }
+
+    fn upcoming(machine: &QueueMachine<u64>) -> Vec<u64> {
+        machine.upcoming().map(|(id, _)| id.0).collect()
+    }
+
+    #[test]
+    fn a_lost_delivery_counts_once_and_its_message_comes_first() {
+        let (mut machine, mut out) = (queue(), Vec::new());
+        machine.mark_maybe_delivered(EntryId(3));
+        for id in [2, 3, 4] {
+            machine.requeue_lost(Timestamp(2), EntryId(id), 0, &mut out);
+        }
+        let counted = machine.entry(EntryId(3)).expect("it is within the limit");
+        assert_eq!((counted.delivery_count, counted.acquired_count), (1, 1));
+        assert_eq!(upcoming(&machine), [2, 3, 4, 5, 1]);
+        machine.requeue_lost(Timestamp(3), EntryId(3), 1, &mut out);
+        assert_eq!(upcoming(&machine), [2, 4, 5, 1], "it exceeds the limit");
+    }
+
+    #[test]
+    fn deliveries_are_found_by_their_time_and_one_that_is_held_is_not_lost() {
+        let (mut machine, mut out) = (queue(), Vec::new());
+        let mut consumer = Consumer::new(ConsumerId(1), ChannelId(1), ConsumerTag::new("c"));
+        consumer.prefetch = 4;
+        let added = machine.add_consumer(Timestamp(1), consumer, &mut out);
+        added.expect("the first consumer");
+        for at in [10, 20, 30] {
+            let mut budget = DispatchBudget {
+                messages: 1,
+                bytes: 1,
+            };
+            machine.dispatch(Timestamp(at), &mut budget, &mut out);
+        }
+        assert_eq!(machine.free_credit(), 1);
+        let found = machine.delivered_between(Timestamp(20), Timestamp(30));
+        assert_eq!(found, [EntryId(1)]);
+        machine.requeue_lost(Timestamp(40), EntryId(1), 0, &mut out);
+        assert_eq!(upcoming(&machine), [3, 4]);
+    }
+}
