@@ -66,7 +66,9 @@ pub use client::outbox::{
     InlineFlush, OUTBOX_HIGH_WATER, Outbox, OutboxStats, Outgoing, defer_flush, turn,
 };
 pub use client::signals::Signal;
-pub use cluster::{DIVERGED, LinkSecurity, LinkStream, Secret as ClusterSecret, Securing};
+pub use cluster::{
+    DIVERGED, LinkSecurity, LinkStream, Secret as ClusterSecret, Securing, TcpNetwork,
+};
 pub use format::message_view::MessageView;
 pub use format::routing_key::RoutingKey;
 pub use lifecycle::check::{CheckError, DataReport, QueueReport, check_data};

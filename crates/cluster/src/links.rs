@@ -5,7 +5,7 @@
 //! frame for the other node's [`Service`], which is the broker.
 //!
 //! [`Links`] dispatches incoming frames and matches replies to calls. A [`Transport`] moves the
-//! bytes: TCP in the broker, and a simulated network in the simulator.
+//! frames, over the connections that a [`Network`] provides.
 
 mod call_ids;
 mod error;
@@ -14,6 +14,7 @@ mod handshake;
 mod identity;
 mod identity_exchange;
 mod incoming;
+mod network;
 mod peer;
 mod relay;
 mod security;
@@ -38,6 +39,7 @@ pub use self::error::LinkError;
 pub(crate) use self::frame::{Frame, LinkFrameKind, OUTCOME_NOT_LEADER};
 pub use self::handshake::{Capability, Secret};
 pub use self::identity::{IdentityError, NodeIdentity, StoreIdentity, StoredIdentity, UniqueId};
+pub use self::network::{Network, NetworkFuture, TcpNetwork};
 pub use self::security::{LinkSecurity, LinkStream, Securing};
 pub use self::tcp::{TcpOptions, TcpTransport};
 use crate::group::NodeId;

@@ -10,6 +10,7 @@ use amqp_server::{AmqpServerOptions, ServerIdentity};
 use auth::{AuthPolicy, FirstUser, FirstUserError, Mechanism};
 use broker::{
     BrokerOptions, ClusterMember, ClusterOptions, ClusterSecret, FlowOptions, LinkSecurity,
+    TcpNetwork,
 };
 use broker_core::flow::{ClientOverride, FlowPolicy, HoldBounds, SignalMode, UserOverride};
 use broker_core::metadata::ClusterDefaults;
@@ -190,8 +191,7 @@ pub(crate) fn cluster_options(
             .map(|(node, address)| ClusterMember { node, address })
             .collect(),
         secret: ClusterSecret::new(cluster.secret.reveal()),
-        security,
-        listener: Arc::new(listener),
+        network: Arc::new(TcpNetwork::new(listener, security)),
         force_new_cluster: false,
         group_size: cluster.group_size as usize,
     }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use cluster::Secret;
+use cluster::{Network, Secret};
 
 /// A node of the cluster, which may be this one.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -34,10 +34,8 @@ pub struct ClusterOptions {
     pub members: Vec<ClusterMember>,
     /// The secret that all nodes share.
     pub secret: Secret,
-    /// The security layer of the links. Without one they are not encrypted.
-    pub security: Option<Arc<dyn cluster::LinkSecurity>>,
-    /// The bound socket that other nodes connect to.
-    pub listener: Arc<std::net::TcpListener>,
+    /// Opens and accepts the connections to the other nodes.
+    pub network: Arc<dyn Network>,
     /// Whether to force this node to continue alone, because all other nodes are permanently lost.
     /// Data that only they had is lost.
     pub force_new_cluster: bool,

@@ -55,11 +55,7 @@ impl Replication {
             .get(&METADATA_STREAM)
             .map(ReplayedLog::last_index);
         self.identity().set_blank(last_index == Some(0));
-        let listener = options.listener.try_clone().map_err(OpenError::Thread)?;
-        listener.set_nonblocking(true).map_err(OpenError::Thread)?;
         runtime.block_on(async {
-            let listener =
-                tokio::net::TcpListener::from_std(listener).map_err(OpenError::Thread)?;
             let peers = self.nodes.all();
             let tcp = TcpOptions {
                 peers: peers
@@ -68,10 +64,10 @@ impl Replication {
                     .collect(),
                 secret: options.secret.clone(),
                 identity: self.identity().clone(),
-                security: options.security.clone(),
+                network: options.network.clone(),
             };
             self.links.serve(self.weak_self.clone());
-            let transport = TcpTransport::start(&self.links, listener, tcp);
+            let transport = TcpTransport::start(&self.links, tcp);
             self.nodes.set_transport(transport);
             let machine = Arc::new(ReplicatedMetadata::new(self));
             let members = self.nodes.ids();

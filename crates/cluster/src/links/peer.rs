@@ -10,7 +10,6 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use parking_lot::{Mutex, RwLock};
-use tokio::net::{TcpStream, lookup_host};
 use tokio::sync::Notify;
 use tokio::time;
 
@@ -18,7 +17,8 @@ use super::error::LinkError;
 use super::handshake::{self, Capability, Secret, VERSIONS};
 use super::identity::NodeIdentity;
 use super::identity_exchange::{self, HandshakeRole};
-use super::security::{LinkSecurity, LinkStream};
+use super::network::Network;
+use super::security::LinkStream;
 use super::send_queue::SendQueue;
 use crate::group::NodeId;
 
@@ -54,7 +54,7 @@ pub(super) struct LinkConfig {
     pub(super) me: NodeId,
     pub(super) secret: Secret,
     pub(super) identity: Arc<NodeIdentity>,
-    pub(super) security: Arc<dyn LinkSecurity>,
+    pub(super) network: Arc<dyn Network>,
 }
 
 /// The outgoing link to one node.
@@ -147,7 +147,7 @@ impl Peer {
     /// Connects to the node and runs the handshake.
     pub(super) async fn dial(&self, terms: &LinkConfig) -> Result<Box<dyn LinkStream>, LinkError> {
         // A name may resolve to several nodes, each with its own address.
-        let addresses = time::timeout(HANDSHAKE_TIME_MAX, lookup_host(&self.address));
+        let addresses = time::timeout(HANDSHAKE_TIME_MAX, terms.network.resolve(&self.address));
         let addresses = addresses
             .await
             .unwrap_or(Err(io::ErrorKind::TimedOut.into()))?;
@@ -187,10 +187,7 @@ impl Peer {
     ) -> Result<Box<dyn LinkStream>, LinkError> {
         let host = self.address.rsplit_once(':');
         let host = host.map_or(&self.address[..], |(host, _)| host);
-        let stream = TcpStream::connect(address).await?;
-        stream.set_nodelay(true)?;
-        platform::limit_unsent_bytes(&stream, super::send_queue::SOCKET_UNSENT_BYTES_MAX);
-        Ok(terms.security.dialled(stream, host).await?)
+        Ok(terms.network.connect(address, host).await?)
     }
 
     /// Connects to the address at which the node was found, without a handshake. The node whose

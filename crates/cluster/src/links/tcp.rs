@@ -15,14 +15,13 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::net::TcpListener;
 
 use self::inbound::listen;
 use self::outbound::maintain_link;
 use super::handshake::{Capability, Secret};
 use super::identity::NodeIdentity;
+use super::network::Network;
 use super::peer::{LinkConfig, Peer, Peers};
-use super::security::{LinkSecurity, Plaintext};
 use super::{Links, Transport};
 use crate::group::NodeId;
 
@@ -45,8 +44,8 @@ pub struct TcpOptions {
     pub secret: Secret,
     /// Which cluster this node belongs to.
     pub identity: Arc<NodeIdentity>,
-    /// Secures the links. Without it they are not encrypted.
-    pub security: Option<Arc<dyn LinkSecurity>>,
+    /// Opens and accepts the connections.
+    pub network: Arc<dyn Network>,
 }
 
 /// A [`Transport`] over TCP.
@@ -65,28 +64,26 @@ impl fmt::Debug for TcpTransport {
 }
 
 impl TcpTransport {
-    /// Accepts connections on `listener` and maintains a link to every other node, until `links` is
-    /// dropped.
-    pub fn start(links: &Arc<Links>, listener: TcpListener, options: TcpOptions) -> Arc<Self> {
+    /// Accepts connections and maintains a link to every other node, until `links` is dropped.
+    pub fn start(links: &Arc<Links>, options: TcpOptions) -> Arc<Self> {
         let TcpOptions {
             peers,
             secret,
             identity,
-            security,
+            network,
         } = options;
-        let security = security.unwrap_or_else(|| Arc::new(Plaintext));
         let transport = Arc::new(Self {
             links: Arc::downgrade(links),
             config: LinkConfig {
                 me: links.node(),
                 secret,
                 identity,
-                security,
+                network,
             },
             peers: Arc::default(),
         });
         let (terms, others) = (transport.config.clone(), Arc::clone(&transport.peers));
-        tokio::spawn(listen(Arc::downgrade(links), listener, terms, others));
+        tokio::spawn(listen(Arc::downgrade(links), terms, others));
         for (node, address) in peers {
             transport.set_peer(node, &address);
         }

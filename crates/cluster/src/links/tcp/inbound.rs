@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{self, Instant};
 
 use super::{
@@ -19,6 +18,7 @@ use crate::links::identity_exchange::{self, HandshakeRole};
 use crate::links::incoming::IncomingStreams;
 use crate::links::peer::{HANDSHAKE_TIME_MAX, LinkConfig, Peers};
 use crate::links::relay;
+use crate::links::security::Securing;
 use crate::links::send_queue::{LAST_PIECE, MORE_PIECES};
 use crate::links::{Links, PeerStatus};
 
@@ -26,18 +26,13 @@ use crate::links::{Links, PeerStatus};
 const FRAME_BYTES_MAX: usize = 576 << 20;
 const READ_BYTES: usize = 256 << 10;
 
-pub(super) async fn listen(
-    links: Weak<Links>,
-    listener: TcpListener,
-    terms: LinkConfig,
-    peers: Arc<Peers>,
-) {
+pub(super) async fn listen(links: Weak<Links>, terms: LinkConfig, peers: Arc<Peers>) {
     let streams = Arc::new(IncomingStreams::default());
     loop {
         if links.strong_count() == 0 {
             return;
         }
-        match time::timeout(Duration::from_secs(1), listener.accept()).await {
+        match time::timeout(Duration::from_secs(1), terms.network.accept()).await {
             Ok(Ok((stream, address))) => {
                 let (links, terms) = (links.clone(), terms.clone());
                 let (peers, streams) = (Arc::clone(&peers), Arc::clone(&streams));
@@ -72,15 +67,14 @@ pub(super) async fn listen(
 /// a relay request, forwards the stream instead.
 async fn serve(
     links: Weak<Links>,
-    stream: TcpStream,
+    stream: Securing<'static>,
     terms: &LinkConfig,
     peers: &Peers,
     streams: &IncomingStreams,
 ) -> Result<(), LinkError> {
     let number = streams.next_number();
-    stream.set_nodelay(true)?;
     let accepting = async {
-        let mut stream = terms.security.accepted(stream).await?;
+        let mut stream = stream.await?;
         let (from, version) =
             handshake::accept(&mut stream, terms.me, &terms.secret, VERSIONS).await?;
         let role = HandshakeRole::Acceptor(from);

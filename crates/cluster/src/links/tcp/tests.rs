@@ -5,12 +5,15 @@ use std::sync::atomic::AtomicU32;
 
 use storage::StreamId;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 use tokio::time;
 
 use super::*;
 use crate::links::peer::HANDSHAKE_TIME_MAX;
-use crate::links::{Frame, GroupHandler, LinkError, LinkFrameKind, LinkStream, Service};
+use crate::links::{
+    Frame, GroupHandler, LinkError, LinkFrameKind, LinkStream, Service, TcpNetwork,
+};
 
 /// A group that counts its `down` notifications.
 #[derive(Default)]
@@ -46,9 +49,9 @@ async fn node(number: u64) -> io::Result<Node> {
         peers: Vec::new(),
         secret: Secret::new("s"),
         identity: crate::links::identity::tests::identity(),
-        security: None,
+        network: Arc::new(TcpNetwork::new(listener.into_std()?, None)),
     };
-    let transport = TcpTransport::start(&links, listener, options);
+    let transport = TcpTransport::start(&links, options);
     Ok(Node {
         links,
         transport,
