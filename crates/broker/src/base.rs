@@ -8,4 +8,5 @@ pub(crate) mod generated_name;
 pub(crate) mod limits;
 pub(crate) mod names;
 pub(crate) mod offload;
+pub(crate) mod open_file;
 pub(crate) mod wait;

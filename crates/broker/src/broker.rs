@@ -171,7 +171,8 @@ impl Broker {
     }
 
     fn open_blocking(options: BrokerOptions) -> Result<Self, OpenError> {
-        std::fs::create_dir_all(&options.data_dir).map_err(|source| OpenError::CreateDataDir {
+        let created = options.disk.create_dir(&options.data_dir);
+        created.map_err(|source| OpenError::CreateDataDir {
             path: options.data_dir.clone(),
             source,
         })?;

@@ -50,7 +50,6 @@ mod unacked_quota;
 mod unpin;
 
 use std::ops::Deref;
-use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
@@ -65,6 +64,7 @@ use self::maintenance::Maintenance;
 use self::recent_history::RecentHistories;
 use self::tombstones::Tombstones;
 use self::unpin::Unpinner;
+use crate::base::data_dir::DataDir;
 use crate::client::flow::{FlowControl, FlowOptions};
 use crate::client::rate_limit::{ConnectionRates, PublishRates};
 use crate::client::trace::Firehose;
@@ -79,7 +79,7 @@ use crate::resources::disk_space::DiskSpace;
 pub(crate) struct EngineOptions {
     /// The node's name, as shown in firehose messages.
     pub(crate) name: String,
-    pub(crate) data_dir: PathBuf,
+    pub(crate) data_dir: DataDir,
     pub(crate) group_count: u32,
     pub(crate) defaults: ClusterDefaults,
     pub(crate) flow: FlowOptions,

@@ -1,10 +1,13 @@
 //! The configuration that a node is opened with.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use broker_core::flow::FlowPolicy;
 use broker_core::metadata::{ClusterDefaults, Metadata};
+use storage::{Disk, RealDisk};
 
+use crate::base::data_dir::DataDir;
 use crate::client::flow::FlowOptions;
 use crate::engine::EngineOptions;
 use crate::replication::ClusterOptions;
@@ -16,6 +19,8 @@ pub struct BrokerOptions {
     pub name: String,
     /// The directory for all durable data.
     pub data_dir: PathBuf,
+    /// The file system of the data directory. Restore and repair always use the local one.
+    pub disk: Arc<dyn Disk>,
     /// The sizes of the journal and the segments.
     pub storage: storage::Options,
     /// The number of replica groups that a cluster's quorum queues are spread over. It must be at
@@ -39,6 +44,7 @@ impl BrokerOptions {
         Self {
             name: "sluicemq@localhost".to_owned(),
             data_dir: data_dir.into(),
+            disk: Arc::new(RealDisk),
             storage: storage::Options::default(),
             groups: 8,
             commit_threads: 1,
@@ -53,10 +59,14 @@ impl BrokerOptions {
         Metadata::new(self.defaults)
     }
 
+    pub(crate) fn open_data_dir(&self) -> DataDir {
+        DataDir::new(self.disk.clone(), &self.data_dir)
+    }
+
     pub(crate) fn engine_options(&self) -> EngineOptions {
         EngineOptions {
             name: self.name.clone(),
-            data_dir: self.data_dir.clone(),
+            data_dir: self.open_data_dir(),
             group_count: self.groups,
             defaults: self.defaults,
             flow: self.flow,

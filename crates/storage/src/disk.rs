@@ -26,6 +26,11 @@ pub trait Disk: Send + Sync + Debug {
     fn list(&self, dir: &Path) -> io::Result<Vec<String>>;
     /// Creates a file that must not exist yet; its name is durable after `sync_dir`.
     fn create(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>>;
+    /// Creates a file without a name on the file system of the directory. It is freed when it is
+    /// closed or the process ends.
+    fn create_unnamed(&self, _dir: &Path) -> io::Result<Arc<dyn DiskFile>> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
     /// Opens an existing file for reading and writing.
     fn open(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>>;
     /// Opens an existing file for direct I/O, which may bypass the page cache. Offsets, lengths and
@@ -162,6 +167,10 @@ impl Disk for RealDisk {
             .create_new(true)
             .open(path)?;
         Ok(Arc::new(RealFile(file)))
+    }
+
+    fn create_unnamed(&self, dir: &Path) -> io::Result<Arc<dyn DiskFile>> {
+        Ok(Arc::new(RealFile(tempfile::tempfile_in(dir)?)))
     }
 
     fn open(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {

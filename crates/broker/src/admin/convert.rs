@@ -63,7 +63,7 @@ pub async fn convert_to_cluster(mut options: BrokerOptions, node: u64) -> Result
     }
     options.cluster = None;
     options.storage.journal_bytes_kept = 0;
-    let identity = identity::load(&options.data_dir, node)?;
+    let identity = identity::load(&options.open_data_dir(), node)?;
 
     let broker = Broker::open_without_timers(options.clone()).await?;
     let changes = [
@@ -79,7 +79,7 @@ pub async fn convert_to_cluster(mut options: BrokerOptions, node: u64) -> Result
     broker.shutdown().await?;
 
     let last_indexes = flush_journal(&options).await?;
-    let (storage, _) = Storage::open(&options.data_dir, options.storage)?;
+    let (storage, _) = Storage::open_on(options.disk, &options.data_dir, options.storage)?;
     identity.start_new_cluster().map_err(OpenError::from)?;
     let states = last_indexes.into_iter().map(|(stream, last_index)| {
         let state = cluster::single_member_state(NodeId(node), last_index)?;

@@ -3,12 +3,12 @@
 //! The file has no name, so the operating system frees it when the channel closes or the process
 //! exits.
 
-use std::fs::File;
 use std::io;
-use std::os::unix::fs::FileExt;
-use std::path::Path;
 
 use bytes::Bytes;
+
+use crate::base::data_dir::DataDir;
+use crate::base::open_file::OpenFile;
 
 /// The position of a message in a spill file.
 #[derive(Clone, Copy, Debug)]
@@ -21,7 +21,7 @@ pub(crate) struct SpillSpan {
 /// grows beyond its live bytes only while some message stays in it.
 #[derive(Debug, Default)]
 pub(crate) struct SpillFile {
-    file: Option<File>,
+    file: Option<OpenFile>,
     end: u64,
     live: u64,
 }
@@ -33,10 +33,10 @@ impl SpillFile {
     }
 
     /// Appends a message, which is the concatenation of `parts`.
-    pub(crate) fn write(&mut self, dir: &Path, parts: &[&[u8]]) -> io::Result<SpillSpan> {
+    pub(crate) fn write(&mut self, dir: &DataDir, parts: &[&[u8]]) -> io::Result<SpillSpan> {
         let file = match &self.file {
             Some(file) => file,
-            None => self.file.insert(tempfile::tempfile_in(dir)?),
+            None => self.file.insert(dir.temporary_file()?),
         };
         let mut len = 0;
         for part in parts {
@@ -76,9 +76,10 @@ mod tests {
     #[test]
     fn messages_come_back_as_they_went_and_an_empty_file_is_given_up() {
         let dir = tempfile::tempdir().unwrap();
+        let data_dir = DataDir::local(dir.path());
         let mut file = SpillFile::default();
-        let first = file.write(dir.path(), &[b"one"]).unwrap();
-        let second = file.write(dir.path(), &[b"sec", b"ond"]).unwrap();
+        let first = file.write(&data_dir, &[b"one"]).unwrap();
+        let second = file.write(&data_dir, &[b"sec", b"ond"]).unwrap();
         assert_eq!(file.read(second).unwrap(), "second");
         file.release(first);
         assert_eq!(file.read(second).unwrap(), "second");

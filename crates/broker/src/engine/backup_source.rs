@@ -175,7 +175,7 @@ impl TarStream {
             files.push_back(BackupFile::in_memory(RESTORED, Vec::new()));
             for name in [IDENTITY, PEERS] {
                 let path = engine.data_dir.join(name);
-                match std::fs::read(&path) {
+                match engine.data_dir.read(name) {
                     Ok(content) => files.push_back(BackupFile::in_memory(name, content)),
                     Err(error) if error.kind() == ErrorKind::NotFound => {}
                     Err(source) => {

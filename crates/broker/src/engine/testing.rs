@@ -11,6 +11,7 @@ use broker_core::{QueueName, VhostName};
 use storage::Storage;
 
 use super::{Engine, EngineOptions};
+use crate::base::data_dir::DataDir;
 use crate::client::flow::FlowOptions;
 
 /// Returns a standalone engine on an empty directory. Its journal is not started.
@@ -19,7 +20,7 @@ pub(crate) fn engine(dir: &Path) -> Arc<Engine> {
         Storage::open(dir, storage::Options::default()).expect("an empty directory opens");
     let options = EngineOptions {
         name: String::new(),
-        data_dir: dir.to_owned(),
+        data_dir: DataDir::local(dir),
         group_count: 1,
         defaults: ClusterDefaults::default(),
         flow: FlowOptions::default(),

@@ -97,11 +97,12 @@ fn accept_on_member(
 /// Opens the storage. A cluster member that has lost only replicated data is repaired first.
 pub(crate) fn open_storage(options: &BrokerOptions) -> Result<(Storage, Recovery), OpenError> {
     let dir = &options.data_dir;
-    if dir.join(RESTORING).exists() {
+    if options.open_data_dir().contains(RESTORING) {
         return Err(OpenError::UnfinishedRestore);
     }
     member_repair::finish(dir)?;
-    let error = match Storage::open(dir, options.storage.clone()) {
+    let open = || Storage::open_on(options.disk.clone(), dir, options.storage.clone());
+    let error = match open() {
         Ok(opened) => return Ok(opened),
         Err(error) => with_affected_queues(dir, error),
     };
@@ -113,7 +114,7 @@ pub(crate) fn open_storage(options: &BrokerOptions) -> Result<(Storage, Recovery
         return Err(error);
     };
     // Fails if the directory belongs to another node.
-    identity::load(dir, member.node)?;
+    identity::load(&options.open_data_dir(), member.node)?;
     let Ok(Some(set_aside)) = member_repair::repair_if_lossless(dir, member.node)
         .inspect_err(|error| tracing::warn!(%error, "failed to repair the data directory"))
     else {
@@ -122,7 +123,7 @@ pub(crate) fn open_storage(options: &BrokerOptions) -> Result<(Storage, Recovery
     tracing::error!(%error, set_aside = %set_aside.display(),
         "data files are lost; this node fetches definitions and quorum queues from its peers. \
          Delete the set-aside directory once it has caught up");
-    Ok(Storage::open(dir, options.storage.clone())?)
+    Ok(open()?)
 }
 
 /// Decides what else must be discarded to keep the remaining files consistent.

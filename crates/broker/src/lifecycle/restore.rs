@@ -9,7 +9,7 @@ use sha2::{Digest, Sha256};
 use storage::DURABLE_ENTRIES;
 
 use super::check::{DataReport, check_data};
-use crate::base::data_dir::{self, IDENTITY, PEERS, RESTORED, RESTORING};
+use crate::base::data_dir::{self, DataDir, IDENTITY, PEERS, RESTORED, RESTORING};
 use crate::format::backup_archive::{self, BackupDescription};
 use crate::replication::membership::identity;
 
@@ -116,7 +116,7 @@ pub fn restore(
     let report = verify(dir, node)?;
     if let RestoreAs::NewCluster { label, .. } = role {
         let id = derive_cluster_id(&description, label);
-        identity::replace_cluster_id(dir, node, id).map_err(invalid_backup)?;
+        identity::replace_cluster_id(&DataDir::local(dir), node, id).map_err(invalid_backup)?;
         if description.nodes.len() + description.skipped_nodes.len() == 1 {
             data_dir::remove(&dir.join(RESTORED)).map_err(write_error(dir))?;
         }

@@ -6,7 +6,6 @@
 //! the lock is released.
 
 use std::collections::BTreeSet;
-use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 
@@ -23,6 +22,7 @@ use super::peer_events::PeerEvents;
 use super::preload_progress::PreloadProgress;
 use super::timers::Timers;
 use super::{Queue, QueueDriver};
+use crate::base::data_dir::DataDir;
 use crate::base::fatal::NodeFailure;
 use crate::client::connection_state::ConnectionState;
 use crate::client::flow::FlowControl;
@@ -59,7 +59,7 @@ pub(crate) struct QueueContext {
     /// Queues that are due for `Queue::check_records`.
     pub(crate) queues_to_check: Mutex<BTreeSet<QueueId>>,
     pub(crate) preload: PreloadProgress,
-    pub(crate) data_dir: PathBuf,
+    pub(crate) data_dir: DataDir,
     /// Lets threads outside Tokio spawn tasks.
     pub(super) runtime: Option<Handle>,
     pub(super) weak_context: Weak<Self>,
@@ -71,7 +71,7 @@ pub(crate) struct QueueContext {
 impl QueueContext {
     pub(crate) fn new(
         storage: Storage,
-        data_dir: PathBuf,
+        data_dir: DataDir,
         flow: FlowControl,
         firehose: Firehose,
         peers: Option<Weak<dyn PeerEvents>>,

@@ -22,7 +22,7 @@ impl Replication {
             .map(stream_of)
             .chain([METADATA_STREAM]);
         let mut logs = self.replayed_logs.lock();
-        let is_restored = self.data_dir.join(RESTORED).exists();
+        let is_restored = self.data_dir.contains(RESTORED);
         for stream in streams {
             let saved = recovery.checkpoint(control_store(stream))?;
             let saved = saved.as_ref().map(|saved| &saved.blob[..]);

@@ -14,7 +14,7 @@ use super::journal::JournalIndexer;
 use super::membership::nodes;
 use super::metadata_group::ReplicatedMetadata;
 use super::queue_group::ReplicatedGroup;
-use crate::base::data_dir::{self, RESTORED};
+use crate::base::data_dir::RESTORED;
 use crate::base::error::OpenError;
 use crate::format::ids::{METADATA_STREAM, stream_of};
 use crate::log::leadership::Leadership;
@@ -35,7 +35,7 @@ impl Replication {
         let runtime = tokio::runtime::Handle::current();
         let options = &self.options;
         let dir = &self.data_dir;
-        let is_restored = dir.join(RESTORED).exists();
+        let is_restored = dir.contains(RESTORED);
         if is_restored {
             tracing::warn!(
                 "this node's data was restored or repaired; it votes once it has caught up, \
@@ -92,13 +92,12 @@ impl Replication {
             let set = set && self.queue_groups.set(groups).is_ok();
             debug_assert!(set, "the groups are opened once");
             if is_restored {
-                data_dir::remove_marker(dir, RESTORED).map_err(|source| {
-                    storage::StorageError::Io {
+                dir.remove(RESTORED)
+                    .map_err(|source| storage::StorageError::Io {
                         doing: "remove",
                         path: dir.join(RESTORED),
                         source,
-                    }
-                })?;
+                    })?;
             }
             tokio::spawn(nodes::run_membership_task(self.weak_self.clone()));
             if options.force_new_cluster {

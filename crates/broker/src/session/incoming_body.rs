@@ -5,9 +5,7 @@
 //! complete. A body that has started is therefore always read to its end, and no publisher waits
 //! for another publisher's body.
 
-use std::fs::File;
 use std::io;
-use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -16,6 +14,7 @@ use broker_core::Refusal;
 
 use super::node::Node;
 use crate::base::limits::{INCOMING_DISK_BYTES_MAX, INCOMING_EXEMPT_BYTES};
+use crate::base::open_file::OpenFile;
 use crate::client::connection_state::ConnectionState;
 
 /// The number of copies of a complete body while it is routed: as received, in its batch, and in
@@ -35,7 +34,7 @@ pub struct IncomingBodies {
     /// The bytes currently charged to this connection's memory.
     memory_bytes: u64,
     /// An unnamed temporary file, which exists only while it holds a body.
-    file: Option<File>,
+    file: Option<OpenFile>,
     /// Sorted by offset.
     regions: Vec<Region>,
 }
@@ -116,7 +115,7 @@ impl IncomingBodies {
         let file = match &self.file {
             Some(file) => file,
             None => {
-                let file = tempfile::tempfile_in(&self.node.data_dir);
+                let file = self.node.data_dir.temporary_file();
                 self.file.insert(file.map_err(buffering_failed)?)
             }
         };

@@ -6,30 +6,30 @@
 //! the configuration names a majority.
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
 
 use cluster::NodeId;
 use parking_lot::Mutex;
 
 use super::json_file;
-use crate::base::data_dir::PEERS;
+use crate::base::data_dir::{DataDir, PEERS};
 use crate::replication::ClusterMember;
 
 pub(in crate::replication) struct AddressBook {
-    path: PathBuf,
+    dir: DataDir,
     /// The contents of the file. The lock is held while the file is written.
     stored: Mutex<BTreeMap<u64, String>>,
 }
 
 impl AddressBook {
-    pub(in crate::replication) fn load(data_dir: &Path) -> Self {
+    pub(in crate::replication) fn load(data_dir: &DataDir) -> Self {
         let path = data_dir.join(PEERS);
-        let stored = json_file::read(&path).unwrap_or_else(|error| {
+        let stored = json_file::read(data_dir, PEERS).unwrap_or_else(|error| {
             tracing::warn!(path = %path.display(), %error, "ignoring the stored addresses of other nodes");
             None
         });
         let stored = Mutex::new(stored.unwrap_or_default());
-        Self { path, stored }
+        let dir = data_dir.clone();
+        Self { dir, stored }
     }
 
     pub(in crate::replication) fn address(&self, node: NodeId) -> Option<String> {
@@ -50,7 +50,7 @@ impl AddressBook {
         if next == *stored {
             return;
         }
-        match json_file::write(&self.path, &next) {
+        match json_file::write(&self.dir, PEERS, &next) {
             Ok(()) => *stored = next,
             // A full disk has its own alarm, and the next tick tries again.
             Err(error) => tracing::debug!(%error, "failed to store the addresses of other nodes"),

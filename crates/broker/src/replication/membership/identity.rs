@@ -1,7 +1,6 @@
 //! The file `identity.json`, which ties a data directory to one node of one cluster, and the
 //! agreement on a cluster id. `cluster::NodeIdentity` explains the protocol.
 
-use std::path::Path;
 use std::sync::Arc;
 
 use broker_core::metadata::MetadataChange;
@@ -9,7 +8,7 @@ use cluster::{Capability, NodeIdentity, StoredIdentity, UniqueId};
 use serde::{Deserialize, Serialize};
 
 use super::json_file;
-use crate::base::data_dir::IDENTITY;
+use crate::base::data_dir::{DataDir, IDENTITY};
 use crate::base::error::OpenError;
 use crate::replication::Replication;
 
@@ -21,9 +20,8 @@ struct IdentityFile {
 
 /// Reads the identity of a data directory, or generates one that is stored when it is first used.
 /// Must precede the recovery, which would drop the classic queues of another node.
-pub(crate) fn load(data_dir: &Path, node: u64) -> Result<Arc<NodeIdentity>, OpenError> {
-    let path = data_dir.join(IDENTITY);
-    let stored = match json_file::read::<IdentityFile>(&path) {
+pub(crate) fn load(data_dir: &DataDir, node: u64) -> Result<Arc<NodeIdentity>, OpenError> {
+    let stored = match json_file::read::<IdentityFile>(data_dir, IDENTITY) {
         Ok(None) => StoredIdentity::generate(),
         Ok(Some(file)) if file.node == node => file.identity,
         Ok(Some(file)) => {
@@ -33,24 +31,29 @@ pub(crate) fn load(data_dir: &Path, node: u64) -> Result<Arc<NodeIdentity>, Open
             });
         }
         Err(error) => {
-            let what = format!("{} ({error})", path.display());
+            let what = format!("{} ({error})", data_dir.join(IDENTITY).display());
             return Err(OpenError::Unreadable { what });
         }
     };
+    let data_dir = data_dir.clone();
     let store = move |identity: &StoredIdentity| {
         let identity = identity.clone();
-        json_file::write(&path, &IdentityFile { node, identity })
+        json_file::write(&data_dir, IDENTITY, &IdentityFile { node, identity })
     };
     Ok(NodeIdentity::new(stored, Box::new(store)))
 }
 
 /// Moves a restored data directory to another cluster.
-pub(crate) fn replace_cluster_id(data_dir: &Path, node: u64, id: UniqueId) -> std::io::Result<()> {
+pub(crate) fn replace_cluster_id(
+    data_dir: &DataDir,
+    node: u64,
+    id: UniqueId,
+) -> std::io::Result<()> {
     let identity = StoredIdentity {
         cluster_id: Some(id),
         ..StoredIdentity::generate()
     };
-    json_file::write(&data_dir.join(IDENTITY), &IdentityFile { node, identity })
+    json_file::write(data_dir, IDENTITY, &IdentityFile { node, identity })
 }
 
 impl Replication {

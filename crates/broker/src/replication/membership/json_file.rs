@@ -1,11 +1,11 @@
 //! Small JSON files in the data directory that must be readable before any log is applied.
 
-use std::fs::{self, File};
-use std::io::{self, Write};
-use std::path::Path;
+use std::io;
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+
+use crate::base::data_dir::DataDir;
 
 const FORMAT: u32 = 1;
 
@@ -16,8 +16,11 @@ struct Versioned<T> {
 }
 
 /// Reads a file; returns `None` if it does not exist.
-pub(in crate::replication) fn read<T: DeserializeOwned>(path: &Path) -> io::Result<Option<T>> {
-    let bytes = match fs::read(path) {
+pub(in crate::replication) fn read<T: DeserializeOwned>(
+    dir: &DataDir,
+    name: &str,
+) -> io::Result<Option<T>> {
+    let bytes = match dir.read(name) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         read => read?,
     };
@@ -30,17 +33,15 @@ pub(in crate::replication) fn read<T: DeserializeOwned>(path: &Path) -> io::Resu
     }
 }
 
-/// Replaces a file atomically and durably. Callers must not write the same path concurrently.
-pub(in crate::replication) fn write<T: Serialize>(path: &Path, contents: &T) -> io::Result<()> {
+/// Replaces a file atomically and durably. Callers must not write the same file concurrently.
+pub(in crate::replication) fn write<T: Serialize>(
+    dir: &DataDir,
+    name: &str,
+    contents: &T,
+) -> io::Result<()> {
     let versioned = Versioned {
         format: FORMAT,
         contents,
     };
-    let temporary = path.with_extension("tmp");
-    let mut file = File::create(&temporary)?;
-    file.write_all(&serde_json::to_vec_pretty(&versioned)?)?;
-    file.sync_all()?;
-    fs::rename(&temporary, path)?;
-    path.parent()
-        .map_or(Ok(()), |dir| File::open(dir)?.sync_all())
+    dir.replace(name, &serde_json::to_vec_pretty(&versioned)?)
 }

@@ -134,7 +134,7 @@ impl SnapshotMachine for ReplicatedGroup {
 
     fn scratch(&self) -> io::Result<Box<dyn Scratch>> {
         let replication = self.replication().ok_or(io::ErrorKind::NotFound)?;
-        Ok(Box::new(tempfile::tempfile_in(&replication.data_dir)?))
+        Ok(Box::new(replication.data_dir.temporary_file()?))
     }
 
     fn install(
