@@ -92,6 +92,9 @@ pub struct FlowOptions {
     /// The size of the node's paged and parked messages on disk at which publishers are blocked.
     /// `None` means unlimited.
     pub temp_limit_bytes: Option<u64>,
+    /// Measures the memory use that is compared with `memory_limit_bytes`. The default reads that of
+    /// the process.
+    pub resident_bytes: fn() -> Option<u64>,
 }
 
 impl Default for FlowOptions {
@@ -107,6 +110,7 @@ impl Default for FlowOptions {
             disk_free_limit_bytes: 50_000_000,
             store_limit_bytes: None,
             temp_limit_bytes: None,
+            resident_bytes: platform::resident_bytes,
         }
     }
 }
@@ -144,7 +148,11 @@ impl FlowControl {
         Self {
             options,
             policy: RwLock::new(flow_policy),
-            alarms: Alarms::new(options.memory_limit_bytes, options.disk_free_limit_bytes),
+            alarms: Alarms::new(
+                options.memory_limit_bytes,
+                options.disk_free_limit_bytes,
+                options.resident_bytes,
+            ),
             trim: Arc::default(),
             counters: FlowCounters::default(),
             memory: MemoryTree::new(

@@ -37,18 +37,24 @@ pub(crate) struct Alarms {
     memory_limit_bytes: AtomicU64,
     disk_free_limit_bytes: AtomicU64,
     memory_used_bytes: AtomicU64,
+    resident_bytes: fn() -> Option<u64>,
     /// The alarms of other nodes by node number, as (memory, disk).
     remote: Mutex<BTreeMap<u64, (bool, bool)>>,
 }
 
 impl Alarms {
-    pub(crate) fn new(memory_limit_bytes: Option<u64>, disk_free_limit_bytes: u64) -> Self {
+    pub(crate) fn new(
+        memory_limit_bytes: Option<u64>,
+        disk_free_limit_bytes: u64,
+        resident_bytes: fn() -> Option<u64>,
+    ) -> Self {
         Self {
             raised: AtomicU8::new(0),
             cleared_at_ms: AtomicU64::new(0),
             memory_limit_bytes: AtomicU64::new(memory_limit_bytes.unwrap_or(UNLIMITED)),
             disk_free_limit_bytes: AtomicU64::new(disk_free_limit_bytes),
             memory_used_bytes: AtomicU64::new(0),
+            resident_bytes,
             remote: Mutex::default(),
         }
     }
@@ -114,7 +120,7 @@ impl Alarms {
 
     /// Measures the resident memory of the process, and sets or clears the memory alarm.
     pub(crate) fn check_memory(&self) {
-        let Some(used_bytes) = platform::resident_bytes() else {
+        let Some(used_bytes) = (self.resident_bytes)() else {
             return;
         };
         self.memory_used_bytes.store(used_bytes, Ordering::Relaxed);
