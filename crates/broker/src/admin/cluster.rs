@@ -116,13 +116,13 @@ impl Broker {
     /// node.
     pub fn cluster_listener(&self) -> Option<SocketAddr> {
         let replication = self.node().replication.as_ref()?;
-        replication.options.listener.local_addr().ok()
+        replication.options.network.local_address()
     }
 
     /// Returns whether the links between the nodes use TLS.
     pub fn has_encrypted_links(&self) -> bool {
         let replication = self.node().replication.as_ref();
-        replication.is_some_and(|own| own.options.security.is_some())
+        replication.is_some_and(|own| own.options.network.is_encrypted())
     }
 
     /// Returns the replica group that holds users, policies and topology.

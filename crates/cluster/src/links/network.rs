@@ -24,6 +24,14 @@ pub trait Network: fmt::Debug + Send + Sync {
     /// Waits for a connection. Returns a future that secures it, and the remote address. This is
     /// cancel safe.
     fn accept(&self) -> NetworkFuture<'_, (Securing<'static>, SocketAddr)>;
+    /// Returns the address of the listening socket, if there is one.
+    fn local_address(&self) -> Option<SocketAddr> {
+        None
+    }
+    /// Returns whether connections are encrypted.
+    fn is_encrypted(&self) -> bool {
+        false
+    }
 }
 
 /// A [`Network`] of TCP sockets.
@@ -33,6 +41,7 @@ pub struct TcpNetwork {
     /// The same socket, registered with the runtime of the first call to `accept`.
     listener: OnceCell<TcpListener>,
     security: Arc<dyn LinkSecurity>,
+    is_encrypted: bool,
 }
 
 impl TcpNetwork {
@@ -41,6 +50,7 @@ impl TcpNetwork {
         Self {
             bound: listener,
             listener: OnceCell::new(),
+            is_encrypted: security.is_some(),
             security: security.unwrap_or_else(|| Arc::new(Plaintext)),
         }
     }
@@ -77,5 +87,13 @@ impl Network for TcpNetwork {
             });
             Ok((securing, address))
         })
+    }
+
+    fn local_address(&self) -> Option<SocketAddr> {
+        self.bound.local_addr().ok()
+    }
+
+    fn is_encrypted(&self) -> bool {
+        self.is_encrypted
     }
 }
