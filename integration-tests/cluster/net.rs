@@ -8,7 +8,7 @@ use std::fs;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
 use std::process::{Command, id};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Condvar, Mutex};
 
 /// Part of every name, so that leftovers can be told from others.
 const PREFIX: &str = "sqt";
@@ -19,19 +19,38 @@ const FILES: &str = "/etc/netns";
 /// A name that has the addresses of all nodes, in every node's namespace.
 pub(crate) const ALL_NODES: &str = "nodes.test";
 
-/// Names and addresses depend only on the process, so its tests take turns.
-static TURN: Mutex<()> = Mutex::new(());
+static IS_TAKEN: Mutex<bool> = Mutex::new(false);
+static RELEASED: Condvar = Condvar::new();
+
+/// Names and addresses depend only on the process, so its tests take turns. Unlike the guard of a
+/// mutex, a turn can be sent to another thread.
+struct Turn;
+
+impl Turn {
+    fn take() -> Turn {
+        let is_taken = IS_TAKEN.lock().unwrap();
+        *RELEASED.wait_while(is_taken, |is_taken| *is_taken).unwrap() = true;
+        Turn
+    }
+}
+
+impl Drop for Turn {
+    fn drop(&mut self) {
+        *IS_TAKEN.lock().unwrap() = false;
+        RELEASED.notify_one();
+    }
+}
 
 /// Namespaces of nodes 1 and up, and one for the bridge between them.
 pub(crate) struct Net {
     nodes: u64,
-    _turn: MutexGuard<'static, ()>,
+    _turn: Turn,
 }
 
 impl Net {
     /// Builds the network; tells why it cannot be had here.
     pub(crate) fn build(nodes: u64) -> Result<Net, String> {
-        let turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
+        let turn = Turn::take();
         remove_leftovers();
         let net = Net { nodes, _turn: turn };
         // Dropping it takes away what was built by then.
