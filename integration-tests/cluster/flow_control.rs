@@ -117,6 +117,13 @@ fn a_commit_through_another_node_takes_effect_completely_or_not_at_all() {
     channel.wait_for(&["tx.commit-ok"]);
     assert_eq!(home.expect_texts(3), ["first", "b", "c"]);
     assert_eq!(home.ready("free"), 1);
+
+    // This commit can never fit, so its node has to learn that the queue has a consumer.
+    for text in ["d", "e", "f"] {
+        channel.put("quorum", text);
+    }
+    channel.call(&commit);
+    assert_eq!(home.expect_texts(3), ["d", "e", "f"]);
 }
 
 #[test]

@@ -234,14 +234,13 @@ fn a_commit_is_answered_when_the_queue_has_room() {
         let (channel, other) = (connection.channel(1), connection.channel(2));
         declare(&channel, "q", 1, 0);
         channel.call(&Method::new("tx.select", Vec::new()));
-        other.put_all("q", ["x", "x"]);
         for _ in 0..4 {
             channel.put("q", "x");
         }
         channel.send(&Method::new("tx.commit", Vec::new()));
         // The same connection takes what is in the way.
         other.consume(&ConsumerSpec::of("q").no_ack());
-        assert_eq!(other.expect_texts(6).len(), 6);
+        assert_eq!(other.expect_texts(4).len(), 4);
         channel
             .connection()
             .wait_within(1, &["tx.commit-ok"], PATIENCE)

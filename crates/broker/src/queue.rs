@@ -13,7 +13,7 @@
 //! | Subject | Modules |
 //! |---|---|
 //! | Publishing | `admission`, `parked`, `wait_list`, `remote_wait_list`, `enqueue` |
-//! | Transactions | `commit_turn` |
+//! | Transactions | `commit_turn`, `readers` |
 //! | Delivering | `consumers`, `dispatch`, `deliver`, `get`, `ack_timeout` |
 //! | Removing | `effects`, `dead_letter`, `purge` |
 //! | Durability | `persist`, `delivery_records`, `lost_deliveries`, `lazy_load`, `unreadable`, `disk_usage` |
@@ -43,6 +43,7 @@ pub(crate) mod peer_events;
 mod persist;
 mod preload_progress;
 mod purge;
+pub(crate) mod readers;
 pub(crate) mod remote_wait_list;
 pub(crate) mod resident;
 mod scratch;

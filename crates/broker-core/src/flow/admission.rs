@@ -32,11 +32,13 @@ pub fn can_admit(
 /// is `size.next_bytes`.
 ///
 /// As with single publishes, the last message may exceed the capacity. A transaction that does not
-/// fit even into the empty queue is admitted once the queue is down to its resume capacity.
+/// fit even into the empty queue is admitted once the queue is down to its resume capacity, but
+/// only if a client reads from the queue (`is_read`). Otherwise nothing would remove the excess.
 pub fn can_admit_commit(
     limits: Option<CapacityLimits>,
     size: AdmissionRequest,
     count: u64,
+    is_read: bool,
 ) -> bool {
     let Some(limits) = limits else {
         return true;
@@ -49,7 +51,7 @@ pub fn can_admit_commit(
     };
     let is_drained =
         size.bytes <= limits.resume_bytes() && size.messages <= limits.resume_messages();
-    fits_beside(size.bytes, size.messages) || (is_drained && !fits_beside(0, 0))
+    fits_beside(size.bytes, size.messages) || (is_read && is_drained && !fits_beside(0, 0))
 }
 
 /// A queue's current size, and the size of the message to be admitted.
@@ -114,15 +116,16 @@ mod tests {
 
     #[test]
     fn a_commit_is_admitted_if_only_its_last_message_exceeds_the_capacity() {
-        assert!(can_admit_commit(limits(), size(40, 90), 3));
-        assert!(!can_admit_commit(limits(), size(41, 90), 3));
-        assert!(can_admit_commit(None, size(1 << 40, 90), 3));
+        assert!(can_admit_commit(limits(), size(40, 90), 3, false));
+        assert!(!can_admit_commit(limits(), size(41, 90), 3, true));
+        assert!(can_admit_commit(None, size(1 << 40, 90), 3, false));
     }
 
     #[test]
-    fn a_commit_that_can_never_fit_is_admitted_at_the_resume_capacity() {
-        assert!(can_admit_commit(limits(), size(50, 900), 3));
-        assert!(!can_admit_commit(limits(), size(51, 900), 3));
+    fn a_commit_that_can_never_fit_needs_a_reader_and_the_resume_capacity() {
+        assert!(can_admit_commit(limits(), size(50, 900), 3, true));
+        assert!(!can_admit_commit(limits(), size(51, 900), 3, true));
+        assert!(!can_admit_commit(limits(), size(0, 900), 3, false));
     }
 
     #[test]

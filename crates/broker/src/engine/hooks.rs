@@ -14,6 +14,7 @@ use crate::format::batch::NewMessage;
 use crate::log::completion::Completion;
 use crate::queue::Queue;
 use crate::queue::peer_events::PeerEvents;
+use crate::queue::readers::Readers;
 use crate::queue::remote_wait_list::{CapacityGrant, ParkedReport};
 
 /// Connects an engine to its cluster.
@@ -63,6 +64,9 @@ pub(crate) trait ClusterHooks: Send + Sync {
 
     /// Returns the node that grants the queue's capacity to publishers, if it is another node.
     fn capacity_leader(&self, queue: &Queue) -> Option<NodeId>;
+
+    /// Returns the queue's readers as its leader last reported them, if that is another node.
+    fn readers_at_leader(&self, queue: &Queue) -> Option<Readers>;
 
     /// Reports this node's blocked channels to the queue's leader.
     fn send_reports(&self, queue: QueueId, leader: NodeId, reports: Vec<ParkedReport>);

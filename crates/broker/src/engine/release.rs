@@ -16,6 +16,7 @@ use crate::queue::Queue;
 use crate::queue::admission::ReleasedBatch;
 use crate::queue::commit_turn::TurnState;
 use crate::queue::parked::{ParkedContent, ParkedPublish};
+use crate::queue::readers::Readers;
 use crate::stats::flow::count;
 use crate::stats::incidents::IncidentKind;
 
@@ -27,6 +28,7 @@ impl Engine {
         let leader = cluster
             .as_ref()
             .and_then(|cluster| cluster.capacity_leader(queue));
+        queue.admission.update_readers(|| self.readers_of(queue));
         loop {
             let ReleasedBatch {
                 messages,
@@ -48,6 +50,17 @@ impl Engine {
                 return;
             }
         }
+    }
+
+    /// Returns the queue's readers. For a queue that another node leads, they can be a second old.
+    pub(crate) fn readers_of(&self, queue: &Queue) -> Readers {
+        let cluster = self.cluster();
+        let reported = cluster.and_then(|cluster| cluster.readers_at_leader(queue));
+        reported.unwrap_or_else(|| {
+            queue.with_state_unloaded(|state| {
+                Readers::of(&state.machine.counts(), &state.clients.traffic)
+            })
+        })
     }
 
     fn publish_parked(&self, queue: &Arc<Queue>, batch: Vec<ParkedPublish>) {

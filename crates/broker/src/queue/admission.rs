@@ -33,7 +33,8 @@ use super::Queue;
 use super::context::QueueContext;
 use super::disk_usage::DiskCharge;
 use super::memory_limit::MemoryLimit;
-use super::parked::ParkedPublish;
+use super::parked::{ParkedContent, ParkedPublish};
+use super::readers::Readers;
 use super::size_estimate::SizeEstimate;
 use super::wait_list::WaitList;
 use crate::base::clock;
@@ -126,6 +127,8 @@ pub(crate) struct AdmissionState {
     message_ttl_ms: Option<u64>,
     /// Whether a message of an admitted commit has been parked since the wait list was last empty.
     may_have_commit_parts: bool,
+    /// The queue's readers. Set only while a commit may be waiting for admission.
+    readers: Option<Readers>,
     releasing: bool,
     closed: bool,
 }
@@ -192,6 +195,7 @@ impl AdmissionState {
             hold_timeout_ms: settings.hold_timeout_ms,
             message_ttl_ms: settings.message_ttl_ms,
             may_have_commit_parts: false,
+            readers: None,
             releasing: false,
             closed: false,
         }
@@ -438,6 +442,9 @@ impl AdmissionControl {
         let waiting = state.wait_list.parked_of(channel.id).len();
         parked.ticket = state.round_robin.issue_ticket(channel.id, waiting);
         state.may_have_commit_parts |= parked.is_commit_part();
+        if let ParkedContent::Commit(turn) = &parked.content {
+            state.readers = Some(turn.readers);
+        }
         state.wait_list.park(channel.id, parked)
     }
 

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use super::admission::Load;
+use super::readers::Readers;
 use crate::client::channel_state::ChannelState;
 use crate::client::signals::Signal;
 
@@ -29,14 +30,17 @@ pub(crate) struct CommitTurn {
     channel: Arc<ChannelState>,
     /// The commit's messages for this queue.
     pub(crate) load: Load,
+    /// The queue's readers when the wait began.
+    pub(super) readers: Readers,
     state: Mutex<TurnState>,
 }
 
 impl CommitTurn {
-    pub(crate) fn new(channel: Arc<ChannelState>, load: Load) -> Self {
+    pub(crate) fn new(channel: Arc<ChannelState>, load: Load, readers: Readers) -> Self {
         Self {
             channel,
             load,
+            readers,
             state: Mutex::new(TurnState::Waiting),
         }
     }

@@ -20,6 +20,7 @@ use crate::format::batch::NewMessage;
 use crate::log::completion::Completion;
 use crate::queue::Queue;
 use crate::queue::peer_events::PeerEvents;
+use crate::queue::readers::Readers;
 use crate::queue::remote_wait_list::{CapacityGrant, ParkedReport};
 
 impl ClusterHooks for Replication {
@@ -67,6 +68,11 @@ impl ClusterHooks for Replication {
 
     fn capacity_leader(&self, queue: &Queue) -> Option<NodeId> {
         Self::capacity_leader(self, queue)
+    }
+
+    fn readers_at_leader(&self, queue: &Queue) -> Option<Readers> {
+        let (counts, traffic, _) = self.stats_from_leader(queue)?;
+        Some(Readers::of(&counts, &traffic))
     }
 
     fn send_reports(&self, queue: QueueId, leader: NodeId, reports: Vec<ParkedReport>) {

@@ -11,18 +11,30 @@ use super::{AdmissionControl, AdmissionState, BATCH_BYTES_MAX, BATCH_MESSAGES_MA
 use crate::base::clock;
 use crate::queue::Queue;
 use crate::queue::context::QueueContext;
-use crate::queue::parked::ParkedPublish;
+use crate::queue::parked::{ParkedContent, ParkedPublish};
+use crate::queue::readers::Readers;
 
 impl AdmissionState {
     /// Returns whether the queue has capacity for all of a commit's messages.
-    pub(super) fn has_capacity_for_commit(&self, load: Load) -> bool {
+    fn has_capacity_for_commit(&self, load: Load, is_read: bool) -> bool {
         let (bytes, messages) = self.size();
         let size = AdmissionRequest {
             bytes,
             messages,
             next_bytes: load.bytes,
         };
-        can_admit_commit(self.fullness.limits(), size, load.messages)
+        can_admit_commit(self.fullness.limits(), size, load.messages, is_read)
+    }
+
+    /// Returns whether this is a waiting commit for which the queue has no capacity yet.
+    pub(super) fn is_commit_without_capacity(&self, parked: &ParkedPublish) -> bool {
+        let ParkedContent::Commit(turn) = &parked.content else {
+            return false;
+        };
+        let is_read = self
+            .readers
+            .is_some_and(|now| now.are_active_since(turn.readers));
+        !self.has_capacity_for_commit(turn.load, is_read)
     }
 
     /// Returns whether the parts of admitted commits may enter the queue.
@@ -83,11 +95,30 @@ impl AdmissionControl {
             return false;
         }
         let state = self.state();
+        // A commit that needs a reader is parked first. Its release then looks for one.
         let must_wait = match has_had_turn {
             true => !state.has_resources(context),
-            false => state.must_park(context, clock::now()) || !state.has_capacity_for_commit(load),
+            false => {
+                state.must_park(context, clock::now())
+                    || !state.has_capacity_for_commit(load, false)
+            }
         };
         must_wait && !state.closed
+    }
+
+    /// Updates the queue's readers if a commit may be waiting. `current` is called without the
+    /// lock, because it may lock the queue.
+    pub(crate) fn update_readers(&self, current: impl FnOnce() -> Readers) {
+        let mut state = self.state();
+        if !state.wait_list.any_parked() {
+            state.readers = None;
+        }
+        let is_needed = state.readers.is_some();
+        drop(state);
+        if is_needed {
+            let readers = current();
+            self.state().readers = Some(readers);
+        }
     }
 
     /// Releases the capacity that was reserved when a commit's turn was granted.

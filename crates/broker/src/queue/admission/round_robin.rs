@@ -109,8 +109,8 @@ impl AdmissionState {
                     return;
                 };
                 let (load, is_persistent) = (next.load(), next.is_persistent());
-                let fits = self.has_capacity_for(load.bytes)
-                    && (!next.is_waiting_commit() || self.has_capacity_for_commit(load));
+                let fits =
+                    self.has_capacity_for(load.bytes) && !self.is_commit_without_capacity(next);
                 if !fits || !self.has_memory(context, queue, load) {
                     return;
                 }
@@ -162,17 +162,13 @@ impl AdmissionState {
         let mut batch_bytes = 0;
         while let Some((&channel, &up_to_ticket)) = self.round_robin.granted.iter().next() {
             let head = self.wait_list.parked_of(channel).next();
-            let Some((load, is_commit, is_persistent)) = head
-                .filter(|head| head.ticket <= up_to_ticket)
-                .map(|head| (head.load(), head.is_waiting_commit(), head.is_persistent()))
-            else {
+            let Some(head) = head.filter(|head| head.ticket <= up_to_ticket) else {
                 self.round_robin.granted.remove(&channel);
                 self.round_robin.unreported.insert(channel);
                 continue;
             };
-            let fits = !is_commit
-                || self.round_robin.is_contended(now)
-                || self.has_capacity_for_commit(load);
+            let (load, is_persistent) = (head.load(), head.is_persistent());
+            let fits = self.round_robin.is_contended(now) || !self.is_commit_without_capacity(head);
             let must_stop = batch_bytes >= BATCH_BYTES_MAX || self.disk_limit().is_some();
             if !fits || must_stop || !self.has_memory(context, queue, load) {
                 return;

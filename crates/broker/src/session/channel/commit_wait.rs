@@ -88,7 +88,8 @@ impl WaitingCommit {
                 continue;
             }
             node.flow.block_if_alarmed(&channel.connection);
-            let turn = Arc::new(CommitTurn::new(channel.clone(), target.load));
+            let readers = node.readers_of(queue);
+            let turn = Arc::new(CommitTurn::new(channel.clone(), target.load, readers));
             let parked = ParkedPublish::of_commit(turn.clone(), clock::now());
             if admission.park(node, queue, channel, parked).is_none() {
                 self.turn = Some((at, turn));

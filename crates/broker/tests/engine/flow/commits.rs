@@ -73,6 +73,36 @@ async fn a_commit_that_times_out_publishes_and_acknowledges_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_commit_beyond_the_whole_capacity_times_out_if_nobody_reads_the_queue() {
+    let dir = tempfile::tempdir().unwrap();
+    let broker = open_with(impatient(dir.path())).await;
+    let mut other = fill(&broker, "small", "durable", 0).await;
+    other.declare("free", true, &[]).await;
+    // A client that polled before the commit is not a reader.
+    assert_eq!(other.get("small").await, None);
+    let mut client = transactional(&broker);
+    publish(&mut client, "free", 0, 1);
+    publish(&mut client, "small", 0, 3);
+    assert!(!client.channel.tx_commit().await.unwrap());
+    let refused = resume(&mut client).await;
+    assert!(matches!(refused, Err(Refusal::CommitTimedOut { .. })));
+    assert_eq!((length(&broker, "small"), length(&broker, "free")), (0, 0));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_commit_beyond_the_whole_capacity_is_admitted_when_a_client_polls() {
+    let dir = tempfile::tempdir().unwrap();
+    let broker = open_with(options(dir.path())).await;
+    let mut other = fill(&broker, "small", "quorum", 0).await;
+    let mut client = transactional(&broker);
+    publish(&mut client, "small", 0, 3);
+    assert!(!client.channel.tx_commit().await.unwrap());
+    assert_eq!(other.get("small").await, None);
+    resume(&mut client).await.unwrap();
+    assert_eq!(other.drain("small").await, numbers(0..3));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn commits_wait_for_each_full_queue_and_keep_their_order() {
     let dir = tempfile::tempdir().unwrap();
     let broker = open_with(options(dir.path())).await;
