@@ -177,7 +177,7 @@ storage:
   # queues first: a size, or off. Only messages that are still in a queue count, not the files.
   store_limit: off
   # The same for transient messages that were moved out of memory, and for messages of blocked
-  # publishers that wait on disk. At this limit no more of them are moved to disk.
+  # publishers that wait on disk. At this limit, transient messages stay in memory.
   temp_limit: off
 
 memory:

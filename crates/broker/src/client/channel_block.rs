@@ -206,7 +206,7 @@ impl ChannelState {
         len: u64,
         is_of_commit: bool,
     ) -> ParkLocation {
-        let room = node_flow.can_park_on_disk(len)
+        let room = node_flow.can_park_on_disk(&self.connection, len)
             && self.spill.lock().len() + len <= 2 * node_flow.options.bounds.spill_bytes;
         let memory = node_flow.can_park_in_memory(len, backlog.staged_bytes());
         let mut flow = self.flow.lock();

@@ -206,11 +206,14 @@ impl FlowControl {
             && self.memory.can_park(bytes + staged_bytes)
     }
 
-    /// Returns whether the node can park a message on disk.
-    pub(super) fn can_park_on_disk(&self, bytes: u64) -> bool {
+    /// Returns whether the node can park a message of this connection on disk.
+    ///
+    /// A connection that only publishes may do so at the temporary limit too. Its first message on
+    /// disk stops the reading of its socket, so it is blocked instead of having messages refused.
+    pub(super) fn can_park_on_disk(&self, connection: &ConnectionState, bytes: u64) -> bool {
         let parked_bytes = self.parked_disk_bytes.load(Ordering::Relaxed);
         !self.alarms.is_low_on_disk()
-            && self.disk.has_temp_space(parked_bytes)
+            && (!connection.flow.consumes() || self.disk.has_temp_space(parked_bytes))
             && parked_bytes + bytes <= self.options.parked_disk_max_bytes
     }
 

@@ -3,7 +3,7 @@
 use amqp::Value;
 use broker_core::flow::DiskLimit;
 
-use super::{flow_of, id_of, options, until};
+use super::{declare, flow_of, id_of, options, until};
 use crate::client::{Client, open_with, quorum};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -75,4 +75,26 @@ async fn small_queues_are_held_too_once_they_have_added_a_tenth_of_the_limit() {
         limit_of("big").or(limit_of("small")).is_none()
     })
     .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_publisher_that_is_held_at_the_temporary_limit_is_blocked_and_not_refused() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut options = options(dir.path());
+    options.flow.temp_limit_bytes = Some(1);
+    options.flow.bounds.memory_bytes = 100;
+    let broker = open_with(options).await;
+    let mut publisher = Client::connect(&broker);
+    declare(&mut publisher, "q", "durable", 1, 0).await;
+    publisher.channel.confirm_select().unwrap();
+    for _ in 0..5 {
+        publisher.publish("", "q", &"x".repeat(200));
+    }
+    publisher.channel.end_turn();
+    publisher.confirmed(2).await;
+    assert_eq!(flow_of(&broker, "q").parked_messages, 3);
+
+    let mut consumer = Client::connect(&broker);
+    consumer.consume("q", "c", true).await;
+    publisher.confirmed(5).await;
 }
