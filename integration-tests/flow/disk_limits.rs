@@ -141,7 +141,8 @@ fn delayed_messages_count_towards_max_disk_and_a_commit_at_that_limit_is_rolled_
     broker.restart();
 
     let (http, channel, observer) = (api(&broker), open(&broker), open(&broker));
-    expect_usage(&http, "/vhosts/~1/disk/reached", json!(true));
+    // The limit is enforced before the first client connects.
+    assert_eq!(usage(&http, "/vhosts/~1/disk/reached"), true);
     let disk = &http.ok("GET", "/api/vhosts/%2F", None)["usage"]["disk"];
     assert!(disk["used_bytes"].as_u64() >= Some(60_000), "{disk}");
     channel.call(&Method::new("tx.select", vec![]));

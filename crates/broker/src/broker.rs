@@ -114,6 +114,7 @@ impl Broker {
             node.weak_engine.clone(),
         ));
         tokio::spawn(tick(node.downgrade()));
+        node.enforce_disk_limits_at_start().await;
         tokio::spawn(flow_monitor::run(node.weak_engine.clone()));
         Ok(broker)
     }

@@ -11,11 +11,13 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use broker_core::VhostName;
 use broker_core::flow::{DiskDecision, DiskLimit};
 use broker_core::settings::QueueKind;
 use cluster::NodeId;
+use tokio::time::timeout;
 
 use super::Engine;
 use crate::queue::disk_usage::QueueDiskBytes;
@@ -25,6 +27,9 @@ use crate::resources::disk_limits::{DiskPool, DiskPools, DiskScope, DiskStatus};
 /// A limit is near when less than this is left, which is more than publishers can store between two
 /// ticks. Its queues then take the slower path through admission control.
 const NEAR_LIMIT_BYTES: u64 = 512 << 20;
+
+/// How long a start waits for the queues to be loaded, if a limit counts their messages.
+const LOAD_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// The queues that this node stores, by vhost, each with its usage.
 pub(crate) type MeasuredQueues = BTreeMap<VhostName, Vec<(Arc<Queue>, QueueDiskBytes)>>;
@@ -58,6 +63,17 @@ fn counted_bytes(scope: &DiskScope, queue: &Queue, bytes: QueueDiskBytes) -> Opt
 }
 
 impl Engine {
+    /// Enforces the limits on persistent messages before the first client connects, so that a node
+    /// that stopped at a limit also starts at it. A queue counts only once it is loaded.
+    pub(crate) async fn enforce_disk_limits_at_start(&self) {
+        let limits = self.disk_limits();
+        if limits.iter().any(|(scope, _)| *scope != DiskScope::Temp) {
+            // A very large store must not keep its consumers out.
+            let _ = timeout(LOAD_WAIT_MAX, self.preload.wait_finished()).await;
+            self.enforce_disk_limits();
+        }
+    }
+
     /// Compares the usage with every disk limit, and holds or releases the publishers of each
     /// queue.
     pub(super) fn enforce_disk_limits(&self) {

@@ -6,6 +6,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use crate::base::wait::until;
 
 const PROGRESS_EVERY: Duration = Duration::from_secs(1);
 
@@ -19,6 +22,7 @@ pub(crate) struct PreloadProgress {
     /// When progress was last logged. `None` before `begin` and after `finish`.
     logged_at: Mutex<Option<Instant>>,
     is_finished: AtomicBool,
+    finished: Notify,
 }
 
 impl PreloadProgress {
@@ -43,6 +47,12 @@ impl PreloadProgress {
     pub(crate) fn finish(&self) {
         *self.logged_at.lock() = None;
         self.is_finished.store(true, Ordering::Release);
+        self.finished.notify_waiters();
+    }
+
+    /// Waits until all segments that existed at the start are loaded.
+    pub(crate) async fn wait_finished(&self) {
+        until(&self.finished, || self.is_finished()).await;
     }
 
     /// Returns whether all segments that existed at the start are loaded.
