@@ -76,6 +76,18 @@ struct Shared {
     stopped: CancellationToken,
 }
 
+/// Stops a listener whose start was cancelled. It would otherwise consume although its caller has
+/// given up and has no handle to it.
+struct PendingStart(Option<Listener>);
+
+impl Drop for PendingStart {
+    fn drop(&mut self) {
+        if let Some(listener) = &self.0 {
+            listener.start_drain(Duration::ZERO);
+        }
+    }
+}
+
 /// An application's listeners and publisher pools. It must be used within a Tokio runtime.
 ///
 /// Dropping it starts a shutdown in the background. [`Listeners::shutdown`] also waits for its end.
@@ -142,6 +154,7 @@ impl Listeners {
     /// Calls a function for each message of a queue. The queue is `options.queue`, or else `name`.
     ///
     /// Returns when the listener consumes. From then on it recovers from every failure by itself.
+    /// Dropping the future before that stops the listener in the background.
     ///
     /// ```no_run
     /// # use sluicemq_listener::{ListenerOptions, Outcome};
@@ -220,9 +233,11 @@ impl Listeners {
             registry.listeners.insert(name.into(), spawned.0.clone());
             spawned
         };
+        let mut pending = PendingStart(Some(listener.clone()));
         let started = started
             .await
             .unwrap_or_else(|_| Err("the runtime has stopped".into()));
+        pending.0.take();
         started.map(|()| listener).map_err(|cause| Error::Start {
             what: format!("listener '{name}'"),
             cause,

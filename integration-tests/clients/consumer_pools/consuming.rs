@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use futures::FutureExt;
 use integration_tests::connection::PATIENCE;
 use integration_tests::expect_soon;
 use sluicemq_listener::{Error, ListenerOptions, ListenerState};
@@ -124,6 +125,24 @@ fn a_failed_start_says_why() {
             .listen("q", ListenerOptions::default(), gate.handler())
             .await?;
         fails("q", ListenerOptions::default(), "is running").await;
+        Ok(())
+    });
+}
+
+#[test]
+fn a_cancelled_start_leaves_no_consumer() {
+    with_broker(async |fixture| {
+        fixture.fill("q", 0);
+        let listeners = fixture.start("").await?;
+        let start = listeners.listen("q", ListenerOptions::default(), Gate::default().handler());
+        // The first poll spawns the listener. On a busy machine it can even see it started.
+        if let Some(started) = start.now_or_never() {
+            started?.drain(PATIENCE).await;
+        }
+        expect_soon("the state", &ListenerState::Stopped, || {
+            listeners.snapshot().listeners[0].state
+        });
+        fixture.channel.expect_consumers("q", 0);
         Ok(())
     });
 }
