@@ -154,8 +154,7 @@ async fn open_group(
     panic!("the first member never leads");
 }
 
-#[tokio::test(start_paused = true)]
-async fn an_entry_that_takes_seconds_to_transmit_costs_no_group_its_leader() {
+fn connect_nodes() -> HashMap<NodeId, Arc<Links>> {
     let nodes = HashMap::from(NODES.map(|node| (node, Links::new(node))));
     for (node, links) in &nodes {
         links.connect(Arc::new(SlowTransport {
@@ -164,6 +163,23 @@ async fn an_entry_that_takes_seconds_to_transmit_costs_no_group_its_leader() {
             busy_until: Mutex::default(),
         }));
     }
+    nodes
+}
+
+/// Proposes a batch of this size, and waits until it is on the leader's links.
+async fn propose(leader: &RaftGroup<Member>, bytes: usize) {
+    let batch = Batch::<()> {
+        payload: vec![0_u8; bytes].into(),
+        contexts: Vec::new(),
+        logged: true,
+    };
+    leader.propose(batch).unwrap();
+    sleep(LATENCY).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_entry_that_takes_seconds_to_transmit_costs_no_group_its_leader() {
+    let nodes = connect_nodes();
     let groups = [
         open_group(&nodes, StreamId(1)).await,
         open_group(&nodes, StreamId(2)).await,
@@ -179,13 +195,7 @@ async fn an_entry_that_takes_seconds_to_transmit_costs_no_group_its_leader() {
     let before = leaderships();
     // The second group's entry waits behind the first one's, and the third group is idle.
     for (group, bytes) in groups.iter().zip([4 * BYTES_A_SECOND, 1]) {
-        let batch = Batch::<()> {
-            payload: vec![0_u8; bytes].into(),
-            contexts: Vec::new(),
-            logged: true,
-        };
-        group[0].propose(batch).unwrap();
-        sleep(LATENCY).await;
+        propose(&group[0], bytes).await;
     }
     until("both entries are applied everywhere", || {
         for group in &groups {
@@ -196,4 +206,15 @@ async fn an_entry_that_takes_seconds_to_transmit_costs_no_group_its_leader() {
     })
     .await;
     assert_eq!(leaderships(), before);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leadership_transfer_does_not_wait_for_the_entry_of_another_group() {
+    let nodes = connect_nodes();
+    let busy = open_group(&nodes, StreamId(1)).await;
+    let moving = open_group(&nodes, StreamId(2)).await;
+    propose(&busy[0], 4 * BYTES_A_SECOND).await;
+    moving[0].transfer_leader(NODES[1]).unwrap();
+    until("the successor leads", || moving[1].has_quorum_lease()).await;
+    assert_eq!(busy[0].machine().applied.load(Ordering::Relaxed), 0);
 }

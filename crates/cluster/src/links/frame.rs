@@ -54,11 +54,17 @@ pub(crate) enum LinkFrameKind {
 
 impl LinkFrameKind {
     /// Returns whether frames of this kind may overtake others. Leadership depends on their prompt
-    /// arrival, and nothing on their order.
+    /// arrival, and nothing on their order. A late `TimeoutNow` would waive a lease that its sender
+    /// relies on again.
     pub(super) fn is_urgent(self) -> bool {
         matches!(
             self,
-            Self::Reply | Self::Vote | Self::PreVote | Self::LeaderAnnouncement
+            Self::Reply
+                | Self::Vote
+                | Self::PreVote
+                | Self::LeaderAnnouncement
+                | Self::TimeoutNow
+                | Self::TransferNotice
         )
     }
 
