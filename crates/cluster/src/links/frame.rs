@@ -135,10 +135,11 @@ impl Frame {
         )
     }
 
-    /// Returns whether two encoded frames belong to the same `Append` call.
-    pub(super) fn is_same_append(one: &[u8], other: &[u8]) -> bool {
-        one.first() == Some(&(LinkFrameKind::Append as u8))
-            && one.get(..HEADER_BYTES) == other.get(..HEADER_BYTES)
+    /// Returns the id of the call if this encoded frame is an `Append`.
+    pub(super) fn append_call(frame: &[u8]) -> Option<u64> {
+        let header = frame.first_chunk::<HEADER_BYTES>()?;
+        let number = u64::from_le_bytes(*header.last_chunk()?);
+        (header[0] == LinkFrameKind::Append as u8).then_some(number)
     }
 
     pub(crate) fn parse(mut bytes: Bytes) -> Option<Self> {

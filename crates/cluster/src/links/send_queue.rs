@@ -4,7 +4,7 @@
 //! *pieces*, so that urgent frames can be written in between. All other frames keep their order.
 //! They are taken in *rounds*: a round is everything that was waiting when the previous one ended.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::mem;
 
 use bytes::Bytes;
@@ -35,11 +35,15 @@ pub(super) struct SendQueue {
     round_bytes: usize,
     /// How much of the first frame in `round` has been taken.
     offset: usize,
+    /// The ids of the `Append` calls in `waiting` and `round`.
+    appends: BTreeSet<u64>,
 }
 
 impl SendQueue {
+    /// Queues a frame, unless it repeats an `Append` call that has not been written completely. A
+    /// leader repeats a call that takes long, and on a slow link the copies would pile up.
     pub(super) fn push(&mut self, frame: Bytes, is_urgent: bool) {
-        if self.repeats_queued_append(&frame) {
+        if !is_urgent && Frame::append_call(&frame).is_some_and(|call| !self.appends.insert(call)) {
             return;
         }
         self.bytes += frame.len();
@@ -47,13 +51,6 @@ impl SendQueue {
             true => self.urgent.push(frame),
             false => self.waiting.push_back(frame),
         }
-    }
-
-    /// Returns whether this large frame repeats a call that has not been written completely. A
-    /// leader repeats a call that takes long, and on a slow link the copies would pile up.
-    fn repeats_queued_append(&self, frame: &[u8]) -> bool {
-        let mut queued = self.round.iter().chain(&self.waiting);
-        frame.len() > PIECE_BYTES && queued.any(|other| Frame::is_same_append(frame, other))
     }
 
     /// Appends the parts for the next write to `parts`. Frames are split only if `can_split`. If
@@ -83,23 +80,34 @@ impl SendQueue {
     fn next_part(&mut self, can_split: bool) -> Option<Part> {
         let frame = self.round.pop_front()?;
         if !can_split || frame.len() <= PIECE_BYTES {
+            self.on_taken(&frame);
             return Some((frame.len() as u32, frame));
         }
         let start = mem::take(&mut self.offset);
         let end = frame.len().min(start + PIECE_BYTES);
         let (len, piece) = ((end - start) as u32, frame.slice(start..end));
         if end == frame.len() {
+            self.on_taken(&frame);
             return Some((len | LAST_PIECE, piece));
         }
         self.offset = end;
         self.round.push_front(frame);
         Some((len | MORE_PIECES, piece))
     }
+
+    fn on_taken(&mut self, frame: &[u8]) {
+        if let Some(call) = Frame::append_call(frame) {
+            self.appends.remove(&call);
+        }
+    }
 }
 
 #[cfg(test)]
 mod tests {
+    use storage::StreamId;
+
     use super::*;
+    use crate::links::LinkFrameKind;
 
     const PIECE: u32 = PIECE_BYTES as u32;
 
@@ -124,6 +132,18 @@ mod tests {
         assert_eq!(queue.bytes, 20);
         assert_eq!(write(&mut queue, true), (vec![20], 20));
         assert_eq!(write(&mut queue, true), (vec![], 0));
+    }
+
+    #[test]
+    fn a_call_is_repeated_only_after_it_has_been_written() {
+        let mut queue = SendQueue::default();
+        let append = |call| Frame::write(LinkFrameKind::Append, StreamId(1), call, &[0; 7]);
+        for call in [1, 2, 1] {
+            queue.push(append(call), false);
+        }
+        assert_eq!(write(&mut queue, true), (vec![20, 20], 40));
+        queue.push(append(1), false);
+        assert_eq!(write(&mut queue, true), (vec![20], 20));
     }
 
     #[test]
