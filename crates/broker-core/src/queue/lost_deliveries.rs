@@ -114,6 +114,18 @@ mod tests {
     }
 
     #[test]
+    fn a_lost_redelivery_stays_ahead_of_the_messages_that_were_returned_after_it() {
+        let (mut machine, mut out) = (queue(), Vec::new());
+        for id in [1, 2, 3] {
+            assert!(machine.restore_returned(EntryId(id), 0, 1, None));
+        }
+        machine.requeue_lost(Timestamp(2), EntryId(1), 1, &mut out);
+        let counted = machine.entry(EntryId(1)).expect("it is within the limit");
+        assert_eq!((counted.delivery_count, counted.acquired_count), (1, 2));
+        assert_eq!(upcoming(&machine), [1, 2, 3, 5, 4]);
+    }
+
+    #[test]
     fn deliveries_are_found_by_their_time_and_one_that_is_held_is_not_lost() {
         let (mut machine, mut out) = (queue(), Vec::new());
         let mut consumer = Consumer::new(ConsumerId(1), ChannelId(1), ConsumerTag::new("c"));

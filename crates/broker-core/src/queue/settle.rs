@@ -235,14 +235,18 @@ impl<C: ContentHandle> QueueMachine<C> {
             message.delivery_count = message.delivery_count.saturating_add(1);
         }
         let (delivery_count, acquired_count) = (message.delivery_count, message.acquired_count);
+        // A lost delivery was restored among the returned messages, and keeps its position there.
+        let is_in_position = message.state == State::Returned;
         if self.rules.over_delivery_limit(delivery_count) {
             self.dead_letter_or_drop(place, DeathReason::DeliveryLimit, out);
         } else {
             let until = self.rules.retry_at(now, cause, delivery_count, id);
-            self.unlink(place);
-            match until {
-                Some(due) => self.mark_delayed(place, due),
-                None => self.mark_ready(place),
+            if until.is_some() || !is_in_position {
+                self.unlink(place);
+                match until {
+                    Some(due) => self.mark_delayed(place, due),
+                    None => self.mark_ready(place),
+                }
             }
             out.push(Effect::Returned {
                 id,
