@@ -18,6 +18,8 @@
 //! Only as many messages are recorded ahead as the consumers have credit for. If one is not
 //! delivered after all, the periodic check withdraws its record.
 
+use std::collections::VecDeque;
+
 use broker_core::queue::{EntryId, EntryState};
 use broker_core::{Millis, Timestamp};
 
@@ -29,8 +31,8 @@ use crate::format::delivery_state::{DeliveryState, RequeueState};
 /// How long a delivery is unacked before it is recorded, and a record unused before it is
 /// withdrawn.
 const RECORD_AFTER: Millis = Millis(100);
-/// The most deliveries that one check records. The others get no record, so that a queue with very
-/// many unacked messages is not slowed down.
+/// The most deliveries that one check records, so that a queue with very many unacked messages is
+/// not slowed down. The others wait for the next check.
 const RECORDS_PER_CHECK_MAX: usize = 2_048;
 /// How many commits redeliveries wait for after a crash or a change of leader.
 const COMMITS_AHEAD_MAX: u32 = 64;
@@ -45,7 +47,11 @@ pub(super) struct UnackedRecords {
     ahead: Vec<EntryId>,
     /// When the last of them was staged or committed.
     ahead_at: Timestamp,
-    /// The deliveries from before this time have been checked.
+    /// The deliveries that are due for a record, oldest first. None is skipped, because a recorded
+    /// message is restored ahead of those without a record. Bounded by the deliveries since the
+    /// oldest one that is unacked and has no record.
+    due: VecDeque<EntryId>,
+    /// The deliveries from before this time have been added to `due`.
     checked_until: Timestamp,
     /// No delivery is newer than this.
     last_turn: Timestamp,
@@ -213,18 +219,36 @@ impl Queue {
         let from = std::mem::replace(&mut state.unacked_records().checked_until, until);
         let tracks_unacked = state.machine.has_delivery_limit() && state.machine.has_unacked();
         if tracks_unacked {
-            let mut ids = state.machine.delivered_between(from, until);
-            ids.retain(|id| !state.is_recorded_as_unacked(*id));
-            for id in ids.into_iter().take(RECORDS_PER_CHECK_MAX) {
-                self.record_state(context, state, id, RequeueState::Unacked);
-            }
+            let ids = state.machine.delivered_between(from, until);
+            state.unacked_records().due.extend(ids);
+            self.record_due(context, state);
+        } else {
+            state.unacked_records().due.clear();
         }
         let is_old = state.unacked_records().ahead_at < until;
         self.withdraw_unused(context, state, |state, id| {
             is_old && !state.awaits_record(id)
         });
         let records = state.unacked_records();
-        !records.ahead.is_empty() || tracks_unacked && records.last_turn >= until
+        !records.ahead.is_empty()
+            || !records.due.is_empty()
+            || tracks_unacked && records.last_turn >= until
+    }
+
+    /// Records the oldest deliveries that are due and still unacked.
+    fn record_due(&self, context: &QueueContext, state: &mut QueueState) {
+        let mut recorded = 0;
+        while recorded < RECORDS_PER_CHECK_MAX
+            && let Some(id) = state.unacked_records().due.pop_front()
+        {
+            let entry = state.machine.entry(id);
+            let is_held =
+                entry.is_some_and(|entry| matches!(entry.state, EntryState::Unacked { .. }));
+            if is_held && !state.is_recorded_as_unacked(id) {
+                self.record_state(context, state, id, RequeueState::Unacked);
+                recorded += 1;
+            }
+        }
     }
 
     /// Withdraws the records of the messages that were recorded ahead, have not been delivered, and
@@ -252,3 +276,6 @@ impl Queue {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

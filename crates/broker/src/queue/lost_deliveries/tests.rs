@@ -1,0 +1,94 @@
+//! Which deliveries are recorded, on a standalone node whose journal is not started.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use amqp::Table;
+use broker_core::flow::FlowPolicy;
+use broker_core::metadata::{NodeId, QueueId, QueueRecord};
+use broker_core::queue::{ChannelId, Entry};
+use broker_core::settings::{QueueKind, QueueSettings};
+use broker_core::{QueueName, VhostName};
+use storage::{Location, Storage};
+
+use super::*;
+use crate::base::data_dir::DataDir;
+use crate::client::flow::{FlowControl, FlowOptions};
+use crate::client::trace::Firehose;
+use crate::format::message_ref::MessageRef;
+use crate::queue::QueueDriver;
+use crate::resources::memory::QueueMemory;
+
+fn context(dir: &Path) -> Arc<QueueContext> {
+    let (storage, _) = Storage::open(dir, storage::Options::default()).unwrap();
+    let flow = FlowControl::new(FlowOptions::default(), FlowPolicy::default());
+    let firehose = Firehose::new(String::new());
+    QueueContext::new(storage, DataDir::local(dir), flow, firehose, None)
+}
+
+fn limited() -> QueueSettings {
+    QueueSettings {
+        delivery_limit: Some(5),
+        ..QueueSettings::default()
+    }
+}
+
+/// Returns a quorum queue with the stored messages 1 to `count`.
+fn queue(context: &QueueContext, settings: QueueSettings, count: u64) -> Arc<Queue> {
+    let record = QueueRecord {
+        id: QueueId(7),
+        vhost: VhostName::new("/"),
+        name: QueueName::new("q"),
+        kind: QueueKind::Quorum,
+        durable: true,
+        exclusive_owner: None,
+        declared_by: None,
+        auto_delete: false,
+        arguments: Table::default(),
+        group: 0,
+        home: NodeId(0),
+        policy: None,
+        operator_policy: None,
+        paused: settings.paused,
+        settings: Arc::new(settings),
+    };
+    let memory = QueueMemory::new(&context.flow.memory, &record.vhost);
+    let queue = Queue::new(&record, QueueDriver::Logged(1), memory);
+    for id in 1..=count {
+        let content = MessageRef::Stored(Location {
+            segment: 1,
+            offset: 32 * id as u32,
+            len: 8,
+        });
+        let entry = Entry::new(EntryId(id), content, 8);
+        assert!(queue.with_state(|state| state.machine.restore(entry)));
+    }
+    Arc::new(queue)
+}
+
+/// Returns the messages that a crash would count.
+fn recorded(queue: &Queue) -> Vec<u64> {
+    queue.with_state(|state| {
+        let records = state.checkpoint.delivery_states();
+        let unacked = records.filter(|(_, record)| is_unacked(record));
+        unacked.map(|(id, _)| id.0).collect()
+    })
+}
+
+#[test]
+fn deliveries_beyond_the_limit_of_one_check_are_recorded_by_the_next() {
+    let dir = tempfile::tempdir().unwrap();
+    let context = context(dir.path());
+    let most = RECORDS_PER_CHECK_MAX as u64;
+    let queue = queue(&context, limited(), most + 2);
+    queue.with_state(|state| {
+        let ids = Vec::from_iter((1..=most + 2).map(EntryId));
+        let machine = &mut state.machine;
+        machine.restore_unacked(Timestamp(1_000), ChannelId(1), None, &ids);
+    });
+    let check = |at| queue.with_state(|state| queue.check_unacked(&context, Timestamp(at), state));
+    assert!(check(2_000));
+    assert_eq!(recorded(&queue), Vec::from_iter(1..=most));
+    assert!(!check(2_100));
+    assert_eq!(recorded(&queue), Vec::from_iter(1..=most + 2));
+}
