@@ -22,6 +22,14 @@ impl<C: ContentHandle> QueueMachine<C> {
         self.amounts.unacked.messages > 0
     }
 
+    /// Returns whether a new consumer would receive the next messages. It would not if the queue is
+    /// paused, has a single active consumer already, or is at its consumer limit.
+    pub fn would_serve_new_consumer(&self) -> bool {
+        !self.rules.is_paused
+            && self.active_consumer().is_none()
+            && self.check_consumer_limit(false).is_ok()
+    }
+
     /// Returns how many more deliveries the consumers can receive now. Costs a pass over them.
     pub fn free_credit(&self) -> u64 {
         let slots = self.slots.iter().filter(|(_, slot)| slot.can_receive());

@@ -142,7 +142,9 @@ impl Queue {
         if records.is_some_and(|records| records.unacked.has_uncounted()) {
             self.run(context, now, &mut state, deferred);
         }
-        if watermark_group.is_some() || has_records && state.take_commit_ahead() {
+        if state.machine.would_serve_new_consumer()
+            && (watermark_group.is_some() || has_records && state.take_commit_ahead())
+        {
             let count = match prefetch {
                 0 => u64::MAX,
                 count => u64::from(count),

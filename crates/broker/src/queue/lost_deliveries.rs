@@ -28,9 +28,11 @@ use super::{Queue, QueueState};
 use crate::base::limits::{DISPATCH_SLICE, DISPATCH_SLICE_BYTES};
 use crate::format::delivery_state::{DeliveryState, RequeueState};
 
-/// How long a delivery is unacked before it is recorded, and a record unused before it is
-/// withdrawn.
+/// How long a delivery is unacked before it is recorded.
 const RECORD_AFTER: Millis = Millis(100);
+/// How long a record is unused before it is withdrawn. Its client may be on another node, and both
+/// nodes may be busy.
+const WITHDRAW_AFTER: Millis = Millis(1_000);
 /// The most deliveries that one check records, so that a queue with very many unacked messages is
 /// not slowed down. The others wait for the next check.
 const RECORDS_PER_CHECK_MAX: usize = 2_048;
@@ -225,7 +227,7 @@ impl Queue {
         } else {
             state.unacked_records().due.clear();
         }
-        let is_old = state.unacked_records().ahead_at < until;
+        let is_old = now.since(state.unacked_records().ahead_at) > WITHDRAW_AFTER;
         self.withdraw_unused(context, state, |state, id| {
             is_old && !state.awaits_record(id)
         });

@@ -16,7 +16,7 @@ use crate::base::data_dir::DataDir;
 use crate::client::flow::{FlowControl, FlowOptions};
 use crate::client::trace::Firehose;
 use crate::format::message_ref::MessageRef;
-use crate::queue::QueueDriver;
+use crate::queue::{Deferred, QueueDriver};
 use crate::resources::memory::QueueMemory;
 
 fn context(dir: &Path) -> Arc<QueueContext> {
@@ -91,4 +91,22 @@ fn deliveries_beyond_the_limit_of_one_check_are_recorded_by_the_next() {
     assert_eq!(recorded(&queue), Vec::from_iter(1..=most));
     assert!(!check(2_100));
     assert_eq!(recorded(&queue), Vec::from_iter(1..=most + 2));
+}
+
+#[test]
+fn the_first_deliveries_are_recorded_ahead_unless_the_queue_is_paused() {
+    let dir = tempfile::tempdir().unwrap();
+    let context = context(dir.path());
+    for (paused, expected) in [(false, vec![1, 2]), (true, vec![])] {
+        let queue = queue(
+            &context,
+            QueueSettings {
+                paused,
+                ..limited()
+            },
+            3,
+        );
+        queue.prepare_deliveries(&context, 2, &mut Deferred::default());
+        assert_eq!(recorded(&queue), expected);
+    }
 }
