@@ -217,4 +217,5 @@ async fn a_leadership_transfer_does_not_wait_for_the_entry_of_another_group() {
     moving[0].transfer_leader(NODES[1]).unwrap();
     until("the successor leads", || moving[1].has_quorum_lease()).await;
     assert_eq!(busy[0].machine().applied.load(Ordering::Relaxed), 0);
+    assert!(moving[1].leads_by_transfer());
 }

@@ -93,11 +93,12 @@ impl DeliveryState {
         })
     }
 
-    /// Returns this state, or the known one if that follows a later delivery. A replaced leader
-    /// forwards its last records, which can reach the log after those of its successor.
+    /// Returns this state, or the known one if that has higher counts. A replaced leader forwards
+    /// its last records, which can reach the log before or after those of its successor.
     pub(crate) fn or_newer(self, known: Option<Self>) -> Self {
+        let counts = |state: &Self| (state.acquired_count, state.delivery_count);
         known
-            .filter(|known| known.acquired_count > self.acquired_count)
+            .filter(|known| counts(known) > counts(&self))
             .unwrap_or(self)
     }
 
@@ -160,5 +161,10 @@ mod tests {
         assert_eq!(after(1).or_newer(Some(after(5))), after(5));
         assert_eq!(after(6).or_newer(Some(after(5))), after(6));
         assert_eq!(after(1).or_newer(None), after(1));
+        let withdrawn = DeliveryState {
+            delivery_count: 0,
+            ..after(1)
+        };
+        assert_eq!(withdrawn.or_newer(Some(after(1))), after(1));
     }
 }

@@ -21,6 +21,9 @@ pub(crate) trait Leadership: Send + Sync {
     /// Whether this node has yet to learn which deliveries the cluster's clients have not
     /// acknowledged.
     fn is_resyncing(&self) -> bool;
+
+    /// Whether this node leads because the previous leader transferred the group to it.
+    fn leads_by_transfer(&self) -> bool;
 }
 
 /// The replicated groups by their numbers, which start at 1.
@@ -49,6 +52,11 @@ impl GroupLeadership {
 
     pub(crate) fn is_resyncing(&self, number: u32) -> bool {
         self.group(number).is_some_and(Leadership::is_resyncing)
+    }
+
+    pub(crate) fn leads_by_transfer(&self, number: u32) -> bool {
+        self.group(number)
+            .is_some_and(Leadership::leads_by_transfer)
     }
 
     /// Whether the group's queues must not deliver now. A group that lacks only its lease is

@@ -148,6 +148,11 @@ impl QueueContext {
         matches!(driver, QueueDriver::Replicated(group) if self.leaders.is_resyncing(group))
     }
 
+    /// Returns whether a live leader has transferred queues with this driver to this node.
+    pub(crate) fn leads_by_transfer(&self, driver: QueueDriver) -> bool {
+        matches!(driver, QueueDriver::Replicated(group) if self.leaders.leads_by_transfer(group))
+    }
+
     /// Returns whether queues with this driver must not deliver or remove messages now. They are
     /// run again when the fence is lifted.
     #[inline]

@@ -84,7 +84,11 @@ impl Queue {
         if !context.groups.is_open() {
             return DispatchEnd::NoCredit;
         }
-        if state.count_lost_deliveries(now) {
+        if state.take_uncounted() {
+            match context.leads_by_transfer(self.driver) {
+                true => self.cancel_recovery(context, state),
+                false => state.count_lost_deliveries(now),
+            }
             return DispatchEnd::Budget;
         }
         while budget.messages > 0 && budget.bytes > 0 {

@@ -21,8 +21,9 @@ use crate::format::message_ref::MessageRef;
 impl Queue {
     /// Drops all consumers and deliveries, which now belong to the new leader. The messages stay as
     /// the log has them.
-    pub(crate) fn step_down(&self, settings: &QueueSettings) {
+    pub(crate) fn step_down(&self, context: &QueueContext, settings: &QueueSettings) {
         self.with_state(|state| {
+            self.withdraw_unused(context, state, |_, _| true);
             let entries = state.machine.live_from(EntryId(0)).map(|entry| Entry {
                 id: entry.id,
                 content: entry.content.into_owned(),

@@ -16,7 +16,12 @@
 //!   ahead with it.
 //!
 //! Only as many messages are recorded ahead as the consumers have credit for. If one is not
-//! delivered after all, the periodic check withdraws its record.
+//! delivered after all, its record is withdrawn by the periodic check, or when the node steps down
+//! or stops.
+//!
+//! A leadership transfer counts nothing, because no node has crashed. A record without a channel
+//! then stands for a delivery that was not sent or did not arrive, or whose settlement the previous
+//! leader is still forwarding.
 
 use std::collections::VecDeque;
 
@@ -107,6 +112,13 @@ impl QueueState {
         record.as_ref().is_some_and(is_unacked)
     }
 
+    /// Returns whether the message is recorded as unacked although it is ready.
+    fn has_unused_record(&self, id: EntryId) -> bool {
+        let entry = self.machine.entry(id);
+        let is_ready = entry.is_some_and(|entry| entry.state == EntryState::Ready);
+        is_ready && self.is_recorded_as_unacked(id)
+    }
+
     /// Starts the recovery if deliveries may have been lost. Call once when this node begins to run
     /// the queue, after the messages that may have been delivered are marked.
     pub(super) fn start_recovery(&mut self) {
@@ -127,19 +139,19 @@ impl QueueState {
         }
     }
 
-    /// Requeues the messages whose deliveries were lost, if that is yet to be done. Returns whether
-    /// it was.
-    pub(super) fn count_lost_deliveries(&mut self, now: Timestamp) -> bool {
-        if !std::mem::take(&mut self.unacked_records().has_uncounted) {
-            return false;
-        }
+    /// Returns true once if the records from before the recovery have to be dealt with.
+    pub(super) fn take_uncounted(&mut self) -> bool {
+        std::mem::take(&mut self.unacked_records().has_uncounted)
+    }
+
+    /// Requeues the messages whose deliveries were lost.
+    pub(super) fn count_lost_deliveries(&mut self, now: Timestamp) {
         let records = self.checkpoint.delivery_states();
         for (id, record) in records.filter(|(_, record)| is_unacked(record)) {
             let effects = self.scratch.effects();
             self.machine
                 .requeue_lost(now, id, record.acquired_count, effects);
         }
-        true
     }
 
     /// Returns whether the next message must be recorded before it is delivered, and if so, counts
@@ -253,6 +265,19 @@ impl Queue {
         }
     }
 
+    /// Ends the recovery without counting anything, and withdraws the records of the messages that
+    /// no channel holds.
+    pub(super) fn cancel_recovery(&self, context: &QueueContext, state: &mut QueueState) {
+        state.unacked_records().stop_recording_ahead();
+        let records = state.checkpoint.delivery_states();
+        let unacked = records.filter(|(_, record)| is_unacked(record));
+        for id in Vec::from_iter(unacked.map(|(id, _)| id)) {
+            if state.has_unused_record(id) {
+                self.record_state(context, state, id, RequeueState::Ready);
+            }
+        }
+    }
+
     /// Withdraws the records of the messages that were recorded ahead, have not been delivered, and
     /// that `which` selects.
     pub(super) fn withdraw_unused(
@@ -265,9 +290,7 @@ impl Queue {
             return;
         }
         for id in std::mem::take(&mut state.unacked_records().ahead) {
-            let entry = state.machine.entry(id);
-            let is_ready = entry.is_some_and(|entry| entry.state == EntryState::Ready);
-            if !is_ready || !state.is_recorded_as_unacked(id) {
+            if !state.has_unused_record(id) {
                 continue;
             }
             if which(state, id) {

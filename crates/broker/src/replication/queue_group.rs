@@ -197,7 +197,7 @@ impl StateMachine for ReplicatedGroup {
         };
         self.resync.step_down();
         for queue in replication.queues_of(self.stream()) {
-            queue.step_down(&replication.settings_of(&queue));
+            queue.step_down(&replication, &replication.settings_of(&queue));
         }
         replication.invalidate_group_attachments(self.stream(), replication.me());
         replication.request_reattach(self.stream());
@@ -215,6 +215,10 @@ impl Leadership for RaftGroup<ReplicatedGroup> {
 
     fn is_resyncing(&self) -> bool {
         self.machine().resync.blocks_deliveries()
+    }
+
+    fn leads_by_transfer(&self) -> bool {
+        RaftGroup::leads_by_transfer(self)
     }
 }
 

@@ -194,6 +194,12 @@ impl<M: SnapshotMachine> RaftGroup<M> {
         self.is_leading() && !self.shared.is_transferring() && self.shared.has_lease_now()
     }
 
+    /// Returns whether this node is the leader because the previous one chose it as its successor.
+    pub fn leads_by_transfer(&self) -> bool {
+        let term = self.shared.leading_term();
+        term.is_some_and(|term| self.shared.transfer_permit.is_for(term))
+    }
+
     /// Returns the leader, as far as this node knows. Returns `None` while the local state machine
     /// is stepping down, because what it does until then is valid and must be reported to the next
     /// leader.

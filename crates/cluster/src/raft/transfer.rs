@@ -47,15 +47,21 @@ const POLL_EVERY: Duration = Duration::from_millis(2);
 pub(super) struct TransferPermit(Arc<AtomicU64>);
 
 impl TransferPermit {
+    /// Returns whether the permit was given for the election of this term.
+    pub(super) fn is_for(&self, term: u64) -> bool {
+        let given_in = self.0.load(Ordering::Acquire);
+        given_in > 0 && given_in.checked_add(1) == Some(term)
+    }
+
     /// Encodes a vote request. The permit is appended if it was given for this election.
     pub(super) fn write_vote(
         &self,
         request: &VoteRequest<u64>,
     ) -> Result<Vec<u8>, postcard::Error> {
         let body = encoding::encode(request)?;
-        let term = self.0.load(Ordering::Acquire);
-        match term > 0 && term.checked_add(1) == Some(request.vote.leader_id().get_term()) {
-            true => postcard::to_extend(&term, body),
+        let term = request.vote.leader_id().get_term();
+        match self.is_for(term) {
+            true => postcard::to_extend(&(term - 1), body),
             false => Ok(body),
         }
     }

@@ -110,3 +110,23 @@ fn the_first_deliveries_are_recorded_ahead_unless_the_queue_is_paused() {
         assert_eq!(recorded(&queue), expected);
     }
 }
+
+#[test]
+fn a_leader_that_steps_down_and_its_successor_withdraw_the_records_that_no_channel_holds() {
+    let dir = tempfile::tempdir().unwrap();
+    let context = context(dir.path());
+    let [stepping_down, successor] = [(); 2].map(|()| {
+        let queue = queue(&context, limited(), 3);
+        queue.prepare_deliveries(&context, 3, &mut Deferred::default());
+        queue.with_state(|state| {
+            let machine = &mut state.machine;
+            machine.restore_unacked(Timestamp(1), ChannelId(1), None, &[EntryId(1)]);
+        });
+        assert_eq!(recorded(&queue), [1, 2, 3]);
+        queue
+    });
+    stepping_down.step_down(&context, &limited());
+    assert_eq!(recorded(&stepping_down), [1]);
+    successor.with_state(|state| successor.cancel_recovery(&context, state));
+    assert_eq!(recorded(&successor), [1]);
+}

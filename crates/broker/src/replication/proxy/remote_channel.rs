@@ -307,7 +307,7 @@ mod tests {
         assert!(added.is_ok());
         assert_eq!(kept(), [consuming]);
 
-        queue.step_down(&engine.settings_of(&queue));
+        queue.step_down(engine, &engine.settings_of(&queue));
         assert!(kept().is_empty());
     }
 }
