@@ -17,7 +17,7 @@
 //! | Delivering | `consumers`, `dispatch`, `deliver`, `get`, `ack_timeout` |
 //! | Removing | `effects`, `dead_letter`, `purge` |
 //! | Durability | `persist`, `delivery_records`, `lost_deliveries`, `lazy_load`, `unreadable`, `disk_usage` |
-//! | Replication | `leadership`, `delivery_watermark`, `peer_events` |
+//! | Replication | `leadership`, `delivery_watermark`, `requeue_streak`, `peer_events` |
 
 mod ack_timeout;
 pub(crate) mod admission;
@@ -45,6 +45,7 @@ mod preload_progress;
 mod purge;
 pub(crate) mod readers;
 pub(crate) mod remote_wait_list;
+mod requeue_streak;
 pub(crate) mod resident;
 mod scratch;
 mod size_estimate;

@@ -118,6 +118,33 @@ impl<C: ContentHandle> QueueMachine<C> {
         Ok(DispatchEnd::Budget)
     }
 
+    /// Like [`Self::dispatch_below`], but passes over a quorum queue's returned messages and leaves
+    /// enough credit for all of them. Costs a pass over the consumers.
+    ///
+    /// # Errors
+    /// The same as for [`Self::dispatch_below`].
+    pub fn dispatch_behind_returned(
+        &mut self,
+        end: EntryId,
+        now: Timestamp,
+        budget: &mut DispatchBudget,
+        out: &mut Effects<C>,
+        may_take: &mut impl FnMut(ConsumerId, ChannelId) -> bool,
+    ) -> Result<DispatchEnd, EntryId> {
+        let spare = self.free_credit().saturating_sub(self.ready.returned());
+        let allowed = u32::try_from(spare).unwrap_or(u32::MAX);
+        let unused = budget.messages.saturating_sub(allowed);
+        budget.messages -= unused;
+        let returned = self.ready.hide_returned();
+        let ended = self.dispatch_below(end, now, budget, out, may_take);
+        self.ready.show_returned(returned);
+        budget.messages += unused;
+        match ended {
+            Ok(DispatchEnd::Budget) if unused > 0 && budget.bytes > 0 => Ok(DispatchEnd::NoCredit),
+            ended => ended,
+        }
+    }
+
     /// Returns the next message to be delivered. It may turn out to have expired.
     pub fn next_ready(&self) -> Option<EntryId> {
         self.table.id_at(self.ready.head()?.position)

@@ -85,7 +85,7 @@ impl<C: ContentHandle> QueueMachine<C> {
 mod tests {
     use super::*;
     use crate::names::ConsumerTag;
-    use crate::queue::{ChannelId, Consumer, ConsumerId, DispatchBudget, Entry};
+    use crate::queue::{ChannelId, Consumer, ConsumerId, DispatchBudget, DispatchEnd, Entry};
     use crate::settings::QueueSettings;
 
     /// Returns a quorum queue with the messages 1 to 5, of which 5 has a high priority.
@@ -131,6 +131,29 @@ mod tests {
         let counted = machine.entry(EntryId(1)).expect("it is within the limit");
         assert_eq!((counted.delivery_count, counted.acquired_count), (1, 2));
         assert_eq!(upcoming(&machine), [1, 2, 3, 5, 4]);
+    }
+
+    #[test]
+    fn messages_overtake_the_returned_ones_only_with_the_credit_that_those_do_not_need() {
+        let (mut machine, mut out) = (queue(), Vec::new());
+        for id in [1, 2] {
+            assert!(machine.restore_returned(EntryId(id), 1, 1, None));
+        }
+        let mut consumer = Consumer::new(ConsumerId(1), ChannelId(1), ConsumerTag::new("c"));
+        consumer.prefetch = 4;
+        let added = machine.add_consumer(Timestamp(1), consumer, &mut out);
+        added.expect("the first consumer");
+        let mut budget = DispatchBudget {
+            messages: 10,
+            bytes: 10,
+        };
+        for _ in 0..2 {
+            let (end, now) = (EntryId(9), Timestamp(2));
+            let ended =
+                machine.dispatch_behind_returned(end, now, &mut budget, &mut out, &mut |_, _| true);
+            assert_eq!(ended, Ok(DispatchEnd::NoCredit));
+            assert_eq!((upcoming(&machine), budget.messages), (vec![1, 2, 4], 8));
+        }
     }
 
     #[test]

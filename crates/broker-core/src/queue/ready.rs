@@ -217,6 +217,9 @@ pub(super) struct Head {
     source: HeadSource,
 }
 
+/// The returned messages, while they are not part of their queue.
+pub(super) struct HiddenReturns(Option<Box<ReturnedFifo>>);
+
 #[derive(Debug)]
 pub(super) struct ReadyQueue {
     /// Allocated when the first message is returned.
@@ -278,6 +281,17 @@ impl ReadyQueue {
     /// Puts a message ahead of all levels, behind the messages that were returned before it.
     pub(super) fn push_returned(&mut self, place: TablePosition) {
         self.returned.get_or_insert_default().fifo.push(place);
+    }
+
+    /// Takes the returned messages out, so that the head is that of the levels. No message may be
+    /// returned or leave out of order until `show_returned` is called.
+    pub(super) fn hide_returned(&mut self) -> HiddenReturns {
+        HiddenReturns(self.returned.take())
+    }
+
+    pub(super) fn show_returned(&mut self, hidden: HiddenReturns) {
+        debug_assert!(self.returned.is_none(), "no message is returned meanwhile");
+        self.returned = hidden.0;
     }
 
     #[inline]

@@ -5,6 +5,10 @@
 //! too, to keep their order, but only while a consumer is waiting for it. `lost_deliveries` holds
 //! messages back in the same way.
 //!
+//! Consumers that keep requeuing can have an uncommitted record at the head all the time, which
+//! would starve the others. During such a streak, the messages behind the returned ones are
+//! delivered with the credit that those do not need.
+//!
 //! A queue that has such records is checked ten times a second. If the log makes no progress for a
 //! few seconds, for example on a full disk, the queue stops waiting for it.
 
@@ -17,6 +21,7 @@ use broker_core::settings::QueueKind;
 
 use super::context::QueueContext;
 use super::lost_deliveries::UnackedRecords;
+use super::requeue_streak::RequeueStreak;
 use super::{Deferred, Queue, QueueState};
 use crate::base::clock;
 use crate::format::delivery_state::{DeliveryState, RequeueState};
@@ -30,6 +35,7 @@ pub(super) struct DeliveryRecords {
     /// The latest uncommitted record of each message that must wait for it.
     awaited: BTreeMap<EntryId, DeliveryState>,
     stalled_checks: u32,
+    requeues: RequeueStreak,
     /// Whether the queue is in `QueueContext::queues_to_check`.
     is_listed: bool,
     pub(super) unacked: UnackedRecords,
@@ -51,6 +57,11 @@ impl QueueState {
     pub(super) fn awaits_record(&self, id: EntryId) -> bool {
         let records = self.clients.records.as_deref();
         records.is_some_and(|records| records.awaited.contains_key(&id))
+    }
+
+    fn may_overtake_returned(&self, now: Timestamp) -> bool {
+        let records = self.clients.records.as_deref();
+        self.machine.has_returned() && records.is_some_and(|records| records.requeues.is_long(now))
     }
 }
 
@@ -78,6 +89,10 @@ impl Queue {
     ) -> DispatchEnd {
         let mut effects = state.scratch.effects().iter();
         if effects.any(|effect| matches!(effect, Effect::Returned { .. })) {
+            if self.driver.is_replicated() && state.machine.has_waiting_consumer() {
+                let records = state.clients.records.get_or_insert_default();
+                records.requeues.add_turn(now);
+            }
             // The caller executes the effects, which stages their records, and calls again.
             return DispatchEnd::Budget;
         }
@@ -99,6 +114,10 @@ impl Queue {
                 }
                 if let Some(group) = self.awaited_group(state) {
                     context.groups.flush_group(group);
+                    if state.may_overtake_returned(now) {
+                        return self
+                            .dispatch_behind_returned(context, now, state, budget, deferred);
+                    }
                     return DispatchEnd::NoCredit;
                 }
             }
@@ -156,7 +175,12 @@ impl Queue {
             self.record_ahead(context, now, &mut state, count);
             self.schedule_checks(context, now, &mut state);
         }
-        watermark_group.or_else(|| self.awaited_group(&state))
+        if watermark_group.is_some() || state.machine.has_waiting_consumer() {
+            // A waiting consumer gets each message as soon as its record is committed, so a
+            // `basic.get` that is retried until the head is free might never succeed.
+            return watermark_group;
+        }
+        self.awaited_group(&state)
     }
 
     /// Handles committed records, and dispatches the messages that waited for them.
@@ -228,7 +252,7 @@ impl Queue {
             records.awaited.clear();
             records.unacked.stop_recording_ahead();
             self.run(context, now, &mut state, deferred);
-        } else if needs_check || !records.awaited.is_empty() {
+        } else if needs_check || !records.awaited.is_empty() || records.requeues.is_running(now) {
             self.list_for_check(context, records);
         } else if !records.may_hold_back() {
             state.clients.records = None;

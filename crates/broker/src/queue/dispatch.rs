@@ -93,6 +93,30 @@ impl Queue {
         })
     }
 
+    /// Like `dispatch_covered` on a replicated queue, for the messages behind the returned ones.
+    pub(super) fn dispatch_behind_returned(
+        self: &Arc<Self>,
+        context: &QueueContext,
+        now: Timestamp,
+        state: &mut QueueState,
+        budget: &mut DispatchBudget,
+        deferred: &mut Deferred,
+    ) -> DispatchEnd {
+        let uncovered = state.first_uncovered();
+        let mut ask = self.quota_check(
+            context,
+            &state.clients.channels,
+            &mut deferred.exhausted_quotas,
+        );
+        let (machine, effects) = (&mut state.machine, state.scratch.effects());
+        let end = machine.dispatch_behind_returned(uncovered, now, budget, effects, &mut ask);
+        drop(ask);
+        end.unwrap_or_else(|next| {
+            self.advance_watermark(context, state, next);
+            DispatchEnd::NoCredit
+        })
+    }
+
     fn quota_check<'a>(
         self: &'a Arc<Self>,
         context: &'a QueueContext,
