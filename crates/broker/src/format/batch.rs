@@ -19,6 +19,9 @@
 //! blob      = flags u8 · exchange (u8 length) · routing key (u8 length)
 //!           · properties (u32 length) · body
 //! ```
+//!
+//! Version 2 adds the delivery state *unacked*. Only a batch that has one gets that version, because
+//! release 0.1.0 must be able to apply the others during a rolling upgrade.
 
 use std::ops::Range;
 
@@ -31,8 +34,10 @@ use super::message_view::MessageView;
 use super::routing_key::RoutingKey;
 use crate::base::names::is_same_name;
 
-/// The first byte of every batch.
+/// The first byte of a new batch.
 pub(crate) const BATCH_VERSION: u8 = 1;
+/// The first byte of a batch that has a [`RequeueState::Unacked`].
+const BATCH_VERSION_WITH_UNACKED: u8 = 2;
 
 const PUBLISH: u8 = 1;
 const REMOVE: u8 = 2;
@@ -239,8 +244,12 @@ pub(crate) fn put_remove(out: &mut Vec<u8>, queue: u64, entries: &[u64]) {
     out.extend(entries.iter().flat_map(|entry| entry.to_le_bytes()));
 }
 
-/// Appends a returned command: the entry is back in its queue, with this delivery state.
+/// Appends a returned command: the entry has this delivery state. `out` is the whole batch, whose
+/// version is raised if the state needs that.
 pub(crate) fn put_returned(out: &mut Vec<u8>, queue: u64, entry: u64, counted: &DeliveryState) {
+    if let (RequeueState::Unacked, Some(version)) = (counted.requeue_state, out.first_mut()) {
+        *version = BATCH_VERSION_WITH_UNACKED;
+    }
     let is_in_line = counted.requeue_state == RequeueState::Ready;
     out.push(if is_in_line {
         RETURNED
@@ -327,7 +336,7 @@ pub(crate) struct BatchCommands<'a> {
 impl<'a> BatchCommands<'a> {
     pub(crate) fn of(batch: &'a [u8]) -> Result<Self, BatchError> {
         match batch.first() {
-            Some(&BATCH_VERSION) => Ok(Self {
+            Some(&(BATCH_VERSION | BATCH_VERSION_WITH_UNACKED)) => Ok(Self {
                 batch,
                 at: 1,
                 publish_head: &[],
@@ -796,6 +805,24 @@ mod tests {
         let mut again = Vec::new();
         put_blob(&mut again, &blob.as_new_message());
         assert_eq!(again, old);
+    }
+
+    #[test]
+    fn only_a_batch_with_an_unacked_delivery_has_the_second_version() {
+        let mut batch = batch();
+        assert_eq!(batch[0], 1);
+        let delivery_state = counted(RequeueState::Unacked);
+        put_returned(&mut batch, 9, 5, &delivery_state);
+        assert_eq!(batch[0], 2);
+        let expected = BatchCommand::Returned {
+            queue: 9,
+            entry: 5,
+            delivery_state,
+        };
+        assert_eq!(
+            BatchCommands::of(&batch).unwrap().last(),
+            Some(Ok(expected))
+        );
     }
 
     #[test]

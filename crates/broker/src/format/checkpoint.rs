@@ -47,8 +47,8 @@
 //!            · states u32 · (id u64 · delivery state (see `delivery_state`)) * states
 //! ```
 //!
-//! Versions 1 and 2 list single removed ids instead of ranges. Version 1 has delivery counts
-//! without a requeue state, so all of its messages are ready.
+//! Version 3 has no unacked deliveries. Versions 1 and 2 also list single removed ids instead of
+//! ranges. Version 1 has delivery counts without a requeue state, so all of its messages are ready.
 
 mod ranges;
 
@@ -59,8 +59,10 @@ use broker_core::queue::EntryId;
 use self::ranges::IdRanges;
 use super::delivery_state::{DELIVERY_STATE_BYTES, DeliveryState};
 
-const VERSION: u8 = 3;
-/// This version lists removed entries one by one.
+const VERSION: u8 = 4;
+/// The version of release 0.1.0, which records no unacked deliveries.
+const VERSION_WITHOUT_UNACKED: u8 = 3;
+/// This version also lists removed entries one by one.
 const VERSION_WITHOUT_RANGES: u8 = 2;
 /// This version also lacks the requeue state.
 const VERSION_WITHOUT_REQUEUE_STATE: u8 = 1;
@@ -248,7 +250,7 @@ impl QueueCheckpoint {
     pub(crate) fn read(bytes: &[u8]) -> Option<Self> {
         let (&version, rest) = bytes.split_first()?;
         let (dead_bytes, counted_bytes) = match version {
-            VERSION => (16, 8 + DELIVERY_STATE_BYTES),
+            VERSION | VERSION_WITHOUT_UNACKED => (16, 8 + DELIVERY_STATE_BYTES),
             VERSION_WITHOUT_RANGES => (8, 8 + DELIVERY_STATE_BYTES),
             VERSION_WITHOUT_REQUEUE_STATE => (8, 16),
             _ => return None,
@@ -331,6 +333,25 @@ mod tests {
             assert_eq!(read.removed.iter().collect::<Vec<_>>(), [(5, 5), (9, 9)]);
             assert_eq!(read.delivery_states[&7], counted);
         }
+    }
+
+    #[test]
+    fn a_checkpoint_of_the_third_version_still_reads() {
+        let fields: [&[u8]; 9] = [
+            &[3],
+            &[4, 0, 0, 0, 0, 0, 0, 0],
+            &[70, 0, 0, 0, 0, 0, 0, 0],
+            &[1, 0, 0, 0],
+            &[5, 0, 0, 0, 0, 0, 0, 0, 6, 0, 0, 0, 0, 0, 0, 0],
+            &[1, 0, 0, 0],
+            &[7, 0, 0, 0, 0, 0, 0, 0],
+            &[1, 0, 0, 0, 2, 0, 0, 0],
+            &[1, 99, 0, 0, 0, 0, 0, 0, 0],
+        ];
+        let read = QueueCheckpoint::read(&fields.concat()).unwrap();
+        assert_eq!((read.floor, read.watermark), (4, 70));
+        assert_eq!(read.removed.iter().collect::<Vec<_>>(), [(5, 6)]);
+        assert_eq!(read.delivery_states[&7], COUNTED);
     }
 
     #[test]

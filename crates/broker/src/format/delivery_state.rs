@@ -4,11 +4,11 @@
 //!
 //! ```text
 //! delivery state = delivery_count u32 · acquired_count u32 · requeue state
-//! requeue state  = kind u8 (0 ready · 1 delayed · 2 dead letter pending)
-//!                · value u64 (0, or 1 if unacked · until, ms · reason)
+//! requeue state  = kind u8 (0 ready · 1 delayed · 2 dead letter pending · 3 unacked)
+//!                · value u64 (0 · until, ms · reason · 0)
 //! ```
 //!
-//! Release 0.1.0 ignores the value of kind 0, so it reads an unacked message as ready.
+//! Kind 3 needs version 2 of a batch or version 4 of a checkpoint. A snapshot never has it.
 
 use broker_core::Timestamp;
 use broker_core::dead_letter::DeathReason;
@@ -43,8 +43,7 @@ pub(crate) const DELIVERY_STATE_BYTES: usize = 17;
 const READY: u8 = 0;
 const DELAYED: u8 = 1;
 const DEAD_LETTER_PENDING: u8 = 2;
-/// The value that turns the kind `READY` into [`RequeueState::Unacked`].
-const UNACKED: u64 = 1;
+const UNACKED: u8 = 3;
 
 const REASONS: [DeathReason; 4] = [
     DeathReason::Rejected,
@@ -57,7 +56,7 @@ impl DeliveryState {
     pub(crate) fn put(&self, out: &mut Vec<u8>) {
         let (kind, value) = match self.requeue_state {
             RequeueState::Ready => (READY, 0),
-            RequeueState::Unacked => (READY, UNACKED),
+            RequeueState::Unacked => (UNACKED, 0),
             RequeueState::Delayed(until) => (DELAYED, until.0),
             RequeueState::DeadLetterPending(reason) => {
                 let code = REASONS.iter().position(|known| *known == reason);
@@ -78,8 +77,8 @@ impl DeliveryState {
         let (value, rest) = rest.split_first_chunk::<8>()?;
         let value = u64::from_le_bytes(*value);
         let requeue_state = match *kind {
-            READY if value == UNACKED => RequeueState::Unacked,
             READY => RequeueState::Ready,
+            UNACKED => RequeueState::Unacked,
             DELAYED => RequeueState::Delayed(Timestamp(value)),
             DEAD_LETTER_PENDING => {
                 RequeueState::DeadLetterPending(*REASONS.get(usize::try_from(value).ok()?)?)

@@ -5,6 +5,8 @@
 //! message that has such a record and that no channel holds is requeued as if its connection had
 //! been lost. Messages without one are not counted, even if they are flagged `redelivered`.
 //!
+//! A cluster writes these records only once all nodes can read them.
+//!
 //! An ordinary delivery waits for no record, and has none if it is settled promptly:
 //!
 //! - A delivery that is still unacked after [`RECORD_AFTER`] is recorded by the periodic check.
@@ -198,7 +200,7 @@ impl Queue {
         state: &mut QueueState,
         count: u64,
     ) {
-        if !state.machine.has_delivery_limit() {
+        if !state.machine.has_delivery_limit() || !context.may_log_unacked() {
             return;
         }
         let (mut ids, mut bytes) = (Vec::new(), 0);
@@ -231,7 +233,9 @@ impl Queue {
     ) -> bool {
         let until = too_recent_from(now);
         let from = std::mem::replace(&mut state.unacked_records().checked_until, until);
-        let tracks_unacked = state.machine.has_delivery_limit() && state.machine.has_unacked();
+        let tracks_unacked = state.machine.has_delivery_limit()
+            && state.machine.has_unacked()
+            && context.may_log_unacked();
         if tracks_unacked {
             let ids = state.machine.delivered_between(from, until);
             state.unacked_records().due.extend(ids);

@@ -100,6 +100,7 @@ impl StateMachine for ReplicatedMetadata {
             return Bytes::new();
         }
         let reconfigures = replication.apply_metadata_entry(&entry, waiting);
+        replication.allow_current_formats();
         if reconfigures {
             checkpoint_now(&replication);
         }

@@ -155,6 +155,7 @@ impl Replication {
     /// been applied, because all earlier changes have then been applied too.
     pub(crate) fn mark_started(&self) {
         self.identity().set_blank(false);
+        self.allow_current_formats();
         self.finish_start();
     }
 

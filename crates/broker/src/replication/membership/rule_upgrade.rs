@@ -21,6 +21,14 @@ impl Replication {
         others.find(|node| !self.links.supports(*node, Capability::RuleUpgrade))
     }
 
+    /// Lets the queues log what release 0.1.0 cannot read, if the upgrade of the rules has been
+    /// applied. Call whenever that may have changed.
+    pub(in crate::replication) fn allow_current_formats(&self) {
+        if self.metadata.read().has_upgraded_rules() {
+            self.allow_logging_unacked();
+        }
+    }
+
     /// Proposes the upgrade of the rules if it is still due and this node has linked with all
     /// others, each of which supports it. The cluster must have its id first, because the id keeps
     /// nodes of release 0.1.0 from joining afterwards.

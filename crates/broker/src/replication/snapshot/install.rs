@@ -48,6 +48,7 @@ pub(super) fn install_metadata(
     forget_exchanges(replication);
     replication.firehose.update(&replication.metadata.read());
     replication.refresh_nodes();
+    replication.allow_current_formats();
     let left = declare_missing(replication);
     let next = replication.metadata.read().next_queue_id();
     replication.mark_queues_known_below(next.0);
