@@ -1,15 +1,34 @@
-//! A deterministic simulation of a replica group. It runs the `cluster` crate through its public
-//! API, in one thread, with simulated links, disks and time. One seed drives a run.
+//! Runs a cluster of complete brokers under faults, in one process and determined by one seed.
+//! `docs/internals/simulation.md` explains how to use and extend it.
 //!
-//! The network loses, delays and reorders frames and cuts links. A disk loses unsynced records when
-//! its node crashes. Time is Tokio's paused clock. [`run()`] plays a seed with all faults, and
-//! [`Violation`] lists the invariants that are checked.
+//! Each module uses only those below it.
+//!
+//! | Module | Purpose |
+//! |---|---|
+//! | `command` | The command line; runs each seed in a child process |
+//! | `run` | One seed, from the start of the scheduler to the report |
+//! | `director` | The phases of a run: setup, faults, recovery, final comparison |
+//! | `faults` | Starts and ends each kind of fault |
+//! | `cluster` | Keeps the nodes, clients and operator's commands running |
+//! | `node` | One broker process with its disk |
+//! | `clients` | Publishers, consumers and a client that changes bindings |
+//! | `checks` | The rules, as functions of the history |
+//! | `history` | What the clients saw and which faults happened |
+//! | `plan`, `queues` | The configuration, workload and faults of a seed |
+//! | `environment` | Simulated threads, clocks, disks and network |
+#![cfg(all(target_os = "linux", target_env = "gnu"))]
 
-mod disk;
-mod machine;
-mod network;
-mod oracle;
+mod checks;
+mod clients;
+mod cluster;
+mod command;
+mod director;
+mod environment;
+mod faults;
+mod history;
+mod node;
+mod plan;
+mod queues;
 mod run;
 
-pub use oracle::Violation;
-pub use run::{Faults, RunSummary, run, run_churn, run_early_leader_crash, run_transfer};
+pub use command::main;

@@ -3,7 +3,7 @@
 //! The glibc allocator trims only the top of a heap. Without these calls, one live buffer would
 //! keep all the memory below it resident forever, including everything that a deep queue once used.
 //!
-//! The calls have no safe wrapper, so this is one of the two places in the workspace with unsafe
+//! The calls have no safe wrapper, so this is one of the two places in the broker with unsafe
 //! code. The other is `low_water` in `amqp-server`.
 
 /// Returns every free page to the system. This blocks the allocator, usually for milliseconds, so

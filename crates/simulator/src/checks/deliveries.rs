@@ -1,0 +1,133 @@
+//! The rules for a message that is delivered more than once.
+
+use std::time::Duration;
+
+use super::Violation;
+use super::timeline::{Entry, Timeline};
+use crate::history::{Check, Step};
+use crate::queues::{DELIVERY_LIMIT, Queue};
+
+/// How long a healthy cluster may take to commit a settlement.
+const COMMITTED_AFTER: Duration = Duration::from_secs(1);
+/// How long a healthy cluster may take to record a delivery, so that a crash counts.
+const RECORDED_AFTER: Duration = Duration::from_millis(250);
+/// A close that is answered within this time has not run into its timeout of three seconds.
+const PROMPT_CLOSE: Duration = Duration::from_millis(2_900);
+
+/// A delivery, and how its client settled it.
+struct Delivery<'a> {
+    entry: &'a Entry,
+    redelivered: bool,
+    count: u32,
+    settled: Option<&'a Entry>,
+}
+
+/// Judges the entries of one message.
+pub(super) fn check(timeline: &Timeline, entries: &[Entry], violations: &mut Vec<Violation>) {
+    let deliveries = deliveries(entries);
+    for (at, next) in deliveries.iter().enumerate() {
+        let mut report = |check, text: &str| {
+            violations.push(Violation::of_message(check, next.entry, text));
+        };
+        let queue = next.entry.queue;
+        if queue == Queue::Retries && next.count > DELIVERY_LIMIT {
+            report(
+                Check::DeliveryLimit,
+                &format!("was delivered with count {}", next.count),
+            );
+        }
+        // After a fault, a message may have been dead-lettered twice.
+        if queue == Queue::DeadLetters && !timeline.is_calm(entries[0].at..next.entry.at) {
+            continue;
+        }
+        let mut earlier = deliveries[..at]
+            .iter()
+            .filter(|own| own.entry.queue == queue);
+        if !next.redelivered && earlier.clone().any(|own| !own.redelivered) {
+            report(
+                Check::RedeliveredFlag,
+                "was delivered twice without the flag",
+            );
+        }
+        let Some(previous) = earlier.next_back() else {
+            continue;
+        };
+        let holder = previous.entry.connection;
+        if is_duplicate(timeline, previous, next) {
+            let text = format!("was delivered again, although c{holder} held or had settled it");
+            report(Check::Duplicate, &text);
+        }
+        if follows_prompt_close(timeline, previous, next) {
+            let text = format!("was delivered again, although c{holder} settled it and closed");
+            report(Check::AckBeforeClose, &text);
+        }
+        let is_later =
+            holder == next.entry.connection || !timeline.may_predate(next.entry, previous.entry.at);
+        if queue == Queue::Classic || !is_later {
+            continue;
+        }
+        let counts = format!(
+            "was delivered with count {}, then {}",
+            previous.count, next.count
+        );
+        if next.count < previous.count {
+            report(Check::DeliveryCount, &counts);
+        } else if next.count == previous.count && was_held_at_crash(timeline, previous, next) {
+            report(
+                Check::CrashCount,
+                &format!("{counts}, although c{holder} held it in a crash"),
+            );
+        }
+    }
+}
+
+fn deliveries(entries: &[Entry]) -> Vec<Delivery<'_>> {
+    let mut deliveries: Vec<Delivery<'_>> = Vec::new();
+    for entry in entries {
+        match entry.step {
+            Step::Delivered { redelivered, count } => deliveries.push(Delivery {
+                entry,
+                redelivered,
+                count,
+                settled: None,
+            }),
+            Step::Acked | Step::Requeued | Step::Rejected => {
+                let mut open = deliveries.iter_mut().filter(|own| own.settled.is_none());
+                if let Some(own) = open.find(|own| own.entry.connection == entry.connection) {
+                    own.settled = Some(entry);
+                }
+            }
+            _ => {}
+        }
+    }
+    deliveries
+}
+
+/// Returns whether nothing explains that the client of `previous` has lost the message.
+fn is_duplicate(timeline: &Timeline, previous: &Delivery<'_>, next: &Delivery<'_>) -> bool {
+    let (from, to) = (previous.entry.at, next.entry.at);
+    let is_disturbed = timeline.is_disturbed(previous.entry, from..to);
+    let is_explained = match previous.settled.filter(|settled| settled.at < to) {
+        Some(settled) if settled.step == Step::Requeued => true,
+        Some(settled) => is_disturbed && !timeline.is_calm(from..settled.at + COMMITTED_AFTER),
+        None => is_disturbed || timeline.connection(previous.entry).closing < to,
+    };
+    !is_explained && !timeline.may_predate(next.entry, from)
+}
+
+fn follows_prompt_close(timeline: &Timeline, previous: &Delivery<'_>, next: &Delivery<'_>) -> bool {
+    let connection = timeline.connection(previous.entry);
+    previous.entry.queue != Queue::Classic
+        && previous
+            .settled
+            .is_some_and(|own| own.step != Step::Requeued)
+        && connection.closed < timeline.connection(next.entry).opened
+        && connection.closed - connection.closing < PROMPT_CLOSE
+}
+
+fn was_held_at_crash(timeline: &Timeline, previous: &Delivery<'_>, next: &Delivery<'_>) -> bool {
+    let (connection, at) = (timeline.connection(previous.entry), previous.entry.at);
+    previous.settled.is_none()
+        && connection.lost < connection.closing.min(next.entry.at)
+        && timeline.is_calm(at..at + RECORDED_AFTER)
+}

@@ -1,0 +1,103 @@
+//! The rules that relate different messages of a queue: order, length and the active consumer.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::Violation;
+use super::timeline::{Entry, Timeline};
+use crate::history::{Check, Step};
+use crate::queues::{LENGTH_LIMIT, PREFETCH, PUBLISH_WINDOW, Queue};
+
+pub(super) fn check(timeline: &Timeline, violations: &mut Vec<Violation>) {
+    check_order(timeline, violations);
+    check_single_active(timeline, violations);
+    check_length(timeline, Queue::Capacity, violations);
+    check_length(timeline, Queue::MaxLength, violations);
+}
+
+/// Each consumer gets the new messages of each publisher in order, even those that were nacked.
+fn check_order(timeline: &Timeline, violations: &mut Vec<Violation>) {
+    let mut newest = BTreeMap::new();
+    for entry in timeline
+        .entries
+        .iter()
+        .filter(|own| own.queue != Queue::DeadLetters)
+    {
+        let Step::Delivered {
+            redelivered: false, ..
+        } = entry.step
+        else {
+            continue;
+        };
+        let publisher = timeline.by_message[&entry.message][0].connection;
+        let before = newest.insert((publisher, entry.connection), entry.message);
+        if let Some(before) = before.filter(|before| *before > entry.message) {
+            let text = format!("was delivered after m{before}, which c{publisher} published later");
+            violations.push(Violation::of_message(Check::Order, entry, &text));
+        }
+    }
+}
+
+/// Deliveries move to another consumer only if the active one ends or is disturbed.
+fn check_single_active(timeline: &Timeline, violations: &mut Vec<Violation>) {
+    let is_delivery = |own: &&Entry| {
+        own.queue == Queue::SingleActive && matches!(own.step, Step::Delivered { .. })
+    };
+    let deliveries = timeline.entries.iter().filter(is_delivery);
+    for (previous, next) in deliveries.clone().zip(deliveries.skip(1)) {
+        let is_ending = |entry| timeline.connection(entry).closing < next.at;
+        if previous.connection != next.connection
+            && !is_ending(previous)
+            && !is_ending(next)
+            && !timeline.is_disturbed(previous, previous.at..next.at)
+            && !timeline.may_predate(next, previous.at)
+        {
+            let (from, to) = (previous.connection, next.connection);
+            violations.push(Violation {
+                connection: Some(from),
+                ..Violation::of_message(
+                    Check::SingleActive,
+                    next,
+                    &format!("went to c{to} while c{from} was active"),
+                )
+            });
+        }
+    }
+}
+
+/// Counts the messages that are confirmed and not acknowledged, which the queue certainly holds.
+fn check_length(timeline: &Timeline, queue: Queue, violations: &mut Vec<Violation>) {
+    let (mut held, mut gone) = (BTreeSet::new(), BTreeSet::new());
+    for entry in timeline.entries.iter().filter(|own| own.queue == queue) {
+        match entry.step {
+            Step::Confirmed if !gone.contains(&entry.message) => {
+                held.insert(entry.message);
+            }
+            Step::Acked | Step::Returned => {
+                held.remove(&entry.message);
+                gone.insert(entry.message);
+            }
+            _ => {}
+        }
+        let (check, margin) = match queue {
+            // Each node admits publishes by the last size that it has heard of.
+            Queue::Capacity => (Check::Capacity, 1 + queue.publishers() * PUBLISH_WINDOW),
+            // The limit applies to ready messages. A leader may not know yet that earlier consumers
+            // are gone.
+            _ => (
+                Check::LengthLimit,
+                timeline.possible_consumers(queue, entry.at) * PREFETCH,
+            ),
+        };
+        if held.len() > LENGTH_LIMIT + margin {
+            let text = format!(
+                "was confirmed as message {} with a limit of {LENGTH_LIMIT}",
+                held.len()
+            );
+            violations.push(Violation {
+                connection: Some(entry.connection),
+                ..Violation::of_message(check, entry, &text)
+            });
+            return;
+        }
+    }
+}

@@ -1,0 +1,249 @@
+//! Each rule notices a history that breaks it, and accepts the nearest one that does not.
+
+use std::time::Duration;
+
+use super::judge;
+use crate::history::Step::{Acked, Buffered, Confirmed, Keyed, Published, Requeued, Returned};
+use crate::history::{Check, ConnectionId, Event, MessageId, Record, Step};
+use crate::queues::{LENGTH_LIMIT, PREFETCH, Queue};
+
+const PUBLISHER: ConnectionId = 1;
+const FIRST: Step = Step::Delivered {
+    redelivered: false,
+    count: 0,
+};
+
+fn again(count: u32) -> Step {
+    let redelivered = true;
+    Step::Delivered { redelivered, count }
+}
+
+/// A history of one queue, with 10 ms between events. Connection `n` is to node `n`.
+#[derive(Clone)]
+struct History {
+    queue: Queue,
+    now: Duration,
+    records: Vec<Record>,
+}
+
+impl History {
+    fn of(queue: Queue) -> Self {
+        let (now, records) = Default::default();
+        (1..=3).fold(
+            Self {
+                queue,
+                now,
+                records,
+            },
+            Self::connect,
+        )
+    }
+
+    fn then(mut self, event: Event) -> Self {
+        let at = self.now;
+        self.records.push(Record { at, event });
+        self.wait(10)
+    }
+
+    fn wait(mut self, ms: u64) -> Self {
+        self.now += Duration::from_millis(ms);
+        self
+    }
+
+    fn connect(self, connection: ConnectionId) -> Self {
+        let (node, role) = (connection, String::new());
+        self.then(Event::Connected {
+            connection,
+            node,
+            role,
+        })
+    }
+
+    fn steps(self, connection: ConnectionId, message: MessageId, steps: &[Step]) -> Self {
+        let queue = self.queue;
+        steps.iter().fold(self, |history, &step| {
+            history.then(Event::Message {
+                connection,
+                queue,
+                message,
+                step,
+            })
+        })
+    }
+
+    fn confirmed(self, message: MessageId) -> Self {
+        self.steps(PUBLISHER, message, &[Published, Confirmed])
+    }
+
+    fn fault(self, node: u64) -> Self {
+        let (fault, disturbed) = (String::new(), vec![node]);
+        let may_stall = vec![node];
+        self.then(Event::EpisodeBegan { may_stall })
+            .then(Event::FaultBegan { fault, disturbed })
+    }
+
+    #[track_caller]
+    fn violates(&self, checks: &[Check]) {
+        let violations = judge(&self.records, false).violations;
+        assert_eq!(
+            Vec::from_iter(violations.iter().map(|own| own.check)),
+            checks
+        );
+    }
+}
+
+#[test]
+fn a_confirmed_message_must_be_acknowledged_in_the_end() {
+    let lost = |history: &History| judge(&history.records, true).violations;
+    let history = History::of(Queue::Work)
+        .confirmed(1)
+        .steps(2, 1, &[FIRST, Requeued]);
+    assert_eq!(lost(&history)[0].check, Check::Lost);
+    assert!(lost(&history.steps(2, 1, &[again(1), Acked])).is_empty());
+}
+
+#[test]
+fn only_published_and_committed_messages_are_delivered() {
+    let history = History::of(Queue::Transactions);
+    history
+        .clone()
+        .steps(2, 1, &[FIRST])
+        .violates(&[Check::Invented]);
+    let buffered = history.steps(PUBLISHER, 1, &[Buffered]);
+    buffered
+        .clone()
+        .steps(2, 1, &[FIRST])
+        .violates(&[Check::Transaction]);
+    buffered.confirmed(1).steps(2, 1, &[FIRST]).violates(&[]);
+}
+
+#[test]
+fn new_messages_keep_their_order() {
+    let history = History::of(Queue::Work)
+        .confirmed(1)
+        .confirmed(2)
+        .steps(2, 2, &[FIRST]);
+    history
+        .clone()
+        .steps(2, 1, &[FIRST])
+        .violates(&[Check::Order]);
+    history.steps(2, 1, &[again(1)]).violates(&[]);
+}
+
+#[test]
+fn only_a_fault_of_the_consumers_node_explains_a_duplicate() {
+    let acked = History::of(Queue::Work)
+        .confirmed(1)
+        .steps(2, 1, &[FIRST, Acked]);
+    let duplicate = |history: History, step| history.steps(3, 1, &[step]);
+    duplicate(acked.clone().fault(1), again(0)).violates(&[Check::Duplicate]);
+    duplicate(acked.clone().fault(2), again(0)).violates(&[]);
+    duplicate(acked.clone().fault(2), FIRST).violates(&[Check::RedeliveredFlag]);
+    duplicate(acked.wait(2_000).fault(2), again(0)).violates(&[Check::Duplicate]);
+}
+
+#[test]
+fn a_prompt_close_makes_acks_final() {
+    let closed_after = |ms| {
+        let history = History::of(Queue::Reconnects).confirmed(1).fault(2);
+        let closing = history.steps(2, 1, &[FIRST, Acked]).then(Event::Closing(2));
+        closing
+            .wait(ms)
+            .then(Event::Closed(2))
+            .connect(4)
+            .steps(4, 1, &[again(1)])
+    };
+    closed_after(1_600).violates(&[Check::AckBeforeClose]);
+    closed_after(3_000).violates(&[]);
+}
+
+#[test]
+fn delivery_counts_rise_up_to_the_limit_and_include_crashes() {
+    let held = History::of(Queue::Retries)
+        .confirmed(1)
+        .steps(2, 1, &[again(2)]);
+    let requeued = held.clone().steps(2, 1, &[Requeued]);
+    requeued
+        .clone()
+        .steps(3, 1, &[again(1)])
+        .violates(&[Check::DeliveryCount]);
+    requeued
+        .steps(3, 1, &[again(4)])
+        .violates(&[Check::DeliveryLimit]);
+    let crashed = held.wait(500).fault(2).then(Event::Ended(2));
+    crashed
+        .clone()
+        .steps(3, 1, &[again(2)])
+        .violates(&[Check::CrashCount]);
+    crashed.steps(3, 1, &[again(3)]).violates(&[]);
+}
+
+#[test]
+fn the_active_consumer_stays_when_another_node_fails() {
+    let idle = History::of(Queue::SingleActive)
+        .confirmed(1)
+        .steps(2, 1, &[FIRST, Acked]);
+    let replaced = |history: History| history.confirmed(2).steps(3, 2, &[FIRST]);
+    replaced(idle.clone().fault(1)).violates(&[Check::SingleActive]);
+    replaced(idle.clone().fault(2)).violates(&[]);
+    replaced(idle.then(Event::Closing(2))).violates(&[]);
+}
+
+#[test]
+fn a_queue_stays_near_its_limit() {
+    let most = (LENGTH_LIMIT + PREFETCH) as u64;
+    let full = (1..=most).fold(History::of(Queue::MaxLength), History::confirmed);
+    full.clone()
+        .confirmed(most + 1)
+        .violates(&[Check::LengthLimit]);
+    full.steps(2, 1, &[FIRST, Acked])
+        .confirmed(most + 1)
+        .violates(&[]);
+}
+
+#[test]
+fn publishes_see_acknowledged_bindings() {
+    let returned = [Keyed(7), Published, Returned, Confirmed];
+    let routed = [Keyed(7), Published, Confirmed];
+    let bound = History::of(Queue::Routed).then(Event::Bound(7));
+    bound
+        .clone()
+        .steps(1, 1, &returned)
+        .violates(&[Check::Topology]);
+    let unbinding = bound.then(Event::Unbinding(7));
+    unbinding
+        .clone()
+        .steps(1, 1, &returned)
+        .steps(1, 2, &routed)
+        .violates(&[]);
+    unbinding
+        .then(Event::Unbound(7))
+        .steps(1, 1, &routed)
+        .violates(&[Check::Topology]);
+}
+
+#[test]
+fn an_isolated_node_confirms_nothing() {
+    let isolated = |node| {
+        let until = Duration::from_secs(1);
+        History::of(Queue::Work)
+            .then(Event::Isolated { node, until })
+            .confirmed(1)
+    };
+    isolated(1).violates(&[Check::MinorityConfirm]);
+    isolated(2).violates(&[]);
+}
+
+#[test]
+fn confirms_resume_soon_after_a_fault_of_another_node() {
+    let stalled = |node, ms| {
+        let history = History::of(Queue::Work).fault(node);
+        history
+            .steps(1, 1, &[Published, Step::Nacked])
+            .wait(ms)
+            .confirmed(2)
+    };
+    stalled(2, 3_000).violates(&[Check::FailoverTime]);
+    stalled(2, 2_000).violates(&[]);
+    stalled(1, 3_000).violates(&[]);
+}

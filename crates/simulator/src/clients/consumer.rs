@@ -1,0 +1,132 @@
+//! Consumers. They hold each delivery for a while, and then ack, requeue or reject it.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use amqp::Table;
+use broker::Consume;
+use broker_core::{ConsumerTag, Refusal};
+
+use super::connection::Connection;
+use super::{Workload, around};
+use crate::environment::scheduler::now;
+use crate::history::{MessageId, Step};
+use crate::queues::{PREFETCH, Queue};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// How often an idle consumer checks whether its connection should end.
+const IDLE_INTERVAL: Duration = Duration::from_millis(500);
+/// Every message with a multiple of this as its id is always requeued in [`Queue::Retries`].
+const POISON_EVERY: MessageId = 4;
+
+/// Consumes for a random time. With `polls`, it uses `basic.get`.
+pub(super) async fn consume(
+    connection: &mut Connection,
+    workload: &Workload,
+    queue: Queue,
+    polls: bool,
+) -> Result<(), Refusal> {
+    let channel = connection.channel().await;
+    if queue == Queue::Transactions {
+        channel.tx_select()?;
+    }
+    let tag = ConsumerTag::new("consumer");
+    if !polls {
+        // The backlog is consumed only at the end, and as fast as possible.
+        let prefetch = if queue == Queue::Backlog { 0 } else { PREFETCH };
+        channel.qos(0, prefetch as u16)?;
+        let consume = Consume {
+            queue: queue.name().into(),
+            consumer_tag: tag.clone(),
+            no_ack: false,
+            exclusive: false,
+            arguments: Table::default(),
+        };
+        channel.consume(consume).await?;
+        channel.start_consumer(&tag);
+    }
+    let lifetime = if queue == Queue::Reconnects { 3 } else { 10 };
+    let end = now() + around(Duration::from_secs(lifetime));
+    // The deliveries, by the time at which they are settled.
+    let mut held = BTreeSet::new();
+    let mut next_poll = now();
+    while (now() < end || workload.is_finishing()) && !connection.received(|own| own.is_cancelled) {
+        if polls && now() >= next_poll {
+            connection.get().await?;
+            next_poll = now() + around(POLL_INTERVAL);
+        }
+        let deliveries = connection.received(|own| std::mem::take(&mut own.deliveries));
+        held.extend(
+            deliveries
+                .into_iter()
+                .map(|own| (now() + hold_time(workload, queue), own)),
+        );
+        let due = Vec::from_iter(held.extract_if(.., |(at, _)| *at <= now()));
+        for (_, (tag, message)) in due {
+            if !settle(connection, workload, queue, tag, message).await? {
+                held.insert((now() + hold_time(workload, queue), (tag, message)));
+            }
+        }
+        let next = held.first().map_or(now() + IDLE_INTERVAL, |(at, _)| *at);
+        let next = if polls { next.min(next_poll) } else { next };
+        connection.wait(next.saturating_sub(now())).await?;
+    }
+    if rand::random() {
+        for (_, (tag, message)) in held {
+            settle(connection, workload, queue, tag, message).await?;
+        }
+    }
+    if !polls && rand::random_bool(0.3) {
+        connection.begin_closing();
+        connection.channel().await.cancel(tag.as_str()).await;
+    }
+    Ok(())
+}
+
+fn hold_time(workload: &Workload, queue: Queue) -> Duration {
+    let average_ms = match queue {
+        _ if workload.is_finishing() => 0,
+        // Slower than their publishers, so that these queues fill up.
+        Queue::Capacity | Queue::MaxLength => 500,
+        Queue::Reconnects => 400,
+        _ if rand::random_bool(0.2) => 700,
+        _ => 10,
+    };
+    around(Duration::from_millis(average_ms))
+}
+
+/// Settles a delivery. Returns false if that was rolled back.
+async fn settle(
+    connection: &mut Connection,
+    workload: &Workload,
+    queue: Queue,
+    tag: u64,
+    message: MessageId,
+) -> Result<bool, Refusal> {
+    let step = match queue {
+        _ if workload.is_finishing() => Step::Acked,
+        Queue::Retries if message.is_multiple_of(POISON_EVERY) => Step::Requeued,
+        Queue::Retries if rand::random_bool(0.2) => Step::Rejected,
+        _ if rand::random_bool(0.1) => Step::Requeued,
+        _ => Step::Acked,
+    };
+    let requeue = step == Step::Requeued;
+    match step {
+        Step::Acked => connection.channel_now().ack(tag, false)?,
+        _ if rand::random() => connection.channel().await.reject(tag, requeue)?,
+        _ => connection.channel().await.nack(tag, false, requeue)?,
+    }
+    if queue == Queue::Transactions && rand::random_bool(0.2) {
+        connection.channel().await.tx_rollback()?;
+        return Ok(false);
+    }
+    if queue == Queue::Transactions {
+        // The settlement takes effect with the commit, which may have to wait for the metadata.
+        connection.channel().await;
+        connection.record(message, step);
+        connection.commit().await?;
+    } else {
+        connection.record(message, step);
+    }
+    Ok(true)
+}

@@ -1,0 +1,108 @@
+//! Creates the user and the queues of a run, and keeps changing bindings and temporary queues.
+
+use std::time::Duration;
+
+use amqp::Table;
+use broker::{BindQueue, Broker, DeclareExchange, DeclareQueue};
+use broker_core::metadata::initial_changes;
+use broker_core::{Refusal, UserName, VhostName};
+
+use super::connection::{Connection, USER, VHOST};
+use super::{Role, Workload, around};
+use crate::history::{self, Event};
+use crate::queues::{EXCHANGE, Queue};
+
+const BOUND_TIME: Duration = Duration::from_millis(700);
+const UNBOUND_TIME: Duration = Duration::from_millis(150);
+
+/// Creates everything that the clients need. The node becomes the home of the classic queue.
+pub(crate) async fn set_up(broker: &Broker, workload: &Workload) -> Result<(), Refusal> {
+    let (vhost, user) = (VhostName::new(VHOST), UserName::new(USER));
+    for change in initial_changes(&vhost, &user, "".into(), "".into()) {
+        broker.apply(&change).await?;
+    }
+    let mut connection = Connection::open(broker, workload.next_id(), Role::Topology)?;
+    let exchange = DeclareExchange {
+        exchange: EXCHANGE.into(),
+        exchange_type: "direct".to_owned(),
+        passive: false,
+        durable: true,
+        auto_delete: false,
+        internal: false,
+        arguments: Table::default(),
+    };
+    connection
+        .channel()
+        .await
+        .declare_exchange(exchange)
+        .await?;
+    for queue in &workload.plan.queues {
+        let declaration = declaration(queue.name(), *queue);
+        connection
+            .channel()
+            .await
+            .declare_queue(declaration)
+            .await?;
+    }
+    connection.close().await;
+    Ok(())
+}
+
+/// Binds a new key to [`Queue::Routed`] and to a new queue, lets the publishers use it, and removes
+/// both again. A key whose change fails is not used any further.
+pub(super) async fn change(
+    connection: &mut Connection,
+    workload: &Workload,
+) -> Result<(), Refusal> {
+    while !workload.is_finishing() {
+        let key = workload.next_id();
+        let temporary = format!("temporary-{key}");
+        let declaration = declaration(&temporary, Queue::Routed);
+        connection
+            .channel()
+            .await
+            .declare_queue(declaration)
+            .await?;
+        for queue in [&temporary, Queue::Routed.name()] {
+            connection
+                .channel()
+                .await
+                .bind_queue(binding(queue, key))
+                .await?;
+        }
+        history::record(Event::Bound(key));
+        workload.state.with(|state| state.key = key);
+        connection.pause(around(BOUND_TIME)).await?;
+
+        let channel = connection.channel().await;
+        channel
+            .delete_queue(temporary.as_str().into(), false, false)
+            .await?;
+        history::record(Event::Unbinding(key));
+        let binding = binding(Queue::Routed.name(), key);
+        connection.channel().await.unbind_queue(binding).await?;
+        history::record(Event::Unbound(key));
+        connection.pause(around(UNBOUND_TIME)).await?;
+    }
+    Ok(())
+}
+
+fn declaration(name: &str, like: Queue) -> DeclareQueue {
+    DeclareQueue {
+        queue: name.into(),
+        passive: false,
+        durable: true,
+        exclusive: false,
+        auto_delete: false,
+        arguments: like.arguments(),
+    }
+}
+
+fn binding(queue: &str, key: u64) -> BindQueue {
+    BindQueue {
+        queue: queue.into(),
+        exchange: EXCHANGE.into(),
+        binding_key: key.to_string(),
+        arguments: Table::default(),
+    }
+}

@@ -1,0 +1,85 @@
+//! An operator who runs commands one after another on random nodes, and repeats those that fail.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use broker::Broker;
+use broker::admin::{NodeMembershipError, ReplicaChangeError};
+use cluster::MemberError;
+
+use crate::environment::scheduler::now;
+use crate::history;
+use crate::node::{Node, Task};
+
+const RETRY_AFTER: Duration = Duration::from_millis(300);
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Command {
+    AddMember { group: u32, node: u64 },
+    RemoveMember { group: u32, node: u64 },
+    Forget { node: u64 },
+}
+
+impl Command {
+    async fn run(self, broker: Broker) -> Result<(), String> {
+        // An earlier attempt may have succeeded without an answer.
+        match self {
+            Self::AddMember { group, node } => {
+                let added = broker.add_member(group, node).await;
+                added.map_err(|error| error.to_string())
+            }
+            Self::RemoveMember { group, node } => match broker.remove_member(group, node).await {
+                Err(ReplicaChangeError::Refused(MemberError::NotAMember(own))) if own.0 == node => {
+                    Ok(())
+                }
+                removed => removed.map_err(|error| error.to_string()),
+            },
+            Self::Forget { node } => match broker.forget_node(node).await {
+                Err(NodeMembershipError::Unknown(_)) => Ok(()),
+                forgotten => forgotten.map_err(|error| error.to_string()),
+            },
+        }
+    }
+}
+
+#[derive(Default)]
+pub(crate) struct Operator {
+    commands: VecDeque<Command>,
+    attempt: Option<Task<Result<(), String>>>,
+    next_attempt_at: Duration,
+}
+
+impl Operator {
+    pub(crate) fn push(&mut self, command: Command) {
+        self.commands.push_back(command);
+    }
+
+    pub(crate) fn pending(&self) -> Option<Command> {
+        self.commands.front().copied()
+    }
+
+    /// Advances the first command. Returns the node that it has removed from the cluster, if any.
+    pub(super) fn tick(&mut self, nodes: &[Node]) -> Option<u64> {
+        let command = self.pending()?;
+        self.attempt
+            .take_if(|task| !nodes.iter().any(|node| task.runs_on(node)));
+        let Some(attempt) = &mut self.attempt else {
+            if now() >= self.next_attempt_at {
+                let node = &nodes[rand::random_range(0..nodes.len())];
+                self.attempt = node.spawn(|broker| command.run(broker));
+            }
+            return None;
+        };
+        let result = attempt.take_result()?;
+        history::note(format!("operator: {command:?}: {result:?}"));
+        self.attempt = None;
+        if result.is_err() {
+            self.next_attempt_at = now() + RETRY_AFTER;
+            return None;
+        }
+        match self.commands.pop_front()? {
+            Command::Forget { node } => Some(node),
+            _ => None,
+        }
+    }
+}

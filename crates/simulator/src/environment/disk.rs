@@ -1,0 +1,380 @@
+//! A disk in memory. Syncs take simulated time, and a power loss drops or tears what was not
+//! synced.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::io::{self, ErrorKind, IoSlice};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use storage::{Disk, DiskFile, DiskLock};
+
+use super::scheduler;
+use super::shared::Shared;
+
+const SECTOR_BYTES: usize = 512;
+const FREE_BYTES: u64 = 1 << 40;
+
+/// The names and contents of all files at one instant.
+pub(crate) type DiskImage = BTreeMap<PathBuf, Vec<u8>>;
+
+/// A value as the running system sees it and as a power loss would leave it.
+#[derive(Debug)]
+struct Cached<T, C> {
+    current: T,
+    durable: T,
+    unsynced: VecDeque<C>,
+    /// The number of changes that have become durable.
+    synced: usize,
+}
+
+trait Change<T> {
+    fn apply(&self, to: &mut T);
+}
+
+impl<T: Clone, C: Change<T>> Cached<T, C> {
+    fn new(value: T) -> Self {
+        Self {
+            current: value.clone(),
+            durable: value,
+            unsynced: VecDeque::new(),
+            synced: 0,
+        }
+    }
+
+    fn change(&mut self, change: C) {
+        change.apply(&mut self.current);
+        self.unsynced.push_back(change);
+    }
+
+    /// Returns the number of changes so far.
+    fn version(&self) -> usize {
+        self.synced + self.unsynced.len()
+    }
+
+    fn sync_up_to(&mut self, version: usize) {
+        for change in self.unsynced.drain(..version.saturating_sub(self.synced)) {
+            change.apply(&mut self.durable);
+            self.synced += 1;
+        }
+    }
+
+    fn drop_unsynced(&mut self) {
+        self.unsynced.clear();
+        self.current.clone_from(&self.durable);
+    }
+}
+
+#[derive(Debug)]
+enum FileChange {
+    Write(usize, Vec<u8>),
+    SetLen(usize),
+}
+
+impl Change<Vec<u8>> for FileChange {
+    fn apply(&self, file: &mut Vec<u8>) {
+        match self {
+            Self::Write(offset, bytes) => write(file, *offset, bytes),
+            Self::SetLen(len) => file.resize(*len, 0),
+        }
+    }
+}
+
+fn write(file: &mut Vec<u8>, offset: usize, bytes: &[u8]) {
+    if file.len() < offset {
+        file.resize(offset, 0);
+    }
+    let (inside, beyond) = bytes.split_at(bytes.len().min(file.len() - offset));
+    file[offset..offset + inside.len()].copy_from_slice(inside);
+    file.extend_from_slice(beyond);
+}
+
+type Names = BTreeMap<PathBuf, usize>;
+
+/// Removes a name, gives a file a name, or does both at once.
+#[derive(Debug)]
+struct NameChange {
+    removed: Option<PathBuf>,
+    added: Option<(PathBuf, usize)>,
+}
+
+impl Change<Names> for NameChange {
+    fn apply(&self, names: &mut Names) {
+        if let Some(path) = &self.removed {
+            names.remove(path);
+        }
+        names.extend(self.added.clone());
+    }
+}
+
+#[derive(Debug)]
+struct State {
+    files: Vec<Cached<Vec<u8>, FileChange>>,
+    names: Cached<Names, NameChange>,
+    sync_time: Duration,
+    /// The time that is added to each sync, and until when.
+    slowness: (Duration, Duration),
+    is_full: bool,
+}
+
+impl State {
+    fn find(&self, path: &Path) -> io::Result<usize> {
+        let inode = self.names.current.get(path);
+        inode.copied().ok_or(ErrorKind::NotFound.into())
+    }
+
+    fn check_space(&self) -> io::Result<()> {
+        match self.is_full {
+            true => Err(ErrorKind::StorageFull.into()),
+            false => Ok(()),
+        }
+    }
+
+    fn new_file(&mut self) -> io::Result<usize> {
+        self.check_space()?;
+        self.files.push(Cached::new(Vec::new()));
+        Ok(self.files.len() - 1)
+    }
+
+    fn add_name(&mut self, path: &Path, inode: usize) -> io::Result<usize> {
+        if self.names.current.contains_key(path) {
+            return Err(ErrorKind::AlreadyExists.into());
+        }
+        self.names.change(NameChange {
+            removed: None,
+            added: Some((path.to_owned(), inode)),
+        });
+        Ok(inode)
+    }
+}
+
+/// The disk of one node. Clones are the same disk.
+#[derive(Clone, Debug)]
+pub(crate) struct SimulatedDisk(Arc<Shared<State>>);
+
+impl SimulatedDisk {
+    /// Creates a disk that holds these files. A sync takes `sync_time` on average.
+    pub(crate) fn new(image: DiskImage, sync_time: Duration) -> Self {
+        let names = image.keys().cloned().zip(0..).collect();
+        Self(Arc::new(Shared::new(State {
+            files: image.into_values().map(Cached::new).collect(),
+            names: Cached::new(names),
+            sync_time,
+            slowness: (Duration::ZERO, Duration::ZERO),
+            is_full: false,
+        })))
+    }
+
+    /// Returns what an atomic snapshot of the volume would hold.
+    pub(crate) fn image(&self) -> DiskImage {
+        self.0.with(|state| {
+            let names = state.names.current.iter();
+            names
+                .map(|(path, inode)| (path.clone(), state.files[*inode].current.clone()))
+                .collect()
+        })
+    }
+
+    /// Adds `delay` to every sync until the time `until`.
+    pub(crate) fn slow_down(&self, delay: Duration, until: Duration) {
+        self.0.with(|state| state.slowness = (delay, until));
+    }
+
+    /// Sets whether files can neither be created nor grow.
+    pub(crate) fn set_full(&self, is_full: bool) {
+        self.0.with(|state| state.is_full = is_full);
+    }
+
+    pub(crate) fn is_full(&self) -> bool {
+        self.0.with(|state| state.is_full)
+    }
+
+    /// Loses unsynced work. Changes of names survive up to some point, because the journal of a
+    /// file system keeps their order. Each file loses all its unsynced sectors, or any of them.
+    pub(crate) fn lose_power(&self) {
+        self.0.with(|state| {
+            let names = &mut state.names;
+            names.sync_up_to(rand::random_range(names.synced..=names.version()));
+            names.drop_unsynced();
+            for file in &mut state.files {
+                if rand::random() {
+                    let unsynced = file.unsynced.iter();
+                    unsynced.for_each(|change| tear(&mut file.durable, change));
+                }
+                file.drop_unsynced();
+            }
+        });
+    }
+
+    fn wait_for_sync(&self) {
+        let (time, (delay, until)) = self.0.with(|state| (state.sync_time, state.slowness));
+        let delay = delay.min(until.saturating_sub(scheduler::now()));
+        scheduler::sleep(time.mul_f64(rand::random_range(0.5..1.5)) + delay);
+    }
+
+    fn file(&self, inode: io::Result<usize>) -> io::Result<Arc<dyn DiskFile>> {
+        let (disk, inode) = (self.clone(), inode?);
+        Ok(Arc::new(SimulatedFile { disk, inode }))
+    }
+}
+
+/// Applies each sector of a change, or not.
+fn tear(file: &mut Vec<u8>, change: &FileChange) {
+    let FileChange::Write(offset, bytes) = change else {
+        if rand::random() {
+            change.apply(file);
+        }
+        return;
+    };
+    let (mut at, mut rest) = (*offset, &bytes[..]);
+    while !rest.is_empty() {
+        let (sector, later) = rest.split_at(rest.len().min(SECTOR_BYTES - at % SECTOR_BYTES));
+        if rand::random() {
+            write(file, at, sector);
+        }
+        (at, rest) = (at + sector.len(), later);
+    }
+}
+
+/// Each disk has one process at a time, so there is nobody to keep out.
+#[derive(Debug)]
+struct Lock;
+
+impl DiskLock for Lock {}
+
+impl Disk for SimulatedDisk {
+    /// Every directory exists.
+    fn create_dir(&self, _path: &Path) -> io::Result<()> {
+        Ok(())
+    }
+
+    fn list(&self, dir: &Path) -> io::Result<Vec<String>> {
+        self.0.with(|state| {
+            let paths = state.names.current.keys();
+            let inside = paths.filter(|path| path.parent() == Some(dir));
+            let names = inside.filter_map(|path| Some(path.file_name()?.to_str()?.to_owned()));
+            Ok(names.collect())
+        })
+    }
+
+    fn create(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
+        self.file(self.0.with(|state| {
+            let inode = state.new_file()?;
+            state.add_name(path, inode)
+        }))
+    }
+
+    fn create_unnamed(&self, _dir: &Path) -> io::Result<Arc<dyn DiskFile>> {
+        self.file(self.0.with(State::new_file))
+    }
+
+    fn open(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
+        self.file(self.0.with(|state| state.find(path)))
+    }
+
+    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        self.0.with(|state| {
+            let added = Some((to.to_owned(), state.find(from)?));
+            let removed = Some(from.to_owned());
+            state.names.change(NameChange { removed, added });
+            Ok(())
+        })
+    }
+
+    fn link(&self, file: &Path, name: &Path) -> io::Result<()> {
+        self.0.with(|state| {
+            state.check_space()?;
+            state.add_name(name, state.find(file)?).map(drop)
+        })
+    }
+
+    fn remove(&self, path: &Path) -> io::Result<()> {
+        self.0.with(|state| {
+            state.find(path)?;
+            state.names.change(NameChange {
+                removed: Some(path.to_owned()),
+                added: None,
+            });
+            Ok(())
+        })
+    }
+
+    fn sync_dir(&self, _dir: &Path) -> io::Result<()> {
+        let version = self.0.with(|state| state.names.version());
+        self.wait_for_sync();
+        self.0.with(|state| state.names.sync_up_to(version));
+        Ok(())
+    }
+
+    fn sync_tree(&self, dir: &Path) -> io::Result<()> {
+        self.sync_dir(dir)?;
+        self.0.with(|state| {
+            let files = state.files.iter_mut();
+            files.for_each(|file| file.sync_up_to(file.version()));
+        });
+        Ok(())
+    }
+
+    fn lock(&self, _path: &Path) -> io::Result<Box<dyn DiskLock>> {
+        Ok(Box::new(Lock))
+    }
+
+    fn free_bytes(&self, _dir: &Path) -> io::Result<u64> {
+        Ok(if self.is_full() { 0 } else { FREE_BYTES })
+    }
+}
+
+#[derive(Debug)]
+struct SimulatedFile {
+    disk: SimulatedDisk,
+    inode: usize,
+}
+
+impl SimulatedFile {
+    fn with<R>(&self, work: impl FnOnce(&mut Cached<Vec<u8>, FileChange>) -> R) -> R {
+        self.disk.0.with(|state| work(&mut state.files[self.inode]))
+    }
+}
+
+impl DiskFile for SimulatedFile {
+    fn write_at(&self, parts: &[IoSlice<'_>], offset: u64) -> io::Result<usize> {
+        let mut bytes = Vec::new();
+        parts.iter().for_each(|part| bytes.extend_from_slice(part));
+        let written = bytes.len();
+        if offset + written as u64 > self.len()? {
+            self.disk.0.with(|state| state.check_space())?;
+        }
+        self.with(|file| file.change(FileChange::Write(offset as usize, bytes)));
+        Ok(written)
+    }
+
+    fn read_at(&self, into: &mut [u8], offset: u64) -> io::Result<usize> {
+        self.with(|file| {
+            let mut rest = file.current.get(offset as usize..).unwrap_or_default();
+            io::Read::read(&mut rest, into)
+        })
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        let version = self.with(|file| file.version());
+        self.disk.wait_for_sync();
+        self.with(|file| file.sync_up_to(version));
+        Ok(())
+    }
+
+    fn set_len(&self, bytes: u64) -> io::Result<()> {
+        self.with(|file| file.change(FileChange::SetLen(bytes as usize)));
+        Ok(())
+    }
+
+    fn len(&self) -> io::Result<u64> {
+        Ok(self.with(|file| file.current.len() as u64))
+    }
+
+    fn link_count(&self) -> io::Result<u64> {
+        self.disk.0.with(|state| {
+            let inodes = state.names.current.values();
+            Ok(inodes.filter(|inode| **inode == self.inode).count() as u64)
+        })
+    }
+}

@@ -1,0 +1,230 @@
+//! Starts and ends the faults of an episode, and records what the checks must allow for.
+
+use std::path::Path;
+use std::time::Duration;
+
+use rand::seq::IndexedRandom;
+
+use crate::cluster::{Cluster, Command, Status};
+use crate::environment::disk::DiskImage;
+use crate::environment::network::LinkFault;
+use crate::environment::scheduler::now;
+use crate::history::{self, Event};
+use crate::node::DATA_DIR;
+use crate::plan::{Episode, Fault, Machine, Shape};
+
+/// The marker file that `sluicemq restore` leaves in the data directory.
+const RESTORED: &str = "restored";
+
+/// Runs an episode until its last fault has ended. `status` is that of the healthy cluster.
+pub(crate) fn run(cluster: &mut Cluster, episode: &Episode, status: &Status) {
+    let may_stall = match &episode.faults[..] {
+        [(_, fault)] => may_stall(cluster, fault),
+        _ => cluster.numbers(),
+    };
+    history::record(Event::EpisodeBegan { may_stall });
+    let start = now();
+    let steps = episode.faults.iter().flat_map(|(time, fault)| {
+        let end = start + time.end;
+        [(start + time.start, Some(end), fault), (end, None, fault)]
+    });
+    let mut steps = Vec::from_iter(steps);
+    steps.sort_by_key(|(at, until, _)| (*at, until.is_none()));
+    for (at, until, fault) in steps {
+        if at > now() {
+            cluster.run_until(at);
+        }
+        match until {
+            Some(until) => {
+                history::record(Event::FaultBegan {
+                    fault: format!("{}, for {:?}", describe(cluster, fault), until - at),
+                    disturbed: disturbed(cluster, fault),
+                });
+                begin(cluster, fault, until, status);
+            }
+            None => {
+                history::note(format!("end of: {}", describe(cluster, fault)));
+                end(cluster, fault);
+            }
+        }
+    }
+}
+
+fn begin(cluster: &mut Cluster, fault: &Fault, until: Duration, status: &Status) {
+    let nodes = &mut cluster.nodes;
+    if let Some(machine) = machine_taken_down(fault) {
+        nodes[machine].outages += 1;
+    }
+    match *fault {
+        Fault::Kill(machine) | Fault::Replace(machine) => nodes[machine].kill(),
+        Fault::PowerLoss(machine) => nodes[machine].lose_power(),
+        Fault::Stop(machine) => nodes[machine].stop(),
+        Fault::Pause(machine) => nodes[machine].set_paused(true),
+        Fault::SlowDisk(machine, delay) => nodes[machine].disk.slow_down(delay, until),
+        Fault::FullDisk(machine) => nodes[machine].disk.set_full(true),
+        Fault::ClockJump(machine, ms) => nodes[machine].shift_clock(ms),
+        Fault::LoseDirectory(machine) => nodes[machine].replace_disk(DiskImage::new()),
+        Fault::RestoreBackup(machine) | Fault::StaleDirectory(machine) => {
+            let mut image = nodes[machine].backup.clone();
+            if matches!(fault, Fault::RestoreBackup(_)) {
+                image.insert(Path::new(DATA_DIR).join(RESTORED), Vec::new());
+            }
+            nodes[machine].replace_disk(image);
+        }
+        Fault::Drain(machine) => nodes[machine].set_drained(true),
+        Fault::Transfer(group, machine) => {
+            let to = nodes[machine].number;
+            nodes[rand::random_range(0..nodes.len())].spawn(|broker| async move {
+                let result = broker.transfer_leader(group, to).await;
+                history::note(format!("operator: transfer of group {group}: {result:?}"));
+            });
+        }
+        Fault::MoveReplica(group) => move_replica(cluster, group, status),
+        Fault::Network(ref shape, kind) => {
+            for (from, to) in links(cluster, shape) {
+                cluster.network.add_fault(from, to, kind);
+            }
+            if let (Some(machine), Shape::Split(_), LinkFault::Drop | LinkFault::Refuse) =
+                (only_machine(shape), shape, kind)
+            {
+                let node = cluster.nodes[machine].number;
+                history::record(Event::Isolated { node, until });
+            }
+        }
+    }
+}
+
+fn end(cluster: &mut Cluster, fault: &Fault) {
+    let nodes = &mut cluster.nodes;
+    match *fault {
+        Fault::Replace(machine) => {
+            let node = nodes[machine].number;
+            cluster.operator.push(Command::Forget { node });
+        }
+        Fault::Pause(machine) => nodes[machine].set_paused(false),
+        Fault::FullDisk(machine) => nodes[machine].disk.set_full(false),
+        Fault::ClockJump(machine, ms) => nodes[machine].shift_clock(-ms),
+        Fault::Drain(machine) => nodes[machine].set_drained(false),
+        Fault::Network(ref shape, kind) => {
+            for (from, to) in links(cluster, shape) {
+                cluster.network.remove_fault(from, to, kind);
+            }
+        }
+        _ => {
+            if let Some(machine) = machine_taken_down(fault) {
+                nodes[machine].outages -= 1;
+            }
+        }
+    }
+}
+
+/// Replaces a member with another node or, if there is none, removes it and adds it again.
+fn move_replica(cluster: &mut Cluster, group: u32, status: &Status) {
+    let members = &status.groups[group as usize].members;
+    let mut others = cluster.numbers();
+    others.retain(|node| !members.contains(node));
+    let node = members[rand::random_range(0..members.len())];
+    let commands = match others.choose(&mut rand::rng()) {
+        Some(&other) => [
+            Command::AddMember { group, node: other },
+            Command::RemoveMember { group, node },
+        ],
+        None => [
+            Command::RemoveMember { group, node },
+            Command::AddMember { group, node },
+        ],
+    };
+    for command in commands {
+        cluster.operator.push(command);
+    }
+}
+
+/// Returns the pairs of node numbers whose traffic is affected.
+fn links(cluster: &Cluster, shape: &Shape) -> Vec<(u64, u64)> {
+    let (numbers, machines) = (cluster.numbers(), 0..cluster.nodes.len());
+    let pairs = machines
+        .clone()
+        .flat_map(|from| machines.clone().map(move |to| (from, to)));
+    let affected = pairs.filter(|(from, to)| shape.contains(*from, *to));
+    affected
+        .map(|(from, to)| (numbers[from], numbers[to]))
+        .collect()
+}
+
+/// Returns the machine whose process the fault ends.
+fn machine_taken_down(fault: &Fault) -> Option<Machine> {
+    match *fault {
+        Fault::Kill(machine)
+        | Fault::PowerLoss(machine)
+        | Fault::Stop(machine)
+        | Fault::LoseDirectory(machine)
+        | Fault::RestoreBackup(machine)
+        | Fault::StaleDirectory(machine)
+        | Fault::Replace(machine) => Some(machine),
+        _ => None,
+    }
+}
+
+/// Returns the machine that all affected links have in common.
+fn only_machine(shape: &Shape) -> Option<Machine> {
+    match shape {
+        Shape::From(machine) | Shape::To(machine) => Some(*machine),
+        Shape::Split(side) if side.len() == 1 => Some(side[0]),
+        Shape::Split(_) | Shape::Links(_) => None,
+    }
+}
+
+/// Returns the nodes whose clients may lose their deliveries or their recent acks.
+fn disturbed(cluster: &Cluster, fault: &Fault) -> Vec<u64> {
+    let machine = match *fault {
+        // Any node may be the one that loses its link to a leader.
+        Fault::Network(..) => return cluster.numbers(),
+        Fault::Pause(machine) | Fault::SlowDisk(machine, _) | Fault::FullDisk(machine) => {
+            Some(machine)
+        }
+        _ => machine_taken_down(fault),
+    };
+    Vec::from_iter(machine.map(|machine| cluster.nodes[machine].number))
+}
+
+/// Returns the nodes whose publishers may stall if this is the only fault.
+fn may_stall(cluster: &Cluster, fault: &Fault) -> Vec<u64> {
+    match fault {
+        // A disk alarm blocks the publishers of all nodes.
+        Fault::FullDisk(_) => cluster.numbers(),
+        Fault::Network(shape, _) => match only_machine(shape) {
+            Some(machine) => vec![cluster.nodes[machine].number],
+            None => cluster.numbers(),
+        },
+        _ => disturbed(cluster, fault),
+    }
+}
+
+fn describe(cluster: &Cluster, fault: &Fault) -> String {
+    let node = |machine: Machine| format!("node {}", cluster.nodes[machine].number);
+    match *fault {
+        Fault::Kill(machine) => format!("{} is killed", node(machine)),
+        Fault::PowerLoss(machine) => format!("{} loses power", node(machine)),
+        Fault::Stop(machine) => format!("{} is stopped", node(machine)),
+        Fault::Pause(machine) => format!("{} is paused", node(machine)),
+        Fault::SlowDisk(machine, delay) => format!("syncs of {} take {delay:?}", node(machine)),
+        Fault::FullDisk(machine) => format!("the disk of {} is full", node(machine)),
+        Fault::ClockJump(machine, ms) => {
+            format!("the clock of {} is off by {ms} ms", node(machine))
+        }
+        Fault::LoseDirectory(machine) => format!("{} loses its directory", node(machine)),
+        Fault::RestoreBackup(machine) => format!("{} is restored from a backup", node(machine)),
+        Fault::StaleDirectory(machine) => format!("{} gets a stale directory", node(machine)),
+        Fault::Replace(machine) => format!("{} is killed, to be replaced", node(machine)),
+        Fault::Drain(machine) => format!("{} is drained", node(machine)),
+        Fault::Transfer(group, machine) => {
+            format!("group {group} is transferred to {}", node(machine))
+        }
+        Fault::MoveReplica(group) => format!("a member of group {group} is moved"),
+        Fault::Network(ref shape, kind) => {
+            let links = links(cluster, shape).into_iter();
+            let links = Vec::from_iter(links.map(|(from, to)| format!("{from}>{to}")));
+            format!("{kind:?} on the links {}", links.join(" "))
+        }
+    }
+}

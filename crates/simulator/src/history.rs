@@ -1,0 +1,207 @@
+//! The record of a run: what the clients did and saw, and which faults happened. The checks read
+//! nothing else, and its hash identifies the run.
+
+use std::fmt;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use crate::environment::scheduler;
+use crate::environment::shared::Shared;
+use crate::queues::Queue;
+
+/// Messages are numbered in the order of publishing.
+pub(crate) type MessageId = u64;
+pub(crate) type ConnectionId = u64;
+
+/// The name of a rule. `docs/internals/simulation.md` has the details.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, clap::ValueEnum)]
+pub(crate) enum Check {
+    /// No thread panics
+    Panic,
+    /// No node stops or fails to start without a cause
+    FatalStop,
+    /// After the faults, the cluster recovers and its queues drain
+    Liveness,
+    /// No message stays unacknowledged without a client that holds it
+    StuckDelivery,
+    /// In the end, all members have the same messages and metadata
+    MembersEqual,
+    /// Every confirmed message is consumed or dead-lettered
+    Lost,
+    /// Every delivered message was published to that queue, with that body
+    Invented,
+    /// First deliveries keep the order of their publisher
+    Order,
+    /// A message that is held or acknowledged is not delivered again without a cause
+    Duplicate,
+    /// At most one delivery of a message lacks the `redelivered` flag
+    RedeliveredFlag,
+    /// A message whose ack was followed by a prompt close is not delivered again
+    AckBeforeClose,
+    /// The delivery count of a message never goes back
+    DeliveryCount,
+    /// A delivery that is outstanding when its node crashes counts
+    CrashCount,
+    /// No message is delivered with a count above the delivery limit
+    DeliveryLimit,
+    /// Only the publishes of a commit are delivered
+    Transaction,
+    /// A queue stays near its capacity
+    Capacity,
+    /// A queue with `reject-publish` confirms nothing above its length limit
+    LengthLimit,
+    /// The active consumer is not replaced without a cause
+    SingleActive,
+    /// An acknowledged change of a binding holds on every node
+    Topology,
+    /// A node that is cut off from all others confirms nothing
+    MinorityConfirm,
+    /// Confirms resume within 3 s of a fault of one node
+    FailoverTime,
+}
+
+impl fmt::Display for Check {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let value = clap::ValueEnum::to_possible_value(self);
+        f.write_str(value.as_ref().map_or("", |value| value.get_name()))
+    }
+}
+
+/// What happens to a message on a connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum Step {
+    /// It was published in a transaction. `Published` follows if the client commits.
+    Buffered,
+    /// It was published to [`Queue::Routed`] with this key. `Published` follows.
+    Keyed(u64),
+    Published,
+    Confirmed,
+    Nacked,
+    Returned,
+    Delivered {
+        redelivered: bool,
+        count: u32,
+    },
+    Acked,
+    Requeued,
+    Rejected,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum Event {
+    Connected {
+        connection: ConnectionId,
+        node: u64,
+        role: String,
+    },
+    /// The client has begun to cancel or close.
+    Closing(ConnectionId),
+    /// The broker has answered the close of the channel.
+    Closed(ConnectionId),
+    Message {
+        connection: ConnectionId,
+        queue: Queue,
+        message: MessageId,
+        step: Step,
+    },
+    /// The binding with this key was acknowledged.
+    Bound(u64),
+    Unbinding(u64),
+    Unbound(u64),
+    /// An episode begins. Publishers on these nodes may stall until `Recovered`.
+    EpisodeBegan {
+        may_stall: Vec<u64>,
+    },
+    /// Until `Recovered`, these nodes may lose contact with the leaders of their clients' queues.
+    FaultBegan {
+        fault: String,
+        disturbed: Vec<u64>,
+    },
+    /// No packet reaches or leaves the node until the given time.
+    Isolated {
+        node: u64,
+        until: Duration,
+    },
+    /// The node's process has ended, for whatever reason.
+    Ended(u64),
+    /// The cluster is healthy.
+    Recovered,
+    Note(String),
+    /// A rule was broken in a way that the other events do not show.
+    Violated(Check, String),
+}
+
+/// An event with its time. No two have the same time.
+#[derive(Clone, Debug, Hash)]
+pub(crate) struct Record {
+    pub(crate) at: Duration,
+    pub(crate) event: Event,
+}
+
+impl fmt::Display for Record {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:10.6} ", self.at.as_secs_f64())?;
+        match &self.event {
+            Event::Connected {
+                connection,
+                node,
+                role,
+            } => {
+                write!(f, "c{connection} connects to node {node}: {role}")
+            }
+            Event::Closing(connection) => write!(f, "c{connection} begins to close"),
+            Event::Closed(connection) => write!(f, "c{connection} has closed its channel"),
+            Event::Message {
+                connection,
+                queue,
+                message,
+                step,
+            } => {
+                write!(f, "c{connection} {} m{message} {step:?}", queue.name())
+            }
+            Event::Bound(key) => write!(f, "key {key} is bound"),
+            Event::Unbinding(key) => write!(f, "key {key} is being unbound"),
+            Event::Unbound(key) => write!(f, "key {key} is unbound"),
+            Event::EpisodeBegan { .. } => write!(f, "an episode of faults begins"),
+            Event::FaultBegan { fault, .. } => write!(f, "FAULT: {fault}"),
+            Event::Isolated { node, .. } => write!(f, "node {node} is cut off from all others"),
+            Event::Ended(node) => write!(f, "the process of node {node} has ended"),
+            Event::Recovered => write!(f, "the cluster is healthy"),
+            Event::Note(text) => f.write_str(text),
+            Event::Violated(check, text) => write!(f, "VIOLATION of {check}: {text}"),
+        }
+    }
+}
+
+static HISTORY: Shared<Vec<Record>> = Shared::new(Vec::new());
+static IS_PRINTED: AtomicBool = AtomicBool::new(false);
+
+/// Prints all later events as they happen.
+pub(crate) fn print_events() {
+    IS_PRINTED.store(true, Ordering::Relaxed);
+}
+
+pub(crate) fn record(event: Event) {
+    let now = scheduler::now();
+    HISTORY.with(|history| {
+        let earliest = history.last().map(|last| last.at + Duration::from_nanos(1));
+        let at = now.max(earliest.unwrap_or_default());
+        let record = Record { at, event };
+        if IS_PRINTED.load(Ordering::Relaxed) {
+            println!("{record}");
+        }
+        history.push(record);
+    });
+}
+
+pub(crate) fn note(text: String) {
+    record(Event::Note(text));
+}
+
+pub(crate) fn violation(check: Check, text: String) {
+    record(Event::Violated(check, text));
+}
+
+pub(crate) fn read<T>(read: impl FnOnce(&[Record]) -> T) -> T {
+    HISTORY.with(|history| read(history))
+}

@@ -1,0 +1,113 @@
+//! The queues of a run. Each stands for one workload, and a seed uses some of them.
+
+use amqp::{Table, Value};
+
+/// The `x-capacity-messages` of [`Queue::Capacity`] and the `x-max-length` of [`Queue::MaxLength`].
+pub(crate) const LENGTH_LIMIT: usize = 6;
+/// The `x-delivery-limit` of [`Queue::Retries`].
+pub(crate) const DELIVERY_LIMIT: u32 = 3;
+/// The most unconfirmed messages of a publisher.
+pub(crate) const PUBLISH_WINDOW: usize = 4;
+/// The most unacknowledged deliveries of a consumer.
+pub(crate) const PREFETCH: usize = 4;
+/// The direct exchange in front of [`Queue::Routed`].
+pub(crate) const EXCHANGE: &str = "routes";
+
+/// A queue. All but `Classic` are quorum queues.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(crate) enum Queue {
+    /// Has no consumer until the end, so its messages reach segments and snapshots.
+    Backlog,
+    /// Has competing consumers, one of which polls with `basic.get`.
+    Work,
+    /// Has one consumer that often closes its channel.
+    Reconnects,
+    /// A durable classic queue.
+    Classic,
+    /// Has a delivery limit, and consumers that often requeue or reject.
+    Retries,
+    /// The at-least-once dead-letter target of `Retries`.
+    DeadLetters,
+    /// Blocks its publishers when it is full.
+    Capacity,
+    /// Rejects publishes when it is full.
+    MaxLength,
+    /// Its publishers and consumers commit and roll back.
+    Transactions,
+    /// Has a single active consumer.
+    SingleActive,
+    /// Is reached through bindings that keep changing.
+    Routed,
+}
+
+impl Queue {
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Backlog => "backlog",
+            Self::Work => "work",
+            Self::Reconnects => "reconnects",
+            Self::Classic => "classic",
+            Self::Retries => "retries",
+            Self::DeadLetters => "dead-letters",
+            Self::Capacity => "capacity",
+            Self::MaxLength => "max-length",
+            Self::Transactions => "transactions",
+            Self::SingleActive => "single-active",
+            Self::Routed => "routed",
+        }
+    }
+
+    pub(crate) fn arguments(self) -> Table {
+        let mut table = Table::default();
+        if self == Self::Classic {
+            table.push("x-queue-type", "classic");
+            return table;
+        }
+        table.push("x-queue-type", "quorum");
+        let delivery_limit = match self {
+            Self::Retries => DELIVERY_LIMIT.into(),
+            _ => -1,
+        };
+        table.push("x-delivery-limit", Value::I64(delivery_limit));
+        let length_limit = Value::I64(LENGTH_LIMIT as i64);
+        match self {
+            Self::Retries => {
+                table.push("x-dead-letter-exchange", "");
+                table.push("x-dead-letter-routing-key", Self::DeadLetters.name());
+                table.push("x-dead-letter-strategy", "at-least-once");
+            }
+            Self::Capacity => table.push("x-capacity-messages", length_limit),
+            Self::MaxLength => {
+                table.push("x-max-length", length_limit);
+                table.push("x-overflow", "reject-publish");
+            }
+            Self::SingleActive => table.push("x-single-active-consumer", Value::Bool(true)),
+            _ => {}
+        }
+        table
+    }
+
+    pub(crate) fn publishers(self) -> usize {
+        match self {
+            Self::DeadLetters => 0,
+            Self::Backlog | Self::Capacity | Self::MaxLength | Self::Routed => 2,
+            _ => 1,
+        }
+    }
+
+    /// Returns the number of consumers while there are faults.
+    pub(crate) fn consumers(self) -> usize {
+        match self {
+            Self::Backlog => 0,
+            Self::Work | Self::Retries => 2,
+            Self::SingleActive => 3,
+            _ => 1,
+        }
+    }
+
+    /// Returns whether only a missing leader or majority keeps its publishes from being confirmed.
+    pub(crate) fn always_confirms(self) -> bool {
+        use Queue::{Backlog, Reconnects, Retries, SingleActive, Work};
+        matches!(self, Backlog | Work | Reconnects | Retries | SingleActive)
+    }
+}
