@@ -23,6 +23,7 @@ mod operator_key;
 mod page;
 mod path;
 mod policy;
+mod problems;
 mod rate;
 mod reload;
 pub mod text;
@@ -62,6 +63,7 @@ pub use operator_key::{
 pub use page::Page;
 pub use path::{api_path, encoded};
 pub use policy::{GlobalParameter, Limits, Parameter, Policy};
+pub use problems::{Problem, ProblemObject, Problems};
 pub use rate::{MessageStats, Rate, Sample};
 pub use reload::{FilesStatus, PolicyFileBody, ReloadStatus};
 pub use topology::{Binding, Exchange, Queue, QueueCountsOnly, QueueFigures};

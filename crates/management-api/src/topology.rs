@@ -34,6 +34,10 @@ pub struct Queue {
     pub node: String,
     /// `running`, `paused`, `flow`, `minority`, `down`.
     pub state: String,
+    /// The kinds of its current problems, as in `GET /api/problems` and most urgent first, such as
+    /// `publishers-blocked` or `consumer-stuck`. Absent if it has none.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub problems: Vec<String>,
     /// Whether the broker created it for internal use.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub internal: Option<bool>,

@@ -1,0 +1,93 @@
+//! The list of current problems, which `GET /api/problems` returns.
+//!
+//! A problem is a condition that holds now, and it leaves the list when it ends. An
+//! [`Incident`](crate::Incident), in contrast, is a past event.
+
+use serde::{Deserialize, Serialize};
+
+/// The current problems of the whole cluster that the user may see.
+///
+/// The query parameter `limit` sets the length of `items`: 100 by default, at most 500. `vhost`
+/// leaves out the queues of other virtual hosts, and `queue` leaves out everything except the
+/// queues of that name.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct Problems {
+    /// The number of problems, including those beyond the limit.
+    pub total: u64,
+    /// The problems: critical ones first, then by kind with nodes and groups before queues, then
+    /// the oldest first.
+    pub items: Vec<Problem>,
+    /// Reachable nodes whose problems are missing, because they did not respond in time or run an
+    /// earlier release. An unreachable node is itself an item.
+    pub unreported_nodes: Vec<String>,
+}
+
+/// One problem. Its kind and its object identify it. The texts contain names that clients have
+/// chosen, so they must be shown as text.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct Problem {
+    /// For a node: `node-unreachable`, `memory-alarm`, `disk-alarm`, `certificate-expiring`,
+    /// `reload-failed`. For a replica group: `no-majority`. For a queue: `publishers-blocked`,
+    /// `consumer-stuck`, `dead-letters-held`, `poison-loop`, `queue-growing`, `disk-pinned`. Later
+    /// releases may add kinds.
+    pub kind: String,
+    /// `critical` if clients or messages are affected now, otherwise `warning`.
+    pub severity: String,
+    /// What has the problem.
+    pub object: ProblemObject,
+    /// What is wrong, naming the object: `queue 'orders' in vhost '/' is blocking 2 publishers`.
+    pub summary: String,
+    /// Why, with figures: `it is over its capacity, with 201 of 200 messages, and has no
+    /// consumers`.
+    pub cause: String,
+    /// The next step: `start a consumer, raise the capacity, or purge the queue`.
+    pub next: String,
+    /// A command for a POSIX shell that helps with the next step.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub command: Option<String>,
+    /// When the problem began, or else when the node first noticed it, ISO 8601.
+    pub since: String,
+    /// Milliseconds from `since` until now, by the clock of `node`.
+    pub duration_ms: u64,
+    /// The number of blocked channels for `publishers-blocked`, and of stuck consumers for
+    /// `consumer-stuck`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub count: Option<u64>,
+    /// The node that reports the problem. If several do, one of them.
+    pub node: String,
+}
+
+/// The object that has a problem.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct ProblemObject {
+    /// `queue`, `node` or `group`.
+    #[serde(rename = "type")]
+    pub kind: String,
+    /// The name of the queue or the node, or the number of the replica group. Group 0 holds the
+    /// metadata.
+    pub name: String,
+    /// The virtual host of a queue.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub vhost: Option<String>,
+    /// Its page in the web UI, with percent-encoded names: `#/queues/VHOST/NAME` or `#/nodes/NAME`.
+    /// A group has `#/queues`, and the metadata group `#/`.
+    pub link: String,
+}
+
+impl Problem {
+    /// The `severity` of a problem that affects clients or messages now.
+    pub const CRITICAL: &str = "critical";
+    /// The `severity` of every other problem.
+    pub const WARNING: &str = "warning";
+
+    /// Returns whether clients or messages are affected now.
+    pub fn is_critical(&self) -> bool {
+        self.severity == Self::CRITICAL
+    }
+}
