@@ -14,6 +14,7 @@ use serde_json::{Map, Value};
 use crate::failure::{EX_SOFTWARE, Failure, Result};
 
 pub(crate) use borders::TableStyle;
+pub(crate) use management_api::text::{bytes, duration_ms};
 pub(crate) use table::Table;
 
 use self::csv::Quoting;
@@ -194,34 +195,6 @@ pub(crate) fn unescaped(value: Option<&Value>) -> String {
             }
             text
         }
-    }
-}
-
-/// Formats a size in the largest binary unit that fits.
-pub(crate) fn bytes(count: u64) -> String {
-    const UNITS: [&str; 5] = ["B", "KiB", "MiB", "GiB", "TiB"];
-    let mut scaled = count as f64;
-    let mut unit = 0;
-    while scaled >= 1024.0 && unit + 1 < UNITS.len() {
-        scaled /= 1024.0;
-        unit += 1;
-    }
-    match unit {
-        0 => format!("{count} B"),
-        _ => format!("{scaled:.1} {}", UNITS[unit]),
-    }
-}
-
-/// Formats a duration in its two largest units.
-pub(crate) fn duration_ms(ms: u64) -> String {
-    let seconds = ms / 1000;
-    let (days, hours, minutes) = (seconds / 86_400, seconds / 3600 % 24, seconds / 60 % 60);
-    match (days, hours, minutes) {
-        (0, 0, 0) if ms < 1000 => format!("{ms} ms"),
-        (0, 0, 0) => format!("{seconds} s"),
-        (0, 0, minutes) => format!("{minutes} min {} s", seconds % 60),
-        (0, hours, minutes) => format!("{hours} h {minutes} min"),
-        (days, hours, _) => format!("{days} d {hours} h"),
     }
 }
 

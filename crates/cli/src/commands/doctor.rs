@@ -1,6 +1,7 @@
 //! `sluicectl doctor`: lists a broker's risks, most severe first, each with a next step.
 
 use clap::Args;
+use management_api::text::shell_quoted;
 use serde_json::{Value, json};
 
 use crate::command_context::CommandContext;
@@ -298,11 +299,6 @@ fn check_partitions(node: &Value, add: &mut impl FnMut(Severity, String, &str)) 
     }
 }
 
-/// Quotes a word for a command that the reader may paste into a shell.
-fn quoted(word: &str) -> String {
-    format!("'{}'", word.replace('\'', r"'\''"))
-}
-
 fn check_data_dir(node: &Value, add: &mut impl FnMut(Severity, String, &str)) {
     let mode = node["data_dir_mode"].as_str().unwrap_or_default();
     let Ok(mode) = u32::from_str_radix(mode, 8) else {
@@ -318,7 +314,7 @@ fn check_data_dir(node: &Value, add: &mut impl FnMut(Severity, String, &str)) {
     );
     let directory = node["db_dir"]
         .as_str()
-        .map_or_else(|| "DATA_DIR".to_owned(), quoted);
+        .map_or_else(|| "DATA_DIR".to_owned(), shell_quoted);
     let next = format!("chmod {:04o} {directory}", mode & DATA_DIR_MODE_MAX);
     add(Severity::Soon, what, &next);
 }
@@ -399,8 +395,8 @@ fn check_parameter(parameter: &Value, add: &mut impl FnMut(Severity, String, &st
     };
     let next = format!(
         "move its messages by other means, then: sluicectl delete parameter {component} {} --vhost {}",
-        quoted(name),
-        quoted(vhost)
+        shell_quoted(name),
+        shell_quoted(vhost)
     );
     add(Severity::Now, what, &next);
 }
@@ -410,8 +406,8 @@ fn check_queue(queue: &Value, add: &mut impl FnMut(Severity, String, &str)) {
     let vhost = queue["vhost"].as_str().unwrap_or_default();
     let why = format!(
         "sluicectl queue why {} --vhost {}",
-        quoted(name),
-        quoted(vhost)
+        shell_quoted(name),
+        shell_quoted(vhost)
     );
     let ready = number(queue, "messages_ready");
     match queue["state"].as_str() {
@@ -426,8 +422,8 @@ fn check_queue(queue: &Value, add: &mut impl FnMut(Severity, String, &str)) {
             let what = format!("queue '{name}' in vhost '{vhost}' is paused");
             let resume = format!(
                 "sluicectl queue resume {} --vhost {}",
-                quoted(name),
-                quoted(vhost)
+                shell_quoted(name),
+                shell_quoted(vhost)
             );
             add(Severity::Soon, what, &resume);
         }
