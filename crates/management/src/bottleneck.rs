@@ -5,7 +5,7 @@
 
 use broker_core::flow::DiskLimit;
 use management_api::ConsumerLoad;
-use management_api::text::counted;
+use management_api::text::{counted, duration_ms};
 
 /// The statistics that a diagnosis is based on.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -41,9 +41,37 @@ pub(crate) struct QueueDiagnosis {
     pub(crate) next_step: Option<String>,
 }
 
-/// A delivery that is unacknowledged for this long counts as stuck, if the queue gets no acks at
-/// all.
-const STUCK_MS: u64 = 60_000;
+/// A consumer that has acknowledged before is not stuck until it holds a delivery for this long.
+pub(crate) const STUCK_MS: u64 = 60_000;
+/// Nor is it stuck before it has taken this multiple of its ack latency, so that slow jobs pass.
+const STUCK_LATENCY_FACTOR: u64 = 4;
+/// The time that a consumer has for its first ack.
+const FIRST_ACK_MS: u64 = 10_000;
+
+/// Returns whether a consumer whose oldest delivery has this age is stuck. `ack_latency_ms` is
+/// `None` if it has never acknowledged.
+pub(crate) fn is_stuck(oldest_unacked_ms: u64, ack_latency_ms: Option<u64>) -> bool {
+    let limit_ms = ack_latency_ms.map_or(FIRST_ACK_MS, |latency_ms| {
+        STUCK_MS.max(latency_ms.saturating_mul(STUCK_LATENCY_FACTOR))
+    });
+    oldest_unacked_ms >= limit_ms
+}
+
+/// Describes what a stuck consumer does, as the predicate of a sentence.
+pub(crate) fn describe_stuck(oldest_unacked_ms: u64, ack_latency_ms: Option<u64>) -> String {
+    let held = duration_ms(oldest_unacked_ms);
+    match ack_latency_ms {
+        None => format!("has never acknowledged a message, and has held one for {held}"),
+        Some(latency_ms) => format!(
+            "has had a message unacknowledged for {held}, and usually takes {}",
+            duration_ms(latency_ms)
+        ),
+    }
+}
+
+/// The next step for a consumer that does not acknowledge.
+pub(crate) const STUCK_NEXT_STEP: &str = "check that the application acknowledges each message, \
+     or close its connection to requeue its messages";
 
 impl QueueLoad {
     fn is_full(consumer: &ConsumerLoad) -> bool {
@@ -102,10 +130,10 @@ impl QueueLoad {
             let text = format!("no consumers: {} ready", counted(self.ready, "message"));
             return of("no_consumer", text, Some("start a consumer".into()));
         }
-        let all_full = count > 0 && self.consumers.iter().all(Self::is_full);
-        if let Some(stuck) = self.diagnose_stuck_consumer(all_full) {
+        if let Some(stuck) = self.diagnose_stuck_consumer() {
             return stuck;
         }
+        let all_full = count > 0 && self.consumers.iter().all(Self::is_full);
         if self.ready > 0 && all_full {
             return self
                 .diagnose_tenant_limit()
@@ -151,26 +179,23 @@ impl QueueLoad {
         }
     }
 
-    /// Detects a consumer that has held a delivery for a long time while nothing is acknowledged.
-    fn diagnose_stuck_consumer(&self, all_full: bool) -> Option<QueueDiagnosis> {
-        let oldest = self
+    /// Names the stuck consumer that has the oldest delivery, if there is one.
+    fn diagnose_stuck_consumer(&self) -> Option<QueueDiagnosis> {
+        let (held_ms, stuck) = self
             .consumers
             .iter()
-            .max_by_key(|consumer| consumer.oldest_unacked_ms)?;
-        let held_ms = oldest.oldest_unacked_ms?;
-        if !(all_full && self.acked_per_s == 0.0 && held_ms >= STUCK_MS) {
-            return None;
-        }
-        let tag = oldest.consumer_tag.as_deref().unwrap_or("(basic.get)");
-        let channel = oldest.channel.as_deref().unwrap_or("a closed channel");
+            .filter_map(|consumer| Some((consumer.oldest_unacked_ms?, consumer)))
+            .filter(|(held_ms, consumer)| is_stuck(*held_ms, consumer.ack_latency_ms))
+            .max_by_key(|(held_ms, _)| *held_ms)?;
+        let tag = stuck.consumer_tag.as_deref().unwrap_or("(basic.get)");
+        let channel = stuck.channel.as_deref().unwrap_or("a closed channel");
         Some(QueueDiagnosis {
             name: "stuck_consumer",
             text: format!(
-                "a consumer is stuck: {tag} on {channel} has had a message unacknowledged for \
-                 {} s, and no messages are being acknowledged",
-                held_ms / 1000
+                "a consumer is stuck: {tag} on {channel} {}",
+                describe_stuck(held_ms, stuck.ack_latency_ms)
             ),
-            next_step: Some("check the consumer application, or close its connection".into()),
+            next_step: Some(STUCK_NEXT_STEP.into()),
         })
     }
 
@@ -198,6 +223,15 @@ impl QueueLoad {
             1 => "the consumer has reached its prefetch limit".to_owned(),
             _ => format!("all {count} consumers have reached their prefetch limit"),
         };
+        // More consumers that do not acknowledge would not help.
+        let has_acked = |consumer: &ConsumerLoad| consumer.ack_latency_ms.is_some();
+        if !self.consumers.iter().any(has_acked) {
+            return QueueDiagnosis {
+                name: "consumers_are_the_limit",
+                text: format!("{text} without acknowledging any message yet"),
+                next_step: Some(STUCK_NEXT_STEP.into()),
+            };
+        }
         if let Some(ms) = self.processing_time_ms() {
             text.push_str(&format!("; processing takes about {ms} ms per message"));
         }
@@ -238,7 +272,7 @@ mod tests {
             unacked,
             oldest_unacked_ms: (unacked > 0).then_some(oldest_ms),
             client_name: None,
-            ack_latency_ms: None,
+            ack_latency_ms: Some(100),
             held_by: None,
         }
     }
@@ -326,6 +360,51 @@ mod tests {
         };
         assert_eq!(named(figures(STUCK_MS)), "stuck_consumer");
         assert_eq!(named(figures(STUCK_MS - 1)), "consumers_are_the_limit");
+    }
+
+    #[test]
+    fn a_consumer_that_has_never_acknowledged_is_not_answered_with_more_consumers() {
+        let diagnose = |prefetch, ready, ms| {
+            let consumer = ConsumerLoad {
+                ack_latency_ms: None,
+                ..consumer(prefetch, 1, ms)
+            };
+            let figures = QueueLoad {
+                ready,
+                unacked: 1,
+                consumers: vec![consumer],
+                ..QueueLoad::default()
+            };
+            figures.diagnose()
+        };
+        let verdicts = [
+            (diagnose(1, 5, FIRST_ACK_MS - 1), "consumers_are_the_limit"),
+            (diagnose(1, 5, FIRST_ACK_MS), "stuck_consumer"),
+            // Without a prefetch limit it takes every message, and none is ready.
+            (diagnose(0, 0, FIRST_ACK_MS), "stuck_consumer"),
+        ];
+        for (verdict, name) in verdicts {
+            assert_eq!(verdict.name, name);
+            assert_eq!(verdict.next_step.as_deref(), Some(STUCK_NEXT_STEP));
+        }
+    }
+
+    #[test]
+    fn a_stuck_consumer_is_found_among_working_ones_and_a_slow_one_is_not_stuck() {
+        let slow = ConsumerLoad {
+            ack_latency_ms: Some(STUCK_MS),
+            ..consumer(1, 1, 3 * STUCK_MS)
+        };
+        let with = |consumers| QueueLoad {
+            unacked: 2,
+            acked_per_s: 10.0,
+            consumers,
+            ..QueueLoad::default()
+        };
+        let working = consumer(10, 1, 50);
+        assert_eq!(named(with(vec![working.clone(), slow])), "keeping_up");
+        let stuck = consumer(1, 1, STUCK_MS);
+        assert_eq!(named(with(vec![working, stuck])), "stuck_consumer");
     }
 
     #[test]

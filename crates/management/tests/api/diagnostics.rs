@@ -284,6 +284,8 @@ async fn a_queue_that_waits_for_consumers_says_so() {
     channel.end_turn();
     let why = admin.get("/api/queues/%2F/q/why").await.json();
     assert_eq!(why["verdict"], "consumers_are_the_limit", "{why}");
+    let next = why["next"].as_str().expect("a next step");
+    assert!(next.starts_with("check that the application"), "{next}");
     assert_eq!(why["consumers"][0]["consumer_tag"], "busy");
     assert_eq!(why["consumers"][0]["unacked"], 1);
     channel.close().await;
