@@ -10,6 +10,9 @@ pub struct ReloadStatus {
     pub configuration: FilesStatus,
     /// Policy files.
     pub policies: FilesStatus,
+    /// Why the current TLS certificates or keys are not in effect; empty if they are.
+    #[serde(default)]
+    pub certificate_faults: Vec<String>,
     /// Changed keys that take effect only after a restart.
     pub restart_needed: Vec<String>,
 }

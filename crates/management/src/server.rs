@@ -88,9 +88,9 @@ impl Management {
         HttpServer::bind(address, router, tls, self.api.options().connections_max)
     }
 
-    /// Sets the certificates that the certificate expiration health check examines.
-    pub fn watch_certificates(&self, tls: TlsAcceptor) {
-        self.api.watch_certificates(tls);
+    /// Sets the certificates whose expiry is reported. Call once.
+    pub fn watch_certificates(&self, acceptors: Vec<TlsAcceptor>) {
+        self.api.watch_certificates(acceptors);
     }
 
     /// Registers the node's listeners, for the overview and the health checks. Call once, after all

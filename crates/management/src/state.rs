@@ -33,7 +33,7 @@ struct Inner {
     options: ManagementOptions,
     listeners: OnceLock<Vec<ListenerInfo>>,
     /// The certificates of the TLS listeners.
-    certificates: OnceLock<TlsAcceptor>,
+    certificates: OnceLock<Vec<TlsAcceptor>>,
     auth_attempts: LoginAttempts,
     login_throttle: Mutex<LoginThrottle>,
     started_at_ms: u64,
@@ -138,14 +138,16 @@ impl Api {
         &self.0.statistics
     }
 
-    /// Returns when the node's TLS certificate expires, in seconds since the epoch.
+    /// Returns when the first of the node's TLS certificates expires, in seconds since the epoch.
     pub(crate) fn certificate_expires_at_s(&self) -> Option<u64> {
-        self.0.certificates.get()?.expires_at_s()
+        let acceptors = self.0.certificates.get()?.iter();
+        acceptors.filter_map(TlsAcceptor::expires_at_s).min()
     }
 
-    pub(crate) fn watch_certificates(&self, tls: TlsAcceptor) {
-        // One acceptor stands for all listeners, so later calls are ignored.
-        let _ = self.0.certificates.set(tls);
+    pub(crate) fn watch_certificates(&self, acceptors: Vec<TlsAcceptor>) {
+        if self.0.certificates.set(acceptors).is_err() {
+            tracing::warn!("certificates were registered twice; keeping the first registration");
+        }
     }
 
     /// Records a failed login from this address, and returns how long to delay the response.

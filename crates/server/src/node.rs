@@ -301,9 +301,7 @@ fn bind(
         begun.addresses.metrics = server.local_addr().ok();
         begun.http.push((METRICS, server));
     }
-    if let Some(acceptor) = parts.tls.as_ref().or(parts.https.as_ref()) {
-        management.watch_certificates(acceptor.clone());
-    }
+    management.watch_certificates(parts.tls.iter().chain(&parts.https).cloned().collect());
     if let Some(acceptor) = &parts.tls {
         bind_amqps(settings, parts, acceptor, &mut begun)?;
     }

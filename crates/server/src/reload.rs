@@ -264,6 +264,7 @@ impl<'a> Reloader<'a> {
             status.configuration.files = display_paths(&loaded.files);
             status.configuration.loads += 1;
             status.configuration.faults.clear();
+            status.certificate_faults.clear();
             status.restart_needed = restart;
         });
     }
@@ -305,6 +306,8 @@ impl<'a> Reloader<'a> {
                 self.components
                     .broker
                     .emit_reload_event(ReloadEvent::CertificatesReloaded, "");
+                self.requests
+                    .update_status(|status| status.certificate_faults.clear());
             }
             Err(error) => {
                 tracing::error!(%error, "failed to reload the TLS certificates; keeping the previous ones");
@@ -313,6 +316,7 @@ impl<'a> Reloader<'a> {
                     .emit_reload_event(ReloadEvent::CertificatesRefused, &error.to_string());
                 self.requests.update_status(|status| {
                     status.configuration.failures += 1;
+                    status.certificate_faults = vec![error.to_string()];
                 });
             }
         }
