@@ -31,7 +31,7 @@ mod usage;
 pub use self::client::{ChannelView, ConnectionView};
 pub use self::cluster::{ClusterNodeView, GroupView};
 pub use self::consumer::{ConsumerInfo, ConsumerSnapshot, ConsumerStatus};
-pub use self::disk::{DiskReport, PinnedSegment, QueueDiskUsage};
+pub use self::disk::{DiskReport, OldestStoredMessage, PinnedSegment, QueueDiskUsage};
 pub use self::flow::{
     AlarmView, HeldChannel, HoldCause, HoldView, MemoryView, MeterView, QueueFlowView,
 };

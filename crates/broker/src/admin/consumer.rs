@@ -44,6 +44,10 @@ pub struct ConsumerInfo {
 /// The current state of a consumer in its queue.
 #[derive(Clone, Debug)]
 pub struct ConsumerStatus {
+    /// The consumer tag.
+    pub tag: ConsumerTag,
+    /// The client-provided connection name, or else the connection's addresses.
+    pub client_name: String,
     /// The state that the queue has assigned to the consumer.
     pub state: ConsumerState,
     /// The number of unacknowledged deliveries.
@@ -107,6 +111,8 @@ impl ConsumerStatus {
     fn of(view: &ConsumerView<'_>, channel: &ChannelState) -> Self {
         let is_held = view.paused.contains(Pause::TENANT);
         Self {
+            tag: view.consumer.tag.clone(),
+            client_name: channel.client_and_number().0,
             state: view.state,
             unacked: view.unacked,
             oldest_unacked: view.oldest_unacked,

@@ -102,6 +102,16 @@ impl std::fmt::Debug for PinnedSegment {
     }
 }
 
+/// A queue's oldest message, which is stored in a segment.
+pub struct OldestStoredMessage {
+    /// The message's entry id in its queue.
+    pub entry: u64,
+    /// The message's state.
+    pub state: MessageState,
+    /// Bytes of the queue's removed messages whose segments still exist, in the message's tier.
+    pub dead_bytes: u64,
+}
+
 impl Broker {
     /// Returns the node's disk usage. Scans the live messages of all queues, in slices.
     pub fn disk_report(&self) -> DiskReport {
@@ -128,6 +138,24 @@ impl Broker {
     pub fn disk_report_of(&self, queue: QueueId) -> Option<QueueDiskUsage> {
         let node = self.node();
         Some(QueueDiskUsage::of(node, &*node.queue(queue)?))
+    }
+
+    /// Returns a queue's oldest message if it is in a segment. Unlike the reports, this scans no
+    /// messages.
+    pub fn oldest_stored_message(&self, queue: QueueId) -> Option<OldestStoredMessage> {
+        let node = self.node();
+        let queue = node.queue(queue)?;
+        let (tier, entry, state) = queue.with_state(|state| {
+            let entry = state.machine.live_from(EntryId(0)).next()?;
+            let (tier, _) = entry.content.segment_location()?;
+            Some((tier, entry.id.0, state_of(node, state, &entry)))
+        })?;
+        let dead_bytes = node.storage.tier(tier).usage(queue.store()).dead_bytes;
+        Some(OldestStoredMessage {
+            entry,
+            state,
+            dead_bytes,
+        })
     }
 
     /// Returns whether publishers are blocked because the disk is almost full.

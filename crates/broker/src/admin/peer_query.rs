@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cluster::NodeId;
+use cluster::{Capability, NodeId};
 use futures::future::join_all;
 
 use crate::base::limits::PEER_QUERY_MS_MAX;
@@ -17,6 +17,12 @@ impl Broker {
         if let Some(replication) = &self.node().replication {
             replication.set_query_handler(informant);
         }
+    }
+
+    /// Returns whether another node runs a release that responds to queries for its problems.
+    pub fn peer_reports_problems(&self, node: u64) -> bool {
+        let replication = self.node().replication.as_ref();
+        replication.is_some_and(|own| own.links.supports(NodeId(node), Capability::Problems))
     }
 
     /// Sends a query to all other reachable nodes and returns their responses. Nodes that do not

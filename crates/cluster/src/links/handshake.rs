@@ -75,6 +75,8 @@ pub enum Capability {
     ActiveConsumers,
     /// A large frame may arrive in pieces, with urgent frames in between.
     FramePieces,
+    /// Nodes respond to queries for their current problems.
+    Problems,
 }
 
 impl Capability {
@@ -97,7 +99,8 @@ impl Capability {
             | Self::RuleUpgrade
             | Self::DiskLimits
             | Self::ActiveConsumers
-            | Self::FramePieces => 13,
+            | Self::FramePieces
+            | Self::Problems => 13,
         }
     }
 }
