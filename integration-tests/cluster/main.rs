@@ -30,6 +30,7 @@ mod overview;
 mod partitions;
 mod paused_leader;
 mod pools;
+mod problems;
 mod queue_controls;
 mod readiness;
 mod replicas;

@@ -41,8 +41,8 @@ pub struct Problem {
     pub object: ProblemObject,
     /// What is wrong, naming the object: `queue 'orders' in vhost '/' is blocking 2 publishers`.
     pub summary: String,
-    /// Why, with figures: `it is over its capacity, with 201 of 200 messages, and has no
-    /// consumers`.
+    /// Why, with figures: `it has reached its capacity of 200 messages, and resumes at 160
+    /// messages; it has 201 messages (2.0 KiB) and 0 consumers`.
     pub cause: String,
     /// The next step: `start a consumer, raise the capacity, or purge the queue`.
     pub next: String,

@@ -35,7 +35,8 @@ pub struct Queue {
     /// `running`, `paused`, `flow`, `minority`, `down`.
     pub state: String,
     /// The kinds of its current problems, as in `GET /api/problems` and most urgent first, such as
-    /// `publishers-blocked` or `consumer-stuck`. Absent if it has none.
+    /// `publishers-blocked` or `consumer-stuck`. Absent if it has none, and with `disable_stats`.
+    /// A list can be sorted by their number.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub problems: Vec<String>,
     /// Whether the broker created it for internal use.

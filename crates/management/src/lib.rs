@@ -7,7 +7,8 @@
 //! binds an [`HttpServer`] for each listener. `connections` accepts the sockets, `routes` holds the
 //! handlers, `access` authenticates the caller and `render` converts the broker's state to JSON. In
 //! a cluster, `peers` collects what only other nodes know. `statistics` samples the counters from
-//! which rates are computed, and `prometheus` serves the metrics.
+//! which rates are computed, `problems` finds what is wrong now, and `prometheus` serves the
+//! metrics.
 
 mod access;
 mod blocking;
@@ -18,6 +19,7 @@ mod connections;
 mod cross_origin;
 mod delayed_counts;
 mod error;
+mod findings;
 mod guarded_body;
 mod internal_client;
 mod json;
@@ -33,6 +35,7 @@ mod path_params;
 mod paths;
 mod peer_handler;
 mod peers;
+mod problems;
 mod process;
 mod prometheus;
 mod reload;

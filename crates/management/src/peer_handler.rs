@@ -7,6 +7,8 @@ use serde_json::Value;
 
 use crate::delayed_counts;
 use crate::peers::{PeerQuery, PeerRequest};
+use crate::problems;
+use crate::render;
 use crate::routes;
 use crate::state::{Api, WeakApi};
 
@@ -60,6 +62,8 @@ async fn handle_request(api: Api, asked: PeerRequest) -> Vec<Value> {
             PeerQuery::Consumers(which) => routes::consumers::local_reports_json(&api, &which),
             PeerQuery::ClientTotals => vec![routes::overview::client_totals(&api, user)],
             PeerQuery::DelayedMessages => delayed_counts::local_counts(&api),
+            PeerQuery::Problems(filter) => vec![render::json(&problems::local_list(&api, &filter))],
+            PeerQuery::QueueProblems => problems::local_queue_kinds(&api),
             PeerQuery::Close { .. } | PeerQuery::Why { .. } | PeerQuery::Errand(_) => Vec::new(),
         }
     });

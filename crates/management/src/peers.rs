@@ -8,6 +8,7 @@
 //! left out of the result.
 
 mod consumer_filter;
+mod problem_filter;
 mod queue_operation;
 
 use std::time::Duration;
@@ -20,6 +21,7 @@ use crate::list::ListQuery;
 use crate::state::Api;
 
 pub(crate) use consumer_filter::ConsumerFilter;
+pub(crate) use problem_filter::ProblemFilter;
 pub(crate) use queue_operation::{QueueOperation, QueueOperationKind};
 
 /// A query to another node. Variant and field names are part of the format between nodes.
@@ -44,6 +46,11 @@ pub(crate) enum PeerQuery {
     ClientTotals,
     /// The number of messages waiting in each transient delayed exchange on the node.
     DelayedMessages,
+    /// The node's problems that pass the filter, as one `Problems`. Needs `Capability::Problems`.
+    Problems(ProblemFilter),
+    /// The queue id and the kind of each of the node's problems with a queue. Needs
+    /// `Capability::Problems`.
+    QueueProblems,
     /// Closes the connection with this name.
     Close {
         name: String,

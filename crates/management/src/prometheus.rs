@@ -12,6 +12,7 @@ mod flow;
 mod identity;
 mod incidents;
 mod node;
+mod problems;
 mod queues;
 mod reload;
 mod scope;
@@ -98,6 +99,7 @@ async fn aggregated(State(api): State<Api>) -> Result<Response> {
         totals::write(api, out);
         node::write(api, out);
         reload::write(api, out);
+        problems::write(api, &scope, out);
         queues::write_all(api, &scope, out);
         channels::write_all(api, &scope, out);
         exchanges::write_all(api, &scope, out);
@@ -121,6 +123,7 @@ async fn per_object(State(api): State<Api>) -> Result<Response> {
         totals::write(api, out);
         node::write(api, out);
         reload::write(api, out);
+        problems::write(api, &scope, out);
         queues::write_all(api, &scope, out);
         queues::write_info(api, &scope, out);
         channels::write_all(api, &scope, out);

@@ -25,6 +25,7 @@ pub(crate) mod overview;
 mod parameters;
 mod permissions;
 mod policies;
+mod problems;
 mod queues;
 mod quorum;
 mod reload;
@@ -76,6 +77,7 @@ fn all() -> RouteTable {
         .merge(events::paths())
         .merge(disk::paths())
         .merge(incidents::paths())
+        .merge(problems::paths())
         .merge(openapi::paths())
 }
 

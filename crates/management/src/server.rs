@@ -14,6 +14,7 @@ use tokio_util::sync::CancellationToken;
 use crate::connections;
 use crate::options::{ListenerInfo, ManagementOptions};
 use crate::peer_handler::PeerQueryHandler;
+use crate::problems;
 use crate::prometheus;
 use crate::routes;
 use crate::sampler;
@@ -39,10 +40,12 @@ impl Management {
         }
     }
 
-    /// Starts the task that samples statistics, unless it is running. Needs a tokio runtime.
+    /// Starts the tasks that sample statistics and check for problems, unless they are running.
+    /// Needs a tokio runtime.
     fn start_sampling(&self) {
         self.sampling.call_once(|| {
             tokio::spawn(sampler::run(self.api.downgrade()));
+            tokio::spawn(problems::monitor(self.api.downgrade()));
         });
     }
 

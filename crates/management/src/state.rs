@@ -14,6 +14,7 @@ use tls::TlsAcceptor;
 use tokio::sync::Semaphore;
 
 use crate::error::Result;
+use crate::findings::FindingStore;
 use crate::memory_budget::MemoryBudget;
 use crate::operator_access::OperatorAccess;
 use crate::options::{ListenerInfo, ManagementOptions};
@@ -39,6 +40,7 @@ struct Inner {
     started_at_ms: u64,
     statistics: Mutex<Statistics>,
     operator_access: OperatorAccess,
+    findings: FindingStore,
     memory: MemoryBudget,
     event_streams: Arc<Semaphore>,
     get_permits: Semaphore,
@@ -70,6 +72,7 @@ impl Api {
             listeners: OnceLock::new(),
             certificates: OnceLock::new(),
             auth_attempts: LoginAttempts::default(),
+            findings: FindingStore::default(),
             login_throttle: Mutex::default(),
             started_at_ms: now_ms(),
             statistics: Mutex::default(),
@@ -90,6 +93,10 @@ impl Api {
 
     pub(crate) fn operator_access(&self) -> &OperatorAccess {
         &self.0.operator_access
+    }
+
+    pub(crate) fn findings(&self) -> &FindingStore {
+        &self.0.findings
     }
 
     pub(crate) fn memory(&self) -> &MemoryBudget {

@@ -127,6 +127,8 @@ pub(crate) fn queue(
         }
         QueueDetail::Listed | QueueDetail::Detailed | QueueDetail::Single => {}
     }
+    let problems = api.findings().kinds_of(record.id).into_iter();
+    shown.problems = problems.map(|kind| kind.name().to_owned()).collect();
     let mut figures = queue_stats(record, view, counts, detailed);
     if record.kind == QueueKind::Classic {
         let timestamp = api.broker().head_timestamp(record.id);

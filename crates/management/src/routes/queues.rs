@@ -198,6 +198,7 @@ fn sort_key(api: &Api, record: &QueueRecord, field: &str) -> Option<Value> {
         "exclusive" => json!(record.exclusive_owner.is_some()),
         "policy" => json!(record.policy.as_deref()),
         "state" => json!(render::queue_state(api, record)),
+        "problems" => json!(api.findings().kinds_of(record.id).len()),
         rate => {
             let counter = rate.strip_prefix("message_stats.")?;
             let counter = counter.strip_suffix("_details.rate")?;

@@ -13,6 +13,7 @@ mod lists;
 mod messages;
 mod metrics;
 mod pools;
+mod problems;
 mod support;
 #[path = "../test_broker/mod.rs"]
 mod test_broker;

@@ -277,6 +277,18 @@ fn start(data: &Path, options: &[String]) -> (Program, [SocketAddr; 3]) {
     (program, addresses)
 }
 
+/// Waits until the current problems are of exactly these kinds.
+fn expect_problems(management: SocketAddr, wanted: &[&str]) {
+    let kinds = || -> serde_json::Value {
+        let (_, body) = http(management, "GET", "/api/problems", "");
+        let list: serde_json::Value = serde_json::from_str(&body).expect("JSON");
+        let items = list["items"].as_array().expect("items").iter();
+        items.map(|item| item["kind"].clone()).collect()
+    };
+    let wanted = serde_json::json!(wanted);
+    until(kinds, |found| *found == wanted);
+}
+
 fn set(options: &mut Vec<String>, assignment: &str) {
     options.extend(["--set".to_owned(), assignment.to_owned()]);
 }
@@ -354,8 +366,10 @@ fn a_certificate_that_runs_out_soon_fails_its_check_until_it_is_replaced() {
     let ports = told["expired"].as_array().expect("a list");
     let ports: Vec<_> = ports.iter().map(|expired| &expired["port"]).collect();
     assert!(ports.contains(&&amqps.port().into()), "{body}");
+    expect_problems(management, &["certificate-expiring"]);
     authority.server("server", "broker.test");
     until(|| check("2/weeks").0, |status| *status == 200);
+    expect_problems(management, &[]);
 }
 
 #[test]
@@ -363,7 +377,7 @@ fn a_private_key_of_another_certificate_leaves_the_old_one_in_use() {
     let authority = Authority::new("test authority");
     let folder = folder();
     let files = authority.server("server", "broker.test");
-    let (mut program, [amqps, ..]) = start(folder.path(), &tls_options(&files));
+    let (mut program, [amqps, _, management]) = start(folder.path(), &tls_options(&files));
     let other = authority.server("other", "other.test");
     fs::copy(&other[1], &files[1]).expect("copied");
     let line =
@@ -374,6 +388,9 @@ fn a_private_key_of_another_certificate_leaves_the_old_one_in_use() {
     );
     let client = Client::any(&authority);
     assert!(client.connect(amqps, "broker.test").is_ok());
+    expect_problems(management, &["reload-failed"]);
+    authority.server("server", "broker.test");
+    expect_problems(management, &[]);
 }
 
 #[test]

@@ -1,0 +1,115 @@
+//! What a node has found in its checks for problems.
+//!
+//! A *finding* is one node's view of a problem. It holds figures and no sentences, because a node
+//! can have one for each of its queues, and only the few that a response lists are ever described.
+//! [`crate::problems`] runs the checks and describes the findings.
+
+mod backlogs;
+mod condition;
+mod onsets;
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use broker_core::metadata::QueueId;
+use management_api::Problem;
+use parking_lot::Mutex;
+
+pub(crate) use backlogs::Backlogs;
+pub(crate) use condition::{
+    BlockCause, Condition, Kind, NodeCondition, QueueCondition, StuckConsumer,
+};
+pub(crate) use onsets::{Onsets, Tracked};
+
+/// A problem that this node has found.
+pub(crate) struct Finding {
+    pub(crate) condition: Condition,
+    /// When it began or was first noticed, in milliseconds since the epoch.
+    pub(crate) since_ms: u64,
+}
+
+impl Finding {
+    pub(crate) fn severity(&self) -> &'static str {
+        match self.condition.is_critical() {
+            true => Problem::CRITICAL,
+            false => Problem::WARNING,
+        }
+    }
+
+    /// Returns the queue and the kind, if the finding is about a queue.
+    pub(crate) fn queue_kind(&self) -> Option<(QueueId, Kind)> {
+        match &self.condition {
+            Condition::Queue(record, _) => Some((record.id, self.condition.kind())),
+            Condition::Node(..) | Condition::Group { .. } => None,
+        }
+    }
+}
+
+/// The result of the latest check, and what the next one needs to know of earlier ones.
+#[derive(Default)]
+pub(crate) struct CheckState {
+    pub(crate) checked_at: Option<Instant>,
+    /// The most urgent first.
+    pub(crate) findings: Arc<Vec<Finding>>,
+    pub(crate) onsets: Onsets,
+    pub(crate) backlogs: Backlogs,
+}
+
+/// The findings of this node, and the kinds of problem that the queues of all nodes have.
+#[derive(Default)]
+pub(crate) struct FindingStore {
+    /// Locked for the whole of a check. Queue listings do not need it.
+    pub(crate) state: Mutex<CheckState>,
+    /// Sorted, like `remote_kinds`.
+    local_kinds: Mutex<Vec<(QueueId, Kind)>>,
+    remote_kinds: Mutex<Vec<(QueueId, Kind)>>,
+}
+
+impl FindingStore {
+    pub(crate) fn set_local_kinds(&self, mut kinds: Vec<(QueueId, Kind)>) {
+        kinds.sort_unstable();
+        *self.local_kinds.lock() = kinds;
+    }
+
+    pub(crate) fn set_remote_kinds(&self, mut kinds: Vec<(QueueId, Kind)>) {
+        kinds.sort_unstable();
+        *self.remote_kinds.lock() = kinds;
+    }
+
+    /// Returns the kinds of a queue's problems on any node, in the order of [`Kind`].
+    pub(crate) fn kinds_of(&self, queue: QueueId) -> Vec<Kind> {
+        let mut kinds = Vec::new();
+        for table in [&self.local_kinds, &self.remote_kinds] {
+            let table = table.lock();
+            let first = table.partition_point(|(id, _)| *id < queue);
+            let rows = table[first..].iter().take_while(|(id, _)| *id == queue);
+            kinds.extend(rows.map(|(_, kind)| *kind));
+        }
+        kinds.sort_unstable();
+        kinds.dedup();
+        kinds
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_queue_has_each_kind_once_whichever_nodes_found_it() {
+        let store = FindingStore::default();
+        let (one, two) = (QueueId(1), QueueId(2));
+        store.set_local_kinds(vec![
+            (two, Kind::ConsumerStuck),
+            (one, Kind::QueueGrowing),
+            (two, Kind::PublishersBlocked),
+        ]);
+        store.set_remote_kinds(vec![(two, Kind::PublishersBlocked)]);
+        assert_eq!(store.kinds_of(one), [Kind::QueueGrowing]);
+        assert_eq!(
+            store.kinds_of(two),
+            [Kind::PublishersBlocked, Kind::ConsumerStuck]
+        );
+        assert!(store.kinds_of(QueueId(3)).is_empty());
+    }
+}

@@ -1,0 +1,191 @@
+//! The kinds of problem, each with the figures that describe it and with its severity.
+
+use std::sync::Arc;
+
+use broker::observe::{DeadLetterFailure, GroupView};
+use broker_core::ConsumerTag;
+use broker_core::flow::CapacityLimits;
+use broker_core::metadata::QueueRecord;
+
+/// The kind of a problem. Causes come before their likely effects.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(crate) enum Kind {
+    NodeUnreachable,
+    NoMajority,
+    MemoryAlarm,
+    DiskAlarm,
+    CertificateExpiring,
+    ReloadFailed,
+    PublishersBlocked,
+    ConsumerStuck,
+    DeadLettersHeld,
+    PoisonLoop,
+    QueueGrowing,
+    DiskPinned,
+}
+
+impl Kind {
+    pub(crate) const ALL: [Self; 12] = [
+        Self::NodeUnreachable,
+        Self::NoMajority,
+        Self::MemoryAlarm,
+        Self::DiskAlarm,
+        Self::CertificateExpiring,
+        Self::ReloadFailed,
+        Self::PublishersBlocked,
+        Self::ConsumerStuck,
+        Self::DeadLettersHeld,
+        Self::PoisonLoop,
+        Self::QueueGrowing,
+        Self::DiskPinned,
+    ];
+
+    /// Returns the name used in the API, in metrics and between nodes.
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::NodeUnreachable => "node-unreachable",
+            Self::NoMajority => "no-majority",
+            Self::MemoryAlarm => "memory-alarm",
+            Self::DiskAlarm => "disk-alarm",
+            Self::CertificateExpiring => "certificate-expiring",
+            Self::ReloadFailed => "reload-failed",
+            Self::PublishersBlocked => "publishers-blocked",
+            Self::ConsumerStuck => "consumer-stuck",
+            Self::DeadLettersHeld => "dead-letters-held",
+            Self::PoisonLoop => "poison-loop",
+            Self::QueueGrowing => "queue-growing",
+            Self::DiskPinned => "disk-pinned",
+        }
+    }
+
+    /// Returns `None` for a kind that only a later release knows.
+    pub(crate) fn from_name(name: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|kind| kind.name() == name)
+    }
+}
+
+/// What is wrong, and with which object.
+pub(crate) enum Condition {
+    /// With the node of this name.
+    Node(String, NodeCondition),
+    /// A replica group has no majority or no leader.
+    Group {
+        view: Box<GroupView>,
+        queues: usize,
+    },
+    Queue(Arc<QueueRecord>, QueueCondition),
+}
+
+pub(crate) enum NodeCondition {
+    Unreachable,
+    /// Has the bytes in use and the limit, if they are known.
+    MemoryAlarm(Option<(u64, u64)>),
+    /// Has the free bytes and the limit, if they are known.
+    DiskAlarm(Option<(u64, u64)>),
+    CertificateExpiring {
+        expires_at_ms: u64,
+        has_expired: bool,
+    },
+    ReloadFailed {
+        first_error: String,
+        errors: usize,
+    },
+}
+
+pub(crate) enum QueueCondition {
+    PublishersBlocked {
+        /// The blocked channels of this node; 0 if the queue would block the next publisher.
+        channels: u64,
+        cause: BlockCause,
+        messages: u64,
+        message_bytes: u64,
+        consumers: u64,
+    },
+    ConsumerStuck {
+        /// The one with the oldest delivery.
+        first: Box<StuckConsumer>,
+        stuck: u64,
+        /// Whether the queue as a whole has stopped making progress.
+        stalls_queue: bool,
+    },
+    DeadLettersHeld {
+        why: DeadLetterFailure,
+        messages: u64,
+    },
+    PoisonLoop {
+        /// `None` for `basic.get`.
+        consumer: Option<ConsumerTag>,
+        client: String,
+        entry: u64,
+        returns: u32,
+    },
+    Growing {
+        ready: u64,
+        added: u64,
+    },
+    DiskPinned {
+        dead_bytes: u64,
+        /// What the oldest message is waiting for.
+        waits_for: String,
+    },
+}
+
+/// Why a queue blocks its publishers.
+pub(crate) enum BlockCause {
+    Capacity(CapacityLimits),
+    Memory,
+    /// The cause as it appears in the log.
+    Other(String),
+}
+
+pub(crate) struct StuckConsumer {
+    pub(crate) tag: ConsumerTag,
+    pub(crate) client: String,
+    pub(crate) unacked: u32,
+    pub(crate) oldest_unacked_ms: u64,
+    /// `None` if it has never acknowledged.
+    pub(crate) ack_latency_ms: Option<u64>,
+}
+
+impl Condition {
+    pub(crate) fn kind(&self) -> Kind {
+        match self {
+            Self::Node(_, condition) => match condition {
+                NodeCondition::Unreachable => Kind::NodeUnreachable,
+                NodeCondition::MemoryAlarm(_) => Kind::MemoryAlarm,
+                NodeCondition::DiskAlarm(_) => Kind::DiskAlarm,
+                NodeCondition::CertificateExpiring { .. } => Kind::CertificateExpiring,
+                NodeCondition::ReloadFailed { .. } => Kind::ReloadFailed,
+            },
+            Self::Group { .. } => Kind::NoMajority,
+            Self::Queue(_, condition) => match condition {
+                QueueCondition::PublishersBlocked { .. } => Kind::PublishersBlocked,
+                QueueCondition::ConsumerStuck { .. } => Kind::ConsumerStuck,
+                QueueCondition::DeadLettersHeld { .. } => Kind::DeadLettersHeld,
+                QueueCondition::PoisonLoop { .. } => Kind::PoisonLoop,
+                QueueCondition::Growing { .. } => Kind::QueueGrowing,
+                QueueCondition::DiskPinned { .. } => Kind::DiskPinned,
+            },
+        }
+    }
+
+    /// Returns whether clients or messages are affected now.
+    pub(crate) fn is_critical(&self) -> bool {
+        match self {
+            Self::Node(_, condition) => match condition {
+                NodeCondition::Unreachable
+                | NodeCondition::MemoryAlarm(_)
+                | NodeCondition::DiskAlarm(_) => true,
+                NodeCondition::CertificateExpiring { has_expired, .. } => *has_expired,
+                NodeCondition::ReloadFailed { .. } => false,
+            },
+            Self::Group { .. } => true,
+            Self::Queue(_, condition) => match condition {
+                QueueCondition::PublishersBlocked { channels, .. } => *channels > 0,
+                QueueCondition::ConsumerStuck { stalls_queue, .. } => *stalls_queue,
+                QueueCondition::DeadLettersHeld { .. } | QueueCondition::PoisonLoop { .. } => true,
+                QueueCondition::Growing { .. } | QueueCondition::DiskPinned { .. } => false,
+            },
+        }
+    }
+}

@@ -1,0 +1,198 @@
+//! The list of current problems, which the API, the metrics and queue listings all read.
+//!
+//! Each node *checks* itself, the queues that it leads and the publishers that are connected to it,
+//! and keeps the result as [`crate::findings`]. A check takes one pass over the queues' counts, and
+//! looks closer only at queues that have messages. It runs every five seconds, and on request if
+//! the last one is older than a second, so more requests do not cause more checks.
+//!
+//! [`cluster_list`] merges the problems of all nodes. Queue listings must not wait for other nodes,
+//! so [`monitor`] fetches the kinds of their queues' problems in the background.
+
+mod describe;
+mod merge;
+mod node_checks;
+mod queue_checks;
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use broker::observe::ClusterNodeView;
+use broker_core::metadata::QueueId;
+use futures::future::join_all;
+use management_api::Problems;
+use serde_json::{Value, json};
+use tokio::time::MissedTickBehavior;
+
+use crate::blocking::run_blocking;
+use crate::error::Result;
+use crate::findings::{Backlogs, Condition, Finding, Kind, Onsets};
+use crate::list::ListQuery;
+use crate::peers::{self, PeerQuery, ProblemFilter};
+use crate::state::{Api, WeakApi};
+use crate::time::now_ms;
+
+/// The maximum number of problems in a list, and in one node's part of it.
+pub(crate) const LISTED_MAX: usize = 500;
+/// The maximum number of queue problems that a node sends to its peers for their queue listings.
+const SHARED_KINDS_MAX: usize = 10_000;
+/// The time between periodic checks.
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+/// A request uses the previous check if it is younger than this.
+const CHECK_AGE_MAX: Duration = Duration::from_secs(1);
+
+/// A check in progress.
+struct Check<'a> {
+    api: &'a Api,
+    onsets: &'a mut Onsets,
+    backlogs: &'a mut Backlogs,
+    now_ms: u64,
+    findings: Vec<Finding>,
+}
+
+impl Check<'_> {
+    fn add(&mut self, condition: Condition, since_ms: u64) {
+        self.findings.push(Finding {
+            condition,
+            since_ms,
+        });
+    }
+
+    fn elapsed_ms(&self, since_ms: u64) -> u64 {
+        self.now_ms.saturating_sub(since_ms)
+    }
+}
+
+/// Returns this node's findings, the most urgent first. Call it on the blocking pool.
+pub(crate) fn local_findings(api: &Api) -> Arc<Vec<Finding>> {
+    findings_within(api, CHECK_AGE_MAX)
+}
+
+/// Returns the findings of the previous check, or runs a check if that one is too old.
+fn findings_within(api: &Api, age_max: Duration) -> Arc<Vec<Finding>> {
+    let mut guard = api.findings().state.lock();
+    let state = &mut *guard;
+    if state.checked_at.is_some_and(|at| at.elapsed() < age_max) {
+        return state.findings.clone();
+    }
+    let mut check = Check {
+        api,
+        onsets: &mut state.onsets,
+        backlogs: &mut state.backlogs,
+        now_ms: now_ms(),
+        findings: Vec::new(),
+    };
+    node_checks::run(&mut check);
+    queue_checks::run(&mut check);
+    let mut findings = check.findings;
+    findings.sort_by_cached_key(|finding| {
+        let condition = &finding.condition;
+        let urgency = (!condition.is_critical(), condition.kind());
+        (urgency, finding.since_ms, finding.queue_kind())
+    });
+    let kinds = findings.iter().filter_map(Finding::queue_kind).collect();
+    api.findings().set_local_kinds(kinds);
+    state.onsets.end_check();
+    state.backlogs.end_check();
+    state.findings = Arc::new(findings);
+    state.checked_at = Some(Instant::now());
+    state.findings.clone()
+}
+
+/// Returns this node's part of a list. Call it on the blocking pool.
+pub(crate) fn local_list(api: &Api, filter: &ProblemFilter) -> Problems {
+    let findings = local_findings(api);
+    let selected: Vec<&Finding> = {
+        let metadata = api.broker().metadata();
+        let is_selected = |finding: &&Finding| filter.matches(&metadata, &finding.condition);
+        findings.iter().filter(is_selected).collect()
+    };
+    let audience = describe::Audience {
+        node: api.node(),
+        is_monitor: filter.caller.is_monitor(),
+        now_ms: now_ms(),
+    };
+    let listed = selected.iter().take(LISTED_MAX);
+    Problems {
+        total: selected.len() as u64,
+        items: listed.map(|finding| audience.problem(finding)).collect(),
+        unreported_nodes: Vec::new(),
+    }
+}
+
+/// Returns the problems of all nodes that pass the filter, and lists at most `limit` of them.
+pub(crate) async fn cluster_list(
+    api: &Api,
+    filter: ProblemFilter,
+    limit: usize,
+) -> Result<Problems> {
+    let mut parts = Vec::new();
+    let mut unreported_nodes = Vec::new();
+    for (node, mut rows) in query_reachable(api, PeerQuery::Problems(filter.clone())).await {
+        match rows.pop().map(serde_json::from_value::<Problems>) {
+            Some(Ok(part)) => parts.push(part),
+            Some(Err(_)) | None => unreported_nodes.push(node.name),
+        }
+    }
+    let api = api.clone();
+    run_blocking(move || {
+        parts.push(local_list(&api, &filter));
+        Ok(Problems {
+            unreported_nodes,
+            ..merge::merge(parts, limit)
+        })
+    })
+    .await
+}
+
+/// Returns the rows of each other reachable node. A node that does not respond or does not know the
+/// query has none.
+async fn query_reachable(api: &Api, query: PeerQuery) -> Vec<(ClusterNodeView, Vec<Value>)> {
+    let here = api.broker().cluster_node();
+    let mut nodes = api.broker().cluster_nodes();
+    nodes.retain(|node| node.is_up && Some(node.node) != here);
+    let mut queries = Vec::new();
+    for node in nodes {
+        let query = query.clone();
+        queries.push(async move {
+            let rows = match api.broker().peer_reports_problems(node.node) {
+                true => peers::query_node(api, node.node, query, &ListQuery::default()).await,
+                false => Vec::new(),
+            };
+            (node, rows)
+        });
+    }
+    join_all(queries).await
+}
+
+/// Returns the response to [`PeerQuery::QueueProblems`]. Call it on the blocking pool.
+pub(crate) fn local_queue_kinds(api: &Api) -> Vec<Value> {
+    // The periodic check is recent enough, so the peers cause no further ones.
+    let findings = findings_within(api, 2 * CHECK_INTERVAL);
+    let kinds = findings.iter().filter_map(Finding::queue_kind);
+    let kinds = kinds.take(SHARED_KINDS_MAX);
+    kinds.map(|(id, kind)| json!([id.0, kind.name()])).collect()
+}
+
+/// Runs the periodic checks until the API state is dropped.
+pub(crate) async fn monitor(api: WeakApi) {
+    let mut ticks = tokio::time::interval(CHECK_INTERVAL);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        ticks.tick().await;
+        let Some(api) = api.upgrade() else { return };
+        let checked = api.clone();
+        let check = tokio::task::spawn_blocking(move || drop(local_findings(&checked)));
+        if let Err(error) = check.await {
+            tracing::error!(%error, "failed to check for problems");
+        }
+        let responses = query_reachable(&api, PeerQuery::QueueProblems).await;
+        let rows = responses.iter().flat_map(|(_, rows)| rows);
+        let kinds = rows.filter_map(parse_queue_kind).collect();
+        api.findings().set_remote_kinds(kinds);
+    }
+}
+
+fn parse_queue_kind(row: &Value) -> Option<(QueueId, Kind)> {
+    let kind = Kind::from_name(row[1].as_str()?)?;
+    Some((QueueId(row[0].as_u64()?), kind))
+}

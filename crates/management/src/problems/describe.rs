@@ -1,0 +1,332 @@
+//! Turns findings into problems: what is wrong, why, and the next step.
+
+use broker::observe::{DeadLetterFailure, GroupView, RESERVE_FOR_ACKS_BYTES};
+use broker_core::flow::CapacityLimits;
+use broker_core::metadata::QueueRecord;
+use management_api::text::{bytes, counted, duration_ms, shell_quoted};
+use management_api::{Problem, ProblemObject, encoded};
+
+use crate::bottleneck::{STUCK_NEXT_STEP, describe_stuck};
+use crate::findings::{BlockCause, Condition, Finding, NodeCondition, QueueCondition};
+use crate::time::iso8601;
+
+/// For whom and when findings are described.
+pub(super) struct Audience<'a> {
+    /// The name of this node.
+    pub(super) node: &'a str,
+    /// Whether the user may see the figures of nodes and of other users' vhosts.
+    pub(super) is_monitor: bool,
+    pub(super) now_ms: u64,
+}
+
+impl Audience<'_> {
+    pub(super) fn problem(&self, finding: &Finding) -> Problem {
+        let described = match &finding.condition {
+            Condition::Node(name, condition) => self.node_problem(name, condition),
+            Condition::Group { view, queues } => self.group_problem(view, *queues),
+            Condition::Queue(record, condition) => queue_problem(record, condition),
+        };
+        Problem {
+            kind: finding.condition.kind().name().to_owned(),
+            severity: finding.severity().to_owned(),
+            since: iso8601(finding.since_ms),
+            duration_ms: self.now_ms.saturating_sub(finding.since_ms),
+            node: self.node.to_owned(),
+            ..described
+        }
+    }
+
+    fn node_problem(&self, name: &str, condition: &NodeCondition) -> Problem {
+        let (state, cause, next, command) = match condition {
+            NodeCondition::Unreachable => (
+                "is unreachable",
+                format!(
+                    "node {} has no link to it, and cannot use the classic queues that it hosts",
+                    self.node
+                ),
+                "check its log and start it, or restore the network between the nodes",
+                Some("sluicectl cluster nodes"),
+            ),
+            NodeCondition::MemoryAlarm(figures) => (
+                "is blocking all publishers",
+                match figures.filter(|_| self.is_monitor) {
+                    Some((used, limit)) => {
+                        format!("memory alarm: {} used of {}", bytes(used), bytes(limit))
+                    }
+                    None => "memory alarm".to_owned(),
+                },
+                "consume or purge the largest queues, or raise memory.high_watermark",
+                Some("sluicectl top --by bytes"),
+            ),
+            NodeCondition::DiskAlarm(figures) => (
+                "is blocking all publishers",
+                match figures.filter(|_| self.is_monitor) {
+                    Some((free, limit)) => format!(
+                        "disk alarm: {} free, {} needed",
+                        bytes(free),
+                        bytes(limit.saturating_add(RESERVE_FOR_ACKS_BYTES))
+                    ),
+                    None => "disk alarm".to_owned(),
+                },
+                "consume or purge the largest queues, or enlarge the disk",
+                Some("sluicectl disk"),
+            ),
+            NodeCondition::CertificateExpiring {
+                expires_at_ms,
+                has_expired,
+            } => {
+                let at = iso8601(*expires_at_ms);
+                let left = duration_ms(expires_at_ms.saturating_sub(self.now_ms));
+                let (state, cause) = match *has_expired {
+                    true => (
+                        "has an expired TLS certificate",
+                        format!("it expired at {at}"),
+                    ),
+                    false => (
+                        "has a TLS certificate that expires soon",
+                        format!("it expires in {left}, at {at}"),
+                    ),
+                };
+                let next = "replace the certificate files, which the node reloads by itself";
+                (state, cause, next, None)
+            }
+            NodeCondition::ReloadFailed {
+                first_error,
+                errors,
+            } => (
+                "failed to reload a changed file",
+                match *errors {
+                    1 => first_error.clone(),
+                    _ => format!("{first_error} (and {})", counted(errors - 1, "more error")),
+                },
+                "correct the file; until then the previous settings stay in effect",
+                None,
+            ),
+        };
+        Problem {
+            object: ProblemObject {
+                kind: "node".to_owned(),
+                name: name.to_owned(),
+                vhost: None,
+                link: format!("#/nodes/{}", encoded(name)),
+            },
+            summary: format!("node {name} {state}"),
+            cause,
+            next: next.to_owned(),
+            command: command.map(str::to_owned),
+            ..Problem::default()
+        }
+    }
+
+    fn group_problem(&self, view: &GroupView, queues: usize) -> Problem {
+        let number = view.group;
+        let (subject, link) = match number {
+            0 => ("the metadata group".to_owned(), "#/"),
+            _ if self.is_monitor => (
+                format!("replica group {number} of {}", counted(queues, "queue")),
+                "#/queues",
+            ),
+            _ => (format!("replica group {number}"), "#/queues"),
+        };
+        let (lacks, next) = match view.has_majority() {
+            true => ("leader", "check the logs of its members"),
+            false => (
+                "majority",
+                "start the missing nodes, or restore the network between the nodes",
+            ),
+        };
+        Problem {
+            object: ProblemObject {
+                kind: "group".to_owned(),
+                name: number.to_string(),
+                vhost: None,
+                link: link.to_owned(),
+            },
+            summary: format!("{subject} has no {lacks}"),
+            cause: view.unavailable_reason().unwrap_or_default(),
+            next: next.to_owned(),
+            command: Some("sluicectl cluster nodes".to_owned()),
+            ..Problem::default()
+        }
+    }
+}
+
+fn queue_subject(object: &ProblemObject) -> String {
+    let vhost = object.vhost.as_deref().unwrap_or_default();
+    format!("queue '{}' in vhost '{vhost}'", object.name)
+}
+
+/// Returns the summary of `publishers-blocked`.
+pub(super) fn blocked_summary(queue: &ProblemObject, channels: u64) -> String {
+    let subject = queue_subject(queue);
+    match channels {
+        0 => format!("{subject} is full and blocks new publishers"),
+        _ => format!("{subject} is blocking {}", counted(channels, "publisher")),
+    }
+}
+
+fn queue_problem(record: &QueueRecord, condition: &QueueCondition) -> Problem {
+    let (vhost, name) = (record.vhost.as_str(), record.name.as_str());
+    let object = ProblemObject {
+        kind: "queue".to_owned(),
+        name: name.to_owned(),
+        vhost: Some(vhost.to_owned()),
+        link: format!("#/queues/{}/{}", encoded(vhost), encoded(name)),
+    };
+    let subject = queue_subject(&object);
+    let (summary, cause, next, verb) = match condition {
+        QueueCondition::PublishersBlocked {
+            channels,
+            cause,
+            messages,
+            message_bytes,
+            consumers,
+        } => (
+            blocked_summary(&object, *channels),
+            format!(
+                "{}; it has {} ({}) and {}",
+                block_cause(cause),
+                counted(messages, "message"),
+                bytes(*message_bytes),
+                counted(consumers, "consumer")
+            ),
+            unblocking_step(record.paused, cause, *consumers),
+            "queue why",
+        ),
+        QueueCondition::ConsumerStuck { first, stuck, .. } => (
+            format!("{subject} has {}", counted(stuck, "stuck consumer")),
+            format!(
+                "consumer '{}' of client '{}' {}; it has {}",
+                first.tag,
+                first.client,
+                describe_stuck(first.oldest_unacked_ms, first.ack_latency_ms),
+                counted(first.unacked, "unacknowledged message")
+            ),
+            STUCK_NEXT_STEP.to_owned(),
+            "queue why",
+        ),
+        QueueCondition::DeadLettersHeld { why, messages } => (
+            format!(
+                "{subject} cannot deliver {}",
+                counted(messages, "dead letter")
+            ),
+            why.to_string(),
+            dead_letter_step(record, *why),
+            "queue settings",
+        ),
+        QueueCondition::PoisonLoop {
+            consumer,
+            client,
+            entry,
+            returns,
+        } => (
+            format!("{subject} keeps redelivering a message"),
+            format!(
+                "{} of client '{client}' requeued message {entry} {returns} times within a minute",
+                match consumer {
+                    Some(tag) => format!("consumer '{tag}'"),
+                    None => "a basic.get".to_owned(),
+                }
+            ),
+            "fix how the application handles it, or set delivery-limit or delayed-retry-type"
+                .to_owned(),
+            "peek",
+        ),
+        QueueCondition::Growing { ready, added } => (
+            format!("{subject} is growing and has no consumers"),
+            format!("it has grown by {} to {ready}", counted(added, "message")),
+            "start a consumer, move or purge the messages, or unbind the queue".to_owned(),
+            "queue why",
+        ),
+        QueueCondition::DiskPinned {
+            dead_bytes,
+            waits_for,
+        } => (
+            format!(
+                "{subject} keeps {} of removed messages on disk",
+                bytes(*dead_bytes)
+            ),
+            format!("its oldest message is waiting for {waits_for}"),
+            "have that message acknowledged or rejected, so that its segment can be deleted"
+                .to_owned(),
+            "queue disk",
+        ),
+    };
+    let (name, vhost) = (shell_quoted(name), shell_quoted(vhost));
+    Problem {
+        object,
+        summary,
+        cause,
+        next,
+        command: Some(format!("sluicectl {verb} {name} --vhost {vhost}")),
+        count: match condition {
+            QueueCondition::PublishersBlocked { channels, .. } => Some(*channels),
+            QueueCondition::ConsumerStuck { stuck, .. } => Some(*stuck),
+            _ => None,
+        },
+        ..Problem::default()
+    }
+}
+
+fn block_cause(cause: &BlockCause) -> String {
+    match cause {
+        BlockCause::Capacity(limits) => capacity_cause(limits),
+        BlockCause::Memory => "it has reached its memory limit or its share of memory".to_owned(),
+        BlockCause::Other(logged) => format!("flow control gives the cause '{logged}'"),
+    }
+}
+
+fn capacity_cause(limits: &CapacityLimits) -> String {
+    let (mut capacities, mut resumes) = (Vec::new(), Vec::new());
+    if limits.capacity_messages() != u64::MAX {
+        capacities.push(counted(limits.capacity_messages(), "message"));
+        resumes.push(counted(limits.resume_messages(), "message"));
+    }
+    if limits.capacity_bytes() != u64::MAX {
+        capacities.push(bytes(limits.capacity_bytes()));
+        resumes.push(bytes(limits.resume_bytes()));
+    }
+    format!(
+        "it has reached its capacity of {}, and resumes at {}",
+        capacities.join(" or "),
+        resumes.join(" and ")
+    )
+}
+
+/// The publisher's node does not know whether the consumers are slow or stuck, so this never
+/// suggests more of them.
+fn unblocking_step(is_paused: bool, cause: &BlockCause, consumers: u64) -> String {
+    let drain = match consumers {
+        _ if is_paused => "resume the queue",
+        0 => "start a consumer",
+        _ => "check that its consumers acknowledge and keep up",
+    };
+    let limit = match cause {
+        BlockCause::Capacity(_) => "the capacity",
+        BlockCause::Memory => "memory-limit or max-memory",
+        BlockCause::Other(_) => "the limit",
+    };
+    format!("{drain}, raise {limit}, or purge the queue")
+}
+
+fn dead_letter_step(record: &QueueRecord, why: DeadLetterFailure) -> String {
+    let exchange = record.settings.dead_letter_exchange.as_ref();
+    let exchange = exchange.map_or("", |name| name.as_str());
+    match why {
+        DeadLetterFailure::ExchangeMissing => {
+            format!("declare exchange '{exchange}' and bind a queue to it")
+        }
+        DeadLetterFailure::NoRoute if exchange.is_empty() => {
+            "declare the queue that their routing key names".to_owned()
+        }
+        DeadLetterFailure::NoRoute => {
+            format!("bind a queue to exchange '{exchange}' with their routing key")
+        }
+        DeadLetterFailure::Refused => {
+            "consume from the target queue, or raise its length limit".to_owned()
+        }
+        DeadLetterFailure::Unreadable => {
+            "stop the node and run `sluicemq check-data` to find the damage".to_owned()
+        }
+    }
+}

@@ -1,0 +1,107 @@
+//! Merges the problems of several nodes into one list.
+
+use std::cmp::Reverse;
+use std::collections::HashMap;
+
+use management_api::{Problem, ProblemObject, Problems};
+
+use super::describe::blocked_summary;
+use crate::findings::Kind;
+
+/// Returns the first `limit` problems of all parts. A problem that several nodes report appears
+/// once, in its most urgent form. It counts once too, unless a part left it out for its length.
+pub(super) fn merge(parts: Vec<Problems>, limit: usize) -> Problems {
+    let mut omitted = 0;
+    let mut all: Vec<Problem> = Vec::new();
+    for part in parts {
+        omitted += part.total.saturating_sub(part.items.len() as u64);
+        all.extend(part.items);
+    }
+    all.sort_by_cached_key(|problem| {
+        let kind = Kind::from_name(&problem.kind);
+        let urgency = (!problem.is_critical(), kind.is_none(), kind);
+        (urgency, Reverse(problem.duration_ms))
+    });
+    let mut items: Vec<Problem> = Vec::new();
+    let mut positions: HashMap<(String, ProblemObject), usize> = HashMap::new();
+    for problem in all {
+        let key = (problem.kind.clone(), problem.object.clone());
+        let position = *positions.entry(key).or_insert(items.len());
+        if position == items.len() {
+            items.push(problem);
+        } else if problem.kind == Kind::PublishersBlocked.name() {
+            // Each node counts only its own channels.
+            let first = &mut items[position];
+            let channels = first.count.unwrap_or(0) + problem.count.unwrap_or(0);
+            first.count = Some(channels);
+            first.summary = blocked_summary(&first.object, channels);
+        }
+    }
+    let total = omitted + items.len() as u64;
+    items.truncate(limit);
+    Problems {
+        total,
+        items,
+        unreported_nodes: Vec::new(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn problem(kind: &str, severity: &str, count: Option<u64>) -> Problem {
+        Problem {
+            kind: kind.into(),
+            severity: severity.into(),
+            object: ProblemObject {
+                name: "q".into(),
+                vhost: Some("/".into()),
+                ..ProblemObject::default()
+            },
+            count,
+            ..Problem::default()
+        }
+    }
+
+    fn part(total: u64, items: Vec<Problem>) -> Problems {
+        Problems {
+            total,
+            items,
+            unreported_nodes: Vec::new(),
+        }
+    }
+
+    #[test]
+    fn the_blocked_publishers_of_all_nodes_are_one_problem() {
+        let parts = [("warning", 0), ("critical", 2), ("critical", 1)].map(|(severity, count)| {
+            part(
+                1,
+                vec![problem("publishers-blocked", severity, Some(count))],
+            )
+        });
+        let merged = merge(parts.into(), 100);
+        assert_eq!((merged.total, merged.items.len()), (1, 1));
+        let blocked = &merged.items[0];
+        assert!(blocked.is_critical());
+        assert_eq!(blocked.count, Some(3));
+        assert_eq!(
+            blocked.summary,
+            "queue 'q' in vhost '/' is blocking 3 publishers"
+        );
+    }
+
+    #[test]
+    fn the_most_urgent_are_listed_and_all_are_counted() {
+        let down = problem("node-unreachable", "critical", None);
+        let growing = problem("queue-growing", "warning", None);
+        let unknown = problem("of-a-later-release", "critical", None);
+        let parts = vec![
+            part(1_000, vec![down.clone(), growing]),
+            part(2, vec![unknown.clone(), down.clone()]),
+        ];
+        let merged = merge(parts, 2);
+        assert_eq!(merged.total, 1_001);
+        assert_eq!(merged.items, [down, unknown]);
+    }
+}

@@ -1,0 +1,127 @@
+//! Checks the node itself, and its view of the cluster.
+
+use super::Check;
+use crate::findings::{Condition, NodeCondition, Tracked};
+
+/// A certificate is reported this long before it expires. Automatic renewal usually begins earlier.
+const CERTIFICATE_WARNING_MS: u64 = 14 * 24 * 60 * 60 * 1_000;
+/// A group that has a majority is reported once it has been without a leader for this long.
+const ELECTION_MS: u64 = 10_000;
+
+pub(super) fn run(check: &mut Check<'_>) {
+    check_alarms(check);
+    check_peers(check);
+    check_groups(check);
+    check_certificates(check);
+    check_reload(check);
+}
+
+/// Adds a finding that began when a check first observed it.
+fn add(check: &mut Check<'_>, node: &str, condition: NodeCondition) {
+    let condition = Condition::Node(node.to_owned(), condition);
+    let tracked = Tracked::Node(node.to_owned(), condition.kind());
+    let since_ms = check.onsets.observe(tracked, check.now_ms);
+    check.add(condition, since_ms);
+}
+
+fn check_alarms(check: &mut Check<'_>) {
+    let api = check.api;
+    let alarms = api.broker().alarms();
+    if alarms.memory {
+        let figures = alarms.memory_limit.map(|limit| (alarms.memory_used, limit));
+        add(check, api.node(), NodeCondition::MemoryAlarm(figures));
+    }
+    if alarms.disk {
+        let figures = Some((alarms.disk_free, alarms.disk_free_limit));
+        add(check, api.node(), NodeCondition::DiskAlarm(figures));
+    }
+}
+
+fn check_peers(check: &mut Check<'_>) {
+    let api = check.api;
+    for node in api.broker().cluster_nodes() {
+        if !node.is_up {
+            add(check, &node.name, NodeCondition::Unreachable);
+        }
+    }
+    // A node of an earlier release reports no problems, but its alarms block this node too.
+    for (node, (memory, disk)) in api.broker().remote_alarms() {
+        if api.broker().peer_reports_problems(node) {
+            continue;
+        }
+        let name = api.node_name(node);
+        if memory {
+            add(check, &name, NodeCondition::MemoryAlarm(None));
+        }
+        if disk {
+            add(check, &name, NodeCondition::DiskAlarm(None));
+        }
+    }
+}
+
+fn check_groups(check: &mut Check<'_>) {
+    let broker = check.api.broker();
+    let metadata_group = broker.metadata_group();
+    for view in metadata_group.into_iter().chain(broker.queue_groups()) {
+        // A node with an empty log does not know the members yet.
+        if view.members.is_empty() || view.unavailable_reason().is_none() {
+            continue;
+        }
+        let group = view.group;
+        let since_ms = check.onsets.observe(Tracked::Group(group), check.now_ms);
+        if view.has_majority() && check.elapsed_ms(since_ms) < ELECTION_MS {
+            continue;
+        }
+        // Classic queues have the group number 0, but are not in the metadata group.
+        let queues = match group {
+            0 => 0,
+            _ => {
+                let metadata = broker.metadata();
+                let records = metadata.queues();
+                records.filter(|record| record.group == group).count()
+            }
+        };
+        if group == 0 || queues > 0 {
+            let view = Box::new(view);
+            check.add(Condition::Group { view, queues }, since_ms);
+        }
+    }
+}
+
+fn check_certificates(check: &mut Check<'_>) {
+    let api = check.api;
+    let Some(expires_at_s) = api.certificate_expires_at_s() else {
+        return;
+    };
+    let expires_at_ms = expires_at_s.saturating_mul(1_000);
+    let has_expired = expires_at_ms <= check.now_ms;
+    let condition = NodeCondition::CertificateExpiring {
+        expires_at_ms,
+        has_expired,
+    };
+    if has_expired {
+        let condition = Condition::Node(api.node().to_owned(), condition);
+        check.add(condition, expires_at_ms);
+    } else if expires_at_ms - check.now_ms < CERTIFICATE_WARNING_MS {
+        add(check, api.node(), condition);
+    }
+}
+
+fn check_reload(check: &mut Check<'_>) {
+    let api = check.api;
+    let Some(status) = api.reload_handle().map(|handle| handle.status()) else {
+        return;
+    };
+    let mut errors = status.configuration.faults;
+    errors.extend(status.certificate_faults);
+    errors.extend(status.policies.faults);
+    // A reload of the configuration reads the certificates too, and fails with the same error.
+    errors.dedup();
+    if let Some(first) = errors.first() {
+        let condition = NodeCondition::ReloadFailed {
+            first_error: first.clone(),
+            errors: errors.len(),
+        };
+        add(check, api.node(), condition);
+    }
+}

@@ -1,0 +1,347 @@
+//! Checks the queues that this node leads, and the queues that block its publishers.
+
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+
+use broker::Broker;
+use broker::observe::{ConsumerStatus, IncidentKind, MessageState, QueueFlowView};
+use broker_core::flow::CapacityLimits;
+use broker_core::metadata::{QueueId, QueueRecord};
+use broker_core::queue::{ConsumerState, QueueCounts};
+use broker_core::{QueueName, VhostName};
+
+use super::Check;
+use crate::bottleneck::{STUCK_MS, is_stuck};
+use crate::findings::{BlockCause, Condition, QueueCondition, StuckConsumer, Tracked};
+
+/// A shorter block is ordinary flow control.
+const BLOCKED_MS: u64 = 1_000;
+/// A poison loop that continues causes an incident at least this often.
+const POISON_LOOP_MS: u64 = 120_000;
+/// Disk space is pinned if a queue has this many dead bytes and its oldest message does not leave.
+const PINNED_BYTES: u64 = 8 << 20;
+/// The time after which the oldest message counts as not leaving.
+const PINNED_MS: u64 = 60_000;
+
+pub(super) fn run(check: &mut Check<'_>) {
+    let broker = check.api.broker();
+    let blocking = check_blocked_channels(check);
+    let mut with_old_deliveries = Vec::new();
+    broker.for_each_queue(|id, counts, traffic| {
+        if counts.messages() == 0 || !broker.leads_queue(id) {
+            return;
+        }
+        let Some(record) = broker.metadata().queue_by_id(id).cloned() else {
+            return;
+        };
+        if !blocking.contains(&id) {
+            check_overfull(check, &record, counts);
+        }
+        check_growth(check, &record, counts, traffic.publish);
+        if counts.messages() == counts.ready {
+            return;
+        }
+        check_pinned_disk(check, &record);
+        let Some(view) = broker.queue_view(&record) else {
+            return;
+        };
+        if let Some((why, since_ms)) = view.dead_letters_held {
+            let messages = counts.dead_lettering;
+            let held = QueueCondition::DeadLettersHeld { why, messages };
+            add(check, &record, held, since_ms);
+        }
+        // A consumer that has never acknowledged is the soonest to count as stuck.
+        let oldest_ms = view.oldest_unacked.map(|since| check.elapsed_ms(since.0));
+        if oldest_ms.is_some_and(|age_ms| is_stuck(age_ms, None)) {
+            with_old_deliveries.push(record);
+        }
+    });
+    check_consumers(check, &with_old_deliveries);
+    check_poison_loops(check);
+}
+
+fn add(check: &mut Check<'_>, record: &Arc<QueueRecord>, condition: QueueCondition, since_ms: u64) {
+    check.add(Condition::Queue(record.clone(), condition), since_ms);
+}
+
+fn find_queue(broker: &Broker, vhost: &VhostName, queue: &QueueName) -> Option<Arc<QueueRecord>> {
+    let metadata = broker.metadata();
+    metadata.vhost(vhost).ok()?.queue(queue.as_str()).cloned()
+}
+
+/// The channels of this node that one queue blocks.
+struct Blocked {
+    channels: u64,
+    since_ms: u64,
+    logged_cause: String,
+}
+
+/// Reports the queues that block channels of this node, and returns them.
+fn check_blocked_channels(check: &mut Check<'_>) -> HashSet<QueueId> {
+    let broker = check.api.broker();
+    let mut by_queue: HashMap<(VhostName, QueueName), Blocked> = HashMap::new();
+    let channels = broker.held_channels();
+    let holds = channels.iter().filter_map(|channel| channel.hold());
+    for cause in holds.flat_map(|hold| hold.held_by) {
+        let first = Blocked {
+            channels: 0,
+            since_ms: cause.since_ms,
+            logged_cause: cause.cause,
+        };
+        let blocked = by_queue.entry((cause.vhost, cause.queue)).or_insert(first);
+        blocked.channels += 1;
+        blocked.since_ms = blocked.since_ms.min(cause.since_ms);
+    }
+    by_queue.retain(|_, blocked| check.elapsed_ms(blocked.since_ms) >= BLOCKED_MS);
+    let mut reported = HashSet::new();
+    for ((vhost, queue), blocked) in by_queue {
+        let Some(record) = find_queue(broker, &vhost, &queue) else {
+            continue;
+        };
+        let flow = broker.queue_flow(record.id);
+        let cause = flow.and_then(|flow| block_cause(broker, &flow, blocked.logged_cause));
+        if let (Some(cause), Some(counts)) = (cause, broker.queue_counts(record.id)) {
+            let condition = publishers_blocked(blocked.channels, cause, &counts);
+            add(check, &record, condition, blocked.since_ms);
+            reported.insert(record.id);
+        }
+    }
+    reported
+}
+
+/// Returns `None` if the cause is an alarm, which is one problem however many queues it affects.
+fn block_cause(broker: &Broker, flow: &QueueFlowView, logged_cause: String) -> Option<BlockCause> {
+    if flow.over_memory_share {
+        return Some(BlockCause::Memory);
+    }
+    if flow.overfull_since_ms.is_none() && broker.is_alarmed() {
+        return None;
+    }
+    // Channels that wait for their turn stay blocked while the queue is briefly below its capacity.
+    let capacity = flow.limits.map(BlockCause::Capacity);
+    Some(capacity.unwrap_or(BlockCause::Other(logged_cause)))
+}
+
+fn publishers_blocked(channels: u64, cause: BlockCause, counts: &QueueCounts) -> QueueCondition {
+    QueueCondition::PublishersBlocked {
+        channels,
+        cause,
+        messages: counts.messages(),
+        message_bytes: counts.bytes(),
+        consumers: counts.consumers,
+    }
+}
+
+/// Reports a queue that is over its capacity, although it blocks no channel of this node.
+fn check_overfull(check: &mut Check<'_>, record: &Arc<QueueRecord>, counts: &QueueCounts) {
+    let Some(limits) = CapacityLimits::of(&record.settings) else {
+        return;
+    };
+    let flow = check.api.broker().queue_flow(record.id);
+    if let Some(since_ms) = flow.and_then(|flow| flow.overfull_since_ms)
+        && check.elapsed_ms(since_ms) >= BLOCKED_MS
+    {
+        let condition = publishers_blocked(0, BlockCause::Capacity(limits), counts);
+        add(check, record, condition, since_ms);
+    }
+}
+
+fn check_growth(
+    check: &mut Check<'_>,
+    record: &Arc<QueueRecord>,
+    counts: &QueueCounts,
+    published: u64,
+) {
+    let settings = &record.settings;
+    // A queue that dead-letters its messages after a TTL is meant to have no consumers.
+    let is_delay = settings.message_ttl_ms.is_some() && settings.dead_letter_exchange.is_some();
+    let ready = counts.ready;
+    if counts.consumers > 0 || ready == 0 || is_delay {
+        return;
+    }
+    let arrived = if counts.had_consumers { 0 } else { published };
+    let now_ms = check.now_ms;
+    if let Some(growth) = check.backlogs.observe(record.id, ready, arrived, now_ms) {
+        let added = growth.added;
+        let condition = QueueCondition::Growing { ready, added };
+        add(check, record, condition, growth.since_ms);
+    }
+}
+
+fn check_pinned_disk(check: &mut Check<'_>, record: &Arc<QueueRecord>) {
+    let oldest = check.api.broker().oldest_stored_message(record.id);
+    let Some(oldest) = oldest.filter(|oldest| oldest.dead_bytes >= PINNED_BYTES) else {
+        return;
+    };
+    let pin = Tracked::Pin(record.id, oldest.entry);
+    let since_ms = check.onsets.observe(pin, check.now_ms);
+    if check.elapsed_ms(since_ms) < PINNED_MS {
+        return;
+    }
+    let waits_for = match oldest.state {
+        // This is a backlog, which leaves in order.
+        MessageState::Ready => return,
+        MessageState::Delayed { .. } => "a delayed retry".to_owned(),
+        MessageState::DeadLettering { .. } => "its dead-letter target".to_owned(),
+        MessageState::Unacked { consumer, .. } => match consumer {
+            Some(tag) => format!("an ack from consumer '{tag}'"),
+            None => "an ack from a client that does not consume".to_owned(),
+        },
+    };
+    let condition = QueueCondition::DiskPinned {
+        dead_bytes: oldest.dead_bytes,
+        waits_for,
+    };
+    add(check, record, condition, since_ms);
+}
+
+fn check_consumers(check: &mut Check<'_>, records: &[Arc<QueueRecord>]) {
+    // In a cluster, every call lists all of this node's consumers, so there is at most one.
+    if records.is_empty() {
+        return;
+    }
+    let broker = check.api.broker();
+    let mut by_queue: HashMap<QueueId, Vec<ConsumerStatus>> = HashMap::new();
+    for consumer in broker.consumers_of(records) {
+        let statuses = by_queue.entry(consumer.queue.id).or_default();
+        statuses.extend(consumer.status);
+    }
+    for record in records {
+        let consumers = by_queue.remove(&record.id).unwrap_or_default();
+        let ready = broker.queue_counts(record.id).unwrap_or_default().ready;
+        if let Some((condition, since_ms)) = stuck_consumers(&consumers, ready, check.now_ms) {
+            add(check, record, condition, since_ms);
+        }
+    }
+}
+
+/// Returns the finding about one queue's stuck consumers, and when their oldest delivery began.
+fn stuck_consumers(
+    consumers: &[ConsumerStatus],
+    ready: u64,
+    now_ms: u64,
+) -> Option<(QueueCondition, u64)> {
+    let latency_ms = |consumer: &ConsumerStatus| consumer.ack_latency.map(|latency| latency.0);
+    let mut stuck = Vec::new();
+    let mut has_working_consumer = false;
+    for consumer in consumers {
+        match consumer.oldest_unacked {
+            Some(since) if is_stuck(now_ms.saturating_sub(since.0), latency_ms(consumer)) => {
+                stuck.push((since.0, consumer));
+            }
+            _ => has_working_consumer |= consumer.state != ConsumerState::Waiting,
+        }
+    }
+    let &(since_ms, consumer) = stuck.iter().min_by_key(|(since_ms, _)| *since_ms)?;
+    let first = StuckConsumer {
+        tag: consumer.tag.clone(),
+        client: consumer.client_name.clone(),
+        unacked: consumer.unacked,
+        oldest_unacked_ms: now_ms.saturating_sub(since_ms),
+        ack_latency_ms: latency_ms(consumer),
+    };
+    // A consumer without a prefetch limit that never acknowledges leaves no message ready.
+    let are_messages_waiting = ready > 0 || first.ack_latency_ms.is_none();
+    let stalls_queue =
+        !has_working_consumer && are_messages_waiting && first.oldest_unacked_ms >= STUCK_MS;
+    let condition = QueueCondition::ConsumerStuck {
+        first: Box::new(first),
+        stuck: stuck.len() as u64,
+        stalls_queue,
+    };
+    Some((condition, since_ms))
+}
+
+/// Reports the recent poison loops whose message may still be in its queue.
+fn check_poison_loops(check: &mut Check<'_>) {
+    let broker = check.api.broker();
+    let mut reported = HashSet::new();
+    for incident in broker.recent_incidents().into_iter().rev() {
+        if check.elapsed_ms(incident.at_ms) > POISON_LOOP_MS {
+            break;
+        }
+        let IncidentKind::PoisonLoop {
+            consumer,
+            client,
+            entry,
+            returns,
+        } = incident.kind
+        else {
+            continue;
+        };
+        let Some(record) = find_queue(broker, &incident.vhost, &incident.queue) else {
+            continue;
+        };
+        let ids = broker.queue_id_range(record.id);
+        let may_remain = ids.is_some_and(|ids| (ids.oldest..=ids.newest).contains(&entry));
+        let counts = broker.queue_counts(record.id).unwrap_or_default();
+        let may_continue = consumer.is_none() || counts.consumers > 0;
+        let is_current = may_remain && may_continue && broker.leads_queue(record.id);
+        if is_current && reported.insert(record.id) {
+            let tracked = Tracked::PoisonLoop(record.id);
+            let since_ms = check.onsets.observe(tracked, incident.at_ms);
+            let condition = QueueCondition::PoisonLoop {
+                consumer,
+                client,
+                entry,
+                returns,
+            };
+            add(check, &record, condition, since_ms);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use broker_core::{ConsumerTag, Millis, Timestamp};
+
+    use super::*;
+
+    const NOW_MS: u64 = 1_000_000;
+
+    fn consumer(held_s: u64, ack_latency_ms: Option<u64>) -> ConsumerStatus {
+        ConsumerStatus {
+            tag: ConsumerTag::new("worker"),
+            client_name: "billing".into(),
+            state: ConsumerState::Up,
+            unacked: 1,
+            oldest_unacked: Some(Timestamp(NOW_MS - held_s * 1_000)),
+            ack_latency: ack_latency_ms.map(Millis),
+            held_by: None,
+        }
+    }
+
+    /// Returns the number of stuck consumers, and whether they stall the queue.
+    fn judged(consumers: &[ConsumerStatus], ready: u64) -> Option<(u64, bool)> {
+        match stuck_consumers(consumers, ready, NOW_MS)?.0 {
+            QueueCondition::ConsumerStuck {
+                stuck,
+                stalls_queue,
+                ..
+            } => Some((stuck, stalls_queue)),
+            _ => panic!("another kind of condition"),
+        }
+    }
+
+    #[test]
+    fn stuck_consumers_stall_a_queue_after_a_minute_if_no_other_works() {
+        assert_eq!(judged(&[consumer(9, None)], 5), None);
+        assert_eq!(judged(&[consumer(10, None)], 5), Some((1, false)));
+        assert_eq!(judged(&[consumer(60, None)], 0), Some((1, true)));
+        assert_eq!(judged(&[consumer(60, Some(5))], 0), Some((1, false)));
+        let both = [consumer(60, Some(5)), consumer(90, Some(5))];
+        assert_eq!(judged(&both, 5), Some((2, true)));
+        let one_works = [consumer(60, None), consumer(1, Some(5))];
+        assert_eq!(judged(&one_works, 5), Some((1, false)));
+    }
+
+    #[test]
+    fn a_standby_for_a_stuck_single_active_consumer_does_not_work() {
+        let standby = ConsumerStatus {
+            state: ConsumerState::Waiting,
+            oldest_unacked: None,
+            ..consumer(0, None)
+        };
+        assert_eq!(judged(&[consumer(60, None), standby], 5), Some((1, true)));
+    }
+}

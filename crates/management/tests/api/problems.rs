@@ -1,0 +1,195 @@
+//! The list of current problems: what enters it, who sees it, and that problems leave it again.
+
+use std::time::{Duration, Instant};
+
+use broker::{Channel, Consume, Publish};
+use broker_core::{ConsumerTag, QueueName};
+use serde_json::{Value, json};
+
+use crate::support::{Http, NODE, Stage};
+
+async fn declare(admin: &Http, queue: &str, arguments: Value) {
+    let body = json!({"durable": true, "arguments": arguments});
+    let path = format!("/api/queues/%2F/{queue}");
+    admin.put(&path, body).await.expect_status(201);
+}
+
+fn publish(channel: &mut Channel, queue: &str, count: usize) {
+    let properties = amqp::PropertiesBuilder::new().build();
+    for _ in 0..count {
+        let publish = Publish {
+            exchange: "",
+            routing_key: queue.as_bytes(),
+            mandatory: false,
+            immediate: false,
+            properties: &properties,
+            body: b"x",
+        };
+        channel.publish(publish).expect("a publish");
+    }
+    channel.end_turn();
+}
+
+/// Waits until the list has exactly these severities, kinds and object names, and returns it.
+async fn expect_problems(http: &Http, query: &str, wanted: Value) -> Value {
+    let deadline = Instant::now() + Duration::from_secs(30);
+    loop {
+        let answer = http.get(&format!("/api/problems{query}")).await;
+        let list = answer.expect_status(200).json();
+        let items = list["items"].as_array().expect("items").iter();
+        let found: Value = items
+            .map(|item| json!([item["severity"], item["kind"], item["object"]["name"]]))
+            .collect();
+        if found == wanted {
+            return list;
+        }
+        assert!(Instant::now() < deadline, "expected {wanted} in {list}");
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+}
+
+#[tokio::test]
+async fn a_queue_that_blocks_a_publisher_is_listed_until_it_has_capacity() {
+    let stage = Stage::set().await;
+    let admin = stage.admin();
+    let arguments = json!({"x-capacity-messages": 2, "x-flow-resume-messages": 1});
+    declare(&admin, "a%20b", arguments).await;
+    let session = stage.connect(40_001);
+    let mut channel = session.open_channel(1).expect("a channel");
+    channel.confirm_select().expect("confirms");
+    publish(&mut channel, "a b", 4);
+    let blocked = json!([["critical", "publishers-blocked", "a b"]]);
+    let list = expect_problems(&admin, "", blocked).await;
+    let problem = &list["items"][0];
+    let summary = "queue 'a b' in vhost '/' is blocking 1 publisher";
+    assert_eq!(problem["summary"], summary);
+    let cause = problem["cause"].as_str().expect("a cause");
+    assert!(cause.contains("capacity of 2 messages"), "{cause}");
+    let next = "start a consumer, raise the capacity, or purge the queue";
+    assert_eq!(problem["next"], next);
+    assert_eq!(problem["command"], "sluicectl queue why 'a b' --vhost '/'");
+    assert_eq!(problem["object"]["link"], "#/queues/%2F/a%20b");
+    assert!(problem["duration_ms"].as_u64().expect("an age") >= 1_000);
+
+    let queues = admin.get("/api/queues").await.json();
+    assert_eq!(queues[0]["problems"], json!(["publishers-blocked"]));
+    assert_eq!(queues[0]["state"], "running");
+    let metrics = stage.scraper().get("/metrics/per-object").await.text;
+    for sample in [
+        r#"sluicemq_problems{kind="publishers-blocked",severity="critical"} 1"#,
+        r#"sluicemq_problems{kind="consumer-stuck",severity="critical"} 0"#,
+        r#"sluicemq_queue_problems{vhost="/",queue="a b",kind="publishers-blocked"} 1"#,
+    ] {
+        assert!(metrics.contains(sample), "{sample} is missing");
+    }
+
+    let purged = admin.delete("/api/queues/%2F/a%20b/contents").await;
+    purged.expect_status(204);
+    expect_problems(&admin, "", json!([])).await;
+    let queues = admin.get("/api/queues").await.json();
+    assert!(queues[0].get("problems").is_none(), "{queues}");
+    channel.close().await;
+    session.close().await;
+}
+
+#[tokio::test]
+async fn problems_are_ordered_limited_and_filtered_by_what_the_user_may_see() {
+    let stage = Stage::set().await;
+    let admin = stage.admin();
+    // After this first check, messages count as growth.
+    expect_problems(&admin, "", json!([])).await;
+    let arguments = json!({
+        "x-queue-type": "quorum",
+        "x-dead-letter-exchange": "nowhere",
+        "x-dead-letter-strategy": "at-least-once",
+        "x-overflow": "reject-publish",
+    });
+    declare(&admin, "work", arguments).await;
+    declare(&admin, "backlog", json!({})).await;
+    let message = json!({
+        "properties": {}, "routing_key": "work", "payload": "x", "payload_encoding": "string",
+    });
+    let published = admin.post("/api/exchanges/%2F/amq.default/publish", message);
+    published.await.expect_status(200);
+    let reject = json!({"count": 1, "ackmode": "reject_requeue_false", "encoding": "auto"});
+    let rejected = admin.post("/api/queues/%2F/work/get", reject).await;
+    rejected.expect_status(200);
+    let session = stage.connect(40_001);
+    let mut channel = session.open_channel(1).expect("a channel");
+    publish(&mut channel, "backlog", 1_000);
+    let held = json!(["critical", "dead-letters-held", "work"]);
+    let growing = json!(["warning", "queue-growing", "backlog"]);
+    let list = expect_problems(&admin, "", json!([held, growing])).await;
+    let next = "declare exchange 'nowhere' and bind a queue to it";
+    assert_eq!(list["items"][0]["next"], next);
+    channel.close().await;
+    session.close().await;
+
+    stage.broker.simulate_alarms(None, Some(true));
+    let alarm = json!(["critical", "disk-alarm", NODE]);
+    let first = expect_problems(&admin, "?limit=1", json!([alarm])).await;
+    assert_eq!(first["total"], 3);
+    assert_eq!(first["items"][0]["object"]["link"], "#/nodes/rabbit%40test");
+    expect_problems(&admin, "?vhost=%2F&queue=backlog", json!([growing])).await;
+    for query in ["limit=501", "limit=-1", "limit="] {
+        let refused = admin.get(&format!("/api/problems?{query}")).await;
+        refused.expect_refusal(400, "bad_request", "limit must be a number from 0 to 500");
+    }
+
+    let user = stage.add_user("ann", "management").await;
+    expect_problems(&user, "", json!([alarm, held, growing])).await;
+    let revoked = admin.delete("/api/permissions/%2F/ann").await;
+    revoked.expect_status(204);
+    let own = expect_problems(&user, "", json!([alarm])).await;
+    assert_eq!(own["total"], 1);
+    assert_eq!(own["items"][0]["cause"], "disk alarm");
+    user.get("/api/problems?vhost=%2F").await.expect_status(404);
+    stage.nobody().get("/api/problems").await.expect_status(401);
+}
+
+/// Waits until the only client's channel holds a delivery.
+async fn expect_delivery(stage: &Stage) {
+    let deadline = Instant::now() + Duration::from_secs(30);
+    while stage.broker.connections()[0].channels()[0].unacked() == 0 {
+        assert!(Instant::now() < deadline, "nothing is delivered");
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+}
+
+#[tokio::test]
+async fn a_poison_loop_is_listed_until_its_message_is_gone() {
+    let stage = Stage::set().await;
+    let admin = stage.admin();
+    declare(&admin, "q", json!({"x-poison-loop-returns": 1})).await;
+    let message = json!({
+        "properties": {}, "routing_key": "q", "payload": "x", "payload_encoding": "string",
+    });
+    let published = admin.post("/api/exchanges/%2F/amq.default/publish", message);
+    published.await.expect_status(200);
+    let session = stage.connect(40_001);
+    let mut channel = session.open_channel(1).expect("a channel");
+    let consume = Consume {
+        queue: QueueName::new("q"),
+        consumer_tag: ConsumerTag::new("worker"),
+        no_ack: false,
+        exclusive: false,
+        arguments: amqp::Table::default(),
+    };
+    let tag = channel.consume(consume).await.expect("a consumer");
+    channel.start_consumer(&tag);
+    for delivery in 1..=2 {
+        expect_delivery(&stage).await;
+        channel.reject(delivery, true).expect("a delivery");
+        channel.end_turn();
+    }
+    let looping = json!([["critical", "poison-loop", "q"]]);
+    let list = expect_problems(&admin, "?queue=q&limit=1", looping).await;
+    let cause = list["items"][0]["cause"].as_str().expect("a cause");
+    assert!(cause.starts_with("consumer 'worker' of client 'story'"));
+    expect_delivery(&stage).await;
+    channel.ack(3, false).expect("a delivery");
+    channel.end_turn();
+    expect_problems(&admin, "", json!([])).await;
+    channel.close().await;
+    session.close().await;
+}

@@ -1,0 +1,75 @@
+//! Every node lists the problems of the whole cluster.
+
+use integration_tests::{
+    Connection, ConsumerSpec, Login, Publication, QueueSpec, Table, expect_soon,
+};
+use serde_json::{Value, json};
+
+use crate::local_cluster::{NODES, Trio, name_of};
+
+#[test]
+fn problems_are_found_on_one_node_and_listed_by_all() {
+    let mut trio = Trio::start();
+    let home = trio.channel(1);
+    home.declare(&QueueSpec::durable("jobs"));
+    home.declare(&QueueSpec::durable("full").argument("x-capacity-messages", 1));
+    home.put_all("jobs", ["held"]);
+    let login = Login {
+        properties: Table::default().with("connection_name", "billing"),
+        ..Login::default()
+    };
+    let connection = Connection::open_as(trio.node(2).address(), &login);
+    let worker = connection.channel(1);
+    worker.consume(&ConsumerSpec::of("jobs"));
+    worker.expect_delivery();
+    let publishers = [trio.channel(2), trio.channel(3)];
+    for publisher in &publishers {
+        publisher.confirm_select();
+        for _ in 0..5 {
+            publisher.publish(&Publication::to_queue("full", "x"));
+        }
+    }
+
+    let wanted = json!([
+        ["publishers-blocked", "full", 2, false],
+        ["consumer-stuck", "jobs", 1, true],
+    ]);
+    for node in 1..=NODES {
+        let http = trio.http(node);
+        expect_soon(&format!("the problems on node {node}"), &wanted, || {
+            let list = http.ok("GET", "/api/problems", None);
+            let items = list["items"].as_array().into_iter().flatten();
+            let row = |item: &Value| {
+                let cause = item["cause"].as_str().unwrap_or_default();
+                let names_client = cause.contains("client 'billing' has never acknowledged");
+                json!([
+                    item["kind"],
+                    item["object"]["name"],
+                    item["count"],
+                    names_client
+                ])
+            };
+            items.map(row).collect::<Value>()
+        });
+    }
+    // Node 3 has neither the queue nor its consumer.
+    let http = trio.http(3);
+    expect_soon("the queue's problems", &json!(["consumer-stuck"]), || {
+        http.ok("GET", "/api/queues/%2F/jobs", None)["problems"].clone()
+    });
+
+    trio.kill(1);
+    trio.kill(2);
+    let wanted = [
+        ("no-majority", "0".to_owned()),
+        ("node-unreachable", name_of(1)),
+        ("node-unreachable", name_of(2)),
+    ];
+    expect_soon("the lost nodes", &[true; 3], || {
+        let list = http.ok("GET", "/api/problems", None);
+        wanted.each_ref().map(|(kind, name)| {
+            let mut items = list["items"].as_array().into_iter().flatten();
+            items.any(|item| item["kind"] == *kind && item["object"]["name"] == *name)
+        })
+    });
+}
