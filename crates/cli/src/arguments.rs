@@ -94,7 +94,7 @@ pub(crate) struct GlobalOptions {
 /// The top-level commands.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Show an overview of the broker.
+    /// Show an overview of the broker and its current problems.
     Status(status::Status),
     /// List queues, exchanges, connections or other objects.
     #[command(visible_alias = "ls")]

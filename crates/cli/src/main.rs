@@ -15,6 +15,7 @@ mod contexts;
 mod failure;
 mod object_kinds;
 mod output;
+mod problems;
 mod progress;
 mod rabbitmqadmin;
 mod rabbitmqctl;

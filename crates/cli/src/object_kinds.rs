@@ -175,6 +175,7 @@ impl ObjectKind {
                 ("UNACKED", "messages_unacknowledged"),
                 ("CONSUMERS", "consumers"),
                 ("POLICY", "policy"),
+                ("PROBLEMS", "problems"),
             ],
             Self::Exchanges => &[
                 ("VHOST", "vhost"),

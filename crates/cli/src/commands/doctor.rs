@@ -1,12 +1,19 @@
 //! `sluicectl doctor`: lists a broker's risks, most severe first, each with a next step.
+//!
+//! The broker reports its current problems. The checks here add what is not wrong yet: resources
+//! that run low, and unsafe or ineffective configuration.
+
+mod fallback;
 
 use clap::Args;
 use management_api::text::shell_quoted;
+use management_api::{Problem, Problems};
 use serde_json::{Value, json};
 
 use crate::command_context::CommandContext;
 use crate::failure::Result;
 use crate::output::{Format, bytes, count_of, escape};
+use crate::problems;
 use crate::terminal::{print, print_error};
 use crate::usage;
 
@@ -39,10 +46,14 @@ struct Risk {
     severity: Severity,
     description: String,
     next_step: String,
+    /// Set if the risk is one of the broker's current problems.
+    problem: Option<Problem>,
 }
 
 /// The number of queues that are checked, starting with those that have the most ready messages.
 const QUEUES_CHECKED_MAX: usize = 100;
+/// The number of current problems that are shown.
+const PROBLEMS_MAX: usize = 100;
 /// The widest recommended mode of the data directory.
 const DATA_DIR_MODE_MAX: u32 = 0o750;
 /// The global parameter in which the broker lists the streams that imports have skipped.
@@ -59,6 +70,7 @@ impl Doctor {
         );
         let seen = BrokerSnapshot {
             overview: client.get("/api/overview")?,
+            problems: problems::fetch(client, PROBLEMS_MAX),
             nodes: get("/api/nodes"),
             queues: get(&queues)["items"].take(),
             users: get("/api/users"),
@@ -83,8 +95,25 @@ impl Doctor {
 }
 
 impl Risk {
+    fn of(problem: &Problem) -> Self {
+        Self {
+            severity: match problem.is_critical() {
+                true => Severity::Now,
+                false => Severity::Soon,
+            },
+            description: problems::description(problem),
+            next_step: problems::next_step(problem),
+            problem: Some(problem.clone()),
+        }
+    }
+
     fn json(&self) -> Value {
-        json!({"grade": self.severity.label().trim(), "risk": self.description, "next": self.next_step})
+        let grade = self.severity.label().trim();
+        let mut row = json!({"grade": grade, "risk": self.description, "next": self.next_step});
+        if let Some(problem) = &self.problem {
+            row["problem"] = json!(problem);
+        }
+        row
     }
 }
 
@@ -107,6 +136,8 @@ fn text(risks: &[Risk]) -> String {
 #[derive(Debug, Default)]
 struct BrokerSnapshot {
     overview: Value,
+    /// `None` if the broker does not list them.
+    problems: Option<Problems>,
     nodes: Value,
     queues: Value,
     users: Value,
@@ -118,15 +149,25 @@ struct BrokerSnapshot {
 
 impl BrokerSnapshot {
     fn risks(&self) -> Vec<Risk> {
-        let mut risks = Vec::new();
+        let current = self.problems.iter().flat_map(|list| &list.items);
+        let mut risks: Vec<Risk> = current.map(Risk::of).collect();
         let mut add = |grade, what: String, next: &str| {
             let next = next.to_owned();
             risks.push(Risk {
                 severity: grade,
                 description: what,
                 next_step: next,
+                problem: None,
             });
         };
+        match &self.problems {
+            Some(list) => {
+                for (what, next) in problems::omissions(list) {
+                    add(Severity::Soon, what, next);
+                }
+            }
+            None => fallback::check(&self.nodes, &self.queues, &mut add),
+        }
         for node in items(&self.nodes) {
             check_node(node, &mut add);
             check_partitions(node, &mut add);
@@ -229,38 +270,21 @@ fn check_disk_limits(name: &str, node: &Value, add: &mut impl FnMut(Severity, St
 fn check_node(node: &Value, add: &mut impl FnMut(Severity, String, &str)) {
     let name = node["name"].as_str().unwrap_or_default();
     if node["running"] == json!(false) {
-        add(
-            Severity::Now,
-            format!("node {name} is down"),
-            "check the node's log, then start it",
-        );
         return;
     }
     let size = |key: &str| bytes(node[key].as_u64().unwrap_or_default());
-    if node["mem_alarm"] == json!(true) {
-        let what = format!(
-            "node {name} is blocking publishers: memory alarm ({} used)",
-            size("mem_used")
-        );
-        add(Severity::Now, what, "sluicectl top --by bytes");
-    } else if number(node, "mem_limit") > 0.0
+    // An alarm is among the current problems.
+    if node["mem_alarm"] != json!(true)
+        && number(node, "mem_limit") > 0.0
         && number(node, "mem_used") > number(node, "mem_limit") * (1.0 - LOW_FRACTION)
     {
         let (used, limit) = (size("mem_used"), size("mem_limit"));
         let what = format!("node {name} is close to its memory limit: {used} of {limit}");
         add(Severity::Soon, what, "sluicectl top --by bytes");
     }
-    if node["disk_free_alarm"] == json!(true) {
-        let what = format!(
-            "node {name} is blocking publishers: disk alarm ({} free)",
-            size("disk_free")
-        );
-        add(
-            Severity::Now,
-            what,
-            "sluicectl top --by bytes; sluicectl queue disk NAME",
-        );
-    } else if number(node, "disk_free") < number(node, "disk_free_limit") * 2.0 {
+    if node["disk_free_alarm"] != json!(true)
+        && number(node, "disk_free") < number(node, "disk_free_limit") * 2.0
+    {
         let what = format!(
             "node {name} is close to its free disk space limit: {} free",
             size("disk_free")
@@ -410,38 +434,22 @@ fn check_queue(queue: &Value, add: &mut impl FnMut(Severity, String, &str)) {
         shell_quoted(vhost)
     );
     let ready = number(queue, "messages_ready");
-    match queue["state"].as_str() {
-        Some("down" | "crashed" | "minority" | "stopped") => {
-            let what = format!(
-                "queue '{name}' in vhost '{vhost}' is in state {}",
-                queue["state"]
-            );
-            add(Severity::Now, what, &why);
-        }
-        Some("paused") => {
-            let what = format!("queue '{name}' in vhost '{vhost}' is paused");
-            let resume = format!(
-                "sluicectl queue resume {} --vhost {}",
-                shell_quoted(name),
-                shell_quoted(vhost)
-            );
-            add(Severity::Soon, what, &resume);
-        }
-        Some("flow") => {
-            add(
-                Severity::Now,
-                format!("queue '{name}' in vhost '{vhost}' is blocking its publishers"),
-                &why,
-            );
-        }
-        _ => {}
+    if queue["state"] == "paused" {
+        let what = format!("queue '{name}' in vhost '{vhost}' is paused");
+        let resume = format!(
+            "sluicectl queue resume {} --vhost {}",
+            shell_quoted(name),
+            shell_quoted(vhost)
+        );
+        add(Severity::Soon, what, &resume);
     }
-    if ready > 0.0 && queue["consumers"] == 0 {
+    // If such a queue grows or is full, it is among the current problems.
+    if ready > 0.0 && queue["consumers"] == 0 && queue["problems"].is_null() {
         let what = format!(
             "queue '{name}' in vhost '{vhost}' has {} and no consumers",
             count_of(ready, "messages")
         );
-        add(Severity::Soon, what, &why);
+        add(Severity::Hint, what, &why);
     }
     if queue["durable"] == json!(false) && ready > 0.0 && queue["exclusive"] != json!(true) {
         let what = format!(
@@ -482,8 +490,42 @@ mod tests {
               check the node's log, then start it
         SOON  node a is close to its memory limit: 90 B of 100 B
               sluicectl top --by bytes
-        SOON  queue 'q' in vhost '/' has 5 messages and no consumers
+        hint  queue 'q' in vhost '/' has 5 messages and no consumers
               sluicectl queue why 'q' --vhost '/'
+        ");
+    }
+
+    #[test]
+    fn the_brokers_problems_replace_the_checks_for_older_brokers() {
+        let alarm = Problem {
+            severity: Problem::CRITICAL.into(),
+            summary: "node a is blocking all publishers".into(),
+            cause: "disk alarm".into(),
+            next: "enlarge the disk".into(),
+            command: Some("sluicectl disk".into()),
+            duration_ms: 61_000,
+            ..Problem::default()
+        };
+        let seen = BrokerSnapshot {
+            problems: Some(Problems {
+                total: 2,
+                items: vec![alarm],
+                unreported_nodes: vec!["b".into()],
+            }),
+            nodes: json!([
+                {"name": "a", "disk_free": 5, "disk_free_limit": 10, "disk_free_alarm": true},
+                {"name": "b"},
+            ]),
+            policies: json!([{"name": "p"}]),
+            ..BrokerSnapshot::default()
+        };
+        insta::assert_snapshot!(text(&seen.risks()), @r"
+        NOW   node a is blocking all publishers (for 1 min 1 s): disk alarm
+              enlarge the disk; see sluicectl disk
+        SOON  1 more problem not shown
+              GET /api/problems?limit=500 lists more
+        SOON  node b did not report its problems
+              check its log, or finish the upgrade
         ");
     }
 

@@ -1,17 +1,21 @@
 //! `sluicectl status` and `whoami`: an overview of the broker, and the current user.
 
 use clap::Args;
-use management_api::{NodeUsage, Usage};
+use management_api::{NodeUsage, Problems, Usage};
 use serde_json::{Value, json};
 
 use crate::command_context::CommandContext;
 use crate::failure::Result;
 use crate::output::{Table, bytes, cell, count_of, duration_ms};
+use crate::problems;
 use crate::usage;
 
 use super::watch::WatchOption;
 
-/// Show an overview of the broker.
+/// The number of problems that are shown. `doctor` shows more.
+const PROBLEMS_MAX: usize = 10;
+
+/// Show an overview of the broker and its current problems.
 #[derive(Args, Debug)]
 pub(crate) struct Status {
     #[command(flatten)]
@@ -25,9 +29,28 @@ impl Status {
             let overview = client.get("/api/overview")?;
             // Listing nodes needs the monitoring tag. Without it, show the rest.
             let nodes = client.get("/api/nodes").unwrap_or_else(|_| json!([]));
-            let whole = json!({"overview": overview, "nodes": nodes});
-            context.print_result(&whole, || text(&whole["overview"], &whole["nodes"]))
+            let problems = problems::fetch(client, PROBLEMS_MAX);
+            let whole = json!({"overview": overview, "nodes": nodes, "problems": problems});
+            context.print_result(&whole, || {
+                let problems = problems.as_ref().map(problems_text).unwrap_or_default();
+                format!("{}{problems}", text(&overview, &nodes))
+            })
         })
+    }
+}
+
+fn problems_text(list: &Problems) -> String {
+    let mut table = Table::without_header(2);
+    for problem in &list.items {
+        table.push([problem.severity.clone(), problems::description(problem)]);
+        table.push([String::new(), problems::next_step(problem)]);
+    }
+    for (what, next) in problems::omissions(list) {
+        table.push(["note".to_owned(), format!("{what}; {next}")]);
+    }
+    match list.total {
+        0 => format!("\nno problems\n{table}"),
+        total => format!("\n{}\n{table}", count_of(total, "problems")),
     }
 }
 

@@ -1,5 +1,9 @@
 //! Our own grammar.
 
+use std::time::{Duration, Instant};
+
+use serde_json::Value;
+
 use crate::support::{Ran, Stage};
 
 #[test]
@@ -10,7 +14,7 @@ fn queues_are_declared_listed_and_deleted() {
         .run("declare queue --name audit -a x-max-length=5")
         .ok();
     insta::assert_snapshot!(stage.run("list queues").ok(), @r"
-    VHOST  NAME    TYPE     STATE    READY  UNACKED  CONSUMERS  POLICY
+    VHOST  NAME    TYPE     STATE    READY  UNACKED  CONSUMERS  POLICY  PROBLEMS
     /      audit   classic  running      0        0          0
     /      orders  quorum   running      0        0          0
     ");
@@ -250,4 +254,23 @@ fn a_client_that_leaks_channels_is_listed_as_an_incident_with_the_next_step() {
     for part in ["127.0.0.1:40001", "has 1000 channels", "close each channel"] {
         assert!(listed.contains(part), "{listed}");
     }
+}
+
+#[test]
+fn status_and_doctor_show_the_current_problems_and_succeed() {
+    let stage = Stage::set();
+    assert!(stage.run("status").ok().ends_with("\nno problems\n"));
+    stage.raise_disk_alarm();
+    let deadline = Instant::now() + Duration::from_secs(30);
+    let alarm = "\n1 problem\ncritical  node rabbit@test is blocking all publishers";
+    while !stage.run("status").ok().contains(alarm) {
+        assert!(Instant::now() < deadline, "the alarm is not shown");
+        std::thread::sleep(Duration::from_millis(100));
+    }
+    let json = |line: &str| serde_json::from_str::<Value>(&stage.run(line).ok()).expect("JSON");
+    assert_eq!(json("status -o json")["problems"]["total"], 1);
+    let risks = json("doctor -o json");
+    assert_eq!(risks[0]["grade"], "NOW");
+    assert_eq!(risks[0]["problem"]["kind"], "disk-alarm");
+    assert_ne!(risks[1]["grade"], "NOW", "{risks}");
 }

@@ -54,6 +54,11 @@ impl Stage {
         }
     }
 
+    pub(crate) fn raise_disk_alarm(&self) {
+        let _runtime = self.runtime.enter();
+        self.broker.simulate_alarms(None, Some(true));
+    }
+
     pub(crate) fn folder(&self) -> &Path {
         self.dir.path()
     }
