@@ -78,3 +78,11 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} refused a changed file; see /api/reload"
+      # The excluded kinds have their own rules above. The alert keeps the problem's severity label.
+      - alert: SluiceMQProblem
+        expr: >-
+          sluicemq_problems{kind!~"node-unreachable|.*-alarm|publishers-blocked|dead-letters-held|poison-loop|reload-failed"}
+          > 0
+        for: 10m
+        annotations:
+          summary: "Problem {{ $labels.kind }} on {{ $labels.instance }}; run sluicectl doctor"

@@ -92,8 +92,8 @@ pub struct FlowOptions {
     /// The size of the node's paged and parked messages on disk at which publishers are blocked.
     /// `None` means unlimited.
     pub temp_limit_bytes: Option<u64>,
-    /// Measures the memory use that is compared with `memory_limit_bytes`. The default reads that of
-    /// the process.
+    /// Measures the memory use that is compared with `memory_limit_bytes`. The default reads that
+    /// of the process.
     pub resident_bytes: fn() -> Option<u64>,
 }
 
