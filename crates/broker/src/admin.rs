@@ -22,6 +22,7 @@ mod messages;
 mod nodes;
 mod peer_query;
 mod queue;
+mod queue_sample;
 mod readiness;
 mod replicas;
 mod route;
@@ -39,6 +40,7 @@ pub use self::journal::{JournalView, LogView, SYNC_BUCKETS_US, SegmentsView, Syn
 pub use self::messages::{MessageState, MessageStateFilter, QueuedMessage};
 pub use self::nodes::NodeMembershipError;
 pub use self::queue::{QueueIdRange, QueueView, persistent};
+pub use self::queue_sample::{QueueLeader, QueueSample};
 pub use self::readiness::NotReady;
 pub use self::replicas::{MemberView, ReplicaChangeError};
 pub use self::route::RoutedQueue;

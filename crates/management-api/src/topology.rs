@@ -139,6 +139,16 @@ pub struct QueueFigures {
     pub messages_unacknowledged_ram: Option<u64>,
     /// Bytes of all messages, as length limits count them.
     pub message_bytes: u64,
+    /// Rate of change of `message_bytes`; only when a single queue is requested.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub message_bytes_details: Option<Rate>,
+    /// Total time for which the queue has blocked publishers, in milliseconds; only when a single
+    /// queue is requested.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub blocked_ms: Option<u64>,
+    /// Rate of change of `blocked_ms`. Its samples are those of `lengths_age`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub blocked_ms_details: Option<Rate>,
     /// Bytes of ready messages.
     pub message_bytes_ready: u64,
     /// Bytes of unacknowledged messages.

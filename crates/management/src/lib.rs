@@ -7,13 +7,14 @@
 //! binds an [`HttpServer`] for each listener. `connections` accepts the sockets, `routes` holds the
 //! handlers, `access` authenticates the caller and `render` converts the broker's state to JSON. In
 //! a cluster, `peers` collects what only other nodes know. `statistics` samples the counters from
-//! which rates are computed, `problems` finds what is wrong now, and `prometheus` serves the
-//! metrics.
+//! which rates and history are computed, `problems` finds what is wrong now, and `prometheus`
+//! serves the metrics.
 
 mod access;
 mod blocking;
 mod body;
 mod bottleneck;
+mod cluster_traffic;
 mod compression;
 mod connections;
 mod cross_origin;
@@ -21,6 +22,7 @@ mod delayed_counts;
 mod error;
 mod findings;
 mod guarded_body;
+mod history_ranges;
 mod internal_client;
 mod json;
 mod list;

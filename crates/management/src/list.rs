@@ -1,18 +1,17 @@
-//! List responses: filtering by name, sorting, pagination and column selection, as given in the
-//! query string.
+//! List responses: filtering, sorting, pagination and column selection, as given in the query
+//! string.
 //!
-//! A row is rendered as JSON only if it is part of the response or if sorting needs its rendered
-//! fields. This keeps one page of a long queue list cheap.
+//! A row is rendered as JSON only if it is part of the response, or if sorting or filtering needs
+//! one of its fields. Rendered rows are not kept. This makes one page of a long queue list cheap.
 
 use std::cmp::Ordering;
-use std::ops::RangeBounds;
 
 use axum::Json;
 use axum::extract::{FromRequestParts, Query};
 use axum::http::request::Parts;
 use axum::response::{IntoResponse, Response};
 use management_api::Page;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, Serializer};
 use serde_json::{Map, Value};
 
 use crate::error::{ApiError, Result};
@@ -23,6 +22,21 @@ const PAGE_SIZE_DEFAULT: usize = 100;
 /// The largest page size that a query may request.
 // rabbitmq: pagination
 const PAGE_SIZE_MAX: usize = 500;
+/// The maximum number of `filter` parameters.
+const FIELD_FILTERS_MAX: usize = 8;
+/// The fields that `name` searches in the lists that RabbitMQ never paginates.
+const NAME_FIELDS: [&str; 10] = [
+    "name",
+    "vhost",
+    "user",
+    "source",
+    "destination",
+    "routing_key",
+    "exchange",
+    "consumer_tag",
+    "client_name",
+    "queue.name",
+];
 
 /// The parameters of a request's query string.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -55,10 +69,13 @@ impl ListQuery {
             .map(|(_, value)| value.as_str())
     }
 
-    /// Removes the `page` parameter, for a list that is never paginated.
+    /// Removes the `page` parameter unless the query has `paged=true`, for a list that RabbitMQ
+    /// never paginates.
     // rabbitmq: connections and channels of one vhost
     pub(crate) fn without_page(mut self) -> Self {
-        self.0.retain(|(name, _)| name != "page");
+        if !self.is_true("paged") {
+            self.0.retain(|(name, _)| name != "page");
+        }
         self
     }
 
@@ -78,7 +95,7 @@ impl ListQuery {
     }
 
     /// Like [`ListQuery::respond`], but `key` returns some fields without rendering the row. If the
-    /// list is sorted by such a field, only the rows in the response are rendered.
+    /// list is sorted and filtered only by such fields, only the rows in the response are rendered.
     pub(crate) fn respond_keyed<T>(
         &self,
         rows: Vec<T>,
@@ -86,34 +103,29 @@ impl ListQuery {
         show: impl Fn(&T) -> Value,
         key: impl Fn(&T, &str) -> Option<Value>,
     ) -> Result<Response> {
-        let Some(paging) = Paging::parse(self)? else {
-            let sorted = self.sorted(rows, &show, &key);
-            return Ok(Json(self.render_range(sorted, .., show)).into_response());
-        };
-        let total = rows.len();
-        let filter = self.filter();
-        let is_wanted = |row: &T| filter.matches(name(row));
-        let rows: Vec<T> = rows.into_iter().filter(is_wanted).collect();
-        let filtered = rows.len();
-        let range = paging.range(filtered)?;
-        let items = self.render_range(self.sorted(rows, &show, &key), range, show);
-        let page = Page {
-            filtered_count: filtered,
-            item_count: items.len(),
-            items,
-            page: paging.page,
-            page_count: filtered.div_ceil(paging.size),
-            page_size: paging.size,
-            total_count: total,
-        };
-        Ok(Json(page).into_response())
+        let has_name = |row: &T, filter: &Filter| filter.matches(name(row));
+        self.respond_rows(rows, Paging::parse(self)?, &has_name, &show, &key)
     }
 
-    /// Like [`ListQuery::respond`], for lists that RabbitMQ never paginates.
+    /// Like [`ListQuery::respond`], for lists that RabbitMQ never paginates. Its tools expect an
+    /// array even if they send `page`, so a page needs `paged=true`.
     // rabbitmq: bindings, permissions, policies, parameters, consumers
     pub(crate) fn respond_unpaged<T>(&self, rows: Vec<T>, show: impl Fn(&T) -> Value) -> Response {
-        let sorted = self.sorted(rows, &show, &|_, _| None);
-        Json(self.render_range(sorted, .., show)).into_response()
+        let has_name = |row: &T, filter: &Filter| {
+            let shown = show(row);
+            let mut texts = NAME_FIELDS
+                .iter()
+                .filter_map(|field| value_at(&shown, field)?.as_str());
+            texts.any(|text| filter.matches(text))
+        };
+        let no_key = |_: &T, _: &str| -> Option<Value> { None };
+        let paging = match self.is_true("paged") {
+            true => Paging::parse(self),
+            false => Ok(None),
+        };
+        paging
+            .and_then(|paging| self.respond_rows(rows, paging, &has_name, &show, &no_key))
+            .into_response()
     }
 
     /// Responds with the requested columns of one object.
@@ -121,57 +133,91 @@ impl ListQuery {
         Json(self.columns().project(object)).into_response()
     }
 
-    /// Renders the requested columns of a range of rows.
-    fn render_range<T>(
-        &self,
-        sorted: Sorted<T>,
-        range: impl RangeBounds<usize>,
-        show: impl Fn(&T) -> Value,
-    ) -> Vec<Value> {
-        let columns = self.columns();
-        match sorted {
-            Sorted::Rows(mut rows) => rows
-                .drain(range)
-                .map(|row| columns.project(show(&row)))
-                .collect(),
-            Sorted::Rendered(mut rows) => {
-                rows.drain(range).map(|row| columns.project(row)).collect()
-            }
+    /// Returns how many of `total` rows the response renders at most. `is_keyed` returns whether a
+    /// field is known without rendering.
+    pub(crate) fn rendered_rows(&self, total: usize, is_keyed: impl Fn(&str) -> bool) -> usize {
+        let filters = self.field_filters().unwrap_or_default();
+        let filtered_by = filters.into_iter().map(|(field, _)| field);
+        let mut fields = filtered_by.chain(self.sort_field());
+        match Paging::parse(self) {
+            Ok(Some(paging)) if fields.all(is_keyed) => paging.size.min(total),
+            _ => total,
         }
     }
 
-    fn sorted<T>(
+    fn respond_rows<T>(
         &self,
         mut rows: Vec<T>,
-        show: &impl Fn(&T) -> Value,
-        key: &impl Fn(&T, &str) -> Option<Value>,
-    ) -> Sorted<T> {
-        let reverse = self.is_true("sort_reverse");
-        let Some(field) = self.get("sort").filter(|field| !field.is_empty()) else {
-            if reverse {
-                rows.reverse();
-            }
-            return Sorted::Rows(rows);
-        };
-        if rows.first().is_some_and(|row| key(row, field).is_some()) {
-            let mut keyed: Vec<_> = rows
-                .into_iter()
-                .map(|row| (key(&row, field), row))
-                .collect();
+        paging: Option<Paging>,
+        has_name: &dyn Fn(&T, &Filter) -> bool,
+        show: &dyn Fn(&T) -> Value,
+        key: &dyn Fn(&T, &str) -> Option<Value>,
+    ) -> Result<Response> {
+        let total = rows.len();
+        // rabbitmq: `name` applies only to a paginated list
+        let filter = paging.map_or(Filter::All, |_| self.filter());
+        if !matches!(filter, Filter::All) {
+            rows.retain(|row| has_name(row, &filter));
+        }
+        let field_of =
+            |row: &T, field: &str| key(row, field).or_else(|| value_at(&show(row), field).cloned());
+        for (field, wanted) in self.field_filters()? {
+            rows.retain(|row| is_written_as(field_of(row, field), wanted));
+        }
+        if let Some(field) = self.sort_field() {
+            let keyed = rows.into_iter().map(|row| (field_of(&row, field), row));
+            let mut keyed: Vec<(Option<Value>, T)> = keyed.collect();
             keyed.sort_by(|(one, _), (other, _)| compare(one.as_ref(), other.as_ref()));
-            let mut rows: Vec<T> = keyed.into_iter().map(|(_, row)| row).collect();
-            if reverse {
-                rows.reverse();
-            }
-            return Sorted::Rows(rows);
+            rows = keyed.into_iter().map(|(_, row)| row).collect();
         }
-        let mut shown: Vec<Value> = rows.iter().map(show).collect();
-        let path: Vec<&str> = field.split('.').collect();
-        shown.sort_by(|one, other| compare(value_at(one, &path), value_at(other, &path)));
-        if reverse {
-            shown.reverse();
+        if self.is_true("sort_reverse") {
+            rows.reverse();
         }
-        Sorted::Rendered(shown)
+        let range = match paging {
+            Some(paging) => paging.range(rows.len())?,
+            None => 0..rows.len(),
+        };
+        let columns = self.columns();
+        let items = rows[range].iter().map(|row| LazyRow {
+            row,
+            show,
+            columns: &columns,
+        });
+        let items: Vec<LazyRow<'_, T>> = items.collect();
+        let Some(paging) = paging else {
+            return Ok(Json(items).into_response());
+        };
+        let page = Page {
+            filtered_count: rows.len(),
+            item_count: items.len(),
+            items,
+            page: paging.page,
+            page_count: rows.len().div_ceil(paging.size),
+            page_size: paging.size,
+            total_count: total,
+        };
+        Ok(Json(page).into_response())
+    }
+
+    fn sort_field(&self) -> Option<&str> {
+        self.get("sort").filter(|field| !field.is_empty())
+    }
+
+    /// Returns the field and the value of each `filter=FIELD=VALUE`.
+    fn field_filters(&self) -> Result<Vec<(&str, &str)>> {
+        let mut filters = Vec::new();
+        for filter in self.all("filter") {
+            let Some(pair) = filter.split_once('=') else {
+                let reason = format!("invalid filter '{filter}': expected FIELD=VALUE");
+                return Err(ApiError::bad_request(reason));
+            };
+            filters.push(pair);
+        }
+        if filters.len() > FIELD_FILTERS_MAX {
+            let reason = format!("a list takes at most {FIELD_FILTERS_MAX} filters");
+            return Err(ApiError::bad_request(reason));
+        }
+        Ok(filters)
     }
 
     fn filter(&self) -> Filter {
@@ -193,11 +239,18 @@ impl ListQuery {
     }
 }
 
-/// Rows in the requested order.
-enum Sorted<T> {
-    Rows(Vec<T>),
-    /// Rows that are already rendered, because they were sorted by a rendered field.
-    Rendered(Vec<Value>),
+/// A row that is rendered when it is serialized, so that only one is in memory as a JSON value.
+struct LazyRow<'a, T> {
+    row: &'a T,
+    show: &'a dyn Fn(&T) -> Value,
+    columns: &'a Columns,
+}
+
+impl<T> Serialize for LazyRow<'_, T> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let shown = self.columns.project((self.show)(self.row));
+        shown.serialize(serializer)
+    }
 }
 
 enum Filter {
@@ -227,9 +280,9 @@ struct Paging {
 }
 
 impl Paging {
-    /// Returns `None` if the query has no `page` parameter.
+    /// Returns `None` if the query has neither `page` nor `paged=true`.
     fn parse(query: &ListQuery) -> Result<Option<Self>> {
-        let Some(page) = query.get("page") else {
+        let Some(page) = query.get("page").or(query.is_true("paged").then_some("1")) else {
             return Ok(None);
         };
         let asked = query.get("page_size");
@@ -321,8 +374,19 @@ fn copy_path(shown: &mut Value, of: &Value, path: &[&str]) {
     }
 }
 
-fn value_at<'a>(value: &'a Value, path: &[&str]) -> Option<&'a Value> {
-    path.iter().try_fold(value, |value, key| value.get(key))
+/// Returns a field; dots separate the names of nested ones.
+fn value_at<'a>(value: &'a Value, field: &str) -> Option<&'a Value> {
+    field
+        .split('.')
+        .try_fold(value, |value, key| value.get(key))
+}
+
+/// Returns whether a value is this string, or has this JSON text. A missing value is `null`.
+fn is_written_as(value: Option<Value>, text: &str) -> bool {
+    match value.unwrap_or_default() {
+        Value::String(own) => own == text,
+        other => serde_json::from_str::<Value>(text).is_ok_and(|wanted| wanted == other),
+    }
 }
 
 /// Orders missing values first, then booleans, numbers and strings.

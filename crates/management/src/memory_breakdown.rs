@@ -50,9 +50,11 @@ pub(crate) fn breakdown(api: &Api) -> MemoryBreakdown {
     let queues = queue_bytes(api);
     parts.insert("queue_procs".to_owned(), queues.classic);
     parts.insert("quorum_queue_procs".to_owned(), queues.quorum);
+    let (history_bytes, _) = api.statistics().lock().sample_bytes();
+    parts.insert("mgmt_db".to_owned(), history_bytes);
     let rest = process
         .resident_bytes
-        .saturating_sub(queues.classic + queues.quorum);
+        .saturating_sub(queues.classic + queues.quorum + history_bytes);
     parts.insert(REMAINDER.to_owned(), rest);
     MemoryBreakdown {
         parts,

@@ -5,6 +5,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use serde_json::Value;
 
+use crate::cluster_traffic;
 use crate::delayed_counts;
 use crate::peers::{PeerQuery, PeerRequest};
 use crate::problems;
@@ -64,6 +65,9 @@ async fn handle_request(api: Api, asked: PeerRequest) -> Vec<Value> {
             PeerQuery::DelayedMessages => delayed_counts::local_counts(&api),
             PeerQuery::Problems(filter) => vec![render::json(&problems::local_list(&api, &filter))],
             PeerQuery::QueueProblems => problems::local_queue_kinds(&api),
+            PeerQuery::Connection(name) => routes::clients::local_connection(&api, &name, &query),
+            PeerQuery::Traffic(which) => cluster_traffic::local_rows_json(&api, &which, &query),
+            PeerQuery::Queue(id) => routes::queue_reports::local_report_json(&api, id, &query),
             PeerQuery::Close { .. } | PeerQuery::Why { .. } | PeerQuery::Errand(_) => Vec::new(),
         }
     });

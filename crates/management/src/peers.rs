@@ -10,10 +10,13 @@
 mod consumer_filter;
 mod problem_filter;
 mod queue_operation;
+mod traffic_selection;
 
 use std::time::Duration;
 
+use broker_core::metadata::QueueId;
 use bytes::Bytes;
+use futures::future::join_all;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -23,6 +26,7 @@ use crate::state::Api;
 pub(crate) use consumer_filter::ConsumerFilter;
 pub(crate) use problem_filter::ProblemFilter;
 pub(crate) use queue_operation::{QueueOperation, QueueOperationKind};
+pub(crate) use traffic_selection::TrafficSelection;
 
 /// A query to another node. Variant and field names are part of the format between nodes.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -56,6 +60,26 @@ pub(crate) enum PeerQuery {
         name: String,
         reason: String,
     },
+    /// The connection with this name.
+    Connection(String),
+    /// What the node has counted of the selected objects.
+    Traffic(TrafficSelection),
+    /// What only the node knows about a queue.
+    Queue(QueueId),
+}
+
+impl PeerQuery {
+    /// Returns whether the query is sent only to nodes that support extended queries.
+    fn is_extended(&self) -> bool {
+        matches!(
+            self,
+            Self::Connection(_) | Self::Traffic(_) | Self::Queue(_)
+        )
+    }
+
+    fn is_supported_by(&self, api: &Api, node: u64) -> bool {
+        !self.is_extended() || api.broker().supports_extended_queries(node)
+    }
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -75,13 +99,24 @@ pub(crate) async fn query_all(
     user: Option<&str>,
     query: &ListQuery,
 ) -> Vec<Value> {
-    if api.broker().cluster_node().is_none() {
+    let broker = api.broker();
+    let Some(this_node) = broker.cluster_node() else {
         return Vec::new();
-    }
-    let answers = api
-        .broker()
-        .query_peers(encode_request(question, user, query))
-        .await;
+    };
+    let answers: Vec<Bytes> = if question.is_extended() {
+        let mut nodes = broker.cluster_nodes();
+        nodes.retain(|node| node.node != this_node && question.is_supported_by(api, node.node));
+        let request = encode_request(question, user, query);
+        let mut asking = Vec::new();
+        for node in nodes {
+            asking.push(broker.query_peer(node.node, request.clone()));
+        }
+        let answers = join_all(asking).await;
+        answers.into_iter().flatten().collect()
+    } else {
+        let request = encode_request(question, user, query);
+        broker.query_peers(request).await
+    };
     answers
         .iter()
         .flat_map(|answer| decode_rows(answer))
@@ -108,6 +143,9 @@ pub(crate) async fn query_node(
     question: PeerQuery,
     query: &ListQuery,
 ) -> Vec<Value> {
+    if !question.is_supported_by(api, node) {
+        return Vec::new();
+    }
     let asked = encode_request(question, None, query);
     let answer = api.broker().query_peer(node, asked).await;
     answer.map_or_else(Vec::new, |answer| decode_rows(&answer))
@@ -121,6 +159,9 @@ pub(crate) async fn query_node_with_timeout(
     query: &ListQuery,
     timeout: Duration,
 ) -> Vec<Value> {
+    if !question.is_supported_by(api, node) {
+        return Vec::new();
+    }
     let answer = api
         .broker()
         .query_peer_with_timeout(node, encode_request(question, None, query), timeout)

@@ -154,7 +154,7 @@ async fn query_reachable(api: &Api, query: PeerQuery) -> Vec<(ClusterNodeView, V
     for node in nodes {
         let query = query.clone();
         queries.push(async move {
-            let rows = match api.broker().peer_reports_problems(node.node) {
+            let rows = match api.broker().supports_extended_queries(node.node) {
                 true => peers::query_node(api, node.node, query, &ListQuery::default()).await,
                 false => Vec::new(),
             };

@@ -12,11 +12,10 @@ pub(crate) use client::{
     activity, channel, channel_details, connection, consumer, user_connection,
 };
 pub(crate) use disk::{disk, queue_disk};
-pub(crate) use flow::{channel_hold, queue_flow};
+pub(crate) use flow::{channel_hold, merge_queue_flows, queue_flow};
 pub(crate) use incidents::{REASONS, incident};
 pub(crate) use topology::{
-    QueueDetail, VhostBytes, binding, bytes_by_vhost, exchange, implicit_binding, properties_key,
-    queue, queue_state, vhost,
+    QueueDetail, binding, exchange, implicit_binding, properties_key, queue, queue_state, vhost,
 };
 pub(crate) use usage::node_usage;
 

@@ -26,6 +26,7 @@ mod parameters;
 mod permissions;
 mod policies;
 mod problems;
+pub(crate) mod queue_reports;
 mod queues;
 mod quorum;
 mod reload;

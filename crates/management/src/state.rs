@@ -63,6 +63,7 @@ impl Api {
     ) -> Self {
         Self(Arc::new(Inner {
             memory: MemoryBudget::new(broker.alarms().memory_limit),
+            statistics: Mutex::new(Statistics::new(broker.alarms().memory_limit)),
             event_streams: Arc::new(Semaphore::new(options.connections_max.div_ceil(2))),
             get_permits: Semaphore::new(CONCURRENT_GETS_MAX),
             broker,
@@ -75,7 +76,6 @@ impl Api {
             findings: FindingStore::default(),
             login_throttle: Mutex::default(),
             started_at_ms: now_ms(),
-            statistics: Mutex::default(),
         }))
     }
 

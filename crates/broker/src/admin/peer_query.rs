@@ -19,10 +19,13 @@ impl Broker {
         }
     }
 
-    /// Returns whether another node runs a release that responds to queries for its problems.
-    pub fn peer_reports_problems(&self, node: u64) -> bool {
+    /// Returns whether another node responds to the queries of [`Capability::ExtendedQueries`].
+    pub fn supports_extended_queries(&self, node: u64) -> bool {
         let replication = self.node().replication.as_ref();
-        replication.is_some_and(|own| own.links.supports(NodeId(node), Capability::Problems))
+        replication.is_some_and(|own| {
+            own.links
+                .supports(NodeId(node), Capability::ExtendedQueries)
+        })
     }
 
     /// Sends a query to all other reachable nodes and returns their responses. Nodes that do not

@@ -107,6 +107,17 @@ impl Broker {
         )
     }
 
+    /// Like [`Broker::exchange_traffic`], with an id that changes when the exchange is deleted and
+    /// declared again.
+    pub fn exchange_traffic_with_id(
+        &self,
+        vhost: &VhostName,
+        exchange: &str,
+    ) -> Option<(u64, (u64, u64))> {
+        let traffic = self.node().stats.traffic.exchanges.find(vhost, exchange)?;
+        Some((traffic.id, traffic.counts()))
+    }
+
     /// Returns the number of messages published to exchanges that have since been deleted, and of
     /// copies that they routed to queues.
     pub fn traffic_of_deleted_exchanges(&self) -> (u64, u64) {

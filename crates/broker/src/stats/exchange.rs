@@ -18,6 +18,8 @@ use super::channel::{ExchangePublishCounts, ExchangePublishView, bounded_entry};
 #[derive(Debug)]
 pub(crate) struct ExchangeTraffic {
     name: Box<str>,
+    /// Distinguishes these counters from those of an earlier exchange with the same name.
+    pub(crate) id: u64,
     published_in: AtomicU64,
     published_out: AtomicU64,
     returned: AtomicU64,
@@ -48,6 +50,7 @@ impl ExchangeTraffic {
     pub(super) fn named(name: &str) -> Self {
         Self {
             name: name.into(),
+            id: 0,
             published_in: AtomicU64::default(),
             published_out: AtomicU64::default(),
             returned: AtomicU64::default(),
@@ -104,6 +107,7 @@ pub(crate) struct ExchangeTable {
     pub(crate) by_name: DashMap<(VhostName, Box<str>), Arc<ExchangeTraffic>>,
     /// The messages into and out of deleted exchanges, kept so that the totals never decrease.
     deleted: Mutex<(u64, u64)>,
+    next_id: AtomicU64,
 }
 
 impl ExchangeTable {
@@ -111,7 +115,12 @@ impl ExchangeTable {
     pub(crate) fn get_or_insert(&self, vhost: &VhostName, exchange: &str) -> Arc<ExchangeTraffic> {
         self.by_name
             .entry((vhost.clone(), exchange.into()))
-            .or_insert_with(|| Arc::new(ExchangeTraffic::named(exchange)))
+            .or_insert_with(|| {
+                Arc::new(ExchangeTraffic {
+                    id: self.next_id.fetch_add(1, Ordering::Relaxed),
+                    ..ExchangeTraffic::named(exchange)
+                })
+            })
             .clone()
     }
 

@@ -75,8 +75,9 @@ pub enum Capability {
     ActiveConsumers,
     /// A large frame may arrive in pieces, with urgent frames in between.
     FramePieces,
-    /// Nodes respond to queries for their current problems.
-    Problems,
+    /// The HTTP API answers queries about problems, traffic, blocked queues, memory, disk usage,
+    /// replica groups, dead letters and delayed messages.
+    ExtendedQueries,
 }
 
 impl Capability {
@@ -100,7 +101,7 @@ impl Capability {
             | Self::DiskLimits
             | Self::ActiveConsumers
             | Self::FramePieces
-            | Self::Problems => 13,
+            | Self::ExtendedQueries => 13,
         }
     }
 }

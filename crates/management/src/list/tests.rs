@@ -121,3 +121,36 @@ async fn pages_beyond_the_end_and_bad_numbers_are_refused() {
     assert!(list(&[("page", "one")], &["a"]).await.is_err());
     assert!(list(&[("page", "1")], &[]).await.is_ok());
 }
+
+async fn json_of(response: Response) -> Value {
+    let bytes = to_bytes(response.into_body(), usize::MAX).await;
+    serde_json::from_slice(&bytes.expect("a body")).expect("JSON")
+}
+
+#[tokio::test]
+async fn a_list_that_rabbitmq_does_not_paginate_has_pages_on_request() {
+    let consumers = |pairs: &[(&str, &str)]| {
+        let show = |queue: &&str| json!({"consumer_tag": "tag", "queue": {"name": queue}});
+        query(pairs).respond_unpaged(vec!["orders", "audit", "orders.dead"], show)
+    };
+    let all = json_of(consumers(&[("page", "1"), ("name", "ORDERS")])).await;
+    assert_eq!(all.as_array().map(Vec::len), Some(3));
+    let pairs = [("paged", "true"), ("page_size", "1"), ("name", "ORDERS")];
+    let page = json_of(consumers(&pairs)).await;
+    assert_eq!(page["items"][0]["queue"]["name"], "orders");
+    assert_eq!(page["page_count"], 2);
+    assert_eq!(consumers(&[("paged", "true"), ("page", "0")]).status(), 400);
+}
+
+#[tokio::test]
+async fn filters_compare_whole_fields_and_all_must_hold() {
+    let rows = ["ab", "abc", "cd"];
+    let short = list(&[("filter", "size.is=2")], &rows).await;
+    assert_eq!(names(&short.expect("a list")), ["ab", "cd"]);
+    let both = list(&[("filter", "size.is=2"), ("filter", "name=ab")], &rows).await;
+    assert_eq!(names(&both.expect("a list")), ["ab"]);
+    let unset = list(&[("filter", "policy=null")], &rows).await;
+    assert_eq!(names(&unset.expect("a list")), rows);
+    assert!(list(&[("filter", "name")], &rows).await.is_err());
+    assert!(list(&[("filter", "name=ab"); 9], &rows).await.is_err());
+}

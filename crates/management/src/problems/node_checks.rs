@@ -46,7 +46,7 @@ fn check_peers(check: &mut Check<'_>) {
     }
     // A node of an earlier release reports no problems, but its alarms block this node too.
     for (node, (memory, disk)) in api.broker().remote_alarms() {
-        if api.broker().peer_reports_problems(node) {
+        if api.broker().supports_extended_queries(node) {
             continue;
         }
         let name = api.node_name(node);

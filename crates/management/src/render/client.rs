@@ -6,10 +6,10 @@ use management_api::{
     Channel, ChannelDetails, Connection, ConnectionDetails, Consumer, QueueRef, UserConnection,
 };
 
-use super::stats::{self, HistoryRanges};
-use super::{flow, table};
+use super::{flow, stats, table};
+use crate::history_ranges::HistoryRanges;
 use crate::state::Api;
-use crate::statistics::{RECEIVED, SENT};
+use crate::statistics::{RECEIVED, Readings, SENT};
 use crate::time::iso8601;
 
 const PROTOCOL: &str = "AMQP 0-9-1";
@@ -18,12 +18,8 @@ pub(crate) fn connection(api: &Api, view: &ConnectionView, histories: HistoryRan
     let node = api.node();
     let (peer, local) = (view.peer(), view.local());
     let ((received, reads), sent) = (view.received(), view.sent());
-    let (received_rate, sent_rate) = {
-        let statistics = api.statistics().lock();
-        let series = statistics.connection(view.id());
-        let rate = |counter| stats::rate(series, counter, histories.data_rates);
-        (rate(RECEIVED), rate(SENT))
-    };
+    let history = histories.data_rates;
+    let data = Readings::of(api.statistics().lock().connection(view.id()), history);
     let client_properties = table(view.client_properties());
     let tls = view.tls();
     Connection {
@@ -60,10 +56,10 @@ pub(crate) fn connection(api: &Api, view: &ConnectionView, histories: HistoryRan
         peer_cert_validity: tls.and_then(|tls| tls.validity.clone()),
         peer_cert_serial_number: tls.and_then(|tls| tls.serial_number.clone()),
         recv_oct: received,
-        recv_oct_details: received_rate,
+        recv_oct_details: data.details(RECEIVED, history),
         recv_cnt: reads,
         send_oct: sent.bytes,
-        send_oct_details: sent_rate,
+        send_oct_details: data.details(SENT, history),
         send_cnt: sent.writes,
         send_pend: sent.pending_bytes,
         ingest_bytes: view.ingest_bytes(),
@@ -115,7 +111,7 @@ pub(crate) fn channel(api: &Api, view: &ChannelView, histories: HistoryRanges) -
         let statistics = api.statistics().lock();
         let series = statistics.channel(view.id());
         (
-            stats::message_stats(&traffic, series, histories.messages),
+            stats::message_stats_of(&traffic, series, histories.messages),
             statistics.channel_idle_since_ms(view.id()).map(iso8601),
         )
     };

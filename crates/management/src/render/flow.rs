@@ -23,9 +23,8 @@ pub(crate) fn queue_flow(flow: &observe::QueueFlowView) -> Option<QueueFlow> {
         bytes.filter(|limit| *limit != u64::MAX)
     };
     let mut held: Vec<HeldChannel> = flow.held_channels.iter().map(held_channel).collect();
-    held.sort_by_key(|held| std::cmp::Reverse(held.hold.as_ref().map(|hold| hold.held_ms)));
     let held_channels_total = held.len();
-    held.truncate(HELD_CHANNELS_MAX);
+    keep_longest_held(&mut held);
     let since = flow.overfull_since_ms;
     Some(QueueFlow {
         overfull: since.is_some(),
@@ -47,6 +46,24 @@ pub(crate) fn queue_flow(flow: &observe::QueueFlowView) -> Option<QueueFlow> {
         held_channels: held,
         held_channels_total,
     })
+}
+
+/// Combines the flow control states that several nodes have of one queue. Each node blocks its own
+/// channels. Everything else is taken from the first state.
+pub(crate) fn merge_queue_flows(flows: impl Iterator<Item = QueueFlow>) -> Option<QueueFlow> {
+    flows.reduce(|mut merged, other| {
+        merged.parked_messages += other.parked_messages;
+        merged.parked_bytes += other.parked_bytes;
+        merged.held_channels_total += other.held_channels_total;
+        merged.held_channels.extend(other.held_channels);
+        keep_longest_held(&mut merged.held_channels);
+        merged
+    })
+}
+
+fn keep_longest_held(held: &mut Vec<HeldChannel>) {
+    held.sort_by_key(|held| std::cmp::Reverse(held.hold.as_ref().map(|hold| hold.held_ms)));
+    held.truncate(HELD_CHANNELS_MAX);
 }
 
 fn held_channel(held: &observe::HeldChannel) -> HeldChannel {

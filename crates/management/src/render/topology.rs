@@ -1,26 +1,27 @@
 //! Renders queues, exchanges, bindings and vhosts.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
-use broker::observe::{GroupView, QueueView, TrafficCounts, UsageView, persistent};
+use broker::observe::{GroupView, QueueView, UsageView, persistent};
 use broker_core::metadata::{self, ExchangeRecord, Metadata, QueueRecord};
 use broker_core::queue::QueueCounts;
 use broker_core::settings::QueueKind;
 use broker_core::{QueueName, Timestamp, UserName, VhostName};
 use management_api::{
-    Binding, Exchange, Queue, QueueCountsOnly, QueueFigures, Rate, Vhost, VhostMetadata,
+    Binding, Exchange, Queue, QueueCountsOnly, QueueFigures, Vhost, VhostMetadata,
 };
 use serde_json::{Value, json};
 
-use super::stats::{self, HistoryRanges};
 use super::usage::vhost_usage;
-use super::{client, flow, incidents, strings, table};
+use super::{client, flow, incidents, stats, strings, table};
+use crate::cluster_traffic::ClusterTraffic;
 use crate::delayed_counts::DelayedCounts;
+use crate::history_ranges::HistoryRanges;
 use crate::paths;
 use crate::state::Api;
-use crate::statistics::{MESSAGES, READY, RECEIVED, SENT, UNACKED};
+use crate::statistics::{BYTES, MESSAGES, READY, RECEIVED, Readings, SENT, UNACKED};
 use crate::time::{iso8601, now_ms};
 
 /// The user reported for exchanges that no user declared.
@@ -134,7 +135,7 @@ pub(crate) fn queue(
         let timestamp = api.broker().head_timestamp(record.id);
         figures.head_message_timestamp = Some(json!(timestamp));
     }
-    add_rates(api, record, view, &mut figures, histories);
+    add_rates(api, record, view, &mut figures, detail, histories);
     if let Some(view) = view {
         incidents::add_to_stats(view, &mut figures);
     }
@@ -178,6 +179,7 @@ fn add_rates(
     record: &QueueRecord,
     view: Option<&QueueView>,
     figures: &mut QueueFigures,
+    detail: QueueDetail,
     histories: HistoryRanges,
 ) {
     let ends = api.broker().queue_id_range(record.id);
@@ -185,12 +187,15 @@ fn add_rates(
     let since_ms = ends.and_then(|ends| statistics.ages().since_ms(record.id, ends.oldest));
     figures.oldest_message_age_ms = since_ms.map(|since_ms| now_ms().saturating_sub(since_ms));
     let series = statistics.queue(record.id);
-    figures.messages_details = stats::rate(series, MESSAGES, histories.lengths);
-    figures.messages_ready_details = stats::rate(series, READY, histories.lengths);
-    figures.messages_unacknowledged_details = stats::rate(series, UNACKED, histories.lengths);
+    let lengths = Readings::of(series, histories.lengths);
+    let length = |index: usize| lengths.details(index, histories.lengths);
+    figures.messages_details = length(MESSAGES);
+    figures.messages_ready_details = length(READY);
+    figures.messages_unacknowledged_details = length(UNACKED);
+    figures.message_bytes_details = (detail == QueueDetail::Single).then(|| length(BYTES));
     let traffic = view.map(|view| view.traffic.into()).unwrap_or_default();
     figures.idle_since = statistics.queue_idle_since_ms(record.id).map(iso8601);
-    figures.message_stats = stats::message_stats(&traffic, series, histories.messages);
+    figures.message_stats = stats::message_stats_of(&traffic, series, histories.messages);
 }
 
 fn queue_stats(
@@ -265,16 +270,11 @@ pub(crate) fn exchange(
     api: &Api,
     record: &ExchangeRecord,
     delayed: &DelayedCounts,
+    traffic: &ClusterTraffic,
     histories: HistoryRanges,
 ) -> Exchange {
-    let counts = api
-        .broker()
-        .exchange_traffic(&record.vhost, record.name.as_str());
-    let message_stats = counts.and_then(|counts| {
-        let statistics = api.statistics().lock();
-        let series = statistics.exchange(&record.vhost, &record.name);
-        stats::exchange_stats(counts, series, histories.messages)
-    });
+    let traffic = traffic.of_exchange(&record.vhost, &record.name);
+    let message_stats = stats::exchange_stats(&traffic.messages, histories.messages);
     let author = record.declared_by.as_ref();
     Exchange {
         name: record.name.to_string(),
@@ -346,8 +346,7 @@ pub(crate) fn vhost(
     api: &Api,
     metadata: &Metadata,
     vhost: &metadata::Vhost,
-    traffic: &TrafficCounts,
-    bytes: &VhostBytes,
+    traffic: &ClusterTraffic,
     usage: &UsageView,
     histories: HistoryRanges,
 ) -> Vhost {
@@ -364,14 +363,8 @@ pub(crate) fn vhost(
             totals.dead_lettering += counts.dead_lettering;
         }
     }
-    let rate_alone = |rate| {
-        Some(Rate {
-            rate,
-            ..Rate::default()
-        })
-    };
-    let statistics = api.statistics().lock();
-    let series = statistics.vhost(vhost.name());
+    let traffic = traffic.of_vhost(vhost.name());
+    let length = |index: usize| traffic.lengths.details(index, histories.lengths);
     Vhost {
         name: vhost.name().to_string(),
         description: record.description.to_string(),
@@ -387,47 +380,22 @@ pub(crate) fn vhost(
         tracing: record.tracing,
         cluster_state: BTreeMap::from([(api.node().to_owned(), "running".to_owned())]),
         messages: totals.messages(),
-        messages_details: stats::rate(series, MESSAGES, histories.lengths),
+        messages_details: length(MESSAGES),
         messages_ready: totals.ready,
-        messages_ready_details: stats::rate(series, READY, histories.lengths),
+        messages_ready_details: length(READY),
         messages_unacknowledged: totals.unacked,
-        messages_unacknowledged_details: stats::rate(series, UNACKED, histories.lengths),
+        messages_unacknowledged_details: length(UNACKED),
         usage: usage
             .vhosts
             .get(vhost.name())
             .map(vhost_usage)
             .unwrap_or_default(),
-        message_stats: stats::message_stats(traffic, series, histories.messages),
-        recv_oct: Some(bytes.received),
-        recv_oct_details: rate_alone(bytes.received_per_s),
-        send_oct: Some(bytes.sent),
-        send_oct_details: rate_alone(bytes.sent_per_s),
+        message_stats: stats::message_stats(&traffic.messages, histories.messages),
+        recv_oct: Some(traffic.data.value(RECEIVED)),
+        recv_oct_details: Some(traffic.data.details(RECEIVED, histories.data_rates)),
+        send_oct: Some(traffic.data.value(SENT)),
+        send_oct_details: Some(traffic.data.details(SENT, histories.data_rates)),
     }
-}
-
-/// The bytes received and sent on the open connections of a vhost.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct VhostBytes {
-    received: u64,
-    received_per_s: f64,
-    sent: u64,
-    sent_per_s: f64,
-}
-
-/// Returns the byte counts of every vhost that has an open connection.
-pub(crate) fn bytes_by_vhost(api: &Api) -> HashMap<VhostName, VhostBytes> {
-    let mut by_vhost: HashMap<VhostName, VhostBytes> = HashMap::new();
-    let connections = api.broker().connections();
-    let statistics = api.statistics().lock();
-    for view in connections {
-        let series = statistics.connection(view.id());
-        let bytes = by_vhost.entry(view.vhost().clone()).or_default();
-        bytes.received += view.received().0;
-        bytes.received_per_s += stats::rate(series, RECEIVED, None).rate;
-        bytes.sent += view.sent().bytes;
-        bytes.sent_per_s += stats::rate(series, SENT, None).rate;
-    }
-    by_vhost
 }
 
 #[cfg(test)]

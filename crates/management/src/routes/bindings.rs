@@ -23,10 +23,10 @@ use crate::state::Api;
 
 pub(super) fn paths() -> RouteTable {
     RouteTable::new()
-        .route("/bindings", get(list).returns_list::<Binding>())
+        .route("/bindings", get(list).returns_pages::<Binding>())
         .route(
             "/bindings/{vhost}",
-            get(list_of_vhost).returns_list::<Binding>(),
+            get(list_of_vhost).returns_pages::<Binding>(),
         )
         .route(
             "/bindings/{vhost}/e/{source}/{kind}/{destination}",

@@ -13,11 +13,12 @@ use super::consumers;
 use crate::access::Caller;
 use crate::blocking::run_blocking;
 use crate::error::{ApiError, Result};
+use crate::history_ranges::{HISTORY_QUERY, HistoryRanges};
 use crate::list::ListQuery;
 use crate::methods::get;
 use crate::path_params::Path;
 use crate::peers::{self, ConsumerFilter, PeerQuery};
-use crate::render::{self, stats::HistoryRanges};
+use crate::render;
 use crate::state::Api;
 use crate::time::now_ms;
 
@@ -25,39 +26,52 @@ pub(super) fn paths() -> RouteTable {
     RouteTable::new()
         .route(
             "/connections",
-            get(connections).returns_pages::<Connection>(),
+            get(connections)
+                .with_query(HISTORY_QUERY)
+                .returns_pages::<Connection>(),
         )
         .route(
             "/connections/{name}",
             get(connection)
+                .with_query(HISTORY_QUERY)
                 .returns::<Connection>()
                 .delete(close_connection),
         )
         .route(
             "/connections/{name}/channels",
-            get(channels_of_connection).returns_list::<management_api::Channel>(),
+            get(channels_of_connection)
+                .with_query(HISTORY_QUERY)
+                .returns_pages::<management_api::Channel>(),
         )
         .route(
             "/connections/username/{user}",
             get(connections_of_user)
-                .returns_list::<UserConnection>()
+                .returns_pages::<UserConnection>()
                 .delete(close_connections_of_user),
         )
         .route(
             "/vhosts/{vhost}/connections",
-            get(connections_of_vhost).returns_pages::<Connection>(),
+            get(connections_of_vhost)
+                .with_query(HISTORY_QUERY)
+                .returns_pages::<Connection>(),
         )
         .route(
             "/channels",
-            get(channels).returns_pages::<management_api::Channel>(),
+            get(channels)
+                .with_query(HISTORY_QUERY)
+                .returns_pages::<management_api::Channel>(),
         )
         .route(
             "/channels/{name}",
-            get(channel).returns::<management_api::Channel>(),
+            get(channel)
+                .with_query(HISTORY_QUERY)
+                .returns::<management_api::Channel>(),
         )
         .route(
             "/vhosts/{vhost}/channels",
-            get(channels_of_vhost).returns_pages::<management_api::Channel>(),
+            get(channels_of_vhost)
+                .with_query(HISTORY_QUERY)
+                .returns_pages::<management_api::Channel>(),
         )
 }
 
@@ -81,15 +95,25 @@ fn local_views(api: &Api, user: Option<&str>) -> Vec<ConnectionView> {
 
 /// Renders this node's connections for a peer's query.
 pub(crate) fn local_connections(api: &Api, user: Option<&str>, query: &ListQuery) -> Vec<Value> {
-    let histories = HistoryRanges::of(query);
+    let histories = HistoryRanges::of(api, query).unwrap_or_default();
     let views = local_views(api, user).into_iter();
     let shown = views.map(|view| render::json(&render::connection(api, &view, histories)));
     shown.collect()
 }
 
+/// Renders the connection with this name, if it is on this node.
+pub(crate) fn local_connection(api: &Api, name: &str, query: &ListQuery) -> Vec<Value> {
+    let histories = HistoryRanges::of(api, query).unwrap_or_default();
+    let views = local_views(api, None).into_iter();
+    views
+        .filter(|view| view.name() == name)
+        .map(|view| render::json(&render::connection(api, &view, histories)))
+        .collect()
+}
+
 /// Renders this node's channels for a peer's query.
 pub(crate) fn local_channels(api: &Api, user: Option<&str>, query: &ListQuery) -> Vec<Value> {
-    let histories = HistoryRanges::of(query);
+    let histories = HistoryRanges::of(api, query).unwrap_or_default();
     let views = local_views(api, user);
     let channels = views.iter().flat_map(ConnectionView::channels);
     let shown = channels.map(|view| render::json(&render::channel(api, &view, histories)));
@@ -124,21 +148,42 @@ struct VisibleClients {
     remote: Vec<Value>,
 }
 
+/// Fails if the other nodes' connections or channels would have too many samples.
+async fn check_remote_samples(
+    api: &Api,
+    what: &PeerQuery,
+    user: Option<&str>,
+    query: &ListQuery,
+) -> Result<()> {
+    let histories = HistoryRanges::of(api, query)?;
+    if !histories.is_requested() {
+        return Ok(());
+    }
+    let field = match what {
+        PeerQuery::Channels => "channels",
+        _ => "connections",
+    };
+    let totals = peers::query_all(api, PeerQuery::ClientTotals, user, query).await;
+    let rows: u64 = totals.iter().filter_map(|node| node[field].as_u64()).sum();
+    histories.check_remote_list(rows as usize)
+}
+
 /// Collects the caller's own clients, or all clients for a monitoring user.
 async fn visible_clients(
     api: &Api,
     caller: &Caller,
     what: PeerQuery,
     query: &ListQuery,
-) -> VisibleClients {
+) -> Result<VisibleClients> {
     let user = caller.user_filter();
+    check_remote_samples(api, &what, user, query).await?;
     let elsewhere = peers::query_all(api, what, user, query).await;
     let (mut here, now_ms) = (local_views(api, user), now_ms());
     here.retain(|view| now_ms.saturating_sub(view.connected_at_ms()) >= LISTED_AFTER_MS);
-    VisibleClients {
+    Ok(VisibleClients {
         local: here,
         remote: elsewhere,
-    }
+    })
 }
 
 /// Like [`visible_clients`], limited to one vhost, to which the caller must have access.
@@ -150,14 +195,14 @@ async fn visible_clients_in(
     query: &ListQuery,
 ) -> Result<VisibleClients> {
     caller.check_vhost_access(&api.broker().metadata(), &vhost)?;
-    let mut seen = visible_clients(api, caller, what, query).await;
+    let mut seen = visible_clients(api, caller, what, query).await?;
     seen.local.retain(|view| *view.vhost() == vhost);
     seen.remote.retain(|shown| shown["vhost"] == vhost.as_str());
     Ok(seen)
 }
 
 async fn connections(caller: Caller, query: ListQuery, State(api): State<Api>) -> Result<Response> {
-    let seen = visible_clients(&api, &caller, PeerQuery::Connections, &query).await;
+    let seen = visible_clients(&api, &caller, PeerQuery::Connections, &query).await?;
     run_blocking(move || connections_response(&api, &query, seen)).await
 }
 
@@ -176,11 +221,11 @@ fn connections_response(api: &Api, query: &ListQuery, seen: VisibleClients) -> R
     let here = seen.local.into_iter();
     let here = here.map(|view| ClientRow::Local(view.name(), view));
     let elsewhere = seen.remote.into_iter().map(ClientRow::Remote);
-    let histories = HistoryRanges::of(query);
+    let rows: Vec<_> = here.chain(elsewhere).collect();
+    let histories = HistoryRanges::of(api, query)?;
+    histories.check_list(query.rendered_rows(rows.len(), |_| false))?;
     let show = |view: &ConnectionView| render::json(&render::connection(api, view, histories));
-    query.respond(here.chain(elsewhere).collect(), ClientRow::name, |row| {
-        row.to_json(show)
-    })
+    query.respond(rows, ClientRow::name, |row| row.to_json(show))
 }
 
 /// Finds a connection by name on any node. Fails if the caller may not see it.
@@ -194,7 +239,13 @@ async fn find_connection(
     let row = match views.find(|view| view.name() == name) {
         Some(view) => ClientRow::Local(name.to_owned(), view),
         None => {
-            let all = peers::query_all(api, PeerQuery::Connections, None, query).await;
+            let question = PeerQuery::Connection(name.to_owned());
+            let mut all = peers::query_all(api, question, None, query).await;
+            if all.is_empty() {
+                // A node of an earlier release can only list all of its connections.
+                let plain = ListQuery::default();
+                all = peers::query_all(api, PeerQuery::Connections, None, &plain).await;
+            }
             let found = all.into_iter().find(|shown| shown["name"] == name);
             ClientRow::Remote(found.ok_or(ApiError::ObjectNotFound)?)
         }
@@ -218,8 +269,8 @@ async fn connection(
     query: ListQuery,
     State(api): State<Api>,
 ) -> Result<Response> {
+    let histories = HistoryRanges::of(&api, &query)?;
     let found = find_connection(&api, &caller, &name, &query).await?;
-    let histories = HistoryRanges::of(&query);
     let shown = found.to_json(|view| render::json(&render::connection(&api, view, histories)));
     Ok(query.respond_one(shown))
 }
@@ -293,7 +344,8 @@ async fn connections_of_user(
     }
     let here = local_views(&api, Some(&user)).into_iter();
     let here = here.map(|view| render::json(&render::user_connection(&view, api.node())));
-    let elsewhere = peers::query_all(&api, PeerQuery::Connections, Some(&user), &query).await;
+    let plain = ListQuery::default();
+    let elsewhere = peers::query_all(&api, PeerQuery::Connections, Some(&user), &plain).await;
     let elsewhere = elsewhere.iter().map(|shown| {
         json!({
             "name": shown["name"],
@@ -325,7 +377,7 @@ async fn close_connections_of_user(
 }
 
 async fn channels(caller: Caller, query: ListQuery, State(api): State<Api>) -> Result<Response> {
-    let seen = visible_clients(&api, &caller, PeerQuery::Channels, &query).await;
+    let seen = visible_clients(&api, &caller, PeerQuery::Channels, &query).await?;
     run_blocking(move || channels_response(&api, &query, seen)).await
 }
 
@@ -350,6 +402,7 @@ async fn channels_of_connection(
     match find_connection(&api, &caller, &name, &query).await? {
         ClientRow::Local(_, view) => here.push(view),
         ClientRow::Remote(connection) => {
+            check_remote_samples(&api, &PeerQuery::Channels, None, &query).await?;
             let node = connection["node"].as_str().unwrap_or_default();
             elsewhere = peers::query_by_name(&api, node, PeerQuery::Channels, &query).await;
             elsewhere.retain(|shown| shown["connection_details"]["name"] == name);
@@ -369,11 +422,11 @@ fn channels_response(api: &Api, query: &ListQuery, seen: VisibleClients) -> Resu
     let here = seen.local.iter().flat_map(ConnectionView::channels);
     let here = here.map(|view| ClientRow::Local(view.name(), view));
     let elsewhere = seen.remote.into_iter().map(ClientRow::Remote);
-    let histories = HistoryRanges::of(query);
+    let rows: Vec<_> = here.chain(elsewhere).collect();
+    let histories = HistoryRanges::of(api, query)?;
+    histories.check_list(query.rendered_rows(rows.len(), |_| false))?;
     let show = |view: &ChannelView| render::json(&render::channel(api, view, histories));
-    query.respond(here.chain(elsewhere).collect(), ClientRow::name, |row| {
-        row.to_json(show)
-    })
+    query.respond(rows, ClientRow::name, |row| row.to_json(show))
 }
 
 async fn channel(
@@ -382,6 +435,7 @@ async fn channel(
     query: ListQuery,
     State(api): State<Api>,
 ) -> Result<Response> {
+    HistoryRanges::of(&api, &query)?;
     let user = caller.user_filter();
     let mut found = local_channel(&api, user, &name, &query);
     if found.is_empty() {
@@ -406,7 +460,8 @@ pub(crate) fn local_channel(
     let mut here = here.iter().flat_map(ConnectionView::channels);
     let found = here.find(|view| view.name() == name);
     let shown = found.map(|view| {
-        let mut shown = render::channel(api, &view, HistoryRanges::of(query));
+        let histories = HistoryRanges::of(api, query).unwrap_or_default();
+        let mut shown = render::channel(api, &view, histories);
         shown.consumer_details = Some(Vec::new());
         shown.deliveries = Some(Vec::new());
         shown.publishes = Some(Vec::new());

@@ -28,10 +28,10 @@ use crate::time::now_ms;
 
 pub(super) fn paths() -> RouteTable {
     RouteTable::new()
-        .route("/consumers", get(consumers).returns_list::<Consumer>())
+        .route("/consumers", get(consumers).returns_pages::<Consumer>())
         .route(
             "/consumers/{vhost}",
-            get(consumers_of_vhost).returns_list::<Consumer>(),
+            get(consumers_of_vhost).returns_pages::<Consumer>(),
         )
 }
 

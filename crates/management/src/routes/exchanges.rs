@@ -6,6 +6,7 @@ use axum::response::Response;
 use broker_core::metadata::{Destination, ExchangeRecord, MetadataChange, Vhost};
 use broker_core::permission::Operation;
 use broker_core::{ExchangeName, Refusal, VhostName};
+use futures::future::join;
 use management_api::Binding;
 use std::sync::Arc;
 
@@ -14,39 +15,47 @@ use super::{RouteTable, put_status};
 use crate::access::Caller;
 use crate::blocking::run_blocking;
 use crate::body::Body;
+use crate::cluster_traffic::ClusterTraffic;
 use crate::delayed_counts::DelayedCounts;
 use crate::error::{ApiError, Result};
+use crate::history_ranges::{HISTORY_QUERY, HistoryRanges};
 use crate::list::ListQuery;
 use crate::methods::get;
 use crate::path_params::Path;
 use crate::paths::exchange_name;
-use crate::render::{self, stats::HistoryRanges};
+use crate::peers::TrafficSelection;
+use crate::render;
 use crate::state::Api;
 
 pub(super) fn paths() -> RouteTable {
     RouteTable::new()
         .route(
             "/exchanges",
-            get(list).returns_pages::<management_api::Exchange>(),
+            get(list)
+                .with_query(HISTORY_QUERY)
+                .returns_pages::<management_api::Exchange>(),
         )
         .route(
             "/exchanges/{vhost}",
-            get(list_of_vhost).returns_pages::<management_api::Exchange>(),
+            get(list_of_vhost)
+                .with_query(HISTORY_QUERY)
+                .returns_pages::<management_api::Exchange>(),
         )
         .route(
             "/exchanges/{vhost}/{exchange}",
             get(one)
+                .with_query(HISTORY_QUERY)
                 .returns::<management_api::Exchange>()
                 .put(put)
                 .delete(delete),
         )
         .route(
             "/exchanges/{vhost}/{exchange}/bindings/source",
-            get(outgoing).returns_list::<Binding>(),
+            get(outgoing).returns_pages::<Binding>(),
         )
         .route(
             "/exchanges/{vhost}/{exchange}/bindings/destination",
-            get(incoming).returns_list::<Binding>(),
+            get(incoming).returns_pages::<Binding>(),
         )
 }
 
@@ -91,13 +100,22 @@ async fn list_response(
     query: ListQuery,
     rows: Vec<Arc<ExchangeRecord>>,
 ) -> Result<Response> {
-    let delayed = DelayedCounts::gather(&api, &rows).await;
+    let histories = HistoryRanges::of(&api, &query)?;
+    histories.check_list(rows.len())?;
+    let mut vhosts: Vec<VhostName> = rows.iter().map(|record| record.vhost.clone()).collect();
+    vhosts.dedup();
+    let traffic = ClusterTraffic::gather(&api, TrafficSelection::Exchanges(vhosts), &query);
+    let (traffic, delayed) = join(traffic, DelayedCounts::gather(&api, &rows)).await;
+    let traffic = traffic?;
     run_blocking(move || {
-        let histories = HistoryRanges::of(&query);
         query.respond(
             rows,
             |record| record.name.as_str(),
-            |record| render::json(&render::exchange(&api, record, &delayed, histories)),
+            |record| {
+                render::json(&render::exchange(
+                    &api, record, &delayed, &traffic, histories,
+                ))
+            },
         )
     })
     .await
@@ -116,8 +134,12 @@ async fn one(
         let found = metadata.vhost(&vhost)?.exchange(exchange_name(&exchange));
         found.ok_or(ApiError::ObjectNotFound)?.record().clone()
     };
-    let delayed = DelayedCounts::gather(&api, std::slice::from_ref(&record)).await;
-    let mut shown = render::exchange(&api, &record, &delayed, HistoryRanges::of(&query));
+    let histories = HistoryRanges::of(&api, &query)?;
+    let selection = TrafficSelection::Exchange(vhost, record.name.clone());
+    let traffic = ClusterTraffic::gather(&api, selection, &query);
+    let delayed = DelayedCounts::gather(&api, std::slice::from_ref(&record));
+    let (traffic, delayed) = join(traffic, delayed).await;
+    let mut shown = render::exchange(&api, &record, &delayed, &traffic?, histories);
     shown.incoming = Some(Vec::new());
     shown.outgoing = Some(Vec::new());
     Ok(query.respond_one(render::json(&shown)))

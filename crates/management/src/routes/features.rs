@@ -18,11 +18,11 @@ use crate::state::Api;
 
 pub(super) fn paths() -> RouteTable {
     RouteTable::new()
-        .route("/feature-flags", get(flags).returns_list::<FeatureFlag>())
+        .route("/feature-flags", get(flags).returns_pages::<FeatureFlag>())
         .route("/feature-flags/{flag}/enable", put(enable))
         .route(
             "/deprecated-features",
-            get(deprecated).returns_list::<DeprecatedFeature>(),
+            get(deprecated).returns_pages::<DeprecatedFeature>(),
         )
         .route("/deprecated-features/used", get(deprecated_in_use))
 }

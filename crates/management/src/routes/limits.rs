@@ -20,17 +20,20 @@ use crate::state::Api;
 
 pub(super) fn paths() -> RouteTable {
     RouteTable::new()
-        .route("/vhost-limits", get(of_vhosts).returns_list::<Limits>())
+        .route("/vhost-limits", get(of_vhosts).returns_pages::<Limits>())
         .route(
             "/vhost-limits/{vhost}",
-            get(of_vhost).returns_list::<Limits>(),
+            get(of_vhost).returns_pages::<Limits>(),
         )
         .route(
             "/vhost-limits/{vhost}/{limit}",
             put(set_of_vhost).delete(clear_of_vhost),
         )
-        .route("/user-limits", get(of_users).returns_list::<Limits>())
-        .route("/user-limits/{user}", get(of_user).returns_list::<Limits>())
+        .route("/user-limits", get(of_users).returns_pages::<Limits>())
+        .route(
+            "/user-limits/{user}",
+            get(of_user).returns_pages::<Limits>(),
+        )
         .route(
             "/user-limits/{user}/{limit}",
             put(set_of_user).delete(clear_of_user),

@@ -18,28 +18,37 @@ use crate::access::{Administrator, Monitor};
 use crate::blocking::run_blocking;
 use crate::body::Body;
 use crate::error::{ApiError, Result};
+use crate::history_ranges::{HISTORY_QUERY, HistoryRanges};
 use crate::list::ListQuery;
 use crate::memory_breakdown::breakdown;
 use crate::methods::{get, post, put};
 use crate::path_params::Path;
 use crate::peers::{self, PeerQuery};
 use crate::process::ProcessStats;
-use crate::render::{self, stats, stats::HistoryRanges};
+use crate::render::{self, stats};
 use crate::request_body::{DEFAULT_BYTES_MAX, RequestBody};
 use crate::runtime_version::{CRYPTO_LIB_VERSION, RUNTIME_FULL_VERSION, RUNTIME_VERSION};
 use crate::state::Api;
+use crate::statistics::{Readings, churn_values};
 
 pub(super) fn paths() -> RouteTable {
     RouteTable::new()
-        .route("/nodes", get(list).returns_list::<Node>())
-        .route("/nodes/{node}", get(one).returns::<Node>())
+        .route(
+            "/nodes",
+            get(list).with_query(HISTORY_QUERY).returns_pages::<Node>(),
+        )
+        .route(
+            "/nodes/{node}",
+            get(one).with_query(HISTORY_QUERY).returns::<Node>(),
+        )
         .route("/nodes/{node}/memory", get(memory).returns::<Memory>())
         .route("/nodes/{node}/alarm-limits", put(set_alarm_limits))
         .route("/nodes/{node}/actions", post(run_action))
         .route("/nodes/{node}/memory/relative", get(relative_memory))
 }
 
-async fn list(_: Monitor, query: ListQuery, State(api): State<Api>) -> Response {
+async fn list(_: Monitor, query: ListQuery, State(api): State<Api>) -> Result<Response> {
+    HistoryRanges::of_node(&api, &query)?;
     let mut nodes = peers::query_all(&api, PeerQuery::Node, None, &query).await;
     nodes.push(local_node_json(&api, &query));
     let is_there = |name: &str| nodes.iter().any(|node| node["name"] == name);
@@ -50,12 +59,13 @@ async fn list(_: Monitor, query: ListQuery, State(api): State<Api>) -> Response 
         .collect();
     nodes.extend(silent);
     nodes.sort_by(|a, b| a["name"].as_str().cmp(&b["name"].as_str()));
-    query.respond_unpaged(nodes, Value::clone)
+    Ok(query.respond_unpaged(nodes, Value::clone))
 }
 
 /// Renders this node.
 pub(crate) fn local_node_json(api: &Api, query: &ListQuery) -> Value {
-    let mut shown = render::json(&node(api, HistoryRanges::of(query)));
+    let histories = HistoryRanges::of_node(api, query).unwrap_or_default();
+    let mut shown = render::json(&node(api, histories));
     let options = api.options();
     if let Ok(dir) = std::fs::metadata(&options.data_dir) {
         shown["data_dir_mode"] = json!(format!("{:04o}", dir.permissions().mode() & 0o777));
@@ -116,6 +126,7 @@ async fn one(
     query: ListQuery,
     State(api): State<Api>,
 ) -> Result<Response> {
+    HistoryRanges::of_node(&api, &query)?;
     if name == api.node() {
         let mut shown = local_node_json(&api, &query);
         if query.is_true("memory") {
@@ -145,11 +156,15 @@ const NET_TICK_S: u64 = 60;
 fn node(api: &Api, histories: HistoryRanges) -> Node {
     let options = api.options();
     let process = ProcessStats::read(&options.data_dir);
-    let churn_counts = api.broker().churn();
+    let churn_counts = churn_values(&api.broker().churn());
+    let syncs = api.broker().journal().sync_times.syncs.iter().sum();
     let partitions = partitioned_nodes(api);
     let usage = render::node_usage(&api.broker().usage());
     let statistics = api.statistics().lock();
-    let rate = |counter| statistics.process().details(counter, histories.node);
+    let resources = Readings::of(Some(statistics.process()), histories.node);
+    let churn = Readings::of(Some(statistics.churn()), histories.node).with_values(&churn_counts);
+    drop(statistics);
+    let rate = |counter| resources.details(counter, histories.node);
     let application = |name: &str, description: &str, version: &str| Application {
         name: name.into(),
         description: description.into(),
@@ -218,8 +233,8 @@ fn node(api: &Api, histories: HistoryRanges) -> Node {
         erlang_version: RUNTIME_VERSION.into(),
         erlang_full_version: RUNTIME_FULL_VERSION.into(),
         crypto_lib_version: CRYPTO_LIB_VERSION.into(),
-        churn: stats::churn(&churn_counts, statistics.churn(), histories.node),
-        counters: counters(),
+        churn: stats::churn(&churn, histories.node),
+        counters: counters(syncs, &rate(4)),
     }
 }
 
@@ -236,7 +251,7 @@ fn partitioned_nodes(api: &Api) -> Vec<String> {
 
 /// Erlang runtime and file I/O counters that do not apply to this broker. They are reported as 0,
 /// because tools that decode strictly require them.
-const ZERO_COUNTERS: [&str; 16] = [
+const ZERO_COUNTERS: [&str; 15] = [
     "context_switches",
     "gc_bytes_reclaimed",
     "gc_num",
@@ -244,7 +259,6 @@ const ZERO_COUNTERS: [&str; 16] = [
     "io_read_count",
     "io_reopen_count",
     "io_seek_count",
-    "io_sync_count",
     "io_write_bytes",
     "io_write_count",
     "mnesia_disk_tx_count",
@@ -261,7 +275,8 @@ const ZERO_TIMINGS: [&str; 4] = [
     "io_write_avg_time",
 ];
 
-fn counters() -> BTreeMap<String, Value> {
+/// Returns the journal's syncs with their rate, and the counters that are always 0.
+fn counters(syncs: u64, sync_rate: &Rate) -> BTreeMap<String, Value> {
     let counts = ZERO_COUNTERS.iter().map(|name| (*name, json!(0)));
     let times = ZERO_TIMINGS.iter().map(|name| (*name, json!(0.0)));
     let still = json!({"rate": 0.0});
@@ -273,6 +288,10 @@ fn counters() -> BTreeMap<String, Value> {
                 (format!("{name}_details"), still.clone()),
             ]
         })
+        .chain([
+            ("io_sync_count".to_owned(), json!(syncs)),
+            ("io_sync_count_details".to_owned(), render::json(sync_rate)),
+        ])
         .collect()
 }
 

@@ -46,6 +46,17 @@ const PAGING: &[QueryParameter] = &[
         description: "Treat `name` as a regular expression.",
     },
     QueryParameter {
+        name: "filter",
+        json_type: "string",
+        description: "`FIELD=VALUE`: return only items whose field has this value. May be repeated.",
+    },
+    QueryParameter {
+        name: "paged",
+        json_type: "boolean",
+        description: "Return a page, by default the first. Lists that RabbitMQ does not paginate \
+                      ignore `page`, `page_size` and `name` without it.",
+    },
+    QueryParameter {
         name: "sort",
         json_type: "string",
         description: "Field to sort by; use dots for nested fields.",

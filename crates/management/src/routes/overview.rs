@@ -6,13 +6,13 @@ use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Response;
-use broker::observe::TrafficCounts;
+use broker_core::VhostName;
 use broker_core::metadata::MetadataChange;
 use broker_core::policy_value::PolicyValue;
 use broker_core::queue::QueueCounts;
 use management_api::{
-    ClusterName, Context, ExchangeType, Listener, MessageStats, ObjectTotals, Overview,
-    QueueTotals, SampleRetentionPolicies, WhoAmI,
+    ClusterName, Context, ExchangeType, Listener, ObjectTotals, Overview, QueueTotals,
+    SampleRetentionPolicies, WhoAmI,
 };
 use serde_json::{Map, Value, json};
 
@@ -20,20 +20,26 @@ use super::RouteTable;
 use crate::access::{Administrator, Caller};
 use crate::blocking::run_blocking;
 use crate::body::Body;
+use crate::cluster_traffic::{ClusterTraffic, Traffic};
 use crate::error::Result;
+use crate::history_ranges::{HISTORY_QUERY, HistoryRanges};
 use crate::list::ListQuery;
 use crate::methods::get;
 use crate::options::ListenerInfo;
-use crate::peers::{self, PeerQuery};
-use crate::render;
-use crate::render::stats::{self, HistoryRanges};
+use crate::peers::{self, PeerQuery, TrafficSelection};
+use crate::render::{self, stats};
 use crate::runtime_version::{CRYPTO_LIB_VERSION, RUNTIME_FULL_VERSION, RUNTIME_VERSION};
 use crate::state::{Api, CLUSTER_NAME};
-use crate::statistics::{MESSAGES, READY, UNACKED};
+use crate::statistics::{HISTORY_S, MESSAGES, READY, UNACKED};
 
 pub(super) fn paths() -> RouteTable {
     RouteTable::new()
-        .route("/overview", get(overview).returns::<Overview>())
+        .route(
+            "/overview",
+            get(overview)
+                .with_query(HISTORY_QUERY)
+                .returns::<Overview>(),
+        )
         .route(
             "/cluster-name",
             get(cluster_name)
@@ -46,10 +52,14 @@ pub(super) fn paths() -> RouteTable {
 }
 
 async fn overview(caller: Caller, query: ListQuery, State(api): State<Api>) -> Result<Response> {
-    let clients = PeerQuery::ClientTotals;
-    let elsewhere = peers::query_all(&api, clients, caller.user_filter(), &query).await;
+    let histories = HistoryRanges::of_node(&api, &query)?;
+    let selection = TrafficSelection::Total(visible_vhosts(&caller, &api));
+    let traffic = ClusterTraffic::gather(&api, selection, &query);
+    let clients = peers::query_all(&api, PeerQuery::ClientTotals, caller.user_filter(), &query);
+    let (traffic, elsewhere) = futures::future::join(traffic, clients).await;
+    let traffic = traffic?;
     run_blocking(move || {
-        let mut overview = render_overview(&caller, &api, HistoryRanges::of(&query));
+        let mut overview = render_overview(&caller, &api, traffic.total(), histories);
         for clients in &elsewhere {
             add_clients(&mut overview.object_totals, clients);
         }
@@ -58,7 +68,24 @@ async fn overview(caller: Caller, query: ListQuery, State(api): State<Api>) -> R
     .await
 }
 
-fn render_overview(caller: &Caller, api: &Api, histories: HistoryRanges) -> Overview {
+/// Returns the vhosts whose traffic the caller may see; `None` for a monitoring user, who also sees
+/// that of deleted vhosts.
+fn visible_vhosts(caller: &Caller, api: &Api) -> Option<Vec<VhostName>> {
+    if caller.is_monitor() {
+        return None;
+    }
+    let metadata = api.broker().metadata();
+    let names = metadata.vhosts().map(|vhost| vhost.name());
+    let visible = names.filter(|name| caller.can_see_vhost(&metadata, name));
+    Some(visible.cloned().collect())
+}
+
+fn render_overview(
+    caller: &Caller,
+    api: &Api,
+    traffic: &Traffic,
+    histories: HistoryRanges,
+) -> Overview {
     let options = api.options();
     let sees_nodes = caller.is_monitor();
     let (object_totals, counts) = totals(caller, api);
@@ -68,8 +95,8 @@ fn render_overview(caller: &Caller, api: &Api, histories: HistoryRanges) -> Over
         management_version: options.rabbitmq_version.clone(),
         rates_mode: "basic".into(),
         sample_retention_policies: SampleRetentionPolicies {
-            global: vec![60],
-            basic: vec![60],
+            global: vec![HISTORY_S],
+            basic: vec![HISTORY_S],
             detailed: Vec::new(),
         },
         exchange_types: exchange_types(),
@@ -87,12 +114,10 @@ fn render_overview(caller: &Caller, api: &Api, histories: HistoryRanges) -> Over
         is_op_policy_updating_enabled: true,
         enable_queue_totals: false,
         require_definition_json_extension: false,
-        message_stats: message_stats(caller, api, histories),
-        churn_rates: {
-            let counts = api.broker().churn();
-            stats::churn(&counts, api.statistics().lock().churn(), histories.messages)
-        },
-        queue_totals: queue_totals(api, object_totals.queues, counts, histories),
+        message_stats: stats::message_stats(&traffic.messages, histories.messages)
+            .unwrap_or_default(),
+        churn_rates: stats::churn(&traffic.churn, histories.messages),
+        queue_totals: queue_totals(traffic, object_totals.queues, counts, histories),
         object_totals,
         statistics_db_event_queue: 0,
         node: sees_nodes.then(|| api.node().to_owned()),
@@ -156,27 +181,8 @@ fn add_clients(objects: &mut ObjectTotals, clients: &Value) {
     objects.channels += count("channels");
 }
 
-/// Returns the node's message counters for a monitoring user, and otherwise the sum over the vhosts
-/// that the caller may see.
-fn message_stats(caller: &Caller, api: &Api, histories: HistoryRanges) -> MessageStats {
-    let (by_vhost, total) = api.broker().traffic();
-    if caller.is_monitor() {
-        let statistics = api.statistics().lock();
-        let series = Some(statistics.node());
-        return stats::message_stats(&total, series, histories.messages).unwrap_or_default();
-    }
-    let metadata = api.broker().metadata();
-    let mut seen = TrafficCounts::default();
-    for (vhost, counts) in &by_vhost {
-        if caller.can_see_vhost(&metadata, vhost) {
-            seen += *counts;
-        }
-    }
-    stats::message_stats(&seen, None, None).unwrap_or_default()
-}
-
 fn queue_totals(
-    api: &Api,
+    traffic: &Traffic,
     queues: usize,
     counts: QueueCounts,
     histories: HistoryRanges,
@@ -184,8 +190,7 @@ fn queue_totals(
     if queues == 0 {
         return QueueTotals::default();
     }
-    let statistics = api.statistics().lock();
-    let rate = |counter| Some(statistics.node().details(counter, histories.lengths));
+    let rate = |counter| Some(traffic.lengths.details(counter, histories.lengths));
     QueueTotals {
         messages: Some(counts.messages()),
         messages_details: rate(MESSAGES),

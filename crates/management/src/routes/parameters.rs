@@ -31,7 +31,7 @@ const POLICY: &str = "policy";
 
 pub(super) fn paths() -> RouteTable {
     RouteTable::new()
-        .route("/parameters", get(list).returns_list::<Parameter>())
+        .route("/parameters", get(list).returns_pages::<Parameter>())
         .route("/parameters/{component}", get(list_of_component))
         .route("/parameters/{component}/{vhost}", get(list_of_vhost))
         .route(
@@ -40,7 +40,7 @@ pub(super) fn paths() -> RouteTable {
         )
         .route(
             "/global-parameters",
-            get(global_list).returns_list::<GlobalParameter>(),
+            get(global_list).returns_pages::<GlobalParameter>(),
         )
         .route(
             "/global-parameters/{name}",

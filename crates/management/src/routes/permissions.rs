@@ -20,14 +20,14 @@ use crate::state::Api;
 
 pub(super) fn paths() -> RouteTable {
     RouteTable::new()
-        .route("/permissions", get(list).returns_list::<Permission>())
+        .route("/permissions", get(list).returns_pages::<Permission>())
         .route(
             "/permissions/{vhost}/{user}",
             get(one).returns::<Permission>().put(put).delete(delete),
         )
         .route(
             "/topic-permissions",
-            get(list_topics).returns_list::<TopicPermission>(),
+            get(list_topics).returns_pages::<TopicPermission>(),
         )
         .route(
             "/topic-permissions/{vhost}/{user}",

@@ -21,11 +21,11 @@ pub(super) fn paths() -> RouteTable {
     RouteTable::new()
         .route(
             "/policies",
-            get(list).returns_list::<management_api::Policy>(),
+            get(list).returns_pages::<management_api::Policy>(),
         )
         .route(
             "/policies/{vhost}",
-            get(list_of_vhost).returns_list::<management_api::Policy>(),
+            get(list_of_vhost).returns_pages::<management_api::Policy>(),
         )
         .route(
             "/policies/{vhost}/{policy}",
@@ -36,11 +36,11 @@ pub(super) fn paths() -> RouteTable {
         )
         .route(
             "/operator-policies",
-            get(operator_list).returns_list::<management_api::Policy>(),
+            get(operator_list).returns_pages::<management_api::Policy>(),
         )
         .route(
             "/operator-policies/{vhost}",
-            get(operator_list_of_vhost).returns_list::<management_api::Policy>(),
+            get(operator_list_of_vhost).returns_pages::<management_api::Policy>(),
         )
         .route(
             "/operator-policies/{vhost}/{policy}",

@@ -14,44 +14,51 @@ use management_api::Binding;
 use serde_json::{Value, json};
 
 use super::bindings::to_destination;
-use super::consumers;
-use super::{RouteTable, put_status};
+use super::{RouteTable, consumers, put_status, queue_reports};
 use crate::access::{Administrator, Caller};
 use crate::blocking::run_blocking;
 use crate::body::Body;
 use crate::error::{ApiError, Result};
+use crate::history_ranges::{HISTORY_QUERY, HistoryRanges};
 use crate::list::ListQuery;
 use crate::methods::{delete as on_delete, get, post, put as on_put};
 use crate::path_params::Path;
 use crate::peers::ConsumerFilter;
-use crate::render::stats::{self, HistoryRanges};
-use crate::render::{self, QueueDetail};
+use crate::render::{self, QueueDetail, stats};
 use crate::state::Api;
+use crate::statistics::MESSAGES;
 
 pub(super) fn paths() -> RouteTable {
     RouteTable::new()
         .route(
             "/queues",
-            get(list).returns_pages::<management_api::Queue>(),
+            get(list)
+                .with_query(HISTORY_QUERY)
+                .returns_pages::<management_api::Queue>(),
         )
         .route(
             "/queues/detailed",
-            get(list_detailed).returns_pages::<management_api::Queue>(),
+            get(list_detailed)
+                .with_query(HISTORY_QUERY)
+                .returns_pages::<management_api::Queue>(),
         )
         .route(
             "/queues/{vhost}",
-            get(list_of_vhost).returns_pages::<management_api::Queue>(),
+            get(list_of_vhost)
+                .with_query(HISTORY_QUERY)
+                .returns_pages::<management_api::Queue>(),
         )
         .route(
             "/queues/{vhost}/{queue}",
             get(one)
+                .with_query(HISTORY_QUERY)
                 .returns::<management_api::Queue>()
                 .put(put)
                 .delete(delete),
         )
         .route(
             "/queues/{vhost}/{queue}/bindings",
-            get(bindings).returns_list::<Binding>(),
+            get(bindings).returns_pages::<Binding>(),
         )
         .route("/queues/{vhost}/{queue}/contents", on_delete(purge))
         .route(
@@ -172,16 +179,21 @@ fn list_response(
     rows: Vec<Arc<QueueRecord>>,
     detail: QueueDetail,
 ) -> Result<Response> {
-    let histories = HistoryRanges::of(query);
+    let histories = HistoryRanges::of(api, query)?;
+    let is_keyed = |field: &str| {
+        let first = rows.first();
+        first.is_none_or(|record| sort_key(api, record, field).is_some())
+    };
+    histories.check_list(query.rendered_rows(rows.len(), is_keyed))?;
     query.respond_keyed(
         rows,
         |record| record.name.as_str(),
-        |record| render_queue(api, record, detail, histories),
+        |record| render::json(&render_queue(api, record, detail, histories)),
         |record, field| sort_key(api, record, field),
     )
 }
 
-/// Returns the value of a common sort field without rendering the whole queue.
+/// Returns the value of a common sort or filter field without rendering the whole queue.
 fn sort_key(api: &Api, record: &QueueRecord, field: &str) -> Option<Value> {
     let counts = || api.broker().queue_counts(record.id).unwrap_or_default();
     Some(match field {
@@ -197,6 +209,12 @@ fn sort_key(api: &Api, record: &QueueRecord, field: &str) -> Option<Value> {
         "auto_delete" => json!(record.auto_delete),
         "exclusive" => json!(record.exclusive_owner.is_some()),
         "policy" => json!(record.policy.as_deref()),
+        "operator_policy" => json!(record.operator_policy.as_deref()),
+        "messages_details.rate" => {
+            let statistics = api.statistics().lock();
+            let series = statistics.queue(record.id);
+            json!(series.map_or(0.0, |series| series.rate(MESSAGES)))
+        }
         "state" => json!(render::queue_state(api, record)),
         "problems" => json!(api.findings().kinds_of(record.id).len()),
         rate => {
@@ -213,17 +231,10 @@ fn render_queue(
     record: &Arc<QueueRecord>,
     detail: QueueDetail,
     histories: HistoryRanges,
-) -> Value {
+) -> management_api::Queue {
     let view = api.broker().queue_view(record);
     let metadata = api.broker().metadata();
-    render::json(&render::queue(
-        api,
-        &metadata,
-        record,
-        view.as_ref(),
-        detail,
-        histories,
-    ))
+    render::queue(api, &metadata, record, view.as_ref(), detail, histories)
 }
 
 /// Returns the named queue, if the caller has access to its vhost.
@@ -249,17 +260,20 @@ async fn one(
     State(api): State<Api>,
 ) -> Result<Response> {
     let record = find(&api, &caller, &VhostName::new(vhost), &queue)?;
-    let histories = HistoryRanges::of(&query);
+    let histories = HistoryRanges::of(&api, &query)?;
     let detail = match requested_detail(&query) {
         QueueDetail::Listed => QueueDetail::Single,
         fewer => fewer,
     };
     let mut shown = render_queue(&api, &record, detail, histories);
     if detail == QueueDetail::Single {
-        let consumers = consumers::all(&api, ConsumerFilter::of_queue(&record)).await?;
-        shown["consumer_details"] = render::json(&consumers);
+        let consumers = consumers::all(&api, ConsumerFilter::of_queue(&record));
+        let reports = queue_reports::gather(&api, record.id, &query);
+        let (consumers, reports) = futures::future::join(consumers, reports).await;
+        shown.consumer_details = Some(consumers?);
+        queue_reports::complete(&api, record.id, &mut shown, reports, histories);
     }
-    Ok(query.respond_one(shown))
+    Ok(query.respond_one(render::json(&shown)))
 }
 
 async fn put(

@@ -3,7 +3,7 @@
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Response;
-use broker::observe::{TrafficCounts, UsageView};
+use broker::observe::UsageView;
 use broker_core::VhostName;
 use broker_core::definitions::{parse_default_queue_type, parse_tags};
 use broker_core::metadata::{MetadataChange, VhostRecord};
@@ -14,19 +14,29 @@ use super::{RouteTable, delete_status, put_status};
 use crate::access::{Administrator, Caller};
 use crate::blocking::run_blocking;
 use crate::body::Body;
+use crate::cluster_traffic::ClusterTraffic;
 use crate::error::{ApiError, Result};
+use crate::history_ranges::{HISTORY_QUERY, HistoryRanges};
 use crate::list::ListQuery;
 use crate::methods::{get, post};
 use crate::path_params::Path;
-use crate::render::{self, VhostBytes, stats::HistoryRanges};
+use crate::peers::TrafficSelection;
+use crate::render;
 use crate::state::Api;
 
 pub(super) fn paths() -> RouteTable {
     RouteTable::new()
-        .route("/vhosts", get(list).returns_pages::<Vhost>())
+        .route(
+            "/vhosts",
+            get(list).with_query(HISTORY_QUERY).returns_pages::<Vhost>(),
+        )
         .route(
             "/vhosts/{vhost}",
-            get(one).returns::<Vhost>().put(put).delete(delete),
+            get(one)
+                .with_query(HISTORY_QUERY)
+                .returns::<Vhost>()
+                .put(put)
+                .delete(delete),
         )
         .route("/vhosts/{vhost}/permissions", get(permissions))
         .route("/vhosts/{vhost}/topic-permissions", get(topic_permissions))
@@ -48,18 +58,17 @@ async fn list(caller: Caller, query: ListQuery, State(api): State<Api>) -> Resul
             .filter(|vhost| caller.can_see_vhost(&metadata, vhost.name()));
         seen.map(|vhost| vhost.name().clone()).collect()
     };
+    let histories = HistoryRanges::of(&api, &query)?;
+    histories.check_remote_list(names.len())?;
+    let selection = TrafficSelection::Vhosts(names.clone());
+    let traffic = ClusterTraffic::gather(&api, selection, &query).await?;
     run_blocking(move || {
-        let (traffic, _) = api.broker().traffic();
-        let bytes = render::bytes_by_vhost(&api);
         let usage = api.broker().usage();
-        let histories = HistoryRanges::of(&query);
         query.respond(
             names,
             |name| name.as_str(),
             |name| {
-                let traffic = traffic.get(name).copied().unwrap_or_default();
-                let bytes = bytes.get(name).copied().unwrap_or_default();
-                let shown = render_vhost(&api, name, (&traffic, &bytes, &usage), histories);
+                let shown = render_vhost(&api, name, &traffic, &usage, histories);
                 // The vhost was deleted while the list was being rendered.
                 shown.unwrap_or_else(|| json!({"name": name.as_str()}))
             },
@@ -75,25 +84,24 @@ async fn one(
     State(api): State<Api>,
 ) -> Result<Response> {
     let name = VhostName::new(vhost);
-    let (traffic, _) = api.broker().traffic();
-    let traffic = traffic.get(&name).copied().unwrap_or_default();
-    let bytes = render::bytes_by_vhost(&api);
-    let bytes = bytes.get(&name).copied().unwrap_or_default();
-    let (usage, histories) = (api.broker().usage(), HistoryRanges::of(&query));
-    let shown = render_vhost(&api, &name, (&traffic, &bytes, &usage), histories);
+    let histories = HistoryRanges::of(&api, &query)?;
+    let selection = TrafficSelection::Vhosts(vec![name.clone()]);
+    let traffic = ClusterTraffic::gather(&api, selection, &query).await?;
+    let shown = render_vhost(&api, &name, &traffic, &api.broker().usage(), histories);
     Ok(query.respond_one(shown.ok_or(ApiError::ObjectNotFound)?))
 }
 
 fn render_vhost(
     api: &Api,
     name: &VhostName,
-    (traffic, bytes, usage): (&TrafficCounts, &VhostBytes, &UsageView),
+    traffic: &ClusterTraffic,
+    usage: &UsageView,
     histories: HistoryRanges,
 ) -> Option<Value> {
     let metadata = api.broker().metadata();
     let vhost = metadata.vhost(name).ok()?;
     Some(render::json(&render::vhost(
-        api, &metadata, vhost, traffic, bytes, usage, histories,
+        api, &metadata, vhost, traffic, usage, histories,
     )))
 }
 

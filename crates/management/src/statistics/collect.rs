@@ -4,162 +4,218 @@ use std::collections::HashMap;
 use std::path::Path;
 
 use broker::Broker;
-use broker::observe::QueueIdRange;
+use broker::observe::{QueueIdRange, QueueLeader, QueueSample};
+use broker_core::VhostName;
 use broker_core::metadata::{ConnectionId, QueueId};
-use broker_core::{ExchangeName, VhostName};
+use broker_core::queue::QueueCounts;
 use parking_lot::Mutex;
 
-use super::{Statistics, churn_values, message_values, traffic_values};
+use super::series::Series;
+use super::{Statistics, TRAFFIC_COUNTERS, VhostKey, churn_values, traffic_values};
 use crate::process::ProcessStats;
 use crate::time::now_ms;
+
+/// The sources of a queue's counters, besides the numbers of other nodes.
+const THIS_NODE: u32 = 0;
+const UNKNOWN_NODE: u32 = u32::MAX;
 
 /// Runs one sampling pass. It reads the broker before it locks the statistics, so that their
 /// readers never wait for the broker's locks.
 pub(crate) fn sample(broker: &Broker, data_dir: &Path, statistics: &Mutex<Statistics>) {
     let at_ms = now_ms();
-    // Read before the counters, so that a deleted vhost's counts are never attributed to its
-    // successor.
-    let generations = broker.vhost_generations();
-    let look = CounterSnapshot::read(broker, data_dir);
-    let mut statistics = statistics.lock();
-    statistics.forget_replaced_vhosts(generations);
-    let Statistics {
-        queues,
-        channels,
-        connections,
-        exchanges,
-        vhosts,
-        node,
-        churn,
-        process,
-        ages,
-        ..
-    } = &mut *statistics;
-    queues.begin_pass();
-    for (queue, values) in look.queues {
-        queues.sample(queue, at_ms, values);
-    }
-    for queue in look.unused_queues {
-        queues.sample(queue, at_ms, [0; 14]);
-    }
-    queues.end_pass();
-    ages.begin_pass();
-    for (queue, ends) in look.entry_ranges {
-        ages.record(queue, at_ms, ends);
-    }
-    ages.end_pass();
-    channels.begin_pass();
-    for (channel, values) in look.channels {
-        channels.sample(channel, at_ms, values);
-    }
-    channels.end_pass();
-    connections.begin_pass();
-    for (connection, values) in look.connections {
-        connections.sample(connection, at_ms, values);
-    }
-    connections.end_pass();
-    exchanges.begin_pass();
-    for (exchange, values) in look.exchanges {
-        exchanges.sample(exchange, at_ms, values);
-    }
-    exchanges.end_pass();
-    vhosts.begin_pass();
-    for (vhost, values) in look.vhosts {
-        vhosts.sample(vhost, at_ms, values);
-    }
-    vhosts.end_pass();
-    node.push(at_ms, look.node);
-    churn.push(at_ms, look.churn);
-    process.push(at_ms, look.process);
+    let snapshot = CounterSnapshot::read(broker, data_dir);
+    statistics.lock().record(at_ms, snapshot);
 }
 
 /// The values of one pass.
-struct CounterSnapshot {
-    queues: Vec<(QueueId, [u64; 14])>,
+#[derive(Default)]
+pub(super) struct CounterSnapshot {
+    queues: Vec<(QueueId, QueueLeader, [u64; 15])>,
     /// The queues whose values are all zero, of which there may be thousands.
-    unused_queues: Vec<QueueId>,
+    unused_queues: Vec<(QueueId, QueueLeader)>,
+    /// The total time overfull of each queue that has any or is blocking, and whether it is.
+    blocking: HashMap<QueueId, (u64, bool)>,
     /// The oldest and newest entry numbers of each queue that has messages.
     entry_ranges: Vec<(QueueId, QueueIdRange)>,
-    channels: Vec<(u64, [u64; 14])>,
-    connections: Vec<(ConnectionId, [u64; 2])>,
-    exchanges: Vec<((VhostName, ExchangeName), [u64; 2])>,
-    vhosts: Vec<(VhostName, [u64; 14])>,
-    node: [u64; 14],
+    channels: Vec<(u64, [u64; 15])>,
+    connections: Vec<(ConnectionId, VhostName, [u64; 2])>,
+    exchanges: Vec<(u64, [u64; 2])>,
+    vhosts: Vec<(VhostKey, [u64; 15])>,
+    node: [u64; 15],
     churn: [u64; 7],
-    process: [u64; 4],
+    process: [u64; 5],
 }
 
 impl CounterSnapshot {
     fn read(broker: &Broker, data_dir: &Path) -> Self {
-        let (mut queues, mut unused_queues) = (Vec::new(), Vec::new());
-        let mut messages: HashMap<QueueId, [u64; 3]> = HashMap::new();
-        broker.for_each_queue(|queue, counts, traffic| {
-            let held = message_values(counts);
-            if held != [0; 3] {
-                messages.insert(queue, held);
+        // Read before the counters, so that a deleted vhost's counts are never attributed to its
+        // successor.
+        let generations = broker.vhost_generations();
+        let mut snapshot = Self::default();
+        let mut with_messages: HashMap<QueueId, [u64; 4]> = HashMap::new();
+        broker.sample_queues(|queue| {
+            if queue.counts.messages() > 0 {
+                with_messages.insert(queue.id, message_values(&queue.counts));
             }
-            match traffic_values(&(*traffic).into(), held) {
-                values if values == [0; 14] => unused_queues.push(queue),
-                values => queues.push((queue, values)),
-            }
+            snapshot.add_queue(&queue);
         });
-        let with_messages = messages.keys();
-        let ends = with_messages.filter_map(|queue| Some((*queue, broker.queue_id_range(*queue)?)));
-        let ends = ends.collect();
+        let ranges = with_messages.keys();
+        let ranges = ranges.filter_map(|queue| Some((*queue, broker.queue_id_range(*queue)?)));
+        snapshot.entry_ranges = ranges.collect();
+        snapshot.read_vhosts(broker, &generations, &with_messages);
+        snapshot.read_clients(broker);
+        snapshot.churn = churn_values(&broker.churn());
+        let process = ProcessStats::read(data_dir);
+        snapshot.process = [
+            process.resident_bytes,
+            process.disk_free_bytes,
+            process.open_files,
+            process.threads,
+            broker.journal().sync_times.syncs.iter().sum(),
+        ];
+        snapshot
+    }
+
+    pub(super) fn add_queue(&mut self, queue: &QueueSample) {
+        if queue.overfull_ms > 0 || queue.is_blocking {
+            let blocking = (queue.overfull_ms, queue.is_blocking);
+            self.blocking.insert(queue.id, blocking);
+        }
+        match traffic_values(&queue.traffic.into(), &queue.counts) {
+            values if values == [0; 15] => self.unused_queues.push((queue.id, queue.leader)),
+            values => self.queues.push((queue.id, queue.leader, values)),
+        }
+    }
+
+    /// Reads the values of the vhosts and their exchanges, and the totals of the node.
+    fn read_vhosts(
+        &mut self,
+        broker: &Broker,
+        generations: &HashMap<VhostName, u64>,
+        with_messages: &HashMap<QueueId, [u64; 4]>,
+    ) {
         let (by_vhost, total) = broker.traffic();
-        let mut vhosts = Vec::new();
-        let mut exchanges = Vec::new();
-        let mut all = [0; 3];
+        self.node = traffic_values(&total, &QueueCounts::default());
         let metadata = broker.metadata();
         for vhost in metadata.vhosts() {
-            let mut held = [0; 3];
-            for counts in vhost.queues().filter_map(|queue| messages.get(&queue.id)) {
-                add(&mut held, *counts);
+            let name = vhost.name();
+            let traffic = by_vhost.get(name).copied().unwrap_or_default();
+            let mut values = traffic_values(&traffic, &QueueCounts::default());
+            let counts = vhost.queues().map(|queue| with_messages.get(&queue.id));
+            for counts in counts.flatten() {
+                add(&mut values[TRAFFIC_COUNTERS..], counts);
+                add(&mut self.node[TRAFFIC_COUNTERS..], counts);
             }
-            add(&mut all, held);
-            let traffic = by_vhost.get(vhost.name()).copied().unwrap_or_default();
-            vhosts.push((vhost.name().clone(), traffic_values(&traffic, held)));
+            let key = (name.clone(), generations.get(name).copied());
+            self.vhosts.push((key, values));
             for exchange in vhost.exchanges() {
-                let name = &exchange.record().name;
-                if let Some((into, out)) = broker.exchange_traffic(vhost.name(), name.as_str()) {
-                    exchanges.push(((vhost.name().clone(), name.clone()), [into, out]));
+                let exchange = exchange.record().name.as_str();
+                if let Some((id, (into, out))) = broker.exchange_traffic_with_id(name, exchange) {
+                    self.exchanges.push((id, [into, out]));
                 }
             }
         }
-        drop(metadata);
-        let connections = broker.connections();
-        let channels = connections
-            .iter()
-            .flat_map(|connection| connection.channels());
-        let bytes = connections
-            .iter()
-            .map(|view| (view.id(), [view.received().0, view.sent().bytes]))
-            .collect();
-        let process = ProcessStats::read(data_dir);
-        Self {
-            queues,
-            unused_queues,
-            entry_ranges: ends,
-            channels: channels
-                .map(|channel| (channel.id(), traffic_values(&channel.traffic(), [0; 3])))
-                .collect(),
-            connections: bytes,
-            exchanges,
-            vhosts,
-            node: traffic_values(&total, all),
-            churn: churn_values(&broker.churn()),
-            process: [
-                process.resident_bytes,
-                process.disk_free_bytes,
-                process.open_files,
-                process.threads,
-            ],
+    }
+
+    fn read_clients(&mut self, broker: &Broker) {
+        for connection in broker.connections() {
+            let bytes = [connection.received().0, connection.sent().bytes];
+            let vhost = connection.vhost().clone();
+            self.connections.push((connection.id(), vhost, bytes));
+            for channel in connection.channels() {
+                let values = traffic_values(&channel.traffic(), &QueueCounts::default());
+                self.channels.push((channel.id(), values));
+            }
         }
     }
 }
 
-fn add(sum: &mut [u64; 3], values: [u64; 3]) {
-    for (sum, value) in sum.iter_mut().zip(values) {
+/// Returns the values that follow the counters in [`traffic_values`].
+fn message_values(counts: &QueueCounts) -> [u64; 4] {
+    [
+        counts.messages(),
+        counts.ready,
+        counts.unacked,
+        counts.bytes(),
+    ]
+}
+
+fn add(sums: &mut [u64], values: &[u64]) {
+    for (sum, value) in sums.iter_mut().zip(values) {
         *sum += value;
+    }
+}
+
+impl Statistics {
+    pub(super) fn record(&mut self, at_ms: u64, snapshot: CounterSnapshot) {
+        self.timeline.begin_pass(at_ms);
+        let timeline = self.timeline;
+        let unused = snapshot.unused_queues.into_iter();
+        let unused = unused.map(|(queue, leader)| (queue, leader, [0; 15]));
+        for (queue, leader, values) in snapshot.queues.into_iter().chain(unused) {
+            let source = match leader {
+                QueueLeader::Local => THIS_NODE,
+                // At the first pass, the leader's statistics may not have arrived yet.
+                QueueLeader::Remote(node) if !timeline.is_first_pass() => node as u32,
+                QueueLeader::Remote(_) | QueueLeader::Unknown => UNKNOWN_NODE,
+            };
+            self.queues
+                .sample_from(queue, source, TRAFFIC_COUNTERS, &timeline, values);
+            self.record_blocking(queue, leader, snapshot.blocking.get(&queue).copied());
+        }
+        self.ages.begin_pass();
+        for (queue, ends) in snapshot.entry_ranges {
+            self.ages.record(queue, at_ms, ends);
+        }
+        self.ages.end_pass();
+        for (channel, values) in snapshot.channels {
+            self.channels.sample(channel, &timeline, values);
+        }
+        let mut data_growth: HashMap<VhostName, [u64; 2]> = HashMap::new();
+        for (connection, vhost, values) in snapshot.connections {
+            self.connections.sample(connection, &timeline, values);
+            let series = self.connections.series(&connection);
+            let change = series.map_or([0; 2], Series::last_change);
+            let growth = change.map(|by| u64::try_from(by).unwrap_or(0));
+            add(data_growth.entry(vhost).or_default(), &growth);
+        }
+        for (exchange, values) in snapshot.exchanges {
+            self.exchanges.sample(exchange, &timeline, values);
+        }
+        for (vhost, values) in snapshot.vhosts {
+            let growth = data_growth.get(&vhost.0).copied().unwrap_or_default();
+            self.vhost_data
+                .sample_growth(vhost.clone(), &timeline, growth);
+            self.vhosts.sample(vhost, &timeline, values);
+        }
+        self.node.record(&timeline, snapshot.node);
+        self.churn.record(&timeline, snapshot.churn);
+        self.process.record(&timeline, snapshot.process);
+        self.end_pass();
+    }
+
+    /// Adds the part of the last interval for which a queue blocked publishers. Only its leader
+    /// counts it, so that the nodes' times can be added up.
+    fn record_blocking(
+        &mut self,
+        queue: QueueId,
+        leader: QueueLeader,
+        blocking: Option<(u64, bool)>,
+    ) {
+        let last = self.blocked.series(&queue).map(Series::last);
+        if last.is_none() && blocking.is_none() {
+            return;
+        }
+        let [total_ms, overfull_before_ms] = last.unwrap_or_default();
+        let (overfull_ms, is_blocking) = blocking.unwrap_or_default();
+        let interval_ms = self.timeline.interval_ms;
+        let blocked_ms = match overfull_ms.saturating_sub(overfull_before_ms) {
+            _ if leader != QueueLeader::Local || self.timeline.is_first_pass() => 0,
+            // The other causes have no clock, so they count for the whole interval.
+            0 if is_blocking => interval_ms,
+            overfull_ms => overfull_ms.min(interval_ms),
+        };
+        let values = [total_ms + blocked_ms, overfull_ms];
+        self.blocked.sample(queue, &self.timeline, values);
     }
 }

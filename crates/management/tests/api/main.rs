@@ -9,6 +9,7 @@ mod diagnostics;
 mod disk;
 mod events;
 mod hardening;
+mod history;
 mod lists;
 mod messages;
 mod metrics;

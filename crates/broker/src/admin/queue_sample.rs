@@ -1,0 +1,74 @@
+//! The values of every queue of the cluster that are sampled for rates and history.
+
+use broker_core::metadata::QueueId;
+use broker_core::queue::QueueCounts;
+
+use crate::base::clock;
+use crate::broker::Broker;
+use crate::replication::rpc::Leader;
+use crate::stats::traffic::QueueTraffic;
+
+/// The node that runs a queue.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum QueueLeader {
+    /// This node.
+    Local,
+    /// The node with this number.
+    Remote(u64),
+    /// The queue has no leader that this node knows of.
+    Unknown,
+}
+
+/// The current values of one queue.
+#[derive(Clone, Copy, Debug)]
+pub struct QueueSample {
+    /// The queue.
+    pub id: QueueId,
+    /// The queue's leader. Each leader counts `traffic` for itself.
+    pub leader: QueueLeader,
+    /// The message counts, as the leader last reported them.
+    pub counts: QueueCounts,
+    /// The message counters, as the leader last reported them.
+    pub traffic: QueueTraffic,
+    /// The total time for which this node has found the queue overfull, or 0 if it has no limit.
+    pub overfull_ms: u64,
+    /// Whether the queue holds a channel of this node, or a memory or disk limit blocks it.
+    pub is_blocking: bool,
+}
+
+impl Broker {
+    /// Calls `sample` for every queue, locking each queue briefly. Unlike
+    /// [`Broker::for_each_queue`], it also has the counts of the queues that other nodes lead.
+    pub fn sample_queues(&self, mut sample: impl FnMut(QueueSample)) {
+        let (replication, now) = (self.node().replication.as_ref(), clock::now());
+        let queues = self.node().all_queues().into_iter();
+        for queue in queues.filter(|queue| queue.delayed_exchange.is_none()) {
+            let leader = match replication.map(|own| own.queue_leader(&queue)) {
+                None | Some(Leader::Local) => QueueLeader::Local,
+                Some(Leader::Remote(node)) => QueueLeader::Remote(node.0),
+                Some(Leader::Unknown) => QueueLeader::Unknown,
+            };
+            let (counts, traffic) = match replication.and_then(|own| own.stats_from_leader(&queue))
+            {
+                Some((counts, traffic, _)) => (counts, traffic),
+                None => queue.with_state(|state| (state.machine.counts(), state.clients.traffic)),
+            };
+            let (overfull_ms, is_blocking) = match queue.admission.is_unrestricted() {
+                true => (0, false),
+                false => queue.admission.with_state(|state| {
+                    let is_limited = state.lacks_memory() || state.disk_limit().is_some();
+                    let is_blocking = is_limited || state.held().next().is_some();
+                    (state.fullness.overfull_ms(now), is_blocking)
+                }),
+            };
+            sample(QueueSample {
+                id: queue.id,
+                leader,
+                counts,
+                traffic,
+                overfull_ms,
+                is_blocking,
+            });
+        }
+    }
+}
