@@ -6,7 +6,7 @@ use integration_tests::{
 };
 use serde_json::{Value, json};
 
-use crate::local_cluster::{NODES, Trio};
+use crate::local_cluster::{NODES, Trio, name_of};
 
 fn list(http: &Http, path: &str) -> Vec<Value> {
     let listed = http.ok("GET", path, None);
@@ -205,6 +205,10 @@ fn every_node_counts_delayed_messages_and_names_the_author_of_their_exchange() {
             assert!(channel.publish_confirmed(&Publication::new(name, "k", "!").with(delayed)));
         }
         expect_on_every_node(&trio, &format!("/api/exchanges/%2F/{name}"), &wanted);
+        for node in 1..=NODES {
+            let path = format!("/api/exchanges/%2F/{name}/delayed");
+            expect_soon(&path, &NODES, || list(&trio.http(node), &path).len() as u64);
+        }
     }
     trio.stop_and_start(2);
     expect_on_every_node(&trio, "/api/exchanges/%2F/durable", &wanted);
@@ -236,4 +240,48 @@ fn every_node_counts_messages_in_memory_and_what_a_transaction_holds() {
                 .collect::<Value>()
         });
     }
+}
+
+#[test]
+fn every_node_has_the_history_of_the_cluster_and_the_reports_of_the_others() {
+    const MINUTE: &str = "lengths_age=60&lengths_incr=5&msg_rates_age=60&msg_rates_incr=5";
+    let trio = Trio::start();
+    trio.channel(1).declare(&QueueSpec::quorum("q"));
+    for node in 1..=NODES {
+        trio.channel(node).put_all("q", ["!"]);
+    }
+    trio.http(1)
+        .add_policy("q", &json!({"capacity-messages": 2}));
+    for node in 1..=NODES {
+        let http = trio.http(node);
+        let get = |path: &str| http.ok("GET", &format!("/api/{path}?{MINUTE}"), None);
+        let newest = |details: &Value| details["samples"][0]["sample"].clone();
+        let wanted = json!([3, 2, true, 3, 3, 3]);
+        expect_soon("the newest samples", &wanted, || {
+            let (queue, overview) = (get("queues/%2F/q"), get("overview"));
+            let exchange = get("exchanges/%2F/amq.default");
+            json!([
+                newest(&queue["messages_details"]),
+                queue["flow"]["capacity_messages"],
+                newest(&queue["blocked_ms_details"]).as_u64() > Some(0),
+                newest(&exchange["message_stats"]["publish_in_details"]),
+                newest(&overview["message_stats"]["publish_details"]),
+                newest(&overview["queue_totals"]["messages_details"]),
+            ])
+        });
+    }
+    let http = trio.http(1);
+    for report in ["memory/tree", "disk"] {
+        let shown = http.ok("GET", &format!("/api/nodes/{}/{report}", name_of(2)), None);
+        assert_eq!(shown["node"], name_of(2), "{report}");
+    }
+    expect_soon("the lag in the queue's group", &json!([[0, 0, 0]]), || {
+        let groups = list(&http, "/api/cluster/groups");
+        let lags = |group: &Value| {
+            let members = group["members"].as_array().into_iter().flatten();
+            members.map(|it| it["lag"].clone()).collect::<Value>()
+        };
+        let with_queue = groups.iter().filter(|group| group["queues"] == 1);
+        with_queue.map(lags).collect::<Value>()
+    });
 }

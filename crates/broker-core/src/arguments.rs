@@ -12,9 +12,10 @@ use amqp::{Table, Value};
 pub(crate) use equivalence::{compare_flag, compare_text, compare_value, is_same_argument};
 
 use crate::names::{QueueName, VhostName};
-use crate::policy::{is_max_age, retry_multiplier};
+use crate::policy::{is_max_age, policy_key_shapes, retry_multiplier};
 use crate::policy_value::{ErlangBinary, PolicyValue};
 use crate::refusal::{ArgumentError, Refusal, Resource, Result};
+use crate::setting_shapes::{SettingShape, ValueShape};
 use crate::settings::{
     ConsumerTimeoutAction, DeadLetterStrategy, DeliveryLimitCounts, LeaderLocator, Overflow,
     QueueKind, RETRY_MULTIPLIER_MAX, TIME_MS_MAX,
@@ -212,6 +213,43 @@ const ARGUMENTS: &[ArgumentSpec] = &[
         ArgumentCheck::ExtensionKeyword(is_timeout_action),
     ),
 ];
+
+/// Returns every argument that some queue type supports, with the values that it accepts.
+pub fn queue_argument_shapes() -> impl Iterator<Item = SettingShape> {
+    let supported = ARGUMENTS.iter().filter(|spec| !spec.kinds.is_empty());
+    supported.map(|spec| SettingShape {
+        name: spec.key,
+        values: value_shape(spec),
+        queue_kinds: spec.kinds.to_vec(),
+    })
+}
+
+fn value_shape(spec: &ArgumentSpec) -> ValueShape {
+    let time_max = i64::try_from(TIME_MS_MAX).ok();
+    match &spec.check {
+        ArgumentCheck::Anything if spec.key == QUEUE_TYPE => {
+            ValueShape::Choice(BOTH.iter().map(|kind| kind.name()).collect())
+        }
+        // Only the values that the policy key accepts have an effect.
+        ArgumentCheck::Anything => policy_key_shapes()
+            .find(|key| spec.key.strip_prefix("x-") == Some(key.name))
+            .map_or(ValueShape::Text, |key| key.values),
+        ArgumentCheck::Bool => ValueShape::Bool,
+        ArgumentCheck::DeadLetterRoutingKey => ValueShape::Text,
+        ArgumentCheck::NonNegative => ValueShape::Integer(Some(0), None),
+        ArgumentCheck::Positive => ValueShape::Integer(Some(1), None),
+        ArgumentCheck::Priority => ValueShape::Integer(Some(0), Some(u8::MAX.into())),
+        ArgumentCheck::Percent => ValueShape::Integer(Some(0), Some(100)),
+        ArgumentCheck::Time => ValueShape::Integer(Some(0), time_max),
+        ArgumentCheck::TimeNotZero => ValueShape::Integer(Some(1), time_max),
+        ArgumentCheck::Version => ValueShape::Integer(Some(2), Some(2)),
+        ArgumentCheck::Multiplier => ValueShape::multiplier(),
+        ArgumentCheck::Locator => ValueShape::keyword(|word| LeaderLocator::parse(word).is_some()),
+        ArgumentCheck::ExtensionKeyword(accepts) | ArgumentCheck::Keyword(accepts, _) => {
+            ValueShape::keyword(*accepts)
+        }
+    }
+}
 
 /// Returns the queue type that a declaration asks for, or `default` if it names none.
 ///

@@ -30,6 +30,7 @@ pub mod queue_forecast;
 pub mod rate_limit;
 pub mod refusal;
 pub mod router;
+pub mod setting_shapes;
 pub mod settings;
 mod settlement;
 pub mod time;

@@ -32,6 +32,8 @@ pub enum Operation<'a> {
     ExchangeDeclarePassive { exchange: &'a str },
     /// `exchange.delete`.
     ExchangeDelete { exchange: &'a str },
+    /// Reading the messages that wait in a delayed exchange.
+    ExchangeRead { exchange: &'a str },
     /// `queue.declare`. A server-named queue is checked under its generated name.
     QueueDeclare {
         queue: &'a str,
@@ -127,6 +129,7 @@ impl<'a> Operation<'a> {
                 required(Write, destination.kind(), destination.name()),
                 required(Read, Exchange, source),
             ],
+            Operation::ExchangeRead { exchange } => smallvec![required(Read, Exchange, exchange)],
             Operation::QueueRead { queue } => smallvec![required(Read, Queue, queue)],
             Operation::Publish { exchange } => smallvec![required(Write, Exchange, exchange)],
         }

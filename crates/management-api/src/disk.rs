@@ -28,6 +28,19 @@ pub struct Disk {
     pub queues: Vec<QueueDisk>,
 }
 
+/// The disk usage of one node, with only its largest queues.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct NodeDisk {
+    /// The node's name.
+    pub node: String,
+    /// The number of queues before their list was shortened.
+    pub queue_count: usize,
+    /// The usage, with the largest queues first.
+    #[serde(flatten)]
+    pub disk: Disk,
+}
+
 /// A forecast of disk usage at the current growth rate.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]

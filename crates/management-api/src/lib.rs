@@ -7,25 +7,31 @@
 mod access;
 mod client;
 mod cluster;
+mod dead_letter;
+pub mod definitions;
 mod diagnostics;
 mod disk;
 mod error;
 mod feature;
 mod flow;
 mod health;
+mod hint;
 #[cfg(feature = "client")]
 mod http_client;
 mod import;
 mod incident;
+mod memory_tree;
 mod message;
 mod move_messages;
 mod operator_key;
 mod page;
 mod path;
+mod plan;
 mod policy;
 mod problems;
 mod rate;
 mod reload;
+mod replica_group;
 pub mod text;
 mod topology;
 mod usage;
@@ -41,19 +47,22 @@ pub use cluster::{
     MemoryBreakdown, MemoryTotals, Node, ObjectTotals, Overview, QueueTotals,
     SampleRetentionPolicies,
 };
+pub use dead_letter::{DeathGroup, DeathSummary, DeliveryAttempt, MessageDeath};
 pub use diagnostics::{
     ConsumerLoad, EventShape, HoldReason, PublisherWhy, QueueSetting, QueueSettings, QueueWhy,
     RouteAnswer, RouteQuestion, RoutedTo,
 };
-pub use disk::{Disk, DiskForecast, DiskPin, QueueDisk, QueueDiskForecast};
+pub use disk::{Disk, DiskForecast, DiskPin, NodeDisk, QueueDisk, QueueDiskForecast};
 pub use error::ErrorBody;
 pub use feature::{DeprecatedFeature, FeatureFlag};
 pub use flow::{AlarmLimits, ChannelHold, HeldBy, HeldChannel, QueueFlow};
 pub use health::{Alarm, Health};
+pub use hint::{SettingHint, SettingHints};
 #[cfg(feature = "client")]
 pub use http_client::{Answered, Client, ClientError, ClientOptions};
 pub use import::{ImportItem, ImportReport};
 pub use incident::{DeadLettersHeld, Incident, IncidentCount};
+pub use memory_tree::{MemoryPart, MemoryTree, QueueMemory};
 pub use message::{GetRequest, GotMessage, MessageContent, PublishRequest, QueuedMessage, Routed};
 pub use move_messages::{MessageFilter, MoveReport, MoveRequest, MoveSample, MoveTarget};
 pub use operator_key::{
@@ -62,10 +71,15 @@ pub use operator_key::{
 };
 pub use page::Page;
 pub use path::{api_path, encoded};
+pub use plan::{
+    ChangedDefinition, ChangedValue, ImportPlan, OverriddenMatch, PlannedChange, PolicyNames,
+    PolicyPlan,
+};
 pub use policy::{GlobalParameter, Limits, Parameter, Policy};
 pub use problems::{Problem, ProblemObject, Problems};
 pub use rate::{MessageStats, Rate, Sample};
 pub use reload::{FilesStatus, PolicyFileBody, ReloadStatus};
+pub use replica_group::{GroupMember, ReplicaGroup};
 pub use topology::{Binding, Exchange, Queue, QueueCountsOnly, QueueFigures};
 pub use usage::{NodeUsage, Usage, VhostUsage};
 pub use vhost::{Vhost, VhostMetadata};

@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use crate::client::ChannelDetails;
+use crate::dead_letter::MessageDeath;
 
 /// Request body for publishing a message.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -91,6 +92,12 @@ pub struct QueuedMessage {
     /// Exchange, routing key, properties and body; absent if the message has since left the queue.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub message: Option<MessageContent>,
+    /// Why it was dead-lettered; present for a dead letter.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub death: Option<MessageDeath>,
+    /// The node that it was read on; only for the messages of a delayed exchange.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub node: Option<String>,
 }
 
 /// The content of a message.

@@ -16,6 +16,13 @@ pub struct MoveRequest {
     /// Examine only entries after this one: the `last_entry` of the previous batch.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub after: Option<u64>,
+    /// Examine only entries up to this one: the `newest_entry` of the first batch. Without it,
+    /// messages that are dead-lettered again meanwhile are moved again.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub until: Option<u64>,
+    /// Move only these entries, at most 1,000.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub entries: Option<Vec<u64>>,
     /// Maximum number of messages to move.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub limit: Option<u64>,
@@ -53,6 +60,9 @@ pub struct MessageFilter {
     /// The queue that it was last dead-lettered from.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub died_in: Option<String>,
+    /// A part of the reason that the application gave.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub application_reason: Option<String>,
     /// Headers with these values.
     #[serde(skip_serializing_if = "Map::is_empty")]
     pub headers: Map<String, Value>,
@@ -81,6 +91,9 @@ pub struct MoveReport {
     /// The last entry examined.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_entry: Option<u64>,
+    /// The queue's newest entry when the batch began.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub newest_entry: Option<u64>,
     /// Whether there are more messages to examine.
     pub more: bool,
     /// Whether this was a dry run.

@@ -12,7 +12,7 @@ use axum::http::request::Parts;
 use axum::response::{IntoResponse, Response};
 use management_api::Page;
 use serde::{Deserialize, Serialize, Serializer};
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 
 use crate::error::{ApiError, Result};
 use crate::name_filter::NameFilter;
@@ -77,6 +77,15 @@ impl ListQuery {
             self.0.retain(|(name, _)| name != "page");
         }
         self
+    }
+
+    /// Returns a parameter that must be a whole number, if it is given.
+    pub(crate) fn number<N: std::str::FromStr>(&self, key: &str) -> Result<Option<N>> {
+        let parse = |digits: &str| {
+            let invalid = |_| ApiError::bad_request(json!(["not_integer", key, digits]));
+            digits.parse::<N>().map_err(invalid)
+        };
+        self.get(key).map(parse).transpose()
     }
 
     pub(crate) fn is_true(&self, key: &str) -> bool {

@@ -101,6 +101,14 @@ impl Reservation {
         Ok(())
     }
 
+    /// Like [`Reservation::resize`], for work on the blocking pool.
+    pub(crate) fn resize_blocking(&self, bytes: usize) -> Result<()> {
+        if self.try_resize(bytes) {
+            return Ok(());
+        }
+        tokio::runtime::Handle::current().block_on(self.resize(bytes))
+    }
+
     /// Returns the error for a request that cannot get its memory.
     pub(crate) fn exhausted(&self) -> ApiError {
         ApiError::Unavailable(format!(

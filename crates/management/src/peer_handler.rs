@@ -7,6 +7,8 @@ use serde_json::Value;
 
 use crate::cluster_traffic;
 use crate::delayed_counts;
+use crate::memory_breakdown::breakdown;
+use crate::memory_tree::memory_tree;
 use crate::peers::{PeerQuery, PeerRequest};
 use crate::problems;
 use crate::render;
@@ -68,6 +70,13 @@ async fn handle_request(api: Api, asked: PeerRequest) -> Vec<Value> {
             PeerQuery::Connection(name) => routes::clients::local_connection(&api, &name, &query),
             PeerQuery::Traffic(which) => cluster_traffic::local_rows_json(&api, &which, &query),
             PeerQuery::Queue(id) => routes::queue_reports::local_report_json(&api, id, &query),
+            PeerQuery::DelayedPage(store) => {
+                routes::messages::delayed::local_page_json(&api, store, &query)
+            }
+            PeerQuery::Memory => vec![render::json(&breakdown(&api))],
+            PeerQuery::MemoryTree => vec![render::json(&memory_tree(&api))],
+            PeerQuery::Disk(queues) => vec![render::json(&routes::disk::local_disk(&api, queues))],
+            PeerQuery::Groups => routes::groups::local_logs_json(&api),
             PeerQuery::Close { .. } | PeerQuery::Why { .. } | PeerQuery::Errand(_) => Vec::new(),
         }
     });

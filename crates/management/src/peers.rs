@@ -17,9 +17,11 @@ use std::time::Duration;
 use broker_core::metadata::QueueId;
 use bytes::Bytes;
 use futures::future::join_all;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use crate::error::{ApiError, Result};
 use crate::list::ListQuery;
 use crate::state::Api;
 
@@ -27,6 +29,9 @@ pub(crate) use consumer_filter::ConsumerFilter;
 pub(crate) use problem_filter::ProblemFilter;
 pub(crate) use queue_operation::{QueueOperation, QueueOperationKind};
 pub(crate) use traffic_selection::TrafficSelection;
+
+/// The timeout of [`query_required`], whose reports may read every queue.
+const REQUIRED_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A query to another node. Variant and field names are part of the format between nodes.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -50,10 +55,10 @@ pub(crate) enum PeerQuery {
     ClientTotals,
     /// The number of messages waiting in each transient delayed exchange on the node.
     DelayedMessages,
-    /// The node's problems that pass the filter, as one `Problems`. Needs `Capability::Problems`.
+    /// The node's problems that pass the filter, as one `Problems`. Needs `Capability::ExtendedQueries`.
     Problems(ProblemFilter),
     /// The queue id and the kind of each of the node's problems with a queue. Needs
-    /// `Capability::Problems`.
+    /// `Capability::ExtendedQueries`.
     QueueProblems,
     /// Closes the connection with this name.
     Close {
@@ -66,6 +71,15 @@ pub(crate) enum PeerQuery {
     Traffic(TrafficSelection),
     /// What only the node knows about a queue.
     Queue(QueueId),
+    /// The messages in the store of a delayed exchange that the query string selects.
+    DelayedPage(QueueId),
+    /// The node's memory by RabbitMQ's categories.
+    Memory,
+    MemoryTree,
+    /// The node's disk usage, with at most this many queues.
+    Disk(usize),
+    /// The state of the node's logs in its replica groups.
+    Groups,
 }
 
 impl PeerQuery {
@@ -73,7 +87,14 @@ impl PeerQuery {
     fn is_extended(&self) -> bool {
         matches!(
             self,
-            Self::Connection(_) | Self::Traffic(_) | Self::Queue(_)
+            Self::Connection(_)
+                | Self::Traffic(_)
+                | Self::Queue(_)
+                | Self::DelayedPage(_)
+                | Self::Memory
+                | Self::MemoryTree
+                | Self::Disk(_)
+                | Self::Groups
         )
     }
 
@@ -167,6 +188,26 @@ pub(crate) async fn query_node_with_timeout(
         .query_peer_with_timeout(node, encode_request(question, None, query), timeout)
         .await;
     answer.map_or_else(Vec::new, |answer| decode_rows(&answer))
+}
+
+/// Queries a node for one row, without which the request cannot be answered.
+pub(crate) async fn query_required<T: DeserializeOwned>(
+    api: &Api,
+    node: u64,
+    question: PeerQuery,
+    query: &ListQuery,
+) -> Result<T> {
+    let mut rows = query_node_with_timeout(api, node, question, query, REQUIRED_TIMEOUT).await;
+    let row = rows.pop().and_then(|row| serde_json::from_value(row).ok());
+    row.ok_or_else(|| unavailable(api, node))
+}
+
+/// Returns the error for a node that does not answer an extended query.
+pub(crate) fn unavailable(api: &Api, node: u64) -> ApiError {
+    ApiError::Unavailable(format!(
+        "node {} did not respond, or runs an earlier release that cannot answer this request",
+        api.node_name(node)
+    ))
 }
 
 fn encode_request(question: PeerQuery, user: Option<&str>, query: &ListQuery) -> Bytes {

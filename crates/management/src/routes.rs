@@ -10,10 +10,11 @@ mod cluster;
 pub(crate) mod consumers;
 mod definitions;
 pub(crate) mod diagnostics;
-mod disk;
+pub(crate) mod disk;
 mod events;
 mod exchanges;
 mod features;
+pub(crate) mod groups;
 mod health;
 mod incidents;
 mod limits;
@@ -26,10 +27,12 @@ mod parameters;
 mod permissions;
 mod policies;
 mod problems;
+mod policy_plan;
 pub(crate) mod queue_reports;
 mod queues;
 mod quorum;
 mod reload;
+mod setting_hints;
 mod users;
 mod vhosts;
 mod web_ui;
@@ -59,10 +62,13 @@ fn all() -> RouteTable {
         .merge(permissions::paths())
         .merge(limits::paths())
         .merge(policies::paths())
+        .merge(policy_plan::paths())
+        .merge(setting_hints::paths())
         .merge(parameters::paths().with_secrets())
         .merge(exchanges::paths())
         .merge(queues::paths())
         .merge(cluster::paths())
+        .merge(groups::paths())
         .merge(quorum::paths())
         .merge(messages::paths())
         .merge(bindings::paths())

@@ -216,13 +216,18 @@ impl Metadata {
         policies: &[FilePolicy],
         defaults: &[FileDefaults],
     ) -> Result<PolicyPlan> {
-        self.plan(&MetadataChange::ReplaceFilePolicies {
+        self.plan_policy_change(&MetadataChange::ReplaceFilePolicies {
             policies: policies.to_vec(),
             defaults: defaults.to_vec(),
         })
     }
 
-    fn plan(&self, change: &MetadataChange) -> Result<PolicyPlan> {
+    /// Returns the policies, queues and exchanges that a change of policies would affect, without
+    /// applying it.
+    ///
+    /// # Errors
+    /// Those of the change.
+    pub fn plan_policy_change(&self, change: &MetadataChange) -> Result<PolicyPlan> {
         let mut after = self.clone();
         let outcome = after.apply(change)?;
         let mut plan = PolicyPlan::default();

@@ -5,6 +5,7 @@ use super::merge::retry_multiplier;
 use super::{Definition, PolicyScope};
 use crate::policy_value::PolicyValue;
 use crate::refusal::PolicyError;
+use crate::setting_shapes::{SettingShape, ValueShape};
 use crate::settings::{
     ConsumerTimeoutAction, DeadLetterStrategy, DeliveryLimitCounts, LeaderLocator, Overflow,
     QueueKind,
@@ -395,6 +396,26 @@ pub fn policy_key_names(scope: PolicyScope) -> impl Iterator<Item = &'static str
     KEYS.iter()
         .map(|key| key.name)
         .filter(move |name| is_settable(name, scope))
+}
+
+/// Returns every policy key with the values that it accepts.
+pub fn policy_key_shapes() -> impl Iterator<Item = SettingShape> {
+    KEYS.iter().map(|key| {
+        let kinds = BOTH.iter().filter(|kind| !key.unsupported.contains(kind));
+        SettingShape {
+            name: key.name,
+            values: match key.values {
+                ValueRule::AtLeast(min) => ValueShape::Integer(Some(min), None),
+                ValueRule::Integer => ValueShape::Integer(None, None),
+                ValueRule::Between(min, max) => ValueShape::Integer(Some(min), Some(max)),
+                ValueRule::Text => ValueShape::Text,
+                ValueRule::Keyword(accepts) => ValueShape::keyword(accepts),
+                ValueRule::Bool => ValueShape::Bool,
+                ValueRule::Multiplier => ValueShape::multiplier(),
+            },
+            queue_kinds: kinds.copied().collect(),
+        }
+    })
 }
 
 fn find(name: &str) -> Option<&'static PolicyKeySpec> {

@@ -1,5 +1,4 @@
 use axum::body::to_bytes;
-use serde_json::json;
 
 use super::*;
 

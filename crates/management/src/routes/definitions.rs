@@ -1,5 +1,7 @@
 //! Routes for exporting and importing definitions.
 
+mod plan;
+
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use auth::HashedPassword;
@@ -10,7 +12,7 @@ use axum::response::{IntoResponse, Response};
 use broker_core::definitions::{
     Definitions, ExporterInfo, ImportNote, ImportPlan, ImportReport, ImportedObject,
 };
-use broker_core::metadata::MetadataChange;
+use broker_core::metadata::{Metadata, MetadataChange};
 use broker_core::{Refusal, UserName, VhostName};
 use management_api::{ImportItem, encoded};
 
@@ -34,7 +36,7 @@ const IMPORT_QUERY: &[QueryParameter] = &[QueryParameter {
 }];
 
 pub(super) fn paths() -> RouteTable {
-    RouteTable::new()
+    plan::paths()
         .route(
             "/definitions",
             get(export)
@@ -129,16 +131,21 @@ async fn import(
     body: RequestBody,
 ) -> Result<Response> {
     let definitions = parse(&body.read(LARGE_BYTES_MAX).await?)?;
-    let plan = {
-        let metadata = api.broker().metadata();
-        let mut plan = definitions.plan(&metadata)?;
-        if let Some(user) = caller.broker_user() {
-            plan.changes =
-                with_access_for(user, plan.changes, |vhost| metadata.vhost(vhost).is_ok());
-        }
-        plan
-    };
+    let plan = cluster_plan(&definitions, &api.broker().metadata(), caller.broker_user())?;
     apply(&api, plan, caller.broker_user(), query.is_true("report")).await
+}
+
+/// Returns the changes with which `author` imports definitions of the whole cluster.
+fn cluster_plan(
+    definitions: &Definitions,
+    metadata: &Metadata,
+    author: Option<&UserName>,
+) -> Result<ImportPlan> {
+    let mut plan = definitions.plan(metadata)?;
+    if let Some(user) = author {
+        plan.changes = with_access_for(user, plan.changes, |vhost| metadata.vhost(vhost).is_ok());
+    }
+    Ok(plan)
 }
 
 /// Grants `user` full permissions in each vhost that the changes create. Permissions for that user
@@ -257,13 +264,16 @@ async fn apply(
     Ok(response)
 }
 
-fn render(report: ImportReport) -> management_api::ImportReport {
-    let item = |object: ImportedObject| ImportItem {
+fn item(object: ImportedObject) -> ImportItem {
+    ImportItem {
         kind: object.kind.to_owned(),
         vhost: object.vhost.map(|vhost| vhost.to_string()),
         name: object.name,
         reason: None,
-    };
+    }
+}
+
+fn render(report: ImportReport) -> management_api::ImportReport {
     let noted = |note: ImportNote| ImportItem {
         reason: Some(note.reason),
         ..item(note.object)

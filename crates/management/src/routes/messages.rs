@@ -1,6 +1,9 @@
 //! Routes for publishing and getting individual messages, intended for troubleshooting. Submodules
-//! add peeking and moving.
+//! add peeking, moving, and views of dead letters and delayed messages.
 
+mod death;
+mod death_summary;
+pub(crate) mod delayed;
 mod filter;
 pub(crate) mod forward;
 mod move_messages;
@@ -32,6 +35,8 @@ use crate::state::Api;
 pub(super) fn paths() -> RouteTable {
     peek::paths()
         .merge(move_messages::paths())
+        .merge(death_summary::paths())
+        .merge(delayed::paths())
         .route(
             "/exchanges/{vhost}/{exchange}/publish",
             post(publish)

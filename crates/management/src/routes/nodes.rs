@@ -9,7 +9,10 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Response;
 use broker::observe::ClusterNodeView;
-use management_api::{AlarmLimits, Application, ExchangeType, Memory, Node, Rate};
+use management_api::{
+    AlarmLimits, Application, ExchangeType, Memory, MemoryBreakdown, MemoryTree, Node, Rate,
+};
+use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::RouteTable;
@@ -21,6 +24,7 @@ use crate::error::{ApiError, Result};
 use crate::history_ranges::{HISTORY_QUERY, HistoryRanges};
 use crate::list::ListQuery;
 use crate::memory_breakdown::breakdown;
+use crate::memory_tree::memory_tree;
 use crate::methods::{get, post, put};
 use crate::path_params::Path;
 use crate::peers::{self, PeerQuery};
@@ -45,6 +49,10 @@ pub(super) fn paths() -> RouteTable {
         .route("/nodes/{node}/alarm-limits", put(set_alarm_limits))
         .route("/nodes/{node}/actions", post(run_action))
         .route("/nodes/{node}/memory/relative", get(relative_memory))
+        .route(
+            "/nodes/{node}/memory/tree",
+            get(tree).returns::<MemoryTree>(),
+        )
 }
 
 async fn list(_: Monitor, query: ListQuery, State(api): State<Api>) -> Result<Response> {
@@ -96,6 +104,26 @@ fn check_node(api: &Api, name: &str) -> Result<()> {
     }
 }
 
+/// Returns a report of the named node. This node computes it with `local` on the blocking pool, and
+/// another node is asked the question.
+pub(super) async fn report_of<T: DeserializeOwned + Send + 'static>(
+    api: Api,
+    name: &str,
+    question: PeerQuery,
+    local: impl FnOnce(&Api) -> T + Send + 'static,
+) -> Result<T> {
+    if name == api.node() {
+        return run_blocking(move || Ok(local(&api))).await;
+    }
+    let node = api.node_number(name).ok_or(ApiError::ObjectNotFound)?;
+    let plain = ListQuery::default();
+    peers::query_required(&api, node, question, &plain).await
+}
+
+async fn breakdown_of(api: Api, name: &str) -> Result<MemoryBreakdown> {
+    report_of(api, name, PeerQuery::Memory, breakdown).await
+}
+
 /// Drains or revives the node, or suspends or resumes only its listeners.
 async fn run_action(
     _: Administrator,
@@ -127,19 +155,24 @@ async fn one(
     State(api): State<Api>,
 ) -> Result<Response> {
     HistoryRanges::of_node(&api, &query)?;
-    if name == api.node() {
-        let mut shown = local_node_json(&api, &query);
-        if query.is_true("memory") {
-            let memory = run_blocking(move || Ok(breakdown(&api))).await?;
-            shown["memory"] = render::json(&memory);
-        }
-        return Ok(query.respond_one(shown));
+    let mut shown = if name == api.node() {
+        local_node_json(&api, &query)
+    } else {
+        let mut nodes = api.broker().cluster_nodes().into_iter();
+        let node = nodes.find(|node| node.name == name);
+        let node = node.ok_or(ApiError::ObjectNotFound)?;
+        let mut said = peers::query_by_name(&api, &name, PeerQuery::Node, &query).await;
+        let Some(shown) = said.pop() else {
+            return Ok(query.respond_one(unresponsive_node(&node)));
+        };
+        shown
+    };
+    // A node of an earlier release does not send its memory, and is shown without it.
+    if query.is_true("memory")
+        && let Ok(memory) = breakdown_of(api, &name).await
+    {
+        shown["memory"] = render::json(&memory);
     }
-    let mut nodes = api.broker().cluster_nodes().into_iter();
-    let node = nodes.find(|node| node.name == name);
-    let node = node.ok_or(ApiError::ObjectNotFound)?;
-    let mut said = peers::query_by_name(&api, &name, PeerQuery::Node, &query).await;
-    let shown = said.pop().unwrap_or_else(|| unresponsive_node(&node));
     Ok(query.respond_one(shown))
 }
 
@@ -300,9 +333,17 @@ async fn memory(
     Path(name): Path<String>,
     State(api): State<Api>,
 ) -> Result<Json<Memory>> {
-    check_node(&api, &name)?;
-    let memory = run_blocking(move || Ok(breakdown(&api))).await?;
+    let memory = breakdown_of(api, &name).await?;
     Ok(Json(Memory { memory }))
+}
+
+async fn tree(
+    _: Monitor,
+    Path(name): Path<String>,
+    State(api): State<Api>,
+) -> Result<Json<MemoryTree>> {
+    let tree = report_of(api, &name, PeerQuery::MemoryTree, memory_tree).await?;
+    Ok(Json(tree))
 }
 
 /// Overrides the alarm thresholds. As in RabbitMQ, the change does not survive a restart.
@@ -354,8 +395,7 @@ async fn relative_memory(
     Path(name): Path<String>,
     State(api): State<Api>,
 ) -> Result<Json<Value>> {
-    check_node(&api, &name)?;
-    let breakdown = run_blocking(move || Ok(breakdown(&api))).await?;
+    let breakdown = breakdown_of(api, &name).await?;
     let total = breakdown.total.rss.max(1);
     let percent = |bytes: &u64| bytes.saturating_mul(100).div_ceil(total);
     let mut parts: BTreeMap<&str, u64> = breakdown

@@ -48,7 +48,7 @@ const PAGING: &[QueryParameter] = &[
     QueryParameter {
         name: "filter",
         json_type: "string",
-        description: "`FIELD=VALUE`: return only items whose field has this value. May be repeated.",
+        description: "`FIELD=VALUE`: only items whose field has this value. May be repeated.",
     },
     QueryParameter {
         name: "paged",

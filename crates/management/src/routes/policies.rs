@@ -161,6 +161,25 @@ async fn operator_put(
     set(&api, &caller, vhost, &policy, PolicyScope::Operator, &body).await
 }
 
+/// Returns the vhost's name, if it exists and the caller has access to it.
+pub(super) fn accessible_vhost(api: &Api, caller: &Caller, vhost: String) -> Result<VhostName> {
+    let vhost = VhostName::new(vhost);
+    let metadata = api.broker().metadata();
+    metadata.vhost(&vhost)?;
+    caller.check_vhost_access(&metadata, &vhost)?;
+    Ok(vhost)
+}
+
+pub(super) fn form_of(name: &str, body: &Body) -> Result<PolicyForm> {
+    Ok(PolicyForm {
+        name: name.into(),
+        pattern: body.policy_value("pattern")?,
+        apply_to: body.policy_value("apply-to")?,
+        definition: body.policy_value("definition")?,
+        priority: body.policy_value("priority")?,
+    })
+}
+
 async fn set(
     api: &Api,
     caller: &Caller,
@@ -169,19 +188,8 @@ async fn set(
     scope: PolicyScope,
     body: &Body,
 ) -> Result<StatusCode> {
-    let vhost = VhostName::new(vhost);
-    {
-        let metadata = api.broker().metadata();
-        metadata.vhost(&vhost)?;
-        caller.check_vhost_access(&metadata, &vhost)?;
-    }
-    let policy = PolicyForm {
-        name: name.into(),
-        pattern: body.policy_value("pattern")?,
-        apply_to: body.policy_value("apply-to")?,
-        definition: body.policy_value("definition")?,
-        priority: body.policy_value("priority")?,
-    };
+    let vhost = accessible_vhost(api, caller, vhost)?;
+    let policy = form_of(name, body)?;
     let outcome = api
         .apply(MetadataChange::SetPolicy {
             vhost,

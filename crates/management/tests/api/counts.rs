@@ -3,7 +3,7 @@
 use broker_core::QueueName;
 use serde_json::{Value, json};
 
-use crate::support::{Http, Stage};
+use crate::support::{Http, NODE, Stage};
 
 async fn publish(http: &Http, exchange: &str, properties: Value) {
     let message = json!({
@@ -48,7 +48,19 @@ async fn a_delayed_exchange_counts_the_messages_that_it_holds() {
             publish(&admin, name, json!({"headers": {"x-delay": 600_000}})).await;
         }
         assert_eq!(admin.get(&path).await.json()["messages_delayed"], 2);
+        let waiting = admin.get(&format!("{path}/delayed?offset=1")).await.json();
+        assert_eq!(waiting.as_array().map(Vec::len), Some(1), "{waiting}");
+        assert_eq!(waiting[0]["message"]["payload"], "0123456789");
+        assert!(waiting[0]["delayed_until"].is_u64(), "{waiting}");
     }
+    let direct = admin.get("/api/exchanges/%2F/amq.direct/delayed").await;
+    direct.expect_status(400);
+    let writer = stage.add_user("writer", "management").await;
+    let no_read = json!({"configure": ".*", "write": ".*", "read": "^$"});
+    let set = admin.put("/api/permissions/%2F/writer", no_read).await;
+    set.expect_status(204);
+    let refused = writer.get("/api/exchanges/%2F/durable/delayed").await;
+    refused.expect_status(401);
     for exchange in admin
         .list("/api/exchanges")
         .await
@@ -69,6 +81,30 @@ async fn a_delayed_exchange_counts_the_messages_that_it_holds() {
     .await;
     let one = r#"sluicemq_exchange_messages_delayed{vhost="/",exchange="durable"} 2"#;
     expect_samples(&stage, "/metrics/per-object", &[one]).await;
+}
+
+#[tokio::test]
+async fn the_memory_tree_leads_to_the_vhost_and_the_queue() {
+    let stage = Stage::set().await;
+    let admin = stage.admin();
+    queue_with_three_messages(&admin).await;
+    let path = format!("/api/nodes/{NODE}/memory/tree");
+    let shown = admin.get(&path).await.expect_status(200).json();
+    let mut part = &shown["tree"];
+    for name in ["messages", "producers", "queues", "/"] {
+        part = &part["children"][0];
+        assert_eq!(part["name"], name, "{shown}");
+    }
+    assert_eq!(shown["largest_queues"][0]["name"], "q");
+    assert!(shown["largest_queues"][0]["bytes"].as_u64() >= Some(30));
+    let user = stage.add_user("plain", "management").await;
+    let disk = format!("/api/nodes/{NODE}/disk");
+    for path in [path.as_str(), disk.as_str(), "/api/cluster/groups"] {
+        admin.get(path).await.expect_status(200);
+        user.get(path).await.expect_status(401);
+    }
+    let unknown = admin.get("/api/nodes/nobody/memory/tree").await;
+    unknown.expect_status(404);
 }
 
 #[tokio::test]

@@ -118,6 +118,54 @@ async fn a_dry_run_tells_what_would_move_and_moves_nothing() {
 }
 
 #[tokio::test]
+async fn dead_letters_are_explained_counted_and_redriven_by_entry() {
+    let stage = Stage::set().await;
+    let admin = stage.admin();
+    with_dead_letters(&admin).await;
+    let summary = admin.get("/api/queues/%2F/dead/deaths").await.json();
+    let expected = json!({
+        "examined": 3, "dead_letters": 3, "more": false,
+        "groups": [{"reason": "rejected", "queue": "work", "count": 3}],
+    });
+    assert_eq!(summary, expected);
+    let rows = admin.get("/api/queues/%2F/dead/peek").await.json();
+    let death = &rows[0]["death"];
+    assert_eq!(
+        json!([death["reason"], death["queue"], death["count"]]),
+        json!(["rejected", "work", 1])
+    );
+    let next = format!("/api/queues/%2F/dead/peek?after={}", rows[1]["entry"]);
+    assert_eq!(admin.get(&next).await.json(), json!([rows[2]]));
+    for query in ["state=delayed", "older_than_ms=3600000"] {
+        let found = admin
+            .get(&format!("/api/queues/%2F/dead/peek?{query}"))
+            .await;
+        assert_eq!(found.json(), json!([]), "{query}");
+    }
+    let unknown = admin.get("/api/queues/%2F/dead/peek?state=gone").await;
+    unknown.expect_status(400);
+
+    let requests = [
+        (json!({"entries": []}), 0),
+        (json!({"entries": [rows[1]["entry"]]}), 1),
+        (json!({"until": rows[1]["entry"]}), 1),
+    ];
+    for (body, moved) in requests {
+        let report = admin
+            .post("/api/queues/%2F/dead/redrive", body)
+            .await
+            .json();
+        assert_eq!(report["moved"], moved, "{report}");
+        assert_eq!(report["newest_entry"], rows[2]["entry"]);
+    }
+    let mut back = payloads(&admin, "work").await;
+    back.sort();
+    let mut first_two = [0, 1].map(|at| rows[at]["message"]["payload"].as_str().expect("text"));
+    first_two.sort_unstable();
+    assert_eq!(back, first_two);
+}
+
+#[tokio::test]
 async fn a_filter_leaves_the_others_in_their_order() {
     let stage = Stage::set().await;
     let admin = stage.admin();

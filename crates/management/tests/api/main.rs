@@ -15,6 +15,7 @@ mod messages;
 mod metrics;
 mod pools;
 mod problems;
+mod previews;
 mod support;
 #[path = "../test_broker/mod.rs"]
 mod test_broker;

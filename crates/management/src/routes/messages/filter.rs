@@ -17,7 +17,8 @@ pub(super) struct LastDeath {
     pub(super) queue: String,
     pub(super) exchange: String,
     pub(super) routing_key: Vec<u8>,
-    at_ms: Option<u64>,
+    pub(super) count: u64,
+    pub(super) at_ms: Option<u64>,
 }
 
 impl LastDeath {
@@ -35,12 +36,30 @@ impl LastDeath {
             queue: text("queue"),
             exchange: text("exchange"),
             routing_key: key.unwrap_or_default().to_owned(),
-            at_ms: match death.get("time") {
-                Some(Value::Timestamp(seconds)) => Some(seconds.saturating_mul(1000)),
-                _ => None,
-            },
+            count: number_in(&death, "count"),
+            at_ms: time_in(&death),
         })
     }
+}
+
+/// Returns a number from an entry of a dead-letter header, or 0 if it has none.
+pub(super) fn number_in(entry: &amqp::Table, key: &str) -> u64 {
+    let number = entry.get(key).and_then(Value::as_i64);
+    number.map_or(0, |number| u64::try_from(number).unwrap_or(0))
+}
+
+/// Returns the time of an entry of a dead-letter header, in milliseconds since the epoch.
+pub(super) fn time_in(entry: &amqp::Table) -> Option<u64> {
+    match entry.get("time") {
+        Some(Value::Timestamp(seconds)) => Some(seconds.saturating_mul(1000)),
+        _ => None,
+    }
+}
+
+/// Returns the reason that the application gave for the failure of a dead letter.
+pub(super) fn application_reason(properties: &Properties<'_>) -> Option<String> {
+    let header = properties.header("x-death-application-reason")?;
+    header.as_str().map(str::to_owned)
 }
 
 /// Returns whether a message meets every condition of the filter.
@@ -56,6 +75,11 @@ pub(super) fn matches(
     };
     if !is_wanted(&filter.reason, |death| &death.reason)
         || !is_wanted(&filter.died_in, |death| &death.queue)
+    {
+        return false;
+    }
+    if let Some(part) = &filter.application_reason
+        && !application_reason(properties).is_some_and(|reason| reason.contains(part.as_str()))
     {
         return false;
     }
@@ -84,7 +108,7 @@ pub(super) fn matches(
     })
 }
 
-/// Parses a filter from the query parameters `reason`, `died_in` and any number of
+/// Parses a filter from the query parameters that are named like its fields, and any number of
 /// `header=name=value`.
 pub(super) fn filter_from_query(query: &ListQuery) -> Result<MessageFilter> {
     let text = |key: &str| query.get(key).map(str::to_owned);
@@ -101,8 +125,10 @@ pub(super) fn filter_from_query(query: &ListQuery) -> Result<MessageFilter> {
     Ok(MessageFilter {
         reason: text("reason"),
         died_in: text("died_in"),
+        application_reason: text("application_reason"),
         headers,
-        ..MessageFilter::default()
+        older_than_ms: query.number("older_than_ms")?,
+        newer_than_ms: query.number("newer_than_ms")?,
     })
 }
 
@@ -134,6 +160,7 @@ mod tests {
         let headers: Table = [
             ("x-death", Value::Array(vec![Value::Table(death)])),
             ("try", Value::I64(3)),
+            ("x-death-application-reason", Value::from("no such order")),
         ]
         .into_iter()
         .collect();
@@ -174,6 +201,11 @@ mod tests {
             ..by_reason("rejected")
         };
         assert!(passes(header(3)) && !passes(header(4)));
+        let saying = |part: &str| MessageFilter {
+            application_reason: Some(part.into()),
+            ..by_reason("rejected")
+        };
+        assert!(passes(saying("such")) && !passes(saying("customer")));
     }
 
     #[test]

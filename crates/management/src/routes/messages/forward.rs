@@ -11,7 +11,7 @@ use broker_core::metadata::QueueRecord;
 use broker_core::permission::Operation;
 use serde_json::{Value, json};
 
-use super::{check_session_access, move_messages, peek};
+use super::{check_session_access, death_summary, move_messages, peek};
 use crate::error::{ApiError, Result};
 use crate::list::ListQuery;
 use crate::peers::{self, PeerQuery, QueueOperation, QueueOperationKind};
@@ -31,6 +31,10 @@ pub(super) async fn run(operation: QueueOperation, api: Api, query: ListQuery) -
     else {
         return run_locally(operation, api, query).await;
     };
+    // An earlier release would ignore the parameters that it does not know.
+    if operation.is_extended(&query) && !api.broker().supports_extended_queries(node) {
+        return Err(peers::unavailable(&api, node));
+    }
     let told = peers::query_node_with_timeout(
         &api,
         node,
@@ -81,10 +85,13 @@ async fn run_locally(operation: QueueOperation, api: Api, query: ListQuery) -> R
     let memory = api.memory().reservation();
     match operation.work {
         QueueOperationKind::Peek => {
-            peek::peek_locally(record, query, api, MessageStateFilter::All, memory).await
+            peek::peek_locally(record.id, query, api, MessageStateFilter::All, memory).await
         }
         QueueOperationKind::Unacked => {
-            peek::peek_locally(record, query, api, MessageStateFilter::Unacked, memory).await
+            peek::peek_locally(record.id, query, api, MessageStateFilter::Unacked, memory).await
+        }
+        QueueOperationKind::Deaths => {
+            death_summary::summarize_locally(record.id, api, memory).await
         }
         QueueOperationKind::Move(request) => {
             Ok(

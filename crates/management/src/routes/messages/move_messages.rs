@@ -111,6 +111,11 @@ fn parse_request(body: Body) -> Result<MoveRequest> {
             "'rate' must be greater than 0 messages per second",
         ));
     }
+    if request.entries.as_ref().map_or(0, Vec::len) > EXAMINED_MAX {
+        return Err(ApiError::bad_request(format!(
+            "'entries' may name at most {EXAMINED_MAX} messages"
+        )));
+    }
     Ok(request)
 }
 
@@ -182,7 +187,7 @@ impl MoveJob {
     async fn run(self, caller: &Caller) -> Result<MoveReport> {
         let (part, begun) = (Arc::new(self), tokio::time::Instant::now());
         let request = &part.request;
-        let first = request.after.map_or(0, |after| after.saturating_add(1));
+        let (first, last) = entry_range(request);
         // With a rate limit, list only as many messages as can be moved within `DURATION_MAX`.
         let paced = request.rate.map_or(EXAMINED_MAX, |rate| {
             (rate * DURATION_MAX.as_secs_f64()).ceil() as usize
@@ -190,14 +195,17 @@ impl MoveJob {
         let count = EXAMINED_MAX.min(paced.max(1));
         let (api, queue) = (part.api.clone(), part.record.id);
         let listed = run_blocking(move || {
-            Ok(api
-                .broker()
-                .list_messages(queue, MessageStateFilter::All, first, 0, count))
+            let broker = api.broker();
+            let newest = broker.queue_id_range(queue).map(|range| range.newest);
+            let listed = broker.list_messages(queue, MessageStateFilter::All, first, 0, count);
+            Ok((newest, VecDeque::from(listed)))
         });
-        let mut listed = VecDeque::from(listed.await?);
+        let (newest_entry, mut listed) = listed.await?;
+        listed.retain(|message| message.entry <= last);
         let listed_count = listed.len();
         let mut report = MoveReport {
             dry_run: request.dry_run,
+            newest_entry,
             ..MoveReport::default()
         };
         let limit = request.limit.unwrap_or(u64::MAX);
@@ -243,7 +251,9 @@ impl MoveJob {
             }
             report.examined += 1;
             report.last_entry = Some(message.entry);
-            if !matches!(message.state, MessageState::Ready) {
+            let entries = self.request.entries.as_ref();
+            let is_named = entries.is_none_or(|entries| entries.contains(&message.entry));
+            if !is_named || !matches!(message.state, MessageState::Ready) {
                 continue;
             }
             let message = self.api.broker().load_message(self.record.id, message);
@@ -299,6 +309,18 @@ impl MoveJob {
             ),
         }
     }
+}
+
+/// Returns the first and the last entry that a request may examine.
+fn entry_range(request: &MoveRequest) -> (u64, u64) {
+    let first = request.after.map_or(0, |after| after.saturating_add(1));
+    let last = request.until.unwrap_or(u64::MAX);
+    let Some(entries) = &request.entries else {
+        return (first, last);
+    };
+    let lowest = entries.iter().copied().min().unwrap_or(u64::MAX);
+    let highest = entries.iter().copied().max().unwrap_or(0);
+    (first.max(lowest), last.min(highest))
 }
 
 /// Takes messages up to [`BATCH_BYTES`], and at least one. Returns them with their size.

@@ -1,14 +1,12 @@
 //! Routes that inspect a queue's messages, including unacked ones, without consuming them.
 
-use std::sync::Arc;
-
 use axum::extract::State;
 use axum::response::Response;
 use broker::observe::{MessageState, MessageStateFilter};
-use broker_core::metadata::{QueueId, QueueRecord};
+use broker_core::metadata::QueueId;
 use management_api::{MessageFilter, QueuedMessage};
-use serde_json::json;
 
+use super::death::render_death;
 use super::filter::{LastDeath, filter_from_query, matches, matches_everything};
 use super::forward;
 use super::{RESPONSE_COPIES, content, rendered_bytes};
@@ -18,6 +16,7 @@ use crate::error::{ApiError, Result};
 use crate::list::ListQuery;
 use crate::memory_budget::Reservation;
 use crate::methods::get;
+use crate::operation_spec::QueryParameter;
 use crate::path_params::Path;
 use crate::peers::{QueueOperation, QueueOperationKind};
 use crate::render;
@@ -29,11 +28,15 @@ pub(super) fn paths() -> RouteTable {
     RouteTable::new()
         .route(
             "/queues/{vhost}/{queue}/peek",
-            get(peek).returns_list::<QueuedMessage>(),
+            get(peek)
+                .with_query(PEEK_QUERY)
+                .returns_list::<QueuedMessage>(),
         )
         .route(
             "/queues/{vhost}/{queue}/unacked",
-            get(unacked).returns_list::<QueuedMessage>(),
+            get(unacked)
+                .with_query(PEEK_QUERY)
+                .returns_list::<QueuedMessage>(),
         )
 }
 
@@ -44,6 +47,69 @@ const PEEK_COUNT_MAX: usize = 1_000;
 const SCANNED_MAX: usize = 100_000;
 /// The default number of bytes returned of each message body.
 const PEEK_TRUNCATE_DEFAULT: usize = 64 << 10;
+
+const STATES: [&str; 4] = ["ready", "unacked", "delayed", "dead-lettering"];
+
+/// The parameters that select a page of messages.
+pub(super) const PAGE_QUERY: &[QueryParameter] = PEEK_QUERY.split_at(3).0;
+
+const PEEK_QUERY: &[QueryParameter] = &[
+    QueryParameter {
+        name: "count",
+        json_type: "integer",
+        description: "Number of messages: 10 by default, at most 1000.",
+    },
+    QueryParameter {
+        name: "offset",
+        json_type: "integer",
+        description: "Skip this many messages.",
+    },
+    QueryParameter {
+        name: "truncate",
+        json_type: "integer",
+        description: "Return at most this many bytes of each body.",
+    },
+    QueryParameter {
+        name: "after",
+        json_type: "integer",
+        description: "Start after the message with this `entry`.",
+    },
+    QueryParameter {
+        name: "state",
+        json_type: "string",
+        description: "Only `ready`, `unacked`, `delayed` or `dead-lettering` messages.",
+    },
+    QueryParameter {
+        name: "reason",
+        json_type: "string",
+        description: "Only messages that were last dead-lettered for this reason.",
+    },
+    QueryParameter {
+        name: "died_in",
+        json_type: "string",
+        description: "Only messages that were last dead-lettered from this queue.",
+    },
+    QueryParameter {
+        name: "application_reason",
+        json_type: "string",
+        description: "Only dead letters whose application's reason contains this text.",
+    },
+    QueryParameter {
+        name: "header",
+        json_type: "string",
+        description: "`NAME=VALUE`: only messages with this header. May be repeated.",
+    },
+    QueryParameter {
+        name: "older_than_ms",
+        json_type: "integer",
+        description: "Only messages dead-lettered, or published, at least this long ago.",
+    },
+    QueryParameter {
+        name: "newer_than_ms",
+        json_type: "integer",
+        description: "Only messages dead-lettered, or published, at most this long ago.",
+    },
+];
 
 /// Lists messages without delivering, counting or moving them.
 async fn peek(
@@ -67,58 +133,91 @@ async fn unacked(
     forward::run(operation, api, query).await
 }
 
+/// Selects the messages of one response.
+pub(super) struct PeekOptions {
+    first_entry: u64,
+    offset: usize,
+    count: usize,
+    truncate: usize,
+    state: Option<String>,
+    filter: MessageFilter,
+}
+
+impl PeekOptions {
+    pub(super) fn parse(query: &ListQuery) -> Result<Self> {
+        let state = query.get("state");
+        if let Some(state) = state.filter(|state| !STATES.contains(state)) {
+            let expected = STATES.join(", ");
+            let reason = format!("unknown state '{state}'; expected one of {expected}");
+            return Err(ApiError::bad_request(reason));
+        }
+        let after: Option<u64> = query.number("after")?;
+        let count: usize = query.number("count")?.unwrap_or(PEEK_COUNT_DEFAULT);
+        Ok(Self {
+            first_entry: after.map_or(0, |after| after.saturating_add(1)),
+            offset: query.number("offset")?.unwrap_or(0),
+            count: count.min(PEEK_COUNT_MAX),
+            truncate: query.number("truncate")?.unwrap_or(PEEK_TRUNCATE_DEFAULT),
+            state: state.map(str::to_owned),
+            filter: filter_from_query(query)?,
+        })
+    }
+}
+
 pub(super) async fn peek_locally(
-    record: Arc<QueueRecord>,
+    queue: QueueId,
     query: ListQuery,
     api: Api,
     which: MessageStateFilter,
     memory: Reservation,
 ) -> Result<Response> {
-    let number = |key, default| match query.get(key) {
-        None => Ok(default),
-        Some(digits) => digits
-            .parse::<usize>()
-            .map_err(|_| ApiError::bad_request(json!(["not_integer", key, digits]))),
-    };
-    let offset = number("offset", 0)?;
-    let count = number("count", PEEK_COUNT_DEFAULT)?.min(PEEK_COUNT_MAX);
-    let truncate = number("truncate", PEEK_TRUNCATE_DEFAULT)?;
-    let filter = filter_from_query(&query)?;
-    // This reads from disk and has to skip the messages before the offset.
+    let options = PeekOptions::parse(&query)?;
     run_blocking(move || {
-        let mut page = PeekPage {
-            api: &api,
-            queue: record.id,
-            memory,
-            truncate,
-            count,
-            messages: Vec::new(),
-            bytes: 0,
-        };
-        match matches_everything(&filter) {
-            true => page.fill(which, offset)?,
-            false => page.fill_filtered(which, &filter, offset)?,
-        }
-        Ok(query.respond_unpaged(page.messages, render::json))
+        let messages = read_page(&api, queue, which, &options, &memory)?;
+        Ok(query.respond_unpaged(messages, render::json))
     })
     .await
+}
+
+/// Reads the selected messages. Call it on the blocking pool: it reads from disk, and has to skip
+/// the messages before the offset.
+pub(super) fn read_page(
+    api: &Api,
+    queue: QueueId,
+    which: MessageStateFilter,
+    options: &PeekOptions,
+    memory: &Reservation,
+) -> Result<Vec<QueuedMessage>> {
+    let mut page = PeekPage {
+        api,
+        queue,
+        memory,
+        options,
+        messages: Vec::new(),
+        bytes: 0,
+    };
+    match options.state.is_none() && matches_everything(&options.filter) {
+        true => page.fill(which)?,
+        false => page.fill_filtered(which)?,
+    }
+    Ok(page.messages)
 }
 
 /// The messages of one response. They are read one at a time, and only the truncated form is kept.
 struct PeekPage<'a> {
     api: &'a Api,
     queue: QueueId,
-    memory: Reservation,
-    truncate: usize,
-    count: usize,
+    memory: &'a Reservation,
+    options: &'a PeekOptions,
     messages: Vec<QueuedMessage>,
     bytes: usize,
 }
 
 impl PeekPage<'_> {
-    fn fill(&mut self, which: MessageStateFilter, offset: usize) -> Result<()> {
-        let broker = self.api.broker();
-        for listed in broker.list_messages(self.queue, which, 0, offset, self.count) {
+    fn fill(&mut self, which: MessageStateFilter) -> Result<()> {
+        let (broker, options) = (self.api.broker(), self.options);
+        let (first, offset) = (options.first_entry, options.offset);
+        for listed in broker.list_messages(self.queue, which, first, offset, options.count) {
             if self.is_full() {
                 break;
             }
@@ -127,15 +226,10 @@ impl PeekPage<'_> {
         Ok(())
     }
 
-    /// Adds the messages that match the filter, after the first `offset` of them.
-    fn fill_filtered(
-        &mut self,
-        which: MessageStateFilter,
-        filter: &MessageFilter,
-        mut offset: usize,
-    ) -> Result<()> {
-        let (broker, now_ms) = (self.api.broker(), now_ms());
-        let mut first = 0;
+    /// Adds the messages that match the state and the filter, after the first `offset` of them.
+    fn fill_filtered(&mut self, which: MessageStateFilter) -> Result<()> {
+        let (broker, options, now_ms) = (self.api.broker(), self.options, now_ms());
+        let (mut first, mut offset) = (options.first_entry, options.offset);
         for _ in 0..SCANNED_MAX / PEEK_COUNT_MAX {
             let part = broker.list_messages(self.queue, which, first, 0, PEEK_COUNT_MAX);
             let Some(last) = part.last() else { break };
@@ -144,15 +238,15 @@ impl PeekPage<'_> {
                 if self.is_full() {
                     return Ok(());
                 }
+                let state = state_name(&listed.state);
+                if options.state.as_deref().is_some_and(|it| it != state) {
+                    continue;
+                }
                 let message = self.load(listed)?;
                 let is_wanted = message.with_view(|view| {
                     let properties = amqp::Properties::trusted(view.properties);
-                    matches(
-                        filter,
-                        &properties,
-                        LastDeath::of(&properties).as_ref(),
-                        now_ms,
-                    )
+                    let death = LastDeath::of(&properties);
+                    matches(&options.filter, &properties, death.as_ref(), now_ms)
                 });
                 match (is_wanted, offset) {
                     (Some(true), 0) => self.add(&message),
@@ -165,7 +259,8 @@ impl PeekPage<'_> {
     }
 
     fn is_full(&self) -> bool {
-        self.messages.len() >= self.count || self.bytes >= self.api.memory().message_bytes_max()
+        self.messages.len() >= self.options.count
+            || self.bytes >= self.api.memory().message_bytes_max()
     }
 
     fn load(
@@ -173,18 +268,28 @@ impl PeekPage<'_> {
         listed: broker::observe::QueuedMessage,
     ) -> Result<broker::observe::QueuedMessage> {
         let size = listed.bytes as usize;
-        let needed = RESPONSE_COPIES * (self.bytes + size.min(self.truncate)) + size;
-        if !self.memory.try_resize(needed) {
-            tokio::runtime::Handle::current().block_on(self.memory.resize(needed))?;
-        }
+        let needed = RESPONSE_COPIES * (self.bytes + size.min(self.options.truncate)) + size;
+        self.memory.resize_blocking(needed)?;
         Ok(self.api.broker().load_message(self.queue, listed))
     }
 
     fn add(&mut self, message: &broker::observe::QueuedMessage) {
-        let bytes = message.with_view(|view| rendered_bytes(&view, self.truncate));
+        let bytes = message.with_view(|view| rendered_bytes(&view, self.options.truncate));
         self.bytes += bytes.unwrap_or(0);
-        self.messages
-            .push(render_message(message, self.truncate, self.api.node()));
+        self.messages.push(render_message(
+            message,
+            self.options.truncate,
+            self.api.node(),
+        ));
+    }
+}
+
+fn state_name(state: &MessageState) -> &'static str {
+    match state {
+        MessageState::Ready => "ready",
+        MessageState::Unacked { .. } => "unacked",
+        MessageState::Delayed { .. } => "delayed",
+        MessageState::DeadLettering { .. } => "dead-lettering",
     }
 }
 
@@ -193,19 +298,18 @@ fn render_message(
     truncate: usize,
     node: &str,
 ) -> QueuedMessage {
-    let (state, holder) = match &message.state {
-        MessageState::Ready => ("ready", None),
-        MessageState::Delayed { .. } => ("delayed", None),
-        MessageState::DeadLettering { .. } => ("dead-lettering", None),
+    let holder = match &message.state {
         MessageState::Unacked {
             channel,
             consumer,
             since_ms,
-        } => ("unacked", Some((channel, consumer, *since_ms))),
+        } => Some((channel, consumer, *since_ms)),
+        _ => None,
     };
+    let death = message.with_view(|view| render_death(&amqp::Properties::trusted(view.properties)));
     QueuedMessage {
         entry: message.entry,
-        state: state.to_owned(),
+        state: state_name(&message.state).to_owned(),
         bytes: message.bytes,
         priority: message.priority,
         persistent: message.persistent,
@@ -224,5 +328,7 @@ fn render_message(
             _ => None,
         },
         message: message.with_view(|view| content(&view, truncate, false)),
+        death: death.flatten(),
+        node: None,
     }
 }

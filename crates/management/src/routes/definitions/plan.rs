@@ -1,0 +1,138 @@
+//! Routes that preview an import, by applying it to a copy of the metadata.
+//!
+//! They are not an option of the import's route, because a broker that does not know such an option
+//! would run the import.
+
+use axum::Json;
+use axum::extract::State;
+use broker_core::VhostName;
+use broker_core::definitions::{Definitions, ImportError, ImportPlan, ImportProgress};
+use broker_core::metadata::Metadata;
+use management_api::definitions::differences;
+use management_api::{ChangedDefinition, ChangedValue, ImportItem};
+use serde_json::Value;
+
+use super::{cluster_plan, exporter, item, parse, render};
+use crate::access::Administrator;
+use crate::blocking::run_blocking;
+use crate::dry_run::check_change;
+use crate::error::Result;
+use crate::methods::post;
+use crate::path_params::Path;
+use crate::request_body::{LARGE_BYTES_MAX, RequestBody};
+use crate::routes::RouteTable;
+use crate::state::Api;
+
+pub(super) fn paths() -> RouteTable {
+    RouteTable::new()
+        .route(
+            "/import-plan",
+            post(of_cluster).returns::<management_api::ImportPlan>(),
+        )
+        .route(
+            "/import-plan/{vhost}",
+            post(of_vhost).returns::<management_api::ImportPlan>(),
+        )
+}
+
+async fn of_cluster(
+    Administrator(caller): Administrator,
+    State(api): State<Api>,
+    body: RequestBody,
+) -> Result<Json<management_api::ImportPlan>> {
+    let body = body.read(LARGE_BYTES_MAX).await?;
+    run_blocking(move || {
+        let definitions = parse(&body)?;
+        let metadata = api.broker().metadata().clone();
+        let plan = cluster_plan(&definitions, &metadata, caller.broker_user())?;
+        Ok(Json(simulate(&api, metadata, plan)))
+    })
+    .await
+}
+
+async fn of_vhost(
+    _: Administrator,
+    Path(vhost): Path<String>,
+    State(api): State<Api>,
+    body: RequestBody,
+) -> Result<Json<management_api::ImportPlan>> {
+    let vhost = VhostName::new(vhost);
+    api.broker().metadata().vhost(&vhost)?;
+    let body = body.read(LARGE_BYTES_MAX).await?;
+    run_blocking(move || {
+        let definitions = parse(&body)?;
+        let metadata = api.broker().metadata().clone();
+        let plan = definitions.plan_in(&metadata, &vhost)?;
+        Ok(Json(simulate(&api, metadata, plan)))
+    })
+    .await
+}
+
+/// Applies the changes. Unlike an import it continues after a refusal, to find all of them.
+fn simulate(api: &Api, mut metadata: Metadata, plan: ImportPlan) -> management_api::ImportPlan {
+    let before = replaceable_definitions(api, &metadata);
+    let mut progress = ImportProgress::new(plan.report);
+    let mut errors = Vec::new();
+    for change in &plan.changes {
+        let Some(pending) = progress.begin(change, &metadata) else {
+            continue;
+        };
+        let applied = check_change(&metadata, change).and_then(|()| metadata.apply(change));
+        if let Err(error) = progress.finish(pending, applied, &metadata) {
+            errors.push(error_item(*error));
+        }
+    }
+    management_api::ImportPlan {
+        report: render(progress.into_report()),
+        errors,
+        differences: changed_values(&before, &replaceable_definitions(api, &metadata)),
+    }
+}
+
+fn error_item(mut error: ImportError) -> ImportItem {
+    // Without its object, the error's text is only the reason.
+    let object = error.object.take();
+    let unnamed = || ImportItem {
+        kind: "definitions".to_owned(),
+        vhost: None,
+        name: String::new(),
+        reason: None,
+    };
+    ImportItem {
+        reason: Some(error.to_string()),
+        ..object.map_or_else(unnamed, item)
+    }
+}
+
+/// Exports everything but queues, exchanges and bindings, which an import never changes.
+fn replaceable_definitions(api: &Api, metadata: &Metadata) -> Value {
+    crate::render::json(&Definitions {
+        queues: None,
+        exchanges: None,
+        bindings: None,
+        ..Definitions::of_cluster(metadata, &exporter(api))
+    })
+}
+
+fn changed_values(before: &Value, after: &Value) -> Vec<ChangedDefinition> {
+    let changed = differences(before, after, name_text).into_iter();
+    let changed = changed.filter(|difference| difference.sign == '~');
+    let rendered = changed.map(|difference| ChangedDefinition {
+        list: difference.list.to_owned(),
+        item: difference.item,
+        fields: difference.fields.into_iter().map(changed_value).collect(),
+    });
+    rendered.collect()
+}
+
+fn name_text(field: Option<&Value>) -> String {
+    field.and_then(Value::as_str).unwrap_or_default().to_owned()
+}
+
+fn changed_value((field, from, to): (String, Value, Value)) -> ChangedValue {
+    let (from, to) = match field.as_str() {
+        "password_hash" => ("(hidden)".into(), "(hidden)".into()),
+        _ => (from, to),
+    };
+    ChangedValue { field, from, to }
+}

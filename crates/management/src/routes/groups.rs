@@ -1,0 +1,123 @@
+//! The route that lists the replica groups, with their leaders and the lag of each member.
+
+use std::collections::HashMap;
+
+use axum::extract::State;
+use axum::response::Response;
+use broker::observe::GroupView;
+use broker_core::metadata::QueueId;
+use broker_core::settings::QueueKind;
+use management_api::{GroupMember, ReplicaGroup};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use super::RouteTable;
+use crate::access::Monitor;
+use crate::blocking::run_blocking;
+use crate::error::Result;
+use crate::list::ListQuery;
+use crate::methods::get;
+use crate::peers::{self, PeerQuery};
+use crate::render;
+use crate::state::Api;
+
+pub(super) fn paths() -> RouteTable {
+    RouteTable::new().route("/cluster/groups", get(list).returns_pages::<ReplicaGroup>())
+}
+
+/// One member's log. Field names are part of the format between nodes.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+struct MemberLog {
+    group: u32,
+    node: u64,
+    last_index: u64,
+    applied_index: u64,
+}
+
+fn all_groups(api: &Api) -> Vec<GroupView> {
+    let metadata = api.broker().metadata_group().into_iter();
+    metadata.chain(api.broker().queue_groups()).collect()
+}
+
+fn local_logs(api: &Api) -> Vec<MemberLog> {
+    let Some(node) = api.broker().cluster_node() else {
+        return Vec::new();
+    };
+    let groups = all_groups(api).into_iter();
+    let logs = groups.map(|view| MemberLog {
+        group: view.group,
+        node,
+        last_index: view.last_index,
+        applied_index: view.applied_index,
+    });
+    logs.collect()
+}
+
+/// Returns this node's response to [`PeerQuery::Groups`].
+pub(crate) fn local_logs_json(api: &Api) -> Vec<Value> {
+    local_logs(api).iter().map(render::json).collect()
+}
+
+async fn list(_: Monitor, query: ListQuery, State(api): State<Api>) -> Result<Response> {
+    // Read before the query, so that waiting for a slow node does not show as lag of the others.
+    let mut logs = local_logs(&api);
+    for row in peers::query_all(&api, PeerQuery::Groups, None, &query).await {
+        logs.extend(serde_json::from_value::<MemberLog>(row).ok());
+    }
+    run_blocking(move || {
+        let queues = queue_counts(&api);
+        let groups = all_groups(&api).into_iter().map(|view| {
+            let queues = queues.get(&view.group).copied().unwrap_or(0);
+            render_group(&api, &view, queues, &logs)
+        });
+        Ok(query.respond_unpaged(groups.collect(), render::json))
+    })
+    .await
+}
+
+/// Returns the number of quorum queues in each group.
+fn queue_counts(api: &Api) -> HashMap<u32, usize> {
+    // The number in a record is not that of its group, so one queue of each is looked up.
+    let mut by_record: HashMap<u32, (QueueId, usize)> = HashMap::new();
+    for record in api.broker().metadata().queues() {
+        if record.kind == QueueKind::Quorum {
+            by_record.entry(record.group).or_insert((record.id, 0)).1 += 1;
+        }
+    }
+    let mut counts = HashMap::new();
+    for (queue, count) in by_record.into_values() {
+        if let Some(view) = api.broker().group_of(queue) {
+            *counts.entry(view.group).or_insert(0) += count;
+        }
+    }
+    counts
+}
+
+fn render_group(api: &Api, view: &GroupView, queues: usize, logs: &[MemberLog]) -> ReplicaGroup {
+    let log_of = |node: u64| {
+        let mut logs = logs.iter().copied();
+        logs.find(|log| log.group == view.group && log.node == node)
+    };
+    let leader = view.leader.filter(|_| view.has_majority());
+    let leader_log = leader.and_then(log_of);
+    let members = view.members.iter().map(|node| {
+        let log = log_of(*node);
+        GroupMember {
+            node: api.node_name(*node),
+            running: view.online.contains(node),
+            leader: leader == Some(*node),
+            last_index: log.map(|log| log.last_index),
+            applied_index: log.map(|log| log.applied_index),
+            lag: leader_log
+                .zip(log)
+                .map(|(leader, own)| leader.applied_index.saturating_sub(own.applied_index)),
+        }
+    });
+    ReplicaGroup {
+        group: view.group,
+        queues,
+        leader: leader.map(|node| api.node_name(node)),
+        has_majority: view.has_majority(),
+        members: members.collect(),
+    }
+}

@@ -1,0 +1,100 @@
+//! The route that counts the dead letters in a queue by their cause.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use axum::Json;
+use axum::extract::State;
+use axum::response::{IntoResponse, Response};
+use broker::observe::MessageStateFilter;
+use broker_core::metadata::QueueId;
+use management_api::{DeathGroup, DeathSummary};
+
+use super::filter::{LastDeath, application_reason};
+use super::forward;
+use crate::access::Caller;
+use crate::blocking::run_blocking;
+use crate::error::Result;
+use crate::list::ListQuery;
+use crate::memory_budget::Reservation;
+use crate::methods::get;
+use crate::path_params::Path;
+use crate::peers::{QueueOperation, QueueOperationKind};
+use crate::routes::RouteTable;
+use crate::state::Api;
+
+/// The most messages that are examined, and the longest time for that.
+const EXAMINED_MAX: usize = 10_000;
+const DURATION_MAX: Duration = Duration::from_secs(5);
+const GROUPS_MAX: usize = 100;
+/// The length to which each text of a group is shortened.
+const TEXT_BYTES_MAX: usize = 255;
+
+pub(super) fn paths() -> RouteTable {
+    RouteTable::new().route(
+        "/queues/{vhost}/{queue}/deaths",
+        get(summary).returns::<DeathSummary>(),
+    )
+}
+
+async fn summary(
+    caller: Caller,
+    path: Path<(String, String)>,
+    State(api): State<Api>,
+) -> Result<Response> {
+    let operation = QueueOperation::new(caller, path, QueueOperationKind::Deaths);
+    forward::run(operation, api, ListQuery::default()).await
+}
+
+pub(super) async fn summarize_locally(
+    queue: QueueId,
+    api: Api,
+    memory: Reservation,
+) -> Result<Response> {
+    let summary = run_blocking(move || summarize(&api, queue, &memory)).await?;
+    Ok(Json(summary).into_response())
+}
+
+fn summarize(api: &Api, queue: QueueId, memory: &Reservation) -> Result<DeathSummary> {
+    let (broker, began) = (api.broker(), Instant::now());
+    let listed = broker.list_messages(queue, MessageStateFilter::All, 0, 0, EXAMINED_MAX + 1);
+    let mut summary = DeathSummary::default();
+    let mut counts: BTreeMap<Cause, u64> = BTreeMap::new();
+    for message in listed {
+        if summary.examined == EXAMINED_MAX as u64 || began.elapsed() > DURATION_MAX {
+            summary.more = true;
+            break;
+        }
+        summary.examined += 1;
+        memory.resize_blocking(message.bytes as usize)?;
+        let message = broker.load_message(queue, message);
+        let cause = message.with_view(|view| cause_of(&amqp::Properties::trusted(view.properties)));
+        if let Some(cause) = cause.flatten() {
+            summary.dead_letters += 1;
+            *counts.entry(cause).or_default() += 1;
+        }
+    }
+    for ((reason, queue, application_reason), count) in counts {
+        summary.groups.push(DeathGroup {
+            reason,
+            queue,
+            application_reason,
+            count,
+        });
+    }
+    summary
+        .groups
+        .sort_by_key(|group| std::cmp::Reverse(group.count));
+    summary.groups.truncate(GROUPS_MAX);
+    Ok(summary)
+}
+
+/// The reason, the queue and the application's reason.
+type Cause = (String, String, Option<String>);
+
+fn cause_of(properties: &amqp::Properties<'_>) -> Option<Cause> {
+    let death = LastDeath::of(properties)?;
+    let short = |text: String| text[..text.floor_char_boundary(TEXT_BYTES_MAX)].to_owned();
+    let given = application_reason(properties).map(short);
+    Some((short(death.reason), short(death.queue), given))
+}

@@ -1,0 +1,107 @@
+//! The route that lists the messages waiting in a delayed exchange.
+//!
+//! They are in the exchange's *store*, a hidden queue in which they expire when they are due. The
+//! store of a durable exchange is read on its leader. A transient exchange has one on each node.
+
+use axum::Json;
+use axum::extract::State;
+use broker::observe::MessageStateFilter;
+use broker_core::metadata::QueueId;
+use broker_core::permission::Operation;
+use management_api::QueuedMessage;
+use serde_json::Value;
+
+use super::check_session_access;
+use super::peek::{PAGE_QUERY, PeekOptions, read_page};
+use crate::access::Caller;
+use crate::blocking::run_blocking;
+use crate::error::{ApiError, Result};
+use crate::list::ListQuery;
+use crate::memory_budget::Reservation;
+use crate::methods::get;
+use crate::path_params::Path;
+use crate::paths::exchange_name;
+use crate::peers::{self, PeerQuery};
+use crate::render;
+use crate::routes::RouteTable;
+use crate::state::Api;
+
+pub(super) fn paths() -> RouteTable {
+    RouteTable::new().route(
+        "/exchanges/{vhost}/{exchange}/delayed",
+        get(list)
+            .with_query(PAGE_QUERY)
+            .returns_list::<QueuedMessage>(),
+    )
+}
+
+async fn list(
+    caller: Caller,
+    Path((vhost, exchange)): Path<(String, String)>,
+    query: ListQuery,
+    State(api): State<Api>,
+    memory: Reservation,
+) -> Result<Json<Vec<QueuedMessage>>> {
+    let (store, is_durable) = readable_store(&api, &caller, &vhost, exchange_name(&exchange))?;
+    let options = PeekOptions::parse(&query)?;
+    let question = PeerQuery::DelayedPage(store);
+    let pages = if !is_durable {
+        peers::query_all(&api, question, None, &query).await
+    } else if let Some(leader) = api.broker().remote_leader_of(store) {
+        let page = peers::query_required(&api, leader, question, &query).await?;
+        return Ok(Json(page));
+    } else if api.broker().leads_queue(store) {
+        Vec::new()
+    } else {
+        return Err(ApiError::Unavailable(
+            "the exchange's messages currently have no leader; try again later".into(),
+        ));
+    };
+    let mut messages = run_blocking(move || read(&api, store, &options, &memory)).await?;
+    for page in pages {
+        messages.extend(serde_json::from_value::<Vec<QueuedMessage>>(page).unwrap_or_default());
+    }
+    Ok(Json(messages))
+}
+
+/// Returns the exchange's store and whether it is durable, if the caller has read permission.
+fn readable_store(
+    api: &Api,
+    caller: &Caller,
+    vhost: &str,
+    exchange: &str,
+) -> Result<(QueueId, bool)> {
+    let vhost = check_session_access(api, caller, vhost)?;
+    let metadata = api.broker().metadata();
+    let found = metadata.vhost(&vhost)?.exchange(exchange);
+    let record = found.ok_or(ApiError::ObjectNotFound)?.record();
+    caller.check_permission(&metadata, &vhost, &Operation::ExchangeRead { exchange })?;
+    let Some(store) = record.delay_store else {
+        return Err(ApiError::bad_request(format!(
+            "exchange '{exchange}' holds no messages, because its type is not x-delayed-message"
+        )));
+    };
+    Ok((store, record.durable))
+}
+
+/// Returns this node's response to [`PeerQuery::DelayedPage`]: one row with all messages.
+pub(crate) fn local_page_json(api: &Api, store: QueueId, query: &ListQuery) -> Vec<Value> {
+    let memory = api.memory().reservation();
+    let page = PeekOptions::parse(query).and_then(|options| read(api, store, &options, &memory));
+    page.iter().map(render::json).collect()
+}
+
+fn read(
+    api: &Api,
+    store: QueueId,
+    options: &PeekOptions,
+    memory: &Reservation,
+) -> Result<Vec<QueuedMessage>> {
+    let mut messages = read_page(api, store, MessageStateFilter::All, options, memory)?;
+    for message in &mut messages {
+        "delayed".clone_into(&mut message.state);
+        message.delayed_until = message.expires_at.take();
+        message.node = Some(api.node().to_owned());
+    }
+    Ok(messages)
+}

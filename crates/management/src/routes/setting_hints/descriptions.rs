@@ -1,0 +1,157 @@
+//! What each policy key and queue argument does. An argument is listed without its prefix `x-`.
+
+/// The settings that are accepted only for compatibility.
+const WITHOUT_EFFECT: &[&str] = &[
+    "consumer-disconnected-timeout",
+    "federation-upstream",
+    "federation-upstream-pattern",
+    "federation-upstream-set",
+    "initial-cluster-size",
+    "max-age",
+    "max-in-memory-bytes",
+    "max-in-memory-length",
+    "queue-leader-locator",
+    "queue-master-locator",
+    "queue-mode",
+    "queue-version",
+    "stream-filter-size-bytes",
+    "stream-max-segment-size-bytes",
+    "target-group-size",
+];
+
+const DESCRIPTIONS: &[(&str, &str)] = &[
+    (
+        "alternate-exchange",
+        "The exchange that receives the messages that cannot be routed",
+    ),
+    (
+        "capacity",
+        "Publishers are blocked while the queue has more bytes than this",
+    ),
+    (
+        "capacity-messages",
+        "Publishers are blocked while the queue has more messages than this",
+    ),
+    (
+        "consumer-timeout",
+        "How long a consumer may take to acknowledge a delivery",
+    ),
+    (
+        "consumer-timeout-action",
+        "What happens to a consumer that exceeds consumer-timeout",
+    ),
+    (
+        "dead-letter-exchange",
+        "The exchange for rejected, expired and dropped messages; empty for the default exchange",
+    ),
+    (
+        "dead-letter-routing-key",
+        "The routing key of dead letters; by default each keeps its own",
+    ),
+    (
+        "dead-letter-strategy",
+        "With at-least-once, a dead letter stays until its target confirms it",
+    ),
+    (
+        "delayed-retry-jitter",
+        "The most, in percent, by which a retry's delay is randomly shortened",
+    ),
+    ("delayed-retry-max", "The longest delay of a retry"),
+    (
+        "delayed-retry-min",
+        "The first delay of a retry; required with delayed-retry-type",
+    ),
+    (
+        "delayed-retry-multiplier",
+        "The factor by which each delay grows; by default it grows linearly",
+    ),
+    (
+        "delayed-retry-type",
+        "Which requeued messages wait before they are delivered again",
+    ),
+    (
+        "delivery-limit",
+        "The requeues after which a message is dead-lettered; negative for no limit",
+    ),
+    (
+        "delivery-limit-counts",
+        "Whether all returns or only failures count towards delivery-limit",
+    ),
+    (
+        "expire-anywhere",
+        "Whether messages also expire behind the head of the queue",
+    ),
+    (
+        "expires",
+        "The queue is deleted when it has been unused for this long",
+    ),
+    (
+        "flow-resume-capacity",
+        "The bytes at which blocked publishers resume; by default the capacity",
+    ),
+    (
+        "flow-resume-messages",
+        "The messages at which blocked publishers resume; by default 80 % of the capacity",
+    ),
+    (
+        "hold-timeout",
+        "How long a blocked publisher's message waits before it is nacked",
+    ),
+    (
+        "max-consumers",
+        "Further consumers are refused at this number",
+    ),
+    (
+        "max-length",
+        "The most ready messages; overflow says what happens beyond it",
+    ),
+    (
+        "max-length-bytes",
+        "The most bytes of ready messages; overflow says what happens beyond it",
+    ),
+    ("max-priority", "The highest priority of a message"),
+    (
+        "memory-high-water",
+        "The percentage of memory-limit above which messages move to disk",
+    ),
+    (
+        "memory-limit",
+        "Publishers are blocked while the queue has this many bytes in memory",
+    ),
+    (
+        "message-ttl",
+        "How long a message may wait before it expires",
+    ),
+    ("overflow", "What happens at the length limit"),
+    (
+        "poison-loop-returns",
+        "More requeues of a message per minute are reported; 0 turns this off",
+    ),
+    ("qpid-capacity", "Another name of x-capacity"),
+    (
+        "qpid-flow-resume-capacity",
+        "Another name of x-flow-resume-capacity",
+    ),
+    (
+        "queue-type",
+        "A quorum queue is replicated, and a classic queue is on one node",
+    ),
+    ("quorum-initial-group-size", "The number of replicas"),
+    (
+        "single-active-consumer",
+        "Whether only one consumer at a time receives messages",
+    ),
+];
+
+pub(super) fn has_effect(key: &str) -> bool {
+    !WITHOUT_EFFECT.contains(&key)
+}
+
+/// Returns the description of a setting, or an empty string if it has none.
+pub(super) fn description(key: &str) -> &'static str {
+    if !has_effect(key) {
+        return "Accepted for compatibility with RabbitMQ; has no effect";
+    }
+    let found = DESCRIPTIONS.iter().find(|(name, _)| *name == key);
+    found.map_or("", |(_, description)| *description)
+}
