@@ -1,11 +1,11 @@
 //! `sluicectl definitions`: exports and imports definitions, and compares them with a file.
 
-use std::collections::BTreeMap;
 use std::fs;
 use std::io::Read;
 
 use clap::Subcommand;
-use management_api::{ImportItem, ImportReport, api_path};
+use management_api::definitions::{Difference, LISTS, differences};
+use management_api::{ClientError, ImportItem, ImportPlan, ImportReport, api_path};
 use serde_json::{Value, json};
 
 use crate::command_context::CommandContext;
@@ -46,9 +46,9 @@ impl Definitions {
             Self::Import {
                 file,
                 dry_run: true,
-            } => diff(context, file).map(|_| ()),
+            } => dry_run(context, file),
             Self::Import { file, .. } => import(context, file),
-            Self::Diff { file } => match diff(context, file)? {
+            Self::Diff { file } => match diff(context, &read(file)?)? {
                 0 => Ok(()),
                 differences => Err(Failure::new(
                     EX_DATAERR,
@@ -61,9 +61,13 @@ impl Definitions {
 }
 
 fn path(context: &CommandContext) -> String {
+    path_below(context, "definitions")
+}
+
+fn path_below(context: &CommandContext, route: &str) -> String {
     match context.explicit_vhost() {
-        Some(vhost) => api_path(["definitions", vhost]),
-        None => api_path(["definitions"]),
+        Some(vhost) => api_path([route, vhost]),
+        None => api_path([route]),
     }
 }
 
@@ -123,11 +127,7 @@ fn print_report(context: &CommandContext, report: &ImportReport) {
             }
         }
     }
-    for (label, items) in [("skipped", &report.skipped), ("warning:", &report.warnings)] {
-        for item in items {
-            print_error(&format!("{label} {}", describe(item)));
-        }
-    }
+    print_notes(report);
     context.print_status(format!(
         "imported: {} created, {} changed, {} unchanged, {} skipped",
         report.created.len(),
@@ -135,6 +135,35 @@ fn print_report(context: &CommandContext, report: &ImportReport) {
         report.unchanged,
         report.skipped.len()
     ));
+}
+
+fn print_notes(report: &ImportReport) {
+    for (label, items) in [("skipped", &report.skipped), ("warning:", &report.warnings)] {
+        for item in items {
+            print_error(&format!("{label} {}", describe(item)));
+        }
+    }
+}
+
+/// Prints the differences, and what the broker would skip. Fails if it would refuse the file.
+fn dry_run(context: &CommandContext, file: &str) -> Result<()> {
+    let definitions = read(file)?;
+    diff(context, &definitions)?;
+    let path = path_below(context, "import-plan");
+    let plan: ImportPlan = match context.client()?.post(&path, &definitions) {
+        Ok(plan) => serde_json::from_value(plan)?,
+        // RabbitMQ and earlier releases cannot plan an import.
+        Err(ClientError::Refused {
+            status: 404 | 405, ..
+        }) => return Ok(()),
+        Err(error) => return Err(Failure::from(error).while_doing(&format!("import {file}"))),
+    };
+    print_notes(&plan.report);
+    if plan.errors.is_empty() {
+        return Ok(());
+    }
+    let what = format!("the broker would refuse {file}");
+    Err(Failure::new(EX_DATAERR, what).why_each(plan.errors.iter().map(describe).collect()))
 }
 
 fn describe(item: &ImportItem) -> String {
@@ -179,31 +208,6 @@ fn read(file: &str) -> Result<Value> {
     }
 }
 
-/// The lists in a definitions document, each with the fields that identify an item.
-const LISTS: [(&str, &[&str]); 11] = [
-    ("vhosts", &["name"]),
-    ("users", &["name"]),
-    ("permissions", &["vhost", "user"]),
-    ("topic_permissions", &["vhost", "user", "exchange"]),
-    ("parameters", &["vhost", "component", "name"]),
-    ("global_parameters", &["name"]),
-    ("policies", &["vhost", "name"]),
-    ("operator_policies", &["vhost", "name"]),
-    ("exchanges", &["vhost", "name"]),
-    ("queues", &["vhost", "name"]),
-    (
-        "bindings",
-        &[
-            "vhost",
-            "source",
-            "destination_type",
-            "destination",
-            "routing_key",
-            "arguments",
-        ],
-    ),
-];
-
 fn summarize_counts(definitions: &Value) -> String {
     let counts: Vec<_> = LISTS
         .iter()
@@ -219,14 +223,13 @@ fn summarize_counts(definitions: &Value) -> String {
 }
 
 /// Prints the differences between the broker and the file, and returns their number.
-fn diff(context: &CommandContext, file: &str) -> Result<usize> {
-    let theirs = read(file)?;
-    let ours = context.client()?.get(&path(context))?;
-    let differences = differences(&ours, &theirs);
+fn diff(context: &CommandContext, in_file: &Value) -> Result<usize> {
+    let on_broker = context.client()?.get(&path(context))?;
+    let differences = differences(&on_broker, in_file, cell);
     match context.format() {
-        Format::Table => print(&differences.iter().map(Difference::line).collect::<String>()),
+        Format::Table => print(&differences.iter().map(difference_text).collect::<String>()),
         _ => {
-            let rows: Vec<Value> = differences.iter().map(Difference::json).collect();
+            let rows: Vec<Value> = differences.iter().map(difference_json).collect();
             context.print_rows(
                 &rows,
                 &[("CHANGE", "change"), ("LIST", "list"), ("ITEM", "item")],
@@ -240,94 +243,22 @@ fn diff(context: &CommandContext, file: &str) -> Result<usize> {
     Ok(differences.len())
 }
 
-/// An item that differs between the broker and the file.
-#[derive(Debug, PartialEq)]
-struct Difference {
-    /// `+` if only the file has it, `~` if its fields differ, `-` if only the broker has it.
-    sign: char,
-    list: &'static str,
-    item: String,
-    fields: Vec<(String, Value, Value)>,
+fn difference_text(found: &Difference) -> String {
+    let mut text = format!("{} {} {}\n", found.sign, found.list, found.item);
+    for (field, ours, theirs) in &found.fields {
+        let (ours, theirs) = (cell(Some(ours)), cell(Some(theirs)));
+        text.push_str(&format!("    {field}: {ours} -> {theirs}\n"));
+    }
+    text
 }
 
-impl Difference {
-    fn line(&self) -> String {
-        let mut text = format!("{} {} {}\n", self.sign, self.list, self.item);
-        for (field, ours, theirs) in &self.fields {
-            let (ours, theirs) = (cell(Some(ours)), cell(Some(theirs)));
-            text.push_str(&format!("    {field}: {ours} -> {theirs}\n"));
-        }
-        text
-    }
-
-    fn json(&self) -> Value {
-        let change = match self.sign {
-            '+' => "add",
-            '~' => "change",
-            _ => "only-here",
-        };
-        json!({"change": change, "list": self.list, "item": self.item, "fields": self.fields})
-    }
-}
-
-fn differences(ours: &Value, theirs: &Value) -> Vec<Difference> {
-    let mut found = Vec::new();
-    for (list, keys) in LISTS {
-        // Lists that the file omits are not compared.
-        let Some(their_items) = theirs[list].as_array() else {
-            continue;
-        };
-        let mut left = by_key(ours[list].as_array(), keys);
-        for (item, their) in by_key(Some(their_items), keys) {
-            match left.remove(&item) {
-                None => found.push(Difference {
-                    sign: '+',
-                    list,
-                    item,
-                    fields: Vec::new(),
-                }),
-                Some(our) => {
-                    let fields = changed_fields(our, their);
-                    if !fields.is_empty() {
-                        found.push(Difference {
-                            sign: '~',
-                            list,
-                            item,
-                            fields,
-                        });
-                    }
-                }
-            }
-        }
-        found.extend(left.into_keys().map(|item| Difference {
-            sign: '-',
-            list,
-            item,
-            fields: Vec::new(),
-        }));
-    }
-    found
-}
-
-fn by_key<'a>(items: Option<&'a Vec<Value>>, keys: &[&str]) -> BTreeMap<String, &'a Value> {
-    let name = |item: &Value| {
-        let parts: Vec<_> = keys.iter().map(|key| cell(item.get(key))).collect();
-        parts.join(" ").trim_end().to_owned()
+fn difference_json(found: &Difference) -> Value {
+    let change = match found.sign {
+        '+' => "add",
+        '~' => "change",
+        _ => "only-here",
     };
-    let items = items.into_iter().flatten();
-    items.map(|item| (name(item), item)).collect()
-}
-
-/// Returns the fields of the file's item (`theirs`) whose value differs on the broker (`ours`).
-fn changed_fields(ours: &Value, theirs: &Value) -> Vec<(String, Value, Value)> {
-    let fields = theirs.as_object().into_iter().flatten();
-    fields
-        .filter(|(key, their)| ours.get(key.as_str()) != Some(*their))
-        .map(|(key, their)| {
-            let our = ours.get(key.as_str()).cloned().unwrap_or_default();
-            (key.clone(), our, their.clone())
-        })
-        .collect()
+    json!({"change": change, "list": found.list, "item": found.item, "fields": found.fields})
 }
 
 #[cfg(test)]
@@ -343,9 +274,9 @@ mod tests {
         let theirs = json!({
             "queues": [{"vhost": "/", "name": "a", "durable": false}, {"vhost": "/", "name": "new"}],
         });
-        let shown: String = differences(&ours, &theirs)
+        let shown: String = differences(&ours, &theirs, cell)
             .iter()
-            .map(Difference::line)
+            .map(difference_text)
             .collect();
         insta::assert_snapshot!(shown, @r"
         ~ queues / a

@@ -25,6 +25,9 @@ struct MessageSelection {
     /// Select only messages that were dead-lettered from this queue.
     #[arg(long, value_name = "QUEUE")]
     died_in: Option<String>,
+    /// Select only messages whose application gave a reason that contains this text.
+    #[arg(long, value_name = "TEXT")]
+    application_reason: Option<String>,
     /// Select only messages with this header (repeatable).
     #[arg(long = "header", value_name = "NAME=VALUE")]
     headers: Vec<String>,
@@ -51,6 +54,7 @@ impl MessageSelection {
         Ok(MessageFilter {
             reason: self.reason.clone(),
             died_in: self.died_in.clone(),
+            application_reason: self.application_reason.clone(),
             headers: headers.collect::<Result<_>>()?,
             older_than_ms: self.older_than.map(|seconds| seconds.saturating_mul(1000)),
             newer_than_ms: self.newer_than.map(|seconds| seconds.saturating_mul(1000)),
@@ -149,6 +153,8 @@ fn move_messages(
         let answer = client.post(&path, &json!(request)).map_err(failed)?;
         let part: MoveReport = serde_json::from_value(answer)?;
         bar.inc(part.examined);
+        // A message that is dead-lettered again must not be moved again.
+        request.until = request.until.or(part.newest_entry);
         let more = part.more;
         add(&mut sum, part);
         if !more {

@@ -69,3 +69,17 @@ fn setting_a_shovel_warns_that_it_does_not_run() {
         ran.ok();
     }
 }
+
+#[test]
+fn a_dry_run_names_what_would_be_skipped_and_fails_for_what_would_be_refused() {
+    let stage = stage();
+    let ran = stage.run("definitions import d.json --dry-run");
+    assert!(ran.err.contains("skipped queue \"audit\""), "{ran:?}");
+    assert!(ran.ok().contains("+ queues / jobs"));
+    let queue = json!({"vhost": "/", "name": "bad", "arguments": {"x-expires": 0}});
+    let file = stage.folder().join("bad.json");
+    std::fs::write(file, json!({"queues": [queue]}).to_string()).expect("written");
+    let refused = stage.run("definitions import bad.json --dry-run");
+    assert_eq!(refused.code, 65, "{refused:?}");
+    assert!(refused.err.contains("queue \"bad\""), "{refused:?}");
+}
