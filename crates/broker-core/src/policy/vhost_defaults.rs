@@ -3,7 +3,6 @@
 use amqp::Table;
 
 use super::Definition;
-use crate::arguments::QUEUE_MASTER_LOCATOR;
 use crate::policy_value::PolicyValue;
 
 /// How a vhost default ranks against the queue's own argument for the same key.
@@ -21,7 +20,7 @@ pub(crate) enum DefaultsPrecedence {
 const ARGUMENT_ALIASES: [(&str, &str); 3] = [
     ("capacity", "x-qpid-capacity"),
     ("flow-resume-capacity", "x-qpid-flow-resume-capacity"),
-    ("queue-leader-locator", QUEUE_MASTER_LOCATOR),
+    ("queue-leader-locator", "x-queue-master-locator"),
 ];
 
 /// Returns the defaults that the queue's arguments do not override.
