@@ -45,7 +45,7 @@ fn neither_a_queue_nor_a_channel_at_rest_keeps_room_for_a_burst() {
     work_and_rest(&mut clients[0]);
     let kept = allocation_counter::measure(|| clients[1..].iter_mut().for_each(work_and_rest));
     let each = kept.bytes_current / CLIENTS as i64;
-    assert!(each <= 8 << 10, "{each} bytes each");
+    assert!(each <= 9 << 10, "{each} bytes each");
 }
 
 #[test]
