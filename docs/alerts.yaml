@@ -81,7 +81,7 @@ groups:
       # The excluded kinds have their own rules above. The alert keeps the problem's severity label.
       - alert: SluiceMQProblem
         expr: >-
-          sluicemq_problems{kind!~"node-unreachable|.*-alarm|publishers-blocked|dead-letters-held|poison-loop|reload-failed"}
+          sluicemq_problems{kind!~"node-unreachable|.*-alarm|store-limit|temp-limit|publishers-blocked|dead-letters-held|poison-loop|reload-failed"}
           > 0
         for: 10m
         annotations:

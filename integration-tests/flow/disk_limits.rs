@@ -118,6 +118,9 @@ fn paging_stops_at_the_temporary_limit_and_publishers_are_blocked() {
     let bytes = used.as_u64().unwrap_or_default();
     assert!((100_000..110_000).contains(&bytes), "{used}");
     assert_eq!(usage(&http, "/store/used_bytes"), 0);
+    expect_soon("the most urgent problem", &json!("temp-limit"), || {
+        http.ok("GET", "/api/problems", None)["items"][0]["kind"].clone()
+    });
 
     consumer.consume(&ConsumerSpec::of("q").no_ack());
     consumer.expect_deliveries(20);

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 /// The current problems of the whole cluster that the user may see.
 ///
 /// The query parameter `limit` sets the length of `items`: 100 by default, at most 500. `vhost`
-/// leaves out the queues of other virtual hosts, and `queue` leaves out everything except the
+/// leaves out other virtual hosts and their queues, and `queue` leaves out everything except the
 /// queues of that name.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
@@ -30,10 +30,11 @@ pub struct Problems {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Problem {
-    /// For a node: `node-unreachable`, `memory-alarm`, `disk-alarm`, `certificate-expiring`,
-    /// `reload-failed`. For a replica group: `no-majority`. For a queue: `publishers-blocked`,
-    /// `consumer-stuck`, `dead-letters-held`, `poison-loop`, `queue-growing`, `disk-pinned`. Later
-    /// releases may add kinds.
+    /// For a node: `node-unreachable`, `memory-alarm`, `disk-alarm`, `store-limit`, `temp-limit`,
+    /// `certificate-expiring`, `reload-failed`. For a replica group: `no-majority`. For a virtual
+    /// host: `vhost-disk-limit`. For a queue: `publishers-blocked`, `consumer-stuck`,
+    /// `dead-letters-held`, `poison-loop`, `queue-growing`, `disk-pinned`. Later releases may add
+    /// kinds.
     pub kind: String,
     /// `critical` if clients or messages are affected now, otherwise `warning`.
     pub severity: String,
@@ -66,17 +67,17 @@ pub struct Problem {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct ProblemObject {
-    /// `queue`, `node` or `group`.
+    /// `queue`, `vhost`, `node` or `group`.
     #[serde(rename = "type")]
     pub kind: String,
-    /// The name of the queue or the node, or the number of the replica group. Group 0 holds the
-    /// metadata.
+    /// The name of the queue, the virtual host or the node, or the number of the replica group.
+    /// Group 0 holds the metadata.
     pub name: String,
     /// The virtual host of a queue.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub vhost: Option<String>,
-    /// Its page in the web UI, with percent-encoded names: `#/queues/VHOST/NAME` or `#/nodes/NAME`.
-    /// A group has `#/queues`, and the metadata group `#/`.
+    /// Its page in the web UI, with percent-encoded names: `#/queues/VHOST/NAME`, `#/vhosts/NAME`
+    /// or `#/nodes/NAME`. A group has `#/queues`, and the metadata group `#/`.
     pub link: String,
 }
 

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use broker::observe::{DeadLetterFailure, GroupView};
-use broker_core::ConsumerTag;
-use broker_core::flow::CapacityLimits;
+use broker::observe::{DeadLetterFailure, GroupView, Usage};
+use broker_core::flow::{CapacityLimits, DiskLimit};
 use broker_core::metadata::QueueRecord;
+use broker_core::{ConsumerTag, VhostName};
 
 /// The kind of a problem. Causes come before their likely effects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -14,6 +14,9 @@ pub(crate) enum Kind {
     NoMajority,
     MemoryAlarm,
     DiskAlarm,
+    StoreLimit,
+    TempLimit,
+    VhostDiskLimit,
     CertificateExpiring,
     ReloadFailed,
     PublishersBlocked,
@@ -25,11 +28,14 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
-    pub(crate) const ALL: [Self; 12] = [
+    pub(crate) const ALL: [Self; 15] = [
         Self::NodeUnreachable,
         Self::NoMajority,
         Self::MemoryAlarm,
         Self::DiskAlarm,
+        Self::StoreLimit,
+        Self::TempLimit,
+        Self::VhostDiskLimit,
         Self::CertificateExpiring,
         Self::ReloadFailed,
         Self::PublishersBlocked,
@@ -47,6 +53,9 @@ impl Kind {
             Self::NoMajority => "no-majority",
             Self::MemoryAlarm => "memory-alarm",
             Self::DiskAlarm => "disk-alarm",
+            Self::StoreLimit => "store-limit",
+            Self::TempLimit => "temp-limit",
+            Self::VhostDiskLimit => "vhost-disk-limit",
             Self::CertificateExpiring => "certificate-expiring",
             Self::ReloadFailed => "reload-failed",
             Self::PublishersBlocked => "publishers-blocked",
@@ -73,6 +82,8 @@ pub(crate) enum Condition {
         view: Box<GroupView>,
         queues: usize,
     },
+    /// A vhost has reached its `max-disk` on this node.
+    VhostDiskLimit(VhostName, Usage),
     Queue(Arc<QueueRecord>, QueueCondition),
 }
 
@@ -82,6 +93,8 @@ pub(crate) enum NodeCondition {
     MemoryAlarm(Option<(u64, u64)>),
     /// Has the free bytes and the limit, if they are known.
     DiskAlarm(Option<(u64, u64)>),
+    StoreLimit(Usage),
+    TempLimit(Usage),
     CertificateExpiring {
         expires_at_ms: u64,
         has_expired: bool,
@@ -134,6 +147,7 @@ pub(crate) enum QueueCondition {
 pub(crate) enum BlockCause {
     Capacity(CapacityLimits),
     Memory,
+    Disk(DiskLimit),
     /// The cause as it appears in the log.
     Other(String),
 }
@@ -154,10 +168,13 @@ impl Condition {
                 NodeCondition::Unreachable => Kind::NodeUnreachable,
                 NodeCondition::MemoryAlarm(_) => Kind::MemoryAlarm,
                 NodeCondition::DiskAlarm(_) => Kind::DiskAlarm,
+                NodeCondition::StoreLimit(_) => Kind::StoreLimit,
+                NodeCondition::TempLimit(_) => Kind::TempLimit,
                 NodeCondition::CertificateExpiring { .. } => Kind::CertificateExpiring,
                 NodeCondition::ReloadFailed { .. } => Kind::ReloadFailed,
             },
             Self::Group { .. } => Kind::NoMajority,
+            Self::VhostDiskLimit(..) => Kind::VhostDiskLimit,
             Self::Queue(_, condition) => match condition {
                 QueueCondition::PublishersBlocked { .. } => Kind::PublishersBlocked,
                 QueueCondition::ConsumerStuck { .. } => Kind::ConsumerStuck,
@@ -175,11 +192,13 @@ impl Condition {
             Self::Node(_, condition) => match condition {
                 NodeCondition::Unreachable
                 | NodeCondition::MemoryAlarm(_)
-                | NodeCondition::DiskAlarm(_) => true,
+                | NodeCondition::DiskAlarm(_)
+                | NodeCondition::StoreLimit(_)
+                | NodeCondition::TempLimit(_) => true,
                 NodeCondition::CertificateExpiring { has_expired, .. } => *has_expired,
                 NodeCondition::ReloadFailed { .. } => false,
             },
-            Self::Group { .. } => true,
+            Self::Group { .. } | Self::VhostDiskLimit(..) => true,
             Self::Queue(_, condition) => match condition {
                 QueueCondition::PublishersBlocked { channels, .. } => *channels > 0,
                 QueueCondition::ConsumerStuck { stalls_queue, .. } => *stalls_queue,

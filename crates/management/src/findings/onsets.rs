@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 
+use broker_core::VhostName;
 use broker_core::metadata::QueueId;
 
 use super::Kind;
@@ -13,6 +14,7 @@ pub(crate) enum Tracked {
     Node(String, Kind),
     /// The replica group with this number is unavailable.
     Group(u32),
+    VhostDiskLimit(VhostName),
     PoisonLoop(QueueId),
     /// The message with this entry id is the queue's oldest, and pins disk space.
     Pin(QueueId, u64),

@@ -1,5 +1,6 @@
 //! Selects the problems that a request asks for and its user may see.
 
+use broker_core::VhostName;
 use broker_core::metadata::Metadata;
 use serde::{Deserialize, Serialize};
 
@@ -10,7 +11,7 @@ use crate::findings::{Condition, Kind};
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct ProblemFilter {
     pub(crate) caller: Caller,
-    /// Leaves out the queues of other vhosts.
+    /// Leaves out other vhosts and their queues.
     pub(crate) vhost: Option<String>,
     /// Leaves out everything except the queues of this name.
     pub(crate) queue: Option<String>,
@@ -18,21 +19,32 @@ pub(crate) struct ProblemFilter {
 
 impl ProblemFilter {
     pub(crate) fn matches(&self, metadata: &Metadata, condition: &Condition) -> bool {
-        let Condition::Queue(record, _) = condition else {
-            // The other kinds affect every user, and health checks show them to every user too.
-            let needs_monitor = matches!(
-                condition.kind(),
-                Kind::CertificateExpiring | Kind::ReloadFailed
-            );
-            return self.queue.is_none() && (!needs_monitor || self.caller.is_monitor());
-        };
-        let is = |wanted: &Option<String>, name: &str| {
-            wanted.as_deref().is_none_or(|wanted| wanted == name)
-        };
-        is(&self.vhost, record.vhost.as_str())
-            && is(&self.queue, record.name.as_str())
-            && self.caller.can_see_vhost(metadata, &record.vhost)
-            // The queue may have been deleted since the check.
-            && metadata.queue_by_id(record.id).is_some()
+        // A queue or a vhost may have been deleted since the check.
+        match condition {
+            Condition::Queue(record, _) => {
+                let name = record.name.as_str();
+                self.queue.as_deref().is_none_or(|wanted| wanted == name)
+                    && self.selects_vhost(metadata, &record.vhost)
+                    && metadata.queue_by_id(record.id).is_some()
+            }
+            _ if self.queue.is_some() => false,
+            Condition::VhostDiskLimit(vhost, _) => {
+                self.selects_vhost(metadata, vhost) && metadata.vhost(vhost).is_ok()
+            }
+            Condition::Node(..) | Condition::Group { .. } => {
+                // The other kinds affect every user, and health checks show them to every user too.
+                let needs_monitor = matches!(
+                    condition.kind(),
+                    Kind::CertificateExpiring | Kind::ReloadFailed
+                );
+                !needs_monitor || self.caller.is_monitor()
+            }
+        }
+    }
+
+    fn selects_vhost(&self, metadata: &Metadata, vhost: &VhostName) -> bool {
+        let name = vhost.as_str();
+        self.vhost.as_deref().is_none_or(|wanted| wanted == name)
+            && self.caller.can_see_vhost(metadata, vhost)
     }
 }

@@ -1,7 +1,7 @@
 //! Turns findings into problems: what is wrong, why, and the next step.
 
-use broker::observe::{DeadLetterFailure, GroupView, RESERVE_FOR_ACKS_BYTES};
-use broker_core::flow::CapacityLimits;
+use broker::observe::{DeadLetterFailure, GroupView, RESERVE_FOR_ACKS_BYTES, Usage};
+use broker_core::flow::{CapacityLimits, DiskLimit};
 use broker_core::metadata::QueueRecord;
 use management_api::text::{bytes, counted, duration_ms, shell_quoted};
 use management_api::{Problem, ProblemObject, encoded};
@@ -24,6 +24,7 @@ impl Audience<'_> {
         let described = match &finding.condition {
             Condition::Node(name, condition) => self.node_problem(name, condition),
             Condition::Group { view, queues } => self.group_problem(view, *queues),
+            Condition::VhostDiskLimit(vhost, usage) => self.vhost_problem(vhost.as_str(), usage),
             Condition::Queue(record, condition) => queue_problem(record, condition),
         };
         Problem {
@@ -70,6 +71,18 @@ impl Audience<'_> {
                 },
                 "consume or purge the largest queues, or enlarge the disk",
                 Some("sluicectl disk"),
+            ),
+            NodeCondition::StoreLimit(usage) => (
+                "is blocking publishers at storage.store_limit",
+                self.node_limit_cause("persistent messages", usage),
+                "consume or purge the largest queues, or raise storage.store_limit",
+                Some("sluicectl top --by bytes"),
+            ),
+            NodeCondition::TempLimit(usage) => (
+                "is blocking publishers at storage.temp_limit",
+                self.node_limit_cause("transient and parked messages on disk", usage),
+                "consume or purge the largest queues, or raise storage.temp_limit",
+                Some("sluicectl top --by bytes"),
             ),
             NodeCondition::CertificateExpiring {
                 expires_at_ms,
@@ -118,6 +131,33 @@ impl Audience<'_> {
         }
     }
 
+    fn node_limit_cause(&self, messages: &str, usage: &Usage) -> String {
+        match self.is_monitor {
+            true => format!("its {messages} use {}", used_of_limit(usage)),
+            false => format!("its {messages} have reached the limit"),
+        }
+    }
+
+    fn vhost_problem(&self, vhost: &str, usage: &Usage) -> Problem {
+        let used = used_of_limit(usage);
+        Problem {
+            object: ProblemObject {
+                kind: "vhost".to_owned(),
+                name: vhost.to_owned(),
+                vhost: None,
+                link: format!("#/vhosts/{}", encoded(vhost)),
+            },
+            summary: format!("vhost '{vhost}' is blocking publishers at max-disk"),
+            cause: format!("its messages use {used} on node {}", self.node),
+            next: "consume or purge its largest queues, or raise max-disk".to_owned(),
+            command: Some(format!(
+                "sluicectl top --by bytes --vhost {}",
+                shell_quoted(vhost)
+            )),
+            ..Problem::default()
+        }
+    }
+
     fn group_problem(&self, view: &GroupView, queues: usize) -> Problem {
         let number = view.group;
         let (subject, link) = match number {
@@ -148,6 +188,15 @@ impl Audience<'_> {
             command: Some("sluicectl cluster nodes".to_owned()),
             ..Problem::default()
         }
+    }
+}
+
+fn used_of_limit(usage: &Usage) -> String {
+    let used = bytes(usage.used_bytes);
+    // A limit that was just removed counts as reached until the broker measures again.
+    match usage.limit_bytes {
+        Some(limit) => format!("{used} of {}", bytes(limit)),
+        None => used,
     }
 }
 
@@ -272,6 +321,8 @@ fn block_cause(cause: &BlockCause) -> String {
     match cause {
         BlockCause::Capacity(limits) => capacity_cause(limits),
         BlockCause::Memory => "it has reached its memory limit or its share of memory".to_owned(),
+        BlockCause::Disk(DiskLimit::Vhost) => "its vhost has reached max-disk".to_owned(),
+        BlockCause::Disk(limit) => format!("a node that stores it has reached {limit}"),
         BlockCause::Other(logged) => format!("flow control gives the cause '{logged}'"),
     }
 }
@@ -304,6 +355,10 @@ fn unblocking_step(is_paused: bool, cause: &BlockCause, consumers: u64) -> Strin
     let limit = match cause {
         BlockCause::Capacity(_) => "the capacity",
         BlockCause::Memory => "memory-limit or max-memory",
+        // Other queues may be using the space.
+        BlockCause::Disk(limit) => {
+            return format!("consume or purge the largest queues, or raise {limit}");
+        }
         BlockCause::Other(_) => "the limit",
     };
     format!("{drain}, raise {limit}, or purge the queue")

@@ -1,4 +1,4 @@
-//! Checks the node itself, and its view of the cluster.
+//! Checks the node itself, its vhosts' disk limits, and its view of the cluster.
 
 use super::Check;
 use crate::findings::{Condition, NodeCondition, Tracked};
@@ -10,6 +10,7 @@ const ELECTION_MS: u64 = 10_000;
 
 pub(super) fn run(check: &mut Check<'_>) {
     check_alarms(check);
+    check_disk_limits(check);
     check_peers(check);
     check_groups(check);
     check_certificates(check);
@@ -34,6 +35,30 @@ fn check_alarms(check: &mut Check<'_>) {
     if alarms.disk {
         let figures = Some((alarms.disk_free, alarms.disk_free_limit));
         add(check, api.node(), NodeCondition::DiskAlarm(figures));
+    }
+}
+
+fn check_disk_limits(check: &mut Check<'_>) {
+    let api = check.api;
+    let broker = api.broker();
+    // Measuring takes another pass over the queues, so it is skipped if no limit can be reached.
+    let has_vhost_limit = broker.metadata().disk_limits().next().is_some();
+    if !has_vhost_limit && broker.disk_limit_alarms().is_empty() {
+        return;
+    }
+    let usage = broker.usage();
+    if usage.store.is_reached {
+        add(check, api.node(), NodeCondition::StoreLimit(usage.store));
+    }
+    if usage.temp.is_reached {
+        add(check, api.node(), NodeCondition::TempLimit(usage.temp));
+    }
+    for (vhost, used) in usage.vhosts {
+        if used.disk.is_reached {
+            let tracked = Tracked::VhostDiskLimit(vhost.clone());
+            let since_ms = check.onsets.observe(tracked, check.now_ms);
+            check.add(Condition::VhostDiskLimit(vhost, used.disk), since_ms);
+        }
     }
 }
 

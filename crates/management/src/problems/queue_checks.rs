@@ -111,6 +111,9 @@ fn check_blocked_channels(check: &mut Check<'_>) -> HashSet<QueueId> {
 
 /// Returns `None` if the cause is an alarm, which is one problem however many queues it affects.
 fn block_cause(broker: &Broker, flow: &QueueFlowView, logged_cause: String) -> Option<BlockCause> {
+    if let Some(limit) = flow.disk_limit {
+        return Some(BlockCause::Disk(limit));
+    }
     if flow.over_memory_share {
         return Some(BlockCause::Memory);
     }

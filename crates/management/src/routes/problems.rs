@@ -26,7 +26,7 @@ const QUERY: &[QueryParameter] = &[
     QueryParameter {
         name: "vhost",
         json_type: "string",
-        description: "Leave out the queues of other virtual hosts.",
+        description: "Leave out other virtual hosts and their queues.",
     },
     QueryParameter {
         name: "queue",

@@ -147,6 +147,43 @@ async fn problems_are_ordered_limited_and_filtered_by_what_the_user_may_see() {
     stage.nobody().get("/api/problems").await.expect_status(401);
 }
 
+#[tokio::test]
+async fn disk_limits_are_listed_with_the_queue_that_they_block() {
+    let stage = Stage::set().await;
+    let admin = stage.admin();
+    declare(&admin, "q", json!({"x-queue-type": "quorum"})).await;
+    stage.broker.set_disk_limits(Some(1), None);
+    let max_disk = "/api/vhost-limits/%2F/max-disk";
+    let limited = admin.put(max_disk, json!({"value": 1})).await;
+    limited.expect_status(204);
+    let session = stage.connect(40_001);
+    let mut channel = session.open_channel(1).expect("a channel");
+    publish(&mut channel, "q", 1);
+    let store = json!(["critical", "store-limit", NODE]);
+    let vhost = json!(["critical", "vhost-disk-limit", "/"]);
+    expect_problems(&admin, "?limit=2", json!([store, vhost])).await;
+    publish(&mut channel, "q", 1);
+    let blocked = json!(["critical", "publishers-blocked", "q"]);
+    let list = expect_problems(&admin, "", json!([store, vhost, blocked])).await;
+    let cause = |index: usize| list["items"][index]["cause"].as_str().expect("a cause");
+    assert!(cause(0).ends_with(" of 1 B"), "{list}");
+    assert!(cause(2).contains("reached storage.store_limit"), "{list}");
+
+    let user = stage.add_user("ann", "management").await;
+    expect_problems(&user, "", json!([store, vhost, blocked])).await;
+    let revoked = admin.delete("/api/permissions/%2F/ann").await;
+    revoked.expect_status(204);
+    let own = expect_problems(&user, "", json!([store])).await;
+    let without_figures = "its persistent messages have reached the limit";
+    assert_eq!(own["items"][0]["cause"], without_figures);
+
+    stage.broker.set_disk_limits(None, None);
+    admin.delete(max_disk).await.expect_status(204);
+    expect_problems(&admin, "", json!([])).await;
+    channel.close().await;
+    session.close().await;
+}
+
 /// Waits until the only client's channel holds a delivery.
 async fn expect_delivery(stage: &Stage) {
     let deadline = Instant::now() + Duration::from_secs(30);
