@@ -1,12 +1,27 @@
 //! Fetches and formats the broker's list of current problems, for `status` and `doctor`.
 
-use management_api::{Client, Problem, Problems};
+use management_api::{Client, ClientError, Problem, Problems};
 
 use crate::output::{count_of, duration_ms};
+use crate::terminal::print_error;
 
 /// Returns at most `limit` problems, or `None` if the broker does not list them, as release 0.1.0.
+/// After any other failure it prints a warning and returns `None` too.
 pub(crate) fn fetch(client: &Client, limit: usize) -> Option<Problems> {
-    client.get_as(&format!("/api/problems?limit={limit}")).ok()
+    match client.get_as(&format!("/api/problems?limit={limit}")) {
+        Ok(problems) => Some(problems),
+        Err(ClientError::Refused { status: 404, .. }) => None,
+        Err(error) => {
+            print_error(&format!("warning: failed to list the problems: {error}"));
+            None
+        }
+    }
+}
+
+/// Returns whether the list has a problem of this kind with the node or vhost of this name.
+pub(crate) fn is_listed(problems: Option<&Problems>, kind: &str, name: &str) -> bool {
+    let mut items = problems.into_iter().flat_map(|list| &list.items);
+    items.any(|problem| problem.kind == kind && problem.object.name == name)
 }
 
 /// Returns what is wrong, since when and why.

@@ -3,6 +3,7 @@
 //! The broker reports its current problems. The checks here add what is not wrong yet: resources
 //! that run low, and unsafe or ineffective configuration.
 
+mod disk_limits;
 mod fallback;
 
 use clap::Args;
@@ -15,7 +16,6 @@ use crate::failure::Result;
 use crate::output::{Format, bytes, count_of, escape};
 use crate::problems;
 use crate::terminal::{print, print_error};
-use crate::usage;
 
 /// Check the broker for problems and list them, most severe first.
 #[derive(Args, Debug)]
@@ -166,10 +166,16 @@ impl BrokerSnapshot {
                     add(Severity::Soon, what, next);
                 }
             }
-            None => fallback::check(&self.nodes, &self.queues, &mut add),
+            None => {
+                for queue in items(&self.queues) {
+                    fallback::check_queue(queue, &mut add);
+                }
+            }
         }
         for node in items(&self.nodes) {
+            fallback::check_node(node, self.problems.as_ref(), &mut add);
             check_node(node, &mut add);
+            disk_limits::check(node, self.problems.as_ref(), &mut add);
             check_partitions(node, &mut add);
             check_data_dir(node, &mut add);
             check_configuration(node, &mut add);
@@ -244,29 +250,6 @@ fn number(object: &Value, key: &str) -> f64 {
     object[key].as_f64().unwrap_or_default()
 }
 
-fn check_disk_limits(name: &str, node: &Value, add: &mut impl FnMut(Severity, String, &str)) {
-    let Some(found) = usage::of_node(node) else {
-        return;
-    };
-    let of_node = [
-        ("storage.store_limit".to_owned(), found.store),
-        ("storage.temp_limit".to_owned(), found.temp),
-    ];
-    let vhosts = found.vhosts.iter();
-    let of_vhosts = vhosts.map(|(vhost, used)| (format!("max-disk of vhost {vhost}"), used.disk));
-    for (limit, used) in of_node.into_iter().chain(of_vhosts) {
-        let (severity, state) = match used.percent {
-            _ if used.reached => (Severity::Now, "is blocking publishers at"),
-            Some(percent) if percent > 100.0 * (1.0 - LOW_FRACTION) => {
-                (Severity::Soon, "is close to")
-            }
-            _ => continue,
-        };
-        let what = format!("node {name} {state} {limit}: {}", usage::text(&used));
-        add(severity, what, "sluicectl top --by bytes");
-    }
-}
-
 fn check_node(node: &Value, add: &mut impl FnMut(Severity, String, &str)) {
     let name = node["name"].as_str().unwrap_or_default();
     if node["running"] == json!(false) {
@@ -295,7 +278,6 @@ fn check_node(node: &Value, add: &mut impl FnMut(Severity, String, &str)) {
             "sluicectl top --by bytes; sluicectl queue disk NAME",
         );
     }
-    check_disk_limits(name, node, add);
     if number(node, "fd_total") > 0.0
         && number(node, "fd_used") > number(node, "fd_total") * (1.0 - LOW_FRACTION)
     {
@@ -466,7 +448,21 @@ fn check_queue(queue: &Value, add: &mut impl FnMut(Severity, String, &str)) {
 
 #[cfg(test)]
 mod tests {
+    use management_api::ProblemObject;
+
     use super::*;
+
+    fn problem(kind: &str, name: &str) -> Problem {
+        Problem {
+            kind: kind.into(),
+            severity: Problem::CRITICAL.into(),
+            object: ProblemObject {
+                name: name.into(),
+                ..ProblemObject::default()
+            },
+            ..Problem::default()
+        }
+    }
 
     #[test]
     fn the_greatest_risks_come_first() {
@@ -498,13 +494,12 @@ mod tests {
     #[test]
     fn the_brokers_problems_replace_the_checks_for_older_brokers() {
         let alarm = Problem {
-            severity: Problem::CRITICAL.into(),
             summary: "node a is blocking all publishers".into(),
             cause: "disk alarm".into(),
             next: "enlarge the disk".into(),
             command: Some("sluicectl disk".into()),
             duration_ms: 61_000,
-            ..Problem::default()
+            ..problem("disk-alarm", "a")
         };
         let seen = BrokerSnapshot {
             problems: Some(Problems {
@@ -527,6 +522,48 @@ mod tests {
         SOON  node b did not report its problems
               check its log, or finish the upgrade
         ");
+    }
+
+    #[test]
+    fn only_what_the_brokers_list_lacks_is_added_from_the_nodes() {
+        let used = |percent: u64| {
+            json!({"used_bytes": percent, "limit_bytes": 100, "percent": percent,
+                   "reached": percent >= 100})
+        };
+        let usage = json!({
+            "memory": used(0), "store": used(100), "temp": used(85),
+            "vhosts": {"shop": {"memory": used(0), "disk": used(100)}},
+        });
+        let listed = [
+            problem("node-unreachable", "c"),
+            problem("store-limit", "a"),
+            problem("vhost-disk-limit", "shop"),
+        ];
+        let seen = BrokerSnapshot {
+            problems: Some(Problems {
+                total: 3,
+                items: listed.into(),
+                unreported_nodes: vec!["b".into()],
+            }),
+            nodes: json!([
+                {"name": "a", "running": true, "usage": usage},
+                {"name": "b", "running": true, "usage": usage, "mem_alarm": true},
+                {"name": "c", "running": false},
+            ]),
+            policies: json!([{"name": "p"}]),
+            ..BrokerSnapshot::default()
+        };
+        let mut added = seen.risks();
+        added.retain(|risk| risk.problem.is_none());
+        let added: Vec<String> = added.into_iter().map(|risk| risk.description).collect();
+        let wanted = [
+            "node b did not report its problems",
+            "node a is close to storage.temp_limit: 85 B of 100 B (85.0%)",
+            "node b is blocking publishers: memory alarm (0 B used)",
+            "node b is blocking publishers at storage.store_limit: 100 B of 100 B (100.0%)",
+            "node b is close to storage.temp_limit: 85 B of 100 B (85.0%)",
+        ];
+        assert_eq!(added, wanted);
     }
 
     #[test]
