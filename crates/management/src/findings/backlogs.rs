@@ -11,7 +11,7 @@ const GROWING_MESSAGES: u64 = 1_000;
 /// A backlog that has not grown for this long is no longer growing.
 const STEADY_MS: u64 = 300_000;
 
-/// The ready messages of the queues that have some, and no consumers.
+/// The ready messages of the queues that have some, and no consumers on this node.
 #[derive(Debug, Default)]
 pub(crate) struct Backlogs {
     /// `None` during the first check.
@@ -95,6 +95,12 @@ impl Backlogs {
         backlog.growth()
     }
 
+    /// Records the messages of a replica that another node leads, so that they do not count as
+    /// growth when this node becomes the leader.
+    pub(crate) fn observe_follower(&mut self, queue: QueueId, ready: u64) {
+        self.current.insert(queue, Backlog::steady(ready));
+    }
+
     /// Forgets the queues that this check did not observe.
     pub(crate) fn end_check(&mut self) {
         self.previous = Some(std::mem::take(&mut self.current));
@@ -135,6 +141,14 @@ mod tests {
         assert_eq!(growth_after(&[(0, 5_000), (299, 5_000)]), Some((0, 5_000)));
         assert_eq!(growth_after(&[(0, 5_000), (300, 5_000)]), None);
         assert_eq!(growth_after(&[(0, 5_000), (5, 4_000), (10, 4_500)]), None);
+    }
+
+    #[test]
+    fn the_messages_that_a_new_leader_had_as_a_follower_are_no_growth() {
+        let mut backlogs = Backlogs::default();
+        backlogs.observe_follower(QueueId(1), 5_000);
+        backlogs.end_check();
+        assert_eq!(backlogs.observe(QueueId(1), 5_000, 5_000, 0), None);
     }
 
     #[test]

@@ -1,4 +1,5 @@
-//! Remembers when conditions began for which the broker keeps no time.
+//! Remembers when conditions began. For some the broker keeps no time, and for others its time
+//! starts again while the condition lasts, as when a blocked publisher reconnects.
 
 use std::collections::HashMap;
 
@@ -15,7 +16,8 @@ pub(crate) enum Tracked {
     /// The replica group with this number is unavailable.
     Group(u32),
     VhostDiskLimit(VhostName),
-    PoisonLoop(QueueId),
+    /// A problem of this queue.
+    Queue(QueueId, Kind),
     /// The message with this entry id is the queue's oldest, and pins disk space.
     Pin(QueueId, u64),
 }

@@ -4,7 +4,9 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use broker::Broker;
-use broker::observe::{ConsumerStatus, IncidentKind, MessageState, QueueFlowView};
+use broker::observe::{
+    ConsumerStatus, IncidentKind, MessageState, MessageStateFilter, QueueFlowView,
+};
 use broker_core::flow::CapacityLimits;
 use broker_core::metadata::{QueueId, QueueRecord};
 use broker_core::queue::{ConsumerState, QueueCounts};
@@ -28,7 +30,11 @@ pub(super) fn run(check: &mut Check<'_>) {
     let blocking = check_blocked_channels(check);
     let mut with_old_deliveries = Vec::new();
     broker.for_each_queue(|id, counts, traffic| {
-        if counts.messages() == 0 || !broker.leads_queue(id) {
+        if counts.messages() == 0 {
+            return;
+        }
+        if !broker.leads_queue(id) {
+            check.backlogs.observe_follower(id, counts.ready);
             return;
         }
         let Some(record) = broker.metadata().queue_by_id(id).cloned() else {
@@ -45,7 +51,9 @@ pub(super) fn run(check: &mut Check<'_>) {
         let Some(view) = broker.queue_view(&record) else {
             return;
         };
-        if let Some((why, since_ms)) = view.dead_letters_held {
+        if let Some((why, since_ms)) = view.dead_letters_held
+            && counts.dead_lettering > 0
+        {
             let messages = counts.dead_lettering;
             let held = QueueCondition::DeadLettersHeld { why, messages };
             add(check, &record, held, since_ms);
@@ -60,8 +68,12 @@ pub(super) fn run(check: &mut Check<'_>) {
     check_poison_loops(check);
 }
 
+/// Adds a finding that began at `since_ms`, unless the previous check has found it too.
 fn add(check: &mut Check<'_>, record: &Arc<QueueRecord>, condition: QueueCondition, since_ms: u64) {
-    check.add(Condition::Queue(record.clone(), condition), since_ms);
+    let condition = Condition::Queue(record.clone(), condition);
+    let tracked = Tracked::Queue(record.id, condition.kind());
+    let since_ms = check.onsets.observe(tracked, since_ms);
+    check.add(condition, since_ms);
 }
 
 fn find_queue(broker: &Broker, vhost: &VhostName, queue: &QueueName) -> Option<Arc<QueueRecord>> {
@@ -98,11 +110,17 @@ fn check_blocked_channels(check: &mut Check<'_>) -> HashSet<QueueId> {
         let Some(record) = find_queue(broker, &vhost, &queue) else {
             continue;
         };
+        // The channels may be waiting for a delayed exchange that has the queue's name.
         let flow = broker.queue_flow(record.id);
-        let cause = flow.and_then(|flow| block_cause(broker, &flow, blocked.logged_cause));
+        let Some(flow) = flow.filter(|flow| !flow.held_channels.is_empty()) else {
+            continue;
+        };
+        let cause = block_cause(broker, &queue, &flow, blocked.logged_cause);
         if let (Some(cause), Some(counts)) = (cause, broker.queue_counts(record.id)) {
             let condition = publishers_blocked(blocked.channels, cause, &counts);
-            add(check, &record, condition, blocked.since_ms);
+            let overfull_since_ms = flow.overfull_since_ms.unwrap_or(u64::MAX);
+            let since_ms = blocked.since_ms.min(overfull_since_ms);
+            add(check, &record, condition, since_ms);
             reported.insert(record.id);
         }
     }
@@ -110,7 +128,12 @@ fn check_blocked_channels(check: &mut Check<'_>) -> HashSet<QueueId> {
 }
 
 /// Returns `None` if the cause is an alarm, which is one problem however many queues it affects.
-fn block_cause(broker: &Broker, flow: &QueueFlowView, logged_cause: String) -> Option<BlockCause> {
+fn block_cause(
+    broker: &Broker,
+    queue: &QueueName,
+    flow: &QueueFlowView,
+    logged_cause: String,
+) -> Option<BlockCause> {
     if let Some(limit) = flow.disk_limit {
         return Some(BlockCause::Disk(limit));
     }
@@ -119,6 +142,10 @@ fn block_cause(broker: &Broker, flow: &QueueFlowView, logged_cause: String) -> O
     }
     if flow.overfull_since_ms.is_none() && broker.is_alarmed() {
         return None;
+    }
+    // Only the logged cause shows that the next message does not fit into the node's memory.
+    if logged_cause == format!("Queue {queue}, memory") {
+        return Some(BlockCause::Memory);
     }
     // Channels that wait for their turn stay blocked while the queue is briefly below its capacity.
     let capacity = flow.limits.map(BlockCause::Capacity);
@@ -255,7 +282,7 @@ fn stuck_consumers(
     Some((condition, since_ms))
 }
 
-/// Reports the recent poison loops whose message may still be in its queue.
+/// Reports the recent poison loops whose message is still in its queue.
 fn check_poison_loops(check: &mut Check<'_>) {
     let broker = check.api.broker();
     let mut reported = HashSet::new();
@@ -275,21 +302,19 @@ fn check_poison_loops(check: &mut Check<'_>) {
         let Some(record) = find_queue(broker, &incident.vhost, &incident.queue) else {
             continue;
         };
-        let ids = broker.queue_id_range(record.id);
-        let may_remain = ids.is_some_and(|ids| (ids.oldest..=ids.newest).contains(&entry));
+        let next = broker.list_messages(record.id, MessageStateFilter::All, entry, 0, 1);
+        let remains = next.first().is_some_and(|message| message.entry == entry);
         let counts = broker.queue_counts(record.id).unwrap_or_default();
         let may_continue = consumer.is_none() || counts.consumers > 0;
-        let is_current = may_remain && may_continue && broker.leads_queue(record.id);
+        let is_current = remains && may_continue && broker.leads_queue(record.id);
         if is_current && reported.insert(record.id) {
-            let tracked = Tracked::PoisonLoop(record.id);
-            let since_ms = check.onsets.observe(tracked, incident.at_ms);
             let condition = QueueCondition::PoisonLoop {
                 consumer,
                 client,
                 entry,
                 returns,
             };
-            add(check, &record, condition, since_ms);
+            add(check, &record, condition, incident.at_ms);
         }
     }
 }
