@@ -70,6 +70,8 @@ pub(crate) struct Reloader<'a> {
     certificates: ChangeDetector,
     policies: ChangeDetector,
     vhost_defaults: VhostDefaults,
+    /// Whether the configuration was last refused only because the TLS files were invalid.
+    is_configuration_waiting_for_tls: bool,
     /// Policies that wait for a virtual host to be created or for the cluster to be upgraded, and
     /// the metadata version in which they were refused.
     pending_policies: Option<(PolicyFiles, u64)>,
@@ -100,6 +102,7 @@ impl<'a> Reloader<'a> {
             settings,
             components: parts,
             requests,
+            is_configuration_waiting_for_tls: false,
             pending_policies: None,
             applied_policies: None,
         }
@@ -160,6 +163,9 @@ impl<'a> Reloader<'a> {
             .changed(certificates_fingerprint(&self.settings))
         {
             self.read_certificates();
+            if self.is_configuration_waiting_for_tls {
+                self.read_configuration();
+            }
         }
         if self.policies.changed(policies_fingerprint(&self.settings)) {
             self.read_policies().await;
@@ -197,6 +203,7 @@ impl<'a> Reloader<'a> {
     }
 
     fn read_configuration(&mut self) {
+        self.is_configuration_waiting_for_tls = false;
         match settings::load(self.sources) {
             Ok(loaded) => self.apply_configuration(loaded),
             Err(error) => {
@@ -229,6 +236,7 @@ impl<'a> Reloader<'a> {
         let wanted = merge_live(&self.settings, &loaded.settings);
         // Run the steps that can fail before changing anything else.
         if let Err(error) = self.components.reload_tls(&wanted) {
+            self.is_configuration_waiting_for_tls = true;
             return self.report_configuration_errors(std::iter::once(error.to_string()));
         }
         if let Err(error) = self.components.level.set(&wanted.log.level) {

@@ -389,6 +389,8 @@ fn a_private_key_of_another_certificate_leaves_the_old_one_in_use() {
     let client = Client::any(&authority);
     assert!(client.connect(amqps, "broker.test").is_ok());
     expect_problems(management, &["reload-failed"]);
+    // This refuses the configuration too, until the certificates are corrected.
+    assert_eq!(http(management, "POST", "/api/reload", "").0, 400);
     authority.server("server", "broker.test");
     expect_problems(management, &[]);
 }
