@@ -13,7 +13,8 @@ fn problems_are_found_on_one_node_and_listed_by_all() {
     let home = trio.channel(1);
     home.declare(&QueueSpec::durable("jobs"));
     home.declare(&QueueSpec::durable("full").argument("x-capacity-messages", 1));
-    home.put_all("jobs", ["held"]);
+    home.put_all("jobs", ["fetched", "held"]);
+    home.get_soon("jobs");
     let login = Login {
         properties: Table::default().with("connection_name", "billing"),
         ..Login::default()
@@ -33,6 +34,7 @@ fn problems_are_found_on_one_node_and_listed_by_all() {
     let wanted = json!([
         ["publishers-blocked", "full", 2, false],
         ["consumer-stuck", "jobs", 1, true],
+        ["unacked-without-consumer", "jobs", null, false],
     ]);
     for node in 1..=NODES {
         let http = trio.http(node);
@@ -54,7 +56,8 @@ fn problems_are_found_on_one_node_and_listed_by_all() {
     }
     // Node 3 has neither the queue nor its consumer.
     let http = trio.http(3);
-    expect_soon("the queue's problems", &json!(["consumer-stuck"]), || {
+    let kinds = json!(["consumer-stuck", "unacked-without-consumer"]);
+    expect_soon("the queue's problems", &kinds, || {
         http.ok("GET", "/api/queues/%2F/jobs", None)["problems"].clone()
     });
 

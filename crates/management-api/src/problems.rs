@@ -33,8 +33,8 @@ pub struct Problem {
     /// For a node: `node-unreachable`, `memory-alarm`, `disk-alarm`, `store-limit`, `temp-limit`,
     /// `certificate-expiring`, `reload-failed`. For a replica group: `no-majority`. For a virtual
     /// host: `vhost-disk-limit`. For a queue: `publishers-blocked`, `consumer-stuck`,
-    /// `dead-letters-held`, `poison-loop`, `queue-growing`, `disk-pinned`. Later releases may add
-    /// kinds.
+    /// `unacked-without-consumer`, `dead-letters-held`, `poison-loop`, `queue-growing`,
+    /// `disk-pinned`. Later releases may add kinds.
     pub kind: String,
     /// `critical` if clients or messages are affected now, otherwise `warning`.
     pub severity: String,

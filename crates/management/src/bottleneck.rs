@@ -46,7 +46,7 @@ pub(crate) const STUCK_MS: u64 = 60_000;
 /// Nor is it stuck before it has taken this multiple of its ack latency, so that slow jobs pass.
 const STUCK_LATENCY_FACTOR: u64 = 4;
 /// The time that a consumer has for its first ack.
-const FIRST_ACK_MS: u64 = 10_000;
+pub(crate) const FIRST_ACK_MS: u64 = 10_000;
 
 /// Returns whether a consumer whose oldest delivery has this age is stuck. `ack_latency_ms` is
 /// `None` if it has never acknowledged.

@@ -12,6 +12,7 @@ mod describe;
 mod merge;
 mod node_checks;
 mod queue_checks;
+mod unacked_without_consumer;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

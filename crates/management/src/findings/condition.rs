@@ -21,6 +21,7 @@ pub(crate) enum Kind {
     ReloadFailed,
     PublishersBlocked,
     ConsumerStuck,
+    UnackedWithoutConsumer,
     DeadLettersHeld,
     PoisonLoop,
     QueueGrowing,
@@ -28,7 +29,7 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
-    pub(crate) const ALL: [Self; 15] = [
+    pub(crate) const ALL: [Self; 16] = [
         Self::NodeUnreachable,
         Self::NoMajority,
         Self::MemoryAlarm,
@@ -40,6 +41,7 @@ impl Kind {
         Self::ReloadFailed,
         Self::PublishersBlocked,
         Self::ConsumerStuck,
+        Self::UnackedWithoutConsumer,
         Self::DeadLettersHeld,
         Self::PoisonLoop,
         Self::QueueGrowing,
@@ -60,6 +62,7 @@ impl Kind {
             Self::ReloadFailed => "reload-failed",
             Self::PublishersBlocked => "publishers-blocked",
             Self::ConsumerStuck => "consumer-stuck",
+            Self::UnackedWithoutConsumer => "unacked-without-consumer",
             Self::DeadLettersHeld => "dead-letters-held",
             Self::PoisonLoop => "poison-loop",
             Self::QueueGrowing => "queue-growing",
@@ -121,6 +124,11 @@ pub(crate) enum QueueCondition {
         /// Whether the queue as a whole has stopped making progress.
         stalls_queue: bool,
     },
+    /// A client keeps a delivery of `basic.get` or of a cancelled consumer.
+    UnackedWithoutConsumer {
+        client: String,
+        unacked_ms: u64,
+    },
     DeadLettersHeld {
         why: DeadLetterFailure,
         messages: u64,
@@ -178,6 +186,7 @@ impl Condition {
             Self::Queue(_, condition) => match condition {
                 QueueCondition::PublishersBlocked { .. } => Kind::PublishersBlocked,
                 QueueCondition::ConsumerStuck { .. } => Kind::ConsumerStuck,
+                QueueCondition::UnackedWithoutConsumer { .. } => Kind::UnackedWithoutConsumer,
                 QueueCondition::DeadLettersHeld { .. } => Kind::DeadLettersHeld,
                 QueueCondition::PoisonLoop { .. } => Kind::PoisonLoop,
                 QueueCondition::Growing { .. } => Kind::QueueGrowing,
@@ -203,7 +212,9 @@ impl Condition {
                 QueueCondition::PublishersBlocked { channels, .. } => *channels > 0,
                 QueueCondition::ConsumerStuck { stalls_queue, .. } => *stalls_queue,
                 QueueCondition::DeadLettersHeld { .. } | QueueCondition::PoisonLoop { .. } => true,
-                QueueCondition::Growing { .. } | QueueCondition::DiskPinned { .. } => false,
+                QueueCondition::UnackedWithoutConsumer { .. }
+                | QueueCondition::Growing { .. }
+                | QueueCondition::DiskPinned { .. } => false,
             },
         }
     }

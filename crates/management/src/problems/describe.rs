@@ -254,6 +254,16 @@ fn queue_problem(record: &QueueRecord, condition: &QueueCondition) -> Problem {
             STUCK_NEXT_STEP.to_owned(),
             "queue why",
         ),
+        QueueCondition::UnackedWithoutConsumer { client, unacked_ms } => (
+            format!("{subject} has a delivery that is not being acknowledged"),
+            format!(
+                "client '{client}' took a message {} ago, with basic.get or with a consumer that \
+                 is now cancelled",
+                duration_ms(*unacked_ms)
+            ),
+            STUCK_NEXT_STEP.to_owned(),
+            "peek --unacked",
+        ),
         QueueCondition::DeadLettersHeld { why, messages } => (
             format!(
                 "{subject} cannot deliver {}",

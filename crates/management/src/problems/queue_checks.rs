@@ -12,7 +12,7 @@ use broker_core::metadata::{QueueId, QueueRecord};
 use broker_core::queue::{ConsumerState, QueueCounts};
 use broker_core::{QueueName, VhostName};
 
-use super::Check;
+use super::{Check, unacked_without_consumer};
 use crate::bottleneck::{STUCK_MS, is_stuck};
 use crate::findings::{BlockCause, Condition, QueueCondition, StuckConsumer, Tracked};
 
@@ -48,6 +48,12 @@ pub(super) fn run(check: &mut Check<'_>) {
             return;
         }
         check_pinned_disk(check, &record);
+        if counts.unacked > 0
+            && let Some((unacked, since_ms)) =
+                unacked_without_consumer::find(broker, id, check.now_ms)
+        {
+            add(check, &record, unacked, since_ms);
+        }
         let Some(view) = broker.queue_view(&record) else {
             return;
         };
