@@ -14,8 +14,8 @@ mod lists;
 mod messages;
 mod metrics;
 mod pools;
-mod problems;
 mod previews;
+mod problems;
 mod support;
 #[path = "../test_broker/mod.rs"]
 mod test_broker;
