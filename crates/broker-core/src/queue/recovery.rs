@@ -114,6 +114,18 @@ impl<C: ContentHandle> QueueMachine<C> {
         true
     }
 
+    /// Moves a returned message behind the other returned ones.
+    pub fn move_behind_returned(&mut self, id: EntryId) {
+        let Some(place) = self.table.find(id) else {
+            return;
+        };
+        let message = self.table.get_mut(place);
+        if message.is_some_and(|message| message.state == State::Returned) {
+            self.unlink(place);
+            self.mark_ready(place);
+        }
+    }
+
     /// Marks a message that may or may not have been delivered before. It counts as acquired at
     /// least once but keeps its position, so that a restart does not reorder messages that were
     /// never delivered.

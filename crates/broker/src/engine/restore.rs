@@ -140,7 +140,11 @@ pub(crate) fn restore_batch(
                 queue.with_state_unloaded(|state| {
                     let id = EntryId(entry);
                     state.load_below(entry.saturating_add(1))?;
-                    let counted = counted.or_newer(state.checkpoint.delivery_state_of(entry));
+                    let known = state.checkpoint.delivery_state_of(entry);
+                    let counted = counted.or_newer(known);
+                    if counted.is_first_return_after(known) {
+                        state.machine.move_behind_returned(id);
+                    }
                     if counted.restore(&mut state.machine, id) {
                         state.checkpoint.record_return(id, counted);
                     }

@@ -101,6 +101,15 @@ impl DeliveryState {
             .unwrap_or(self)
     }
 
+    /// Returns whether this is a message's first return, and `known` the record of that delivery.
+    /// The message then takes its position by the return, as it would without that record.
+    pub(crate) fn is_first_return_after(&self, known: Option<Self>) -> bool {
+        self.acquired_count > 0
+            && known.is_some_and(|known| {
+                known.requeue_state == RequeueState::Unacked && known.acquired_count == 0
+            })
+    }
+
     /// Applies this state to an entry of `machine`. Returns whether the entry exists.
     pub(crate) fn restore<C: ContentHandle>(
         &self,
