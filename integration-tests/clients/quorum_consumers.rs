@@ -53,11 +53,13 @@ fn a_late_consumer_is_cancelled_and_really_gone() {
         let delivery = next(&mut again).await?;
         assert_eq!((body(&delivery), delivery.redelivered), ("a".into(), true));
         assert_eq!(scene.queue("q")["late_settles"], 1);
+        assert_eq!(header(&delivery, "x-delivery-count").as_deref(), Some("1"));
+        slow.close(200, "done".into()).await?;
         scene.fill("q", &["mark"]).await?;
         scene.crash().await?;
         let delivery = scene.get_soon("q").await?;
         assert_eq!(body(&delivery), "a");
-        assert_eq!(header(&delivery, "x-delivery-count").as_deref(), Some("1"));
+        assert_eq!(header(&delivery, "x-delivery-count").as_deref(), Some("2"));
         Ok(())
     });
 }
