@@ -69,4 +69,6 @@ def stage(binaries: dict[str, Path], prefix: Path, timestamp: int) -> Contents:
     for example in ("broker.yaml", "policies.yaml"):
         data = (ROOT / "config" / example).read_bytes()
         write(prefix / "share/doc/sluicemq/examples" / example, data)
+    licence = (ROOT / "crates/management/ui/vendor/uplot/LICENSE").read_bytes()
+    write(prefix / "share/doc/sluicemq/LICENSE.uplot", licence)
     return Contents(prefix, versions["sluicemq"], timestamp)
