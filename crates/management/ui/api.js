@@ -52,17 +52,23 @@ function segment(name) {
 export const get = (path) => ask('GET', path);
 export const put = (path, body = {}) => ask('PUT', path, body);
 export const post = (path, body = {}) => ask('POST', path, body);
-export const remove = (path) => ask('DELETE', path);
+export const remove = (path, headers) => ask('DELETE', path, undefined, headers);
 
-async function ask(method, path, body) {
-  const headers = { authorization: sessionStorage.getItem(STORED_LOGIN) ?? '' };
-  const request = { method, headers, credentials: 'omit', body: body && JSON.stringify(body) };
+const ask = async (method, path, body, headers) =>
+  parsed(await askForText(method, path, body && JSON.stringify(body), headers));
+
+/** Sends and returns the text as it is, which keeps integers that JavaScript would round. */
+export async function askForText(method, path, body, otherHeaders) {
+  const headers = { ...otherHeaders, authorization: sessionStorage.getItem(STORED_LOGIN) ?? '' };
+  const request = { method, headers, credentials: 'omit', body };
   const answer = await fetch(`api/${path}`, request).catch(() => {
     throw new Refusal(0, { reason: 'The broker cannot be reached' });
   });
-  const told = parsed(await answer.text());
+  const told = await answer.text().catch(() => {
+    throw new Refusal(0, { reason: 'The connection to the broker was lost during its response' });
+  });
   if (!answer.ok) {
-    throw new Refusal(answer.status, told);
+    throw new Refusal(answer.status, parsed(told));
   }
   return told;
 }

@@ -1,24 +1,11 @@
 // The frame round all pages: log in and out, choose the page that the address names, keep it fresh.
 
 import { Refusal, forgetLogin, get, isLoggedIn, logIn } from './api.js';
-import { adminPage } from './admin.js';
-import { channelsPage, connectionPage, connectionsPage } from './connections.js';
-import { element } from './elements.js';
-import { exchangePage, exchangesPage } from './exchanges.js';
-import { overviewPage } from './overview.js';
-import { queuePage, queuesPage } from './queues.js';
+import { pageHeader } from './components/layout.js';
+import { refreshInterval, refreshToolbar, setUpToolbar } from './components/toolbar.js';
+import { pageAt } from './routes.js';
+import { setUser } from './session.js';
 import { readVhosts } from './table.js';
-
-/** Pages by the first name in the address: the list, and that of one object, whose names follow. */
-const PAGES = new Map([
-  ['overview', [overviewPage]],
-  ['connections', [connectionsPage, connectionPage]],
-  ['channels', [channelsPage]],
-  ['exchanges', [exchangesPage, exchangePage]],
-  ['queues', [queuesPage, queuePage]],
-  ['admin', [adminPage, adminPage]],
-]);
-const REFRESH_MS = 5000;
 
 const login = document.getElementById('login');
 const loginForm = login.querySelector('form');
@@ -34,34 +21,26 @@ async function keepFresh() {
   const own = (watch += 1);
   while (own === watch) {
     if (!document.hidden) {
-      await Promise.all(parts.map((part) => part.refresh?.()));
+      await Promise.all([refreshToolbar(), ...parts.map((part) => part.refresh?.()?.catch(reportError))]);
     }
-    await new Promise((resolve) => setTimeout(resolve, REFRESH_MS));
-  }
-}
-
-/** A page is a title and its parts: elements, or those that are read anew. */
-function pageAt(address) {
-  try {
-    const [kind, ...names] = address.slice(2).split('/').map(decodeURIComponent);
-    const [listPage, objectPage] = PAGES.get(kind);
-    return names.length > 0 ? objectPage(...names) : listPage();
-  } catch (error) {
-    return { title: error instanceof Refusal ? error.message : 'Page not found', parts: [] };
+    if (refreshInterval() === 0) {
+      return;
+    }
+    await new Promise((resolve) => setTimeout(resolve, refreshInterval()));
   }
 }
 
 function open() {
   const address = location.hash || '#/overview';
   const page = pageAt(address);
-  const heading = element('h1', { tabindex: -1 }, page.title);
+  const header = pageHeader(page);
   document.title = `${page.title} – SluiceMQ Management`;
   parts = page.parts;
-  main.replaceChildren(heading, ...parts.map((part) => part.node ?? part));
-  for (const link of document.querySelectorAll('nav a')) {
-    link.setAttribute('aria-current', address.startsWith(link.hash) ? 'page' : 'false');
+  main.replaceChildren(header, ...parts.map((part) => part.node ?? part));
+  for (const link of document.querySelectorAll('#sections a')) {
+    link.setAttribute('aria-current', link.hash === `#/${page.section}` ? 'page' : 'false');
   }
-  heading.focus();
+  header.querySelector('h1').focus();
   keepFresh();
 }
 
@@ -79,7 +58,8 @@ function askForLogin(reason = '') {
 async function enter(identified) {
   try {
     const { name, tags } = await identified;
-    document.getElementById('user').textContent = `${name} (${tags.join(', ')})`;
+    setUser(name, tags);
+    setUpToolbar();
     await readVhosts();
     login.hidden = true;
     pages.hidden = false;
@@ -104,8 +84,8 @@ document.getElementById('logout').addEventListener('click', () => {
   location.reload();
 });
 document.addEventListener('login-refused', () => askForLogin('Your login is no longer valid. Log in again.'));
-document.addEventListener('changed', keepFresh);
-document.addEventListener('visibilitychange', () => document.hidden || pages.hidden || keepFresh());
+document.addEventListener('changed', () => pages.hidden || keepFresh());
+document.addEventListener('visibilitychange', () => document.hidden || pages.hidden || refreshInterval() === 0 || keepFresh());
 addEventListener('hashchange', () => pages.hidden || open());
 
 if (isLoggedIn()) {

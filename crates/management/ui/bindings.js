@@ -3,21 +3,21 @@
 import { path, post, remove } from './api.js';
 import { link } from './elements.js';
 import { action, form } from './parts.js';
-import { column, columns, table } from './table.js';
+import { column, columns, list } from './table.js';
 
 const bindingPath = ({ vhost, source, destination_type: kind, destination }) =>
   path`bindings/${vhost}/e/${source}/${kind[0]}/${destination}`;
 
 export const exchangeLink = (name, { vhost }) => link(name || '(default)', 'exchanges', vhost, name);
 
-export function bindingsTable(caption, bindings) {
-  return table(caption, [
+export function bindingsList(caption, from) {
+  return list(caption, from, [
     column('From exchange', 'source', exchangeLink),
     ...columns('routing_key', 'arguments'),
     column('To', 'destination', (name, binding) => (binding.destination_type === 'queue'
       ? link(name, 'queues', binding.vhost, name) : exchangeLink(name, binding))),
-    column('Actions', 'properties_key', unbind),
-  ], bindings);
+    column('Actions', '', (_, binding) => unbind(binding.properties_key, binding)),
+  ]);
 }
 
 function unbind(name, binding) {

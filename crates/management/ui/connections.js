@@ -1,53 +1,64 @@
 // Connections and channels: lists of both, and one connection with what holds its publishers.
 
-import { get, path, remove } from './api.js';
+import { get, path } from './api.js';
+import { CLOSE_CONNECTIONS, closeConnectionButton } from './components/close-connection.js';
+import { dataChart, historyQuery } from './components/history.js';
+import { card, loaded } from './components/layout.js';
 import { element, link } from './elements.js';
 import { byteRate, bytes, time } from './figures.js';
-import { action, facts, fields, live, state } from './parts.js';
+import { facts, fields, live, state } from './parts.js';
 import { column, columns, list, number, table, traffic } from './table.js';
 
 export function connectionsPage() {
   const connections = list('Connections', 'connections', [
     column('Name', 'name', (name) => link(name, 'connections', name)),
     column('Client', 'user_provided_name'),
-    ...columns('vhost', 'user', 'ssl'),
+    column('Virtual host', 'vhost'),
+    column('User', 'user'),
+    ...[column('TLS', 'ssl'), column('Node', 'node'), column('Library', 'client_properties.product'),
+      column('Connected at', 'connected_at', time), number('Heartbeat (s)', 'timeout'),
+    ].map((optional) => ({ ...optional, isOptional: true })),
     column('State', 'state', state),
     number('Channels', 'channels'),
     number('From client', 'recv_oct_details.rate', byteRate),
     number('To client', 'send_oct_details.rate', byteRate),
-  ], (vhost) => path`vhosts/${vhost}/connections`);
+  ], (vhost) => path`vhosts/${vhost}/connections`,
+  { filters: [['state=flow', 'Flow-controlled'], ['state=blocked', 'Blocked']], bulk: [CLOSE_CONNECTIONS] });
   return { title: 'Connections', parts: [connections] };
 }
 
 const CHANNEL_COLUMNS = [
-  column('Channel', 'connection_details.name', (connection, { name }) => link(name, 'connections', connection)),
-  ...columns('vhost', 'user', 'confirm'),
+  column('Channel', 'name', (name) => link(name, 'channels', name)),
+  column('User', 'user'),
+  ...[column('Virtual host', 'vhost'), ...columns('node', 'confirm', 'transactional')]
+    .map((optional) => ({ ...optional, isOptional: true })),
   column('State', 'state', state),
-  number('Prefetch', 'prefetch_count'),
+  { ...number('Prefetch', 'prefetch_count'), isOptional: true },
   number('Consumers', 'consumer_count'),
-  number('Unacknowledged', 'messages_unacknowledged'),
+  number('Unacked', 'messages_unacknowledged'),
   number('Unconfirmed', 'messages_unconfirmed'),
-  traffic('Published', 'publish'),
-  traffic('Delivered', 'deliver_get'),
-  traffic('Acknowledged', 'ack'),
+  traffic('In', 'publish'),
+  traffic('Out', 'deliver_get'),
+  { ...traffic('Acks', 'ack'), isOptional: true },
 ];
 
 export function channelsPage() {
-  const channels = list('Channels', 'channels', CHANNEL_COLUMNS, (vhost) => path`vhosts/${vhost}/channels`);
+  const channels = list('Channels', 'channels', CHANNEL_COLUMNS, (vhost) => path`vhosts/${vhost}/channels`,
+    { filters: [['state=flow', 'Blocked']] });
   return { title: 'Channels', parts: [channels] };
 }
 
 export function connectionPage(name) {
   const own = path`connections/${name}`;
-  const close = action('Close', `Close ${name}`,
-    `Close the connection ${name}? The client may reconnect.`, () => remove(own), '#/connections');
   return {
-    title: `Connection ${name}`,
-    parts: [
+    title: name,
+    trail: [link('Connections', 'connections')],
+    actions: [closeConnectionButton(name, '#/connections')],
+    parts: [loaded(`Connection ${name}`, () => get(`${own}?${historyQuery('data_rates')}`), (_, current) => [
       live('Channels', () => readChannels(own), channelsWithWhy),
-      live('Connection', () => get(own), details),
-      close,
-    ],
+      dataChart(current),
+      card('Details', live('Connection', current, details)),
+    ])],
   };
 }
 
@@ -70,13 +81,14 @@ function channelsWithWhy({ channels, whys }) {
     element('strong', {}, `Publisher ${why.name}: ${why.state === 'held' ? 'blocked' : why.state}`),
     element('p', {}, why.text),
     element('ul', {}, why.reasons.map(({ text }) => element('li', {}, text)))));
-  return [...held, table('Channels', CHANNEL_COLUMNS, channels)];
+  return [...held, table('Channels', CHANNEL_COLUMNS.filter(({ isOptional }) => !isOptional), channels)];
 }
 
 function details(connection) {
   return [
     facts({
       State: state(connection.state),
+      Client: connection.user_provided_name,
       'Connected at': time(connection.connected_at),
       Received: bytes(connection.recv_oct),
       Sent: bytes(connection.send_oct),

@@ -6,11 +6,6 @@ export function element(name, properties = {}, ...children) {
   return filled(document.createElement(name), properties, children);
 }
 
-/** The same for drawings. */
-export function shape(name, properties = {}, ...children) {
-  return filled(document.createElementNS('http://www.w3.org/2000/svg', name), properties, children);
-}
-
 function filled(made, properties, children) {
   for (const [key, value] of Object.entries(properties)) {
     if (typeof value === 'function') {
@@ -36,7 +31,7 @@ export function show(container, ...children) {
   updateChildren(container, children.flat().filter(isGiven));
   if (focused && identity(document.activeElement) !== focused) {
     // The row has moved: focus goes with it.
-    const links = [...container.querySelectorAll('a, button')];
+    const links = [...container.querySelectorAll('a, button, input')];
     links.find((link) => identity(link) === focused)?.focus({ preventScroll: true });
   }
 }
@@ -58,7 +53,8 @@ function updateChildren(shown, wanted) {
 }
 
 function update(shown, wanted) {
-  if (shown.nodeName !== wanted.nodeName) {
+  // A control of another object is a new one, so that a click that has begun cannot act on that object.
+  if (shown.nodeName !== wanted.nodeName || (shown.matches?.('a, button, input') && identity(shown) !== identity(wanted))) {
     shown.replaceWith(wanted);
   } else if (shown.nodeType === Node.TEXT_NODE) {
     if (shown.data !== wanted.data) {

@@ -1,67 +1,88 @@
 // Exchanges: the list, and one of them with its bindings.
 
 import { get, path, post, put, remove } from './api.js';
-import { bindForm, bindingsTable, exchangeLink } from './bindings.js';
-import { element, link } from './elements.js';
+import { bindForm, bindingsList, exchangeLink } from './bindings.js';
+import { exchangeBadges } from './components/badges.js';
+import { formButton } from './components/form-dialog.js';
+import { exchangeChart, historyQuery } from './components/history.js';
+import { card, loaded } from './components/layout.js';
+import { delayedMessages } from './components/message-browser.js';
+import { link } from './elements.js';
 import { publishForm } from './messages.js';
-import { action, facts, fields, form, live } from './parts.js';
-import { column, columns, list, traffic, vhostField } from './table.js';
-
-const TYPES = ['direct', 'fanout', 'topic', 'headers', 'x-consistent-hash', 'x-local-random', 'x-modulus-hash',
-  'x-random', 'x-recent-history'];
+import { action, bareForm, facts, fields, live } from './parts.js';
+import { column, columns, list, number, table, traffic, vhostField } from './table.js';
 
 export function exchangesPage() {
   const exchanges = list('Exchanges', 'exchanges', [
     column('Name', 'name', exchangeLink),
-    ...columns('vhost', 'type', 'durable', 'policy'),
+    column('Virtual host', 'vhost'),
+    column('Type', 'type'),
+    { ...column('Features', '', (_, exchange) => exchangeBadges(exchange)),
+      needs: ['durable', 'auto_delete', 'internal', 'arguments', 'policy'] },
+    { ...column('Declared by', 'user_who_performed_action'), isOptional: true },
+    { ...number('Delayed', 'messages_delayed'), isOptional: true },
     traffic('In', 'publish_in'),
     traffic('Out', 'publish_out'),
-  ], (vhost) => path`exchanges/${vhost}`);
-  const declare = form('Declare an exchange', 'Declare', [
+  ], (vhost) => path`exchanges/${vhost}`, { bulk: [{
+    caption: 'Delete', noun: 'exchange', warning: 'Their bindings are deleted too.',
+    run: ({ vhost, name }) => remove(path`exchanges/${vhost}/${name}`),
+  }] });
+  const types = async () => (await get('overview?columns=exchange_types')).exchange_types.map(({ name }) => name);
+  const declare = formButton('Declare an exchange', 'Declare', async () => [
     vhostField(),
     ['name', 'Name', { required: true }],
-    ['type', 'Type', { choices: TYPES }],
+    ['type', 'Type', { choices: await types(), value: 'direct' }],
     ['durable', 'Durable', { type: 'checkbox', checked: true }],
     ['auto_delete', 'Auto delete (after the last binding is removed)', { type: 'checkbox' }],
     ['internal', 'Internal', { type: 'checkbox' }],
     ['arguments', 'Arguments (JSON)', { json: true, placeholder: '{"alternate-exchange": "unrouted"}' }],
   ], async ({ vhost, name, ...declaration }) => {
     await put(path`exchanges/${vhost}/${name}`, declaration);
-    return link(`Exchange ${name} declared`, 'exchanges', vhost, name);
+    return { notice: `Exchange ${name} declared`, next: `#/${path`exchanges/${vhost}/${name}`}` };
   });
-  return { title: 'Exchanges', parts: [exchanges, declare] };
+  return { title: 'Exchanges', actions: [declare], parts: [exchanges] };
 }
 
 export function exchangePage(vhost, name) {
   const own = path`exchanges/${vhost}/${name}`;
-  const bindings = (end, caption) =>
-    live(caption, () => get(`${own}/bindings/${end}`), (found) => bindingsTable(caption, found));
-  const changes = name === '' ? ['The default exchange is bound to every queue by name and cannot be changed.'] : [
+  const bindings = (end, caption) => bindingsList(caption, `${own}/bindings/${end}`);
+  const note = 'The default exchange is bound to every queue by name and cannot be changed.';
+  const changes = name === '' ? [card('Bindings', note)] : [
     bindings('source', 'Bindings from this exchange'),
     bindings('destination', 'Bindings to this exchange'),
     bindForm('Add a binding from this exchange', { vhost, source: name }),
+  ];
+  const actions = name === '' ? [] : [
     action('Delete', `Delete exchange ${name}`,
       `Delete the exchange "${name}" in "${vhost}" with all its bindings?`, () => remove(own), '#/exchanges'),
   ];
   return {
-    title: `Exchange ${name || '(default)'} in ${vhost}`,
-    parts: [
-      live('Exchange', () => get(own), (exchange) =>
-        facts(fields(exchange, 'type', 'durable', 'auto_delete', 'internal', 'policy', 'arguments'))),
+    title: name || '(default)',
+    trail: [link('Exchanges', 'exchanges'), vhost],
+    actions,
+    parts: [loaded(`Exchange ${name}`, () => get(`${own}?${historyQuery('msg_rates')}`), ({ type }, current) => [
+      card('Details', live('Exchange', current, (exchange) => facts({
+        Features: exchangeBadges(exchange),
+        ...fields(exchange, 'type', 'arguments', 'messages_delayed'),
+        'Declared by': exchange.user_who_performed_action,
+      }))),
+      exchangeChart(current),
+      ...(type === 'x-delayed-message' ? [delayedMessages(vhost, name)] : []),
+      card('Test routing', routeForm(own, vhost)),
       publishForm(vhost, name),
-      routeForm(own),
       ...changes,
-    ],
+    ])],
   };
 }
 
-function routeForm(own) {
-  return form('Test routing', 'Test', [
+function routeForm(own, vhost) {
+  return bareForm('Test', [
     ['routing_key', 'Routing key'],
     ['headers', 'Headers (JSON)', { json: true }],
   ], async (message) => {
     const { queues } = await post(`${own}/route`, message);
     return queues.length === 0 ? 'The message would not be routed to any queue'
-      : element('ul', {}, queues.map(({ queue, why }) => element('li', {}, `${queue}: ${why}`)));
+      : table('The message would reach these queues',
+        [column('Queue', 'queue', (queue) => link(queue, 'queues', vhost, queue)), column('Route', 'why')], queues);
   });
 }

@@ -47,6 +47,9 @@ export function text(value) {
   if (typeof value === 'boolean') {
     return value ? 'yes' : 'no';
   }
+  if (typeof value === 'string') {
+    return value || NONE;
+  }
   const written = typeof value === 'object' ? JSON.stringify(value) : String(value ?? '');
   return ['', 'null', '{}', '[]'].includes(written) ? NONE : written;
 }

@@ -1,12 +1,9 @@
-// Messages by hand: publish, look at, get, move and send back.
+// Messages by hand: publish and get.
 
-import { get, path, post } from './api.js';
+import { path, post } from './api.js';
+import { PAYLOAD_MAX, messageContent } from './components/message.js';
 import { element } from './elements.js';
-import { bytes, count, time } from './figures.js';
-import { facts, form } from './parts.js';
-
-/** Bytes of a payload that are shown. */
-const PAYLOAD_MAX = 65536;
+import { form } from './parts.js';
 
 /** Publishes to an exchange, always with the routing key `key` if that is given. */
 export function publishForm(vhost, exchange, key) {
@@ -25,16 +22,6 @@ export function publishForm(vhost, exchange, key) {
   });
 }
 
-export function peekForm(own) {
-  return form('Peek at messages without removing them', 'Peek', [
-    ['count', 'Count', { type: 'number', min: 1, max: 1000, value: 10, required: true }],
-    ['offset', 'Offset', { type: 'number', min: 0, value: 0, required: true }],
-  ], async (part) => {
-    const found = await get(`${own}/peek?${new URLSearchParams({ ...part, truncate: PAYLOAD_MAX })}`);
-    return shown(found.map(({ message, ...state }) => ({ ...state, ...message })));
-  });
-}
-
 export function getForm(own) {
   return form('Get messages', 'Get', [
     ['count', 'Count', { type: 'number', min: 1, max: 1000, value: 1, required: true }],
@@ -48,56 +35,6 @@ export function getForm(own) {
 
 const shown = (messages) => (messages.length > 0 ? messages.map(messageShown) : 'No messages');
 
-function messageShown({ properties: { headers, ...properties } = {}, payload = 'No longer in the queue', ...message }) {
-  return element('article', {},
-    facts({
-      State: message.state,
-      Exchange: message.exchange || '(default)',
-      'Routing key': message.routing_key,
-      Size: bytes(message.payload_bytes),
-      Redelivered: message.redelivered,
-      'Delivery count': message.delivery_count,
-      'Delivered on channel': message.channel_details?.name,
-      'Delayed until': message.delayed_until && time(message.delayed_until),
-      ...properties,
-      Headers: headers,
-    }),
-    element('pre', { tabindex: 0 }, payload),
-    message.payload_encoding === 'base64' && 'The payload is not UTF-8 text and is shown as base64. ',
-    message.payload_bytes > PAYLOAD_MAX && `Only the first ${bytes(PAYLOAD_MAX)} are shown.`);
-}
-
-const WHICH = [
-  ['reason', 'Dead-letter reason', {
-    choices: [['', 'any'], 'rejected', 'expired', 'maxlen', 'delivery_limit'],
-  }],
-  ['limit', 'Maximum number of messages', { type: 'number', min: 1, value: 1000, required: true }],
-  ['dry_run', 'Dry run (only count the messages)', { type: 'checkbox', checked: true }],
-];
-
-export function moveForm(own) {
-  return form('Move messages', 'Move', [
-    ['kind', 'To', { choices: ['queue', 'exchange'] }],
-    ['name', 'Name', { required: true }],
-    ...WHICH,
-  ], ({ kind, name, ...which }) => relocate(`${own}/move`, which, { [kind]: name }));
-}
-
-export const redriveForm = (own) =>
-  form('Redrive dead-lettered messages to their origin', 'Redrive', WHICH,
-    (which) => relocate(`${own}/redrive`, which));
-
-/** The API does a part of the work for each request: goes on until the limit or the end. */
-async function relocate(work, { reason, limit, dry_run }, to) {
-  const filter = reason ? { reason } : {};
-  let [matched, moved, refused] = [0, 0, 0];
-  let part = {};
-  do {
-    part = await post(work, { to, filter, dry_run, after: part.last_entry, limit: limit - matched });
-    matched += part.matched;
-    moved += part.moved;
-    refused += part.refused;
-  } while (part.more && matched < limit);
-  return dry_run ? `Messages that would be moved: ${count(matched)}`
-    : `Messages moved: ${count(moved)}. Left in this queue because no queue accepted them: ${count(refused)}.`;
+function messageShown(message) {
+  return element('article', {}, messageContent(message, { Redelivered: message.redelivered }));
 }

@@ -2,6 +2,7 @@
 // Knows that the API refuses, not what it is asked.
 
 import { Refusal } from './api.js';
+import { confirmed } from './components/dialog.js';
 import { element, show } from './elements.js';
 import { text, titleOf } from './figures.js';
 
@@ -23,7 +24,7 @@ export function live(name, read, draw) {
   return { node, refresh };
 }
 
-function refused(error, about = '') {
+export function refused(error, about = '') {
   if (!(error instanceof Refusal)) {
     throw error;
   }
@@ -37,7 +38,7 @@ const NOTICE_MS = 10_000;
 let noticeEnds;
 
 /** Says for a while what came of an action, also on the page that it leads to. */
-function tell(message, isRefusal = false) {
+export function tell(message, isRefusal = false) {
   const notice = document.getElementById('notice');
   notice.textContent = message;
   notice.className = isRefusal ? 'refusal' : '';
@@ -46,7 +47,7 @@ function tell(message, isRefusal = false) {
 }
 
 /** Asks for the page to be read again, or for another one. */
-function moveOn(next) {
+export function moveOn(next) {
   if (next) {
     location.hash = next;
   } else {
@@ -60,7 +61,7 @@ function moveOn(next) {
  */
 export function action(caption, label, question, act, next) {
   const onclick = async () => {
-    if (!confirm(question)) {
+    if (!(await confirmed(question, caption))) {
       return;
     }
     try {
@@ -79,11 +80,19 @@ export function action(caption, label, question, act, next) {
  * attributes of the input, `choices` of a select, or `json` for a value written as JSON. `submit` gets
  * their values by name and answers what to say, or elements to show.
  */
-export function form(title, caption, fields, submit) {
+export const form = (title, caption, fields, submit) =>
+  element('details', { class: 'card' }, element('summary', {}, title), bareForm(caption, fields, submit));
+
+/**
+ * The form without a title. Further options of a field are `help`, a line below it, and `control`,
+ * an editor that takes the place of the input. With several captions, `submit` also gets the pressed one.
+ */
+export function bareForm(caption, fields, submit) {
   const outcome = element('div', { role: 'status' });
   const inputs = fields.map(([name, label, options = {}]) => [name, label, options, input(name, options)]);
-  const rows = inputs.map(([, label, options, input]) =>
-    element('label', { class: options.type === 'checkbox' && 'check' }, `${label} `, input));
+  const rows = inputs.map(([, label, options, input]) => (options.control ? input : element('div', { class: 'field' },
+    element('label', { class: options.type === 'checkbox' && 'check' }, `${label} `, input),
+    options.help && element('small', {}, options.help))));
   const onsubmit = async (event) => {
     event.preventDefault();
     if (outcome.ariaBusy === 'true') {
@@ -91,7 +100,8 @@ export function form(title, caption, fields, submit) {
     }
     outcome.ariaBusy = 'true';
     try {
-      const said = await submit(Object.fromEntries(inputs.map(([name, ...field]) => [name, valueOf(...field)])));
+      const values = Object.fromEntries(inputs.map(([name, ...field]) => [name, valueOf(...field)]));
+      const said = await submit(values, event.submitter?.textContent);
       outcome.replaceChildren(...[said].flat());
       moveOn();
     } catch (error) {
@@ -100,11 +110,17 @@ export function form(title, caption, fields, submit) {
       outcome.ariaBusy = 'false';
     }
   };
-  const submitted = element('form', { onsubmit }, rows, element('button', {}, caption), outcome);
-  return element('details', {}, element('summary', {}, title), submitted);
+  const buttons = element('div', { class: 'buttons' }, [caption].flat().map((text) => element('button', {}, text)));
+  const onchange = () => inputs.forEach(([, , { control }]) => control?.update(submitted));
+  const submitted = element('form', { onsubmit, onchange }, rows, buttons, outcome);
+  onchange();
+  return submitted;
 }
 
-function input(name, { choices, json, ...attributes }) {
+function input(name, { choices, json, help, control, ...attributes }) {
+  if (control) {
+    return control.node;
+  }
   if (choices) {
     const options = choices.map((choice) => {
       const [value, label] = [choice].flat();
@@ -120,7 +136,10 @@ function input(name, { choices, json, ...attributes }) {
 }
 
 /** Numbers that are left out and empty JSON are `undefined`: the API then takes its defaults. */
-function valueOf(label, { type, json }, input) {
+function valueOf(label, { type, json, control }, input) {
+  if (control) {
+    return control.read();
+  }
   if (type === 'checkbox') {
     return input.checked;
   }
@@ -149,4 +168,4 @@ export const fields = (object, ...names) => Object.fromEntries(names.map((name) 
 
 /** The state of a queue or a client, so that trouble is seen. */
 export const state = (name) =>
-  element('span', { class: !['running', 'idle'].includes(name) && 'bad' }, text(name));
+  element('span', { class: `state ${['running', 'idle'].includes(name) ? 'good' : 'bad'}` }, text(name));

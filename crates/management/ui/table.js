@@ -2,6 +2,8 @@
 // Knows the queries of lists, not what is in them.
 
 import { get, path } from './api.js';
+import { columnChoice } from './components/column-choice.js';
+import { rowSelection } from './components/selection.js';
 import { element } from './elements.js';
 import { count, rate, text, titleOf } from './figures.js';
 import { live } from './parts.js';
@@ -18,10 +20,11 @@ const ROWS_MAX = 500;
 export function table(title, shown, all, heading = head) {
   const rows = all.slice(0, ROWS_MAX);
   const caption = rows.length < all.length ? `${title}: the first ${rows.length} of ${count(all.length)}` : title;
-  const cells = (row) => shown.map(({ field, show, isNumber }, index) =>
-    element(index === 0 ? 'th' : 'td', { scope: index === 0 && 'row', class: isNumber && 'number' },
+  const first = shown.findIndex(({ isCheckbox }) => !isCheckbox);
+  const cells = (row) => shown.map(({ field, show = text, isNumber }, index) =>
+    element(index === first ? 'th' : 'td', { scope: index === first && 'row', class: isNumber && 'number' },
       show(field.split('.').reduce((value, key) => value?.[key], row), row)));
-  const none = element('tr', {}, element('td', { colspan: shown.length }, 'None'));
+  const none = element('tr', {}, element('td', { colspan: shown.length, class: 'empty' }, 'None'));
   // Wide tables scroll in a frame, which the keyboard must reach.
   return element('div', { class: 'table', tabindex: 0, role: 'region', 'aria-label': caption },
     element('table', {},
@@ -45,66 +48,68 @@ export async function readVhosts() {
 export const vhostField = () =>
   ['vhost', 'Virtual host', { choices: vhosts.names, value: vhosts.chosen || vhosts.names[0] }];
 
+export const vhostNames = () => vhosts.names;
+
 /** How each list was last looked at, for those who come back to it. */
 const views = new Map();
-const FIRST_VIEW = { page: 1, size: 100, sort: '', reverse: false, name: '', regex: false };
+const FIRST_VIEW = { page: 1, size: 100, sort: '', reverse: false, name: '', regex: false, filter: '' };
 
-/** The list of all `kind`; `ofVhost` tells the path of those in one virtual host, if there is one. */
-export function list(title, kind, shown, ofVhost) {
+/**
+ * The list of all `kind`; `ofVhost` tells the path of those in one virtual host, if there is one.
+ * `options.filters` are pairs of `FIELD=VALUE` and a caption; `options.bulk` are actions on selected rows.
+ */
+export function list(title, kind, all, ofVhost, options) {
   const view = views.get(kind) ?? { ...FIRST_VIEW };
   views.set(kind, view);
-  const fields = new Set(['name', 'vhost', ...shown.map(({ field }) => field)].filter(Boolean));
+  const choice = columnChoice(kind, all, () => refresh());
+  const selection = options?.bulk && rowSelection(options.bulk);
   async function read() {
     const query = new URLSearchParams({
       page: view.page, page_size: view.size, name: view.name, use_regex: view.regex, sort: view.sort,
-      sort_reverse: view.reverse, columns: [...fields],
+      sort_reverse: view.reverse, columns: choice.fields(), paged: true,
+      ...(view.filter && { filter: view.filter }),
     });
     const from = ofVhost && vhosts.chosen ? ofVhost(vhosts.chosen) : kind;
     try {
       const answer = await get(`${from}?${query}`);
-      return Array.isArray(answer) ? filtered(answer, view) : answer;
+      // The first page beyond the end is empty, and not refused.
+      if (answer.items.length > 0 || view.page === 1) {
+        return answer;
+      }
     } catch (refusal) {
       if (refusal.kind !== 'page_out_of_range' || view.page === 1) {
         throw refusal;
       }
-      view.page = 1;
-      return read();
     }
+    view.page = 1;
+    return read();
   }
   const part = live(title, read, (answer) => [
+    table(title, [selection?.column() ?? [], choice.shown()].flat(), answer.items,
+      (column) => sortable(column, view, look)),
     pager(answer, (page) => look({ page })),
-    table(title, shown, answer.items, (column) => sortable(column, view, look)),
   ]);
+  async function refresh() {
+    await part.refresh();
+    selection?.update(part.node);
+  }
   function look(changes) {
     Object.assign(view, { page: 1 }, changes);
-    return part.refresh();
+    selection?.clear();
+    return refresh();
   }
-  return { node: element('section', {}, tools(view, look, ofVhost), part.node), refresh: part.refresh };
-}
-
-/** Connections and channels of one virtual host come whole, and are filtered here. */
-function filtered(rows, { name: part, regex }) {
-  const isFound = (name) => (regex ? matches(name, part) : name.toLowerCase().includes(part.toLowerCase()));
-  const items = rows.filter((row) => isFound(row.name));
-  return { items, page: 1, page_count: 1, filtered_count: items.length, total_count: rows.length };
-}
-
-function matches(name, pattern) {
-  try {
-    return new RegExp(pattern, 'i').test(name);
-  } catch {
-    // Half of an expression is typed: it matches nothing, as with the broker.
-    return false;
-  }
+  const toolbar = tools(view, look, ofVhost, options?.filters, choice.node);
+  const heading = element('h2', {}, title);
+  return { node: element('section', { class: 'card list' }, heading, toolbar, part.node, selection?.node), refresh };
 }
 
 function sortable(column, view, look) {
-  if (!column.field) {
+  if (!column.field || column.isUnsorted) {
     return head(column);
   }
   const isSorted = view.sort === column.field;
   // Of numbers the greatest are looked for first.
-  const reverse = isSorted ? !view.reverse : Boolean(column.isNumber);
+  const reverse = isSorted ? !view.reverse : Boolean(column.isNumber || column.isDescending);
   const onclick = () => look({ sort: column.field, reverse });
   return head(column, isSorted && (view.reverse ? 'descending' : 'ascending'),
     element('button', { type: 'button', onclick }, column.title));
@@ -113,14 +118,22 @@ function sortable(column, view, look) {
 function pager({ page, page_count: pages, filtered_count: found, total_count: all }, turnTo) {
   const step = (caption, to) =>
     element('button', { type: 'button', disabled: to < 1 || to > pages, onclick: () => turnTo(to) }, caption);
-  return element('p', { class: 'tools' }, step('Previous', page - 1), step('Next', page + 1),
-    `Page ${count(page)} of ${count(Math.max(pages, 1))}, matching items: ${count(found)} of ${count(all)}`);
+  const onkeydown = ({ key, target }) => {
+    if (key === 'Enter' && target.value !== '' && target.reportValidity()) {
+      turnTo(Number(target.value));
+      target.value = '';
+    }
+  };
+  return element('p', { class: 'tools pager' },
+    element('span', {}, found === all ? `${count(all)} in total` : `${count(found)} of ${count(all)} match`),
+    pages > 1 && [`Page ${count(page)} of ${count(pages)}`, step('Previous', page - 1), step('Next', page + 1),
+      element('input', { type: 'number', min: 1, max: pages, placeholder: 'Go to', 'aria-label': 'Go to page', onkeydown })]);
 }
 
 /** The pause after a key before the broker is asked. */
 const TYPING_MS = 250;
 
-function tools(view, look, ofVhost) {
+function tools(view, look, ofVhost, filters, columnMenu) {
   let typing;
   const search = ({ target }) => {
     clearTimeout(typing);
@@ -131,13 +144,16 @@ function tools(view, look, ofVhost) {
     look({});
   };
   const option = (value, chosen, label = value) => element('option', { value, selected: value === chosen }, label);
-  return element('p', { class: 'tools' },
-    ofVhost && element('label', {}, 'Virtual host ', element('select', { onchange: chooseVhost },
-      option('', vhosts.chosen, 'all'), vhosts.names.map((name) => option(name, vhosts.chosen)))),
-    element('label', {}, 'Name ', element('input', { type: 'search', value: view.name, oninput: search })),
+  return element('div', { class: 'tools' },
+    element('input', { type: 'search', value: view.name, oninput: search, placeholder: 'Search', 'aria-label': 'Search' }),
     element('label', {}, element('input', {
       type: 'checkbox', checked: view.regex, onchange: ({ target }) => look({ regex: target.checked }),
-    }), ' regular expression'),
-    element('label', {}, 'Rows ', element('select', { onchange: ({ target }) => look({ size: Number(target.value) }) },
-      [20, 100, 500].map((size) => option(size, view.size)))));
+    }), ' Regex'),
+    ofVhost && element('select', { onchange: chooseVhost, 'aria-label': 'Virtual host' },
+      option('', vhosts.chosen, 'All virtual hosts'), vhosts.names.map((name) => option(name, vhosts.chosen))),
+    filters && element('select', { onchange: ({ target }) => look({ filter: target.value }), 'aria-label': 'Filter' },
+      option('', view.filter, 'No filter'), filters.map(([filter, caption]) => option(filter, view.filter, caption))),
+    element('select', { onchange: ({ target }) => look({ size: Number(target.value) }), 'aria-label': 'Rows per page' },
+      [20, 100, 500].map((size) => option(size, view.size, `${size} rows`))),
+    columnMenu);
 }

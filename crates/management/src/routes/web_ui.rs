@@ -7,9 +7,11 @@ use axum::response::{IntoResponse, Redirect, Response};
 use crate::methods::get;
 use crate::state::Api;
 
-/// The content security policy: no resources from other origins, and no embedding in frames.
-const SECURITY_POLICY: &str =
-    "default-src 'self'; frame-ancestors 'none'; base-uri 'none'; form-action 'none'";
+/// The content security policy: only the UI's own files and the API, no inline scripts or styles,
+/// and no embedding in frames. Without a Trusted Types policy, no string can be parsed as HTML.
+const SECURITY_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; \
+     img-src 'self'; connect-src 'self'; frame-ancestors 'none'; base-uri 'none'; \
+     form-action 'none'; require-trusted-types-for 'script'; trusted-types 'none'";
 
 const INDEX: &str = include_str!("../../ui/index.html");
 
@@ -17,6 +19,7 @@ const HTML: &str = "text/html; charset=utf-8";
 const STYLE: &str = "text/css; charset=utf-8";
 const SVG: &str = "image/svg+xml";
 const SCRIPT: &str = "text/javascript; charset=utf-8";
+const TEXT: &str = "text/plain; charset=utf-8";
 
 macro_rules! files {
     ($($name:literal: $kind:ident),+ $(,)?) => {
@@ -26,9 +29,9 @@ macro_rules! files {
 
 /// Path, content type and text of each file.
 const FILES: &[(&str, &str, &str)] = files![
+    "icon.svg": SVG,
     "index.html": HTML,
     "style.css": STYLE,
-    "icon.svg": SVG,
     "admin.js": SCRIPT,
     "api.js": SCRIPT,
     "app.js": SCRIPT,
@@ -38,10 +41,46 @@ const FILES: &[(&str, &str, &str)] = files![
     "exchanges.js": SCRIPT,
     "figures.js": SCRIPT,
     "messages.js": SCRIPT,
-    "overview.js": SCRIPT,
     "parts.js": SCRIPT,
-    "queues.js": SCRIPT,
+    "routes.js": SCRIPT,
+    "session.js": SCRIPT,
     "table.js": SCRIPT,
+    "components/badges.js": SCRIPT,
+    "components/chart.js": SCRIPT,
+    "components/close-connection.js": SCRIPT,
+    "components/column-choice.js": SCRIPT,
+    "components/consumer-columns.js": SCRIPT,
+    "components/dialog.js": SCRIPT,
+    "components/differences.js": SCRIPT,
+    "components/disk-report.js": SCRIPT,
+    "components/form-dialog.js": SCRIPT,
+    "components/history.js": SCRIPT,
+    "components/layout.js": SCRIPT,
+    "components/message-browser.js": SCRIPT,
+    "components/message.js": SCRIPT,
+    "components/move-dialog.js": SCRIPT,
+    "components/node-table.js": SCRIPT,
+    "components/permissions.js": SCRIPT,
+    "components/problems.js": SCRIPT,
+    "components/selection.js": SCRIPT,
+    "components/settings-editor.js": SCRIPT,
+    "components/toolbar.js": SCRIPT,
+    "pages/channel.js": SCRIPT,
+    "pages/cluster.js": SCRIPT,
+    "pages/consumers.js": SCRIPT,
+    "pages/dead-letters.js": SCRIPT,
+    "pages/definitions.js": SCRIPT,
+    "pages/features.js": SCRIPT,
+    "pages/node.js": SCRIPT,
+    "pages/overview.js": SCRIPT,
+    "pages/policies.js": SCRIPT,
+    "pages/queue.js": SCRIPT,
+    "pages/queues.js": SCRIPT,
+    "pages/users.js": SCRIPT,
+    "pages/vhost.js": SCRIPT,
+    "vendor/uplot/LICENSE": TEXT,
+    "vendor/uplot/uPlot.esm.js": SCRIPT,
+    "vendor/uplot/uPlot.min.css": STYLE,
 ];
 
 /// Returns the routes of the UI, which the caller nests under `prefix`. The start page loads its
@@ -63,6 +102,7 @@ fn page(kind: &'static str, text: &'static str) -> Response {
     let headers = [
         (header::CONTENT_TYPE, kind),
         (header::CONTENT_SECURITY_POLICY, SECURITY_POLICY),
+        (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
     ];
     (headers, text).into_response()
 }

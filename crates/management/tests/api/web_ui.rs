@@ -1,41 +1,62 @@
-//! The web interface: every file that a page asks for is served, and nothing from elsewhere.
+//! The web UI: every file of its directory is served, under a strict content security policy.
+
+use std::path::{Path, PathBuf};
 
 use crate::support::Stage;
 
-/// What stands in quotes behind `before`.
-fn quoted<'a>(text: &'a str, before: &str, quote: char) -> Vec<&'a str> {
-    let after = text.split(before).skip(1);
-    after.filter_map(|rest| rest.split(quote).next()).collect()
+/// Returns the files below a directory.
+fn files_below(directory: &Path) -> Vec<PathBuf> {
+    let mut files = Vec::new();
+    for entry in std::fs::read_dir(directory).expect("a readable directory") {
+        let path = entry.expect("a directory entry").path();
+        if path.is_dir() {
+            files.extend(files_below(&path));
+        } else {
+            files.push(path);
+        }
+    }
+    files
 }
 
 #[tokio::test]
-async fn the_front_page_is_served_with_all_that_it_asks_for() {
+async fn the_front_page_allows_only_its_own_files() {
     let stage = Stage::set().await;
-    let nobody = stage.nobody();
-    let page = nobody.get("/").await.expect_status(200);
+    let page = stage.nobody().get("/").await.expect_status(200);
     assert_eq!(
         page.header("content-type"),
         Some("text/html; charset=utf-8")
     );
+    assert_eq!(page.header("x-content-type-options"), Some("nosniff"));
     let policy = page.header("content-security-policy").expect("a policy");
-    assert!(policy.starts_with("default-src 'self'"), "{policy}");
-    let mut wanted: Vec<String> = quoted(&page.text, "src=\"", '"')
-        .into_iter()
-        .chain(quoted(&page.text, "<link rel=\"icon\" href=\"", '"'))
-        .chain(quoted(&page.text, "<link rel=\"stylesheet\" href=\"", '"'))
-        .map(str::to_owned)
-        .collect();
-    let mut seen = Vec::new();
-    while let Some(name) = wanted.pop() {
-        if !seen.contains(&name) {
-            let file = nobody.get(&format!("/{name}")).await.expect_status(200);
-            wanted.extend(
-                quoted(&file.text, "from './", '\'')
-                    .into_iter()
-                    .map(str::to_owned),
-            );
-            seen.push(name);
-        }
+    assert!(policy.starts_with("default-src 'none'; "), "{policy}");
+    assert!(policy.contains("require-trusted-types-for"), "{policy}");
+    for directive in policy.split("; ") {
+        let (_, value) = directive.split_once(' ').expect("a name and a value");
+        assert!(
+            ["'none'", "'self'", "'script'"].contains(&value),
+            "{directive}"
+        );
     }
-    assert!(seen.len() > 10, "{seen:?}");
+}
+
+#[tokio::test]
+async fn every_file_of_the_ui_is_embedded() {
+    let stage = Stage::set().await;
+    let nobody = stage.nobody();
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("ui");
+    let mut served = 0;
+    for path in files_below(&directory) {
+        let name = path.strip_prefix(&directory).expect("a file of the UI");
+        let name = name.to_str().expect("a UTF-8 name");
+        // Type declarations are only for the type checker, and hidden files belong to other tools.
+        if name.ends_with(".d.ts") || name.starts_with('.') || name.contains("/.") {
+            continue;
+        }
+        let file = nobody.get(&format!("/{name}")).await;
+        let text = std::fs::read_to_string(&path).expect("a text file");
+        let is_served = file.status == 200 && file.text == text;
+        assert!(is_served, "add {name} to routes/web_ui.rs");
+        served += 1;
+    }
+    assert!(served > 10, "{served}");
 }

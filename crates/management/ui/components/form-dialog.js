@@ -1,0 +1,54 @@
+// Buttons that open a form in a dialog.
+
+/** @import { Field } from '../types.js' */
+import { Refusal, get } from '../api.js';
+import { bareForm, moveOn, tell } from '../parts.js';
+import { openDialog } from './dialog.js';
+import { button } from './layout.js';
+
+/**
+ * The dialog stays open and shows the reason if `submit` is refused. Otherwise it closes, shows the
+ * notice, and goes to the page `next` if there is one.
+ * @param {string} title The title of the dialog, and the accessible name of the button.
+ * @param {string} caption The caption of the form's button.
+ * @param {() => Field[] | Promise<Field[]>} fieldsOf Called each time the dialog opens.
+ * @param {(values: Record<string, any>) => Promise<{notice: string, next?: string}>} submit
+ * @param {string} [shortTitle] The caption of the button, if it is not the title.
+ */
+export function formButton(title, caption, fieldsOf, submit, shortTitle = title) {
+  let isOpening = false;
+  return button(shortTitle, async () => {
+    if (isOpening) {
+      return;
+    }
+    isOpening = true;
+    try {
+      const form = bareForm(caption, await fieldsOf(), async (/** @type {Record<string, any>} */ values) => {
+        const { notice, next } = await submit(values);
+        dialog.close();
+        tell(notice);
+        if (next) {
+          moveOn(next);
+        }
+        return '';
+      });
+      const dialog = openDialog(title, form);
+    } finally {
+      isOpening = false;
+    }
+  }, { 'aria-label': title });
+}
+
+/**
+ * Refuses to add an object under a name that is taken, because the API would replace the existing one.
+ * @param {string} listPath
+ * @param {string} noun
+ * @param {string} name
+ */
+export async function requireNewName(listPath, noun, name) {
+  const query = new URLSearchParams({ paged: 'true', page: '1', page_size: '1', columns: 'name', filter: `name=${name}` });
+  const { filtered_count: found } = await get(`${listPath}?${query}`);
+  if (found > 0) {
+    throw new Refusal(0, { reason: `The ${noun} "${name}" exists already. Edit it, or choose another name.` });
+  }
+}

@@ -1,0 +1,175 @@
+// The dialog that redrives or moves messages, with a dry run and progress.
+
+/** @import { Column, Content, Field, MessageFilter, MoveReport, Named } from '../types.js' */
+import { Refusal, get, path, post } from '../api.js';
+import { element, show } from '../elements.js';
+import { count, duration } from '../figures.js';
+import { bareForm, facts, refused } from '../parts.js';
+import { table } from '../table.js';
+import { openDialog } from './dialog.js';
+import { button, counted, note } from './layout.js';
+
+/**
+ * @typedef {Pick<MoveReport, 'examined' | 'matched' | 'moved' | 'refused' | 'samples'>} Totals
+ */
+
+const DRY_RUN = 'Dry run';
+const SAMPLES_MAX = 5;
+
+/** @type {Field[]} */
+const TARGET_FIELDS = [
+  ['kind', 'Destination type', { choices: ['queue', 'exchange'] }],
+  ['name', 'Destination', { required: true }],
+  ['routing_key', 'Routing key', { help: 'For an exchange. If it is empty, each message keeps its own.' }],
+];
+
+/** @type {Field[]} */
+const BOUND_FIELDS = [
+  ['limit', 'Maximum number of messages', { type: 'number', min: 1, placeholder: 'no limit' }],
+  ['rate', 'Messages per second', { type: 'number', min: 1, placeholder: 'no limit' }],
+];
+
+/**
+ * Sends one request per batch, and yields the totals after each.
+ * @param {string} address
+ * @param {{limit?: number, rate?: number} & Record<string, unknown>} request
+ * @returns {AsyncGenerator<Totals>}
+ */
+async function* batches(address, { limit, ...request }) {
+  /** @type {Totals} */
+  const totals = { examined: 0, matched: 0, moved: 0, refused: 0, samples: [] };
+  /** @type {MoveReport} */
+  let report;
+  /** @type {number | undefined} */
+  let after;
+  /**
+   * The newest message at the start. Without this bound, messages that are dead-lettered again would
+   * keep the loop going.
+   * @type {number | undefined}
+   */
+  let until;
+  do {
+    // With a rate, a request moves a second's worth, so that the progress is current and Stop is quick.
+    const most = Math.min((limit ?? Infinity) - totals.matched, request.rate ?? Infinity);
+    const remaining = Number.isFinite(most) ? most : undefined;
+    report = /** @type {MoveReport} */ (await post(address, { ...request, after, until, limit: remaining }));
+    after = report.last_entry ?? after;
+    until ??= report.newest_entry;
+    for (const key of /** @type {const} */ (['examined', 'matched', 'moved', 'refused'])) {
+      totals[key] += report[key];
+    }
+    totals.samples = [...totals.samples, ...report.samples].slice(0, SAMPLES_MAX);
+    yield totals;
+  } while (report.more && totals.matched < (limit ?? Infinity));
+}
+
+/**
+ * @param {Totals} totals
+ * @param {boolean} isDryRun
+ * @returns {Content[]}
+ */
+function outcome({ examined, matched, moved, refused: left, samples }, isDryRun) {
+  /** @type {Column<MoveReport['samples'][number]>[]} */
+  const columns = [
+    { title: 'Message', field: 'entry', show: (entry) => `#${entry}` },
+    { title: 'Would go to', field: 'to_exchange', show: (exchange, { to_routing_key: key }) =>
+      (exchange === '' ? `queue ${key}` : `exchange ${exchange} with routing key ${key}`) },
+  ];
+  const done = isDryRun ? `${counted(matched, 'message')} would be moved` : `${counted(moved, 'message')} moved`;
+  return [
+    element('p', {}, element('strong', {}, done), `, of ${count(examined)} examined.`),
+    left > 0 && element('p', { class: 'refusal' }, `${counted(left, 'message')} stayed here, because no queue accepted them.`),
+    isDryRun && samples.length > 0 && table(matched > samples.length ? 'The first of them' : 'Destinations', columns, samples),
+  ];
+}
+
+/**
+ * @param {MessageFilter} filter
+ * @param {number[]} entries
+ * @returns {Content}
+ */
+function scopeOf(filter, entries) {
+  if (entries.length > 0) {
+    return facts({ Messages: `${count(entries.length)} selected` });
+  }
+  return facts({
+    Messages: Object.keys(filter).length > 0 ? 'all that match' : 'all',
+    Reason: filter.reason,
+    From: filter.died_in,
+    'Application’s reason contains': filter.application_reason,
+    Headers: filter.headers,
+    'Older than': filter.older_than_ms && duration(filter.older_than_ms),
+    'Newer than': filter.newer_than_ms && duration(filter.newer_than_ms),
+  });
+}
+
+/**
+ * @param {'Redrive' | 'Move'} verb
+ * @param {Named} queue
+ * @param {MessageFilter} filter
+ * @param {number[]} entries The selected messages. If there are none, all that match the filter are moved.
+ * @param {() => void} onMoved
+ */
+export function openMoveDialog(verb, { vhost, name }, filter, entries, onMoved) {
+  const own = path`queues/${vhost}/${name}`;
+  const progress = element('progress', { 'aria-label': 'Progress' });
+  const status = element('div', { class: 'stack', role: 'status' });
+  let isStopped = false;
+  const stop = button('Stop', () => {
+    isStopped = true;
+  });
+  const running = element('div', { class: 'tools', hidden: true }, progress, stop);
+
+  /**
+   * @param {Record<string, any>} values
+   * @param {string} pressed
+   */
+  async function submit({ kind, name: target, routing_key: key, limit, rate }, pressed) {
+    const isDryRun = pressed !== verb;
+    if (kind === 'queue' && key) {
+      throw new Refusal(0, { reason: 'A routing key applies only to an exchange. Clear it, or choose an exchange.' });
+    }
+    const request = {
+      ...(entries.length > 0 ? { entries } : { filter }),
+      to: kind && { [kind]: target, routing_key: key || undefined },
+      limit,
+      rate: isDryRun ? undefined : rate,
+      dry_run: isDryRun,
+    };
+    /** @type {Content[]} */
+    let shown = [];
+    isStopped = false;
+    show(status);
+    progress.removeAttribute('value');
+    running.hidden = false;
+    try {
+      progress.max = Math.max(1, entries.length || ((await get(`${own}?columns=messages`)).messages ?? 0));
+      for await (const totals of batches(`${own}/${verb.toLowerCase()}`, request)) {
+        progress.value = Math.max(entries.length > 0 ? totals.matched : totals.examined, limit ? (progress.max * totals.matched) / limit : 0);
+        shown = outcome(totals, isDryRun);
+        show(status, shown);
+        if (isStopped || !dialog.open) {
+          break;
+        }
+      }
+      show(status, shown, note(isStopped ? 'Stopped.' : 'Finished.'));
+    } catch (error) {
+      // What earlier batches moved stays moved, so their totals remain above the reason.
+      show(status, shown, refused(error));
+    } finally {
+      running.hidden = true;
+    }
+    if (!isDryRun) {
+      onMoved();
+    }
+    return '';
+  }
+
+  const dialog = openDialog(`${verb} messages of ${name}`,
+    note(verb === 'Redrive' && 'Each dead letter returns to the queue that it was dead-lettered from. ',
+      'A message leaves this queue only after its destination has confirmed it.'),
+    scopeOf(filter, entries),
+    bareForm([DRY_RUN, verb], verb === 'Move' ? [...TARGET_FIELDS, ...BOUND_FIELDS] : BOUND_FIELDS, submit),
+    running,
+    status);
+}

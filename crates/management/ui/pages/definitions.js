@@ -1,0 +1,109 @@
+// Exporting definitions, and importing them after a preview.
+
+/** @import { Content, Field, ImportReport, Page, Table } from '../types.js' */
+import { Refusal, askForText, path } from '../api.js';
+import { differenceList } from '../components/differences.js';
+import { button, card, group, note, tiles } from '../components/layout.js';
+import { element } from '../elements.js';
+import { bytes, count } from '../figures.js';
+import { bareForm, refused } from '../parts.js';
+import { readVhosts, table, vhostNames } from '../table.js';
+
+/** The largest file that the broker imports. */
+const FILE_MAX = 24 * 1024 * 1024;
+/** How many rows of each list of a report are shown. */
+const ROWS_MAX = 100;
+
+/** @returns {Field} */
+const scopeField = () => ['vhost', 'Virtual host', { choices: [['', 'All virtual hosts, and users'], ...vhostNames()] }];
+
+/** @param {string} vhost */
+const scopePath = (vhost) => (vhost ? path`/${vhost}` : '');
+
+/** @param {Record<string, string>} values */
+async function download({ vhost }) {
+  const text = await askForText('GET', `definitions${scopePath(vhost)}`);
+  const name = `sluicemq-definitions-${new Date().toISOString().slice(0, 10)}.json`;
+  const href = URL.createObjectURL(new Blob([text], { type: 'application/json' }));
+  element('a', { href, download: name }).click();
+  // The browser reads the blob some time after the click.
+  setTimeout(() => URL.revokeObjectURL(href), 60_000);
+  return `Downloaded ${name}`;
+}
+
+/**
+ * @param {ImportReport} report
+ * @param {boolean} isPreview
+ * @returns {Content[]}
+ */
+function reportOf({ created, changed, unchanged, skipped, warnings, errors = [], differences = [] }, isPreview) {
+  const item = [{ title: 'Name', field: 'name' }, { title: 'Kind', field: 'kind' }, { title: 'Virtual host', field: 'vhost' }];
+  const explained = [...item, { title: 'Reason', field: 'reason' }];
+  /** @type {(caption: string, columns: unknown, rows: Table[]) => Content} */
+  const section = (caption, columns, rows) => rows.length > 0
+    && table(rows.length > ROWS_MAX ? `${caption}: the first ${ROWS_MAX} of ${count(rows.length)}` : caption, columns, rows.slice(0, ROWS_MAX));
+  const [create, change, skip] = isPreview ? ['To create', 'To change', 'To skip'] : ['Created', 'Changed', 'Skipped'];
+  return [
+    tiles([[create, count(created.length)], [change, count(changed.length)], ['Unchanged', count(unchanged)], [skip, count(skipped.length)]]),
+    section('Errors', explained, errors),
+    section('Warnings', explained, warnings),
+    section(skip, explained, skipped),
+    section(change, item, changed),
+    section('Old and new values',
+      [{ title: 'Object', field: 'item' }, { title: 'List', field: 'list' }, { title: 'Changes', field: 'fields', show: differenceList }], differences),
+    section(create, item, created),
+  ];
+}
+
+/** @returns {Page} */
+export function definitionsPage() {
+  const result = element('section', { class: 'stack', 'aria-live': 'polite' });
+
+  /**
+   * @param {string} scope
+   * @param {string} text The text that was previewed, even if the file has changed since.
+   */
+  async function importText(scope, text) {
+    result.replaceChildren(note('Importing…'));
+    try {
+      const report = JSON.parse(await askForText('POST', `definitions${scope}?report=true`, text));
+      result.replaceChildren(card('Import finished', element('div', { class: 'stack' }, reportOf(report, false))).node);
+    } catch (error) {
+      result.replaceChildren(card('Import failed', refused(error), note('Changes that were made before the error remain.')).node);
+    }
+    await readVhosts();
+  }
+
+  /** @type {HTMLFormElement} */
+  const importForm = bareForm('Preview', [['file', 'Definitions file', { type: 'file', accept: '.json', required: true }], scopeField()],
+    async (/** @type {Record<string, string>} */ { vhost }) => {
+      result.replaceChildren();
+      const file = /** @type {File} */ (new FormData(importForm).get('file'));
+      if (file.size > FILE_MAX) {
+        throw new Refusal(0, { reason: `${file.name} has ${bytes(file.size)}, and the limit is ${bytes(FILE_MAX)}. Import one virtual host at a time.` });
+      }
+      const text = await file.text().catch(() => {
+        throw new Refusal(0, { reason: `${file.name} cannot be read. It may have changed; choose it again.` });
+      });
+      /** @type {ImportReport} */
+      const plan = JSON.parse(await askForText('POST', `import-plan${scopePath(vhost)}`, text));
+      const next = plan.errors?.length
+        ? element('p', { class: 'refusal' }, 'The broker would refuse this file. Correct the errors, and preview it again.')
+        : element('div', { class: 'tools' },
+          button('Import', () => importText(scopePath(vhost), text), { class: 'primary' }), note('Nothing has been changed yet.'));
+      result.replaceChildren(card(`Preview of ${file.name}`, next, element('div', { class: 'stack' }, reportOf(plan, true))).node);
+      return '';
+    });
+  importForm.addEventListener('change', () => result.replaceChildren());
+
+  return {
+    title: 'Definitions',
+    parts: [
+      group('pair',
+        card('Export', note('Queues, exchanges, bindings and policies, without messages. An export of all virtual hosts includes the users’ password hashes.'),
+          bareForm('Download', [scopeField()], download)),
+        card('Import', note('An import creates and updates objects, and deletes none. It also reads RabbitMQ’s exports.'), importForm)),
+      result,
+    ],
+  };
+}

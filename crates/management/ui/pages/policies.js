@@ -1,0 +1,204 @@
+// Policies and operator policies: their lists, and an editor with a preview of what would change.
+
+/** @import { Column, Content, Field, Hint, Named, Page, Part, Policy, PolicyChange, PolicyPlan } from '../types.js' */
+import { get, path, post, put, remove } from '../api.js';
+import { confirmed } from '../components/dialog.js';
+import { differenceList } from '../components/differences.js';
+import { requireNewName } from '../components/form-dialog.js';
+import { badge, button, card, counted, group, loaded, note, sentence } from '../components/layout.js';
+import { readHints, settingsEditor } from '../components/settings-editor.js';
+import { element, link, show } from '../elements.js';
+import { count } from '../figures.js';
+import { bareForm, facts, moveOn, tell } from '../parts.js';
+import { may } from '../session.js';
+import { list, number, table, vhostField } from '../table.js';
+
+/** @typedef {'policies' | 'operator-policies'} Kind The first segment of the API's path. */
+
+const NOUNS = { policies: 'policy', 'operator-policies': 'operator policy' };
+/** @param {Kind} kind */
+const mayEdit = (kind) => may(kind === 'policies' ? 'policymaker' : 'administrator');
+
+/** The kinds of object that each value of `apply-to` covers, in the terms of the hints. */
+const TARGETS = new Map([
+  ['all', ['classic', 'quorum', 'exchange']],
+  ['queues', ['classic', 'quorum']],
+  ['classic_queues', ['classic']],
+  ['quorum_queues', ['quorum']],
+  ['exchanges', ['exchange']],
+]);
+
+/** @param {Policy['definition']} definition */
+const definitionList = (definition) => element('ul', { class: 'differences' },
+  Object.entries(definition).map(([key, value]) => element('li', {}, `${key}: `, element('code', {}, JSON.stringify(value)))));
+
+/**
+ * @param {Kind} kind
+ * @param {string} title
+ */
+function policyList(kind, title) {
+  /** @type {Column<Policy>[]} */
+  const columns = [
+    { title: 'Name', field: 'name', show: (name, { vhost, origin }) => element('span', { class: 'badges' },
+      mayEdit(kind) ? link(name, kind, vhost, name) : name, origin === 'file' && badge('from a file')) },
+    { title: 'Virtual host', field: 'vhost' },
+    { title: 'Pattern', field: 'pattern', show: (pattern) => element('code', {}, pattern) },
+    { title: 'Applies to', field: 'apply-to' },
+    number('Priority', 'priority'),
+    { title: 'Definition', field: 'definition', show: definitionList, isUnsorted: true },
+  ];
+  return list(title, kind, columns);
+}
+
+/** @returns {Page} */
+export function policiesPage() {
+  const addLink = (/** @type {string} */ caption, /** @type {string} */ address) =>
+    element('a', { href: `#/${address}`, class: 'button' }, caption);
+  return {
+    title: 'Policies',
+    actions: [
+      mayEdit('policies') && addLink('Add a policy', 'new-policy'),
+      mayEdit('operator-policies') && addLink('Add an operator policy', 'new-operator-policy'),
+    ],
+    parts: [policyList('policies', 'Policies'), policyList('operator-policies', 'Operator policies')],
+  };
+}
+
+/**
+ * @param {PolicyPlan} plan
+ * @returns {Content[]}
+ */
+function planReport(plan) {
+  /** @type {(title: string) => Column<PolicyChange>[]} */
+  const columns = (title) => [
+    { title, field: 'name' },
+    { title: 'Changes', field: 'values', show: (values, change) => differenceList([
+      ...[{ field: 'policy', ...change.policy }, { field: 'operator policy', ...change.operator_policy }].filter(({ from, to }) => from !== to),
+      ...values,
+    ]) },
+  ];
+  /** @type {(caption: string, total: number, shown: unknown, rows: unknown[]) => Content} */
+  const section = (caption, total, shown, rows) =>
+    total > 0 && table(total > rows.length ? `${caption} (the first ${count(rows.length)} are listed)` : caption, shown, rows);
+  return [
+    plan.queue_count + plan.exchange_count === 0 && element('p', {}, 'No queue or exchange would change.'),
+    section(`${counted(plan.queue_count, 'queue')} would change`, plan.queue_count, columns('Queue'), plan.queues),
+    section(`${counted(plan.exchange_count, 'exchange')} would change`, plan.exchange_count, columns('Exchange'), plan.exchanges),
+    section(`Another policy takes precedence for ${count(plan.overridden_count)}`, plan.overridden_count,
+      [{ title: 'Name', field: 'name' }, { title: 'Kind', field: 'kind' }, { title: 'Policy', field: 'policy' }], plan.overridden),
+  ];
+}
+
+/**
+ * @param {Kind} kind
+ * @param {Hint[]} hints
+ * @param {Partial<Policy>} initial
+ * @param {boolean} isNew
+ * @returns {Part}
+ */
+function editor(kind, hints, initial, isNew) {
+  const isOperator = kind === 'operator-policies';
+  const control = settingsEditor('Definition', hints, initial.definition ?? {}, (hint, valueOf) =>
+    (!isOperator || hint.operator_policy) && hint.applies_to.some((target) => TARGETS.get(String(valueOf('apply-to')))?.includes(target)));
+  const appliesTo = initial['apply-to'] ?? 'queues';
+  const targets = [...TARGETS.keys()].filter((target) => !isOperator || target.endsWith('queues'));
+  const [field, label, options] = /** @type {Field} */ (vhostField());
+  /** @type {Field[]} */
+  const identity = [
+    ['name', 'Name', { required: true, value: initial.name }],
+    [field, label, { ...options, ...(initial.vhost && { value: initial.vhost }) }],
+  ];
+  /** @type {Field[]} */
+  const fields = [
+    ...(isNew ? identity : []),
+    ['pattern', 'Pattern', { value: initial.pattern, required: isNew, placeholder: '^orders\\.', help: 'A regular expression, matched anywhere in the name.' }],
+    ['apply-to', 'Apply to', { choices: [...new Set([...targets, appliesTo])], value: appliesTo }],
+    ['priority', 'Priority', { type: 'number', step: 'any', value: initial.priority ?? 0, help: `Only the matching ${NOUNS[kind]} with the highest priority applies.` }],
+    ['definition', 'Definition', { control }],
+  ];
+
+  const preview = element('div', { class: 'stack', role: 'status' });
+  let edits = 0;
+  const clearPreview = () => {
+    edits += 1;
+    preview.replaceChildren(note('Preview lists the queues and exchanges that would change. It changes nothing.'));
+  };
+  clearPreview();
+  const form = bareForm(['Preview', 'Save'], fields, async (/** @type {Record<string, any>} */ values, /** @type {string} */ pressed) => {
+    const { vhost = initial.vhost, name = initial.name, ...policy } = values;
+    const own = `${kind}/${path`${vhost}/${name}`}`;
+    clearPreview();
+    const submittedAt = edits;
+    if (isNew) {
+      await requireNewName(`${kind}/${path`${vhost}`}`, NOUNS[kind], name);
+    }
+    if (pressed === 'Save') {
+      await put(own, policy);
+      tell(`${sentence(NOUNS[kind])} ${name} saved`);
+      moveOn('#/policies');
+    } else {
+      const plan = await post(`${own}/plan`, policy);
+      if (edits === submittedAt) {
+        show(preview, planReport(plan));
+      }
+    }
+    return '';
+  });
+  // A preview must never describe other values than the form has.
+  form.addEventListener('input', clearPreview);
+  return group('pair', card(sentence(NOUNS[kind]), form), card('Preview', preview));
+}
+
+/**
+ * @param {Kind} kind
+ * @param {Named} [queue] A queue that the policy is meant for.
+ * @returns {Page}
+ */
+export function newPolicyPage(kind, queue) {
+  const initial = queue ? { ...queue, pattern: `^${queue.name.replaceAll(/[\\^$.*+?()[\]{}|]/g, '\\$&')}$` } : {};
+  return {
+    title: `New ${NOUNS[kind]}`,
+    trail: [link('Policies', 'policies')],
+    parts: [loaded('Policy keys', readHints, (hints) => [editor(kind, hints.policy_keys, initial, true)])],
+  };
+}
+
+/** @param {Policy} policy */
+const readOnly = (policy) => card('Defined in a policy file',
+  note('This policy can be changed only in its file. The broker applies the change within a second.'),
+  facts({ Pattern: policy.pattern, 'Applies to': policy['apply-to'], Priority: policy.priority, Definition: definitionList(policy.definition) }));
+
+/**
+ * @param {Kind} kind
+ * @param {string} vhost
+ * @param {string} name
+ * @returns {Page}
+ */
+export function policyPage(kind, vhost, name) {
+  const own = `${kind}/${path`${vhost}/${name}`}`;
+  const what = `${NOUNS[kind]} ${name}`;
+  const deleteButton = button('Delete', async () => {
+    const plan = await post(`${own}/plan?delete=true`);
+    if (await confirmed(`Delete the ${NOUNS[kind]} "${name}"?`, 'Delete', ...planReport(plan))) {
+      await remove(own);
+      tell(`Delete ${what}: done`);
+      moveOn('#/policies');
+    }
+  }, { class: 'danger', 'aria-label': `Delete ${what}`, hidden: true });
+  /** @type {Hint[] | undefined} */
+  let hints;
+  /** @returns {Promise<Policy>} */
+  const read = async () => {
+    hints ??= (await readHints()).policy_keys;
+    return get(own);
+  };
+  return {
+    title: name,
+    trail: [link('Policies', 'policies'), vhost],
+    actions: [deleteButton],
+    parts: [loaded(sentence(what), read, (policy) => {
+      deleteButton.hidden = policy.origin === 'file';
+      return [policy.origin === 'file' ? readOnly(policy) : editor(kind, hints ?? [], policy, false)];
+    })],
+  };
+}

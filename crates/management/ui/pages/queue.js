@@ -1,0 +1,231 @@
+// The page of one queue, with a tab for each aspect.
+
+/** @import { Column, Content, Named, Page, Paged, Part, Queue, Setting } from '../types.js' */
+import { get, path, post, put, remove } from '../api.js';
+import { bindForm, bindingsList } from '../bindings.js';
+import { queueBadges } from '../components/badges.js';
+import { QUEUE_CONSUMER_COLUMNS } from '../components/consumer-columns.js';
+import { queueDiskReport } from '../components/disk-report.js';
+import { historyQuery, queueCharts } from '../components/history.js';
+import { button, card, counted, loaded, meter, sentence, tabs, tiles } from '../components/layout.js';
+import { HEADER_FIELD, messageBrowser } from '../components/message-browser.js';
+import { problemsOf } from '../components/problems.js';
+import { element, link, show } from '../elements.js';
+import { bytes, count, duration, rate, time } from '../figures.js';
+import { getForm, publishForm } from '../messages.js';
+import { action, facts, live, moveOn, state, tell } from '../parts.js';
+import { may } from '../session.js';
+import { number, table } from '../table.js';
+import { deadLetterParts, deadLetterTarget } from './dead-letters.js';
+import { declareQueueButton, queuePath } from './queues.js';
+
+/** @typedef {(queue: Queue, current: () => Promise<Queue>) => Part[]} Tab */
+
+/** The verdicts of the diagnosis under which messages flow. */
+const HEALTHY = ['idle', 'unused', 'keeping_up', 'consumers_have_room'];
+
+/** @param {{verdict: string, text: string, next?: string}} why */
+const diagnosis = ({ verdict, text, next }) => element('div', { class: HEALTHY.includes(verdict) ? 'why' : 'why held' },
+  element('strong', {}, sentence(text)), next && element('p', {}, `Next step: ${next}`));
+
+/** @param {Queue} queue */
+function figures(queue) {
+  const { flow, messages = 0, message_bytes: size = 0, messages_delayed: delayed = 0, next_delayed_at: due } = queue;
+  const perSecond = (/** @type {string} */ key) => rate(queue.message_stats?.[`${key}_details`]?.rate ?? 0);
+  return tiles([
+    ['Ready', count(queue.messages_ready), queue.oldest_message_age_ms ? `oldest ${duration(queue.oldest_message_age_ms)}` : false],
+    ['Unacked', count(queue.messages_unacknowledged)],
+    delayed > 0 && ['Delayed', count(delayed), due !== undefined && `next at ${new Date(due).toLocaleTimeString()}`],
+    flow?.capacity_messages !== undefined && ['Capacity', `${count((100 * messages) / flow.capacity_messages)} %`,
+      [meter('Capacity in use', messages, flow.capacity_messages), `${count(messages)} of ${count(flow.capacity_messages)}`]],
+    ['Size', bytes(queue.message_bytes), flow?.capacity_bytes !== undefined
+      && [meter('Capacity in bytes in use', size, flow.capacity_bytes), `of ${bytes(flow.capacity_bytes)}`]],
+    ['Consumers', count(queue.consumers), queue.at_prefetch && 'all at their prefetch'],
+    ['In', perSecond('publish')],
+    ['Out', perSecond('deliver_get'), `${perSecond('ack')} acked`],
+  ]);
+}
+
+/** @param {Queue} queue */
+function blockedPublishers({ flow }) {
+  /** @type {Column<unknown>[]} */
+  const columns = [
+    { title: 'Channel', field: 'name', show: (name) => link(name, 'channels', name) },
+    { title: 'User', field: 'user' },
+    { title: 'Stage', field: 'hold.stage' },
+    number('Blocked for', 'hold.held_ms', duration),
+    number('Waiting messages', 'parked_messages'),
+    number('Waiting bytes', 'parked_bytes', bytes),
+  ];
+  return flow !== undefined && flow.held_channels_total > 0
+    && table(counted(flow.held_channels_total, 'blocked publisher'), columns, flow.held_channels);
+}
+
+/** @param {Paged<unknown>} incidents */
+function incidentTable({ items }) {
+  const columns = [{ title: 'Time', field: 'time', show: time }, { title: 'Kind', field: 'kind' }, { title: 'Details', field: 'text' }];
+  return items.length > 0 && table('Recent incidents', columns, items);
+}
+
+/** @type {Tab} */
+const overviewTab = (queue, current) => [
+  live('Diagnosis', () => get(`${queuePath(queue)}/why`), diagnosis),
+  live('Figures', current, figures),
+  queueCharts(current),
+  live('Blocked publishers', current, blockedPublishers),
+  live('Consumers', current, (/** @type {Queue} */ { consumer_details: consumers = [] }) =>
+    table('Consumers', QUEUE_CONSUMER_COLUMNS, consumers)),
+  live('Incidents', () => get(`${path`incidents/${queue.vhost}/${queue.name}`}?page=1&page_size=10`), incidentTable),
+];
+
+/** @type {Tab} */
+function messagesTab(queue) {
+  const browser = messageBrowser(queue, [
+    ['state', 'State', { choices: [['', 'any'], 'ready', 'unacked', 'delayed', 'dead-lettering'] }],
+    HEADER_FIELD,
+    ['offset', 'Skip', { type: 'number', min: 0, placeholder: '0' }],
+  ], ['Move']);
+  return [browser, publishForm(queue.vhost, '', queue.name), getForm(queuePath(queue))];
+}
+
+/** @type {Tab} */
+const bindingsTab = (queue) => [
+  bindingsList('Bindings', `${queuePath(queue)}/bindings`),
+  bindForm('Add a binding to this queue', { vhost: queue.vhost, destination_type: 'queue', destination: queue.name }),
+];
+
+/** @param {Queue} queue */
+const details = (queue) => facts({
+  Type: queue.type,
+  Node: queue.node,
+  Durable: queue.durable,
+  'Auto delete': queue.auto_delete,
+  'Exclusive to': queue.owner_pid_details && link(queue.owner_pid_details.name, 'connections', queue.owner_pid_details.name),
+  Policy: queue.policy ?? null,
+  'Operator policy': queue.operator_policy ?? null,
+  'Memory without bodies': bytes(queue.memory),
+  'Time at prefetch': duration(queue.at_prefetch_ms),
+  Arguments: queue.arguments,
+});
+
+/** @param {{settings: Setting[]}} effective */
+function settingTable({ settings }) {
+  const chosen = settings.filter(({ origin }) => origin !== 'default');
+  const defaults = settings.filter(({ origin, value }) => origin === 'default' && value !== null);
+  const columns = [
+    { title: 'Setting', field: 'key' },
+    { title: 'Value', field: 'value', show: (/** @type {unknown} */ value) => element('code', {}, JSON.stringify(value)) },
+    { title: 'Source', field: 'origin' },
+  ];
+  return table('Effective settings', columns, [...chosen, ...defaults]);
+}
+
+/** @type {Tab} */
+const settingsTab = (queue, current) => [
+  card('Details', live('Details', current, details)),
+  live('Settings', () => get(`${queuePath(queue)}/settings`), settingTable),
+];
+
+/**
+ * @param {Named} queue
+ * @returns {Part}
+ */
+function replicas({ vhost, name }) {
+  const own = path`queues/quorum/${vhost}/${name}`;
+  const transfer = (/** @type {string} */ node) => button('Make leader', async () => {
+    await post(`${own}/leader`, { node });
+    tell(`Leadership of ${name} transferred to ${node}`);
+    moveOn();
+  }, { 'aria-label': `Make ${node} the leader` });
+  return live('Replicas', () => get(`${own}/status`), (/** @type {Record<string, any>[]} */ members) => {
+    const leader = members.find((member) => member['Raft State'] === 'leader');
+    /** @type {Column<Record<string, any>>[]} */
+    const columns = [
+      { title: 'Node', field: 'Node Name' },
+      { title: 'Role', field: 'Raft State', show: (role) => (role === 'noproc' ? state('unreachable') : role) },
+      { title: 'Membership', field: 'Membership' },
+      number('Last log index', 'Last Log Index'),
+      number('Applied', 'Last Applied'),
+      number('Lag (entries)', 'Last Applied', (index) => count(Math.max(0, leader?.['Last Applied'] - index))),
+    ];
+    if (may('administrator') && members.length > 1) {
+      columns.push({ title: 'Actions', field: 'Raft State', show: (role, member) => role === 'follower' && transfer(member['Node Name']) });
+    }
+    return table('Replicas', columns, members);
+  });
+}
+
+/** @type {Tab} */
+const storageTab = (queue) => [...(queue.type === 'quorum' ? [replicas(queue)] : []), queueDiskReport(queuePath(queue))];
+
+/** @type {Map<string, [string, Tab]>} */
+const TABS = new Map([
+  ['overview', ['Overview', overviewTab]],
+  ['messages', ['Messages', messagesTab]],
+  ['dead-letters', ['Dead letters', deadLetterParts]],
+  ['bindings', ['Bindings', bindingsTab]],
+  ['settings', ['Settings', settingsTab]],
+  ['storage', ['Storage', storageTab]],
+]);
+
+/**
+ * @param {Queue} queue
+ * @returns {Content[]}
+ */
+function actionsOf(queue) {
+  const { vhost, name, policy } = queue;
+  const own = queuePath(queue);
+  const where = `the queue "${name}" in "${vhost}"`;
+  const verb = queue.state === 'paused' ? 'Resume' : 'Pause';
+  const edit = policy ? link('Edit policy', 'policies', vhost, policy) : link('Add a policy', 'new-policy', vhost, name);
+  edit.className = 'button';
+  return [
+    may('policymaker') && edit,
+    button(verb, async () => {
+      await put(`${own}/${verb.toLowerCase()}`);
+      tell(`${verb} queue ${name}: done`);
+      moveOn();
+    }),
+    action('Purge', `Purge queue ${name}`, `Delete all ready messages from ${where}?`, () => remove(`${own}/contents`)),
+    action('Delete', `Delete queue ${name}`, `Delete ${where} with all its messages?`, () => remove(own), '#/queues'),
+  ];
+}
+
+/**
+ * @param {string} vhost
+ * @param {string} name
+ * @param {string} [tab]
+ * @returns {Page | undefined}
+ */
+export function queuePage(vhost, name, tab = 'overview') {
+  const [, partsOf] = TABS.get(tab) ?? [];
+  if (!partsOf) {
+    return undefined;
+  }
+  const own = queuePath({ vhost, name });
+  const actions = element('div', { class: 'buttons' });
+  const read = async () => {
+    try {
+      const queue = await get(tab === 'overview' ? `${own}?${historyQuery('lengths', 'msg_rates')}` : own);
+      show(actions, actionsOf(queue));
+      return queue;
+    } catch (error) {
+      show(actions);
+      throw error;
+    }
+  };
+  const summary = (/** @type {Queue} */ queue) => element('p', { class: 'tools' },
+    (queue.state !== 'running' || !queue.problems) && state(queue.state),
+    `${sentence(queue.type)} queue`, queueBadges(queue), deadLetterTarget(queue));
+  return {
+    title: name,
+    trail: [link('Queues', 'queues'), vhost],
+    actions: [actions],
+    parts: [loaded(`Queue ${name}`, read, (queue, current) => [
+      live('Summary', current, summary),
+      problemsOf({ type: 'queue', name, vhost }),
+      tabs('Queue', [...TABS].map(([address, [caption]]) => [caption, 'queues', vhost, name, address]), tab),
+      ...partsOf(queue, current),
+    ], () => declareQueueButton('Declare this queue', { vhost, name }))],
+  };
+}

@@ -1,0 +1,105 @@
+// The list of queues, and the form that declares one.
+
+/** @import { BulkAction, Column, Content, Field, Named, Page, Queue } from '../types.js' */
+import { path, put, remove } from '../api.js';
+import { QUEUE_FEATURE_FIELDS, queueBadges } from '../components/badges.js';
+import { formButton } from '../components/form-dialog.js';
+import { badge } from '../components/layout.js';
+import { readHints, settingsEditor } from '../components/settings-editor.js';
+import { element, link } from '../elements.js';
+import { bytes, duration } from '../figures.js';
+import { state } from '../parts.js';
+import { list, number, traffic, vhostField } from '../table.js';
+
+/** @param {Named} queue */
+export const queuePath = ({ vhost, name }) => path`queues/${vhost}/${name}`;
+
+/**
+ * A queue's state, unless it is running and has something more important to report.
+ * @param {Queue} queue
+ * @returns {Content}
+ */
+function queueState(queue) {
+  const problems = (queue.problems ?? []).map((kind) => badge(kind.replaceAll('-', ' '), 'bad'));
+  if (problems.length === 0 && queue.flow?.overfull) {
+    problems.push(badge('over capacity', 'warning'));
+  }
+  return element('span', { class: 'badges' }, (problems.length === 0 || queue.state !== 'running') && state(queue.state), problems);
+}
+
+/**
+ * The broker sorts by some fields only after it has rendered every queue, which is too slow for long
+ * lists. Their columns are unsorted.
+ * @type {Column<Queue>[]}
+ */
+const COLUMNS = [
+  { title: 'Name', field: 'name', show: (name, { vhost }) => link(name, 'queues', vhost, name) },
+  { title: 'Virtual host', field: 'vhost' },
+  { title: 'Type', field: 'type' },
+  { title: 'Features', field: '', needs: QUEUE_FEATURE_FIELDS, show: (_, queue) => queueBadges(queue) },
+  { title: 'Policy', field: 'policy', isOptional: true },
+  { title: 'Node', field: 'node', isOptional: true, isUnsorted: true },
+  { title: 'State', field: 'problems', needs: ['state', 'flow.overfull'], isDescending: true, show: (_, queue) => queueState(queue) },
+  number('Ready', 'messages_ready'),
+  number('Unacked', 'messages_unacknowledged'),
+  { ...number('Total', 'messages'), isOptional: true },
+  { ...number('Size', 'message_bytes', bytes), isOptional: true },
+  { ...number('Delayed', 'messages_delayed'), isOptional: true, isUnsorted: true },
+  { ...number('Oldest message', 'oldest_message_age_ms', duration), isOptional: true, isUnsorted: true },
+  number('Consumers', 'consumers'),
+  { title: 'At prefetch', field: 'at_prefetch', isOptional: true, isUnsorted: true },
+  traffic('In', 'publish'),
+  traffic('Out', 'deliver_get'),
+  { ...traffic('Acks', 'ack'), isOptional: true },
+  { ...traffic('Redelivered', 'redeliver'), isOptional: true },
+];
+
+const FILTERS = [
+  ['consumers=0', 'Without consumers'],
+  ['state=paused', 'Paused'],
+  ['state=minority', 'Without a majority'],
+  ['state=down', 'Down'],
+  ['type=quorum', 'Quorum queues'],
+  ['type=classic', 'Classic queues'],
+];
+
+/** @type {BulkAction[]} */
+const BULK = [
+  { caption: 'Pause', noun: 'queue', run: (queue) => put(`${queuePath(queue)}/pause`) },
+  { caption: 'Resume', noun: 'queue', run: (queue) => put(`${queuePath(queue)}/resume`) },
+  { caption: 'Purge', noun: 'queue', warning: 'All their ready messages are deleted.', run: (queue) => remove(`${queuePath(queue)}/contents`) },
+  { caption: 'Delete', noun: 'queue', warning: 'All their messages are deleted too.', run: (queue) => remove(queuePath(queue)) },
+];
+
+/**
+ * @param {string} title
+ * @param {Named} [queue] The name to start with.
+ */
+export function declareQueueButton(title, queue) {
+  /** @returns {Promise<Field[]>} */
+  async function fieldsOf() {
+    const hints = (await readHints()).queue_arguments.filter(({ name }) => name !== 'x-queue-type');
+    const control = settingsEditor('Arguments', hints, {}, (hint, valueOf) => hint.applies_to.includes(String(valueOf('type'))));
+    const [field, label, options] = /** @type {Field} */ (vhostField());
+    return [
+      ['name', 'Name', { required: true, value: queue?.name }],
+      [field, label, { ...options, ...(queue && { value: queue.vhost }) }],
+      ['type', 'Type', { choices: [['quorum', 'quorum: survives crashes and node failures'], ['classic', 'classic: on one node']] }],
+      ['durable', 'Durable', { type: 'checkbox', checked: true }],
+      ['auto_delete', 'Auto delete (after the last consumer is gone)', { type: 'checkbox' }],
+      ['given', 'Arguments', { control }],
+    ];
+  }
+  return formButton(title, 'Declare', fieldsOf, async ({ vhost, name, type, given, ...declaration }) => {
+    const own = queuePath({ vhost, name });
+    await put(own, { ...declaration, arguments: { 'x-queue-type': type, ...given } });
+    return { notice: `Queue ${name} declared`, next: `#/${own}` };
+  });
+}
+
+/** @returns {Page} */
+export function queuesPage() {
+  const queues = list('Queues', 'queues', COLUMNS, (/** @type {string} */ vhost) => path`queues/${vhost}`,
+    { filters: FILTERS, bulk: BULK });
+  return { title: 'Queues', actions: [declareQueueButton('Declare a queue')], parts: [queues] };
+}

@@ -1,0 +1,395 @@
+// Types of the UI's building blocks, and of the API's responses as far as the UI reads them. Only the
+// type checker uses this file. The crate `management-api` documents each field.
+
+/** What can be placed in an element. `false` and missing values are left out. */
+export type Content = Node | string | number | false | null | undefined | Content[];
+
+/** A piece of a page that reads its data again when the page is refreshed. */
+export interface LivePart {
+  node: HTMLElement;
+  refresh(): Promise<unknown>;
+}
+export type Part = LivePart | HTMLElement | string;
+
+export interface Page {
+  title: string;
+  parts: Part[];
+  /** Shown above the title: where the object is. */
+  trail?: Content[];
+  /** Buttons beside the title. */
+  actions?: Content[];
+  /** The entry of the main navigation that the page belongs to. */
+  section?: string;
+}
+
+export interface Column<Row> {
+  title: Content;
+  /** The dotted path of the cell's value in the row, or empty. */
+  field: string;
+  show?: (value: any, row: Row) => Content;
+  /** Other fields that `show` reads. */
+  needs?: string[];
+  isNumber?: boolean;
+  isCheckbox?: boolean;
+  /** Hidden until the user chooses it. */
+  isOptional?: boolean;
+  isUnsorted?: boolean;
+  /** Sorted with the greatest values first, as numbers are. */
+  isDescending?: boolean;
+}
+
+/** An editor for a form field whose value is not a single input. */
+export interface Control {
+  node: HTMLElement;
+  read(): unknown;
+  /** Called when any field of the form has changed. */
+  update(form: HTMLFormElement): void;
+}
+export type Field = [name: string, label: string, options?: Record<string, unknown>];
+
+export interface BulkAction {
+  caption: string;
+  /** What the rows are, in the singular. */
+  noun: string;
+  /** What cannot be undone, if anything. */
+  warning?: string;
+  run(row: Named): Promise<unknown>;
+}
+
+export type Table = Record<string, unknown>;
+export type Tone = 'neutral' | 'accent' | 'good' | 'warning' | 'bad';
+
+export interface Named {
+  name: string;
+  vhost: string;
+}
+export interface Paged<Row> {
+  items: Row[];
+  filtered_count: number;
+}
+export interface Rate {
+  rate: number;
+  /** Newest first. */
+  samples?: { sample: number; timestamp: number }[];
+}
+export type MessageStats = Record<`${string}_details`, Rate | undefined>;
+
+export interface Problem {
+  kind: string;
+  severity: string;
+  object: { type: string; name: string; vhost?: string };
+  summary: string;
+  cause: string;
+  next: string;
+  command?: string;
+  since: string;
+  duration_ms: number;
+}
+export interface Problems {
+  total: number;
+  items: Problem[];
+  unreported_nodes: string[];
+}
+
+export interface Usage {
+  used_bytes: number;
+  limit_bytes: number | null;
+  reached: boolean;
+}
+export interface VhostUsage {
+  memory: Usage;
+  disk: Usage;
+}
+
+export interface Overview {
+  cluster_name: string;
+  product_name: string;
+  product_version: string;
+  rabbitmq_version: string;
+  object_totals: Record<string, number>;
+  queue_totals: { messages_ready?: number; messages_unacknowledged?: number };
+  listeners?: Table[];
+}
+
+export interface BrokerNode {
+  name: string;
+  running: boolean;
+  being_drained?: boolean;
+  uptime?: number;
+  mem_used?: number;
+  mem_limit?: number;
+  mem_alarm?: boolean;
+  disk_free?: number;
+  disk_free_limit?: number;
+  disk_free_alarm?: boolean;
+  fd_used?: number;
+  fd_total?: number;
+  partitions?: string[];
+  config_files?: string[];
+  usage?: { memory: Usage; store: Usage; temp: Usage; vhosts: Record<string, VhostUsage> };
+}
+export interface GroupMember {
+  node: string;
+  running: boolean;
+  leader: boolean;
+  lag?: number;
+}
+export interface Group {
+  group: number;
+  leader: string | null;
+  has_majority: boolean;
+  members: GroupMember[];
+}
+export interface MemoryPart {
+  name: string;
+  description: string;
+  bytes: number;
+  limit_bytes?: number;
+  children: MemoryPart[];
+}
+
+export interface Hold {
+  stage: string;
+  held_ms: number;
+  held_by: { queue: string; vhost: string; cause: string; held_ms: number }[];
+  parked_messages: number;
+  levers: string[];
+}
+export interface Flow {
+  overfull: boolean;
+  capacity_messages?: number;
+  flow_resume_messages?: number;
+  capacity_bytes?: number;
+  flow_resume_capacity_bytes?: number;
+  held_channels: { name: string; hold?: Hold }[];
+  held_channels_total: number;
+}
+
+export interface Consumer {
+  consumer_tag: string;
+  queue: Named;
+  channel_details: { name: string; connection_name: string };
+  client_name: string;
+  ack_required: boolean;
+  exclusive: boolean;
+  activity_status: string;
+  prefetch_count: number;
+  messages_unacknowledged?: number;
+}
+
+export interface Channel extends Named {
+  state: string;
+  user: string;
+  node: string;
+  confirm: boolean;
+  transactional: boolean;
+  connection_details: { name: string };
+  prefetch_count: number;
+  consumer_count: number;
+  messages_unacknowledged: number;
+  messages_unconfirmed: number;
+  messages_uncommitted: number;
+  acks_uncommitted: number;
+  hold?: Hold;
+  consumer_details?: Consumer[];
+}
+
+export interface Declared extends Named {
+  type: string;
+  durable: boolean;
+  auto_delete: boolean;
+  arguments?: Table;
+  policy?: string | null;
+}
+export interface Exchange extends Declared {
+  internal: boolean;
+}
+export interface Queue extends Declared {
+  state: string;
+  node: string;
+  exclusive: boolean;
+  operator_policy?: string | null;
+  effective_policy_definition?: Table;
+  messages?: number;
+  messages_ready?: number;
+  messages_unacknowledged?: number;
+  messages_delayed?: number;
+  next_delayed_at?: number;
+  message_bytes?: number;
+  memory?: number;
+  consumers?: number;
+  at_prefetch?: boolean;
+  at_prefetch_ms?: number;
+  oldest_message_age_ms?: number;
+  message_stats?: MessageStats;
+  flow?: Flow;
+  /** The kinds of its current problems. */
+  problems?: string[];
+  consumer_details?: Consumer[];
+  owner_pid_details?: { name: string };
+}
+export interface Setting {
+  key: string;
+  value: unknown;
+  origin: string;
+}
+
+export interface Message {
+  exchange: string;
+  routing_key: string;
+  properties: Table | [];
+  payload: string;
+  payload_encoding: string;
+  payload_bytes: number;
+}
+export interface Death {
+  reason: string;
+  queue: string;
+  count: number;
+  time?: number;
+  consumer_tag?: string;
+  application_reason?: string;
+  attempts: { time?: number; end: string; held_ms: number }[];
+}
+export interface QueuedMessage {
+  entry: number;
+  state: string;
+  bytes: number;
+  delivery_count: number;
+  expires_at?: number;
+  delayed_until?: number;
+  unacked_since?: number;
+  consumer_tag?: string;
+  channel_details?: { name: string };
+  node?: string;
+  message?: Message;
+  death?: Death;
+}
+export interface DeathGroup {
+  reason: string;
+  queue: string;
+  application_reason?: string;
+  count: number;
+}
+export interface MessageFilter {
+  reason?: string;
+  died_in?: string;
+  application_reason?: string;
+  headers?: Record<string, string>;
+  older_than_ms?: number;
+  newer_than_ms?: number;
+}
+export interface MoveReport {
+  examined: number;
+  matched: number;
+  moved: number;
+  refused: number;
+  last_entry?: number;
+  newest_entry?: number;
+  more: boolean;
+  samples: { to_exchange: string; to_routing_key: string }[];
+}
+
+export interface DiskPin {
+  entry: number;
+  state: string;
+  dead_bytes: number;
+  channel?: string;
+  consumer_tag?: string;
+}
+export interface QueueDisk {
+  vhost: string;
+  queue: string;
+  segments: number;
+  live_bytes: number;
+  dead_bytes: number;
+  journal_bytes: number;
+  paged_bytes: number;
+  forecast?: { incoming_bytes_per_s: number; growth_bytes_per_s: number; worst_case_s?: number; worst_case_bytes?: number };
+  pinned_by: DiskPin[];
+}
+export interface NodeDisk {
+  queue_count: number;
+  journal_bytes: number;
+  segment_bytes: number;
+  paged_bytes: number;
+  checkpoint_bytes: number;
+  free_bytes: number;
+  free_limit_bytes: number;
+  publishers_held: boolean;
+  forecast?: { growth_bytes_per_s: number; full_in_s?: number };
+  queues: QueueDisk[];
+}
+
+export interface User {
+  name: string;
+  tags: string[];
+  password_hash: string;
+  hashing_algorithm: string;
+  limits: Table;
+}
+export interface Permission {
+  user: string;
+  vhost: string;
+  exchange?: string;
+  configure?: string;
+  write: string;
+  read: string;
+}
+export interface Vhost {
+  name: string;
+  description: string;
+  tags: string[];
+  default_queue_type: string;
+  protected_from_deletion: boolean;
+  tracing: boolean;
+  usage: VhostUsage;
+}
+
+export interface Policy extends Named {
+  pattern: string;
+  'apply-to': string;
+  priority: number;
+  definition: Table;
+  origin?: string;
+}
+export interface Hint {
+  name: string;
+  description: string;
+  type: string;
+  minimum?: number;
+  maximum?: number;
+  choices?: string[];
+  unit?: string;
+  applies_to: string[];
+  operator_policy: boolean;
+  has_effect: boolean;
+}
+export interface Difference {
+  field: string;
+  from: unknown;
+  to: unknown;
+}
+export interface PolicyChange {
+  name: string;
+  policy: Omit<Difference, 'field'>;
+  operator_policy: Omit<Difference, 'field'>;
+  values: Difference[];
+}
+export interface PolicyPlan {
+  queue_count: number;
+  queues: PolicyChange[];
+  exchange_count: number;
+  exchanges: PolicyChange[];
+  overridden_count: number;
+  overridden: Table[];
+}
+export interface ImportReport {
+  created: Table[];
+  changed: Table[];
+  unchanged: number;
+  skipped: Table[];
+  warnings: Table[];
+  errors?: Table[];
+  differences?: Table[];
+}
