@@ -1,0 +1,92 @@
+// Tests the web UI in Chromium. Start it with `integration-tests/run --only pages`.
+//
+//   BINARIES_DIR                the directory of sluicemq and sluicectl
+//   SLUICEMQ_TEST_PAGES_NODES   the number of nodes; 1 by default
+//   SLUICEMQ_TEST_SCREENSHOTS   a directory for screenshots of every page
+//   SLUICEMQ_TEST_CHROMIUM      the browser, if it is not on the PATH
+
+import { startBroker } from './broker.mjs';
+import * as features from './features.mjs';
+import { findChromium, openBrowser } from './operator.mjs';
+import { stage } from './scene.mjs';
+import * as tour from './tour.mjs';
+import * as troubleshooting from './troubleshooting.mjs';
+
+/**
+ * @typedef {object} Context
+ * @property {import('./operator.mjs').Operator} ui
+ * @property {import('./broker.mjs').Broker} broker
+ * @property {import('./scene.mjs').Scene} scene
+ * @property {(name: string) => Promise<void>} screenshot Does nothing unless screenshots are requested.
+ *
+ * @typedef {(context: Context) => Promise<void>} Test
+ */
+
+/**
+ * The tests share one broker and one page, and build on each other, so the first failure ends the run.
+ * The features come first, because the broker needs some seconds to call a consumer stuck.
+ * @type {Test[]}
+ */
+const TESTS = [
+  features.loginRefusesAWrongPassword,
+  features.hostileNamesAndBodiesStayText,
+  features.aQueueIsPausedAndDeletedByKeyboard,
+  features.listsHavePagesColumnsAndBulkActions,
+  features.exchangesTestRoutesAndShowDelayedMessages,
+  features.aUserIsEditedWithoutLosingThePassword,
+  features.thePolicyEditorHasHintsAndShowsRefusals,
+  features.definitionsAreExportedPreviewedAndImported,
+  features.aVirtualHostIsSetUpAndDeleted,
+  features.theThemeAndTheRefreshCanBeChosen,
+  troubleshooting.theOverviewListsEachProblem,
+  troubleshooting.theDepthChartHasMarksShadingAndATooltip,
+  tour.everyPageOpensAtItsBookmarkAndFits1024Pixels,
+  troubleshooting.anOverfullQueueIsFixedByRaisingItsCapacity,
+  troubleshooting.aStuckConsumerIsFixedByClosingItsConnection,
+  troubleshooting.heldDeadLettersAreReleasedExaminedAndRedriven,
+  features.messagesAreMovedAndAPolicyIsDeleted,
+  features.aUserWithFewRightsSeesReasonsAndNoAdministration,
+];
+
+/**
+ * @param {Context} context
+ * @returns {Promise<number>} How many tests passed.
+ */
+async function runTests(context) {
+  const { ui, broker, screenshot } = context;
+  for (const [index, test] of TESTS.entries()) {
+    const started = Date.now();
+    await test(context).catch((error) => ui.faults.push(error.stack));
+    if (ui.faults.length > 0) {
+      console.log(`FAILED ${test.name}\n${ui.faults.join('\n')}`);
+      console.log(`\nThe page ${ui.page.url()}:\n${await ui.page.locator('body').innerText()}`);
+      console.log(`\nThe end of the broker's log:\n${broker.log.slice(-20).join('\n')}`);
+      await screenshot('failure');
+      return index;
+    }
+    console.log(`ok ${test.name} (${((Date.now() - started) / 1000).toFixed(1)} s)`);
+  }
+  return TESTS.length;
+}
+
+const { BINARIES_DIR: binaries = 'target/debug', SLUICEMQ_TEST_PAGES_NODES: nodes = '1', SLUICEMQ_TEST_SCREENSHOTS: directory } = process.env;
+const chromium = findChromium();
+if (!chromium) {
+  console.log('SKIPPED: the web UI: Chromium is not installed; set SLUICEMQ_TEST_CHROMIUM to another path');
+  process.exit(0);
+}
+// Exiting runs the handlers that stop the broker and the browser.
+for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP']) {
+  process.once(signal, () => process.exit(1));
+}
+
+const broker = await startBroker(binaries, Number(nodes));
+const [scene, ui] = await Promise.all([stage(broker), openBrowser(chromium, broker.nodes[0].http)]);
+/** @type {Context['screenshot']} */
+const screenshot = async (name) => (directory ? tour.saveScreenshots(ui, directory, name) : undefined);
+const passed = await runTests({ ui, broker, scene, screenshot });
+await ui.close();
+await broker.stop();
+const failed = passed < TESTS.length ? 1 : 0;
+console.log(`${passed} passed, ${failed} failed`);
+process.exit(failed);

@@ -1,0 +1,153 @@
+// Each staged problem is found from the overview, and fixed through the UI alone.
+
+import assert from 'node:assert/strict';
+import { eventually } from './broker.mjs';
+import { CAPACITY, EXHAUSTED, HOSTILE_REASON, INVOICES, ORDERS, PREFETCH, REJECTED } from './scene.mjs';
+
+/** @import { Operator } from './operator.mjs' */
+/** @import { Test } from './main.mjs' */
+
+/**
+ * @param {Operator} ui
+ * @param {string} kind
+ */
+const problem = (ui, kind) => ui.find('list', 'Current problems').getByRole('listitem')
+  .filter({ has: ui.page.getByText(kind, { exact: true }) });
+
+/**
+ * Follows a problem from the overview to its queue.
+ * @param {Operator} ui
+ * @param {string} kind
+ * @param {string} queue
+ */
+async function investigate(ui, kind, queue) {
+  await ui.goTo('Overview');
+  await ui.follow(new RegExp(queue), queue, problem(ui, kind));
+  await problem(ui, kind).waitFor();
+}
+
+/**
+ * @param {Operator} ui
+ * @param {string} kind
+ */
+async function isResolved(ui, kind) {
+  await ui.goTo('Overview');
+  await ui.find('list', 'Current problems').or(ui.main.getByText('No current problems')).waitFor();
+  await problem(ui, kind).waitFor({ state: 'detached' });
+}
+
+/** @type {Test} */
+export async function theOverviewListsEachProblem({ ui }) {
+  await ui.goTo('Overview');
+  for (const kind of ['Publishers blocked', 'Dead letters held', 'Consumer stuck']) {
+    await ui.sees('Next step:', problem(ui, kind));
+    await ui.sees(/for \d+ (s|min)/, problem(ui, kind));
+  }
+  await ui.sees(/^\d+ problems$/, ui.page.getByRole('banner'));
+  await ui.goTo('Queues');
+  await ui.sees('publishers blocked', ui.find('row', /orders/));
+  await ui.sees('consumer stuck', ui.find('row', /invoices/));
+}
+
+/** @type {Test} */
+export async function theDepthChartHasMarksShadingAndATooltip({ ui }) {
+  await investigate(ui, 'Publishers blocked', 'orders');
+  await ui.fill({ 'Chart range': 'Last minute' });
+  const chart = ui.main.getByRole('figure').filter({ hasText: 'Queued messages' });
+  for (const entry of [`Capacity ${CAPACITY}`, `Resume ${CAPACITY * 0.8}`, 'Publishers blocked']) {
+    await ui.sees(entry, chart);
+  }
+  // The pointer must not choose the sample.
+  await ui.page.mouse.move(0, 0);
+  await ui.tabTo(chart.getByRole('group'));
+  await ui.page.keyboard.press('ArrowRight');
+  await ui.sees(/^Total 2\d\d$/, chart.getByRole('status'));
+}
+
+/** @type {Test} */
+export async function anOverfullQueueIsFixedByRaisingItsCapacity({ ui, scene, screenshot }) {
+  await investigate(ui, 'Publishers blocked', 'orders');
+  assert.ok(scene.counts.confirmedOrders < ORDERS);
+  await ui.follow('Edit policy', 'orders');
+  await ui.fill({ 'capacity-messages': 1000 });
+  await ui.press('Preview');
+  await ui.sees(`${CAPACITY} → 1000`, ui.find('region', '1 queue would change'));
+  await screenshot('policy-preview');
+  assert.ok(scene.counts.confirmedOrders < ORDERS, 'a preview changes nothing');
+  await ui.press('Save');
+  await ui.isOn('Policies');
+  await eventually(() => assert.equal(scene.counts.confirmedOrders, ORDERS));
+  await isResolved(ui, 'Publishers blocked');
+}
+
+/** @type {Test} */
+export async function aStuckConsumerIsFixedByClosingItsConnection({ ui, scene }) {
+  await investigate(ui, 'Consumer stuck', 'invoices');
+  const consumer = ui.find('row', /mailer-1.*invoice-mailer/);
+  await ui.sees(`${PREFETCH} / ${PREFETCH}`, consumer);
+  await ui.press(/^Close connection/, consumer);
+  await ui.fill({ Reason: 'never acks' }, ui.dialog);
+  await ui.press('Close connection', ui.dialog);
+  await eventually(() => assert.match(scene.closed.get('invoice-mailer'), /never acks/));
+  await ui.figure('Ready', INVOICES).waitFor();
+  await isResolved(ui, 'Consumer stuck');
+}
+
+/** @type {Test} */
+export async function heldDeadLettersAreReleasedExaminedAndRedriven({ ui, broker, screenshot }) {
+  await investigate(ui, 'Dead letters held', 'payments');
+  ui.expectedRefusals.add(/queues\/%2F\/payments\.dead$/);
+  await ui.follow('payments.dead', 'payments.dead');
+  await ui.sees('Not Found');
+  await ui.press('Declare this queue');
+  await ui.press('Declare', ui.dialog);
+  await ui.figure('Ready', REJECTED + EXHAUSTED).waitFor();
+  await isResolved(ui, 'Dead letters held');
+
+  await ui.follow('payments.dead', 'payments.dead', ui.find('region', 'Longest queues'));
+  await ui.openTab('Dead letters');
+  const messages = ui.find('list', 'Messages').locator('> li');
+  /** @param {number} count */
+  const listed = (count) => eventually(async () => assert.equal(await messages.count(), count));
+  await ui.sees(HOSTILE_REASON, ui.find('region', `${REJECTED + EXHAUSTED} dead letters`));
+  await listed(25);
+  await screenshot('queue-dead-letters-list');
+  await ui.press('Next');
+  await listed(REJECTED + EXHAUSTED - 25);
+
+  await ui.press('Show delivery limit from payments');
+  await listed(EXHAUSTED);
+  await messages.first().getByText('3 attempts').click();
+  await ui.sees('reject', ui.find('region', 'Delivery attempts'));
+  await screenshot('queue-dead-letters-message');
+
+  await ui.press(`Show rejected from payments: ${HOSTILE_REASON}`);
+  await listed(REJECTED);
+  await ui.press('Redrive…');
+  await ui.press('Dry run', ui.dialog);
+  await ui.sees('Finished.', ui.dialog);
+  await ui.sees(`${REJECTED} messages would be moved`, ui.dialog);
+  await ui.sees('queue payments', ui.dialog);
+  await screenshot('redrive-dry-run');
+  // This rate takes several requests.
+  await ui.fill({ 'Messages per second': REJECTED - 5 }, ui.dialog);
+  await ui.press('Redrive', ui.dialog);
+  await ui.sees(`${REJECTED} messages moved`, ui.dialog);
+  await ui.sees('Finished.', ui.dialog);
+  await ui.press('Close dialog', ui.dialog);
+  await eventually(async () => assert.equal((await broker.api('GET', 'queues/%2F/payments.dead')).messages, EXHAUSTED));
+  await ui.press('Reload');
+  await ui.find('region', `${EXHAUSTED} dead letters`).waitFor();
+
+  await ui.press('Show delivery limit from payments');
+  await listed(EXHAUSTED);
+  await messages.first().getByRole('checkbox').check();
+  await ui.press('Redrive…');
+  await ui.press('Redrive', ui.dialog);
+  await ui.sees('1 message moved', ui.dialog);
+  await ui.press('Close dialog', ui.dialog);
+  await eventually(async () => {
+    assert.equal((await broker.api('GET', 'queues/%2F/payments')).messages_ready, REJECTED + 1);
+    assert.equal((await broker.api('GET', 'queues/%2F/payments.dead')).messages, EXHAUSTED - 1);
+  });
+}
