@@ -59,6 +59,13 @@ impl QueueState {
         records.is_some_and(|records| records.awaited.contains_key(&id))
     }
 
+    fn has_unlogged_removals_in_recovery(&mut self) -> bool {
+        let records = self.clients.records.as_deref();
+        let mut effects = self.scratch.effects().iter();
+        records.is_some_and(|records| records.unacked.is_recovering())
+            && effects.any(|effect| matches!(effect, Effect::Removed { .. }))
+    }
+
     fn may_overtake_returned(&self, now: Timestamp) -> bool {
         let records = self.clients.records.as_deref();
         self.machine.has_returned() && records.is_some_and(|records| records.requeues.is_long(now))
@@ -94,6 +101,10 @@ impl Queue {
                 records.requeues.add_turn(now);
             }
             // The caller executes the effects, which stages their records, and calls again.
+            return DispatchEnd::Budget;
+        }
+        if state.has_unlogged_removals_in_recovery() {
+            // Acks must precede the next record in the log, or a crash would count their messages.
             return DispatchEnd::Budget;
         }
         if !context.groups.is_open() {
