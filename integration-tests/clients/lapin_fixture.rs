@@ -2,7 +2,7 @@
 //! the test wants one.
 
 use std::future::Future;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use integration_tests::connection::PATIENCE;
 use integration_tests::http::Http;
@@ -200,6 +200,21 @@ impl Scene {
         }
     }
 
+    /// Gets the messages `a` and `mark`, and returns `a`. It must not arrive before `due_ms`, and
+    /// must not hold `mark` back. Once its delay has passed, it is the first of the two.
+    pub(crate) async fn get_delayed(&self, queue: &str, due_ms: u64) -> lapin::Result<Delivery> {
+        let first = self.get(queue).await?.expect("The mark does not wait.");
+        let first_ms = now_ms();
+        let second = self.get_soon(queue).await?;
+        let (delayed, received_ms, mark) = match first.data == b"a" {
+            true => (first, first_ms, second),
+            false => (second, now_ms(), first),
+        };
+        assert_eq!([body(&delayed), body(&mark)], ["a", "mark"]);
+        assert!(received_ms >= due_ms, "at {received_ms}, due at {due_ms}");
+        Ok(delayed)
+    }
+
     pub(crate) async fn take_all(&self, queue: &str) -> lapin::Result<Vec<String>> {
         let mut bodies = Vec::new();
         while let Some(delivery) = self.get(queue).await? {
@@ -207,6 +222,12 @@ impl Scene {
         }
         Ok(bodies)
     }
+}
+
+/// Returns the milliseconds since the epoch, as the broker counts them.
+pub(crate) fn now_ms() -> u64 {
+    let elapsed = UNIX_EPOCH.elapsed().expect("The clock is after 1970.");
+    u64::try_from(elapsed.as_millis()).expect("The time fits.")
 }
 
 /// Waits until `holds`.

@@ -71,8 +71,9 @@ class Before(Quorum):
         self.declare("retry", delayed_retry_type="all", delayed_retry_min=5000)
         self.publish("retry", "a")
         method, _, _ = self.get("retry")
+        due_ms = int(time.time() * 1000) + 5000
         self.channel.basic_reject(method.delivery_tag, requeue=True)
-        self.publish("retry", "mark")
+        self.publish("retry", "mark", headers={"due-ms": due_ms})
         self.assertEqual(self.ready("retry"), 1)
 
     def test_a_dead_letter_waits_for_its_exchange(self):
@@ -124,9 +125,14 @@ class After(Quorum):
                          (b"a", "delivery_limit"))
 
     def test_the_returned_message_comes_back_after_its_delay(self):
-        self.assertEqual(self.get("retry")[2], b"mark")
-        _, properties, body = self.get("retry")
-        self.assertEqual((body, properties.headers["x-delivery-count"]), (b"a", 1))
+        self.assertGreater(self.ready("retry"), 0, "the mark does not wait")
+        # The delay may have passed already, so either message can be the first.
+        headers, received_ms = {}, {}
+        for _ in range(2):
+            _, properties, body = self.get("retry")
+            headers[body], received_ms[body] = properties.headers, time.time() * 1000
+        self.assertEqual(headers[b"a"]["x-delivery-count"], 1)
+        self.assertGreaterEqual(received_ms[b"a"], headers[b"mark"]["due-ms"])
 
     def test_the_dead_letter_goes_when_its_exchange_is_there(self):
         self.assertEqual(self.ready("dead"), 1)

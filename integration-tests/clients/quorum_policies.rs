@@ -5,7 +5,7 @@ use lapin::options::{BasicConsumeOptions, BasicRejectOptions};
 use lapin::types::{AMQPValue, FieldTable};
 use serde_json::{Value as Json, json};
 
-use crate::lapin_fixture::{Scene, back, body, header, scene, text, until};
+use crate::lapin_fixture::{Scene, back, body, header, now_ms, scene, text, until};
 
 /// The value of a setting and where it comes from.
 fn setting(scene: &Scene, queue: &str, key: &str) -> (Json, String) {
@@ -94,9 +94,15 @@ fn a_classic_queue_holds_returns_back_when_a_policy_wants_it() {
         assert_eq!(peeked[0]["state"], "delayed");
         assert_eq!(peeked[0]["delayed_until"], until_ms);
         scene.crash().await?;
-        assert_eq!(scene.queue("q")["next_delayed_at"], until_ms);
-        assert_eq!(body(&scene.get_soon("q").await?), "mark", "a is held back");
-        assert_eq!(body(&scene.get_soon("q").await?), "a");
+        let due_ms = until_ms.as_u64().expect("a time");
+        let restored = scene.queue("q")["next_delayed_at"].clone();
+        // A slow restart takes longer than the delay.
+        let has_passed = restored.is_null() && now_ms() >= due_ms;
+        assert!(
+            restored == until_ms || has_passed,
+            "{restored}, not {due_ms}"
+        );
+        scene.get_delayed("q", due_ms).await?;
         Ok(())
     });
 }

@@ -7,7 +7,7 @@ use lapin::BasicProperties;
 use lapin::options::{BasicConsumeOptions, BasicRejectOptions};
 use lapin::types::{AMQPValue, FieldTable};
 
-use crate::lapin_fixture::{Scene, back, body, header, scene, table, text};
+use crate::lapin_fixture::{Scene, back, body, header, now_ms, scene, table, text};
 
 #[test]
 fn returns_are_counted_over_a_crash_and_the_limit_dead_letters() {
@@ -118,12 +118,12 @@ fn a_delayed_retry_goes_on_after_a_crash() {
         ];
         scene.declare("q", &arguments).await?;
         scene.fill("q", &["a"]).await?;
-        scene.get_soon("q").await?.acker.nack(back()).await?;
-        scene.fill("q", &["b"]).await?;
-        scene.crash().await?;
-        assert_eq!(body(&scene.get_soon("q").await?), "b", "a is held back");
         let delivery = scene.get_soon("q").await?;
-        assert_eq!(body(&delivery), "a");
+        let due_ms = now_ms() + 1000;
+        delivery.acker.nack(back()).await?;
+        scene.fill("q", &["mark"]).await?;
+        scene.crash().await?;
+        let delivery = scene.get_delayed("q", due_ms).await?;
         assert_eq!(header(&delivery, "x-delivery-count").as_deref(), Some("1"));
         Ok(())
     });
