@@ -5,6 +5,7 @@ use std::time::Duration;
 use integration_tests::{ConsumerSpec, Delivery, QueueSpec, Value};
 
 use crate::local_cluster::{Trio, others};
+use crate::vhost_defaults::start_with_current_rules;
 
 fn count(delivery: &Delivery) -> i64 {
     let header = delivery.properties.get("x-delivery-count");
@@ -35,8 +36,8 @@ fn a_count_that_a_consumer_has_seen_outlives_the_leader() {
 
 #[test]
 fn a_delivery_counts_if_it_is_lost_with_the_leader_and_not_if_the_leader_only_moves() {
-    let mut trio = Trio::start();
-    trio.channel(1).declare(&QueueSpec::quorum("q"));
+    // A cluster logs no delivery before it has switched to the current rules.
+    let (_folder, mut trio) = start_with_current_rules();
     trio.channel(1).put_all("q", ["held", "behind"]);
     let leader = trio.leader("q", 1);
     let [one, other] = others(leader);

@@ -4,6 +4,7 @@ use std::fs;
 
 use integration_tests::{QueueSpec, expect_soon};
 use serde_json::{Value, json};
+use tempfile::TempDir;
 
 use crate::local_cluster::{NODES, Trio};
 
@@ -19,20 +20,28 @@ fn setting(trio: &Trio, node: u64, key: &str) -> Value {
     })
 }
 
-#[test]
-fn an_argument_overrides_a_vhost_default_on_every_node_and_after_a_kill() {
+/// Starts a cluster with the quorum queue `q`, and waits until every node has switched to the rules
+/// of this release, which can happen after the nodes are ready. The directory has the policy file.
+pub(crate) fn start_with_current_rules() -> (TempDir, Trio) {
     let folder = tempfile::tempdir().expect("There is a temporary directory.");
     let file = folder.path().join("policies.yaml");
     let defaults = "vhosts:\n  /:\n    defaults: {max-length: 1, max-consumers: 4}\n";
     fs::write(&file, defaults).expect("It is writable.");
-    let mut trio = Trio::of_nodes(NODES, &[&format!("policies.path={}", file.display())]);
-    let channel = trio.channel(1);
-    channel.declare(&QueueSpec::quorum("q").argument("x-max-length", 10));
-    let own = json!([10, "argument"]);
+    let trio = Trio::of_nodes(NODES, &[&format!("policies.path={}", file.display())]);
+    trio.channel(1)
+        .declare(&QueueSpec::quorum("q").argument("x-max-length", 10));
     for node in 1..=NODES {
-        expect_soon("the queue's own limit", &own, || {
+        expect_soon("the queue's own limit", &json!([10, "argument"]), || {
             setting(&trio, node, "max-length")
         });
+    }
+    (folder, trio)
+}
+
+#[test]
+fn an_argument_overrides_a_vhost_default_on_every_node_and_after_a_kill() {
+    let (_folder, mut trio) = start_with_current_rules();
+    for node in 1..=NODES {
         assert_eq!(
             setting(&trio, node, "max-consumers")[0],
             4,
@@ -40,11 +49,11 @@ fn an_argument_overrides_a_vhost_default_on_every_node_and_after_a_kill() {
         );
     }
     trio.expect_voters(["q".to_owned()].into_iter());
-    channel.put_all("q", ["a", "b", "c"]);
+    trio.channel(1).put_all("q", ["a", "b", "c"]);
     trio.kill(3);
     trio.kill(2);
     trio.restart(&[2]);
-    assert_eq!(setting(&trio, 2, "max-length"), own);
+    assert_eq!(setting(&trio, 2, "max-length"), json!([10, "argument"]));
     trio.channel(2).expect_ready("q", 3);
     // Node 2 has not seen node 3 since its start. The log tells it that node 3 is upgraded.
     trio.http(2).ok("PUT", "/api/queues/%2F/q/pause", None);
