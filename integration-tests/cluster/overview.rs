@@ -1,8 +1,11 @@
 //! What any node tells of all of them: their machines, and the connections of their clients.
 
+use std::time::Duration;
+
 use integration_tests::http::Http;
 use integration_tests::{
-    Connection, ConsumerSpec, ExchangeSpec, Method, Properties, Publication, QueueSpec, expect_soon,
+    Connection, ConsumerSpec, ExchangeSpec, Method, Properties, Publication, QueueSpec,
+    expect_after, expect_soon,
 };
 use serde_json::{Value, json};
 
@@ -245,6 +248,8 @@ fn every_node_counts_messages_in_memory_and_what_a_transaction_holds() {
 #[test]
 fn every_node_has_the_history_of_the_cluster_and_the_reports_of_the_others() {
     const MINUTE: &str = "lengths_age=60&lengths_incr=5&msg_rates_age=60&msg_rates_incr=5";
+    // Samples are 5 s apart, and the first may come too early to show that the queue blocks.
+    const SAMPLED_AFTER: Duration = Duration::from_secs(10);
     let trio = Trio::start();
     trio.channel(1).declare(&QueueSpec::quorum("q"));
     for node in 1..=NODES {
@@ -257,7 +262,7 @@ fn every_node_has_the_history_of_the_cluster_and_the_reports_of_the_others() {
         let get = |path: &str| http.ok("GET", &format!("/api/{path}?{MINUTE}"), None);
         let newest = |details: &Value| details["samples"][0]["sample"].clone();
         let wanted = json!([3, 2, true, 3, 3, 3]);
-        expect_soon("the newest samples", &wanted, || {
+        expect_after(SAMPLED_AFTER, "the newest samples", &wanted, || {
             let (queue, overview) = (get("queues/%2F/q"), get("overview"));
             let exchange = get("exchanges/%2F/amq.default");
             json!([

@@ -1,11 +1,18 @@
 //! Every node lists the problems of the whole cluster.
 
+use std::time::Duration;
+
 use integration_tests::{
-    Connection, ConsumerSpec, Login, Publication, QueueSpec, Table, expect_soon,
+    Connection, ConsumerSpec, Login, Publication, QueueSpec, Table, expect_after, expect_soon,
 };
 use serde_json::{Value, json};
 
 use crate::local_cluster::{NODES, Trio, name_of};
+
+/// A client has 10 s for its first ack, and the last check may be a second old.
+const FOUND_AFTER: Duration = Duration::from_secs(11);
+/// The queue's node checks every 5 s, and the others fetch the result as often.
+const SHARED_AFTER: Duration = Duration::from_secs(10);
 
 #[test]
 fn problems_are_found_on_one_node_and_listed_by_all() {
@@ -38,7 +45,8 @@ fn problems_are_found_on_one_node_and_listed_by_all() {
     ]);
     for node in 1..=NODES {
         let http = trio.http(node);
-        expect_soon(&format!("the problems on node {node}"), &wanted, || {
+        let what = format!("the problems on node {node}");
+        expect_after(FOUND_AFTER, &what, &wanted, || {
             let list = http.ok("GET", "/api/problems", None);
             let items = list["items"].as_array().into_iter().flatten();
             let row = |item: &Value| {
@@ -57,7 +65,7 @@ fn problems_are_found_on_one_node_and_listed_by_all() {
     // Node 3 has neither the queue nor its consumer.
     let http = trio.http(3);
     let kinds = json!(["consumer-stuck", "unacked-without-consumer"]);
-    expect_soon("the queue's problems", &kinds, || {
+    expect_after(SHARED_AFTER, "the queue's problems", &kinds, || {
         http.ok("GET", "/api/queues/%2F/jobs", None)["problems"].clone()
     });
 

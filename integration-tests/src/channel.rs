@@ -557,7 +557,21 @@ fn delivery(method: &Method, content: Option<Content>) -> Delivery {
 /// When it does not within the usual patience; tells what it gave last.
 #[track_caller]
 pub fn expect_soon<T: PartialEq + std::fmt::Debug>(what: &str, wanted: &T, look: impl Fn() -> T) {
-    let deadline = Instant::now() + PATIENCE;
+    expect_after(Duration::ZERO, what, wanted, look);
+}
+
+/// Like [`expect_soon`], for something that a timer of the broker delays by up to `delay`.
+///
+/// # Panics
+/// When `look` does not give `wanted` within that delay and the usual patience.
+#[track_caller]
+pub fn expect_after<T: PartialEq + std::fmt::Debug>(
+    delay: Duration,
+    what: &str,
+    wanted: &T,
+    look: impl Fn() -> T,
+) {
+    let deadline = Instant::now() + delay + PATIENCE;
     loop {
         let came = look();
         if came == *wanted {

@@ -19,7 +19,7 @@ pub mod vhost;
 pub mod wire;
 
 pub use broker_process::{BrokerProcess, SettingsFile};
-pub use channel::{Channel, Declared, Delivery, Return, expect_soon};
+pub use channel::{Channel, Declared, Delivery, Return, expect_after, expect_soon};
 pub use connection::{Close, Connection};
 pub use fixture::{Trial, conformance, conformance_in_vhost, own_broker, say};
 pub use login::Login;

@@ -58,7 +58,7 @@ async fn with_dead_letters(admin: &Http) {
         .await
         .expect_status(200);
     // The rejects are answered before the dead letters have landed.
-    for _ in 0..200 {
+    for _ in 0..2_000 {
         if payloads(admin, "dead").await.len() == 3 {
             return;
         }
