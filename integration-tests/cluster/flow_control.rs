@@ -112,11 +112,12 @@ fn a_commit_through_another_node_takes_effect_completely_or_not_at_all() {
     let channel = begin("quorum", others(trio.leader("quorum", 1))[0]);
     channel.send(&commit);
     channel.sync();
-    assert_eq!((home.ready("quorum"), home.ready("free")), (1, 0));
+    home.expect_ready("quorum", 1);
+    assert_eq!(home.ready("free"), 0);
     home.consume(&ConsumerSpec::of("quorum").no_ack());
     channel.wait_for(&["tx.commit-ok"]);
     assert_eq!(home.expect_texts(3), ["first", "b", "c"]);
-    assert_eq!(home.ready("free"), 1);
+    home.expect_ready("free", 1);
 
     // This commit can never fit, so its node has to learn that the queue has a consumer.
     for text in ["d", "e", "f"] {
