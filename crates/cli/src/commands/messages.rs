@@ -180,8 +180,28 @@ impl Get {
             self.count,
             self.ack,
         )?;
-        show_messages(context, &got)
+        show_messages(context, &got)?;
+        if got.is_empty() {
+            if is_paused_with_messages(context, queue) {
+                context.print_status("the queue is paused; `sluicectl peek` shows its messages");
+            } else if context.format() == Format::Table && !context.has_columns() {
+                context.print_status("the queue is empty");
+            }
+        }
+        Ok(())
     }
+}
+
+/// Returns whether a pause is the reason why `queue` returned no message. Returns `false` if the
+/// broker does not report the queue's state.
+fn is_paused_with_messages(context: &CommandContext, queue: &str) -> bool {
+    let path = api_path(["queues", context.vhost(), queue]);
+    let Ok(client) = context.client() else {
+        return false;
+    };
+    client.get(&path).is_ok_and(|found| {
+        found["state"] == "paused" && found["messages_ready"].as_u64() != Some(0)
+    })
 }
 
 fn fetch_messages(
@@ -212,7 +232,7 @@ pub(crate) struct Consume {
     /// Stop after this many messages; 0 means no limit.
     #[arg(short, long, visible_short_alias = 'n', default_value_t = 0)]
     count: u64,
-    /// Stop when the queue is empty.
+    /// Stop when the queue is empty; fail if it is paused and has messages.
     #[arg(long)]
     until_empty: bool,
 }
@@ -238,12 +258,24 @@ impl Consume {
             if !got.is_empty() {
                 show_messages(context, &got)?;
             } else if self.until_empty {
+                if is_paused_with_messages(context, &self.queue) {
+                    return Err(self.paused_failure(context.vhost()));
+                }
                 break;
             } else {
                 std::thread::sleep(CONSUME_POLL_INTERVAL);
             }
         }
         Ok(())
+    }
+
+    fn paused_failure(&self, vhost: &str) -> Failure {
+        let queue = &self.queue;
+        Failure::new(
+            EX_DATAERR,
+            format!("queue '{queue}' in vhost '{vhost}' is paused and still has messages"),
+        )
+        .next_step("resume it with `sluicectl queue resume`")
     }
 }
 
@@ -320,9 +352,6 @@ fn show_messages(context: &CommandContext, messages: &[Value]) -> Result<()> {
     }
     if context.format() != Format::Table || context.has_columns() {
         return context.print_rows(messages, &[("PAYLOAD", "payload")], "payload");
-    }
-    if messages.is_empty() {
-        context.print_status("the queue is empty");
     }
     for message in messages {
         print_data(&text(message));

@@ -74,6 +74,24 @@ fn a_queue_is_paused_and_resumed() {
 }
 
 #[test]
+fn a_paused_queue_with_messages_is_not_reported_as_empty() {
+    let stage = Stage::set();
+    stage.run("declare queue q").ok();
+    stage.run("queue pause q").ok();
+    assert_eq!(stage.run("get q").err, "the queue is empty\n");
+    stage.run("consume q --until-empty").ok();
+
+    stage.run("publish -k q hello").ok();
+    let note = stage.run("get q").err;
+    assert!(note.starts_with("the queue is paused"), "{note}");
+    let error = stage.run("consume q --until-empty").fails_with(65);
+    assert!(error.contains("is paused and still has"), "{error}");
+
+    stage.run("queue resume q").ok();
+    assert_eq!(stage.run("consume q --until-empty -o name").ok(), "hello\n");
+}
+
+#[test]
 fn what_no_queue_takes_is_a_failure_with_the_next_step() {
     let stage = Stage::set();
     insta::assert_snapshot!(stage.run("publish -k nowhere x").fails_with(65), @r"
