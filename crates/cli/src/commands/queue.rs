@@ -91,7 +91,10 @@ fn why_text(name: &str, why: &Value) -> String {
     for (key, value) in why["figures"].as_object().into_iter().flatten() {
         let shown = match (key.strip_suffix("_ms"), value.as_u64()) {
             (Some(name), Some(ms)) => (name.replace('_', " "), duration_ms(ms)),
-            _ => (key.replace('_', " "), cell(Some(value))),
+            _ => match value.as_f64() {
+                Some(rate) if value.is_f64() => (key.replace('_', " "), format!("{rate:.1}")),
+                _ => (key.replace('_', " "), cell(Some(value))),
+            },
         };
         table.push([format!("  {}", shown.0), shown.1]);
     }
@@ -154,5 +157,12 @@ mod tests {
         CONSUMER  CLIENT   CHANNEL  PREFETCH  UNACKED  OLDEST UNACKED  ACK LATENCY
         c1        billing  x (1)           1        1  2 min 0 s       40 ms
         ");
+    }
+
+    #[test]
+    fn rates_are_rounded_to_one_decimal() {
+        let why = json!({"verdict": "idle", "figures": {"published_per_s": 23.0 / 3.0}});
+        let text = why_text("orders", &why);
+        assert!(text.ends_with("  published per s  7.7\n"), "{text}");
     }
 }
