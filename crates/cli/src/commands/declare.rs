@@ -5,6 +5,7 @@ use std::io::Read;
 use clap::{Args, Subcommand};
 use management_api::api_path;
 use serde_json::{Value, json};
+use settings::ByteSize;
 
 use crate::arguments::{DeclaredArguments, ObjectName, json_object};
 use crate::command_context::CommandContext;
@@ -161,9 +162,9 @@ enum DeclareTarget {
     VhostLimit {
         /// max-connections, max-queues, max-channels, max-consumers, max-memory, max-disk, …
         name: String,
-        /// Value of the limit.
+        /// Value of the limit; negative for no limit. Sizes can have a unit, such as 10GiB.
         #[arg(allow_negative_numbers = true)]
-        value: i64,
+        value: String,
     },
     /// Set a user limit.
     #[command(alias = "user-limits", alias = "user_limit")]
@@ -173,9 +174,9 @@ enum DeclareTarget {
         user: String,
         /// max-connections, max-channels, max-queues, max-consumers, max-unacked, …
         name: String,
-        /// Value of the limit.
+        /// Value of the limit; negative for no limit. Sizes can have a unit, such as 10GiB.
         #[arg(allow_negative_numbers = true)]
-        value: i64,
+        value: String,
     },
 }
 
@@ -358,6 +359,7 @@ impl DeclareTarget {
                 )
             }
             Self::VhostLimit { name, value } => {
+                let value = limit_value(name, value)?;
                 let path = api_path(["vhost-limits", vhost, name]);
                 (
                     format!("limit '{name}' of vhost '{vhost}'"),
@@ -366,6 +368,7 @@ impl DeclareTarget {
                 )
             }
             Self::UserLimit { user, name, value } => {
+                let value = limit_value(name, value)?;
                 let path = api_path(["user-limits", user, name]);
                 (
                     format!("limit '{name}' of user '{user}'"),
@@ -376,6 +379,29 @@ impl DeclareTarget {
         };
         Ok(Declaration::Put { what, path, body })
     }
+}
+
+/// The limits whose value is a number of bytes.
+const SIZE_LIMITS: [&str; 4] = [
+    "max-disk",
+    "max-memory",
+    "max-message-size",
+    "max-publish-bytes-rate",
+];
+
+/// Parses the value of the limit `name`: an integer or, for a number of bytes, a size with a unit.
+fn limit_value(name: &str, text: &str) -> Result<i64> {
+    if let Ok(number) = text.parse::<i64>() {
+        return Ok(number);
+    }
+    let invalid = || Failure::usage(format!("'{text}' is not a valid value for limit '{name}'"));
+    if !SIZE_LIMITS.contains(&name) {
+        return Err(invalid().why("expected a whole number, or -1 for no limit"));
+    }
+    let size = text
+        .parse::<ByteSize>()
+        .map_err(|error| invalid().why(error.to_string()))?;
+    i64::try_from(size.as_bytes()).map_err(|_| invalid().why("the size is too large"))
 }
 
 /// Returns the fields of a virtual host that were given.

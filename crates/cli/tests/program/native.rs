@@ -92,6 +92,24 @@ fn a_paused_queue_with_messages_is_not_reported_as_empty() {
 }
 
 #[test]
+fn limits_on_sizes_accept_units() {
+    let stage = Stage::set();
+    let limits = || stage.run("list_vhost_limits").ok();
+    stage.run("declare vhost-limit max-disk 10GiB").ok();
+    let before = limits();
+    assert!(before.contains("10737418240"), "{before}");
+    for limit in ["max-disk 10G", "max-disk 1.5", "max-queues 1kB"] {
+        let error = stage
+            .run(&format!("declare vhost-limit {limit}"))
+            .fails_with(64);
+        assert!(error.contains("is not a valid value for limit"), "{error}");
+    }
+    assert_eq!(limits(), before);
+    stage.run("declare vhost-limit max-disk -1").ok();
+    assert_ne!(limits(), before);
+}
+
+#[test]
 fn what_no_queue_takes_is_a_failure_with_the_next_step() {
     let stage = Stage::set();
     insta::assert_snapshot!(stage.run("publish -k nowhere x").fails_with(65), @r"
