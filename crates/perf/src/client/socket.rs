@@ -68,7 +68,7 @@ impl Socket {
     }
 
     #[cfg(not(feature = "tls"))]
-    async fn under_tls(
+    async fn connect_tls(
         _: TcpStream,
         _: &Endpoint,
         _: &TlsClientOptions,
