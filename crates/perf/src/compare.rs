@@ -106,6 +106,9 @@ pub(crate) async fn compare(
         .iter()
         .map(|name| Ok(Scenario::find(name)?.with_duration(options.time)))
         .collect::<Result<_, ScenarioError>>()?;
+    for scenario in &scenarios {
+        scenario.check_targets(&options.targets)?;
+    }
     let client = options.broker.client();
     let mut results = Vec::new();
     for scenario in scenarios {

@@ -157,6 +157,9 @@ pub(crate) async fn measure(
         .iter()
         .map(|name| Ok(Scenario::find(name)?.scaled(options.scale)))
         .collect::<Result<_, ScenarioError>>()?;
+    for scenario in &scenarios {
+        scenario.check_targets(&options.targets)?;
+    }
     let mut records = Vec::new();
     for scenario in &scenarios {
         for number in 0..options.targets.len() {

@@ -19,7 +19,7 @@ const CALLS_NEEDED: usize = 2;
 /// overruns.
 const RING_KIB: &str = "8";
 
-/// Counts the syncs of one process from the counter's creation. Dropping it removes the tracing
+/// Counts the syncs of some processes from the counter's creation. Dropping it removes the tracing
 /// instance.
 #[derive(Debug)]
 pub(crate) struct SyncCounter {
@@ -31,7 +31,7 @@ impl SyncCounter {
     ///
     /// # Errors
     /// Returns a message that explains why syncs cannot be counted on this system.
-    pub(crate) fn start(pid: u32) -> Result<Self, String> {
+    pub(crate) fn start(pids: &[u32]) -> Result<Self, String> {
         let tracing = TRACING.iter().map(Path::new);
         let found = tracing
             .map(|dir| dir.join("instances"))
@@ -43,7 +43,10 @@ impl SyncCounter {
                 TRACING[0]
             ));
         };
-        let threads = threads_of(pid).map_err(|why| format!("process {pid}: {why}"))?;
+        let mut threads = Vec::new();
+        for &pid in pids {
+            threads.extend(threads_of(pid).map_err(|why| format!("process {pid}: {why}"))?);
+        }
         Self::within(&instances, &threads).map_err(|why| format!("kernel tracing: {why}"))
     }
 
@@ -117,7 +120,7 @@ mod tests {
 
     #[test]
     fn the_syncs_of_this_process_are_counted_where_the_kernel_tells_them() {
-        let counter = match SyncCounter::start(std::process::id()) {
+        let counter = match SyncCounter::start(&[std::process::id()]) {
             Ok(counter) => counter,
             // Tracing is not available everywhere. The error must then say so.
             Err(why) => return assert!(why.contains("tracing"), "{why}"),
@@ -135,6 +138,6 @@ mod tests {
 
     #[test]
     fn a_process_that_is_not_there_is_a_reason() {
-        assert!(SyncCounter::start(u32::MAX).is_err());
+        assert!(SyncCounter::start(&[u32::MAX]).is_err());
     }
 }

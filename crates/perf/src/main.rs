@@ -100,7 +100,7 @@ async fn run_command(options: RunOptions) -> anyhow::Result<ExitCode> {
         endpoints: options.uris,
         client: options.broker.client(),
         monitored: MonitoredBroker {
-            pid: options.broker.pid,
+            pids: options.broker.pids.clone(),
             data_dir: options.broker.data_dir.clone(),
         },
         flags: flags(),

@@ -60,7 +60,7 @@ pub(crate) struct CompareOptions {
     #[arg(long = "scenario", value_name = "FILE|NAME", required = true)]
     pub(crate) scenarios: Vec<String>,
     /// Broker to test: name=URI, optionally followed by ,pid=N and ,data-dir=DIR (repeatable). The
-    /// first is the baseline.
+    /// first is the baseline. For a cluster, add ,uri=URI and ,pid=N for each further node.
     #[arg(long = "target", value_name = "TARGET", required = true)]
     pub(crate) targets: Vec<Target>,
     /// Number of runs per target.

@@ -30,10 +30,10 @@ const MANY_CONNECTIONS: usize = 200;
 /// The most per-second samples that the report keeps.
 const SECONDS_MAX: usize = 100_000;
 
-/// The broker's process and data directory, if they are to be measured.
+/// The broker's processes and data directory, if they are to be measured.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct MonitoredBroker {
-    pub(crate) pid: Option<u32>,
+    pub(crate) pids: Vec<u32>,
     pub(crate) data_dir: Option<PathBuf>,
 }
 
@@ -250,7 +250,7 @@ impl RunController<'_> {
     }
 }
 
-/// Samples the broker's process, if `--pid` was given and the process exists.
+/// Samples the broker's processes, if `--pid` was given and they all exist.
 fn sample(watched: &MonitoredBroker) -> Option<ProcessSample> {
-    watched.pid.and_then(|pid| process::sample(pid).ok())
+    process::sample_all(&watched.pids)
 }

@@ -3,6 +3,7 @@
 //! No other module reads the broker's data directory. `/proc` has no fsync counts; see
 //! `fsync_count`.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::io;
 use std::os::unix::fs::MetadataExt;
@@ -24,6 +25,20 @@ pub(crate) struct ProcessSample {
     pub(crate) rss_bytes: u64,
     /// `None` if the kernel does not permit reading them.
     pub(crate) io: Option<IoCounts>,
+}
+
+impl ProcessSample {
+    fn plus(self, other: Self) -> Self {
+        Self {
+            cpu_seconds: self.cpu_seconds + other.cpu_seconds,
+            rss_bytes: self.rss_bytes + other.rss_bytes,
+            io: self.io.zip(other.io).map(|(own, other)| IoCounts {
+                read_calls: own.read_calls + other.read_calls,
+                write_calls: own.write_calls + other.write_calls,
+                written_bytes: own.written_bytes + other.written_bytes,
+            }),
+        }
+    }
 }
 
 /// Cumulative I/O system calls and bytes.
@@ -51,6 +66,14 @@ impl IoCounts {
 /// The process does not exist.
 pub(crate) fn sample(pid: u32) -> io::Result<ProcessSample> {
     sample_in(&Path::new(PROC).join(pid.to_string()))
+}
+
+/// Adds up the samples of several processes, counting each once. Returns `None` if there are none,
+/// or if one of them does not exist.
+pub(crate) fn sample_all(pids: &[u32]) -> Option<ProcessSample> {
+    let distinct: BTreeSet<u32> = pids.iter().copied().collect();
+    let samples = distinct.into_iter().map(|pid| sample(pid).ok());
+    samples.reduce(|sum, next| Some(sum?.plus(next?)))?
 }
 
 /// Samples this process.
@@ -169,5 +192,22 @@ mod tests {
         fs::remove_dir_all(&dir).unwrap();
         assert!(bytes.unwrap() >= 20_000);
         assert!(directory_bytes(&dir).is_err());
+    }
+
+    #[test]
+    fn the_processes_of_a_cluster_are_added_up_unless_one_is_missing() {
+        let node = |scale: u32| ProcessSample {
+            cpu_seconds: f64::from(scale),
+            rss_bytes: u64::from(10 * scale),
+            io: Some(IoCounts {
+                read_calls: u64::from(2 * scale),
+                write_calls: u64::from(3 * scale),
+                written_bytes: u64::from(4 * scale),
+            }),
+        };
+        assert_eq!(node(1).plus(node(2)), node(3));
+        assert!(sample_all(&[std::process::id()]).is_some());
+        assert_eq!(sample_all(&[std::process::id(), u32::MAX]), None);
+        assert_eq!(sample_all(&[]), None);
     }
 }

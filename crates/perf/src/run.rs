@@ -74,7 +74,8 @@ pub(crate) async fn run(
         declared = declare(spec, &plan) => declared?,
         () = interrupt.wait() => return Err(RunError::Interrupted),
     };
-    let syncs = spec.monitored.pid.map(SyncCounter::start);
+    let pids = &spec.monitored.pids;
+    let syncs = (!pids.is_empty()).then(|| SyncCounter::start(pids));
     let ran = match spec.load.churn {
         Some(kind) => {
             let churn = ChurnPlan::of(kind, &spec.load, &spec.endpoints, &spec.client);
@@ -281,9 +282,9 @@ impl FinishedRun {
     }
 }
 
-/// Checks that the process and the directory to be measured exist. Returns the directory's size.
+/// Checks that the processes and the directory to be measured exist. Returns the directory's size.
 fn check_monitored(watched: &MonitoredBroker) -> Result<Option<u64>, RunError> {
-    if let Some(pid) = watched.pid {
+    for &pid in &watched.pids {
         process::sample(pid).map_err(|_| RunError::NoProcess(pid))?;
     }
     let Some(dir) = &watched.data_dir else {

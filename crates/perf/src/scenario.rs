@@ -1,7 +1,8 @@
 //! Scenarios: named workloads for `compare` and `disk`. Each is a list of the flags of `run`,
 //! either built in or read from a file.
 //!
-//! A file may span several lines, have `#` comments, and quote words with `'` or `"`.
+//! A file may span several lines, have `#` comments, and quote words with `'` or `"`. One flag
+//! exists only in scenarios: `--tls` selects the target's `amqps:` addresses.
 
 use clap::Parser;
 
@@ -19,6 +20,7 @@ pub(crate) struct Scenario {
     pub(crate) about: String,
     pub(crate) flags: String,
     pub(crate) load: LoadOptions,
+    needs_tls: bool,
 }
 
 /// A built-in scenario.
@@ -212,6 +214,8 @@ pub(crate) enum ScenarioError {
     Options { name: String, source: OptionError },
     #[error("scenario {0} would never end: add --messages or --time")]
     Endless(String),
+    #[error("scenario {name} needs TLS: add ,uri=amqps://HOST:PORT to target {target}")]
+    NoTlsAddress { name: String, target: String },
 }
 
 #[derive(Parser)]
@@ -219,9 +223,27 @@ pub(crate) enum ScenarioError {
 struct ScenarioFlags {
     #[command(flatten)]
     load: LoadOptions,
+    #[arg(long)]
+    tls: bool,
 }
 
 impl Scenario {
+    /// Checks that every target has an address for this scenario, as `run_spec` requires.
+    ///
+    /// # Errors
+    /// The scenario needs TLS, and a target has no `amqps:` address.
+    pub(crate) fn check_targets(&self, targets: &[Target]) -> Result<(), ScenarioError> {
+        for target in targets {
+            if target.endpoints(self.needs_tls).is_empty() {
+                return Err(ScenarioError::NoTlsAddress {
+                    name: self.name.clone(),
+                    target: target.name.clone(),
+                });
+            }
+        }
+        Ok(())
+    }
+
     /// Returns the specification of one run against a target. `mark` must be unique to the run. It
     /// is appended to the queue and exchange names, so that leftovers of earlier runs are not
     /// reused.
@@ -238,10 +260,10 @@ impl Scenario {
             .exchange
             .map(|exchange| format!("{exchange}-{mark:016x}"));
         RunSpec {
-            endpoints: vec![target.endpoint.clone()],
+            endpoints: target.endpoints(self.needs_tls),
             client,
             monitored: MonitoredBroker {
-                pid: target.pid,
+                pids: target.pids.clone(),
                 data_dir: target.data_dir.clone(),
             },
             load,
@@ -321,6 +343,7 @@ impl Scenario {
             about: about.to_owned(),
             flags: words.join(" "),
             load,
+            needs_tls: flags.tls,
         })
     }
 }

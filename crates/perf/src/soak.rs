@@ -272,7 +272,7 @@ fn report(
         outages,
         error_messages: complaints,
     } = stage.totals();
-    let sample = options.broker.pid.and_then(|pid| process::sample(pid).ok());
+    let sample = process::sample_all(&options.broker.pids);
     let dir = options.broker.data_dir.as_ref();
     SoakReport {
         seed,
@@ -325,7 +325,7 @@ async fn delete_queues(stage: &SoakContext) -> Result<(), ClientError> {
 /// Prints the totals of the sessions that have ended, once per second.
 struct ProgressReporter<'a> {
     progress: &'a mut Progress,
-    pid: Option<u32>,
+    pids: Vec<u32>,
     began_ns: u64,
     last_ns: u64,
     last: Counts,
@@ -336,7 +336,7 @@ impl<'a> ProgressReporter<'a> {
         let now_ns = now_ns();
         Self {
             progress,
-            pid: options.broker.pid,
+            pids: options.broker.pids.clone(),
             began_ns: now_ns,
             last_ns: now_ns,
             last: Counts::default(),
@@ -350,7 +350,7 @@ impl<'a> ProgressReporter<'a> {
         }
         let counts = stage.totals().counts;
         let per_second = |now: u64, before: u64| rate(now - before, self.last_ns, now_ns);
-        let sample = self.pid.and_then(|pid| process::sample(pid).ok());
+        let sample = process::sample_all(&self.pids);
         let second = SecondSample {
             at_seconds: seconds_between(self.began_ns, now_ns),
             publish_rate: per_second(counts.published, self.last.published),

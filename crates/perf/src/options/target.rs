@@ -11,9 +11,9 @@ use crate::uri::{Endpoint, UriError};
 #[derive(Clone, Debug, Args)]
 pub(crate) struct BrokerOptions {
     /// Process ID of the broker, to measure its CPU, memory, system calls and fsyncs (fsyncs
-    /// require root).
-    #[arg(long, value_name = "PID")]
-    pub(crate) pid: Option<u32>,
+    /// require root). Repeat it for several nodes; their figures are added up.
+    #[arg(long = "pid", value_name = "PID")]
+    pub(crate) pids: Vec<u32>,
     /// Data directory of the broker, to measure its size.
     #[arg(long, value_name = "DIR")]
     pub(crate) data_dir: Option<PathBuf>,
@@ -51,28 +51,39 @@ impl BrokerOptions {
     }
 }
 
-/// One of the brokers of a comparison.
+/// One of the brokers of a comparison: a single node or a cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Target {
     pub(crate) name: String,
-    pub(crate) endpoint: Endpoint,
-    pub(crate) pid: Option<u32>,
+    /// Never empty.
+    endpoints: Vec<Endpoint>,
+    pub(crate) pids: Vec<u32>,
     pub(crate) data_dir: Option<PathBuf>,
+}
+
+impl Target {
+    /// Returns the addresses that a scenario connects to: the `amqps:` ones if it needs TLS, and
+    /// otherwise those with the scheme of the first.
+    pub(crate) fn endpoints(&self, needs_tls: bool) -> Vec<Endpoint> {
+        let tls = needs_tls || self.endpoints.first().is_some_and(|first| first.tls);
+        let matching = self.endpoints.iter().filter(|endpoint| endpoint.tls == tls);
+        matching.cloned().collect()
+    }
 }
 
 /// An invalid `--target`.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum TargetError {
     #[error(
-        "invalid target {0:?}: expected name=amqp://host:port, optionally followed by ,pid=N \
-         and ,data-dir=DIR"
+        "invalid target {0:?}: expected name=amqp://host:port, optionally followed by ,uri=URI \
+         or ,pid=N or ,data-dir=DIR"
     )]
     Shape(String),
     #[error(transparent)]
     Uri(#[from] UriError),
     #[error("invalid process ID {0:?}")]
     Pid(String),
-    #[error("unknown target option {0:?}: expected pid or data-dir")]
+    #[error("unknown target option {0:?}: expected uri, pid or data-dir")]
     Option(String),
 }
 
@@ -91,16 +102,17 @@ impl FromStr for Target {
         }
         let mut target = Self {
             name: name.to_owned(),
-            endpoint: uri.parse()?,
-            pid: None,
+            endpoints: vec![uri.parse()?],
+            pids: Vec::new(),
             data_dir: None,
         };
         for part in parts {
             match part.split_once('=') {
                 Some(("pid", pid)) => {
                     let pid = pid.parse().map_err(|_| TargetError::Pid(pid.to_owned()))?;
-                    target.pid = Some(pid);
+                    target.pids.push(pid);
                 }
+                Some(("uri", uri)) => target.endpoints.push(uri.parse()?),
                 Some(("data-dir", dir)) => target.data_dir = Some(dir.into()),
                 _ => return Err(TargetError::Option(part.to_owned())),
             }
@@ -121,10 +133,10 @@ mod tests {
     fn a_target_is_a_name_an_address_and_what_to_watch() {
         let target = parse("ours=amqp://h:1/v,pid=7,data-dir=d/e").unwrap();
         assert_eq!(target.name, "ours");
-        assert_eq!(target.endpoint.to_string(), "amqp://h:1/v");
-        assert_eq!(target.pid, Some(7));
+        assert_eq!(target.endpoints[0].to_string(), "amqp://h:1/v");
+        assert_eq!(target.pids, [7]);
         assert_eq!(target.data_dir, Some("d/e".into()));
-        assert_eq!(parse("a=amqp://h").unwrap().pid, None);
+        assert!(parse("a=amqp://h").unwrap().pids.is_empty());
     }
 
     #[test]
@@ -136,5 +148,18 @@ mod tests {
         assert_eq!(parse("a=amqp://h,pid=x"), Err(pid));
         let option = TargetError::Option("colour=red".to_owned());
         assert_eq!(parse("a=amqp://h,colour=red"), Err(option));
+    }
+
+    #[test]
+    fn a_cluster_has_several_addresses_and_processes() {
+        let ports = |target: &Target, needs_tls| -> Vec<u16> {
+            let endpoints = target.endpoints(needs_tls);
+            endpoints.iter().map(|endpoint| endpoint.port).collect()
+        };
+        let cluster = parse("a=amqp://h:1,pid=7,uri=amqps://h:3,uri=amqp://h:2,pid=8").unwrap();
+        assert_eq!(cluster.pids, [7, 8]);
+        assert_eq!(ports(&cluster, false), [1, 2]);
+        assert_eq!(ports(&cluster, true), [3]);
+        assert_eq!(ports(&parse("a=amqps://h:3").unwrap(), false), [3]);
     }
 }
