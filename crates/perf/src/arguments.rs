@@ -104,6 +104,10 @@ impl FromStr for Property {
 }
 
 impl Property {
+    pub(crate) fn name(&self) -> &str {
+        &self.name
+    }
+
     fn set<'a>(&self, to: PropertiesBuilder<'a>) -> Result<PropertiesBuilder<'a>, ArgumentError> {
         let bad_value = || ArgumentError::PropertyValue {
             name: self.name.clone(),

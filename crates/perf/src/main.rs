@@ -4,7 +4,7 @@
 //! |---|---|
 //! | Command line | `options`, `uri`, `arguments`, `scenario` |
 //! | One connection | `client`, `driver`, `roles`, `control` |
-//! | One message | `body`, `pacing`, `confirms`, `verify` |
+//! | One message | `body`, `variation`, `pacing`, `confirms`, `verify` |
 //! | One run | `plan`, `topology`, `workers`, `phases`, `churn`, `run` |
 //! | Many runs | `compare`, `disk`, `soak` |
 //! | Results | `stats`, `process`, `fsync_count`, `host`, `progress`, `report` |
@@ -40,6 +40,7 @@ mod soak;
 mod stats;
 mod topology;
 mod uri;
+mod variation;
 mod verify;
 mod workers;
 

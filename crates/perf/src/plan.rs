@@ -25,8 +25,10 @@ impl Plan {
         let queues = load.queue_names();
         let producers = load.publishing_channels() as usize;
         let consumers = assign_queues(queues.len(), load.consumers as usize);
-        if let Some(exchange) = &load.exchange {
-            let target = (exchange.clone(), load.routing_key.clone());
+        if let Some(exchange) = &load.exchange
+            && !load.key_per_queue
+        {
+            let target = (exchange.clone(), load.routing_key_for(0));
             let whole = |producer| QueueShare {
                 producer,
                 offset: 0,
@@ -41,7 +43,11 @@ impl Plan {
                 queues,
             };
         }
-        let of_producers = assign_queues(queues.len(), producers);
+        let of_producers = if load.key_per_queue {
+            rotate_queues(queues.len(), producers)
+        } else {
+            assign_queues(queues.len(), producers)
+        };
         let mut shares = vec![Vec::new(); queues.len()];
         for (producer, its_queues) in of_producers.iter().enumerate() {
             for (offset, queue) in its_queues.iter().enumerate() {
@@ -52,7 +58,10 @@ impl Plan {
                 });
             }
         }
-        let target = |queue: &u32| (String::new(), queues[*queue as usize].clone());
+        let target = |queue: &u32| match &load.exchange {
+            Some(exchange) => (exchange.clone(), load.routing_key_for(*queue as usize)),
+            None => (String::new(), queues[*queue as usize].clone()),
+        };
         Self {
             producers: of_producers
                 .iter()
@@ -81,6 +90,16 @@ fn assign_queues(queues: usize, workers: usize) -> Vec<Vec<u32>> {
         }
         let all = 0..queues as u32;
         all.skip(worker).step_by(workers).collect()
+    };
+    (0..workers).map(queues_of).collect()
+}
+
+/// Gives every worker all queues. The workers start at evenly spaced queues.
+fn rotate_queues(queues: usize, workers: usize) -> Vec<Vec<u32>> {
+    let queues_of = |worker: usize| {
+        let mut all: Vec<u32> = (0..queues as u32).collect();
+        all.rotate_left(worker * queues / workers);
+        all
     };
     (0..workers).map(queues_of).collect()
 }
@@ -142,5 +161,22 @@ mod tests {
         let plan = plan("--producers 3");
         let quotas: Vec<u64> = (0..3).map(|producer| plan.quota(11, producer)).collect();
         assert_eq!(quotas, [4, 4, 3]);
+    }
+
+    #[test]
+    fn with_a_key_per_queue_every_producer_reaches_every_queue_in_turn() {
+        let plan = plan("--exchange x --key-per-queue --queues 4 --producers 2");
+        assert_eq!(plan.copies, 1);
+        let keys: Vec<&str> = plan.producers[1]
+            .iter()
+            .map(|(_, key)| key.as_str())
+            .collect();
+        assert_eq!(keys, ["perf.3", "perf.4", "perf.1", "perf.2"]);
+        let share = |producer, offset| QueueShare {
+            producer,
+            offset,
+            stride: 4,
+        };
+        assert_eq!(plan.shares[0], [share(0, 0), share(1, 2)]);
     }
 }

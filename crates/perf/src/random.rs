@@ -42,6 +42,17 @@ impl Random {
         self.next_u64() % 100 < percent
     }
 
+    /// Fills `text` with lowercase hexadecimal digits.
+    pub(crate) fn fill_hex(&mut self, text: &mut [u8]) {
+        for chunk in text.chunks_mut(16) {
+            let mut number = self.next_u64();
+            for digit in chunk {
+                *digit = b"0123456789abcdef"[(number & 0xF) as usize];
+                number >>= 4;
+            }
+        }
+    }
+
     pub(crate) fn fill(&mut self, bytes: &mut [u8]) {
         for chunk in bytes.chunks_mut(8) {
             let number = self.next_u64().to_le_bytes();

@@ -23,6 +23,7 @@ use crate::report::{BrokerMetrics, ReportInputs, RunReport};
 use crate::stats::ConnectionStats;
 use crate::topology::{ControlConnection, Topology};
 use crate::uri::Endpoint;
+use crate::variation::VaryingParts;
 use crate::verify::{Findings, PublishedMessages, QueueTrackers};
 use crate::workers::{WorkerConfig, WorkerPool};
 
@@ -43,6 +44,8 @@ pub(crate) struct RunSpec {
 pub(crate) enum RunError {
     #[error(transparent)]
     Options(#[from] OptionError),
+    #[error("cannot add the trace header to --headers: {0}")]
+    Headers(amqp::TableError),
     #[error("--pid {0}: no such process")]
     NoProcess(u32),
     #[error("--data-dir {path}: {source}")]
@@ -206,6 +209,8 @@ fn worker_config(
     let filler = Filler::new(load.size.largest(), filler_random);
     let properties = property_block(load.persistent, &load.properties, load.headers.as_ref())
         .map_err(OptionError::from)?;
+    let (properties, varying) =
+        VaryingParts::add_to(&properties, &load.vary).map_err(RunError::Headers)?;
     Ok(WorkerConfig {
         endpoints: spec.endpoints.clone(),
         client: spec.client.clone(),
@@ -214,6 +219,7 @@ fn worker_config(
         run_id: RunId::random(&mut random),
         filler,
         properties,
+        varying,
         observer: Arc::clone(ledgers) as Arc<dyn crate::verify::DeliveryObserver>,
     })
 }

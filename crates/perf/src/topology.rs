@@ -132,12 +132,12 @@ impl ControlConnection {
         load: &LoadOptions,
         exchange: &str,
         name: &str,
+        binding_key: &str,
     ) -> Result<(), ClientError> {
-        let binding_key = load.binding_key.as_ref().unwrap_or(&load.routing_key);
         let bind = queue::Bind {
             queue: name.into(),
             exchange: exchange.into(),
-            routing_key: binding_key.as_str().into(),
+            routing_key: binding_key.into(),
             ..queue::Bind::default()
         };
         let bind = AMQPClass::Queue(queue::AMQPMethod::Bind(bind));
@@ -220,7 +220,7 @@ impl Topology {
             self.exchange = Some(name.clone());
         }
         let declaration = QueueDeclaration::of(load);
-        for name in queues {
+        for (index, name) in queues.iter().enumerate() {
             let declared = control.ensure_queue(name, &declaration).await?;
             if declared {
                 self.queues.push(name.clone());
@@ -228,7 +228,8 @@ impl Topology {
             if let Some(exchange) = &load.exchange
                 && (declared || self.exchange.is_some())
             {
-                control.bind(load, exchange, name).await?;
+                let binding_key = load.binding_key_for(index);
+                control.bind(load, exchange, name, &binding_key).await?;
             }
         }
         Ok(())

@@ -20,6 +20,7 @@ use crate::roles::publisher::{ConfirmMode, Publisher, PublisherPlan};
 use crate::roles::{Role, Transaction};
 use crate::stats::{ConnectionStats, Counts, LiveCounts};
 use crate::uri::Endpoint;
+use crate::variation::{Variation, VaryingParts};
 use crate::verify::DeliveryObserver;
 
 /// The most connections that are opened concurrently, because a broker's accept queue is finite.
@@ -34,6 +35,7 @@ pub(crate) struct WorkerConfig {
     pub(crate) run_id: RunId,
     pub(crate) filler: Filler,
     pub(crate) properties: Vec<u8>,
+    pub(crate) varying: VaryingParts,
     pub(crate) observer: Arc<dyn DeliveryObserver>,
 }
 
@@ -250,6 +252,11 @@ fn publisher(
     let quota = load
         .messages
         .map(|total| materials.plan.quota(total, number));
+    let variation = (!load.vary.is_empty()).then(|| {
+        // Keys and ids must also differ from those of earlier runs.
+        let seed = Random::from_time().next_u64() ^ number as u64;
+        Variation::new(materials.varying.clone(), Random::seeded(seed))
+    });
     Role::Publisher(Box::new(Publisher::new(PublisherPlan {
         channel,
         // The options allow no more producers than a stamp can distinguish.
@@ -265,6 +272,7 @@ fn publisher(
         targets: materials.plan.producers[number].clone(),
         mandatory: load.mandatory,
         properties: materials.properties.clone(),
+        variation,
         frame_bytes_max,
     })))
 }

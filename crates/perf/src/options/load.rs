@@ -5,11 +5,14 @@ use clap::{Args, ValueEnum};
 use crate::arguments::{ArgumentError, JsonTable, Property};
 use crate::body::{BodySizes, IDENTITY_BYTES, PRODUCERS_MAX};
 use crate::confirms::CONFIRM_WINDOW_MAX;
+use crate::variation::{KEY_WORD, TRACE_HEADER, Vary};
 
 /// The longest name of a queue or an exchange, in bytes.
 const NAME_BYTES_MAX: usize = 255;
 const QUEUES_MAX: u32 = 100_000;
 const CONSUMERS_MAX: u32 = 100_000;
+/// The most pairs of a producer and a queue with `--key-per-queue`. Each has its own template.
+const ROUTES_MAX: u64 = 1_000_000;
 
 /// A workload that repeats one operation instead of sending messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -81,6 +84,15 @@ pub(crate) struct LoadOptions {
         help_heading = "Queues"
     )]
     pub(crate) binding_key: Option<String>,
+    /// Append the queue number to the routing and binding keys, so that each message goes to one
+    /// queue. Every producer publishes to all queues in turn.
+    #[arg(
+        long,
+        requires = "exchange",
+        conflicts_with = "binding_key",
+        help_heading = "Queues"
+    )]
+    pub(crate) key_per_queue: bool,
     /// Optional binding arguments.
     #[arg(
         long,
@@ -135,6 +147,14 @@ pub(crate) struct LoadOptions {
     /// Headers to set on every message.
     #[arg(long, value_name = "JSON", help_heading = "Producers")]
     pub(crate) headers: Option<JsonTable>,
+    /// Parts that differ in every message, separated by commas.
+    #[arg(
+        long,
+        value_name = "PARTS",
+        value_delimiter = ',',
+        help_heading = "Producers"
+    )]
+    pub(crate) vary: Vec<Vary>,
     /// Use publisher confirms, with at most this many unconfirmed messages; 0 disables confirms.
     #[arg(long, value_name = "N", default_value_t = 0, value_parser = clap::value_parser!(u32).range(0..=i64::from(CONFIRM_WINDOW_MAX)), help_heading = "Producers")]
     pub(crate) confirm_window: u32,
@@ -313,6 +333,14 @@ pub(crate) enum OptionError {
     TwoQueueTypes,
     #[error("--consume-after {after} can never be reached with --messages {messages}")]
     ConsumeNever { after: u64, messages: u64 },
+    #[error("--vary key needs --exchange and an --exchange-type other than direct, such as topic")]
+    VariedKeyUnroutable,
+    #[error("--key-per-queue needs --exchange-type direct or topic")]
+    KeyPerQueueType,
+    #[error("--key-per-queue supports at most {ROUTES_MAX} producers times queues")]
+    TooManyRoutes,
+    #[error("--vary conflicts with the fixed {0} in --property or --headers; remove one of them")]
+    VariedAndFixed(&'static str),
     #[error(transparent)]
     Argument(#[from] ArgumentError),
 }
@@ -345,6 +373,29 @@ impl LoadOptions {
         (1..=self.queues)
             .map(|number| pattern.replace("%d", &number.to_string()))
             .collect()
+    }
+
+    /// Returns the routing key for the queue with this index. With `--vary key`, its last word is a
+    /// placeholder.
+    pub(crate) fn routing_key_for(&self, queue: usize) -> String {
+        self.key_for(queue, KEY_WORD)
+    }
+
+    /// Returns the binding key of the queue with this index.
+    pub(crate) fn binding_key_for(&self, queue: usize) -> String {
+        let given = self.binding_key.clone();
+        given.unwrap_or_else(|| self.key_for(queue, "*"))
+    }
+
+    fn key_for(&self, queue: usize, varying_word: &str) -> String {
+        let mut words = vec![self.routing_key.clone()];
+        if self.key_per_queue {
+            words.push((queue + 1).to_string());
+        }
+        if self.vary.contains(&Vary::Key) {
+            words.push(varying_word.to_owned());
+        }
+        words.join(".")
     }
 
     /// Checks the rules that the flags' types cannot express.
@@ -380,6 +431,8 @@ impl LoadOptions {
             }
         }
         self.check_verification()?;
+        self.check_keys()?;
+        self.check_varied_properties()?;
         self.check_names()?;
         match (self.consume_after, self.messages) {
             (Some(after), Some(messages)) if after > messages => {
@@ -417,10 +470,48 @@ impl LoadOptions {
         Ok(())
     }
 
+    fn check_keys(&self) -> Result<(), OptionError> {
+        let exchange_type = self.exchange_type.as_str();
+        // Without --exchange, the type is direct.
+        if self.vary.contains(&Vary::Key) && exchange_type == "direct" {
+            return Err(OptionError::VariedKeyUnroutable);
+        }
+        if !self.key_per_queue {
+            return Ok(());
+        }
+        if !matches!(exchange_type, "direct" | "topic") {
+            return Err(OptionError::KeyPerQueueType);
+        }
+        if u64::from(self.publishing_channels()) * u64::from(self.queues) > ROUTES_MAX {
+            return Err(OptionError::TooManyRoutes);
+        }
+        Ok(())
+    }
+
+    fn check_varied_properties(&self) -> Result<(), OptionError> {
+        for (part, name) in [
+            (Vary::MessageId, "message-id"),
+            (Vary::CorrelationId, "correlation-id"),
+            (Vary::Timestamp, "timestamp"),
+        ] {
+            let is_fixed = self.properties.iter().any(|fixed| fixed.name() == name);
+            if is_fixed && self.vary.contains(&part) {
+                return Err(OptionError::VariedAndFixed(name));
+            }
+        }
+        let headers = self.headers.as_ref();
+        let is_fixed = headers.is_some_and(|headers| headers.table.contains_key(TRACE_HEADER));
+        if is_fixed && self.vary.contains(&Vary::Trace) {
+            return Err(OptionError::VariedAndFixed(TRACE_HEADER));
+        }
+        Ok(())
+    }
+
     fn check_names(&self) -> Result<(), OptionError> {
+        let longest_key = self.routing_key_for(self.queues as usize - 1);
         let keys = [
             self.exchange.as_ref(),
-            Some(&self.routing_key),
+            Some(&longest_key),
             self.binding_key.as_ref(),
         ];
         let queue_names = self.queue_names();

@@ -15,6 +15,7 @@ use crate::client::{ClientError, WRITE_BYTES_MAX};
 use crate::confirms::ConfirmWindow;
 use crate::control::Directive;
 use crate::pacing::Pacing;
+use crate::variation::Variation;
 use crate::verify::PublishedMessages;
 
 /// How the broker acknowledges publishes.
@@ -43,6 +44,8 @@ pub(crate) struct PublisherPlan {
     pub(crate) targets: Vec<(String, String)>,
     pub(crate) mandatory: bool,
     pub(crate) properties: Vec<u8>,
+    /// Fills in the placeholders in the routing keys and the properties, if there are any.
+    pub(crate) variation: Option<Variation>,
     pub(crate) frame_bytes_max: usize,
 }
 
@@ -58,6 +61,7 @@ pub(crate) struct Publisher {
     sizes: SizeGenerator,
     filler: Filler,
     templates: Vec<PublishTemplate>,
+    variation: Option<Variation>,
     stage: PublisherStage,
     /// Whether the broker has paused this channel with `channel.flow`.
     paused: bool,
@@ -101,6 +105,7 @@ impl Publisher {
             rate_offset_ns: plan.rate_offset_ns,
             pacing: None,
             templates: templates.collect(),
+            variation: plan.variation,
             sizes: plan.sizes,
             filler: plan.filler,
             stage: PublisherStage::Waiting,
@@ -177,7 +182,11 @@ impl Publisher {
         let body_bytes = self.sizes.next_size();
         let target = (self.next_id.sequence % self.templates.len() as u64) as usize;
         let stamp = Stamp::bytes(self.next_id, at_ns);
-        self.templates[target].append(turn.out, &stamp, &self.filler, body_bytes);
+        let (template, start) = (&self.templates[target], turn.out.len());
+        template.append(turn.out, &stamp, &self.filler, body_bytes);
+        if let Some(variation) = &mut self.variation {
+            template.vary(&mut turn.out[start..], variation);
+        }
         match &mut self.confirm_mode {
             ConfirmMode::None => {}
             ConfirmMode::Confirms(window) => window.record_publish(at_ns),

@@ -1,12 +1,15 @@
 //! Tests of the publisher role without a socket: the frames that it sends and how it handles
 //! replies.
 
-use amqp::{BasicReturn, FrameDecoder, FrameKind, OtherMethod};
+use std::collections::BTreeSet;
+
+use amqp::{BasicReturn, FrameDecoder, FrameKind, OtherMethod, Properties};
 
 use super::*;
 use crate::control::Directives;
 use crate::random::Random;
 use crate::stats::ConnectionStats;
+use crate::variation::{KEY_WORD, TRACE_HEADER, Vary, VaryingParts};
 
 /// A publisher with the state that the driver would provide.
 struct PublisherFixture {
@@ -32,6 +35,7 @@ fn plan(answers: ConfirmMode) -> PublisherPlan {
         targets: vec![(String::new(), "q".to_owned())],
         mandatory: false,
         properties: amqp::PropertiesBuilder::new().build(),
+        variation: None,
         frame_bytes_max: 4_096,
     }
 }
@@ -315,4 +319,54 @@ fn a_confirm_that_was_not_asked_for_is_the_brokers_fault() {
         bench.receive(1, ack(1, false)),
         Err(ClientError::Confirm(_))
     ));
+}
+
+#[test]
+fn varied_parts_never_repeat_and_the_rest_stays() {
+    let fixed = amqp::PropertiesBuilder::new()
+        .delivery_mode(2)
+        .app_id("0000")
+        .header("tenant", "t")
+        .unwrap();
+    let all = <Vary as clap::ValueEnum>::value_variants();
+    let (properties, parts) = VaryingParts::add_to(&fixed.build(), all).unwrap();
+    let mut bench = PublisherFixture::new(PublisherPlan {
+        targets: vec![("x".to_owned(), format!("k.{KEY_WORD}"))],
+        properties,
+        variation: Some(Variation::new(parts, Random::seeded(1))),
+        ..plan(ConfirmMode::None)
+    });
+    bench.with_turn(1, 50, Publisher::pump);
+
+    let keys: BTreeSet<String> = names(&bench.out).into_iter().collect();
+    assert_eq!(keys.len(), 50);
+    for key in &keys {
+        let word = key.strip_prefix("k.").unwrap();
+        assert!(u64::from_str_radix(word, 16).is_ok(), "{key}");
+    }
+    let mut values: BTreeSet<Vec<u8>> = BTreeSet::new();
+    let decoder = FrameDecoder::new(0);
+    let mut rest = bench.out.as_slice();
+    while let Some((frame, consumed)) = decoder.next(rest).unwrap() {
+        rest = &rest[consumed..];
+        if frame.kind != FrameKind::Header {
+            continue;
+        }
+        // The properties follow the class id, the weight and the body size.
+        let sent = Properties::parse(&frame.payload[12..]).unwrap();
+        assert_eq!(sent.delivery_mode(), Some(2));
+        assert_eq!(sent.app_id(), Some(&b"0000"[..]));
+        assert_eq!(sent.header("tenant"), Some(amqp::Value::from("t")));
+        let trace = sent.header(TRACE_HEADER).unwrap();
+        let trace: Vec<&str> = trace.as_str().unwrap().split('-').collect();
+        assert_eq!((trace[0], trace[3]), ("00", "01"));
+        values.extend([
+            trace[1].as_bytes().to_vec(),
+            trace[2].as_bytes().to_vec(),
+            sent.message_id().unwrap().to_vec(),
+            sent.correlation_id().unwrap().to_vec(),
+            sent.timestamp().unwrap().to_be_bytes().to_vec(),
+        ]);
+    }
+    assert_eq!(values.len(), 5 * 50);
 }

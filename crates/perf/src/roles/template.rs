@@ -1,8 +1,10 @@
-//! Pre-encoded publish frames. Only the body and its size are filled in per message.
+//! Pre-encoded publish frames. Only the body, its size and the parts that vary are filled in per
+//! message.
 
 use amqp::{BasicPublish, Content, FRAME_END, FrameEncoder, FrameKind, Properties};
 
 use crate::body::{Filler, STAMP_BYTES, stamped_bytes};
+use crate::variation::Variation;
 
 /// The bytes that framing adds to a payload, and the offset of the payload size in a frame.
 const ENVELOPE_BYTES: usize = amqp::FRAME_ENVELOPE_BYTES;
@@ -79,6 +81,13 @@ impl PublishTemplate {
             stamp = &[];
             at = end;
         }
+    }
+
+    /// Fills in the varying parts of `frames`, a publish that `append` has written.
+    pub(crate) fn vary(&self, frames: &mut [u8], variation: &mut Variation) {
+        // The method frame ends with the routing key, a byte of flags and the frame end.
+        let key_end = self.body_size_at - BODY_SIZE_AT - 2;
+        variation.apply(frames, key_end, self.body_size_at + size_of::<u64>());
     }
 
     fn append_frame_head(&self, out: &mut Vec<u8>, payload_bytes: usize) {

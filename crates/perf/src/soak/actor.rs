@@ -132,6 +132,7 @@ pub(super) async fn produce(
             targets: vec![(String::new(), queue.clone())],
             mandatory: false,
             properties: stage.properties.clone(),
+            variation: None,
             frame_bytes_max,
         };
         let prepared = async {

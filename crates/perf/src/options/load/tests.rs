@@ -128,3 +128,27 @@ fn messages_that_are_held_back_need_acks_and_room() {
     let load = parse("--lag 10 --stuck-every 5 --prefetch 0").unwrap();
     assert_eq!(load.check(), Ok(()));
 }
+
+#[test]
+fn variations_that_cannot_be_routed_or_sent_are_refused() {
+    assert_eq!(fault("--vary key"), OptionError::VariedKeyUnroutable);
+    assert_eq!(
+        fault("--exchange x --exchange-type fanout --key-per-queue"),
+        OptionError::KeyPerQueueType
+    );
+    assert_eq!(
+        fault("--exchange x --key-per-queue --queues 2000 --producers 501"),
+        OptionError::TooManyRoutes
+    );
+    assert_eq!(
+        fault("--vary trace,message-id --property message-id=a"),
+        OptionError::VariedAndFixed("message-id")
+    );
+    assert_eq!(
+        fault("--vary trace --headers {\"traceparent\":1}"),
+        OptionError::VariedAndFixed("traceparent")
+    );
+    let key = "k".repeat(240);
+    let flags = format!("--exchange x --exchange-type topic --vary key --routing-key {key}");
+    assert!(matches!(fault(&flags), OptionError::NameTooLong(_)));
+}
