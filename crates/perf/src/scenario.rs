@@ -34,6 +34,19 @@ const fn built_in(name: &'static str, about: &'static str, flags: &'static str) 
     BuiltIn { name, about, flags }
 }
 
+/// The flags of `app`, followed by `$more`.
+macro_rules! app_flags {
+    ($more:literal) => {
+        concat!(
+            "--exchange sluicemq-perf-app --exchange-type topic --routing-key app.events \
+             --key-per-queue --queue-type quorum --queues 20 --producers 4 --confirm-window 200 \
+             --persistent --size 200..4000 --random-bytes --vary key,message-id,timestamp,trace \
+             --consumers 4 --prefetch 100 --ack-every 1 --time 10",
+            $more
+        )
+    };
+}
+
 pub(crate) const BUILT_IN: &[BuiltIn] = &[
     built_in(
         "autoack-16",
@@ -188,6 +201,41 @@ pub(crate) const BUILT_IN: &[BuiltIn] = &[
         "declare-churn",
         "a durable classic queue is declared and deleted, four at a time",
         "--churn declare --producers 4 --time 10",
+    ),
+    built_in(
+        "app",
+        "4 publishers, a topic exchange, 20 quorum queues and 4 consumers; every message has its \
+         own routing key, id, timestamp, trace header and size",
+        app_flags!(""),
+    ),
+    built_in(
+        "prefetch-1",
+        "20 consumers with prefetch 1 drain 30,000 messages of 1 KiB, quorum queue",
+        "--queue-type quorum --size 1024 --persistent --confirm-window 1000 --write-batch 16 \
+         --consumers 20 --prefetch 1 --ack-every 1 --messages 30000 --consume-after 30000 \
+         --drain 120",
+    ),
+    built_in(
+        "publishers-50",
+        "50 publishers that each wait for their confirm, 1 KiB messages, quorum queue",
+        "--queue-type quorum --size 1024 --persistent --producers 50 --confirm-window 1 --time 10",
+    ),
+    built_in(
+        "get-poll",
+        "one consumer drains 30,000 messages of 1 KiB with basic.get, durable classic queue",
+        "--size 1024 --persistent --confirm-window 1000 --write-batch 16 --poll --ack-every 1 \
+         --messages 30000 --consume-after 30000 --drain 120",
+    ),
+    built_in(
+        "tx-10",
+        "transactions of 10 messages of 1 KiB, quorum queue",
+        "--queue-type quorum --size 1024 --persistent --tx 10 --time 10",
+    ),
+    built_in("app-tls", "app over TLS", app_flags!(" --tls")),
+    built_in(
+        "connect-churn-tls",
+        "connect-churn with a full TLS handshake for each connection",
+        "--churn connect --producers 4 --time 10 --tls",
     ),
 ];
 
@@ -419,6 +467,13 @@ mod tests {
             "requeue",
             "connect-churn",
             "declare-churn",
+            "app",
+            "prefetch-1",
+            "publishers-50",
+            "get-poll",
+            "tx-10",
+            "app-tls",
+            "connect-churn-tls",
         ] {
             assert!(Scenario::find(name).is_ok(), "{name}");
         }
@@ -482,5 +537,31 @@ mod tests {
         assert!(fault("--time 1 --rate 0").contains("--rate"));
         let unknown = Scenario::find("no-such-scenario").unwrap_err();
         assert!(unknown.to_string().contains("no-such-scenario"));
+    }
+
+    #[test]
+    fn app_routes_each_message_to_one_of_twenty_queues() {
+        let load = Scenario::find("app").unwrap().load;
+        assert_eq!(load.routing_key_for(19), "app.events.20.0000000000000000");
+        assert_eq!(load.binding_key_for(19), "app.events.20.*");
+        let plan = crate::plan::Plan::of(&load);
+        assert_eq!((plan.queues.len(), plan.copies), (20, 1));
+        assert_eq!(
+            plan.producers.iter().map(Vec::len).collect::<Vec<_>>(),
+            [20; 4]
+        );
+        assert_eq!(
+            plan.consumers.iter().map(Vec::len).collect::<Vec<_>>(),
+            [5; 4]
+        );
+    }
+
+    #[test]
+    fn a_tls_scenario_needs_a_tls_address() {
+        let scenario = Scenario::find("app-tls").unwrap();
+        let check = |target: &str| scenario.check_targets(&[target.parse().unwrap()]);
+        assert!(check("a=amqp://h,uri=amqps://h").is_ok());
+        let refusal = check("a=amqp://h").unwrap_err().to_string();
+        assert!(refusal.contains("needs TLS"), "{refusal}");
     }
 }

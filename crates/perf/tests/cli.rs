@@ -355,3 +355,33 @@ fn a_soak_that_loses_a_confirmed_message_fails_and_names_it() {
     assert_eq!(json["examples"][0], "lost 0/7");
     assert!(broker.queues().is_empty());
 }
+
+#[test]
+fn a_comparison_spreads_varied_messages_over_the_addresses_of_a_target() {
+    let broker = StandIn::start(Fault::None);
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("varied.txt");
+    let flags = "--messages 50 --size 200..4000 --confirm-window 10 --verify \
+                 --vary message-id,timestamp,trace";
+    std::fs::write(&file, flags).unwrap();
+    let (uri, pid) = (broker.uri(), std::process::id());
+    let output = perf(&[
+        "compare",
+        "--scenario",
+        file.to_str().unwrap(),
+        "--target",
+        &format!("cluster={uri},pid={pid},uri={uri},pid={pid}"),
+        "--rounds",
+        "1",
+        "--pause",
+        "0",
+        "--json",
+    ]);
+    assert_eq!(output.status.code(), Some(0), "{}", stderr(&output));
+    let json: Json = serde_json::from_slice(&output.stdout).unwrap();
+    let report = &json["scenarios"][0]["targets"][0]["rounds"][0]["report"];
+    assert_eq!(report["consumed"], 50);
+    assert_eq!(report["corrupted"], 0);
+    assert_eq!(report["broker"]["uris"].as_array().unwrap().len(), 2);
+    assert!(report["broker"]["cpu_us_per_message"].is_number());
+}
