@@ -1,6 +1,8 @@
 //! The engine without sockets: a message from the publishing channel through its queue to a
 //! consumer of the same connection, in turns of 64.
 
+mod app;
+
 use std::sync::Arc;
 
 use amqp::{Content, Properties, Table, Value};
@@ -68,6 +70,7 @@ pub(crate) fn cases() -> Vec<Case> {
                 });
             },
         ),
+        Case::across_threads("engine: app, varied messages", app::ROUNDS, TURN, app::run),
         Case::doubled("growth: held publishers", 400, held_publishers),
         Case::doubled("growth: connections open", 1_000, connections_open),
         Case::doubled("growth: consuming channels close", 400, channels_close),
@@ -214,7 +217,10 @@ impl Outbox for Sink {
         for outgoing in out {
             match outgoing {
                 Outgoing::Deliver { delivery_tag, .. } => left.delivered = *delivery_tag,
-                Outgoing::Ack { delivery_tag, .. } => left.confirmed = *delivery_tag,
+                // Several queues may confirm out of order.
+                Outgoing::Ack { delivery_tag, .. } => {
+                    left.confirmed = left.confirmed.max(*delivery_tag);
+                }
                 other => panic!("nothing else leaves: {other:?}"),
             }
         }
