@@ -63,6 +63,9 @@ pub struct QueueDisk {
     pub vhost: String,
     /// The queue, or the exchange for messages waiting in a delayed exchange.
     pub queue: String,
+    /// Whether `queue` is the name of a delayed exchange.
+    #[serde(default)]
+    pub delayed_exchange: bool,
     /// Always true: the report loads the queue. Release 0.1.0 reported false, and no sizes, for a
     /// queue that had not been loaded since the node started.
     pub recovered: bool,

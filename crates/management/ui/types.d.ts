@@ -214,6 +214,8 @@ export interface Queue extends Declared {
   messages_ready?: number;
   messages_unacknowledged?: number;
   messages_delayed?: number;
+  messages_dlx?: number;
+  dead_letters_held?: { why: string };
   next_delayed_at?: number;
   message_bytes?: number;
   memory?: number;
@@ -300,6 +302,7 @@ export interface DiskPin {
 export interface QueueDisk {
   vhost: string;
   queue: string;
+  delayed_exchange: boolean;
   segments: number;
   live_bytes: number;
   dead_bytes: number;

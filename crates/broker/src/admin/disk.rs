@@ -59,6 +59,8 @@ pub struct QueueDiskUsage {
     pub vhost: VhostName,
     /// The queue's name.
     pub name: QueueName,
+    /// Whether this is the store of the delayed exchange with that name.
+    pub is_delayed_exchange: bool,
     /// The number of segment files.
     pub segments: u64,
     /// Bytes of live messages in segments.
@@ -202,6 +204,7 @@ impl QueueDiskUsage {
             queue: queue.id,
             vhost: queue.vhost.clone(),
             name: queue.name.clone(),
+            is_delayed_exchange: queue.delayed_exchange.is_some(),
             segments: usage.segments,
             live_bytes: usage.live_bytes,
             dead_bytes: usage.dead_bytes,

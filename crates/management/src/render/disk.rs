@@ -32,6 +32,7 @@ pub(crate) fn queue_disk(queue: &QueueDiskUsage) -> management_api::QueueDisk {
     management_api::QueueDisk {
         vhost: queue.vhost.to_string(),
         queue: queue.name.to_string(),
+        delayed_exchange: queue.is_delayed_exchange,
         recovered: true,
         segments: queue.segments,
         live_bytes: queue.live_bytes,

@@ -30,6 +30,7 @@ async fn the_disk_report_tells_the_room_that_a_queue_takes() {
     );
     let taken = of_queue["journal_bytes"].as_u64().expect("a number");
     assert!((BODY_BYTES..2 * BODY_BYTES).contains(&taken), "{of_queue}");
+    assert_eq!(of_queue["delayed_exchange"], false);
     assert_eq!(of_queue["pinned_by"], json!([]), "it is in no segment");
 
     let disk = admin.get("/api/disk").await.json();
@@ -48,6 +49,26 @@ async fn the_disk_report_tells_the_room_that_a_queue_takes() {
     watcher.get("/api/disk").await.expect_status(200);
     let app = stage.add_user("app", "management").await;
     app.get("/api/disk").await.expect_status(401);
+}
+
+#[tokio::test]
+async fn a_delayed_exchange_is_marked_in_the_disk_report() {
+    let stage = Stage::set().await;
+    let admin = stage.admin();
+    let exchange = json!({
+        "type": "x-delayed-message", "durable": true, "arguments": {"x-delayed-type": "direct"},
+    });
+    let declared = admin.put("/api/exchanges/%2F/later", exchange).await;
+    declared.expect_status(201);
+    let message = json!({
+        "properties": {"delivery_mode": 2, "headers": {"x-delay": 600_000}},
+        "routing_key": "q", "payload_encoding": "string", "payload": "x",
+    });
+    let published = admin.post("/api/exchanges/%2F/later/publish", message);
+    published.await.expect_status(200);
+    let disk = admin.get("/api/disk").await.json();
+    assert_eq!(disk["queues"][0]["queue"], "later", "{disk}");
+    assert_eq!(disk["queues"][0]["delayed_exchange"], true);
 }
 
 #[tokio::test]

@@ -21,6 +21,14 @@ const holder = ({ state, channel, consumer_tag: tag }) =>
   (channel ? link(`${tag ?? 'basic.get'} on ${channel}`, 'channels', channel) : badge(state));
 
 /**
+ * @param {QueueDisk} row
+ * @returns {Content}
+ */
+const owner = ({ vhost, queue: name, delayed_exchange: isExchange }) => (isExchange
+  ? [link(name, 'exchanges', vhost, name), ' ', badge('delayed exchange')]
+  : link(name, 'queues', vhost, name, 'storage'));
+
+/**
  * @template T
  * @param {() => Promise<T>} read
  * @param {(report: T) => Content} draw
@@ -34,7 +42,7 @@ function report(read, draw) {
 export function nodeDiskReport(node) {
   /** @type {Column<QueueDisk>[]} */
   const columns = [
-    { title: 'Queue', field: 'queue', show: (name, { vhost }) => link(name, 'queues', vhost, name, 'storage') },
+    { title: 'Queue', field: 'queue', show: (_, row) => owner(row) },
     { title: 'Virtual host', field: 'vhost' },
     number('Journal', 'journal_bytes', bytes),
     number('Live', 'live_bytes', bytes),
@@ -77,7 +85,7 @@ export function queueDiskReport(queuePath) {
       ['Paged', bytes(disk.paged_bytes)],
       forecast !== undefined && ['Growth', growth(forecast.growth_bytes_per_s), `${byteRate(forecast.incoming_bytes_per_s)} incoming`],
       forecast !== undefined && ['Worst case', forecast.worst_case_bytes === undefined ? 'unbounded' : bytes(forecast.worst_case_bytes),
-        forecast.worst_case_s !== undefined && `stalled for ${duration(forecast.worst_case_s * 1000)}`],
+        forecast.worst_case_s !== undefined && `if consumers stall for ${duration(forecast.worst_case_s * 1000)}`],
     ]),
     table('Pinned segments on the node that serves this page', columns, disk.pinned_by),
   ]);
