@@ -24,6 +24,7 @@ use management_api::Problems;
 use serde_json::{Value, json};
 use tokio::time::MissedTickBehavior;
 
+pub(crate) use self::describe::dead_letter_step;
 use crate::blocking::run_blocking;
 use crate::error::Result;
 use crate::findings::{Backlogs, Condition, Finding, Kind, Onsets};

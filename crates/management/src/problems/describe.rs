@@ -374,19 +374,22 @@ fn unblocking_step(is_paused: bool, cause: &BlockCause, consumers: u64) -> Strin
     format!("{drain}, raise {limit}, or purge the queue")
 }
 
-fn dead_letter_step(record: &QueueRecord, why: DeadLetterFailure) -> String {
+/// Returns the next step for a queue that cannot deliver its dead letters.
+pub(crate) fn dead_letter_step(record: &QueueRecord, why: DeadLetterFailure) -> String {
     let exchange = record.settings.dead_letter_exchange.as_ref();
     let exchange = exchange.map_or("", |name| name.as_str());
     match why {
         DeadLetterFailure::ExchangeMissing => {
             format!("declare exchange '{exchange}' and bind a queue to it")
         }
-        DeadLetterFailure::NoRoute if exchange.is_empty() => {
-            "declare the queue that their routing key names".to_owned()
-        }
-        DeadLetterFailure::NoRoute => {
-            format!("bind a queue to exchange '{exchange}' with their routing key")
-        }
+        DeadLetterFailure::NoRoute => match (exchange, &record.settings.dead_letter_routing_key) {
+            ("", Some(key)) => format!("declare queue '{key}'"),
+            ("", None) => "declare the queue that their routing key names".to_owned(),
+            (_, Some(key)) => {
+                format!("bind a queue to exchange '{exchange}' with routing key '{key}'")
+            }
+            (_, None) => format!("bind a queue to exchange '{exchange}' with their routing key"),
+        },
         DeadLetterFailure::Refused => {
             "consume from the target queue, or raise its length limit".to_owned()
         }

@@ -33,6 +33,7 @@ use crate::methods::{get, post};
 use crate::path_params::Path;
 use crate::paths::exchange_name;
 use crate::peers::{self, ConsumerFilter, PeerQuery};
+use crate::problems::dead_letter_step;
 use crate::render;
 use crate::state::Api;
 use crate::statistics::{ACKED, DELIVERED, FETCHED, PUBLISHED};
@@ -140,9 +141,14 @@ async fn diagnose_locally(api: Api, record: Arc<QueueRecord>) -> Result<QueueWhy
             shown.figures.extend([figure]);
         }
         if let Some((why, _)) = view.and_then(|view| view.dead_letters_held) {
+            if shown.verdict == "unused" {
+                // The dead letters are still in the queue, so it is not empty.
+                shown.text = "the queue has no ready messages and no consumers".to_owned();
+            }
             shown
                 .text
                 .push_str(&format!("; its dead letters cannot be delivered: {why}"));
+            shown.next = shown.next.or_else(|| Some(dead_letter_step(&record, why)));
         }
         Ok(shown)
     })

@@ -404,6 +404,10 @@ async fn a_queue_whose_dead_letters_cannot_go_says_why() {
         text.ends_with("the dead-letter exchange does not exist"),
         "{text}"
     );
+    assert!(!text.contains("empty"), "{text}");
+    let why = admin.get("/api/queues/%2F/q/why").await.json();
+    let next = "declare exchange 'nowhere' and bind a queue to it";
+    assert_eq!(why["next"], next);
 }
 
 #[tokio::test]
