@@ -223,9 +223,14 @@ export async function aVirtualHostIsSetUpAndDeleted({ ui, broker }) {
   await ui.isOn('trials');
   assert.equal((await broker.api('GET', 'exchanges/staging/trials')).type, 'fanout');
 
-  await ui.goTo('Admin', 'Users');
-  await ui.openTab('Virtual hosts');
-  await ui.follow('staging', 'staging');
+  // A problem of the virtual host leads to its page.
+  await broker.api('PUT', 'queues/staging/large', { durable: true, arguments: { 'x-queue-type': 'quorum' } });
+  await broker.api('POST', 'exchanges/staging/amq.default/publish',
+    { properties: {}, routing_key: 'large', payload: 'x'.repeat(20_000), payload_encoding: 'string' });
+  await broker.api('PUT', 'vhost-limits/staging/max-disk', { value: 10_000 });
+  await ui.goTo('Overview');
+  await ui.follow(/^Vhost 'staging'/, 'staging');
+  await ui.sees('Next step:');
   ui.expectedRefusals.add(/vhosts\/staging/);
   await ui.press('Delete virtual host staging');
   await ui.press('Delete', ui.dialog);

@@ -85,6 +85,8 @@ function channelsWithWhy({ channels, whys }) {
 }
 
 function details(connection) {
+  const { capabilities, ...properties } = connection.client_properties ?? {};
+  const supported = Object.keys(capabilities ?? {}).filter((name) => capabilities[name] === true);
   return [
     facts({
       State: state(connection.state),
@@ -92,9 +94,13 @@ function details(connection) {
       'Connected at': time(connection.connected_at),
       Received: bytes(connection.recv_oct),
       Sent: bytes(connection.send_oct),
-      ...fields(connection, 'user', 'vhost', 'node', 'auth_mechanism', 'ssl', 'ssl_protocol', 'timeout', 'frame_max'),
+      'Virtual host': connection.vhost,
+      TLS: connection.ssl_protocol ?? connection.ssl,
+      'Heartbeat (s)': connection.timeout,
+      ...fields(connection, 'user', 'node', 'auth_mechanism', 'frame_max'),
     }),
     element('h2', {}, 'Client properties'),
-    facts(connection.client_properties),
+    facts(properties),
+    facts({ capabilities: supported.join(', ') }),
   ];
 }

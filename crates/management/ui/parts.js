@@ -168,4 +168,4 @@ export const fields = (object, ...names) => Object.fromEntries(names.map((name) 
 
 /** The state of a queue or a client, so that trouble is seen. */
 export const state = (name) =>
-  element('span', { class: `state ${['running', 'idle'].includes(name) ? 'good' : 'bad'}` }, text(name));
+  element('span', { class: `state ${['running', 'idle'].includes(name) ? 'good' : 'bad'}` }, name === 'flow' ? 'flow (blocked)' : text(name));

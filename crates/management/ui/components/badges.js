@@ -41,7 +41,7 @@ function badges({ durable, auto_delete: autoDelete, arguments: given = {}, polic
     badge(durable ? 'durable' : 'transient'),
     autoDelete && badge('auto-delete'),
     features,
-    policy && badge(policy, 'accent', `Policy ${policy}`),
+    policy && badge(`policy ${policy}`, 'accent', `Policy ${policy}`),
     others);
 }
 
@@ -51,7 +51,7 @@ export const QUEUE_FEATURE_FIELDS =
 
 /** @param {Queue} queue */
 export const queueBadges = (queue) => badges(queue, queue.effective_policy_definition ?? {}, [
-  queue.operator_policy && badge(queue.operator_policy, 'accent', `Operator policy ${queue.operator_policy}`),
+  queue.operator_policy && badge(`operator policy ${queue.operator_policy}`, 'accent', `Operator policy ${queue.operator_policy}`),
   queue.exclusive && badge('exclusive'),
 ]);
 

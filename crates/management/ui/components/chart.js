@@ -141,7 +141,7 @@ export function chart(title, unit, labels) {
       axes: [
         { ...axis, grid: { show: false }, size: 26, space: 80,
           values: (_, ticks, __, ___, step) => ticks.map((tick) => clock(tick, step < 60)) },
-        { ...axis, size: 64, incrs: unit.steps, values: (_, ticks) => ticks.map(unit.formatTick) },
+        { ...axis, size: 72, incrs: unit.steps, values: (_, ticks) => ticks.map(unit.formatTick) },
       ],
       series: [{}, ...labels.map((label, line) => ({
         label, stroke: () => colour(`line-${line}`), width: 2, points: { show: () => data?.times.length === 1 },

@@ -41,7 +41,7 @@ const rateOf = (name) =>
 /** @type {Unit} */
 const BYTES = { name: 'bytes', format: bytes, formatTick: bytes, steps: BINARY_STEPS };
 /** @type {Unit} */
-const BYTE_RATE = { ...BYTES, name: 'bytes per second', format: byteRate };
+const BYTE_RATE = { ...BYTES, name: 'bytes per second', format: byteRate, formatTick: byteRate };
 
 /**
  * Returns a field's samples as pairs of time in seconds and value, oldest first.

@@ -5,6 +5,7 @@ import { get } from '../api.js';
 import { element, link } from '../elements.js';
 import { duration, time, titleOf } from '../figures.js';
 import { live } from '../parts.js';
+import { may } from '../session.js';
 import { badge, note, sentence, shared } from './layout.js';
 
 /** @type {() => Promise<Problems>} */
@@ -14,14 +15,21 @@ export const readProblems = shared(() => get('problems'));
 const toneOf = ({ severity }) => (severity === 'critical' ? 'bad' : 'warning');
 
 /**
- * Returns the address of the page on which a problem can be examined.
+ * Returns the address of the page on which a problem can be examined, if the user may open one.
  * @param {Problem} problem
+ * @returns {string[] | undefined}
  */
 function routeOf({ kind, object: { type, name, vhost = '' } }) {
   if (type === 'queue') {
     return ['queues', vhost, name, ...(kind === 'disk-pinned' ? ['storage'] : [])];
   }
-  const tab = { 'memory-alarm': ['memory'], 'disk-alarm': ['disk'] }[kind] ?? [];
+  if (type === 'vhost') {
+    return may('administrator') ? ['vhosts', name] : ['vhosts'];
+  }
+  if (!may('monitoring')) {
+    return undefined;
+  }
+  const tab = { 'memory-alarm': ['memory'], 'disk-alarm': ['disk'], 'store-limit': ['disk'], 'temp-limit': ['disk'] }[kind] ?? [];
   return type === 'node' && kind !== 'node-unreachable' ? ['nodes', name, ...tab] : ['nodes'];
 }
 
@@ -31,14 +39,16 @@ function routeOf({ kind, object: { type, name, vhost = '' } }) {
  */
 function problemItem(problem) {
   const { kind, severity, summary, cause, next, command, since, duration_ms: lasted } = problem;
+  const route = routeOf(problem);
   return element('li', { class: `problem ${toneOf(problem)}` },
     element('div', {},
       badge(titleOf(kind), toneOf(problem), titleOf(severity)),
       element('time', { datetime: since, title: `Since ${time(since)}` }, `${severity}, for ${duration(lasted)}`)),
     element('div', {},
-      element('strong', {}, link(sentence(summary), ...routeOf(problem))),
+      element('strong', {}, route ? link(sentence(summary), ...route) : sentence(summary)),
       element('p', {}, sentence(cause)),
-      element('p', {}, element('b', {}, 'Next step: '), next, ' ', command && element('code', {}, command))));
+      element('p', {}, element('b', {}, 'Next step: '), next),
+      command && element('code', {}, command)));
 }
 
 /**

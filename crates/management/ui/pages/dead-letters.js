@@ -1,8 +1,8 @@
 // The dead-letter tab of a queue: why its messages were dead-lettered, and sending them back.
 
-/** @import { Column, Content, DeathGroup, Named, Part, Queue } from '../types.js' */
+/** @import { Column, Content, DeathGroup, Part, Queue } from '../types.js' */
 import { get } from '../api.js';
-import { button, counted, note, onDemand } from '../components/layout.js';
+import { button, counted, onDemand } from '../components/layout.js';
 import { AGE_FIELD, HEADER_FIELD, messageBrowser } from '../components/message-browser.js';
 import { DEATH_REASONS, reasonBadge } from '../components/message.js';
 import { element, link } from '../elements.js';
@@ -27,7 +27,7 @@ export function deadLetterTarget({ vhost, arguments: given = {}, effective_polic
 }
 
 /**
- * @param {Named} queue
+ * @param {Queue} queue
  * @returns {Part[]}
  */
 export function deadLetterParts(queue) {
@@ -52,11 +52,19 @@ export function deadLetterParts(queue) {
     number('Messages', 'count'),
     { title: 'Filter', field: '', show: (_, group) => showButton(group) },
   ];
+  function checkAgain() {
+    summary.reload();
+    browser.setFilter({});
+  }
   const summary = onDemand('Dead letters', () => get(`${queuePath(queue)}/deaths`),
     (/** @type {{examined: number, dead_letters: number, more: boolean, groups: DeathGroup[]}} */ deaths) => {
       const among = deaths.more ? ` among the first ${count(deaths.examined)} messages` : '';
+      browser.node.hidden = deaths.dead_letters === 0 && !deaths.more;
       return deaths.dead_letters === 0
-        ? note(`This queue holds no dead letters${among}.`)
+        ? element('div', { class: 'card' },
+          element('p', {}, `This queue holds no dead letters of other queues${among}.`),
+          deadLetterTarget(queue),
+          element('div', { class: 'tools' }, button('Check again', checkAgain)))
         : table(`${counted(deaths.dead_letters, 'dead letter')}${among}`, columns, deaths.groups);
     });
   summary.node.classList.add('short');

@@ -7,7 +7,7 @@ import { queueBadges } from '../components/badges.js';
 import { QUEUE_CONSUMER_COLUMNS } from '../components/consumer-columns.js';
 import { queueDiskReport } from '../components/disk-report.js';
 import { historyQuery, queueCharts } from '../components/history.js';
-import { button, card, counted, loaded, meter, sentence, tabs, tiles } from '../components/layout.js';
+import { button, card, counted, loaded, meter, note, sentence, tabs, tiles } from '../components/layout.js';
 import { HEADER_FIELD, messageBrowser } from '../components/message-browser.js';
 import { problemsOf } from '../components/problems.js';
 import { element, link, show } from '../elements.js';
@@ -25,7 +25,7 @@ import { declareQueueButton, queuePath } from './queues.js';
 const HEALTHY = ['idle', 'unused', 'keeping_up', 'consumers_have_room'];
 
 /** @param {{verdict: string, text: string, next?: string}} why */
-const diagnosis = ({ verdict, text, next }) => element('div', { class: HEALTHY.includes(verdict) ? 'why' : 'why held' },
+const diagnosis = ({ verdict, text, next }) => element('div', { class: HEALTHY.includes(verdict) && !next ? 'why' : 'why held' },
   element('strong', {}, sentence(text)), next && element('p', {}, `Next step: ${next}`));
 
 /** @param {Queue} queue */
@@ -35,6 +35,7 @@ function figures(queue) {
   return tiles([
     ['Ready', count(queue.messages_ready), queue.oldest_message_age_ms ? `oldest ${duration(queue.oldest_message_age_ms)}` : false],
     ['Unacked', count(queue.messages_unacknowledged)],
+    queue.dead_letters_held !== undefined && ['Dead letters', count(queue.messages_dlx), 'held'],
     delayed > 0 && ['Delayed', count(delayed), due !== undefined && `next at ${new Date(due).toLocaleTimeString()}`],
     flow?.capacity_messages !== undefined && ['Capacity', `${count((100 * messages) / flow.capacity_messages)} %`,
       [meter('Capacity in use', messages, flow.capacity_messages), `${count(messages)} of ${count(flow.capacity_messages)}`]],
@@ -217,6 +218,12 @@ export function queuePage(vhost, name, tab = 'overview') {
   const summary = (/** @type {Queue} */ queue) => element('p', { class: 'tools' },
     (queue.state !== 'running' || !queue.problems) && state(queue.state),
     `${sentence(queue.type)} queue`, queueBadges(queue), deadLetterTarget(queue));
+  const whenMissing = () => [
+    // These users see the problems of all virtual hosts, but the broker hides the queues themselves.
+    may('monitoring') && !may('administrator')
+      && note(`It does not exist, or you have no permissions in the virtual host "${vhost}".`),
+    declareQueueButton('Declare this queue', { vhost, name }),
+  ];
   return {
     title: name,
     trail: [link('Queues', 'queues'), vhost],
@@ -226,6 +233,6 @@ export function queuePage(vhost, name, tab = 'overview') {
       problemsOf({ type: 'queue', name, vhost }),
       tabs('Queue', [...TABS].map(([address, [caption]]) => [caption, 'queues', vhost, name, address]), tab),
       ...partsOf(queue, current),
-    ], () => declareQueueButton('Declare this queue', { vhost, name }))],
+    ], whenMissing)],
   };
 }

@@ -6,6 +6,7 @@ import { formButton } from '../components/form-dialog.js';
 import { historyQuery, vhostCharts } from '../components/history.js';
 import { card, loaded, usageMeter } from '../components/layout.js';
 import { permissionButtons, permissionLists } from '../components/permissions.js';
+import { problemsOf } from '../components/problems.js';
 import { link } from '../elements.js';
 import { action, facts, live } from '../parts.js';
 import { readVhosts } from '../table.js';
@@ -61,6 +62,7 @@ export function vhostPage(name) {
       action('Delete', `Delete virtual host ${name}`, question, () => remove(own).then(readVhosts), '#/vhosts'),
     ],
     parts: [loaded(`Virtual host ${name}`, () => get(`${own}?${historyQuery('lengths', 'msg_rates', 'data_rates')}`), (_, current) => [
+      problemsOf({ type: 'vhost', name }),
       card('Details', live('Details', current, details)),
       vhostCharts(current),
       ...permissionLists(`${own}/`),
