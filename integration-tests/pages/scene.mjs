@@ -33,10 +33,10 @@ function publish(channel, queue, count, onConfirm) {
 }
 
 /**
- * Fails every message of `payments`, whose dead-letter queue does not exist.
+ * Publishes to `payments` and fails every message. At first, its dead-letter queue does not exist.
  * @param {import('amqplib').ConfirmChannel} channel
  */
-async function failPayments(channel) {
+export async function failPayments(channel) {
   publish(channel, 'payments', REJECTED + EXHAUSTED);
   await channel.waitForConfirms();
   let failures = 0;

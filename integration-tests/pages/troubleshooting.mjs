@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { eventually } from './broker.mjs';
-import { CAPACITY, EXHAUSTED, HOSTILE_REASON, INVOICES, ORDERS, PREFETCH, REJECTED } from './scene.mjs';
+import { CAPACITY, EXHAUSTED, HOSTILE_REASON, INVOICES, ORDERS, PREFETCH, REJECTED, failPayments } from './scene.mjs';
 
 /** @import { Operator } from './operator.mjs' */
 /** @import { Test } from './main.mjs' */
@@ -94,7 +94,7 @@ export async function aStuckConsumerIsFixedByClosingItsConnection({ ui, scene })
 }
 
 /** @type {Test} */
-export async function heldDeadLettersAreReleasedExaminedAndRedriven({ ui, broker, screenshot }) {
+export async function heldDeadLettersAreReleasedExaminedAndRedriven({ ui, broker, scene, screenshot }) {
   await investigate(ui, 'Dead letters held', 'payments');
   ui.expectedRefusals.add(/queues\/%2F\/payments\.dead$/);
   await ui.follow('payments.dead', 'payments.dead');
@@ -103,6 +103,13 @@ export async function heldDeadLettersAreReleasedExaminedAndRedriven({ ui, broker
   await ui.press('Declare', ui.dialog);
   await ui.figure('Ready', REJECTED + EXHAUSTED).waitFor();
   await isResolved(ui, 'Dead letters held');
+  if (broker.nodes.length > 1) {
+    // Only the leader knows the attempts and reasons of held dead letters, and on a busy machine it
+    // may have changed since the start. New dead letters are not held.
+    await broker.api('DELETE', 'queues/%2F/payments.dead/contents');
+    await failPayments(scene.channel);
+    await eventually(async () => assert.equal((await broker.api('GET', 'queues/%2F/payments.dead')).messages, REJECTED + EXHAUSTED));
+  }
 
   await ui.follow('payments.dead', 'payments.dead', ui.find('region', 'Longest queues'));
   await ui.openTab('Dead letters');
