@@ -134,13 +134,25 @@ impl Broker {
         self.apply(&decision).await?;
         // Repeat the request: a leader accepts one change at a time, and a new leader does not know
         // what its predecessor was asked.
-        let is_done = || group.status().members.contains(&node) == wanted;
-        retry_until(
-            CHANGE_RETRY_INTERVAL,
-            || group.change_members(change),
-            is_done,
-        )
-        .await
+        let ask = || match group.change_members(change) {
+            // The change is in the log, and may not be committed yet.
+            Err(MemberError::AlreadyMember(_) | MemberError::NotAMember(_)) => Ok(()),
+            asked => asked,
+        };
+        let (me, mut seen_at) = (self.cluster_node().map(NodeId), None);
+        let is_done = || {
+            let status = group.status();
+            if status.members.contains(&node) != wanted {
+                seen_at = None;
+                return false;
+            }
+            // The members change when the entry is appended, but a new leader may discard it until
+            // it is committed. A node outside the group has no log that would tell.
+            let seen_at = *seen_at.get_or_insert(status.last_index);
+            let is_member = me.is_some_and(|me| status.members.contains(&me));
+            !is_member || status.applied_index >= seen_at.min(status.last_index)
+        };
+        retry_until(CHANGE_RETRY_INTERVAL, ask, is_done).await
     }
 
     /// Transfers the leadership of a replica group to another member.
@@ -179,7 +191,7 @@ impl Broker {
 async fn retry_until(
     every: Duration,
     ask: impl Fn() -> Result<(), MemberError>,
-    is_done: impl Fn() -> bool,
+    mut is_done: impl FnMut() -> bool,
 ) -> Result<(), ReplicaChangeError> {
     let mut next = Instant::now();
     let end = next + CHANGE_TIME_MAX;
