@@ -82,7 +82,7 @@ impl Service for Replication {
 }
 
 impl Replication {
-    fn dispatch_message(&self, from: NodeId, message: Wire) {
+    pub(super) fn dispatch_message(&self, from: NodeId, message: Wire) {
         match message {
             Wire::Call {
                 number,
@@ -92,7 +92,11 @@ impl Replication {
             Wire::Response {
                 number,
                 response: answer,
-            } => self.pending_calls.complete(number, answer),
+            } => {
+                if let Some(requeue) = self.pending_calls.complete(number, answer) {
+                    self.send_to(from, &requeue);
+                }
+            }
             Wire::Cancel { queue, .. }
             | Wire::Settle { queue, .. }
             | Wire::Detach { queue, .. }

@@ -4,19 +4,19 @@
 //! also finds the queue's leader, and retries while there is none. Consumers need lasting state at
 //! the leader, which `proxy::consumer` manages.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use broker_core::Refusal;
 use broker_core::metadata::QueueId;
-use broker_core::queue::QueueError;
+use broker_core::queue::{QueueError, ReturnCause, Settlement};
 use cluster::{CallIds, Capability, NodeId};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Replication;
-use super::protocol::{self, Call, CallResponse, Wire, WireError};
+use super::protocol::{self, Call, CallResponse, Wire, WireError, WireSettlement};
 use crate::base::limits::REMOTE_CALL_MS_MAX;
 use crate::queue::{Queue, QueueDriver};
 
@@ -24,6 +24,8 @@ use crate::queue::{Queue, QueueDriver};
 /// is that the leader has not yet applied the declaration of a new queue.
 const RETRY_DELAY_MIN: Duration = Duration::from_millis(1);
 const RETRY_DELAY_MAX: Duration = Duration::from_millis(50);
+/// The most failed calls for `basic.get` whose late response is still handled.
+const FAILED_GETS_MAX: usize = 4_096;
 
 /// Where the leader of a queue is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,19 +42,91 @@ pub(crate) enum Leader {
 #[derive(Default)]
 pub(super) struct PendingCalls {
     numbers: CallIds,
-    waiting: Mutex<HashMap<u64, (NodeId, oneshot::Sender<CallResponse>)>>,
+    state: Mutex<CallState>,
 }
 
-impl PendingCalls {
-    pub(super) fn complete(&self, number: u64, answer: CallResponse) {
-        if let Some((_, waiting)) = self.waiting.lock().remove(&number) {
-            // The caller may have timed out.
-            let _ = waiting.send(answer);
+#[derive(Default)]
+struct CallState {
+    waiting: BTreeMap<u64, WaitingCall>,
+    /// The calls for `basic.get` that have failed here, but that the leader may have served.
+    failed_gets: BTreeMap<u64, GetRequest>,
+}
+
+struct WaitingCall {
+    to: NodeId,
+    caller: oneshot::Sender<CallResponse>,
+    get: Option<GetRequest>,
+}
+
+/// A `basic.get` whose message stays unacknowledged at the leader.
+#[derive(Clone, Copy)]
+pub(super) struct GetRequest {
+    queue: u64,
+    channel_id: u64,
+}
+
+impl GetRequest {
+    pub(super) fn of(queue: u64, call: &Call) -> Option<Self> {
+        match *call {
+            Call::Get {
+                channel_id,
+                no_ack: false,
+            } => Some(Self { queue, channel_id }),
+            _ => None,
         }
     }
 
+    /// Returns the message that requeues what this response has fetched, if anything.
+    pub(super) fn requeue(self, response: &CallResponse) -> Option<Wire> {
+        let CallResponse::Fetched { entry, .. } = response else {
+            return None;
+        };
+        Some(Wire::Settle {
+            queue: self.queue,
+            channel_id: self.channel_id,
+            entries: vec![*entry],
+            how: WireSettlement::of(Settlement::Requeue(ReturnCause::NodeDown)),
+        })
+    }
+}
+
+impl CallState {
+    fn fail(&mut self, number: u64) {
+        if let Some(get) = self.waiting.remove(&number).and_then(|call| call.get) {
+            self.failed_gets.insert(number, get);
+            if self.failed_gets.len() > FAILED_GETS_MAX {
+                self.failed_gets.pop_first();
+            }
+        }
+    }
+}
+
+impl PendingCalls {
+    fn add(&self, to: NodeId, get: Option<GetRequest>) -> (u64, oneshot::Receiver<CallResponse>) {
+        let (number, (caller, response)) = (self.numbers.next_id(), oneshot::channel());
+        let call = WaitingCall { to, caller, get };
+        self.state.lock().waiting.insert(number, call);
+        (number, response)
+    }
+
+    /// Passes a response to its caller. If it carries a fetched message and the caller has stopped
+    /// waiting, returns the requeue that must be sent to the leader.
+    pub(super) fn complete(&self, number: u64, response: CallResponse) -> Option<Wire> {
+        let mut state = self.state.lock();
+        let Some(call) = state.waiting.remove(&number) else {
+            return state.failed_gets.remove(&number)?.requeue(&response);
+        };
+        drop(state);
+        let unclaimed = call.caller.send(response).err()?;
+        call.get?.requeue(&unclaimed)
+    }
+
     pub(super) fn fail_calls_to(&self, node: NodeId) {
-        self.waiting.lock().retain(|_, (at, _)| *at != node);
+        let mut state = self.state.lock();
+        let calls = state.waiting.iter().filter(|(_, call)| call.to == node);
+        for number in Vec::from_iter(calls.map(|(number, _)| *number)) {
+            state.fail(number);
+        }
     }
 }
 
@@ -134,10 +208,8 @@ impl Replication {
             }
             call => call,
         };
-        let number = calls.numbers.next_id();
-        let (answer, answered) = oneshot::channel();
-        calls.waiting.lock().insert(number, (to, answer));
         let queue = queue.0;
+        let (number, answered) = calls.add(to, GetRequest::of(queue, &call));
         let asked = self.send_to(
             to,
             &Wire::Call {
@@ -146,15 +218,34 @@ impl Replication {
                 call,
             },
         );
-        let answer = match asked {
-            true => timeout(time_limit, answered)
-                .await
-                .ok()
-                .and_then(Result::ok),
-            false => None,
+        if !asked {
+            calls.state.lock().waiting.remove(&number);
+            return None;
+        }
+        let answer = timeout(time_limit, answered).await;
+        calls.state.lock().fail(number);
+        answer.ok()?.ok()
+    }
+
+    /// Calls the queue's leader. The reattach of a consumer is given up as soon as another node
+    /// leads, because that node's resync would end before the link to a silent leader times out.
+    async fn call_while_leader(
+        &self,
+        leader: NodeId,
+        queue: &Queue,
+        call: &Call,
+    ) -> Option<CallResponse> {
+        let is_reattach = matches!(call, Call::Attach(_) | Call::AttachWithTag(..));
+        let replaced = async {
+            while [Leader::Remote(leader), Leader::Unknown].contains(&self.queue_leader(queue)) {
+                sleep(RETRY_DELAY_MAX).await;
+            }
         };
-        calls.waiting.lock().remove(&number);
-        answer
+        tokio::select! {
+            biased;
+            response = self.call(leader, queue.id, call.clone()) => response,
+            () = replaced, if is_reattach => None,
+        }
     }
 
     /// Calls the queue's leader, and retries until there is one that can serve the call or the time
@@ -174,7 +265,7 @@ impl Replication {
                 // client holds.
                 Leader::Local if is_get && self.is_fenced(queue.driver) => {}
                 Leader::Local => return Ok(None),
-                Leader::Remote(node) => match self.call(node, queue.id, call.clone()).await {
+                Leader::Remote(node) => match self.call_while_leader(node, queue, &call).await {
                     Some(CallResponse::Error(WireError::Unavailable)) | None => {}
                     Some(CallResponse::Error(error)) => {
                         return Err(CallError::Queue(error.queue_error()));
@@ -204,5 +295,52 @@ impl Replication {
             sleep(pause).await;
             pause = (pause * 2).min(RETRY_DELAY_MAX);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+
+    use super::*;
+    use crate::format::routing_key::RoutingKey;
+    use crate::replication::protocol::WireMessage;
+    use crate::replication::protocol_key::WireKey;
+
+    #[test]
+    fn a_fetched_message_is_requeued_only_if_its_caller_has_stopped_waiting() {
+        let (calls, leader) = (PendingCalls::default(), NodeId(2));
+        let get = |no_ack| {
+            let channel_id = 5;
+            calls.add(leader, GetRequest::of(3, &Call::Get { channel_id, no_ack }))
+        };
+        let is_requeued = |number| {
+            let fetched = CallResponse::Fetched {
+                entry: 7,
+                redelivered: false,
+                ready_left: 0,
+                message: WireMessage {
+                    exchange: String::new(),
+                    routing_key: WireKey::of(RoutingKey::new(b"")),
+                    properties: Bytes::new(),
+                    body: Bytes::new(),
+                },
+            };
+            matches!(
+                calls.complete(number, fetched),
+                Some(Wire::Settle { queue: 3, channel_id: 5, entries, .. }) if entries == [7]
+            )
+        };
+        let (awaited, mut response) = get(false);
+        assert!(!is_requeued(awaited));
+        assert!(response.try_recv().is_ok());
+        let (dropped, _) = get(false);
+        assert!(is_requeued(dropped));
+
+        let ((failed, _first), (without_ack, _second)) = (get(false), get(true));
+        calls.fail_calls_to(leader);
+        assert!(is_requeued(failed));
+        assert!(!is_requeued(failed), "it is requeued once");
+        assert!(!is_requeued(without_ack));
     }
 }

@@ -18,7 +18,7 @@ use crate::replication::Replication;
 use crate::replication::protocol::{
     AttachRequest, Call, CallResponse, Wire, WireError, WireMessage,
 };
-use crate::replication::rpc::Leader;
+use crate::replication::rpc::{GetRequest, Leader};
 
 impl Replication {
     /// Returns the queue if this node leads it and is not shutting down.
@@ -42,14 +42,15 @@ impl Replication {
                 self.serve_purge(from, number, queue)
             }
             call => {
-                let answer = self.serve_call(from, queue, call);
-                self.send_to(
-                    from,
-                    &Wire::Response {
-                        number,
-                        response: answer,
-                    },
-                );
+                let get = GetRequest::of(queue, &call);
+                let response = self.serve_call(from, queue, call);
+                let requeue = get.and_then(|get| get.requeue(&response));
+                // A call can arrive while the link in the other direction is down.
+                if !self.send_to(from, &Wire::Response { number, response })
+                    && let Some(requeue) = requeue
+                {
+                    self.dispatch_message(from, requeue);
+                }
             }
         }
     }
