@@ -15,6 +15,9 @@ use crate::plan::{Episode, Fault, Machine, Shape};
 
 /// The marker file that `sluicemq restore` leaves in the data directory.
 const RESTORED: &str = "restored";
+/// A leader with slow links stays the leader. A publish through a follower crosses them four times,
+/// and may first wait as long for the batch before it, so a longer delay can exceed three seconds.
+const TOLERATED_DELAY: Duration = Duration::from_millis(350);
 
 /// Runs an episode until its last fault has ended. `status` is that of the healthy cluster.
 pub(crate) fn run(cluster: &mut Cluster, episode: &Episode, status: &Status) {
@@ -192,6 +195,7 @@ fn may_stall(cluster: &Cluster, fault: &Fault) -> Vec<u64> {
     match fault {
         // A disk alarm blocks the publishers of all nodes.
         Fault::FullDisk(_) => cluster.numbers(),
+        Fault::Network(_, LinkFault::Delay(delay)) if *delay > TOLERATED_DELAY => cluster.numbers(),
         Fault::Network(shape, _) => match only_machine(shape) {
             Some(machine) => vec![cluster.nodes[machine].number],
             None => cluster.numbers(),

@@ -6,6 +6,8 @@ use amqp::{Table, Value};
 pub(crate) const LENGTH_LIMIT: usize = 6;
 /// The `x-delivery-limit` of [`Queue::Retries`].
 pub(crate) const DELIVERY_LIMIT: u32 = 3;
+/// A delivery limit that no message of a run reaches.
+const UNREACHED_DELIVERY_LIMIT: u32 = 10_000;
 /// The most unconfirmed messages of a publisher.
 pub(crate) const PUBLISH_WINDOW: usize = 4;
 /// The most unacknowledged deliveries of a consumer.
@@ -57,6 +59,15 @@ impl Queue {
         }
     }
 
+    /// Returns the delivery limit. Only a queue that has one counts deliveries lost in a crash.
+    pub(crate) fn delivery_limit(self) -> Option<u32> {
+        match self {
+            Self::Retries => Some(DELIVERY_LIMIT),
+            Self::Classic | Self::DeadLetters | Self::Routed => None,
+            _ => Some(UNREACHED_DELIVERY_LIMIT),
+        }
+    }
+
     pub(crate) fn arguments(self) -> Table {
         let mut table = Table::default();
         if self == Self::Classic {
@@ -64,10 +75,7 @@ impl Queue {
             return table;
         }
         table.push("x-queue-type", "quorum");
-        let delivery_limit = match self {
-            Self::Retries => DELIVERY_LIMIT.into(),
-            _ => -1,
-        };
+        let delivery_limit = self.delivery_limit().map_or(-1, i64::from);
         table.push("x-delivery-limit", Value::I64(delivery_limit));
         let length_limit = Value::I64(LENGTH_LIMIT as i64);
         match self {

@@ -127,7 +127,8 @@ fn follows_prompt_close(timeline: &Timeline, previous: &Delivery<'_>, next: &Del
 
 fn was_held_at_crash(timeline: &Timeline, previous: &Delivery<'_>, next: &Delivery<'_>) -> bool {
     let (connection, at) = (timeline.connection(previous.entry), previous.entry.at);
-    previous.settled.is_none()
+    previous.entry.queue.delivery_limit().is_some()
+        && previous.settled.is_none()
         && connection.lost < connection.closing.min(next.entry.at)
         && timeline.is_calm(at..at + RECORDED_AFTER)
 }

@@ -262,15 +262,17 @@ impl Connection {
     /// The broker closes the channel or the connection.
     pub(super) async fn wait(&mut self, time: Duration) -> Result<(), Refusal> {
         self.channel.end_turn();
-        tokio::select! {
-            signal = self.session.next_signal() => match signal {
-                Signal::CloseChannel { refusal, .. } | Signal::CloseConnection { refusal } => {
-                    Err(refusal)
-                }
-                _ => Ok(()),
-            },
-            () = self.inbox.changed.notified() => Ok(()),
-            () = tokio::time::sleep(time) => Ok(()),
+        let signal = tokio::select! {
+            signal = self.session.next_signal() => signal,
+            () = self.inbox.changed.notified() => return Ok(()),
+            () = tokio::time::sleep(time) => return Ok(()),
+        };
+        match signal {
+            Signal::CloseChannel { refusal, .. } | Signal::CloseConnection { refusal } => {
+                Err(refusal)
+            }
+            Signal::ResumeCommits { .. } => self.channel.resume_commits().await,
+            _ => Ok(()),
         }
     }
 
