@@ -110,16 +110,16 @@ pub enum MemberChange {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum MemberError {
     /// The node is already a member.
-    #[error("node {0:?} is already a member")]
+    #[error("node {} is already a member", .0.0)]
     AlreadyMember(NodeId),
     /// The node is not a member, so it can neither be removed nor become the leader.
-    #[error("node {0:?} is not a member")]
+    #[error("node {} is not a member", .0.0)]
     NotAMember(NodeId),
     /// A group without members would lose its state.
-    #[error("node {0:?} is the last member")]
+    #[error("node {} is the last member", .0.0)]
     LastMember(NodeId),
     /// This group runs without links to other nodes.
-    #[error("the group is not replicated: node {0:?} cannot be added")]
+    #[error("the group is not replicated: node {} cannot be added", .0.0)]
     NotReplicated(NodeId),
 }
 
