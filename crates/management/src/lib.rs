@@ -22,6 +22,7 @@ mod delayed_counts;
 mod dry_run;
 mod error;
 mod findings;
+mod group_queues;
 mod guarded_body;
 mod history_ranges;
 mod internal_client;

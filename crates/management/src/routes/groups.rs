@@ -1,12 +1,8 @@
 //! The route that lists the replica groups, with their leaders and the lag of each member.
 
-use std::collections::HashMap;
-
 use axum::extract::State;
 use axum::response::Response;
 use broker::observe::GroupView;
-use broker_core::metadata::QueueId;
-use broker_core::settings::QueueKind;
 use management_api::{GroupMember, ReplicaGroup};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -15,6 +11,7 @@ use super::RouteTable;
 use crate::access::Monitor;
 use crate::blocking::run_blocking;
 use crate::error::Result;
+use crate::group_queues::queue_counts;
 use crate::list::ListQuery;
 use crate::methods::get;
 use crate::peers::{self, PeerQuery};
@@ -73,24 +70,6 @@ async fn list(_: Monitor, query: ListQuery, State(api): State<Api>) -> Result<Re
         Ok(query.respond_unpaged(groups.collect(), render::json))
     })
     .await
-}
-
-/// Returns the number of quorum queues in each group.
-fn queue_counts(api: &Api) -> HashMap<u32, usize> {
-    // The number in a record is not that of its group, so one queue of each is looked up.
-    let mut by_record: HashMap<u32, (QueueId, usize)> = HashMap::new();
-    for record in api.broker().metadata().queues() {
-        if record.kind == QueueKind::Quorum {
-            by_record.entry(record.group).or_insert((record.id, 0)).1 += 1;
-        }
-    }
-    let mut counts = HashMap::new();
-    for (queue, count) in by_record.into_values() {
-        if let Some(view) = api.broker().group_of(queue) {
-            *counts.entry(view.group).or_insert(0) += count;
-        }
-    }
-    counts
 }
 
 fn render_group(api: &Api, view: &GroupView, queues: usize, logs: &[MemberLog]) -> ReplicaGroup {
