@@ -69,18 +69,27 @@ fn problems_are_found_on_one_node_and_listed_by_all() {
         http.ok("GET", "/api/queues/%2F/jobs", None)["problems"].clone()
     });
 
+    trio.channel(3).declare(&QueueSpec::quorum("replicated"));
+    let groups = http.ok("GET", "/api/cluster/groups", None);
+    let mut groups = groups.as_array().into_iter().flatten();
+    let group = groups.find(|group| group["queues"] == 1).expect("a group");
+
     trio.kill(1);
     trio.kill(2);
     let wanted = [
         ("no-majority", "0".to_owned()),
+        ("no-majority", group["group"].to_string()),
         ("node-unreachable", name_of(1)),
         ("node-unreachable", name_of(2)),
     ];
-    expect_soon("the lost nodes", &[true; 3], || {
+    expect_soon("the lost nodes", &[true; 4], || {
         let list = http.ok("GET", "/api/problems", None);
         wanted.each_ref().map(|(kind, name)| {
             let mut items = list["items"].as_array().into_iter().flatten();
             items.any(|item| item["kind"] == *kind && item["object"]["name"] == *name)
         })
     });
+    let nodes = http.ok("GET", "/api/cluster/nodes", None);
+    let leads: Value = (0..3).map(|row| nodes[row]["leads"].clone()).collect();
+    assert_eq!(leads, json!([0, 0, 0]), "no group has a majority");
 }

@@ -163,7 +163,7 @@ impl Audience<'_> {
         let (subject, link) = match number {
             0 => ("the metadata group".to_owned(), "#/"),
             _ if self.is_monitor => (
-                format!("replica group {number} of {}", counted(queues, "queue")),
+                format!("replica group {number} ({})", counted(queues, "queue")),
                 "#/queues",
             ),
             _ => (format!("replica group {number}"), "#/queues"),

@@ -2,6 +2,7 @@
 
 use super::Check;
 use crate::findings::{Condition, NodeCondition, Tracked};
+use crate::group_queues::queue_counts;
 
 /// A certificate is reported this long before it expires. Automatic renewal usually begins earlier.
 const CERTIFICATE_WARNING_MS: u64 = 14 * 24 * 60 * 60 * 1_000;
@@ -87,6 +88,8 @@ fn check_peers(check: &mut Check<'_>) {
 fn check_groups(check: &mut Check<'_>) {
     let broker = check.api.broker();
     let metadata_group = broker.metadata_group();
+    // Counting takes a pass over the queues, so it waits until a group is unavailable.
+    let mut counts = None;
     for view in metadata_group.into_iter().chain(broker.queue_groups()) {
         // A node with an empty log does not know the members yet.
         if view.members.is_empty() || view.unavailable_reason().is_none() {
@@ -97,15 +100,8 @@ fn check_groups(check: &mut Check<'_>) {
         if view.has_majority() && check.elapsed_ms(since_ms) < ELECTION_MS {
             continue;
         }
-        // Classic queues have the group number 0, but are not in the metadata group.
-        let queues = match group {
-            0 => 0,
-            _ => {
-                let metadata = broker.metadata();
-                let records = metadata.queues();
-                records.filter(|record| record.group == group).count()
-            }
-        };
+        let counts = counts.get_or_insert_with(|| queue_counts(check.api));
+        let queues = counts.get(&group).copied().unwrap_or(0);
         if group == 0 || queues > 0 {
             let view = Box::new(view);
             check.add(Condition::Group { view, queues }, since_ms);

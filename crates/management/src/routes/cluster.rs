@@ -34,7 +34,7 @@ async fn list(_: Monitor, query: ListQuery, State(api): State<Api>) -> Response 
             .filter(|group| group.members.contains(&node.node));
         let leads = groups
             .iter()
-            .filter(|group| group.leader == Some(node.node));
+            .filter(|group| group.has_majority() && group.leader == Some(node.node));
         let is_member = metadata
             .as_ref()
             .is_some_and(|group| group.members.contains(&node.node));
