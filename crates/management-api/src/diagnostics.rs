@@ -12,7 +12,7 @@ use crate::flow::{ChannelHold, QueueFlow};
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct QueueWhy {
-    /// `no_consumer`, `consumers_are_the_limit`, `tenant_limit`, `stuck_consumer`,
+    /// `no_consumer`, `consumers_are_the_limit`, `tenant_limit`, `stuck_consumer`, `poison_loop`,
     /// `consumers_have_room`, `keeping_up`, `idle` or `unused`; `paused` if an operator has paused
     /// it; `no_majority` if too few of the queue's members are online; `node_down` if the only node
     /// that hosts it is unreachable.

@@ -14,6 +14,8 @@ pub(crate) struct QueueLoad {
     pub(crate) unacked: u64,
     /// Whether an operator has paused the queue.
     pub(crate) is_paused: bool,
+    /// Whether the list of problems has a poison loop for the queue.
+    pub(crate) has_poison_loop: bool,
     pub(crate) max_consumers: Option<u64>,
     /// The number of channels that the queue blocks. `parked` counts their waiting messages.
     pub(crate) blocked_publishers: usize,
@@ -47,6 +49,9 @@ pub(crate) const STUCK_MS: u64 = 60_000;
 const STUCK_LATENCY_FACTOR: u64 = 4;
 /// The time that a consumer has for its first ack.
 pub(crate) const FIRST_ACK_MS: u64 = 10_000;
+
+pub(crate) const POISON_LOOP_NEXT_STEP: &str =
+    "fix how the application handles it, or set delivery-limit or delayed-retry-type";
 
 /// Returns whether a consumer whose oldest delivery has this age is stuck. `ack_latency_ms` is
 /// `None` if it has never acknowledged.
@@ -132,6 +137,10 @@ impl QueueLoad {
         }
         if let Some(stuck) = self.diagnose_stuck_consumer() {
             return stuck;
+        }
+        if self.has_poison_loop && self.ready + self.unacked > 0 {
+            let text = "a message keeps being requeued and redelivered".to_owned();
+            return of("poison_loop", text, Some(POISON_LOOP_NEXT_STEP.into()));
         }
         let all_full = count > 0 && self.consumers.iter().all(Self::is_full);
         if self.ready > 0 && all_full {

@@ -6,7 +6,7 @@ use broker_core::metadata::QueueRecord;
 use management_api::text::{bytes, counted, duration_ms, shell_quoted};
 use management_api::{Problem, ProblemObject, encoded};
 
-use crate::bottleneck::{STUCK_NEXT_STEP, describe_stuck};
+use crate::bottleneck::{POISON_LOOP_NEXT_STEP, STUCK_NEXT_STEP, describe_stuck};
 use crate::findings::{BlockCause, Condition, Finding, NodeCondition, QueueCondition};
 use crate::time::iso8601;
 
@@ -281,14 +281,14 @@ fn queue_problem(record: &QueueRecord, condition: &QueueCondition) -> Problem {
         } => (
             format!("{subject} keeps redelivering a message"),
             format!(
-                "{} of client '{client}' requeued message {entry} {returns} times within a minute",
+                "{} of client '{client}' requeued a message (entry {entry}) {returns} times \
+                 within a minute",
                 match consumer {
                     Some(tag) => format!("consumer '{tag}'"),
                     None => "a basic.get".to_owned(),
                 }
             ),
-            "fix how the application handles it, or set delivery-limit or delayed-retry-type"
-                .to_owned(),
+            POISON_LOOP_NEXT_STEP.to_owned(),
             "peek",
         ),
         QueueCondition::Growing { ready, added } => (

@@ -27,6 +27,7 @@ use crate::blocking::run_blocking;
 use crate::body::{Body, to_policy_value};
 use crate::bottleneck::QueueLoad;
 use crate::error::{ApiError, Result};
+use crate::findings::Kind;
 use crate::internal_client::lookup_error;
 use crate::list::ListQuery;
 use crate::methods::{get, post};
@@ -200,6 +201,7 @@ fn queue_load(
     consumers.sort_by_key(|consumer| std::cmp::Reverse(consumer.oldest_unacked_ms));
     let ends = broker.queue_id_range(record.id);
     let held_publishers = flow.map_or(0, |flow| flow.held_channels.len());
+    let problems = api.findings().kinds_of(record.id);
     let statistics = api.statistics().lock();
     let series = statistics.queue(record.id);
     let rate = |counter| series.map_or(0.0, |series| series.rate(counter));
@@ -208,6 +210,7 @@ fn queue_load(
         ready: counts.ready,
         unacked: counts.unacked,
         is_paused: record.paused,
+        has_poison_loop: problems.contains(&Kind::PoisonLoop),
         max_consumers: record.settings.max_consumers,
         blocked_publishers: held_publishers,
         over_memory_share: flow.is_some_and(|flow| flow.over_memory_share),
