@@ -113,12 +113,14 @@ fn health(cluster: &Cluster) -> Result<Status, Unmet> {
                 GROUP_SIZE
             };
             let agrees = (&group.members, group.leader) == (&first.members, first.leader);
-            let is_whole = group.members.len() == size && group.online == group.members;
-            if !agrees || !is_whole || group.leader.is_none() {
+            if !agrees || group.online != group.members || group.leader.is_none() {
                 let other = numbers[0];
                 return Err(not_live(format!(
                     "node {node} sees {group:?}, and node {other} {first:?}"
                 )));
+            }
+            if group.members.len() != size {
+                return Err((Check::GroupSize, format!("node {node} sees {group:?}")));
             }
         }
     }

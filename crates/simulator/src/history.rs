@@ -22,6 +22,8 @@ pub(crate) enum Check {
     FatalStop,
     /// After the faults, the cluster recovers and its queues drain
     Liveness,
+    /// After the faults, every group has the number of members that the operator has asked for
+    GroupSize,
     /// No message stays unacknowledged without a client that holds it
     StuckDelivery,
     /// In the end, all members have the same messages and metadata
