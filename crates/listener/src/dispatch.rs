@@ -103,9 +103,11 @@ impl Dispatcher {
             lease = request.lease() => lease.ok()?,
             () = context.expired() => return Some(Outcome::Requeue),
         };
+        let has_waited = blocked.is_some();
         drop(blocked);
-        // The broker delivers the messages of a closed channel again.
-        if !context.lane().is_open() || self.aborting.is_cancelled() {
+        // The broker delivers the messages of a closed channel again. The check takes two of
+        // lapin's locks, so a delivery that has only just arrived skips it.
+        if has_waited && !context.lane().is_open() || self.aborting.is_cancelled() {
             return None;
         }
         let options = &self.scope.options;

@@ -1,4 +1,4 @@
-//! Measures the library against a running broker, in about 45 seconds.
+//! Measures the library against a running broker, in about a minute.
 //!
 //! ```sh
 //! cargo bench -p sluicemq-listener --bench load -- amqp://guest:guest@localhost:5672/ [cycle|overhead]

@@ -11,8 +11,8 @@ use tokio::sync::Notify;
 use crate::bare::{self, HANDLERS};
 use crate::queue::Queue;
 
-const MESSAGES: usize = 30_000;
-const ROUNDS: usize = 5;
+const MESSAGES: usize = 100_000;
+const ROUNDS: usize = 7;
 
 /// Measures the time from the first message to the last.
 #[derive(Default)]
