@@ -8,7 +8,7 @@ use std::fs;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
 use std::process::{Command, id};
-use std::sync::{Condvar, Mutex};
+use std::sync::{Condvar, Mutex, PoisonError};
 
 /// Part of every name, so that leftovers can be told from others.
 const PREFIX: &str = "sqt";
@@ -28,15 +28,16 @@ struct Turn;
 
 impl Turn {
     fn take() -> Turn {
-        let is_taken = IS_TAKEN.lock().unwrap();
-        *RELEASED.wait_while(is_taken, |is_taken| *is_taken).unwrap() = true;
+        let is_taken = IS_TAKEN.lock().unwrap_or_else(PoisonError::into_inner);
+        let released = RELEASED.wait_while(is_taken, |is_taken| *is_taken);
+        *released.unwrap_or_else(PoisonError::into_inner) = true;
         Turn
     }
 }
 
 impl Drop for Turn {
     fn drop(&mut self) {
-        *IS_TAKEN.lock().unwrap() = false;
+        *IS_TAKEN.lock().unwrap_or_else(PoisonError::into_inner) = false;
         RELEASED.notify_one();
     }
 }
