@@ -3,6 +3,7 @@
 mod duration;
 #[cfg(test)]
 mod tests;
+mod text;
 mod validate;
 
 use std::collections::BTreeMap;
@@ -18,7 +19,6 @@ use crate::error::Error;
 
 /// The name of the publisher pool that always exists.
 pub(crate) const DEFAULT_POOL: &str = "default";
-const FILE_BYTES_MAX: usize = 1 << 20;
 
 /// All settings of an application. In YAML, durations are written as `200ms`, `5s`, `10m` or `1h`.
 ///
@@ -80,33 +80,31 @@ impl Config {
     /// # Errors
     /// A key is unknown or repeated, or a value is invalid. The error names the key.
     pub fn from_yaml(text: &str) -> Result<Self, Error> {
-        Self::parse(text).map_err(Error::Config)
+        Self::parse(text.as_bytes()).map_err(Error::Config)
     }
 
-    /// Reads a file as [`Config::from_yaml`] does.
+    /// Reads a UTF-8 file as [`Config::from_yaml`] does.
     ///
     /// # Errors
     /// The file cannot be read or is invalid.
     pub fn from_file(path: impl AsRef<Path>) -> Result<Self, Error> {
         let path = path.as_ref();
-        let mut text = String::new();
+        let mut bytes = Vec::new();
         File::open(path)
             .and_then(|file| {
-                file.take(FILE_BYTES_MAX as u64 + 1)
-                    .read_to_string(&mut text)
+                file.take(text::BYTES_MAX as u64 + 1)
+                    .read_to_end(&mut bytes)
             })
             .map_err(|error| error.to_string())
-            .and_then(|_| Self::parse(&text))
+            .and_then(|_| Self::parse(&bytes))
             .map_err(|error| Error::Config(format!("{}: {error}", path.display())))
     }
 
-    fn parse(text: &str) -> Result<Self, String> {
-        if text.len() > FILE_BYTES_MAX {
-            return Err("the configuration is larger than 1 MiB".into());
-        }
-        let config: Self = serde_yaml::from_str(text).map_err(|error| error.to_string())?;
+    fn parse(bytes: &[u8]) -> Result<Self, String> {
+        let yaml = text::decode(bytes)?;
+        let config: Self = text::parse_yaml(yaml)?;
         // A `BTreeMap` accepts a repeated key, and a `Value` does not.
-        serde_yaml::from_str::<serde_yaml::Value>(text).map_err(|error| error.to_string())?;
+        text::parse_yaml::<serde_yaml::Value>(yaml)?;
         config.validate()?;
         Ok(config)
     }

@@ -56,6 +56,41 @@ fn bad_settings_are_refused_by_name() {
 }
 
 #[test]
+fn what_editors_add_to_a_file_changes_nothing() {
+    let plain = "app: test\nlisteners:\n  orders:\n    retry_delay: 5s\n";
+    let expected = Config::from_yaml(plain).unwrap();
+    let retry_delay = expected.listeners["orders"].retry_delay;
+    assert_eq!(retry_delay, Duration::from_secs(5));
+    for variant in [
+        format!("\u{feff}{plain}"),
+        plain.replace('\n', "\r\n"),
+        plain.replace(": ", ":\t"),
+        plain.trim_end().to_owned(),
+    ] {
+        let config = Config::from_yaml(&variant).unwrap();
+        assert_eq!(config, expected, "{variant:?}");
+    }
+}
+
+#[test]
+fn an_unreadable_file_is_refused_with_the_cause() {
+    let too_large = "é".repeat(text::BYTES_MAX).into_bytes();
+    let cases: [(&[u8], &str); 6] = [
+        (b"\xFF\xFEa\0", "UTF-16; save it as UTF-8"),
+        (b"\xFE\xFF\0a", "UTF-16; save it as UTF-8"),
+        (b"app: test\n# caf\xE9\n", "line 2 is not valid UTF-8"),
+        (b"app: test\nlisteners:\n\torders: {}\n", "spaces, not tabs"),
+        (b"\xEF\xBB\xBF", "app: must be a name"),
+        // Reading stops in the middle of a character.
+        (&too_large[..=text::BYTES_MAX], "larger than 1 MiB"),
+    ];
+    for (bytes, expected) in cases {
+        let error = Config::parse(bytes).unwrap_err();
+        assert!(error.contains(expected), "{expected}: {error}");
+    }
+}
+
+#[test]
 fn a_listener_without_settings_has_the_defaults() {
     let config = Config::from_yaml("app: test\nlisteners:\n  orders:\n").unwrap();
     assert_eq!(config.listeners["orders"], ListenerOptions::default());
