@@ -12,7 +12,7 @@ instructions:
   'codec: decode an ack': 222.0
   'codec: encode a deliver of 1 KiB': 1052.0
   'codec: encode a deliver of 16 B': 938.0
-  'engine: app, varied messages': 26366.1
+  'engine: app, varied messages': 27289.2
   'engine: durable classic, an ack each': 4839.5
   'engine: publish to nowhere': 764.8
   'engine: quorum, confirms, ack for 64': 4445.2
