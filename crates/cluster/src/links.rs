@@ -60,6 +60,11 @@ pub trait Transport: Send + Sync {
     }
     /// Returns whether the link to the node is currently up.
     fn is_up(&self, to: NodeId) -> bool;
+    /// Returns whether the link to the node is up and the node has recently read from it. This
+    /// turns false well before a link that loses its packets counts as broken.
+    fn is_responsive(&self, to: NodeId) -> bool {
+        self.is_up(to)
+    }
     /// Returns whether the link to the node is up and goes through another node.
     fn is_relayed(&self, to: NodeId) -> bool {
         let _ = to;
@@ -197,6 +202,12 @@ impl Links {
     /// Returns whether the link to the node is currently up.
     pub fn is_up(&self, node: NodeId) -> bool {
         self.transport.get().is_some_and(|to| to.is_up(node))
+    }
+
+    /// See [`Transport::is_responsive`].
+    pub(crate) fn is_responsive(&self, node: NodeId) -> bool {
+        let transport = self.transport.get();
+        transport.is_some_and(|transport| transport.is_responsive(node))
     }
 
     /// Returns whether the link to the node is up and goes through another node.

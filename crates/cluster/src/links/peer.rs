@@ -11,7 +11,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::Notify;
-use tokio::time;
+use tokio::time::{self, Instant};
 
 use super::error::LinkError;
 use super::handshake::{self, Capability, Secret, VERSIONS};
@@ -65,6 +65,8 @@ pub(super) struct Peer {
     pub(super) frame_queued: Notify,
     pub(super) flooded: Notify,
     pub(super) up: AtomicBool,
+    /// When the link came up or the node last replied on it.
+    pub(super) echoed_at: Mutex<Instant>,
     /// Whether the link goes through another node.
     pub(super) is_relayed: AtomicBool,
     /// The address at which the node was found, among those that its name resolves to.
@@ -84,6 +86,7 @@ impl Peer {
             frame_queued: Notify::new(),
             flooded: Notify::new(),
             up: AtomicBool::new(false),
+            echoed_at: Mutex::new(Instant::now()),
             is_relayed: AtomicBool::new(false),
             resolved_address: Mutex::default(),
             version: AtomicU16::new(0),
@@ -129,6 +132,7 @@ impl Peer {
     pub(super) fn set_up(&self, up: bool) {
         let mut waiting = self.waiting.lock();
         *waiting = SendQueue::default();
+        *self.echoed_at.lock() = Instant::now();
         self.up.store(up, Ordering::Release);
     }
 

@@ -29,6 +29,9 @@ const REDIAL_AFTER_MIN: Duration = Duration::from_millis(50);
 /// How often an idle link sends a heartbeat. After `SILENCE_MAX` without data it counts as broken.
 const HEARTBEAT_EVERY: Duration = Duration::from_millis(500);
 const SILENCE_MAX: Duration = Duration::from_secs(3);
+/// A node that has not replied for this long is unresponsive. It replies at least once per heartbeat
+/// interval, and a leader that reads nothing for this long has lost its lease anyway.
+const UNRESPONSIVE_AFTER: Duration = Duration::from_millis(900);
 /// The acceptor's one-byte replies to heartbeats. They say whether it treats the dialer as a
 /// member.
 const ECHO_MEMBER: u8 = 1;
@@ -135,6 +138,12 @@ impl Transport for TcpTransport {
         self.peers
             .get(to)
             .is_some_and(|peer| peer.up.load(Ordering::Acquire))
+    }
+
+    fn is_responsive(&self, to: NodeId) -> bool {
+        self.peers.get(to).is_some_and(|peer| {
+            peer.up.load(Ordering::Acquire) && peer.echoed_at.lock().elapsed() < UNRESPONSIVE_AFTER
+        })
     }
 
     fn is_relayed(&self, to: NodeId) -> bool {

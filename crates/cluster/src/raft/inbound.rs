@@ -31,9 +31,9 @@ impl<M: SnapshotMachine> GroupHandler for GroupState<M> {
             return;
         };
         match frame.kind {
-            // No reply could be sent. The heartbeats of a leader that nobody can reach would prevent
+            // No reply would arrive. The heartbeats of a leader that nobody can reach would prevent
             // an election for as long as that lasts.
-            LinkFrameKind::Append if !self.links.is_up(from) => {}
+            LinkFrameKind::Append if !self.links.is_responsive(from) => {}
             LinkFrameKind::Append => this.on_append(from, frame),
             LinkFrameKind::Vote => this.on_vote(from, frame),
             LinkFrameKind::Snapshot => this.on_snapshot(from, frame),

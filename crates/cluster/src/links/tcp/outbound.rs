@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::time;
+use tokio::time::{self, Instant};
 
 use super::{ECHO_REMOVED, ECHO_UNKNOWN, HEARTBEAT_EVERY, REDIAL_AFTER_MIN, SILENCE_MAX};
 use crate::links::Links;
@@ -90,7 +90,7 @@ async fn write_link(
         let mut is_ignored = false;
         loop {
             match time::timeout(SILENCE_MAX, read.read(&mut beat)).await {
-                Ok(Ok(count)) if count > 0 => {}
+                Ok(Ok(count)) if count > 0 => *peer.echoed_at.lock() = Instant::now(),
                 _ => return,
             }
             let why = match beat[0] {
