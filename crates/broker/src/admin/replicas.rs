@@ -121,11 +121,18 @@ impl Broker {
             MemberChange::Add(node) => (node, true),
             MemberChange::Remove(node) => (node, false),
         };
-        match &group.status().members[..] {
-            members if !wanted && !members.contains(&node) => Err(MemberError::NotAMember(node)),
-            [_] if !wanted => Err(MemberError::LastMember(node)),
-            _ => Ok(()),
-        }?;
+        let end = Instant::now() + CHANGE_TIME_MAX;
+        if !wanted {
+            let mut members = group.status().members;
+            if !members.contains(&node) {
+                members = self.confirmed_members(number, end).await?;
+            }
+            match &members[..] {
+                members if !members.contains(&node) => Err(MemberError::NotAMember(node)),
+                [_] => Err(MemberError::LastMember(node)),
+                _ => Ok(()),
+            }?;
+        }
         let decision = MetadataChange::SetMember {
             group: number,
             node: CoreNodeId(node.0),
@@ -139,20 +146,35 @@ impl Broker {
             Err(MemberError::AlreadyMember(_) | MemberError::NotAMember(_)) => Ok(()),
             asked => asked,
         };
-        let (me, mut seen_at) = (self.cluster_node().map(NodeId), None);
-        let is_done = || {
-            let status = group.status();
-            if status.members.contains(&node) != wanted {
-                seen_at = None;
-                return false;
+        let is_done = |members: &[NodeId]| members.contains(&node) == wanted;
+        loop {
+            let is_seen = || is_done(&group.status().members);
+            retry_until(CHANGE_RETRY_INTERVAL, end, ask, is_seen).await?;
+            if is_done(&self.confirmed_members(number, end).await?) {
+                return Ok(());
             }
-            // The members change when the entry is appended, but a new leader may discard it until
-            // it is committed. A node outside the group has no log that would tell.
-            let seen_at = *seen_at.get_or_insert(status.last_index);
-            let is_member = me.is_some_and(|me| status.members.contains(&me));
-            !is_member || status.applied_index >= seen_at.min(status.last_index)
-        };
-        retry_until(CHANGE_RETRY_INTERVAL, ask, is_done).await
+        }
+    }
+
+    /// Waits until this node's view of a group's members is what the leader has committed. The view
+    /// changes when an entry is appended, which a new leader may discard, and it is outdated on a
+    /// node that is behind or outside the group.
+    async fn confirmed_members(
+        &self,
+        number: u32,
+        end: Instant,
+    ) -> Result<Vec<NodeId>, ReplicaChangeError> {
+        let group = self.replica_group(number)?;
+        let replication = self.node().replication.as_ref();
+        let replication = replication.ok_or(ReplicaChangeError::NotReplicated)?;
+        while Instant::now() < end {
+            let committed = replication.committed_members(number).await;
+            if let Some(members) = committed.filter(|own| *own == group.status().members) {
+                return Ok(members);
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+        Err(ReplicaChangeError::TimedOut)
     }
 
     /// Transfers the leadership of a replica group to another member.
@@ -169,6 +191,7 @@ impl Broker {
         // attempt.
         retry_until(
             TRANSFER_RETRY_INTERVAL,
+            Instant::now() + CHANGE_TIME_MAX,
             || group.transfer_leader(to),
             || group.status().leader == Some(to),
         )
@@ -187,14 +210,14 @@ impl Broker {
     }
 }
 
-/// Repeats a request at an interval until `is_done` returns true, for at most [`CHANGE_TIME_MAX`].
+/// Repeats a request at an interval until `is_done` returns true or the time `end` has come.
 async fn retry_until(
     every: Duration,
+    end: Instant,
     ask: impl Fn() -> Result<(), MemberError>,
-    mut is_done: impl FnMut() -> bool,
+    is_done: impl Fn() -> bool,
 ) -> Result<(), ReplicaChangeError> {
     let mut next = Instant::now();
-    let end = next + CHANGE_TIME_MAX;
     while !is_done() {
         let now = Instant::now();
         if now >= end {

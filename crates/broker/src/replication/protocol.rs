@@ -119,6 +119,9 @@ pub(crate) enum CallResponse {
         messages: u64,
         is_voter: bool,
     },
+    // From here on: `Capability::CommittedMembers`.
+    /// The committed members of a group, or `None` if the responding node cannot be sure of them.
+    CommittedMembers(Option<Vec<u64>>),
 }
 
 /// A consumer to attach, with its channel and the deliveries that it has not acknowledged yet.
@@ -164,6 +167,11 @@ pub(crate) enum Call {
     // From here on: `Capability::QueueControls`.
     /// Like `AttachWithTag`, for a consumer that no leader has accepted yet.
     AttachNew(AttachRequest, String),
+    // From here on: `Capability::CommittedMembers`.
+    /// Asks the leader of a group for its committed members. It concerns no queue.
+    CommittedMembers {
+        group: u32,
+    },
 }
 
 /// A message between nodes.

@@ -24,7 +24,7 @@ const MAGIC: [u8; 4] = *b"SLMQ";
 /// The protocol versions that this release supports. For rolling upgrades, each release must
 /// support the newest version of the previous one: `max` is raised first, and `min` a release
 /// later.
-pub(super) const VERSIONS: Versions = Versions { min: 1, max: 13 };
+pub(super) const VERSIONS: Versions = Versions { min: 1, max: 14 };
 
 /// A feature that was added to the cluster protocol after its first version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -78,6 +78,8 @@ pub enum Capability {
     /// The HTTP API answers queries about problems, traffic, blocked queues, memory, disk usage,
     /// replica groups, dead letters and delayed messages.
     ExtendedQueries,
+    /// The leader of a group tells other nodes its committed members.
+    CommittedMembers,
 }
 
 impl Capability {
@@ -102,6 +104,7 @@ impl Capability {
             | Self::ActiveConsumers
             | Self::FramePieces
             | Self::ExtendedQueries => 13,
+            Self::CommittedMembers => 14,
         }
     }
 }

@@ -194,6 +194,21 @@ impl<M: SnapshotMachine> RaftGroup<M> {
         self.is_leading() && !self.shared.is_transferring() && self.shared.has_lease_now()
     }
 
+    /// Returns the members, if this node is certainly the leader and no change of them is
+    /// uncommitted. The members in [`ReplicaGroup::status`] can be outdated or be revoked.
+    pub fn committed_members(&self) -> Option<Vec<NodeId>> {
+        let metrics = self.shared.raft()?.server_metrics();
+        let stored = Arc::clone(&metrics.borrow().membership_config);
+        let applied = self.shared.applied_index.load(Ordering::Acquire);
+        let is_applied = stored.log_id().is_some_and(|id| id.index < applied);
+        match &stored.membership().get_joint_config()[..] {
+            [voters] if is_applied && self.has_quorum_lease() => {
+                Some(voters.iter().copied().map(NodeId).collect())
+            }
+            _ => None,
+        }
+    }
+
     /// Returns whether this node is the leader because the previous one chose it as its successor.
     pub fn leads_by_transfer(&self) -> bool {
         let term = self.shared.leading_term();

@@ -1,6 +1,8 @@
-//! Queries the members of a replica group for the status of their replica of a queue.
+//! Queries the members of a replica group for the status of their replica of a queue, and its leader
+//! for the members.
 
-use cluster::NodeId;
+use broker_core::metadata::QueueId;
+use cluster::{Capability, NodeId, ReplicaGroup};
 
 use crate::queue::Queue;
 use crate::replication::Replication;
@@ -46,6 +48,31 @@ impl Replication {
             messages: queue.counts().messages(),
             is_voter: status.votes,
         })
+    }
+
+    /// Returns the members of a group as its leader has committed them. Returns `None` while there
+    /// is no leader or a change is uncommitted.
+    pub(crate) async fn committed_members(&self, group: u32) -> Option<Vec<NodeId>> {
+        let (own, leader) = (self.group(group)?, self.group_leader(group)?);
+        if leader == self.me() {
+            return own.committed_members();
+        }
+        // The leader of an earlier release cannot be asked.
+        if self.links.is_up(leader) && !self.links.supports(leader, Capability::CommittedMembers) {
+            return Some(own.status().members);
+        }
+        let call = Call::CommittedMembers { group };
+        match self.call(leader, QueueId(0), call).await? {
+            CallResponse::CommittedMembers(members) => {
+                Some(members?.into_iter().map(NodeId).collect())
+            }
+            _ => None,
+        }
+    }
+
+    pub(in crate::replication) fn serve_committed_members(&self, group: u32) -> CallResponse {
+        let members = self.group(group).and_then(|own| own.committed_members());
+        CallResponse::CommittedMembers(members.map(|own| own.iter().map(|node| node.0).collect()))
     }
 
     /// Asks another node to rebalance the groups that it leads.

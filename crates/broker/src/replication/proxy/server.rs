@@ -77,8 +77,10 @@ impl Replication {
     }
 
     fn serve_call(&self, from: NodeId, queue: u64, call: Call) -> CallResponse {
-        if let Call::ReplicaStatus = call {
-            return self.serve_replica_status(from, queue);
+        match call {
+            Call::ReplicaStatus => return self.serve_replica_status(from, queue),
+            Call::CommittedMembers { group } => return self.serve_committed_members(group),
+            _ => {}
         }
         let Some(queue) = self.led_queue(queue) else {
             return CallResponse::Error(WireError::Unavailable);
@@ -91,9 +93,12 @@ impl Replication {
                     None => CallResponse::Error(WireError::Unavailable),
                 }
             }
-            Call::ReplicaStatus => self.serve_replica_status(from, queue.id.0),
-            // These calls can be slow, so `on_call` runs them in their own tasks.
-            Call::Query(_) | Call::Purge | Call::Backup { .. } => {
+            // These are served above or, because they can be slow, in tasks that `on_call` starts.
+            Call::ReplicaStatus
+            | Call::CommittedMembers { .. }
+            | Call::Query(_)
+            | Call::Purge
+            | Call::Backup { .. } => {
                 CallResponse::Error(WireError::Unavailable)
             }
             // The caller retries shortly.
