@@ -64,6 +64,16 @@ fn check_single_active(timeline: &Timeline, violations: &mut Vec<Violation>) {
     }
 }
 
+/// Returns how many messages above `max-length` are allowed at this step. Only the leader that
+/// appended a publish can reject it, so a fault lets the publishes in flight through.
+fn accepted_in_failovers(timeline: &Timeline, entry: &Entry) -> usize {
+    let published_at = timeline.by_message[&entry.message][0].at;
+    match timeline.is_calm(published_at..entry.at) {
+        true => 0,
+        false => timeline.faults_before(entry.at) * entry.queue.publishers() * PUBLISH_WINDOW,
+    }
+}
+
 /// Counts the messages that are confirmed and not acknowledged, which the queue certainly holds.
 fn check_length(timeline: &Timeline, queue: Queue, violations: &mut Vec<Violation>) {
     let (mut held, mut gone) = (BTreeSet::new(), BTreeSet::new());
@@ -85,10 +95,11 @@ fn check_length(timeline: &Timeline, queue: Queue, violations: &mut Vec<Violatio
             // are gone.
             _ => (
                 Check::LengthLimit,
-                timeline.possible_consumers(queue, entry.at) * PREFETCH,
+                timeline.possible_consumers(queue, entry.at) * PREFETCH
+                    + accepted_in_failovers(timeline, entry),
             ),
         };
-        if held.len() > LENGTH_LIMIT + margin {
+        if matches!(entry.step, Step::Confirmed) && held.len() > LENGTH_LIMIT + margin {
             let text = format!(
                 "was confirmed as message {} with a limit of {LENGTH_LIMIT}",
                 held.len()

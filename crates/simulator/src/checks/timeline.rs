@@ -138,6 +138,12 @@ impl Timeline {
         queue.consumers() * (1 + faults.filter(|own| own.time.start < at).count())
     }
 
+    /// Returns how many faults began before this time.
+    pub(super) fn faults_before(&self, at: Duration) -> usize {
+        let faults = self.disturbances.iter();
+        faults.filter(|own| own.time.start < at).count()
+    }
+
     /// Returns whether the cluster was healthy for the whole time.
     pub(super) fn is_calm(&self, time: Range<Duration>) -> bool {
         !self.episodes.iter().any(|episode| episode.overlaps(&time))
