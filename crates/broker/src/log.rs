@@ -262,7 +262,7 @@ impl GroupLogs {
         &self,
         backlog: &WriteBacklog,
         run: EncodedPublishes,
-        completion: Completion,
+        completions: impl Iterator<Item = Completion>,
     ) {
         self.with_group(run.group, |group| {
             backlog.add(run.blob_bytes);
@@ -272,7 +272,7 @@ impl GroupLogs {
             if let Some(settles) = &mut settles {
                 settles.submit_removals(&mut staged);
             }
-            staged.commands(run.count as usize, run.logged, Some(completion), |batch| {
+            staged.commands(run.count as usize, run.logged, completions, |batch| {
                 if batch.is_empty() && run.batch.len() >= BATCH_LARGE_BYTES {
                     *batch = run.batch;
                 } else {

@@ -163,16 +163,16 @@ impl<C: Send + 'static> StagingGuard<'_, C> {
         self.commands(1, logged, context, build);
     }
 
-    /// As `command`, for `count` commands that share one context.
+    /// As `command`, for `count` commands with any number of contexts.
     pub fn commands(
         &mut self,
         count: usize,
         logged: bool,
-        context: Option<C>,
+        contexts: impl IntoIterator<Item = C>,
         build: impl FnOnce(&mut Vec<u8>),
     ) {
         if let Some(state) = self.state.as_mut() {
-            state.add(count, logged, context, build);
+            state.add(count, logged, contexts, build);
         }
     }
 }
@@ -203,7 +203,7 @@ impl<C> StagingState<C> {
         &mut self,
         count: usize,
         logged: bool,
-        context: Option<C>,
+        contexts: impl IntoIterator<Item = C>,
         build: impl FnOnce(&mut Vec<u8>),
     ) {
         let mut unfinished = RollbackGuard {
@@ -213,7 +213,7 @@ impl<C> StagingState<C> {
         build(unfinished.buffer);
         unfinished.len = unfinished.buffer.len();
         drop(unfinished);
-        self.contexts.extend(context);
+        self.contexts.extend(contexts);
         self.commands += count;
         self.logged |= logged;
         if self.buffer.len() >= BATCH_BYTES || self.commands >= BATCH_COMMANDS {

@@ -1,10 +1,15 @@
-//! Batches a channel's consecutive publishes to the same group within one turn.
+//! Batches a channel's publishes within one turn, with one batch for each group.
 //!
 //! The messages of a [`PublishBatch`] get their sequence numbers, are counted and are staged all at
 //! once. A single message therefore takes no lock and touches no memory that another thread uses.
-//! Any other publish on the channel flushes the batch first, which preserves the order.
+//! Any other publish on the channel flushes the batch first, which preserves the order. Each queue
+//! belongs to one group, so the order between groups does not matter.
+
+use std::mem;
+use std::ops::Range;
 
 use broker_core::channel::ChannelMode;
+use smallvec::SmallVec;
 
 use super::Channel;
 use crate::format::batch::{self, EncodedPublish, EntryMeta, NewMessage};
@@ -23,22 +28,37 @@ const SPARE_DIVISOR: usize = 8;
 /// The publishes that a channel has collected and not yet staged.
 #[derive(Default)]
 pub(super) struct PublishBatch {
-    publications: EncodedPublishes,
-    /// The size of the previous batch, as an estimate for the next one.
+    /// The publishes for the group of the last one.
+    current: GroupBatch,
+    /// The publishes for other groups. Bounded by the number of groups.
+    others: Vec<GroupBatch>,
+    /// The number of publishes.
+    count: u32,
+    /// The position of the first of the latest consecutive publishes for `current`.
+    run_start: u32,
+    /// The average size of the previous group batches, as an estimate for the next ones.
     last_bytes: usize,
+}
+
+/// The publishes for one group.
+#[derive(Default)]
+struct GroupBatch {
+    encoded: EncodedPublishes,
+    /// Their positions among all publishes of the [`PublishBatch`].
+    runs: SmallVec<[Range<u32>; 2]>,
 }
 
 impl PublishBatch {
     /// Returns the number of publishes in the batch.
     pub(super) fn count(&self) -> u32 {
-        self.publications.count
+        self.count
     }
 
     /// Returns whether another message with a body of this size can be added.
     #[inline]
     pub(super) fn has_capacity_for(&self, body_bytes: usize) -> bool {
         body_bytes <= BATCHED_BODY_BYTES_MAX
-            && self.publications.batch.len() < PUBLISH_BATCH_BYTES_MAX
+            && self.current.encoded.batch.len() < PUBLISH_BATCH_BYTES_MAX
     }
 
     /// Adds a message that differs from `like`, an earlier one in this batch, only in its body and,
@@ -50,9 +70,28 @@ impl PublishBatch {
         properties: Option<&[u8]>,
         body: &[u8],
     ) {
-        let run = &mut self.publications;
+        let run = &mut self.current.encoded;
         run.blob_bytes += like.append_similar(&mut run.batch, properties, body);
         run.count += 1;
+        self.count += 1;
+    }
+
+    /// Records the positions of the latest consecutive publishes for the current group.
+    fn end_run(&mut self) {
+        let start = mem::replace(&mut self.run_start, self.count);
+        if start < self.count {
+            self.current.runs.push(start..self.count);
+        }
+    }
+
+    /// Makes the batch of another group the current one.
+    fn switch_to(&mut self, group: u32) {
+        self.end_run();
+        let mut others = self.others.iter_mut();
+        match others.find(|other| other.encoded.group == group) {
+            Some(known) => mem::swap(known, &mut self.current),
+            None => self.others.push(mem::take(&mut self.current)),
+        }
     }
 }
 
@@ -64,12 +103,14 @@ impl Channel {
         meta: &EntryMeta,
         message: &NewMessage<'_>,
     ) -> EncodedPublish {
-        if self.batch.publications.group != group
-            || !self.batch.has_capacity_for(message.body.len())
-        {
+        if self.batch.count > 0 && self.batch.current.encoded.group != group {
+            self.batch.switch_to(group);
+        }
+        if !self.batch.has_capacity_for(message.body.len()) {
             self.flush_batch();
         }
-        let run = &mut self.batch.publications;
+        self.batch.count += 1;
+        let run = &mut self.batch.current.encoded;
         if run.count == 0 {
             run.group = group;
             run.batch
@@ -88,18 +129,24 @@ impl Channel {
         if count == 0 {
             return;
         }
-        let run = std::mem::take(&mut self.batch.publications);
-        self.batch.last_bytes = run.batch.len();
-        let channel = self.state.clone();
-        let number = (self.mode == ChannelMode::Confirm).then(|| channel.register_publishes(count));
-        let completion = Completion::Channel {
-            channel,
-            first_seq: number,
-            count,
-        };
-        completion.mark_submitted();
-        self.node
-            .groups
-            .publish_batch(&self.node.write_backlog, run, completion);
+        self.batch.end_run();
+        let PublishBatch {
+            current, others, ..
+        } = mem::take(&mut self.batch);
+        let (channel, node) = (&self.state, &self.node);
+        let first = (self.mode == ChannelMode::Confirm).then(|| channel.register_publishes(count));
+        channel.connection.submit(count.into());
+        let (groups, mut bytes) = (others.len() + 1, 0);
+        for GroupBatch { encoded, runs } in others.into_iter().chain([current]) {
+            bytes += encoded.batch.len();
+            let completions = runs.into_iter().map(|run| Completion::Channel {
+                channel: channel.clone(),
+                first_seq: first.map(|first| first + u64::from(run.start)),
+                count: run.end - run.start,
+            });
+            node.groups
+                .publish_batch(&node.write_backlog, encoded, completions);
+        }
+        self.batch.last_bytes = bytes / groups;
     }
 }
