@@ -25,7 +25,7 @@ mod staging;
 
 pub use commit::{CommitShards, RunTurn, Tag};
 pub use disk::JournalDisk;
-pub use group::{
+pub use group::{IN_FLIGHT_EAGER, 
     AppliedObserver, Batch, GroupStatus, MemberChange, MemberError, NodeId, ProposeError,
     ReplicaGroup, Role,
 };
@@ -43,6 +43,6 @@ pub use raft::{
 };
 pub use solo::SoloGroup;
 pub use staging::{
-    BATCH_BYTES, BATCH_COMMANDS, BATCH_LARGE_BYTES, IN_FLIGHT_EAGER, IN_FLIGHT_FULL_MAX,
+    BATCH_BYTES, BATCH_COMMANDS, BATCH_LARGE_BYTES, IN_FLIGHT_FULL_MAX,
     IN_FLIGHT_LARGE, Staging, StagingGuard,
 };
