@@ -7,13 +7,14 @@
 
 use std::mem;
 use std::ops::Range;
+use std::sync::Arc;
 
 use broker_core::channel::ChannelMode;
 use smallvec::SmallVec;
 
 use super::Channel;
 use crate::format::batch::{self, EncodedPublish, EntryMeta, NewMessage};
-use crate::log::completion::Completion;
+use crate::log::completion::{CommitReceipt, Completion};
 use crate::log::{self, EncodedPublishes};
 
 /// A larger body is staged separately, because the extra copy would cost more than the locks.
@@ -36,6 +37,8 @@ pub(super) struct PublishBatch {
     count: u32,
     /// The position of the first of the latest consecutive publishes for `current`.
     run_start: u32,
+    /// Set if the publishes are those of a transaction commit.
+    receipt: Option<Arc<CommitReceipt>>,
     /// The average size of the previous group batches, as an estimate for the next ones.
     last_bytes: usize,
 }
@@ -74,6 +77,11 @@ impl PublishBatch {
         run.blob_bytes += like.append_similar(&mut run.batch, properties, body);
         run.count += 1;
         self.count += 1;
+    }
+
+    /// Makes the publishes in the batch report their outcomes to a transaction commit.
+    pub(super) fn report_to(&mut self, receipt: &Arc<CommitReceipt>) {
+        self.receipt.get_or_insert_with(|| receipt.clone());
     }
 
     /// Records the positions of the latest consecutive publishes for the current group.
@@ -131,7 +139,7 @@ impl Channel {
         }
         self.batch.end_run();
         let PublishBatch {
-            current, others, ..
+            current, others, receipt, ..
         } = mem::take(&mut self.batch);
         let (channel, node) = (&self.state, &self.node);
         let first = (self.mode == ChannelMode::Confirm).then(|| channel.register_publishes(count));
@@ -139,6 +147,12 @@ impl Channel {
         let (groups, mut bytes) = (others.len() + 1, 0);
         for GroupBatch { encoded, runs } in others.into_iter().chain([current]) {
             bytes += encoded.batch.len();
+            if receipt.is_some() {
+                let part = |_| Completion::publish(channel, None, receipt.as_ref());
+                let parts = (0..encoded.count).map(part);
+                node.groups.publish_batch(&node.write_backlog, encoded, parts);
+                continue;
+            }
             let completions = runs.into_iter().map(|run| Completion::Channel {
                 channel: channel.clone(),
                 first_seq: first.map(|first| first + u64::from(run.start)),

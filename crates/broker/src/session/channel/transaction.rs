@@ -247,7 +247,15 @@ impl Channel {
             properties,
             body,
         };
-        self.send(&publish, &held.prepared, Some(receipt));
+        let prepared = &held.prepared;
+        let Some(group) = prepared.batch_group(&self.node, body.len()) else {
+            self.send(&publish, prepared, Some(receipt));
+            return Ok(());
+        };
+        self.count_publish(&publish, &prepared.route, false);
+        let meta = prepared.meta(self.turn_time());
+        self.add_to_batch(group, &meta, &prepared.message(&publish));
+        self.batch.report_to(receipt);
         Ok(())
     }
 
