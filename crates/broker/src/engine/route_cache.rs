@@ -1,9 +1,13 @@
 //! A channel's cache of recently used routes. It is cleared whenever the metadata changes.
+//!
+//! Routing keys that contain an id never repeat, and caching them costs more than routing. So a
+//! cache that fills up with few hits is bypassed for a while.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use amqp::Properties;
+use broker_core::metadata::QueueId;
 use broker_core::router::{
     LazyMessage, MessageView as _, RouteRequest, RouteResult, carbon_copy_keys, has_carbon_copies,
 };
@@ -16,6 +20,9 @@ use crate::base::limits::ROUTES_CACHED_MAX;
 use crate::base::names::is_same_name;
 use crate::stats::exchange::ExchangeTraffic;
 
+/// How many routes are not cached after the cache has filled up with few hits.
+const BYPASSED_ROUTES: usize = 16 * ROUTES_CACHED_MAX;
+
 type RoutesByKey = HashMap<Box<[u8]>, Arc<Route>>;
 
 /// Routes by exchange and routing key. Clients choose both, so the maps use the standard hasher,
@@ -25,8 +32,13 @@ pub(crate) struct RouteCache {
     version: u64,
     by_exchange: HashMap<Box<str>, RoutesByKey>,
     count: usize,
-    /// The route that was last found in the cache or inserted into it.
-    last: Option<Arc<Route>>,
+    /// The hits since the cache was last empty.
+    hits: usize,
+    /// How many more routes are not inserted.
+    bypassed: usize,
+    /// The routes that lead to a single queue, which all keys for that queue share.
+    by_queue: BTreeMap<QueueId, Arc<Route>>,
+    is_last_reusable: bool,
     last_counters: Option<(Box<str>, Arc<ExchangeTraffic>)>,
     routed: RouteResult,
 }
@@ -45,6 +57,7 @@ impl RouteCache {
         properties: Properties<'_>,
     ) -> Result<Arc<Route>, Refusal> {
         self.clear_if_outdated(engine);
+        self.is_last_reusable = false;
         let message = LazyMessage::new(properties);
         let headers = has_carbon_copies(properties).then(|| message.headers());
         let extra_keys = match headers.flatten() {
@@ -64,6 +77,7 @@ impl RouteCache {
             && let Some(route) = self.cached(exchange, routing_key)
         {
             self.routed.histories.clear();
+            self.is_last_reusable = true;
             return Ok(route);
         }
         let request = RouteRequest {
@@ -76,17 +90,16 @@ impl RouteCache {
         // change the metadata version. A route that lacks such a queue must not be cached.
         let is_whole = route.queue_count() == self.routed.queues.len() as u64;
         if self.routed.cacheable && is_whole && extra_keys.is_empty() {
+            self.is_last_reusable = true;
             self.insert(exchange, routing_key, &route);
         }
         Ok(route)
     }
 
-    /// Returns whether the route just returned by [`RouteCache::route`] is cached, and therefore
-    /// valid for all messages with the same exchange and key.
-    pub(crate) fn is_cached(&self, route: &Arc<Route>) -> bool {
-        self.last
-            .as_ref()
-            .is_some_and(|last| Arc::ptr_eq(last, route))
+    /// Returns whether the route just returned by [`RouteCache::route`] is valid for all messages
+    /// with the same exchange and key.
+    pub(crate) fn is_last_reusable(&self) -> bool {
+        self.is_last_reusable
     }
 
     /// Takes the recent-history exchanges that the last routed message passed through. Does not
@@ -105,8 +118,24 @@ impl RouteCache {
         metadata.vhost(vhost)?.route(request, &mut self.routed)?;
         drop(metadata);
         let exchange = self.counters(engine, vhost, request.exchange);
-        let route = Route::resolve(engine, vhost, &self.routed);
-        Ok(Arc::new(route.with_exchange(exchange)))
+        let routed = &self.routed;
+        let only_queue = match routed.queues[..] {
+            [queue] if routed.delays.is_empty() && routed.replies.is_empty() => Some(queue),
+            _ => None,
+        };
+        if let Some(route) = only_queue.and_then(|queue| self.by_queue.get(&queue))
+            && route.exchange().is_some_and(|own| Arc::ptr_eq(own, &exchange))
+        {
+            return Ok(route.clone());
+        }
+        let route = Arc::new(Route::resolve(engine, vhost, routed).with_exchange(exchange));
+        if let Some(queue) = only_queue
+            && route.queue_count() == 1
+            && self.by_queue.len() < ROUTES_CACHED_MAX
+        {
+            self.by_queue.insert(queue, route.clone());
+        }
+        Ok(route)
     }
 
     /// Returns the counters of an exchange. Those of the last exchange are cached.
@@ -140,24 +169,30 @@ impl RouteCache {
 
     fn clear(&mut self) {
         self.by_exchange.clear();
-        self.count = 0;
-        self.last = None;
+        self.by_queue.clear();
+        (self.count, self.hits) = (0, 0);
         self.last_counters = None;
     }
 
     fn cached(&mut self, exchange: &str, routing_key: &[u8]) -> Option<Arc<Route>> {
         let route = self.by_exchange.get(exchange)?.get(routing_key)?.clone();
-        self.last = Some(route.clone());
+        self.hits = self.hits.saturating_add(1);
         Some(route)
     }
 
     fn insert(&mut self, exchange: &str, routing_key: &[u8], route: &Arc<Route>) {
         if self.count >= ROUTES_CACHED_MAX {
+            if self.hits < self.count {
+                self.bypassed = BYPASSED_ROUTES;
+            }
             self.clear();
+        }
+        if let Some(left) = self.bypassed.checked_sub(1) {
+            self.bypassed = left;
+            return;
         }
         self.count += 1;
         let keys = self.by_exchange.entry(exchange.into()).or_default();
         keys.insert(routing_key.into(), route.clone());
-        self.last = Some(route.clone());
     }
 }

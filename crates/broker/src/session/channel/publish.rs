@@ -154,8 +154,12 @@ impl Channel {
             return self.access.check_size(publish.body.len());
         }
         let prepared = self.prepare(publish, is_cut_off)?;
-        let holds_for_others =
-            !is_cut_off && prepared.properties.is_none() && self.routes.is_cached(&prepared.route);
+        // A publish to a control exchange is not routed, and must be executed every time.
+        let is_routed = prepared.route.exchange().is_some();
+        let holds_for_others = !is_cut_off
+            && prepared.properties.is_none()
+            && is_routed
+            && self.routes.is_last_reusable();
         cache.set(publish, prepared, holds_for_others.then_some(version));
         Ok(())
     }
