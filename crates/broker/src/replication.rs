@@ -33,6 +33,7 @@ pub(crate) mod options;
 pub(crate) mod peer_query;
 mod protocol;
 mod protocol_convert;
+mod protocol_delivery;
 mod protocol_key;
 mod protocol_validate;
 pub(crate) mod proxy;

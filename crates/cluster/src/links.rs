@@ -91,6 +91,11 @@ pub trait Transport: Send + Sync {
 pub trait Service: Send + Sync {
     /// Handles a message. The next message from the same node waits until this returns.
     fn message(&self, from: NodeId, message: Bytes);
+    /// Runs `work`, which dispatches the frames of one read, so that the service can batch its
+    /// output.
+    fn run_turn(&self, work: &mut dyn FnMut()) {
+        work();
+    }
     /// Called when the link to the node comes up.
     fn up(&self, node: NodeId);
     /// Called when the link to the node breaks. Messages may have been lost in both directions.
@@ -226,6 +231,19 @@ impl Links {
         self.send(to, LinkFrameKind::Message, StreamId(0), 0, message)
     }
 
+    /// Like [`Links::message`], for a message of about `bytes` bytes that `write` appends directly
+    /// to its frame.
+    pub fn write_message(
+        &self,
+        to: NodeId,
+        bytes: usize,
+        write: impl FnOnce(&mut Vec<u8>),
+    ) -> bool {
+        let mut frame = Frame::begin(LinkFrameKind::Message, StreamId(0), 0, bytes);
+        write(&mut frame);
+        self.send_frame(to, frame.into())
+    }
+
     /// Like [`Links::message`], for a small message that may overtake earlier ones.
     pub fn urgent_message(&self, to: NodeId, message: &[u8]) -> bool {
         self.send_urgent(to, LinkFrameKind::Message, StreamId(0), 0, message)
@@ -270,6 +288,14 @@ impl Links {
             let (kind, body) = (LinkFrameKind::Outcome, [OUTCOME_NOT_LEADER]);
             // If the link back is down, the sender abandons the batch when that link comes up.
             let _ = self.send(from, kind, frame.group, frame.number, &body);
+        }
+    }
+
+    /// See [`Service::run_turn`].
+    pub(crate) fn run_turn(&self, work: &mut dyn FnMut()) {
+        match self.service.get().and_then(Weak::upgrade) {
+            Some(service) => service.run_turn(work),
+            None => work(),
         }
     }
 
@@ -403,10 +429,11 @@ impl Links {
         number: u64,
         body: &[u8],
     ) -> bool {
-        let (transport, frame) = (
-            self.transport.get(),
-            Frame::write(kind, group, number, body),
-        );
+        self.send_urgent_frame(to, Frame::write(kind, group, number, body))
+    }
+
+    pub(crate) fn send_urgent_frame(&self, to: NodeId, frame: Bytes) -> bool {
+        let transport = self.transport.get();
         transport.is_some_and(|transport| transport.send_urgent(to, frame))
     }
 

@@ -124,7 +124,9 @@ impl RouteCache {
             _ => None,
         };
         if let Some(route) = only_queue.and_then(|queue| self.by_queue.get(&queue))
-            && route.exchange().is_some_and(|own| Arc::ptr_eq(own, &exchange))
+            && route
+                .exchange()
+                .is_some_and(|own| Arc::ptr_eq(own, &exchange))
         {
             return Ok(route.clone());
         }

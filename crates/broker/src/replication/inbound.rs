@@ -10,11 +10,16 @@ use cluster::{NodeId, PeerStatus, Service};
 
 use super::Replication;
 use super::protocol::{self, Wire};
+use super::protocol_delivery::Delivery;
+use crate::client::outbox;
 use crate::queue::Queue;
 use crate::resources::disk_limits::DiskHolds;
 
 impl Service for Replication {
     fn message(&self, from: NodeId, message: Bytes) {
+        if let Some(delivery) = Delivery::read(&message) {
+            return self.on_remote_delivery(from, delivery);
+        }
         match protocol::decode(&message) {
             Some(message) => self.dispatch_message(from, message),
             None => tracing::error!(
@@ -22,6 +27,10 @@ impl Service for Replication {
                 "failed to decode a cluster message from another node"
             ),
         }
+    }
+
+    fn run_turn(&self, work: &mut dyn FnMut()) {
+        outbox::turn(work);
     }
 
     fn peer_status(&self, node: NodeId) -> PeerStatus {
@@ -118,12 +127,16 @@ impl Replication {
                 entry,
                 redelivered,
                 message,
-            } => self.on_remote_delivery(
-                from,
-                (ConsumerId(consumer), EntryId(entry)),
-                redelivered,
-                &message,
-            ),
+            } => {
+                let message = message.view();
+                let delivery = Delivery {
+                    consumer,
+                    entry,
+                    redelivered,
+                    message,
+                };
+                self.on_remote_delivery(from, delivery);
+            }
             Wire::Cancelled { consumer } => self.on_consumer_cancelled(ConsumerId(consumer)),
             Wire::ActiveConsumer { queue, consumer } => {
                 self.on_active_consumer(from, QueueId(queue), ConsumerId(consumer))

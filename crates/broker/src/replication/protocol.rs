@@ -19,7 +19,7 @@ use crate::queue::admission::LeaderState;
 use crate::queue::remote_wait_list::{CapacityGrant, ParkedReport};
 use crate::resources::disk_limits::DiskHolds;
 
-const VERSION: u8 = 1;
+pub(super) const VERSION: u8 = 1;
 
 /// The settings of a consumer, as they are sent to its queue's leader.
 #[derive(Debug, Clone, Serialize, Deserialize)]

@@ -5,6 +5,8 @@
 //! text. Such a key is only stored once all nodes have `Capability::Routing`, so it never reaches a node
 //! that lacks it.
 
+use std::borrow::Cow;
+
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -19,25 +21,33 @@ pub(super) struct WireKey(Bytes);
 
 impl WireKey {
     pub(super) fn of(key: RoutingKey<'_>) -> Self {
-        let stored = key.stored;
-        let is_text = match key.is_escaped {
-            true => stored.first() != Some(&RAW),
-            false => routing_key::needs_no_escape(stored),
-        };
-        Self(match is_text {
-            true => Bytes::copy_from_slice(stored),
-            false => [&[RAW], stored].concat().into(),
-        })
+        Self(encode(key).into_owned().into())
     }
 
     pub(super) fn key(&self) -> RoutingKey<'_> {
-        match self.0.strip_prefix(&[RAW]) {
-            Some(raw) => RoutingKey::new(raw),
-            None => RoutingKey {
-                stored: &self.0,
-                is_escaped: true,
-            },
-        }
+        decode(&self.0)
+    }
+}
+
+pub(super) fn encode(key: RoutingKey<'_>) -> Cow<'_, [u8]> {
+    let stored = key.stored;
+    let is_text = match key.is_escaped {
+        true => stored.first() != Some(&RAW),
+        false => routing_key::needs_no_escape(stored),
+    };
+    match is_text {
+        true => stored.into(),
+        false => [&[RAW], stored].concat().into(),
+    }
+}
+
+pub(super) fn decode(bytes: &[u8]) -> RoutingKey<'_> {
+    match bytes.strip_prefix(&[RAW]) {
+        Some(raw) => RoutingKey::new(raw),
+        None => RoutingKey {
+            stored: bytes,
+            is_escaped: true,
+        },
     }
 }
 

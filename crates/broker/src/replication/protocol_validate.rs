@@ -4,9 +4,10 @@
 use amqp::SHORT_STRING_BYTES_MAX;
 
 use super::NODES_MAX;
-use super::protocol::{Call, CallResponse, Wire, WireMessage};
+use super::protocol::{Call, CallResponse, Wire};
 use crate::client::connection_state::CLIENT_NAME_BYTES_MAX;
 use crate::format::ids::ENTRY_ID_MAX;
+use crate::format::message_view::MessageView;
 
 /// The most messages or bytes that a peer may report for one queue.
 const QUEUE_COUNT_MAX: u64 = 1 << 52;
@@ -24,9 +25,9 @@ pub(super) fn is_valid(message: &Wire) -> bool {
         | Wire::Response {
             response: CallResponse::Fetched { entry, message, .. },
             ..
-        } => *entry <= ENTRY_ID_MAX && has_short_names(message),
+        } => is_valid_delivery(*entry, &message.view()),
         Wire::DirectReply { message } | Wire::DirectReplyTo { message, .. } => {
-            has_short_names(message)
+            has_short_names(&message.view())
         }
         Wire::Settle { entries, .. }
         | Wire::ReplaySettlements { entries, .. }
@@ -56,12 +57,12 @@ fn are_valid_entry_ids(entries: &[u64]) -> bool {
     entries.iter().all(|entry| *entry <= ENTRY_ID_MAX)
 }
 
-fn has_short_names(message: &WireMessage) -> bool {
-    message
-        .exchange
-        .len()
-        .max(message.routing_key.key().stored.len())
-        <= SHORT_STRING_BYTES_MAX
+pub(super) fn is_valid_delivery(entry: u64, message: &MessageView<'_>) -> bool {
+    entry <= ENTRY_ID_MAX && has_short_names(message)
+}
+
+fn has_short_names(message: &MessageView<'_>) -> bool {
+    message.exchange.len().max(message.routing_key.stored.len()) <= SHORT_STRING_BYTES_MAX
 }
 
 #[cfg(test)]
@@ -73,7 +74,7 @@ mod tests {
     use super::*;
     use crate::format::routing_key::RoutingKey;
     use crate::replication::gossip::tenant_usage::TenantUsage;
-    use crate::replication::protocol::{self, WireSettlement};
+    use crate::replication::protocol::{self, WireMessage, WireSettlement};
     use crate::replication::protocol_key::WireKey;
 
     #[test]

@@ -112,13 +112,24 @@ impl Frame {
         number: u64,
         [head, body]: [&[u8]; 2],
     ) -> Bytes {
-        let mut frame = Vec::with_capacity(HEADER_BYTES + head.len() + body.len());
-        frame.push(kind as u8);
-        frame.extend_from_slice(&group.0.to_le_bytes());
-        frame.extend_from_slice(&number.to_le_bytes());
+        let mut frame = Self::begin(kind, group, number, head.len() + body.len());
         frame.extend_from_slice(head);
         frame.extend_from_slice(body);
         frame.into()
+    }
+
+    /// Returns the header of a frame, in a buffer that has capacity for a body of `body_bytes`.
+    pub(crate) fn begin(
+        kind: LinkFrameKind,
+        group: StreamId,
+        number: u64,
+        body_bytes: usize,
+    ) -> Vec<u8> {
+        let mut frame = Vec::with_capacity(HEADER_BYTES + body_bytes);
+        frame.push(kind as u8);
+        frame.extend_from_slice(&group.0.to_le_bytes());
+        frame.extend_from_slice(&number.to_le_bytes());
+        frame
     }
 
     /// Returns whether the sender of this encoded frame keeps its content and retries if the link

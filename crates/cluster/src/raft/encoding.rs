@@ -32,6 +32,17 @@ pub(super) fn encode<T: Encoded>(value: &T) -> postcard::Result<Vec<u8>> {
     postcard::to_stdvec(&value.to_form())
 }
 
+/// Returns a size that the encoded request exceeds only if it has large memberships.
+pub(super) fn append_bytes_estimate(request: &AppendEntriesRequest<TypeConfig>) -> usize {
+    const ENTRY_HEADER_BYTES: usize = 40;
+    const REQUEST_HEADER_BYTES: usize = 96;
+    let entries = request.entries.iter().map(|entry| match &entry.payload {
+        EntryPayload::Normal(command) => ENTRY_HEADER_BYTES + command.payload.len(),
+        EntryPayload::Blank | EntryPayload::Membership(_) => ENTRY_HEADER_BYTES,
+    });
+    REQUEST_HEADER_BYTES + entries.sum::<usize>()
+}
+
 /// Decodes a value. Bytes after it are ignored.
 pub(super) fn decode<T: Encoded>(bytes: &[u8]) -> postcard::Result<T> {
     postcard::from_bytes(bytes).map(T::from_form)

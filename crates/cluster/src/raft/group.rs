@@ -280,7 +280,12 @@ impl<M: SnapshotMachine> ReplicaGroup<M::Context> for RaftGroup<M> {
 
     fn in_flight_when_busy(&self) -> usize {
         static N: OnceLock<usize> = OnceLock::new(); // EXPERIMENT
-        return *N.get_or_init(|| std::env::var("X_FLIGHT").ok().and_then(|n| n.parse().ok()).unwrap_or(IN_FLIGHT_WHEN_BUSY)); // EXPERIMENT
+        return *N.get_or_init(|| {
+            std::env::var("X_FLIGHT")
+                .ok()
+                .and_then(|n| n.parse().ok())
+                .unwrap_or(IN_FLIGHT_WHEN_BUSY)
+        }); // EXPERIMENT
     }
 
     fn has_capacity(&self) -> bool {

@@ -25,7 +25,7 @@ use super::transfer::TransferPermit;
 use super::types::{SnapshotContent, SnapshotMeta, TypeConfig, Vote};
 use super::validation::{self, InvalidMessage};
 use crate::group::NodeId;
-use crate::links::{Capability, LinkFrameKind, Links};
+use crate::links::{Capability, Frame, LinkFrameKind, Links};
 
 /// Chunks of a snapshot that are read ahead of the link.
 const CHUNKS_AHEAD: usize = 4;
@@ -144,18 +144,20 @@ impl MemberClient {
             return false;
         };
         if call.should_send() {
-            let Ok(body) = encoding::encode(request) else {
+            let bytes = encoding::append_bytes_estimate(request);
+            let header = Frame::begin(LinkFrameKind::Append, stream, call.call.0, bytes);
+            let Ok(frame) = postcard::to_extend(&request.to_form(), header) else {
                 return false;
             };
-            let (kind, number) = (LinkFrameKind::Append, call.call.0);
+            let bytes = frame.len();
             let is_sent = match request.entries.is_empty() {
-                true => links.send_urgent(to, kind, stream, number, &body),
-                false => links.send(to, kind, stream, number, &body),
+                true => links.send_urgent_frame(to, frame.into()),
+                false => links.send_frame(to, frame.into()),
             };
             if !is_sent {
                 return false;
             }
-            call.sent(body.len());
+            call.sent(bytes);
         }
         *slot = Some(call);
         true

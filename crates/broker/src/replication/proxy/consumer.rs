@@ -27,7 +27,8 @@ use crate::client::trace::TraceCopy;
 use crate::engine::firehose;
 use crate::queue::{AttachKind, Deferred, Queue};
 use crate::replication::Replication;
-use crate::replication::protocol::{AttachRequest, Call, Wire, WireCause, WireMessage};
+use crate::replication::protocol::{AttachRequest, Call, Wire, WireCause};
+use crate::replication::protocol_delivery::Delivery;
 use crate::replication::rpc::{CallError, Leader};
 use crate::stats::traffic::QueueTraffic;
 
@@ -400,13 +401,9 @@ impl Replication {
     }
 
     /// Handles a delivery from another node for a consumer of this node.
-    pub(in crate::replication) fn on_remote_delivery(
-        &self,
-        from: NodeId,
-        (consumer, entry): (ConsumerId, EntryId),
-        redelivered: bool,
-        message: &WireMessage,
-    ) {
+    pub(in crate::replication) fn on_remote_delivery(&self, from: NodeId, delivery: Delivery<'_>) {
+        let (consumer, entry) = (ConsumerId(delivery.consumer), EntryId(delivery.entry));
+        let (redelivered, message) = (delivery.redelivered, delivery.message);
         let Some((channel, queue, tag, no_ack)) = self.attachments.get(&consumer).map(|own| {
             (
                 own.channel.clone(),
@@ -441,7 +438,7 @@ impl Replication {
             consumer_tag: tag.as_str(),
             delivery_tag,
             redelivered,
-            message: message.view(),
+            message,
         };
         if no_ack {
             self.record_no_ack_deliveries(&queue, &[entry], Some(from));
@@ -451,8 +448,7 @@ impl Replication {
         drop(deliveries);
         if self.firehose.is_tracing(&queue.vhost) {
             let name = queue.name.as_str();
-            let copy =
-                TraceCopy::delivered(&self.firehose, &channel, &message.view(), name, redelivered);
+            let copy = TraceCopy::delivered(&self.firehose, &channel, &message, name, redelivered);
             firehose::publish(self, &queue.vhost, copy);
         }
         if !no_ack {

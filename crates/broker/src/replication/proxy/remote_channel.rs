@@ -23,7 +23,8 @@ use crate::client::flow::FlowControl;
 use crate::client::outbox::{OUTBOX_HIGH_WATER, Outbox, Outgoing};
 use crate::queue::{Deferred, Queue};
 use crate::replication::Replication;
-use crate::replication::protocol::{Wire, WireMessage};
+use crate::replication::protocol::Wire;
+use crate::replication::protocol_delivery::Delivery;
 
 /// The remote channels by channel id, each with its node.
 #[derive(Default)]
@@ -43,22 +44,27 @@ impl Outbox for RemoteOutbox {
             return 0;
         };
         for outgoing in out {
-            let message = match outgoing {
+            let is_sent = match outgoing {
                 Outgoing::Deliver {
                     consumer_tag,
                     delivery_tag,
                     redelivered,
                     message,
-                } => consumer_tag.parse().ok().map(|consumer| Wire::Deliver {
-                    consumer,
-                    entry: *delivery_tag,
-                    redelivered: *redelivered,
-                    message: WireMessage::of(message),
+                } => consumer_tag.parse().ok().map(|consumer| {
+                    let delivery = Delivery {
+                        consumer,
+                        entry: *delivery_tag,
+                        redelivered: *redelivered,
+                        message: *message,
+                    };
+                    let write = |frame: &mut Vec<u8>| delivery.write(frame);
+                    this.links
+                        .write_message(self.to, delivery.bytes_max(), write)
                 }),
                 Outgoing::CancelConsumer { consumer_tag } => consumer_tag
                     .parse()
                     .ok()
-                    .map(|consumer| Wire::Cancelled { consumer }),
+                    .map(|consumer| this.send_to(self.to, &Wire::Cancelled { consumer })),
                 // The publishes of a remote channel are confirmed and returned by its own node.
                 Outgoing::Ack { .. }
                 | Outgoing::Nack { .. }
@@ -66,9 +72,7 @@ impl Outbox for RemoteOutbox {
                 | Outgoing::ReturnFull { .. }
                 | Outgoing::CommitOk => None,
             };
-            if let Some(message) = message
-                && !this.send_to(self.to, &message)
-            {
+            if is_sent == Some(false) {
                 tracing::debug!(
                     node = self.to.0,
                     "failed to send a delivery to another node: the connection is down"

@@ -98,9 +98,7 @@ impl Replication {
             | Call::CommittedMembers { .. }
             | Call::Query(_)
             | Call::Purge
-            | Call::Backup { .. } => {
-                CallResponse::Error(WireError::Unavailable)
-            }
+            | Call::Backup { .. } => CallResponse::Error(WireError::Unavailable),
             // The caller retries shortly.
             Call::Get { .. } if self.is_fenced(queue.driver) || self.is_starting() => {
                 CallResponse::Error(WireError::Unavailable)

@@ -139,7 +139,10 @@ impl Channel {
         }
         self.batch.end_run();
         let PublishBatch {
-            current, others, receipt, ..
+            current,
+            others,
+            receipt,
+            ..
         } = mem::take(&mut self.batch);
         let (channel, node) = (&self.state, &self.node);
         let first = (self.mode == ChannelMode::Confirm).then(|| channel.register_publishes(count));
@@ -150,7 +153,8 @@ impl Channel {
             if receipt.is_some() {
                 let part = |_| Completion::publish(channel, None, receipt.as_ref());
                 let parts = (0..encoded.count).map(part);
-                node.groups.publish_batch(&node.write_backlog, encoded, parts);
+                node.groups
+                    .publish_batch(&node.write_backlog, encoded, parts);
                 continue;
             }
             let completions = runs.into_iter().map(|run| Completion::Channel {

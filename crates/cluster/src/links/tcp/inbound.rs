@@ -87,6 +87,7 @@ async fn serve(
         .unwrap_or(Err(LinkError::TimedOut))?;
     let mut buffer = BytesMut::with_capacity(READ_BYTES);
     let mut pieces = BytesMut::new();
+    let mut frames = Vec::new();
     let mut incoming = None;
     let mut echoed = Instant::now();
     loop {
@@ -103,6 +104,7 @@ async fn serve(
         let known = links.peer_status(from);
         while let Some(frame) = next_frame(&mut buffer, &mut pieces)? {
             if incoming.is_none()
+                && frames.is_empty()
                 && let Some(to) = relay::relay_target(&frame)
             {
                 drop(links);
@@ -110,17 +112,23 @@ async fn serve(
                 let peer = peer.ok_or(LinkError::NoRelay)?;
                 return relay::forward(stream, &buffer, from, &peer, terms).await;
             }
-            let incoming = incoming.get_or_insert_with(|| streams.begin(&links, from, number));
-            let is_heard = incoming.if_newest(|| match known {
-                _ if frame.is_empty() => {}
-                PeerStatus::Member => links.receive(from, frame),
-                PeerStatus::Unknown | PeerStatus::Removed => {
-                    links.receive_from_non_member(from, frame);
-                }
+            frames.push(frame);
+        }
+        let mut is_heard = true;
+        links.run_turn(&mut || {
+            is_heard = frames.drain(..).all(|frame| {
+                let incoming = incoming.get_or_insert_with(|| streams.begin(&links, from, number));
+                incoming.if_newest(|| match known {
+                    _ if frame.is_empty() => {}
+                    PeerStatus::Member => links.receive(from, frame),
+                    PeerStatus::Unknown | PeerStatus::Removed => {
+                        links.receive_from_non_member(from, frame);
+                    }
+                })
             });
-            if !is_heard {
-                return Ok(());
-            }
+        });
+        if !is_heard {
+            return Ok(());
         }
         // Reply to any data, not only to heartbeats, because a busy link sends none.
         if echoed.elapsed() >= HEARTBEAT_EVERY / 2 {

@@ -1,0 +1,128 @@
+//! Writes and reads [`Wire::Deliver`](super::protocol::Wire::Deliver) without owning its parts.
+//!
+//! Deliveries are most of the traffic outside Raft. The bytes are those of the general encoding in
+//! `protocol`, which would allocate and copy each part of the message at both ends.
+
+use bytes::Bytes;
+
+use super::protocol::VERSION;
+use super::{protocol_key, protocol_validate};
+use crate::format::message_view::MessageView;
+
+/// The first bytes of a delivery: the version, and the position of its variant in `Wire`.
+const PREFIX: [u8; 2] = [VERSION, 7];
+/// At least the size of everything but the message's own bytes.
+const OVERHEAD_BYTES: usize = 48;
+/// A delivery of this size is left to the general decoder. An outbox keeps a large body by
+/// reference, which would keep the link's whole read buffer alive.
+const BORROWED_BYTES_MAX: usize = 8 << 10;
+
+/// A delivery to a consumer on another node.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Delivery<'a> {
+    pub(super) consumer: u64,
+    pub(super) entry: u64,
+    pub(super) redelivered: bool,
+    pub(super) message: MessageView<'a>,
+}
+
+impl<'a> Delivery<'a> {
+    /// Returns at least the size of the encoded delivery.
+    pub(super) fn bytes_max(&self) -> usize {
+        let message = &self.message;
+        let names = message.exchange.len() + message.routing_key.stored.len();
+        OVERHEAD_BYTES + names + message.properties.len() + message.body.len()
+    }
+
+    /// Appends the encoded delivery.
+    pub(super) fn write(&self, out: &mut Vec<u8>) {
+        let message = &self.message;
+        out.extend_from_slice(&PREFIX);
+        put_varint(out, self.consumer);
+        put_varint(out, self.entry);
+        out.push(self.redelivered.into());
+        let key = protocol_key::encode(message.routing_key);
+        let exchange = message.exchange.as_bytes();
+        for part in [exchange, &key, message.properties, message.body] {
+            put_varint(out, part.len() as u64);
+            out.extend_from_slice(part);
+        }
+    }
+
+    /// Reads a message from another node if it is a small and valid delivery.
+    pub(super) fn read(bytes: &'a Bytes) -> Option<Self> {
+        if bytes.len() >= BORROWED_BYTES_MAX {
+            return None;
+        }
+        let (consumer, entry, redelivered, exchange, key, properties, body) =
+            postcard::from_bytes(bytes.strip_prefix(&PREFIX)?).ok()?;
+        let message = MessageView {
+            exchange,
+            routing_key: protocol_key::decode(key),
+            properties,
+            body,
+            owner: bytes,
+        };
+        let delivery = Self {
+            consumer,
+            entry,
+            redelivered,
+            message,
+        };
+        protocol_validate::is_valid_delivery(entry, &message).then_some(delivery)
+    }
+}
+
+/// Appends a number as postcard does: seven bits per byte, the lowest first.
+fn put_varint(out: &mut Vec<u8>, mut number: u64) {
+    while number >= 0x80 {
+        out.push(number as u8 | 0x80);
+        number >>= 7;
+    }
+    out.push(number as u8);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::format::routing_key::RoutingKey;
+    use crate::replication::protocol::{self, Wire, WireMessage};
+
+    fn general_encoding(delivery: &Delivery<'_>) -> Vec<u8> {
+        let message = Wire::Deliver {
+            consumer: delivery.consumer,
+            entry: delivery.entry,
+            redelivered: delivery.redelivered,
+            message: WireMessage::of(&delivery.message),
+        };
+        protocol::encode(&message).unwrap()
+    }
+
+    #[test]
+    fn a_delivery_has_the_general_encoding() {
+        for (key, body_bytes) in [(&b"orders.eu"[..], 0), (&[0xFF; 255], 300), (b"", 20_000)] {
+            let body = Bytes::from(vec![7; body_bytes]);
+            let delivery = Delivery {
+                consumer: u64::MAX,
+                entry: 128,
+                redelivered: true,
+                message: MessageView {
+                    exchange: "events",
+                    routing_key: RoutingKey::new(key),
+                    properties: &[0, 0],
+                    body: &body,
+                    owner: &body,
+                },
+            };
+            let mut bytes = Vec::new();
+            delivery.write(&mut bytes);
+            assert_eq!(bytes, general_encoding(&delivery));
+            assert!(bytes.len() <= delivery.bytes_max());
+
+            let bytes = Bytes::from(bytes);
+            let read = Delivery::read(&bytes).map(|read| general_encoding(&read));
+            let is_small = body_bytes < BORROWED_BYTES_MAX;
+            assert_eq!(read.as_deref(), is_small.then_some(&bytes[..]));
+        }
+    }
+}
