@@ -1,9 +1,9 @@
 //! Collects the publish counts of one turn, so that shared counters are updated once.
 
-use std::mem;
 use std::sync::Arc;
 
 use broker_core::channel::ChannelMode;
+use smallvec::SmallVec;
 
 use super::Channel;
 use super::publish::Publish;
@@ -11,11 +11,13 @@ use crate::client::channel_state::ChannelState;
 use crate::engine::route::Route;
 use crate::stats::channel::ExchangePublishCounts;
 
-/// The counts of this turn's consecutive publishes on one route.
+/// The most routes whose counts are collected. They are searched linearly.
+const ROUTES_MAX: usize = 32;
+
+/// The counts of this turn's publishes, by route.
 #[derive(Default)]
 pub(crate) struct PendingPublishCounts {
-    route: Option<Arc<Route>>,
-    counts: ExchangePublishCounts,
+    by_route: SmallVec<[(Arc<Route>, ExchangePublishCounts); 1]>,
 }
 
 impl PendingPublishCounts {
@@ -25,29 +27,30 @@ impl PendingPublishCounts {
         route: &Arc<Route>,
         counts: ExchangePublishCounts,
     ) {
-        let goes_on = self
-            .route
-            .as_ref()
-            .is_some_and(|own| Arc::ptr_eq(own, route));
-        if !goes_on {
-            self.flush(channel);
-            self.route = Some(Arc::clone(route));
+        let mut known = self.by_route.iter_mut();
+        if let Some((_, sum)) = known.find(|(own, _)| Arc::ptr_eq(own, route)) {
+            *sum += counts;
+            return;
         }
-        self.counts += counts;
+        if self.by_route.len() == ROUTES_MAX {
+            self.flush(channel);
+        }
+        self.by_route.push((Arc::clone(route), counts));
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.counts.published == 0
+        self.by_route.is_empty()
     }
 
     pub(crate) fn flush(&mut self, channel: &ChannelState) {
-        let counts = mem::take(&mut self.counts);
-        // A publish to a control exchange bypasses routing, so its route has no exchange counters.
-        let exchange = self.route.as_ref().and_then(|route| route.exchange());
-        if let (Some(route), Some(exchange), 1..) = (&self.route, exchange, counts.published) {
-            exchange.add(counts, route.queue_count());
-            let queues = route.queues().map(|queue| queue.id);
-            channel.traffic.sent.lock().add(exchange, counts, queues);
+        for (route, counts) in self.by_route.drain(..) {
+            // A publish to a control exchange bypasses routing, so its route has no exchange
+            // counters.
+            if let (Some(exchange), 1..) = (route.exchange(), counts.published) {
+                exchange.add(counts, route.queue_count());
+                let queues = route.queues().map(|queue| queue.id);
+                channel.traffic.sent.lock().add(exchange, counts, queues);
+            }
         }
     }
 }
