@@ -91,8 +91,8 @@ pub trait Transport: Send + Sync {
 pub trait Service: Send + Sync {
     /// Handles a message. The next message from the same node waits until this returns.
     fn message(&self, from: NodeId, message: Bytes);
-    /// Runs `work`, which dispatches the frames of one read, so that the service can batch its
-    /// output.
+    /// Runs `work`, which dispatches the frames of one read or applies one entry, so that the
+    /// service can batch its output.
     fn run_turn(&self, work: &mut dyn FnMut()) {
         work();
     }

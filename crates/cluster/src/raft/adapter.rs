@@ -98,6 +98,31 @@ impl<M: SnapshotMachine> GroupState<M> {
         self.stepping_down.store(false, Ordering::Release);
     }
 
+    fn apply_entry(
+        &self,
+        id: LogId,
+        command: Option<Command>,
+        applied: &watch::Sender<Option<LogId>>,
+    ) {
+        let mut standing = self.machine_role.lock();
+        if NodeId(id.leader_id.node_id) == self.links.node() {
+            standing.own_term = id.leader_id.term;
+        }
+        self.update_machine_role(&mut standing);
+        let mut source = None;
+        if let Some(command) = command {
+            source = take_source::<M>(&command);
+            self.apply_batch(id, command, &standing, &mut source);
+        }
+        drop(standing);
+        applied.send_replace(Some(id));
+        self.set_applied_index(id.index + 1);
+        if let Some(Proposer::Local { .. }) = source {
+            self.in_flight.fetch_sub(1, Ordering::AcqRel);
+            self.notify_observer();
+        }
+    }
+
     fn apply_batch(
         &self,
         log_id: LogId,
@@ -142,23 +167,9 @@ impl<M: SnapshotMachine> Applier for GroupState<M> {
     }
 
     fn apply(&self, id: LogId, command: Option<Command>, applied: &watch::Sender<Option<LogId>>) {
-        let mut standing = self.machine_role.lock();
-        if NodeId(id.leader_id.node_id) == self.links.node() {
-            standing.own_term = id.leader_id.term;
-        }
-        self.update_machine_role(&mut standing);
-        let mut source = None;
-        if let Some(command) = command {
-            source = take_source::<M>(&command);
-            self.apply_batch(id, command, &standing, &mut source);
-        }
-        drop(standing);
-        applied.send_replace(Some(id));
-        self.set_applied_index(id.index + 1);
-        if let Some(Proposer::Local { .. }) = source {
-            self.in_flight.fetch_sub(1, Ordering::AcqRel);
-            self.notify_observer();
-        }
+        let mut command = command;
+        self.links
+            .run_turn(&mut || self.apply_entry(id, command.take(), applied));
     }
 
     fn install(&self, index: u64, chunks: Spool) -> Result<(), String> {
