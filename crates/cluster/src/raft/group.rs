@@ -35,7 +35,7 @@ const KEPT_FOR_SNAPSHOT_BYTES_MAX: usize = 512 << 20;
 
 /// openraft syncs each of a leader's entries on its own, and every entry costs several frames, so
 /// more entries in flight only make each of them smaller.
-const IN_FLIGHT_WHEN_BUSY: usize = 1;
+const IN_FLIGHT_WHEN_BUSY: usize = 2;
 
 /// A replica group with members on several nodes.
 pub struct RaftGroup<M: SnapshotMachine> {
