@@ -54,6 +54,17 @@ listeners:
   # Links between cluster nodes, usually on 25672. Opened only when cluster.nodes is set.
   cluster: off
 
+# The PROXY protocol, versions 1 and 2, by which a load balancer passes on its clients' addresses.
+# Set both keys or neither.
+proxy_protocol:
+  # The keys of `listeners` that use it: amqp, amqps, additional_amqp, additional_amqps, management,
+  # management_tls or metrics.
+  listeners: []
+  # Addresses or networks of the proxies. On those listeners they must send a header. Everyone else
+  # connects directly and must not send one.
+  #   trusted_sources: [10.0.0.5, 10.1.0.0/24]
+  trusted_sources: []
+
 management:
   # Prefix of every HTTP API path, for a reverse proxy that forwards it: /rabbitmq gives
   # /rabbitmq/api/overview.

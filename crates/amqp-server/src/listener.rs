@@ -9,6 +9,7 @@ use std::time::Duration;
 use auth::Authenticator;
 use broker::{Broker, TlsDetails};
 use futures::FutureExt;
+use proxy_protocol::{Endpoints, TrustedProxies};
 use tokio::net::tcp::OwnedWriteHalf;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
@@ -38,6 +39,8 @@ pub struct ListenerTls {
 pub struct AmqpServer {
     listener: std::net::TcpListener,
     shared: Arc<ListenerShared>,
+    /// `None` unless the listener uses the PROXY protocol.
+    proxies: Option<TrustedProxies>,
 }
 
 /// The state that all connections of a listener share.
@@ -98,6 +101,7 @@ impl AmqpServer {
                 options,
                 tls: None,
             }),
+            proxies: None,
         })
     }
 
@@ -122,7 +126,14 @@ impl AmqpServer {
                 options,
                 tls: Some(tls),
             }),
+            proxies: None,
         })
+    }
+
+    /// Expects a PROXY header from these sources, and takes their clients' addresses from it.
+    #[must_use]
+    pub fn behind(self, proxies: Option<TrustedProxies>) -> Self {
+        Self { proxies, ..self }
     }
 
     /// Returns the address that the server listens on.
@@ -159,7 +170,8 @@ impl AmqpServer {
                 }
                 accepted = accept(listener.as_ref()) => match accepted {
                     Ok((stream, peer)) => {
-                        spawn_connection(&mut connections, &self.shared, stream, peer, &shutdown);
+                        let (host, proxies) = (&self.shared, self.proxies.as_ref());
+                        spawn_connection(&mut connections, host, proxies, stream, peer, &shutdown);
                     }
                     Err(error) => {
                         tracing::warn!(%error, "failed to accept a connection");
@@ -188,6 +200,7 @@ async fn accept(listener: Option<&TcpListener>) -> io::Result<(TcpStream, Socket
 fn spawn_connection(
     connections: &mut JoinSet<()>,
     host: &Arc<ListenerShared>,
+    proxies: Option<&TrustedProxies>,
     stream: TcpStream,
     peer: SocketAddr,
     shutdown: &CancellationToken,
@@ -211,20 +224,56 @@ fn spawn_connection(
     };
     let endpoint = SocketAddresses { peer, local };
     let (host, shutdown) = (Arc::clone(host), shutdown.clone());
-    match host.tls.clone() {
-        Some(tls) => {
+    match (proxies, host.tls.clone()) {
+        (Some(proxies), _) => {
+            let serving = serve_proxied(stream, proxies.clone(), endpoint, host, shutdown);
+            connections.spawn(serving.map(move |()| drop(permit)));
+        }
+        (None, Some(tls)) => {
             let serving = serve_encrypted(stream, tls, endpoint, host, shutdown);
             connections.spawn(serving.map(move |()| drop(permit)));
         }
-        None => {
-            let (reader, writer) = stream.into_split();
-            let writer = Arc::new(writer);
-            let context = host.context(None, Arc::downgrade(&writer));
-            let writer = SharedWriter(writer);
-            let serving = serve_connection(reader, writer, endpoint, context, shutdown);
+        (None, None) => {
+            let serving = serve_plain(stream, endpoint, &host, shutdown);
             connections.spawn(serving.map(move |()| drop(permit)));
         }
     }
+}
+
+/// Reads the PROXY header, with the same timeout as the AMQP handshake, then serves the connection
+/// with the addresses from the header.
+async fn serve_proxied(
+    mut stream: TcpStream,
+    proxies: TrustedProxies,
+    SocketAddresses { peer, local }: SocketAddresses,
+    host: Arc<ListenerShared>,
+    shutdown: CancellationToken,
+) {
+    let timeout = host.options.current().handshake_timeout;
+    let reading = proxies.client_addresses(&mut stream, Endpoints { peer, local }, timeout);
+    let client = shutdown.run_until_cancelled(reading).await;
+    let Some(Endpoints { peer, local }) = client.flatten() else {
+        return;
+    };
+    let endpoint = SocketAddresses { peer, local };
+    // Boxed, so that a plain connection does not carry the larger state of an encrypted one.
+    let serving = match host.tls.clone() {
+        Some(tls) => serve_encrypted(stream, tls, endpoint, host, shutdown).boxed(),
+        None => serve_plain(stream, endpoint, &host, shutdown).boxed(),
+    };
+    serving.await;
+}
+
+fn serve_plain(
+    stream: TcpStream,
+    endpoint: SocketAddresses,
+    host: &ListenerShared,
+    shutdown: CancellationToken,
+) -> impl Future<Output = ()> + use<> {
+    let (reader, writer) = stream.into_split();
+    let writer = Arc::new(writer);
+    let context = host.context(None, Arc::downgrade(&writer));
+    serve_connection(reader, SharedWriter(writer), endpoint, context, shutdown)
 }
 
 /// Performs the TLS handshake, with the same timeout as the AMQP handshake, then serves the

@@ -17,8 +17,9 @@ use axum::serve::Listener;
 use hyper::body::Incoming;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use parking_lot::Mutex;
+use proxy_protocol::{Endpoints, TrustedProxies};
 use tls::{ListenerStream, TlsAcceptor};
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpStream};
 use tokio::task::{AbortHandle, Id, JoinSet};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -123,10 +124,40 @@ impl Connections {
     }
 }
 
+/// What precedes HTTP on the connections of a listener.
+#[derive(Clone)]
+pub(crate) struct Transport {
+    /// `None` unless the listener uses the PROXY protocol.
+    pub(crate) proxies: Option<TrustedProxies>,
+    pub(crate) tls: Option<TlsAcceptor>,
+}
+
+impl Transport {
+    /// Returns the stream that carries HTTP, and the client's address. `None` refuses the
+    /// connection.
+    async fn open(
+        self,
+        mut socket: TcpStream,
+        mut peer: SocketAddr,
+    ) -> Option<(ListenerStream, SocketAddr)> {
+        if let Some(proxies) = &self.proxies {
+            let local = socket.local_addr().ok()?;
+            let own = Endpoints { peer, local };
+            let reading = proxies.client_addresses(&mut socket, own, HEAD_TIME_MAX);
+            peer = reading.await?.peer;
+        }
+        let stream = match &self.tls {
+            Some(acceptor) => acceptor.accept_lazily(socket, peer, HANDSHAKE_TIME_MAX),
+            None => ListenerStream::plain(socket),
+        };
+        Some((stream, peer))
+    }
+}
+
 /// Serves until `shutdown` is cancelled, then gives requests in progress [`STOP_GRACE`] to finish.
 pub(crate) async fn serve(
     mut listener: TcpListener,
-    tls: Option<TlsAcceptor>,
+    transport: Transport,
     router: Router,
     connections_max: usize,
     shutdown: CancellationToken,
@@ -140,17 +171,12 @@ pub(crate) async fn serve(
             if let Err(error) = socket.set_nodelay(true) {
                 tracing::debug!(%error, "failed to set TCP_NODELAY on an HTTP connection");
             }
-            let stream = match &tls {
-                Some(acceptor) => acceptor.accept_lazily(socket, HANDSHAKE_TIME_MAX),
-                None => ListenerStream::plain(socket),
-            };
             let activity = ConnectionActivity(Arc::new(ActivityState {
                 is_authenticated: AtomicBool::new(false),
                 idle_since: Mutex::new(Instant::now()),
             }));
             let served = serve_client(
-                stream,
-                peer,
+                transport.clone().open(socket, peer),
                 activity.clone(),
                 router.clone(),
                 shutdown.clone(),
@@ -168,12 +194,14 @@ pub(crate) async fn serve(
 }
 
 async fn serve_client(
-    stream: ListenerStream,
-    peer: SocketAddr,
+    opening: impl Future<Output = Option<(ListenerStream, SocketAddr)>>,
     activity: ConnectionActivity,
     router: Router,
     shutdown: CancellationToken,
 ) {
+    let Some((stream, peer)) = shutdown.run_until_cancelled(opening).await.flatten() else {
+        return;
+    };
     let service = hyper::service::service_fn(move |request: Request<Incoming>| {
         let mut request = request.map(Body::new);
         request

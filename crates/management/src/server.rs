@@ -7,11 +7,12 @@ use std::sync::{Arc, Once};
 
 use auth::Authenticator;
 use broker::{Broker, Startup};
+use proxy_protocol::TrustedProxies;
 use tls::TlsAcceptor;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
-use crate::connections;
+use crate::connections::{self, Transport};
 use crate::options::{ListenerInfo, ManagementOptions};
 use crate::peer_handler::PeerQueryHandler;
 use crate::problems;
@@ -107,7 +108,7 @@ impl Management {
 pub struct HttpServer {
     listener: TcpListener,
     router: axum::Router,
-    tls: Option<TlsAcceptor>,
+    transport: Transport,
     connections_max: usize,
 }
 
@@ -158,9 +159,16 @@ impl HttpServer {
         Ok(Self {
             listener,
             router,
-            tls,
+            transport: Transport { proxies: None, tls },
             connections_max,
         })
+    }
+
+    /// Expects a PROXY header from these sources, and takes their clients' addresses from it.
+    #[must_use]
+    pub fn behind(mut self, proxies: Option<TrustedProxies>) -> Self {
+        self.transport.proxies = proxies;
+        self
     }
 
     /// Returns the bound address.
@@ -180,7 +188,7 @@ impl HttpServer {
         let router = self.router.layer(axum::Extension(shutdown.clone()));
         connections::serve(
             self.listener,
-            self.tls,
+            self.transport,
             router,
             self.connections_max,
             shutdown,

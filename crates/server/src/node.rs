@@ -81,7 +81,7 @@ pub(crate) async fn run(
             return Err(failure);
         }
     };
-    let addresses = begun.serve(&mut serving);
+    let addresses = begun.serve(settings, &mut serving);
     // rabbitmq: Testcontainers and scripts wait for this exact text
     tracing::info!("Server startup complete");
     eprintln!("{addresses}");
@@ -122,10 +122,14 @@ async fn report_startup(settings: &Settings, startup: &Startup, until: &Cancella
         return;
     }
     let listeners = &settings.listeners;
-    let probes = |address| HttpServer::bind_startup_probes(address, startup.clone());
+    let probes = |address| {
+        let bound = HttpServer::bind_startup_probes(address, startup.clone());
+        bound.map(|server| server.behind(wiring::trusted_proxies(settings, METRICS)))
+    };
     let api = |key, listen, tls: Option<TlsAcceptor>| {
         listen::bind(key, listen, |address| {
-            HttpServer::bind_startup_api(address, startup.clone(), tls.clone())
+            let bound = HttpServer::bind_startup_api(address, startup.clone(), tls.clone());
+            bound.map(|server| server.behind(wiring::trusted_proxies(settings, key)))
         })
     };
     let mut bound = vec![
@@ -182,11 +186,13 @@ struct BoundListeners {
 
 impl BoundListeners {
     /// Starts accepting clients, and returns the bound addresses.
-    fn serve(self, serving: &mut ListenerTasks) -> Addresses {
+    fn serve(self, settings: &Settings, serving: &mut ListenerTasks) -> Addresses {
         for (key, server) in self.amqp {
+            let server = server.behind(wiring::trusted_proxies(settings, key));
             serving.add(key, |shutdown| server.serve(shutdown));
         }
         for (key, server) in self.http {
+            let server = server.behind(wiring::trusted_proxies(settings, key));
             serving.add(key, |shutdown| server.serve(shutdown));
         }
         self.addresses

@@ -19,6 +19,7 @@ use broker_core::{UserName, VhostName};
 use management::{
     ConfigurationFinding, CorsOptions, ListenerInfo, ManagementOptions, ReloadHandle,
 };
+use proxy_protocol::TrustedProxies;
 use settings::{
     DeadLetterStrategy, DeliveryLimitCounts, DeliveryLimitCycles, FlowSignalMode, Listen,
     LoadedSettings, LoginFrom, QueueType, Quorum, SanType, Settings, TimeoutAction,
@@ -285,6 +286,16 @@ pub(crate) fn amqp_options(settings: &Settings) -> AmqpServerOptions {
         shutdown_grace: (settings.shutdown.drain_timeout.as_duration() / 3).min(CLOSE_GRACE_MAX),
         ..default
     }
+}
+
+/// Returns the sources that send a PROXY header to the listener with this key, such as
+/// `listeners.amqp`; `None` if that listener does not use the protocol.
+pub(crate) fn trusted_proxies(settings: &Settings, key: &str) -> Option<TrustedProxies> {
+    let proxy = &settings.proxy_protocol;
+    let name = key.strip_prefix("listeners.")?;
+    let is_used = proxy.listeners.iter().any(|used| used.as_str() == name);
+    let sources = proxy.trusted_sources.iter();
+    is_used.then(|| sources.map(|source| source.network()).collect())
 }
 
 /// Returns the options of the TLS listeners; `None` without a certificate and a key.

@@ -38,15 +38,15 @@ pub use parse_error::parse_error_text;
 pub use policy_files::{PolicyFiles, load_policies};
 pub use rabbitmq_conf::{ConfLine, ConfOutcome, Finding};
 pub use scalar::{
-    ByteSize, ClientCertificates, CountLimit, DeadLetterStrategy, DelayedRetry,
-    DeliveryLimitCounts, DeliveryLimitCycles, FlowSignalMode, Listen, LogFormat, LoginFrom, Port,
-    QueueType, SanType, ScalarError, Secret, SizeLimit, TimeSpan, Timeout, TimeoutAction,
-    TlsVersion, Watermark,
+    AddressRange, ByteSize, ClientCertificates, CountLimit, DeadLetterStrategy, DelayedRetry,
+    DeliveryLimitCounts, DeliveryLimitCycles, FlowSignalMode, Listen, ListenerName, LogFormat,
+    LoginFrom, Port, QueueType, SanType, ScalarError, Secret, SizeLimit, TimeSpan, Timeout,
+    TimeoutAction, TlsVersion, Watermark,
 };
 pub use sections::{
     Auth, Definitions, Disk, Flow, FlowClient, FlowUser, FlowVhost, Limits, Listeners, Log,
-    Management, ManagementTls, Memory, Node, Policies, Quorum, Settings, Shutdown, Storage, Tls,
-    VhostLimits,
+    Management, ManagementTls, Memory, Node, Policies, ProxyProtocol, Quorum, Settings, Shutdown,
+    Storage, Tls, VhostLimits,
 };
 pub use watch::Fingerprint;
 pub use yaml::parse_yaml;

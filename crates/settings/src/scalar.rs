@@ -3,6 +3,7 @@
 //! Each type parses the forms that its documentation lists, and prints a form that it can parse
 //! again. A [`ScalarError`] has no file or key; the caller adds them.
 
+mod address_range;
 mod byte_size;
 mod count_limit;
 mod duration;
@@ -13,12 +14,14 @@ mod size_limit;
 mod timeout;
 mod watermark;
 
+pub use address_range::AddressRange;
 pub use byte_size::ByteSize;
 pub use count_limit::CountLimit;
 pub use duration::TimeSpan;
 pub use enums::{
     ClientCertificates, DeadLetterStrategy, DelayedRetry, DeliveryLimitCounts, DeliveryLimitCycles,
-    FlowSignalMode, LogFormat, LoginFrom, QueueType, SanType, TimeoutAction, TlsVersion,
+    FlowSignalMode, ListenerName, LogFormat, LoginFrom, QueueType, SanType, TimeoutAction,
+    TlsVersion,
 };
 pub use listen::{Listen, Port};
 pub use secret::Secret;

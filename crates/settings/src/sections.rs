@@ -6,6 +6,7 @@
 
 mod flow;
 mod management_tls;
+mod proxy_protocol;
 
 use std::path::PathBuf;
 
@@ -18,6 +19,7 @@ use crate::scalar::{
 };
 pub use flow::{Flow, FlowClient, FlowUser, FlowVhost};
 pub use management_tls::ManagementTls;
+pub use proxy_protocol::ProxyProtocol;
 
 /// The complete configuration: the operator's values merged over the built-in defaults.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -27,6 +29,8 @@ pub struct Settings {
     pub node: Node,
     /// Listen addresses.
     pub listeners: Listeners,
+    /// The PROXY protocol on those listeners.
+    pub proxy_protocol: ProxyProtocol,
     /// Options of the HTTP API and the metrics endpoint.
     pub management: Management,
     /// Settings of the TLS listeners.

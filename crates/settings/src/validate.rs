@@ -69,6 +69,7 @@ impl Violation {
 /// Returns every rule that the merged settings violate.
 pub(crate) fn check_settings(settings: &Settings) -> Vec<Violation> {
     let mut broken = Vec::new();
+    proxy_protocol(settings, &mut broken);
     tls(settings, &mut broken);
     management_tls(settings, &mut broken);
     auth(settings, &mut broken);
@@ -129,6 +130,22 @@ fn require_size_within(
         holds,
         key,
         format!("it must be from {min_size} to {max_size}"),
+        broken,
+    );
+}
+
+fn proxy_protocol(settings: &Settings, broken: &mut Vec<Violation>) {
+    let proxy = &settings.proxy_protocol;
+    require(
+        proxy.listeners.is_empty() || !proxy.trusted_sources.is_empty(),
+        "proxy_protocol.trusted_sources",
+        "proxy_protocol.listeners is set, so list the addresses or networks of the proxies",
+        broken,
+    );
+    require(
+        proxy.trusted_sources.is_empty() || !proxy.listeners.is_empty(),
+        "proxy_protocol.listeners",
+        "proxy_protocol.trusted_sources is set, so list the listeners that the proxies connect to",
         broken,
     );
 }

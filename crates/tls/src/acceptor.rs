@@ -1,6 +1,7 @@
 //! Accepts TLS connections with a configuration that can be reloaded at run time.
 
 use std::io;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -101,14 +102,18 @@ impl TlsAcceptor {
 
     /// Returns a stream that performs the handshake on its first read or write, so that a slow
     /// client does not block the accept loop. The handshake fails after the given timeout. A
-    /// refused certificate is logged here, because the reader of the stream sees only a failed
-    /// read.
-    pub fn accept_lazily(&self, stream: TcpStream, timeout: Duration) -> ListenerStream {
+    /// refused certificate is logged here with `peer`, because the reader of the stream sees only a
+    /// failed read.
+    pub fn accept_lazily(
+        &self,
+        stream: TcpStream,
+        peer: SocketAddr,
+        timeout: Duration,
+    ) -> ListenerStream {
         let acceptor = tokio_rustls::TlsAcceptor::from(self.config.load_full());
-        let peer = stream.peer_addr();
         let handshake = async move {
             let result = explained(PeerKind::Client, acceptor.accept(stream)).await;
-            if let (Err(error), Ok(peer)) = (&result, peer)
+            if let Err(error) = &result
                 && is_about_certificate(error)
             {
                 tracing::info!(%peer, %error, "TLS handshake failed");

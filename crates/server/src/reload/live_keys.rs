@@ -59,6 +59,7 @@ pub(super) fn merge_live(old: &Settings, new: &Settings) -> Settings {
         ..old.node.clone()
     };
     live.listeners = old.listeners.clone();
+    live.proxy_protocol = old.proxy_protocol.clone();
     live.management = old.management.clone();
     live.definitions = old.definitions.clone();
     live.storage = settings::Storage {

@@ -23,6 +23,29 @@ pub(super) fn translate(conf: &mut Translation<'_>) {
     }
     management(conf);
     metrics(conf);
+    proxy_protocol(conf);
+}
+
+/// RabbitMQ believes a PROXY header from every sender, so any client that reaches a listener can
+/// claim a loopback address. Here the setting applies only once the proxies are named.
+fn proxy_protocol(conf: &mut Translation<'_>) {
+    let Some(index) = conf.find("proxy_protocol") else {
+        return;
+    };
+    if !conf.is_true(index) {
+        return;
+    }
+    if !conf.is_set_later("proxy_protocol.trusted_sources") {
+        conf.outcomes[index] = ConfOutcome::Unsupported(
+            "connections that begin with a PROXY header are refused until \
+             proxy_protocol.trusted_sources lists the proxies; set it in broker.yaml or as \
+             SLUICEMQ__PROXY_PROTOCOL__TRUSTED_SOURCES",
+        );
+        return;
+    }
+    let listeners = ["amqp", "amqps", "additional_amqp", "additional_amqps"];
+    let listeners = listeners.into_iter().collect::<Value>();
+    conf.set(index, "proxy_protocol.listeners", listeners);
 }
 
 /// Joins an IP address, with or without brackets, and a port.

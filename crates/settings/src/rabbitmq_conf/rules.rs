@@ -74,6 +74,13 @@ pub(super) const KEYS: &[(&str, Rule)] = &[
         ),
     ),
     (
+        "proxy_protocol",
+        Rule::Combined(
+            "proxy_protocol.listeners",
+            "all AMQP listeners; unsupported unless `proxy_protocol.trusted_sources` is set",
+        ),
+    ),
+    (
         "management.tcp.port management.tcp.ip management.tcp.listener \
          management.listener.port management.listener.ip",
         Rule::Combined(
@@ -360,13 +367,6 @@ pub(super) const KEYS: &[(&str, Rule)] = &[
     (
         "queue_master_locator queue_leader_locator",
         Rule::Unsupported("", "the broker places queue leaders itself"),
-    ),
-    (
-        "proxy_protocol",
-        Rule::Unsupported(
-            "false",
-            "connections that begin with a PROXY header are refused",
-        ),
     ),
     (
         "reverse_dns_lookups",

@@ -170,6 +170,24 @@ fn settings_are_applied_in_rabbitmqs_notation() {
 }
 
 #[test]
+fn the_proxy_protocol_applies_only_with_trusted_sources() {
+    let without = conf("proxy_protocol = true");
+    assert_eq!(without.changed(), "");
+    assert_eq!(without.severities(), [false]);
+
+    let with = without.variable(
+        "SLUICEMQ__PROXY_PROTOCOL__TRUSTED_SOURCES",
+        "10.0.0.0/24,10.1.0.1",
+    );
+    let proxy = with.loaded().settings.proxy_protocol;
+    assert_eq!((proxy.listeners.len(), proxy.trusted_sources.len()), (4, 2));
+    assert!(with.severities().is_empty());
+
+    let error = conf("").set("proxy_protocol.listeners=amqp").error();
+    assert!(error.contains("proxy_protocol.trusted_sources"), "{error}");
+}
+
+#[test]
 fn keys_with_several_entries_become_lists() {
     let setup = conf(
         "listeners.tcp.1 = 127.0.0.1:5672\nlisteners.tcp.2 = 127.0.0.1:5673\n\

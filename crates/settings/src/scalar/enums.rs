@@ -47,6 +47,26 @@ macro_rules! word {
 }
 
 word! {
+    /// A key of the section `listeners` that serves clients.
+    ListenerName,
+    "one of amqp, amqps, additional_amqp, additional_amqps, management, management_tls, metrics",
+    /// `listeners.amqp`.
+    Amqp = "amqp",
+    /// `listeners.amqps`.
+    Amqps = "amqps",
+    /// `listeners.additional_amqp`.
+    AdditionalAmqp = "additional_amqp",
+    /// `listeners.additional_amqps`.
+    AdditionalAmqps = "additional_amqps",
+    /// `listeners.management`.
+    Management = "management",
+    /// `listeners.management_tls`.
+    ManagementTls = "management_tls",
+    /// `listeners.metrics`.
+    Metrics = "metrics",
+}
+
+word! {
     /// What happens when a consumer keeps a delivery longer than its ack timeout.
     TimeoutAction, "one of close, cancel, return",
     /// The channel is closed with 406 PRECONDITION_FAILED.
