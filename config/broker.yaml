@@ -363,6 +363,22 @@ log:
   # Format of the log on standard error: text, json, or auto (text, coloured on a terminal).
   format: auto
 
+# The audit trail: who changed, purged or closed what, and failed logins. `sluicectl audit` shows
+# the recent records without any setting.
+audit:
+  # File that the node appends its records to, one JSON object per line. Relative to the
+  # configuration file's directory. Default: no file.
+  file: null
+  # Size at which the file is renamed to FILE.1 and a new one is begun, from 1MiB.
+  file_size: 64MiB
+  # Number of renamed files that are kept, 1 to 1000.
+  files_kept: 5
+  # Whether events are published to the exchange amq.rabbitmq.event. Whoever may read that exchange
+  # sees the events of all virtual hosts.
+  event_exchange: true
+  # The virtual host of that exchange; the same on all nodes. Default: auth.default_vhost.
+  event_vhost: null
+
 shutdown:
   # Longest time for a graceful stop on TERM or INT, which closes connections and flushes data.
   # The process then exits anyway; confirmed messages are not lost.

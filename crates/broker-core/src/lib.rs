@@ -9,6 +9,7 @@
 //! and [`queue`] for the queue state machine. [`Refusal`] is the error type.
 
 pub mod arguments;
+pub mod audit;
 pub mod channel;
 pub mod client_patterns;
 pub mod dead_letter;

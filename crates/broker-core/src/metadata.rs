@@ -18,6 +18,7 @@ mod apply;
 mod binding;
 mod change;
 mod event;
+mod event_exchange;
 mod exchange;
 mod exchange_bindings;
 mod file_policies;
@@ -49,6 +50,7 @@ pub use change::{
     FileDefaults, FilePolicy, MetadataChange, QueueDeclaration, QueueDeleteReason, QueueDeletion,
 };
 pub use event::{MetadataEvent, MetadataOutcome};
+pub use event_exchange::EVENT_EXCHANGE;
 pub use exchange::CONTROL_EXCHANGE_NAMES;
 pub use exchange_bindings::Exchange;
 pub use file_policies::{ObjectPlan, PolicyDifference, PolicyPlan, ValuePlan};

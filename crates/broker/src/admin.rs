@@ -7,6 +7,7 @@
 //!
 //! The crate also exports this module as `observe`.
 
+mod audit;
 pub(crate) mod backup;
 mod client;
 mod cluster;
@@ -50,6 +51,8 @@ pub use crate::queue::resident::ResidentCounts;
 pub use crate::replication::membership::replicas::ReplicaStatus;
 pub use crate::replication::peer_query::QueryHandler;
 pub use crate::resources::disk_space::{Forecast, RESERVE_FOR_ACKS_BYTES};
+pub use crate::stats::audit::{AuditDrops, AuditSink};
+pub use crate::stats::audit_scope::AuditScope;
 pub use crate::stats::channel::ExchangePublishView;
 pub use crate::stats::deaths::{DeathCounts, DeathStrategy, QueueDeaths};
 pub use crate::stats::events::{Event, EventListener, ReceivedEvent, ReloadEvent};

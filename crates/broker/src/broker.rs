@@ -21,6 +21,7 @@ use crate::base::error::OpenError;
 use crate::client::connection_state::{ConnectionState, SessionOptions};
 use crate::client::outbox;
 use crate::engine::apply::QueueGroupMachine;
+use crate::engine::event_exchange::EVENTS_PER_TICK_MAX;
 use crate::engine::metadata_machine::MetadataMachine;
 use crate::engine::{deadlines, flow_monitor};
 use crate::format::ids::{METADATA_STREAM, stream_of};
@@ -348,6 +349,7 @@ impl Broker {
     /// # Errors
     /// The last write or sync failed.
     pub async fn shutdown(&self) -> Result<(), OpenError> {
+        self.node.publish_events(usize::MAX);
         if let Some(replication) = &self.node.replication {
             replication.transfer_all_groups().await;
             // Wait for the pending removals to commit, or the messages acknowledged last would be
@@ -421,6 +423,7 @@ async fn tick(node: WeakNode) {
         let ticks = if sleeps_long { LINKS_TICKS } else { 1 };
         tokio::time::sleep(TICK * ticks).await;
         let Some(node) = node.upgrade() else { return };
+        node.publish_events(EVENTS_PER_TICK_MAX);
         still = match node.groups.flush_all() {
             true => 0,
             false => still.saturating_add(ticks),

@@ -2,6 +2,7 @@
 //! deliveries, confirms, blocking, and the quotas of tenants (users and vhosts). [`flow`] explains
 //! flow control.
 
+mod audit;
 pub(crate) mod channel_block;
 pub(crate) mod channel_state;
 mod connection_block;

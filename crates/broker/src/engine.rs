@@ -16,6 +16,7 @@
 //! is released.
 
 pub(crate) mod apply;
+mod audit;
 pub(crate) mod backup_source;
 mod compatibility;
 pub(crate) mod complete;
@@ -26,9 +27,11 @@ mod deferred;
 pub(crate) mod delayed;
 pub(crate) mod direct_reply;
 pub(crate) mod disk_monitor;
+pub(crate) mod event_exchange;
 pub(crate) mod firehose;
 pub(crate) mod flow_monitor;
 pub(crate) mod hooks;
+mod internal_publish;
 mod maintenance;
 mod memory_monitor;
 mod metadata_events;

@@ -14,6 +14,7 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
+use broker_core::audit::Actor;
 use broker_core::metadata::{Metadata, MetadataChange, MetadataOutcome};
 use broker_core::{Refusal, UserName, pattern, value_checks};
 use cluster::Staging;
@@ -30,11 +31,20 @@ pub(crate) type ProposalResult = (u64, Result<MetadataOutcome, Refusal>);
 /// Sends the result of a change to the caller that proposed it.
 type ResultSender = oneshot::Sender<ProposalResult>;
 
+/// What the audit trail needs to know about a change, apart from its outcome. It stays in the memory
+/// of the proposing node, so neither another node nor a replay records the change again.
+#[derive(Clone)]
+pub(crate) struct ChangeOrigin {
+    pub(crate) actor: Actor,
+    /// Whether the change replaces a user with the password hash that the user already has.
+    pub(crate) keeps_password: bool,
+}
+
 /// Identifies who waits for a proposed change.
 pub(crate) enum ProposalWaiter {
     /// A caller on a standalone node. It is notified when the entry that was staged for it is
     /// applied.
-    Local(ResultSender),
+    Local(ResultSender, ChangeOrigin),
     /// A proposal of a cluster member. It is notified when this node applies the change with this
     /// ticket, no matter which node appended the entry.
     Ticket(u64),
@@ -153,6 +163,7 @@ impl MetadataStore {
         &self,
         change: &MetadataChange,
         author: Option<&UserName>,
+        origin: ChangeOrigin,
         is_upgraded: impl FnOnce() -> bool,
         is_up_to_date: impl FnOnce() -> bool,
     ) -> oneshot::Receiver<ProposalResult> {
@@ -169,12 +180,14 @@ impl MetadataStore {
         let revision = revision::for_change(change, is_upgraded);
         match json::write_change(change, author, revision) {
             Ok(bytes) if let Some(asking) = &self.proposer => {
-                asking.propose(staging, (change, bytes), is_up_to_date(), answer);
+                asking.propose(staging, (change, bytes), origin, is_up_to_date(), answer);
             }
-            Ok(bytes) => staging.stage(true, Some(ProposalWaiter::Local(answer)), |batch| {
-                batch.extend_from_slice(&(bytes.len() as u32).to_le_bytes());
-                batch.extend_from_slice(&bytes);
-            }),
+            Ok(bytes) => {
+                staging.stage(true, Some(ProposalWaiter::Local(answer, origin)), |batch| {
+                    batch.extend_from_slice(&(bytes.len() as u32).to_le_bytes());
+                    batch.extend_from_slice(&bytes);
+                })
+            }
             Err(error) => tracing::error!(%error, "failed to encode a metadata change"),
         }
         receiver
@@ -186,6 +199,12 @@ impl MetadataStore {
         self.proposer
             .iter()
             .for_each(|asking| asking.on_snapshot_installed());
+    }
+
+    /// Returns the origin of an applied change, if this run of this node proposed it.
+    pub(crate) fn take_origin(&self, (node, ticket): ChangeTicket) -> Option<ChangeOrigin> {
+        let proposer = self.proposer.as_ref().filter(|own| own.node == node)?;
+        proposer.take_origin(ticket)
     }
 
     /// Sends the result of an applied change to its waiting proposal, if this node proposed it.

@@ -19,6 +19,7 @@
 
 mod backup;
 mod early_batches;
+mod event_exchange;
 pub(crate) mod failover;
 #[cfg(any(test, fuzzing))]
 pub mod fuzz;

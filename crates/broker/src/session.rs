@@ -89,6 +89,7 @@ impl Session {
         if !self.state.is_internal() {
             self.node.stats.traffic.channel_opened();
         }
+        channel.publish_opened(&self.node.stats);
         Ok(Channel::new(self.node.clone(), channel))
     }
 
@@ -193,7 +194,8 @@ impl Session {
             channel.record_close(&self.node.stats);
         }
         if self.state.owns_exclusive.swap(false, Ordering::AcqRel) {
-            self.node.end_connection(self.state.id).await;
+            let scope = self.state.audit_scope();
+            scope.run(self.node.end_connection(self.state.id)).await;
         }
         self.node.remove_session(&self.state);
     }

@@ -3,8 +3,10 @@
 //!
 //! Counters feed listings and metrics. An *incident* is a problem with a queue or a client that is
 //! logged, counted and kept for a while. An *event* is sent to the current subscribers and not
-//! kept.
+//! kept. The *audit trail* records who changed what.
 
+pub(crate) mod audit;
+pub(crate) mod audit_scope;
 pub(crate) mod channel;
 pub(crate) mod client_patterns;
 pub(crate) mod counters;
@@ -18,6 +20,10 @@ pub(crate) mod traffic;
 
 use std::sync::atomic::AtomicU64;
 
+use broker_core::audit::{Action, Actor};
+
+use self::audit::AuditTrail;
+use self::audit_scope::AuditScope;
 use self::client_patterns::SharedPatterns;
 use self::counters::MessageCounters;
 use self::deaths::DeathLog;
@@ -31,6 +37,7 @@ pub(crate) struct Stats {
     pub(crate) counters: MessageCounters,
     pub(crate) traffic: NodeTraffic,
     pub(crate) events: EventBus,
+    pub(crate) audit: AuditTrail,
     pub(crate) incidents: Incidents,
     pub(crate) death_log: DeathLog,
     pub(crate) patterns: SharedPatterns,
@@ -43,5 +50,12 @@ impl Stats {
     pub(crate) fn report(&self, incident: Incident) {
         self.events.incident(&incident);
         self.incidents.record(incident);
+    }
+
+    /// Records an action other than a metadata change in the audit trail, and sends it as an event.
+    pub(crate) fn record_action(&self, actor: Actor, action: Action) {
+        AuditScope::mark_current_recorded();
+        self.events.action(&actor, &action);
+        self.audit.record(actor, action);
     }
 }

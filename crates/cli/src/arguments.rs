@@ -156,6 +156,8 @@ pub(crate) enum Command {
     Wait(wait::Wait),
     /// Stream broker events as they happen.
     Events(events::Events),
+    /// Show who changed, purged or closed what, and failed logins, newest first.
+    Audit(crate::commands::audit::Audit),
     /// Check the broker for problems and list them, most severe first.
     Doctor(doctor::Doctor),
     /// Run a health check.

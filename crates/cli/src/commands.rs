@@ -1,5 +1,6 @@
 //! The native commands of `sluicectl`, with one module per command or group of commands.
 
+pub(crate) mod audit;
 pub(crate) mod backup;
 pub(crate) mod bind;
 pub(crate) mod close;
@@ -73,6 +74,7 @@ pub(crate) fn execute(arguments: Arguments) -> Result<()> {
         Command::Disk(disk) => disk.run(shell),
         Command::Wait(wait) => wait.run(shell),
         Command::Events(events) => events.run(shell),
+        Command::Audit(audit) => audit.run(shell),
         Command::Doctor(doctor) => doctor.run(shell),
         Command::Health(check) => check.run(shell),
         Command::Whoami => status::whoami(shell),

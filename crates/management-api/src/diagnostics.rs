@@ -152,7 +152,7 @@ pub struct HoldReason {
 }
 
 /// An event.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct EventShape {
     /// `queue.created`, `connection.closed`, `policy.set`, …; `lost` if events were dropped because
@@ -165,4 +165,14 @@ pub struct EventShape {
     pub vhost: Option<String>,
     /// The object that the event is about.
     pub about: String,
+    /// The user who caused the event. Like `address` and `interface`, it is sent only to monitoring
+    /// users, and only by the node that performed the action.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub user: Option<String>,
+    /// The IP address and port of that user's client.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub address: Option<String>,
+    /// `amqp`, `http`, `policy-file`, `definitions-file` or `broker`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub interface: Option<String>,
 }

@@ -5,6 +5,7 @@
 //! for the OpenAPI document, and the feature `client` adds a blocking HTTP client.
 
 mod access;
+mod audit;
 mod client;
 mod cluster;
 mod dead_letter;
@@ -38,6 +39,7 @@ mod usage;
 mod vhost;
 
 pub use access::{Permission, TopicPermission, User, WhoAmI};
+pub use audit::{AUDIT_INCOMPLETE, AuditRecord};
 pub use client::{
     Channel, ChannelDetails, Connection, ConnectionDetails, Consumer, QueueRef, REASON_HEADER,
     UserConnection,

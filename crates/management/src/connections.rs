@@ -27,6 +27,7 @@ use tower::ServiceExt;
 
 use crate::guarded_body::with_guard;
 use crate::paths;
+use crate::request_audit;
 use crate::write_timeout::WriteTimeout;
 
 /// The longest wait for a complete request head, on a new connection and between two requests.
@@ -211,7 +212,8 @@ async fn serve_client(
         let (router, in_request) = (router.clone(), RequestGuard(activity.clone()));
         // The request runs in this task, so it ends with the connection.
         async move {
-            let Ok(response) = router.oneshot(paths::normalise(request).await).await;
+            let responding = router.oneshot(paths::normalise(request).await);
+            let Ok(response) = request_audit::scope(peer).run(responding).await;
             io::Result::Ok(response.map(|body| with_guard(body, in_request)))
         }
     });

@@ -11,6 +11,7 @@
 //! serves the metrics.
 
 mod access;
+mod audit_file;
 mod blocking;
 mod body;
 mod bottleneck;
@@ -45,6 +46,7 @@ mod process;
 mod prometheus;
 mod reload;
 mod render;
+mod request_audit;
 mod request_body;
 mod routes;
 mod runtime_version;
@@ -56,6 +58,7 @@ mod statistics;
 mod time;
 mod write_timeout;
 
+pub use audit_file::{AuditFile, AuditFileOptions};
 pub use options::{ConfigurationFinding, CorsOptions, ListenerInfo, ManagementOptions};
 pub use reload::{ReloadHandle, ReloadRequests, reload_channel};
 pub use server::{HttpServer, Management};

@@ -9,8 +9,10 @@ use std::sync::Arc;
 use axum::extract::Request;
 use axum::handler::Handler;
 use axum::http::{HeaderValue, Method};
+use axum::middleware;
 use axum::response::Response;
 use axum::routing::MethodRouter;
+use broker::observe::AuditScope;
 use schemars::{JsonSchema, SchemaGenerator};
 
 use crate::operation_spec::{OperationSpec, QueryParameter, ResponseForm, SchemaFn};
@@ -127,6 +129,17 @@ impl Methods {
     fn last(&mut self) -> &mut OperationSpec {
         let last = self.operations.last_mut();
         last.expect("every constructor of `Methods` adds an operation")
+    }
+
+    /// Exempts the methods added so far from the audit record `api.request`. For requests that change
+    /// nothing, that only publish or fetch messages, or that make their own records on any node.
+    pub(crate) fn without_general_record(mut self) -> Self {
+        async fn exempt(request: Request) -> Request {
+            AuditScope::mark_current_recorded();
+            request
+        }
+        self.router = self.router.layer(middleware::map_request(exempt));
+        self
     }
 
     /// Leaves `HEAD` out of the `allow` header. It is still served.

@@ -1,6 +1,7 @@
 //! Responds to the queries that other nodes send through [`crate::peers`].
 
-use broker::observe::QueryHandler;
+use broker::observe::{AuditScope, QueryHandler};
+use broker_core::audit::{Actor, Interface};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use serde_json::Value;
@@ -22,9 +23,9 @@ impl QueryHandler for PeerQueryHandler {
     fn respond(&self, question: Bytes) -> BoxFuture<'static, Bytes> {
         let api = self.0.upgrade();
         Box::pin(async move {
-            let asked = serde_json::from_slice(&question);
+            let asked = serde_json::from_slice::<PeerRequest>(&question);
             let rows = match (api, asked) {
-                (Some(api), Ok(asked)) => handle_request(api, asked).await,
+                (Some(api), Ok(asked)) => scope_of(&asked).run(handle_request(api, asked)).await,
                 (_, Err(error)) => {
                     tracing::warn!(%error, "failed to decode a request from another node");
                     Vec::new()
@@ -36,11 +37,18 @@ impl QueryHandler for PeerQueryHandler {
     }
 }
 
+/// Returns the scope that attributes the work to the caller of the other node.
+fn scope_of(asked: &PeerRequest) -> AuditScope {
+    let actor = asked.actor.clone();
+    AuditScope::new(actor.unwrap_or(Actor::local(Interface::Http)))
+}
+
 async fn handle_request(api: Api, asked: PeerRequest) -> Vec<Value> {
     let PeerRequest {
         question,
         user,
         query,
+        actor: _,
     } = asked;
     match question {
         PeerQuery::Close { name, reason } => {
@@ -63,6 +71,7 @@ async fn handle_request(api: Api, asked: PeerRequest) -> Vec<Value> {
             PeerQuery::Channels => routes::clients::local_channels(&api, user, &query),
             PeerQuery::Channel(name) => routes::clients::local_channel(&api, user, &name, &query),
             PeerQuery::Consumers(which) => routes::consumers::local_reports_json(&api, &which),
+            PeerQuery::Audit => vec![render::json(&routes::audit::local_records(&api))],
             PeerQuery::ClientTotals => vec![routes::overview::client_totals(&api, user)],
             PeerQuery::DelayedMessages => delayed_counts::local_counts(&api),
             PeerQuery::Problems(filter) => vec![render::json(&problems::local_list(&api, &filter))],

@@ -14,6 +14,8 @@ mod traffic_selection;
 
 use std::time::Duration;
 
+use broker::observe::AuditScope;
+use broker_core::audit::Actor;
 use broker_core::metadata::QueueId;
 use bytes::Bytes;
 use futures::future::join_all;
@@ -51,6 +53,8 @@ pub(crate) enum PeerQuery {
     },
     /// An operation on the messages of a queue. Sent to the queue's leader.
     Errand(Box<QueueOperation>),
+    /// The node's recent audit records, as one list. Needs `Capability::AuditTrail`.
+    Audit,
     /// The numbers of connections and channels.
     ClientTotals,
     /// The number of messages waiting in each transient delayed exchange on the node.
@@ -99,6 +103,9 @@ impl PeerQuery {
     }
 
     fn is_supported_by(&self, api: &Api, node: u64) -> bool {
+        if matches!(self, Self::Audit) {
+            return api.broker().supports_audit_trail(node);
+        }
         !self.is_extended() || api.broker().supports_extended_queries(node)
     }
 }
@@ -110,6 +117,9 @@ pub(crate) struct PeerRequest {
     pub(crate) user: Option<String>,
     /// The query string of the HTTP request, which controls how rows are rendered.
     pub(crate) query: ListQuery,
+    /// Who made the HTTP request. An earlier release neither sends nor reads it.
+    #[serde(default)]
+    pub(crate) actor: Option<Actor>,
 }
 
 /// Queries all other nodes and concatenates their rows. `user` limits them to one user's
@@ -215,6 +225,7 @@ fn encode_request(question: PeerQuery, user: Option<&str>, query: &ListQuery) ->
         question,
         user: user.map(str::to_owned),
         query: query.clone(),
+        actor: AuditScope::current().map(|scope| scope.actor()),
     };
     // These types always serialize successfully.
     serde_json::to_vec(&asked).unwrap_or_default().into()

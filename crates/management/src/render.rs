@@ -1,5 +1,6 @@
 //! Converts the broker's records and views to the JSON types of `management-api`.
 
+mod audit;
 mod client;
 mod disk;
 mod flow;
@@ -8,6 +9,7 @@ pub(crate) mod stats;
 mod topology;
 mod usage;
 
+pub(crate) use audit::audit_record;
 pub(crate) use client::{
     activity, channel, channel_details, connection, consumer, user_connection,
 };

@@ -3,6 +3,7 @@
 //! Each submodule serves one kind of resource and declares its routes in a `paths` function. The
 //! same [`RouteTable`] produces both the router and the OpenAPI document.
 
+pub(crate) mod audit;
 mod backup;
 mod bindings;
 pub(crate) mod clients;
@@ -82,6 +83,7 @@ fn all() -> RouteTable {
         .merge(health::paths())
         .merge(diagnostics::paths())
         .merge(events::paths())
+        .merge(audit::paths())
         .merge(disk::paths())
         .merge(incidents::paths())
         .merge(problems::paths())
@@ -100,6 +102,10 @@ pub(crate) fn api(state: Api) -> Router {
     };
     served
         .fallback(not_found)
+        .layer(middleware::from_fn_with_state(
+            state.clone(),
+            crate::request_audit::record_request,
+        ))
         .layer(middleware::from_fn_with_state(
             state.clone(),
             crate::compression::compress_response,

@@ -8,6 +8,7 @@ import { tabs } from './components/layout.js';
 import { channelsPage, connectionPage, connectionsPage } from './connections.js';
 import { link } from './elements.js';
 import { exchangePage, exchangesPage } from './exchanges.js';
+import { auditPage } from './pages/audit.js';
 import { channelPage } from './pages/channel.js';
 import { clusterPage } from './pages/cluster.js';
 import { consumersPage } from './pages/consumers.js';
@@ -31,6 +32,7 @@ import { may } from './session.js';
 const ADMIN_TABS = [
   ['users', 'Users', usersPage, true],
   ['permissions', 'Permissions', permissionsPage, true],
+  ['audit', 'Audit trail', auditPage, true],
   ['vhosts', 'Virtual hosts', vhostsPage, false],
   ['policies', 'Policies', policiesPage, false],
   ['limits', 'Limits', limitsPage, false],

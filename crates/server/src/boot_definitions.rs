@@ -8,7 +8,9 @@ use std::path::{Path, PathBuf};
 
 use auth::HashedPassword;
 use broker::Broker;
+use broker::observe::AuditScope;
 use broker_core::Metadata;
+use broker_core::audit::{Actor, Interface};
 use broker_core::definitions::{Definitions, inactive_parameter_warning};
 use broker_core::metadata::{MetadataChange, Parameter};
 use broker_core::policy_value::PolicyValue;
@@ -53,7 +55,8 @@ pub(crate) async fn import(
         tracing::info!(file = %file.display(), "importing definitions");
         let plan = definitions.plan(&broker.metadata());
         let plan = plan.map_err(|refusal| refused(file, refusal.to_string()))?;
-        let imported = broker.import_plan(plan, None).await;
+        let scope = AuditScope::new(Actor::local(Interface::DefinitionsFile));
+        let imported = scope.run(broker.import_plan(plan, None)).await;
         imported.map_err(|error| refused(file, error.to_string()))?;
     }
     let remember = MetadataChange::SetGlobalParameter {

@@ -70,6 +70,14 @@ pub(crate) enum Failure {
         /// What the system reported.
         error: io::Error,
     },
+    /// The audit file cannot be opened.
+    #[error("`audit.file`: cannot write to {}: {error}; specify a writable file", path.display())]
+    AuditFile {
+        /// The file.
+        path: PathBuf,
+        /// What the system reported.
+        error: io::Error,
+    },
     /// The TLS configuration cannot be loaded.
     #[error("section `tls`: {0}")]
     Tls(#[from] TlsError),
@@ -209,7 +217,7 @@ impl Failure {
             Self::Convert { .. } | Self::BackupUnreadable { .. } | Self::Restore { .. } => {
                 EXIT_UNAVAILABLE
             }
-            Self::ExecAs { .. } => EXIT_UNAVAILABLE,
+            Self::ExecAs { .. } | Self::AuditFile { .. } => EXIT_UNAVAILABLE,
             Self::ShutdownTimedOut | Self::ShutdownInterrupted => EXIT_TRY_AGAIN,
         }
     }

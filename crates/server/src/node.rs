@@ -23,12 +23,13 @@ use std::time::Duration;
 use amqp_server::{AmqpServer, ListenerTls, LiveOptions};
 use auth::{Authenticator, FirstUser};
 use broker::{Broker, OpenError, Startup};
-use management::{HttpServer, Management, ReloadHandle};
+use management::{AuditFile, HttpServer, Management, ReloadHandle};
 use settings::{LoadedSettings, Settings, Sources};
 use tls::TlsAcceptor;
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 
+use crate::audit_outputs;
 use crate::descriptors::DescriptorBudget;
 use crate::failure::Failure;
 use crate::listener_tasks::{Addresses, ListenerTasks};
@@ -65,6 +66,13 @@ pub(crate) async fn run(
         () = signals.wait_for_stop() => return Ok(()),
     };
     let mut serving = ListenerTasks::default();
+    let audit_file = match audit_outputs::open(settings, first_user, &broker) {
+        Ok(file) => file,
+        Err(failure) => {
+            stop(serving, &broker, None).await?;
+            return Err(failure);
+        }
+    };
     let (handle, requests) = management::reload_channel();
     let begun = prepare_and_bind(&loaded, &broker, first_user, handle, level).await;
     let started = match begun {
@@ -77,7 +85,7 @@ pub(crate) async fn run(
     let (begun, mut reload) = match started {
         Ok(started) => started,
         Err(failure) => {
-            stop(serving, &broker).await?;
+            stop(serving, &broker, audit_file).await?;
             return Err(failure);
         }
     };
@@ -90,7 +98,8 @@ pub(crate) async fn run(
     tracing::info!("stopping");
     systemd::stopping();
     let timeout = reload.settings().shutdown.drain_timeout.as_duration();
-    let ended = match drain(stop(serving, &broker), signals.wait_for_stop(), timeout).await {
+    let stopping = stop(serving, &broker, audit_file);
+    let ended = match drain(stopping, signals.wait_for_stop(), timeout).await {
         DrainOutcome::Completed(ended) => ended,
         DrainOutcome::TimedOut => Err(Failure::ShutdownTimedOut),
         DrainOutcome::Interrupted => Err(Failure::ShutdownInterrupted),
@@ -399,13 +408,19 @@ async fn run_until_stop(
 }
 
 /// Shuts down in order: the listeners and their connections, each closed with code 320, and then
-/// the storage.
-async fn stop(serving: ListenerTasks, broker: &Broker) -> Result<(), Failure> {
+/// the storage and the audit file.
+async fn stop(
+    serving: ListenerTasks,
+    broker: &Broker,
+    audit_file: Option<AuditFile>,
+) -> Result<(), Failure> {
     // Stop deliveries, so that a message requeued by one client does not go to another that is
     // about to be closed.
     broker.stop_deliveries();
     serving.stop().await;
-    broker.shutdown().await.map_err(Failure::Close)
+    let stopped = broker.shutdown().await;
+    audit_outputs::close(audit_file).await;
+    stopped.map_err(Failure::Close)
 }
 
 fn log_settings(loaded: &LoadedSettings) {

@@ -17,8 +17,9 @@ use std::path::{Path, PathBuf};
 use amqp_server::LiveOptions;
 use auth::Authenticator;
 use broker::Broker;
-use broker::observe::ReloadEvent;
+use broker::observe::{AuditScope, ReloadEvent};
 use broker_core::Refusal;
+use broker_core::audit::{Actor, Interface};
 use broker_core::metadata::MetadataChange;
 use broker_core::policy::{PolicyOrigin, PolicyScope};
 use management::ReloadRequests;
@@ -373,7 +374,8 @@ impl<'a> Reloader<'a> {
             policies: files.policies.clone(),
             defaults: files.defaults.clone(),
         };
-        match broker.apply(&change).await {
+        let scope = AuditScope::new(Actor::local(Interface::PolicyFile));
+        match scope.run(broker.apply(&change)).await {
             Ok(outcome) => {
                 tracing::info!(
                     policies = files.policies.len(),

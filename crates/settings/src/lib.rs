@@ -44,7 +44,7 @@ pub use scalar::{
     TimeoutAction, TlsVersion, Watermark,
 };
 pub use sections::{
-    Auth, Definitions, Disk, Flow, FlowClient, FlowUser, FlowVhost, Limits, Listeners, Log,
+    Audit, Auth, Definitions, Disk, Flow, FlowClient, FlowUser, FlowVhost, Limits, Listeners, Log,
     Management, ManagementTls, Memory, Node, Policies, ProxyProtocol, Quorum, Settings, Shutdown,
     Storage, Tls, VhostLimits,
 };

@@ -336,6 +336,7 @@ fn resolve_paths(settings: &mut Settings, file: Option<&Path>) {
     let paths = [
         &mut settings.policies.path,
         &mut settings.definitions.path,
+        &mut settings.audit.file,
         &mut tls.certificate,
         &mut tls.private_key,
         &mut tls.client_authorities,

@@ -4,6 +4,7 @@
 //! field here and its entry in `config/broker.yaml`. The comments in that file, not the ones here,
 //! are the documentation that operators see. `server` applies the values to the broker.
 
+mod audit;
 mod flow;
 mod management_tls;
 mod proxy_protocol;
@@ -17,6 +18,7 @@ use crate::scalar::{
     DeliveryLimitCounts, DeliveryLimitCycles, Listen, LogFormat, LoginFrom, QueueType, SanType,
     Secret, SizeLimit, TimeSpan, Timeout, TimeoutAction, TlsVersion, Watermark,
 };
+pub use audit::Audit;
 pub use flow::{Flow, FlowClient, FlowUser, FlowVhost};
 pub use management_tls::ManagementTls;
 pub use proxy_protocol::ProxyProtocol;
@@ -59,6 +61,8 @@ pub struct Settings {
     pub cluster: Cluster,
     /// Logging.
     pub log: Log,
+    /// The audit file and the event exchange.
+    pub audit: Audit,
     /// Graceful shutdown.
     pub shutdown: Shutdown,
 }

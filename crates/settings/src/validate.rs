@@ -82,7 +82,22 @@ pub(crate) fn check_settings(settings: &Settings) -> Vec<Violation> {
     quorum(settings, &mut broken);
     cluster(settings, &mut broken);
     log(settings, &mut broken);
+    audit(settings, &mut broken);
     broken
+}
+
+const AUDIT_FILE_BYTES: (u64, u64) = (1 << 20, 1 << 40);
+const AUDIT_FILES_MAX: u32 = 1_000;
+
+fn audit(settings: &Settings, broken: &mut Vec<Violation>) {
+    let audit = &settings.audit;
+    require_size_within(audit.file_size, AUDIT_FILE_BYTES, "audit.file_size", broken);
+    require(
+        (1..=AUDIT_FILES_MAX).contains(&audit.files_kept),
+        "audit.files_kept",
+        format!("it must be from 1 to {AUDIT_FILES_MAX}"),
+        broken,
+    );
 }
 
 fn memory(settings: &Settings, broken: &mut Vec<Violation>) {

@@ -15,7 +15,7 @@ use super::{
 use crate::arguments::QUEUE_TYPE;
 use crate::ids::NodeId;
 use crate::metadata::{
-    Destination, Metadata, MetadataChange, QueueDeclaration, Vhost, VhostRecord,
+    Destination, EVENT_EXCHANGE, Metadata, MetadataChange, QueueDeclaration, Vhost, VhostRecord,
     is_standard_exchange,
 };
 use crate::names::{ExchangeName, QueueName, UserName, VhostName};
@@ -506,7 +506,8 @@ impl<'a> ImportPlanner<'a> {
                 Destination::Exchange(ExchangeName::new(&binding.destination))
             }
         };
-        if !self.will_exist(&vhost, ResourceKind::Exchange, source)
+        let has_source = self.will_exist(&vhost, ResourceKind::Exchange, source);
+        if !(has_source || source == EVENT_EXCHANGE)
             || !self.will_exist(&vhost, binding.destination_type, &binding.destination)
         {
             let object =
@@ -514,6 +515,11 @@ impl<'a> ImportPlanner<'a> {
             let reason = "its source or destination has a reserved name and does not exist";
             self.report.skip(object, reason);
             return Ok(());
+        }
+        if !has_source {
+            let vhost = vhost.clone();
+            self.changes
+                .push(MetadataChange::CreateEventExchange { vhost });
         }
         let what = format!("the argument table of a binding of exchange '{source}'");
         self.changes.push(MetadataChange::Bind {

@@ -108,6 +108,17 @@ impl ImportProgress {
         change: &MetadataChange,
         refusal: Refusal,
     ) -> Result<(), Box<ImportError>> {
+        // Only one vhost has the event exchange, and only once all nodes know it.
+        if change.event_exchange_vhost().is_some()
+            && matches!(
+                refusal,
+                Refusal::ExchangeNotFound { .. } | Refusal::UpgradeUnfinished { .. }
+            )
+            && let Some(object) = ImportedObject::of(change)
+        {
+            self.report.skip_unsupported(object, refusal.to_string());
+            return Ok(());
+        }
         let reason = match &refusal {
             Refusal::QueueTypeNotImplemented { queue_type, .. } => {
                 Some(format!("queues of type {queue_type} are not supported"))

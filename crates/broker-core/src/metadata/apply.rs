@@ -131,6 +131,7 @@ impl Metadata {
                 };
                 self.check_declare_exchange(vhost, &wanted).map(|_| ())
             }
+            C::CreateEventExchange { vhost } => self.vhost(vhost).map(|_| ()),
             C::DeleteExchange {
                 vhost,
                 exchange,
@@ -212,6 +213,7 @@ impl Metadata {
             | C::SetGlobalParameter { .. }
             | C::ClearGlobalParameter { .. } => self.apply_policy_change(change, events),
             C::DeclareExchange { .. }
+            | C::CreateEventExchange { .. }
             | C::DeleteExchange { .. }
             | C::DeclareQueue(_)
             | C::DeleteQueue(_)
@@ -391,6 +393,7 @@ impl Metadata {
                 };
                 self.declare_exchange(vhost, &wanted, author, events)
             }
+            C::CreateEventExchange { vhost } => self.create_event_exchange(vhost, events),
             C::DeleteExchange {
                 vhost,
                 exchange,

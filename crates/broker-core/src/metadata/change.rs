@@ -151,6 +151,9 @@ pub enum MetadataChange {
         internal: bool,
         arguments: Table,
     },
+    /// Creates `amq.rabbitmq.event`, unless it exists. Must not be proposed while any node runs a
+    /// release without it.
+    CreateEventExchange { vhost: VhostName },
     /// Deletes an exchange. Does nothing if it does not exist.
     DeleteExchange {
         vhost: VhostName,

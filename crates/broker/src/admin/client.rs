@@ -297,6 +297,7 @@ impl Broker {
         // Remove the connection from listings at once: tools close connections and then wait for
         // new ones to appear.
         let (_, session) = self.node().connections.remove(&id)?;
+        session.record_forced_close(&self.node().stats, refusal);
         session.record_close(&self.node().stats);
         session.request_close(refusal.clone());
         Some(session)

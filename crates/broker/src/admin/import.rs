@@ -28,6 +28,10 @@ impl Broker {
         let mut progress = ImportProgress::new(plan.report);
         let mut refused: Option<(Discriminant<MetadataChange>, Box<ImportError>)> = None;
         for mut change in plan.changes {
+            // The binding that follows creates the exchange, if this vhost may have it.
+            if matches!(change, MetadataChange::CreateEventExchange { .. }) {
+                continue;
+            }
             if let Some((kind, _)) = &refused
                 && *kind != discriminant(&change)
             {

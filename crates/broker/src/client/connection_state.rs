@@ -325,6 +325,7 @@ impl ConnectionState {
         stats
             .events
             .connection((*peer, *local), user, vhost, opened);
+        self.publish_opened_or_closed(stats, opened);
     }
 }
 

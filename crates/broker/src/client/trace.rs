@@ -39,6 +39,10 @@ impl Firehose {
         }
     }
 
+    pub(crate) fn node_name(&self) -> &str {
+        &self.node_name
+    }
+
     /// Returns whether the vhost is traced.
     pub(crate) fn is_tracing(&self, vhost: &VhostName) -> bool {
         self.any.load(Ordering::Relaxed) && self.vhosts.read().contains(vhost)

@@ -69,20 +69,26 @@ impl Engine {
         let mut waiting = waiting.into_iter();
         let mut reconfigures = false;
         self.metadata
-            .apply_entry(entry.index, &entry.payload, |_, outcome, asked| {
+            .apply_entry(entry.index, &entry.payload, |change, outcome, asked| {
+                let waiter = waiting.next();
+                let origin = match (asked, &waiter) {
+                    (Some(ticket), _) => self.metadata.take_origin(ticket),
+                    (None, Some(ProposalWaiter::Local(_, origin))) => Some(origin.clone()),
+                    (None, _) => None,
+                };
                 if let Ok(outcome) = &outcome {
-                    self.on_events(&outcome.events);
+                    self.on_applied(change, &outcome.events, origin);
                     reconfigures |= outcome
                         .events
                         .iter()
                         .any(|event| matches!(event, MetadataEvent::QueueReconfigured { .. }));
                 }
-                match (asked, waiting.next()) {
+                match (asked, waiter) {
                     (Some(asker), _) => self
                         .metadata
                         .complete_proposal(asker, (entry.index, outcome)),
                     // The proposer may have stopped waiting.
-                    (None, Some(ProposalWaiter::Local(answer))) => {
+                    (None, Some(ProposalWaiter::Local(answer, _))) => {
                         drop(answer.send((entry.index, outcome)))
                     }
                     (None, _) => {}

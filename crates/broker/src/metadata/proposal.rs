@@ -11,7 +11,7 @@
 //! without this node having applied it. The change is then retried anyway, unless it deletes a
 //! queue or a virtual host. In that case the caller is told that the outcome is unknown.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,11 +23,14 @@ use tokio::runtime::Handle;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::time::{sleep, timeout};
 
-use super::{ProposalResult, ProposalWaiter, ResultSender, stage_with_ticket};
+use super::{ChangeOrigin, ProposalResult, ProposalWaiter, ResultSender, stage_with_ticket};
 use crate::base::limits::METADATA_MS_MAX;
 
 /// The delay before a probe that was not applied is staged again.
 const PROBE_RETRY_DELAY: Duration = Duration::from_millis(100);
+
+/// The number of origins that are kept. Those of attempts that were never applied accumulate.
+const ORIGINS_MAX: usize = 65_536;
 
 /// A change that has no effect in any release.
 const PROBE: MetadataChange = MetadataChange::RemoveQueue {
@@ -50,6 +53,9 @@ pub(crate) struct MetadataProposer {
     /// The pending attempts by ticket. Each waiting proposal has at most two: the change and a
     /// probe.
     attempts: Mutex<HashMap<u64, UnboundedSender<AttemptEvent>>>,
+    /// The origins of the attempts that have not been applied, by ticket. They outlive their
+    /// proposals, because a change can be applied after its caller has stopped waiting.
+    origins: Mutex<BTreeMap<u64, ChangeOrigin>>,
     runtime: Option<Handle>,
 }
 
@@ -70,6 +76,7 @@ struct Proposal {
     proposer: Arc<MetadataProposer>,
     staging: Arc<Staging<ProposalWaiter>>,
     change: Vec<u8>,
+    origin: ChangeOrigin,
     /// Whether repeating the change could delete the messages of a new queue with the same name.
     is_destructive: bool,
     was_sent: bool,
@@ -80,6 +87,7 @@ impl MetadataProposer {
         Self {
             node,
             attempts: Mutex::default(),
+            origins: Mutex::default(),
             runtime: Handle::try_current().ok(),
         }
     }
@@ -90,6 +98,7 @@ impl MetadataProposer {
         self: &Arc<Self>,
         staging: &Arc<Staging<ProposalWaiter>>,
         (change, written): (&MetadataChange, Vec<u8>),
+        origin: ChangeOrigin,
         has_majority: bool,
         answer: ResultSender,
     ) {
@@ -98,6 +107,7 @@ impl MetadataProposer {
             proposer: self.clone(),
             staging: staging.clone(),
             change: written,
+            origin,
             is_destructive: matches!(
                 change,
                 MetadataChange::DeleteQueue(_) | MetadataChange::DeleteVhost { .. }
@@ -122,6 +132,18 @@ impl MetadataProposer {
         }
     }
 
+    pub(super) fn take_origin(&self, ticket: u64) -> Option<ChangeOrigin> {
+        self.origins.lock().remove(&ticket)
+    }
+
+    fn keep_origin(&self, ticket: u64, origin: &ChangeOrigin) {
+        let mut origins = self.origins.lock();
+        if origins.len() == ORIGINS_MAX {
+            origins.pop_first();
+        }
+        origins.insert(ticket, origin.clone());
+    }
+
     pub(super) fn on_snapshot_installed(&self) {
         for open in self.attempts.lock().values() {
             let _ = open.send(AttemptEvent::SnapshotInstalled);
@@ -139,7 +161,7 @@ impl Proposal {
         }
         self.was_sent = true;
         loop {
-            let mut attempt = self.stage(&self.change);
+            let mut attempt = self.stage(&self.change, Some(&self.origin));
             let first = attempt.events.recv().await?;
             if !matches!(first, AttemptEvent::Applied(_)) {
                 self.probe().await?;
@@ -163,7 +185,7 @@ impl Proposal {
     async fn probe(&self) -> Option<()> {
         let probe = serde_json::to_vec(&PROBE).ok()?;
         while !matches!(
-            self.stage(&probe).events.recv().await?,
+            self.stage(&probe, None).events.recv().await?,
             AttemptEvent::Applied(_)
         ) {
             sleep(PROBE_RETRY_DELAY).await;
@@ -171,10 +193,13 @@ impl Proposal {
         Some(())
     }
 
-    fn stage(&self, change: &[u8]) -> ProposalAttempt {
+    fn stage(&self, change: &[u8], origin: Option<&ChangeOrigin>) -> ProposalAttempt {
         let (asking, ticket) = (self.proposer.clone(), rand::random());
         let (teller, fates) = unbounded_channel();
         asking.attempts.lock().insert(ticket, teller);
+        if let Some(origin) = origin {
+            asking.keep_origin(ticket, origin);
+        }
         stage_with_ticket(&self.staging, asking.node, ticket, change);
         ProposalAttempt {
             proposer: asking,

@@ -217,6 +217,7 @@ impl QueueContext {
     ) {
         for session in &self.connections {
             if which(session.value()) {
+                session.record_forced_close(&self.stats, &refusal);
                 session.request_close(refusal.clone());
             }
         }

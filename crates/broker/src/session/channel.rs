@@ -7,6 +7,7 @@
 
 mod commit_wait;
 mod consume;
+mod consumer_events;
 mod get;
 mod patterns;
 mod prepare;
@@ -247,6 +248,7 @@ impl Channel {
     pub async fn close(mut self) {
         self.end_turn();
         self.watch_close();
+        self.publish_consumers_deleted();
         for commit in self.waiting_commits.drain(..) {
             commit.abandon(&self.node);
         }

@@ -4,14 +4,16 @@
 use std::ops::Deref;
 use std::sync::{Arc, Weak};
 
+use broker_core::audit::Actor;
 use broker_core::metadata::{ConnectionId, MetadataChange, MetadataOutcome};
-use broker_core::{Refusal, UserName};
+use broker_core::{Refusal, UserName, VhostName};
 use cluster::NodeId;
 use storage::Storage;
 
 use crate::engine::{Engine, EngineOptions};
 use crate::replication::Replication;
 use crate::replication::options::ClusterOptions;
+use crate::stats::audit_scope::AuditScope;
 
 /// A running node. Cheap to clone.
 ///
@@ -92,10 +94,32 @@ impl Node {
         change: &MetadataChange,
         author: Option<&UserName>,
     ) -> Result<MetadataOutcome, Refusal> {
+        if let Some(vhost) = change.event_exchange_vhost() {
+            // Boxed, because every connection's task would otherwise have room for this rare case.
+            Box::pin(self.ensure_event_exchange(vhost)).await?;
+        }
         match &self.replication {
             Some(replication) => replication.apply_as(change, author).await,
             None => self.apply_standalone(change, author).await,
         }
+    }
+
+    /// Creates the event exchange, if it is missing and this is its vhost. It is created on first
+    /// use, so a broker whose clients do not ask for it has the exchanges that it always had.
+    pub(super) async fn ensure_event_exchange(&self, vhost: &VhostName) -> Result<(), Refusal> {
+        if !self.lacks_event_exchange(vhost) {
+            return Ok(());
+        }
+        let vhost = vhost.clone();
+        let change = MetadataChange::CreateEventExchange { vhost };
+        let creation = async {
+            match &self.replication {
+                Some(replication) => replication.create_event_exchange(&change).await,
+                None => self.apply_standalone(&change, None).await,
+            }
+        };
+        AuditScope::new(Actor::BROKER).run(creation).await?;
+        Ok(())
     }
 
     /// Deletes the exclusive queues of a closing connection.

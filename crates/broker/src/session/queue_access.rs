@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use amqp::Table;
 use broker_core::Refusal;
+use broker_core::audit::Action;
 use broker_core::metadata::{MetadataChange, QueueDeletion};
 use broker_core::queue::{ChannelId, Consumer, ConsumerId, EntryId, Settlement};
 use cluster::NodeId;
@@ -16,6 +17,7 @@ use crate::queue::{Deferred, Queue};
 use crate::replication::failover::settle_replay::LastSettlements;
 use crate::replication::proxy::queue_ops::RemoteFetched;
 use crate::replication::rpc::CallError;
+use crate::stats::audit_scope::AuditScope;
 
 impl Node {
     /// Adds a consumer to a queue.
@@ -185,10 +187,15 @@ impl Node {
 
     /// Removes the ready messages of a queue. Returns how many.
     pub(crate) async fn purge(&self, queue: &Arc<Queue>) -> Result<u64, Refusal> {
-        match &self.replication {
-            Some(replication) => replication.purge(queue).await,
-            None => Ok(self.purge_local(queue)),
-        }
+        let purged = match &self.replication {
+            Some(replication) => replication.purge(queue).await?,
+            None => self.purge_local(queue),
+        };
+        let action = Action::named("queue.purged", Some(&queue.vhost), &queue.name);
+        let action = action.number("messages", purged);
+        self.stats
+            .record_action(AuditScope::current_actor(), action);
+        Ok(purged)
     }
 
     /// Deletes a queue. The conditions are checked against the queue's current counts, which

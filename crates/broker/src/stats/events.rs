@@ -5,10 +5,12 @@
 
 use std::net::SocketAddr;
 
+use broker_core::audit::{Action, Actor};
 use broker_core::metadata::MetadataEvent;
 use broker_core::{UserName, VhostName};
 use tokio::sync::broadcast;
 
+use super::audit_scope::AuditScope;
 use super::incidents::{Incident, IncidentKind};
 use crate::base::clock;
 
@@ -26,6 +28,8 @@ pub struct Event {
     pub vhost: Option<VhostName>,
     /// A description of the affected object.
     pub about: String,
+    /// Who caused the event, if this node knows.
+    pub actor: Option<Actor>,
 }
 
 /// The result of reloading the configuration, policy or certificate files.
@@ -71,11 +75,24 @@ impl Default for EventBus {
 }
 
 impl EventBus {
+    /// Sends an event with the actor of the current [`AuditScope`], if there is one.
     pub(crate) fn emit(
         &self,
         name: &'static str,
         vhost: Option<&VhostName>,
         about: impl FnOnce() -> String,
+    ) {
+        self.emit_by(name, vhost, about, || {
+            AuditScope::current().map(|scope| scope.actor())
+        });
+    }
+
+    fn emit_by(
+        &self,
+        name: &'static str,
+        vhost: Option<&VhostName>,
+        about: impl FnOnce() -> String,
+        actor: impl FnOnce() -> Option<Actor>,
     ) {
         if self.listeners.receiver_count() == 0 {
             return;
@@ -85,13 +102,19 @@ impl EventBus {
             at_ms: clock::now().0,
             vhost: vhost.cloned(),
             about: about(),
+            actor: actor(),
         };
         // Sending fails if the last subscriber has just left.
         let _ = self.listeners.send(event);
     }
 
+    pub(super) fn action(&self, actor: &Actor, action: &Action) {
+        let (about, actor) = (|| action.object.clone(), || Some(actor.clone()));
+        self.emit_by(action.name, action.vhost.as_ref(), about, actor);
+    }
+
     pub(crate) fn incident(&self, incident: &Incident) {
-        self.emit(
+        self.emit_by(
             incident.kind.name(),
             Some(&incident.vhost),
             || match &incident.kind {
@@ -100,6 +123,7 @@ impl EventBus {
                 }
                 _ => incident.queue.to_string(),
             },
+            || None,
         );
     }
 

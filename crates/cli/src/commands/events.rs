@@ -56,8 +56,12 @@ fn show(context: &CommandContext, event: &Value) -> Result<()> {
     }
     context.print_result(event, || {
         let field = |key: &str| cell(event.get(key));
+        let by = match event.get("user") {
+            Some(_) => format!("  by {}", field("user")),
+            None => String::new(),
+        };
         format!(
-            "{}  {:<24} {}\n",
+            "{}  {:<24} {}{by}\n",
             field("time"),
             field("event"),
             field("about")

@@ -24,7 +24,7 @@ const MAGIC: [u8; 4] = *b"SLMQ";
 /// The protocol versions that this release supports. For rolling upgrades, each release must
 /// support the newest version of the previous one: `max` is raised first, and `min` a release
 /// later.
-pub(super) const VERSIONS: Versions = Versions { min: 1, max: 13 };
+pub(super) const VERSIONS: Versions = Versions { min: 1, max: 14 };
 
 /// A feature that was added to the cluster protocol after its first version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -53,6 +53,8 @@ pub enum Capability {
     ForwardedOperations,
     /// The handshake compares cluster ids, and the metadata can hold one.
     Identities,
+    /// Nodes keep an audit trail, and the metadata can hold the event exchange.
+    AuditTrail,
     /// Nodes take part in a backup that another node coordinates.
     Backups,
     /// The leader of a full queue shares its freed capacity among the channels of all nodes.
@@ -93,6 +95,7 @@ impl Capability {
             Self::ProposeInTerm | Self::SnapshotEndRetry => 8,
             Self::ForwardedOperations => 9,
             Self::Identities => 10,
+            Self::AuditTrail => 14,
             Self::Backups | Self::SharedCapacity => 11,
             Self::ExtendedStats | Self::Routing => 12,
             Self::QueueControls

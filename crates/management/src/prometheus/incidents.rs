@@ -1,5 +1,5 @@
 //! Metrics of problems in queues: incidents, dead-lettered and dropped messages, delayed retries
-//! and undeliverable dead letters.
+//! and undeliverable dead letters. Also those of lost audit records.
 
 use broker::observe::QueueView;
 
@@ -50,6 +50,12 @@ pub(super) fn write(api: &Api, scope: &Scope, out: &mut Exposition) {
         let help = "Incidents since the node started.";
         let labels = [("kind", kind)];
         out.add(Counter, "sluicemq_incidents_total", help, &labels, count);
+    }
+    let drops = api.broker().audit_drops();
+    for (output, count) in [("file", drops.sink), ("exchange", drops.exchange)] {
+        let name = "sluicemq_audit_records_dropped_total";
+        let help = "Records that did not reach the audit file or the event exchange.";
+        out.add(Counter, name, help, &[("output", output)], count);
     }
     let views = queues::views(api, scope);
     for (kind, name, help, number) in QUEUE_METRICS {

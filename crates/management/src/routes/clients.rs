@@ -35,7 +35,8 @@ pub(super) fn paths() -> RouteTable {
             get(connection)
                 .with_query(HISTORY_QUERY)
                 .returns::<Connection>()
-                .delete(close_connection),
+                .delete(close_connection)
+                .without_general_record(),
         )
         .route(
             "/connections/{name}/channels",
@@ -47,7 +48,8 @@ pub(super) fn paths() -> RouteTable {
             "/connections/username/{user}",
             get(connections_of_user)
                 .returns_pages::<UserConnection>()
-                .delete(close_connections_of_user),
+                .delete(close_connections_of_user)
+                .without_general_record(),
         )
         .route(
             "/vhosts/{vhost}/connections",

@@ -53,6 +53,7 @@ pub(super) fn paths() -> RouteTable {
         .route(
             "/exchanges/{vhost}/{exchange}/route",
             post(route)
+                .without_general_record()
                 .accepts::<RouteQuestion>()
                 .returns::<RouteAnswer>(),
         )

@@ -83,7 +83,7 @@ impl EventStream {
             let Some(heard) = heard else { continue };
             match heard {
                 ReceivedEvent::Event(event) if self.is_for_caller(&event) => {
-                    return Some(render_event(event));
+                    return Some(render_event(event, &self.caller));
                 }
                 ReceivedEvent::Event(_) => {}
                 ReceivedEvent::Lost(count) => {
@@ -95,6 +95,7 @@ impl EventStream {
                             "{} dropped: the client is reading too slowly",
                             counted(count, "event")
                         ),
+                        ..EventShape::default()
                     });
                 }
             }
@@ -112,12 +113,17 @@ impl EventStream {
     }
 }
 
-fn render_event(event: Event) -> EventShape {
+fn render_event(event: Event, caller: &Caller) -> EventShape {
+    // Other users may not see each other's connections either.
+    let actor = event.actor.as_ref().filter(|_| caller.is_monitor());
     EventShape {
         event: event.name.to_owned(),
         time: iso8601(event.at_ms),
         vhost: event.vhost.map(|vhost| vhost.to_string()),
         about: event.about,
+        user: actor.and_then(|actor| Some(actor.user.as_ref()?.to_string())),
+        address: actor.and_then(|actor| Some(actor.address?.to_string())),
+        interface: actor.map(|actor| actor.interface.name().to_owned()),
     }
 }
 

@@ -40,12 +40,14 @@ pub(super) fn paths() -> RouteTable {
         .route(
             "/exchanges/{vhost}/{exchange}/publish",
             post(publish)
+                .without_general_record()
                 .accepts::<PublishRequest>()
                 .returns::<Routed>(),
         )
         .route(
             "/queues/{vhost}/{queue}/get",
             post(get_messages)
+                .without_general_record()
                 .accepts::<GetRequest>()
                 .returns_list::<GotMessage>(),
         )

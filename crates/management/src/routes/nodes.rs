@@ -9,6 +9,8 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Response;
 use broker::observe::ClusterNodeView;
+use broker_core::audit::Action;
+use broker_core::policy_value::PolicyValue;
 use management_api::{
     AlarmLimits, Application, ExchangeType, Memory, MemoryBreakdown, MemoryTree, Node, Rate,
 };
@@ -133,11 +135,24 @@ async fn run_action(
 ) -> Result<StatusCode> {
     check_node(&api, &name)?;
     let broker = api.broker();
+    let audit = |event: &'static str| broker.audit(Action::named(event, None, &name));
     match body.required_text("action")?.as_str() {
-        "drain" => broker.drain().await,
-        "revive" => broker.revive(),
-        "suspend_listeners" => broker.set_accepting(false),
-        "resume_listeners" => broker.set_accepting(true),
+        "drain" => {
+            audit("node.drained");
+            broker.drain().await;
+        }
+        "revive" => {
+            audit("node.revived");
+            broker.revive();
+        }
+        "suspend_listeners" => {
+            audit("node.listeners.suspended");
+            broker.set_accepting(false);
+        }
+        "resume_listeners" => {
+            audit("node.listeners.resumed");
+            broker.set_accepting(true);
+        }
         other => {
             return Err(ApiError::bad_request(format!(
                 "unknown action '{other}'; expected drain, revive, suspend_listeners or \
@@ -361,6 +376,9 @@ async fn set_alarm_limits(
     let memory = limit_of(limits.memory_bytes, limits.memory_share)?;
     let disk_free = limit_of(limits.disk_free_bytes, limits.disk_free_memory_share)?;
     tracing::info!(user = %caller.user, ?limits, "alarm thresholds changed through the HTTP API");
+    let shown = serde_json::from_slice(&body).unwrap_or(PolicyValue::Null);
+    let action = Action::named("node.alarm_limits.set", None, &name).value("limits", &shown);
+    api.broker().audit(action);
     if memory.is_some() {
         api.broker().set_memory_limit(memory);
     }

@@ -43,12 +43,14 @@ pub(super) fn paths() -> RouteTable {
         .route(
             "/policies/{vhost}/{policy}/plan",
             post(user_plan)
+                .without_general_record()
                 .with_query(PLAN_QUERY)
                 .returns::<PolicyPlan>(),
         )
         .route(
             "/operator-policies/{vhost}/{policy}/plan",
             post(operator_plan)
+                .without_general_record()
                 .with_query(PLAN_QUERY)
                 .returns::<PolicyPlan>(),
         )

@@ -18,7 +18,7 @@ use crate::state::Api;
 pub(super) fn paths() -> RouteTable {
     RouteTable::new()
         .route("/reload", get(status).post(reload))
-        .route("/policy-files/plan", post(plan))
+        .route("/policy-files/plan", post(plan).without_general_record())
 }
 
 async fn status(_: Monitor, State(api): State<Api>) -> Result<Response> {

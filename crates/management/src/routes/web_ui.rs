@@ -65,6 +65,7 @@ const FILES: &[(&str, &str, &str)] = files![
     "components/selection.js": SCRIPT,
     "components/settings-editor.js": SCRIPT,
     "components/toolbar.js": SCRIPT,
+    "pages/audit.js": SCRIPT,
     "pages/channel.js": SCRIPT,
     "pages/cluster.js": SCRIPT,
     "pages/consumers.js": SCRIPT,

@@ -78,6 +78,7 @@ pub(super) fn merge_live(old: &Settings, new: &Settings) -> Settings {
         ..old.flow.clone()
     };
     live.log.format = old.log.format;
+    live.audit = old.audit.clone();
     live.quorum.groups = old.quorum.groups;
     live.limits.max_message_size = old.limits.max_message_size;
     live.limits

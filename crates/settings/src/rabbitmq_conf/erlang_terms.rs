@@ -11,10 +11,11 @@ use crate::error::ConfigOrigin;
 use crate::load::{file_origin, read_text};
 
 /// Plugins whose function is built in.
-const BUILT_IN: [&str; 9] = [
+const BUILT_IN: [&str; 10] = [
     "rabbitmq_auth_mechanism_ssl",
     "rabbitmq_consistent_hash_exchange",
     "rabbitmq_delayed_message_exchange",
+    "rabbitmq_event_exchange",
     "rabbitmq_management",
     "rabbitmq_management_agent",
     "rabbitmq_prometheus",

@@ -242,6 +242,10 @@ pub(super) const KEYS: &[(&str, Rule)] = &[
         Rule::Value("log.format", values::log_format),
     ),
     (
+        "event_exchange.vhost",
+        Rule::Value("audit.event_vhost", values::plain),
+    ),
+    (
         "management.path_prefix",
         Rule::Value("management.path_prefix", values::plain),
     ),

@@ -16,7 +16,7 @@ const SIZE: &str =
 const WATERMARK: &str =
     "a fraction of memory from 0 to 1 such as 0.6, or a size with a unit such as 2GiB";
 const SECTIONS: &str = "node, listeners, proxy_protocol, management, tls, management_tls, auth, definitions, policies, storage, memory, disk, \
-                        flow, limits, quorum, cluster, log, shutdown";
+                        flow, limits, quorum, cluster, log, audit, shutdown";
 
 #[test]
 fn an_unknown_key_names_the_nearest_key() {

@@ -47,6 +47,7 @@ pub(super) fn install_metadata(
     replication.metadata.on_snapshot_installed();
     forget_exchanges(replication);
     replication.firehose.update(&replication.metadata.read());
+    replication.stats.audit.update(&replication.metadata.read());
     replication.refresh_nodes();
     replication.allow_current_formats();
     let left = declare_missing(replication);

@@ -141,6 +141,13 @@ impl Channel {
             .await
             .map_err(|error| call_refusal(error, &queue))?;
         self.node.run_deferred(&queue, deferred);
+        self.publish_consumer_created(
+            &tag,
+            &queue.name,
+            consume.no_ack,
+            consume.exclusive,
+            &consume.arguments,
+        );
         if !consume.arguments.is_empty() {
             self.node
                 .set_consumer_arguments(&queue, id, consume.arguments);
@@ -210,6 +217,7 @@ impl Channel {
         let Some((queue, consumer)) = self.consumers.remove(tag) else {
             return;
         };
+        self.publish_consumer_deleted(tag, &queue.name);
         self.set_consuming(!self.consumers.is_empty());
         self.node.await_deliveries(&queue, consumer).await;
         self.node.remove_quota_waiter(&self.state, consumer);

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use amqp::Table;
 use broker_core::exchange::ExchangeKind;
 use broker_core::metadata::{
-    ConnectionId, Destination, MetadataChange, MetadataOutcome, QueueDeclaration,
+    ConnectionId, Destination, EVENT_EXCHANGE, MetadataChange, MetadataOutcome, QueueDeclaration,
     QueueDeleteReason, QueueDeletion, QueueRecord,
 };
 use broker_core::permission::Operation;
@@ -157,7 +157,8 @@ impl Channel {
 
     async fn apply_change(&self, change: MetadataChange) -> Result<MetadataOutcome, Refusal> {
         let author = &self.state.connection.options.user;
-        self.node.apply_as(&change, Some(author)).await
+        let scope = self.state.connection.audit_scope();
+        scope.run(self.node.apply_as(&change, Some(author))).await
     }
 
     /// Handles `exchange.declare`.
@@ -177,6 +178,9 @@ impl Channel {
                 .check(&self.node, &Operation::ExchangeDeclarePassive { exchange })?;
             if ControlExchange::of(exchange).is_some() {
                 return Ok(());
+            }
+            if exchange == EVENT_EXCHANGE {
+                Box::pin(self.node.ensure_event_exchange(&vhost)).await?;
             }
             let metadata = self.node.metadata.read();
             return match metadata.vhost(&vhost)?.exchange(declare.exchange.as_str()) {
@@ -548,7 +552,8 @@ impl Channel {
             return Ok(0);
         }
         let queue = self.live_queue(&*self.accessible_queue(&queue)?)?;
-        let purged = self.node.purge(&queue).await?;
+        let scope = self.state.connection.audit_scope();
+        let purged = scope.run(self.node.purge(&queue)).await?;
         if let Some(group) = queue.driver.group() {
             self.node
                 .groups
@@ -599,7 +604,8 @@ impl Channel {
         // a `basic.cancel` that arrives in its place as a failure.
         self.state.defer_cancels();
         self.cancels_held = true;
-        let ready = self.node.delete_queue(&live, deletion).await?;
+        let scope = self.state.connection.audit_scope();
+        let ready = scope.run(self.node.delete_queue(&live, deletion)).await?;
         Ok(u32::try_from(ready).unwrap_or(u32::MAX))
     }
 }

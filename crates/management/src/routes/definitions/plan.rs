@@ -27,11 +27,15 @@ pub(super) fn paths() -> RouteTable {
     RouteTable::new()
         .route(
             "/import-plan",
-            post(of_cluster).returns::<management_api::ImportPlan>(),
+            post(of_cluster)
+                .without_general_record()
+                .returns::<management_api::ImportPlan>(),
         )
         .route(
             "/import-plan/{vhost}",
-            post(of_vhost).returns::<management_api::ImportPlan>(),
+            post(of_vhost)
+                .without_general_record()
+                .returns::<management_api::ImportPlan>(),
         )
 }
 

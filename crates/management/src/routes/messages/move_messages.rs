@@ -12,7 +12,8 @@
 use axum::Json;
 use axum::extract::State;
 use axum::response::Response;
-use broker::observe::{MessageState, MessageStateFilter, QueuedMessage};
+use broker::observe::{AuditScope, MessageState, MessageStateFilter, QueuedMessage};
+use broker_core::audit::Action;
 use broker_core::metadata::{QueueId, QueueRecord};
 use broker_core::permission::Operation;
 use broker_core::{QueueName, VhostName};
@@ -41,12 +42,14 @@ pub(super) fn paths() -> RouteTable {
         .route(
             "/queues/{vhost}/{queue}/move",
             post(move_messages)
+                .without_general_record()
                 .accepts::<MoveRequest>()
                 .returns::<MoveReport>(),
         )
         .route(
             "/queues/{vhost}/{queue}/redrive",
             post(redrive)
+                .without_general_record()
                 .accepts::<MoveRequest>()
                 .returns::<MoveReport>(),
         )
@@ -134,7 +137,8 @@ pub(super) async fn run_move(
         request,
     };
     // Run in a separate task: held messages must be settled even if the client disconnects.
-    let work = tokio::spawn(async move { part.run(&caller).await });
+    let scope = AuditScope::new(AuditScope::current_actor());
+    let work = tokio::spawn(scope.run(async move { part.run(&caller).await }));
     match work.await {
         Ok(report) => Ok(Json(report?)),
         Err(error) => Err(ApiError::Internal(format!(
@@ -225,6 +229,7 @@ impl MoveJob {
                 let outcome = move_selected(&mut client, queue, &chosen).await;
                 client.close().await;
                 let (moved, refused) = outcome?;
+                part.audit(moved);
                 report.moved += moved;
                 report.refused += refused;
             }
@@ -235,6 +240,24 @@ impl MoveJob {
             tokio::time::sleep_until(begun + Duration::from_secs_f64(seconds)).await;
         }
         Ok(report)
+    }
+
+    /// Records a batch that was moved. Each has its own record, because a later one may fail.
+    fn audit(&self, moved: u64) {
+        if moved == 0 {
+            return;
+        }
+        let to = self.request.to.as_ref();
+        let name = to.map_or("queue.messages.redriven", |_| "queue.messages.moved");
+        let mut action =
+            Action::named(name, Some(&self.vhost), &self.record.name).number("messages", moved);
+        if let Some(queue) = to.and_then(|to| to.queue.as_ref()) {
+            action = action.text("to_queue", queue);
+        }
+        if let Some(exchange) = to.and_then(|to| to.exchange.as_ref()) {
+            action = action.text("to_exchange", exchange);
+        }
+        self.api.broker().audit(action);
     }
 
     /// Reads a batch and selects the ready messages that match the filter.

@@ -1,0 +1,177 @@
+//! Copies a free-form value for the audit trail, without its secrets and within a size limit.
+
+use std::borrow::Cow;
+
+use crate::policy_value::PolicyValue;
+
+/// The approximate size limit of one field. It keeps the headers of an event within a small frame.
+pub(super) const FIELD_BYTES_MAX: usize = 2_048;
+/// What each value counts towards that limit, apart from its text.
+const VALUE_BYTES: usize = 16;
+const DEPTH_MAX: usize = 8;
+
+const REDACTED: &str = "[redacted]";
+const ELLIPSIS: &str = "…";
+
+/// The value of a key that contains one of these words is a secret.
+const SECRET_WORDS: [&str; 10] = [
+    "api-key",
+    "api_key",
+    "apikey",
+    "authorization",
+    "credential",
+    "passphrase",
+    "passw",
+    "private",
+    "secret",
+    "token",
+];
+
+pub(super) fn redacted(value: &PolicyValue) -> PolicyValue {
+    let mut copier = Copier {
+        bytes_left: FIELD_BYTES_MAX,
+    };
+    copier.copy(value, 0)
+}
+
+struct Copier {
+    bytes_left: usize,
+}
+
+impl Copier {
+    fn copy(&mut self, value: &PolicyValue, depth: usize) -> PolicyValue {
+        self.bytes_left = self.bytes_left.saturating_sub(VALUE_BYTES);
+        match value {
+            PolicyValue::Text(text) => PolicyValue::Text(self.text(&without_secrets(text))),
+            PolicyValue::List(_) | PolicyValue::Map(_) if depth == DEPTH_MAX => {
+                PolicyValue::text(ELLIPSIS)
+            }
+            PolicyValue::List(items) => PolicyValue::List(self.list(items, depth + 1)),
+            PolicyValue::Map(entries) => PolicyValue::Map(self.map(entries, depth + 1)),
+            scalar => scalar.clone(),
+        }
+    }
+
+    fn text(&mut self, text: &str) -> Box<str> {
+        let text = shortened(text, self.bytes_left);
+        self.bytes_left = self.bytes_left.saturating_sub(text.len());
+        text.into()
+    }
+
+    fn list(&mut self, items: &[PolicyValue], depth: usize) -> Vec<PolicyValue> {
+        let mut copies = Vec::new();
+        for item in items {
+            if self.bytes_left == 0 {
+                copies.push(PolicyValue::text(ELLIPSIS));
+                break;
+            }
+            copies.push(self.copy(item, depth));
+        }
+        copies
+    }
+
+    fn map(
+        &mut self,
+        entries: &[(Box<str>, PolicyValue)],
+        depth: usize,
+    ) -> Vec<(Box<str>, PolicyValue)> {
+        let hidden = PolicyValue::text(REDACTED);
+        let mut copies = Vec::new();
+        for (key, value) in entries {
+            if self.bytes_left == 0 {
+                copies.push((ELLIPSIS.into(), PolicyValue::Null));
+                break;
+            }
+            let value = if is_secret(key) { &hidden } else { value };
+            copies.push((self.text(key), self.copy(value, depth)));
+        }
+        copies
+    }
+}
+
+fn is_secret(key: &str) -> bool {
+    let key = key.to_ascii_lowercase();
+    SECRET_WORDS.iter().any(|word| key.contains(word))
+}
+
+/// Returns the text without a JSON Web Token, and without the credentials and the query of a URI.
+///
+/// The URI is not parsed, because a password with unescaped delimiters must be removed too.
+pub fn without_secrets(text: &str) -> Cow<'_, str> {
+    // A token begins with `{"` in Base64, and has at least three parts.
+    if text.contains("eyJ") && text.matches('.').count() >= 2 {
+        return Cow::Borrowed(REDACTED);
+    }
+    let Some((scheme, rest)) = text.split_once("://") else {
+        return Cow::Borrowed(text);
+    };
+    let (location, query) = rest.split_at(rest.find('?').unwrap_or(rest.len()));
+    // Either a password contains `?` or the query contains `@`, so no part is safe to show.
+    if query.contains('@') {
+        return Cow::Owned(format!("{scheme}://{REDACTED}"));
+    }
+    let mut shown = match location.rsplit_once('@') {
+        Some((_, host)) => format!("{scheme}://{REDACTED}@{host}"),
+        None => format!("{scheme}://{location}"),
+    };
+    if !query.is_empty() {
+        shown.push('?');
+        shown.push_str(REDACTED);
+    }
+    Cow::Owned(shown)
+}
+
+/// Returns at most `bytes_max` bytes of the text, and an ellipsis if there is more.
+pub(super) fn shortened(text: &str, bytes_max: usize) -> String {
+    let kept = &text[..text.floor_char_boundary(bytes_max)];
+    match kept.len() == text.len() {
+        true => text.to_owned(),
+        false => format!("{kept}{ELLIPSIS}"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn credentials_and_tokens_are_removed_from_texts() {
+        for (text, shown) in [
+            ("orders.eu.#", "orders.eu.#"),
+            ("amqp://host/%2F", "amqp://host/%2F"),
+            ("amqp://ann:pw@host/v", "amqp://[redacted]@host/v"),
+            ("amqp://ann:p@w/x@host", "amqp://[redacted]@host"),
+            ("amqp://ann:p?w@host", "amqp://[redacted]"),
+            ("amqps://host?password=pw", "amqps://host?[redacted]"),
+            ("amqps://host?password=p@w", "amqps://[redacted]"),
+            ("amqp://a:pw@one amqp://b:pw@two", "amqp://[redacted]@two"),
+            ("Bearer eyJhbGciOiJub25lIn0.e30.c2ln", "[redacted]"),
+        ] {
+            assert_eq!(without_secrets(text), shown);
+        }
+    }
+
+    #[test]
+    fn secrets_are_removed_at_every_level() {
+        let value = |uri: &str, password: &str| {
+            let inner = vec![("Key-Password".into(), PolicyValue::text(password))];
+            let items = vec![PolicyValue::text(uri), PolicyValue::Map(inner)];
+            PolicyValue::Map(vec![("src-uri".into(), PolicyValue::List(items))])
+        };
+        assert_eq!(
+            redacted(&value("amqp://ann:pw@host", "pw")),
+            value("amqp://[redacted]@host", "[redacted]")
+        );
+    }
+
+    #[test]
+    fn a_large_or_deep_value_is_cut_off() {
+        let long = PolicyValue::text("é".repeat(10_000));
+        let wide = PolicyValue::List(vec![PolicyValue::Null; 10_000]);
+        for value in [long, wide] {
+            assert!(format!("{:?}", redacted(&value)).len() < 2 * FIELD_BYTES_MAX);
+        }
+        let deep = (0..50).fold(PolicyValue::Null, |inner, _| PolicyValue::List(vec![inner]));
+        assert_eq!(redacted(&deep).depth(), DEPTH_MAX);
+    }
+}

@@ -1,0 +1,55 @@
+//! Connects the audit trail to its outputs, adds the records of the edges, and reads it.
+
+use std::sync::Arc;
+
+use broker_core::VhostName;
+use broker_core::audit::{Action, AuditRecord};
+use cluster::{Capability, NodeId};
+
+use crate::broker::Broker;
+use crate::stats::audit::{AuditDrops, AuditSink};
+use crate::stats::audit_scope::AuditScope;
+
+impl Broker {
+    /// Lets this vhost have the event exchange, and publishes the node's events to it. Only the
+    /// first call has an effect.
+    pub fn enable_event_exchange(&self, vhost: VhostName) {
+        let node = self.node();
+        node.stats
+            .audit
+            .enable_exchange(vhost, &node.metadata.read());
+    }
+
+    /// Sends all audit records to `sink`, beginning with those that the node has kept so far.
+    pub fn set_audit_sink(&self, sink: Arc<dyn AuditSink>) {
+        self.node().stats.audit.set_sink(sink);
+    }
+
+    /// Records an action of the caller's [`AuditScope`]. Metadata changes, purges and forced closes
+    /// are recorded without this.
+    pub fn audit(&self, action: Action) {
+        let stats = &self.node().stats;
+        stats.record_action(AuditScope::current_actor(), action);
+    }
+
+    /// Like [`Broker::audit`], for a scope that the caller no longer runs in.
+    pub fn audit_in(&self, scope: &AuditScope, action: Action) {
+        self.node().stats.record_action(scope.actor(), action);
+    }
+
+    /// Returns the recent audit records of this node, oldest first.
+    pub fn recent_audit_records(&self) -> Vec<Arc<AuditRecord>> {
+        self.node().stats.audit.recent()
+    }
+
+    /// Returns whether another node is known to keep an audit trail.
+    pub fn supports_audit_trail(&self, node: u64) -> bool {
+        let replication = self.node().replication.as_ref();
+        replication.is_some_and(|own| own.links.supports(NodeId(node), Capability::AuditTrail))
+    }
+
+    /// Returns how many records did not reach the audit file or the event exchange.
+    pub fn audit_drops(&self) -> AuditDrops {
+        self.node().stats.audit.drops()
+    }
+}

@@ -1,0 +1,66 @@
+//! Records metadata changes in the audit trail.
+//!
+//! A change is recorded when it is applied, not when its caller learns the outcome. A client that
+//! disconnects right after its request is therefore recorded like any other.
+
+use broker_core::audit::{self, Actor};
+use broker_core::metadata::{MetadataChange, MetadataEvent};
+
+use super::Engine;
+use crate::metadata::ChangeOrigin;
+use crate::stats::audit_scope::AuditScope;
+
+impl Engine {
+    /// Returns the origin of a change that is about to be proposed.
+    pub(super) fn origin_of(&self, change: &MetadataChange, actor: Actor) -> ChangeOrigin {
+        let keeps_password = match change {
+            MetadataChange::PutUser {
+                user,
+                password_hash,
+                ..
+            } => {
+                let metadata = self.metadata.read();
+                let stored = metadata.user(user);
+                stored.is_some_and(|stored| stored.password_hash == *password_hash)
+            }
+            _ => false,
+        };
+        ChangeOrigin {
+            actor,
+            keeps_password,
+        }
+    }
+
+    /// Handles an applied change. `origin` is `None` unless this run of this node proposed it.
+    pub(super) fn on_applied(
+        &self,
+        change: &MetadataChange,
+        events: &[MetadataEvent],
+        origin: Option<ChangeOrigin>,
+    ) {
+        self.stats.audit.update(&self.metadata.read());
+        let Some(origin) = origin else {
+            return self.on_events(events);
+        };
+        self.record_change(change, events, &origin);
+        // The scope names the actor in the event stream, and for connections that the change closes.
+        AuditScope::new(origin.actor).run_sync(|| self.on_events(events));
+    }
+
+    fn record_change(
+        &self,
+        change: &MetadataChange,
+        events: &[MetadataEvent],
+        origin: &ChangeOrigin,
+    ) {
+        let (trail, metadata) = (&self.stats.audit, self.metadata.read());
+        for action in audit::actions_of(change, events, &metadata, origin.keeps_password) {
+            trail.record(origin.actor.clone(), action);
+        }
+        if trail.is_exchange_bound() {
+            for action in audit::queue_policy_actions(change, events, &metadata) {
+                trail.publish(|| (origin.actor.clone(), action));
+            }
+        }
+    }
+}

@@ -1,0 +1,288 @@
+//! The audit file: one JSON object per line, rotated by size.
+//!
+//! The broker only adds a record to a bounded queue, and a thread of this module writes it. Records
+//! that do not fit into the queue or cannot be written are counted, and the next line that is
+//! written says how many are missing.
+
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, Write};
+use std::os::unix::fs::FileExt;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
+use std::thread::{self, JoinHandle};
+use std::time::{Duration, Instant};
+
+use broker::observe::AuditSink;
+use broker_core::audit::{Action, Actor, AuditRecord};
+
+use crate::render;
+use crate::time::now_ms;
+
+/// The number of records that may wait for the thread.
+const QUEUED_MAX: usize = 65_536;
+/// Records are collected for this long, so that a burst needs only one sync.
+const BATCH_TIME: Duration = Duration::from_millis(100);
+/// A batch ends at this size. A file exceeds its limit only if one batch does.
+const BATCH_BYTES: usize = 256 << 10;
+
+/// Where the audit file is, and how much of it is kept.
+#[derive(Clone, Debug)]
+pub struct AuditFileOptions {
+    /// The current file. Rotated ones get the suffixes `.1`, `.2` and so on, newest first.
+    pub path: PathBuf,
+    /// The size at which the file is rotated.
+    pub bytes_max: u64,
+    /// The number of rotated files that are kept, at least 1.
+    pub files_kept: u32,
+    /// The node's name in the records.
+    pub node: String,
+}
+
+/// An open audit file.
+pub struct AuditFile {
+    queue: Arc<RecordQueue>,
+    thread: JoinHandle<()>,
+}
+
+struct RecordQueue {
+    /// `None` stops the thread.
+    sender: SyncSender<Option<Arc<AuditRecord>>>,
+    dropped: Arc<AtomicU64>,
+}
+
+impl AuditSink for RecordQueue {
+    fn append(&self, record: &Arc<AuditRecord>) {
+        if self.sender.try_send(Some(record.clone())).is_err() {
+            self.dropped.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    fn dropped(&self) -> u64 {
+        self.dropped.load(Ordering::Relaxed)
+    }
+}
+
+impl AuditFile {
+    /// Creates the file and its directory if they are missing, and starts the thread.
+    ///
+    /// # Errors
+    /// The path is not a regular file that can be written.
+    pub fn open(options: AuditFileOptions) -> io::Result<Self> {
+        if let Some(directory) = options.path.parent() {
+            fs::create_dir_all(directory)?;
+        }
+        let (sender, receiver) = sync_channel(QUEUED_MAX);
+        let dropped = Arc::new(AtomicU64::new(0));
+        let writer = Writer::new(options, dropped.clone());
+        writer.open()?;
+        let thread = thread::Builder::new().name("audit-file".into());
+        Ok(Self {
+            thread: thread.spawn(move || writer.run(&receiver))?,
+            queue: Arc::new(RecordQueue { sender, dropped }),
+        })
+    }
+
+    /// Returns the sink to give to the broker.
+    pub fn sink(&self) -> Arc<dyn AuditSink> {
+        self.queue.clone()
+    }
+
+    /// Writes the waiting records and stops the thread. Blocks until then.
+    pub fn close(self) {
+        // Both fail only if the thread has panicked, which has been reported.
+        let _ = self.queue.sender.send(None);
+        let _ = self.thread.join();
+    }
+}
+
+struct Writer {
+    options: AuditFileOptions,
+    dropped: Arc<AtomicU64>,
+    /// The part of `dropped` that the file has reported.
+    reported: u64,
+    is_failing: bool,
+}
+
+impl Writer {
+    fn new(options: AuditFileOptions, dropped: Arc<AtomicU64>) -> Self {
+        Self {
+            options,
+            dropped,
+            reported: 0,
+            is_failing: false,
+        }
+    }
+
+    fn run(mut self, receiver: &Receiver<Option<Arc<AuditRecord>>>) {
+        let mut is_open = true;
+        while is_open {
+            let (mut lines, mut count) = (Vec::new(), 0);
+            let mut next = receiver.recv().ok();
+            is_open = next.is_some();
+            let end = Instant::now() + BATCH_TIME;
+            while let Some(message) = next.take() {
+                let Some(record) = message else {
+                    is_open = false;
+                    break;
+                };
+                self.encode(&record, &mut lines);
+                count += 1;
+                let left = end.checked_duration_since(Instant::now());
+                if let Some(left) = left.filter(|_| lines.len() < BATCH_BYTES) {
+                    next = receiver.recv_timeout(left).ok();
+                }
+            }
+            self.write_batch(lines, count);
+        }
+    }
+
+    fn encode(&self, record: &AuditRecord, lines: &mut Vec<u8>) {
+        let shown = render::audit_record(record, &self.options.node);
+        // The record has string keys and infallible fields, so serialization cannot fail.
+        lines.extend(serde_json::to_vec(&shown).unwrap_or_default());
+        lines.push(b'\n');
+    }
+
+    /// Writes `count` encoded records, and a report of those that were dropped since the last one.
+    fn write_batch(&mut self, mut lines: Vec<u8>, count: u64) {
+        let missing = self.dropped.load(Ordering::Relaxed) - self.reported;
+        if missing > 0 {
+            let action = Action::new("audit.records_dropped", None, "audit file");
+            let report = AuditRecord {
+                at_ms: now_ms(),
+                actor: Actor::BROKER,
+                action: action.number("records", missing),
+            };
+            self.encode(&report, &mut lines);
+        }
+        if lines.is_empty() {
+            return;
+        }
+        let written = self.append(&lines);
+        let path = self.options.path.display();
+        match &written {
+            Ok(()) if missing > 0 => {
+                self.reported += missing;
+                tracing::warn!(%path, missing, "records are missing from the audit file");
+            }
+            Ok(()) => {}
+            Err(error) => {
+                self.dropped.fetch_add(count, Ordering::Relaxed);
+                if !self.is_failing {
+                    tracing::error!(
+                        %path,
+                        %error,
+                        "failed to write the audit file; records are dropped until it can be written"
+                    );
+                }
+            }
+        }
+        self.is_failing = written.is_err();
+    }
+
+    fn append(&self, lines: &[u8]) -> io::Result<()> {
+        let mut file = self.open()?;
+        let mut len = file.metadata()?.len();
+        if len > 0 && len + lines.len() as u64 > self.options.bytes_max {
+            self.rotate()?;
+            (file, len) = (self.open()?, 0);
+        }
+        let written = file.write_all(lines).and_then(|()| file.sync_data());
+        if written.is_err() {
+            // The batch counts as dropped, so no part of it should stay.
+            let _ = file.set_len(len);
+        }
+        written
+    }
+
+    /// Opens the file. Each batch does, so another program may move or delete it at any time.
+    fn open(&self) -> io::Result<File> {
+        let path = &self.options.path;
+        // Rotation would rename a link or a device, and opening a pipe could block.
+        if fs::symlink_metadata(path).is_ok_and(|found| !found.is_file()) {
+            return Err(io::Error::other("it is not a regular file"));
+        }
+        let mut file = OpenOptions::new()
+            .read(true)
+            .append(true)
+            .create(true)
+            .open(path)?;
+        // A crash may have left an incomplete line, which must not spoil the next one.
+        if let Some(last) = file.metadata()?.len().checked_sub(1) {
+            let mut byte = [0];
+            file.read_exact_at(&mut byte, last)?;
+            if byte != *b"\n" {
+                file.write_all(b"\n")?;
+            }
+        }
+        Ok(file)
+    }
+
+    fn rotate(&self) -> io::Result<()> {
+        for number in (1..self.options.files_kept).rev() {
+            match fs::rename(self.rotated(number), self.rotated(number + 1)) {
+                Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+                _ => {}
+            }
+        }
+        fs::rename(&self.options.path, self.rotated(1))
+    }
+
+    fn rotated(&self, number: u32) -> PathBuf {
+        let mut name = self.options.path.clone().into_os_string();
+        name.push(format!(".{number}"));
+        name.into()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn writer(path: PathBuf) -> Writer {
+        let options = AuditFileOptions {
+            path,
+            bytes_max: 4,
+            files_kept: 2,
+            node: "n".into(),
+        };
+        Writer::new(options, Arc::default())
+    }
+
+    #[test]
+    fn rotation_keeps_the_newest_files_and_whole_lines() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = |name: &str| directory.path().join(name);
+        let writer = writer(path("audit"));
+        for line in 1..=6 {
+            writer.append(format!("{line}\n").as_bytes()).unwrap();
+        }
+        fs::write(path("audit"), "c").unwrap();
+        for line in 7..=8 {
+            writer.append(format!("{line}\n").as_bytes()).unwrap();
+        }
+        let texts =
+            ["audit", "audit.1", "audit.2"].map(|name| fs::read_to_string(path(name)).unwrap());
+        assert_eq!(texts, ["8\n", "c\n7\n", "3\n4\n"]);
+        assert!(!path("audit.3").exists());
+    }
+
+    #[test]
+    fn records_that_cannot_be_written_are_counted_and_reported_once() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("later/audit");
+        let mut writer = writer(path.clone());
+        writer.write_batch(b"1\n2\n".to_vec(), 2);
+        assert_eq!(writer.dropped.load(Ordering::Relaxed), 2);
+
+        fs::create_dir(directory.path().join("later")).unwrap();
+        writer.write_batch(Vec::new(), 0);
+        writer.write_batch(Vec::new(), 0);
+        let report: serde_json::Value = serde_json::from_slice(&fs::read(&path).unwrap()).unwrap();
+        assert_eq!(report["event"], "audit.records_dropped");
+        assert_eq!(report["details"]["records"], 2);
+        assert!(!writer.rotated(1).exists());
+    }
+}
