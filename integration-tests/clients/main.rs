@@ -3,6 +3,7 @@
 
 mod alarms;
 mod amqprs_flow;
+mod audit;
 mod consumer_pools;
 mod flow_scenarios;
 mod lapin_client;
@@ -10,6 +11,7 @@ mod lapin_fixture;
 mod lapin_flow;
 mod load_generator;
 mod more_clients;
+mod proxy_protocol;
 mod quorum_consumers;
 mod quorum_policies;
 mod quorum_rules;

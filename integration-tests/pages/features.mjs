@@ -262,6 +262,16 @@ export async function messagesAreMovedAndAPolicyIsDeleted({ ui, broker }) {
 }
 
 /** @type {Test} */
+export async function theAuditTrailShowsWhoMovedMessagesAndFailedLogins({ ui }) {
+  await ui.openTab('Audit trail');
+  await ui.main.getByRole('row', { name: /queue\.messages\.moved.*orders.*127\.0\.0\.1:\d+.*http/ }).first().waitFor();
+  await ui.fill({ Filter: 'Failed logins' });
+  await ui.sees(/\d of \d+ match/);
+  await ui.sees('user.authentication.failure');
+  assert.equal(await ui.main.getByText('queue.messages.moved').count(), 0);
+}
+
+/** @type {Test} */
 export async function theThemeAndTheRefreshCanBeChosen({ ui }) {
   const toolbar = ui.page.getByRole('banner');
   const background = () => ui.page.evaluate(() => getComputedStyle(document.body).backgroundColor);

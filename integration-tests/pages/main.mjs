@@ -45,6 +45,7 @@ const TESTS = [
   troubleshooting.aStuckConsumerIsFixedByClosingItsConnection,
   troubleshooting.heldDeadLettersAreReleasedExaminedAndRedriven,
   features.messagesAreMovedAndAPolicyIsDeleted,
+  features.theAuditTrailShowsWhoMovedMessagesAndFailedLogins,
   features.aUserWithFewRightsSeesReasonsAndNoAdministration,
 ];
 

@@ -1,0 +1,59 @@
+//! A cluster records each action once, on whichever node it was requested, and every node lists all
+//! records.
+
+use integration_tests::{ConsumerSpec, QueueSpec, expect_soon};
+use serde_json::{Value, json};
+
+use crate::local_cluster::{NODES, Trio, name_of};
+
+#[test]
+fn each_action_is_recorded_once_and_listed_by_every_node() {
+    let mut trio = Trio::start();
+    let listener = trio.channel(1);
+    listener.declare(&QueueSpec::durable("events"));
+    listener.bind("events", "amq.rabbitmq.event", "queue.#");
+    listener.consume(&ConsumerSpec::of("events").no_ack());
+
+    // The queue is on node 2, which runs the move for node 3.
+    let home = trio.channel(2);
+    home.declare(&QueueSpec::durable("jobs"));
+    assert_eq!(listener.expect_delivery().routing_key, "queue.created");
+    home.put("jobs", "x");
+    home.expect_ready("jobs", 1);
+    let other = trio.http(3);
+    let to = json!({"to": {"queue": "jobs"}, "limit": 1});
+    other.ok("POST", "/api/queues/%2F/jobs/move", Some(&to));
+    assert_eq!(
+        listener.expect_delivery().routing_key,
+        "queue.messages.moved"
+    );
+    other.ok("DELETE", "/api/queues/%2F/jobs/contents", None);
+    assert_eq!(listener.expect_delivery().routing_key, "queue.purged");
+    other.ok("DELETE", "/api/queues/%2F/jobs", None);
+    assert_eq!(listener.expect_delivery().routing_key, "queue.deleted");
+
+    let listed = |trio: &Trio, node: u64, filter: &str| -> Value {
+        let path = format!("/api/audit?sort=event&filter={filter}");
+        let list = trio.http(node).ok("GET", &path, None);
+        let records = list.as_array().into_iter().flatten();
+        let row = |record: &Value| json!([record["event"], record["user"], record["node"]]);
+        records.map(row).collect()
+    };
+    let wanted = json!([
+        ["queue.created", "guest", name_of(2)],
+        ["queue.deleted", "guest", name_of(3)],
+        ["queue.messages.moved", "guest", name_of(2)],
+        ["queue.purged", "guest", name_of(3)],
+    ]);
+    for node in 1..=NODES {
+        expect_soon("the records", &wanted, || {
+            listed(&trio, node, "object%3Djobs")
+        });
+    }
+
+    trio.kill(3);
+    let missing = json!([["audit.incomplete", null, name_of(3)]]);
+    expect_soon("the missing node", &missing, || {
+        listed(&trio, 1, "event%3Daudit.incomplete")
+    });
+}
