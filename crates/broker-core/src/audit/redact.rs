@@ -98,8 +98,7 @@ fn is_secret(key: &str) -> bool {
 ///
 /// The URI is not parsed, because a password with unescaped delimiters must be removed too.
 pub fn without_secrets(text: &str) -> Cow<'_, str> {
-    // A token begins with `{"` in Base64, and has at least three parts.
-    if text.contains("eyJ") && text.matches('.').count() >= 2 {
+    if contains_token(text) {
         return Cow::Borrowed(REDACTED);
     }
     let Some((scheme, rest)) = text.split_once("://") else {
@@ -121,6 +120,13 @@ pub fn without_secrets(text: &str) -> Cow<'_, str> {
     Cow::Owned(shown)
 }
 
+/// A JSON Web Token begins with `{"` in Base64, and has at least three parts.
+fn contains_token(text: &str) -> bool {
+    let is_separator = |c: char| !c.is_ascii_alphanumeric() && !matches!(c, '.' | '-' | '_');
+    let mut words = text.split(is_separator);
+    words.any(|word| word.starts_with("eyJ") && word.matches('.').count() >= 2)
+}
+
 /// Returns at most `bytes_max` bytes of the text, and an ellipsis if there is more.
 pub(super) fn shortened(text: &str, bytes_max: usize) -> String {
     let kept = &text[..text.floor_char_boundary(bytes_max)];
@@ -137,7 +143,7 @@ mod tests {
     #[test]
     fn credentials_and_tokens_are_removed_from_texts() {
         for (text, shown) in [
-            ("orders.eu.#", "orders.eu.#"),
+            ("moneyJobs.eu.#", "moneyJobs.eu.#"),
             ("amqp://host/%2F", "amqp://host/%2F"),
             ("amqp://ann:pw@host/v", "amqp://[redacted]@host/v"),
             ("amqp://ann:p@w/x@host", "amqp://[redacted]@host"),
