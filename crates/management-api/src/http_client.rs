@@ -4,7 +4,6 @@
 //! interprets the bodies.
 
 mod error;
-mod server_verifier;
 mod tls_config;
 mod tls_connector;
 

@@ -19,6 +19,7 @@ mod openssl_commands;
 mod pem;
 mod private_key;
 mod revocation;
+mod server_verifier;
 mod stream;
 
 pub use acceptor::{TlsAcceptor, TlsConnection};
@@ -26,5 +27,6 @@ pub use certificate::{CertificateName, PeerCertificate, SanKind};
 pub use error::{TlsError, TlsFileError};
 pub use load::{ClientCertificates, NamedCertificate, TlsOptions, TlsVersion};
 pub use mutual::MutualTls;
+pub use server_verifier::ServerVerifier;
 pub use stream::ListenerStream;
 pub use tokio_rustls::server::TlsStream;

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
+use tls::ServerVerifier;
 use ureq::tls::{Certificate, ClientCert, PrivateKey, RootCerts, TlsConfig};
 
-use super::server_verifier::ServerVerifier;
 use super::{ClientError, ClientOptions};
 
 pub(super) fn client_certificate(chain: &[u8], key: &[u8]) -> Result<ClientCert, ClientError> {
