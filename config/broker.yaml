@@ -121,6 +121,10 @@ management_tls:
   cipher_suites: []
 
 auth:
+  # The back ends that a login is tried against, in order: internal (the users that the broker
+  # stores), oauth2, ldap and http. The first that accepts it also decides the user's permissions.
+  # With ldap+internal, the first checks the password and the second gives the permissions.
+  backends: [internal]
   # SASL mechanisms offered to clients. PLAIN and AMQPLAIN send a user name and a password.
   # ANONYMOUS logs in as anonymous_user. EXTERNAL takes the user name from the client certificate
   # (see tls.login_from) and is offered only to clients that presented one.

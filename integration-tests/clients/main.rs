@@ -9,6 +9,7 @@ mod lapin_client;
 mod lapin_fixture;
 mod lapin_flow;
 mod load_generator;
+mod logins;
 mod more_clients;
 mod quorum_consumers;
 mod quorum_policies;

@@ -8,6 +8,7 @@
 //! Authorization, which decides what an authenticated user may do, is not part of this crate.
 
 mod authenticator;
+pub mod backend;
 mod first_user;
 mod login_throttle;
 mod mechanism;

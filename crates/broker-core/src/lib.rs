@@ -16,6 +16,7 @@ pub mod definitions;
 pub mod exchange;
 pub mod expiration;
 pub mod flow;
+pub mod grants;
 mod ids;
 mod message_view;
 pub mod metadata;

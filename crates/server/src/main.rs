@@ -7,6 +7,7 @@
 
 mod accept_loss;
 mod allocator;
+mod auth_backends;
 mod boot_definitions;
 mod check_config;
 mod check_data;

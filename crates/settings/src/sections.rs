@@ -4,6 +4,7 @@
 //! field here and its entry in `config/broker.yaml`. The comments in that file, not the ones here,
 //! are the documentation that operators see. `server` applies the values to the broker.
 
+mod auth_backends;
 mod flow;
 mod management_tls;
 
@@ -212,6 +213,9 @@ impl Cluster {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Auth {
+    /// The back ends that a login is tried against, in order. `A+B` authenticates with `A` and
+    /// authorizes with `B`.
+    pub backends: Vec<String>,
     /// SASL mechanisms that clients are offered, by name.
     pub mechanisms: Vec<String>,
     /// Users that may log in from this machine only.
@@ -477,6 +481,7 @@ impl Default for Definitions {
 impl Default for Auth {
     fn default() -> Self {
         Self {
+            backends: vec!["internal".to_owned()],
             mechanisms: ["ANONYMOUS", "AMQPLAIN", "PLAIN"]
                 .map(str::to_owned)
                 .to_vec(),

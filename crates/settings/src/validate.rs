@@ -1,5 +1,7 @@
 //! Validates what the types cannot express: ranges, and keys that depend on each other.
 
+mod auth_backends;
+
 use broker_core::pattern::Pattern;
 use serde_yaml::Value;
 
@@ -72,6 +74,7 @@ pub(crate) fn check_settings(settings: &Settings) -> Vec<Violation> {
     tls(settings, &mut broken);
     management_tls(settings, &mut broken);
     auth(settings, &mut broken);
+    auth_backends::check(settings, &mut broken);
     patterns(settings, &mut broken);
     disk(settings, &mut broken);
     storage(settings, &mut broken);

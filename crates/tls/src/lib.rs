@@ -4,6 +4,7 @@
 //! - [`TlsAcceptor`] accepts clients and can reload those files at run time.
 //! - [`PeerCertificate`] exposes the names in a client's certificate.
 //! - [`MutualTls`] secures connections between nodes, on which both ends present a certificate.
+//! - [`OutgoingTls`] secures connections to other services.
 
 mod acceptor;
 mod asn1;
@@ -16,6 +17,7 @@ mod handshake_error;
 mod load;
 mod mutual;
 mod openssl_commands;
+mod outgoing;
 mod pem;
 mod private_key;
 mod revocation;
@@ -27,6 +29,7 @@ pub use certificate::{CertificateName, PeerCertificate, SanKind};
 pub use error::{TlsError, TlsFileError};
 pub use load::{ClientCertificates, NamedCertificate, TlsOptions, TlsVersion};
 pub use mutual::MutualTls;
+pub use outgoing::{OutgoingTls, OutgoingTlsOptions};
 pub use server_verifier::ServerVerifier;
 pub use stream::ListenerStream;
 pub use tokio_rustls::server::TlsStream;

@@ -1,0 +1,109 @@
+//! The back end of the users that the broker stores.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+
+use super::{Authorizer, Backend, BackendError, Identity, Login};
+use crate::authenticator::{AuthRefusal, UserDirectory, UserRecord};
+use crate::password::{HashedPassword, HashingAlgorithm};
+
+/// Checks passwords against the hashes in a [`UserDirectory`].
+#[derive(Clone)]
+pub struct InternalBackend {
+    directory: Arc<dyn UserDirectory>,
+    /// A dummy hash that is checked when there is no stored hash, so that the response time does
+    /// not reveal which users exist.
+    dummy_hash: HashedPassword,
+}
+
+impl InternalBackend {
+    /// The back end's name in `auth.backends`.
+    pub const NAME: &'static str = "internal";
+
+    /// Creates a back end that looks users up in `directory`.
+    pub fn new(directory: Arc<dyn UserDirectory>) -> Self {
+        Self {
+            directory,
+            dummy_hash: HashedPassword::new(HashingAlgorithm::Sha256, b""),
+        }
+    }
+
+    pub(crate) fn has_user(&self, user: &str) -> bool {
+        self.directory.user(user).is_some()
+    }
+
+    /// Returns the tags of a user. Without a password, the user only has to exist.
+    pub(crate) fn verify(
+        &self,
+        user: &[u8],
+        password: Option<&[u8]>,
+    ) -> Result<Vec<Box<str>>, AuthRefusal> {
+        let found = std::str::from_utf8(user)
+            .ok()
+            .and_then(|user| self.directory.user(user));
+        let user = String::from_utf8_lossy(user).into_owned();
+        let Some(record) = found else {
+            self.dummy_hash.matches(password.unwrap_or_default());
+            return Err(AuthRefusal::UnknownUser { user });
+        };
+        if let Some(password) = password {
+            self.verify_password(&user, &record, password)?;
+        }
+        Ok(record.tags)
+    }
+
+    fn verify_password(
+        &self,
+        user: &str,
+        record: &UserRecord,
+        password: &[u8],
+    ) -> Result<(), AuthRefusal> {
+        let user = || user.to_owned();
+        if record.password_hash.is_empty() {
+            self.dummy_hash.matches(password);
+            return Err(AuthRefusal::NoPasswordLogin { user: user() });
+        }
+        let stored = record
+            .stored_hash()
+            .map_err(|hash| AuthRefusal::DamagedHash { user: user(), hash })?;
+        // rabbitmq: an empty password never logs in, whatever its hash
+        if !stored.matches(password) || password.is_empty() {
+            return Err(AuthRefusal::WrongPassword { user: user() });
+        }
+        Ok(())
+    }
+
+    fn identify(&self, user: &str, password: Option<&[u8]>) -> Result<Identity, BackendError> {
+        let tags = self
+            .verify(user.as_bytes(), password)
+            .map_err(|refusal| BackendError::Refused(refusal.to_string()))?;
+        Ok(Identity {
+            user: user.to_owned(),
+            tags,
+            expires_at_ms: None,
+            authorizer: Authorizer::Internal,
+            explanation: Vec::new(),
+        })
+    }
+}
+
+#[async_trait]
+impl Backend for InternalBackend {
+    fn name(&self) -> &'static str {
+        Self::NAME
+    }
+
+    fn timeout(&self) -> Option<Duration> {
+        None
+    }
+
+    async fn login(&self, login: &Login) -> Result<Identity, BackendError> {
+        self.identify(&login.user, login.secret.as_deref())
+    }
+
+    async fn authorize(&self, login: &Login) -> Result<Identity, BackendError> {
+        self.identify(&login.user, None)
+    }
+}

@@ -1,0 +1,86 @@
+//! TLS for connections that the broker opens to other services, such as an identity provider.
+
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use tokio::net::TcpStream;
+use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
+use tokio_rustls::rustls::ClientConfig;
+use tokio_rustls::rustls::crypto::aws_lc_rs::default_provider;
+use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName};
+use tokio_rustls::rustls::sign::SingleCertAndKey;
+
+use crate::credentials::{certificates, certified_key, trust_anchors};
+use crate::error::TlsError;
+use crate::server_verifier::ServerVerifier;
+
+/// The files for connections to one service. The server's certificate and name are always verified.
+#[derive(Clone, Default)]
+pub struct OutgoingTlsOptions {
+    /// PEM file of the certificates to trust. If unset, the system's CA certificates are trusted.
+    pub authorities: Option<PathBuf>,
+    /// PEM files of a client certificate and of its private key.
+    pub client_certificate: Option<(PathBuf, PathBuf)>,
+    /// Password of an encrypted private key.
+    pub key_password: Option<String>,
+}
+
+/// The loaded form of [`OutgoingTlsOptions`]. It is cheap to clone.
+#[derive(Clone, Debug)]
+pub struct OutgoingTls(Arc<ClientConfig>);
+
+impl OutgoingTls {
+    /// Reads the files.
+    ///
+    /// # Errors
+    /// [`TlsError`] for the first file that cannot be used, or if there is no certificate to trust.
+    pub fn load(options: &OutgoingTlsOptions) -> Result<Self, TlsError> {
+        let provider = Arc::new(default_provider());
+        let verifier = ServerVerifier::new(trusted(options)?, provider.clone()).map_err(|_| {
+            let why = "this system has no CA certificates to verify the server with; install \
+                       them, or set `authorities` to a PEM file";
+            TlsError::IncompatibleOptions(why.to_owned())
+        })?;
+        let builder = ClientConfig::builder_with_provider(provider.clone())
+            .with_safe_default_protocol_versions()
+            .map_err(|error| TlsError::IncompatibleOptions(error.to_string()))?
+            .dangerous()
+            .with_custom_certificate_verifier(Arc::new(verifier));
+        let config = match &options.client_certificate {
+            Some((certificate, key)) => {
+                let password = options.key_password.as_deref();
+                let key = certified_key(certificate, key, password, &provider)?;
+                builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(key)))
+            }
+            None => builder.with_no_client_auth(),
+        };
+        Ok(Self(Arc::new(config)))
+    }
+
+    /// Returns the configuration, for a library that performs the handshake itself.
+    pub fn config(&self) -> Arc<ClientConfig> {
+        self.0.clone()
+    }
+
+    /// Performs the handshake. `host` is a DNS name, or an IP address without brackets.
+    ///
+    /// # Errors
+    /// The connection fails, or a certificate is refused.
+    pub async fn connect(&self, stream: TcpStream, host: &str) -> io::Result<TlsStream<TcpStream>> {
+        let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
+        let connector = TlsConnector::from(self.config());
+        connector.connect(name, stream).await
+    }
+}
+
+fn trusted(options: &OutgoingTlsOptions) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+    let Some(path) = &options.authorities else {
+        return Ok(rustls_native_certs::load_native_certs().certs);
+    };
+    let trusted = certificates(path)?;
+    // This names the file if a certificate in it is damaged.
+    trust_anchors(path, &trusted)?;
+    Ok(trusted)
+}

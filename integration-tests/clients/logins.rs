@@ -1,0 +1,4 @@
+//! Logins against real servers. These tests are ignored by default: the step `logins` installs the
+//! servers and runs them.
+
+mod ldap;

@@ -1,0 +1,1 @@
+//! LDAP logins against OpenLDAP.
