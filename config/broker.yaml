@@ -151,6 +151,69 @@ auth:
   default_write_permission: .*
   default_read_permission: .*
 
+# Each node caches the answers of the back ends http and ldap.
+auth_cache:
+  # How long an answer is reused, or off. A changed password or permission can take this long to
+  # apply.
+  ttl: 15s
+  # Cache refusals too. Failures of a back end are never cached.
+  refusals: false
+  # Logins, and permission checks, that are kept per back end, 1 to 1000000. The oldest are dropped.
+  max_entries: 10000
+
+# The back end http, which asks a web service with RabbitMQ's protocol.
+auth_http:
+  # The URLs for logins, for access to a virtual host, and for permissions on queues and exchanges.
+  # With http+internal, only the first is needed.
+  user_url: null
+  vhost_url: null
+  resource_url: null
+  # The URL for the routing keys of topic exchanges. Without it, every key is allowed.
+  topic_url: null
+  # post sends a form. get puts the parameters, with the password, in the URL; it is the default if
+  # a rabbitmq.conf names the URLs.
+  method: post
+  # Time for one request. Keep it below limits.handshake_timeout.
+  timeout: 5s
+  # PEM file of the certificates that verify an https service. Default: those of the system.
+  authorities: null
+  # PEM files of a client certificate and its key, and the password of an encrypted key.
+  certificate: null
+  private_key: null
+  key_password: null
+
+# The back end ldap, which checks a password by binding as the user.
+auth_ldap:
+  # Replicas of one directory, as ldaps://HOST[:PORT] or ldap://HOST[:PORT]. If one cannot be
+  # reached, the next is tried.
+  servers: []
+  # Upgrade ldap:// connections to TLS. With false, passwords are sent unencrypted.
+  starttls: true
+  # Time for one login. Keep it below limits.handshake_timeout.
+  timeout: 5s
+  # The name to bind with. For a name DOMAIN\USER, it can also use ${ad_domain} and ${ad_user}.
+  #   user_dn_pattern: uid=${username},ou=people,dc=example,dc=com
+  user_dn_pattern: ${username}
+  # Find the user's DN by searching below lookup_base for the entry whose attribute equals the
+  # filled user_dn_pattern. With bind_dn this happens before the user's bind, otherwise after it.
+  lookup_attribute: null
+  lookup_base: null
+  # The account that searches for users and groups. Default: the user who logs in.
+  bind_dn: null
+  bind_password: null
+  # The filter that a group's entry matches if the user is a member.
+  member_filter: (|(member=${user_dn})(uniqueMember=${user_dn})(memberUid=${username}))
+  # The tags and permissions of each group's members. A user has those of all its groups. The
+  # patterns are regular expressions; an omitted one permits nothing.
+  #   groups: [{dn: "cn=ops,dc=example,dc=com", tags: [monitoring], vhosts: ["*"], read: ".*"}]
+  groups: []
+  # PEM file of the certificates that verify the servers. Default: those of the system.
+  authorities: null
+  # PEM files of a client certificate and its key, and the password of an encrypted key.
+  certificate: null
+  private_key: null
+  key_password: null
+
 definitions:
   # Definitions to import at start, before clients connect: a file (RabbitMQ's JSON, or the same
   # as YAML) or a directory (*.json and *.yaml, in name order). The import adds and updates; it

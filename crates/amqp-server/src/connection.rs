@@ -184,6 +184,7 @@ impl<R: AsyncRead + Unpin> OpenConnection<R> {
             outbox,
             tuned,
             capabilities: traits,
+            external,
             ..
         } = opened;
         // Free the handshake's read buffer: later traffic rarely needs it.
@@ -196,7 +197,9 @@ impl<R: AsyncRead + Unpin> OpenConnection<R> {
             tuned.heartbeat_s,
             move || drained.on_outbox_drained(),
         ));
-        let serving = FrameHandler::new(session.clone(), outbox.clone(), tuned, traits, options);
+        let mut serving =
+            FrameHandler::new(session.clone(), outbox.clone(), tuned, traits, options);
+        serving.external = external;
         Self {
             reader,
             input,

@@ -19,6 +19,7 @@ use crate::assembler::{self, Assembly};
 use crate::channel_table::{ChannelSlot, ChannelTable};
 use crate::client_capabilities::ClientCapabilities;
 use crate::close_reason::{CloseReason, FailureCause, FrameFailure};
+use crate::external_login::ExternalLogin;
 use crate::frame_run::FrameRun;
 use crate::handshake::TuneParameters;
 use crate::options::AmqpServerOptions;
@@ -34,6 +35,9 @@ enum FrameOutcome<'a> {
     SlowPath(Method<'a>),
     /// The frame completed a large message, which may have to wait for memory.
     LargeMessage(Box<assembler::AssembledMessage>),
+    /// The frame and the `taken` bytes after it end with a publish that has to wait for its
+    /// permissions.
+    PendingPublish { taken: usize },
 }
 
 const DONE: FrameOutcome<'static> = FrameOutcome::Done { taken: 0 };
@@ -45,6 +49,8 @@ pub(crate) struct FrameHandler {
     pub(crate) channels: ChannelTable,
     pub(crate) capabilities: ClientCapabilities,
     pub(crate) obeys_client_flow: bool,
+    /// `None` for a user of the internal back end.
+    pub(crate) external: Option<Box<ExternalLogin>>,
     decoder: FrameDecoder,
     message_size_max: u64,
     /// Created when the first message arrives in several parts.
@@ -74,6 +80,7 @@ impl FrameHandler {
             channels: ChannelTable::new(tuned.channel_max),
             capabilities: traits,
             obeys_client_flow: options.obeys_client_flow,
+            external: None,
             decoder: FrameDecoder::new(tuned.frame_max),
             message_size_max,
             partial: None,
@@ -146,6 +153,10 @@ impl FrameHandler {
                 }
                 Ok(FrameOutcome::LargeMessage(content)) => {
                     Box::pin(self.publish_large(frame.channel, *content)).await
+                }
+                Ok(FrameOutcome::PendingPublish { taken }) => {
+                    at += taken;
+                    Box::pin(self.retry_pending_publish(frame.channel)).await
                 }
                 Err(failure) => Err(failure),
             };

@@ -26,6 +26,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::client_capabilities::ClientCapabilities;
 use crate::context::{ConnectionContext, SocketAddresses};
+use crate::external_login::ExternalLogin;
 use crate::linger;
 use crate::outbox::FrameOutbox;
 use crate::protocol_error::{MethodId, ProtocolError};
@@ -48,6 +49,7 @@ pub(crate) struct HandshakeResult<R, W> {
     pub(crate) outbox: Arc<FrameOutbox>,
     pub(crate) tuned: TuneParameters,
     pub(crate) capabilities: ClientCapabilities,
+    pub(crate) external: Option<Box<ExternalLogin>>,
     pub(crate) user: UserName,
     pub(crate) vhost: VhostName,
 }
@@ -227,12 +229,13 @@ impl AwaitStartOk {
         context.broker.caught_up().await;
         // A SASL challenge (`connection.secure`) would need another state here, but no supported
         // mechanism uses one.
-        let user = login::login(context, mechanism, response, endpoint, &traits)?;
+        let user = login::login(context, mechanism, response, endpoint, &traits).await?;
         let offer = tune::TuneOffer::of(&context.options);
         wire.send_method(&offer.as_method()).await?;
         let mechanism = mechanism.to_owned();
         Ok(AwaitTuneOk {
-            user,
+            user: UserName::new(user.name.as_str()),
+            external: ExternalLogin::of(user, &context.authenticator),
             mechanism,
             client_properties,
             capabilities: traits,
@@ -244,6 +247,7 @@ impl AwaitStartOk {
 /// The client is authenticated, and `tune-ok` is expected.
 struct AwaitTuneOk {
     user: UserName,
+    external: Option<Box<ExternalLogin>>,
     mechanism: String,
     client_properties: Table,
     capabilities: ClientCapabilities,
@@ -295,6 +299,7 @@ impl AwaitOpen {
         let open = open.map_err(|error| error.into_close_error(tuned.heartbeat_s))?;
         let AwaitTuneOk {
             user,
+            external,
             mechanism,
             client_properties,
             capabilities: traits,
@@ -310,22 +315,27 @@ impl AwaitOpen {
             tokio::time::sleep(delay).await;
         }
         let outbox = Arc::new(FrameOutbox::new(tuned.frame_max));
-        let session = context
-            .broker
-            .open_session(SessionOptions {
-                user: user.clone(),
-                vhost: vhost.clone(),
-                peer: endpoint.peer,
-                local: endpoint.local,
-                client_properties,
-                outbox: outbox.clone(),
-                channel_max: tuned.channel_max,
-                frame_max: tuned.frame_max,
-                heartbeat_s: tuned.heartbeat_s,
-                mechanism,
-                tls: context.tls.as_ref().map(|tls| tls.details.clone()),
-            })
-            .map_err(|refusal| refused(&refusal, tuned.heartbeat_s))?;
+        let options = SessionOptions {
+            user: user.clone(),
+            vhost: vhost.clone(),
+            peer: endpoint.peer,
+            local: endpoint.local,
+            client_properties,
+            outbox: outbox.clone(),
+            channel_max: tuned.channel_max,
+            frame_max: tuned.frame_max,
+            heartbeat_s: tuned.heartbeat_s,
+            mechanism,
+            tls: context.tls.as_ref().map(|tls| tls.details.clone()),
+        };
+        let session = match &external {
+            Some(login) => {
+                let user = login.session_user();
+                context.broker.open_external_session(options, user).await
+            }
+            None => context.broker.open_session(options),
+        };
+        let session = session.map_err(|refusal| refused(&refusal, tuned.heartbeat_s))?;
         // Sent through the outbox, so that it precedes everything else that the session sends.
         outbox.reply(0, &reply::connection_open_ok());
         Ok(Ready {
@@ -333,6 +343,7 @@ impl AwaitOpen {
             outbox,
             tuned,
             capabilities: traits,
+            external,
             user,
             vhost,
         })
@@ -345,6 +356,7 @@ struct Ready {
     outbox: Arc<FrameOutbox>,
     tuned: TuneParameters,
     capabilities: ClientCapabilities,
+    external: Option<Box<ExternalLogin>>,
     user: UserName,
     vhost: VhostName,
 }
@@ -362,6 +374,7 @@ impl Ready {
             outbox,
             tuned,
             capabilities: traits,
+            external,
             user,
             vhost,
         } = self;
@@ -373,6 +386,7 @@ impl Ready {
             outbox,
             tuned,
             capabilities: traits,
+            external,
             user,
             vhost,
         }

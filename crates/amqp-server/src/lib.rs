@@ -24,6 +24,7 @@ mod connection;
 mod connection_count;
 mod context;
 mod dispatch;
+mod external_login;
 mod frame_handler;
 mod frame_run;
 mod handshake;

@@ -106,6 +106,12 @@ pub(crate) enum ProtocolError {
     /// RabbitMQ.
     #[error("active=false")]
     FlowNotImplemented,
+    /// A back end refused the secret of `connection.update-secret`.
+    #[error("Secret update failed")]
+    SecretRefused,
+    /// The secret of `connection.update-secret` is another user's.
+    #[error("New secret was refused by one of the backends")]
+    SecretOfOtherUser,
     /// The partial bodies of the connection exceed their size limit.
     #[error("incomplete messages of this connection exceed {max} bytes")]
     PartialBodiesTooLarge { max: u64 },
@@ -147,6 +153,7 @@ impl ProtocolError {
             | Self::UnexpectedInRunning
             | Self::UnexpectedInOpening => ReplyCode::ChannelError,
             Self::UnimplementedMethod => ReplyCode::CommandInvalid,
+            Self::SecretRefused | Self::SecretOfOtherUser => ReplyCode::NotAllowed,
             Self::FlowNotImplemented => ReplyCode::NotImplemented,
             Self::PartialBodiesTooLarge { .. }
             | Self::PartialPropertiesTooLarge { .. }

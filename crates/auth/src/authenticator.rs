@@ -1,13 +1,19 @@
 //! Authenticates logins: chooses the SASL mechanisms to offer, verifies passwords and certificate
 //! names, and restricts loopback users to local connections.
 
+mod chained;
+
 use std::net::IpAddr;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 
+use crate::backend::InternalBackend;
+use crate::chain::{Chain, ChainLink};
 use crate::mechanism::{Credentials, MalformedResponse, Mechanism};
 use crate::password::{HashedPassword, HashingAlgorithm, InvalidHash, UnknownAlgorithm};
+
+pub use chained::LoginExplanation;
 
 /// The store of users. It is queried on each login and returns a copy, so that no lock is held
 /// while a password is hashed.
@@ -25,6 +31,13 @@ pub struct UserRecord {
     pub hashing_algorithm: Box<str>,
     /// The user's tags, which control access to the HTTP API.
     pub tags: Vec<Box<str>>,
+}
+
+impl UserRecord {
+    pub(crate) fn stored_hash(&self) -> Result<HashedPassword, DamagedHash> {
+        let algorithm: HashingAlgorithm = self.hashing_algorithm.parse()?;
+        Ok(HashedPassword::parse(algorithm, &self.password_hash)?)
+    }
 }
 
 /// The operator's authentication settings.
@@ -108,6 +121,14 @@ pub enum AuthRefusal {
         /// The user name.
         user: String,
     },
+    /// No link of a chain with external back ends accepted the login.
+    #[error("no back end accepted user {user:?} ({reasons})")]
+    NotAccepted {
+        /// The user name. It is empty for a bearer token.
+        user: String,
+        /// What each back end answered.
+        reasons: String,
+    },
     /// The user may connect only from a loopback address.
     #[error(
         "user {user:?} can only connect via localhost (a loopback address), but connected from {peer}"
@@ -173,20 +194,28 @@ impl From<IpAddr> for LoginClient {
 #[derive(Clone)]
 pub struct Authenticator {
     policy: Arc<ArcSwap<AuthPolicy>>,
-    directory: Arc<dyn UserDirectory>,
-    /// A dummy hash that is checked when there is no stored hash, so that the response time does
-    /// not reveal which users exist.
-    dummy_hash: HashedPassword,
+    internal: InternalBackend,
+    chain: Arc<Chain>,
+}
+
+/// The user that a SASL response names. It has no password if a certificate has proven the name.
+struct Claim {
+    user: Vec<u8>,
+    password: Option<Vec<u8>>,
 }
 
 impl Authenticator {
     /// Creates an authenticator that looks users up in `directory`.
     pub fn new(policy: AuthPolicy, directory: Arc<dyn UserDirectory>) -> Self {
-        let decoy = HashedPassword::new(HashingAlgorithm::Sha256, b"");
+        let internal = InternalBackend::new(directory);
+        let link = ChainLink {
+            authentication: Arc::new(internal.clone()),
+            authorization: None,
+        };
         Self {
             policy: Arc::new(ArcSwap::from_pointee(normalize(policy))),
-            directory,
-            dummy_hash: decoy,
+            internal,
+            chain: Arc::new(Chain::new(vec![link], None)),
         }
     }
 
@@ -212,29 +241,33 @@ impl Authenticator {
         self.mechanism_names(has_certificate).join(" ")
     }
 
-    /// Authenticates a SASL response.
+    /// Authenticates a SASL response against the stored users alone.
+    /// [`Authenticator::log_in_with_sasl`] asks the whole chain.
     pub fn authenticate(
         &self,
         mechanism: &str,
         response: &[u8],
         client: impl Into<LoginClient>,
     ) -> AuthOutcome {
-        self.authenticate_sasl(mechanism, response, &client.into())
-            .unwrap_or_else(AuthOutcome::Refused)
+        let client = client.into();
+        let claim = self.parse_sasl(mechanism, response, &client);
+        outcome(claim.and_then(|claim| {
+            self.log_in_internally(&claim.user, claim.password.as_deref(), client.address)
+        }))
     }
 
-    /// Authenticates a user name and password, such as those of an HTTP request.
+    /// Authenticates a user name and password against the stored users alone.
+    /// [`Authenticator::log_in`] asks the whole chain.
     pub fn check_password(&self, user: &str, password: &[u8], peer: IpAddr) -> AuthOutcome {
-        self.log_in(user.as_bytes(), password, peer)
-            .unwrap_or_else(AuthOutcome::Refused)
+        outcome(self.log_in_internally(user.as_bytes(), Some(password), peer))
     }
 
-    fn authenticate_sasl(
+    fn parse_sasl(
         &self,
         name: &str,
         response: &[u8],
         client: &LoginClient,
-    ) -> Result<AuthOutcome, AuthRefusal> {
+    ) -> Result<Claim, AuthRefusal> {
         let policy = self.policy.load();
         let not_offered = || AuthRefusal::MechanismNotOffered {
             mechanism: name.to_owned(),
@@ -242,40 +275,22 @@ impl Authenticator {
         let mechanism = Mechanism::by_name(name)
             .filter(|mechanism| policy.mechanisms.contains(mechanism))
             .ok_or_else(not_offered)?;
-        match mechanism.parse_response(response)? {
-            Credentials::Password { user, password } => {
-                self.log_in(&user, &password, client.address)
-            }
+        let (user, password) = match mechanism.parse_response(response)? {
+            Credentials::Password { user, password } => (user, Some(password)),
             Credentials::Anonymous => {
-                let (user, password) = policy.anonymous.as_ref().ok_or_else(not_offered)?;
-                self.log_in(user.as_bytes(), password.as_bytes(), client.address)
+                let (user, password) = policy.anonymous.clone().ok_or_else(not_offered)?;
+                (user.into_bytes(), Some(password.into_bytes()))
             }
             Credentials::Certificate => {
                 let name = client.certificate_name.as_deref();
-                let exists = |user: &str| self.directory.user(user).is_some();
+                let exists = |user: &str| self.internal.has_user(user);
                 let legacy = client.legacy_certificate_name.as_deref();
                 let legacy = legacy.filter(|legacy| !name.is_some_and(exists) && exists(legacy));
                 let name = legacy.or(name).ok_or(AuthRefusal::NoCertificateName)?;
-                self.log_in_without_password(name, client.address)
+                (name.as_bytes().to_vec(), None)
             }
-        }
-    }
-
-    /// Logs in a user whose identity was proven without a password.
-    fn log_in_without_password(
-        &self,
-        user: &str,
-        peer: IpAddr,
-    ) -> Result<AuthOutcome, AuthRefusal> {
-        let user = user.to_owned();
-        let Some(record) = self.directory.user(&user) else {
-            return Err(AuthRefusal::UnknownUser { user });
         };
-        self.check_loopback(&user, peer)?;
-        Ok(AuthOutcome::Authenticated {
-            user,
-            tags: record.tags,
-        })
+        Ok(Claim { user, password })
     }
 
     fn check_loopback(&self, user: &str, peer: IpAddr) -> Result<(), AuthRefusal> {
@@ -287,48 +302,28 @@ impl Authenticator {
         Ok(())
     }
 
-    fn log_in(
+    /// Returns the name and the tags of a stored user.
+    fn log_in_internally(
         &self,
         user: &[u8],
-        password: &[u8],
+        password: Option<&[u8]>,
         peer: IpAddr,
-    ) -> Result<AuthOutcome, AuthRefusal> {
-        let found = std::str::from_utf8(user)
-            .ok()
-            .and_then(|user| self.directory.user(user));
+    ) -> Result<(String, Tags), AuthRefusal> {
+        let tags = self.internal.verify(user, password)?;
         let user = String::from_utf8_lossy(user).into_owned();
-        let Some(record) = found else {
-            self.dummy_hash.matches(password);
-            return Err(AuthRefusal::UnknownUser { user });
-        };
-        self.verify_password(&user, &record, password)?;
         // Checked after the password, so the log reveals the loopback restriction only for attempts
         // with the correct password.
         self.check_loopback(&user, peer)?;
-        Ok(AuthOutcome::Authenticated {
-            user,
-            tags: record.tags,
-        })
+        Ok((user, tags))
     }
+}
 
-    fn verify_password(
-        &self,
-        user: &str,
-        record: &UserRecord,
-        password: &[u8],
-    ) -> Result<(), AuthRefusal> {
-        let user = || user.to_owned();
-        if record.password_hash.is_empty() {
-            self.dummy_hash.matches(password);
-            return Err(AuthRefusal::NoPasswordLogin { user: user() });
-        }
-        let stored = parse_stored_hash(record)
-            .map_err(|hash| AuthRefusal::DamagedHash { user: user(), hash })?;
-        // rabbitmq: an empty password never logs in, whatever its hash
-        if !stored.matches(password) || password.is_empty() {
-            return Err(AuthRefusal::WrongPassword { user: user() });
-        }
-        Ok(())
+type Tags = Vec<Box<str>>;
+
+fn outcome(result: Result<(String, Tags), AuthRefusal>) -> AuthOutcome {
+    match result {
+        Ok((user, tags)) => AuthOutcome::Authenticated { user, tags },
+        Err(refusal) => AuthOutcome::Refused(refusal),
     }
 }
 
@@ -342,11 +337,6 @@ fn normalize(mut policy: AuthPolicy) -> AuthPolicy {
     policy.mechanisms.sort_unstable();
     policy.mechanisms.dedup();
     policy
-}
-
-fn parse_stored_hash(record: &UserRecord) -> Result<HashedPassword, DamagedHash> {
-    let algorithm: HashingAlgorithm = record.hashing_algorithm.parse()?;
-    Ok(HashedPassword::parse(algorithm, &record.password_hash)?)
 }
 
 /// Also recognizes IPv4-mapped IPv6 addresses, which IPv4 clients have on a dual-stack socket.

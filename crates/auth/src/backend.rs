@@ -3,8 +3,10 @@
 //! A [`Backend`] only answers questions. The chain that calls it applies its timeout, records its
 //! failures for the problems list, caches its answers and restricts loopback users.
 
+mod http;
 mod http_client;
 mod internal;
+mod ldap;
 
 use std::fmt;
 use std::net::IpAddr;
@@ -14,8 +16,10 @@ use std::time::Duration;
 use async_trait::async_trait;
 use broker_core::grants::{AccessRequest, Grants};
 
+pub use http::{HttpBackend, HttpBackendOptions};
 pub use http_client::{HttpClient, HttpClientOptions, HttpError, HttpResponse, HttpUrl};
 pub use internal::InternalBackend;
+pub use ldap::{LdapBackend, LdapBackendOptions, LdapGroup};
 
 /// A source of users and permissions.
 #[async_trait]
@@ -75,6 +79,21 @@ pub struct Login {
     pub address: IpAddr,
 }
 
+impl Login {
+    /// Refuses an empty user name or password. A bearer token comes without a user name, so it is
+    /// never sent to a server that expects passwords.
+    fn check_not_empty(&self) -> Result<(), BackendError> {
+        let missing = match &self.secret {
+            _ if self.user.is_empty() => "user name",
+            Some(secret) if secret.is_empty() => "password",
+            _ => return Ok(()),
+        };
+        Err(BackendError::Inapplicable(format!(
+            "the {missing} is empty"
+        )))
+    }
+}
+
 impl fmt::Debug for Login {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Login")
@@ -129,6 +148,10 @@ pub enum BackendError {
     /// The credentials are not valid for this back end.
     #[error("{0}")]
     Refused(String),
+    /// The credentials were refused for their form, so this says nothing about the health of the
+    /// back end's server.
+    #[error("{0}")]
+    Inapplicable(String),
     /// The credentials are genuine, but have expired.
     #[error("{0}")]
     Expired(String),

@@ -5,10 +5,12 @@
 use std::borrow::Cow;
 use std::fmt;
 
+use serde::{Deserialize, Serialize};
+
 use crate::refusal::{Permission, ResourceKind};
 
 /// One question about what a user may do.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[allow(missing_docs, reason = "the variant says what its fields are")]
 pub enum AccessRequest<'a> {
     /// May the user connect to this vhost?
@@ -32,6 +34,13 @@ pub enum AccessRequest<'a> {
 }
 
 impl AccessRequest<'_> {
+    /// Returns the request for access to a vhost.
+    pub fn for_vhost(vhost: &str) -> Self {
+        Self::Vhost {
+            vhost: vhost.to_owned().into(),
+        }
+    }
+
     /// Returns the vhost that the request is about.
     pub fn vhost(&self) -> &str {
         match self {

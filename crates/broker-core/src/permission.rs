@@ -4,6 +4,8 @@
 //! `Metadata::permission_version` changes, so a channel can cache it. Permissions are checked
 //! before existence, so a user without them gets the same refusal whether or not the object exists.
 
+mod granted;
+
 use amqp::Table;
 use smallvec::{SmallVec, smallvec};
 
@@ -17,7 +19,7 @@ use crate::refusal::{Permission, Refusal, Resource, ResourceKind, Result};
 const DEFAULT_EXCHANGE: &str = "amq.default";
 
 /// The user tag that allows any value in the `user_id` property.
-const IMPERSONATOR: &str = "impersonator";
+pub const IMPERSONATOR: &str = "impersonator";
 
 /// An operation that requires permissions, with the names of the resources that it affects.
 #[derive(Clone, Copy, Debug)]
@@ -52,6 +54,12 @@ pub enum Operation<'a> {
     },
     /// `queue.purge`, `basic.get`, `basic.consume`.
     QueueRead { queue: &'a str },
+    /// The use of one permission, for tools that explain what a user may do.
+    Single {
+        permission: Permission,
+        kind: ResourceKind,
+        name: &'a str,
+    },
     /// `basic.publish`.
     Publish { exchange: &'a str },
 }
@@ -65,6 +73,18 @@ pub struct RequiredPermission<'a> {
     pub kind: ResourceKind,
     /// The name of the resource. The default exchange is called `amq.default`.
     pub name: &'a str,
+}
+
+impl RequiredPermission<'_> {
+    /// Returns the permissions of which the operation needs one in place of this.
+    fn alternatives(self, operation: &Operation<'_>) -> smallvec::IntoIter<[Self; 3]> {
+        let all = [Permission::Configure, Permission::Write, Permission::Read];
+        let alternatives: SmallVec<[Self; 3]> = match operation.is_passive() {
+            true => all.map(|permission| Self { permission, ..self }).into(),
+            false => smallvec![self],
+        };
+        alternatives.into_iter()
+    }
 }
 
 fn required(permission: Permission, kind: ResourceKind, name: &str) -> RequiredPermission<'_> {
@@ -131,11 +151,17 @@ impl<'a> Operation<'a> {
             ],
             Operation::ExchangeRead { exchange } => smallvec![required(Read, Exchange, exchange)],
             Operation::QueueRead { queue } => smallvec![required(Read, Queue, queue)],
+            Operation::Single {
+                permission,
+                kind,
+                name,
+            } => smallvec![required(permission, kind, name)],
             Operation::Publish { exchange } => smallvec![required(Write, Exchange, exchange)],
         }
     }
 
-    fn is_passive(&self) -> bool {
+    /// Returns whether this is a passive declaration, for which any permission suffices.
+    pub fn is_passive(&self) -> bool {
         matches!(
             self,
             Operation::ExchangeDeclarePassive { .. } | Operation::QueueDeclarePassive { .. }
@@ -154,18 +180,20 @@ impl Metadata {
         vhost: &VhostName,
         operation: &Operation<'_>,
     ) -> Result<()> {
-        let needs = operation.required_permissions();
-        // rabbitmq: permissions for the dead-letter or alternate exchange are checked only when the
-        // queue or exchange is created.
-        let needed = match self.exists_already(vhost, operation) {
-            true => 1,
-            false => needs.len(),
-        };
-        for need in needs.into_iter().take(needed) {
-            if operation.is_passive() && self.has_any_permission(user, vhost, need.name) {
-                continue;
-            }
-            if !self.has_permission(user, vhost, need) {
+        self.check_access_by(user, vhost, operation, |need| {
+            self.has_permission(user, vhost, need)
+        })
+    }
+
+    fn check_access_by(
+        &self,
+        user: &UserName,
+        vhost: &VhostName,
+        operation: &Operation<'_>,
+        has: impl Fn(RequiredPermission<'_>) -> bool,
+    ) -> Result<()> {
+        for need in self.needed_permissions(vhost, operation) {
+            if !need.alternatives(operation).any(&has) {
                 return Err(Refusal::AccessRefused {
                     permission: need.permission,
                     resource: Resource {
@@ -178,6 +206,20 @@ impl Metadata {
             }
         }
         Ok(())
+    }
+
+    fn needed_permissions<'a>(
+        &self,
+        vhost: &VhostName,
+        operation: &Operation<'a>,
+    ) -> SmallVec<[RequiredPermission<'a>; 3]> {
+        let mut needs = operation.required_permissions();
+        // rabbitmq: permissions for the dead-letter or alternate exchange are checked only when the
+        // queue or exchange is created.
+        if self.exists_already(vhost, operation) {
+            needs.truncate(1);
+        }
+        needs
     }
 
     /// Returns whether the operation declares a queue or exchange that already exists.
@@ -205,14 +247,6 @@ impl Metadata {
                 Permission::Read => &record.read,
             };
             pattern.matches(need.name)
-        })
-    }
-
-    fn has_any_permission(&self, user: &UserName, vhost: &VhostName, name: &str) -> bool {
-        self.permission(user, vhost).is_some_and(|record| {
-            [&record.configure, &record.write, &record.read]
-                .into_iter()
-                .any(|pattern| pattern.matches(name))
         })
     }
 

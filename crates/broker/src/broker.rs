@@ -32,8 +32,9 @@ use crate::log::completion::Completion;
 use crate::metadata::ProposalWaiter;
 use crate::options::BrokerOptions;
 use crate::resources::disk_space::RESERVE_FOR_ACKS_BYTES;
-use crate::session::Session;
+use crate::session::external::{ExternalPermissions, ExternalUser};
 use crate::session::node::{Node, WeakNode};
+use crate::session::{Session, authorize_vhost};
 use crate::stats::counters::MessageCounts;
 
 /// The length of a tick. Each tick writes the message removals that no publish batch has carried.
@@ -279,6 +280,34 @@ impl Broker {
     /// The vhost does not exist or the user has no access to it, a connection limit is reached, or
     /// memory is exhausted.
     pub fn open_session(&self, options: SessionOptions) -> Result<Session, Refusal> {
+        self.admit_session(options, false)
+    }
+
+    /// Like [`Broker::open_session`], for a user of an external back end.
+    ///
+    /// # Errors
+    /// The same as for [`Broker::open_session`].
+    pub async fn open_external_session(
+        &self,
+        options: SessionOptions,
+        user: ExternalUser,
+    ) -> Result<Session, Refusal> {
+        if let Some(source) = user.permissions.clone() {
+            self.metadata().vhost(&options.vhost)?;
+            let permissions = ExternalPermissions::new(source);
+            authorize_vhost(&permissions, &options.user, &options.vhost).await?;
+        }
+        let session = self.admit_session(options, user.permissions.is_some())?;
+        session.set_external_user(user);
+        Ok(session)
+    }
+
+    /// Opens a session. `is_authorized` says that the user's access to the vhost has been checked.
+    fn admit_session(
+        &self,
+        options: SessionOptions,
+        is_authorized: bool,
+    ) -> Result<Session, Refusal> {
         if let Some(limit_bytes) = self.node.flow.memory.exhausted_limit() {
             return Err(Refusal::MemoryExhausted { limit_bytes });
         }
@@ -286,6 +315,9 @@ impl Broker {
         let metadata = self.node.metadata.read();
         match options.is_operator() {
             true => metadata.vhost(&options.vhost).map(|_| ())?,
+            false if is_authorized => {
+                metadata.check_connection_limits(&options.user, &options.vhost, open)?;
+            }
             false => metadata.check_connection(&options.user, &options.vhost, open)?,
         }
         drop(metadata);

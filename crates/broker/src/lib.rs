@@ -83,6 +83,7 @@ pub use session::channel::{
     BindExchange, BindQueue, Channel, Consume, DeclareExchange, DeclareQueue, GetResponse,
     PlannedMove, Publish, QueueDeclared,
 };
+pub use session::external::{ExternalPermissions, ExternalUser, PermissionSource, RemoteCheck};
 pub use session::incoming_body::{IncomingBodies, RoutedBody};
 pub use stats::counters::MessageCounts;
 pub use storage::{Options as StorageOptions, StorageError, free_large_blocks_at_once};

@@ -8,6 +8,7 @@
 mod access;
 pub(crate) mod channel;
 mod control_exchange;
+pub(crate) mod external;
 pub(crate) mod incoming_body;
 mod limits;
 pub(crate) mod node;
@@ -18,11 +19,14 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use broker_core::grants::AccessRequest;
 use broker_core::metadata::ConnectionId;
 use broker_core::queue::{ChannelId, ReturnCause};
 use broker_core::{Refusal, UserName, VhostName};
+use parking_lot::Mutex;
 
 use self::channel::Channel;
+use self::external::{ExternalLogin, ExternalPermissions, ExternalUser};
 use self::incoming_body::IncomingBodies;
 use self::node::Node;
 use crate::client::channel_state::ChannelState;
@@ -38,6 +42,7 @@ const PUBLISH_WAIT_MAX: Duration = Duration::from_secs(1);
 pub struct Session {
     node: Node,
     state: Arc<ConnectionState>,
+    external: Mutex<Option<Box<ExternalLogin>>>,
 }
 
 impl Session {
@@ -45,6 +50,7 @@ impl Session {
         Self {
             node,
             state: shared,
+            external: Mutex::default(),
         }
     }
 
@@ -89,10 +95,35 @@ impl Session {
         if !self.state.is_internal() {
             self.node.stats.traffic.channel_opened();
         }
-        Ok(Channel::new(self.node.clone(), channel))
+        let mut channel = Channel::new(self.node.clone(), channel);
+        if let Some(external) = &*self.external.lock() {
+            channel.set_external_user(&external.user);
+        }
+        Ok(channel)
     }
 
-    /// Checks that the user still has access to the vhost.
+    /// Replaces the session's external user, for the channels that are opened later and for the
+    /// time at which the connection is closed. Open channels need [`Channel::set_external_user`].
+    pub fn set_external_user(&self, user: ExternalUser) {
+        *self.external.lock() = Some(Box::new(ExternalLogin::new(user, &self.state)));
+    }
+
+    /// Like [`Session::check_vhost_access`], also for an external user.
+    ///
+    /// # Errors
+    /// `VhostAccessRefused`.
+    pub async fn authorize_vhost(&self) -> Result<(), Refusal> {
+        let external = self.external.lock().as_ref().map(|own| own.user.clone());
+        match external.and_then(|user| user.permissions) {
+            Some(source) => {
+                let (user, vhost, _) = self.identity();
+                authorize_vhost(&ExternalPermissions::new(source), user, vhost).await
+            }
+            None => self.check_vhost_access(),
+        }
+    }
+
+    /// Checks that the stored permissions still give the user access to the vhost.
     ///
     /// # Errors
     /// `VhostAccessRefused`.
@@ -196,5 +227,21 @@ impl Session {
             self.node.end_connection(self.state.id).await;
         }
         self.node.remove_session(&self.state);
+    }
+}
+
+/// Checks that an external user has access to a vhost.
+pub(crate) async fn authorize_vhost(
+    permissions: &ExternalPermissions,
+    user: &UserName,
+    vhost: &VhostName,
+) -> Result<(), Refusal> {
+    let request = AccessRequest::for_vhost(vhost.as_str());
+    match permissions.fetch(request).await {
+        true => Ok(()),
+        false => Err(Refusal::VhostAccessRefused {
+            vhost: vhost.clone(),
+            user: user.clone(),
+        }),
     }
 }

@@ -160,6 +160,9 @@ pub(crate) enum Command {
     Doctor(doctor::Doctor),
     /// Run a health check.
     Health(health::HealthCheck),
+    /// Diagnose logins.
+    #[command(subcommand)]
+    Auth(crate::commands::auth::Auth),
     /// Show the current user.
     Whoami,
     /// Manage saved connection settings (contexts).

@@ -1,5 +1,6 @@
 //! The native commands of `sluicectl`, with one module per command or group of commands.
 
+pub(crate) mod auth;
 pub(crate) mod backup;
 pub(crate) mod bind;
 pub(crate) mod close;
@@ -75,6 +76,7 @@ pub(crate) fn execute(arguments: Arguments) -> Result<()> {
         Command::Events(events) => events.run(shell),
         Command::Doctor(doctor) => doctor.run(shell),
         Command::Health(check) => check.run(shell),
+        Command::Auth(auth) => auth.run(shell),
         Command::Whoami => status::whoami(shell),
         Command::Context(context) => context.run(shell),
         Command::Completions(completions) => completions.run(),

@@ -31,8 +31,8 @@ pub struct Problems {
 #[serde(default)]
 pub struct Problem {
     /// For a node: `node-unreachable`, `memory-alarm`, `disk-alarm`, `store-limit`, `temp-limit`,
-    /// `certificate-expiring`, `reload-failed`. For a replica group: `no-majority`. For a virtual
-    /// host: `vhost-disk-limit`. For a queue: `publishers-blocked`, `consumer-stuck`,
+    /// `auth-backend-failing`, `certificate-expiring`, `reload-failed`. For a replica group:
+    /// `no-majority`. For a virtual host: `vhost-disk-limit`. For a queue: `publishers-blocked`, `consumer-stuck`,
     /// `unacked-without-consumer`, `dead-letters-held`, `poison-loop`, `queue-growing`,
     /// `disk-pinned`. Later releases may add kinds.
     pub kind: String,

@@ -4,22 +4,30 @@
 //! (any management tag), [`Monitor`], [`Policymaker`] or [`Administrator`]. Operations on objects
 //! are then checked against the user's permissions, in the same way as over AMQP.
 
-use std::net::{IpAddr, Ipv4Addr};
+mod external;
 
-use auth::AuthOutcome;
-use axum::extract::{ConnectInfo, FromRequestParts};
+use std::net::{IpAddr, Ipv4Addr};
+use std::sync::Arc;
+
+use auth::backend::Login;
+use auth::{AuthOutcome, AuthenticatedUser};
+use axum::extract::{ConnectInfo, FromRequestParts, RawPathParams};
 use axum::http::header;
 use axum::http::request::Parts;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
+use broker::{ExternalPermissions, ExternalUser, PermissionSource};
 use broker_core::metadata::Metadata;
 use broker_core::permission::Operation;
+use broker_core::refusal::Permission;
 use broker_core::{UserName, VhostName};
 use management_api::{OPERATOR, OPERATOR_KEY_HEADER};
 
+use self::external::{ExternalCaller, OwnPermissions};
 use crate::connections::{ConnectionActivity, PeerAddress};
 use crate::error::{ACCESS_REFUSED, ApiError, Result};
 use crate::state::Api;
+use crate::time::now_ms;
 
 /// The authenticated user of a request.
 #[derive(Clone, Debug, serde::Serialize, serde::Deserialize)]
@@ -31,6 +39,10 @@ pub(crate) struct Caller {
     /// Whether `user` is only a label for the key's holder, and not the broker user of that name.
     #[serde(default)]
     is_anonymous: bool,
+    /// Set if a back end other than the internal one has accepted the user. A node without
+    /// `Capability::ExternalUsers` would take such a caller for the stored user of that name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    external: Option<ExternalCaller>,
 }
 
 const ADMINISTRATOR: &str = "administrator";
@@ -46,13 +58,89 @@ impl Caller {
             tags: vec![ADMINISTRATOR.into()],
             is_operator: true,
             is_anonymous: true,
+            external: None,
         }
     }
 
-    /// Returns the broker user that the request runs as, if any. That user is granted access to the
-    /// vhosts that the request creates.
+    /// Returns the caller for a user that has logged in.
+    pub(crate) fn of(api: &Api, user: &AuthenticatedUser) -> Self {
+        let name = UserName::new(user.name.as_str());
+        let external = (!user.is_internal()).then(|| {
+            let metadata = api.broker().metadata();
+            ExternalCaller::new(user, metadata.user(&name).map(|stored| stored.tags.clone()))
+        });
+        Self {
+            user: name,
+            tags: user.tags.clone(),
+            is_operator: false,
+            is_anonymous: false,
+            external,
+        }
+    }
+
+    /// Returns whether the internal back end alone has accepted the user.
+    pub(crate) fn is_internal(&self) -> bool {
+        self.external.is_none()
+    }
+
+    /// Returns what a session needs to know about an external user.
+    pub(crate) fn external_user(&self) -> Option<ExternalUser> {
+        Some(self.external.as_ref()?.session_user(&self.tags))
+    }
+
+    fn own_permissions(&self) -> Option<&OwnPermissions> {
+        self.external.as_ref()?.own.as_ref()
+    }
+
+    fn own_permissions_mut(&mut self) -> Option<&mut OwnPermissions> {
+        self.external.as_mut()?.own.as_mut()
+    }
+
+    /// Returns the user's permissions if they have to be fetched before they are checked.
+    fn remote_permissions(&self) -> Option<&ExternalPermissions> {
+        let permissions = self.own_permissions()?.permissions.as_deref();
+        permissions.filter(|permissions| permissions.is_remote())
+    }
+
+    /// Returns the user's permissions, unless the metadata holds them.
+    pub(crate) fn permission_source(&self) -> Option<PermissionSource> {
+        self.own_permissions().map(OwnPermissions::source)
+    }
+
+    /// Restores the permissions of a caller that another node has sent.
+    pub(crate) fn set_permission_source(&mut self, source: PermissionSource) {
+        if let Some(own) = self.own_permissions_mut() {
+            own.permissions = Some(Arc::new(ExternalPermissions::new(source)));
+        }
+    }
+
+    /// Prepares [`Caller::has_vhost`] for one vhost, or else for all. Returns those that exist.
+    pub(crate) async fn fetch_vhosts(&mut self, api: &Api, only: Option<&str>) -> Vec<VhostName> {
+        let vhosts = existing_vhosts(&api.broker().metadata(), only);
+        if let Some(own) = self.own_permissions_mut() {
+            own.fetch_vhosts(&vhosts).await;
+        }
+        vhosts
+    }
+
+    /// Returns whether the user's permissions, apart from the tags, give access to the vhost.
+    pub(crate) fn has_vhost(&self, metadata: &Metadata, vhost: &VhostName) -> bool {
+        match self.own_permissions() {
+            Some(own) => own.has_vhost(vhost),
+            None => metadata.permission(&self.user, vhost).is_some(),
+        }
+    }
+
+    /// Returns the user that the request runs as, if any.
     pub(crate) fn broker_user(&self) -> Option<&UserName> {
         (!self.is_anonymous).then_some(&self.user)
+    }
+
+    /// Like [`Caller::broker_user`], but only for a user whose permissions the broker stores. A
+    /// token's user may have the same name as a stored user, and must not act for that one.
+    pub(crate) fn stored_user(&self) -> Option<&UserName> {
+        self.broker_user()
+            .filter(|_| self.own_permissions().is_none())
     }
 
     /// Reloads the user's tags, for a long-running request. Returns whether the user still exists
@@ -62,6 +150,12 @@ impl Caller {
             return true;
         }
         let user = metadata.user(&self.user);
+        if let Some(external) = &self.external {
+            let stored_tags = user.map(|user| &user.tags);
+            let is_unchanged =
+                external.own.is_some() || stored_tags == external.stored_tags.as_ref();
+            return is_unchanged && external.expires_at_ms.is_none_or(|at_ms| now_ms() < at_ms);
+        }
         self.tags = user.map(|user| user.tags.clone()).unwrap_or_default();
         self.has_management_access()
     }
@@ -94,14 +188,14 @@ impl Caller {
 
     /// Returns whether cluster-wide lists include this vhost.
     pub(crate) fn can_see_vhost(&self, metadata: &Metadata, vhost: &VhostName) -> bool {
-        self.is_monitor() || metadata.permission(&self.user, vhost).is_some()
+        self.is_monitor() || self.has_vhost(metadata, vhost)
     }
 
     /// Returns whether cluster-wide lists include the objects declared in this vhost.
     // rabbitmq: monitoring users see queues, exchanges and bindings only where they have
     // permissions
     pub(crate) fn can_access_vhost(&self, metadata: &Metadata, vhost: &VhostName) -> bool {
-        self.is_administrator() || metadata.permission(&self.user, vhost).is_some()
+        self.is_administrator() || self.has_vhost(metadata, vhost)
     }
 
     /// Fails with 404 if the vhost does not exist or the caller has no access to it.
@@ -127,6 +221,58 @@ impl Caller {
     }
 
     /// Fails unless the caller has permission for the operation in the vhost.
+    pub(crate) async fn authorize(
+        &self,
+        api: &Api,
+        vhost: &VhostName,
+        operation: &Operation<'_>,
+    ) -> Result<()> {
+        if let Some(remote) = self.remote_permissions()
+            && self
+                .own_permissions()
+                .is_some_and(|own| own.has_vhost(vhost))
+        {
+            let requests = api.broker().metadata().access_requests(vhost, operation);
+            remote
+                .fetch_for_operation(requests, operation.is_passive())
+                .await;
+        }
+        self.check_permission(&api.broker().metadata(), vhost, operation)
+    }
+
+    /// Fails unless the caller's topic permissions allow the key on the exchange.
+    pub(crate) async fn authorize_key(
+        &self,
+        api: &Api,
+        vhost: &VhostName,
+        exchange: &str,
+        key: &str,
+        permission: Permission,
+    ) -> Result<()> {
+        let (user, key) = (&self.user, key.as_bytes());
+        if let Some(remote) = self.remote_permissions() {
+            let request = api
+                .broker()
+                .metadata()
+                .topic_request(vhost, exchange, key, permission);
+            if let Some(request) = request {
+                remote.fetch(request.to_static()).await;
+            }
+        }
+        let metadata = api.broker().metadata();
+        Ok(match self.own_permissions() {
+            Some(own) => metadata.check_granted_topic_access(
+                user,
+                vhost,
+                (exchange, key),
+                permission,
+                |request| own.allows(request),
+            ),
+            None => metadata.check_topic_access(user, vhost, exchange, key, permission),
+        }?)
+    }
+
+    /// Like [`Caller::authorize`], but refuses what a back end's server has not allowed yet.
     // rabbitmq: management acts over AMQP with the user's own permissions
     pub(crate) fn check_permission(
         &self,
@@ -137,7 +283,7 @@ impl Caller {
         if self.is_operator {
             return Ok(metadata.vhost(vhost).map(|_| ())?);
         }
-        let has_access = metadata.permission(&self.user, vhost).is_some();
+        let has_access = self.has_vhost(metadata, vhost);
         if !self.is_administrator() && !has_access {
             return Err(ApiError::hidden());
         }
@@ -145,8 +291,20 @@ impl Caller {
         if !has_access {
             return Err(ApiError::NotAuthorised(ACCESS_REFUSED));
         }
-        Ok(metadata.check_access(&self.user, vhost, operation)?)
+        let user = &self.user;
+        Ok(match self.own_permissions() {
+            Some(own) => {
+                metadata.check_granted_access(user, vhost, operation, |request| own.allows(request))
+            }
+            None => metadata.check_access(user, vhost, operation),
+        }?)
     }
+}
+
+fn existing_vhosts(metadata: &Metadata, only: Option<&str>) -> Vec<VhostName> {
+    let names = metadata.vhosts().map(|vhost| vhost.name());
+    let names = names.filter(|name| only.is_none_or(|only| only == name.as_str()));
+    names.cloned().collect()
 }
 
 /// Requires any of the tags that give access to the HTTP API.
@@ -154,16 +312,35 @@ impl FromRequestParts<Api> for Caller {
     type Rejection = ApiError;
 
     async fn from_request_parts(parts: &mut Parts, api: &Api) -> Result<Self> {
-        let caller = authenticate(parts, api).await?;
-        // rabbitmq: a user without a management tag gets this error on every route
-        if !caller.has_management_access() {
-            return Err(ApiError::NotAuthorised("Not management user"));
-        }
-        if let Some(activity) = parts.extensions.get::<ConnectionActivity>() {
-            activity.mark_authenticated();
+        let mut caller = management_user(parts, api).await?;
+        if caller.own_permissions().is_some() {
+            // A route with a vhost in its path needs no other vhost. The others list what the
+            // caller may see, which for an administrator is everything.
+            let vhost = vhost_in_path(parts, api).await;
+            if vhost.is_some() || !caller.is_administrator() {
+                caller.fetch_vhosts(api, vhost.as_deref()).await;
+            }
         }
         Ok(caller)
     }
+}
+
+async fn management_user(parts: &Parts, api: &Api) -> Result<Caller> {
+    let caller = authenticate(parts, api).await?;
+    // rabbitmq: a user without a management tag gets this error on every route
+    if !caller.has_management_access() {
+        return Err(ApiError::NotAuthorised("Not management user"));
+    }
+    if let Some(activity) = parts.extensions.get::<ConnectionActivity>() {
+        activity.mark_authenticated();
+    }
+    Ok(caller)
+}
+
+async fn vhost_in_path(parts: &mut Parts, api: &Api) -> Option<String> {
+    let parameters = RawPathParams::from_request_parts(parts, api).await.ok()?;
+    let (_, vhost) = parameters.iter().find(|(name, _)| *name == "vhost")?;
+    Some(vhost.to_owned())
 }
 
 /// A caller with the tag `administrator`.
@@ -188,7 +365,7 @@ impl FromRequestParts<Api> for Monitor {
     type Rejection = ApiError;
 
     async fn from_request_parts(parts: &mut Parts, api: &Api) -> Result<Self> {
-        let caller = Caller::from_request_parts(parts, api).await?;
+        let caller = management_user(parts, api).await?;
         if !caller.is_monitor() {
             return Err(ApiError::NotAuthorised("Not monitor user"));
         }
@@ -221,7 +398,9 @@ async fn authenticate(parts: &Parts, api: &Api) -> Result<Caller> {
         return Err(ApiError::NoCredentials);
     }
     api.broker().caught_up().await;
-    match header.and_then(|header| basic_credentials(header.to_str().ok()?)) {
+    let header = header.and_then(|header| header.to_str().ok());
+    match header.and_then(|header| basic_credentials(header).or_else(|| bearer_credentials(header)))
+    {
         credentials if has_key => Ok(operator_caller(api, credentials, peer)),
         Some((user, password)) => check_login(api, &user, &password, peer).await,
         None => {
@@ -251,6 +430,7 @@ fn operator_caller(api: &Api, credentials: Option<(String, Vec<u8>)>, peer: IpAd
         tags,
         is_operator: true,
         is_anonymous: false,
+        external: None,
     };
     match named.is_administrator() {
         true => named,
@@ -258,7 +438,7 @@ fn operator_caller(api: &Api, credentials: Option<(String, Vec<u8>)>, peer: IpAd
     }
 }
 
-/// Checks a user's password, and counts the attempt.
+/// Checks a user's password or token, and counts the attempt.
 pub(crate) async fn check_login(
     api: &Api,
     user: &str,
@@ -268,17 +448,17 @@ pub(crate) async fn check_login(
     if user == OPERATOR && is_operator_key(api, password, peer) {
         return Ok(Caller::operator());
     }
-    match api.authenticator().check_password(user, password, peer) {
-        AuthOutcome::Authenticated { user, tags } => {
+    let login = Login {
+        user: user.to_owned(),
+        secret: Some(password.to_vec()),
+        address: peer,
+    };
+    match api.authenticator().log_in(&login).await {
+        Ok(authenticated) => {
             api.auth_attempts().succeeded();
-            Ok(Caller {
-                user: UserName::new(user),
-                tags,
-                is_operator: false,
-                is_anonymous: false,
-            })
+            Ok(Caller::of(api, &authenticated))
         }
-        AuthOutcome::Refused(why) => {
+        Err(why) => {
             api.auth_attempts().failed();
             tracing::warn!(%why, "HTTP login refused");
             tokio::time::sleep(api.record_login_failure(peer)).await;
@@ -309,6 +489,15 @@ fn basic_credentials(header: &str) -> Option<(String, Vec<u8>)> {
     Some((user, decoded[colon + 1..].to_vec()))
 }
 
+/// Returns the token from a `Bearer` authorization header, as the password of a user without a
+/// name.
+// rfc 6750, section 2.1
+fn bearer_credentials(header: &str) -> Option<(String, Vec<u8>)> {
+    let (scheme, token) = header.split_once(' ')?;
+    let is_bearer = scheme.eq_ignore_ascii_case("bearer");
+    is_bearer.then(|| (String::new(), token.trim().as_bytes().to_vec()))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -318,6 +507,13 @@ mod tests {
         let encoded = BASE64_STANDARD.encode(b"guest:a:\xffb");
         let credentials = basic_credentials(&format!("bAsIc {encoded}"));
         assert_eq!(credentials, Some(("guest".to_owned(), b"a:\xffb".to_vec())));
+    }
+
+    #[test]
+    fn a_bearer_token_is_a_password_without_a_user_name() {
+        let credentials = bearer_credentials("bEaReR  a.b.c");
+        assert_eq!(credentials, Some((String::new(), b"a.b.c".to_vec())));
+        assert_eq!(bearer_credentials("Basic abc"), None);
     }
 
     #[test]

@@ -116,10 +116,10 @@ impl InternalClient {
     ///
     /// # Errors
     /// The user has no access to the vhost, or a limit is reached.
-    pub(crate) fn open(broker: &Broker, caller: &Caller, vhost: &VhostName) -> Result<Self> {
+    pub(crate) async fn open(broker: &Broker, caller: &Caller, vhost: &VhostName) -> Result<Self> {
         let verdicts = Arc::new(ConfirmTracker::default());
         let nowhere = std::net::SocketAddr::from(([127, 0, 0, 1], 0));
-        let session = broker.open_session(SessionOptions {
+        let options = SessionOptions {
             user: caller.user.clone(),
             vhost: vhost.clone(),
             peer: nowhere,
@@ -134,7 +134,11 @@ impl InternalClient {
                 false => INTERNAL_MECHANISM.into(),
             },
             tls: None,
-        })?;
+        };
+        let session = match caller.external_user() {
+            Some(user) => broker.open_external_session(options, user).await?,
+            None => broker.open_session(options)?,
+        };
         let channel = session.open_channel(CHANNEL)?;
         Ok(Self {
             session,
@@ -161,6 +165,7 @@ impl InternalClient {
         body: &[u8],
     ) -> Result<bool> {
         let publish = mandatory_publish(exchange, routing_key.as_bytes(), properties, body);
+        self.channel.fetch_publish_permissions(publish).await;
         let (tag, returned) = self.start_publish(|channel| channel.publish(publish))?;
         self.channel.end_turn();
         self.wait_for_confirms().await?;
@@ -185,7 +190,14 @@ impl InternalClient {
     ) -> Result<Vec<bool>> {
         let mut moves = Vec::with_capacity(copies.len());
         for (entry, copy) in copies {
-            moves.push(self.begin_move(queue, *entry, copy));
+            let publish = mandatory_publish(
+                &copy.exchange,
+                &copy.routing_key,
+                &copy.properties,
+                &copy.body,
+            );
+            self.channel.fetch_publish_permissions(publish).await;
+            moves.push(self.begin_move(queue, *entry, publish));
         }
         self.channel.end_turn();
         let in_time = self.wait_for_confirms().await;
@@ -202,14 +214,8 @@ impl InternalClient {
         &mut self,
         queue: QueueId,
         entry: u64,
-        copy: &'a MessageCopy,
+        publish: Publish<'a>,
     ) -> Option<PendingMove<'a>> {
-        let publish = mandatory_publish(
-            &copy.exchange,
-            &copy.routing_key,
-            &copy.properties,
-            &copy.body,
-        );
         let planned = self.channel.plan_move(queue, entry, publish).ok()??;
         let mut tags = Vec::with_capacity(planned.parts());
         for part in 0..planned.parts() {

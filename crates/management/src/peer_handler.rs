@@ -9,7 +9,7 @@ use crate::cluster_traffic;
 use crate::delayed_counts;
 use crate::memory_breakdown::breakdown;
 use crate::memory_tree::memory_tree;
-use crate::peers::{PeerQuery, PeerRequest};
+use crate::peers::{PeerQuery, PeerRequest, delegation};
 use crate::problems;
 use crate::render;
 use crate::routes;
@@ -53,6 +53,9 @@ async fn handle_request(api: Api, asked: PeerRequest) -> Vec<Value> {
         PeerQuery::Errand(operation) => {
             return routes::messages::forward::run_for_peer(*operation, api, query).await;
         }
+        PeerQuery::Permission(ticket, request) => {
+            return delegation::answer(&api, ticket, request).await;
+        }
         _ => {}
     }
     let shown = tokio::task::spawn_blocking(move || {
@@ -63,6 +66,7 @@ async fn handle_request(api: Api, asked: PeerRequest) -> Vec<Value> {
             PeerQuery::Channels => routes::clients::local_channels(&api, user, &query),
             PeerQuery::Channel(name) => routes::clients::local_channel(&api, user, &name, &query),
             PeerQuery::Consumers(which) => routes::consumers::local_reports_json(&api, &which),
+            PeerQuery::Permission(..) => Vec::new(),
             PeerQuery::ClientTotals => vec![routes::overview::client_totals(&api, user)],
             PeerQuery::DelayedMessages => delayed_counts::local_counts(&api),
             PeerQuery::Problems(filter) => vec![render::json(&problems::local_list(&api, &filter))],

@@ -8,12 +8,14 @@
 //! left out of the result.
 
 mod consumer_filter;
+pub(crate) mod delegation;
 mod problem_filter;
 mod queue_operation;
 mod traffic_selection;
 
 use std::time::Duration;
 
+use broker_core::grants::AccessRequest;
 use broker_core::metadata::QueueId;
 use bytes::Bytes;
 use futures::future::join_all;
@@ -51,6 +53,8 @@ pub(crate) enum PeerQuery {
     },
     /// An operation on the messages of a queue. Sent to the queue's leader.
     Errand(Box<QueueOperation>),
+    /// Whether the caller of an operation that the node has forwarded may do something.
+    Permission(delegation::Ticket, AccessRequest<'static>),
     /// The numbers of connections and channels.
     ClientTotals,
     /// The number of messages waiting in each transient delayed exchange on the node.

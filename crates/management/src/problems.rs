@@ -156,7 +156,13 @@ async fn query_reachable(api: &Api, query: PeerQuery) -> Vec<(ClusterNodeView, V
     for node in nodes {
         let query = query.clone();
         queries.push(async move {
-            let rows = match api.broker().supports_extended_queries(node.node) {
+            let is_supported = match &query {
+                PeerQuery::Problems(filter) if !filter.caller.is_internal() => {
+                    api.broker().supports_external_users(node.node)
+                }
+                _ => api.broker().supports_extended_queries(node.node),
+            };
+            let rows = match is_supported {
                 true => peers::query_node(api, node.node, query, &ListQuery::default()).await,
                 false => Vec::new(),
             };

@@ -18,6 +18,7 @@ pub(crate) mod groups;
 mod health;
 mod incidents;
 mod limits;
+mod login_test;
 mod logins;
 pub(crate) mod messages;
 pub(crate) mod nodes;
@@ -79,6 +80,7 @@ fn all() -> RouteTable {
         .merge(features::paths())
         .merge(reload::paths())
         .merge(logins::paths().with_secrets())
+        .merge(login_test::paths().with_secrets())
         .merge(health::paths())
         .merge(diagnostics::paths())
         .merge(events::paths())

@@ -18,6 +18,7 @@ use crate::findings::FindingStore;
 use crate::memory_budget::MemoryBudget;
 use crate::operator_access::OperatorAccess;
 use crate::options::{ListenerInfo, ManagementOptions};
+use crate::peers::delegation::Delegations;
 use crate::reload::ReloadHandle;
 use crate::statistics::Statistics;
 use crate::time::now_ms;
@@ -31,6 +32,7 @@ pub(crate) struct Api(Arc<Inner>);
 struct Inner {
     broker: Broker,
     authenticator: Authenticator,
+    delegations: Delegations,
     options: ManagementOptions,
     listeners: OnceLock<Vec<ListenerInfo>>,
     /// The certificates of the TLS listeners.
@@ -68,6 +70,7 @@ impl Api {
             get_permits: Semaphore::new(CONCURRENT_GETS_MAX),
             broker,
             authenticator,
+            delegations: Delegations::default(),
             operator_access: OperatorAccess::new(&options.data_dir),
             options,
             listeners: OnceLock::new(),
@@ -89,6 +92,10 @@ impl Api {
 
     pub(crate) fn authenticator(&self) -> &Authenticator {
         &self.0.authenticator
+    }
+
+    pub(crate) fn delegations(&self) -> &Delegations {
+        &self.0.delegations
     }
 
     pub(crate) fn operator_access(&self) -> &OperatorAccess {

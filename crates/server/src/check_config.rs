@@ -47,6 +47,7 @@ pub(crate) fn configuration(sources: &Sources) -> Result<(), Failure> {
             );
         }
     }
+    crate::auth_backends::check(settings)?;
     let errors = loaded.findings().into_iter().filter(|found| found.is_error);
     let errors: Vec<String> = errors.map(|found| found.text).collect();
     if !errors.is_empty() {

@@ -73,6 +73,14 @@ pub(crate) enum Failure {
     /// The TLS configuration cannot be loaded.
     #[error("section `tls`: {0}")]
     Tls(#[from] TlsError),
+    /// An authentication back end cannot be created.
+    #[error("section `auth_{backend}`: {why}")]
+    AuthBackend {
+        /// The back end's name.
+        backend: String,
+        /// What is wrong.
+        why: String,
+    },
     /// The environment specifies an invalid first user.
     #[error("{0}")]
     FirstUser(#[from] FirstUserError),
@@ -191,6 +199,7 @@ impl Failure {
             | Self::Policies(_)
             | Self::Definitions(_)
             | Self::Tls(_)
+            | Self::AuthBackend { .. }
             | Self::FirstUser(_)
             | Self::LogLevel(_) => EXIT_CONFIG,
             Self::Open { why, .. } => match why {

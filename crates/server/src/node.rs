@@ -21,7 +21,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use amqp_server::{AmqpServer, ListenerTls, LiveOptions};
-use auth::{Authenticator, FirstUser};
+use auth::FirstUser;
 use broker::{Broker, OpenError, Startup};
 use management::{HttpServer, Management, ReloadHandle};
 use settings::{LoadedSettings, Settings, Sources};
@@ -29,6 +29,7 @@ use tls::TlsAcceptor;
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 
+use crate::auth_backends;
 use crate::descriptors::DescriptorBudget;
 use crate::failure::Failure;
 use crate::listener_tasks::{Addresses, ListenerTasks};
@@ -215,7 +216,8 @@ async fn prepare_and_bind(
     let settings = &loaded.settings;
     prepare(settings, broker, first_user).await?;
     let directory = Arc::new(MetadataDirectory(broker.clone()));
-    let authenticator = Authenticator::new(wiring::auth_policy(settings), directory);
+    let authenticator = auth_backends::authenticator(settings, directory)?;
+    authenticator.start_health_checks();
     let descriptors = DescriptorBudget::of_process();
     let options = LiveOptions::from(descriptors.limit_amqp(wiring::amqp_options(settings)));
     let load = |options: tls::TlsOptions| TlsAcceptor::load(&options);

@@ -8,12 +8,12 @@ use serde_yaml::Value;
 use strsim::osa_distance;
 
 use crate::key_path::{KeyPath, Step};
-use crate::sections::{FlowClient, FlowUser, FlowVhost, Settings, VhostLimits};
+use crate::sections::{AuthLdapGroup, FlowClient, FlowUser, FlowVhost, Settings, VhostLimits};
 
 /// The known keys, as a tree of their default values.
 pub(crate) struct Keys {
     defaults: Value,
-    entries: [EntrySchema; 4],
+    entries: Vec<EntrySchema>,
 }
 
 /// A key that holds entries, either in a list or in a map under names that the operator chooses.
@@ -58,10 +58,11 @@ impl Keys {
     pub(crate) fn new() -> Self {
         Self {
             defaults: tree_of(&Settings::default()),
-            entries: [
+            entries: vec![
                 EntrySchema::new("flow.clients", false, &FlowClient::default()),
                 EntrySchema::new("flow.users", true, &FlowUser::default()),
                 EntrySchema::new("flow.vhosts", true, &FlowVhost::default()),
+                EntrySchema::new("auth_ldap.groups", false, &AuthLdapGroup::default()),
                 EntrySchema::new("limits.vhost_defaults", false, &VhostLimits::default()),
             ],
         }

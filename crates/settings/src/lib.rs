@@ -39,14 +39,14 @@ pub use policy_files::{PolicyFiles, load_policies};
 pub use rabbitmq_conf::{ConfLine, ConfOutcome, Finding};
 pub use scalar::{
     ByteSize, ClientCertificates, CountLimit, DeadLetterStrategy, DelayedRetry,
-    DeliveryLimitCounts, DeliveryLimitCycles, FlowSignalMode, Listen, LogFormat, LoginFrom, Port,
-    QueueType, SanType, ScalarError, Secret, SizeLimit, TimeSpan, Timeout, TimeoutAction,
-    TlsVersion, Watermark,
+    DeliveryLimitCounts, DeliveryLimitCycles, FlowSignalMode, HttpMethod, Listen, LogFormat,
+    LoginFrom, Port, QueueType, SanType, ScalarError, Secret, SizeLimit, TimeSpan, Timeout,
+    TimeoutAction, TlsVersion, Watermark,
 };
 pub use sections::{
-    Auth, Definitions, Disk, Flow, FlowClient, FlowUser, FlowVhost, Limits, Listeners, Log,
-    Management, ManagementTls, Memory, Node, Policies, Quorum, Settings, Shutdown, Storage, Tls,
-    VhostLimits,
+    Auth, AuthCache, AuthHttp, AuthLdap, AuthLdapGroup, Definitions, Disk, Flow, FlowClient,
+    FlowUser, FlowVhost, Limits, Listeners, Log, Management, ManagementTls, Memory, Node, Policies,
+    Quorum, Settings, Shutdown, Storage, Tls, VhostLimits,
 };
 pub use watch::Fingerprint;
 pub use yaml::parse_yaml;

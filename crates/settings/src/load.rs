@@ -332,6 +332,9 @@ fn assignment_layers(
 fn resolve_paths(settings: &mut Settings, file: Option<&Path>) {
     let Some(file) = file else { return };
     let dir = file.with_file_name("");
+    for path in settings.auth_backend_paths_mut() {
+        *path = dir.join(&*path);
+    }
     let (tls, https) = (&mut settings.tls, &mut settings.management_tls);
     let paths = [
         &mut settings.policies.path,

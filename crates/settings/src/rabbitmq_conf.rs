@@ -5,6 +5,7 @@
 //! so that a migrated broker can be changed key by key.
 
 mod access;
+mod auth_backends;
 mod environment;
 mod erlang_terms;
 mod files;
@@ -62,6 +63,7 @@ pub(crate) fn read(
     listeners::translate(&mut translation);
     tls::translate(&mut translation);
     access::translate(&mut translation, &mut report);
+    auth_backends::translate(&mut translation);
     let (mut layers, lines, required) = translation.finish(keys, &mut report, errors);
 
     let unknown_variables = environment.finish(keys, &mut layers, &mut report, errors);

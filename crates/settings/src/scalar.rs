@@ -18,7 +18,8 @@ pub use count_limit::CountLimit;
 pub use duration::TimeSpan;
 pub use enums::{
     ClientCertificates, DeadLetterStrategy, DelayedRetry, DeliveryLimitCounts, DeliveryLimitCycles,
-    FlowSignalMode, LogFormat, LoginFrom, QueueType, SanType, TimeoutAction, TlsVersion,
+    FlowSignalMode, HttpMethod, LogFormat, LoginFrom, QueueType, SanType, TimeoutAction,
+    TlsVersion,
 };
 pub use listen::{Listen, Port};
 pub use secret::Secret;

@@ -17,6 +17,7 @@ use crate::scalar::{
     DeliveryLimitCounts, DeliveryLimitCycles, Listen, LogFormat, LoginFrom, QueueType, SanType,
     Secret, SizeLimit, TimeSpan, Timeout, TimeoutAction, TlsVersion, Watermark,
 };
+pub use auth_backends::{AuthCache, AuthHttp, AuthLdap, AuthLdapGroup};
 pub use flow::{Flow, FlowClient, FlowUser, FlowVhost};
 pub use management_tls::ManagementTls;
 
@@ -36,6 +37,12 @@ pub struct Settings {
     pub management_tls: ManagementTls,
     /// Authentication, and the first user.
     pub auth: Auth,
+    /// The cache of the HTTP and LDAP back ends.
+    pub auth_cache: AuthCache,
+    /// The HTTP back end.
+    pub auth_http: AuthHttp,
+    /// The LDAP back end.
+    pub auth_ldap: AuthLdap,
     /// Definitions to import at start.
     pub definitions: Definitions,
     /// The location of the policy files.

@@ -12,7 +12,9 @@ impl FrameHandler {
     pub(super) async fn handle_connection_method(&mut self, method: Connection) -> MethodResult {
         match method {
             Connection::Close(_) => Err(FailureCause::ClosedByClient),
-            Connection::UpdateSecret(_) => self.update_secret().await,
+            Connection::UpdateSecret(update) => {
+                self.update_secret(update.new_secret.as_bytes()).await
+            }
             Connection::StartOk(_)
             | Connection::SecureOk(_)
             | Connection::TuneOk(_)
@@ -28,11 +30,20 @@ impl FrameHandler {
         }
     }
 
-    /// Handles `connection.update-secret`. Passwords are only checked when a connection opens, so
-    /// the new secret is ignored. The user's permissions are checked again.
+    /// Handles `connection.update-secret`. A new token replaces the old one. Passwords are only
+    /// checked when a connection opens, so a new one is ignored. In both cases the user's
+    /// permissions are checked again.
     // rabbitmq: update-secret
-    async fn update_secret(&mut self) -> MethodResult {
-        self.session.check_vhost_access()?;
+    async fn update_secret(&mut self, secret: &[u8]) -> MethodResult {
+        if let Some(login) = &mut self.external {
+            login.update_secret(secret, &self.session).await?;
+            let user = login.session_user();
+            for open in self.channels.all_open() {
+                open.channel.set_external_user(&user);
+            }
+            self.session.set_external_user(user);
+        }
+        self.session.authorize_vhost().await?;
         for open in self.channels.all_open() {
             open.channel.cancel_unauthorized_consumers().await;
         }

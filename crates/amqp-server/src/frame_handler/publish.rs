@@ -4,7 +4,7 @@ use std::pin::pin;
 use std::task::Poll;
 
 use amqp::{BasicPublish, Frame, FrameKind, Method, MethodError};
-use broker::{IncomingBodies, Publish};
+use broker::{Channel, IncomingBodies, Publish};
 use broker_core::{ExchangeName, Refusal};
 
 use super::{DONE, FrameHandler, FrameOutcome, decode_failure};
@@ -86,7 +86,9 @@ impl FrameHandler {
                 Some(content)
             },
         );
-        taken.map_err(refused_publish)?;
+        if let Err(refusal) = taken {
+            return pending_or_refused(&open.channel, refusal, frame_run.consumed);
+        }
         Ok(FrameOutcome::Done {
             taken: frame_run.consumed,
         })
@@ -126,7 +128,7 @@ impl FrameHandler {
             AssemblyStep::Complete(content) if IncomingBodies::is_large(content.body_size) => {
                 return Ok(FrameOutcome::LargeMessage(Box::new(content)));
             }
-            AssemblyStep::Complete(content) => self.publish_assembled(number, content)?,
+            AssemblyStep::Complete(content) => return self.publish_assembled(number, content),
         }
         Ok(DONE)
     }
@@ -220,14 +222,31 @@ impl FrameHandler {
             }
             None => None,
         };
-        self.publish_assembled(number, content)
+        if matches!(
+            self.publish_assembled(number, content)?,
+            FrameOutcome::Done { .. }
+        ) {
+            return Ok(());
+        }
+        self.retry_pending_publish(number).await
+    }
+
+    /// Waits for the permissions of a channel's pending publish, and publishes it.
+    pub(super) async fn retry_pending_publish(&mut self, number: u16) -> Result<(), FrameFailure> {
+        // The earlier messages need not wait.
+        self.end_turn();
+        let Some(open) = self.channels.touch(number) else {
+            return Ok(());
+        };
+        let published = open.channel.retry_pending_publish().await;
+        published.map_err(refused_publish)
     }
 
     fn publish_assembled(
         &mut self,
         number: u16,
         mut content: assembler::AssembledMessage,
-    ) -> Result<(), FrameFailure> {
+    ) -> Result<FrameOutcome<'static>, FrameFailure> {
         if let Some(partial) = &mut self.partial {
             partial
                 .complete(number, &mut content)
@@ -259,12 +278,28 @@ impl FrameHandler {
         &mut self,
         number: u16,
         publish: Publish<'_>,
-    ) -> Result<(), FrameFailure> {
+    ) -> Result<FrameOutcome<'static>, FrameFailure> {
         self.publishes += 1;
         let Some(open) = self.channels.touch(number) else {
-            return Ok(());
+            return Ok(DONE);
         };
-        open.channel.publish(publish).map_err(refused_publish)
+        match open.channel.publish(publish) {
+            Ok(()) => Ok(DONE),
+            Err(refusal) => pending_or_refused(&open.channel, refusal, 0),
+        }
+    }
+}
+
+/// Handles a refused publish, which ends `taken` bytes after the current frame.
+#[cold]
+fn pending_or_refused<'a>(
+    channel: &Channel,
+    refusal: Refusal,
+    taken: usize,
+) -> Result<FrameOutcome<'a>, FrameFailure> {
+    match channel.has_pending_publish() {
+        true => Ok(FrameOutcome::PendingPublish { taken }),
+        false => Err(refused_publish(refusal)),
     }
 }
 

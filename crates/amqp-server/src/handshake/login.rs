@@ -1,7 +1,7 @@
 //! Passes a SASL response to `auth` and converts the outcome into a handshake result.
 
-use auth::{AuthOutcome, AuthRefusal};
-use broker_core::{Refusal, UserName};
+use auth::{AuthRefusal, AuthenticatedUser};
+use broker_core::Refusal;
 
 use super::HandshakeError;
 use crate::client_capabilities::ClientCapabilities;
@@ -12,25 +12,26 @@ use crate::reply::Close;
 /// Authenticates a client. A refusal is reported only to clients with the capability
 /// `authentication_failure_close`, and never includes the reason.
 // rabbitmq: authentication_failure_close
-pub(super) fn login(
+pub(super) async fn login(
     context: &ConnectionContext,
     mechanism: &str,
     response: &[u8],
     endpoint: SocketAddresses,
     traits: &ClientCapabilities,
-) -> Result<UserName, HandshakeError> {
-    let outcome =
-        context
-            .authenticator
-            .authenticate(mechanism, response, context.login_client(endpoint));
-    let let_in = matches!(outcome, AuthOutcome::Authenticated { .. });
-    context.broker.record_login(let_in);
+) -> Result<AuthenticatedUser, HandshakeError> {
+    let client = context.login_client(endpoint);
+    let outcome = context
+        .authenticator
+        .log_in_with_sasl(mechanism, response, &client)
+        .await;
+    context.broker.record_login(outcome.is_ok());
     match outcome {
-        AuthOutcome::Authenticated { user, .. } => {
+        Ok(authenticated) => {
+            let user = authenticated.name.as_str();
             tracing::info!(peer = %endpoint.peer, user, mechanism, "user authenticated");
-            Ok(UserName::new(user))
+            Ok(authenticated)
         }
-        AuthOutcome::Refused(why) => Err(refused(&why, mechanism, traits)),
+        Err(why) => Err(refused(&why, mechanism, traits)),
     }
 }
 

@@ -231,8 +231,22 @@ impl Metadata {
         vhost: &VhostName,
         open: TenantCounts,
     ) -> Result<()> {
-        let found = self.vhost(vhost)?;
+        self.vhost(vhost)?;
         self.check_vhost_access(user, vhost)?;
+        self.check_connection_limits(user, vhost, open)
+    }
+
+    /// Like [`Metadata::check_connection`], for a user whose access to the vhost is already known.
+    ///
+    /// # Errors
+    /// `VhostNotFound`, `VhostConnectionLimit` or `UserConnectionLimit`.
+    pub fn check_connection_limits(
+        &self,
+        user: &UserName,
+        vhost: &VhostName,
+        open: TenantCounts,
+    ) -> Result<()> {
+        let found = self.vhost(vhost)?;
         if let Some(limit) = limit_value(&found.limits, MAX_CONNECTIONS)
             && open.in_vhost >= limit
         {

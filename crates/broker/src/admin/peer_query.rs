@@ -28,6 +28,12 @@ impl Broker {
         })
     }
 
+    /// Returns whether another node knows the users of [`Capability::ExternalUsers`].
+    pub fn supports_external_users(&self, node: u64) -> bool {
+        let replication = self.node().replication.as_ref();
+        replication.is_some_and(|own| own.links.supports(NodeId(node), Capability::ExternalUsers))
+    }
+
     /// Sends a query to all other reachable nodes and returns their responses. Nodes that do not
     /// respond in time are left out.
     pub async fn query_peers(&self, question: Bytes) -> Vec<Bytes> {

@@ -4,11 +4,14 @@
 use std::collections::HashMap;
 
 use amqp::Properties;
-use broker_core::permission::Operation;
+use broker_core::grants::AccessRequest;
+use broker_core::metadata::Metadata;
+use broker_core::permission::{IMPERSONATOR, Operation};
 use broker_core::refusal::{Permission, Tenant, TenantLimitKind};
 use broker_core::router::carbon_copy_keys;
 use broker_core::{Refusal, UserName, VhostName};
 
+use super::external::{ExternalPermissions, ExternalUser};
 use super::node::Node;
 use crate::base::limits::ROUTES_CACHED_MAX;
 use crate::base::names::is_same_name;
@@ -20,6 +23,10 @@ pub(crate) struct ChannelAccess {
     vhost: VhostName,
     /// Permissions do not apply to the operator.
     is_operator: bool,
+    /// The permissions of an external user, which replace those in the metadata.
+    external: Option<Box<ExternalPermissions>>,
+    /// Whether an external user may set any `user_id`. `None` for a stored user.
+    is_impersonator: Option<bool>,
     version: u64,
     /// The exchanges that the user may publish to. Clients choose the names, so the map uses the
     /// standard hasher, which resists hash flooding.
@@ -46,6 +53,8 @@ impl ChannelAccess {
             user: options.user.clone(),
             vhost: options.vhost.clone(),
             is_operator: options.is_operator(),
+            external: None,
+            is_impersonator: None,
             version: 0,
             publishable: HashMap::new(),
             last: None,
@@ -54,26 +63,136 @@ impl ChannelAccess {
         }
     }
 
+    pub(crate) fn with_external_user(self, user: &ExternalUser) -> Self {
+        let permissions = user.permissions.clone().map(ExternalPermissions::new);
+        Self {
+            external: permissions.map(Box::new),
+            is_impersonator: Some(user.tags.iter().any(|tag| &**tag == IMPERSONATOR)),
+            ..self
+        }
+    }
+
+    /// Returns the user's permissions if they have to be fetched before they are checked.
+    fn remote(&self) -> Option<&ExternalPermissions> {
+        let external = self.external.as_deref();
+        external.filter(|external| external.is_remote())
+    }
+
     /// Checks that the user may perform the operation.
+    pub(crate) async fn authorize(
+        &self,
+        node: &Node,
+        operation: &Operation<'_>,
+    ) -> Result<(), Refusal> {
+        if let Some(remote) = self.remote() {
+            let requests = node.metadata.read().access_requests(&self.vhost, operation);
+            Box::pin(remote.fetch_for_operation(requests, operation.is_passive())).await;
+        }
+        self.check(node, operation)
+    }
+
+    /// Like [`ChannelAccess::authorize`], but refuses what a server has not allowed yet.
     pub(crate) fn check(&self, node: &Node, operation: &Operation<'_>) -> Result<(), Refusal> {
         if self.is_operator {
             return Ok(());
         }
-        node.metadata
-            .read()
-            .check_access(&self.user, &self.vhost, operation)
+        let (metadata, user, vhost) = (node.metadata.read(), &self.user, &self.vhost);
+        match &self.external {
+            Some(external) => metadata
+                .check_granted_access(user, vhost, operation, |request| external.allows(request)),
+            None => metadata.check_access(user, vhost, operation),
+        }
     }
 
     /// Checks the user's topic permission for a binding key on an exchange.
-    pub(crate) fn check_binding_key(
+    pub(crate) async fn authorize_binding_key(
         &self,
         node: &Node,
         exchange: &str,
         key: &str,
     ) -> Result<(), Refusal> {
-        let metadata = node.metadata.read();
         let key = key.as_bytes();
-        metadata.check_topic_access(&self.user, &self.vhost, exchange, key, Permission::Read)
+        if let Some(remote) = self.remote()
+            && let Some(request) = self.topic_request(node, exchange, key, Permission::Read)
+        {
+            Box::pin(remote.fetch_for_operation(vec![request], false)).await;
+        }
+        self.check_key(&node.metadata.read(), exchange, key, Permission::Read)
+    }
+
+    fn check_key(
+        &self,
+        metadata: &Metadata,
+        exchange: &str,
+        key: &[u8],
+        permission: Permission,
+    ) -> Result<(), Refusal> {
+        let (user, vhost) = (&self.user, &self.vhost);
+        match &self.external {
+            Some(external) => metadata.check_granted_topic_access(
+                user,
+                vhost,
+                (exchange, key),
+                permission,
+                |request| external.allows(request),
+            ),
+            None => metadata.check_topic_access(user, vhost, exchange, key, permission),
+        }
+    }
+
+    fn topic_request(
+        &self,
+        node: &Node,
+        exchange: &str,
+        key: &[u8],
+        permission: Permission,
+    ) -> Option<AccessRequest<'static>> {
+        let metadata = node.metadata.read();
+        let request = metadata.topic_request(&self.vhost, exchange, key, permission)?;
+        Some(request.to_static())
+    }
+
+    /// Fetches what [`ChannelAccess::check_publish`] needs, if the permissions come from a server.
+    pub(crate) async fn fetch_for_publish(
+        &self,
+        node: &Node,
+        exchange: &str,
+        key: &[u8],
+        properties: Properties<'_>,
+    ) {
+        if let Some(remote) = self.remote() {
+            let requests = self.publish_requests(node, exchange, key, properties);
+            remote.fetch_for_operation(requests, false).await;
+        }
+    }
+
+    fn publish_requests(
+        &self,
+        node: &Node,
+        exchange: &str,
+        key: &[u8],
+        properties: Properties<'_>,
+    ) -> Vec<AccessRequest<'static>> {
+        let operation = Operation::Publish { exchange };
+        let mut requests = node
+            .metadata
+            .read()
+            .access_requests(&self.vhost, &operation);
+        requests.extend(self.topic_request(node, exchange, key, Permission::Write));
+        let headers = properties.headers().ok().flatten().unwrap_or_default();
+        for key in carbon_copy_keys(&headers).unwrap_or_default() {
+            requests.extend(self.topic_request(node, exchange, key, Permission::Write));
+        }
+        requests
+    }
+
+    /// Returns whether a refusal may only mean that the permission has not been fetched yet.
+    pub(crate) fn is_undecided(&self, refusal: &Refusal) -> bool {
+        self.remote().is_some()
+            && matches!(
+                refusal,
+                Refusal::AccessRefused { .. } | Refusal::TopicAccessRefused { .. }
+            )
     }
 
     /// Checks that the user may publish a message to this exchange with this key.
@@ -146,11 +265,17 @@ impl ChannelAccess {
         if self.is_operator {
             return Ok(PublishPermission::AnyKey);
         }
+        self.check(node, &Operation::Publish { exchange })?;
         let metadata = node.metadata.read();
-        metadata.check_access(&self.user, &self.vhost, &Operation::Publish { exchange })?;
-        let verdict = match metadata.topic_permission(&self.user, &self.vhost, exchange) {
-            Some(_) => PublishPermission::KeysChecked,
-            None => PublishPermission::AnyKey,
+        let has_topic_permission = match self.external.is_some() {
+            true => metadata.is_topic_exchange(&self.vhost, exchange),
+            false => metadata
+                .topic_permission(&self.user, &self.vhost, exchange)
+                .is_some(),
+        };
+        let verdict = match has_topic_permission {
+            true => PublishPermission::KeysChecked,
+            false => PublishPermission::AnyKey,
         };
         drop(metadata);
         if self.publishable.len() >= ROUTES_CACHED_MAX {
@@ -168,9 +293,7 @@ impl ChannelAccess {
         properties: Properties<'_>,
     ) -> Result<(), Refusal> {
         let metadata = node.metadata.read();
-        let check = |key: &[u8]| {
-            metadata.check_topic_access(&self.user, &self.vhost, exchange, key, Permission::Write)
-        };
+        let check = |key: &[u8]| self.check_key(&metadata, exchange, key, Permission::Write);
         check(key)?;
         let headers = properties.headers().ok().flatten().unwrap_or_default();
         // The router refuses a header that is not an array.
@@ -183,6 +306,15 @@ impl ChannelAccess {
         if self.is_operator {
             return Ok(());
         }
-        node.metadata.read().check_user_id(&self.user, claimed)
+        match self.is_impersonator {
+            None => node.metadata.read().check_user_id(&self.user, claimed),
+            Some(false) if claimed != self.user.as_str().as_bytes() => {
+                Err(Refusal::UserIdMismatch {
+                    claimed: String::from_utf8_lossy(claimed).into(),
+                    user: self.user.clone(),
+                })
+            }
+            Some(_) => Ok(()),
+        }
     }
 }

@@ -5,6 +5,7 @@
 //! wait, such as declarations and `basic.get`, first end the turn and wait until earlier publishes
 //! are in their queues, so that a client reads its own writes.
 
+mod authorize;
 mod commit_wait;
 mod consume;
 mod get;
@@ -63,6 +64,8 @@ pub struct Channel {
     routes: RouteCache,
     /// `None` before the first publish.
     publish_cache: Option<Box<publish_cache::PublishCache>>,
+    /// The last publish, while its permissions have to be fetched.
+    pending_publish: Option<Box<authorize::PendingPublish>>,
     /// This turn's messages for one group that are not staged yet.
     batch: publish_batch::PublishBatch,
     /// The time of this turn's first publish.
@@ -109,6 +112,7 @@ impl Channel {
             access,
             routes: RouteCache::default(),
             publish_cache: None,
+            pending_publish: None,
             batch: publish_batch::PublishBatch::default(),
             turn_time: None,
             transient: TransientBatch::default(),

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use auth::BackendFailure;
 use broker::observe::{DeadLetterFailure, GroupView, Usage};
 use broker_core::flow::{CapacityLimits, DiskLimit};
 use broker_core::metadata::QueueRecord;
@@ -17,6 +18,7 @@ pub(crate) enum Kind {
     StoreLimit,
     TempLimit,
     VhostDiskLimit,
+    AuthBackendFailing,
     CertificateExpiring,
     ReloadFailed,
     PublishersBlocked,
@@ -29,7 +31,7 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
-    pub(crate) const ALL: [Self; 16] = [
+    pub(crate) const ALL: [Self; 17] = [
         Self::NodeUnreachable,
         Self::NoMajority,
         Self::MemoryAlarm,
@@ -37,6 +39,7 @@ impl Kind {
         Self::StoreLimit,
         Self::TempLimit,
         Self::VhostDiskLimit,
+        Self::AuthBackendFailing,
         Self::CertificateExpiring,
         Self::ReloadFailed,
         Self::PublishersBlocked,
@@ -58,6 +61,7 @@ impl Kind {
             Self::StoreLimit => "store-limit",
             Self::TempLimit => "temp-limit",
             Self::VhostDiskLimit => "vhost-disk-limit",
+            Self::AuthBackendFailing => "auth-backend-failing",
             Self::CertificateExpiring => "certificate-expiring",
             Self::ReloadFailed => "reload-failed",
             Self::PublishersBlocked => "publishers-blocked",
@@ -98,6 +102,7 @@ pub(crate) enum NodeCondition {
     DiskAlarm(Option<(u64, u64)>),
     StoreLimit(Usage),
     TempLimit(Usage),
+    AuthBackendFailing(Vec<BackendFailure>),
     CertificateExpiring {
         expires_at_ms: u64,
         has_expired: bool,
@@ -178,6 +183,7 @@ impl Condition {
                 NodeCondition::DiskAlarm(_) => Kind::DiskAlarm,
                 NodeCondition::StoreLimit(_) => Kind::StoreLimit,
                 NodeCondition::TempLimit(_) => Kind::TempLimit,
+                NodeCondition::AuthBackendFailing(_) => Kind::AuthBackendFailing,
                 NodeCondition::CertificateExpiring { .. } => Kind::CertificateExpiring,
                 NodeCondition::ReloadFailed { .. } => Kind::ReloadFailed,
             },
@@ -202,6 +208,7 @@ impl Condition {
                 NodeCondition::Unreachable
                 | NodeCondition::MemoryAlarm(_)
                 | NodeCondition::DiskAlarm(_)
+                | NodeCondition::AuthBackendFailing(_)
                 | NodeCondition::StoreLimit(_)
                 | NodeCondition::TempLimit(_) => true,
                 NodeCondition::CertificateExpiring { has_expired, .. } => *has_expired,

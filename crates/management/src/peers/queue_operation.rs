@@ -3,6 +3,7 @@
 use management_api::MoveRequest;
 use serde::{Deserialize, Serialize};
 
+use super::delegation::Ticket;
 use crate::access::Caller;
 use crate::list::ListQuery;
 use crate::path_params::Path;
@@ -27,6 +28,9 @@ const EXTENDED_PARAMETERS: [&str; 5] = [
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct QueueOperation {
     pub(crate) caller: Caller,
+    /// Set if the caller's permissions are known only to the node that sent the operation.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) ticket: Option<Ticket>,
     pub(crate) vhost: String,
     pub(crate) queue: String,
     pub(crate) work: QueueOperationKind,
@@ -40,6 +44,7 @@ impl QueueOperation {
     ) -> Self {
         Self {
             caller,
+            ticket: None,
             vhost,
             queue,
             work,

@@ -84,6 +84,17 @@ impl Audience<'_> {
                 "consume or purge the largest queues, or raise storage.temp_limit",
                 Some("sluicectl top --by bytes"),
             ),
+            NodeCondition::AuthBackendFailing(failures) => (
+                "is refusing the users of an authentication back end that fails",
+                failures
+                    .iter()
+                    .map(|failure| format!("{}: {}", failure.backend, failure.error))
+                    .collect::<Vec<_>>()
+                    .join("; "),
+                "restore the back end's server, or correct its settings; then try a login with \
+                 `sluicectl auth test`",
+                None,
+            ),
             NodeCondition::CertificateExpiring {
                 expires_at_ms,
                 has_expired,

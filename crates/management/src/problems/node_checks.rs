@@ -14,6 +14,7 @@ pub(super) fn run(check: &mut Check<'_>) {
     check_disk_limits(check);
     check_peers(check);
     check_groups(check);
+    check_auth_backends(check);
     check_certificates(check);
     check_reload(check);
 }
@@ -106,6 +107,18 @@ fn check_groups(check: &mut Check<'_>) {
             let view = Box::new(view);
             check.add(Condition::Group { view, queues }, since_ms);
         }
+    }
+}
+
+fn check_auth_backends(check: &mut Check<'_>) {
+    let api = check.api;
+    let failures = api.authenticator().backend_failures();
+    if !failures.is_empty() {
+        add(
+            check,
+            api.node(),
+            NodeCondition::AuthBackendFailing(failures),
+        );
     }
 }
 

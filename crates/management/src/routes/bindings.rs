@@ -143,25 +143,20 @@ impl BindingEndpoints {
         rows
     }
 
-    fn check_permission(&self, api: &Api, caller: &Caller, key: &str) -> Result<()> {
-        let metadata = api.broker().metadata();
+    async fn check_permission(&self, api: &Api, caller: &Caller, key: &str) -> Result<()> {
         let operation = Operation::Bind {
             source: self.source.as_str(),
             destination: &self.destination,
         };
-        caller.check_permission(&metadata, &self.vhost, &operation)?;
+        caller.authorize(api, &self.vhost, &operation).await?;
         let is_default = |name: &str| name.is_empty();
         if is_default(self.source.as_str()) || is_default(self.destination.name()) {
             return Err(Refusal::DefaultExchange.into());
         }
         let source = self.source.as_str();
-        Ok(metadata.check_topic_access(
-            &caller.user,
-            &self.vhost,
-            source,
-            key.as_bytes(),
-            Permission::Read,
-        )?)
+        caller
+            .authorize_key(api, &self.vhost, source, key, Permission::Read)
+            .await
     }
 }
 
@@ -192,7 +187,7 @@ async fn bind(
         None => String::new(),
     };
     let mut arguments = body.arguments()?;
-    ends.check_permission(&api, &caller, &key)?;
+    ends.check_permission(&api, &caller, &key).await?;
     let BindingEndpoints {
         vhost,
         source,
@@ -257,7 +252,7 @@ async fn unbind(
 ) -> Result<StatusCode> {
     let ends = BindingEndpoints::of(&vhost, &source, &kind, &destination)?;
     if ends.source.as_str().is_empty() {
-        ends.check_permission(&api, &caller, &key)?;
+        ends.check_permission(&api, &caller, &key).await?;
     }
     let found = {
         let metadata = api.broker().metadata();
@@ -272,7 +267,7 @@ async fn unbind(
         })
     };
     let binding = found.ok_or(ApiError::ObjectNotFound)?;
-    ends.check_permission(&api, &caller, &binding.key)?;
+    ends.check_permission(&api, &caller, &binding.key).await?;
     let BindingEndpoints {
         vhost,
         source,

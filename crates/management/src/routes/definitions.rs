@@ -131,7 +131,7 @@ async fn import(
     body: RequestBody,
 ) -> Result<Response> {
     let definitions = parse(&body.read(LARGE_BYTES_MAX).await?)?;
-    let plan = cluster_plan(&definitions, &api.broker().metadata(), caller.broker_user())?;
+    let plan = cluster_plan(&definitions, &api.broker().metadata(), caller.stored_user())?;
     apply(&api, plan, caller.broker_user(), query.is_true("report")).await
 }
 

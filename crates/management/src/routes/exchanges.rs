@@ -163,7 +163,7 @@ async fn put(
         exchange: name.as_str(),
         arguments: &arguments,
     };
-    caller.check_permission(&api.broker().metadata(), &vhost, &operation)?;
+    caller.authorize(&api, &vhost, &operation).await?;
     let change = MetadataChange::DeclareExchange {
         vhost,
         exchange: name,
@@ -193,11 +193,11 @@ async fn delete(
         if metadata.vhost(&vhost)?.exchange(name.as_str()).is_none() {
             return Err(ApiError::ObjectNotFound);
         }
-        let operation = Operation::ExchangeDelete {
-            exchange: name.as_str(),
-        };
-        caller.check_permission(&metadata, &vhost, &operation)?;
     }
+    let operation = Operation::ExchangeDelete {
+        exchange: name.as_str(),
+    };
+    caller.authorize(&api, &vhost, &operation).await?;
     if name.as_str().is_empty() {
         return Err(Refusal::DefaultExchange.into());
     }

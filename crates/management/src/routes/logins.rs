@@ -142,7 +142,7 @@ async fn login(
         "user": {
             "name": caller.user.as_str(),
             "tags": render::strings(&caller.tags),
-            "is_internal_user": true,
+            "is_internal_user": caller.is_internal(),
         },
         "token": {"type": "basic", "value": token},
     })))

@@ -71,11 +71,8 @@ async fn publish(
     }
     // Without write permission, the refusal below needs no large body.
     let may_publish = caller
-        .check_permission(
-            &api.broker().metadata(),
-            &vhost,
-            &Operation::Publish { exchange },
-        )
+        .authorize(&api, &vhost, &Operation::Publish { exchange })
+        .await
         .is_ok();
     let bytes_max = if may_publish {
         LARGE_BYTES_MAX
@@ -87,7 +84,7 @@ async fn publish(
     let properties = properties::encode(body.get("properties"))?;
     let key = body.required_text("routing_key")?;
     let payload = take_payload(&mut body)?;
-    let mut client = InternalClient::open(api.broker(), &caller, &vhost)?;
+    let mut client = InternalClient::open(api.broker(), &caller, &vhost).await?;
     let routed = client.publish(exchange, &key, &properties, &payload).await;
     client.close().await;
     Ok(Json(Routed { routed: routed? }))
@@ -98,7 +95,7 @@ fn check_session_access(api: &Api, caller: &Caller, vhost: &str) -> Result<Vhost
     let vhost = VhostName::new(vhost);
     let metadata = api.broker().metadata();
     metadata.vhost(&vhost)?;
-    if !caller.is_operator && metadata.permission(&caller.user, &vhost).is_none() {
+    if !caller.is_operator && !caller.has_vhost(&metadata, &vhost) {
         return Err(match caller.is_administrator() {
             true => ApiError::NotAuthorised(crate::error::ACCESS_REFUSED),
             false => ApiError::hidden(),
@@ -236,7 +233,7 @@ async fn get_messages(
     }
     let wanted = GetOptions::of(&Body::parse(&body.read(DEFAULT_BYTES_MAX).await?)?)?;
     let _turn = api.get_permits().acquire().await;
-    let mut client = InternalClient::open(api.broker(), &caller, &vhost)?;
+    let mut client = InternalClient::open(api.broker(), &caller, &vhost).await?;
     let bytes_max = api.memory().message_bytes_max();
     let messages = fetch_messages(
         &mut client,

@@ -316,6 +316,6 @@ async fn whoami(caller: Caller) -> Json<WhoAmI> {
     Json(WhoAmI {
         name: caller.user.to_string(),
         tags: render::strings(&caller.tags),
-        is_internal_user: true,
+        is_internal_user: caller.is_internal(),
     })
 }

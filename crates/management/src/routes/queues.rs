@@ -296,7 +296,7 @@ async fn put(
         queue: queue.as_str(),
         arguments: &arguments,
     };
-    caller.check_permission(&api.broker().metadata(), &vhost, &operation)?;
+    caller.authorize(&api, &vhost, &operation).await?;
     let declaration = QueueDeclaration {
         vhost,
         queue,
@@ -325,7 +325,7 @@ async fn delete(
     let vhost = VhostName::new(vhost);
     let record = find(&api, &caller, &vhost, &queue)?;
     let operation = Operation::QueueDelete { queue: &queue };
-    caller.check_permission(&api.broker().metadata(), &vhost, &operation)?;
+    caller.authorize(&api, &vhost, &operation).await?;
     let deletion = QueueDeletion {
         vhost,
         queue: record.name.clone(),
@@ -363,7 +363,7 @@ async fn purge(
     let vhost = VhostName::new(vhost);
     let record = find(&api, &caller, &vhost, &queue)?;
     let operation = Operation::QueueRead { queue: &queue };
-    caller.check_permission(&api.broker().metadata(), &vhost, &operation)?;
+    caller.authorize(&api, &vhost, &operation).await?;
     if !record.is_accessible_from(None) {
         let queue = record.name.clone();
         return Err(Refusal::ResourceLocked { queue, vhost }.into());
@@ -399,7 +399,7 @@ async fn set_paused(
 ) -> Result<StatusCode> {
     let id = find(api, caller, vhost, queue)?.id;
     let operation = Operation::QueuePause { queue };
-    caller.check_permission(&api.broker().metadata(), vhost, &operation)?;
+    caller.authorize(api, vhost, &operation).await?;
     api.apply(MetadataChange::SetQueuePaused { queue: id, paused })
         .await?;
     Ok(StatusCode::NO_CONTENT)

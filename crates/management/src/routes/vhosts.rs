@@ -126,7 +126,7 @@ async fn put(
         })
         .await?;
     // rabbitmq: a user who creates a vhost over HTTP gets access to it
-    if let Some(user) = caller.broker_user().filter(|_| outcome.created()) {
+    if let Some(user) = caller.stored_user().filter(|_| outcome.created()) {
         let everything = || Box::from(".*");
         api.apply(MetadataChange::SetPermission {
             user: user.clone(),

@@ -67,6 +67,9 @@ pub(super) fn merge_live(old: &Settings, new: &Settings) -> Settings {
         ..old.storage.clone()
     };
     live.cluster = old.cluster.clone();
+    live.auth_cache = old.auth_cache.clone();
+    live.auth_http = old.auth_http.clone();
+    live.auth_ldap = old.auth_ldap.clone();
     live.memory.producer_percent = old.memory.producer_percent;
     live.flow = settings::Flow {
         channel_flow: new.flow.channel_flow,

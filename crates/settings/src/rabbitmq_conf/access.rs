@@ -13,7 +13,6 @@ use crate::validate::MECHANISMS;
 
 pub(super) fn translate(conf: &mut Translation<'_>, report: &mut ConfReport) {
     mechanisms(conf);
-    backends(conf);
     loopback_users(conf, report);
     user_tags(conf);
     cors_origins(conf);
@@ -38,28 +37,6 @@ fn mechanisms(conf: &mut Translation<'_>) {
     }
     if let Some(first) = listed.first() {
         conf.set(*first, "auth.mechanisms", names.into());
-    }
-}
-
-/// Downgrades unsupported auth backends from an error to a warning if the chain also accepts
-/// internal users on their own. Ignoring the other backends then admits fewer users than the file
-/// does, not more.
-fn backends(conf: &mut Translation<'_>) {
-    let entries = conf.entries;
-    let position = |index: usize| &entries[index].segments[1];
-    let (internal, others): (Vec<usize>, Vec<usize>) = conf
-        .find_all("auth_backends.**")
-        .into_iter()
-        .partition(|index| matches!(conf.outcomes[*index], ConfOutcome::Irrelevant(_)));
-    let stands_alone = |index: &usize| {
-        others
-            .iter()
-            .all(|other| position(*other) != position(*index))
-    };
-    if internal.iter().any(stands_alone) {
-        for index in others {
-            conf.outcomes[index] = ConfOutcome::Unsupported("only internal users can log in");
-        }
     }
 }
 

@@ -11,7 +11,10 @@ use crate::error::ConfigOrigin;
 use crate::load::{file_origin, read_text};
 
 /// Plugins whose function is built in.
-const BUILT_IN: [&str; 9] = [
+const BUILT_IN: &[&str] = &[
+    "rabbitmq_auth_backend_cache",
+    "rabbitmq_auth_backend_http",
+    "rabbitmq_auth_backend_ldap",
     "rabbitmq_auth_mechanism_ssl",
     "rabbitmq_consistent_hash_exchange",
     "rabbitmq_delayed_message_exchange",

@@ -399,6 +399,32 @@ fn unsupported_keys_are_warnings_unless_they_protect_the_broker() {
 }
 
 #[test]
+fn back_ends_become_a_chain_in_the_order_of_their_numbers() {
+    let setup = conf(
+        "auth_backends.10 = rabbit_auth_backend_internal\n\
+         auth_backends.2.authn = ldap\nauth_backends.2.authz = internal\n\
+         auth_ldap.servers.1 = a.example\nauth_ldap.use_ssl = true\nauth_ldap.port = 636\n\
+         auth_ldap.user_dn_pattern = cn=${username},dc=example",
+    );
+    let settings = setup.loaded().settings;
+    assert_eq!(settings.auth.backends, ["ldap+internal", "internal"]);
+    assert_eq!(settings.auth_ldap.servers, ["ldaps://a.example:636"]);
+    assert_eq!(settings.auth_cache.ttl.as_ms(), None);
+    assert!(setup.severities().is_empty());
+
+    let setup = conf(
+        "auth_backends.1 = cache\nauth_cache.cached_backend = http\nauth_cache.cache_ttl = 5000\n\
+         auth_http.user_path = http://localhost/u\nauth_http.vhost_path = http://localhost/v\n\
+         auth_http.resource_path = http://localhost/r",
+    );
+    let settings = setup.loaded().settings;
+    assert_eq!(settings.auth.backends, ["http"]);
+    assert_eq!(settings.auth_http.method, crate::HttpMethod::Get);
+    assert_eq!(settings.auth_cache.ttl.as_ms(), Some(5000));
+    assert!(setup.severities().is_empty());
+}
+
+#[test]
 fn erlang_files_and_missing_plugins_are_reported() {
     let setup = conf("")
         .file(

@@ -81,6 +81,18 @@ pub(super) fn timeout(value: &str) -> Converted {
     }
 }
 
+/// Converts a timeout in milliseconds that cannot be disabled here. No limit becomes a minute.
+pub(super) fn finite_timeout(value: &str) -> Converted {
+    match is_unlimited(value) {
+        true => plain("1m"),
+        false => plain(value),
+    }
+}
+
+pub(super) fn lowercase(value: &str) -> Converted {
+    plain(&value.to_ascii_lowercase())
+}
+
 fn is_unlimited(value: &str) -> bool {
     value.eq_ignore_ascii_case("infinity") || value == "undefined"
 }

@@ -47,6 +47,15 @@ macro_rules! word {
 }
 
 word! {
+    /// How the HTTP back end sends its parameters.
+    HttpMethod, "one of post, get",
+    /// As a form in the body.
+    Post = "post",
+    /// In the URL's query.
+    Get = "get",
+}
+
+word! {
     /// What happens when a consumer keeps a delivery longer than its ack timeout.
     TimeoutAction, "one of close, cancel, return",
     /// The channel is closed with 406 PRECONDITION_FAILED.

@@ -1,6 +1,11 @@
-//! The settings of the authentication back ends.
+//! The settings of the authentication back ends: `auth_cache`, `auth_http` and `auth_ldap`.
 
-use super::Auth;
+use std::path::PathBuf;
+
+use serde::{Deserialize, Serialize};
+
+use super::{Auth, Settings};
+use crate::scalar::{HttpMethod, Secret, TimeSpan, Timeout};
 
 impl Auth {
     /// Returns for each entry of `backends` the back end that authenticates, and the one that
@@ -18,5 +23,166 @@ impl Auth {
     pub fn uses(&self, backend: &str) -> bool {
         self.chain()
             .any(|(first, second)| first == backend || second == Some(backend))
+    }
+
+    /// Returns whether this back end decides the permissions of any user.
+    pub(crate) fn authorizes_with(&self, backend: &str) -> bool {
+        self.chain()
+            .any(|(first, second)| second.unwrap_or(first) == backend)
+    }
+}
+
+/// `auth_cache`: how long the answers of the HTTP and LDAP back ends are reused.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct AuthCache {
+    /// How long an answer is used.
+    pub ttl: Timeout,
+    /// Whether refusals are cached too.
+    pub refusals: bool,
+    /// Most logins, and most permission checks, that are kept per back end.
+    pub max_entries: u32,
+}
+
+/// `auth_http`: the web service of the back end `http`.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct AuthHttp {
+    /// The URL for logins.
+    pub user_url: Option<String>,
+    /// The URL for access to a virtual host.
+    pub vhost_url: Option<String>,
+    /// The URL for permissions on queues and exchanges.
+    pub resource_url: Option<String>,
+    /// The URL for the routing keys of topic exchanges.
+    pub topic_url: Option<String>,
+    /// How the parameters are sent.
+    pub method: HttpMethod,
+    /// The time for one request.
+    pub timeout: TimeSpan,
+    /// PEM file of the CA certificates that verify the service.
+    pub authorities: Option<PathBuf>,
+    /// PEM file of a client certificate.
+    pub certificate: Option<PathBuf>,
+    /// PEM file of the client certificate's private key.
+    pub private_key: Option<PathBuf>,
+    /// Password of an encrypted private key.
+    pub key_password: Option<Secret>,
+}
+
+/// `auth_ldap`: the directory of the back end `ldap`.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct AuthLdap {
+    /// The servers, as `ldaps://HOST[:PORT]` or `ldap://HOST[:PORT]`.
+    pub servers: Vec<String>,
+    /// Whether connections to `ldap://` servers are upgraded to TLS.
+    pub starttls: bool,
+    /// The time for one login.
+    pub timeout: TimeSpan,
+    /// The name to bind with, or to look up.
+    pub user_dn_pattern: String,
+    /// The attribute by which a user's entry is found.
+    pub lookup_attribute: Option<String>,
+    /// The DN below which users are looked up.
+    pub lookup_base: Option<String>,
+    /// The DN of the account that searches.
+    pub bind_dn: Option<String>,
+    /// The password of that account.
+    pub bind_password: Option<Secret>,
+    /// The filter that a group's entry matches if the user is a member.
+    pub member_filter: String,
+    /// What the members of each group may do.
+    pub groups: Vec<AuthLdapGroup>,
+    /// PEM file of the CA certificates that verify the servers.
+    pub authorities: Option<PathBuf>,
+    /// PEM file of a client certificate.
+    pub certificate: Option<PathBuf>,
+    /// PEM file of the client certificate's private key.
+    pub private_key: Option<PathBuf>,
+    /// Password of an encrypted private key.
+    pub key_password: Option<Secret>,
+}
+
+/// An entry of `auth_ldap.groups`. An empty pattern permits nothing.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct AuthLdapGroup {
+    /// The DN of the group's entry.
+    pub dn: String,
+    /// The tags of its members.
+    pub tags: Vec<String>,
+    /// The virtual hosts that its members may use; `*` for all.
+    pub vhosts: Vec<String>,
+    /// Regular expression for the names that they may declare and delete there.
+    pub configure: String,
+    /// Regular expression for the names that they may write to.
+    pub write: String,
+    /// Regular expression for the names that they may read from.
+    pub read: String,
+}
+
+impl Settings {
+    /// Returns the file paths of `auth_http` and `auth_ldap`.
+    pub(crate) fn auth_backend_paths_mut(&mut self) -> impl Iterator<Item = &mut PathBuf> {
+        let (http, ldap) = (&mut self.auth_http, &mut self.auth_ldap);
+        let paths = [
+            &mut http.authorities,
+            &mut http.certificate,
+            &mut http.private_key,
+            &mut ldap.authorities,
+            &mut ldap.certificate,
+            &mut ldap.private_key,
+        ];
+        paths.into_iter().flatten()
+    }
+}
+
+impl Default for AuthCache {
+    fn default() -> Self {
+        Self {
+            ttl: Timeout::After(TimeSpan::seconds(15)),
+            refusals: false,
+            max_entries: 10_000,
+        }
+    }
+}
+
+impl Default for AuthHttp {
+    fn default() -> Self {
+        Self {
+            user_url: None,
+            vhost_url: None,
+            resource_url: None,
+            topic_url: None,
+            method: HttpMethod::Post,
+            timeout: TimeSpan::seconds(5),
+            authorities: None,
+            certificate: None,
+            private_key: None,
+            key_password: None,
+        }
+    }
+}
+
+impl Default for AuthLdap {
+    fn default() -> Self {
+        Self {
+            servers: Vec::new(),
+            starttls: true,
+            timeout: TimeSpan::seconds(5),
+            user_dn_pattern: "${username}".to_owned(),
+            lookup_attribute: None,
+            lookup_base: None,
+            bind_dn: None,
+            bind_password: None,
+            member_filter: "(|(member=${user_dn})(uniqueMember=${user_dn})(memberUid=${username}))"
+                .to_owned(),
+            groups: Vec::new(),
+            authorities: None,
+            certificate: None,
+            private_key: None,
+            key_password: None,
+        }
     }
 }

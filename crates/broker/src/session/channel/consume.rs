@@ -97,12 +97,14 @@ impl Channel {
         if ReplyName::of(queue.as_str()) == Some(ReplyName::Queue) {
             return self.consume_replies(tag, consume.no_ack);
         }
-        self.access.check(
-            &self.node,
-            &Operation::QueueRead {
-                queue: queue.as_str(),
-            },
-        )?;
+        self.access
+            .authorize(
+                &self.node,
+                &Operation::QueueRead {
+                    queue: queue.as_str(),
+                },
+            )
+            .await?;
         if self.is_active_reply_name(&queue) {
             let vhost = self.vhost();
             return Err(Refusal::VolatileQueueConsume { queue, vhost });
@@ -223,17 +225,14 @@ impl Channel {
     /// Cancels the consumers of queues that the user may no longer read, and notifies the client.
     // rabbitmq: update-secret
     pub async fn cancel_unauthorized_consumers(&mut self) {
-        let may_read = |queue: &Queue| {
+        let mut lost: Vec<ConsumerTag> = Vec::new();
+        for (tag, (queue, _)) in &self.consumers {
             let queue = queue.name.as_str();
             let read = Operation::QueueRead { queue };
-            self.access.check(&self.node, &read).is_ok()
-        };
-        let lost: Vec<ConsumerTag> = self
-            .consumers
-            .iter()
-            .filter(|(_, (queue, _))| !may_read(queue))
-            .map(|(tag, _)| tag.clone())
-            .collect();
+            if self.access.authorize(&self.node, &read).await.is_err() {
+                lost.push(tag.clone());
+            }
+        }
         for tag in lost {
             self.cancel(tag.as_str()).await;
             self.state.consumer_cancelled(&tag);

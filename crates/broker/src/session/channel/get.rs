@@ -53,12 +53,14 @@ impl Channel {
     ) -> Result<Option<GetResponse>, Refusal> {
         self.flush_and_wait().await;
         let queue = self.resolve_queue_name(queue)?;
-        self.access.check(
-            &self.node,
-            &Operation::QueueRead {
-                queue: queue.as_str(),
-            },
-        )?;
+        self.access
+            .authorize(
+                &self.node,
+                &Operation::QueueRead {
+                    queue: queue.as_str(),
+                },
+            )
+            .await?;
         if self.is_active_reply_name(&queue) {
             let vhost = self.vhost();
             return Err(Refusal::VolatileQueueGet { queue, vhost });

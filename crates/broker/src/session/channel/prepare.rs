@@ -28,12 +28,13 @@ impl Channel {
         is_cut_off: bool,
     ) -> Result<PreparedPublish, Refusal> {
         let properties = Properties::trusted(publish.properties);
-        self.access.check_publish(
-            &self.node,
-            publish.exchange,
-            publish.routing_key,
-            properties,
-        )?;
+        let (exchange, key) = (publish.exchange, publish.routing_key);
+        if let Err(refusal) = self
+            .access
+            .check_publish(&self.node, exchange, key, properties)
+        {
+            return Err(self.keep_if_undecided(publish, refusal));
+        }
         self.access.check_size(publish.body.len())?;
         let scan = properties.scan();
         let control_exchange = ControlExchange::of(publish.exchange);

@@ -69,9 +69,14 @@ impl Channel {
         body_bytes: usize,
     ) -> Result<(), Refusal> {
         let properties = Properties::trusted(properties);
-        self.access
-            .check_publish(&self.node, exchange, routing_key, properties)?;
-        self.access.check_size(body_bytes)
+        let checked = self
+            .access
+            .check_publish(&self.node, exchange, routing_key, properties);
+        match checked {
+            Err(refusal) if !self.access.is_undecided(&refusal) => Err(refusal),
+            // An undecided publish is checked again when it is complete.
+            _ => self.access.check_size(body_bytes),
+        }
     }
 
     /// Publishes `first` like [`Channel::publish`], and then one message for each content that

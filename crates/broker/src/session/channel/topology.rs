@@ -174,7 +174,8 @@ impl Channel {
         if declare.passive {
             let exchange = declare.exchange.as_str();
             self.access
-                .check(&self.node, &Operation::ExchangeDeclarePassive { exchange })?;
+                .authorize(&self.node, &Operation::ExchangeDeclarePassive { exchange })
+                .await?;
             if ControlExchange::of(exchange).is_some() {
                 return Ok(());
             }
@@ -189,13 +190,15 @@ impl Channel {
         }
         // rabbitmq: an unknown type is reported even to a user who may not declare the exchange
         ExchangeKind::parse(&declare.exchange_type)?;
-        self.access.check(
-            &self.node,
-            &Operation::ExchangeDeclare {
-                exchange: declare.exchange.as_str(),
-                arguments: &declare.arguments,
-            },
-        )?;
+        self.access
+            .authorize(
+                &self.node,
+                &Operation::ExchangeDeclare {
+                    exchange: declare.exchange.as_str(),
+                    arguments: &declare.arguments,
+                },
+            )
+            .await?;
         self.apply_change(MetadataChange::DeclareExchange {
             vhost,
             exchange: declare.exchange,
@@ -226,7 +229,7 @@ impl Channel {
         let operation = Operation::ExchangeDelete {
             exchange: exchange.as_str(),
         };
-        self.access.check(&self.node, &operation)?;
+        self.access.authorize(&self.node, &operation).await?;
         let vhost = self.vhost();
         self.apply_change(MetadataChange::DeleteExchange {
             vhost,
@@ -259,7 +262,7 @@ impl Channel {
 
     async fn exchange_binding(&mut self, bind: BindExchange) -> Result<CheckedBinding, Refusal> {
         self.flush_and_wait().await;
-        self.check_exchange_binding(&bind)?;
+        self.check_exchange_binding(&bind).await?;
         Ok(CheckedBinding {
             vhost: self.vhost(),
             source: bind.source,
@@ -270,28 +273,33 @@ impl Channel {
         })
     }
 
-    fn check_exchange_binding(&self, bind: &BindExchange) -> Result<(), Refusal> {
+    async fn check_exchange_binding(&self, bind: &BindExchange) -> Result<(), Refusal> {
         if bind.source.as_str().is_empty() || bind.destination.as_str().is_empty() {
             return Err(Refusal::DefaultExchange);
         }
         let destination = Destination::Exchange(bind.destination.clone());
         self.check_binding(bind.source.as_str(), &destination, &bind.binding_key)
+            .await
     }
 
-    fn check_binding(
+    async fn check_binding(
         &self,
         source: &str,
         destination: &Destination,
         key: &str,
     ) -> Result<(), Refusal> {
-        self.access.check(
-            &self.node,
-            &Operation::Bind {
-                source,
-                destination,
-            },
-        )?;
-        self.access.check_binding_key(&self.node, source, key)
+        self.access
+            .authorize(
+                &self.node,
+                &Operation::Bind {
+                    source,
+                    destination,
+                },
+            )
+            .await?;
+        self.access
+            .authorize_binding_key(&self.node, source, key)
+            .await
     }
 
     /// Handles `queue.declare`.
@@ -310,7 +318,7 @@ impl Channel {
             let operation = Operation::QueueDeclarePassive {
                 queue: queue.as_str(),
             };
-            self.access.check(&self.node, &operation)?;
+            self.access.authorize(&self.node, &operation).await?;
             let record = self.accessible_queue(&queue)?;
             return self.declare_ok(&record).await;
         }
@@ -320,13 +328,15 @@ impl Channel {
         } else {
             declare.queue
         };
-        self.access.check(
-            &self.node,
-            &Operation::QueueDeclare {
-                queue: queue.as_str(),
-                arguments: &declare.arguments,
-            },
-        )?;
+        self.access
+            .authorize(
+                &self.node,
+                &Operation::QueueDeclare {
+                    queue: queue.as_str(),
+                    arguments: &declare.arguments,
+                },
+            )
+            .await?;
         let declaration = QueueDeclaration {
             vhost: self.vhost(),
             queue,
@@ -501,7 +511,7 @@ impl Channel {
 
     async fn queue_binding(&mut self, bind: BindQueue) -> Result<CheckedBinding, Refusal> {
         self.flush_and_wait().await;
-        let bind = self.checked_binding(bind)?;
+        let bind = self.checked_binding(bind).await?;
         Ok(CheckedBinding {
             vhost: self.vhost(),
             source: bind.exchange,
@@ -512,7 +522,7 @@ impl Channel {
         })
     }
 
-    fn checked_binding(&self, mut bind: BindQueue) -> Result<BindQueue, Refusal> {
+    async fn checked_binding(&self, mut bind: BindQueue) -> Result<BindQueue, Refusal> {
         // amqp: queue.bind; if the queue name and the key are both empty, the key is the name of
         // the last queue declared.
         if bind.queue.as_str().is_empty() && bind.binding_key.is_empty() {
@@ -526,7 +536,8 @@ impl Channel {
             return Err(Refusal::DefaultExchange);
         }
         let destination = Destination::Queue(bind.queue.clone());
-        self.check_binding(bind.exchange.as_str(), &destination, &bind.binding_key)?;
+        self.check_binding(bind.exchange.as_str(), &destination, &bind.binding_key)
+            .await?;
         Ok(bind)
     }
 
@@ -537,12 +548,14 @@ impl Channel {
     pub async fn purge_queue(&mut self, queue: QueueName) -> Result<u32, Refusal> {
         self.flush_and_wait().await;
         let queue = self.resolve_queue_name(queue)?;
-        self.access.check(
-            &self.node,
-            &Operation::QueueRead {
-                queue: queue.as_str(),
-            },
-        )?;
+        self.access
+            .authorize(
+                &self.node,
+                &Operation::QueueRead {
+                    queue: queue.as_str(),
+                },
+            )
+            .await?;
         if self.is_active_reply_name(&queue) {
             // Direct replies are never queued.
             return Ok(0);
@@ -570,12 +583,14 @@ impl Channel {
     ) -> Result<u32, Refusal> {
         self.flush_and_wait().await;
         let queue = self.resolve_queue_name(queue)?;
-        self.access.check(
-            &self.node,
-            &Operation::QueueDelete {
-                queue: queue.as_str(),
-            },
-        )?;
+        self.access
+            .authorize(
+                &self.node,
+                &Operation::QueueDelete {
+                    queue: queue.as_str(),
+                },
+            )
+            .await?;
         let record = match self.accessible_queue(&queue) {
             Ok(record) => Some(record),
             // rabbitmq: deleting a queue that does not exist is not an error.

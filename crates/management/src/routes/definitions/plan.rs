@@ -44,7 +44,7 @@ async fn of_cluster(
     run_blocking(move || {
         let definitions = parse(&body)?;
         let metadata = api.broker().metadata().clone();
-        let plan = cluster_plan(&definitions, &metadata, caller.broker_user())?;
+        let plan = cluster_plan(&definitions, &metadata, caller.stored_user())?;
         Ok(Json(simulate(&api, metadata, plan)))
     })
     .await

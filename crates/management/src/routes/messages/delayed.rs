@@ -42,7 +42,8 @@ async fn list(
     State(api): State<Api>,
     memory: Reservation,
 ) -> Result<Json<Vec<QueuedMessage>>> {
-    let (store, is_durable) = readable_store(&api, &caller, &vhost, exchange_name(&exchange))?;
+    let (store, is_durable) =
+        readable_store(&api, &caller, &vhost, exchange_name(&exchange)).await?;
     let options = PeekOptions::parse(&query)?;
     let question = PeerQuery::DelayedPage(store);
     let pages = if !is_durable {
@@ -65,17 +66,19 @@ async fn list(
 }
 
 /// Returns the exchange's store and whether it is durable, if the caller has read permission.
-fn readable_store(
+async fn readable_store(
     api: &Api,
     caller: &Caller,
     vhost: &str,
     exchange: &str,
 ) -> Result<(QueueId, bool)> {
     let vhost = check_session_access(api, caller, vhost)?;
+    let operation = Operation::ExchangeRead { exchange };
+    let permitted = caller.authorize(api, &vhost, &operation).await;
     let metadata = api.broker().metadata();
     let found = metadata.vhost(&vhost)?.exchange(exchange);
     let record = found.ok_or(ApiError::ObjectNotFound)?.record();
-    caller.check_permission(&metadata, &vhost, &Operation::ExchangeRead { exchange })?;
+    permitted?;
     let Some(store) = record.delay_store else {
         return Err(ApiError::bad_request(format!(
             "exchange '{exchange}' holds no messages, because its type is not x-delayed-message"

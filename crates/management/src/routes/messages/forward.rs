@@ -14,6 +14,7 @@ use serde_json::{Value, json};
 use super::{check_session_access, death_summary, move_messages, peek};
 use crate::error::{ApiError, Result};
 use crate::list::ListQuery;
+use crate::peers::delegation::{self, Delegation};
 use crate::peers::{self, PeerQuery, QueueOperation, QueueOperationKind};
 use crate::state::Api;
 
@@ -24,17 +25,25 @@ const FORWARD_TIMEOUT: Duration = Duration::from_secs(50);
 const RESPONSE_BYTES_MAX: usize = 128 << 20;
 
 /// Runs the operation on this node if it leads the queue, and otherwise forwards it to the leader.
-pub(super) async fn run(operation: QueueOperation, api: Api, query: ListQuery) -> Result<Response> {
-    let Some(node) = api
-        .broker()
-        .remote_leader_of(readable_queue(&operation, &api)?.id)
-    else {
+pub(super) async fn run(
+    mut operation: QueueOperation,
+    api: Api,
+    query: ListQuery,
+) -> Result<Response> {
+    let queue = readable_queue(&operation, &api).await?.id;
+    let Some(node) = api.broker().remote_leader_of(queue) else {
         return run_locally(operation, api, query).await;
     };
     // An earlier release would ignore the parameters that it does not know.
     if operation.is_extended(&query) && !api.broker().supports_extended_queries(node) {
         return Err(peers::unavailable(&api, node));
     }
+    if !operation.caller.is_internal() && !api.broker().supports_external_users(node) {
+        return Err(peers::unavailable(&api, node));
+    }
+    let permissions = operation.caller.permission_source();
+    let delegation = permissions.map(|permissions| Delegation::begin(&api, permissions));
+    operation.ticket = delegation.as_ref().map(|delegation| delegation.ticket);
     let told = peers::query_node_with_timeout(
         &api,
         node,
@@ -55,10 +64,14 @@ pub(super) async fn run(operation: QueueOperation, api: Api, query: ListQuery) -
 
 /// Runs an operation that a peer forwarded. Returns the HTTP status and the body as two rows.
 pub(crate) async fn run_for_peer(
-    operation: QueueOperation,
+    mut operation: QueueOperation,
     api: Api,
     query: ListQuery,
 ) -> Vec<Value> {
+    if let Some(ticket) = operation.ticket {
+        let permissions = delegation::permissions_of(&api, ticket);
+        operation.caller.set_permission_source(permissions);
+    }
     let (head, body) = run_locally(operation, api, query)
         .await
         .into_response()
@@ -76,7 +89,7 @@ pub(crate) async fn run_for_peer(
 }
 
 async fn run_locally(operation: QueueOperation, api: Api, query: ListQuery) -> Result<Response> {
-    let record = readable_queue(&operation, &api)?;
+    let record = readable_queue(&operation, &api).await?;
     if !api.broker().leads_queue(record.id) {
         return Err(ApiError::Unavailable(
             "the queue currently has no leader; try again later".into(),
@@ -104,18 +117,18 @@ async fn run_locally(operation: QueueOperation, api: Api, query: ListQuery) -> R
 }
 
 /// Returns the queue, if the caller has read permission for it.
-fn readable_queue(operation: &QueueOperation, api: &Api) -> Result<Arc<QueueRecord>> {
+async fn readable_queue(operation: &QueueOperation, api: &Api) -> Result<Arc<QueueRecord>> {
     let (vhost, queue) = (
         check_session_access(api, &operation.caller, &operation.vhost)?,
         &operation.queue,
     );
+    let read = Operation::QueueRead { queue };
+    let permitted = operation.caller.authorize(api, &vhost, &read).await;
     let metadata = api.broker().metadata();
     let record = metadata
         .vhost(&vhost)?
         .queue(queue)
         .ok_or(ApiError::ObjectNotFound)?;
-    operation
-        .caller
-        .check_permission(&metadata, &vhost, &Operation::QueueRead { queue })?;
+    permitted?;
     Ok(record.clone())
 }

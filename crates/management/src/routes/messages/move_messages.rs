@@ -126,7 +126,7 @@ pub(super) async fn run_move(
     request: MoveRequest,
 ) -> Result<Json<MoveReport>> {
     let vhost = record.vhost.clone();
-    check_target(&api, &caller, &vhost, request.to.as_ref())?;
+    check_target(&api, &caller, &vhost, request.to.as_ref()).await?;
     let part = MoveJob {
         api,
         vhost,
@@ -143,18 +143,19 @@ pub(super) async fn run_move(
     }
 }
 
-fn check_target(
+async fn check_target(
     api: &Api,
     caller: &Caller,
     vhost: &VhostName,
     to: Option<&MoveTarget>,
 ) -> Result<()> {
-    let metadata = api.broker().metadata();
     let Some(to) = to else {
         return Ok(());
     };
     let exchange = to.exchange.as_deref().unwrap_or_default();
-    caller.check_permission(&metadata, vhost, &Operation::Publish { exchange })?;
+    let operation = Operation::Publish { exchange };
+    caller.authorize(api, vhost, &operation).await?;
+    let metadata = api.broker().metadata();
     let vhost = metadata.vhost(vhost)?;
     match (&to.queue, &to.exchange) {
         (Some(queue), _) if vhost.queue(queue).is_none() => {
@@ -221,7 +222,8 @@ impl MoveJob {
                 let room = SAMPLES_MAX - report.samples.len();
                 report.samples.extend(chosen.iter().take(room).map(sample));
             } else if !chosen.is_empty() {
-                let mut client = InternalClient::open(part.api.broker(), caller, &part.vhost)?;
+                let mut client =
+                    InternalClient::open(part.api.broker(), caller, &part.vhost).await?;
                 let outcome = move_selected(&mut client, queue, &chosen).await;
                 client.close().await;
                 let (moved, refused) = outcome?;

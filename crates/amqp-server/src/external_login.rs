@@ -1,0 +1,72 @@
+//! What a connection keeps of a login through an external back end, for
+//! `connection.update-secret`.
+
+use auth::backend::BackendError;
+use auth::{AuthenticatedUser, Authenticator, Permissions, SecretRefusal};
+use broker::{ExternalUser, PermissionSource, Session};
+use broker_core::Refusal;
+
+use crate::close_reason::FailureCause;
+use crate::protocol_error::ProtocolError;
+
+pub(crate) struct ExternalLogin {
+    authenticator: Authenticator,
+    user: AuthenticatedUser,
+}
+
+impl ExternalLogin {
+    /// Returns `None` for a user of the internal back end.
+    pub(crate) fn of(user: AuthenticatedUser, authenticator: &Authenticator) -> Option<Box<Self>> {
+        if user.is_internal() {
+            return None;
+        }
+        Some(Box::new(Self {
+            authenticator: authenticator.clone(),
+            user,
+        }))
+    }
+
+    /// Returns the user in the form that a session needs.
+    pub(crate) fn session_user(&self) -> ExternalUser {
+        ExternalUser {
+            tags: self.user.tags.clone(),
+            expires_at_ms: self.user.expires_at_ms,
+            permissions: match self.user.permissions.clone() {
+                Permissions::Internal => None,
+                Permissions::Grants(grants) => Some(PermissionSource::Grants(grants)),
+                Permissions::Remote(check) => Some(PermissionSource::Remote(check)),
+            },
+        }
+    }
+
+    /// Passes a new secret to the back ends, which may replace the user's tags, permissions and
+    /// expiry.
+    // rabbitmq: update-secret
+    pub(crate) async fn update_secret(
+        &mut self,
+        secret: &[u8],
+        session: &Session,
+    ) -> Result<(), FailureCause> {
+        let refusal = match self.authenticator.update_secret(&self.user, secret).await {
+            Ok(renewed) => {
+                if let Some(user) = renewed {
+                    self.user = user;
+                }
+                return Ok(());
+            }
+            Err(refusal) => refusal,
+        };
+        let (user, vhost, peer) = session.identity();
+        tracing::warn!(%peer, %user, reason = %refusal, "new secret refused");
+        Err(match refusal {
+            SecretRefusal::OtherUser(_) => ProtocolError::SecretOfOtherUser.into(),
+            SecretRefusal::Backend(BackendError::Expired(_)) => {
+                FailureCause::from(Refusal::VhostAccessRefused {
+                    vhost: vhost.clone(),
+                    user: user.clone(),
+                })
+            }
+            SecretRefusal::Backend(_) => ProtocolError::SecretRefused.into(),
+        })
+    }
+}

@@ -1,0 +1,244 @@
+//! The LDAP back end: a simple bind verifies the password, and the user's groups give tags and
+//! permissions.
+//!
+//! Each login has its own connection, so no connection is ever used with another user's bind.
+
+mod connection;
+mod groups;
+mod template;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use tls::{OutgoingTlsOptions, TlsError};
+use tokio::sync::Semaphore;
+
+use super::{Authorizer, Backend, BackendError, Identity, Login};
+use connection::{Connection, Servers};
+use groups::GroupGrants;
+pub use groups::LdapGroup;
+
+/// The most concurrent connections. Further logins wait, within their timeout.
+const CONNECTIONS_MAX: usize = 64;
+
+/// The size limit of a user name and of a password. Servers drop the connection of a much larger
+/// bind request, which would look like a failure of the server.
+const CREDENTIAL_BYTES_MAX: usize = 1024;
+
+/// The settings of `auth_ldap`.
+#[derive(Clone)]
+pub struct LdapBackendOptions {
+    /// The servers, as `ldap://HOST[:PORT]` or `ldaps://HOST[:PORT]`.
+    pub servers: Vec<String>,
+    /// Whether connections to `ldap://` servers are upgraded to TLS.
+    pub starttls: bool,
+    /// The certificates for TLS.
+    pub tls: OutgoingTlsOptions,
+    /// The time for one login.
+    pub timeout: Duration,
+    /// The name to bind with, or to look up, with `${username}` in it.
+    pub user_dn_pattern: String,
+    /// The attribute by which a user's entry is found, and the DN below which it is.
+    pub lookup: Option<(String, String)>,
+    /// The DN and the password of the account that searches.
+    pub service_account: Option<(String, String)>,
+    /// The filter that a group's entry matches if the user is a member.
+    pub member_filter: String,
+    /// What the members of each group may do.
+    pub groups: Vec<LdapGroup>,
+}
+
+/// Asks an LDAP directory.
+pub struct LdapBackend {
+    options: LdapBackendOptions,
+    servers: Servers,
+    permits: Semaphore,
+}
+
+impl LdapBackend {
+    /// The back end's name in `auth.backends`.
+    pub const NAME: &'static str = "ldap";
+
+    /// Creates the back end. It opens no connection yet.
+    ///
+    /// # Errors
+    /// A certificate or key file cannot be used.
+    pub fn new(options: LdapBackendOptions) -> Result<Self, TlsError> {
+        Ok(Self {
+            servers: Servers::new(&options)?,
+            options,
+            permits: Semaphore::new(CONNECTIONS_MAX),
+        })
+    }
+
+    /// Returns whether a `member_filter` is a valid LDAP filter once its variables are replaced.
+    pub fn is_valid_filter(pattern: &str) -> bool {
+        ldap3::parse_filter(template::filter(pattern, "user", "cn=user")).is_ok()
+    }
+
+    /// Identifies a user. Without a password, the user only has to exist.
+    async fn identify(&self, user: &str, password: Option<&str>) -> Result<Identity, BackendError> {
+        // The semaphore is never closed, so this always holds a permit.
+        let _permit = self.permits.acquire().await;
+        let mut connection = self.servers.connect().await?;
+        let identity = self.identify_on(&mut connection, user, password).await;
+        connection.close().await;
+        identity
+    }
+
+    async fn identify_on(
+        &self,
+        connection: &mut Connection,
+        user: &str,
+        password: Option<&str>,
+    ) -> Result<Identity, BackendError> {
+        let dn = self.find_and_verify(connection, user, password).await?;
+        let mut explanation = vec![format!("{} has the entry {dn:?}", connection.url())];
+        if password.is_some() && !self.options.groups.is_empty() {
+            self.bind_service_account(connection).await?;
+        }
+        let filter = template::filter(&self.options.member_filter, user, &dn);
+        let mut memberships = Vec::new();
+        for group in &self.options.groups {
+            let found = connection.entry_matches(&group.dn, &filter).await?;
+            explanation.push(match found {
+                Some(true) => format!("member of {}", group.dn),
+                Some(false) => format!("not a member of {}", group.dn),
+                None => format!("group {} does not exist or cannot be read", group.dn),
+            });
+            if found == Some(true) {
+                memberships.push(group.clone());
+            }
+        }
+        let grants = GroupGrants(memberships);
+        Ok(Identity {
+            user: user.to_owned(),
+            tags: grants.tags(),
+            expires_at_ms: None,
+            authorizer: Authorizer::Grants(Arc::new(grants)),
+            explanation,
+        })
+    }
+
+    /// Returns the user's DN. If there is a password, the connection is then bound as that user.
+    async fn find_and_verify(
+        &self,
+        connection: &mut Connection,
+        user: &str,
+        password: Option<&str>,
+    ) -> Result<String, BackendError> {
+        let name = template::bind_name(&self.options.user_dn_pattern, user);
+        let has_lookup = self.options.lookup.is_some();
+        let searches_first = has_lookup && self.options.service_account.is_some();
+        if let Some(password) = password.filter(|_| !searches_first) {
+            connection.bind(&name, password).await?;
+            // Active Directory accepts names that are not DNs, and groups list only DNs.
+            return Ok(self.look_up(connection, user).await?.unwrap_or(name));
+        }
+        self.bind_service_account(connection).await?;
+        let found = match has_lookup {
+            true => self.look_up(connection, user).await?,
+            false => {
+                let exists = connection.entry_matches(&name, "(objectClass=*)").await?;
+                (exists == Some(true)).then_some(name)
+            }
+        };
+        let Some(dn) = found else {
+            let why = format!("{} has no entry for user {user:?}", connection.url());
+            return Err(BackendError::Refused(why));
+        };
+        if let Some(password) = password {
+            connection.bind(&dn, password).await?;
+        }
+        Ok(dn)
+    }
+
+    /// Searches for the user's DN, if a lookup is configured.
+    async fn look_up(
+        &self,
+        connection: &mut Connection,
+        user: &str,
+    ) -> Result<Option<String>, BackendError> {
+        let Some((attribute, base)) = &self.options.lookup else {
+            return Ok(None);
+        };
+        let filter = template::lookup_filter(attribute, &self.options.user_dn_pattern, user);
+        let mut found = connection.search_below(base, &filter).await?;
+        if found.len() > 1 {
+            let why = format!("several entries below {base} match {filter:?}");
+            return Err(BackendError::Refused(why));
+        }
+        Ok(found.pop())
+    }
+
+    async fn bind_service_account(&self, connection: &mut Connection) -> Result<(), BackendError> {
+        let Some((dn, password)) = &self.options.service_account else {
+            return Ok(());
+        };
+        connection.bind(dn, password).await.map_err(|error| {
+            BackendError::Unavailable(format!("cannot bind as auth_ldap.bind_dn: {error}"))
+        })
+    }
+}
+
+#[async_trait]
+impl Backend for LdapBackend {
+    fn name(&self) -> &'static str {
+        Self::NAME
+    }
+
+    fn timeout(&self) -> Option<Duration> {
+        Some(self.options.timeout)
+    }
+
+    fn is_cacheable(&self) -> bool {
+        true
+    }
+
+    async fn login(&self, login: &Login) -> Result<Identity, BackendError> {
+        check_name(&login.user)?;
+        // A server takes a bind with an empty password for an anonymous one, and accepts it.
+        // rfc 4513, section 5.1.2
+        login.check_not_empty()?;
+        let password = login.secret.as_deref().map(password_text).transpose()?;
+        self.identify(&login.user, password).await
+    }
+
+    async fn authorize(&self, login: &Login) -> Result<Identity, BackendError> {
+        // The secret is that of another back end. Binding with it could lock the account.
+        check_name(&login.user)?;
+        self.identify(&login.user, None).await
+    }
+
+    async fn check_health(&self) -> Result<(), String> {
+        let connected = self.servers.connect().await;
+        let mut connection = connected.map_err(|error| error.to_string())?;
+        let bound = self.bind_service_account(&mut connection).await;
+        connection.close().await;
+        bound.map_err(|error| error.to_string())
+    }
+}
+
+/// Refuses names that a directory would take for another name, because it ignores surrounding
+/// spaces and control characters.
+fn check_name(user: &str) -> Result<(), BackendError> {
+    let is_plain = user.trim() == user && !user.contains(char::is_control);
+    if is_plain && (1..=CREDENTIAL_BYTES_MAX).contains(&user.len()) {
+        return Ok(());
+    }
+    Err(BackendError::Inapplicable(format!(
+        "the user name must have 1 to {CREDENTIAL_BYTES_MAX} bytes, no control characters and no \
+         surrounding spaces"
+    )))
+}
+
+fn password_text(password: &[u8]) -> Result<&str, BackendError> {
+    let text = std::str::from_utf8(password).ok();
+    text.filter(|text| text.len() <= CREDENTIAL_BYTES_MAX)
+        .ok_or_else(|| {
+            BackendError::Inapplicable(format!(
+                "the password must be UTF-8 of at most {CREDENTIAL_BYTES_MAX} bytes"
+            ))
+        })
+}

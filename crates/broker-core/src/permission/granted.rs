@@ -1,0 +1,98 @@
+//! The permission checks for a user whose permissions are not stored in the metadata. They give the
+//! same refusals as those for stored users.
+
+use super::{Operation, RequiredPermission};
+use crate::exchange::ExchangeKind;
+use crate::grants::AccessRequest;
+use crate::metadata::Metadata;
+use crate::names::{UserName, VhostName};
+use crate::refusal::{Permission, Refusal, Result};
+
+impl Metadata {
+    /// Like [`Metadata::check_access`], with the answers of `allows`.
+    ///
+    /// # Errors
+    /// `AccessRefused`, which names the first missing permission.
+    pub fn check_granted_access(
+        &self,
+        user: &UserName,
+        vhost: &VhostName,
+        operation: &Operation<'_>,
+        allows: impl Fn(&AccessRequest<'_>) -> bool,
+    ) -> Result<()> {
+        self.check_access_by(user, vhost, operation, |need| allows(&request(vhost, need)))
+    }
+
+    /// Returns what [`Metadata::check_granted_access`] may ask, in its order. A passive declaration
+    /// needs any of these permissions, and every other operation needs all.
+    pub fn access_requests(
+        &self,
+        vhost: &VhostName,
+        operation: &Operation<'_>,
+    ) -> Vec<AccessRequest<'static>> {
+        let mut requests = Vec::new();
+        for need in self.needed_permissions(vhost, operation) {
+            let alternatives = need.alternatives(operation);
+            requests.extend(alternatives.map(|need| request(vhost, need).to_static()));
+        }
+        requests
+    }
+
+    /// Returns the request for publishing or binding with a key, if the exchange is a topic
+    /// exchange. Other exchanges need none.
+    pub fn topic_request<'a>(
+        &self,
+        vhost: &'a VhostName,
+        exchange: &'a str,
+        key: &'a [u8],
+        permission: Permission,
+    ) -> Option<AccessRequest<'a>> {
+        self.is_topic_exchange(vhost, exchange)
+            .then(|| AccessRequest::Topic {
+                vhost: vhost.as_str().into(),
+                exchange: exchange.into(),
+                routing_key: String::from_utf8_lossy(key),
+                permission,
+            })
+    }
+
+    /// Like [`Metadata::check_topic_access`], with the answer of `allows`.
+    ///
+    /// # Errors
+    /// `TopicAccessRefused`.
+    pub fn check_granted_topic_access(
+        &self,
+        user: &UserName,
+        vhost: &VhostName,
+        (exchange, key): (&str, &[u8]),
+        permission: Permission,
+        allows: impl Fn(&AccessRequest<'_>) -> bool,
+    ) -> Result<()> {
+        match self.topic_request(vhost, exchange, key, permission) {
+            Some(request) if !allows(&request) => Err(Refusal::TopicAccessRefused {
+                permission,
+                key: String::from_utf8_lossy(key).into(),
+                exchange: exchange.into(),
+                vhost: vhost.clone(),
+                user: user.clone(),
+            }),
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns whether the exchange exists and is a topic exchange.
+    pub fn is_topic_exchange(&self, vhost: &VhostName, exchange: &str) -> bool {
+        let vhost = self.vhost(vhost).ok();
+        let found = vhost.and_then(|vhost| vhost.exchange(exchange));
+        found.is_some_and(|found| found.record().kind == ExchangeKind::Topic)
+    }
+}
+
+fn request<'a>(vhost: &'a VhostName, need: RequiredPermission<'a>) -> AccessRequest<'a> {
+    AccessRequest::Resource {
+        vhost: vhost.as_str().into(),
+        kind: need.kind,
+        name: need.name.into(),
+        permission: need.permission,
+    }
+}

@@ -1,0 +1,160 @@
+//! Users that an authentication back end other than the internal one has accepted.
+//!
+//! Permission checks never wait. If a user's permissions have to be requested from a server, the
+//! caller first awaits one of the `fetch` methods of [`ExternalPermissions`], which remember what
+//! was allowed. A check refuses whatever has not been fetched.
+
+use std::collections::HashSet;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use broker_core::Refusal;
+use broker_core::grants::{AccessRequest, Grants};
+use futures::future::BoxFuture;
+use parking_lot::Mutex;
+use tokio::task::AbortHandle;
+
+use crate::base::clock;
+use crate::client::connection_state::ConnectionState;
+
+/// The remembered permissions of a channel are dropped when they reach this number.
+const REMEMBERED_MAX: usize = 1_024;
+
+/// The longest sleep before the wall clock is read again, because it may have been set.
+const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_secs(60);
+
+/// Asks a server whether one user may do something.
+pub type RemoteCheck =
+    Arc<dyn Fn(AccessRequest<'static>) -> BoxFuture<'static, bool> + Send + Sync>;
+
+/// Permissions that are not stored in the metadata.
+#[derive(Clone)]
+pub enum PermissionSource {
+    /// They came with the login.
+    Grants(Arc<dyn Grants>),
+    /// Each has to be requested.
+    Remote(RemoteCheck),
+}
+
+/// What a session needs to know about an external user, besides the name.
+#[derive(Clone)]
+pub struct ExternalUser {
+    /// The user's tags. They replace those of a stored user with the same name.
+    pub tags: Vec<Box<str>>,
+    /// When the connection is closed, in milliseconds since the Unix epoch.
+    pub expires_at_ms: Option<u64>,
+    /// The user's permissions. With `None`, those stored under the user's name apply.
+    pub permissions: Option<PermissionSource>,
+}
+
+/// A [`PermissionSource`] with the answers that it has given to one channel or HTTP request.
+pub struct ExternalPermissions {
+    source: PermissionSource,
+    allowed: Mutex<HashSet<AccessRequest<'static>>>,
+}
+
+impl ExternalPermissions {
+    /// Starts without any answers.
+    pub fn new(source: PermissionSource) -> Self {
+        Self {
+            source,
+            allowed: Mutex::default(),
+        }
+    }
+
+    /// Returns where the permissions come from.
+    pub fn source(&self) -> &PermissionSource {
+        &self.source
+    }
+
+    /// Returns whether permissions have to be fetched before they are checked.
+    pub fn is_remote(&self) -> bool {
+        matches!(self.source, PermissionSource::Remote(_))
+    }
+
+    /// Returns whether the request is known to be allowed.
+    pub fn allows(&self, request: &AccessRequest<'_>) -> bool {
+        match &self.source {
+            PermissionSource::Grants(grants) => grants.allows(request),
+            PermissionSource::Remote(_) => {
+                let guard = self.allowed.lock();
+                let allowed: &HashSet<AccessRequest<'_>> = &guard;
+                allowed.contains(request)
+            }
+        }
+    }
+
+    /// Returns whether the request is allowed, and asks for it unless that is known.
+    pub async fn fetch(&self, request: AccessRequest<'static>) -> bool {
+        if self.allows(&request) {
+            return true;
+        }
+        let PermissionSource::Remote(check) = &self.source else {
+            return false;
+        };
+        let is_allowed = check(request.clone()).await;
+        if is_allowed {
+            self.allowed.lock().insert(request);
+        }
+        is_allowed
+    }
+
+    /// Fetches the requests of one operation, until its outcome is known. It needs one of them if
+    /// `any_suffices`, and otherwise all.
+    pub async fn fetch_for_operation(
+        &self,
+        requests: Vec<AccessRequest<'static>>,
+        any_suffices: bool,
+    ) {
+        self.make_space();
+        for request in requests {
+            if self.fetch(request).await == any_suffices {
+                return;
+            }
+        }
+    }
+
+    /// Drops the answers if there are too many. It runs only between operations, which need all of
+    /// their answers at the same time.
+    fn make_space(&self) {
+        let mut allowed = self.allowed.lock();
+        if allowed.len() >= REMEMBERED_MAX {
+            *allowed = HashSet::new();
+        }
+    }
+}
+
+/// The external user of a session, and the task that closes the connection at its expiry.
+pub(super) struct ExternalLogin {
+    pub(super) user: ExternalUser,
+    expiry: Option<AbortHandle>,
+}
+
+impl ExternalLogin {
+    pub(super) fn new(user: ExternalUser, connection: &Arc<ConnectionState>) -> Self {
+        let start = |at_ms| tokio::spawn(close_at(Arc::downgrade(connection), at_ms));
+        let expiry = user.expires_at_ms.map(|at_ms| start(at_ms).abort_handle());
+        Self { user, expiry }
+    }
+}
+
+impl Drop for ExternalLogin {
+    fn drop(&mut self) {
+        if let Some(expiry) = &self.expiry {
+            expiry.abort();
+        }
+    }
+}
+
+async fn close_at(connection: Weak<ConnectionState>, at_ms: u64) {
+    loop {
+        let left = Duration::from_millis(at_ms.saturating_sub(clock::now().0));
+        if left.is_zero() {
+            break;
+        }
+        tokio::time::sleep(left.min(EXPIRY_CHECK_INTERVAL)).await;
+    }
+    if let Some(connection) = connection.upgrade() {
+        connection.request_close(Refusal::CredentialExpired);
+    }
+}
