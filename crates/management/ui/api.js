@@ -35,6 +35,16 @@ export async function logIn(user, password) {
   }
 }
 
+/** Keeps an OAuth 2 access token as the login of this tab. */
+export const useToken = (token) => sessionStorage.setItem(STORED_LOGIN, `Bearer ${token}`);
+
+let renewLogin = async () => {};
+
+/** Sets what is awaited before each request that carries the login. */
+export function setLoginRenewal(renew) {
+  renewLogin = renew;
+}
+
 /** A path with names in it: path`queues/${vhost}/${queue}`. */
 export function path(words, ...names) {
   return words.reduce((begun, word, index) => begun + segment(names[index - 1]) + word);
@@ -59,7 +69,15 @@ const ask = async (method, path, body, headers) =>
 
 /** Sends and returns the text as it is, which keeps integers that JavaScript would round. */
 export async function askForText(method, path, body, otherHeaders) {
-  const headers = { ...otherHeaders, authorization: sessionStorage.getItem(STORED_LOGIN) ?? '' };
+  await renewLogin();
+  return send(method, path, body, { ...otherHeaders, authorization: sessionStorage.getItem(STORED_LOGIN) ?? '' });
+}
+
+/** Calls a route that needs no login: with POST if there is a body, and otherwise with GET. */
+export const askWithoutLogin = async (path, body) =>
+  parsed(await send(body ? 'POST' : 'GET', path, body && JSON.stringify(body), {}));
+
+async function send(method, path, body, headers) {
   const request = { method, headers, credentials: 'omit', body };
   const answer = await fetch(`api/${path}`, request).catch(() => {
     throw new Refusal(0, { reason: 'The broker cannot be reached' });

@@ -44,6 +44,7 @@ const FILES: &[(&str, &str, &str)] = files![
     "parts.js": SCRIPT,
     "routes.js": SCRIPT,
     "session.js": SCRIPT,
+    "single-sign-on.js": SCRIPT,
     "table.js": SCRIPT,
     "components/badges.js": SCRIPT,
     "components/chart.js": SCRIPT,
