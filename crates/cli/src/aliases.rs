@@ -80,7 +80,7 @@ fn is_rabbitmqctl_command(words: &[String]) -> bool {
 }
 
 /// Options that take a value, which must be skipped when looking for the verb.
-const OPTIONS_WITH_VALUE: [&str; 26] = [
+const OPTIONS_WITH_VALUE: [&str; 27] = [
     "--context",
     "--url",
     "-H",
@@ -91,6 +91,7 @@ const OPTIONS_WITH_VALUE: [&str; 26] = [
     "--user",
     "--username",
     "--password",
+    "--access-token",
     "-p",
     "--vhost",
     "--ca",

@@ -59,6 +59,9 @@ pub(crate) struct GlobalOptions {
     /// Password to log in with [env: SLUICECTL_PASSWORD].
     #[arg(long, global = true, id = "login_password", value_name = "PASSWORD")]
     pub(crate) password: Option<String>,
+    /// OAuth 2 access token to log in with, instead of a password [env: SLUICECTL_ACCESS_TOKEN].
+    #[arg(long, global = true, value_name = "TOKEN")]
+    pub(crate) access_token: Option<String>,
     /// Virtual host. Defaults to /, except that lists show all virtual hosts.
     #[arg(short = 'p', long, global = true)]
     pub(crate) vhost: Option<String>,

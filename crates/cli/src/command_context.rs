@@ -138,8 +138,23 @@ impl CommandContext {
         })
     }
 
-    /// Builds a client that uses the operator key of a local node, unless a user was named.
+    /// Returns the token to log in with. `--user` and `--password` override the environment's token.
+    fn access_token(&self) -> Option<String> {
+        let shared = &self.global_options;
+        let names_login = shared.user.is_some() || shared.password.is_some();
+        let from_environment = environment("SLUICECTL_ACCESS_TOKEN").filter(|_| !names_login);
+        first([shared.access_token.clone(), from_environment])
+    }
+
+    /// Builds a client that uses the operator key of a local node, unless a user was named or a
+    /// token was given.
     fn api_client(&self, options: ClientOptions) -> Result<Client> {
+        if let Some(token) = self.access_token() {
+            let client = self.new_client(options)?.with_access_token(&token);
+            return client.map_err(|error| {
+                Failure::from(error).next_step("check --access-token or SLUICECTL_ACCESS_TOKEN")
+            });
+        }
         let shared = &self.global_options;
         let named = [
             shared.user.clone(),

@@ -132,7 +132,7 @@ fn refused(status: u16, reason: String) -> Failure {
             Failure::new(EX_DATAERR, "login failed: wrong user name or password")
                 .why(
                     "the broker rejected the credentials (by default, guest can log in only \
-                     from localhost)",
+                     from localhost; an access token may have expired)",
                 )
                 .next_step(
                     "use --user NAME --password PASSWORD, or save them with sluicectl context add",

@@ -168,6 +168,22 @@ impl Client {
         self
     }
 
+    /// Logs in with an OAuth 2 access token alone, without the operator key.
+    ///
+    /// # Errors
+    /// The token is empty, or has characters that no token has.
+    pub fn with_access_token(mut self, token: &str) -> Result<Self, ClientError> {
+        let token = token.trim();
+        if token.is_empty() || !token.bytes().all(|byte| byte.is_ascii_graphic()) {
+            return Err(ClientError::Options(
+                "invalid access token: expected one word of ASCII characters".to_owned(),
+            ));
+        }
+        self.authorization = Some(format!("Bearer {token}"));
+        self.operator_port = None;
+        Ok(self)
+    }
+
     /// Sets the reason given to clients whose connections this client closes. Control characters
     /// are replaced by spaces, so the reason is one line.
     #[must_use]

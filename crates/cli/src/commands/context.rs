@@ -64,6 +64,10 @@ impl ContextCommand {
                         Failure::usage(what).next_step("give these options with each command")
                     );
                 }
+                if shared.access_token.is_some() {
+                    let what = "a context cannot store an access token, because tokens expire";
+                    return Err(Failure::usage(what).next_step("set SLUICECTL_ACCESS_TOKEN"));
+                }
                 let url = at.clone().or_else(|| shell.url_option());
                 let secret = secret.as_ref().or(shared.password.as_ref());
                 let context = SavedContext {

@@ -176,6 +176,7 @@ impl CommandLine {
             // For `list_user_limits`, `--user` selects whose limits are listed, not the login.
             user: text("user").filter(|_| self.verb() != "list_user_limits"),
             password: text("password"),
+            access_token: text("access-token"),
             vhost: text("vhost"),
             ca: text("ca").map(Into::into),
             tls_cert_file: text("tls-cert-file").map(Into::into),

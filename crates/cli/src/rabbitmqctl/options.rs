@@ -11,13 +11,14 @@ use super::help;
 
 /// Options that every command accepts. The last two configure Erlang distribution in RabbitMQ's
 /// tools and have no counterpart in HTTP.
-const COMMON: [&str; 20] = [
+const COMMON: [&str; 21] = [
     "context",
     "url",
     "host",
     "port",
     "user",
     "password",
+    "access-token",
     "ca",
     "insecure",
     "tls-cert-file",
