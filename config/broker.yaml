@@ -151,6 +151,91 @@ auth:
   default_write_permission: .*
   default_read_permission: .*
 
+# The back end oauth2: a JSON Web Token is the password, and its scopes are the permissions. It
+# needs resource_server_id, and one of issuer, jwks_uri and signing_keys.
+auth_oauth2:
+  # The audience (aud) that tokens must name.
+  resource_server_id: null
+  # Whether tokens must name that audience, and whether they must expire (exp).
+  verify_aud: true
+  require_exp: true
+  # Only scopes with this prefix count. Default: resource_server_id and a dot. It may be empty.
+  scope_prefix: null
+  # Claims besides scope that hold scopes or roles, as paths such as realm_access.roles.
+  additional_scopes_keys: []
+  # Roles or scopes that stand for other scopes, which are written with their prefix.
+  #   scope_aliases: {operator: 'sluicemq.tag:monitoring sluicemq.read:*/*'}
+  scope_aliases: {}
+  # Claims to take the user name from, before sub and client_id.
+  preferred_username_claims: []
+  # The provider's https URL. Tokens must name it as their issuer (iss), and its keys and endpoints
+  # are discovered below it.
+  issuer: null
+  # Further issuers that tokens may name. With neither this key nor issuer, any is accepted.
+  accepted_issuers: []
+  # The path of the discovery document below issuer, and query parameters for it.
+  discovery_endpoint_path: .well-known/openid-configuration
+  discovery_endpoint_params: {}
+  # URLs to use instead of the discovered ones. Only the web UI needs the last three.
+  jwks_uri: null
+  authorization_endpoint: null
+  token_endpoint: null
+  end_session_endpoint: null
+  # PEM file of the CA certificates that verify the provider. Default: those of the system.
+  authorities: null
+  # Keys that are not fetched, by key id (kid). Each file holds a public key or a certificate in
+  # PEM, or a JSON Web Key. Relative to the configuration file's directory.
+  #   signing_keys: {key-1: key-1.pem}
+  signing_keys: {}
+  # The key id for tokens without one. It is not needed if there is only one key.
+  default_key: null
+  # The signature algorithms to accept, such as RS256. Empty accepts all that fit the key.
+  algorithms: []
+  # Further audiences, by id. An entry names its provider, and may replace verify_aud,
+  # scope_prefix, additional_scopes_keys, scope_aliases and preferred_username_claims.
+  #   resource_servers: {staging: {provider: test-idp, scope_prefix: mq.}}
+  resource_servers: {}
+  # Further providers, by name. An entry has the keys from issuer to algorithms.
+  #   providers: {test-idp: {issuer: 'https://login.test.example.com'}}
+  providers: {}
+  # The provider of resource servers that name none. Default: the one that this section describes.
+  default_provider: null
+  # Time for a provider to answer.
+  timeout: 5s
+  # How often a provider's keys are fetched. A key that it withdraws is accepted until then.
+  key_refresh_interval: 1m
+  # A token with an unknown key causes a fetch. If that fails or does not bring the key, the next
+  # one waits this long.
+  key_fetch_interval: 5s
+
+# Login to the web UI at a provider of auth_oauth2.
+management_oauth2:
+  # Show a login button for each resource server that has a client_id.
+  enabled: false
+  # Then leave out the form for a user name and a password. The HTTP API still accepts passwords.
+  hide_login_form: true
+  # The provider's name on the button.
+  label: null
+  # The client that is registered at the provider for the web UI. A public client has no secret.
+  client_id: null
+  client_secret: null
+  # The scopes to request, separated by spaces.
+  scopes: openid profile
+  # Where the login's endpoints are discovered, if not below the issuer: another base URL, or the
+  # URL of the discovery document itself.
+  provider_url: null
+  metadata_url: null
+  # Further parameters for the provider's login page and for its token endpoint.
+  #   authorization_endpoint_params: {audience: sluicemq}
+  authorization_endpoint_params: {}
+  token_endpoint_params: {}
+  # Other values for single resource servers, by id: disabled, and the keys from label to
+  # token_endpoint_params except the secret.
+  #   resource_servers: {staging: {label: Staging, client_id: mq-staging}}
+  resource_servers: {}
+  # Their client secrets, by id. An entry with its own client_id does not use client_secret.
+  client_secrets: {}
+
 definitions:
   # Definitions to import at start, before clients connect: a file (RabbitMQ's JSON, or the same
   # as YAML) or a directory (*.json and *.yaml, in name order). The import adds and updates; it

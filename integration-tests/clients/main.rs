@@ -11,6 +11,7 @@ mod lapin_flow;
 mod load_generator;
 mod logins;
 mod more_clients;
+mod oauth2;
 mod quorum_consumers;
 mod quorum_policies;
 mod quorum_rules;

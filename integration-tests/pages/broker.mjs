@@ -42,13 +42,14 @@ export async function eventually(check) {
 /**
  * @param {string} binaries The directory of `sluicemq` and `sluicectl`.
  * @param {number} nodeCount
+ * @param {string[]} settings `KEY=VALUE` for a single node.
  * @returns {Promise<Broker>}
  */
-export async function startBroker(binaries, nodeCount) {
+export async function startBroker(binaries, nodeCount, settings = []) {
   const directory = mkdtempSync(join(tmpdir(), 'sluicemq-pages-'));
   const listeners = ['amqp', 'management', 'metrics'].flatMap((name) => ['--set', `listeners.${name}=127.0.0.1:0`]);
   const [program, args, readyLine] = nodeCount === 1
-    ? ['sluicemq', ['--data-dir', join(directory, 'data'), ...listeners], /^ready .*\bamqp=(\S+).*\bmanagement=(\S+)/]
+    ? ['sluicemq', ['--data-dir', join(directory, 'data'), ...listeners, ...settings.flatMap((setting) => ['--set', setting])], /^ready .*\bamqp=(\S+).*\bmanagement=(\S+)/]
     : ['sluicectl', ['dev', 'cluster', String(nodeCount)], /^amqp:\S+@(\S+) .*http:\/\/(\S+)/];
   const child = spawn(resolve(binaries, program), args, { cwd: directory, stdio: ['ignore', 'pipe', 'pipe'] });
   process.once('exit', () => {

@@ -35,10 +35,6 @@ use crate::reply::{self, Close};
 use transport::HandshakeTransport;
 pub(crate) use tune::TuneParameters;
 
-/// The frame size limit before `tune-ok`.
-// rabbitmq: frames over 8192 bytes before tuning end the connection
-const FRAME_SIZE_UNTUNED: u32 = 8192;
-
 /// The result of a successful handshake: the initial state of an open connection.
 pub(crate) struct HandshakeResult<R, W> {
     pub(crate) reader: R,
@@ -107,7 +103,7 @@ where
     R: AsyncRead + Unpin,
     W: AsyncWrite + Unpin,
 {
-    let mut wire = HandshakeTransport::new(reader, writer, FrameDecoder::new(FRAME_SIZE_UNTUNED));
+    let mut wire = HandshakeTransport::new(reader, writer, context.options.accepts_tokens);
     let talk = async {
         let greeted = AwaitHeader.header(&mut wire, context).await?;
         let known = greeted.start_ok(&mut wire, endpoint, context).await?;
@@ -164,9 +160,9 @@ async fn close_after_failure(
             let limit = linger::close_ok_timeout(*heartbeat_s);
             let HandshakeTransport {
                 reader,
-                writer: _,
                 input,
                 decoder,
+                ..
             } = wire;
             if linger::until_close_ok(reader, input, decoder, limit).await
                 == linger::CloseReply::Close
@@ -355,7 +351,7 @@ impl Ready {
             reader,
             writer,
             input,
-            decoder: _,
+            ..
         } = wire;
         let Self {
             session,

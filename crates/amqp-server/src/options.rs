@@ -27,6 +27,8 @@ pub struct AmqpServerOptions {
     pub identity: ServerIdentity,
     /// The frame size to offer, in bytes and including the envelope.
     pub frame_max: u32,
+    /// Whether logins may carry access tokens, which need larger frames before tuning.
+    pub accepts_tokens: bool,
     /// The limit on open channels per connection to offer, at least 1.
     pub channel_max: u16,
     /// The heartbeat interval to offer, in seconds. 0 turns heartbeats off unless the client
@@ -55,6 +57,7 @@ impl Default for AmqpServerOptions {
         Self {
             identity: ServerIdentity::default(),
             frame_max: 131_072,
+            accepts_tokens: false,
             channel_max: 2047,
             heartbeat_s: 60,
             max_message_size: 16 << 20,

@@ -5,6 +5,7 @@
 
 mod http_client;
 mod internal;
+pub mod oauth2;
 
 use std::fmt;
 use std::net::IpAddr;

@@ -30,7 +30,8 @@ use crate::write_timeout::WriteTimeout;
 
 /// The longest wait for a complete request head, on a new connection and between two requests.
 const HEAD_TIME_MAX: Duration = Duration::from_secs(10);
-const HEAD_BYTES_MAX: usize = 64 << 10;
+/// Fits the largest access token as a password, which Base64 makes a third larger.
+const HEAD_BYTES_MAX: usize = 96 << 10;
 const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(10);
 /// How long a stopping listener waits for requests in progress. Without a limit, one client that
 /// never finishes its request would delay the leadership transfer and the final sync.

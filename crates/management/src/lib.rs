@@ -56,6 +56,8 @@ mod statistics;
 mod time;
 mod write_timeout;
 
-pub use options::{ConfigurationFinding, CorsOptions, ListenerInfo, ManagementOptions};
+pub use options::{
+    ConfigurationFinding, CorsOptions, ListenerInfo, ManagementOptions, SingleSignOn,
+};
 pub use reload::{ReloadHandle, ReloadRequests, reload_channel};
 pub use server::{HttpServer, Management};

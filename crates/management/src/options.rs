@@ -2,7 +2,10 @@
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
+
+use auth::backend::oauth2::BrowserLogin;
 
 use crate::reload::ReloadHandle;
 
@@ -40,6 +43,8 @@ pub struct ManagementOptions {
     pub reload: Option<ReloadHandle>,
     /// Other origins whose pages may use the API.
     pub cors: CorsOptions,
+    /// The OAuth 2 providers at which users of the web UI can log in.
+    pub single_sign_on: SingleSignOn,
     /// Whether metrics need a user with the tag `monitoring`. Health probes never need one.
     pub metrics_need_login: bool,
     /// Problems with the configuration, for `sluicectl doctor`.
@@ -53,6 +58,15 @@ pub struct CorsOptions {
     pub allow_origins: Vec<String>,
     /// How long a browser may cache the response to a preflight request.
     pub max_age_s: Option<u64>,
+}
+
+/// Login to the web UI at OAuth 2 providers.
+#[derive(Clone, Debug, Default)]
+pub struct SingleSignOn {
+    /// One login for each resource server that is offered.
+    pub logins: Vec<Arc<BrowserLogin>>,
+    /// Whether the login page has no form for a user name and a password.
+    pub hides_login_form: bool,
 }
 
 /// A setting that the node does not apply.
@@ -90,6 +104,7 @@ impl ManagementOptions {
             metrics_per_object: false,
             reload: None,
             cors: CorsOptions::default(),
+            single_sign_on: SingleSignOn::default(),
             metrics_need_login: false,
             configuration_findings: Vec::new(),
         }

@@ -33,6 +33,7 @@ mod queues;
 mod quorum;
 mod reload;
 mod setting_hints;
+mod single_sign_on;
 mod users;
 mod vhosts;
 mod web_ui;
@@ -79,6 +80,7 @@ fn all() -> RouteTable {
         .merge(features::paths())
         .merge(reload::paths())
         .merge(logins::paths().with_secrets())
+        .merge(single_sign_on::paths().with_secrets())
         .merge(health::paths())
         .merge(diagnostics::paths())
         .merge(events::paths())

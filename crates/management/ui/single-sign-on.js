@@ -12,6 +12,8 @@ const SESSION = 'sluicemq.oauth2.session';
 const RENEWAL_FRACTION = 0.75;
 /** The wait after a renewal for which the broker or the provider could not be reached. */
 const RENEWAL_RETRY_MS = 5000;
+/** A longer ID token would not fit into the address of the provider's logout page. */
+const ID_TOKEN_LENGTH_MAX = 7000;
 
 /**
  * @typedef {{id: string, state: string, verifier: string, address: string}} Pending
@@ -124,7 +126,8 @@ export async function endSession() {
   if (session === null) {
     return undefined;
   }
-  const request = { id: session.id, id_token: session.idToken, redirect_uri: redirectUri() };
+  const hint = (session.idToken ?? '').length <= ID_TOKEN_LENGTH_MAX ? session.idToken : undefined;
+  const request = { id: session.id, id_token: hint, redirect_uri: redirectUri() };
   const answer = await askWithoutLogin('login/oauth2/logout', request).catch(() => undefined);
   return answer?.url ?? undefined;
 }

@@ -23,6 +23,7 @@ mod listen;
 mod listener_tasks;
 mod logging;
 mod node;
+mod oauth2;
 mod options;
 mod reload;
 mod restore;

@@ -272,6 +272,7 @@ pub(crate) fn amqp_options(settings: &Settings) -> AmqpServerOptions {
         frame_max: u32::try_from(limits.frame_max.as_bytes()).unwrap_or(u32::MAX),
         heartbeat_s: u16::try_from(limits.heartbeat.as_ms().unwrap_or(0) / 1000)
             .unwrap_or(u16::MAX),
+        accepts_tokens: settings.auth.uses("oauth2"),
         channel_max: limits.channel_max,
         // A broker that identifies as RabbitMQ refuses a client's `channel.flow` with 540, as
         // RabbitMQ does.

@@ -8,12 +8,15 @@ use serde_yaml::Value;
 use strsim::osa_distance;
 
 use crate::key_path::{KeyPath, Step};
-use crate::sections::{FlowClient, FlowUser, FlowVhost, Settings, VhostLimits};
+use crate::sections::{
+    FlowClient, FlowUser, FlowVhost, OAuth2Client, OAuth2Provider, OAuth2ResourceServer, Settings,
+    VhostLimits,
+};
 
 /// The known keys, as a tree of their default values.
 pub(crate) struct Keys {
     defaults: Value,
-    entries: [EntrySchema; 4],
+    entries: Vec<EntrySchema>,
 }
 
 /// A key that holds entries, either in a list or in a map under names that the operator chooses.
@@ -58,7 +61,18 @@ impl Keys {
     pub(crate) fn new() -> Self {
         Self {
             defaults: tree_of(&Settings::default()),
-            entries: [
+            entries: vec![
+                EntrySchema::new("auth_oauth2.providers", true, &OAuth2Provider::default()),
+                EntrySchema::new(
+                    "auth_oauth2.resource_servers",
+                    true,
+                    &OAuth2ResourceServer::default(),
+                ),
+                EntrySchema::new(
+                    "management_oauth2.resource_servers",
+                    true,
+                    &OAuth2Client::default(),
+                ),
                 EntrySchema::new("flow.clients", false, &FlowClient::default()),
                 EntrySchema::new("flow.users", true, &FlowUser::default()),
                 EntrySchema::new("flow.vhosts", true, &FlowVhost::default()),

@@ -48,6 +48,9 @@ pub use sections::{
     Management, ManagementTls, Memory, Node, Policies, Quorum, Settings, Shutdown, Storage, Tls,
     VhostLimits,
 };
+pub use sections::{
+    AuthOAuth2, ManagementOAuth2, OAuth2Client, OAuth2Provider, OAuth2ResourceServer,
+};
 pub use watch::Fingerprint;
 pub use yaml::parse_yaml;
 

@@ -356,6 +356,9 @@ fn resolve_paths(settings: &mut Settings, file: Option<&Path>) {
             *entry = format!("{name}={}:{}", certificate.display(), key.display());
         }
     }
+    for path in settings.auth_oauth2.paths_mut() {
+        *path = dir.join(&*path);
+    }
     if settings.policies.path.is_none() {
         settings.policies.path = ["policies.yaml", "policies.d"]
             .into_iter()

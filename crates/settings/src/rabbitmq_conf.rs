@@ -9,6 +9,7 @@ mod environment;
 mod erlang_terms;
 mod files;
 mod listeners;
+mod oauth2;
 mod report;
 mod rules;
 mod substitution;
@@ -62,6 +63,7 @@ pub(crate) fn read(
     listeners::translate(&mut translation);
     tls::translate(&mut translation);
     access::translate(&mut translation, &mut report);
+    oauth2::translate(&mut translation);
     let (mut layers, lines, required) = translation.finish(keys, &mut report, errors);
 
     let unknown_variables = environment.finish(keys, &mut layers, &mut report, errors);

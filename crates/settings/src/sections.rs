@@ -7,6 +7,7 @@
 mod auth_backends;
 mod flow;
 mod management_tls;
+mod oauth2;
 
 use std::path::PathBuf;
 
@@ -19,6 +20,9 @@ use crate::scalar::{
 };
 pub use flow::{Flow, FlowClient, FlowUser, FlowVhost};
 pub use management_tls::ManagementTls;
+pub use oauth2::{
+    AuthOAuth2, ManagementOAuth2, OAuth2Client, OAuth2Provider, OAuth2ResourceServer,
+};
 
 /// The complete configuration: the operator's values merged over the built-in defaults.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -36,6 +40,10 @@ pub struct Settings {
     pub management_tls: ManagementTls,
     /// Authentication, and the first user.
     pub auth: Auth,
+    /// Logins with OAuth 2 access tokens.
+    pub auth_oauth2: AuthOAuth2,
+    /// Login to the web UI at an OAuth 2 provider.
+    pub management_oauth2: ManagementOAuth2,
     /// Definitions to import at start.
     pub definitions: Definitions,
     /// The location of the policy files.

@@ -1,6 +1,7 @@
 //! Validates what the types cannot express: ranges, and keys that depend on each other.
 
 mod auth_backends;
+mod oauth2;
 
 use broker_core::pattern::Pattern;
 use serde_yaml::Value;
@@ -75,6 +76,7 @@ pub(crate) fn check_settings(settings: &Settings) -> Vec<Violation> {
     management_tls(settings, &mut broken);
     auth(settings, &mut broken);
     auth_backends::check(settings, &mut broken);
+    oauth2::check(settings, &mut broken);
     patterns(settings, &mut broken);
     disk(settings, &mut broken);
     storage(settings, &mut broken);

@@ -4,10 +4,20 @@ use std::io;
 
 use amqp::protocol::{AMQPClass, connection};
 use amqp::{FrameDecoder, FrameError, FrameKind, Method, MethodError, ProtocolHeader, Table};
+use auth::backend::oauth2::TOKEN_BYTES_MAX;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
+use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::HandshakeError;
 use crate::read_buffer::ReadBuffer;
+
+/// The frame size limit before `tune-ok`, not counting an access token.
+// rabbitmq: frames over 8192 bytes before tuning end the connection
+const FRAME_SIZE_UNTUNED: u32 = 8192;
+
+/// Limits how many handshakes of the process hold a frame above [`FRAME_SIZE_UNTUNED`], so that
+/// clients without a login cannot take much memory. The others wait, and are not read meanwhile.
+static LARGE_FRAMES: Semaphore = Semaphore::const_new(512);
 
 /// Both halves of a socket and its read buffer, until the handshake is complete.
 pub(super) struct HandshakeTransport<R, W> {
@@ -15,15 +25,19 @@ pub(super) struct HandshakeTransport<R, W> {
     pub(super) writer: W,
     pub(super) input: ReadBuffer,
     pub(super) decoder: FrameDecoder,
+    /// Kept until the handshake ends, because the buffer keeps its size.
+    large_frame: Option<SemaphorePermit<'static>>,
 }
 
 impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> HandshakeTransport<R, W> {
-    pub(super) fn new(reader: R, writer: W, decoder: FrameDecoder) -> Self {
+    pub(super) fn new(reader: R, writer: W, accepts_tokens: bool) -> Self {
+        let token_bytes = if accepts_tokens { TOKEN_BYTES_MAX } else { 0 };
         Self {
             reader,
             writer,
             input: ReadBuffer::default(),
-            decoder,
+            decoder: FrameDecoder::new(FRAME_SIZE_UNTUNED + token_bytes as u32),
+            large_frame: None,
         }
     }
 
@@ -46,6 +60,7 @@ impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> HandshakeTransport<R, W> {
             let cut = self.decoder.next(self.input.bytes());
             let cut = cut.map_err(|error| HandshakeError::Protocol(error.explanation()))?;
             let Some((frame, used)) = cut else {
+                self.admit_large_frame().await;
                 self.fill().await?;
                 continue;
             };
@@ -61,6 +76,14 @@ impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> HandshakeTransport<R, W> {
             let method = connection_method(frame.payload)?;
             self.input.consume(used);
             return Ok(method);
+        }
+    }
+
+    /// Waits for a permit if the incomplete frame in the buffer is a large one.
+    async fn admit_large_frame(&mut self) {
+        let usual = FrameDecoder::new(FRAME_SIZE_UNTUNED);
+        if self.large_frame.is_none() && usual.frame_bytes(self.input.bytes()).is_err() {
+            self.large_frame = LARGE_FRAMES.acquire().await.ok();
         }
     }
 

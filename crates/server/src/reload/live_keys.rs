@@ -60,6 +60,8 @@ pub(super) fn merge_live(old: &Settings, new: &Settings) -> Settings {
     };
     live.listeners = old.listeners.clone();
     live.management = old.management.clone();
+    live.auth_oauth2 = old.auth_oauth2.clone();
+    live.management_oauth2 = old.management_oauth2.clone();
     live.definitions = old.definitions.clone();
     live.storage = settings::Storage {
         store_limit: new.storage.store_limit,

@@ -31,6 +31,8 @@ pub(crate) const NON_DEFAULT_VALUES: &[(&str, &str)] = &[
     ("auth.default_user", "other"),
     ("auth.default_password", "other"),
     ("auth.default_vhost", "other"),
+    ("auth_oauth2.timeout", "7s"),
+    ("management_oauth2.client_id", "other"),
     ("definitions.path", "d.json"),
     ("definitions.skip_if_unchanged", "false"),
     ("policies.path", "p.yaml"),

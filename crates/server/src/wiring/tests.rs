@@ -265,6 +265,7 @@ fn no_key_is_dead() {
         let second = tried.iter().find(|(tried, _)| *tried == key);
         let arrives = second.is_some_and(|(key, value)| wired_options(&with(key, value)) != plain);
         let seen = COVERED_BY.iter().any(|(seen, ..)| *seen == key);
+        let seen = seen || crate::oauth2::tests::acts_on(&key);
         assert!(arrives || seen, "nobody acts on {key}");
     }
 }

@@ -70,6 +70,8 @@ impl Setup {
     }
 }
 
+mod oauth2;
+
 const TLS: &str = "listeners.ssl.default = 5671\nssl_options.certfile = /c.pem\n\
                    ssl_options.keyfile = /k.pem\nssl_options.cacertfile = /ca.pem\n\
                    ssl_options.verify = verify_peer\n";

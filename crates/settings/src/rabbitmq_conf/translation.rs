@@ -158,7 +158,8 @@ impl<'a> Translation<'a> {
             Ok(value) => return Some(value),
             Err(expected) => expected.to_owned(),
         };
-        let found = match self.last_segment(index).contains("pass") {
+        let word = self.last_segment(index);
+        let found = match word.contains("pass") || word.contains("secret") {
             true => layer::HIDDEN.to_owned(),
             false => format!("{:?}", self.value(index)),
         };

@@ -15,7 +15,8 @@ const SIZE: &str =
     "a size: a whole number of bytes, or a number with a unit such as 64MiB or 100MB";
 const WATERMARK: &str =
     "a fraction of memory from 0 to 1 such as 0.6, or a size with a unit such as 2GiB";
-const SECTIONS: &str = "node, listeners, management, tls, management_tls, auth, definitions, policies, storage, memory, disk, \
+const SECTIONS: &str = "node, listeners, management, tls, management_tls, auth, auth_oauth2, \
+                        management_oauth2, definitions, policies, storage, memory, disk, \
                         flow, limits, quorum, cluster, log, shutdown";
 
 #[test]

@@ -1,0 +1,181 @@
+//! What a provider's tokens are verified with: its keys, algorithms and issuers.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use jsonwebtoken::Algorithm;
+
+use super::document::{Document, Schedule, Source};
+use super::endpoint::{Endpoint, http_client};
+use super::key::SigningKey;
+use super::options::{OAuth2Options, ProviderOptions, is_among};
+use super::token::{UnverifiedToken, quoted};
+use crate::backend::{BackendError, HttpClient};
+
+type Keys = Vec<Arc<SigningKey>>;
+
+/// An authorization server whose tokens are accepted.
+pub(super) struct Provider {
+    section: String,
+    issuers: Vec<String>,
+    algorithms: Vec<Algorithm>,
+    default_key: Option<String>,
+    static_keys: Keys,
+    published_keys: Option<Document<Keys>>,
+}
+
+impl Provider {
+    pub(super) fn new(options: &ProviderOptions, common: &OAuth2Options) -> Result<Self, String> {
+        let section = &options.section;
+        let algorithms = options.algorithms.iter().map(|name| {
+            name.parse::<Algorithm>().map_err(|_| {
+                format!(
+                    "`{section}.algorithms`: {name:?} is not supported; use RS, PS or HS with 256, \
+                     384 or 512, or ES256, ES384 or EdDSA"
+                )
+            })
+        });
+        let static_keys = options.signing_keys.iter().map(|(id, path)| {
+            SigningKey::from_file(id, path)
+                .map(Arc::new)
+                .map_err(|why| format!("`{section}.signing_keys`: {}: {why}", path.display()))
+        });
+        let schedule = Schedule {
+            timeout: common.timeout,
+            retry_interval: common.key_fetch_interval,
+            refresh_interval: common.key_refresh_interval,
+        };
+        let source = KeySource::new(options, common)?;
+        Ok(Self {
+            section: section.clone(),
+            issuers: options.issuers(),
+            algorithms: algorithms.collect::<Result<_, _>>()?,
+            default_key: options.default_key.clone(),
+            static_keys: static_keys.collect::<Result<_, _>>()?,
+            published_keys: source.map(|source| Document::<Keys>::new(Arc::new(source), schedule)),
+        })
+    }
+
+    /// Returns the key that a token names. An unknown one may be new, so the keys are fetched.
+    pub(super) async fn key_for(
+        &self,
+        token: &UnverifiedToken<'_>,
+    ) -> Result<Arc<SigningKey>, BackendError> {
+        let algorithm = token.algorithm;
+        if !self.algorithms.is_empty() && !self.algorithms.contains(&algorithm) {
+            return Err(BackendError::Refused(format!(
+                "the token's algorithm {algorithm:?} is not in `{}.algorithms`",
+                self.section
+            )));
+        }
+        let id = token.key_id.as_deref().or(self.default_key.as_deref());
+        let mut key = select(&self.static_keys, id, algorithm);
+        if key.is_none()
+            && let Some(published) = &self.published_keys
+        {
+            let found = published.search(|keys| select(keys, id, algorithm)).await;
+            key = found.map_err(|why| BackendError::Unavailable(self.fetch_failure(&why)))?;
+        }
+        key.ok_or_else(|| {
+            BackendError::Refused(match id {
+                Some(id) => format!("the token's key {} is unknown", quoted(id)),
+                None => format!("the token names no key; set `{}.default_key`", self.section),
+            })
+        })
+    }
+
+    /// Checks a token's `iss`, and returns a sentence about it.
+    pub(super) fn check_issuer(&self, issuer: Option<&str>) -> Result<String, String> {
+        let section = &self.section;
+        match issuer {
+            _ if self.issuers.is_empty() => Ok(format!(
+                "its issuer is not checked, because `{section}.issuer` is not set"
+            )),
+            Some(issuer) if is_among(issuer, &self.issuers) => {
+                Ok(format!("its issuer is {}", quoted(issuer)))
+            }
+            Some(issuer) => Err(format!(
+                "the token's issuer {} is neither `{section}.issuer` nor in \
+                 `{section}.accepted_issuers`",
+                quoted(issuer)
+            )),
+            None => Err("the token names no issuer".to_owned()),
+        }
+    }
+
+    /// Fetches the published keys if they are missing or old. Fails while they cannot be fetched.
+    pub(super) async fn renew_keys(&self) -> Result<(), String> {
+        match &self.published_keys {
+            // Beside static keys, the provider may be unreachable by design.
+            Some(keys) if self.static_keys.is_empty() || keys.content().is_some() => {
+                keys.renew().await.map_err(|why| self.fetch_failure(&why))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn fetch_failure(&self, why: &str) -> String {
+        format!(
+            "failed to fetch the signing keys of `{}`: {why}",
+            self.section
+        )
+    }
+}
+
+/// Returns the key with this id, or without an id the only key.
+fn select(
+    keys: &[Arc<SigningKey>],
+    id: Option<&str>,
+    algorithm: Algorithm,
+) -> Option<Arc<SigningKey>> {
+    if id.is_none() {
+        return keys.first().filter(|_| keys.len() == 1).cloned();
+    }
+    // rfc 7517, section 4.5: keys of different types may share an id
+    let named = keys.iter().filter(|key| key.id.as_deref() == id);
+    named.max_by_key(|key| key.allows(algorithm)).cloned()
+}
+
+/// Fetches the JSON Web Key Set of a provider.
+struct KeySource {
+    client: HttpClient,
+    endpoint: Endpoint,
+    /// Whether `endpoint` is the discovery document, which has the URL of the keys.
+    is_discovery: bool,
+}
+
+impl KeySource {
+    fn new(options: &ProviderOptions, common: &OAuth2Options) -> Result<Option<Self>, String> {
+        let direct = Endpoint::configured(options.jwks_uri.as_deref(), options, "jwks_uri")?;
+        let (endpoint, is_discovery) = match (direct, &options.issuer) {
+            (Some(endpoint), _) => (endpoint, false),
+            (None, Some(issuer)) => {
+                let name = format!("{}.issuer", options.section);
+                (Endpoint::discovery(issuer, &name, options)?, true)
+            }
+            (None, None) => return Ok(None),
+        };
+        Ok(Some(Self {
+            client: http_client(options, endpoint.url.is_https(), common.timeout)?,
+            endpoint,
+            is_discovery,
+        }))
+    }
+}
+
+#[async_trait]
+impl Source<Keys> for KeySource {
+    async fn fetch(&self) -> Result<Keys, String> {
+        let mut document = self.endpoint.get(&self.client).await?;
+        if self.is_discovery {
+            let endpoint = Endpoint::discovered(&document, "jwks_uri")?;
+            let endpoint = endpoint.ok_or("the discovery document has no `jwks_uri`")?;
+            document = endpoint.get(&self.client).await?;
+        }
+        if !document["keys"].is_array() {
+            return Err("the response is not a JSON Web Key Set".to_owned());
+        }
+        let keys = SigningKey::from_published_set(&document);
+        Ok(keys.into_iter().map(Arc::new).collect())
+    }
+}

@@ -1,0 +1,108 @@
+//! Validates that the keys of `auth_oauth2` and `management_oauth2` fit together. URLs, algorithms
+//! and files are checked when the back end is created.
+
+use super::{Violation, require};
+use crate::key_path::KeyPath;
+use crate::sections::{AuthOAuth2, OAuth2Provider, Settings};
+
+const DAY_MS: u64 = 24 * 3600 * 1000;
+
+pub(super) fn check(settings: &Settings, broken: &mut Vec<Violation>) {
+    if !settings.auth.uses("oauth2") {
+        return require(
+            !settings.management_oauth2.enabled,
+            "management_oauth2.enabled",
+            "add oauth2 to auth.backends, so that the provider's tokens are accepted",
+            broken,
+        );
+    }
+    let section = &settings.auth_oauth2;
+    let servers = section.servers();
+    require(
+        !servers.is_empty() && !servers.contains_key(""),
+        "auth_oauth2.resource_server_id",
+        "auth.backends has oauth2, so set it to the audience that the provider's tokens name",
+        broken,
+    );
+    providers(section, broken);
+    for (span, key) in [
+        (section.timeout, "auth_oauth2.timeout"),
+        (
+            section.key_refresh_interval,
+            "auth_oauth2.key_refresh_interval",
+        ),
+        (section.key_fetch_interval, "auth_oauth2.key_fetch_interval"),
+    ] {
+        let holds = (100..=DAY_MS).contains(&span.as_ms());
+        require(holds, key, "it must be from 100ms to 24h", broken);
+    }
+    web_ui(settings, broken);
+}
+
+/// Checks that each resource server has a provider, and that the provider has keys.
+fn providers(section: &AuthOAuth2, broken: &mut Vec<Violation>) {
+    const UNKNOWN: &str = "it must be the name of an entry in auth_oauth2.providers";
+    const NO_KEYS: &str =
+        "set the provider's issuer, jwks_uri or signing_keys, so that tokens can be verified";
+    let is_known = |name: &Option<String>| {
+        name.as_ref()
+            .is_none_or(|name| section.providers.contains_key(name))
+    };
+    let key = "auth_oauth2.default_provider";
+    require(is_known(&section.default_provider), key, UNKNOWN, broken);
+    for (id, server) in &section.resource_servers {
+        if !is_known(&server.provider) {
+            let entry = KeyPath::dotted("auth_oauth2.resource_servers").child(id);
+            broken.push(Violation {
+                path: entry.child("provider"),
+                rule: UNKNOWN.to_owned(),
+            });
+        }
+    }
+    for (name, provider) in &section.providers {
+        if !has_keys(provider) {
+            broken.push(Violation {
+                path: KeyPath::dotted("auth_oauth2.providers").child(name),
+                rule: NO_KEYS.to_owned(),
+            });
+        }
+    }
+    let servers = section.servers();
+    let uses_own = servers
+        .values()
+        .any(|server| section.provider_name(server).is_none());
+    let holds = !uses_own || has_keys(&section.own_provider());
+    require(holds, "auth_oauth2.issuer", NO_KEYS, broken);
+}
+
+fn has_keys(provider: &OAuth2Provider) -> bool {
+    provider.issuer.is_some() || provider.jwks_uri.is_some() || !provider.signing_keys.is_empty()
+}
+
+fn web_ui(settings: &Settings, broken: &mut Vec<Violation>) {
+    let (section, servers) = (&settings.management_oauth2, settings.auth_oauth2.servers());
+    if !section.enabled {
+        return;
+    }
+    const UNKNOWN: &str = "each name must be the id of a resource server in auth_oauth2";
+    let holds = section
+        .resource_servers
+        .keys()
+        .all(|id| servers.contains_key(id));
+    require(holds, "management_oauth2.resource_servers", UNKNOWN, broken);
+    let holds = section
+        .client_secrets
+        .keys()
+        .all(|id| servers.contains_key(id));
+    require(holds, "management_oauth2.client_secrets", UNKNOWN, broken);
+    require(
+        servers.is_empty()
+            || servers
+                .keys()
+                .any(|id| section.offered_client(id).is_some()),
+        "management_oauth2.client_id",
+        "management_oauth2.enabled is true, so set it to the id under which the web UI is \
+         registered at the provider",
+        broken,
+    );
+}

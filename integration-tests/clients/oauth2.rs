@@ -1,0 +1,269 @@
+//! Logins with OAuth 2 tokens that the tests sign, against a broker that has their public key.
+
+use std::process::Command;
+use std::time::{Duration, SystemTime};
+
+use integration_tests::connection::open;
+use integration_tests::http::{Answer, Http};
+use integration_tests::wire::Argument;
+use integration_tests::{
+    BrokerProcess, Connection, ConsumerSpec, Login, Method, Publication, QueueSpec, SettingsFile,
+    own_broker, programs, request,
+};
+use jsonwebtoken::{Algorithm, EncodingKey, Header};
+use serde_json::{Value, json};
+
+const SETTINGS: &str = "\
+auth: {backends: [internal, oauth2], failure_delay: 0s}
+auth_oauth2:
+  resource_server_id: mq
+  accepted_issuers: [test-issuer]
+  signing_keys: {first: key.pem}
+";
+
+const EVERYTHING: &str = "mq.configure:*/* mq.write:*/* mq.read:*/* mq.tag:monitoring";
+
+struct Scene {
+    broker: BrokerProcess,
+    key: EncodingKey,
+    _files: SettingsFile,
+}
+
+fn now() -> u64 {
+    let elapsed = SystemTime::UNIX_EPOCH.elapsed();
+    elapsed.expect("The clock is past 1970.").as_secs()
+}
+
+impl Scene {
+    fn start() -> Scene {
+        let pair = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256);
+        let pair = pair.expect("A key can be generated.");
+        let files = SettingsFile::new(SETTINGS);
+        files.write_beside("key.pem", &pair.public_key_pem());
+        Scene {
+            broker: files.start_broker(&[]),
+            key: EncodingKey::from_ec_der(&pair.serialize_der()),
+            _files: files,
+        }
+    }
+
+    /// Signs a valid token for bob, with these claims replaced or added.
+    fn token(&self, changes: Value) -> String {
+        let mut claims = json!({
+            "sub": "bob", "aud": "mq", "iss": "test-issuer", "exp": now() + 3600, "scope": EVERYTHING,
+        });
+        for (name, value) in changes.as_object().expect("Changes are an object.") {
+            claims[name] = value.clone();
+        }
+        let mut header = Header::new(Algorithm::ES256);
+        header.kid = Some("first".to_owned());
+        jsonwebtoken::encode(&header, &claims, &self.key).expect("The key can sign.")
+    }
+
+    fn large_token(&self) -> String {
+        let token = self.token(json!({"groups": "g".repeat(48_000)}));
+        assert!((60 << 10..64 << 10).contains(&token.len()));
+        token
+    }
+
+    #[track_caller]
+    fn connect(&self, token: &str) -> Connection {
+        Connection::open_as(self.broker.address(), &Login::of("ignored", token))
+    }
+
+    fn http(&self) -> Http {
+        Http::new(self.broker.management().expect("The HTTP API is on."))
+    }
+
+    fn get(&self, path: &str, token: &str) -> Answer {
+        let request = self.http().request("GET", path).as_nobody();
+        request
+            .header("Authorization", &format!("Bearer {token}"))
+            .send()
+    }
+}
+
+fn update_secret(token: &str) -> Method {
+    let secret = Argument::LongString(token.as_bytes().to_vec());
+    Method::new("connection.update-secret", vec![secret, "renewed".into()])
+}
+
+#[test]
+fn scopes_decide_what_a_token_may_do() {
+    own_broker(|| {
+        let scene = Scene::start();
+        let scope = "mq.configure:%2F/u-{sub} mq.read:%2F/u-{sub} mq.write:%2F/amq.default \
+                     mq.write:%2F/amq.topic/events.*";
+        let connection = scene.connect(&scene.token(json!({"sub": "*", "scope": scope})));
+        let channel = connection.channel(1);
+        channel.declare(&QueueSpec::durable("u-*"));
+        channel.put("u-*", "mine");
+        assert_eq!(channel.get_soon("u-*").text(), "mine");
+        channel.publish(&Publication::new("amq.topic", "events.login", "allowed"));
+        channel.sync();
+        channel.publish(&Publication::new("amq.topic", "orders.paid", "refused"));
+        let close = channel.expect_close();
+        assert!(close.text.contains("topic 'orders.paid'"), "{close:?}");
+
+        // The asterisk in the user's name is no wildcard.
+        let declare = request::queue_declare(&QueueSpec::durable("u-alice"));
+        assert_eq!(connection.channel(2).refused(&declare).code, 403);
+
+        let elsewhere = scene.token(json!({"scope": "mq.read:other/* mq.tag:administrator"}));
+        let connection = Connection::dial(scene.broker.address());
+        let tune = connection.log_in(&Login::of("", &elsewhere));
+        connection.send(0, &tune.accept());
+        connection.send(0, &open("/"));
+        assert_eq!(connection.expect_close(0).code, 530);
+
+        // Internal users still log in.
+        Connection::open(scene.broker.address()).close();
+    });
+}
+
+#[test]
+fn invalid_tokens_are_refused_over_amqp_and_http_and_are_not_logged() {
+    own_broker(|| {
+        let scene = Scene::start();
+        let (good, other) = (scene.token(json!({})), scene.token(json!({"sub": "root"})));
+        let (_, signature) = good.rsplit_once('.').expect("A token has three parts.");
+        let (message, _) = other.rsplit_once('.').expect("A token has three parts.");
+        let (_, claims) = message.split_once('.').expect("A token has three parts.");
+        for (what, token) in [
+            ("expired", scene.token(json!({"exp": now() - 1}))),
+            ("not yet valid", scene.token(json!({"nbf": now() + 3000}))),
+            ("wrong audience", scene.token(json!({"aud": "other"}))),
+            ("wrong issuer", scene.token(json!({"iss": "other"}))),
+            ("tampered", format!("{message}.{signature}")),
+            // The header is {"alg":"none"}.
+            ("unsigned", format!("eyJhbGciOiJub25lIn0.{claims}.")),
+        ] {
+            let connection = Connection::dial(scene.broker.address());
+            connection.start();
+            connection.send(0, &Login::of("bob", &token).start_ok());
+            assert_eq!(connection.expect_close(0).code, 403, "{what}");
+            assert_eq!(scene.get("/api/whoami", &token).status, 401, "{what}");
+        }
+        let log = scene.broker.stderr_tail();
+        assert!(log.contains("is not accepted"), "{log}");
+        assert!(!log.contains(claims) && !log.contains(signature), "{log}");
+    });
+}
+
+#[test]
+fn an_idle_connection_ends_with_its_token_unless_that_is_replaced() {
+    own_broker(|| {
+        let scene = Scene::start();
+        // On a busy machine a short token may expire before it arrives, so longer ones follow.
+        let (renewed, idle) = [2, 5, 15]
+            .into_iter()
+            .find_map(|seconds| {
+                let limit = Duration::from_secs(seconds);
+                let login = Login::of("", &scene.token(json!({"exp": now() + seconds})));
+                let connect = || Connection::try_open_as(scene.broker.address(), &login, limit);
+                let renewed = connect()?;
+                renewed.try_call(0, &update_secret(&scene.token(json!({}))), limit)?;
+                Some((renewed, connect()?))
+            })
+            .expect("A token of 15 s must be accepted.");
+        let close = idle.expect_close(0);
+        assert_eq!(
+            (close.code, close.text.as_str()),
+            (320, "CONNECTION_FORCED - credential expired")
+        );
+        renewed
+            .channel(2)
+            .declare(&QueueSpec::durable("still-open"));
+    });
+}
+
+#[test]
+fn update_secret_replaces_the_permissions_of_the_same_user() {
+    own_broker(|| {
+        let scene = Scene::start();
+        let connection = scene.connect(&scene.token(json!({})));
+        let channel = connection.channel(1);
+        channel.declare(&QueueSpec::durable("orders"));
+        let tag = channel.consume(&ConsumerSpec::of("orders"));
+        let narrower = scene.token(json!({"scope": "mq.write:*/*"}));
+        connection.send(0, &update_secret(&narrower));
+        connection.wait_for(0, &["connection.update-secret-ok"]);
+        assert_eq!(channel.expect_cancel(), tag);
+        assert_eq!(channel.refused(&request::queue_purge("orders")).code, 403);
+
+        for (token, text) in [
+            (scene.token(json!({"sub": "eve"})), "New secret was refused"),
+            ("not a token".to_owned(), "Secret update failed"),
+            (scene.token(json!({"exp": now() - 1})), "access to vhost"),
+            (scene.token(json!({"scope": ""})), "access to vhost"),
+        ] {
+            let connection = scene.connect(&scene.token(json!({})));
+            connection.send(0, &update_secret(&token));
+            let close = connection.expect_close(0);
+            assert!(close.code == 530 && close.text.contains(text), "{close:?}");
+        }
+    });
+}
+
+#[test]
+fn a_token_of_60_kib_works_everywhere_and_larger_frames_are_dropped() {
+    own_broker(|| {
+        let scene = Scene::start();
+        let token = scene.large_token();
+        let connection = scene.connect(&token);
+        connection.send(0, &update_secret(&token));
+        connection.wait_for(0, &["connection.update-secret-ok"]);
+        assert_eq!(scene.get("/api/whoami", &token).status, 200);
+        let as_password = scene
+            .http()
+            .request("GET", "/api/whoami")
+            .as_user("", &token);
+        assert_eq!(as_password.send().status, 200);
+
+        // The header of a method frame of 80 KiB.
+        let connection = Connection::dial(scene.broker.address());
+        connection.start();
+        connection.send_octets(&[1, 0, 0, 0, 1, 0x40, 0]);
+        connection.expect_gone();
+    });
+}
+
+#[test]
+fn the_http_api_and_sluicectl_take_a_token() {
+    own_broker(|| {
+        let scene = Scene::start();
+        let token = scene.token(json!({}));
+        let me = scene.get("/api/whoami", &token).body;
+        assert_eq!(
+            (&me["name"], &me["tags"]),
+            (&json!("bob"), &json!(["monitoring"]))
+        );
+        assert_eq!(scene.get("/api/users", &token).status, 401);
+        let untagged = scene.token(json!({"scope": "mq.read:*/*"}));
+        let refused = scene.get("/api/whoami", &untagged);
+        assert_eq!(refused.body["reason"], "Not management user");
+        let options = scene
+            .http()
+            .request("GET", "/api/login/options")
+            .as_nobody();
+        assert_eq!(options.send().body, json!({"password": true, "oauth2": []}));
+
+        let url = format!(
+            "http://{}",
+            scene.broker.management().expect("The HTTP API is on.")
+        );
+        let token = scene.token(json!({"scope": "mq.tag:management mq.configure:%2F/bob-*"}));
+        let declare = |queue: &str| {
+            let output = Command::new(programs::built("sluicectl"))
+                .env_clear()
+                .env("SLUICECTL_ACCESS_TOKEN", &token)
+                .args(["--url", &url, "declare", "queue", queue])
+                .output();
+            output.expect("sluicectl must start.")
+        };
+        let output = declare("bob-1");
+        assert!(output.status.success(), "{output:?}");
+        // The operator key of this machine would permit it.
+        assert!(!declare("alice-1").status.success());
+    });
+}
