@@ -7,6 +7,7 @@ mod http;
 mod http_client;
 mod internal;
 mod ldap;
+pub mod oauth2;
 
 use std::fmt;
 use std::net::IpAddr;

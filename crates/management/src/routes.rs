@@ -34,6 +34,7 @@ mod queues;
 mod quorum;
 mod reload;
 mod setting_hints;
+mod single_sign_on;
 mod users;
 mod vhosts;
 mod web_ui;
@@ -81,6 +82,7 @@ fn all() -> RouteTable {
         .merge(reload::paths())
         .merge(logins::paths().with_secrets())
         .merge(login_test::paths().with_secrets())
+        .merge(single_sign_on::paths().with_secrets())
         .merge(health::paths())
         .merge(diagnostics::paths())
         .merge(events::paths())

@@ -10,6 +10,7 @@ mod environment;
 mod erlang_terms;
 mod files;
 mod listeners;
+mod oauth2;
 mod report;
 mod rules;
 mod substitution;
@@ -63,6 +64,7 @@ pub(crate) fn read(
     listeners::translate(&mut translation);
     tls::translate(&mut translation);
     access::translate(&mut translation, &mut report);
+    oauth2::translate(&mut translation);
     auth_backends::translate(&mut translation);
     let (mut layers, lines, required) = translation.finish(keys, &mut report, errors);
 

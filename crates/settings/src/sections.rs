@@ -7,6 +7,7 @@
 mod auth_backends;
 mod flow;
 mod management_tls;
+mod oauth2;
 
 use std::path::PathBuf;
 
@@ -20,6 +21,9 @@ use crate::scalar::{
 pub use auth_backends::{AuthCache, AuthHttp, AuthLdap, AuthLdapGroup};
 pub use flow::{Flow, FlowClient, FlowUser, FlowVhost};
 pub use management_tls::ManagementTls;
+pub use oauth2::{
+    AuthOAuth2, ManagementOAuth2, OAuth2Client, OAuth2Provider, OAuth2ResourceServer,
+};
 
 /// The complete configuration: the operator's values merged over the built-in defaults.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -43,6 +47,10 @@ pub struct Settings {
     pub auth_http: AuthHttp,
     /// The LDAP back end.
     pub auth_ldap: AuthLdap,
+    /// Logins with OAuth 2 access tokens.
+    pub auth_oauth2: AuthOAuth2,
+    /// Login to the web UI at an OAuth 2 provider.
+    pub management_oauth2: ManagementOAuth2,
     /// Definitions to import at start.
     pub definitions: Definitions,
     /// The location of the policy files.
