@@ -1,6 +1,7 @@
 //! The native commands of `sluicectl`, with one module per command or group of commands.
 
 pub(crate) mod audit;
+pub(crate) mod auth;
 pub(crate) mod backup;
 pub(crate) mod bind;
 pub(crate) mod close;
@@ -77,6 +78,7 @@ pub(crate) fn execute(arguments: Arguments) -> Result<()> {
         Command::Audit(audit) => audit.run(shell),
         Command::Doctor(doctor) => doctor.run(shell),
         Command::Health(check) => check.run(shell),
+        Command::Auth(auth) => auth.run(shell),
         Command::Whoami => status::whoami(shell),
         Command::Context(context) => context.run(shell),
         Command::Completions(completions) => completions.run(),

@@ -59,6 +59,8 @@ mod time;
 mod write_timeout;
 
 pub use audit_file::{AuditFile, AuditFileOptions};
-pub use options::{ConfigurationFinding, CorsOptions, ListenerInfo, ManagementOptions};
+pub use options::{
+    ConfigurationFinding, CorsOptions, ListenerInfo, ManagementOptions, SingleSignOn,
+};
 pub use reload::{ReloadHandle, ReloadRequests, reload_channel};
 pub use server::{HttpServer, Management};

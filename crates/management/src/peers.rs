@@ -8,6 +8,7 @@
 //! left out of the result.
 
 mod consumer_filter;
+pub(crate) mod delegation;
 mod problem_filter;
 mod queue_operation;
 mod traffic_selection;
@@ -16,6 +17,7 @@ use std::time::Duration;
 
 use broker::observe::AuditScope;
 use broker_core::audit::Actor;
+use broker_core::grants::AccessRequest;
 use broker_core::metadata::QueueId;
 use bytes::Bytes;
 use futures::future::join_all;
@@ -55,6 +57,8 @@ pub(crate) enum PeerQuery {
     Errand(Box<QueueOperation>),
     /// The node's recent audit records, as one list. Needs `Capability::AuditTrail`.
     Audit,
+    /// Whether the caller of an operation that the node has forwarded may do something.
+    Permission(delegation::Ticket, AccessRequest<'static>),
     /// The numbers of connections and channels.
     ClientTotals,
     /// The number of messages waiting in each transient delayed exchange on the node.

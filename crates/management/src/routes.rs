@@ -19,6 +19,7 @@ pub(crate) mod groups;
 mod health;
 mod incidents;
 mod limits;
+mod login_test;
 mod logins;
 pub(crate) mod messages;
 pub(crate) mod nodes;
@@ -34,6 +35,7 @@ mod queues;
 mod quorum;
 mod reload;
 mod setting_hints;
+mod single_sign_on;
 mod users;
 mod vhosts;
 mod web_ui;
@@ -80,6 +82,8 @@ fn all() -> RouteTable {
         .merge(features::paths())
         .merge(reload::paths())
         .merge(logins::paths().with_secrets())
+        .merge(login_test::paths().with_secrets())
+        .merge(single_sign_on::paths().with_secrets())
         .merge(health::paths())
         .merge(diagnostics::paths())
         .merge(events::paths())

@@ -39,14 +39,17 @@ pub use policy_files::{PolicyFiles, load_policies};
 pub use rabbitmq_conf::{ConfLine, ConfOutcome, Finding};
 pub use scalar::{
     AddressRange, ByteSize, ClientCertificates, CountLimit, DeadLetterStrategy, DelayedRetry,
-    DeliveryLimitCounts, DeliveryLimitCycles, FlowSignalMode, Listen, ListenerName, LogFormat,
-    LoginFrom, Port, QueueType, SanType, ScalarError, Secret, SizeLimit, TimeSpan, Timeout,
-    TimeoutAction, TlsVersion, Watermark,
+    DeliveryLimitCounts, DeliveryLimitCycles, FlowSignalMode, HttpMethod, Listen, ListenerName,
+    LogFormat, LoginFrom, Port, QueueType, SanType, ScalarError, Secret, SizeLimit, TimeSpan,
+    Timeout, TimeoutAction, TlsVersion, Watermark,
 };
 pub use sections::{
-    Audit, Auth, Definitions, Disk, Flow, FlowClient, FlowUser, FlowVhost, Limits, Listeners, Log,
-    Management, ManagementTls, Memory, Node, Policies, ProxyProtocol, Quorum, Settings, Shutdown,
-    Storage, Tls, VhostLimits,
+    Audit, Auth, AuthCache, AuthHttp, AuthLdap, AuthLdapGroup, Definitions, Disk, Flow, FlowClient,
+    FlowUser, FlowVhost, Limits, Listeners, Log, Management, ManagementTls, Memory, Node, Policies,
+    ProxyProtocol, Quorum, Settings, Shutdown, Storage, Tls, VhostLimits,
+};
+pub use sections::{
+    AuthOAuth2, ManagementOAuth2, OAuth2Client, OAuth2Provider, OAuth2ResourceServer,
 };
 pub use watch::Fingerprint;
 pub use yaml::parse_yaml;

@@ -75,6 +75,8 @@ pub enum Capability {
     DiskLimits,
     /// Nodes remember which of their consumers is a single active one, and tell the next leader.
     ActiveConsumers,
+    /// A query of the HTTP API may come from a user of an external authentication back end.
+    ExternalUsers,
     /// A large frame may arrive in pieces, with urgent frames in between.
     FramePieces,
     /// The HTTP API answers queries about problems, traffic, blocked queues, memory, disk usage,
@@ -94,6 +96,7 @@ impl Capability {
             Self::BarrierExemptions | Self::TransferNotices => 7,
             Self::ProposeInTerm | Self::SnapshotEndRetry => 8,
             Self::ForwardedOperations => 9,
+            Self::ExternalUsers => 14,
             Self::Identities => 10,
             Self::AuditTrail => 14,
             Self::Backups | Self::SharedCapacity => 11,

@@ -61,6 +61,8 @@ pub(super) fn merge_live(old: &Settings, new: &Settings) -> Settings {
     live.listeners = old.listeners.clone();
     live.proxy_protocol = old.proxy_protocol.clone();
     live.management = old.management.clone();
+    live.auth_oauth2 = old.auth_oauth2.clone();
+    live.management_oauth2 = old.management_oauth2.clone();
     live.definitions = old.definitions.clone();
     live.storage = settings::Storage {
         store_limit: new.storage.store_limit,
@@ -68,6 +70,9 @@ pub(super) fn merge_live(old: &Settings, new: &Settings) -> Settings {
         ..old.storage.clone()
     };
     live.cluster = old.cluster.clone();
+    live.auth_cache = old.auth_cache.clone();
+    live.auth_http = old.auth_http.clone();
+    live.auth_ldap = old.auth_ldap.clone();
     live.memory.producer_percent = old.memory.producer_percent;
     live.flow = settings::Flow {
         channel_flow: new.flow.channel_flow,

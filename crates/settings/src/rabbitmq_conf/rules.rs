@@ -266,12 +266,152 @@ pub(super) const KEYS: &[(&str, Rule)] = &[
         Rule::Value("management.metrics_need_login", values::flag),
     ),
     (
-        "auth_backends.* auth_backends.*.authn auth_backends.*.authz",
-        Rule::Unprotected(
-            "internal rabbit_auth_backend_internal",
-            &[],
-            "logins and permissions are checked only against internal users",
+        "auth_backends.* auth_backends.*.authn auth_backends.*.authz auth_cache.cached_backend \
+         auth_cache.cached_backend.authn auth_cache.cached_backend.authz",
+        Rule::Combined(
+            "auth.backends",
+            "an entry that cannot work is left out, which is an error if none remains",
         ),
+    ),
+    (
+        "auth_cache.cache_ttl",
+        Rule::Value("auth_cache.ttl", values::timeout),
+    ),
+    (
+        "auth_cache.cache_refusals",
+        Rule::Value("auth_cache.refusals", values::flag),
+    ),
+    (
+        "auth_cache.cache_module",
+        Rule::Irrelevant("there is one kind of cache"),
+    ),
+    (
+        "auth_http.user_path",
+        Rule::Value("auth_http.user_url", values::plain),
+    ),
+    (
+        "auth_http.vhost_path",
+        Rule::Value("auth_http.vhost_url", values::plain),
+    ),
+    (
+        "auth_http.resource_path",
+        Rule::Value("auth_http.resource_url", values::plain),
+    ),
+    (
+        "auth_http.topic_path",
+        Rule::Value("auth_http.topic_url", values::plain),
+    ),
+    (
+        "auth_http.http_method",
+        Rule::Value("auth_http.method", values::lowercase),
+    ),
+    (
+        "auth_http.request_timeout",
+        Rule::Value("auth_http.timeout", values::finite_timeout),
+    ),
+    (
+        "auth_http.connection_timeout",
+        Rule::Irrelevant("`auth_http.timeout` includes connecting"),
+    ),
+    (
+        "auth_http.authorization_failure_disclosure",
+        Rule::Unsupported("false", "clients are not told the reason of a refusal"),
+    ),
+    (
+        "auth_ldap.servers.* auth_ldap.port auth_ldap.use_ssl",
+        Rule::Combined("auth_ldap.servers", "one URL per server"),
+    ),
+    (
+        "auth_ldap.use_starttls",
+        Rule::Combined("auth_ldap.starttls", "false unless it is set"),
+    ),
+    (
+        "auth_ldap.timeout",
+        Rule::Value("auth_ldap.timeout", values::finite_timeout),
+    ),
+    (
+        "auth_ldap.user_dn_pattern",
+        Rule::Value("auth_ldap.user_dn_pattern", values::plain),
+    ),
+    (
+        "auth_ldap.dn_lookup_attribute",
+        Rule::Value("auth_ldap.lookup_attribute", values::user_or_none),
+    ),
+    (
+        "auth_ldap.dn_lookup_base",
+        Rule::Value("auth_ldap.lookup_base", values::user_or_none),
+    ),
+    (
+        "auth_ldap.dn_lookup_bind.user_dn",
+        Rule::Value("auth_ldap.bind_dn", values::plain),
+    ),
+    (
+        "auth_ldap.dn_lookup_bind.password",
+        Rule::Value("auth_ldap.bind_password", values::secret),
+    ),
+    (
+        "auth_ldap.dn_lookup_bind auth_ldap.other_bind",
+        Rule::Unsupported(
+            "as_user",
+            "searches run as `auth_ldap.bind_dn`, or else as the user",
+        ),
+    ),
+    (
+        "auth_ldap.queries.** auth_ldap.other_bind.* auth_ldap.group_lookup_base",
+        Rule::Unsupported("", "LDAP queries are not evaluated; use `auth_ldap.groups`"),
+    ),
+    (
+        "auth_ldap.connection_pool_size auth_ldap.idle_timeout",
+        Rule::Irrelevant("each login has its own connection"),
+    ),
+    (
+        "auth_ldap.log",
+        Rule::Irrelevant("`sluicectl auth test` shows the steps of a login"),
+    ),
+    (
+        "auth_http.ssl_options.cacertfile",
+        Rule::Path("auth_http.authorities"),
+    ),
+    (
+        "auth_http.ssl_options.certfile",
+        Rule::Path("auth_http.certificate"),
+    ),
+    (
+        "auth_http.ssl_options.keyfile",
+        Rule::Path("auth_http.private_key"),
+    ),
+    (
+        "auth_http.ssl_options.password",
+        Rule::Value("auth_http.key_password", values::secret),
+    ),
+    (
+        "auth_ldap.ssl_options.cacertfile",
+        Rule::Path("auth_ldap.authorities"),
+    ),
+    (
+        "auth_ldap.ssl_options.certfile",
+        Rule::Path("auth_ldap.certificate"),
+    ),
+    (
+        "auth_ldap.ssl_options.keyfile",
+        Rule::Path("auth_ldap.private_key"),
+    ),
+    (
+        "auth_ldap.ssl_options.password",
+        Rule::Value("auth_ldap.key_password", values::secret),
+    ),
+    (
+        "auth_http.ssl_options.verify auth_ldap.ssl_options.verify \
+         auth_http.ssl_options.hostname_verification \
+         auth_ldap.ssl_options.hostname_verification",
+        Rule::Unsupported(
+            "verify_peer wildcard",
+            "the server's certificate and name are always verified",
+        ),
+    ),
+    (
+        "auth_http.ssl_options.** auth_ldap.ssl_options.**",
+        Rule::Unsupported("", "back ends use TLS 1.2 or 1.3 with the default options"),
     ),
     (
         "management.disable_basic_auth",
@@ -320,12 +460,216 @@ pub(super) const KEYS: &[(&str, Rule)] = &[
         Rule::Unprotected("", &[METRICS], "metrics are served only without TLS"),
     ),
     (
-        "auth_ldap.** auth_http.** auth_oauth2.** auth_cache.**",
-        Rule::Unsupported("", "only internal users can log in"),
+        "auth_oauth2.resource_server_id",
+        Rule::Value("auth_oauth2.resource_server_id", values::plain),
     ),
     (
-        "management.oauth_enabled management.enable_uaa",
-        Rule::Unsupported("false", "the web UI has only a password login"),
+        "auth_oauth2.verify_aud",
+        Rule::Value("auth_oauth2.verify_aud", values::flag),
+    ),
+    (
+        "auth_oauth2.require_exp",
+        Rule::Value("auth_oauth2.require_exp", values::flag),
+    ),
+    (
+        "auth_oauth2.scope_prefix",
+        Rule::Value("auth_oauth2.scope_prefix", values::plain),
+    ),
+    (
+        "auth_oauth2.additional_scopes_key",
+        Rule::Combined("auth_oauth2.additional_scopes_keys", "separated by spaces"),
+    ),
+    (
+        "auth_oauth2.scope_aliases.* auth_oauth2.scope_aliases.*.alias \
+         auth_oauth2.scope_aliases.*.scope",
+        Rule::Combined("auth_oauth2.scope_aliases", "by name or in numbered pairs"),
+    ),
+    (
+        "auth_oauth2.preferred_username_claims.*",
+        Rule::Combined("auth_oauth2.preferred_username_claims", "one claim per key"),
+    ),
+    (
+        "auth_oauth2.issuer",
+        Rule::Value("auth_oauth2.issuer", values::plain),
+    ),
+    (
+        "auth_oauth2.discovery_endpoint_path",
+        Rule::Value("auth_oauth2.discovery_endpoint_path", values::plain),
+    ),
+    (
+        "auth_oauth2.discovery_endpoint_params.*",
+        Rule::Combined(
+            "auth_oauth2.discovery_endpoint_params",
+            "one parameter per key",
+        ),
+    ),
+    (
+        "auth_oauth2.jwks_uri auth_oauth2.jwks_url",
+        Rule::Value("auth_oauth2.jwks_uri", values::plain),
+    ),
+    (
+        "auth_oauth2.authorization_endpoint",
+        Rule::Value("auth_oauth2.authorization_endpoint", values::plain),
+    ),
+    (
+        "auth_oauth2.token_endpoint",
+        Rule::Value("auth_oauth2.token_endpoint", values::plain),
+    ),
+    (
+        "auth_oauth2.end_session_endpoint",
+        Rule::Value("auth_oauth2.end_session_endpoint", values::plain),
+    ),
+    (
+        "auth_oauth2.https.cacertfile",
+        Rule::Path("auth_oauth2.authorities"),
+    ),
+    (
+        "auth_oauth2.signing_keys.*",
+        Rule::Combined("auth_oauth2.signing_keys", "one file per key id"),
+    ),
+    (
+        "auth_oauth2.default_key",
+        Rule::Value("auth_oauth2.default_key", values::plain),
+    ),
+    (
+        "auth_oauth2.algorithms.*",
+        Rule::Combined("auth_oauth2.algorithms", "one algorithm per key"),
+    ),
+    (
+        "auth_oauth2.resource_servers.*.id auth_oauth2.resource_servers.*.oauth_provider_id \
+         auth_oauth2.resource_servers.*.verify_aud \
+         auth_oauth2.resource_servers.*.scope_prefix \
+         auth_oauth2.resource_servers.*.additional_scopes_key \
+         auth_oauth2.resource_servers.*.scope_aliases.* \
+         auth_oauth2.resource_servers.*.scope_aliases.*.alias \
+         auth_oauth2.resource_servers.*.scope_aliases.*.scope \
+         auth_oauth2.resource_servers.*.preferred_username_claims.*",
+        Rule::Combined("auth_oauth2.resource_servers", "one entry per id"),
+    ),
+    (
+        "auth_oauth2.oauth_providers.*.id auth_oauth2.oauth_providers.*.issuer \
+         auth_oauth2.oauth_providers.*.discovery_endpoint_path \
+         auth_oauth2.oauth_providers.*.discovery_endpoint_params.* \
+         auth_oauth2.oauth_providers.*.jwks_uri \
+         auth_oauth2.oauth_providers.*.authorization_endpoint \
+         auth_oauth2.oauth_providers.*.token_endpoint \
+         auth_oauth2.oauth_providers.*.end_session_endpoint \
+         auth_oauth2.oauth_providers.*.https.cacertfile \
+         auth_oauth2.oauth_providers.*.signing_keys.* \
+         auth_oauth2.oauth_providers.*.default_key auth_oauth2.oauth_providers.*.algorithms.*",
+        Rule::Combined("auth_oauth2.providers", "one entry per name"),
+    ),
+    (
+        "auth_oauth2.default_oauth_provider",
+        Rule::Value("auth_oauth2.default_provider", values::plain),
+    ),
+    (
+        "auth_oauth2.https.verify auth_oauth2.https.peer_verification \
+         auth_oauth2.https.hostname_verification auth_oauth2.oauth_providers.*.https.verify \
+         auth_oauth2.oauth_providers.*.https.peer_verification \
+         auth_oauth2.oauth_providers.*.https.hostname_verification",
+        Rule::Unsupported(
+            "verify_peer wildcard",
+            "the provider's certificate and name are always verified",
+        ),
+    ),
+    (
+        "auth_oauth2.https.depth auth_oauth2.oauth_providers.*.https.depth",
+        Rule::Unsupported(
+            "",
+            "the length of the provider's certificate chain cannot be limited",
+        ),
+    ),
+    (
+        "auth_oauth2.https.crl_check auth_oauth2.oauth_providers.*.https.crl_check",
+        Rule::Unprotected(
+            "false",
+            &[],
+            "the provider's certificate is not checked for revocation",
+        ),
+    ),
+    (
+        "auth_oauth2.https.fail_if_no_peer_cert \
+         auth_oauth2.oauth_providers.*.https.fail_if_no_peer_cert",
+        Rule::Irrelevant("the provider must always present a certificate"),
+    ),
+    (
+        "auth_oauth2.resource_server_type auth_oauth2.resource_servers.*.resource_server_type",
+        Rule::Unsupported("", "the claim `authorization_details` gives no permissions"),
+    ),
+    (
+        "management.oauth_enabled",
+        Rule::Combined(
+            "management_oauth2.enabled",
+            "only with the back end `oauth2`",
+        ),
+    ),
+    (
+        "management.oauth_disable_basic_auth",
+        Rule::Value("management_oauth2.hide_login_form", values::flag),
+    ),
+    (
+        "management.oauth_client_id",
+        Rule::Value("management_oauth2.client_id", values::plain),
+    ),
+    (
+        "management.oauth_client_secret",
+        Rule::Value("management_oauth2.client_secret", values::secret),
+    ),
+    (
+        "management.oauth_scopes",
+        Rule::Value("management_oauth2.scopes", values::plain),
+    ),
+    (
+        "management.oauth_provider_url",
+        Rule::Value("management_oauth2.provider_url", values::plain),
+    ),
+    (
+        "management.oauth_metadata_url",
+        Rule::Value("management_oauth2.metadata_url", values::plain),
+    ),
+    (
+        "management.oauth_authorization_endpoint_params.*",
+        Rule::Combined(
+            "management_oauth2.authorization_endpoint_params",
+            "one parameter per key",
+        ),
+    ),
+    (
+        "management.oauth_token_endpoint_params.*",
+        Rule::Combined(
+            "management_oauth2.token_endpoint_params",
+            "one parameter per key",
+        ),
+    ),
+    (
+        "management.oauth_resource_servers.*.id management.oauth_resource_servers.*.disabled \
+         management.oauth_resource_servers.*.label \
+         management.oauth_resource_servers.*.oauth_client_id \
+         management.oauth_resource_servers.*.oauth_scopes \
+         management.oauth_resource_servers.*.oauth_provider_url \
+         management.oauth_resource_servers.*.oauth_metadata_url \
+         management.oauth_resource_servers.*.oauth_authorization_endpoint_params.* \
+         management.oauth_resource_servers.*.oauth_token_endpoint_params.*",
+        Rule::Combined("management_oauth2.resource_servers", "one entry per id"),
+    ),
+    (
+        "management.oauth_resource_servers.*.oauth_client_secret",
+        Rule::Combined("management_oauth2.client_secrets", "one secret per id"),
+    ),
+    (
+        "management.oauth_initiated_logon_type \
+         management.oauth_resource_servers.*.oauth_initiated_logon_type",
+        Rule::Unsupported("sp_initiated", "a login cannot start at the provider"),
+    ),
+    (
+        "management.oauth_response_type \
+         management.oauth_resource_servers.*.oauth_response_type",
+        Rule::Unsupported("code", "the web UI uses the authorization code flow"),
+    ),
+    (
+        "management.enable_uaa",
+        Rule::Unsupported("false", "set `management.oauth_enabled` instead"),
     ),
     (
         "credential_validator.min_length credential_validator.regexp",
