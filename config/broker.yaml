@@ -54,6 +54,17 @@ listeners:
   # Links between cluster nodes, usually on 25672. Opened only when cluster.nodes is set.
   cluster: off
 
+# The PROXY protocol, versions 1 and 2, by which a load balancer passes on its clients' addresses.
+# Set both keys or neither.
+proxy_protocol:
+  # The keys of `listeners` that use it: amqp, amqps, additional_amqp, additional_amqps, management,
+  # management_tls or metrics.
+  listeners: []
+  # Addresses or networks of the proxies. On those listeners they must send a header. Everyone else
+  # connects directly and must not send one.
+  #   trusted_sources: [10.0.0.5, 10.1.0.0/24]
+  trusted_sources: []
+
 management:
   # Prefix of every HTTP API path, for a reverse proxy that forwards it: /rabbitmq gives
   # /rabbitmq/api/overview.
@@ -503,6 +514,22 @@ log:
   level: info
   # Format of the log on standard error: text, json, or auto (text, coloured on a terminal).
   format: auto
+
+# The audit trail: who changed, purged or closed what, and failed logins. `sluicectl audit` shows
+# the recent records without any setting.
+audit:
+  # File that the node appends its records to, one JSON object per line. Relative to the
+  # configuration file's directory. Default: no file.
+  file: null
+  # Size at which the file is renamed to FILE.1 and a new one is begun, from 1MiB.
+  file_size: 64MiB
+  # Number of renamed files that are kept, 1 to 1000.
+  files_kept: 5
+  # Whether events are published to the exchange amq.rabbitmq.event. Whoever may read that exchange
+  # sees the events of all virtual hosts.
+  event_exchange: true
+  # The virtual host of that exchange; the same on all nodes. Default: auth.default_vhost.
+  event_vhost: null
 
 shutdown:
   # Longest time for a graceful stop on TERM or INT, which closes connections and flushes data.

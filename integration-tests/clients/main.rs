@@ -3,6 +3,7 @@
 
 mod alarms;
 mod amqprs_flow;
+mod audit;
 mod consumer_pools;
 mod flow_scenarios;
 mod lapin_client;
@@ -12,6 +13,7 @@ mod load_generator;
 mod logins;
 mod more_clients;
 mod oauth2;
+mod proxy_protocol;
 mod quorum_consumers;
 mod quorum_policies;
 mod quorum_rules;

@@ -95,6 +95,7 @@ impl Session {
         if !self.state.is_internal() {
             self.node.stats.traffic.channel_opened();
         }
+        channel.publish_opened(&self.node.stats);
         let mut channel = Channel::new(self.node.clone(), channel);
         if let Some(external) = &*self.external.lock() {
             channel.set_external_user(&external.user);
@@ -224,7 +225,8 @@ impl Session {
             channel.record_close(&self.node.stats);
         }
         if self.state.owns_exclusive.swap(false, Ordering::AcqRel) {
-            self.node.end_connection(self.state.id).await;
+            let scope = self.state.audit_scope();
+            scope.run(self.node.end_connection(self.state.id)).await;
         }
         self.node.remove_session(&self.state);
     }

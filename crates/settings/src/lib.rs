@@ -38,15 +38,15 @@ pub use parse_error::parse_error_text;
 pub use policy_files::{PolicyFiles, load_policies};
 pub use rabbitmq_conf::{ConfLine, ConfOutcome, Finding};
 pub use scalar::{
-    ByteSize, ClientCertificates, CountLimit, DeadLetterStrategy, DelayedRetry,
-    DeliveryLimitCounts, DeliveryLimitCycles, FlowSignalMode, HttpMethod, Listen, LogFormat,
-    LoginFrom, Port, QueueType, SanType, ScalarError, Secret, SizeLimit, TimeSpan, Timeout,
-    TimeoutAction, TlsVersion, Watermark,
+    AddressRange, ByteSize, ClientCertificates, CountLimit, DeadLetterStrategy, DelayedRetry,
+    DeliveryLimitCounts, DeliveryLimitCycles, FlowSignalMode, HttpMethod, Listen, ListenerName,
+    LogFormat, LoginFrom, Port, QueueType, SanType, ScalarError, Secret, SizeLimit, TimeSpan,
+    Timeout, TimeoutAction, TlsVersion, Watermark,
 };
 pub use sections::{
-    Auth, AuthCache, AuthHttp, AuthLdap, AuthLdapGroup, Definitions, Disk, Flow, FlowClient,
+    Audit, Auth, AuthCache, AuthHttp, AuthLdap, AuthLdapGroup, Definitions, Disk, Flow, FlowClient,
     FlowUser, FlowVhost, Limits, Listeners, Log, Management, ManagementTls, Memory, Node, Policies,
-    Quorum, Settings, Shutdown, Storage, Tls, VhostLimits,
+    ProxyProtocol, Quorum, Settings, Shutdown, Storage, Tls, VhostLimits,
 };
 pub use sections::{
     AuthOAuth2, ManagementOAuth2, OAuth2Client, OAuth2Provider, OAuth2ResourceServer,

@@ -4,10 +4,12 @@
 //! field here and its entry in `config/broker.yaml`. The comments in that file, not the ones here,
 //! are the documentation that operators see. `server` applies the values to the broker.
 
+mod audit;
 mod auth_backends;
 mod flow;
 mod management_tls;
 mod oauth2;
+mod proxy_protocol;
 
 use std::path::PathBuf;
 
@@ -18,12 +20,14 @@ use crate::scalar::{
     DeliveryLimitCounts, DeliveryLimitCycles, Listen, LogFormat, LoginFrom, QueueType, SanType,
     Secret, SizeLimit, TimeSpan, Timeout, TimeoutAction, TlsVersion, Watermark,
 };
+pub use audit::Audit;
 pub use auth_backends::{AuthCache, AuthHttp, AuthLdap, AuthLdapGroup};
 pub use flow::{Flow, FlowClient, FlowUser, FlowVhost};
 pub use management_tls::ManagementTls;
 pub use oauth2::{
     AuthOAuth2, ManagementOAuth2, OAuth2Client, OAuth2Provider, OAuth2ResourceServer,
 };
+pub use proxy_protocol::ProxyProtocol;
 
 /// The complete configuration: the operator's values merged over the built-in defaults.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -33,6 +37,8 @@ pub struct Settings {
     pub node: Node,
     /// Listen addresses.
     pub listeners: Listeners,
+    /// The PROXY protocol on those listeners.
+    pub proxy_protocol: ProxyProtocol,
     /// Options of the HTTP API and the metrics endpoint.
     pub management: Management,
     /// Settings of the TLS listeners.
@@ -71,6 +77,8 @@ pub struct Settings {
     pub cluster: Cluster,
     /// Logging.
     pub log: Log,
+    /// The audit file and the event exchange.
+    pub audit: Audit,
     /// Graceful shutdown.
     pub shutdown: Shutdown,
 }

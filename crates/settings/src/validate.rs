@@ -72,6 +72,7 @@ impl Violation {
 /// Returns every rule that the merged settings violate.
 pub(crate) fn check_settings(settings: &Settings) -> Vec<Violation> {
     let mut broken = Vec::new();
+    proxy_protocol(settings, &mut broken);
     tls(settings, &mut broken);
     management_tls(settings, &mut broken);
     auth(settings, &mut broken);
@@ -86,7 +87,22 @@ pub(crate) fn check_settings(settings: &Settings) -> Vec<Violation> {
     quorum(settings, &mut broken);
     cluster(settings, &mut broken);
     log(settings, &mut broken);
+    audit(settings, &mut broken);
     broken
+}
+
+const AUDIT_FILE_BYTES: (u64, u64) = (1 << 20, 1 << 40);
+const AUDIT_FILES_MAX: u32 = 1_000;
+
+fn audit(settings: &Settings, broken: &mut Vec<Violation>) {
+    let audit = &settings.audit;
+    require_size_within(audit.file_size, AUDIT_FILE_BYTES, "audit.file_size", broken);
+    require(
+        (1..=AUDIT_FILES_MAX).contains(&audit.files_kept),
+        "audit.files_kept",
+        format!("it must be from 1 to {AUDIT_FILES_MAX}"),
+        broken,
+    );
 }
 
 fn memory(settings: &Settings, broken: &mut Vec<Violation>) {
@@ -134,6 +150,22 @@ fn require_size_within(
         holds,
         key,
         format!("it must be from {min_size} to {max_size}"),
+        broken,
+    );
+}
+
+fn proxy_protocol(settings: &Settings, broken: &mut Vec<Violation>) {
+    let proxy = &settings.proxy_protocol;
+    require(
+        proxy.listeners.is_empty() || !proxy.trusted_sources.is_empty(),
+        "proxy_protocol.trusted_sources",
+        "proxy_protocol.listeners is set, so list the addresses or networks of the proxies",
+        broken,
+    );
+    require(
+        proxy.trusted_sources.is_empty() || !proxy.listeners.is_empty(),
+        "proxy_protocol.listeners",
+        "proxy_protocol.trusted_sources is set, so list the listeners that the proxies connect to",
         broken,
     );
 }

@@ -8,6 +8,7 @@
 mod authorize;
 mod commit_wait;
 mod consume;
+mod consumer_events;
 mod get;
 mod patterns;
 mod prepare;
@@ -251,6 +252,7 @@ impl Channel {
     pub async fn close(mut self) {
         self.end_turn();
         self.watch_close();
+        self.publish_consumers_deleted();
         for commit in self.waiting_commits.drain(..) {
             commit.abandon(&self.node);
         }

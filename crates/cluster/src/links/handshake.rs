@@ -53,6 +53,8 @@ pub enum Capability {
     ForwardedOperations,
     /// The handshake compares cluster ids, and the metadata can hold one.
     Identities,
+    /// Nodes keep an audit trail, and the metadata can hold the event exchange.
+    AuditTrail,
     /// Nodes take part in a backup that another node coordinates.
     Backups,
     /// The leader of a full queue shares its freed capacity among the channels of all nodes.
@@ -96,6 +98,7 @@ impl Capability {
             Self::ForwardedOperations => 9,
             Self::ExternalUsers => 14,
             Self::Identities => 10,
+            Self::AuditTrail => 14,
             Self::Backups | Self::SharedCapacity => 11,
             Self::ExtendedStats | Self::Routing => 12,
             Self::QueueControls

@@ -59,6 +59,7 @@ pub(super) fn merge_live(old: &Settings, new: &Settings) -> Settings {
         ..old.node.clone()
     };
     live.listeners = old.listeners.clone();
+    live.proxy_protocol = old.proxy_protocol.clone();
     live.management = old.management.clone();
     live.auth_oauth2 = old.auth_oauth2.clone();
     live.management_oauth2 = old.management_oauth2.clone();
@@ -82,6 +83,7 @@ pub(super) fn merge_live(old: &Settings, new: &Settings) -> Settings {
         ..old.flow.clone()
     };
     live.log.format = old.log.format;
+    live.audit = old.audit.clone();
     live.quorum.groups = old.quorum.groups;
     live.limits.max_message_size = old.limits.max_message_size;
     live.limits
