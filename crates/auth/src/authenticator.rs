@@ -161,6 +161,19 @@ pub enum DamagedHash {
 }
 
 impl AuthRefusal {
+    /// Returns the user name that was refused, or an empty one if the client gave none.
+    pub fn user(&self) -> &str {
+        match self {
+            Self::UnknownUser { user }
+            | Self::WrongPassword { user }
+            | Self::NoPasswordLogin { user }
+            | Self::NotAccepted { user, .. }
+            | Self::LoopbackOnly { user, .. }
+            | Self::DamagedHash { user, .. } => user,
+            Self::MechanismNotOffered { .. } | Self::NoCertificateName | Self::Malformed(_) => "",
+        }
+    }
+
     /// Returns whether the refusal may be reported to the client with 403 `ACCESS_REFUSED`. The
     /// other refusals are protocol errors, and the client gets no reply to them.
     // rabbitmq: access_control

@@ -5,6 +5,7 @@
 //! so a record can be stored and shown without further checks.
 
 mod changes;
+mod login;
 mod redact;
 
 use std::net::SocketAddr;
@@ -12,7 +13,7 @@ use std::net::SocketAddr;
 use serde::{Deserialize, Serialize};
 
 pub use self::changes::{actions_of, queue_policy_actions};
-pub use self::redact::without_secrets;
+pub use self::login::LoginAttempt;
 use crate::names::{UserName, VhostName};
 use crate::policy_value::PolicyValue;
 

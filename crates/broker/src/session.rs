@@ -106,7 +106,7 @@ impl Session {
     /// Replaces the session's external user, for the channels that are opened later and for the
     /// time at which the connection is closed. Open channels need [`Channel::set_external_user`].
     pub fn set_external_user(&self, user: ExternalUser) {
-        *self.external.lock() = Some(Box::new(ExternalLogin::new(user, &self.state)));
+        *self.external.lock() = Some(Box::new(ExternalLogin::new(user, &self.node, &self.state)));
     }
 
     /// Like [`Session::check_vhost_access`], also for an external user.

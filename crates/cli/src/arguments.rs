@@ -8,9 +8,9 @@ use clap::{Args, Parser, Subcommand};
 use serde_json::{Map, Value};
 
 use crate::commands::{
-    bind, close, cluster, completions, context, declare, definitions, delete, dev, disk, doctor,
-    events, health, list, man_pages, messages, policy, publisher, purge, queue, redrive, route,
-    show, status, top, wait,
+    audit, bind, close, cluster, completions, context, declare, definitions, delete, dev, disk,
+    doctor, events, health, list, man_pages, messages, policy, publisher, purge, queue, redrive,
+    route, show, status, top, wait,
 };
 use crate::failure::{Failure, Result};
 use crate::output::{Format, TableStyle};
@@ -160,7 +160,7 @@ pub(crate) enum Command {
     /// Stream broker events as they happen.
     Events(events::Events),
     /// Show who changed, purged or closed what, and failed logins, newest first.
-    Audit(crate::commands::audit::Audit),
+    Audit(audit::Audit),
     /// Check the broker for problems and list them, most severe first.
     Doctor(doctor::Doctor),
     /// Run a health check.

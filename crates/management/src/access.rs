@@ -16,6 +16,7 @@ use axum::http::header;
 use axum::http::request::Parts;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
+use broker::observe::AuditScope;
 use broker::{ExternalPermissions, ExternalUser, PermissionSource};
 use broker_core::metadata::Metadata;
 use broker_core::permission::Operation;
@@ -26,6 +27,7 @@ use management_api::{OPERATOR, OPERATOR_KEY_HEADER};
 use self::external::{ExternalCaller, OwnPermissions};
 use crate::connections::{ConnectionActivity, PeerAddress};
 use crate::error::{ACCESS_REFUSED, ApiError, Result};
+use crate::request_audit::record_failed_login;
 use crate::state::Api;
 use crate::time::now_ms;
 
@@ -44,6 +46,9 @@ pub(crate) struct Caller {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     external: Option<ExternalCaller>,
 }
+
+/// The name under which the audit trail records the holder of the operator key.
+const KEY_HOLDER: &str = "(operator key)";
 
 const ADMINISTRATOR: &str = "administrator";
 const MONITORING: &str = "monitoring";
@@ -331,6 +336,8 @@ async fn management_user(parts: &Parts, api: &Api) -> Result<Caller> {
     if !caller.has_management_access() {
         return Err(ApiError::NotAuthorised("Not management user"));
     }
+    let user = caller.broker_user().cloned();
+    AuditScope::set_current_user(user.unwrap_or_else(|| UserName::new(KEY_HOLDER)));
     if let Some(activity) = parts.extensions.get::<ConnectionActivity>() {
         activity.mark_authenticated();
     }
@@ -405,6 +412,7 @@ async fn authenticate(parts: &Parts, api: &Api) -> Result<Caller> {
         Some((user, password)) => check_login(api, &user, &password, peer).await,
         None => {
             api.auth_attempts().failed();
+            record_failed_login(api, "", "the Authorization header cannot be read");
             Err(ApiError::BadCredentials)
         }
     }
@@ -461,6 +469,7 @@ pub(crate) async fn check_login(
         Err(why) => {
             api.auth_attempts().failed();
             tracing::warn!(%why, "HTTP login refused");
+            record_failed_login(api, user, &why.to_string());
             tokio::time::sleep(api.record_login_failure(peer)).await;
             Err(ApiError::BadCredentials)
         }

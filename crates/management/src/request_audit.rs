@@ -12,13 +12,28 @@ use axum::http::StatusCode;
 use axum::middleware::Next;
 use axum::response::Response;
 use broker::observe::AuditScope;
-use broker_core::audit::{Action, Actor, Interface};
+use broker_core::audit::{Action, Actor, Interface, LoginAttempt};
 
 use crate::state::Api;
 
 /// Returns the scope for a request from this address. The login adds the user.
 pub(crate) fn scope(peer: SocketAddr) -> AuditScope {
     AuditScope::new(Actor::client(Interface::Http, None, peer))
+}
+
+/// Records that the login of the current request has failed.
+pub(crate) fn record_failed_login(api: &Api, user: &str, error: &str) {
+    // Every request that comes from a socket has an address.
+    let Some(peer) = AuditScope::current_actor().address else {
+        return;
+    };
+    let attempt = LoginAttempt {
+        interface: Interface::Http,
+        user,
+        peer,
+    };
+    let (actor, action) = attempt.failed(error);
+    api.broker().audit_as(actor, action);
 }
 
 /// The middleware that makes the general record.
@@ -64,6 +79,6 @@ impl Drop for GeneralRecord {
             Some(status) => action.number("status", status.as_u16()),
             None => action.flag("interrupted", true),
         };
-        self.api.broker().audit_in(&self.scope, action);
+        self.api.broker().audit_as(self.scope.actor(), action);
     }
 }

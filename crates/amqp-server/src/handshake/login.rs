@@ -1,7 +1,10 @@
 //! Passes a SASL response to `auth` and converts the outcome into a handshake result.
 
+use std::net::SocketAddr;
+
 use auth::{AuthRefusal, AuthenticatedUser};
 use broker_core::Refusal;
+use broker_core::audit::{Action, Interface, LoginAttempt};
 
 use super::HandshakeError;
 use crate::client_capabilities::ClientCapabilities;
@@ -25,6 +28,7 @@ pub(super) async fn login(
         .log_in_with_sasl(mechanism, response, &client)
         .await;
     context.broker.record_login(outcome.is_ok());
+    audit(context, mechanism, endpoint, &outcome);
     match outcome {
         Ok(authenticated) => {
             let user = authenticated.name.as_str();
@@ -32,6 +36,41 @@ pub(super) async fn login(
             Ok(authenticated)
         }
         Err(why) => Err(refused(&why, mechanism, traits)),
+    }
+}
+
+/// Records a failed login in the audit trail. A successful one is only an event.
+fn audit(
+    context: &ConnectionContext,
+    mechanism: &str,
+    SocketAddresses { peer, local }: SocketAddresses,
+    outcome: &Result<AuthenticatedUser, AuthRefusal>,
+) {
+    let attempt = LoginAttempt {
+        interface: Interface::Amqp,
+        user: match outcome {
+            Ok(authenticated) => authenticated.name.as_str(),
+            Err(why) => why.user(),
+        },
+        peer,
+    };
+    let with_connection = |action: Action| {
+        let [peer, local] =
+            [peer, local].map(|end| SocketAddr::new(end.ip().to_canonical(), end.port()));
+        action
+            .text("connection_name", format!("{peer} -> {local}"))
+            .text("auth_mechanism", mechanism)
+            .flag("ssl", context.tls.is_some())
+    };
+    match outcome {
+        Ok(_) => context.broker.publish_event(|| {
+            let (actor, action) = attempt.succeeded();
+            (actor, with_connection(action))
+        }),
+        Err(why) => {
+            let (actor, action) = attempt.failed(&why.to_string());
+            context.broker.audit_as(actor, with_connection(action));
+        }
     }
 }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use broker_core::VhostName;
-use broker_core::audit::{Action, AuditRecord};
+use broker_core::audit::{Action, Actor, AuditRecord};
 use cluster::{Capability, NodeId};
 
 use crate::broker::Broker;
@@ -28,13 +28,18 @@ impl Broker {
     /// Records an action of the caller's [`AuditScope`]. Metadata changes, purges and forced closes
     /// are recorded without this.
     pub fn audit(&self, action: Action) {
-        let stats = &self.node().stats;
-        stats.record_action(AuditScope::current_actor(), action);
+        self.audit_as(AuditScope::current_actor(), action);
     }
 
-    /// Like [`Broker::audit`], for a scope that the caller no longer runs in.
-    pub fn audit_in(&self, scope: &AuditScope, action: Action) {
-        self.node().stats.record_action(scope.actor(), action);
+    /// Like [`Broker::audit`], for a caller that does not run in the actor's scope.
+    pub fn audit_as(&self, actor: Actor, action: Action) {
+        self.node().stats.record_action(actor, action);
+    }
+
+    /// Sends an event to the event exchange, without keeping a record of it. `describe` is called
+    /// only if something is bound to the exchange.
+    pub fn publish_event(&self, describe: impl FnOnce() -> (Actor, Action)) {
+        self.node().stats.audit.publish(describe);
     }
 
     /// Returns the recent audit records of this node, oldest first.

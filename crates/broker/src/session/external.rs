@@ -16,6 +16,7 @@ use tokio::task::AbortHandle;
 
 use crate::base::clock;
 use crate::client::connection_state::ConnectionState;
+use crate::engine::Engine;
 
 /// The remembered permissions of a channel are dropped when they reach this number.
 const REMEMBERED_MAX: usize = 1_024;
@@ -131,8 +132,18 @@ pub(super) struct ExternalLogin {
 }
 
 impl ExternalLogin {
-    pub(super) fn new(user: ExternalUser, connection: &Arc<ConnectionState>) -> Self {
-        let start = |at_ms| tokio::spawn(close_at(Arc::downgrade(connection), at_ms));
+    pub(super) fn new(
+        user: ExternalUser,
+        engine: &Engine,
+        connection: &Arc<ConnectionState>,
+    ) -> Self {
+        let start = |at_ms| {
+            tokio::spawn(close_at(
+                engine.weak_engine.clone(),
+                Arc::downgrade(connection),
+                at_ms,
+            ))
+        };
         let expiry = user.expires_at_ms.map(|at_ms| start(at_ms).abort_handle());
         Self { user, expiry }
     }
@@ -146,7 +157,7 @@ impl Drop for ExternalLogin {
     }
 }
 
-async fn close_at(connection: Weak<ConnectionState>, at_ms: u64) {
+async fn close_at(engine: Weak<Engine>, connection: Weak<ConnectionState>, at_ms: u64) {
     loop {
         let left = Duration::from_millis(at_ms.saturating_sub(clock::now().0));
         if left.is_zero() {
@@ -154,7 +165,8 @@ async fn close_at(connection: Weak<ConnectionState>, at_ms: u64) {
         }
         tokio::time::sleep(left.min(EXPIRY_CHECK_INTERVAL)).await;
     }
-    if let Some(connection) = connection.upgrade() {
+    if let Some((engine, connection)) = engine.upgrade().zip(connection.upgrade()) {
+        connection.record_forced_close(&engine.stats, &Refusal::CredentialExpired);
         connection.request_close(Refusal::CredentialExpired);
     }
 }

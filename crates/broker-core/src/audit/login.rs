@@ -1,0 +1,65 @@
+//! Describes a login attempt. All of its text comes from a client that is not authenticated.
+// rabbitmq: user.authentication.success and user.authentication.failure
+
+use std::net::SocketAddr;
+
+use super::redact::{shortened, without_secrets};
+use super::{Action, Actor, Category, Interface};
+use crate::names::{NAME_BYTES_MAX, UserName};
+use crate::policy_value::PolicyValue;
+
+/// An attempt to log in.
+#[derive(Clone, Copy, Debug)]
+pub struct LoginAttempt<'a> {
+    /// The interface that the client used.
+    pub interface: Interface,
+    /// The name that it gave. Empty if it gave none, as with a token.
+    pub user: &'a str,
+    /// Its address.
+    pub peer: SocketAddr,
+}
+
+impl LoginAttempt<'_> {
+    /// Describes the attempt as accepted.
+    pub fn succeeded(self) -> (Actor, Action) {
+        self.describe("user.authentication.success")
+    }
+
+    /// Describes the attempt as refused for this reason.
+    pub fn failed(self, error: &str) -> (Actor, Action) {
+        let (actor, action) = self.describe("user.authentication.failure");
+        (actor, action.value("error", &PolicyValue::text(error)))
+    }
+
+    fn describe(self, name: &'static str) -> (Actor, Action) {
+        // A client may send its token or its URI in place of the user name.
+        let user = shortened(&without_secrets(self.user), NAME_BYTES_MAX);
+        let action = Action::named(name, None, &user)
+            .category(Category::Login)
+            .text("peer_host", self.peer.ip().to_canonical().to_string())
+            .number("peer_port", self.peer.port());
+        let user = (!user.is_empty()).then(|| UserName::new(&user));
+        (Actor::client(self.interface, user, self.peer), action)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_token_in_place_of_the_user_name_is_not_recorded() {
+        let token = "eyJhbGciOiJub25lIn0.e30.c2ln";
+        let attempt = LoginAttempt {
+            interface: Interface::Amqp,
+            user: token,
+            peer: "[::ffff:192.0.2.7]:4000".parse().unwrap(),
+        };
+        let record = attempt.failed(&format!("user {token:?} does not exist"));
+        let shown = format!("{record:?}");
+        assert!(
+            !shown.contains("eyJ") && shown.contains("192.0.2.7:4000"),
+            "{shown}"
+        );
+    }
+}
