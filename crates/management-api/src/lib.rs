@@ -20,6 +20,7 @@ mod hint;
 mod http_client;
 mod import;
 mod incident;
+mod links;
 mod memory_tree;
 mod message;
 mod move_messages;
@@ -62,6 +63,9 @@ pub use hint::{SettingHint, SettingHints};
 pub use http_client::{Answered, Client, ClientError, ClientOptions};
 pub use import::{ImportItem, ImportReport};
 pub use incident::{DeadLettersHeld, Incident, IncidentCount};
+pub use links::{
+    FederationLink, Remaining, SHOVEL_COMPONENT, Shovel, UPSTREAM_COMPONENT, UPSTREAM_SET_COMPONENT,
+};
 pub use memory_tree::{MemoryPart, MemoryTree, QueueMemory};
 pub use message::{GetRequest, GotMessage, MessageContent, PublishRequest, QueuedMessage, Routed};
 pub use move_messages::{MessageFilter, MoveReport, MoveRequest, MoveSample, MoveTarget};
