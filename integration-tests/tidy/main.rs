@@ -19,7 +19,14 @@ const CRATE_LAYERS: &[&[&str]] = &[
     &["amqp-server", "management"],
     &["broker", "auth", "settings"],
     &["broker-core", "cluster"],
-    &["amqp", "storage", "management-api", "tls", "platform"],
+    &[
+        "amqp",
+        "amqp-client",
+        "storage",
+        "management-api",
+        "tls",
+        "platform",
+    ],
     // The library for applications. As the lowest layer, it can use no crate of the broker.
     &["listener"],
 ];

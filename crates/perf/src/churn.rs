@@ -3,17 +3,16 @@
 
 use std::sync::Arc;
 
+use amqp_client::{ClientError, ClientOptions, Connection, Endpoint};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use crate::client::{ClientError, ClientOptions, Connection};
 use crate::clock::now_ns;
 use crate::control::{Directive, Directives};
 use crate::driver::ConnectionOutcome;
 use crate::options::{Churn, LoadOptions};
 use crate::stats::{ConnectionStats, LiveCounts};
 use crate::topology::{QueueDeclaration, declare_queue, delete_queue};
-use crate::uri::Endpoint;
 use crate::workers::WorkerPool;
 
 const CHANNEL: u16 = 1;

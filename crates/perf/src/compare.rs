@@ -8,9 +8,9 @@ mod table;
 
 use std::time::Duration;
 
+use amqp_client::ClientOptions;
 use serde::Serialize;
 
-use crate::client::ClientOptions;
 use crate::clock::NS_PER_SECOND;
 use crate::interrupt::Interrupt;
 use crate::options::CompareOptions;

@@ -3,6 +3,8 @@
 //! The times are kept in a ring buffer with one slot per delivery tag, which is allocated once.
 //! Confirms may arrive singly, in any order, or for all tags up to a given one.
 
+use amqp_client::ClientError;
+
 /// The largest supported confirm window.
 pub(crate) const CONFIRM_WINDOW_MAX: u32 = 1_000_000;
 
@@ -33,6 +35,12 @@ pub(crate) enum ConfirmError {
     NeverPublished { tag: u64, published: u64 },
     #[error("the broker confirmed publish {tag} twice")]
     Twice { tag: u64 },
+}
+
+impl From<ConfirmError> for ClientError {
+    fn from(error: ConfirmError) -> Self {
+        Self::Confirm(error.to_string())
+    }
 }
 
 impl ConfirmWindow {

@@ -10,10 +10,10 @@ use std::task::{Context, Poll};
 
 use amqp::protocol::{AMQPClass, connection};
 use amqp::{ContentHeader, Frame, FrameKind, Method};
+use amqp_client::{ClientError, Connection, WRITE_BYTES_MAX, acknowledge_close, close_error};
 use tokio::sync::watch;
 use tokio::time::{Interval, MissedTickBehavior};
 
-use crate::client::{ClientError, Connection, WRITE_BYTES_MAX, acknowledge_close, close_error};
 use crate::clock::{PreciseTimer, now_ns};
 use crate::control::Directives;
 use crate::roles::publisher::PublishRecord;
@@ -206,7 +206,6 @@ impl Driver {
             stats: tally,
             ..
         } = self;
-        connection.record_received(now_ns);
         let mut turn = Turn {
             now_ns,
             directives: self.directives,

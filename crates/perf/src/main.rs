@@ -15,7 +15,6 @@
 mod arguments;
 mod body;
 mod churn;
-mod client;
 mod clock;
 mod compare;
 mod confirms;
@@ -39,7 +38,6 @@ mod scenario;
 mod soak;
 mod stats;
 mod topology;
-mod uri;
 mod variation;
 mod verify;
 mod workers;
@@ -190,7 +188,7 @@ fn without_password(word: String) -> String {
         Some((flag, value)) if flag.starts_with("--") => (format!("{flag}="), value),
         _ => (String::new(), word.as_str()),
     };
-    match value.parse::<uri::Endpoint>() {
+    match value.parse::<amqp_client::Endpoint>() {
         Ok(endpoint) => format!("{flag}{endpoint}"),
         Err(_not_an_address) => word,
     }

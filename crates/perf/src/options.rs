@@ -5,12 +5,11 @@
 mod load;
 mod target;
 
+use amqp_client::Endpoint;
 use clap::{Args, Parser, Subcommand};
 
 pub(crate) use load::{Churn, LoadOptions, OptionError};
 pub(crate) use target::{BrokerOptions, Target};
-
-use crate::uri::Endpoint;
 
 /// Load generator for AMQP 0-9-1 brokers. Measures throughput, latency, message loss and the
 /// broker's resource usage.

@@ -6,11 +6,11 @@ mod state_machine;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use amqp_client::ClientError;
 use serde::Serialize;
 use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
 
-use crate::client::ClientError;
 use crate::clock::{NS_PER_SECOND, now_ns, seconds_between};
 use crate::control::{Directive, Directives};
 use crate::driver::ConnectionOutcome;

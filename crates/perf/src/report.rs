@@ -3,9 +3,9 @@
 
 mod text;
 
+use amqp_client::ServerIdentity;
 use serde::Serialize;
 
-use crate::client::ServerIdentity;
 use crate::clock::seconds_between;
 use crate::host::Machine;
 use crate::phases::{DrainOutcome, RunRecord, SecondSample};

@@ -12,8 +12,8 @@ pub(crate) use transaction::{TRANSACTION_MESSAGES_MAX, Transaction};
 
 use amqp::protocol::{AMQPClass, channel};
 use amqp::{Method, encode_method};
+use amqp_client::ClientError;
 
-use crate::client::ClientError;
 use crate::control::Directives;
 use crate::stats::ConnectionStats;
 use consumer::Consumer;

@@ -3,12 +3,12 @@
 
 use std::sync::Arc;
 
+use amqp_client::{ClientError, ClientOptions, Endpoint, ServerIdentity};
 use tokio::sync::watch;
 
 use crate::arguments::property_block;
 use crate::body::{Filler, IDENTITY_BYTES, RunId};
 use crate::churn::ChurnPlan;
-use crate::client::{ClientError, ClientOptions, ServerIdentity};
 use crate::control::Directives;
 use crate::fsync_count::SyncCounter;
 use crate::host::Machine;
@@ -22,7 +22,6 @@ use crate::random::Random;
 use crate::report::{BrokerMetrics, ReportInputs, RunReport};
 use crate::stats::ConnectionStats;
 use crate::topology::{ControlConnection, Topology};
-use crate::uri::Endpoint;
 use crate::variation::VaryingParts;
 use crate::verify::{Findings, PublishedMessages, QueueTrackers};
 use crate::workers::{WorkerConfig, WorkerPool};

@@ -4,9 +4,9 @@
 //! A file may span several lines, have `#` comments, and quote words with `'` or `"`. One flag
 //! exists only in scenarios: `--tls` selects the target's `amqps:` addresses.
 
+use amqp_client::ClientOptions;
 use clap::Parser;
 
-use crate::client::ClientOptions;
 use crate::options::{LoadOptions, OptionError, Target};
 use crate::phases::MonitoredBroker;
 use crate::run::RunSpec;

@@ -11,13 +11,13 @@ mod oracle;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use amqp_client::{ClientError, ServerIdentity};
 use serde::Serialize;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use crate::arguments::property_block;
 use crate::body::{Filler, RunId};
-use crate::client::{ClientError, ServerIdentity};
 use crate::clock::{NS_PER_SECOND, now_ns, seconds_between, seconds_to_ns};
 use crate::host::Machine;
 use crate::interrupt::Interrupt;

@@ -3,10 +3,9 @@
 
 use amqp::Table;
 use amqp::protocol::{AMQPClass, exchange, queue};
+use amqp_client::{ClientError, ClientOptions, Connection, Endpoint};
 
-use crate::client::{ClientError, ClientOptions, Connection};
 use crate::options::LoadOptions;
-use crate::uri::Endpoint;
 
 const CHANNEL: u16 = 1;
 
@@ -59,7 +58,7 @@ impl ControlConnection {
     }
 
     /// Returns the broker's identity.
-    pub(crate) fn server(&self) -> &crate::client::ServerIdentity {
+    pub(crate) fn server(&self) -> &amqp_client::ServerIdentity {
         &self.connection.server
     }
 

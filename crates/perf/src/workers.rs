@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use amqp::protocol::{AMQPClass, basic, confirm, tx};
+use amqp_client::{ClientError, ClientOptions, Connection, Endpoint};
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::task::JoinSet;
 
 use crate::body::{Filler, RunId, SizeGenerator};
-use crate::client::{ClientError, ClientOptions, Connection};
 use crate::clock::{NS_PER_MS, NS_PER_SECOND, NS_PER_US};
 use crate::confirms::ConfirmWindow;
 use crate::control::Directives;
@@ -19,7 +19,6 @@ use crate::roles::consumer::{ConsumeMode, Consumer, ConsumerPlan};
 use crate::roles::publisher::{ConfirmMode, Publisher, PublisherPlan};
 use crate::roles::{Role, Transaction};
 use crate::stats::{ConnectionStats, Counts, LiveCounts};
-use crate::uri::Endpoint;
 use crate::variation::{Variation, VaryingParts};
 use crate::verify::DeliveryObserver;
 

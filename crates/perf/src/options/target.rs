@@ -3,10 +3,8 @@
 use std::path::PathBuf;
 use std::str::FromStr;
 
+use amqp_client::{ClientOptions, Endpoint, TlsClientOptions, UriError};
 use clap::Args;
-
-use crate::client::{ClientOptions, TlsClientOptions};
-use crate::uri::{Endpoint, UriError};
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct BrokerOptions {
@@ -47,6 +45,8 @@ impl BrokerOptions {
                 identity,
             },
             heartbeat_seconds: self.heartbeat,
+            product: "sluicemq-perf",
+            connection_name: "sluicemq-perf".to_owned(),
         }
     }
 }

@@ -126,7 +126,7 @@ fn what_is_missing_after_a_cut_is_undrained_and_nothing_is_verified() {
 #[test]
 fn a_fault_is_told_and_verifies_nothing() {
     let mut record = record(DrainOutcome::Idle);
-    record.error = Some(crate::client::ClientError::Dropped);
+    record.error = Some(amqp_client::ClientError::Dropped);
     let report = report(&record, &tally());
     assert!(!report.verified);
     assert!(report.fault.unwrap().contains("closed the socket"));

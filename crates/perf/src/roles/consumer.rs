@@ -8,12 +8,12 @@ use std::sync::Arc;
 
 use amqp::protocol::{AMQPClass, basic, channel};
 use amqp::{BasicAck, BasicDeliver, BasicNack, Method, encode_ack, encode_method, encode_nack};
+use amqp_client::ClientError;
 
 use super::incoming::{Delivery, Incoming, ReceivedDelivery};
 use super::service_time::ProcessingQueue;
 use super::{Turn, close_channel, send_flow_ok};
 use crate::body::{Filler, IDENTITY_BYTES, RunId};
-use crate::client::ClientError;
 use crate::control::Directive;
 use crate::verify::{DeliveryObserver, Observation, OrderCheck};
 

@@ -6,12 +6,12 @@
 
 use amqp::protocol::{AMQPClass, channel, tx};
 use amqp::{BasicAck, BasicNack, Method, encode_method};
+use amqp_client::{ClientError, WRITE_BYTES_MAX};
 
 use super::template::{PublishAddress, PublishTemplate};
 use super::transaction::Transaction;
 use super::{Turn, close_channel, send_flow_ok};
 use crate::body::{Filler, MessageId, RunId, SizeGenerator, Stamp};
-use crate::client::{ClientError, WRITE_BYTES_MAX};
 use crate::confirms::ConfirmWindow;
 use crate::control::Directive;
 use crate::pacing::Pacing;

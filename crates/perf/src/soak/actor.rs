@@ -5,11 +5,11 @@
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use amqp_client::{ClientError, ClientOptions, Connection, Endpoint};
 use tokio::sync::watch;
 
 use super::oracle::{MESSAGES_PER_PRODUCER_MAX, Oracle};
 use crate::body::{Filler, RunId, SizeGenerator};
-use crate::client::{ClientError, ClientOptions, Connection};
 use crate::clock::now_ns;
 use crate::confirms::ConfirmWindow;
 use crate::control::{Directive, Directives};
@@ -19,7 +19,6 @@ use crate::roles::Role;
 use crate::roles::consumer::{ConsumeMode, Consumer, ConsumerPlan};
 use crate::roles::publisher::{ConfirmMode, Publisher, PublisherPlan};
 use crate::stats::{ConnectionStats, Counts, LiveCounts};
-use crate::uri::Endpoint;
 use crate::verify::DeliveryObserver;
 use crate::workers::{select_confirms, set_prefetch};
 

@@ -16,7 +16,7 @@ use tokio_rustls::rustls::{
     ClientConfig, DigitallySignedStruct, Error as TlsError, RootCertStore, SignatureScheme,
 };
 
-use super::{ClientError, TlsClientOptions};
+use crate::{ClientError, TlsClientOptions};
 
 /// The system's CA bundle on Debian and most other distributions.
 const SYSTEM_AUTHORITIES: &str = "/etc/ssl/certs/ca-certificates.crt";

@@ -4,10 +4,10 @@ use std::io;
 
 use amqp::{ContentHeaderError, FrameError, MethodError};
 
-use crate::confirms::ConfirmError;
-
+/// Why a connection could not be opened or has ended.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum ClientError {
+#[allow(missing_docs, reason = "the message of each variant describes it")]
+pub enum ClientError {
     // The broker refused an operation.
     #[error("the broker closed the connection: {code} {text}")]
     ConnectionClosed { code: u16, text: String },
@@ -46,16 +46,17 @@ pub(crate) enum ClientError {
     Header(#[from] ContentHeaderError),
     #[error("the broker sent {got}, expected {expected}")]
     Unexpected { got: String, expected: String },
-    #[error(transparent)]
-    Confirm(#[from] ConfirmError),
+    #[error("{0}")]
+    Confirm(String),
 
-    // The tool cannot do what it was asked to.
+    // The client cannot do what it was asked to.
     #[error("TLS: {0}")]
     Tls(String),
 }
 
 impl ClientError {
-    pub(crate) fn unexpected(got: impl Into<String>, expected: impl Into<String>) -> Self {
+    /// Creates the error for a frame or method that the protocol does not allow at this point.
+    pub fn unexpected(got: impl Into<String>, expected: impl Into<String>) -> Self {
         Self::Unexpected {
             got: got.into(),
             expected: expected.into(),
@@ -63,7 +64,7 @@ impl ClientError {
     }
 
     /// Returns whether the broker closed the channel with 404 (not found).
-    pub(crate) fn is_not_found(&self) -> bool {
+    pub fn is_not_found(&self) -> bool {
         matches!(self, Self::ChannelClosed { code: 404, .. })
     }
 }

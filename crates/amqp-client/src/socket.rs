@@ -9,24 +9,20 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
-use super::ClientError;
+use crate::error::ClientError;
 use crate::uri::Endpoint;
 
 const CONNECT_SECONDS_MAX: u64 = 10;
 
 /// How to verify the broker's certificate, and which client certificate to present.
 #[derive(Clone, Debug, Default)]
-#[cfg_attr(
-    not(feature = "tls"),
-    expect(dead_code, reason = "flags are understood by every build")
-)]
-pub(crate) struct TlsClientOptions {
+pub struct TlsClientOptions {
     /// The file of trusted CA certificates; `None` for the system's.
-    pub(crate) authorities: Option<PathBuf>,
+    pub authorities: Option<PathBuf>,
     /// Accept any server certificate.
-    pub(crate) insecure: bool,
+    pub insecure: bool,
     /// The client certificate chain and key, for brokers that request one.
-    pub(crate) identity: Option<(PathBuf, PathBuf)>,
+    pub identity: Option<(PathBuf, PathBuf)>,
 }
 
 pub(crate) enum Socket {
@@ -63,7 +59,7 @@ impl Socket {
         endpoint: &Endpoint,
         trust: &TlsClientOptions,
     ) -> Result<Self, ClientError> {
-        let stream = super::tls::connect(socket, &endpoint.host, trust).await?;
+        let stream = crate::tls::connect(socket, &endpoint.host, trust).await?;
         Ok(Self::Tls(Box::new(stream)))
     }
 

@@ -4,9 +4,9 @@ use amqp::protocol::{AMQPClass, connection};
 use amqp::{ByteString, Table, Value, encode_method, encode_method_with_table};
 use serde::Serialize;
 
-use super::ClientError;
-use super::connection::Connection;
-use super::socket::{Socket, TlsClientOptions};
+use crate::connection::Connection;
+use crate::error::ClientError;
+use crate::socket::{Socket, TlsClientOptions};
 use crate::uri::Endpoint;
 
 /// The largest frame size to request. It is RabbitMQ's default; larger frames give no benefit.
@@ -14,10 +14,15 @@ const FRAME_BYTES_MAX: u32 = 131_072;
 
 /// Options for opening connections.
 #[derive(Clone, Debug)]
-pub(crate) struct ClientOptions {
-    pub(crate) tls: TlsClientOptions,
+pub struct ClientOptions {
+    /// The options for `amqps:` endpoints.
+    pub tls: TlsClientOptions,
     /// The heartbeat interval; 0 disables heartbeats. The smaller of this and the broker's applies.
-    pub(crate) heartbeat_seconds: u16,
+    pub heartbeat_seconds: u16,
+    /// The client property `product`.
+    pub product: &'static str,
+    /// The name under which the broker lists the connection.
+    pub connection_name: String,
 }
 
 /// The limits negotiated with `connection.tune`.
@@ -31,21 +36,22 @@ pub(crate) struct Tuning {
 
 /// The broker's product, version and platform, from `connection.start`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
-pub(crate) struct ServerIdentity {
-    pub(crate) product: String,
-    pub(crate) version: String,
-    pub(crate) platform: String,
+pub struct ServerIdentity {
+    /// The product name.
+    pub product: String,
+    /// The product version.
+    pub version: String,
+    /// The language or runtime.
+    pub platform: String,
 }
 
 impl Connection {
-    pub(crate) async fn open(
-        endpoint: &Endpoint,
-        options: &ClientOptions,
-    ) -> Result<Self, ClientError> {
+    /// Connects, logs in and opens the vhost.
+    pub async fn open(endpoint: &Endpoint, options: &ClientOptions) -> Result<Self, ClientError> {
         let link = Socket::open(endpoint, &options.tls).await?;
         let mut connection = Self::unopened(link);
         connection.out.extend_from_slice(&amqp::PROTOCOL_HEADER);
-        connection.server = start_and_log_in(&mut connection, endpoint).await?;
+        connection.server = start_and_log_in(&mut connection, endpoint, options).await?;
         let tuned = tune(&mut connection, options).await?;
         connection.apply_tuning(tuned);
         let open = connection::Open {
@@ -62,6 +68,7 @@ impl Connection {
 async fn start_and_log_in(
     connection: &mut Connection,
     endpoint: &Endpoint,
+    options: &ClientOptions,
 ) -> Result<ServerIdentity, ClientError> {
     let start = connection.wait_for_reply(0, "the protocol header").await?;
     let AMQPClass::Connection(connection::AMQPMethod::Start(_)) = start.call else {
@@ -75,7 +82,12 @@ async fn start_and_log_in(
         ..connection::StartOk::default()
     };
     let start_ok = AMQPClass::Connection(connection::AMQPMethod::StartOk(start_ok));
-    encode_method_with_table(&mut connection.out, 0, &start_ok, &client_properties());
+    encode_method_with_table(
+        &mut connection.out,
+        0,
+        &start_ok,
+        &client_properties(options),
+    );
     Ok(identity(&start.table))
 }
 
@@ -123,7 +135,7 @@ fn smaller_limit<N: Ord + Default + Copy>(a: N, b: N) -> N {
 
 // `channel_flow_aware` tells SluiceMQ that this client stops publishing on `channel.flow`. Other
 // brokers ignore the capability.
-fn client_properties() -> Table {
+fn client_properties(options: &ClientOptions) -> Table {
     let capabilities: Table = [
         "publisher_confirms",
         "exchange_exchange_bindings",
@@ -138,10 +150,10 @@ fn client_properties() -> Table {
     .map(|name| (name, true))
     .collect();
     let mut properties: Table = [
-        ("product", "sluicemq-perf"),
+        ("product", options.product),
         ("version", env!("CARGO_PKG_VERSION")),
         ("platform", "Rust"),
-        ("connection_name", "sluicemq-perf"),
+        ("connection_name", options.connection_name.as_str()),
     ]
     .into_iter()
     .collect();

@@ -12,18 +12,25 @@ const PORT_TLS: u16 = 5671;
 
 /// A broker's address, with the credentials and the virtual host.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Endpoint {
-    pub(crate) tls: bool,
-    pub(crate) host: String,
-    pub(crate) port: u16,
-    pub(crate) user: String,
-    pub(crate) password: String,
-    pub(crate) vhost: String,
+pub struct Endpoint {
+    /// Whether the connection uses TLS.
+    pub tls: bool,
+    /// A DNS name, or an IP address without brackets.
+    pub host: String,
+    /// The TCP port.
+    pub port: u16,
+    /// The user name.
+    pub user: String,
+    /// The password.
+    pub password: String,
+    /// The virtual host.
+    pub vhost: String,
 }
 
 /// An invalid URI.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum UriError {
+#[allow(missing_docs, reason = "the message of each variant describes it")]
+pub enum UriError {
     #[error("the URI must start with amqp:// or amqps://, not {0:?}")]
     Scheme(String),
     #[error("the URI has no host")]

@@ -14,36 +14,43 @@ use amqp::{
     encode_method, encode_method_with_table,
 };
 
-use super::ClientError;
-use super::handshake::{ServerIdentity, Tuning};
-use super::socket::Socket;
-use crate::clock::{NS_PER_SECOND, now_ns};
+use crate::error::ClientError;
+use crate::handshake::{ServerIdentity, Tuning};
+use crate::socket::Socket;
 
 /// The most bytes in one write, and roughly the most that are buffered for writing.
-pub(crate) const WRITE_BYTES_MAX: usize = 128 * 1024;
+pub const WRITE_BYTES_MAX: usize = 128 * 1024;
 /// The frame size limit until `connection.tune`.
 const FRAME_BYTES_BEFORE_TUNING: u32 = 131_072;
 const REPLY_SECONDS_MAX: u64 = 60;
 const CLOSE_SECONDS_MAX: u64 = 5;
 const REPLY_SUCCESS: u16 = 200;
+/// The calls of [`Connection::heartbeat_tick`] in two heartbeat intervals.
+const SILENT_TICKS_MAX: u32 = 8;
 
-pub(crate) struct Connection {
+/// An open connection to a broker.
+pub struct Connection {
     socket: Socket,
-    pub(crate) input: ReadBuffer,
+    /// Bytes that have been read and not decoded yet.
+    pub input: ReadBuffer,
     /// Encoded frames that have not been written yet.
-    pub(crate) out: Vec<u8>,
+    pub out: Vec<u8>,
     written: usize,
     flush_due: bool,
-    pub(crate) encoder: FrameEncoder,
-    pub(crate) server: ServerIdentity,
+    /// Encodes messages for the negotiated frame size.
+    pub encoder: FrameEncoder,
+    /// What the broker has said about itself.
+    pub server: ServerIdentity,
     heartbeat_seconds: u64,
     channel_max: u16,
-    pub(crate) frame_bytes_max: usize,
-    last_received_ns: u64,
+    /// The negotiated frame size.
+    pub frame_bytes_max: usize,
+    /// The heartbeat ticks since the last read.
+    silent_ticks: u32,
 }
 
 /// The read buffer, from which complete frames are decoded.
-pub(crate) struct ReadBuffer {
+pub struct ReadBuffer {
     bytes: Vec<u8>,
     start: usize,
     end: usize,
@@ -63,7 +70,7 @@ impl ReadBuffer {
 
     /// Returns the next complete frame, if one is buffered.
     #[inline(always)]
-    pub(crate) fn next_frame(&mut self) -> Result<Option<Frame<'_>>, ClientError> {
+    pub fn next_frame(&mut self) -> Result<Option<Frame<'_>>, ClientError> {
         let unread = &self.bytes[self.start..self.end];
         let Some((frame, consumed)) = self.decoder.next(unread)? else {
             return Ok(None);
@@ -89,7 +96,7 @@ impl ReadBuffer {
 }
 
 impl Connection {
-    pub(super) fn unopened(link: Socket) -> Self {
+    pub(crate) fn unopened(link: Socket) -> Self {
         Self {
             socket: link,
             input: ReadBuffer::new(FRAME_BYTES_BEFORE_TUNING),
@@ -101,11 +108,11 @@ impl Connection {
             heartbeat_seconds: 0,
             channel_max: 0,
             frame_bytes_max: FRAME_BYTES_BEFORE_TUNING as usize,
-            last_received_ns: now_ns(),
+            silent_ticks: 0,
         }
     }
 
-    pub(super) fn apply_tuning(&mut self, tuned: Tuning) {
+    pub(crate) fn apply_tuning(&mut self, tuned: Tuning) {
         self.encoder = FrameEncoder::new(tuned.frame_bytes_max);
         self.heartbeat_seconds = u64::from(tuned.heartbeat_seconds);
         self.channel_max = tuned.channel_max;
@@ -113,7 +120,7 @@ impl Connection {
     }
 
     /// Returns how many channels the broker allows on this connection.
-    pub(crate) fn channels_max(&self) -> u16 {
+    pub fn channels_max(&self) -> u16 {
         if self.channel_max == 0 {
             u16::MAX
         } else {
@@ -122,12 +129,12 @@ impl Connection {
     }
 
     /// Returns whether all appended frames have been written and flushed.
-    pub(crate) fn is_flushed(&self) -> bool {
+    pub fn is_flushed(&self) -> bool {
         self.out.is_empty() && !self.flush_due
     }
 
     /// Writes pending output and, if `may_read`, reads available input. Ready if any I/O happened.
-    pub(crate) fn poll_io(
+    pub fn poll_io(
         &mut self,
         cx: &mut Context<'_>,
         may_read: bool,
@@ -176,6 +183,7 @@ impl Connection {
             Poll::Ready(Ok(0)) => Err(ClientError::Dropped),
             Poll::Ready(Ok(bytes)) => {
                 self.input.end += bytes;
+                self.silent_ticks = 0;
                 Ok(true)
             }
             Poll::Ready(Err(error)) => Err(error.into()),
@@ -199,12 +207,12 @@ impl Connection {
 
     /// Sends a heartbeat, and fails if nothing was received for two heartbeat intervals. Call this
     /// every `heartbeat_tick_period`.
-    pub(crate) fn heartbeat_tick(&mut self) -> Result<(), ClientError> {
+    pub fn heartbeat_tick(&mut self) -> Result<(), ClientError> {
         if self.heartbeat_seconds == 0 {
             return Ok(());
         }
-        let silence_ns_max = 2 * self.heartbeat_seconds * NS_PER_SECOND;
-        if now_ns().saturating_sub(self.last_received_ns) > silence_ns_max {
+        self.silent_ticks += 1;
+        if self.silent_ticks > SILENT_TICKS_MAX {
             let seconds = 2 * self.heartbeat_seconds;
             return Err(ClientError::HeartbeatTimeout { seconds });
         }
@@ -215,17 +223,12 @@ impl Connection {
     }
 
     /// Returns a quarter of the heartbeat interval; `None` if heartbeats are off.
-    pub(crate) fn heartbeat_tick_period(&self) -> Option<Duration> {
+    pub fn heartbeat_tick_period(&self) -> Option<Duration> {
         (self.heartbeat_seconds > 0).then(|| Duration::from_millis(self.heartbeat_seconds * 250))
     }
 
-    /// Records that data was received. Call this once per turn that read from the socket.
-    pub(crate) fn record_received(&mut self, at_ns: u64) {
-        self.last_received_ns = at_ns;
-    }
-
     /// Sends a method and waits for the reply.
-    pub(crate) async fn call(
+    pub async fn call(
         &mut self,
         channel: u16,
         question: &AMQPClass,
@@ -235,7 +238,7 @@ impl Connection {
     }
 
     /// Like [`Connection::call`], for a method that has a table argument.
-    pub(crate) async fn call_with_table(
+    pub async fn call_with_table(
         &mut self,
         channel: u16,
         question: &AMQPClass,
@@ -247,7 +250,7 @@ impl Connection {
 
     /// Flushes the output, then waits for the next reply on the channel. `question` names the
     /// request in a timeout error.
-    pub(super) async fn wait_for_reply(
+    pub(crate) async fn wait_for_reply(
         &mut self,
         channel: u16,
         question: &str,
@@ -304,7 +307,8 @@ impl Connection {
         let _sent_or_given_up = tokio::time::timeout(limit, flushed).await;
     }
 
-    pub(crate) async fn open_channel(&mut self, channel: u16) -> Result<(), ClientError> {
+    /// Opens the channel with this number.
+    pub async fn open_channel(&mut self, channel: u16) -> Result<(), ClientError> {
         let open = AMQPClass::Channel(channel::AMQPMethod::Open(channel::Open {}));
         match self.call(channel, &open).await?.call {
             AMQPClass::Channel(channel::AMQPMethod::OpenOk(_)) => Ok(()),
@@ -316,7 +320,7 @@ impl Connection {
     }
 
     /// Sends `connection.close` and waits a limited time for the reply.
-    pub(crate) async fn close(mut self) -> Result<(), ClientError> {
+    pub async fn close(mut self) -> Result<(), ClientError> {
         let close = connection::Close {
             reply_code: REPLY_SUCCESS,
             reply_text: "finished".into(),
@@ -339,7 +343,7 @@ impl Connection {
 
 /// Returns the corresponding error if the frame is `connection.close` or `channel.close`.
 #[inline(always)]
-pub(crate) fn close_error(frame: &Frame<'_>) -> Option<ClientError> {
+pub fn close_error(frame: &Frame<'_>) -> Option<ClientError> {
     const CONNECTION_CLOSE: (u16, u16) = (10, 50);
     const CHANNEL_CLOSE: (u16, u16) = (20, 40);
     if frame.kind != FrameKind::Method {
@@ -375,7 +379,7 @@ fn read_close(frame: &Frame<'_>) -> Option<ClientError> {
 }
 
 /// Appends the `close-ok` for a close that the broker sent.
-pub(crate) fn acknowledge_close(out: &mut Vec<u8>, closed: &ClientError) {
+pub fn acknowledge_close(out: &mut Vec<u8>, closed: &ClientError) {
     match closed {
         ClientError::ConnectionClosed { .. } => {
             let ok = connection::AMQPMethod::CloseOk(connection::CloseOk {});
