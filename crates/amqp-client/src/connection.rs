@@ -41,6 +41,8 @@ pub struct Connection {
     pub encoder: FrameEncoder,
     /// What the broker has said about itself.
     pub server: ServerIdentity,
+    /// The properties of `connection.start`.
+    pub server_properties: Table,
     heartbeat_seconds: u64,
     channel_max: u16,
     /// The negotiated frame size.
@@ -105,6 +107,7 @@ impl Connection {
             flush_due: false,
             encoder: FrameEncoder::new(FRAME_BYTES_BEFORE_TUNING),
             server: ServerIdentity::default(),
+            server_properties: Table::new(),
             heartbeat_seconds: 0,
             channel_max: 0,
             frame_bytes_max: FRAME_BYTES_BEFORE_TUNING as usize,
@@ -220,6 +223,12 @@ impl Connection {
             self.out.extend_from_slice(&HEARTBEAT_FRAME);
         }
         Ok(())
+    }
+
+    /// Forgets how long the broker has been silent. Call this before a tick while the owner is not
+    /// reading, because the broker's heartbeats are then not seen.
+    pub fn reset_silence(&mut self) {
+        self.silent_ticks = 0;
     }
 
     /// Returns a quarter of the heartbeat interval; `None` if heartbeats are off.

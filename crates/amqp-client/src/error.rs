@@ -21,6 +21,8 @@ pub enum ClientError {
     Cancelled { tag: String },
     #[error("the broker does not support AMQP 0-9-1: it responded with {answer:?}")]
     OtherProtocol { answer: String },
+    #[error("the broker offers only the login mechanisms {offered:?}")]
+    NoMechanism { offered: String },
 
     // The broker is unreachable, or the connection was lost.
     #[error("cannot connect to {endpoint}: {source}")]

@@ -5,25 +5,13 @@ use amqp::{ByteString, Table, Value, encode_method, encode_method_with_table};
 use serde::Serialize;
 
 use crate::connection::Connection;
+use crate::endpoint::Endpoint;
 use crate::error::ClientError;
-use crate::socket::{Socket, TlsClientOptions};
-use crate::uri::Endpoint;
+use crate::options::{ClientOptions, FRAME_BYTES_MAX, Mechanism};
+use crate::socket::Socket;
 
-/// The largest frame size to request. It is RabbitMQ's default; larger frames give no benefit.
-const FRAME_BYTES_MAX: u32 = 131_072;
-
-/// Options for opening connections.
-#[derive(Clone, Debug)]
-pub struct ClientOptions {
-    /// The options for `amqps:` endpoints.
-    pub tls: TlsClientOptions,
-    /// The heartbeat interval; 0 disables heartbeats. The smaller of this and the broker's applies.
-    pub heartbeat_seconds: u16,
-    /// The client property `product`.
-    pub product: &'static str,
-    /// The name under which the broker lists the connection.
-    pub connection_name: String,
-}
+/// The smallest frame size that the protocol allows.
+const FRAME_BYTES_MIN: u32 = 4_096;
 
 /// The limits negotiated with `connection.tune`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,10 +36,22 @@ pub struct ServerIdentity {
 impl Connection {
     /// Connects, logs in and opens the vhost.
     pub async fn open(endpoint: &Endpoint, options: &ClientOptions) -> Result<Self, ClientError> {
+        let opening = Self::open_without_timeout(endpoint, options);
+        let opened = tokio::time::timeout(options.connect_timeout, opening).await;
+        opened.map_err(|_elapsed| ClientError::Unreachable {
+            endpoint: endpoint.to_string(),
+            source: std::io::ErrorKind::TimedOut.into(),
+        })?
+    }
+
+    async fn open_without_timeout(
+        endpoint: &Endpoint,
+        options: &ClientOptions,
+    ) -> Result<Self, ClientError> {
         let link = Socket::open(endpoint, &options.tls).await?;
         let mut connection = Self::unopened(link);
         connection.out.extend_from_slice(&amqp::PROTOCOL_HEADER);
-        connection.server = start_and_log_in(&mut connection, endpoint, options).await?;
+        start_and_log_in(&mut connection, endpoint, options).await?;
         let tuned = tune(&mut connection, options).await?;
         connection.apply_tuning(tuned);
         let open = connection::Open {
@@ -69,15 +69,20 @@ async fn start_and_log_in(
     connection: &mut Connection,
     endpoint: &Endpoint,
     options: &ClientOptions,
-) -> Result<ServerIdentity, ClientError> {
+) -> Result<(), ClientError> {
     let start = connection.wait_for_reply(0, "the protocol header").await?;
-    let AMQPClass::Connection(connection::AMQPMethod::Start(_)) = start.call else {
+    let AMQPClass::Connection(connection::AMQPMethod::Start(offer)) = &start.call else {
         return Err(unexpected(&start.call, "connection.start"));
     };
-    let login = format!("\0{}\0{}", endpoint.user, endpoint.password);
+    let offered = offer.mechanisms.to_string();
+    let mut wanted = options.mechanisms.iter();
+    let is_offered = |wanted: &&Mechanism| offered.split(' ').any(|name| name == wanted.name());
+    let Some(mechanism) = wanted.find(is_offered) else {
+        return Err(ClientError::NoMechanism { offered });
+    };
     let start_ok = connection::StartOk {
-        mechanism: "PLAIN".into(),
-        response: login.as_str().into(),
+        mechanism: mechanism.name().into(),
+        response: sasl_response(*mechanism, endpoint).into(),
         locale: "en_US".into(),
         ..connection::StartOk::default()
     };
@@ -88,7 +93,25 @@ async fn start_and_log_in(
         &start_ok,
         &client_properties(options),
     );
-    Ok(identity(&start.table))
+    connection.server = identity(&start.table);
+    connection.server_properties = start.table;
+    Ok(())
+}
+
+fn sasl_response(mechanism: Mechanism, endpoint: &Endpoint) -> Vec<u8> {
+    let (user, password) = (endpoint.user.as_str(), endpoint.password.0.as_str());
+    match mechanism {
+        Mechanism::Plain => format!("\0{user}\0{password}").into_bytes(),
+        Mechanism::AmqPlain => {
+            let login: Table = [("LOGIN", user), ("PASSWORD", password)]
+                .into_iter()
+                .collect();
+            let mut response = Vec::new();
+            login.encode(&mut response);
+            response
+        }
+        Mechanism::External => Vec::new(),
+    }
 }
 
 async fn tune(connection: &mut Connection, options: &ClientOptions) -> Result<Tuning, ClientError> {
@@ -99,10 +122,11 @@ async fn tune(connection: &mut Connection, options: &ClientOptions) -> Result<Tu
     let AMQPClass::Connection(connection::AMQPMethod::Tune(tune)) = tune else {
         return Err(unexpected(&tune, "connection.tune"));
     };
+    let wanted = smaller_limit(options.frame_bytes_max, FRAME_BYTES_MAX);
     let tuned = Tuning {
-        frame_bytes_max: smaller_limit(tune.frame_max, FRAME_BYTES_MAX),
+        frame_bytes_max: smaller_limit(tune.frame_max, wanted).max(FRAME_BYTES_MIN),
         heartbeat_seconds: smaller_limit(tune.heartbeat, options.heartbeat_seconds),
-        channel_max: tune.channel_max,
+        channel_max: smaller_limit(tune.channel_max, options.channel_max),
     };
     let heartbeat = if options.heartbeat_seconds == 0 {
         0

@@ -1,29 +1,15 @@
 //! A socket to a broker, with or without TLS.
 
 use std::io;
-use std::path::PathBuf;
 use std::pin::Pin;
 use std::task::{Context, Poll};
-use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
+use crate::endpoint::Endpoint;
 use crate::error::ClientError;
-use crate::uri::Endpoint;
-
-const CONNECT_SECONDS_MAX: u64 = 10;
-
-/// How to verify the broker's certificate, and which client certificate to present.
-#[derive(Clone, Debug, Default)]
-pub struct TlsClientOptions {
-    /// The file of trusted CA certificates; `None` for the system's.
-    pub authorities: Option<PathBuf>,
-    /// Accept any server certificate.
-    pub insecure: bool,
-    /// The client certificate chain and key, for brokers that request one.
-    pub identity: Option<(PathBuf, PathBuf)>,
-}
+use crate::options::TlsClientOptions;
 
 pub(crate) enum Socket {
     Plain(TcpStream),
@@ -41,10 +27,7 @@ impl Socket {
             source,
         };
         let connect = TcpStream::connect((endpoint.host.as_str(), endpoint.port));
-        let socket = tokio::time::timeout(Duration::from_secs(CONNECT_SECONDS_MAX), connect)
-            .await
-            .map_err(|_elapsed| unreachable(io::ErrorKind::TimedOut.into()))?
-            .map_err(unreachable)?;
+        let socket = connect.await.map_err(unreachable)?;
         // Disable Nagle's algorithm, so that a publish does not wait for the previous TCP ACK.
         socket.set_nodelay(true)?;
         if endpoint.tls {
@@ -59,7 +42,7 @@ impl Socket {
         endpoint: &Endpoint,
         trust: &TlsClientOptions,
     ) -> Result<Self, ClientError> {
-        let stream = crate::tls::connect(socket, &endpoint.host, trust).await?;
+        let stream = crate::encryption::connect(socket, &endpoint.host, trust).await?;
         Ok(Self::Tls(Box::new(stream)))
     }
 

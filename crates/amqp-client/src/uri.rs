@@ -1,33 +1,35 @@
-//! Parses broker URIs: `amqp://user:password@host:port/vhost`, and `amqps:` for TLS.
-//!
-//! The `Display` form never includes the password.
+//! Parses broker URIs: `amqp://user:password@host:port/vhost?key=value`, and `amqps:` for TLS.
 
 use std::fmt;
 use std::str::FromStr;
 
+use amqp::SHORT_STRING_BYTES_MAX;
 use percent_encoding::percent_decode_str;
 
-const PORT: u16 = 5672;
-const PORT_TLS: u16 = 5671;
+use crate::options::Password;
 
-/// A broker's address, with the credentials and the virtual host.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Endpoint {
-    /// Whether the connection uses TLS.
+/// The decoded parts of a URI. `Display` and `Debug` omit the login and the query.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Uri {
+    /// Whether the scheme is `amqps`.
     pub tls: bool,
     /// A DNS name, or an IP address without brackets.
-    pub host: String,
+    pub host: Option<String>,
     /// The TCP port.
-    pub port: u16,
+    pub port: Option<u16>,
     /// The user name.
-    pub user: String,
+    pub user: Option<String>,
     /// The password.
-    pub password: String,
-    /// The virtual host.
-    pub vhost: String,
+    pub password: Option<Password>,
+    /// The virtual host; `None` if the path is missing or empty.
+    pub vhost: Option<String>,
+    /// The query parameters, in order.
+    pub query: Vec<(String, String)>,
+    /// The text as it was written, without the login and the query.
+    redacted: String,
 }
 
-/// An invalid URI.
+/// An invalid URI. The texts may be parts of a password, so do not log them.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[allow(missing_docs, reason = "the message of each variant describes it")]
 pub enum UriError {
@@ -43,73 +45,81 @@ pub enum UriError {
     Query(String),
     #[error("the vhost in the URI contains a slash; encode it as %2F")]
     Path,
+    #[error("the vhost in the URI is longer than 255 bytes")]
+    VhostTooLong,
+    #[error("the password in the URI contains / or ?; encode them as %2F and %3F")]
+    UnencodedPassword,
 }
 
-impl FromStr for Endpoint {
+impl FromStr for Uri {
     type Err = UriError;
 
     fn from_str(text: &str) -> Result<Self, UriError> {
-        let (tls, rest) = if let Some(rest) = text.strip_prefix("amqp://") {
-            (false, rest)
-        } else if let Some(rest) = text.strip_prefix("amqps://") {
-            (true, rest)
-        } else {
+        let Some((scheme @ ("amqp" | "amqps"), rest)) = text.split_once("://") else {
             let scheme = text.split("//").next().unwrap_or_default();
             return Err(UriError::Scheme(scheme.to_owned()));
         };
-        if let Some((_, query)) = rest.split_once('?') {
-            return Err(UriError::Query(query.to_owned()));
-        }
-        let (authority, path) = rest.split_once('/').unwrap_or((rest, ""));
+        let (location, query) = rest.split_once('?').unwrap_or((rest, ""));
+        let (authority, path) = location.split_at(location.find('/').unwrap_or(location.len()));
         let (login, address) = match authority.rsplit_once('@') {
             Some((login, address)) => (Some(login), address),
+            // The start of the password would be taken for a port, and its end would be shown.
+            None if authority.contains(':') && rest.contains('@') => {
+                return Err(UriError::UnencodedPassword);
+            }
             None => (None, authority),
         };
-        let (user, password) = match login {
-            Some(login) => split_login(login)?,
-            None => ("guest".to_owned(), "guest".to_owned()),
+        let (user, password) = match login.and_then(|login| login.split_once(':')) {
+            Some((user, password)) => (Some(user), Some(password)),
+            None => (login, None),
         };
         let (host, port) = split_address(address)?;
         Ok(Self {
-            tls,
+            tls: scheme == "amqps",
             host,
-            port: port.unwrap_or(if tls { PORT_TLS } else { PORT }),
-            user,
-            password,
-            vhost: vhost_of(path)?,
+            port,
+            user: user.map(percent_decoded).transpose()?,
+            password: password.map(percent_decoded).transpose()?.map(Password),
+            vhost: vhost_of(path.strip_prefix('/').unwrap_or(path))?,
+            query: split_query(query)?,
+            redacted: format!("{scheme}://{address}{path}"),
         })
     }
 }
 
-/// Omits the credentials, which would otherwise end up in logs and reports.
-impl fmt::Display for Endpoint {
+impl fmt::Display for Uri {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let scheme = if self.tls { "amqps" } else { "amqp" };
-        let (open, close) = if self.host.contains(':') {
-            ("[", "]")
-        } else {
-            ("", "")
-        };
-        let (host, port) = (&self.host, self.port);
-        write!(f, "{scheme}://{open}{host}{close}:{port}")?;
-        if self.vhost != "/" {
-            write!(f, "/{}", self.vhost.replace('/', "%2F"))?;
-        }
-        Ok(())
+        f.write_str(&self.redacted)
     }
 }
 
-fn split_login(login: &str) -> Result<(String, String), UriError> {
-    let (user, password) = login.split_once(':').unwrap_or((login, "guest"));
-    Ok((percent_decoded(user)?, percent_decoded(password)?))
+impl fmt::Debug for Uri {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Debug::fmt(&self.redacted, f)
+    }
 }
 
-fn split_address(address: &str) -> Result<(String, Option<u16>), UriError> {
+/// Removes everything that may be a login or a query from a URI, even from an invalid one.
+pub fn redact(text: &str) -> String {
+    let is_scheme = |scheme: &str| scheme.bytes().all(|byte| byte.is_ascii_alphanumeric());
+    let (scheme, rest) = match text.split_once("://") {
+        Some((scheme, _)) if is_scheme(scheme) => text.split_at(scheme.len() + "://".len()),
+        _ => ("", text),
+    };
+    let start = rest.rfind('@').map_or(0, |at| at + 1);
+    let end = rest.find('?').unwrap_or(rest.len());
+    format!("{scheme}{}", rest.get(start..end).unwrap_or("..."))
+}
+
+fn split_address(address: &str) -> Result<(Option<String>, Option<u16>), UriError> {
+    if address.is_empty() {
+        return Ok((None, None));
+    }
     let (host, port) = match address.strip_prefix('[') {
-        Some(bracketed) => {
-            let (host, behind) = bracketed.split_once(']').ok_or(UriError::NoHost)?;
-            (host, behind.strip_prefix(':'))
-        }
+        Some(bracketed) => match bracketed.split_once(']').ok_or(UriError::NoHost)? {
+            (host, "") => (host, None),
+            (host, behind) => (host, Some(behind.strip_prefix(':').unwrap_or(behind))),
+        },
         None => match address.split_once(':') {
             Some((host, port)) => (host, Some(port)),
             None => (address, None),
@@ -121,19 +131,30 @@ fn split_address(address: &str) -> Result<(String, Option<u16>), UriError> {
     let port = port
         .map(|port| port.parse().map_err(|_| UriError::Port(port.to_owned())))
         .transpose()?;
-    Ok((percent_decoded(host)?, port))
+    Ok((Some(percent_decoded(host)?), port))
 }
 
 // A missing and an empty path both mean the default vhost. A trailing slash is far more common than
 // a vhost with an empty name.
-fn vhost_of(path: &str) -> Result<String, UriError> {
-    if path.is_empty() {
-        return Ok("/".to_owned());
-    }
+fn vhost_of(path: &str) -> Result<Option<String>, UriError> {
     if path.contains('/') {
         return Err(UriError::Path);
     }
-    percent_decoded(path)
+    let vhost = percent_decoded(path)?;
+    if vhost.len() > SHORT_STRING_BYTES_MAX {
+        return Err(UriError::VhostTooLong);
+    }
+    Ok((!vhost.is_empty()).then_some(vhost))
+}
+
+fn split_query(query: &str) -> Result<Vec<(String, String)>, UriError> {
+    let pairs = query.split('&').filter(|pair| !pair.is_empty());
+    pairs
+        .map(|pair| {
+            let (key, value) = pair.split_once('=').unwrap_or((pair, ""));
+            Ok((percent_decoded(key)?, percent_decoded(value)?))
+        })
+        .collect()
 }
 
 fn percent_decoded(text: &str) -> Result<String, UriError> {
@@ -155,67 +176,30 @@ fn percent_decoded(text: &str) -> Result<String, UriError> {
 mod tests {
     use super::*;
 
-    fn parse(text: &str) -> Result<Endpoint, UriError> {
-        text.parse()
+    #[test]
+    fn host_and_path_are_optional() {
+        let local: Uri = "amqp://".parse().unwrap();
+        assert_eq!((local.host, local.vhost), (None, None));
+        let local: Uri = "amqp:///a%2Fb?x=1&y".parse().unwrap();
+        assert_eq!(local.vhost.as_deref(), Some("a/b"));
+        assert_eq!(local.query.len(), 2);
+        assert_eq!(local.to_string(), "amqp:///a%2Fb");
     }
 
     #[test]
-    fn what_is_left_out_gets_the_usual_defaults() {
-        let endpoint = parse("amqp://broker").unwrap();
-        let expected = Endpoint {
-            tls: false,
-            host: "broker".to_owned(),
-            port: 5672,
-            user: "guest".to_owned(),
-            password: "guest".to_owned(),
-            vhost: "/".to_owned(),
-        };
-        assert_eq!(endpoint, expected);
-        assert_eq!(parse("amqp://broker/").unwrap(), expected);
-        assert_eq!(parse("amqps://broker").unwrap().port, 5671);
-    }
-
-    #[test]
-    fn every_part_can_be_given_and_percent_codes_are_undone() {
-        let endpoint = parse("amqps://a%40b:p%3Aq@[::1]:7000/x%2Fy").unwrap();
-        assert!(endpoint.tls);
-        assert_eq!(endpoint.host, "::1");
-        assert_eq!(endpoint.port, 7000);
-        assert_eq!(endpoint.user, "a@b");
-        assert_eq!(endpoint.password, "p:q");
-        assert_eq!(endpoint.vhost, "x/y");
-    }
-
-    #[test]
-    fn the_displayed_address_hides_the_password() {
-        let text = parse("amqp://u:secret@[::1]:7000/x%2Fy")
-            .unwrap()
-            .to_string();
-        assert_eq!(text, "amqp://[::1]:7000/x%2Fy");
-        assert_eq!(parse("amqp://h").unwrap().to_string(), "amqp://h:5672");
-    }
-
-    #[test]
-    fn each_bad_part_is_named() {
-        assert_eq!(parse("http://h"), Err(UriError::Scheme("http:".to_owned())));
-        assert_eq!(parse("amqp://:5672"), Err(UriError::NoHost));
-        assert_eq!(parse("amqp://[::1"), Err(UriError::NoHost));
-        assert_eq!(
-            parse("amqp://h:99999"),
-            Err(UriError::Port("99999".to_owned()))
-        );
-        assert_eq!(
-            parse("amqp://a%4:b@h"),
-            Err(UriError::Percent("4".to_owned()))
-        );
-        assert_eq!(
-            parse("amqp://a%zz:b@h"),
-            Err(UriError::Percent("zz".to_owned()))
-        );
-        assert_eq!(
-            parse("amqp://h?heartbeat=1"),
-            Err(UriError::Query("heartbeat=1".to_owned()))
-        );
-        assert_eq!(parse("amqp://h/a/b"), Err(UriError::Path));
+    fn no_form_of_a_uri_shows_a_secret() {
+        for text in [
+            "amqps://u:secret@h:1/v?password=secret",
+            "amqp://u:1/secret@h",
+            "amqp://u:1?secret@h",
+            "amqps://h?password=a@secret",
+            "amqp:/u:secret@h",
+            "u:secret://x@h",
+        ] {
+            let shown = text.parse::<Uri>().map(|uri| format!("{uri} {uri:?}"));
+            assert!(!shown.unwrap_or_default().contains("secret"), "{text}");
+            assert!(!redact(text).contains("secret"), "{text}");
+        }
+        assert_eq!(redact("amqp://u:p@h/a/b?x=1"), "amqp://h/a/b");
     }
 }

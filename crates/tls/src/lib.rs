@@ -21,6 +21,7 @@ mod outgoing;
 mod pem;
 mod private_key;
 mod revocation;
+mod server_checks;
 mod server_verifier;
 mod stream;
 
@@ -30,6 +31,7 @@ pub use error::{TlsError, TlsFileError};
 pub use load::{ClientCertificates, NamedCertificate, TlsOptions, TlsVersion};
 pub use mutual::MutualTls;
 pub use outgoing::{OutgoingTls, OutgoingTlsOptions};
+pub use server_checks::ServerChecks;
 pub use server_verifier::ServerVerifier;
 pub use stream::ListenerStream;
 pub use tokio_rustls::server::TlsStream;

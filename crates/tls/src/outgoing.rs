@@ -14,9 +14,9 @@ use tokio_rustls::rustls::sign::SingleCertAndKey;
 
 use crate::credentials::{certificates, certified_key, trust_anchors};
 use crate::error::TlsError;
-use crate::server_verifier::ServerVerifier;
+use crate::server_checks::{AdjustedVerifier, ServerChecks};
 
-/// The files for connections to one service. The server's certificate and name are always verified.
+/// The files for connections to one service.
 #[derive(Clone, Default)]
 pub struct OutgoingTlsOptions {
     /// PEM file of the certificates to trust. If unset, the system's CA certificates are trusted.
@@ -32,13 +32,25 @@ pub struct OutgoingTlsOptions {
 pub struct OutgoingTls(Arc<ClientConfig>);
 
 impl OutgoingTls {
-    /// Reads the files.
+    /// Reads the files. The server's certificate and name will be verified.
     ///
     /// # Errors
     /// [`TlsError`] for the first file that cannot be used, or if there is no certificate to trust.
     pub fn load(options: &OutgoingTlsOptions) -> Result<Self, TlsError> {
+        Self::load_with(options, ServerChecks::default())
+    }
+
+    /// Like [`OutgoingTls::load`], with other checks of the server's certificate.
+    ///
+    /// # Errors
+    /// Those of [`OutgoingTls::load`].
+    pub fn load_with(options: &OutgoingTlsOptions, checks: ServerChecks) -> Result<Self, TlsError> {
         let provider = Arc::new(default_provider());
-        let verifier = ServerVerifier::new(trusted(options)?, provider.clone()).map_err(|_| {
+        let trusted = match checks.accept_any {
+            true => Vec::new(),
+            false => trusted(options)?,
+        };
+        let verifier = AdjustedVerifier::new(trusted, checks, provider.clone()).map_err(|_| {
             let why = "this system has no CA certificates to verify the server with; install \
                        them, or set `authorities` to a PEM file";
             TlsError::IncompatibleOptions(why.to_owned())
@@ -48,7 +60,7 @@ impl OutgoingTls {
             .map_err(|error| TlsError::IncompatibleOptions(error.to_string()))?
             .dangerous()
             .with_custom_certificate_verifier(Arc::new(verifier));
-        let config = match &options.client_certificate {
+        let mut config = match &options.client_certificate {
             Some((certificate, key)) => {
                 let password = options.key_password.as_deref();
                 let key = certified_key(certificate, key, password, &provider)?;
@@ -56,6 +68,7 @@ impl OutgoingTls {
             }
             None => builder.with_no_client_auth(),
         };
+        config.enable_sni = !checks.ignore_name;
         Ok(Self(Arc::new(config)))
     }
 

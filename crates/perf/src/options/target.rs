@@ -43,10 +43,10 @@ impl BrokerOptions {
                 authorities: self.tls_ca.clone(),
                 insecure: self.tls_insecure,
                 identity,
+                ..TlsClientOptions::default()
             },
             heartbeat_seconds: self.heartbeat,
-            product: "sluicemq-perf",
-            connection_name: "sluicemq-perf".to_owned(),
+            ..ClientOptions::new("sluicemq-perf")
         }
     }
 }
