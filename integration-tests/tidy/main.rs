@@ -16,7 +16,7 @@ use crate::source::Crate;
 /// The directories under `crates/`, highest layer first. No crate depends on a higher layer.
 const CRATE_LAYERS: &[&[&str]] = &[
     &["server", "cli", "perf", "simulator", "fuzz"],
-    &["amqp-server", "management"],
+    &["amqp-server", "management", "bridge"],
     &["broker", "auth", "settings"],
     &["broker-core", "cluster"],
     &[

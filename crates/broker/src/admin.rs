@@ -17,6 +17,7 @@ mod events;
 mod flow;
 mod import;
 mod journal;
+mod links;
 mod maintenance;
 mod messages;
 mod nodes;
@@ -37,6 +38,7 @@ pub use self::flow::{
     AlarmView, HeldChannel, HoldCause, HoldView, MemoryView, MeterView, QueueFlowView,
 };
 pub use self::journal::{JournalView, LogView, SYNC_BUCKETS_US, SegmentsView, SyncTimes};
+pub use self::links::LinkMemory;
 pub use self::messages::{MessageState, MessageStateFilter, QueuedMessage};
 pub use self::nodes::NodeMembershipError;
 pub use self::queue::{QueueIdRange, QueueView, persistent};

@@ -19,7 +19,7 @@ use broker_core::{Refusal, UserName, pattern, value_checks};
 use cluster::Staging;
 use parking_lot::{MappedRwLockReadGuard, Mutex, RwLock, RwLockReadGuard};
 use serde::{Deserialize, Serialize};
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 
 use self::proposal::{AttemptEvent, MetadataProposer};
 use crate::base::error::OpenError;
@@ -56,6 +56,8 @@ pub(crate) struct MetadataStore {
     applying: Mutex<()>,
     /// Copy of `Metadata::version`, so that caches can be checked without the lock.
     version: AtomicU64,
+    /// Counts the changes that this process has applied, for tasks that follow the metadata.
+    changes: watch::Sender<u64>,
     staging: OnceLock<Arc<Staging<ProposalWaiter>>>,
     /// `None` on a standalone node.
     pub(crate) proposer: Option<Arc<MetadataProposer>>,
@@ -95,6 +97,7 @@ impl MetadataStore {
             }),
             applying: Mutex::default(),
             version,
+            changes: watch::Sender::new(0),
             staging: OnceLock::new(),
             proposer: asker.map(|node| Arc::new(MetadataProposer::new(node))),
         }
@@ -113,6 +116,7 @@ impl MetadataStore {
         state.applied = snapshot.applied;
         self.version
             .store(state.metadata.version(), Ordering::Release);
+        self.changes.send_modify(|count| *count += 1);
         Ok(())
     }
 
@@ -128,6 +132,11 @@ impl MetadataStore {
     /// Returns a number that changes whenever the metadata changes.
     pub(crate) fn version(&self) -> u64 {
         self.version.load(Ordering::Acquire)
+    }
+
+    /// Returns a counter that increases after each change.
+    pub(crate) fn watch(&self) -> watch::Receiver<u64> {
+        self.changes.subscribe()
     }
 
     /// Refuses a change that adds a pattern which is too large or too slow. The patterns are tried
@@ -243,6 +252,8 @@ impl MetadataStore {
         state.applied = state.applied.max(index);
         self.version
             .store(state.metadata.version(), Ordering::Release);
+        drop(state);
+        self.changes.send_modify(|count| *count += 1);
         outcome
     }
 

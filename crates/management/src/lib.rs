@@ -27,6 +27,7 @@ mod guarded_body;
 mod history_ranges;
 mod internal_client;
 mod json;
+mod links;
 mod list;
 mod memory_breakdown;
 mod memory_budget;

@@ -7,6 +7,7 @@ use serde_json::Value;
 
 use crate::cluster_traffic;
 use crate::delayed_counts;
+use crate::links;
 use crate::memory_breakdown::breakdown;
 use crate::memory_tree::memory_tree;
 use crate::peers::{PeerQuery, PeerRequest};
@@ -67,6 +68,8 @@ async fn handle_request(api: Api, asked: PeerRequest) -> Vec<Value> {
             PeerQuery::DelayedMessages => delayed_counts::local_counts(&api),
             PeerQuery::Problems(filter) => vec![render::json(&problems::local_list(&api, &filter))],
             PeerQuery::QueueProblems => problems::local_queue_kinds(&api),
+            PeerQuery::Links => links::local_statuses_json(&api),
+            PeerQuery::RestartLink(id) => links::restart_local(&api, &id),
             PeerQuery::Connection(name) => routes::clients::local_connection(&api, &name, &query),
             PeerQuery::Traffic(which) => cluster_traffic::local_rows_json(&api, &which, &query),
             PeerQuery::Queue(id) => routes::queue_reports::local_report_json(&api, id, &query),

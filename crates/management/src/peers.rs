@@ -60,6 +60,10 @@ pub(crate) enum PeerQuery {
     /// The queue id and the kind of each of the node's problems with a queue. Needs
     /// `Capability::ExtendedQueries`.
     QueueProblems,
+    /// The status of the node's shovels and federation links. Needs `Capability::Links`.
+    Links,
+    /// Restarts the link if the node runs it. Needs `Capability::Links`.
+    RestartLink(bridge::LinkId),
     /// Closes the connection with this name.
     Close {
         name: String,
@@ -90,6 +94,8 @@ impl PeerQuery {
             Self::Connection(_)
                 | Self::Traffic(_)
                 | Self::Queue(_)
+                | Self::Links
+                | Self::RestartLink(_)
                 | Self::DelayedPage(_)
                 | Self::Memory
                 | Self::MemoryTree
@@ -99,6 +105,9 @@ impl PeerQuery {
     }
 
     fn is_supported_by(&self, api: &Api, node: u64) -> bool {
+        if matches!(self, Self::Links | Self::RestartLink(_)) {
+            return api.broker().supports_links(node);
+        }
         !self.is_extended() || api.broker().supports_extended_queries(node)
     }
 }

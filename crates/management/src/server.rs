@@ -91,6 +91,11 @@ impl Management {
         HttpServer::bind(address, router, tls, self.api.options().connections_max)
     }
 
+    /// Sets the shovels and federation links that are listed and controlled. Call once.
+    pub fn register_links(&self, links: bridge::Links) {
+        self.api.register_links(links);
+    }
+
     /// Sets the certificates whose expiry is reported. Call once.
     pub fn watch_certificates(&self, acceptors: Vec<TlsAcceptor>) {
         self.api.watch_certificates(acceptors);

@@ -6,6 +6,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use auth::{Authenticator, LoginThrottle};
+use bridge::Links;
 use broker::Broker;
 use broker_core::metadata::{MetadataChange, MetadataOutcome};
 use parking_lot::Mutex;
@@ -33,6 +34,7 @@ struct Inner {
     authenticator: Authenticator,
     options: ManagementOptions,
     listeners: OnceLock<Vec<ListenerInfo>>,
+    links: OnceLock<Links>,
     /// The certificates of the TLS listeners.
     certificates: OnceLock<Vec<TlsAcceptor>>,
     auth_attempts: LoginAttempts,
@@ -71,6 +73,7 @@ impl Api {
             operator_access: OperatorAccess::new(&options.data_dir),
             options,
             listeners: OnceLock::new(),
+            links: OnceLock::new(),
             certificates: OnceLock::new(),
             auth_attempts: LoginAttempts::default(),
             findings: FindingStore::default(),
@@ -179,6 +182,17 @@ impl Api {
 
     pub(crate) fn listeners(&self) -> &[ListenerInfo] {
         self.0.listeners.get().map_or(&[], Vec::as_slice)
+    }
+
+    pub(crate) fn register_links(&self, links: Links) {
+        if self.0.links.set(links).is_err() {
+            tracing::warn!("links were registered twice; keeping the first registration");
+        }
+    }
+
+    /// Returns the node's shovels and federation links, once they have been started.
+    pub(crate) fn links(&self) -> Option<&Links> {
+        self.0.links.get()
     }
 
     pub(crate) fn started_at_ms(&self) -> u64 {

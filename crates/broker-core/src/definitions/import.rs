@@ -15,7 +15,7 @@ use super::{
 use crate::arguments::QUEUE_TYPE;
 use crate::ids::NodeId;
 use crate::metadata::{
-    Destination, Metadata, MetadataChange, QueueDeclaration, Vhost, VhostRecord,
+    Destination, Metadata, MetadataChange, ParameterAuthor, QueueDeclaration, Vhost, VhostRecord,
     is_standard_exchange,
 };
 use crate::names::{ExchangeName, QueueName, UserName, VhostName};
@@ -359,6 +359,7 @@ impl<'a> ImportPlanner<'a> {
                 vhost,
                 name: parameter.name.clone(),
                 value,
+                author: ParameterAuthor::Operator,
             }),
         }
         Ok(())

@@ -109,7 +109,9 @@ impl Metadata {
                 name,
                 ..
             } => self.check_set_parameter(component, vhost, name),
-            C::ClearParameter { vhost, .. } => self.vhost(vhost).map(|_| ()),
+            C::SetParameterPaused { vhost, .. } | C::ClearParameter { vhost, .. } => {
+                self.vhost(vhost).map(|_| ())
+            }
             C::SetGlobalParameter { name, .. } => self.check_set_global_parameter(name),
             C::ClearGlobalParameter { .. } => Ok(()),
             C::DeclareExchange {
@@ -208,6 +210,7 @@ impl Metadata {
             | C::DeletePolicy { .. }
             | C::ReplaceFilePolicies { .. }
             | C::SetParameter { .. }
+            | C::SetParameterPaused { .. }
             | C::ClearParameter { .. }
             | C::SetGlobalParameter { .. }
             | C::ClearGlobalParameter { .. } => self.apply_policy_change(change, events),
@@ -348,7 +351,14 @@ impl Metadata {
                 vhost,
                 name,
                 value,
-            } => self.set_parameter(component, vhost, name, value, events),
+                author,
+            } => self.set_parameter(component, vhost, name, value, author, events),
+            C::SetParameterPaused {
+                component,
+                vhost,
+                name,
+                paused,
+            } => self.set_parameter_paused(component, vhost, name, *paused, events),
             C::ClearParameter {
                 component,
                 vhost,

@@ -8,7 +8,7 @@ use amqp::Table;
 use serde::{Deserialize, Serialize};
 
 use super::ClusterDefaults;
-use super::record::{Destination, VhostRecord};
+use super::record::{Destination, ParameterAuthor, VhostRecord};
 use crate::ids::{ConnectionId, NodeId, QueueId};
 use crate::names::{ExchangeName, QueueName, UserName, VhostName};
 use crate::policy::{PolicyForm, PolicyScope};
@@ -123,12 +123,25 @@ pub enum MetadataChange {
         defaults: Vec<FileDefaults>,
     },
 
-    /// Sets a runtime parameter.
+    /// Sets a runtime parameter. A paused one stays paused.
     SetParameter {
         component: Box<str>,
         vhost: VhostName,
         name: Box<str>,
         value: PolicyValue,
+        #[serde(
+            default,
+            rename = "set_by",
+            skip_serializing_if = "ParameterAuthor::is_unknown"
+        )]
+        author: ParameterAuthor,
+    },
+    /// Pauses or resumes the link of a runtime parameter. Does nothing if there is none.
+    SetParameterPaused {
+        component: Box<str>,
+        vhost: VhostName,
+        name: Box<str>,
+        paused: bool,
     },
     /// Deletes a runtime parameter.
     ClearParameter {

@@ -1,7 +1,7 @@
 //! Stores runtime parameters and global parameters. Their values are not interpreted here.
 
 use super::event::MetadataEvent;
-use super::record::Parameter;
+use super::record::{Parameter, ParameterAuthor};
 use super::size_limits::PARAMETERS_MAX;
 use super::{Metadata, check_capacity, check_name_length};
 use crate::names::VhostName;
@@ -51,14 +51,18 @@ impl Metadata {
         vhost: &VhostName,
         name: &str,
         value: &PolicyValue,
+        author: &ParameterAuthor,
         events: &mut Vec<MetadataEvent>,
     ) -> Result<()> {
         self.check_set_parameter(component, vhost, name)?;
+        let before = self.parameter(component, vhost, name);
         let parameter = Parameter {
             component: component.into(),
             vhost: vhost.clone(),
             name: name.into(),
             value: value.clone(),
+            author: author.clone(),
+            paused: before.is_some_and(|before| before.paused),
         };
         let key = (parameter.component.clone(), parameter.name.clone());
         let created = self
@@ -72,6 +76,27 @@ impl Metadata {
             name: name.into(),
             created,
         });
+        Ok(())
+    }
+
+    pub(super) fn set_parameter_paused(
+        &mut self,
+        component: &str,
+        vhost: &VhostName,
+        name: &str,
+        paused: bool,
+        events: &mut Vec<MetadataEvent>,
+    ) -> Result<()> {
+        let key = (Box::from(component), Box::from(name));
+        if let Some(parameter) = self.vhost_mut(vhost)?.parameters.get_mut(&key) {
+            parameter.paused = paused;
+            events.push(MetadataEvent::ParameterSet {
+                component: key.0,
+                vhost: vhost.clone(),
+                name: key.1,
+                created: false,
+            });
+        }
         Ok(())
     }
 

@@ -224,4 +224,39 @@ pub struct Parameter {
     pub name: Box<str>,
     /// The value.
     pub value: PolicyValue,
+    /// Who set it.
+    #[serde(default, skip_serializing_if = "ParameterAuthor::is_unknown")]
+    pub author: ParameterAuthor,
+    /// Whether the link that it defines is paused.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub paused: bool,
+}
+
+/// Who set a runtime parameter. This decides what the link that it defines may do in this broker.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ParameterAuthor {
+    /// It was stored by release 0.1.0, which recorded no author.
+    #[default]
+    Unknown,
+    /// A user, whose permissions apply.
+    User(UserName),
+    /// A user whose permissions another service holds, and only for as long as a login lasts.
+    External(UserName),
+    /// The holder of the operator key, or a definitions import. No permissions apply.
+    Operator,
+    /// The configuration of this node. No permissions apply.
+    File(NodeId),
+}
+
+impl ParameterAuthor {
+    /// Returns whether no author was recorded.
+    pub fn is_unknown(&self) -> bool {
+        *self == Self::Unknown
+    }
+
+    /// Returns whether the parameter comes from the configuration of a node.
+    pub fn is_file(&self) -> bool {
+        matches!(self, Self::File(_))
+    }
 }

@@ -340,6 +340,7 @@ impl MetadataScriptRunner {
                 component: words.next().into(),
                 name: words.next().into(),
                 value: PolicyValue::text(words.next()),
+                author: Default::default(),
             },
             "clear-parameter" => MetadataChange::ClearParameter {
                 vhost: Self::vhost_name(words),

@@ -33,6 +33,9 @@ fn describe_if_new(metadata: &Metadata, change: &MetadataChange) -> Option<Strin
             let name = record.map_or("", |record| record.name.as_str());
             Some(format!("{verb} queue '{name}'"))
         }
+        MetadataChange::SetParameterPaused {
+            component, name, ..
+        } => Some(format!("pausing or resuming {component} '{name}'")),
         MetadataChange::DeclareQueue(wanted) if wanted.arguments.contains_key(MAX_CONSUMERS) => {
             let vhost = metadata.vhost(&wanted.vhost).ok()?;
             let is_new = vhost.queue(wanted.queue.as_str()).is_none();

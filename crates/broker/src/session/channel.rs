@@ -97,6 +97,8 @@ pub struct Channel {
     /// Whether the channel has settled a delivery of a durable classic queue on this node while in
     /// a cluster.
     has_settled_locally: bool,
+    /// Whether publishes may carry the `user_id` of any user.
+    trusts_user_ids: bool,
 }
 
 impl Channel {
@@ -128,12 +130,19 @@ impl Channel {
             waiting_commits: VecDeque::new(),
             last_settles: LastSettlements::default(),
             has_settled_locally: false,
+            trusts_user_ids: false,
         }
     }
 
     /// Returns the channel's number on its connection.
     pub fn number(&self) -> u16 {
         self.state.number
+    }
+
+    /// Accepts any `user_id` in this channel's publishes. This is for in-process clients that
+    /// forward messages whose `user_id` has been validated before.
+    pub fn trust_user_ids(&mut self) {
+        self.trusts_user_ids = true;
     }
 
     /// Returns whether the client is unaffected if its work is processed slightly later. That is

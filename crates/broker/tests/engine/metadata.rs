@@ -168,6 +168,7 @@ impl Generator {
                 vhost,
                 name: name.into(),
                 value: self.term(),
+                author: Default::default(),
             },
             12 | 13 => MetadataChange::SetGlobalParameter {
                 name: name.into(),

@@ -24,7 +24,7 @@ const MAGIC: [u8; 4] = *b"SLMQ";
 /// The protocol versions that this release supports. For rolling upgrades, each release must
 /// support the newest version of the previous one: `max` is raised first, and `min` a release
 /// later.
-pub(super) const VERSIONS: Versions = Versions { min: 1, max: 13 };
+pub(super) const VERSIONS: Versions = Versions { min: 1, max: 14 };
 
 /// A feature that was added to the cluster protocol after its first version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -71,6 +71,8 @@ pub enum Capability {
     RuleUpgrade,
     /// Nodes report the queues whose publishers their disk limits hold.
     DiskLimits,
+    /// Nodes run shovels and federation links, and answer queries about them.
+    Links,
     /// Nodes remember which of their consumers is a single active one, and tell the next leader.
     ActiveConsumers,
     /// A large frame may arrive in pieces, with urgent frames in between.
@@ -92,6 +94,7 @@ impl Capability {
             Self::BarrierExemptions | Self::TransferNotices => 7,
             Self::ProposeInTerm | Self::SnapshotEndRetry => 8,
             Self::ForwardedOperations => 9,
+            Self::Links => 14,
             Self::Identities => 10,
             Self::Backups | Self::SharedCapacity => 11,
             Self::ExtendedStats | Self::Routing => 12,

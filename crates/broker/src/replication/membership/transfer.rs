@@ -37,7 +37,7 @@ impl Replication {
     }
 
     /// Returns whether another node is reachable and not in maintenance mode.
-    pub(super) fn can_lead(&self, node: NodeId) -> bool {
+    pub(crate) fn can_lead(&self, node: NodeId) -> bool {
         self.links.is_up(node) && !self.drained_nodes.lock().contains(&node)
     }
 

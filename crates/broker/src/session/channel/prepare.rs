@@ -57,7 +57,9 @@ impl Channel {
         let wants_replies = self.check_reply_to(scan.reply_to)?;
         let expiration = scan.expiration.map(expiration::parse).transpose()?;
         let route = route?;
-        if let Some(claimed) = scan.user_id {
+        if let Some(claimed) = scan.user_id
+            && !self.trusts_user_ids
+        {
             self.access.check_user_id(&self.node, claimed)?;
         }
         if let Some(control_exchange) = control_exchange {

@@ -1,0 +1,160 @@
+//! What a broker has sent to an endpoint and the link has not taken yet.
+//!
+//! Deliveries are bounded by [`OUTBOX_HIGH_WATER`]: above it, this broker stops dispatching and the
+//! socket of another broker is not read. Outcomes are bounded by the publishes in flight.
+
+use std::collections::VecDeque;
+
+use broker::{MessageView, OUTBOX_HIGH_WATER, Outbox, Outgoing};
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use crate::error::LinkError;
+use crate::message::{Delivery, Message, NameCache, Outcome};
+use crate::status::Backpressure;
+
+#[derive(Default)]
+pub(super) struct Inbox {
+    state: Mutex<InboxState>,
+    changed: Notify,
+}
+
+#[derive(Default)]
+pub(super) struct InboxState {
+    deliveries: VecDeque<Delivery>,
+    outcomes: Vec<Outcome>,
+    delivery_bytes: usize,
+    outcome_bytes: usize,
+    failure: Option<LinkError>,
+    pub(super) is_blocked: bool,
+    pub(super) is_flow_stopped: bool,
+    pub(super) names: NameCache,
+}
+
+impl InboxState {
+    pub(super) fn add_delivery(&mut self, tag: u64, message: Message) {
+        self.delivery_bytes += message.size();
+        self.deliveries.push_back(Delivery { tag, message });
+    }
+
+    pub(super) fn add_confirm(&mut self, sequence: u64, multiple: bool, is_ack: bool) {
+        self.outcome_bytes += size_of::<Outcome>();
+        self.outcomes.push(Outcome::Confirm {
+            sequence,
+            multiple,
+            is_ack,
+        });
+    }
+
+    pub(super) fn add_return(&mut self, message: Message) {
+        self.outcome_bytes += message.size();
+        self.outcomes.push(Outcome::Returned(Box::new(message)));
+    }
+
+    /// Records why the connection has ended. The first failure is kept.
+    pub(super) fn fail(&mut self, error: LinkError) {
+        self.failure.get_or_insert(error);
+    }
+
+    fn copy(&mut self, view: &MessageView<'_>, redelivered: bool) -> Message {
+        let (exchange, key) = (view.exchange.as_bytes(), view.routing_key.bytes());
+        Message {
+            properties: view.properties.to_vec(),
+            body: view.body.to_vec(),
+            ..self.names.message(exchange, &key, redelivered)
+        }
+    }
+}
+
+impl Inbox {
+    /// Changes the state and wakes the link.
+    pub(super) fn update<T>(&self, change: impl FnOnce(&mut InboxState) -> T) -> T {
+        let result = change(&mut self.state.lock());
+        self.changed.notify_one();
+        result
+    }
+
+    /// Returns the size of the deliveries, and whether the inbox was full.
+    pub(super) fn take_deliveries(&self, into: &mut VecDeque<Delivery>) -> (usize, bool) {
+        let mut state = self.state.lock();
+        std::mem::swap(&mut state.deliveries, into);
+        let bytes = std::mem::take(&mut state.delivery_bytes);
+        // A consumer may be paused from half of the mark on.
+        (bytes, bytes > OUTBOX_HIGH_WATER / 2)
+    }
+
+    pub(super) fn take_outcomes(&self, into: &mut Vec<Outcome>) {
+        let mut state = self.state.lock();
+        std::mem::swap(&mut state.outcomes, into);
+        state.outcome_bytes = 0;
+    }
+
+    /// Returns the number and the size of the deliveries.
+    pub(super) fn waiting(&self) -> (usize, usize) {
+        let state = self.state.lock();
+        (state.deliveries.len(), state.delivery_bytes)
+    }
+
+    pub(super) fn outcome_bytes(&self) -> usize {
+        self.state.lock().outcome_bytes
+    }
+
+    pub(super) fn check(&self) -> Result<Backpressure, LinkError> {
+        let state = self.state.lock();
+        match &state.failure {
+            Some(failure) => Err(failure.clone()),
+            None if state.is_blocked => Ok(Backpressure::Blocked),
+            None if state.is_flow_stopped => Ok(Backpressure::Flow),
+            None => Ok(Backpressure::None),
+        }
+    }
+
+    /// Waits for the next update, unless there has been one since the last call. Cancel safe.
+    pub(super) async fn changed(&self) {
+        self.changed.notified().await;
+    }
+}
+
+impl Outbox for Inbox {
+    fn push(&self, _channel: u16, out: &[Outgoing<'_>]) -> usize {
+        self.update(|state| {
+            for outgoing in out {
+                add_outgoing(state, outgoing);
+            }
+            state.delivery_bytes
+        })
+    }
+
+    fn waiting_bytes(&self) -> usize {
+        self.waiting().1
+    }
+}
+
+fn add_outgoing(state: &mut InboxState, outgoing: &Outgoing<'_>) {
+    match outgoing {
+        Outgoing::Deliver {
+            delivery_tag,
+            redelivered,
+            message,
+            ..
+        } => {
+            let message = state.copy(message, *redelivered);
+            state.add_delivery(*delivery_tag, message);
+        }
+        Outgoing::Ack {
+            delivery_tag,
+            multiple,
+        } => state.add_confirm(*delivery_tag, *multiple, true),
+        Outgoing::Nack {
+            delivery_tag,
+            multiple,
+        } => state.add_confirm(*delivery_tag, *multiple, false),
+        Outgoing::Return { message } => {
+            let message = state.copy(message, false);
+            state.add_return(message);
+        }
+        Outgoing::CancelConsumer { .. } => state.fail(LinkError::consumer_cancelled()),
+        // A nack follows the return for a full queue, and links use no transactions.
+        Outgoing::ReturnFull { .. } | Outgoing::CommitOk => {}
+    }
+}

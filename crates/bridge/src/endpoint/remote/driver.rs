@@ -1,0 +1,201 @@
+//! The task that reads and writes the socket of a remote endpoint.
+
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::time::Duration;
+
+use amqp::protocol::{AMQPClass, channel};
+use amqp_client::{ClientError, Connection};
+use broker::OUTBOX_HIGH_WATER;
+use parking_lot::Mutex;
+use tokio::sync::{Notify, oneshot};
+use tokio::time::{MissedTickBehavior, timeout};
+
+use super::receiver::{CallResult, MESSAGE_CHANNEL, Receiver};
+use crate::endpoint::inbox::Inbox;
+use crate::error::LinkError;
+
+/// The most deliveries that are buffered to get to the reply behind them, in bytes.
+const BYTES_BEFORE_REPLY_MAX: usize = 64 << 20;
+/// The most confirms and returns that are buffered, in bytes. The publishes in flight stay far below
+/// it, unless one message is larger.
+const OUTCOME_BYTES_MAX: usize = 32 << 20;
+/// The interval at which a connection without heartbeats frees its write buffers.
+const IDLE_TICK: Duration = Duration::from_secs(15);
+/// The capacity that a write buffer keeps across a tick.
+const IDLE_BUFFER_BYTES: usize = 16 << 10;
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(3);
+const REPLY_SUCCESS: u16 = 200;
+
+/// What the link hands to the driver.
+#[derive(Default)]
+pub(super) struct Handover {
+    state: Mutex<HandoverState>,
+    changed: Notify,
+}
+
+#[derive(Default)]
+struct HandoverState {
+    out: Vec<u8>,
+    /// The channel of the request that waits for its reply.
+    call: Option<(u16, oneshot::Sender<CallResult>)>,
+    is_closed: bool,
+}
+
+impl Handover {
+    /// Takes the frames in `out`, and leaves it empty.
+    pub(super) fn send(&self, out: &mut Vec<u8>) {
+        move_bytes(out, &mut self.state.lock().out);
+        self.wake();
+    }
+
+    pub(super) fn expect_reply(&self, channel: u16, reply: oneshot::Sender<CallResult>) {
+        self.state.lock().call = Some((channel, reply));
+    }
+
+    pub(super) fn close(&self) {
+        self.state.lock().is_closed = true;
+        self.wake();
+    }
+
+    pub(super) fn wake(&self) {
+        self.changed.notify_one();
+    }
+
+    fn complete_call(&self, channel: u16, result: CallResult) -> Result<(), LinkError> {
+        let call = self.state.lock().call.take_if(|(own, _)| *own == channel);
+        match (call, result) {
+            (Some((_, reply)), result) => {
+                // The link may have been stopped in the meantime.
+                let _ = reply.send(result);
+                Ok(())
+            }
+            (None, Ok(method)) => {
+                Err(ClientError::unexpected(format!("{method:?}"), "no reply").into())
+            }
+            (None, Err(closed)) => Err(closed),
+        }
+    }
+}
+
+/// Appends `from` to `to`, without copying if `to` is empty.
+fn move_bytes(from: &mut Vec<u8>, to: &mut Vec<u8>) {
+    match to.is_empty() {
+        true => std::mem::swap(from, to),
+        false => to.append(from),
+    }
+}
+
+pub(super) struct Driver {
+    connection: Connection,
+    handover: Arc<Handover>,
+    inbox: Arc<Inbox>,
+    receiver: Receiver,
+}
+
+impl Driver {
+    pub(super) fn new(
+        connection: Connection,
+        handover: Arc<Handover>,
+        inbox: Arc<Inbox>,
+        max_message_size: u64,
+    ) -> Self {
+        Self {
+            connection,
+            handover,
+            inbox,
+            receiver: Receiver::new(max_message_size),
+        }
+    }
+
+    /// Serves the connection until it fails or the link closes it.
+    pub(super) async fn run(mut self) {
+        let served = self.serve().await;
+        let is_sound = served.is_ok();
+        if let Err(error) = served {
+            self.inbox.update(|state| state.fail(error));
+            self.handover.state.lock().call = None;
+        }
+        // The broker requeues what is not acknowledged, however the connection ends.
+        let _ = timeout(CLOSE_TIMEOUT, close(self.connection, is_sound)).await;
+    }
+
+    async fn serve(&mut self) -> Result<(), LinkError> {
+        let period = self.connection.heartbeat_tick_period();
+        let mut ticks = tokio::time::interval(period.unwrap_or(IDLE_TICK));
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            let Some(may_read) = self.take_output() else {
+                return Ok(());
+            };
+            tokio::select! {
+                done = poll_fn(|cx| self.connection.poll_io(cx, may_read)) => {
+                    done?;
+                    self.receive()?;
+                }
+                () = self.handover.changed.notified() => {}
+                _ = ticks.tick() => self.tick(may_read)?,
+            }
+        }
+    }
+
+    /// Takes the link's frames once the previous ones are written. Returns whether the socket may be
+    /// read, or `None` if the link has closed the endpoint.
+    fn take_output(&mut self) -> Option<bool> {
+        let (delivery_bytes, outcome_bytes) = (self.inbox.waiting().1, self.inbox.outcome_bytes());
+        let mut state = self.handover.state.lock();
+        if !state.out.is_empty() && (self.connection.out.is_empty() || state.is_closed) {
+            move_bytes(&mut state.out, &mut self.connection.out);
+        }
+        let limit = match state.call {
+            Some(_) => BYTES_BEFORE_REPLY_MAX,
+            None => OUTBOX_HIGH_WATER,
+        };
+        // Replies to a broker that sends requests and does not read must not pile up either.
+        let may_read = delivery_bytes <= limit
+            && outcome_bytes <= OUTCOME_BYTES_MAX
+            && (self.connection.out.is_empty() || !self.receiver.has_replied_often());
+        if self.connection.out.is_empty() {
+            self.receiver.forget_replies();
+        }
+        (!state.is_closed).then_some(may_read)
+    }
+
+    fn tick(&mut self, may_read: bool) -> Result<(), LinkError> {
+        if !may_read {
+            self.connection.reset_silence();
+        }
+        if self.connection.out.is_empty() {
+            self.connection.out.shrink_to(IDLE_BUFFER_BYTES);
+            self.handover.state.lock().out.shrink_to(IDLE_BUFFER_BYTES);
+        }
+        Ok(self.connection.heartbeat_tick()?)
+    }
+
+    /// Handles the frames that have been read.
+    fn receive(&mut self) -> Result<(), LinkError> {
+        let Connection { input, out, .. } = &mut self.connection;
+        let (receiver, handover) = (&mut self.receiver, &self.handover);
+        self.inbox.update(|inbox| -> Result<(), LinkError> {
+            while let Some(frame) = input.next_frame()? {
+                if let Some(result) = receiver.on_frame(&frame, inbox, out)? {
+                    handover.complete_call(frame.channel, result)?;
+                }
+            }
+            Ok(())
+        })
+    }
+}
+
+async fn close(mut connection: Connection, is_sound: bool) -> Result<(), ClientError> {
+    if is_sound {
+        // The reply to this means that the broker has processed the acks before it.
+        let close = channel::AMQPMethod::Close(channel::Close {
+            reply_code: REPLY_SUCCESS,
+            ..Default::default()
+        });
+        let close = AMQPClass::Channel(close);
+        connection.call(MESSAGE_CHANNEL, &close).await?;
+    }
+    connection.close().await
+}

@@ -1,0 +1,75 @@
+//! Why a link has failed.
+
+use amqp::ReplyCode;
+use amqp_client::ClientError;
+use broker_core::Refusal;
+
+/// The longest text of an error. Parts of it come from the other broker.
+const TEXT_BYTES_MAX: usize = 1_024;
+
+/// A failure of a link. Its text is logged and shown as the status, so it never has a password.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{text}")]
+pub struct LinkError {
+    text: String,
+    code: Option<u16>,
+}
+
+impl LinkError {
+    /// Creates an error. A long text is cut, and control characters become spaces.
+    pub fn new(text: impl AsRef<str>) -> Self {
+        let text = text.as_ref();
+        let text = &text[..text.floor_char_boundary(TEXT_BYTES_MAX)];
+        Self {
+            text: text.replace(char::is_control, " "),
+            code: None,
+        }
+    }
+
+    /// Puts the step that failed in front of the text.
+    #[must_use]
+    pub fn context(self, step: &str) -> Self {
+        Self {
+            code: self.code,
+            ..Self::new(format!("{step}: {}", self.text))
+        }
+    }
+
+    /// Returns the AMQP reply code, if a broker has refused an operation.
+    pub fn code(&self) -> Option<u16> {
+        self.code
+    }
+
+    /// Returns whether a queue or an exchange does not exist.
+    pub fn is_not_found(&self) -> bool {
+        self.code == Some(ReplyCode::NotFound.number())
+    }
+
+    pub(crate) fn consumer_cancelled() -> Self {
+        Self::new("the broker cancelled the consumer; the queue was deleted or is unavailable")
+    }
+}
+
+impl From<Refusal> for LinkError {
+    fn from(refusal: Refusal) -> Self {
+        let code = refusal.code().number();
+        let name = ReplyCode::from_number(code).map_or("", ReplyCode::name);
+        Self {
+            code: Some(code),
+            ..Self::new(format!("{code} {name} - {refusal}"))
+        }
+    }
+}
+
+impl From<ClientError> for LinkError {
+    fn from(error: ClientError) -> Self {
+        match error {
+            ClientError::ConnectionClosed { code, text }
+            | ClientError::ChannelClosed { code, text, .. } => Self {
+                code: Some(code),
+                ..Self::new(format!("{code} {text}"))
+            },
+            other => Self::new(other.to_string()),
+        }
+    }
+}

@@ -1,0 +1,337 @@
+//! The messages that a link has published and the destination has not accepted yet.
+//!
+//! A message that is nacked or returned is published again after a delay, which doubles until one of
+//! them is accepted. A nack means that the destination is full, so nothing else is published during
+//! the delay, and the *window*, the number of publishes in flight, starts again at one. It grows
+//! with each ack. A return concerns one routing key, so other messages continue.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::error::LinkError;
+use crate::message::{Delivery, Message, Outcome};
+
+/// The most publishes from the oldest unconfirmed one to the newest.
+const WINDOW_MAX: usize = 65_536;
+const RETRY_DELAY_MIN: Duration = Duration::from_millis(50);
+const RETRY_DELAY_MAX: Duration = Duration::from_secs(5);
+/// Refusals are reported once the delay has grown to this.
+const TROUBLE_DELAY: Duration = Duration::from_millis(400);
+
+const NACKED: &str = "the destination refuses messages, so they are kept and published again; \
+                      check whether its queue is full";
+const UNROUTABLE: &str = "the destination cannot route messages, so they are kept and published \
+                          again; check that its queue exists and is bound";
+
+struct Entry {
+    delivery: Delivery,
+    is_returned: bool,
+    was_refused: bool,
+}
+
+pub(super) struct Unconfirmed {
+    /// Indexed by sequence number minus `first_sequence`. `None` is a confirmed publish.
+    in_flight: VecDeque<Option<Entry>>,
+    first_sequence: u64,
+    in_flight_count: usize,
+    window: usize,
+    /// The messages that wait for `retry_at`.
+    refused: Vec<Entry>,
+    /// The messages that are published before any new one.
+    retries: VecDeque<Entry>,
+    retry_at: Option<Instant>,
+    retry_delay: Duration,
+    is_halted: bool,
+    /// The number of messages that were refused at least once, and the latest reason.
+    troubled: (usize, &'static str),
+    bytes: usize,
+    accepted_count: u64,
+    refused_count: u64,
+}
+
+impl Unconfirmed {
+    /// With `starts_slowly`, the window starts at one. If a message makes the destination close the
+    /// channel, those before it are then confirmed instead of being duplicated by every attempt.
+    pub(super) fn new(starts_slowly: bool) -> Self {
+        Self {
+            in_flight: VecDeque::new(),
+            first_sequence: 1,
+            in_flight_count: 0,
+            window: if starts_slowly { 1 } else { WINDOW_MAX },
+            refused: Vec::new(),
+            retries: VecDeque::new(),
+            retry_at: None,
+            retry_delay: RETRY_DELAY_MIN,
+            is_halted: false,
+            troubled: (0, NACKED),
+            bytes: 0,
+            accepted_count: 0,
+            refused_count: 0,
+        }
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.in_flight_count + self.waiting()
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    /// Returns the number of messages that wait to be published again.
+    pub(super) fn waiting(&self) -> usize {
+        self.refused.len() + self.retries.len()
+    }
+
+    pub(super) fn has_in_flight(&self) -> bool {
+        self.in_flight_count > 0
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    pub(super) fn retry_at(&self) -> Option<Instant> {
+        self.retry_at
+    }
+
+    /// Returns the numbers of accepted and of refused publishes since the last call.
+    pub(super) fn take_counts(&mut self) -> (u64, u64) {
+        (
+            std::mem::take(&mut self.accepted_count),
+            std::mem::take(&mut self.refused_count),
+        )
+    }
+
+    /// Explains why messages are stuck, if they have been refused several times.
+    pub(super) fn trouble(&self) -> Option<&'static str> {
+        let (count, why) = self.troubled;
+        (count > 0 && self.retry_delay >= TROUBLE_DELAY).then_some(why)
+    }
+
+    pub(super) fn may_publish(&self) -> bool {
+        !self.is_halted && self.in_flight_count < self.window && self.in_flight.len() < WINDOW_MAX
+    }
+
+    /// Records the first publish of a message.
+    pub(super) fn add(&mut self, delivery: Delivery) {
+        self.bytes += delivery.message.size();
+        self.in_flight_count += 1;
+        self.in_flight.push_back(Some(Entry {
+            delivery,
+            is_returned: false,
+            was_refused: false,
+        }));
+    }
+
+    /// Returns the next message that is due again, which the caller must publish.
+    pub(super) fn next_retry(&mut self) -> Option<&Message> {
+        let entry = self.retries.pop_front()?;
+        self.in_flight_count += 1;
+        self.in_flight.push_back(Some(entry));
+        Some(&self.in_flight.back()?.as_ref()?.delivery.message)
+    }
+
+    /// Makes the refused messages due, in their original order, if their delay is over.
+    pub(super) fn release_retries(&mut self, now: Instant) {
+        if self.retry_at.take_if(|at| *at <= now).is_none() {
+            return;
+        }
+        self.is_halted = false;
+        self.retry_delay = (self.retry_delay * 2).min(RETRY_DELAY_MAX);
+        self.retries.extend(self.refused.drain(..));
+        let retries = self.retries.make_contiguous();
+        retries.sort_by_key(|entry| entry.delivery.tag);
+    }
+
+    /// Calls `accepted` with the delivery tag of each message that the destination has accepted.
+    pub(super) fn on_outcome(
+        &mut self,
+        outcome: Outcome,
+        now: Instant,
+        mut accepted: impl FnMut(u64),
+    ) -> Result<(), LinkError> {
+        let (sequence, multiple, is_ack) = match outcome {
+            Outcome::Returned(message) => return self.mark_returned(&message),
+            Outcome::Confirm {
+                sequence,
+                multiple,
+                is_ack,
+            } => (sequence, multiple, is_ack),
+        };
+        let next_sequence = self.first_sequence + self.in_flight.len() as u64;
+        if sequence >= next_sequence {
+            return Err(LinkError::new(format!(
+                "the broker confirmed publish {sequence}, which was never sent"
+            )));
+        }
+        // amqp: with `multiple`, 0 means all
+        let end = match sequence {
+            0 if multiple => self.in_flight.len(),
+            _ => (sequence + 1).saturating_sub(self.first_sequence) as usize,
+        };
+        let start = if multiple { 0 } else { end.saturating_sub(1) };
+        for at in start..end {
+            if let Some(entry) = self.in_flight[at].take() {
+                self.settle(entry, is_ack, now, &mut accepted);
+            }
+        }
+        while let Some(None) = self.in_flight.front() {
+            self.in_flight.pop_front();
+            self.first_sequence += 1;
+        }
+        Ok(())
+    }
+
+    fn settle(
+        &mut self,
+        mut entry: Entry,
+        is_ack: bool,
+        now: Instant,
+        accepted: &mut impl FnMut(u64),
+    ) {
+        self.in_flight_count -= 1;
+        self.window = match is_ack {
+            true => (self.window + 1).min(WINDOW_MAX),
+            false => 1,
+        };
+        if is_ack && !entry.is_returned {
+            self.bytes -= entry.delivery.message.size();
+            self.accepted_count += 1;
+            if entry.was_refused {
+                self.troubled.0 -= 1;
+                self.retry_delay = RETRY_DELAY_MIN;
+            }
+            accepted(entry.delivery.tag);
+            return;
+        }
+        self.refused_count += 1;
+        self.is_halted |= !is_ack;
+        self.troubled.0 += usize::from(!entry.was_refused);
+        self.troubled.1 = if is_ack { UNROUTABLE } else { NACKED };
+        self.retry_at.get_or_insert(now + self.retry_delay);
+        (entry.is_returned, entry.was_refused) = (false, true);
+        self.refused.push(entry);
+    }
+
+    /// Finds the publish that a return belongs to. A return has no sequence number, so it is matched
+    /// by content. If the broker has changed the properties, all publishes with the same body count
+    /// as returned, because a duplicate is better than a loss.
+    fn mark_returned(&mut self, returned: &Message) -> Result<(), LinkError> {
+        let is_alike = |entry: &Entry| {
+            let own = &entry.delivery.message;
+            own.routing_key == returned.routing_key
+                && own.exchange == returned.exchange
+                && own.body == returned.body
+        };
+        let is_same = |entry: &Entry| {
+            is_alike(entry) && entry.delivery.message.properties == returned.properties
+        };
+        let mut entries = self.in_flight.iter_mut().flatten();
+        if let Some(entry) = entries.find(|entry| !entry.is_returned && is_same(entry)) {
+            entry.is_returned = true;
+            return Ok(());
+        }
+        let mut is_found = false;
+        for entry in self.in_flight.iter_mut().flatten() {
+            if is_alike(entry) {
+                (entry.is_returned, is_found) = (true, true);
+            }
+        }
+        match is_found {
+            true => Ok(()),
+            false => Err(LinkError::new(
+                "the broker returned a message that is not in flight",
+            )),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::message::NameCache;
+
+    fn message(body: u8) -> Message {
+        Message {
+            body: vec![body],
+            ..NameCache::default().message(b"", b"q", false)
+        }
+    }
+
+    /// Returns the state after three publishes, whose tags are 11 to 13.
+    fn with_three() -> Unconfirmed {
+        let mut unconfirmed = Unconfirmed::new(false);
+        for tag in 11..=13 {
+            let message = message(tag);
+            let tag = u64::from(tag);
+            unconfirmed.add(Delivery { tag, message });
+        }
+        unconfirmed
+    }
+
+    fn confirm(unconfirmed: &mut Unconfirmed, sequence: u64, is_ack: bool) -> Vec<u64> {
+        let outcome = Outcome::Confirm {
+            sequence,
+            multiple: is_ack,
+            is_ack,
+        };
+        let mut tags = Vec::new();
+        let handled = unconfirmed.on_outcome(outcome, Instant::now(), |tag| tags.push(tag));
+        handled.unwrap();
+        tags
+    }
+
+    fn let_delay_pass(unconfirmed: &mut Unconfirmed) {
+        unconfirmed.release_retries(unconfirmed.retry_at().unwrap());
+    }
+
+    #[test]
+    fn a_returned_message_is_not_accepted_by_its_ack() {
+        let mut unconfirmed = with_three();
+        unconfirmed.mark_returned(&message(12)).unwrap();
+        assert_eq!(confirm(&mut unconfirmed, 3, true), [11, 13]);
+        assert!(unconfirmed.may_publish());
+        assert_eq!(unconfirmed.next_retry(), None);
+        let_delay_pass(&mut unconfirmed);
+        assert_eq!(unconfirmed.next_retry(), Some(&message(12)));
+        assert_eq!(confirm(&mut unconfirmed, 4, true), [12]);
+        assert_eq!((unconfirmed.len(), unconfirmed.bytes()), (0, 0));
+    }
+
+    #[test]
+    fn nacks_halt_publishing_and_are_retried_in_order_one_at_a_time() {
+        let mut unconfirmed = with_three();
+        for sequence in [3, 1, 2] {
+            assert!(confirm(&mut unconfirmed, sequence, false).is_empty());
+        }
+        for sequence in 4..=6 {
+            assert!(!unconfirmed.may_publish());
+            assert_eq!(unconfirmed.trouble(), None);
+            let_delay_pass(&mut unconfirmed);
+            assert_eq!(unconfirmed.next_retry(), Some(&message(11)));
+            assert!(!unconfirmed.may_publish());
+            confirm(&mut unconfirmed, sequence, false);
+        }
+        assert_eq!(unconfirmed.trouble(), Some(NACKED));
+    }
+
+    #[test]
+    fn outcomes_of_publishes_that_were_never_sent_are_errors() {
+        let mut unconfirmed = with_three();
+        assert!(unconfirmed.mark_returned(&message(99)).is_err());
+        let outcome = Outcome::Confirm {
+            sequence: 4,
+            multiple: true,
+            is_ack: true,
+        };
+        assert!(
+            unconfirmed
+                .on_outcome(outcome, Instant::now(), drop)
+                .is_err()
+        );
+        assert_eq!(unconfirmed.len(), 3);
+    }
+}

@@ -1,0 +1,102 @@
+//! [`Links`], the handle through which a node starts, lists and stops its links.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use broker::Broker;
+use tokio::sync::watch;
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+use crate::node::{LinkNode, LinksOptions};
+use crate::shovel::Shovel;
+use crate::shovel::files::{self, FileShovel};
+use crate::status::{LinkId, LinkStatus};
+use crate::supervisor::Supervisor;
+
+/// The longest wait for the supervisors to act on the latest metadata.
+const CATCH_UP_MAX: Duration = Duration::from_secs(1);
+
+/// The shovels and federation links of a node. Cheap to clone.
+#[derive(Clone)]
+pub struct Links {
+    node: Arc<LinkNode>,
+    /// For each supervisor, the count of metadata changes that it has acted on.
+    reconciled: Vec<watch::Receiver<u64>>,
+    file_shovels: watch::Sender<Vec<FileShovel>>,
+}
+
+impl Links {
+    /// Starts the links of the metadata and the configured `shovels`, and follows changes until
+    /// [`Links::stop`].
+    /// Must be called within a Tokio runtime.
+    pub fn start(broker: Broker, options: LinksOptions, shovels: Vec<FileShovel>) -> Self {
+        let node = Arc::new(LinkNode {
+            broker,
+            options,
+            cells: Default::default(),
+            shutdown: CancellationToken::new(),
+            tasks: TaskTracker::new(),
+        });
+        let (file_shovels, configured) = watch::channel(shovels);
+        let storing = files::store(node.broker.clone(), configured);
+        let shutdown = node.shutdown.clone();
+        node.tasks
+            .spawn(shutdown.run_until_cancelled_owned(storing));
+        let reconciled = vec![Supervisor::<Shovel>::start(&node)];
+        Self {
+            node,
+            reconciled,
+            file_shovels,
+        }
+    }
+
+    /// Replaces the shovels of the configuration. Those that have not changed keep running.
+    pub fn set_file_shovels(&self, shovels: Vec<FileShovel>) {
+        if *self.file_shovels.borrow() != shovels {
+            self.file_shovels.send_replace(shovels);
+        }
+    }
+
+    /// Waits until the statuses reflect the metadata changes that this node has applied so far.
+    pub async fn caught_up(&self) {
+        let current = *self.node.broker.watch_metadata().borrow();
+        let all = async {
+            for mut reconciled in self.reconciled.clone() {
+                // This fails only after the shutdown.
+                let _ = reconciled.wait_for(|seen| *seen >= current).await;
+            }
+        };
+        // A list that is slightly out of date is better than none.
+        let _ = timeout(CATCH_UP_MAX, all).await;
+    }
+
+    /// Returns all links of the cluster, ordered by id. One that another node runs is `Starting`
+    /// here; that node has its real status.
+    pub fn statuses(&self) -> Vec<LinkStatus> {
+        let cells = self.node.cells.lock();
+        let all = cells.values();
+        all.map(|cell| cell.status.lock().clone()).collect()
+    }
+
+    /// Returns the links that are assigned to this node, or to none, ordered by id.
+    pub fn local_statuses(&self) -> Vec<LinkStatus> {
+        let cells = self.node.cells.lock();
+        let local = cells.values().filter(|cell| cell.is_local);
+        local.map(|cell| cell.status.lock().clone()).collect()
+    }
+
+    /// Restarts a link if this node runs it. Returns whether the link exists in the cluster.
+    pub fn restart(&self, id: &LinkId) -> bool {
+        let cell = self.node.cells.lock().get(id).cloned();
+        cell.inspect(|cell| cell.restart.notify_one()).is_some()
+    }
+
+    /// Stops all links. They first settle the messages that are in flight.
+    pub async fn stop(&self) {
+        self.node.shutdown.cancel();
+        self.node.tasks.close();
+        self.node.tasks.wait().await;
+    }
+}

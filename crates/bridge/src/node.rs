@@ -1,0 +1,30 @@
+//! What all links of a node share.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use broker::Broker;
+use parking_lot::Mutex;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+use crate::status::{LinkId, StatusCell};
+
+/// The settings of a node that links need.
+#[derive(Clone, Debug)]
+pub struct LinksOptions {
+    /// The cluster name, unless the metadata has one.
+    pub cluster_name: String,
+    /// The size limit of a message body, in bytes.
+    pub max_message_size: u64,
+}
+
+pub(crate) struct LinkNode {
+    pub(crate) broker: Broker,
+    pub(crate) options: LinksOptions,
+    /// All links of the cluster, including those that other nodes run.
+    pub(crate) cells: Mutex<BTreeMap<LinkId, Arc<StatusCell>>>,
+    pub(crate) shutdown: CancellationToken,
+    /// The supervisors and the tasks of their links.
+    pub(crate) tasks: TaskTracker,
+}

@@ -1,0 +1,344 @@
+//! Shovels: links that a runtime parameter of the component `shovel` defines.
+//!
+//! `definition` reads the parameter, `rewrite` changes the messages, and `files` stores the shovels
+//! of the configuration as parameters.
+
+mod definition;
+pub(crate) mod files;
+mod properties;
+mod rewrite;
+mod secret;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use amqp::Table;
+use broker::{BindQueue, Consume, DeclareQueue, QueueDeclared};
+use broker_core::metadata::{NodeId, Parameter, ParameterAuthor, PermissionRecord};
+use broker_core::policy_value::PolicyValue;
+use broker_core::{ConsumerTag, ExchangeName, Metadata, MetadataChange, QueueName, VhostName};
+use tokio::time::{Instant, timeout_at};
+
+use self::definition::{DEFAULT_VHOST, Definition, DeleteAfter, End};
+use self::rewrite::Rewriter;
+use crate::access::check_local_access;
+use crate::context::LinkContext;
+use crate::endpoint::{Endpoint, EndpointOptions};
+use crate::error::LinkError;
+use crate::forward::{AckMode, ForwardEnd, ForwardOptions, Forwarder};
+use crate::link::{Inactive, Link, LinkDescription};
+use crate::message::Verdict;
+use crate::parameter::InvalidParameter;
+use crate::status::{LinkId, LinkKind};
+
+pub(crate) const COMPONENT: &str = "shovel";
+
+// rabbitmq: the reasons of a terminated shovel
+const SOURCE_UNREACHABLE: &str = "failed to connect to source";
+const DESTINATION_UNREACHABLE: &str = "failed to connect to destination";
+const TOPOLOGY_FAILED: &str = "failed to set up topology";
+
+const UNSUPPORTED: &str = "the protocol amqp10 is unsupported; define the shovel with amqp091";
+
+/// Validates the parameter of a shovel, and the author's access to the vhosts that it names.
+pub(crate) fn check(
+    metadata: &Metadata,
+    vhost: &VhostName,
+    name: &str,
+    value: &PolicyValue,
+    author: &ParameterAuthor,
+) -> Result<(), InvalidParameter> {
+    let definition = Definition::read(name, value, author.is_file())?;
+    let mut faults: Vec<String> = definition
+        .local_vhosts()
+        .filter_map(|target| check_local_access(metadata, author, vhost, &target).err())
+        .collect();
+    faults.dedup();
+    match faults.is_empty() {
+        true => Ok(()),
+        false => Err(InvalidParameter { faults }),
+    }
+}
+
+#[derive(PartialEq)]
+pub(crate) struct Shovel {
+    vhost: VhostName,
+    name: Box<str>,
+    author: ParameterAuthor,
+    is_paused: bool,
+    definition: Result<Definition, InvalidParameter>,
+    /// The author's permissions at the local ends. A consumer is checked only when it starts, so a
+    /// change of these must restart the shovel.
+    permissions: Vec<Option<PermissionRecord>>,
+}
+
+impl Shovel {
+    fn of(metadata: &Metadata, parameter: &Parameter) -> Self {
+        let author = match &parameter.author {
+            // It makes no difference which node has stored it.
+            ParameterAuthor::File(_) => ParameterAuthor::File(NodeId(0)),
+            other => other.clone(),
+        };
+        let definition = Definition::read(&parameter.name, &parameter.value, author.is_file());
+        let permissions = match (&author, &definition) {
+            (ParameterAuthor::User(user), Ok(definition)) => definition
+                .local_vhosts()
+                .map(|vhost| metadata.permission(user, &vhost).cloned())
+                .collect(),
+            _ => Vec::new(),
+        };
+        Self {
+            vhost: parameter.vhost.clone(),
+            name: parameter.name.clone(),
+            author,
+            is_paused: parameter.paused,
+            definition,
+            permissions,
+        }
+    }
+
+    fn kind(&self) -> &'static str {
+        match self.author.is_file() {
+            true => "static",
+            false => "dynamic",
+        }
+    }
+
+    fn inactive(&self) -> Option<Inactive> {
+        match &self.definition {
+            _ if self.is_paused => Some(Inactive::Paused),
+            Err(invalid) => Some(Inactive::Unusable(format!(
+                "invalid definition: {}",
+                invalid.summary()
+            ))),
+            Ok(definition) if !definition.is_supported() => {
+                Some(Inactive::Unusable(UNSUPPORTED.to_owned()))
+            }
+            Ok(_) => None,
+        }
+    }
+
+    async fn connect(&self, context: &LinkContext, end: &End) -> Result<Endpoint, LinkError> {
+        let uris = end.resolve_uris().await?;
+        let connection_name = format!("Shovel {}", self.name);
+        let options = EndpointOptions {
+            uris: &uris,
+            default_vhost: DEFAULT_VHOST,
+            author: &self.author,
+            connection_name: &connection_name,
+        };
+        let endpoint = Endpoint::connect(context, options).await?;
+        context.set_detail(&format!("{}_uri", end.side), endpoint.uri().to_string());
+        Ok(endpoint)
+    }
+
+    /// Connects and forwards. Returns `LimitReached` when the shovel has to be deleted.
+    async fn forward(
+        &self,
+        context: &LinkContext,
+        definition: &Definition,
+        deadline: Option<Instant>,
+    ) -> Result<ForwardEnd, LinkError> {
+        let source = self.connect(context, &definition.source).await;
+        let mut source = source.map_err(|error| error.context(SOURCE_UNREACHABLE))?;
+        let destination = self.connect(context, &definition.destination).await;
+        let mut destination =
+            destination.map_err(|error| error.context(DESTINATION_UNREACHABLE))?;
+        let declared = set_up(definition, &mut source, &mut destination).await;
+        let declared = declared.map_err(|error| error.context(TOPOLOGY_FAILED))?;
+        let limit = match definition.delete_after {
+            DeleteAfter::Never => None,
+            DeleteAfter::QueueLength => Some(u64::from(declared.message_count)),
+            DeleteAfter::Count(count) => Some(count.saturating_sub(context.settled())),
+        };
+        if limit == Some(0) {
+            return Ok(ForwardEnd::LimitReached);
+        }
+        // This broker has validated the `user_id` of its own messages.
+        if source.uri().is_local() && !definition.properties.sets_user_id() {
+            destination.trust_user_ids();
+        }
+        let (options, prefetch) = forward_options(definition, limit);
+        let consume = Consume {
+            queue: declared.queue,
+            consumer_tag: ConsumerTag::new(&definition.consumer_name),
+            no_ack: options.ack_mode == AckMode::NoAck,
+            exclusive: false,
+            arguments: definition.consumer_arguments.clone(),
+        };
+        let rewriter = Rewriter::new(definition, self.hop(context, &source, &destination));
+        let mut forwarder = Forwarder::new(context, source, destination, options, |message| {
+            rewriter.rewrite(message);
+            Verdict::Forward
+        })
+        .await?;
+        let consumed = forwarder.source().consume(consume, prefetch).await;
+        consumed.map_err(|error| error.context("failed to consume from source"))?;
+        let end = match deadline {
+            Some(deadline) => timeout_at(deadline, forwarder.run())
+                .await
+                .unwrap_or(Ok(ForwardEnd::LimitReached))?,
+            None => forwarder.run().await?,
+        };
+        forwarder.finish().await?;
+        Ok(end)
+    }
+
+    /// Returns the start of this shovel's entry in the header `x-shovelled`.
+    fn hop(&self, context: &LinkContext, source: &Endpoint, destination: &Endpoint) -> Table {
+        Table::from_iter([
+            ("shovelled-by", context.cluster_name()),
+            ("shovel-type", self.kind().to_owned()),
+            ("shovel-name", self.name.to_string()),
+            ("shovel-vhost", self.vhost.to_string()),
+            ("src-uri", source.uri().to_string()),
+            ("dest-uri", destination.uri().to_string()),
+        ])
+    }
+
+    /// Deletes the parameter, unless it has been changed in the meantime.
+    async fn delete(&self, context: &LinkContext) -> Result<(), LinkError> {
+        let is_current = {
+            let metadata = context.broker().metadata();
+            let stored = metadata.parameter(COMPONENT, &self.vhost, &self.name);
+            stored.is_some_and(|stored| Self::of(&metadata, stored).definition == self.definition)
+        };
+        if is_current {
+            let change = MetadataChange::ClearParameter {
+                component: COMPONENT.into(),
+                vhost: self.vhost.clone(),
+                name: self.name.clone(),
+            };
+            let deleted = context.broker().apply(&change).await;
+            deleted.map_err(|refusal| {
+                LinkError::from(refusal).context("failed to delete the finished shovel")
+            })?;
+            tracing::info!(vhost = %self.vhost, shovel = &*self.name, "deleted a shovel that has finished");
+        }
+        Ok(())
+    }
+}
+
+impl Link for Shovel {
+    fn desired(metadata: &Metadata) -> Vec<Self> {
+        let parameters = metadata.vhosts().flat_map(|vhost| vhost.parameters());
+        parameters
+            .filter(|parameter| &*parameter.component == COMPONENT)
+            .map(|parameter| Self::of(metadata, parameter))
+            .collect()
+    }
+
+    fn id(&self) -> LinkId {
+        LinkId {
+            kind: LinkKind::Shovel,
+            vhost: self.vhost.clone(),
+            name: self.name.to_string(),
+        }
+    }
+
+    /// The details have the names of the fields of `GET /api/shovels`.
+    fn describe(&self) -> LinkDescription {
+        let mut details = BTreeMap::from([("type".to_owned(), self.kind().to_owned())]);
+        let mut queues = Vec::new();
+        for end in self.definition.iter().flat_map(Definition::ends) {
+            let uri = end.uris.first().map(ToString::to_string);
+            let own = [("protocol", Some(end.protocol)), ("uri", uri.as_deref())];
+            for (key, value) in own.into_iter().chain(end.names()) {
+                if let Some(value) = value {
+                    let key = format!("{}_{}", end.side, key.replace('-', "_"));
+                    details.insert(key, value.to_owned());
+                }
+            }
+            if let Some(queue) = &end.queue {
+                queues.extend(
+                    end.local_vhosts()
+                        .map(|vhost| (vhost, QueueName::new(queue))),
+                );
+            }
+        }
+        LinkDescription {
+            title: format!("shovel '{}'", self.name),
+            queues,
+            details,
+            inactive: self.inactive(),
+        }
+    }
+
+    fn reconnect_delay(&self) -> Option<Duration> {
+        let delay = self.definition.as_ref().ok()?.reconnect_delay;
+        (!delay.is_zero()).then_some(delay)
+    }
+
+    async fn run(&self, context: &LinkContext) -> Result<(), LinkError> {
+        let definition = self.definition.as_ref();
+        let definition = definition.map_err(|invalid| LinkError::new(invalid.summary()))?;
+        let deadline = definition.lifetime.map(|span| context.started_at() + span);
+        if deadline.is_none_or(|deadline| Instant::now() < deadline)
+            && self.forward(context, definition, deadline).await? == ForwardEnd::Stopped
+        {
+            return Ok(());
+        }
+        // Whoever sees that the shovel is gone expects its messages to have left the source.
+        context.wait_for_close().await;
+        self.delete(context).await
+    }
+}
+
+/// Declares the queues. Returns the one to consume from.
+async fn set_up(
+    definition: &Definition,
+    source: &mut Endpoint,
+    destination: &mut Endpoint,
+) -> Result<QueueDeclared, LinkError> {
+    let declared = match definition.source.declaration() {
+        Some(declaration) => source.ensure_queue(declaration).await?,
+        None => bind_private_queue(&definition.source, source).await?,
+    };
+    if let Some(declaration) = definition.destination.declaration() {
+        destination.ensure_queue(declaration).await?;
+    }
+    Ok(declared)
+}
+
+async fn bind_private_queue(end: &End, source: &mut Endpoint) -> Result<QueueDeclared, LinkError> {
+    let declaration = DeclareQueue {
+        queue: QueueName::new(""),
+        passive: false,
+        durable: false,
+        exclusive: true,
+        auto_delete: false,
+        arguments: end.queue_arguments.clone(),
+    };
+    let declared = source.declare_queue(declaration).await?;
+    let bind = BindQueue {
+        queue: declared.queue.clone(),
+        exchange: ExchangeName::new(end.exchange.as_deref().unwrap_or_default()),
+        binding_key: end.exchange_key.clone().unwrap_or_default(),
+        arguments: Table::new(),
+    };
+    source.bind_queue(bind).await?;
+    Ok(declared)
+}
+
+/// Returns how to forward, and the prefetch count.
+fn forward_options(definition: &Definition, limit: Option<u64>) -> (ForwardOptions, u16) {
+    let mut options = ForwardOptions {
+        ack_mode: definition.ack_mode,
+        mandatory: definition.mandatory,
+        limit: None,
+    };
+    let Some(limit) = limit else {
+        return (options, definition.prefetch);
+    };
+    // Without acks, the messages that arrive beyond the limit would be lost.
+    if options.ack_mode == AckMode::NoAck {
+        options.ack_mode = AckMode::OnPublish;
+    }
+    let most = u16::try_from(limit).unwrap_or(u16::MAX);
+    let prefetch = match definition.prefetch {
+        0 => most,
+        count => count.min(most),
+    };
+    options.limit = Some((limit, prefetch));
+    (options, prefetch)
+}

@@ -1,0 +1,63 @@
+//! Passwords and URIs that the configuration names instead of containing them.
+//!
+//! Only the reference is stored in the metadata. The node that runs the shovel reads the secret each
+//! time it connects, so a replaced file takes effect at the next attempt.
+
+use std::fmt;
+use std::io;
+
+use crate::error::LinkError;
+use crate::parameter::ParameterReader;
+
+const FILE_BYTES_MAX: u64 = 16_384;
+
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Secret {
+    File(String),
+    Variable(String),
+}
+
+impl Secret {
+    /// Reads the keys `KEY-file` and `KEY-env`.
+    pub(super) fn read(keys: &mut ParameterReader<'_>, key: &str) -> Option<Self> {
+        let file = keys.text(&format!("{key}-file"));
+        let variable = keys.text(&format!("{key}-env"));
+        if file.is_some() && variable.is_some() {
+            keys.fault(format!("Cannot specify '{key}-file' and '{key}-env'"));
+        }
+        let file = file.map(|path| Self::File(path.to_owned()));
+        file.or_else(|| Some(Self::Variable(variable?.to_owned())))
+    }
+
+    /// Returns the value, without a final line break.
+    pub(super) async fn load(&self) -> Result<String, LinkError> {
+        let text = match self {
+            Self::File(path) => read_file(path).await.map_err(|error| error.to_string()),
+            // The error would show a value that is not UTF-8.
+            Self::Variable(name) => {
+                std::env::var(name).map_err(|_| "it is not set, or is not UTF-8".to_owned())
+            }
+        };
+        let text = text.map_err(|why| LinkError::new(format!("cannot read {self}: {why}")))?;
+        Ok(text.trim_end_matches(['\r', '\n']).to_owned())
+    }
+}
+
+async fn read_file(path: &str) -> io::Result<String> {
+    let found = tokio::fs::metadata(path).await?;
+    if !found.is_file() || found.len() > FILE_BYTES_MAX {
+        return Err(io::Error::other(
+            "it is not a regular file of at most 16 KiB",
+        ));
+    }
+    tokio::fs::read_to_string(path).await
+}
+
+impl fmt::Display for Secret {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::File(path) => write!(f, "the file {path}"),
+            Self::Variable(name) => write!(f, "the environment variable {name}"),
+        }
+    }
+}

@@ -1,0 +1,181 @@
+//! Keeps the links of one kind in line with the metadata and with the state of the cluster.
+//!
+//! Every node lists all links, and runs those that `placement` assigns to it. While the nodes
+//! disagree about who is reachable, a link can briefly run twice or not at all. Neither loses a
+//! message, because the source keeps what has not been acknowledged.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, sleep};
+
+use crate::context::StopReason;
+use crate::link::{Inactive, Link};
+use crate::node::LinkNode;
+use crate::placement;
+use crate::runner::Runner;
+use crate::status::{LinkCounts, LinkId, LinkState, LinkStatus, StatusCell, now_ms};
+
+/// How often the nodes that can run links are compared, while there is a link.
+const PLACEMENT_INTERVAL: Duration = Duration::from_millis(250);
+/// The pause after reading the metadata, which combines a burst of changes into one reading.
+const PAUSE_MIN: Duration = Duration::from_millis(10);
+/// The pause is at least this many times as long as the reading took.
+const PAUSE_FACTOR: u32 = 10;
+
+const NO_NODE: &str = "no node can run it: this node is drained or cannot reach a majority of its \
+                       cluster";
+
+pub(crate) struct Supervisor<L> {
+    node: Arc<LinkNode>,
+    slots: BTreeMap<LinkId, Slot<L>>,
+    /// The tasks that have been asked to stop. A link does not start before its predecessor has
+    /// ended, so that it finds the requeued messages in their order.
+    ending: BTreeMap<LinkId, JoinHandle<()>>,
+    reconciled: watch::Sender<u64>,
+}
+
+struct Slot<L> {
+    link: Arc<L>,
+    owner: Option<u64>,
+    task: Option<(watch::Sender<Option<StopReason>>, JoinHandle<()>)>,
+}
+
+impl<L: Link> Supervisor<L> {
+    /// Starts the supervisor. Returns the count of metadata changes that it has acted on.
+    pub(crate) fn start(node: &Arc<LinkNode>) -> watch::Receiver<u64> {
+        let (reconciled, receiver) = watch::channel(0);
+        let supervisor = Self {
+            node: node.clone(),
+            slots: BTreeMap::new(),
+            ending: BTreeMap::new(),
+            reconciled,
+        };
+        node.tasks.spawn(supervisor.run());
+        receiver
+    }
+
+    async fn run(mut self) {
+        let shutdown = self.node.shutdown.clone();
+        shutdown.run_until_cancelled(self.follow_changes()).await;
+        for (id, slot) in std::mem::take(&mut self.slots) {
+            self.stop(id, slot, StopReason::Shutdown);
+        }
+    }
+
+    async fn follow_changes(&mut self) {
+        let broker = self.node.broker.clone();
+        let mut changes = broker.watch_metadata();
+        loop {
+            let (began, seen) = (Instant::now(), *changes.borrow_and_update());
+            let nodes = broker.link_nodes();
+            let desired = L::desired(&broker.metadata());
+            self.reconcile(desired, &nodes);
+            self.reconciled.send_replace(seen);
+            sleep(PAUSE_MIN.max(began.elapsed() * PAUSE_FACTOR)).await;
+            let nodes_changed = async {
+                while broker.link_nodes() == nodes {
+                    sleep(PLACEMENT_INTERVAL).await;
+                }
+            };
+            tokio::select! {
+                _ = changes.changed() => {}
+                () = nodes_changed, if !self.slots.is_empty() => {}
+            }
+        }
+    }
+
+    fn reconcile(&mut self, desired: Vec<L>, nodes: &[u64]) {
+        self.ending.retain(|_, task| !task.is_finished());
+        let mut before = std::mem::take(&mut self.slots);
+        for link in desired {
+            let id = link.id();
+            if self.slots.contains_key(&id) {
+                continue;
+            }
+            let owner = placement::owner(&id, nodes);
+            let slot = match before.remove(&id) {
+                Some(slot) if slot.owner == owner && *slot.link == link => slot,
+                Some(slot) => {
+                    self.stop(id.clone(), slot, StopReason::Replaced);
+                    self.add(&id, link, owner)
+                }
+                None => self.add(&id, link, owner),
+            };
+            self.slots.insert(id, slot);
+        }
+        for (id, slot) in before {
+            self.node.cells.lock().remove(&id);
+            self.stop(id, slot, StopReason::Removed);
+        }
+    }
+
+    fn stop(&mut self, id: LinkId, slot: Slot<L>, reason: StopReason) {
+        if let Some((stop, task)) = slot.task {
+            tracing::info!(vhost = %id.vhost, kind = %id.kind, name = id.name, ?reason, "stopping a link");
+            stop.send_replace(Some(reason));
+            self.ending.insert(id, task);
+        }
+    }
+
+    /// Lists a link, and starts it if this node is its owner.
+    fn add(&mut self, id: &LinkId, link: L, owner: Option<u64>) -> Slot<L> {
+        let this_node = self.node.broker.cluster_node();
+        let is_local = owner.is_none_or(|owner| owner == this_node.unwrap_or(0));
+        let description = link.describe();
+        let (state, error) = match (description.inactive, owner) {
+            (Some(Inactive::Paused), _) => (LinkState::Paused, None),
+            (Some(Inactive::Unusable(why)), _) => (LinkState::Down, Some(why)),
+            (None, None) => (LinkState::Down, Some(NO_NODE.to_owned())),
+            (None, Some(_)) => (LinkState::Starting, None),
+        };
+        if is_local && let Some(error) = &error {
+            tracing::warn!(vhost = %id.vhost, link = description.title, error, "link does not run");
+        }
+        let status = LinkStatus {
+            id: id.clone(),
+            title: description.title,
+            node: this_node.and(owner),
+            state,
+            since_ms: now_ms(),
+            error,
+            queues: description.queues,
+            details: description.details,
+            counts: LinkCounts::default(),
+        };
+        let cell = Arc::new(StatusCell::new(status, is_local));
+        self.node.cells.lock().insert(id.clone(), cell.clone());
+        let link = Arc::new(link);
+        let runs = is_local && state == LinkState::Starting;
+        let task = runs.then(|| self.spawn(id, link.clone(), cell));
+        Slot { link, owner, task }
+    }
+
+    fn spawn(
+        &mut self,
+        id: &LinkId,
+        link: Arc<L>,
+        cell: Arc<StatusCell>,
+    ) -> (watch::Sender<Option<StopReason>>, JoinHandle<()>) {
+        let (sender, stop) = watch::channel(None);
+        let runner = Runner {
+            link,
+            node: self.node.clone(),
+            cell,
+            stop,
+            reconciled: self.reconciled.subscribe(),
+        };
+        let predecessor = self.ending.remove(id);
+        let task = self.node.tasks.spawn(async move {
+            if let Some(predecessor) = predecessor {
+                // A panic in it has been reported.
+                let _ = predecessor.await;
+            }
+            runner.run().await;
+        });
+        (sender, task)
+    }
+}

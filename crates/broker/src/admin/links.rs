@@ -1,0 +1,83 @@
+//! What shovels and federation links need from a node besides sessions: notice of metadata changes,
+//! the nodes that can run them, and accounting for the messages that they hold.
+
+use std::sync::Arc;
+
+use broker_core::flow::Meter;
+use cluster::{Capability, NodeId};
+use tokio::sync::watch;
+
+use crate::broker::Broker;
+
+/// The memory that one link uses for messages outside the queues. It counts towards the node's
+/// memory limit like partly received messages, until this is dropped.
+pub struct LinkMemory {
+    broker: Broker,
+    meter: Arc<Meter>,
+}
+
+impl LinkMemory {
+    /// Sets the bytes that the link holds.
+    pub fn set(&mut self, bytes: u64) {
+        let before = self.meter.used();
+        if bytes > before {
+            self.meter.add(bytes - before);
+        } else if bytes < before {
+            self.meter.sub(before - bytes);
+        }
+    }
+
+    /// Returns whether the buffers of all links and connections exceed their share of the limit.
+    pub fn is_scarce(&self) -> bool {
+        let memory = &self.broker.node().flow.memory;
+        memory.ingest.used() > memory.buffer_share()
+    }
+}
+
+impl Drop for LinkMemory {
+    fn drop(&mut self) {
+        self.set(0);
+    }
+}
+
+impl Broker {
+    /// Returns a counter that increases after each metadata change on this node.
+    pub fn watch_metadata(&self) -> watch::Receiver<u64> {
+        self.node().metadata.watch()
+    }
+
+    /// Creates the memory account of a link.
+    pub fn link_memory(&self) -> LinkMemory {
+        LinkMemory {
+            broker: self.clone(),
+            meter: self.node().flow.memory.ingest.child(0),
+        }
+    }
+
+    /// Returns the nodes that can run links: those that are reachable, upgraded and not drained. A
+    /// standalone node has the number 0. A node without a majority gets an empty list, because the
+    /// others take its links over.
+    pub fn link_nodes(&self) -> Vec<u64> {
+        let mut nodes = Vec::new();
+        if !self.is_drained() {
+            nodes.push(self.cluster_node().unwrap_or(0));
+        }
+        let Some(replication) = &self.node().replication else {
+            return nodes;
+        };
+        let metadata = self.metadata_group();
+        if self.is_cut_off() || metadata.is_some_and(|group| !group.has_majority()) {
+            return Vec::new();
+        }
+        let others = replication.other_nodes().into_iter();
+        let able = others.filter(|node| replication.can_lead(*node) && self.supports_links(node.0));
+        nodes.extend(able.map(|node| node.0));
+        nodes
+    }
+
+    /// Returns whether another node runs links and answers queries about them.
+    pub fn supports_links(&self, node: u64) -> bool {
+        let replication = self.node().replication.as_ref();
+        replication.is_some_and(|own| own.links.supports(NodeId(node), Capability::Links))
+    }
+}

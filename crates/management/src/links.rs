@@ -1,0 +1,112 @@
+//! Collects the status of shovels and federation links from the nodes that run them.
+
+use std::collections::BTreeMap;
+
+use bridge::{LinkId, LinkStatus, Links};
+use broker_core::MetadataChange;
+use serde_json::Value;
+
+use crate::error::{ApiError, Result};
+use crate::list::ListQuery;
+use crate::peers::{self, PeerQuery};
+use crate::render;
+use crate::state::Api;
+use crate::time::iso8601;
+
+/// Returns all links of the cluster, ordered by id. A link whose node does not answer is listed as
+/// starting.
+pub(crate) async fn statuses(api: &Api) -> Vec<LinkStatus> {
+    let Some(links) = api.links() else {
+        return Vec::new();
+    };
+    links.caught_up().await;
+    let mut all = links.statuses();
+    let this_node = api.broker().cluster_node();
+    let is_remote = |status: &LinkStatus| status.node.is_some() && status.node != this_node;
+    if !all.iter().any(is_remote) {
+        return all;
+    }
+    let rows = peers::query_all(api, PeerQuery::Links, None, &ListQuery::default()).await;
+    let mut reported: BTreeMap<_, _> = rows
+        .into_iter()
+        .filter_map(|row| serde_json::from_value::<LinkStatus>(row).ok())
+        .map(|status| ((status.id.clone(), status.node), status))
+        .collect();
+    for status in &mut all {
+        if let Some(real) = reported.remove(&(status.id.clone(), status.node)) {
+            *status = real;
+        }
+    }
+    all
+}
+
+/// Returns the links that this node answers for.
+pub(crate) fn local_statuses(api: &Api) -> Vec<LinkStatus> {
+    api.links().map(Links::local_statuses).unwrap_or_default()
+}
+
+pub(crate) fn local_statuses_json(api: &Api) -> Vec<Value> {
+    local_statuses(api).iter().map(render::json).collect()
+}
+
+/// Restarts a link on whichever node runs it.
+///
+/// # Errors
+/// There is no such link.
+pub(crate) async fn restart(api: &Api, id: LinkId) -> Result<()> {
+    let links = api.links().ok_or(ApiError::ObjectNotFound)?;
+    links.caught_up().await;
+    if !links.restart(&id) {
+        return Err(ApiError::ObjectNotFound);
+    }
+    peers::query_all(api, PeerQuery::RestartLink(id), None, &ListQuery::default()).await;
+    Ok(())
+}
+
+/// Restarts a link if this node runs it, at the request of another node.
+pub(crate) fn restart_local(api: &Api, id: &LinkId) -> Vec<Value> {
+    if let Some(links) = api.links() {
+        links.restart(id);
+    }
+    Vec::new()
+}
+
+/// Returns the name of the node that a link is assigned to.
+pub(crate) fn node_name(api: &Api, status: &LinkStatus) -> String {
+    let name = status.node.map(|number| api.node_name(number));
+    name.unwrap_or_else(|| api.node().to_owned())
+}
+
+/// Returns when a link entered its state, as `2026-12-26 15:45:44`.
+pub(crate) fn timestamp(status: &LinkStatus) -> String {
+    let time = iso8601(status.since_ms);
+    let seconds = time.split('.').next().unwrap_or_default();
+    seconds.replace('T', " ")
+}
+
+/// Refuses a change that sets an invalid parameter, or that replaces or deletes a shovel of the
+/// configuration.
+pub(crate) fn check_change(api: &Api, change: &MetadataChange) -> Result<()> {
+    let metadata = api.broker().metadata();
+    if let MetadataChange::SetParameter {
+        component,
+        vhost,
+        name,
+        ..
+    }
+    | MetadataChange::ClearParameter {
+        component,
+        vhost,
+        name,
+    } = change
+        && let Some(stored) = metadata.parameter(component, vhost, name)
+        && stored.author.is_file()
+    {
+        return Err(ApiError::bad_request(format!(
+            "{component} '{name}' in vhost '{vhost}' is defined in the configuration; change or \
+             remove it there"
+        )));
+    }
+    let checked = bridge::check_parameter(&metadata, change);
+    checked.map_err(|invalid| ApiError::bad_request(invalid.to_string()))
+}
