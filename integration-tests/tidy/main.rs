@@ -25,6 +25,7 @@ const CRATE_LAYERS: &[&[&str]] = &[
         "storage",
         "management-api",
         "tls",
+        "proxy-protocol",
         "platform",
     ],
     // The library for applications. As the lowest layer, it can use no crate of the broker.

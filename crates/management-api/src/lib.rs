@@ -5,6 +5,7 @@
 //! for the OpenAPI document, and the feature `client` adds a blocking HTTP client.
 
 mod access;
+mod audit;
 mod client;
 mod cluster;
 mod dead_letter;
@@ -21,6 +22,7 @@ mod http_client;
 mod import;
 mod incident;
 mod links;
+mod login_test;
 mod memory_tree;
 mod message;
 mod move_messages;
@@ -39,6 +41,7 @@ mod usage;
 mod vhost;
 
 pub use access::{Permission, TopicPermission, User, WhoAmI};
+pub use audit::{AUDIT_INCOMPLETE, AuditRecord};
 pub use client::{
     Channel, ChannelDetails, Connection, ConnectionDetails, Consumer, QueueRef, REASON_HEADER,
     UserConnection,
@@ -66,6 +69,7 @@ pub use incident::{DeadLettersHeld, Incident, IncidentCount};
 pub use links::{
     FederationLink, Remaining, SHOVEL_COMPONENT, Shovel, UPSTREAM_COMPONENT, UPSTREAM_SET_COMPONENT,
 };
+pub use login_test::{LOGIN_TEST_ROUTE, LoginReport, LoginStep, LoginTest, PermissionCheck};
 pub use memory_tree::{MemoryPart, MemoryTree, QueueMemory};
 pub use message::{GetRequest, GotMessage, MessageContent, PublishRequest, QueuedMessage, Routed};
 pub use move_messages::{MessageFilter, MoveReport, MoveRequest, MoveSample, MoveTarget};

@@ -3,6 +3,7 @@
 //! Each submodule serves one kind of resource and declares its routes in a `paths` function. The
 //! same [`RouteTable`] produces both the router and the OpenAPI document.
 
+pub(crate) mod audit;
 mod backup;
 mod bindings;
 pub(crate) mod clients;
@@ -18,6 +19,7 @@ pub(crate) mod groups;
 mod health;
 mod incidents;
 mod limits;
+mod login_test;
 mod logins;
 pub(crate) mod messages;
 pub(crate) mod nodes;
@@ -33,6 +35,7 @@ mod queues;
 mod quorum;
 mod reload;
 mod setting_hints;
+mod single_sign_on;
 mod users;
 mod vhosts;
 mod web_ui;
@@ -79,9 +82,12 @@ fn all() -> RouteTable {
         .merge(features::paths())
         .merge(reload::paths())
         .merge(logins::paths().with_secrets())
+        .merge(login_test::paths().with_secrets())
+        .merge(single_sign_on::paths().with_secrets())
         .merge(health::paths())
         .merge(diagnostics::paths())
         .merge(events::paths())
+        .merge(audit::paths())
         .merge(disk::paths())
         .merge(incidents::paths())
         .merge(problems::paths())
@@ -100,6 +106,10 @@ pub(crate) fn api(state: Api) -> Router {
     };
     served
         .fallback(not_found)
+        .layer(middleware::from_fn_with_state(
+            state.clone(),
+            crate::request_audit::record_request,
+        ))
         .layer(middleware::from_fn_with_state(
             state.clone(),
             crate::compression::compress_response,

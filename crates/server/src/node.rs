@@ -21,14 +21,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use amqp_server::{AmqpServer, ListenerTls, LiveOptions};
-use auth::{Authenticator, FirstUser};
+use auth::FirstUser;
 use broker::{Broker, OpenError, Startup};
-use management::{HttpServer, Management, ReloadHandle};
+use management::{AuditFile, HttpServer, Management, ReloadHandle};
 use settings::{LoadedSettings, Settings, Sources};
 use tls::TlsAcceptor;
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 
+use crate::audit_outputs;
+use crate::auth_backends;
 use crate::descriptors::DescriptorBudget;
 use crate::failure::Failure;
 use crate::listener_tasks::{Addresses, ListenerTasks};
@@ -65,6 +67,13 @@ pub(crate) async fn run(
         () = signals.wait_for_stop() => return Ok(()),
     };
     let mut serving = ListenerTasks::default();
+    let audit_file = match audit_outputs::open(settings, first_user, &broker) {
+        Ok(file) => file,
+        Err(failure) => {
+            stop(serving, &broker, None).await?;
+            return Err(failure);
+        }
+    };
     let (handle, requests) = management::reload_channel();
     let begun = prepare_and_bind(&loaded, &broker, first_user, handle, level).await;
     let started = match begun {
@@ -77,11 +86,11 @@ pub(crate) async fn run(
     let (begun, mut reload) = match started {
         Ok(started) => started,
         Err(failure) => {
-            stop(serving, &broker).await?;
+            stop(serving, &broker, audit_file).await?;
             return Err(failure);
         }
     };
-    let addresses = begun.serve(&mut serving);
+    let addresses = begun.serve(settings, &mut serving);
     // rabbitmq: Testcontainers and scripts wait for this exact text
     tracing::info!("Server startup complete");
     eprintln!("{addresses}");
@@ -90,7 +99,8 @@ pub(crate) async fn run(
     tracing::info!("stopping");
     systemd::stopping();
     let timeout = reload.settings().shutdown.drain_timeout.as_duration();
-    let ended = match drain(stop(serving, &broker), signals.wait_for_stop(), timeout).await {
+    let stopping = stop(serving, &broker, audit_file);
+    let ended = match drain(stopping, signals.wait_for_stop(), timeout).await {
         DrainOutcome::Completed(ended) => ended,
         DrainOutcome::TimedOut => Err(Failure::ShutdownTimedOut),
         DrainOutcome::Interrupted => Err(Failure::ShutdownInterrupted),
@@ -122,10 +132,14 @@ async fn report_startup(settings: &Settings, startup: &Startup, until: &Cancella
         return;
     }
     let listeners = &settings.listeners;
-    let probes = |address| HttpServer::bind_startup_probes(address, startup.clone());
+    let probes = |address| {
+        let bound = HttpServer::bind_startup_probes(address, startup.clone());
+        bound.map(|server| server.behind(wiring::trusted_proxies(settings, METRICS)))
+    };
     let api = |key, listen, tls: Option<TlsAcceptor>| {
         listen::bind(key, listen, |address| {
-            HttpServer::bind_startup_api(address, startup.clone(), tls.clone())
+            let bound = HttpServer::bind_startup_api(address, startup.clone(), tls.clone());
+            bound.map(|server| server.behind(wiring::trusted_proxies(settings, key)))
         })
     };
     let mut bound = vec![
@@ -182,11 +196,13 @@ struct BoundListeners {
 
 impl BoundListeners {
     /// Starts accepting clients, and returns the bound addresses.
-    fn serve(self, serving: &mut ListenerTasks) -> Addresses {
+    fn serve(self, settings: &Settings, serving: &mut ListenerTasks) -> Addresses {
         for (key, server) in self.amqp {
+            let server = server.behind(wiring::trusted_proxies(settings, key));
             serving.add(key, |shutdown| server.serve(shutdown));
         }
         for (key, server) in self.http {
+            let server = server.behind(wiring::trusted_proxies(settings, key));
             serving.add(key, |shutdown| server.serve(shutdown));
         }
         self.addresses
@@ -215,7 +231,8 @@ async fn prepare_and_bind(
     let settings = &loaded.settings;
     prepare(settings, broker, first_user).await?;
     let directory = Arc::new(MetadataDirectory(broker.clone()));
-    let authenticator = Authenticator::new(wiring::auth_policy(settings), directory);
+    let authenticator = auth_backends::authenticator(settings, directory)?;
+    authenticator.start_health_checks();
     let descriptors = DescriptorBudget::of_process();
     let options = LiveOptions::from(descriptors.limit_amqp(wiring::amqp_options(settings)));
     let load = |options: tls::TlsOptions| TlsAcceptor::load(&options);
@@ -393,13 +410,19 @@ async fn run_until_stop(
 }
 
 /// Shuts down in order: the listeners and their connections, each closed with code 320, and then
-/// the storage.
-async fn stop(serving: ListenerTasks, broker: &Broker) -> Result<(), Failure> {
+/// the storage and the audit file.
+async fn stop(
+    serving: ListenerTasks,
+    broker: &Broker,
+    audit_file: Option<AuditFile>,
+) -> Result<(), Failure> {
     // Stop deliveries, so that a message requeued by one client does not go to another that is
     // about to be closed.
     broker.stop_deliveries();
     serving.stop().await;
-    broker.shutdown().await.map_err(Failure::Close)
+    let stopped = broker.shutdown().await;
+    audit_outputs::close(audit_file).await;
+    stopped.map_err(Failure::Close)
 }
 
 fn log_settings(loaded: &LoadedSettings) {

@@ -332,10 +332,14 @@ fn assignment_layers(
 fn resolve_paths(settings: &mut Settings, file: Option<&Path>) {
     let Some(file) = file else { return };
     let dir = file.with_file_name("");
+    for path in settings.auth_backend_paths_mut() {
+        *path = dir.join(&*path);
+    }
     let (tls, https) = (&mut settings.tls, &mut settings.management_tls);
     let paths = [
         &mut settings.policies.path,
         &mut settings.definitions.path,
+        &mut settings.audit.file,
         &mut tls.certificate,
         &mut tls.private_key,
         &mut tls.client_authorities,
@@ -355,6 +359,9 @@ fn resolve_paths(settings: &mut Settings, file: Option<&Path>) {
             let [certificate, key] = [certificate, key].map(|path| dir.join(path));
             *entry = format!("{name}={}:{}", certificate.display(), key.display());
         }
+    }
+    for path in settings.auth_oauth2.paths_mut() {
+        *path = dir.join(&*path);
     }
     if settings.policies.path.is_none() {
         settings.policies.path = ["policies.yaml", "policies.d"]

@@ -4,9 +4,12 @@
 //! field here and its entry in `config/broker.yaml`. The comments in that file, not the ones here,
 //! are the documentation that operators see. `server` applies the values to the broker.
 
+mod audit;
 mod auth_backends;
 mod flow;
 mod management_tls;
+mod oauth2;
+mod proxy_protocol;
 
 use std::path::PathBuf;
 
@@ -17,8 +20,14 @@ use crate::scalar::{
     DeliveryLimitCounts, DeliveryLimitCycles, Listen, LogFormat, LoginFrom, QueueType, SanType,
     Secret, SizeLimit, TimeSpan, Timeout, TimeoutAction, TlsVersion, Watermark,
 };
+pub use audit::Audit;
+pub use auth_backends::{AuthCache, AuthHttp, AuthLdap, AuthLdapGroup};
 pub use flow::{Flow, FlowClient, FlowUser, FlowVhost};
 pub use management_tls::ManagementTls;
+pub use oauth2::{
+    AuthOAuth2, ManagementOAuth2, OAuth2Client, OAuth2Provider, OAuth2ResourceServer,
+};
+pub use proxy_protocol::ProxyProtocol;
 
 /// The complete configuration: the operator's values merged over the built-in defaults.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -28,6 +37,8 @@ pub struct Settings {
     pub node: Node,
     /// Listen addresses.
     pub listeners: Listeners,
+    /// The PROXY protocol on those listeners.
+    pub proxy_protocol: ProxyProtocol,
     /// Options of the HTTP API and the metrics endpoint.
     pub management: Management,
     /// Settings of the TLS listeners.
@@ -36,6 +47,16 @@ pub struct Settings {
     pub management_tls: ManagementTls,
     /// Authentication, and the first user.
     pub auth: Auth,
+    /// The cache of the HTTP and LDAP back ends.
+    pub auth_cache: AuthCache,
+    /// The HTTP back end.
+    pub auth_http: AuthHttp,
+    /// The LDAP back end.
+    pub auth_ldap: AuthLdap,
+    /// Logins with OAuth 2 access tokens.
+    pub auth_oauth2: AuthOAuth2,
+    /// Login to the web UI at an OAuth 2 provider.
+    pub management_oauth2: ManagementOAuth2,
     /// Definitions to import at start.
     pub definitions: Definitions,
     /// The location of the policy files.
@@ -56,6 +77,8 @@ pub struct Settings {
     pub cluster: Cluster,
     /// Logging.
     pub log: Log,
+    /// The audit file and the event exchange.
+    pub audit: Audit,
     /// Graceful shutdown.
     pub shutdown: Shutdown,
 }

@@ -1,6 +1,7 @@
 //! Validates what the types cannot express: ranges, and keys that depend on each other.
 
 mod auth_backends;
+mod oauth2;
 
 use broker_core::pattern::Pattern;
 use serde_yaml::Value;
@@ -71,10 +72,12 @@ impl Violation {
 /// Returns every rule that the merged settings violate.
 pub(crate) fn check_settings(settings: &Settings) -> Vec<Violation> {
     let mut broken = Vec::new();
+    proxy_protocol(settings, &mut broken);
     tls(settings, &mut broken);
     management_tls(settings, &mut broken);
     auth(settings, &mut broken);
     auth_backends::check(settings, &mut broken);
+    oauth2::check(settings, &mut broken);
     patterns(settings, &mut broken);
     disk(settings, &mut broken);
     storage(settings, &mut broken);
@@ -84,7 +87,22 @@ pub(crate) fn check_settings(settings: &Settings) -> Vec<Violation> {
     quorum(settings, &mut broken);
     cluster(settings, &mut broken);
     log(settings, &mut broken);
+    audit(settings, &mut broken);
     broken
+}
+
+const AUDIT_FILE_BYTES: (u64, u64) = (1 << 20, 1 << 40);
+const AUDIT_FILES_MAX: u32 = 1_000;
+
+fn audit(settings: &Settings, broken: &mut Vec<Violation>) {
+    let audit = &settings.audit;
+    require_size_within(audit.file_size, AUDIT_FILE_BYTES, "audit.file_size", broken);
+    require(
+        (1..=AUDIT_FILES_MAX).contains(&audit.files_kept),
+        "audit.files_kept",
+        format!("it must be from 1 to {AUDIT_FILES_MAX}"),
+        broken,
+    );
 }
 
 fn memory(settings: &Settings, broken: &mut Vec<Violation>) {
@@ -132,6 +150,22 @@ fn require_size_within(
         holds,
         key,
         format!("it must be from {min_size} to {max_size}"),
+        broken,
+    );
+}
+
+fn proxy_protocol(settings: &Settings, broken: &mut Vec<Violation>) {
+    let proxy = &settings.proxy_protocol;
+    require(
+        proxy.listeners.is_empty() || !proxy.trusted_sources.is_empty(),
+        "proxy_protocol.trusted_sources",
+        "proxy_protocol.listeners is set, so list the addresses or networks of the proxies",
+        broken,
+    );
+    require(
+        proxy.trusted_sources.is_empty() || !proxy.listeners.is_empty(),
+        "proxy_protocol.listeners",
+        "proxy_protocol.trusted_sources is set, so list the listeners that the proxies connect to",
         broken,
     );
 }

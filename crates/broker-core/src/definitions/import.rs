@@ -15,8 +15,8 @@ use super::{
 use crate::arguments::QUEUE_TYPE;
 use crate::ids::NodeId;
 use crate::metadata::{
-    Destination, Metadata, MetadataChange, ParameterAuthor, QueueDeclaration, Vhost, VhostRecord,
-    is_standard_exchange,
+    Destination, EVENT_EXCHANGE, Metadata, MetadataChange, ParameterAuthor, QueueDeclaration,
+    Vhost, VhostRecord, is_standard_exchange,
 };
 use crate::names::{ExchangeName, QueueName, UserName, VhostName};
 use crate::policy::{Policy, PolicyForm, PolicyOrigin, PolicyScope};
@@ -507,7 +507,8 @@ impl<'a> ImportPlanner<'a> {
                 Destination::Exchange(ExchangeName::new(&binding.destination))
             }
         };
-        if !self.will_exist(&vhost, ResourceKind::Exchange, source)
+        let has_source = self.will_exist(&vhost, ResourceKind::Exchange, source);
+        if !(has_source || source == EVENT_EXCHANGE)
             || !self.will_exist(&vhost, binding.destination_type, &binding.destination)
         {
             let object =
@@ -515,6 +516,11 @@ impl<'a> ImportPlanner<'a> {
             let reason = "its source or destination has a reserved name and does not exist";
             self.report.skip(object, reason);
             return Ok(());
+        }
+        if !has_source {
+            let vhost = vhost.clone();
+            self.changes
+                .push(MetadataChange::CreateEventExchange { vhost });
         }
         let what = format!("the argument table of a binding of exchange '{source}'");
         self.changes.push(MetadataChange::Bind {

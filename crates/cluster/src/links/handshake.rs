@@ -53,6 +53,8 @@ pub enum Capability {
     ForwardedOperations,
     /// The handshake compares cluster ids, and the metadata can hold one.
     Identities,
+    /// Nodes keep an audit trail, and the metadata can hold the event exchange.
+    AuditTrail,
     /// Nodes take part in a backup that another node coordinates.
     Backups,
     /// The leader of a full queue shares its freed capacity among the channels of all nodes.
@@ -75,6 +77,8 @@ pub enum Capability {
     Links,
     /// Nodes remember which of their consumers is a single active one, and tell the next leader.
     ActiveConsumers,
+    /// A query of the HTTP API may come from a user of an external authentication back end.
+    ExternalUsers,
     /// A large frame may arrive in pieces, with urgent frames in between.
     FramePieces,
     /// The HTTP API answers queries about problems, traffic, blocked queues, memory, disk usage,
@@ -95,7 +99,9 @@ impl Capability {
             Self::ProposeInTerm | Self::SnapshotEndRetry => 8,
             Self::ForwardedOperations => 9,
             Self::Links => 14,
+            Self::ExternalUsers => 14,
             Self::Identities => 10,
+            Self::AuditTrail => 14,
             Self::Backups | Self::SharedCapacity => 11,
             Self::ExtendedStats | Self::Routing => 12,
             Self::QueueControls

@@ -27,11 +27,15 @@ pub(super) fn paths() -> RouteTable {
     RouteTable::new()
         .route(
             "/import-plan",
-            post(of_cluster).returns::<management_api::ImportPlan>(),
+            post(of_cluster)
+                .without_general_record()
+                .returns::<management_api::ImportPlan>(),
         )
         .route(
             "/import-plan/{vhost}",
-            post(of_vhost).returns::<management_api::ImportPlan>(),
+            post(of_vhost)
+                .without_general_record()
+                .returns::<management_api::ImportPlan>(),
         )
 }
 
@@ -44,7 +48,7 @@ async fn of_cluster(
     run_blocking(move || {
         let definitions = parse(&body)?;
         let metadata = api.broker().metadata().clone();
-        let plan = cluster_plan(&definitions, &metadata, caller.broker_user())?;
+        let plan = cluster_plan(&definitions, &metadata, caller.stored_user())?;
         Ok(Json(simulate(&api, metadata, plan)))
     })
     .await
