@@ -21,6 +21,7 @@ mod hint;
 mod http_client;
 mod import;
 mod incident;
+mod links;
 mod login_test;
 mod memory_tree;
 mod message;
@@ -65,6 +66,9 @@ pub use hint::{SettingHint, SettingHints};
 pub use http_client::{Answered, Client, ClientError, ClientOptions};
 pub use import::{ImportItem, ImportReport};
 pub use incident::{DeadLettersHeld, Incident, IncidentCount};
+pub use links::{
+    FederationLink, Remaining, SHOVEL_COMPONENT, Shovel, UPSTREAM_COMPONENT, UPSTREAM_SET_COMPONENT,
+};
 pub use login_test::{LOGIN_TEST_ROUTE, LoginReport, LoginStep, LoginTest, PermissionCheck};
 pub use memory_tree::{MemoryPart, MemoryTree, QueueMemory};
 pub use message::{GetRequest, GotMessage, MessageContent, PublishRequest, QueuedMessage, Routed};
