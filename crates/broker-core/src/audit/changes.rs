@@ -303,6 +303,15 @@ fn of_settings(
             vhost,
             name,
             ..
+        } if let MetadataChange::SetParameterPaused { paused, .. } = change => {
+            let event = either(*paused, "parameter.paused", "parameter.resumed");
+            Action::named(event, Some(vhost), name).text("component", component)
+        }
+        E::ParameterSet {
+            component,
+            vhost,
+            name,
+            ..
         } => Action::named("parameter.set", Some(vhost), name)
             .text("component", component)
             .value("value", &metadata.parameter(component, vhost, name)?.value),
