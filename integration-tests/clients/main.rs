@@ -3,13 +3,17 @@
 
 mod alarms;
 mod amqprs_flow;
+mod audit;
 mod consumer_pools;
 mod flow_scenarios;
 mod lapin_client;
 mod lapin_fixture;
 mod lapin_flow;
 mod load_generator;
+mod logins;
 mod more_clients;
+mod oauth2;
+mod proxy_protocol;
 mod quorum_consumers;
 mod quorum_policies;
 mod quorum_rules;

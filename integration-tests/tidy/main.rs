@@ -16,10 +16,18 @@ use crate::source::Crate;
 /// The directories under `crates/`, highest layer first. No crate depends on a higher layer.
 const CRATE_LAYERS: &[&[&str]] = &[
     &["server", "cli", "perf", "simulator", "fuzz"],
-    &["amqp-server", "management"],
+    &["amqp-server", "management", "bridge"],
     &["broker", "auth", "settings"],
     &["broker-core", "cluster"],
-    &["amqp", "storage", "management-api", "tls", "platform"],
+    &[
+        "amqp",
+        "amqp-client",
+        "storage",
+        "management-api",
+        "tls",
+        "proxy-protocol",
+        "platform",
+    ],
     // The library for applications. As the lowest layer, it can use no crate of the broker.
     &["listener"],
 ];

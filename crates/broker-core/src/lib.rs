@@ -9,6 +9,7 @@
 //! and [`queue`] for the queue state machine. [`Refusal`] is the error type.
 
 pub mod arguments;
+pub mod audit;
 pub mod channel;
 pub mod client_patterns;
 pub mod dead_letter;
@@ -16,6 +17,7 @@ pub mod definitions;
 pub mod exchange;
 pub mod expiration;
 pub mod flow;
+pub mod grants;
 mod ids;
 mod message_view;
 pub mod metadata;

@@ -8,9 +8,9 @@ use clap::{Args, Parser, Subcommand};
 use serde_json::{Map, Value};
 
 use crate::commands::{
-    bind, close, cluster, completions, context, declare, definitions, delete, dev, disk, doctor,
-    events, health, list, man_pages, messages, policy, publisher, purge, queue, redrive, route,
-    show, status, top, wait,
+    audit, bind, close, cluster, completions, context, declare, definitions, delete, dev, disk,
+    doctor, events, health, list, man_pages, messages, policy, publisher, purge, queue, redrive,
+    route, show, status, top, wait,
 };
 use crate::failure::{Failure, Result};
 use crate::output::{Format, TableStyle};
@@ -59,6 +59,9 @@ pub(crate) struct GlobalOptions {
     /// Password to log in with [env: SLUICECTL_PASSWORD].
     #[arg(long, global = true, id = "login_password", value_name = "PASSWORD")]
     pub(crate) password: Option<String>,
+    /// OAuth 2 access token to log in with, instead of a password [env: SLUICECTL_ACCESS_TOKEN].
+    #[arg(long, global = true, value_name = "TOKEN")]
+    pub(crate) access_token: Option<String>,
     /// Virtual host. Defaults to /, except that lists show all virtual hosts.
     #[arg(short = 'p', long, global = true)]
     pub(crate) vhost: Option<String>,
@@ -156,10 +159,15 @@ pub(crate) enum Command {
     Wait(wait::Wait),
     /// Stream broker events as they happen.
     Events(events::Events),
+    /// Show who changed, purged or closed what, and failed logins, newest first.
+    Audit(audit::Audit),
     /// Check the broker for problems and list them, most severe first.
     Doctor(doctor::Doctor),
     /// Run a health check.
     Health(health::HealthCheck),
+    /// Diagnose logins.
+    #[command(subcommand)]
+    Auth(crate::commands::auth::Auth),
     /// Show the current user.
     Whoami,
     /// Manage saved connection settings (contexts).

@@ -109,7 +109,9 @@ impl Metadata {
                 name,
                 ..
             } => self.check_set_parameter(component, vhost, name),
-            C::ClearParameter { vhost, .. } => self.vhost(vhost).map(|_| ()),
+            C::SetParameterPaused { vhost, .. } | C::ClearParameter { vhost, .. } => {
+                self.vhost(vhost).map(|_| ())
+            }
             C::SetGlobalParameter { name, .. } => self.check_set_global_parameter(name),
             C::ClearGlobalParameter { .. } => Ok(()),
             C::DeclareExchange {
@@ -131,6 +133,7 @@ impl Metadata {
                 };
                 self.check_declare_exchange(vhost, &wanted).map(|_| ())
             }
+            C::CreateEventExchange { vhost } => self.vhost(vhost).map(|_| ()),
             C::DeleteExchange {
                 vhost,
                 exchange,
@@ -208,10 +211,12 @@ impl Metadata {
             | C::DeletePolicy { .. }
             | C::ReplaceFilePolicies { .. }
             | C::SetParameter { .. }
+            | C::SetParameterPaused { .. }
             | C::ClearParameter { .. }
             | C::SetGlobalParameter { .. }
             | C::ClearGlobalParameter { .. } => self.apply_policy_change(change, events),
             C::DeclareExchange { .. }
+            | C::CreateEventExchange { .. }
             | C::DeleteExchange { .. }
             | C::DeclareQueue(_)
             | C::DeleteQueue(_)
@@ -348,7 +353,14 @@ impl Metadata {
                 vhost,
                 name,
                 value,
-            } => self.set_parameter(component, vhost, name, value, events),
+                author,
+            } => self.set_parameter(component, vhost, name, value, author, events),
+            C::SetParameterPaused {
+                component,
+                vhost,
+                name,
+                paused,
+            } => self.set_parameter_paused(component, vhost, name, *paused, events),
             C::ClearParameter {
                 component,
                 vhost,
@@ -391,6 +403,7 @@ impl Metadata {
                 };
                 self.declare_exchange(vhost, &wanted, author, events)
             }
+            C::CreateEventExchange { vhost } => self.create_event_exchange(vhost, events),
             C::DeleteExchange {
                 vhost,
                 exchange,

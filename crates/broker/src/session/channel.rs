@@ -5,8 +5,10 @@
 //! wait, such as declarations and `basic.get`, first end the turn and wait until earlier publishes
 //! are in their queues, so that a client reads its own writes.
 
+mod authorize;
 mod commit_wait;
 mod consume;
+mod consumer_events;
 mod get;
 mod patterns;
 mod prepare;
@@ -63,6 +65,8 @@ pub struct Channel {
     routes: RouteCache,
     /// `None` before the first publish.
     publish_cache: Option<Box<publish_cache::PublishCache>>,
+    /// The last publish, while its permissions have to be fetched.
+    pending_publish: Option<Box<authorize::PendingPublish>>,
     /// This turn's messages for one group that are not staged yet.
     batch: publish_batch::PublishBatch,
     /// The time of this turn's first publish.
@@ -97,6 +101,8 @@ pub struct Channel {
     /// Whether the channel has settled a delivery of a durable classic queue on this node while in
     /// a cluster.
     has_settled_locally: bool,
+    /// Whether publishes may carry the `user_id` of any user.
+    trusts_user_ids: bool,
 }
 
 impl Channel {
@@ -109,6 +115,7 @@ impl Channel {
             access,
             routes: RouteCache::default(),
             publish_cache: None,
+            pending_publish: None,
             batch: publish_batch::PublishBatch::default(),
             turn_time: None,
             transient: TransientBatch::default(),
@@ -128,12 +135,19 @@ impl Channel {
             waiting_commits: VecDeque::new(),
             last_settles: LastSettlements::default(),
             has_settled_locally: false,
+            trusts_user_ids: false,
         }
     }
 
     /// Returns the channel's number on its connection.
     pub fn number(&self) -> u16 {
         self.state.number
+    }
+
+    /// Accepts any `user_id` in this channel's publishes. This is for in-process clients that
+    /// forward messages whose `user_id` has been validated before.
+    pub fn trust_user_ids(&mut self) {
+        self.trusts_user_ids = true;
     }
 
     /// Returns whether the client is unaffected if its work is processed slightly later. That is
@@ -247,6 +261,7 @@ impl Channel {
     pub async fn close(mut self) {
         self.end_turn();
         self.watch_close();
+        self.publish_consumers_deleted();
         for commit in self.waiting_commits.drain(..) {
             commit.abandon(&self.node);
         }

@@ -70,6 +70,8 @@ impl Setup {
     }
 }
 
+mod oauth2;
+
 const TLS: &str = "listeners.ssl.default = 5671\nssl_options.certfile = /c.pem\n\
                    ssl_options.keyfile = /k.pem\nssl_options.cacertfile = /ca.pem\n\
                    ssl_options.verify = verify_peer\n";
@@ -167,6 +169,24 @@ fn settings_are_applied_in_rabbitmqs_notation() {
         assert_eq!(setup.changed(), changed, "{text}");
         assert!(setup.severities().is_empty(), "{text}");
     }
+}
+
+#[test]
+fn the_proxy_protocol_applies_only_with_trusted_sources() {
+    let without = conf("proxy_protocol = true");
+    assert_eq!(without.changed(), "");
+    assert_eq!(without.severities(), [false]);
+
+    let with = without.variable(
+        "SLUICEMQ__PROXY_PROTOCOL__TRUSTED_SOURCES",
+        "10.0.0.0/24,10.1.0.1",
+    );
+    let proxy = with.loaded().settings.proxy_protocol;
+    assert_eq!((proxy.listeners.len(), proxy.trusted_sources.len()), (4, 2));
+    assert!(with.severities().is_empty());
+
+    let error = conf("").set("proxy_protocol.listeners=amqp").error();
+    assert!(error.contains("proxy_protocol.trusted_sources"), "{error}");
 }
 
 #[test]
@@ -396,6 +416,32 @@ fn unsupported_keys_are_warnings_unless_they_protect_the_broker() {
         conf("loopback_users.guest = true").file("broker.yaml", "auth: {loopback_users: []}");
     overridden.sources.file = Some(overridden.path("broker.yaml"));
     assert_eq!(overridden.severities(), [true]);
+}
+
+#[test]
+fn back_ends_become_a_chain_in_the_order_of_their_numbers() {
+    let setup = conf(
+        "auth_backends.10 = rabbit_auth_backend_internal\n\
+         auth_backends.2.authn = ldap\nauth_backends.2.authz = internal\n\
+         auth_ldap.servers.1 = a.example\nauth_ldap.use_ssl = true\nauth_ldap.port = 636\n\
+         auth_ldap.user_dn_pattern = cn=${username},dc=example",
+    );
+    let settings = setup.loaded().settings;
+    assert_eq!(settings.auth.backends, ["ldap+internal", "internal"]);
+    assert_eq!(settings.auth_ldap.servers, ["ldaps://a.example:636"]);
+    assert_eq!(settings.auth_cache.ttl.as_ms(), None);
+    assert!(setup.severities().is_empty());
+
+    let setup = conf(
+        "auth_backends.1 = cache\nauth_cache.cached_backend = http\nauth_cache.cache_ttl = 5000\n\
+         auth_http.user_path = http://localhost/u\nauth_http.vhost_path = http://localhost/v\n\
+         auth_http.resource_path = http://localhost/r",
+    );
+    let settings = setup.loaded().settings;
+    assert_eq!(settings.auth.backends, ["http"]);
+    assert_eq!(settings.auth_http.method, crate::HttpMethod::Get);
+    assert_eq!(settings.auth_cache.ttl.as_ms(), Some(5000));
+    assert!(setup.severities().is_empty());
 }
 
 #[test]

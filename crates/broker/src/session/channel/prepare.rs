@@ -28,12 +28,13 @@ impl Channel {
         is_cut_off: bool,
     ) -> Result<PreparedPublish, Refusal> {
         let properties = Properties::trusted(publish.properties);
-        self.access.check_publish(
-            &self.node,
-            publish.exchange,
-            publish.routing_key,
-            properties,
-        )?;
+        let (exchange, key) = (publish.exchange, publish.routing_key);
+        if let Err(refusal) = self
+            .access
+            .check_publish(&self.node, exchange, key, properties)
+        {
+            return Err(self.keep_if_undecided(publish, refusal));
+        }
         self.access.check_size(publish.body.len())?;
         let scan = properties.scan();
         let control_exchange = ControlExchange::of(publish.exchange);
@@ -57,7 +58,9 @@ impl Channel {
         let wants_replies = self.check_reply_to(scan.reply_to)?;
         let expiration = scan.expiration.map(expiration::parse).transpose()?;
         let route = route?;
-        if let Some(claimed) = scan.user_id {
+        if let Some(claimed) = scan.user_id
+            && !self.trusts_user_ids
+        {
             self.access.check_user_id(&self.node, claimed)?;
         }
         if let Some(control_exchange) = control_exchange {
