@@ -12,14 +12,15 @@ use amqp::{Table, Value};
 pub(crate) use equivalence::{compare_flag, compare_text, compare_value, is_same_argument};
 
 use crate::names::{QueueName, VhostName};
-use crate::policy::{is_max_age, policy_key_shapes, retry_multiplier};
+use crate::policy::{policy_key_shapes, retry_multiplier};
 use crate::policy_value::{ErlangBinary, PolicyValue};
-use crate::refusal::{ArgumentError, Refusal, Resource, Result};
+use crate::refusal::{ArgumentError, Refusal, Resource, Result, StreamError};
 use crate::setting_shapes::{SettingShape, ValueShape};
 use crate::settings::{
-    ConsumerTimeoutAction, DeadLetterStrategy, DeliveryLimitCounts, LeaderLocator, Overflow,
-    QueueKind, RETRY_MULTIPLIER_MAX, TIME_MS_MAX,
+    ConsumerTimeoutAction, DeadLetterStrategy, DeliveryLimitCounts, FILTER_BYTES_RANGE,
+    LeaderLocator, Overflow, QueueKind, RETRY_MULTIPLIER_MAX, SEGMENT_BYTES_MAX, TIME_MS_MAX,
 };
+use crate::time::Millis;
 
 /// The argument that selects the queue type.
 pub const QUEUE_TYPE: &str = "x-queue-type";
@@ -39,9 +40,13 @@ pub const MAX_CONSUMERS: &str = "x-max-consumers";
 
 const MESSAGE_TTL: &str = "x-message-ttl";
 pub(crate) const DEAD_LETTER_ROUTING_KEY: &str = "x-dead-letter-routing-key";
-const PRIORITY: &str = "x-priority";
-const STREAM_OFFSET: &str = "x-stream-offset";
-const CONSUMER_TIMEOUT: &str = "x-consumer-timeout";
+pub(crate) const MAX_AGE: &str = "x-max-age";
+const SEGMENT_BYTES: &str = "x-stream-max-segment-size-bytes";
+const FILTER_BYTES: &str = "x-stream-filter-size-bytes";
+pub(crate) const PRIORITY: &str = "x-priority";
+pub(crate) const STREAM_OFFSET: &str = "x-stream-offset";
+pub(crate) const STREAM_OFFSET_NAME: &str = "x-stream-offset-name";
+pub(crate) const CONSUMER_TIMEOUT: &str = "x-consumer-timeout";
 
 /// The values that an argument accepts.
 enum ArgumentCheck {
@@ -83,10 +88,12 @@ struct ArgumentSpec {
     check: ArgumentCheck,
 }
 
+const ALL: &[QueueKind] = &QueueKind::ALL;
+/// Classic and quorum queues.
 const BOTH: &[QueueKind] = &[QueueKind::Classic, QueueKind::Quorum];
 const CLASSIC: &[QueueKind] = &[QueueKind::Classic];
 const QUORUM: &[QueueKind] = &[QueueKind::Quorum];
-const NEITHER: &[QueueKind] = &[];
+const STREAM: &[QueueKind] = &[QueueKind::Stream];
 
 const fn argument(
     key: &'static str,
@@ -98,6 +105,10 @@ const fn argument(
 
 fn is_overflow(word: &str) -> bool {
     Overflow::parse(word).is_some()
+}
+
+fn is_max_age(word: &str) -> bool {
+    Millis::parse_age(word).is_some()
 }
 
 fn is_strategy(word: &str) -> bool {
@@ -130,7 +141,7 @@ const ARGUMENTS: &[ArgumentSpec] = &[
         ArgumentCheck::Keyword(is_strategy, ArgumentError::DeadLetterStrategy),
     ),
     argument("x-max-length", BOTH, ArgumentCheck::NonNegative),
-    argument("x-max-length-bytes", BOTH, ArgumentCheck::NonNegative),
+    argument("x-max-length-bytes", ALL, ArgumentCheck::NonNegative),
     argument("x-max-in-memory-length", QUORUM, ArgumentCheck::NonNegative),
     argument("x-max-in-memory-bytes", QUORUM, ArgumentCheck::NonNegative),
     argument("x-max-priority", CLASSIC, ArgumentCheck::Priority),
@@ -143,7 +154,7 @@ const ARGUMENTS: &[ArgumentSpec] = &[
     argument("x-queue-version", CLASSIC, ArgumentCheck::Version),
     argument("x-single-active-consumer", BOTH, ArgumentCheck::Bool),
     // See `queue_kind`.
-    argument(QUEUE_TYPE, BOTH, ArgumentCheck::Anything),
+    argument(QUEUE_TYPE, ALL, ArgumentCheck::Anything),
     argument("x-delivery-limit", QUORUM, ArgumentCheck::Anything),
     argument(CONSUMER_TIMEOUT, QUORUM, ArgumentCheck::NonNegative),
     argument(
@@ -160,24 +171,17 @@ const ARGUMENTS: &[ArgumentSpec] = &[
         QUORUM,
         ArgumentCheck::Positive,
     ),
-    argument(QUEUE_LEADER_LOCATOR, BOTH, ArgumentCheck::Locator),
+    argument(QUEUE_LEADER_LOCATOR, ALL, ArgumentCheck::Locator),
     argument(QUEUE_MASTER_LOCATOR, CLASSIC, ArgumentCheck::Locator),
-    argument("x-initial-cluster-size", NEITHER, ArgumentCheck::Positive),
+    argument("x-initial-cluster-size", STREAM, ArgumentCheck::Positive),
     argument(
-        "x-max-age",
-        NEITHER,
+        MAX_AGE,
+        STREAM,
         ArgumentCheck::Keyword(is_max_age, ArgumentError::MaxAge),
     ),
-    argument(
-        "x-stream-max-segment-size-bytes",
-        NEITHER,
-        ArgumentCheck::NonNegative,
-    ),
-    argument(
-        "x-stream-filter-size-bytes",
-        NEITHER,
-        ArgumentCheck::NonNegative,
-    ),
+    // See `check_stream_sizes`.
+    argument(SEGMENT_BYTES, STREAM, ArgumentCheck::NonNegative),
+    argument(FILTER_BYTES, STREAM, ArgumentCheck::NonNegative),
     // SluiceMQ extensions.
     argument("x-capacity", BOTH, ArgumentCheck::NonNegative),
     argument("x-flow-resume-capacity", BOTH, ArgumentCheck::NonNegative),
@@ -214,10 +218,9 @@ const ARGUMENTS: &[ArgumentSpec] = &[
     ),
 ];
 
-/// Returns every argument that some queue type supports, with the values that it accepts.
+/// Returns every queue argument with the values that it accepts.
 pub fn queue_argument_shapes() -> impl Iterator<Item = SettingShape> {
-    let supported = ARGUMENTS.iter().filter(|spec| !spec.kinds.is_empty());
-    supported.map(|spec| SettingShape {
+    ARGUMENTS.iter().map(|spec| SettingShape {
         name: spec.key,
         values: value_shape(spec),
         queue_kinds: spec.kinds.to_vec(),
@@ -228,7 +231,13 @@ fn value_shape(spec: &ArgumentSpec) -> ValueShape {
     let time_max = i64::try_from(TIME_MS_MAX).ok();
     match &spec.check {
         ArgumentCheck::Anything if spec.key == QUEUE_TYPE => {
-            ValueShape::Choice(BOTH.iter().map(|kind| kind.name()).collect())
+            ValueShape::Choice(ALL.iter().map(|kind| kind.name()).collect())
+        }
+        ArgumentCheck::NonNegative if spec.key == SEGMENT_BYTES => {
+            ValueShape::Integer(Some(0), Some(SEGMENT_BYTES_MAX))
+        }
+        ArgumentCheck::NonNegative if spec.key == FILTER_BYTES => {
+            ValueShape::Integer(Some(FILTER_BYTES_RANGE.0), Some(FILTER_BYTES_RANGE.1))
         }
         // Only the values that the policy key accepts have an effect.
         ArgumentCheck::Anything => policy_key_shapes()
@@ -254,7 +263,7 @@ fn value_shape(spec: &ArgumentSpec) -> ValueShape {
 /// Returns the queue type that a declaration asks for, or `default` if it names none.
 ///
 /// # Errors
-/// `InvalidArgument` for an unknown type, `QueueTypeNotImplemented` for streams.
+/// `InvalidArgument` for an unknown type.
 pub(crate) fn queue_kind(
     arguments: &Table,
     default: QueueKind,
@@ -274,11 +283,7 @@ pub(crate) fn queue_kind(
         "" | "undefined" => Ok(default),
         "classic" => Ok(QueueKind::Classic),
         "quorum" => Ok(QueueKind::Quorum),
-        "stream" => Err(Refusal::QueueTypeNotImplemented {
-            queue_type: word.into(),
-            queue: queue.clone(),
-            vhost: vhost.clone(),
-        }),
+        "stream" => Ok(QueueKind::Stream),
         other => Err(fault(ArgumentError::UnsupportedQueueType(other.into()))),
     }
 }
@@ -326,7 +331,7 @@ pub(crate) fn check_max_consumers(
 /// then that it has no argument of another queue type.
 ///
 /// # Errors
-/// `InvalidArgument`, `UnsupportedArgument`.
+/// `InvalidArgument`, `UnsupportedArgument`, `Stream`.
 pub(crate) fn check_queue_arguments(
     kind: QueueKind,
     arguments: &Table,
@@ -347,8 +352,21 @@ pub(crate) fn check_queue_arguments(
         .find(|argument| !argument.kinds.contains(&kind) && arguments.contains_key(argument.key));
     match of_others {
         Some(argument) => Err(unsupported_argument(argument.key, kind, queue, vhost)),
-        None => Ok(()),
+        None => check_stream_sizes(arguments).map_err(|why| Refusal::stream(why, queue, vhost)),
     }
+}
+
+/// Checks the ranges that have their own error texts.
+fn check_stream_sizes(arguments: &Table) -> Result<(), StreamError> {
+    let size = |key: &str| arguments.get(key).and_then(Value::as_i64);
+    if size(SEGMENT_BYTES).is_some_and(|bytes| bytes > SEGMENT_BYTES_MAX) {
+        return Err(StreamError::SegmentSize);
+    }
+    let (min, max) = FILTER_BYTES_RANGE;
+    if size(FILTER_BYTES).is_some_and(|bytes| !(min..=max).contains(&bytes)) {
+        return Err(StreamError::FilterSize);
+    }
+    Ok(())
 }
 
 /// Returns the arguments that are compared when a queue of this type is redeclared. The order
@@ -473,11 +491,11 @@ fn text(value: &Value) -> Result<&str, ArgumentError> {
     value.as_str().ok_or_else(|| unacceptable_type(value))
 }
 
-fn unacceptable_type(value: &Value) -> ArgumentError {
+pub(crate) fn unacceptable_type(value: &Value) -> ArgumentError {
     ArgumentError::UnacceptableType(value.type_name().into())
 }
 
-fn invalid_argument(
+pub(crate) fn invalid_argument(
     key: &str,
     why: ArgumentError,
     queue: &QueueName,
@@ -491,7 +509,7 @@ fn invalid_argument(
     }
 }
 
-fn unsupported_argument(
+pub(crate) fn unsupported_argument(
     key: &str,
     kind: QueueKind,
     queue: &QueueName,
@@ -515,8 +533,8 @@ pub struct ConsumerArguments {
 }
 
 impl ConsumerArguments {
-    /// Parses the arguments of `basic.consume` for a queue of this type. Unknown arguments are
-    /// ignored.
+    /// Parses the arguments of `basic.consume` for a classic or a quorum queue. Unknown arguments
+    /// are ignored. Streams have `stream::ConsumeRequest`.
     ///
     /// # Errors
     /// `InvalidArgument`, and `UnsupportedArgument` for a timeout on a classic queue or for a
@@ -573,7 +591,7 @@ pub(crate) fn render_value(value: &Value) -> String {
 
 /// Formats arrays and tables with the type of each value: `[{signedint,1}]`,
 /// `[{<<"key">>,bool,true}]`.
-fn render_with_types(value: &Value) -> String {
+pub(crate) fn render_with_types(value: &Value) -> String {
     let entry = |value: &Value| format!("{},{}", value.type_name(), render_with_types(value));
     match value {
         Value::Array(values) => {

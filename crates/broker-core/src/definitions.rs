@@ -17,9 +17,7 @@ use serde::{Deserialize, Serialize};
 pub use import::{ImportPlan, parse_default_queue_type, parse_tags};
 pub use progress::{ImportProgress, PendingChange};
 pub use report::{ImportError, ImportNote, ImportReport, ImportedObject};
-pub use unsupported::{
-    SKIPPED_STREAMS_PARAMETER, inactive_parameter_warning, record_skipped_streams,
-};
+pub use unsupported::inactive_parameter_warning;
 
 use crate::names::{ExchangeName, QueueName, UserName, VhostName};
 use crate::policy::PolicyForm;

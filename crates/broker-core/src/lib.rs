@@ -6,7 +6,7 @@
 //! only values and properties.
 //!
 //! Start with [`metadata`] for the topology, [`router`] for the path from an exchange to queues,
-//! and [`queue`] for the queue state machine. [`Refusal`] is the error type.
+//! [`queue`] for the queue state machine and [`stream`] for streams. [`Refusal`] is the error type.
 
 pub mod arguments;
 pub mod channel;
@@ -33,6 +33,7 @@ pub mod router;
 pub mod setting_shapes;
 pub mod settings;
 mod settlement;
+pub mod stream;
 pub mod time;
 pub mod value_checks;
 

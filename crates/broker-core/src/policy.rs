@@ -10,6 +10,7 @@ mod explain;
 mod keys;
 mod merge;
 mod reselection;
+mod stream_settings;
 mod vhost_defaults;
 
 use std::collections::BTreeMap;
@@ -19,7 +20,6 @@ use std::sync::Arc;
 use rustc_hash::FxHashMap;
 use serde::{Deserialize, Serialize};
 
-pub(crate) use keys::is_max_age;
 pub use keys::{PolicyKeyUnit, policy_key_names, policy_key_shapes, policy_key_unit};
 pub(crate) use merge::retry_multiplier;
 pub use merge::{EffectiveDefinition, EffectiveSettings, SettingSource};
@@ -78,7 +78,7 @@ pub enum ApplyTo {
     ClassicQueues,
     /// Quorum queues.
     QuorumQueues,
-    /// Streams, which this broker does not support.
+    /// Streams.
     Streams,
 }
 
@@ -113,7 +113,8 @@ impl ApplyTo {
             ApplyTo::All | ApplyTo::Queues => true,
             ApplyTo::ClassicQueues => kind == QueueKind::Classic,
             ApplyTo::QuorumQueues => kind == QueueKind::Quorum,
-            ApplyTo::Exchanges | ApplyTo::Streams => false,
+            ApplyTo::Streams => kind == QueueKind::Stream,
+            ApplyTo::Exchanges => false,
         }
     }
 

@@ -31,7 +31,7 @@ impl MessageVolume {
     /// Returns the messages that a durable queue of this type keeps on disk.
     pub fn stored(kind: QueueKind, counts: &QueueCounts) -> Self {
         let (messages, bytes) = match kind {
-            QueueKind::Quorum => (counts.messages(), counts.bytes()),
+            QueueKind::Quorum | QueueKind::Stream => (counts.messages(), counts.bytes()),
             QueueKind::Classic => (counts.persistent, counts.persistent_bytes),
         };
         Self { messages, bytes }

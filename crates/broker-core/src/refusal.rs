@@ -7,6 +7,7 @@
 
 mod code;
 mod details;
+mod stream;
 
 use serde::{Deserialize, Serialize};
 
@@ -16,6 +17,7 @@ pub use details::{
     ExpirationError, LimitError, Permission, PolicyError, Resource, ResourceKind, TOPIC_HASHES_MAX,
     Tenant, TenantLimitKind,
 };
+pub use stream::StreamError;
 
 use crate::ids::NodeId;
 use crate::names::{ExchangeName, QueueName, UserName, VhostName};
@@ -286,13 +288,6 @@ pub enum Refusal {
     /// `basic.recover` without requeue.
     #[error("requeue=false")]
     RecoverWithoutRequeue,
-    /// This broker does not support the queue type.
-    #[error("queue type '{queue_type}' of queue '{queue}' in vhost '{vhost}' is not implemented")]
-    QueueTypeNotImplemented {
-        queue_type: Box<str>,
-        queue: QueueName,
-        vhost: VhostName,
-    },
     /// The request needs something that nodes of an earlier release cannot read.
     #[error(
         "{what} is not accepted until all nodes of the cluster are upgraded; finish the upgrade"
@@ -491,6 +486,15 @@ pub enum Refusal {
     /// An internal error, such as a violated invariant.
     #[error("{what}")]
     Broken { what: Box<str> },
+
+    // --- Streams. ---
+    /// A stream does not support the request.
+    #[error("{}", why.text(queue, vhost))]
+    Stream {
+        queue: QueueName,
+        vhost: VhostName,
+        why: StreamError,
+    },
 }
 
 #[cfg(test)]

@@ -32,6 +32,16 @@ pub const POISON_LOOP_RETURNS_DEFAULT: u32 = 10;
 /// The maximum factor by which a retry delay grows with each return.
 pub const RETRY_MULTIPLIER_MAX: u32 = 1000;
 
+/// RabbitMQ's default for the size at which a stream starts a new segment, in bytes.
+pub const SEGMENT_BYTES_DEFAULT: u64 = 500_000_000;
+
+/// The maximum segment size of a stream, in bytes.
+pub(crate) const SEGMENT_BYTES_MAX: i64 = 3_000_000_000;
+
+/// The least and the greatest size of RabbitMQ's Bloom filters. The size is validated for
+/// compatibility. It has no effect, because filters are exact.
+pub(crate) const FILTER_BYTES_RANGE: (i64, i64) = (16, 255);
+
 /// The type of a queue.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize,
@@ -43,14 +53,26 @@ pub enum QueueKind {
     Classic,
     /// A queue backed by a replicated log.
     Quorum,
+    /// A replicated log from which consuming removes nothing. Its rules are in the `stream` module,
+    /// and it has no `QueueMachine`.
+    Stream,
 }
 
 impl QueueKind {
+    /// Every queue type.
+    pub const ALL: [QueueKind; 3] = [QueueKind::Classic, QueueKind::Quorum, QueueKind::Stream];
+
+    /// Returns whether queues of this type belong to a replica group rather than to one node.
+    pub fn is_replicated(self) -> bool {
+        self != QueueKind::Classic
+    }
+
     /// Returns the value of `x-queue-type`.
     pub fn name(self) -> &'static str {
         match self {
             QueueKind::Classic => "classic",
             QueueKind::Quorum => "quorum",
+            QueueKind::Stream => "stream",
         }
     }
 
@@ -59,6 +81,7 @@ impl QueueKind {
         match self {
             QueueKind::Classic => "rabbit_classic_queue",
             QueueKind::Quorum => "rabbit_quorum_queue",
+            QueueKind::Stream => "rabbit_stream_queue",
         }
     }
 }
@@ -311,6 +334,10 @@ pub struct QueueSettings {
     pub max_length: Option<u64>,
     /// The maximum total size of the messages.
     pub max_length_bytes: Option<u64>,
+    /// How long a stream keeps its messages.
+    pub max_age_ms: Option<u64>,
+    /// The size at which a stream starts a new segment. `None` means `SEGMENT_BYTES_DEFAULT`.
+    pub segment_bytes: Option<u64>,
     /// What happens at a length limit.
     pub overflow: Overflow,
     /// The dead-letter exchange. The empty name is the default exchange.
@@ -440,6 +467,7 @@ impl QueueSettings {
                 expire_anywhere: defaults.expire_anywhere,
                 ..shared
             },
+            QueueKind::Stream => Self::default(),
         }
     }
 }

@@ -9,6 +9,7 @@ mod queues;
 mod replicas;
 mod routing;
 mod script;
+mod streams;
 mod users;
 
 use script::check;

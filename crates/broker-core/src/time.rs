@@ -29,6 +29,30 @@ impl Timestamp {
     }
 }
 
+impl Millis {
+    /// Parses an age of a stream's messages, such as `7D`: a positive integer and one of the units
+    /// `Y` (365 days), `M` (30 days), `D`, `h`, `m` and `s`. A huge age saturates.
+    // rabbitmq docs: streams, x-max-age
+    pub fn parse_age(text: &str) -> Option<Millis> {
+        const DAY: u64 = 86_400_000;
+        let (digits, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
+        let unit_ms = match unit {
+            "Y" => 365 * DAY,
+            "M" => 30 * DAY,
+            "D" => DAY,
+            "h" => 3_600_000,
+            "m" => 60_000,
+            "s" => 1000,
+            _ => return None,
+        };
+        let count = digits.chars().try_fold(0u64, |count, digit| {
+            let digit = u64::from(digit.to_digit(10)?);
+            Some(count.saturating_mul(10).saturating_add(digit))
+        })?;
+        (count > 0).then_some(Millis(count.saturating_mul(unit_ms)))
+    }
+}
+
 impl Add<Millis> for Timestamp {
     type Output = Timestamp;
 
@@ -86,6 +110,18 @@ impl Stopwatch {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_age_is_a_positive_integer_and_one_unit() {
+        assert_eq!(Millis::parse_age("90s"), Some(Millis(90_000)));
+        assert_eq!(Millis::parse_age("1h"), Millis::parse_age("60m"));
+        assert_eq!(Millis::parse_age("1M"), Millis::parse_age("30D"));
+        let huge = "99999999999999999999999Y";
+        assert_eq!(Millis::parse_age(huge), Some(Millis(u64::MAX)));
+        for text in ["", "s", "7", "7d", "0s", "1h30m", "+1s", "-1s", " 1s", "1é"] {
+            assert_eq!(Millis::parse_age(text), None, "{text}");
+        }
+    }
 
     #[test]
     fn a_stopwatch_counts_each_moment_at_most_once() {

@@ -10,14 +10,16 @@ use amqp::{SHORT_STRING_BYTES_MAX, TABLE_DEPTH_MAX, Table};
 
 use crate::arguments::check_max_consumers;
 use crate::metadata::MetadataChange;
+use crate::names::VhostName;
 use crate::policy::PolicyForm;
 use crate::policy_value::PolicyValue;
-use crate::refusal::{Refusal, Result};
+use crate::refusal::{PolicyError, Refusal, Result};
+use crate::time::Millis;
 
 /// Checks every field table and `PolicyValue` in a change.
 ///
 /// # Errors
-/// `NestedTooDeep`, `NumberNotFinite` and `InvalidArgument`.
+/// `NestedTooDeep`, `NumberNotFinite`, `InvalidArgument` and `InvalidPolicy`.
 pub fn check_change(change: &MetadataChange) -> Result<()> {
     use MetadataChange as C;
     match change {
@@ -55,7 +57,10 @@ pub fn check_change(change: &MetadataChange) -> Result<()> {
             check_policy_value(limits, "the map of limits")
         }
         C::SetVhostDefaults { definition, .. } => check_policy_value(definition, VHOST_DEFAULTS),
-        C::SetPolicy { policy, .. } => check_policy(policy),
+        C::SetPolicy { vhost, policy, .. } => {
+            check_policy(policy)?;
+            check_max_age(policy, vhost)
+        }
         C::ReplaceFilePolicies { policies, defaults } => {
             for file in policies {
                 check_policy(&file.policy)?;
@@ -114,6 +119,26 @@ fn check_policy(policy: &PolicyForm) -> Result<()> {
         check_policy_value(field, format_args!("policy '{}'", policy.name))?;
     }
     Ok(())
+}
+
+/// Refuses a `max-age` of 0, which the parser of policies accepts because earlier releases did.
+fn check_max_age(policy: &PolicyForm, vhost: &VhostName) -> Result<()> {
+    const KEY: &str = "max-age";
+    let value = policy.definition.as_ref().and_then(|keys| keys.get(KEY));
+    match value {
+        Some(value) if value.as_text().and_then(Millis::parse_age).is_none() => {
+            Err(Refusal::InvalidPolicy {
+                policy: policy.name.clone(),
+                vhost: vhost.clone(),
+                why: PolicyError::Value {
+                    key: KEY.into(),
+                    value: value.clone(),
+                    noun: "max age".into(),
+                },
+            })
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Checks the depth of a value and that its numbers are finite. Values are stored as JSON, which

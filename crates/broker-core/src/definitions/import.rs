@@ -112,11 +112,7 @@ impl Definitions {
     /// be created with an empty name, and the latter would silently become another type.
     fn check_elements(&self) -> Result<()> {
         for vhost in self.vhosts.iter().flatten() {
-            match vhost.queue_type() {
-                // RabbitMQ supports streams, so the vhost is imported without this default.
-                Some("stream") => {}
-                name => drop(parse_default_queue_type(name)?),
-            }
+            parse_default_queue_type(vhost.queue_type())?;
         }
         let users = self.users.iter().flatten().map(|user| &user.name);
         let vhosts = self.vhosts.iter().flatten().map(|vhost| &vhost.name);
@@ -271,11 +267,6 @@ impl<'a> ImportPlanner<'a> {
     fn vhosts(&mut self, vhosts: &[VhostDefinition]) {
         for definition in vhosts {
             let vhost = VhostName::new(&definition.name);
-            if definition.queue_type() == Some("stream") {
-                let reason = "dropped its default queue type: streams are not supported";
-                self.report
-                    .warn(ImportedObject::new("vhost", None, &vhost), reason);
-            }
             let mut record = vhost_record(definition);
             record.tracing = self
                 .existing_vhost(&vhost)
@@ -561,7 +552,7 @@ fn vhost_record(definition: &VhostDefinition) -> VhostRecord {
             .or(definition.tags.as_ref())
             .map(parse_tags)
             .unwrap_or_default(),
-        // An unsupported default type is dropped, so that the vhost is still imported.
+        // `check_elements` has refused an unknown type.
         default_queue_type: parse_default_queue_type(definition.queue_type()).unwrap_or_default(),
         protected_from_deletion: protected_from_deletion.unwrap_or_default(),
         tracing: false,
@@ -577,6 +568,7 @@ pub fn parse_default_queue_type(name: Option<&str>) -> Result<Option<QueueKind>>
         None | Some("" | "undefined") => Ok(None),
         Some("classic") => Ok(Some(QueueKind::Classic)),
         Some("quorum") => Ok(Some(QueueKind::Quorum)),
+        Some("stream") => Ok(Some(QueueKind::Stream)),
         Some(other) => Err(Refusal::InvalidQueueType {
             queue_type: other.into(),
         }),

@@ -65,7 +65,7 @@ impl ImportProgress {
     /// Records the result of applying a change. `metadata` is the state after it.
     ///
     /// # Errors
-    /// The change was refused, other than for a queue type or feature that is not supported.
+    /// The change was refused, other than for a feature that is not supported.
     pub fn finish(
         &mut self,
         pending: PendingChange<'_>,
@@ -109,9 +109,6 @@ impl ImportProgress {
         refusal: Refusal,
     ) -> Result<(), Box<ImportError>> {
         let reason = match &refusal {
-            Refusal::QueueTypeNotImplemented { queue_type, .. } => {
-                Some(format!("queues of type {queue_type} are not supported"))
-            }
             Refusal::DeprecatedFeature { feature } => {
                 Some(format!("it uses the retired feature {feature}"))
             }

@@ -275,14 +275,13 @@ fn elements_of_a_missing_vhost_stop_the_import() {
     );
 }
 
-// rabbitmq: a cluster whose vhosts default to streams can still be migrated
 #[test]
-fn a_vhost_with_a_default_queue_type_that_is_not_here_goes_by_the_nodes() {
+fn a_vhost_may_default_to_streams() {
     let mut metadata = Metadata::new(ClusterDefaults::default());
     let vhost = json!({"vhosts": [{"name": "v", "metadata": {"default_queue_type": "stream"}}]});
     assert_eq!(import(&mut metadata, vhost), Ok(()));
     let made = metadata.vhost(&"v".into()).unwrap();
-    assert_eq!(made.record().default_queue_type, None);
+    assert_eq!(made.record().default_queue_type, Some(QueueKind::Stream));
 }
 
 #[test]
@@ -462,7 +461,7 @@ fn the_report_tells_created_changed_unchanged_and_skipped_apart() {
 }
 
 #[test]
-fn what_needs_streams_shovels_or_federation_is_reported() {
+fn what_needs_shovels_or_federation_is_reported() {
     let mut metadata = Metadata::new(ClusterDefaults::default());
     let report = report_of(
         &mut metadata,
@@ -476,7 +475,7 @@ fn what_needs_streams_shovels_or_federation_is_reported() {
                 {"vhost": "v", "component": "shovel", "name": "s", "value": {}},
                 {"vhost": "v", "component": "federation-upstream", "name": "u", "value": {}},
             ],
-            "queues": [{"vhost": "v", "name": "log", "type": "stream"}, {"vhost": "v", "name": "amq.gen-1"}],
+            "queues": [{"vhost": "v", "name": "log", "type": "stream", "durable": true}, {"vhost": "v", "name": "amq.gen-1"}],
             "bindings": [{"vhost": "v", "source": "amq.topic", "destination": "log", "destination_type": "queue"}],
         }),
     );
@@ -485,14 +484,10 @@ fn what_needs_streams_shovels_or_federation_is_reported() {
     };
     assert_eq!(
         names(&report.warnings),
-        ["v", "f", "r", "shovel/s", "federation-upstream/u"]
+        ["f", "shovel/s", "federation-upstream/u"]
     );
-    assert_eq!(
-        names(&report.skipped),
-        ["amq.gen-1", "log", "amq.topic -> queue log, key ''"]
-    );
-    let streams = &report.unsupported_queues;
-    let change = record_skipped_streams(&metadata, streams).expect("a new stream");
-    metadata.apply(&change).unwrap();
-    assert_eq!(record_skipped_streams(&metadata, streams), None);
+    assert_eq!(names(&report.skipped), ["amq.gen-1"]);
+    let log = metadata.vhost(&"v".into()).unwrap().queue("log").unwrap();
+    assert_eq!(log.kind, QueueKind::Stream);
+    assert_eq!(log.settings.max_age_ms, Some(86_400_000));
 }

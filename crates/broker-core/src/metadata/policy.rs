@@ -68,7 +68,7 @@ impl Metadata {
         match (is_plain, record.kind) {
             (true, QueueKind::Classic) => self.default_settings.classic.clone(),
             (true, QueueKind::Quorum) => self.default_settings.quorum.clone(),
-            (false, _) => Arc::new(QueueSettings {
+            (true, QueueKind::Stream) | (false, _) => Arc::new(QueueSettings {
                 paused: record.paused,
                 ..effective_settings(self.settings_inputs(vhost, record)).settings
             }),

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::change::{QueueDeclaration, QueueDeleteReason, QueueDeletion};
+use super::change::{MetadataChange, QueueDeclaration, QueueDeleteReason, QueueDeletion};
 use super::event::MetadataEvent;
 use super::exchange::RESERVED_PREFIX;
 use super::queue_checks::{
@@ -45,6 +45,22 @@ impl Metadata {
         QueueId(self.next_queue_id)
     }
 
+    /// Returns whether a change would create a stream or make streams a default type. Earlier
+    /// releases refuse such a change or cannot read it.
+    pub fn introduces_streams(&self, change: &MetadataChange) -> bool {
+        match change {
+            MetadataChange::DeclareQueue(wanted) => matches!(
+                self.check_declare_queue(wanted),
+                Ok(DeclareQueueAction::Create(QueueKind::Stream))
+            ),
+            MetadataChange::PutVhost { record, .. } => {
+                record.default_queue_type == Some(QueueKind::Stream)
+            }
+            MetadataChange::SetDefaults { defaults } => defaults.queue_kind == QueueKind::Stream,
+            _ => false,
+        }
+    }
+
     /// Validates a declaration in RabbitMQ's order. The channel has already checked the
     /// permissions.
     // rabbitmq: queue.declare
@@ -80,7 +96,7 @@ impl Metadata {
         self.check_queue_limits(vhost, wanted)?;
         check_dead_letter_exchange(&wanted.arguments, queue, &wanted.vhost)?;
         let kind = queue_kind(&wanted.arguments, default, queue, &wanted.vhost)?;
-        if kind == QueueKind::Quorum && wanted.server_named {
+        if kind.is_replicated() && wanted.server_named {
             return Err(Refusal::ServerNamedQueue { kind });
         }
         check_queue_arguments(kind, &wanted.arguments, queue, &wanted.vhost)?;
@@ -117,16 +133,16 @@ impl Metadata {
         }
     }
 
-    /// Returns the type for a queue that is declared without one. A default of quorum does not
-    /// apply to transient, exclusive or auto-delete queues.
+    /// Returns the type for a queue that is declared without one. A default of quorum or stream
+    /// does not apply to transient, exclusive or auto-delete queues.
     // rabbitmq docs: vhosts, default queue type
     fn default_kind(&self, vhost: &Vhost, wanted: &QueueDeclaration) -> QueueKind {
         let default = vhost
             .record
             .default_queue_type
             .unwrap_or(self.defaults.queue_kind);
-        let can_be_quorum = wanted.durable && !wanted.exclusive && !wanted.auto_delete;
-        if can_be_quorum {
+        let can_be_replicated = wanted.durable && !wanted.exclusive && !wanted.auto_delete;
+        if can_be_replicated {
             default
         } else {
             QueueKind::Classic
@@ -251,6 +267,10 @@ impl Metadata {
                 queue: queue.clone(),
                 vhost: vhost.clone(),
             });
+        }
+        // rabbitmq: a stream ignores if-unused and if-empty
+        if record.kind == QueueKind::Stream {
+            return Ok(Some(record.clone()));
         }
         if record.kind == QueueKind::Quorum
             && let Some(condition) = delete_condition(wanted)

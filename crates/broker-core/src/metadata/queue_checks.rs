@@ -6,12 +6,13 @@ use amqp::{Table, Value};
 use super::change::{QueueDeclaration, QueueDeletion};
 use super::record::QueueRecord;
 use crate::arguments::{
-    QUEUE_LEADER_LOCATOR, QUEUE_MASTER_LOCATOR, QUEUE_TYPE, compare_flag, compare_value,
-    compared_arguments, is_same_argument, leader_locator,
+    MAX_AGE, QUEUE_LEADER_LOCATOR, QUEUE_MASTER_LOCATOR, QUEUE_TYPE, compare_flag, compare_text,
+    compare_value, compared_arguments, is_same_argument, leader_locator,
 };
 use crate::ids::QueueId;
 use crate::refusal::{DeleteCondition, Refusal, Resource, Result};
 use crate::settings::QueueKind;
+use crate::time::Millis;
 
 /// The only arguments that are compared when relaxed redeclaration lets a quorum queue be
 /// redeclared as a classic one.
@@ -40,7 +41,7 @@ pub(super) fn with_type(arguments: &Table, kind: QueueKind) -> Table {
 pub(super) fn group_of(id: QueueId, kind: QueueKind, groups: u32) -> u32 {
     match kind {
         QueueKind::Classic => 0,
-        QueueKind::Quorum => {
+        QueueKind::Quorum | QueueKind::Stream => {
             u32::try_from(id.0 % u64::from(groups.max(1))).expect("a remainder of a u32 fits")
         }
     }
@@ -102,9 +103,20 @@ pub(super) fn check_equivalence(
         if key == QUEUE_TYPE && is_same(received, current) {
             continue;
         }
+        if key == MAX_AGE
+            && let Some((received, current)) = age_ms(received).zip(age_ms(current))
+        {
+            compare_text(key, &received.to_string(), &current.to_string(), resource)?;
+            continue;
+        }
         compare_value(key, received, current, resource)?;
     }
     Ok(())
+}
+
+/// Returns a valid `x-max-age` in milliseconds. Ages are compared by value: `60m` equals `1h`.
+fn age_ms(argument: Option<&Value>) -> Option<u64> {
+    Some(Millis::parse_age(argument?.as_str()?)?.0)
 }
 
 fn is_same(one: Option<&Value>, other: Option<&Value>) -> bool {
@@ -122,7 +134,7 @@ fn with_default_type(arguments: &Table, default: QueueKind) -> Table {
     }
 }
 
-/// Refuses a quorum queue that is auto-delete, exclusive or not durable.
+/// Refuses a quorum queue or a stream that is auto-delete, exclusive or not durable.
 pub(super) fn check_properties(kind: QueueKind, wanted: &QueueDeclaration) -> Result<()> {
     if kind == QueueKind::Classic {
         return Ok(());

@@ -39,7 +39,7 @@ pub struct QueueRecord {
     pub auto_delete: bool,
     /// The declared arguments, with `x-queue-type` set to the actual type.
     pub arguments: Table,
-    /// The replica group of a quorum queue, or 0 for other queues.
+    /// The replica group of a quorum queue or a stream, or 0 for a classic queue.
     #[serde(default)]
     pub group: u32,
     /// The home node, which hosts the queue if it is a classic queue.
@@ -76,10 +76,10 @@ impl QueueRecord {
         self.exclusive_owner.is_none() || self.exclusive_owner == connection
     }
 
-    /// Returns whether the queue exists only on this node. That is never true of a quorum queue,
-    /// which exists on all members of its replica group.
+    /// Returns whether the queue exists only on this node. That is never true of a quorum queue or
+    /// a stream, which exists on all members of its replica group.
     pub fn is_hosted_on(&self, node: NodeId) -> bool {
-        self.kind != QueueKind::Quorum && self.home == node
+        !self.kind.is_replicated() && self.home == node
     }
 }
 

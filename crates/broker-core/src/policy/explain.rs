@@ -3,14 +3,19 @@
 
 use super::merge::{EffectiveSettings, SettingSource};
 use crate::policy_value::PolicyValue;
-use crate::settings::{DelayedRetry, QueueSettings, SettingOrigin};
+use crate::settings::{
+    DelayedRetry, QueueKind, QueueSettings, SEGMENT_BYTES_DEFAULT, SettingOrigin,
+};
 
 impl EffectiveSettings {
     /// Returns one entry for each setting that a queue can have, in a fixed order and under its
     /// policy key. Settings that nothing sets have their default, and `PolicyValue::Null` means no
     /// limit.
     pub fn every_setting(&self) -> Vec<SettingSource> {
-        let values = values(&self.settings);
+        let values = match self.kind {
+            QueueKind::Classic | QueueKind::Quorum => values(&self.settings),
+            QueueKind::Stream => stream_defaults(),
+        };
         let every = values.into_iter().map(|(key, value)| {
             // If a key has several sources, the last one is effective.
             let said = self.sources.iter().rev().find(|source| source.key == key);
@@ -95,6 +100,21 @@ fn values(settings: &QueueSettings) -> Vec<(&'static str, PolicyValue)> {
     values
 }
 
+/// Returns the settings of a stream with their defaults. Every other value has a source.
+fn stream_defaults() -> Vec<(&'static str, PolicyValue)> {
+    let locator = QueueSettings::default().leader_locator;
+    vec![
+        ("max-length-bytes", PolicyValue::Null),
+        ("max-age", PolicyValue::Null),
+        (
+            "stream-max-segment-size-bytes",
+            number(Some(SEGMENT_BYTES_DEFAULT)),
+        ),
+        ("initial-cluster-size", PolicyValue::Null),
+        ("queue-leader-locator", PolicyValue::text(locator.name())),
+    ]
+}
+
 fn retry_values(retry: Option<DelayedRetry>) -> [(&'static str, PolicyValue); 5] {
     let multiplier = retry.and_then(|retry| retry.multiplier_permille);
     [
@@ -130,6 +150,7 @@ mod tests {
             origin,
         };
         let effective = EffectiveSettings {
+            kind: QueueKind::Classic,
             settings: QueueSettings::default(),
             sources: vec![
                 source(9, SettingOrigin::Argument),

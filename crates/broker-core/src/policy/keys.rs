@@ -7,8 +7,8 @@ use crate::policy_value::PolicyValue;
 use crate::refusal::PolicyError;
 use crate::setting_shapes::{SettingShape, ValueShape};
 use crate::settings::{
-    ConsumerTimeoutAction, DeadLetterStrategy, DeliveryLimitCounts, LeaderLocator, Overflow,
-    QueueKind,
+    ConsumerTimeoutAction, DeadLetterStrategy, DeliveryLimitCounts, FILTER_BYTES_RANGE,
+    LeaderLocator, Overflow, QueueKind, SEGMENT_BYTES_MAX,
 };
 
 /// The values that a key accepts.
@@ -38,7 +38,7 @@ struct PolicyKeySpec {
     values: ValueRule,
     /// Whether operator policies may set the key.
     operator_may_set: bool,
-    /// The queue types for which a policy with this key is skipped.
+    /// The queue types for which a policy with this key is skipped. For streams, see `STREAM_KEYS`.
     unsupported: &'static [QueueKind],
 }
 
@@ -63,8 +63,26 @@ const fn key(
     }
 }
 
-/// The maximum segment size that a policy for streams may set, in bytes.
-const SEGMENT_BYTES_MAX: i64 = 3_000_000_000;
+/// The keys that streams support.
+const STREAM_KEYS: [&str; 6] = [
+    "max-length-bytes",
+    "max-age",
+    "stream-max-segment-size-bytes",
+    "stream-filter-size-bytes",
+    "initial-cluster-size",
+    "queue-leader-locator",
+];
+
+/// The prefixes of the keys that mean nothing to a stream, but do not keep a policy from applying
+/// to it. Any other key does.
+// rabbitmq: rabbit_stream_queue, the keys missing from unsupported_policies
+const IGNORED_BY_STREAMS: [&str; 5] = [
+    "alternate-exchange",
+    "consumer-",
+    "delayed-retry-",
+    "federation-",
+    "queue-version",
+];
 
 /// A key of older RabbitMQ releases, which is refused with its own error text.
 const RETIRED_KEY: &str = "queue-master-locator";
@@ -229,7 +247,7 @@ const KEYS: &[PolicyKeySpec] = &[
     key(
         "stream-filter-size-bytes",
         "filter size. Valid range is 16-255",
-        ValueRule::Between(16, 255),
+        ValueRule::Between(FILTER_BYTES_RANGE.0, FILTER_BYTES_RANGE.1),
         false,
         NOT_QUORUM,
     ),
@@ -402,6 +420,7 @@ pub fn policy_key_names(scope: PolicyScope) -> impl Iterator<Item = &'static str
 pub fn policy_key_shapes() -> impl Iterator<Item = SettingShape> {
     KEYS.iter().map(|key| {
         let kinds = BOTH.iter().filter(|kind| !key.unsupported.contains(kind));
+        let stream = STREAM_KEYS.contains(&key.name).then_some(QueueKind::Stream);
         SettingShape {
             name: key.name,
             values: match key.values {
@@ -413,7 +432,7 @@ pub fn policy_key_shapes() -> impl Iterator<Item = SettingShape> {
                 ValueRule::Bool => ValueShape::Bool,
                 ValueRule::Multiplier => ValueShape::multiplier(),
             },
-            queue_kinds: kinds.copied().collect(),
+            queue_kinds: kinds.copied().chain(stream).collect(),
         }
     })
 }
@@ -424,6 +443,10 @@ fn find(name: &str) -> Option<&'static PolicyKeySpec> {
 
 /// Returns whether a policy with this key may apply to a queue of this type.
 pub(super) fn is_supported_by(name: &str, kind: QueueKind) -> bool {
+    if kind == QueueKind::Stream {
+        let is_ignored = |prefix: &&str| name.starts_with(*prefix);
+        return STREAM_KEYS.contains(&name) || IGNORED_BY_STREAMS.iter().any(is_ignored);
+    }
     find(name).is_none_or(|key| !key.unsupported.contains(&kind))
 }
 
@@ -487,8 +510,9 @@ fn accepts(values: ValueRule, value: &PolicyValue) -> bool {
     }
 }
 
-/// Returns whether the string matches `^[0-9]+[YMDhms]$`.
-pub(crate) fn is_max_age(word: &str) -> bool {
+/// Returns whether the string matches `^[0-9]+[YMDhms]$`. Stored policies may have an age of 0,
+/// so `value_checks` refuses that before a policy is logged.
+fn is_max_age(word: &str) -> bool {
     let Some(digits) = word.strip_suffix(['Y', 'M', 'D', 'h', 'm', 's']) else {
         return false;
     };

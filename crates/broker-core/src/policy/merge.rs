@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use amqp::{Table, Value};
 
+use super::stream_settings::stream_settings;
 use super::vhost_defaults::{DefaultsPrecedence, applicable_defaults};
 use super::{Definition, Policy};
 use crate::names::ExchangeName;
@@ -27,6 +28,8 @@ pub type EffectiveDefinition = BTreeMap<Box<str>, (PolicyValue, SettingOrigin)>;
 /// A queue's settings, with the origin of each value that is not a built-in default.
 #[derive(Clone, Debug, PartialEq)]
 pub struct EffectiveSettings {
+    /// The queue type, which determines the settings that exist.
+    pub kind: QueueKind,
     /// The effective settings.
     pub settings: QueueSettings,
     /// One entry for each key that is set, in a fixed order.
@@ -137,6 +140,9 @@ pub(crate) fn effective_settings(say: SettingsInputs<'_>) -> EffectiveSettings {
         );
     }
     apply_operator_policy(&mut definition, say.operator);
+    if say.kind == QueueKind::Stream {
+        return stream_settings(say.arguments, &definition);
+    }
     let mut merge = SettingsMerger {
         kind: say.kind,
         arguments: say.arguments,
@@ -145,6 +151,7 @@ pub(crate) fn effective_settings(say: SettingsInputs<'_>) -> EffectiveSettings {
     };
     let settings = merge.settings(QueueSettings::of_kind(say.kind, say.defaults));
     EffectiveSettings {
+        kind: say.kind,
         settings,
         sources: merge.sources,
     }
@@ -164,6 +171,8 @@ impl SettingsMerger<'_> {
             expires_ms: self.smaller("expires"),
             max_length: self.smaller("max-length"),
             max_length_bytes: self.smaller("max-length-bytes"),
+            max_age_ms: None,
+            segment_bytes: None,
             overflow: self.overflow(),
             dead_letter_exchange: self
                 .text("dead-letter-exchange")
@@ -313,10 +322,12 @@ impl SettingsMerger<'_> {
             QueueKind::Classic => self
                 .keyword("overflow", Overflow::parse)
                 .unwrap_or_default(),
-            QueueKind::Quorum => match self.keyword_policy_first("overflow", Overflow::parse) {
-                None | Some(Overflow::RejectPublishDlx) => Overflow::DropHead,
-                Some(overflow) => overflow,
-            },
+            QueueKind::Quorum | QueueKind::Stream => {
+                match self.keyword_policy_first("overflow", Overflow::parse) {
+                    None | Some(Overflow::RejectPublishDlx) => Overflow::DropHead,
+                    Some(overflow) => overflow,
+                }
+            }
         }
     }
 

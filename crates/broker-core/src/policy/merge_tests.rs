@@ -361,7 +361,7 @@ proptest! {
         let found = effective(kind, &arguments, policy.as_ref(), None).settings.overflow;
         let first = match kind {
             QueueKind::Classic => argument.or(user),
-            QueueKind::Quorum => user.or(argument),
+            QueueKind::Quorum | QueueKind::Stream => user.or(argument),
         };
         let wanted = Overflow::parse(WORDS[first.unwrap_or(0)]);
         prop_assert_eq!(Some(found), wanted);

@@ -88,7 +88,7 @@ impl<C: ContentHandle> QueueMachine<C> {
     pub(super) fn effective_prefetch(&self, consumer: &Consumer) -> u64 {
         match (consumer.prefetch, self.rules.kind) {
             (0, QueueKind::Classic) => NO_LIMIT,
-            (0, QueueKind::Quorum) => u64::from(QUORUM_UNLIMITED_PREFETCH),
+            (0, QueueKind::Quorum | QueueKind::Stream) => u64::from(QUORUM_UNLIMITED_PREFETCH),
             (prefetch, _) => u64::from(prefetch),
         }
     }

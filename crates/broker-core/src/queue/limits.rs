@@ -122,7 +122,7 @@ impl<C: ContentHandle> QueueMachine<C> {
         let ready = self.amounts.ready;
         match self.rules.kind {
             QueueKind::Classic => (ready.messages, ready.bytes),
-            QueueKind::Quorum => {
+            QueueKind::Quorum | QueueKind::Stream => {
                 let (delayed, dead) = (self.amounts.delayed, self.amounts.dead);
                 let dead = match self.rules.overflow {
                     OverflowAction::DropHead => (0, 0),

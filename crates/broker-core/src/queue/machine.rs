@@ -246,7 +246,7 @@ impl<C: ContentHandle> QueueMachine<C> {
     pub(super) fn mark_ready(&mut self, place: TablePosition) {
         let state = match self.rules.kind {
             QueueKind::Classic => State::Requeued,
-            QueueKind::Quorum => State::Returned,
+            QueueKind::Quorum | QueueKind::Stream => State::Returned,
         };
         let Some(message) = self.table.get_mut(place) else {
             return;

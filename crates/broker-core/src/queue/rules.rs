@@ -61,7 +61,8 @@ pub(super) struct QueueRules {
 impl QueueRules {
     pub(super) fn new(kind: QueueKind, settings: &QueueSettings) -> Self {
         let at_limit = match (settings.overflow, kind) {
-            (Overflow::DropHead, _) | (Overflow::RejectPublishDlx, QueueKind::Quorum) => {
+            (Overflow::DropHead, _)
+            | (Overflow::RejectPublishDlx, QueueKind::Quorum | QueueKind::Stream) => {
                 OverflowAction::DropHead
             }
             (Overflow::RejectPublish, _) => OverflowAction::Refuse { dead_letter: false },
@@ -91,7 +92,7 @@ impl QueueRules {
             delivery_limit_counts: settings.delivery_limit_counts,
             priority_max: match kind {
                 QueueKind::Classic => settings.max_priority.unwrap_or(0),
-                QueueKind::Quorum => QUORUM_PRIORITY_MAX,
+                QueueKind::Quorum | QueueKind::Stream => QUORUM_PRIORITY_MAX,
             },
             max_length: settings.max_length.unwrap_or(u64::MAX),
             max_bytes: settings.max_length_bytes.unwrap_or(u64::MAX),
@@ -137,7 +138,7 @@ impl QueueRules {
     pub(super) fn level(&self, priority: Option<u8>) -> u8 {
         let unset = match self.kind {
             QueueKind::Classic => 0,
-            QueueKind::Quorum => QUORUM_PRIORITY_DEFAULT,
+            QueueKind::Quorum | QueueKind::Stream => QUORUM_PRIORITY_DEFAULT,
         };
         priority.unwrap_or(unset).min(self.priority_max)
     }

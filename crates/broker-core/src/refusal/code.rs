@@ -1,7 +1,7 @@
 //! Classifies each refusal: its AMQP reply code, whether it closes the channel or the connection,
 //! and who caused it.
 
-use super::{Refusal, TenantLimitKind};
+use super::{Refusal, StreamError, TenantLimitKind};
 
 /// The AMQP reply codes that a refusal can have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -93,8 +93,11 @@ impl Refusal {
             R::DeleteConditionNotSupported { .. }
             | R::ImmediateNotSupported
             | R::PrefetchSizeNotSupported { .. }
-            | R::QueueTypeNotImplemented { .. }
             | R::RecoverWithoutRequeue
+            | R::Stream {
+                why: StreamError::NoAck | StreamError::Get | StreamError::Purge,
+                ..
+            }
             | R::VolatileQueueGet { .. } => RefusalCode::NotImplemented,
             R::Broken { .. }
             | R::DeprecatedFeature { .. }

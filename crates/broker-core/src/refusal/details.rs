@@ -139,6 +139,15 @@ pub enum ArgumentError {
     /// The number is 0, but must be at least 1.
     #[error("{{value_zero,0}}")]
     Zero,
+    /// The value is not a position in a stream.
+    #[error("{{invalid_stream_offset_arg,{0}}}")]
+    StreamOffset(Box<str>),
+    /// A filter has no values, or more than this many.
+    #[error("\"expected 1 to {0} filter values\"")]
+    FilterValueCount(usize),
+    /// A name is empty, or longer than this many bytes.
+    #[error("\"expected a name of 1 to {0} bytes\"")]
+    NameLength(usize),
 }
 
 /// How an argument or flag of a redeclaration differs from that of the existing object.

@@ -593,13 +593,9 @@ fn what_the_broker_cannot_do_is_540() {
          are not supported by quorum queues",
     );
     on_connection(
-        Refusal::QueueTypeNotImplemented {
-            queue_type: "stream".into(),
-            queue: queue("s"),
-            vhost: vhost(),
-        },
+        Refusal::stream(StreamError::Get, &queue("s"), &vhost()),
         540,
-        "queue type 'stream' of queue 's' in vhost '/' is not implemented",
+        "basic.get not supported by stream queues queue 's' in vhost '/'",
     );
 }
 

@@ -285,7 +285,7 @@ fn both_kinds_have_one_active_consumer_and_a_locator() {
 }
 
 #[test]
-fn arguments_of_streams_are_nobodys() {
+fn arguments_of_streams_are_refused_for_other_types() {
     for kind in BOTH_KINDS {
         does_not_support(kind, "x-initial-cluster-size", 3);
         does_not_support(kind, "x-max-age", "1h");

@@ -16,7 +16,6 @@ fn the_type_is_chosen_and_written_down() {
         arguments d => x-queue-type=classic x-max-length=3
         queue e x-queue-type=bogus => 406 invalid arg 'x-queue-type' for queue 'e' in vhost '/': \"unsupported queue type 'bogus'\"
         queue e x-queue-type=5 => 406 invalid arg 'x-queue-type' for queue 'e' in vhost '/': {unacceptable_type,signedint}
-        queue e x-queue-type=stream => 540 queue type 'stream' of queue 'e' in vhost '/' is not implemented
         queues => a:classic b:quorum c:classic d:classic
         ",
     );

@@ -115,7 +115,7 @@ impl Naive {
             QueueKind::Classic => priority
                 .unwrap_or(0)
                 .min(self.settings.max_priority.unwrap_or(0)),
-            QueueKind::Quorum => priority.unwrap_or(4).min(31),
+            QueueKind::Quorum | QueueKind::Stream => priority.unwrap_or(4).min(31),
         }
     }
 
@@ -211,7 +211,7 @@ impl Naive {
         match (client.prefetch, self.kind) {
             _ if client.no_ack => u64::MAX,
             (0, QueueKind::Classic) => u64::MAX,
-            (0, QueueKind::Quorum) => QUORUM_UNLIMITED_PREFETCH.into(),
+            (0, QueueKind::Quorum | QueueKind::Stream) => QUORUM_UNLIMITED_PREFETCH.into(),
             (prefetch, _) => prefetch.into(),
         }
     }
