@@ -26,6 +26,7 @@ mod queue_sample;
 mod readiness;
 mod replicas;
 mod route;
+mod stream;
 mod traffic;
 mod usage;
 
@@ -44,6 +45,7 @@ pub use self::queue_sample::{QueueLeader, QueueSample};
 pub use self::readiness::NotReady;
 pub use self::replicas::{MemberView, ReplicaChangeError};
 pub use self::route::RoutedQueue;
+pub use self::stream::{BrowseFrom, NamedOffset, StreamMessage, StreamView};
 pub use self::usage::{Usage, UsageView, VhostUsage};
 pub use crate::client::connection_state::{INTERNAL_MECHANISM, OPERATOR_MECHANISM};
 pub use crate::queue::resident::ResidentCounts;

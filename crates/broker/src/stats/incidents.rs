@@ -114,6 +114,18 @@ pub enum IncidentKind {
         /// The error for the first of them, with the file and the offset.
         why: String,
     },
+    /// Retention has removed messages of a stream before a consumer received them. Reported at most
+    /// once a minute for each consumer.
+    ConsumerOvertaken {
+        /// The consumer.
+        consumer: ConsumerTag,
+        /// The client-provided connection name, or else the connection's addresses.
+        client: String,
+        /// The number of messages that the consumer has missed since the last report.
+        messages: u64,
+        /// The offset at which it continues.
+        offset: u64,
+    },
     /// A client uses the broker in a way that is probably a mistake.
     Client {
         /// What it does.
@@ -131,7 +143,7 @@ pub enum IncidentKind {
 
 impl IncidentKind {
     /// The names of all kinds, in the order of the counters.
-    pub const NAMES: [&'static str; 13] = [
+    pub const NAMES: [&'static str; 14] = [
         "poison-loop",
         "delivery-timed-out",
         "dead-letters-held",
@@ -145,6 +157,7 @@ impl IncidentKind {
         "connection-churn",
         "channel-leak",
         "closed-with-unacked",
+        "consumer-overtaken",
     ];
 
     fn index(&self) -> usize {
@@ -158,6 +171,7 @@ impl IncidentKind {
             IncidentKind::WaitedTooLong { .. } => 6,
             IncidentKind::PublishesRefused { .. } => 7,
             IncidentKind::MessagesUnreadable { .. } => 8,
+            IncidentKind::ConsumerOvertaken { .. } => 13,
             IncidentKind::Client { pattern, .. } => match pattern {
                 ClientPattern::EmptyPolling { .. } => 9,
                 ClientPattern::ConnectionChurn { .. } => 10,
@@ -286,6 +300,16 @@ fn log_incident(incident: &Incident) {
             %vhost, %queue, messages,
             "rejected messages that waited longer than hold-timeout for a full queue; add \
              consumers or raise the queue's capacity"
+        ),
+        IncidentKind::ConsumerOvertaken {
+            consumer,
+            client,
+            messages,
+            offset,
+        } => tracing::warn!(
+            %vhost, %queue, %consumer, client, messages, offset,
+            "retention removed messages of a stream before a consumer received them; make the \
+             consumer faster, or raise max-age or max-length-bytes"
         ),
         IncidentKind::MessagesUnreadable { messages, why } => tracing::error!(
             %vhost, %queue, messages, why,
