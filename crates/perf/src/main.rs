@@ -6,7 +6,7 @@
 //! | One connection | `client`, `driver`, `roles`, `control` |
 //! | One message | `body`, `variation`, `pacing`, `confirms`, `verify` |
 //! | One run | `plan`, `topology`, `workers`, `phases`, `churn`, `run` |
-//! | Many runs | `compare`, `disk`, `soak` |
+//! | Many runs | `compare`, `disk`, `soak`, `seek` |
 //! | Results | `stats`, `process`, `fsync_count`, `host`, `progress`, `report` |
 //!
 //! The tool depends only on the wire protocol (`amqp`) and not on SluiceMQ's internals, so it
@@ -35,6 +35,7 @@ mod report;
 mod roles;
 mod run;
 mod scenario;
+mod seek;
 mod soak;
 mod stats;
 mod topology;
@@ -47,7 +48,7 @@ use std::process::ExitCode;
 use clap::Parser;
 
 use interrupt::Interrupt;
-use options::{Cli, Command, CompareOptions, DiskOptions, RunOptions, SoakOptions};
+use options::{Cli, Command, CompareOptions, DiskOptions, RunOptions, SeekOptions, SoakOptions};
 use phases::MonitoredBroker;
 use progress::Progress;
 use run::RunSpec;
@@ -64,6 +65,7 @@ fn main() -> ExitCode {
         Command::Compare(options) => in_runtime(options.broker.threads, compare_command(options)),
         Command::Disk(options) => in_runtime(options.broker.threads, disk_command(options)),
         Command::Soak(options) => in_runtime(options.broker.threads, soak_command(options)),
+        Command::Seek(options) => in_runtime(options.broker.threads, seek_command(options)),
         Command::Scenarios => {
             for known in scenario::BUILT_IN {
                 println!("{:<20} {}", known.name, known.about);
@@ -173,6 +175,16 @@ async fn soak_command(options: SoakOptions) -> anyhow::Result<ExitCode> {
     if !report.is_clean() {
         eprintln!("sluicemq-perf: the broker violated its delivery guarantees");
         return Ok(ExitCode::from(EXIT_FINDINGS));
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+async fn seek_command(options: SeekOptions) -> anyhow::Result<ExitCode> {
+    let report = seek::measure(&options).await?;
+    if options.json {
+        println!("{}", serde_json::to_string_pretty(&report)?);
+    } else {
+        print!("{}", report.text());
     }
     Ok(ExitCode::SUCCESS)
 }

@@ -8,7 +8,7 @@ mod target;
 use amqp_client::Endpoint;
 use clap::{Args, Parser, Subcommand};
 
-pub(crate) use load::{Churn, LoadOptions, OptionError};
+pub(crate) use load::{Churn, LoadOptions, OptionError, STREAM_OFFSET};
 pub(crate) use target::{BrokerOptions, Target};
 
 /// Load generator for AMQP 0-9-1 brokers. Measures throughput, latency, message loss and the
@@ -31,6 +31,8 @@ pub(crate) enum Command {
     /// Compare a broker's disk usage with the size of its live messages while some stay
     /// unacknowledged.
     Disk(DiskOptions),
+    /// Measure how long a new consumer of a stream waits for its first message.
+    Seek(SeekOptions),
     /// List the built-in scenarios of `compare`.
     Scenarios,
 }
@@ -102,6 +104,30 @@ pub(crate) struct DiskOptions {
     pub(crate) segment_bytes: u64,
     #[command(flatten)]
     pub(crate) broker: BrokerOptions,
+    /// Print only the report, as one JSON object, to standard output.
+    #[arg(long)]
+    pub(crate) json: bool,
+}
+
+#[derive(Clone, Debug, Args)]
+pub(crate) struct SeekOptions {
+    /// Broker URI.
+    #[arg(long, value_name = "URI", default_value = "amqp://127.0.0.1:5672")]
+    pub(crate) uri: Endpoint,
+    #[command(flatten)]
+    pub(crate) broker: BrokerOptions,
+    /// The stream, which must have messages. Fill it with `run --consumers 0 --keep`.
+    #[arg(long, value_name = "NAME")]
+    pub(crate) queue: String,
+    /// Number of seeks, each to a random position.
+    #[arg(long, value_name = "N", default_value_t = 200, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
+    pub(crate) seeks: u32,
+    /// Seek to times instead of offsets, from this one on, in seconds since the epoch.
+    #[arg(long, value_name = "SECONDS", requires = "to_time")]
+    pub(crate) from_time: Option<u32>,
+    /// The latest time to seek to. A message must have arrived after it.
+    #[arg(long, value_name = "SECONDS", requires = "from_time")]
+    pub(crate) to_time: Option<u32>,
     /// Print only the report, as one JSON object, to standard output.
     #[arg(long)]
     pub(crate) json: bool,

@@ -6,6 +6,7 @@ use crate::verify::QueueShare;
 /// The assignment of queues for a whole run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Plan {
+    /// The names of the queues. A stream is listed once for each of its consumers.
     pub(crate) queues: Vec<String>,
     /// Each producer's targets, which it uses round-robin.
     pub(crate) producers: Vec<Vec<PublishTarget>>,
@@ -22,6 +23,22 @@ pub(crate) type PublishTarget = (String, String);
 
 impl Plan {
     pub(crate) fn of(load: &LoadOptions) -> Self {
+        let plan = Self::of_queues(load);
+        let readers = plan.consumers.len();
+        if !load.uses_streams() || plan.queues.len() > 1 || readers < 2 {
+            return plan;
+        }
+        // Every consumer of a stream receives every message, as if it had a queue of its own.
+        Self {
+            queues: vec![plan.queues[0].clone(); readers],
+            consumers: assign_queues(readers, readers),
+            shares: vec![plan.shares[0].clone(); readers],
+            copies: readers as u64,
+            producers: plan.producers,
+        }
+    }
+
+    fn of_queues(load: &LoadOptions) -> Self {
         let queues = load.queue_names();
         let producers = load.publishing_channels() as usize;
         let consumers = assign_queues(queues.len(), load.consumers as usize);
@@ -154,6 +171,16 @@ mod tests {
         assert_eq!(plan.producers[2], [("x".to_owned(), "perf".to_owned())]);
         assert_eq!(plan.shares[0], plan.shares[1]);
         assert_eq!(plan.shares[0].len(), 3);
+    }
+
+    #[test]
+    fn each_consumer_of_a_stream_is_checked_for_every_message() {
+        let plan = plan("--queue s --queue-type stream --consumers 3");
+        assert_eq!(plan.copies, 3);
+        assert_eq!(plan.queues, ["s"; 3]);
+        assert_eq!(plan.consumers, [[0], [1], [2]]);
+        assert_eq!(plan.shares[2], plan.shares[0]);
+        assert_eq!(plan.producers[0].len(), 1);
     }
 
     #[test]

@@ -73,7 +73,7 @@ pub(crate) async fn run(
     let disk_bytes_before = check_monitored(&spec.monitored)?;
     let plan = Plan::of(&spec.load);
     let (identity, topology) = tokio::select! {
-        declared = declare(spec, &plan) => declared?,
+        declared = declare(spec) => declared?,
         () = interrupt.wait() => return Err(RunError::Interrupted),
     };
     let pids = &spec.monitored.pids;
@@ -112,12 +112,12 @@ struct FinishedRun {
     connections: usize,
 }
 
-async fn declare(spec: &RunSpec, plan: &Plan) -> Result<(ServerIdentity, Topology), ClientError> {
+async fn declare(spec: &RunSpec) -> Result<(ServerIdentity, Topology), ClientError> {
     let mut control = ControlConnection::open(&spec.endpoints[0], &spec.client).await?;
     let topology = if spec.load.churn.is_some() {
         Topology::default()
     } else {
-        Topology::declare(&mut control, &spec.load, &plan.queues).await?
+        Topology::declare(&mut control, &spec.load, &spec.load.queue_names()).await?
     };
     let identity = control.server().clone();
     control.close().await;

@@ -140,6 +140,19 @@ pub(crate) const BUILT_IN: &[BuiltIn] = &[
          --ack-every 100 --prefetch 2000 --messages 1000000 --consume-after 1000000 --drain 600",
     ),
     built_in(
+        "stream-confirm-1k",
+        "1 KiB messages, confirm window 1,000, a stream without consumers that keeps 1 GB",
+        "--queue-type stream --queue-args {\"x-max-length-bytes\":1000000000} --size 1024 \
+         --persistent --confirm-window 1000 --write-batch 16 --consumers 0 --time 10",
+    ),
+    built_in(
+        "stream-replay-10",
+        "200,000 messages of 1 KiB are published to a stream, then 10 consumers each read them all",
+        "--queue-type stream --size 1024 --persistent --confirm-window 1000 --write-batch 16 \
+         --consumers 10 --stream-offset first --ack-every 100 --prefetch 1000 --messages 200000 \
+         --consume-after 200000 --drain 600",
+    ),
+    built_in(
         "latency-5k",
         "5,000 messages of 1 KiB per second with confirms, quorum queue: end-to-end latency",
         "--queue-type quorum --size 1024 --persistent --confirm-window 1000 --rate 5000 \

@@ -299,6 +299,7 @@ fn consumer(materials: &WorkerConfig, channel: u16, number: usize) -> Role {
         run_id: materials.run_id,
         queues: queues.collect(),
         mode: intake,
+        arguments: load.consumer_arguments(),
         ack_every: load.ack_every,
         requeue_every: load.requeue_every,
         requeue_again: load.requeue_again,

@@ -1,11 +1,15 @@
 //! The flags that describe a workload. A scenario of `compare` consists of the same flags.
 
+use amqp::{Table, Value};
 use clap::{Args, ValueEnum};
 
 use crate::arguments::{ArgumentError, JsonTable, Property};
 use crate::body::{BodySizes, IDENTITY_BYTES, PRODUCERS_MAX};
 use crate::confirms::CONFIRM_WINDOW_MAX;
 use crate::variation::{KEY_WORD, TRACE_HEADER, Vary};
+
+/// The consumer argument, and the header of each delivery, that is a position in a stream.
+pub(crate) const STREAM_OFFSET: &str = "x-stream-offset";
 
 /// The longest name of a queue or an exchange, in bytes.
 const NAME_BYTES_MAX: usize = 255;
@@ -188,6 +192,15 @@ pub(crate) struct LoadOptions {
     /// Maximum number of unacknowledged deliveries; 0 means no limit.
     #[arg(long, value_name = "N", default_value_t = 1_000, value_parser = clap::value_parser!(u32).range(0..=65_535), help_heading = "Consumers")]
     pub(crate) prefetch: u32,
+    /// Where the consumers of a stream start: first, last, next, an offset, or an age such as 15m.
+    /// Each of them receives every message.
+    #[arg(
+        long,
+        value_name = "OFFSET",
+        conflicts_with = "poll",
+        help_heading = "Consumers"
+    )]
+    pub(crate) stream_offset: Option<String>,
     /// Poll with basic.get instead of subscribing.
     #[arg(long, help_heading = "Consumers")]
     pub(crate) poll: bool,
@@ -333,6 +346,8 @@ pub(crate) enum OptionError {
     TwoQueueTypes,
     #[error("--consume-after {after} can never be reached with --messages {messages}")]
     ConsumeNever { after: u64, messages: u64 },
+    #[error("streams with --queues above 1 support at most one consumer each")]
+    SharedStreams,
     #[error("--vary key needs --exchange and an --exchange-type other than direct, such as topic")]
     VariedKeyUnroutable,
     #[error("--key-per-queue needs --exchange-type direct or topic")]
@@ -358,6 +373,28 @@ impl LoadOptions {
     /// Returns the number of publishing channels.
     pub(crate) fn publishing_channels(&self) -> u32 {
         self.producers.saturating_mul(self.connections_per_producer)
+    }
+
+    /// Returns whether the queues are streams, whose consumers do not share the messages.
+    pub(crate) fn uses_streams(&self) -> bool {
+        let arguments = self.queue_args.as_ref();
+        let argument = arguments.and_then(|given| given.table.get("x-queue-type")?.as_str());
+        self.stream_offset.is_some() || self.queue_type.as_deref().or(argument) == Some("stream")
+    }
+
+    /// Returns the arguments of `basic.consume`.
+    pub(crate) fn consumer_arguments(&self) -> Table {
+        let offset = self
+            .stream_offset
+            .as_deref()
+            .map(|text| match text.parse() {
+                Ok(number) => Value::I64(number),
+                Err(_word) => Value::from(text),
+            });
+        offset
+            .map(|offset| (STREAM_OFFSET, offset))
+            .into_iter()
+            .collect()
     }
 
     /// Returns the names of the queues.
@@ -406,6 +443,9 @@ impl LoadOptions {
         }
         if self.publishing_channels() > PRODUCERS_MAX {
             return Err(OptionError::TooManyProducers);
+        }
+        if self.uses_streams() && self.queues > 1 && self.consumers > self.queues {
+            return Err(OptionError::SharedStreams);
         }
         if self.window() > 0 && self.tx > 0 {
             return Err(OptionError::ConfirmsAndTransactions);

@@ -7,7 +7,10 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use amqp::protocol::{AMQPClass, basic, channel};
-use amqp::{BasicAck, BasicDeliver, BasicNack, Method, encode_ack, encode_method, encode_nack};
+use amqp::{
+    BasicAck, BasicDeliver, BasicNack, Method, Table, encode_ack, encode_method,
+    encode_method_with_table, encode_nack,
+};
 use amqp_client::ClientError;
 
 use super::incoming::{Delivery, Incoming, ReceivedDelivery};
@@ -39,6 +42,8 @@ pub(crate) struct ConsumerPlan {
     /// The index and name of each queue.
     pub(crate) queues: Vec<(u32, String)>,
     pub(crate) mode: ConsumeMode,
+    /// The arguments of `basic.consume`.
+    pub(crate) arguments: Table,
     /// Send an ack after this many deliveries; 0 means automatic acknowledgement.
     pub(crate) ack_every: u32,
     /// Requeue every Nth first-time delivery; 0 means none.
@@ -157,7 +162,7 @@ impl Consumer {
                 ..basic::Consume::default()
             };
             let consume = AMQPClass::Basic(basic::AMQPMethod::Consume(consume));
-            encode_method(turn.out, self.plan.channel, &consume);
+            encode_method_with_table(turn.out, self.plan.channel, &consume, &self.plan.arguments);
         }
         self.stage = ConsumerStage::Subscribing;
     }

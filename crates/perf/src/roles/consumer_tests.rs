@@ -61,6 +61,7 @@ impl ConsumerFixture {
             run_id: mark(),
             queues: vec![(0, "q".to_owned())],
             mode: ConsumeMode::Push,
+            arguments: amqp::Table::new(),
             ack_every: 1,
             requeue_every: 0,
             requeue_again: false,

@@ -230,6 +230,7 @@ async fn subscribe(
         run_id: stage.run_id,
         queues: vec![(habits.queue, name)],
         mode: ConsumeMode::Push,
+        arguments: amqp::Table::new(),
         ack_every: habits.ack_every,
         requeue_every: habits.requeue_every,
         requeue_again: false,
