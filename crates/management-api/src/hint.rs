@@ -35,7 +35,7 @@ pub struct SettingHint {
     /// `bytes` or `milliseconds`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unit: Option<String>,
-    /// What supports it: `classic` queues, `quorum` queues or an `exchange`.
+    /// What supports it: `classic` queues, `quorum` queues, a `stream` or an `exchange`.
     pub applies_to: Vec<String>,
     /// Whether an operator policy can set it.
     pub operator_policy: bool,

@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 pub struct Incident {
     /// `poison-loop`, `delivery-timed-out`, `dead-letters-held`, `dead-letters-released`,
     /// `queue-overfull`, `queue-underfull`, `waited-too-long`, `publishes-refused`,
-    /// `messages-unreadable`, `empty-polling`, `connection-churn`, `channel-leak`,
-    /// `closed-with-unacked`.
+    /// `messages-unreadable`, `consumer-overtaken`, `empty-polling`, `connection-churn`,
+    /// `channel-leak`, `closed-with-unacked`.
     pub kind: String,
     /// When it happened, ISO 8601.
     pub time: String,
@@ -37,7 +37,8 @@ pub struct Incident {
     /// Delivery tag on that channel.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub delivery_tag: Option<u64>,
-    /// The message's sequence number in its queue.
+    /// The message's sequence number in its queue; for `consumer-overtaken`, the offset at which
+    /// the consumer continues.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub entry: Option<u64>,
     /// How many times the consumer requeued the message within a minute.

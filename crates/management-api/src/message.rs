@@ -60,10 +60,13 @@ pub struct GotMessage {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct QueuedMessage {
-    /// Its sequence number in the queue, in publishing order.
+    /// Its sequence number in the queue, in publishing order. In a stream, its offset.
     pub entry: u64,
-    /// `ready`, `unacked`, `delayed`, `dead-lettering`.
+    /// `ready`, `unacked`, `delayed`, `dead-lettering`; in a stream, `retained`.
     pub state: String,
+    /// When it arrived in a stream, ISO 8601.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub arrived: Option<String>,
     /// Size in bytes, as counted by queue length limits.
     pub bytes: u32,
     /// Effective priority.

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 pub struct ReplicaGroup {
     /// Its number. Group 0 holds the metadata.
     pub group: u32,
-    /// The number of its quorum queues.
+    /// The number of its quorum queues and streams.
     pub queues: usize,
     /// The node that leads it; `null` if there is none.
     pub leader: Option<String>,

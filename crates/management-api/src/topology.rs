@@ -19,7 +19,7 @@ pub struct Queue {
     pub name: String,
     /// Virtual host.
     pub vhost: String,
-    /// `classic` or `quorum`.
+    /// `classic`, `quorum` or `stream`.
     #[serde(rename = "type")]
     pub kind: String,
     /// Whether it survives a restart.
@@ -229,6 +229,26 @@ pub struct QueueFigures {
     /// Open files by node (quorum queues).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub open_files: Option<BTreeMap<String, u64>>,
+
+    /// Offset of the oldest retained message; `next_offset` if there is none (streams).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub first_offset: Option<u64>,
+    /// Offset that the next message will get (streams).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub next_offset: Option<u64>,
+    /// When the oldest retained message arrived, in milliseconds since the epoch; 0 if there is
+    /// none (streams).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub first_timestamp: Option<u64>,
+    /// When the newest retained message arrived, in milliseconds since the epoch (streams).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_timestamp: Option<u64>,
+    /// Number of segments, which are the units that retention removes (streams).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub segments: Option<u64>,
+    /// Number of consumers by node (streams).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub readers: Option<BTreeMap<String, u64>>,
 }
 
 /// An exchange.

@@ -3,16 +3,15 @@
 use std::collections::HashMap;
 
 use broker_core::metadata::QueueId;
-use broker_core::settings::QueueKind;
 
 use crate::state::Api;
 
-/// Returns the number of quorum queues in each group.
+/// Returns the number of quorum queues and streams in each group.
 pub(crate) fn queue_counts(api: &Api) -> HashMap<u32, usize> {
     // The number in a record is not that of its group, so one queue of each is looked up.
     let mut by_record: HashMap<u32, (QueueId, usize)> = HashMap::new();
     for record in api.broker().metadata().queues() {
-        if record.kind == QueueKind::Quorum {
+        if record.kind.is_replicated() {
             by_record.entry(record.group).or_insert((record.id, 0)).1 += 1;
         }
     }

@@ -333,6 +333,10 @@ pub(crate) fn get_error(refusal: Refusal) -> ApiError {
         Some(code @ amqp::ReplyCode::ResourceLocked) => {
             ApiError::bad_request(format!("{number} {} - {refusal}", code.name()))
         }
+        // rabbitmq: this text has the number of the code, but not its name
+        _ if matches!(refusal, Refusal::Stream { .. }) => {
+            ApiError::bad_request(format!("{number} {refusal}"))
+        }
         _ => lookup_error(refusal),
     }
 }

@@ -50,11 +50,12 @@ pub(crate) fn breakdown(api: &Api) -> MemoryBreakdown {
     let queues = queue_bytes(api);
     parts.insert("queue_procs".to_owned(), queues.classic);
     parts.insert("quorum_queue_procs".to_owned(), queues.quorum);
+    parts.insert("stream_queue_procs".to_owned(), queues.stream);
     let (history_bytes, _) = api.statistics().lock().sample_bytes();
     parts.insert("mgmt_db".to_owned(), history_bytes);
     let rest = process
         .resident_bytes
-        .saturating_sub(queues.classic + queues.quorum + history_bytes);
+        .saturating_sub(queues.classic + queues.quorum + queues.stream + history_bytes);
     parts.insert(REMAINDER.to_owned(), rest);
     MemoryBreakdown {
         parts,
@@ -76,6 +77,7 @@ pub(crate) fn memory_by_category(api: &Api) -> BTreeMap<String, u64> {
 struct QueueBytes {
     classic: u64,
     quorum: u64,
+    stream: u64,
 }
 
 /// Returns the memory of the queues' data structures, excluding message bodies.
@@ -90,6 +92,7 @@ fn queue_bytes(api: &Api) -> QueueBytes {
         match record.kind {
             broker_core::settings::QueueKind::Classic => bytes.classic += of_queue,
             broker_core::settings::QueueKind::Quorum => bytes.quorum += of_queue,
+            broker_core::settings::QueueKind::Stream => bytes.stream += of_queue,
         }
     }
     bytes

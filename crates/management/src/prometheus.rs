@@ -17,6 +17,7 @@ mod queues;
 mod reload;
 mod scope;
 mod storage;
+mod streams;
 mod totals;
 mod usage;
 
@@ -108,6 +109,7 @@ async fn aggregated(State(api): State<Api>) -> Result<Response> {
         extensions::write_flow(api, out);
         storage::write(api, out);
         storage::write_logs(api, &scope, out);
+        streams::write(api, &scope, out);
         incidents::write(api, &scope, out);
         consumers::write(api, &scope, out);
         flow::write_queues(api, &scope, out);
@@ -133,6 +135,7 @@ async fn per_object(State(api): State<Api>) -> Result<Response> {
         extensions::write_flow(api, out);
         storage::write(api, out);
         storage::write_logs(api, &scope, out);
+        streams::write(api, &scope, out);
         incidents::write(api, &scope, out);
         consumers::write(api, &scope, out);
         flow::write_queues(api, &scope, out);
@@ -163,6 +166,7 @@ const DETAILED_FAMILIES: &[(&[&str], WriteFn)] = &[
         ],
         queues::write_info,
     ),
+    (&["stream_metrics"], streams::write),
     (&["queue_flow_metrics"], flow::write_queues),
     (&["queue_consumer_metrics"], consumers::write),
     (&["queue_delivery_metrics"], queues::write_deliveries),

@@ -33,6 +33,7 @@ mod queues;
 mod quorum;
 mod reload;
 mod setting_hints;
+mod streams;
 mod users;
 mod vhosts;
 mod web_ui;
@@ -70,6 +71,7 @@ fn all() -> RouteTable {
         .merge(cluster::paths())
         .merge(groups::paths())
         .merge(quorum::paths())
+        .merge(streams::paths())
         .merge(messages::paths())
         .merge(bindings::paths())
         .merge(clients::paths())

@@ -3,6 +3,7 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
 
 /// The Gregorian calendar repeats after 400 years, which have 146,097 days.
 const CYCLE_YEARS: u64 = 400;
@@ -26,6 +27,16 @@ pub(crate) fn iso8601(at_ms: u64) -> String {
     format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{millis:03}+00:00")
 }
 
+/// Parses a time in RFC 3339's format, or a number of milliseconds since the epoch. Returns the
+/// latter; an earlier time becomes 0.
+pub(crate) fn parse_time(text: &str) -> Option<u64> {
+    if let Ok(ms) = text.parse() {
+        return Some(ms);
+    }
+    let time = OffsetDateTime::parse(text, &Rfc3339).ok()?;
+    Some(u64::try_from(time.unix_timestamp_nanos() / 1_000_000).unwrap_or(0))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -35,6 +46,15 @@ mod tests {
         assert_eq!(iso8601(0), "1970-01-01T00:00:00.000+00:00");
         assert_eq!(iso8601(951_782_400_001), "2000-02-29T00:00:00.001+00:00");
         assert_eq!(iso8601(1_796_072_680_883), "2026-11-30T21:04:40.883+00:00");
+    }
+
+    #[test]
+    fn a_time_is_parsed_with_its_zone() {
+        assert_eq!(parse_time(&iso8601(951_782_400_001)), Some(951_782_400_001));
+        assert_eq!(parse_time("1970-01-01T02:00:01+02:00"), Some(1000));
+        assert_eq!(parse_time("1969-01-01T00:00:00Z"), Some(0));
+        assert_eq!(parse_time("1500"), Some(1500));
+        assert_eq!(parse_time("2026-01-31 08:00"), None);
     }
 
     #[test]

@@ -24,7 +24,7 @@ export function vhostsPage() {
   const add = formButton('Add a virtual host', 'Add', () => [
     ['name', 'Name', { required: true }],
     ['description', 'Description'],
-    ['default_queue_type', 'Default queue type', { choices: ['classic', 'quorum'] }],
+    ['default_queue_type', 'Default queue type', { choices: ['classic', 'quorum', 'stream'] }],
   ], async ({ name, ...vhost }) => {
     await put(path`vhosts/${name}`, vhost);
     await readVhosts();

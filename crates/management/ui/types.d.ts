@@ -229,6 +229,16 @@ export interface Queue extends Declared {
   problems?: string[];
   consumer_details?: Consumer[];
   owner_pid_details?: { name: string };
+  first_offset?: number;
+  next_offset?: number;
+  first_timestamp?: number;
+  last_timestamp?: number;
+  segments?: number;
+}
+export interface NamedOffset {
+  name: string;
+  next_offset: number;
+  lag: number;
 }
 export interface Setting {
   key: string;
@@ -256,6 +266,8 @@ export interface Death {
 export interface QueuedMessage {
   entry: number;
   state: string;
+  /** Set for a message of a stream. */
+  arrived?: string;
   bytes: number;
   delivery_count: number;
   expires_at?: number;

@@ -205,6 +205,7 @@ pub(crate) fn defaults(settings: &Settings) -> ClusterDefaults {
         queue_kind: match settings.node.default_queue_type {
             QueueType::Classic => core::QueueKind::Classic,
             QueueType::Quorum => core::QueueKind::Quorum,
+            QueueType::Stream => core::QueueKind::Stream,
         },
         queue_limit: settings.limits.max_queues.limit().map(u64::from),
         exchange_limit: settings.limits.max_exchanges.limit().map(u64::from),

@@ -29,7 +29,7 @@ enum DeclareTarget {
     Queue {
         #[command(flatten)]
         named: ObjectName,
-        /// Queue type: classic or quorum. Defaults to the virtual host's default queue type.
+        /// Queue type: classic, quorum or stream. Defaults to the virtual host's default queue type.
         #[arg(short, long = "type")]
         kind: Option<String>,
         /// Whether it survives a broker restart.
@@ -197,7 +197,7 @@ struct PolicyBody {
     /// Priority; of the matching policies, the highest applies.
     #[arg(long, default_value_t = 0, allow_negative_numbers = true)]
     priority: i64,
-    /// What the policy applies to: queues, classic_queues, quorum_queues, exchanges or all.
+    /// What the policy applies to: queues, classic_queues, quorum_queues, streams, exchanges or all.
     #[arg(long, default_value = "queues")]
     apply_to: String,
 }

@@ -56,7 +56,7 @@ const QUEUES_CHECKED_MAX: usize = 100;
 const PROBLEMS_MAX: usize = 100;
 /// The widest recommended mode of the data directory.
 const DATA_DIR_MODE_MAX: u32 = 0o750;
-/// The global parameter in which the broker lists the streams that imports have skipped.
+/// The global parameter in which earlier releases listed the streams that their imports skipped.
 const SKIPPED_STREAMS: &str = "skipped_streams";
 /// A resource is low when less than this fraction of it is left.
 const LOW_FRACTION: f64 = 0.2;
@@ -365,9 +365,7 @@ pub(crate) fn warn_if_unsupported(component: &str, vhost: &str, name: &str) {
 
 fn check_policy(policy: &Value, add: &mut impl FnMut(Severity, String, &str)) {
     let mut keys = policy["definition"].as_object().into_iter().flatten();
-    let problem = if policy["apply-to"] == "streams" {
-        "applies to nothing: this release does not support streams"
-    } else if keys.any(|(key, _)| key.starts_with("federation-")) {
+    let problem = if keys.any(|(key, _)| key.starts_with("federation-")) {
         "federates nothing: this release does not support federation"
     } else {
         return;
@@ -382,11 +380,10 @@ fn check_skipped_stream(stream: &Value, add: &mut impl FnMut(Severity, String, &
     let name = stream["name"].as_str().unwrap_or_default();
     let vhost = stream["vhost"].as_str().unwrap_or_default();
     let what = format!(
-        "stream '{name}' in vhost '{vhost}' was skipped by an import: this release does not \
-         support streams"
+        "stream '{name}' in vhost '{vhost}' was skipped by an import of an earlier release"
     );
     let next = format!(
-        "use a quorum queue instead, then: sluicectl clear_global_parameter {SKIPPED_STREAMS}"
+        "import the definitions again, then: sluicectl clear_global_parameter {SKIPPED_STREAMS}"
     );
     add(Severity::Now, what, &next);
 }
@@ -407,6 +404,27 @@ fn check_parameter(parameter: &Value, add: &mut impl FnMut(Severity, String, &st
     add(Severity::Now, what, &next);
 }
 
+fn check_retention(stream: &Value, add: &mut impl FnMut(Severity, String, &str)) {
+    let is_set = |key: &str| {
+        !stream["arguments"][format!("x-{key}")].is_null()
+            || !stream["effective_policy_definition"][key].is_null()
+    };
+    if is_set("max-age") || is_set("max-length-bytes") {
+        return;
+    }
+    let name = stream["name"].as_str().unwrap_or_default();
+    let vhost = stream["vhost"].as_str().unwrap_or_default();
+    let what = format!(
+        "stream '{name}' in vhost '{vhost}' has no max-age or max-length-bytes in its arguments \
+         or policies: it can fill the disk"
+    );
+    let next = format!(
+        "sluicectl declare policy retention --apply-to streams --key max-age=7D --vhost {}",
+        shell_quoted(vhost)
+    );
+    add(Severity::Hint, what, &next);
+}
+
 fn check_queue(queue: &Value, add: &mut impl FnMut(Severity, String, &str)) {
     let name = queue["name"].as_str().unwrap_or_default();
     let vhost = queue["vhost"].as_str().unwrap_or_default();
@@ -415,6 +433,9 @@ fn check_queue(queue: &Value, add: &mut impl FnMut(Severity, String, &str)) {
         shell_quoted(name),
         shell_quoted(vhost)
     );
+    if queue["type"] == "stream" {
+        return check_retention(queue, add);
+    }
     let ready = number(queue, "messages_ready");
     if queue["state"] == "paused" {
         let what = format!("queue '{name}' in vhost '{vhost}' is paused");

@@ -284,9 +284,13 @@ impl Consume {
 pub(crate) struct Peek {
     /// Queue name.
     queue: String,
-    /// Number of messages to skip.
-    #[arg(long, default_value_t = 0)]
-    offset: u64,
+    /// Number of messages to skip. In a stream, where to start: an offset, first, last, or an age
+    /// such as 15m.
+    #[arg(long, value_parser = parse_offset)]
+    offset: Option<String>,
+    /// In a stream, start at this time of arrival, such as 2026-01-31T08:00:00Z.
+    #[arg(long, conflicts_with = "offset")]
+    time: Option<String>,
     /// Maximum number of messages.
     #[arg(short, long, visible_short_alias = 'n', default_value_t = 10)]
     count: u64,
@@ -305,18 +309,34 @@ pub(crate) struct Peek {
     headers: Vec<String>,
 }
 
+/// Accepts the forms that an offset can have. The broker knows which suit the queue's type.
+fn parse_offset(text: &str) -> std::result::Result<String, &'static str> {
+    let number = text
+        .strip_suffix(['Y', 'M', 'D', 'h', 'm', 's'])
+        .unwrap_or(text);
+    match number.parse::<u64>().is_ok() || matches!(text, "first" | "last") {
+        true => Ok(text.to_owned()),
+        false => Err("expected a number, first, last, or an age such as 15m"),
+    }
+}
+
 impl Peek {
     pub(crate) fn run(&self, context: &CommandContext) -> Result<()> {
         let which = if self.unacked { "unacked" } else { "peek" };
         let mut path = format!(
-            "{}?offset={}&count={}&truncate={}",
+            "{}?count={}&truncate={}",
             api_path(["queues", context.vhost(), &self.queue, which]),
-            self.offset,
             self.count,
             self.truncate
         );
-        if let Some(reason) = &self.reason {
-            path.push_str(&format!("&reason={}", encoded(reason)));
+        for (name, value) in [
+            ("offset", &self.offset),
+            ("time", &self.time),
+            ("reason", &self.reason),
+        ] {
+            if let Some(value) = value {
+                path.push_str(&format!("&{name}={}", encoded(value)));
+            }
         }
         for pair in &self.headers {
             path.push_str(&format!("&header={}", encoded(pair)));
@@ -329,6 +349,17 @@ impl Peek {
             ))
         })?;
         let rows: Vec<Value> = seen.as_array().cloned().unwrap_or_default();
+        if rows.first().is_some_and(|row| row["arrived"].is_string()) {
+            let of_stream = [
+                ("OFFSET", "entry"),
+                ("ARRIVED", "arrived"),
+                ("BYTES", "message.payload_bytes"),
+                ("EXCHANGE", "message.exchange"),
+                ("KEY", "message.routing_key"),
+                ("BODY", "message.payload"),
+            ];
+            return context.print_rows(&rows, &of_stream, "entry");
+        }
         let usual = [
             ("ENTRY", "entry"),
             ("STATE", "state"),

@@ -1,5 +1,5 @@
 //! `sluicectl queue`: shows what limits a queue, its settings and their sources, and its disk
-//! usage. Also pauses and resumes it.
+//! usage. Also pauses and resumes it, and lists and deletes a stream's named offsets.
 
 use clap::{Args, Subcommand};
 use management_api::api_path;
@@ -10,7 +10,7 @@ use crate::command_context::CommandContext;
 use crate::failure::{Failure, Result};
 use crate::output::{Table, cell, duration_ms, escape};
 
-/// Diagnose, pause or resume a queue.
+/// Diagnose, pause or resume a queue, or manage a stream's named offsets.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Queue {
     /// Explain what is limiting a queue, with the supporting statistics.
@@ -23,6 +23,15 @@ pub(crate) enum Queue {
     Pause(QueueArgument),
     /// Resume deliveries from a paused queue.
     Resume(QueueArgument),
+    /// List the named offsets of a stream with their lag.
+    Offsets(QueueArgument),
+    /// Delete a named offset of a stream. The next consumer with its name starts anew.
+    DeleteOffset {
+        /// Name of the stream.
+        stream: String,
+        /// Name of the offset.
+        offset: String,
+    },
 }
 
 /// The queue that a command is about.
@@ -51,8 +60,33 @@ impl Queue {
             }
             Self::Pause(about) => about.change(context, "pause", "paused"),
             Self::Resume(about) => about.change(context, "resume", "resumed"),
+            Self::Offsets(about) => {
+                let offsets = about.fetch(context, "offsets")?;
+                let rows = offsets.as_array().map(Vec::as_slice).unwrap_or_default();
+                let usual = [
+                    ("NAME", "name"),
+                    ("NEXT OFFSET", "next_offset"),
+                    ("LAG", "lag"),
+                ];
+                context.print_rows(rows, &usual, "name")
+            }
+            Self::DeleteOffset { stream, offset } => delete_offset(context, stream, offset),
         }
     }
+}
+
+fn delete_offset(context: &CommandContext, stream: &str, offset: &str) -> Result<()> {
+    let vhost = context.vhost();
+    let path = api_path(["queues", vhost, stream, "offsets", offset]);
+    context.client()?.delete(&path).map_err(|error| {
+        Failure::from(error)
+            .while_doing(&format!(
+                "delete offset '{offset}' of stream '{stream}' in vhost '{vhost}'"
+            ))
+            .next_step("sluicectl queue offsets STREAM")
+    })?;
+    context.print_status(format!("offset '{offset}': deleted"));
+    Ok(())
 }
 
 impl QueueArgument {

@@ -163,6 +163,7 @@ fn matching(context: &CommandContext, command_line: &CommandLine, sort: PolicyKi
             ("queue", Some("queues")) => true,
             ("queue", Some("classic_queues")) => found["type"] == "classic",
             ("queue", Some("quorum_queues")) => found["type"] == "quorum",
+            ("queue", Some("streams")) => found["type"] == "stream",
             _ => false,
         };
         fits && regex.is_ok_and(|regex| regex.is_match(object).unwrap_or(false))

@@ -134,9 +134,9 @@ fn show_results(command_line: &CommandLine, results: &Value) -> Result<()> {
 fn rebalance(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     if !matches!(
         command_line.argument_strs().as_slice(),
-        [] | ["all" | "quorum"]
+        [] | ["all" | "quorum" | "stream"]
     ) {
-        let what = "only the leaders of quorum queues can be rebalanced";
+        let what = "only the leaders of quorum queues and streams can be rebalanced";
         return Err(Failure::new(EX_USAGE, what).next_step("rebalance quorum"));
     }
     command_line.banner("Rebalancing queues ...");

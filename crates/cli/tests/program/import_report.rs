@@ -14,7 +14,7 @@ fn stage() -> Stage {
         "parameters": [{"vhost": "/", "component": "shovel", "name": "move", "value": {}}],
         "queues": [
             {"vhost": "/", "name": "jobs", "arguments": {"x-queue-master-locator": "random"}},
-            {"vhost": "/", "name": "audit", "arguments": {"x-queue-type": "stream"}},
+            {"vhost": "/", "name": "amq.audit"},
         ],
     });
     std::fs::write(stage.folder().join("d.json"), definitions.to_string()).expect("written");
@@ -27,7 +27,7 @@ fn an_import_names_what_it_created_and_skipped() {
     let ran = stage.run("definitions import d.json");
     for expected in [
         "skipped policy \"copies\"",
-        "skipped queue \"audit\"",
+        "skipped queue \"amq.audit\"",
         "warning: queue \"jobs\"",
         "warning: parameter \"shovel/move\" in vhost \"/\": it is stored but does not run",
         "imported: 3 created, 0 changed, 0 unchanged, 2 skipped",
@@ -41,7 +41,10 @@ fn an_import_names_what_it_created_and_skipped() {
     "#);
 
     let quiet = stage.run("import_definitions -q d.json");
-    assert!(quiet.err.contains("skipped queue \"audit\""), "{quiet:?}");
+    assert!(
+        quiet.err.contains("skipped queue \"amq.audit\""),
+        "{quiet:?}"
+    );
     assert_eq!(quiet.ok(), "");
     let report = stage.run("definitions import d.json -o json").ok();
     let report: Value = serde_json::from_str(&report).expect("JSON");
@@ -52,6 +55,9 @@ fn an_import_names_what_it_created_and_skipped() {
 fn doctor_names_imported_shovels_federation_and_streams() {
     let stage = stage();
     stage.run("definitions import d.json").ok();
+    // Releases without streams left this parameter.
+    let skipped = r#"set_global_parameter skipped_streams [{"name":"audit","vhost":"/"}]"#;
+    stage.run(skipped).ok();
     let shown = stage.run("doctor").ok();
     for expected in ["shovel 'move'", "policy 'link'", "stream 'audit'"] {
         assert!(shown.contains(expected), "{expected}: {shown}");
@@ -74,7 +80,7 @@ fn setting_a_shovel_warns_that_it_does_not_run() {
 fn a_dry_run_names_what_would_be_skipped_and_fails_for_what_would_be_refused() {
     let stage = stage();
     let ran = stage.run("definitions import d.json --dry-run");
-    assert!(ran.err.contains("skipped queue \"audit\""), "{ran:?}");
+    assert!(ran.err.contains("skipped queue \"amq.audit\""), "{ran:?}");
     assert!(ran.ok().contains("+ queues / jobs"));
     let queue = json!({"vhost": "/", "name": "bad", "arguments": {"x-expires": 0}});
     let file = stage.folder().join("bad.json");

@@ -9,6 +9,7 @@ mod policies;
 mod rabbitmqadmin;
 mod rabbitmqctl;
 mod self_signed;
+mod streams;
 mod support;
 #[path = "../../../management/tests/test_broker/mod.rs"]
 mod test_broker;

@@ -10,6 +10,7 @@ use broker::observe::{
 use broker_core::flow::CapacityLimits;
 use broker_core::metadata::{QueueId, QueueRecord};
 use broker_core::queue::{ConsumerState, QueueCounts};
+use broker_core::settings::QueueKind;
 use broker_core::{QueueName, VhostName};
 
 use super::{Check, unacked_without_consumer};
@@ -40,6 +41,10 @@ pub(super) fn run(check: &mut Check<'_>) {
         let Some(record) = broker.metadata().queue_by_id(id).cloned() else {
             return;
         };
+        // The messages of a stream are not a backlog, and no consumer keeps them from the others.
+        if record.kind == QueueKind::Stream {
+            return;
+        }
         if !blocking.contains(&id) {
             check_overfull(check, &record, counts);
         }

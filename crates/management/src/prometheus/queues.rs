@@ -23,6 +23,18 @@ impl Labelled for QueueView {
 
 /// Returns a snapshot of every queue in the scope that this node leads, sorted by vhost and name.
 pub(super) fn views(api: &Api, scope: &Scope) -> Vec<QueueView> {
+    led_records(api, scope, |_| true)
+        .iter()
+        .filter_map(|record| api.broker().queue_view(record))
+        .collect()
+}
+
+/// Returns the wanted queues in the scope that this node leads, sorted by vhost and name.
+pub(super) fn led_records(
+    api: &Api,
+    scope: &Scope,
+    is_wanted: fn(&QueueRecord) -> bool,
+) -> Vec<Arc<QueueRecord>> {
     let mut records: Vec<Arc<QueueRecord>> = {
         let metadata = api.broker().metadata();
         let vhosts = metadata
@@ -32,15 +44,14 @@ pub(super) fn views(api: &Api, scope: &Scope) -> Vec<QueueView> {
     };
     // rabbitmq: each node reports its own queues, and dashboards sum them
     let is_told = |record: &Arc<QueueRecord>| {
-        scope.has_queue(record.name.as_str()) && api.broker().leads_queue(record.id)
+        is_wanted(record)
+            && scope.has_queue(record.name.as_str())
+            && api.broker().leads_queue(record.id)
     };
     records.retain(is_told);
     records
         .sort_unstable_by(|one, other| (&one.vhost, &one.name).cmp(&(&other.vhost, &other.name)));
     records
-        .iter()
-        .filter_map(|record| api.broker().queue_view(record))
-        .collect()
 }
 
 pub(super) fn write_all(api: &Api, scope: &Scope, out: &mut Exposition) {
@@ -185,8 +196,9 @@ fn add_deliveries(api: &Api, views: &[QueueView], scope: &Scope, out: &mut Expos
     // Include deleted queues, so that sums never decrease.
     let mut past = QueueTraffic::default();
     if scope.is_aggregated() {
-        past += api.broker().traffic_of_deleted_queues(QueueKind::Classic);
-        past += api.broker().traffic_of_deleted_queues(QueueKind::Quorum);
+        for kind in QueueKind::ALL {
+            past += api.broker().traffic_of_deleted_queues(kind);
+        }
     }
     let mut write = |name: &str, help: &str, of: fn(&QueueTraffic) -> u64| {
         scope.write_counter(out, name, help, views, of(&past), |v| of(&v.traffic));

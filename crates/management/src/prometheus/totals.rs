@@ -128,11 +128,13 @@ pub(super) fn write_global(api: &Api, out: &mut Exposition) {
     }
     write_clients(api, out);
     let mut routed = 0;
-    for kind in [QueueKind::Classic, QueueKind::Quorum] {
+    for kind in QueueKind::ALL {
         let queues = by_kind(api, kind);
         routed += queues.publish;
         write_kind(kind, &queues, out);
-        write_deaths(api, kind, out);
+        if kind != QueueKind::Stream {
+            write_deaths(api, kind, out);
+        }
     }
     let help = "Messages routed to queues, counted once per queue.";
     out.add(

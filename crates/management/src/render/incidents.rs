@@ -170,6 +170,23 @@ pub(crate) fn incident(incident: &Incident) -> management_api::Incident {
             ),
             ..about
         },
+        IncidentKind::ConsumerOvertaken {
+            consumer,
+            client,
+            messages,
+            offset,
+        } => management_api::Incident {
+            text: format!(
+                "retention removed {} before consumer '{consumer}' of client '{client}' received \
+                 them; it continues at offset {offset}. Make it faster, or raise max-age or \
+                 max-length-bytes",
+                counted(messages, "message")
+            ),
+            consumer_tag: Some(consumer.to_string()),
+            client: Some(client.clone()),
+            entry: Some(*offset),
+            ..about
+        },
         IncidentKind::Client {
             pattern,
             client,

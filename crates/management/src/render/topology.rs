@@ -15,7 +15,7 @@ use management_api::{
 use serde_json::{Value, json};
 
 use super::usage::vhost_usage;
-use super::{client, flow, incidents, stats, strings, table};
+use super::{client, flow, incidents, stats, stream, strings, table};
 use crate::cluster_traffic::ClusterTraffic;
 use crate::delayed_counts::DelayedCounts;
 use crate::history_ranges::HistoryRanges;
@@ -48,7 +48,7 @@ pub(crate) enum QueueDetail {
 pub(crate) fn queue_state(api: &Api, record: &QueueRecord) -> &'static str {
     let is_led = |group: GroupView| group.leader.is_some() && group.has_majority();
     let group = match record.kind {
-        QueueKind::Quorum => api.broker().group_of(record.id),
+        QueueKind::Quorum | QueueKind::Stream => api.broker().group_of(record.id),
         QueueKind::Classic => None,
     };
     match group.map(is_led) {
@@ -60,7 +60,7 @@ pub(crate) fn queue_state(api: &Api, record: &QueueRecord) -> &'static str {
     }
 }
 
-/// Fills in the members, online members and leader of a quorum queue.
+/// Fills in the members, online members and leader of a quorum queue or a stream.
 fn add_replicas(api: &Api, record: &QueueRecord, shown: &mut Queue) {
     let Some(group) = api.broker().group_of(record.id) else {
         let node = api.node().to_owned();
@@ -89,7 +89,6 @@ pub(crate) fn queue(
 ) -> Queue {
     let home = Some(record.home.0).filter(|home| *home != 0);
     let node = home.map_or_else(|| api.node().to_owned(), |home| api.node_name(home));
-    let is_quorum = record.kind == QueueKind::Quorum;
     let detailed = matches!(detail, QueueDetail::Detailed | QueueDetail::Single);
     // rabbitmq: lists omit unset policies, except for lists without statistics
     let names_policies = detailed || detail == QueueDetail::Static;
@@ -110,8 +109,10 @@ pub(crate) fn queue(
         effective_policy_definition: Some(effective_policy(metadata, record)),
         ..Queue::default()
     };
-    if is_quorum {
+    if record.kind.is_replicated() {
         add_replicas(api, record, &mut shown);
+    }
+    if record.kind == QueueKind::Quorum {
         shown.delivery_limit = Some(incidents::delivery_limit(record));
         shown.delayed_retry = Some(incidents::delayed_retry(record));
     }
@@ -134,6 +135,11 @@ pub(crate) fn queue(
     if record.kind == QueueKind::Classic {
         let timestamp = api.broker().head_timestamp(record.id);
         figures.head_message_timestamp = Some(json!(timestamp));
+    }
+    if record.kind == QueueKind::Stream
+        && let Some(state) = api.broker().stream_view(record.id)
+    {
+        stream::add_to_stats(api, &state, &mut figures);
     }
     add_rates(api, record, view, &mut figures, detail, histories);
     if let Some(view) = view {
@@ -232,6 +238,9 @@ fn queue_stats(
         single_active_consumer_tag: shown_tag(view.and_then(|view| view.active_consumer.as_ref())),
         ..QueueFigures::default()
     };
+    if record.kind == QueueKind::Stream {
+        return figures;
+    }
     if is_quorum {
         let by_priority = view
             .map(|view| view.ready_by_priority.as_slice())

@@ -113,6 +113,9 @@ async fn diagnose_locally(api: Api, record: Arc<QueueRecord>) -> Result<QueueWhy
         let flow = api.broker().queue_flow(record.id);
         let figures = queue_load(&api, &record, flow.as_ref(), &clients);
         let mut shown = render_diagnosis(figures, flow.as_ref().and_then(render::queue_flow));
+        if let Some(view) = api.broker().stream_view(record.id) {
+            render::explain_stream(&record, &view, &mut shown);
+        }
         if let Some((messages, at)) = api.broker().refused_publishes(record.id) {
             let seconds = now_ms().saturating_sub(at.0) / 1_000;
             shown.text.push_str(&format!(

@@ -8,7 +8,6 @@ use broker::observe::GroupView;
 use broker_core::VhostName;
 use broker_core::flow::DiskLimit;
 use broker_core::metadata::QueueRecord;
-use broker_core::settings::QueueKind;
 use management_api::{Alarm, Health};
 use serde_json::{Value, json};
 
@@ -259,7 +258,8 @@ async fn quorum_critical(_: Caller, State(api): State<Api>) -> Response {
     })
 }
 
-/// Returns the quorum queues that match `wanted` and whose replica group matches `group_is`.
+/// Returns the quorum queues and streams that match `wanted` and whose replica group matches
+/// `group_is`.
 fn quorum_queues(
     api: &Api,
     wanted: impl Fn(&QueueRecord) -> bool,
@@ -268,9 +268,16 @@ fn quorum_queues(
     let replicated: Vec<_> = {
         let metadata = api.broker().metadata();
         let queues = metadata.vhosts().flat_map(|vhost| vhost.queues());
-        let quorum = queues.filter(|queue| queue.kind == QueueKind::Quorum && wanted(queue));
+        let quorum = queues.filter(|queue| queue.kind.is_replicated() && wanted(queue));
         quorum
-            .map(|queue| (queue.id, queue.name.clone(), queue.vhost.clone()))
+            .map(|queue| {
+                (
+                    queue.id,
+                    queue.name.clone(),
+                    queue.vhost.clone(),
+                    queue.kind,
+                )
+            })
             .collect()
     };
     let found = replicated.into_iter().filter(|(id, ..)| {
@@ -278,12 +285,12 @@ fn quorum_queues(
         group.as_ref().is_some_and(&group_is)
     });
     found
-        .map(|(_, name, vhost)| {
+        .map(|(_, name, vhost, kind)| {
             json!({
                 "name": name.as_str(),
                 "readable_name": format!("queue '{name}' in vhost '{vhost}'"),
                 "virtual_host": vhost.as_str(),
-                "type": "rabbit_quorum_queue",
+                "type": kind.module_name(),
             })
         })
         .collect()

@@ -1,6 +1,7 @@
 //! Routes for publishing and getting individual messages, intended for troubleshooting. Submodules
 //! add peeking, moving, and views of dead letters and delayed messages.
 
+mod browse;
 mod death;
 mod death_summary;
 pub(crate) mod delayed;

@@ -59,8 +59,8 @@ fn find_quorum(
 ) -> Result<std::sync::Arc<QueueRecord>> {
     let record = find(api, caller, &VhostName::new(vhost), queue)?;
     match record.kind {
-        QueueKind::Quorum => Ok(record),
-        _ => Err(ApiError::ObjectNotFound),
+        QueueKind::Quorum | QueueKind::Stream => Ok(record),
+        QueueKind::Classic => Err(ApiError::ObjectNotFound),
     }
 }
 
@@ -71,7 +71,7 @@ async fn status(
     State(api): State<Api>,
 ) -> Result<Response> {
     let record = find(&api, &caller, &VhostName::new(vhost), &queue)?;
-    if record.kind != QueueKind::Quorum {
+    if !record.kind.is_replicated() {
         return Ok(super::health::health_response(Health::failed(
             "classic_queue_not_supported",
         )));
@@ -225,7 +225,7 @@ pub(super) fn one_queue_per_group(api: &Api) -> BTreeMap<u32, Arc<QueueRecord>> 
         .broker()
         .metadata()
         .queues()
-        .filter(|record| record.kind == QueueKind::Quorum)
+        .filter(|record| record.kind.is_replicated())
     {
         firsts.entry(record.group).or_insert_with(|| record.clone());
     }

@@ -67,7 +67,7 @@ async fn definitions_of_a_vhost_that_is_missing_are_refused() {
 }
 
 #[tokio::test]
-async fn queues_of_a_type_that_is_not_there_are_passed_over_and_named() {
+async fn a_stream_is_imported_and_exported_with_its_binding() {
     let stage = Stage::set().await;
     let admin = stage.admin();
     let body = json!({
@@ -80,24 +80,13 @@ async fn queues_of_a_type_that_is_not_there_are_passed_over_and_named() {
             "destination_type": "queue", "routing_key": "k",
         }],
     });
-    let imported = admin
-        .post("/api/definitions", body)
-        .await
-        .expect_status(200);
-    assert_eq!(imported.header("x-skipped-queues"), Some("%2f/s"));
-    let report = imported.json();
-    assert_eq!(
-        report["created"],
-        json!([{"kind": "queue", "vhost": "/", "name": "q"}])
-    );
-    let reason = "queues of type stream are not supported";
-    assert_eq!(
-        report["skipped"][0],
-        json!({"kind": "queue", "vhost": "/", "name": "s", "reason": reason})
-    );
-    assert_eq!(report["skipped"][1]["kind"], "binding");
-    admin.get("/api/queues/%2F/q").await.expect_status(200);
-    admin.get("/api/queues/%2F/s").await.expect_status(404);
+    let imported = admin.post("/api/definitions", body).await;
+    imported.expect_status(204);
+    let exported = admin.get("/api/definitions").await.json();
+    let mut queues = exported["queues"].as_array().expect("a list").iter();
+    let stream = queues.find(|queue| queue["name"] == "s").expect("s");
+    assert_eq!(stream["arguments"]["x-queue-type"], "stream");
+    assert_eq!(exported["bindings"][0]["destination"], "s");
 }
 
 #[tokio::test]

@@ -16,6 +16,7 @@ mod metrics;
 mod pools;
 mod previews;
 mod problems;
+mod streams;
 mod support;
 #[path = "../test_broker/mod.rs"]
 mod test_broker;

@@ -28,8 +28,7 @@ async fn an_import_plan_changes_nothing_and_predicts_the_report() {
                       "priority": 3, "definition": {"max-length": 5}}],
         "queues": [
             {"vhost": "new", "name": "q", "durable": true},
-            {"vhost": "new", "name": "log", "durable": true,
-             "arguments": {"x-queue-type": "stream"}},
+            {"vhost": "new", "name": "amq.log", "durable": true},
         ],
     });
     let before = admin.get("/api/definitions").await.json();
@@ -37,7 +36,7 @@ async fn an_import_plan_changes_nothing_and_predicts_the_report() {
     let plan = plan.expect_status(200).json();
     assert_eq!(admin.get("/api/definitions").await.json(), before);
     assert_eq!(plan["errors"], json!([]));
-    assert_eq!(plan["skipped"][0]["name"], "log");
+    assert_eq!(plan["skipped"][0]["name"], "amq.log");
     let changed = json!([{"list": "policies", "item": "/ p",
                           "fields": [{"field": "priority", "from": 0, "to": 3}]}]);
     assert_eq!(plan["differences"], changed);

@@ -11,6 +11,7 @@ import { badge } from './layout.js';
 const FEATURES = [
   ['capacity', ['capacity', 'capacity-messages', 'qpid-capacity']],
   ['max length', ['max-length', 'max-length-bytes']],
+  ['max age', ['max-age']],
   ['memory limit', ['memory-limit']],
   ['TTL', ['message-ttl']],
   ['expires', ['expires']],

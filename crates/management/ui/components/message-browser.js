@@ -18,7 +18,7 @@ const PAGE_SIZE = 25;
  * @param {string} whenEmpty
  * @param {() => void} [onReload]
  */
-function messagePages(pathOf, drawMessage, whenEmpty, onReload) {
+export function messagePages(pathOf, drawMessage, whenEmpty, onReload) {
   /**
    * The last message of each page before the current one.
    * @type {QueuedMessage[]}

@@ -89,8 +89,11 @@ function deathDetails(death, vhost) {
  * @param {QueuedMessage} queued
  * @returns {Content[]} The four cells of the summary line.
  */
-function summaryCells({ state, message, death, delayed_until: due, bytes: size }) {
+function summaryCells({ state, arrived, message, death, delayed_until: due, bytes: size }) {
   const excerpt = element('code', {}, message?.payload.slice(0, EXCERPT_MAX));
+  if (arrived) {
+    return [death ? reasonBadge(death.reason) : bytes(size), message?.routing_key, excerpt, time(arrived)];
+  }
   if (!death) {
     return [badge(state), message?.routing_key, excerpt, due === undefined ? bytes(size) : `due ${time(due)}`];
   }
@@ -117,7 +120,7 @@ export function messageDisclosure(queued, vhost) {
   // A page of large payloads is slow to lay out, so the content is added when it is first opened.
   details.addEventListener('toggle', () => details.append(element('div', { class: 'stack' },
     death && deathDetails(death, vhost),
-    message ? messageContent(message, {
+    message ? messageContent(message, queued.arrived ? { Offset: String(entry), Arrived: time(queued.arrived) } : {
       State: queued.state,
       Node: queued.node,
       'Delivery count': queued.delivery_count,

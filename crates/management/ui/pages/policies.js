@@ -21,10 +21,11 @@ const mayEdit = (kind) => may(kind === 'policies' ? 'policymaker' : 'administrat
 
 /** The kinds of object that each value of `apply-to` covers, in the terms of the hints. */
 const TARGETS = new Map([
-  ['all', ['classic', 'quorum', 'exchange']],
-  ['queues', ['classic', 'quorum']],
+  ['all', ['classic', 'quorum', 'stream', 'exchange']],
+  ['queues', ['classic', 'quorum', 'stream']],
   ['classic_queues', ['classic']],
   ['quorum_queues', ['quorum']],
+  ['streams', ['stream']],
   ['exchanges', ['exchange']],
 ]);
 
@@ -101,7 +102,7 @@ function editor(kind, hints, initial, isNew) {
   const control = settingsEditor('Definition', hints, initial.definition ?? {}, (hint, valueOf) =>
     (!isOperator || hint.operator_policy) && hint.applies_to.some((target) => TARGETS.get(String(valueOf('apply-to')))?.includes(target)));
   const appliesTo = initial['apply-to'] ?? 'queues';
-  const targets = [...TARGETS.keys()].filter((target) => !isOperator || target.endsWith('queues'));
+  const targets = [...TARGETS.keys()].filter((target) => !isOperator || !['all', 'exchanges'].includes(target));
   const [field, label, options] = /** @type {Field} */ (vhostField());
   /** @type {Field[]} */
   const identity = [

@@ -18,11 +18,15 @@ import { may } from '../session.js';
 import { number, table } from '../table.js';
 import { deadLetterParts, deadLetterTarget } from './dead-letters.js';
 import { declareQueueButton, queuePath } from './queues.js';
+import { namedOffsets, streamBrowser, streamFigures } from './stream.js';
 
 /** @typedef {(queue: Queue, current: () => Promise<Queue>) => Part[]} Tab */
 
 /** The verdicts of the diagnosis under which messages flow. */
-const HEALTHY = ['idle', 'unused', 'keeping_up', 'consumers_have_room'];
+const HEALTHY = ['idle', 'unused', 'keeping_up', 'consumers_have_room', 'stream'];
+
+/** @param {Queue} queue */
+const isStream = (queue) => queue.type === 'stream';
 
 /** @param {{verdict: string, text: string, next?: string}} why */
 const diagnosis = ({ verdict, text, next }) => element('div', { class: HEALTHY.includes(verdict) && !next ? 'why' : 'why held' },
@@ -71,7 +75,8 @@ function incidentTable({ items }) {
 /** @type {Tab} */
 const overviewTab = (queue, current) => [
   live('Diagnosis', () => get(`${queuePath(queue)}/why`), diagnosis),
-  live('Figures', current, figures),
+  live('Figures', current, isStream(queue) ? streamFigures : figures),
+  ...(isStream(queue) ? [namedOffsets(queue)] : []),
   queueCharts(current),
   live('Blocked publishers', current, blockedPublishers),
   live('Consumers', current, (/** @type {Queue} */ { consumer_details: consumers = [] }) =>
@@ -81,6 +86,9 @@ const overviewTab = (queue, current) => [
 
 /** @type {Tab} */
 function messagesTab(queue) {
+  if (isStream(queue)) {
+    return [streamBrowser(queue), publishForm(queue.vhost, '', queue.name)];
+  }
   const browser = messageBrowser(queue, [
     ['state', 'State', { choices: [['', 'any'], 'ready', 'unacked', 'delayed', 'dead-lettering'] }],
     HEADER_FIELD,
@@ -157,7 +165,7 @@ function replicas({ vhost, name }) {
 }
 
 /** @type {Tab} */
-const storageTab = (queue) => [...(queue.type === 'quorum' ? [replicas(queue)] : []), queueDiskReport(queuePath(queue))];
+const storageTab = (queue) => [...(queue.type === 'classic' ? [] : [replicas(queue)]), queueDiskReport(queuePath(queue))];
 
 /** @type {Map<string, [string, Tab]>} */
 const TABS = new Map([
@@ -182,12 +190,12 @@ function actionsOf(queue) {
   edit.className = 'button';
   return [
     may('policymaker') && edit,
-    button(verb, async () => {
+    !isStream(queue) && button(verb, async () => {
       await put(`${own}/${verb.toLowerCase()}`);
       tell(`${verb} queue ${name}: done`);
       moveOn();
     }),
-    action('Purge', `Purge queue ${name}`, `Delete all ready messages from ${where}?`, () => remove(`${own}/contents`)),
+    !isStream(queue) && action('Purge', `Purge queue ${name}`, `Delete all ready messages from ${where}?`, () => remove(`${own}/contents`)),
     action('Delete', `Delete queue ${name}`, `Delete ${where} with all its messages?`, () => remove(own), '#/queues'),
   ];
 }
@@ -217,13 +225,15 @@ export function queuePage(vhost, name, tab = 'overview') {
   };
   const summary = (/** @type {Queue} */ queue) => element('p', { class: 'tools' },
     (queue.state !== 'running' || !queue.problems) && state(queue.state),
-    `${sentence(queue.type)} queue`, queueBadges(queue), deadLetterTarget(queue));
+    isStream(queue) ? 'Stream' : `${sentence(queue.type)} queue`, queueBadges(queue), deadLetterTarget(queue));
   const whenMissing = () => [
     // These users see the problems of all virtual hosts, but the broker hides the queues themselves.
     may('monitoring') && !may('administrator')
       && note(`It does not exist, or you have no permissions in the virtual host "${vhost}".`),
     declareQueueButton('Declare this queue', { vhost, name }),
   ];
+  // A stream's dead letters cannot be grouped or moved. They are among its messages.
+  const hasTab = (/** @type {Queue} */ queue, /** @type {string} */ address) => !isStream(queue) || address !== 'dead-letters';
   return {
     title: name,
     trail: [link('Queues', 'queues'), vhost],
@@ -231,8 +241,9 @@ export function queuePage(vhost, name, tab = 'overview') {
     parts: [loaded(`Queue ${name}`, read, (queue, current) => [
       live('Summary', current, summary),
       problemsOf({ type: 'queue', name, vhost }),
-      tabs('Queue', [...TABS].map(([address, [caption]]) => [caption, 'queues', vhost, name, address]), tab),
-      ...partsOf(queue, current),
+      tabs('Queue', [...TABS].filter(([address]) => hasTab(queue, address))
+        .map(([address, [caption]]) => [caption, 'queues', vhost, name, address]), tab),
+      ...(hasTab(queue, tab) ? partsOf : messagesTab)(queue, current),
     ], whenMissing)],
   };
 }

@@ -61,6 +61,7 @@ const FILTERS = [
   ['state=down', 'Down'],
   ['type=quorum', 'Quorum queues'],
   ['type=classic', 'Classic queues'],
+  ['type=stream', 'Streams'],
 ];
 
 /** @type {BulkAction[]} */
@@ -84,7 +85,11 @@ export function declareQueueButton(title, queue) {
     return [
       ['name', 'Name', { required: true, value: queue?.name }],
       [field, label, { ...options, ...(queue && { value: queue.vhost }) }],
-      ['type', 'Type', { choices: [['quorum', 'quorum: survives crashes and node failures'], ['classic', 'classic: on one node']] }],
+      ['type', 'Type', { choices: [
+        ['quorum', 'quorum: survives crashes and node failures'],
+        ['classic', 'classic: on one node'],
+        ['stream', 'stream: a log that consumers can read again'],
+      ] }],
       ['durable', 'Durable', { type: 'checkbox', checked: true }],
       ['auto_delete', 'Auto delete (after the last consumer is gone)', { type: 'checkbox' }],
       ['given', 'Arguments', { control }],

@@ -33,7 +33,7 @@ function editButton(name) {
       ['description', 'Description', { value: vhost.description }],
       ['tags', 'Tags', { value: vhost.tags.join(', ') }],
       ['default_queue_type', 'Default queue type',
-        { choices: [...new Set(['classic', 'quorum', vhost.default_queue_type])], value: vhost.default_queue_type }],
+        { choices: [...new Set(['classic', 'quorum', 'stream', vhost.default_queue_type])], value: vhost.default_queue_type }],
       ['tracing', 'Copy every publish and delivery to amq.rabbitmq.trace', { type: 'checkbox', checked: vhost.tracing }],
       ['isProtected', 'Protect from deletion', { type: 'checkbox', checked: vhost.protected_from_deletion }],
     ];

@@ -112,11 +112,6 @@ fn check_config_and_the_log_name_what_is_dropped_skipped_or_idle() {
             "skipped policy \"p\"",
         ),
         (
-            "queues",
-            json!({"name": "log", "vhost": "/", "type": "stream"}),
-            "skipped queue \"log\"",
-        ),
-        (
             "parameters",
             json!({"component": "shovel", "name": "s", "vhost": "/", "value": {}}),
             "\"shovel/s\" in vhost \"/\": it is stored but does not run",

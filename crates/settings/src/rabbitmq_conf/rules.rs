@@ -424,7 +424,7 @@ pub(super) const KEYS: &[(&str, Rule)] = &[
     (
         "stream.** mqtt.** stomp.** web_mqtt.** web_stomp.** amqp1_0.** \
          session_max_per_connection link_max_per_session",
-        Rule::Unsupported("", "only AMQP 0-9-1 is served, and there are no streams"),
+        Rule::Unsupported("", "only AMQP 0-9-1 is served, also for streams"),
     ),
     (
         "prometheus.path",

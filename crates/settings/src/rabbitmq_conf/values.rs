@@ -121,6 +121,7 @@ pub(super) fn queue_type(value: &str) -> Converted {
     plain(match value {
         "rabbit_classic_queue" => "classic",
         "rabbit_quorum_queue" => "quorum",
+        "rabbit_stream_queue" => "stream",
         other => other,
     })
 }

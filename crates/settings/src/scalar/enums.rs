@@ -59,11 +59,13 @@ word! {
 
 word! {
     /// A type of queue.
-    QueueType, "one of classic, quorum",
+    QueueType, "one of classic, quorum, stream",
     /// A classic queue, which is not replicated.
     Classic = "classic",
     /// A quorum queue, which is stored in a replicated log.
     Quorum = "quorum",
+    /// A stream, from which consuming removes nothing.
+    Stream = "stream",
 }
 
 word! {

@@ -109,7 +109,7 @@ pub(super) const TOPICS: &[(&str, &[HelpEntry])] = &[
             ),
             (
                 "rebalance",
-                "[all|quorum]",
+                "[all|quorum|stream]",
                 "Spread queue leaders evenly across the nodes.",
             ),
         ],

@@ -7,11 +7,14 @@ use std::time::Duration;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use broker::observe::MessageStateFilter;
+use broker_core::Refusal;
 use broker_core::metadata::QueueRecord;
 use broker_core::permission::Operation;
+use broker_core::refusal::StreamError;
+use broker_core::settings::QueueKind;
 use serde_json::{Value, json};
 
-use super::{check_session_access, death_summary, move_messages, peek};
+use super::{browse, check_session_access, death_summary, move_messages, peek};
 use crate::error::{ApiError, Result};
 use crate::list::ListQuery;
 use crate::peers::{self, PeerQuery, QueueOperation, QueueOperationKind};
@@ -25,10 +28,14 @@ const RESPONSE_BYTES_MAX: usize = 128 << 20;
 
 /// Runs the operation on this node if it leads the queue, and otherwise forwards it to the leader.
 pub(super) async fn run(operation: QueueOperation, api: Api, query: ListQuery) -> Result<Response> {
-    let Some(node) = api
-        .broker()
-        .remote_leader_of(readable_queue(&operation, &api)?.id)
-    else {
+    let record = readable_queue(&operation, &api)?;
+    if record.kind == QueueKind::Stream {
+        return match operation.work {
+            QueueOperationKind::Peek => browse::browse(api, record.id, query).await,
+            _ => Err(Refusal::stream(StreamError::Action, &record.name, &record.vhost).into()),
+        };
+    }
+    let Some(node) = api.broker().remote_leader_of(record.id) else {
         return run_locally(operation, api, query).await;
     };
     // An earlier release would ignore the parameters that it does not know.

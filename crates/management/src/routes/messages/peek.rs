@@ -41,17 +41,19 @@ pub(super) fn paths() -> RouteTable {
 }
 
 /// The default and the maximum number of messages per peek.
-const PEEK_COUNT_DEFAULT: usize = 10;
-const PEEK_COUNT_MAX: usize = 1_000;
+pub(super) const PEEK_COUNT_DEFAULT: usize = 10;
+pub(super) const PEEK_COUNT_MAX: usize = 1_000;
 /// The maximum number of messages that a filtered peek examines.
 const SCANNED_MAX: usize = 100_000;
 /// The default number of bytes returned of each message body.
-const PEEK_TRUNCATE_DEFAULT: usize = 64 << 10;
+pub(super) const PEEK_TRUNCATE_DEFAULT: usize = 64 << 10;
 
 const STATES: [&str; 4] = ["ready", "unacked", "delayed", "dead-lettering"];
 
 /// The parameters that select a page of messages.
 pub(super) const PAGE_QUERY: &[QueryParameter] = PEEK_QUERY.split_at(3).0;
+/// The parameters that select messages by their state or content.
+pub(super) const SELECTION_QUERY: &[QueryParameter] = PEEK_QUERY.split_at(5).1;
 
 const PEEK_QUERY: &[QueryParameter] = &[
     QueryParameter {
@@ -62,7 +64,8 @@ const PEEK_QUERY: &[QueryParameter] = &[
     QueryParameter {
         name: "offset",
         json_type: "integer",
-        description: "Skip this many messages.",
+        description: "Skip this many messages. In a stream, start at this offset; `first`, `last` \
+                      and an age such as `15m` also work there.",
     },
     QueryParameter {
         name: "truncate",
@@ -73,6 +76,12 @@ const PEEK_QUERY: &[QueryParameter] = &[
         name: "after",
         json_type: "integer",
         description: "Start after the message with this `entry`.",
+    },
+    QueryParameter {
+        name: "time",
+        json_type: "string",
+        description: "In a stream, start at this time of arrival: RFC 3339, or milliseconds since \
+                      the epoch.",
     },
     QueryParameter {
         name: "state",
@@ -145,6 +154,11 @@ pub(super) struct PeekOptions {
 
 impl PeekOptions {
     pub(super) fn parse(query: &ListQuery) -> Result<Self> {
+        if query.get("time").is_some() {
+            return Err(ApiError::bad_request(
+                "only a stream can be read from a time",
+            ));
+        }
         let state = query.get("state");
         if let Some(state) = state.filter(|state| !STATES.contains(state)) {
             let expected = STATES.join(", ");
@@ -310,6 +324,7 @@ fn render_message(
     QueuedMessage {
         entry: message.entry,
         state: state_name(&message.state).to_owned(),
+        arrived: None,
         bytes: message.bytes,
         priority: message.priority,
         persistent: message.persistent,

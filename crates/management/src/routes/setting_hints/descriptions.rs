@@ -6,8 +6,6 @@ const WITHOUT_EFFECT: &[&str] = &[
     "federation-upstream",
     "federation-upstream-pattern",
     "federation-upstream-set",
-    "initial-cluster-size",
-    "max-age",
     "max-in-memory-bytes",
     "max-in-memory-length",
     "queue-leader-locator",
@@ -15,7 +13,6 @@ const WITHOUT_EFFECT: &[&str] = &[
     "queue-mode",
     "queue-version",
     "stream-filter-size-bytes",
-    "stream-max-segment-size-bytes",
     "target-group-size",
 ];
 
@@ -97,6 +94,11 @@ const DESCRIPTIONS: &[(&str, &str)] = &[
         "hold-timeout",
         "How long a blocked publisher's message waits before it is nacked",
     ),
+    ("initial-cluster-size", "The number of a stream's replicas"),
+    (
+        "max-age",
+        "How long a stream keeps its messages: a number and Y, M, D, h, m or s",
+    ),
     (
         "max-consumers",
         "Further consumers are refused at this number",
@@ -107,7 +109,7 @@ const DESCRIPTIONS: &[(&str, &str)] = &[
     ),
     (
         "max-length-bytes",
-        "The most bytes of ready messages; overflow says what happens beyond it",
+        "The most bytes of ready messages, or those beyond which a stream drops its oldest",
     ),
     ("max-priority", "The highest priority of a message"),
     (
@@ -134,12 +136,16 @@ const DESCRIPTIONS: &[(&str, &str)] = &[
     ),
     (
         "queue-type",
-        "A quorum queue is replicated, and a classic queue is on one node",
+        "A classic queue is on one node, a quorum queue is replicated, and a stream is a log",
     ),
     ("quorum-initial-group-size", "The number of replicas"),
     (
         "single-active-consumer",
         "Whether only one consumer at a time receives messages",
+    ),
+    (
+        "stream-max-segment-size-bytes",
+        "The size of the segments in which a stream drops its oldest messages",
     ),
 ];
 

@@ -1,0 +1,46 @@
+//! Metrics that only streams have. Their messages, bytes and consumers are among those of queues.
+
+use broker_core::settings::QueueKind;
+
+use super::exposition::Exposition;
+use super::exposition::MetricType::Gauge;
+use super::queues;
+use super::scope::Scope;
+use crate::state::Api;
+
+const SEGMENTS: &str = "sluicemq_stream_segments";
+const SEGMENTS_HELP: &str = "Segments of streams, which are the units that retention removes.";
+const LAG: &str = "sluicemq_stream_offset_lag_messages";
+const LAG_HELP: &str = "Retained messages that follow a named offset; if aggregated, the most.";
+
+pub(super) fn write(api: &Api, scope: &Scope, out: &mut Exposition) {
+    let (mut segments, mut lag_max) = (0_u64, 0_u64);
+    for record in queues::led_records(api, scope, |record| record.kind == QueueKind::Stream) {
+        let Some(view) = api.broker().stream_view(record.id) else {
+            continue;
+        };
+        if scope.is_aggregated() {
+            segments += view.segments;
+            let lags = view.named_offsets.iter().map(|offset| offset.lag);
+            lag_max = lags.fold(lag_max, u64::max);
+            continue;
+        }
+        let vhost = ("vhost", record.vhost.as_str());
+        let queue = ("queue", record.name.as_str());
+        out.add(
+            Gauge,
+            SEGMENTS,
+            SEGMENTS_HELP,
+            &[vhost, queue],
+            view.segments,
+        );
+        for offset in &view.named_offsets {
+            let labels = [vhost, queue, ("name", offset.name.as_str())];
+            out.add(Gauge, LAG, LAG_HELP, &labels, offset.lag);
+        }
+    }
+    if scope.is_aggregated() {
+        out.add(Gauge, SEGMENTS, SEGMENTS_HELP, &[], segments);
+        out.add(Gauge, LAG, LAG_HELP, &[], lag_max);
+    }
+}

@@ -1,0 +1,83 @@
+//! Streams over HTTP: their fields, browsing, and the actions that they refuse.
+
+use serde_json::{Value, json};
+
+use crate::support::{Http, Stage};
+
+const STREAM: &str = "/api/queues/%2F/s";
+
+/// Declares the stream `s`, and publishes the bodies 0 to 4.
+async fn fill(admin: &Http) {
+    let body = json!({"durable": true, "arguments": {"x-queue-type": "stream"}});
+    admin.put(STREAM, body).await.expect_status(201);
+    for number in 0..5 {
+        let message = json!({
+            "properties": {}, "routing_key": "s", "payload_encoding": "string",
+            "payload": number.to_string(),
+        });
+        let path = "/api/exchanges/%2F/amq.default/publish";
+        admin.post(path, message).await.expect_status(200);
+    }
+}
+
+async fn peek(admin: &Http, query: &str) -> Vec<Value> {
+    let answer = admin.get(&format!("{STREAM}/peek?{query}")).await;
+    let messages = answer.expect_status(200).json();
+    messages.as_array().expect("a list").clone()
+}
+
+#[tokio::test]
+async fn a_stream_is_browsed_from_an_offset_or_a_time() {
+    let stage = Stage::set().await;
+    let admin = stage.admin();
+    fill(&admin).await;
+    for (query, offsets) in [
+        ("count=2", json!([0, 1])),
+        ("offset=3", json!([3, 4])),
+        ("offset=last&count=2", json!([3, 4])),
+        ("offset=1h&count=1", json!([0])),
+        ("after=3", json!([4])),
+        ("offset=9", json!([])),
+        ("time=2001-01-01T00:00:00Z&count=1", json!([0])),
+        ("time=2999-01-01T00:00:00Z", json!([])),
+    ] {
+        let found = peek(&admin, query).await;
+        let entries: Value = found.iter().map(|one| one["entry"].clone()).collect();
+        assert_eq!(entries, offsets, "{query}");
+    }
+    assert_eq!(peek(&admin, "offset=2").await[0]["message"]["payload"], "2");
+    for query in ["offset=-1", "time=noon", "offset=1&time=5", "header=a%3Db"] {
+        let refused = admin.get(&format!("{STREAM}/peek?{query}")).await;
+        refused.expect_status(400);
+    }
+}
+
+#[tokio::test]
+async fn a_stream_shows_its_offsets_and_refuses_what_would_remove_messages() {
+    let stage = Stage::set().await;
+    let admin = stage.admin();
+    fill(&admin).await;
+    let get = json!({"count": 1, "ackmode": "ack_requeue_true", "encoding": "auto"});
+    let refused = admin.post(&format!("{STREAM}/get"), get).await;
+    let reason = "540 basic.get not supported by stream queues queue 's' in vhost '/'";
+    refused.expect_refusal(400, "bad_request", reason);
+    let refused = admin.delete(&format!("{STREAM}/contents")).await;
+    let reason = "queue.purge not supported by stream queues queue 's' in vhost '/'";
+    refused.expect_refusal(400, "bad_request", reason);
+    let refused = admin.post(&format!("{STREAM}/redrive"), json!({})).await;
+    refused.expect_status(400);
+
+    let shown = admin.get(STREAM).await.json();
+    let fields = ["type", "state", "messages", "first_offset", "next_offset"];
+    assert_eq!(
+        json!(fields.map(|field| &shown[field])),
+        json!(["stream", "running", 5, 0, 5])
+    );
+    assert_eq!(shown["members"], json!([shown["leader"]]));
+    let why = admin.get(&format!("{STREAM}/why")).await.json();
+    assert_eq!(why["verdict"], "stream");
+    for list in ["connections", "publishers/%2F", "consumers"] {
+        let listed = admin.get(&format!("/api/stream/{list}")).await;
+        assert_eq!(listed.expect_status(200).json(), json!([]));
+    }
+}
