@@ -38,6 +38,7 @@ mod retries;
 mod scenario;
 mod small_journal;
 mod soak;
+mod streams;
 mod tenants;
 mod unacked;
 mod vhost_defaults;

@@ -14,6 +14,7 @@ mod requeue_storm;
 mod restart;
 mod retries;
 mod stop;
+mod streams;
 
 use std::env;
 use std::str::FromStr;

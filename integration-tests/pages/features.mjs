@@ -78,6 +78,31 @@ export async function aQueueIsPausedAndDeletedByKeyboard({ ui, broker }) {
 }
 
 /** @type {Test} */
+export async function aStreamIsDeclaredAndBrowsedFromAnOffset({ ui, broker }) {
+  await ui.goTo('Queues');
+  await ui.press('Declare a queue');
+  await ui.fill({ Name: 'history', Type: 'stream' }, ui.dialog);
+  await ui.press('Declare', ui.dialog);
+  await ui.isOn('history');
+  for (const payload of ['older', 'newer']) {
+    await broker.api('POST', 'exchanges/%2F/amq.default/publish',
+      { properties: {}, routing_key: 'history', payload, payload_encoding: 'string' });
+  }
+  await ui.figure('Next offset', '2').waitFor();
+  await ui.openTab('Messages');
+  const messages = ui.find('list', 'Messages');
+  await ui.sees('older', messages);
+  await ui.fill({ 'From offset': '1' });
+  await ui.press('Show');
+  await messages.getByText('older').waitFor({ state: 'detached' });
+  await ui.sees('newer', messages);
+  await ui.goTo('Overview');
+  // The last refresh of the stream's page may still be on its way.
+  ui.expectedRefusals.add(/queues\/%2F\/history/);
+  await broker.api('DELETE', 'queues/%2F/history');
+}
+
+/** @type {Test} */
 export async function listsHavePagesColumnsAndBulkActions({ ui, broker, scene, screenshot }) {
   for (let index = 10; index < 35; index += 1) {
     await scene.channel.assertQueue(`batch-${index}`, { messageTtl: 60_000 });

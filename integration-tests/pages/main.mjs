@@ -31,6 +31,7 @@ const TESTS = [
   features.loginRefusesAWrongPassword,
   features.hostileNamesAndBodiesStayText,
   features.aQueueIsPausedAndDeletedByKeyboard,
+  features.aStreamIsDeclaredAndBrowsedFromAnOffset,
   features.listsHavePagesColumnsAndBulkActions,
   features.exchangesTestRoutesAndShowDelayedMessages,
   features.aUserIsEditedWithoutLosingThePassword,

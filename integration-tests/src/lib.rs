@@ -15,6 +15,7 @@ pub mod ports;
 pub mod programs;
 pub mod request;
 pub mod socket;
+pub mod stream;
 pub mod vhost;
 pub mod wire;
 

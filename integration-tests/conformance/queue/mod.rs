@@ -12,6 +12,7 @@ mod priority;
 mod quorum;
 mod races;
 mod single_active;
+mod stream;
 
 use integration_tests::{Channel, QueueSpec, Trial};
 
