@@ -22,8 +22,8 @@ node:
   # Cluster name, which dashboards use to tell brokers apart. A name set over HTTP replaces it.
   # Default: the node name.
   cluster_name: null
-  # Type of queues that are declared without x-queue-type: classic or quorum. A virtual host's
-  # default queue type overrides it.
+  # Type of queues that are declared without x-queue-type: classic, quorum or stream. A virtual
+  # host's default queue type overrides it.
   default_queue_type: classic
   # Product name in the AMQP handshake. Set it to RabbitMQ for clients that accept nothing else.
   # The broker then also refuses channel.flow from clients (540), as RabbitMQ does, instead of

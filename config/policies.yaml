@@ -58,6 +58,11 @@
 #           memory-limit: 64MiB
 #           memory-high-water: 70
 #
+#           # streams, which also take max-length-bytes
+#           max-age: 7D                    # Y, M, D, h, m or s
+#           stream-max-segment-size-bytes: 500MB
+#           initial-cluster-size: 3
+#
 #           # accepted so that RabbitMQ's policies import, but without effect
 #           consumer-disconnected-timeout: 1m
 #           queue-leader-locator: balanced
@@ -66,10 +71,7 @@
 #           max-in-memory-bytes: 0
 #           queue-mode: default
 #           queue-version: 2
-#           max-age: 7D
-#           stream-max-segment-size-bytes: 500MB
 #           stream-filter-size-bytes: 16
-#           initial-cluster-size: 3
 #           federation-upstream: name
 #           federation-upstream-set: name
 #           federation-upstream-pattern: '.*'

@@ -63,7 +63,7 @@ groups:
         annotations:
           summary: "Dead letters cannot reach their target; see /api/incidents"
       - alert: SluiceMQConsumersFailing
-        expr: increase(sluicemq_incidents_total{kind=~"poison-loop|delivery-timed-out|closed-with-unacked"}[15m]) > 0
+        expr: increase(sluicemq_incidents_total{kind=~"poison-loop|delivery-timed-out|closed-with-unacked|consumer-overtaken"}[15m]) > 0
         labels: {severity: warning}
         annotations:
           summary: "Incident {{ $labels.kind }} on {{ $labels.instance }}; see /api/incidents"
