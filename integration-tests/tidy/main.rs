@@ -45,6 +45,7 @@ const BROKER_MODULES: &[&str] = &[
     "replication",
     "engine",
     "queue",
+    "stream",
     "log",
     "client",
     "metadata",

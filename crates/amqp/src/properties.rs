@@ -5,6 +5,7 @@
 //! reads fields on demand. Short strings are returned as bytes, because RabbitMQ does not check
 //! properties for UTF-8.
 
+mod add_header;
 mod builder;
 
 pub use builder::PropertiesBuilder;

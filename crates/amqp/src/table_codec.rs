@@ -88,21 +88,20 @@ impl Table {
     /// have been validated.
     #[must_use]
     pub fn encoded_size_of(block: &[u8], wanted: impl Fn(&[u8]) -> bool) -> usize {
+        let entries = Self::encoded_entries(block).filter(|(name, _)| wanted(name));
+        entries.map(|(_, entry)| entry.len()).sum()
+    }
+
+    /// Returns the key and all encoded bytes of each entry. The table must have been validated.
+    pub(crate) fn encoded_entries(block: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
         let mut reader = Reader::new(block);
-        let mut octets = 0;
-        while !reader.is_empty() {
-            let before = reader.rest().len();
-            let Some(name) = reader.short_string() else {
-                break;
-            };
-            if skip_value(&mut reader, TRUSTED_DEPTH_MAX - 1).is_err() {
-                break;
-            }
-            if wanted(name) {
-                octets += before - reader.rest().len();
-            }
-        }
-        octets
+        std::iter::from_fn(move || {
+            let before = reader.rest();
+            let name = reader.short_string()?;
+            skip_value(&mut reader, TRUSTED_DEPTH_MAX - 1).ok()?;
+            let taken = before.len().saturating_sub(reader.rest().len());
+            Some((name, before.get(..taken)?))
+        })
     }
 
     /// Decodes the value of the first entry with this key, skipping all other entries. The table

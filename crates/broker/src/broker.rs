@@ -40,7 +40,7 @@ use crate::stats::counters::MessageCounts;
 const TICK: Duration = Duration::from_millis(10);
 /// The number of ticks between two checks of the free disk space.
 const DISK_CHECK_TICKS: u32 = 10;
-/// The number of ticks between two checks of the queues' delivery records.
+/// The number of ticks between two checks of the queues' delivery records, and of the streams.
 const RECORD_CHECK_TICKS: u32 = 10;
 
 /// The number of ticks in a second.
@@ -348,6 +348,9 @@ impl Broker {
     /// # Errors
     /// The last write or sync failed.
     pub async fn shutdown(&self) -> Result<(), OpenError> {
+        let streams = self.node.all_streams().into_iter();
+        let streams = Vec::from_iter(streams.map(|(queue, _)| queue));
+        self.node.commit_named_offsets(&streams).await;
         if let Some(replication) = &self.node.replication {
             replication.transfer_all_groups().await;
             // Wait for the pending removals to commit, or the messages acknowledged last would be
@@ -429,6 +432,7 @@ async fn tick(node: WeakNode) {
         if turn.is_multiple_of(SECOND_TICKS) {
             if let Some(replication) = &node.replication {
                 replication.tick_failover_cleanup();
+                replication.send_stream_reports();
             }
             node.stats.death_log.flush();
         }
@@ -438,6 +442,7 @@ async fn tick(node: WeakNode) {
         }
         if turn.is_multiple_of(RECORD_CHECK_TICKS) {
             node.check_delivery_records();
+            node.tick_streams();
         }
         node.unpinner.sweep(&node, now);
         if turn.is_multiple_of(LINKS_TICKS)

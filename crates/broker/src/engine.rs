@@ -42,6 +42,7 @@ pub(crate) mod release;
 pub(crate) mod restore;
 pub(crate) mod route;
 pub(crate) mod route_cache;
+mod streams;
 #[cfg(test)]
 pub(crate) mod testing;
 mod tombstones;
@@ -62,6 +63,7 @@ use self::direct_reply::DirectReplies;
 use self::hooks::{ClusterHandles, ClusterHooks};
 use self::maintenance::Maintenance;
 use self::recent_history::RecentHistories;
+use self::streams::Streams;
 use self::tombstones::Tombstones;
 use self::unpin::Unpinner;
 use crate::base::data_dir::DataDir;
@@ -106,6 +108,7 @@ pub(crate) struct Engine {
     pub(crate) disk_space: DiskSpace,
     pub(crate) age_index: AgeIndex,
     pub(crate) unpinner: Unpinner,
+    streams: Streams,
     pub(crate) weak_engine: Weak<Self>,
     /// This node has applied the declaration of every queue with a lower id. Such a queue is either
     /// live or deleted.
@@ -154,6 +157,7 @@ impl Engine {
             disk_space: DiskSpace::default(),
             age_index: AgeIndex::default(),
             unpinner: Unpinner::default(),
+            streams: Streams::default(),
             weak_engine: weak_engine.clone(),
             known_queues_below: AtomicU64::new(0),
             id_counter: AtomicU64::new(first_id),

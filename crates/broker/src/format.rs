@@ -16,3 +16,5 @@ pub(crate) mod message_ref;
 pub(crate) mod message_view;
 pub(crate) mod placements;
 pub(crate) mod routing_key;
+pub(crate) mod stream_block;
+pub(crate) mod stream_checkpoint;

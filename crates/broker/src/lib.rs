@@ -24,6 +24,7 @@
 //! | `replication` | Everything that only a cluster member does |
 //! | `engine` | Work that spans queues, such as routing and applying committed batches |
 //! | `queue` | One live queue |
+//! | `stream` | One live stream: its log and its consumers |
 //! | `log` | Staging of commands for replica groups |
 //! | `client` | Connection and channel state that queues share |
 //! | `metadata` | The metadata store |
@@ -54,6 +55,7 @@ mod replication;
 mod resources;
 mod session;
 mod stats;
+mod stream;
 
 pub use admin as observe;
 pub use admin::backup::{Backup, BackupError};

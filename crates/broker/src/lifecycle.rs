@@ -9,6 +9,7 @@
 //!   `stored_state` reads the directory for these tools.
 
 pub(crate) mod check;
+mod check_stream;
 pub(crate) mod data_loss;
 pub(crate) mod flush;
 mod member_repair;

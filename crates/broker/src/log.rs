@@ -32,7 +32,7 @@ use self::completion::Completion;
 use self::pending_removals::PendingRemovals;
 use crate::client::channel_state::ChannelState;
 use crate::format::batch::{
-    self, BATCH_VERSION, BatchCommand, BatchCommands, EntryMeta, NewMessage,
+    self, BATCH_VERSION, BatchCommand, BatchCommands, EntryMeta, NewMessage, StreamCommand,
 };
 use crate::format::delivery_state::DeliveryState;
 use crate::resources::write_backlog::WriteBacklog;
@@ -335,7 +335,9 @@ impl GroupLogs {
                             up_to_index,
                         })
                     }
-                    BatchCommand::Publish { .. } | BatchCommand::Returned { .. } => {}
+                    BatchCommand::Publish { .. }
+                    | BatchCommand::Returned { .. }
+                    | BatchCommand::Stream { .. } => {}
                 }
             }
         });
@@ -444,6 +446,27 @@ impl GroupLogs {
             logged: true,
         };
         self.publish(group, backlog, &publication, completion);
+    }
+
+    /// Stages commands for a stream, with a barrier in the same batch whose outcome is theirs.
+    pub(crate) fn stage_stream_commands(
+        &self,
+        group: u32,
+        backlog: &WriteBacklog,
+        (stream, commands): (QueueId, &[StreamCommand<'_>]),
+        completion: Completion,
+    ) {
+        self.with_group(group, |group| {
+            let barrier = &NewMessage::EMPTY;
+            backlog.add(barrier.blob_len());
+            group.staging.stage(true, Some(completion), |batch| {
+                begin_batch(batch);
+                for command in commands {
+                    batch::put_stream_command(batch, stream.0, *command);
+                }
+                batch::put_publish(batch, &EntryMeta::default(), std::iter::empty(), barrier);
+            });
+        });
     }
 
     /// Stages the buffered commands of one group.

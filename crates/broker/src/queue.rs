@@ -83,6 +83,8 @@ use crate::format::message_ref::{MessageRef, ResidentBatch};
 use crate::resources::memory::QueueMemory;
 use crate::stats::deaths::QueueDeaths;
 use crate::stats::incidents::IncidentKind;
+use crate::stats::traffic::QueueTraffic;
+use crate::stream::Stream;
 
 pub(crate) use self::consumers::AttachKind;
 pub(crate) use self::enqueue::IncomingRun;
@@ -131,6 +133,8 @@ pub(crate) struct Queue {
     pub(crate) admission: AdmissionControl,
     /// Set if this is the store of a delayed exchange. Clients cannot see such a queue.
     pub(crate) delayed_exchange: Option<ExchangeName>,
+    /// Set if this is a stream. The state machine then has no messages and no consumers.
+    pub(crate) stream: Option<Arc<Stream>>,
     state: StateLock,
 }
 
@@ -241,6 +245,8 @@ impl Queue {
             auto_delete: record.auto_delete,
             admission: AdmissionControl::new(&record.settings),
             delayed_exchange: None,
+            stream: (record.kind == QueueKind::Stream)
+                .then(|| Arc::new(Stream::new(record.id, &record.settings))),
             state: StateLock::new(state),
         }
     }
@@ -251,12 +257,27 @@ impl Queue {
     }
 
     pub(crate) fn counts(&self) -> QueueCounts {
-        self.state.lock().machine.counts()
+        match &self.stream {
+            Some(stream) => stream.local_stats().0,
+            None => self.state.lock().machine.counts(),
+        }
+    }
+
+    /// Returns the counts and the traffic on this node.
+    pub(crate) fn local_stats(&self) -> (QueueCounts, QueueTraffic) {
+        match &self.stream {
+            Some(stream) => stream.local_stats(),
+            None => self.with_state(|state| (state.machine.counts(), state.clients.traffic)),
+        }
     }
 
     /// Returns the ready messages and the consumers, for `queue.declare-ok`.
     pub(crate) fn declare_ok_counts(&self) -> (u64, u64) {
-        self.state.lock().machine.declare_ok_counts()
+        let Some(stream) = &self.stream else {
+            return self.state.lock().machine.declare_ok_counts();
+        };
+        let (counts, _) = stream.cluster_stats();
+        (counts.ready, counts.consumers)
     }
 
     /// Gives access to the state without running any rule. Used for recovery, checkpoints,
@@ -276,7 +297,7 @@ impl Queue {
     pub(crate) fn logical_bytes(&self, MessageLengths { properties, body }: MessageLengths) -> u32 {
         match self.kind {
             QueueKind::Classic => body,
-            QueueKind::Quorum => properties.saturating_add(body),
+            QueueKind::Quorum | QueueKind::Stream => properties.saturating_add(body),
         }
     }
 
@@ -356,6 +377,9 @@ impl Queue {
 
     /// Sets the settings that apply to messages enqueued from now on.
     pub(crate) fn set_rules(&self, settings: &QueueSettings) {
+        if let Some(stream) = &self.stream {
+            stream.set_settings(settings);
+        }
         self.with_state_unloaded(|state| state.machine.set_rules(clock::now(), settings));
     }
 

@@ -111,6 +111,7 @@ pub(crate) struct Replication {
     /// The other nodes that are in maintenance mode and must not lead.
     drained_nodes: Mutex<BTreeSet<NodeId>>,
     remote_stats: queue_stats::RemoteStats,
+    stream_report_rounds: gossip::stream_activity::StreamReportRounds,
     pending_resyncs: resync::PendingResyncs,
     pub(crate) nodes: nodes::ClusterNodes,
     address_book: address_book::AddressBook,
@@ -185,6 +186,7 @@ impl Replication {
             sent_disk_holds: disk_holds::SentDiskHolds::default(),
             drained_nodes: Mutex::default(),
             remote_stats: queue_stats::RemoteStats::default(),
+            stream_report_rounds: Default::default(),
             pending_resyncs: resync::PendingResyncs::default(),
         }
     }

@@ -12,6 +12,8 @@ pub(crate) mod incoming_body;
 mod limits;
 pub(crate) mod node;
 mod queue_access;
+mod stream_access;
+mod stream_consumer;
 
 use std::net::SocketAddr;
 use std::sync::Arc;

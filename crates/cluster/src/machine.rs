@@ -6,6 +6,8 @@ use std::io;
 use bytes::Bytes;
 use storage::Position;
 
+use crate::group::NodeId;
+
 /// A committed entry. Every member has the same bytes at its index, and that never changes.
 #[derive(Debug, Clone)]
 pub struct CommittedEntry {
@@ -114,6 +116,16 @@ pub trait SnapshotMachine: StateMachine {
     /// It runs concurrently with `apply`. The implementation holds its locks only for one slice at
     /// a time, and writes a state that is valid at the returned index.
     fn snapshot(&self, chunk: &mut dyn FnMut(Bytes) -> bool) -> Result<u64, Self::Error>;
+
+    /// As `snapshot`, for a known receiver, so that what it already has can be left out. It runs on
+    /// a blocking thread of the runtime.
+    fn snapshot_for(
+        &self,
+        _receiver: NodeId,
+        chunk: &mut dyn FnMut(Bytes) -> bool,
+    ) -> Result<u64, Self::Error> {
+        self.snapshot(chunk)
+    }
 
     /// Creates the storage for an incoming snapshot. The default, in memory, suits only a small
     /// state.

@@ -197,6 +197,13 @@ impl Background {
 
     /// Moves the store's items from memory to its segments, except for the first `keep_bytes`.
     fn page_out(&self, store: StoreId, keep_bytes: u64) -> Result<()> {
+        if self.owner.write_own_items(store)? {
+            let mut blob = Vec::new();
+            return match self.take_checkpoint(store, &mut blob) {
+                Some(covered) => self.checkpoints.put(&[(store, covered, &blob)]),
+                None => Ok(()),
+            };
+        }
         let start = self.owner.first_pageable_id(store, keep_bytes);
         let mut paged_bytes = 0;
         for tier in [Tier::Paged, Tier::Durable] {
@@ -269,17 +276,11 @@ impl Background {
         let mut states: Vec<(StoreId, u64, Vec<u8>)> = Vec::new();
         let mut bytes = 0;
         for store in stores {
+            self.owner.write_own_items(*store)?;
             let mut blob = Vec::new();
-            match self.owner.checkpoint(*store, &mut blob) {
-                Some(covered) => {
-                    bytes += blob.len();
-                    states.push((*store, covered, blob));
-                }
-                None => {
-                    self.checkpoints.remove(*store);
-                    self.segments.drop_store(*store);
-                    self.paged.drop_store(*store);
-                }
+            if let Some(covered) = self.take_checkpoint(*store, &mut blob) {
+                bytes += blob.len();
+                states.push((*store, covered, blob));
             }
             if bytes >= CHECKPOINT_SET_BYTES {
                 self.put_checkpoints(file, &mut states)?;
@@ -287,6 +288,17 @@ impl Background {
             }
         }
         self.put_checkpoints(file, &mut states)
+    }
+
+    /// Asks the owner for a store's checkpoint. Drops the store if it is gone.
+    fn take_checkpoint(&self, store: StoreId, blob: &mut Vec<u8>) -> Option<u64> {
+        let covered = self.owner.checkpoint(store, blob);
+        if covered.is_none() {
+            self.checkpoints.remove(store);
+            self.segments.drop_store(store);
+            self.paged.drop_store(store);
+        }
+        covered
     }
 
     fn put_checkpoints(

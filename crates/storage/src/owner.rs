@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 
-use crate::error::Poisoned;
+use crate::error::{Poisoned, StorageError};
 use crate::location::{FileId, Location, Position, StoreId, StreamId, Tier};
 
 /// A record that is durable, or a marker whose predecessors are.
@@ -54,9 +54,9 @@ pub type RemovalCommitCheck = Box<dyn Fn() -> bool + Send>;
 ///
 /// For each sealed journal file the calls come in this order: `applied` until it returns true,
 /// `touched`, then for each store `live_items` (in one or two passes) and `relocated`, then for
-/// each store `checkpoint`, and finally `released`. After a restart, all but `released` may be
-/// called again for the same file. `live_items` may also be called earlier, to estimate the live
-/// data.
+/// each store `write_own_items` and `checkpoint`, and finally `released`. After a restart, all but
+/// `released` may be called again for the same file. `live_items` may also be called earlier, to
+/// estimate the live data.
 ///
 /// A method may call the storage, but must not wait for another call to the storage.
 pub trait Owner: Send + Sync {
@@ -114,6 +114,16 @@ pub trait Owner: Send + Sync {
     /// this tier, in id order, from id `from` on. Batches are as for `live_items`, and adding none
     /// means that there are no more. Called after `Storage::page_out`.
     fn pageable(&self, tier: Tier, store: StoreId, from: u64, out: &mut Vec<LiveItem>);
+
+    /// Lets a store that forms its own items append and sync them. Returns whether it is such a
+    /// store. Called before each `checkpoint` of a flush. After `Storage::page_out` it replaces the
+    /// paging, and is followed by a checkpoint too. No compaction runs meanwhile.
+    ///
+    /// # Errors
+    /// The items cannot be written, which stops the storage.
+    fn write_own_items(&self, _store: StoreId) -> Result<bool, StorageError> {
+        Ok(false)
+    }
 
     /// Writes the store's state to `out`, and returns the highest index of its stream whose effects
     /// the state includes. Returns `None` if the store is gone; its checkpoint and segments are

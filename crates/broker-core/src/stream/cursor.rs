@@ -50,6 +50,11 @@ impl StreamCursor {
         }
     }
 
+    /// Changes the prefetch. Deliveries beyond a lower one stay unsettled.
+    pub fn set_prefetch(&mut self, prefetch: u16) {
+        self.prefetch = prefetch;
+    }
+
     /// Returns the next offset to read.
     #[inline]
     pub fn position(&self) -> u64 {

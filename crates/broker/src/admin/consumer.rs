@@ -19,6 +19,7 @@ use crate::engine::Engine;
 use crate::queue::{Queue, QueueState};
 use crate::replication::Replication;
 use crate::replication::proxy::consumer::AttachedConsumer;
+use crate::stream::reader::Reader;
 
 /// The settings of a consumer whose client is connected to this node.
 #[derive(Clone)]
@@ -158,11 +159,43 @@ impl Broker {
     }
 }
 
+/// The node of the client knows everything about a consumer of a stream.
+fn stream_consumer(
+    engine: &Engine,
+    reader: &Reader,
+    record: &Arc<QueueRecord>,
+) -> ConsumerSnapshot {
+    let (consumer, channel) = (reader.consumer(), &reader.channel);
+    let is_held = consumer.paused.contains(Pause::TENANT);
+    let status = ConsumerStatus {
+        tag: consumer.tag.clone(),
+        client_name: channel.client_and_number().0,
+        state: ConsumerState::Up,
+        unacked: reader.unsettled() as u32,
+        oldest_unacked: None,
+        ack_latency: None,
+        held_by: is_held.then(|| channel.exhausted_quota()).flatten(),
+    };
+    let arguments = reader.arguments.clone();
+    ConsumerSnapshot {
+        id: consumer.id.0,
+        queue: record.clone(),
+        info: Some(ConsumerInfo::new(engine, &consumer, channel, arguments)),
+        status: Some(status),
+    }
+}
+
 fn local_consumers(
     engine: &Engine,
     queue: &Queue,
     record: &Arc<QueueRecord>,
 ) -> Vec<ConsumerSnapshot> {
+    if let Some(stream) = &queue.stream {
+        let readers = stream.readers().into_iter();
+        return readers
+            .map(|reader| stream_consumer(engine, &reader, record))
+            .collect();
+    }
     queue.with_state(|state| {
         let views = state.machine.consumers();
         let seen = views.filter_map(|view| {

@@ -183,6 +183,9 @@ impl QueueDiskUsage {
         while let Some(first) = from {
             from = queue.with_state(|state| walk.scan_slice(node, state, first));
         }
+        if let Some(stream) = &queue.stream {
+            walk.journal_bytes = stream.tail_bytes();
+        }
         let store = queue.store();
         let usage = node.storage.segments().usage(store);
         let mut pins: Vec<PinnedSegment> = Vec::new();
@@ -230,8 +233,8 @@ fn forecast_of(node: &Node, queue: &Queue) -> Option<QueueForecast> {
         return None;
     }
     let settings = node.settings_of(queue);
-    let (arrivals, counts) =
-        queue.with_state(|state| (state.clients.arrivals, state.machine.counts()));
+    let arrivals = queue.with_state(|state| state.clients.arrivals);
+    let counts = queue.counts();
     Some(arrivals.forecast(clock::now(), queue.kind, &settings, &counts))
 }
 

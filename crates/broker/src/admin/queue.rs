@@ -59,7 +59,7 @@ pub struct QueueView {
 /// persistent ones in a durable classic queue, and none in a transient queue.
 pub fn persistent(record: &QueueRecord, counts: &QueueCounts) -> (u64, u64) {
     match record.kind {
-        QueueKind::Quorum => (counts.messages(), counts.bytes()),
+        QueueKind::Quorum | QueueKind::Stream => (counts.messages(), counts.bytes()),
         QueueKind::Classic if record.durable => (counts.persistent, counts.persistent_bytes),
         QueueKind::Classic => (0, 0),
     }
@@ -84,7 +84,7 @@ impl QueueView {
                 memory_bytes: machine.memory_bytes(),
                 ready_by_priority: match record.kind {
                     QueueKind::Quorum => machine.ready_by_priority().collect(),
-                    QueueKind::Classic => Vec::new(),
+                    QueueKind::Classic | QueueKind::Stream => Vec::new(),
                 },
                 active_consumer: tag_where(|view| view.state == ConsumerState::SingleActive),
                 exclusive_consumer: tag_where(|view| view.consumer.exclusive),
@@ -183,6 +183,9 @@ impl Broker {
     pub fn queue_view(&self, record: &Arc<QueueRecord>) -> Option<QueueView> {
         let queue = self.node().queue(record.id)?;
         let mut view = QueueView::of(&queue, record.clone());
+        if let Some(stream) = &queue.stream {
+            (view.counts, view.traffic) = stream.local_stats();
+        }
         if let Some(figures) = self.remote_stats(&queue) {
             (view.counts, view.traffic, view.resident) = figures;
         }
@@ -199,8 +202,7 @@ impl Broker {
     pub fn for_each_queue(&self, mut look: impl FnMut(QueueId, &QueueCounts, &QueueTraffic)) {
         let queues = self.node().all_queues().into_iter();
         for queue in queues.filter(|queue| queue.delayed_exchange.is_none()) {
-            let (counts, traffic) =
-                queue.with_state(|state| (state.machine.counts(), state.clients.traffic));
+            let (counts, traffic) = queue.local_stats();
             look(queue.id, &counts, &traffic);
         }
     }

@@ -51,7 +51,7 @@ impl Broker {
             let (counts, traffic) = match replication.and_then(|own| own.stats_from_leader(&queue))
             {
                 Some((counts, traffic, _)) => (counts, traffic),
-                None => queue.with_state(|state| (state.machine.counts(), state.clients.traffic)),
+                None => queue.local_stats(),
             };
             let (overfull_ms, is_blocking) = match queue.admission.is_unrestricted() {
                 true => (0, false),

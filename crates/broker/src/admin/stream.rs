@@ -137,7 +137,7 @@ impl Broker {
             BrowseFrom::Time(ms) => Timestamp(ms),
             BrowseFrom::Offset(_) | BrowseFrom::Newest(_) => Timestamp(0),
         };
-        let bounds = node.locate_for_browsing(&queue, time).await?;
+        let bounds = node.stream_bounds(&queue, time, None).await?;
         let mut offset = match from {
             BrowseFrom::Offset(offset) => offset,
             BrowseFrom::Time(_) => bounds.offset_at_time,

@@ -21,6 +21,7 @@ use cluster::{Abandoned, CommittedEntry, ReplicaGroup, Staging, StateMachine};
 use storage::{ReplayedRecord, StreamId};
 
 use super::route::is_persisted;
+use super::streams::StreamBatch;
 use super::{Engine, complete};
 use crate::base::clock;
 use crate::format::batch::{
@@ -52,6 +53,8 @@ struct BatchContents<'a> {
     delivery_watermarks: Vec<(QueueId, u64)>,
     /// The records of delivery states that messages may be waiting for.
     delivery_states: Vec<(QueueId, EntryId, DeliveryState)>,
+    /// The streams that have commands other than publishes.
+    commanded_streams: Vec<QueueId>,
 }
 
 impl<'a> BatchContents<'a> {
@@ -203,6 +206,7 @@ impl Engine {
             shared,
             delivery_watermarks: marks,
             delivery_states,
+            commanded_streams,
         } = self.read_batch(stream, entry, completion::message_count(origins));
         for (queue, up_to_index) in marks {
             if let Some(queue) = self.queue(queue) {
@@ -225,6 +229,7 @@ impl Engine {
             shared: shared.into(),
         });
         let mut rejected: Vec<usize> = Vec::new();
+        let mut streams = StreamBatch::default();
         for (queue, run) in placements.by_queue() {
             let id = QueueId(queue);
             self.journal_index.record(entry.at, stream, entry.index, id);
@@ -237,6 +242,14 @@ impl Engine {
                 }
                 continue;
             };
+            if let Some(own) = &queue.stream {
+                // A stream is ahead of its log only after entries were lost, and then skips these.
+                if own.applied_index() >= entry.index {
+                    rejected.extend(run.flat_map(|new| new.ordinals.clone()));
+                }
+                streams.add(&queue);
+                continue;
+            }
             let mut deferred = Deferred::default();
             let rows = run.clone().map(|new| IncomingRun {
                 first_id: Some(entry_id(entry.index, new.ordinals.start)),
@@ -257,6 +270,15 @@ impl Engine {
             rejected.extend(deferred.refused.drain(..).map(ordinal));
             self.run_deferred(&queue, deferred);
             enqueued(&queue);
+        }
+        for id in commanded_streams {
+            let queue = self.queue(id);
+            if let Some(queue) = queue.or_else(|| self.defer_batch(stream, entry, id)) {
+                streams.add(&queue);
+            }
+        }
+        if !streams.is_empty() {
+            streams.apply(self, entry.index, &entry.payload, true);
         }
         rejected.sort_unstable();
         if !origins.is_empty() {
@@ -332,6 +354,7 @@ impl Engine {
             shared: Vec::new(),
             delivery_watermarks: Vec::new(),
             delivery_states: Vec::new(),
+            commanded_streams: Vec::new(),
         };
         let mut commands = match BatchCommands::of(&entry.payload) {
             Ok(commands) => commands,
@@ -373,6 +396,11 @@ impl Engine {
                         let record = (QueueId(queue), EntryId(id), delivery_state);
                         contents.delivery_states.push(record);
                     }
+                }
+                Ok(BatchCommand::Stream { queue, .. }) => {
+                    self.journal_index
+                        .record(entry.at, stream, entry.index, QueueId(queue));
+                    contents.commanded_streams.push(QueueId(queue));
                 }
                 Ok(BatchCommand::Remove { queue, .. }) => {
                     self.journal_index

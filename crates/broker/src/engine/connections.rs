@@ -91,6 +91,9 @@ impl Engine {
         let mut consumers = FxHashSet::default();
         for queue in queues.into_iter().filter_map(|id| self.queue(id)) {
             queue.with_state(|state| consumers.extend(state.machine.consumers_of(channel.id)));
+            if let Some(stream) = &queue.stream {
+                consumers.extend(stream.consumers_of(channel.id));
+            }
         }
         if let Some(cluster) = self.cluster() {
             consumers.extend(cluster.attached_consumers(channel));

@@ -36,6 +36,12 @@ impl Engine {
 
     /// Pauses a consumer, wherever its queue is led.
     pub(crate) fn pause(&self, queue: &Queue, consumer: ConsumerId, pause: Pause) {
+        if let Some(stream) = &queue.stream {
+            if let Some(reader) = stream.reader(consumer) {
+                reader.pause(pause);
+            }
+            return;
+        }
         if let Some(cluster) = self.cluster() {
             cluster.record_pause(consumer, pause, true);
             if self.is_remote(queue) {
@@ -47,6 +53,12 @@ impl Engine {
 
     /// Clears one reason for a consumer's pause, wherever its queue is led.
     pub(crate) fn resume(&self, queue: &Arc<Queue>, consumer: ConsumerId, pause: Pause) {
+        if let Some(stream) = &queue.stream {
+            if let Some(reader) = stream.reader(consumer) {
+                reader.resume(pause);
+            }
+            return;
+        }
         if let Some(cluster) = self.cluster() {
             cluster.record_pause(consumer, pause, false);
             if self.is_remote(queue) {
@@ -78,6 +90,10 @@ impl Engine {
         consumer: ConsumerId,
         deferred: &mut Deferred,
     ) {
+        if let Some(stream) = &queue.stream {
+            stream.cancel(consumer);
+            return;
+        }
         if let Some(peers) = self.peers() {
             peers.consumer_removed(queue, consumer);
         }
@@ -95,6 +111,9 @@ impl Engine {
         cause: ReturnCause,
         deferred: &mut Deferred,
     ) {
+        if let Some(stream) = &queue.stream {
+            return stream.detach(channel);
+        }
         if let Some(cluster) = self.cluster() {
             cluster.forget_channel(queue, channel);
             if self.is_remote(queue) {

@@ -49,8 +49,10 @@ impl Engine {
         }
         let group = || record.group % self.group_count + 1;
         match (record.kind, record.durable) {
-            (QueueKind::Quorum, _) if self.is_clustered() => QueueDriver::Replicated(group()),
-            (QueueKind::Quorum, _) => QueueDriver::Logged(group()),
+            (QueueKind::Quorum | QueueKind::Stream, _) if self.is_clustered() => {
+                QueueDriver::Replicated(group())
+            }
+            (QueueKind::Quorum | QueueKind::Stream, _) => QueueDriver::Logged(group()),
             (_, true) => QueueDriver::Logged(LOCAL_GROUP),
             (_, false) => QueueDriver::Transient,
         }
@@ -62,7 +64,7 @@ impl Engine {
         let hooks = self.cluster()?;
         let here = record.is_hosted_on(self.node_id());
         // Home 0 means that the queue was declared before the node became part of a cluster.
-        if record.kind == QueueKind::Quorum || here || record.home.0 == 0 {
+        if record.kind.is_replicated() || here || record.home.0 == 0 {
             return None;
         }
         // Node ids start at 1 and are bounded by `NODES_MAX`, so these group numbers follow the
@@ -78,6 +80,9 @@ impl Engine {
     pub(crate) fn register_queue(&self, queue: Arc<Queue>) {
         let id = queue.id;
         self.queues.insert(id, queue.clone());
+        if let Some(stream) = &queue.stream {
+            self.register_stream(stream);
+        }
         self.add_to_disk_pools(&queue);
         if let Some(peers) = self.peers() {
             peers.limits_changed(&queue);
@@ -99,10 +104,13 @@ impl Engine {
         }
         self.set_dead_letters_held(id, false);
         if queue.delayed_exchange.is_none() {
-            let traffic = queue.with_state(|state| state.clients.traffic);
+            let (_, traffic) = queue.local_stats();
             self.stats.traffic.queue_deleted(queue.kind, traffic);
         }
         queue.close(self);
+        if let Some(stream) = &queue.stream {
+            stream.close();
+        }
         if let Some(cluster) = self.cluster() {
             cluster.cancel_attached(id);
         }

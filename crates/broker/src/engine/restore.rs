@@ -8,6 +8,7 @@ use storage::{ReplayedRecord, StorageError};
 
 use super::Engine;
 use super::route::is_persisted;
+use super::streams::StreamBatch;
 use crate::base::error::OpenError;
 use crate::format::batch::{BatchCommand, BatchCommands, Blob};
 use crate::format::checkpoint::QueueCheckpoint;
@@ -20,6 +21,14 @@ use crate::queue::{Queue, QueueState, resident};
 /// called before the queue is registered.
 pub(crate) fn restore_queue(engine: &Engine, queue: &Queue, checkpoint: QueueCheckpoint) {
     if queue.driver.group().is_none() {
+        return;
+    }
+    if let Some(stream) = &queue.stream {
+        // A stream has a checkpoint of its own kind, and its index is small enough to load now.
+        if let Err(error) = stream.load(&engine.storage) {
+            tracing::error!(queue = %queue.name, %error, "failed to read the files of a stream");
+            engine.fail(&error.to_string());
+        }
         return;
     }
     queue.with_state_unloaded(|state| state.set_unloaded(engine, queue, checkpoint));
@@ -60,6 +69,7 @@ pub(crate) fn restore_batch(
     let commands =
         BatchCommands::of(&record.payload).map_err(|error| unreadable(&error.to_string()))?;
     let mut publishes = 0;
+    let mut streams = StreamBatch::default();
     // Most batches concern a single queue, so the last lookup is cached.
     let mut last: Option<(u64, Option<Arc<Queue>>)> = None;
     let mut live = |queue: u64| match &last {
@@ -89,6 +99,10 @@ pub(crate) fn restore_batch(
                     let Some(queue) = live(target) else {
                         continue;
                     };
+                    if queue.stream.is_some() {
+                        streams.add(&queue);
+                        continue;
+                    }
                     if !is_persisted(queue.kind, meta.persistent) {
                         continue;
                     }
@@ -115,6 +129,11 @@ pub(crate) fn restore_batch(
                         restore_entry(&queue, state, entry);
                         Ok::<_, StorageError>(())
                     })?;
+                }
+            }
+            BatchCommand::Stream { queue, .. } => {
+                if let Some(queue) = live(queue) {
+                    streams.add(&queue);
                 }
             }
             BatchCommand::Remove { queue, entries } => {
@@ -152,6 +171,9 @@ pub(crate) fn restore_batch(
                 })?;
             }
         }
+    }
+    if !streams.is_empty() {
+        streams.apply(engine, record.index, &record.payload, false);
     }
     Ok(())
 }

@@ -348,5 +348,5 @@ fn delay_stores(
 /// Returns whether a queue of this kind keeps a message with this persistence across a restart.
 // rabbitmq: quorum queues store every message, whatever its delivery mode.
 pub(crate) fn is_persisted(kind: QueueKind, persistent: bool) -> bool {
-    kind == QueueKind::Quorum || persistent
+    kind != QueueKind::Classic || persistent
 }

@@ -16,12 +16,18 @@
 //! watermark = 4 · queue id u64 · log index u64
 //! returned with state
 //!           = 5 · queue id u64 · entry id u64 · delivery state (see `delivery_state`)
+//! trim      = 6 · stream id u64 · first offset u64
+//! store offset
+//!           = 7 · stream id u64 · name (u8 length) · offset u64
+//! delete offset
+//!           = 8 · stream id u64 · name (u8 length)
 //! blob      = flags u8 · exchange (u8 length) · routing key (u8 length)
 //!           · properties (u32 length) · body
 //! ```
 //!
 //! Version 2 adds the delivery state *unacked*. Only a batch that has one gets that version, because
-//! release 0.1.0 must be able to apply the others during a rolling upgrade.
+//! release 0.1.0 must be able to apply the others during a rolling upgrade. Version 3 adds the
+//! commands 6 to 8 in the same way.
 
 use std::ops::Range;
 
@@ -39,11 +45,17 @@ pub(crate) const BATCH_VERSION: u8 = 1;
 /// The first byte of a batch that has a [`RequeueState::Unacked`].
 const BATCH_VERSION_WITH_UNACKED: u8 = 2;
 
+/// The first byte of a batch that has a [`StreamCommand`].
+const BATCH_VERSION_WITH_STREAMS: u8 = 3;
+
 const PUBLISH: u8 = 1;
 const REMOVE: u8 = 2;
 const RETURNED: u8 = 3;
 const WATERMARK: u8 = 4;
 const RETURNED_WITH_STATE: u8 = 5;
+const TRIM: u8 = 6;
+const STORE_OFFSET: u8 = 7;
+const DELETE_OFFSET: u8 = 8;
 
 /// The size of a publish command's `meta` and its number of targets.
 const PUBLISH_HEAD_BYTES: usize = 28;
@@ -248,7 +260,7 @@ pub(crate) fn put_remove(out: &mut Vec<u8>, queue: u64, entries: &[u64]) {
 /// version is raised if the state needs that.
 pub(crate) fn put_returned(out: &mut Vec<u8>, queue: u64, entry: u64, counted: &DeliveryState) {
     if let (RequeueState::Unacked, Some(version)) = (counted.requeue_state, out.first_mut()) {
-        *version = BATCH_VERSION_WITH_UNACKED;
+        *version = BATCH_VERSION_WITH_UNACKED.max(*version);
     }
     let is_in_line = counted.requeue_state == RequeueState::Ready;
     out.push(if is_in_line {
@@ -274,6 +286,37 @@ pub(crate) fn put_watermark(out: &mut Vec<u8>, queue: u64, up_to_index: u64) {
     out.extend_from_slice(&up_to_index.to_le_bytes());
 }
 
+/// Appends a command for a stream. `out` is the whole batch, whose version is raised.
+pub(crate) fn put_stream_command(out: &mut Vec<u8>, queue: u64, command: StreamCommand<'_>) {
+    if let Some(version) = out.first_mut() {
+        *version = BATCH_VERSION_WITH_STREAMS;
+    }
+    let (code, name, offset) = match command {
+        StreamCommand::Trim { first } => (TRIM, None, Some(first)),
+        StreamCommand::StoreOffset { name, offset } => (STORE_OFFSET, Some(name), Some(offset)),
+        StreamCommand::DeleteOffset { name } => (DELETE_OFFSET, Some(name), None),
+    };
+    out.push(code);
+    out.extend_from_slice(&queue.to_le_bytes());
+    if let Some(name) = name {
+        put_short(out, name.as_bytes());
+    }
+    if let Some(offset) = offset {
+        out.extend_from_slice(&offset.to_le_bytes());
+    }
+}
+
+/// A command for a stream, other than a publish.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum StreamCommand<'a> {
+    /// Removes the messages below this offset.
+    Trim { first: u64 },
+    /// Raises a named offset to this value.
+    StoreOffset { name: &'a str, offset: u64 },
+    /// Deletes a named offset.
+    DeleteOffset { name: &'a str },
+}
+
 /// One command of a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum BatchCommand<'a> {
@@ -295,6 +338,10 @@ pub(crate) enum BatchCommand<'a> {
     Watermark {
         queue: u64,
         up_to_index: u64,
+    },
+    Stream {
+        queue: u64,
+        command: StreamCommand<'a>,
     },
 }
 
@@ -321,6 +368,8 @@ pub(crate) enum BatchError {
     Truncated(usize),
     #[error("unknown message state at byte {0}")]
     UnknownState(usize),
+    #[error("invalid name at byte {0}")]
+    InvalidName(usize),
     #[error("unknown command {command} at byte {at}")]
     UnknownCommand { command: u8, at: usize },
 }
@@ -336,7 +385,7 @@ pub(crate) struct BatchCommands<'a> {
 impl<'a> BatchCommands<'a> {
     pub(crate) fn of(batch: &'a [u8]) -> Result<Self, BatchError> {
         match batch.first() {
-            Some(&(BATCH_VERSION | BATCH_VERSION_WITH_UNACKED)) => Ok(Self {
+            Some(&(BATCH_VERSION..=BATCH_VERSION_WITH_STREAMS)) => Ok(Self {
                 batch,
                 at: 1,
                 publish_head: &[],
@@ -442,8 +491,28 @@ impl<'a> BatchCommands<'a> {
                 queue: self.u64()?,
                 up_to_index: self.u64()?,
             }),
+            code @ (TRIM | STORE_OFFSET | DELETE_OFFSET) => self.stream_command(code),
             command => Err(BatchError::UnknownCommand { command, at }),
         }
+    }
+
+    #[inline(never)]
+    fn stream_command(&mut self, code: u8) -> Result<BatchCommand<'a>, BatchError> {
+        let queue = self.u64()?;
+        let command = match code {
+            TRIM => StreamCommand::Trim { first: self.u64()? },
+            STORE_OFFSET => StreamCommand::StoreOffset {
+                name: self.name()?,
+                offset: self.u64()?,
+            },
+            _ => StreamCommand::DeleteOffset { name: self.name()? },
+        };
+        Ok(BatchCommand::Stream { queue, command })
+    }
+
+    fn name(&mut self) -> Result<&'a str, BatchError> {
+        let (at, len) = (self.at, self.u8()?);
+        str::from_utf8(self.take(len.into())?).map_err(|_| BatchError::InvalidName(at))
     }
 }
 

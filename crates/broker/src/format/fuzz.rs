@@ -38,7 +38,11 @@ pub(crate) fn read_batch(batch: &[u8]) -> bool {
             Ok(BatchCommand::Watermark { up_to_index, .. }) => {
                 assert!(first_id_after(up_to_index) >= up_to_index);
             }
-            Ok(BatchCommand::Remove { .. } | BatchCommand::Returned { .. }) => {}
+            Ok(
+                BatchCommand::Remove { .. }
+                | BatchCommand::Returned { .. }
+                | BatchCommand::Stream { .. },
+            ) => {}
             Err(_) => is_valid = false,
         }
     }

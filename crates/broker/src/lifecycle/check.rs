@@ -13,15 +13,18 @@ use std::path::{Path, PathBuf};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use broker_core::metadata::QueueId;
+use broker_core::settings::QueueKind;
 use serde::Serialize;
 use storage::{DirectoryReport, ScannedData, StorageError, StreamId};
 
+use super::check_stream::StreamScan;
 use super::data_loss;
 use super::stored_state::StoredState;
 use crate::base::error::OpenError;
 use crate::engine::route::is_persisted;
 use crate::format::batch::{BatchCommand, BatchCommands, Blob};
 use crate::format::ids::{METADATA_STREAM, entry_id};
+use crate::format::stream_block::StreamBlock;
 
 /// The maximum number of salvage files that are open at once.
 const OPEN_FILES_MAX: usize = 128;
@@ -96,6 +99,7 @@ pub fn check_data(dir: &Path, salvage: Option<&Path>) -> Result<DataReport, Chec
         salvage_dir: salvage,
         queues: BTreeMap::new(),
         seen: HashSet::new(),
+        streams: HashMap::new(),
         open_files: HashMap::new(),
         error: None,
     };
@@ -134,6 +138,7 @@ struct MessageScanner<'a> {
     salvage_dir: Option<&'a Path>,
     queues: BTreeMap<u64, QueueReport>,
     seen: HashSet<(u64, u64)>,
+    streams: HashMap<u64, StreamScan>,
     open_files: HashMap<u64, BufWriter<File>>,
     error: Option<CheckError>,
 }
@@ -162,6 +167,9 @@ impl MessageScanner<'_> {
             ScannedData::Item {
                 store, id, bytes, ..
             } => {
+                if let Some(block) = StreamBlock::decode(bytes.clone()) {
+                    return self.visit_block(store.0, &block);
+                }
                 let state = self.stored.checkpoints.get(&store.0);
                 if state.is_none_or(|(_, state)| !state.is_removed(*id)) {
                     self.visit_message(store.0, *id, true, bytes);
@@ -189,6 +197,12 @@ impl MessageScanner<'_> {
             publishes += 1;
             let blob = &payload[blob_at as usize..][..blob_len as usize];
             for queue in targets.iter() {
+                if self.is_stream(queue) {
+                    if let Some(offset) = self.stream_scan(queue).accept_logged(index) {
+                        self.count_message(queue, offset, blob);
+                    }
+                    continue;
+                }
                 // A message that the checkpoint covers is either in a segment or dead.
                 let state = self.stored.checkpoints.get(&queue);
                 if state.is_none_or(|(covered, _)| *covered < index) {
@@ -198,14 +212,50 @@ impl MessageScanner<'_> {
         }
     }
 
+    fn is_stream(&self, queue: u64) -> bool {
+        let metadata = self.stored.metadata.read();
+        let record = metadata.queue_by_id(QueueId(queue));
+        record.is_some_and(|record| record.kind == QueueKind::Stream)
+            || self.streams.contains_key(&queue)
+    }
+
+    fn stream_scan(&mut self, queue: u64) -> &mut StreamScan {
+        let stored = self.stored;
+        self.streams.entry(queue).or_insert_with(|| {
+            let trimmed_to = stored.trims.get(&queue).copied().unwrap_or(0);
+            StreamScan::new(
+                stored.streams.get(&queue),
+                trimmed_to,
+                stored.metadata_readable,
+            )
+        })
+    }
+
+    fn visit_block(&mut self, queue: u64, block: &StreamBlock) {
+        for message in block.messages_from(0) {
+            if self.stream_scan(queue).accept_stored(message.offset) {
+                self.count_message(queue, message.offset, message.blob);
+            }
+        }
+    }
+
     fn visit_message(&mut self, queue: u64, id: u64, persistent: bool, bytes: &[u8]) {
-        let Some((name, kind)) = self.stored.name_and_kind(queue) else {
+        let Some((_, kind)) = self.stored.name_and_kind(queue) else {
             return;
         };
         let is_wanted = is_persisted(kind, persistent)
             && !self.stored.removed.contains(&(queue, id))
             && self.seen.insert((queue, id));
-        let Some(blob) = Blob::parse(bytes).filter(|_| is_wanted) else {
+        if is_wanted {
+            self.count_message(queue, id, bytes);
+        }
+    }
+
+    /// Counts and salvages a live message, unless its queue was deleted. In a stream, `id` is the
+    /// offset.
+    fn count_message(&mut self, queue: u64, id: u64, bytes: &[u8]) {
+        let (Some((name, _)), Some(blob)) = (self.stored.name_and_kind(queue), Blob::parse(bytes))
+        else {
             return;
         };
         let saved_to = self

@@ -156,7 +156,9 @@ fn plan_repair(
 
     // A message may be in a segment although its journal record is lost. Its id must not be
     // assigned to a new message.
-    let mut last_index = 0;
+    // The same holds for the index of a record that the checkpoint of a stream includes.
+    let streams = known.streams.values();
+    let mut last_index = streams.map(|own| own.applied_index).max().unwrap_or(0);
     storage::check(dir, |found| {
         if let ScannedData::Item { id, .. } = found {
             last_index = index_of(EntryId(id)).max(last_index);

@@ -36,6 +36,9 @@
 //! message can therefore be acknowledged after it was copied. `relocated` then marks the copy as
 //! dead, so the checkpoint that follows prevents it from being restored.
 //!
+//! A stream has no live items in this sense. It packs its messages into blocks and writes those
+//! itself, just before its checkpoint is taken (`write_own_items`).
+//!
 //! # Pending removals
 //!
 //! The leader of a replicated queue removes a message before its group has committed the removal
@@ -52,7 +55,9 @@ use amqp::Properties;
 use broker_core::metadata::QueueId;
 use broker_core::queue::{EntryId, EntryView};
 use cluster::CommitShards;
-use storage::{FileId, LiveItem, Location, Owner, RemovalCommitCheck, StoreId, StreamId, Tier};
+use storage::{
+    FileId, LiveItem, Location, Owner, RemovalCommitCheck, StorageError, StoreId, StreamId, Tier,
+};
 
 use crate::base::clock;
 use crate::engine::route::is_persisted;
@@ -64,6 +69,7 @@ use crate::log::CommitStatus;
 use crate::queue::Queue;
 use crate::resources::memory::ENTRY_BYTES;
 use crate::session::node::{Node, WeakNode};
+use crate::stream::Stream;
 
 /// The number of live messages returned to storage per call. Bounds how long the queue is locked.
 const LIVE_ITEMS_SLICE: usize = 1_000;
@@ -80,6 +86,10 @@ impl StoreOwner {
 
     fn queue(&self, store: StoreId) -> Option<Arc<Queue>> {
         self.node.upgrade()?.queue(QueueId(store.0))
+    }
+
+    fn stream(&self, store: StoreId) -> Option<Arc<Stream>> {
+        self.queue(store)?.stream.clone()
     }
 }
 
@@ -250,6 +260,9 @@ impl Owner for StoreOwner {
     }
 
     fn relocated(&self, tier: Tier, store: StoreId, moved: &[(u64, Location)]) -> Vec<Location> {
+        if let Some(stream) = self.stream(store) {
+            return stream.relocate(moved);
+        }
         let Some(queue) = self.queue(store) else {
             return moved.iter().map(|(_, location)| *location).collect();
         };
@@ -277,6 +290,9 @@ impl Owner for StoreOwner {
     }
 
     fn retain_live(&self, tier: Tier, store: StoreId, items: &mut Vec<(u64, Location)>) {
+        if let Some(stream) = self.stream(store) {
+            return stream.retain_live(items);
+        }
         let Some(queue) = self.queue(store) else {
             items.clear();
             return;
@@ -343,6 +359,13 @@ impl Owner for StoreOwner {
         });
     }
 
+    fn write_own_items(&self, store: StoreId) -> Result<bool, StorageError> {
+        let (Some(node), Some(stream)) = (self.node.upgrade(), self.stream(store)) else {
+            return Ok(false);
+        };
+        stream.write_out(&node.storage).map(|()| true)
+    }
+
     fn checkpoint(&self, store: StoreId, out: &mut Vec<u8>) -> Option<u64> {
         let node = self.node.upgrade()?;
         if store == METADATA_STORE {
@@ -354,6 +377,9 @@ impl Owner for StoreOwner {
             return replication.checkpoint(store, out);
         }
         let queue = self.queue(store)?;
+        if let Some(stream) = &queue.stream {
+            return Some(stream.checkpoint(out));
+        }
         let group = queue.driver.group()?;
         // The checkpoint covers the log up to the end of the file being flushed. Recovery replays
         // later records from their own files.

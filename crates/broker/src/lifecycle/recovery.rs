@@ -30,7 +30,7 @@
 use std::sync::Arc;
 
 use broker_core::metadata::{ExchangeRecord, MetadataEvent, QueueId, QueueRecord};
-use broker_core::settings::QueueKind;
+
 use rustc_hash::{FxHashMap, FxHashSet};
 use storage::{Recovery, Replayed, ReplayedRecord, StoreId};
 
@@ -39,6 +39,7 @@ use crate::engine::delayed;
 use crate::engine::restore::{restore_batch, restore_queue};
 use crate::format::checkpoint::QueueCheckpoint;
 use crate::format::ids::{METADATA_STORE, METADATA_STREAM, control_store, stream_of_control};
+use crate::format::stream_checkpoint::StreamState;
 use crate::queue::Queue;
 use crate::session::node::Node;
 
@@ -57,7 +58,10 @@ impl RecoveredStores {
             if store == METADATA_STORE || stream_of_control(store).is_some() {
                 continue;
             }
-            if let Some(checkpoint) = recovery.checkpoint(store)? {
+            // A stream reads its checkpoint itself, and skips the records that it covers.
+            if let Some(checkpoint) = recovery.checkpoint(store)?
+                && StreamState::decode(&checkpoint.blob).is_none()
+            {
                 let read = QueueCheckpoint::read(&checkpoint.blob).ok_or_else(|| {
                     OpenError::Unreadable {
                         what: format!("queue store {store}"),
@@ -164,7 +168,7 @@ pub(crate) fn recover(node: &Node, recovery: Recovery) -> Result<Replayed, OpenE
 /// Fails if the queue belongs to a replica group that this node does not run. Such a queue would
 /// otherwise be lost silently.
 fn check_group_exists(node: &Node, record: &QueueRecord) -> Result<(), OpenError> {
-    if record.kind == QueueKind::Quorum && record.group >= node.group_count {
+    if record.kind.is_replicated() && record.group >= node.group_count {
         return Err(OpenError::FewerGroups {
             configured: node.group_count,
             needed: record.group + 1,

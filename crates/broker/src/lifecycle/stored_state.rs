@@ -10,9 +10,10 @@ use broker_core::settings::QueueKind;
 use storage::{DirectoryReport, FileId, ScannedData, StorageError, StoreId, StreamId};
 
 use crate::base::data_dir::IDENTITY;
-use crate::format::batch::{BatchCommand, BatchCommands};
+use crate::format::batch::{BatchCommand, BatchCommands, StreamCommand};
 use crate::format::checkpoint::QueueCheckpoint;
 use crate::format::ids::{METADATA_STORE, METADATA_STREAM, stream_of_control};
+use crate::format::stream_checkpoint::StreamState;
 use crate::metadata::MetadataStore;
 use crate::options::BrokerOptions;
 
@@ -34,6 +35,9 @@ pub(crate) struct StoredState {
     pub(crate) unreadable_checkpoints: Vec<StoreId>,
     pub(crate) checkpoints: HashMap<u64, (u64, QueueCheckpoint)>,
     pub(crate) removed: HashSet<(u64, u64)>,
+    pub(crate) streams: HashMap<u64, StreamState>,
+    /// The highest offset to which the journal trims each stream.
+    pub(crate) trims: HashMap<u64, u64>,
 }
 
 impl StoredState {
@@ -51,6 +55,8 @@ impl StoredState {
             unreadable_checkpoints: Vec::new(),
             checkpoints: HashMap::new(),
             removed: HashSet::new(),
+            streams: HashMap::new(),
+            trims: HashMap::new(),
         }
     }
 
@@ -92,6 +98,7 @@ impl StoredState {
         let next = self.metadata.read().next_queue_id().0;
         let mut stores = checked.segment_stores.clone();
         stores.extend(self.checkpoints.keys().copied().map(StoreId));
+        stores.extend(self.streams.keys().copied().map(StoreId));
         stores.into_iter().filter(|store| store.0 >= next).collect()
     }
 
@@ -111,7 +118,12 @@ impl StoredState {
                 Some(read) => {
                     self.checkpoints.insert(store.0, (state.covered, read));
                 }
-                None => self.unreadable_checkpoints.push(*store),
+                None => match StreamState::decode(&state.blob) {
+                    Some(read) => {
+                        self.streams.insert(store.0, read);
+                    }
+                    None => self.unreadable_checkpoints.push(*store),
+                },
             },
             // A record in the control stream of a replica group.
             ScannedData::Record {
@@ -138,6 +150,13 @@ impl StoredState {
                         BatchCommand::Remove { queue, entries } => {
                             self.removed
                                 .extend(entries.iter().map(|entry| (queue, entry)));
+                        }
+                        BatchCommand::Stream {
+                            queue,
+                            command: StreamCommand::Trim { first },
+                        } => {
+                            let known = self.trims.entry(queue).or_default();
+                            *known = first.max(*known);
                         }
                         BatchCommand::Publish { targets, .. } => {
                             self.max_target_queue = self.max_target_queue.max(targets.iter().max());

@@ -6,18 +6,20 @@
 //!
 //! Likewise, a policy with `max-consumers` or the vhost limit `max-disk` must not take effect in a
 //! replay after its author was told that it is invalid. It applies only if it was logged with
-//! `"revision": 3`.
+//! `"revision": 3`. A declaration of a stream needs `"revision": 4`.
 
 use broker_core::Refusal;
-use broker_core::arguments::refused_by_first_release;
+use broker_core::arguments::{QUEUE_TYPE, refused_by_first_release};
 use broker_core::flow::DiskLimit;
 use broker_core::metadata::{Metadata, MetadataChange};
 use broker_core::policy::PolicyForm;
 use broker_core::policy_value::PolicyValue;
+use broker_core::settings::QueueKind;
 use serde::Deserialize;
 
 const REVISION: u32 = 2;
 const REVISION_WITH_NEW_KEYS: u32 = 3;
+const REVISION_WITH_STREAMS: u32 = 4;
 
 #[derive(Deserialize)]
 struct LoggedRevision {
@@ -34,6 +36,16 @@ pub(crate) fn new_key(change: &MetadataChange) -> Option<&'static str> {
         return Some("the policy key 'max-consumers'");
     }
     sets_disk_limit(change).then_some("the limit 'max-disk'")
+}
+
+/// Returns whether a change is a declaration that names the queue type `stream`. No earlier release
+/// has logged a change that makes it the default type.
+pub(crate) fn declares_stream(change: &MetadataChange) -> bool {
+    let MetadataChange::DeclareQueue(wanted) = change else {
+        return false;
+    };
+    let named = wanted.arguments.get(QUEUE_TYPE);
+    named.and_then(|word| word.as_str()) == Some(QueueKind::Stream.name())
 }
 
 fn sets_max_consumers(change: &MetadataChange) -> bool {
@@ -71,6 +83,9 @@ pub(super) fn for_change(
     if new_key(change).is_some() {
         return Some(REVISION_WITH_NEW_KEYS);
     }
+    if declares_stream(change) {
+        return Some(REVISION_WITH_STREAMS);
+    }
     let MetadataChange::DeclareQueue(wanted) = change else {
         return None;
     };
@@ -87,6 +102,10 @@ pub(super) fn check(
         && !has_revision(json, REVISION_WITH_NEW_KEYS)
     {
         return Err(Refusal::UpgradeUnfinished { what: key.into() });
+    }
+    if declares_stream(change) && !has_revision(json, REVISION_WITH_STREAMS) {
+        let what = "the queue type 'stream'".into();
+        return Err(Refusal::UpgradeUnfinished { what });
     }
     let MetadataChange::DeclareQueue(wanted) = change else {
         return Ok(());

@@ -163,6 +163,9 @@ impl Queue {
 
     /// Returns whether the queue still has this consumer.
     pub(crate) fn has_consumer(&self, consumer: ConsumerId) -> bool {
+        if let Some(stream) = &self.stream {
+            return stream.reader(consumer).is_some();
+        }
         self.state.lock().clients.tags.contains_key(&consumer)
     }
 
@@ -260,6 +263,11 @@ impl Queue {
 
     /// Stops all deliveries to a channel that is about to be detached.
     pub(crate) fn stop_deliveries(&self, channel: ChannelId) {
+        if let Some(stream) = &self.stream {
+            for consumer in stream.consumers_of(channel) {
+                stream.cancel(consumer);
+            }
+        }
         self.state.lock().machine.stop_deliveries(channel);
     }
 

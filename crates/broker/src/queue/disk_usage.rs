@@ -46,6 +46,13 @@ impl Queue {
     }
 
     fn measure_disk(&self, context: &QueueContext, state: &QueueState) -> QueueDiskBytes {
+        if let Some(stream) = &self.stream {
+            return QueueDiskBytes {
+                store: stream.stored_bytes(),
+                temp: 0,
+                overhead: 0,
+            };
+        }
         let counts = state.machine.counts();
         let mut copies = state.memory.resident_messages();
         let mut copy_bytes = state.memory.resident_bytes();
@@ -82,7 +89,9 @@ impl Queue {
 /// Returns the size of the messages that a durable queue keeps across a restart.
 fn stored_bytes(kind: QueueKind, counts: &QueueCounts, overhead_bytes: u64) -> u64 {
     match kind {
-        QueueKind::Quorum => counts.bytes() + counts.messages() * overhead_bytes,
+        QueueKind::Quorum | QueueKind::Stream => {
+            counts.bytes() + counts.messages() * overhead_bytes
+        }
         QueueKind::Classic => counts.persistent_bytes + counts.persistent * overhead_bytes,
     }
 }
@@ -120,14 +129,18 @@ impl DiskCharge {
 
     /// Counts an admitted message, if the queue will store it.
     pub(super) fn add_arriving(&mut self, bytes: u64, is_persistent: bool) {
-        if is_persistent || self.kind == QueueKind::Quorum {
+        if is_persistent || self.kind.is_replicated() {
             self.set(self.stored_bytes, self.arriving_bytes + bytes);
         }
     }
 
     /// Follows a change of the queue's size. `arrived_bytes` were enqueued since the last call.
     pub(super) fn size_changed(&mut self, counts: &QueueCounts, arrived_bytes: u64) {
-        let stored = stored_bytes(self.kind, counts, self.overhead_bytes);
+        let stored = match self.kind {
+            // Its messages are not in `counts`. The next measurement shows what retention removes.
+            QueueKind::Stream => self.stored_bytes + arrived_bytes,
+            kind => stored_bytes(kind, counts, self.overhead_bytes),
+        };
         self.set(stored, self.arriving_bytes.saturating_sub(arrived_bytes));
     }
 

@@ -11,6 +11,7 @@ use broker_core::{Millis, Timestamp};
 use super::admission::Load;
 use super::context::QueueContext;
 use super::{Deferred, Queue, QueueState, resident};
+use crate::base::clock;
 use crate::format::batch::{BlobSpan, EntryMeta};
 use crate::format::message_ref::ResidentBatch;
 
@@ -118,6 +119,21 @@ impl Queue {
             (resident(batch, blob.at, blob.len), bytes)
         });
         self.enqueue_run(context, now, state, (row, messages), deferred);
+    }
+
+    /// Reports the messages that a stream has appended to admission control and to the disk
+    /// forecast. Returns whether parked messages may be admitted.
+    pub(crate) fn report_stream_arrivals(&self, context: &QueueContext, load: Load) -> bool {
+        let (now, counts) = (clock::now(), self.counts());
+        let arrived = MessageVolume {
+            messages: load.messages,
+            bytes: load.bytes,
+        };
+        let stored = || MessageVolume::stored(self.kind, &counts);
+        let mut state = self.state.lock();
+        state.clients.arrivals.record(now, arrived, stored);
+        state.arrived.add(load);
+        self.report_size(context, now, &mut state)
     }
 
     /// Counts messages that are written to disk, for the queue's disk forecast. Call it before they

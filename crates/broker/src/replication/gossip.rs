@@ -5,4 +5,5 @@ pub(crate) mod alarms;
 pub(crate) mod disk_holds;
 pub(crate) mod queue_depth;
 pub(crate) mod queue_stats;
+pub(crate) mod stream_activity;
 pub(crate) mod tenant_usage;

@@ -11,9 +11,11 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::gossip::queue_stats::WireQueueStats;
+use super::gossip::stream_activity::StreamReport;
 use super::gossip::tenant_usage::UsageByTenant;
 use super::protocol_key::WireKey;
 use super::protocol_validate;
+use super::proxy::stream::{StreamCall, StreamResponse};
 use crate::engine::backup_source::{BackupReply, BackupStep};
 use crate::queue::admission::LeaderState;
 use crate::queue::remote_wait_list::{CapacityGrant, ParkedReport};
@@ -119,6 +121,10 @@ pub(crate) enum CallResponse {
         messages: u64,
         is_voter: bool,
     },
+
+    // From here on: `Capability::Streams`.
+    /// The response to a call about a stream.
+    Stream(StreamResponse),
 }
 
 /// A consumer to attach, with its channel and the deliveries that it has not acknowledged yet.
@@ -164,6 +170,10 @@ pub(crate) enum Call {
     // From here on: `Capability::QueueControls`.
     /// Like `AttachWithTag`, for a consumer that no leader has accepted yet.
     AttachNew(AttachRequest, String),
+
+    // From here on: `Capability::Streams`.
+    /// A call about a stream.
+    Stream(StreamCall),
 }
 
 /// A message between nodes.
@@ -396,6 +406,10 @@ pub(super) enum Wire {
         queue: u64,
         consumer: u64,
     },
+
+    // From here on: `Capability::Streams`.
+    /// The sender's consumers and traffic for each of these streams.
+    StreamReports(Vec<StreamReport>),
 }
 
 pub(super) fn encode(message: &Wire) -> Option<Vec<u8>> {

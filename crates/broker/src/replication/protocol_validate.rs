@@ -42,6 +42,9 @@ pub(super) fn is_valid(message: &Wire) -> bool {
         Wire::ExtendedQueueStats(queues) => queues.iter().all(|(_, figures, resident)| {
             resident.iter().copied().fold(figures.largest(), u64::max) <= QUEUE_COUNT_MAX
         }),
+        Wire::StreamReports(reports) => reports
+            .iter()
+            .all(|report| report.largest() <= QUEUE_COUNT_MAX),
         Wire::TimeAtPrefetch(queues) => queues.iter().all(|(_, ms, _)| *ms <= QUEUE_COUNT_MAX),
         Wire::ChannelClient { client_name, .. } => client_name.len() <= CLIENT_NAME_BYTES_MAX,
         Wire::TenantUsage(tenants) => tenants.iter().all(|(_, open)| {

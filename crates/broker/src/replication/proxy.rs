@@ -10,3 +10,4 @@ pub(crate) mod registry;
 pub(crate) mod remote_channel;
 mod server;
 pub(crate) mod settle;
+pub(crate) mod stream;

@@ -243,7 +243,9 @@ fn apply_previous_leader_commands(replication: &Replication, payload: &[u8]) {
                     });
                 }
             }
-            BatchCommand::Publish { .. } | BatchCommand::Watermark { .. } => {}
+            BatchCommand::Publish { .. }
+            | BatchCommand::Watermark { .. }
+            | BatchCommand::Stream { .. } => {}
         }
     }
 }

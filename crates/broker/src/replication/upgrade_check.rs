@@ -1,6 +1,6 @@
-//! Refuses to pause a queue, to limit its consumers or to set `max-disk` while a node may run an
-//! earlier release. Such a node would skip the change, so its metadata would differ from that of
-//! the others.
+//! Refuses to pause a queue, to limit its consumers, to set `max-disk` or to declare a stream while
+//! a node may run an earlier release. Such a node would skip the change, so its metadata would
+//! differ from that of the others.
 //!
 //! `MetadataChange::UpgradeRules` is the logged evidence that all nodes know these changes,
 //! including the nodes that are down.
@@ -10,11 +10,11 @@ use std::time::Duration;
 use broker_core::Refusal;
 use broker_core::arguments::MAX_CONSUMERS;
 use broker_core::metadata::{Metadata, MetadataChange};
-use cluster::NodeId;
+use cluster::{Capability, NodeId};
 use tokio::time::{Instant, sleep};
 
 use super::Replication;
-use crate::metadata::revision::new_key;
+use crate::metadata::revision::{declares_stream, new_key};
 
 /// How long a change waits for the upgrade of the rules, or for this node's first link to another.
 const UPGRADE_WAIT: Duration = Duration::from_secs(5);
@@ -43,8 +43,42 @@ fn describe_if_new(metadata: &Metadata, change: &MetadataChange) -> Option<Strin
 }
 
 impl Replication {
+    /// Refuses to introduce streams until every node supports them. An existing stream shows that
+    /// for a node that has not connected.
+    async fn check_streams_supported(&self, change: &MetadataChange) -> Result<(), Refusal> {
+        if !declares_stream(change) && !self.metadata.read().introduces_streams(change) {
+            return Ok(());
+        }
+        let supports = |node: NodeId, capability| self.links.supports(node, capability);
+        let end = Instant::now() + UPGRADE_WAIT;
+        loop {
+            let mut lacking = self.other_nodes();
+            lacking.retain(|node| !supports(*node, Capability::Streams));
+            // Every release has `Joining`, so a node without it has never been linked.
+            let earlier = lacking
+                .iter()
+                .find(|node| supports(**node, Capability::Joining));
+            let problem = match (earlier, lacking.first()) {
+                (Some(node), _) => Some((*node, "runs an earlier release")),
+                (None, None) => return Ok(()),
+                _ if !self.all_streams().is_empty() => return Ok(()),
+                (None, Some(node)) => (Instant::now() >= end)
+                    .then_some((*node, "has not connected, so its release is unknown")),
+            };
+            if let Some((node, why)) = problem {
+                let what = format!(
+                    "the queue type 'stream' (node {} {why})",
+                    self.node_name(node)
+                );
+                return Err(Refusal::UpgradeUnfinished { what: what.into() });
+            }
+            sleep(UPGRADE_POLL).await;
+        }
+    }
+
     /// Checks that all nodes can apply a change, if an earlier release does not know it.
     pub(super) async fn check_all_upgraded(&self, change: &MetadataChange) -> Result<(), Refusal> {
+        self.check_streams_supported(change).await?;
         let described = describe_if_new(&self.metadata.read(), change);
         let Some(what) = described else {
             return Ok(());

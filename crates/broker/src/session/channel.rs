@@ -7,6 +7,7 @@
 
 mod commit_wait;
 mod consume;
+mod consume_stream;
 mod get;
 mod patterns;
 mod prepare;
@@ -97,6 +98,8 @@ pub struct Channel {
     /// Whether the channel has settled a delivery of a durable classic queue on this node while in
     /// a cluster.
     has_settled_locally: bool,
+    /// Whether a consumer of the channel has used a named offset of a stream.
+    has_named_offsets: bool,
 }
 
 impl Channel {
@@ -128,6 +131,7 @@ impl Channel {
             waiting_commits: VecDeque::new(),
             last_settles: LastSettlements::default(),
             has_settled_locally: false,
+            has_named_offsets: false,
         }
     }
 
@@ -252,10 +256,12 @@ impl Channel {
         }
         self.stop_replies();
         let session = self.state.connection.clone();
+        let streams = self.streams_with_named_offsets();
         self.node
             .detach(&self.state, ReturnCause::ChannelClosed)
             .await;
         self.wait_for_settlements().await;
+        self.node.commit_named_offsets(&streams).await;
         self.state.close_confirms();
         let ended = {
             let mut channels = session.channels.lock();

@@ -7,6 +7,7 @@ use amqp::Table;
 use broker_core::Refusal;
 use broker_core::metadata::{MetadataChange, QueueDeletion};
 use broker_core::queue::{ChannelId, Consumer, ConsumerId, EntryId, Settlement};
+use broker_core::refusal::StreamError;
 use cluster::NodeId;
 
 use super::node::Node;
@@ -55,6 +56,10 @@ impl Node {
         consumer: ConsumerId,
         prefetch: u16,
     ) -> Option<NodeId> {
+        if let Some(stream) = &queue.stream {
+            stream.reader(consumer)?.set_prefetch(prefetch);
+            return None;
+        }
         let replication = self.replication.as_deref();
         let sent_to =
             replication.and_then(|replication| replication.set_prefetch(consumer, prefetch));
@@ -112,6 +117,10 @@ impl Node {
         how: Settlement,
         last: &mut LastSettlements,
     ) {
+        if let Some(stream) = &queue.stream {
+            let acked = stream.settle(channel, entries, how);
+            return self.stats.counters.acked(acked);
+        }
         let replication = self.replication.as_deref();
         let sending =
             replication.and_then(|replication| replication.buffer_settlement(queue, entries, how));
@@ -185,6 +194,13 @@ impl Node {
 
     /// Removes the ready messages of a queue. Returns how many.
     pub(crate) async fn purge(&self, queue: &Arc<Queue>) -> Result<u64, Refusal> {
+        if queue.stream.is_some() {
+            return Err(Refusal::stream(
+                StreamError::Purge,
+                &queue.name,
+                &queue.vhost,
+            ));
+        }
         match &self.replication {
             Some(replication) => replication.purge(queue).await,
             None => Ok(self.purge_local(queue)),
@@ -199,6 +215,13 @@ impl Node {
         queue: &Queue,
         mut deletion: QueueDeletion,
     ) -> Result<u64, Refusal> {
+        // rabbitmq: a stream ignores the conditions, and reports no messages
+        if queue.stream.is_some() {
+            return self
+                .apply(&MetadataChange::DeleteQueue(deletion))
+                .await
+                .map(|_| 0);
+        }
         let (unused, empty) = (deletion.if_unused, deletion.if_empty);
         let counts = match &self.replication {
             Some(replication) => replication.prepare_deletion(queue, unused, empty).await?,

@@ -228,9 +228,9 @@ pub(crate) struct NodeTraffic {
     vhosts_created: AtomicU64,
     /// The message sizes of closed channels.
     sizes: Mutex<SizeCounts>,
-    /// The totals of deleted queues, indexed by type: classic, quorum.
-    deleted_queues: [Mutex<QueueTraffic>; 2],
-    deaths: [DeathCounters; 2],
+    /// The totals of deleted queues, indexed by type: classic, quorum, stream.
+    deleted_queues: [Mutex<QueueTraffic>; 3],
+    deaths: [DeathCounters; 3],
     /// The socket traffic of closed connections.
     socket_counts: SocketCounters,
     /// The numbers of successful and of failed client logins.
@@ -263,6 +263,7 @@ fn kind_index(kind: QueueKind) -> usize {
     match kind {
         QueueKind::Classic => 0,
         QueueKind::Quorum => 1,
+        QueueKind::Stream => 2,
     }
 }
 

@@ -24,7 +24,7 @@ const MAGIC: [u8; 4] = *b"SLMQ";
 /// The protocol versions that this release supports. For rolling upgrades, each release must
 /// support the newest version of the previous one: `max` is raised first, and `min` a release
 /// later.
-pub(super) const VERSIONS: Versions = Versions { min: 1, max: 13 };
+pub(super) const VERSIONS: Versions = Versions { min: 1, max: 14 };
 
 /// A feature that was added to the cluster protocol after its first version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -73,6 +73,8 @@ pub enum Capability {
     DiskLimits,
     /// Nodes remember which of their consumers is a single active one, and tell the next leader.
     ActiveConsumers,
+    /// Queues can be streams, with their commands in batches, their calls and their statistics.
+    Streams,
     /// A large frame may arrive in pieces, with urgent frames in between.
     FramePieces,
     /// The HTTP API answers queries about problems, traffic, blocked queues, memory, disk usage,
@@ -102,6 +104,7 @@ impl Capability {
             | Self::ActiveConsumers
             | Self::FramePieces
             | Self::ExtendedQueries => 13,
+            Self::Streams => 14,
         }
     }
 }

@@ -247,9 +247,9 @@ fn take_source<M: SnapshotMachine>(command: &Command) -> Option<Proposer<M::Cont
 }
 
 impl<M: SnapshotMachine> SnapshotSource for GroupState<M> {
-    fn read(&self, chunk: &mut dyn FnMut(Bytes) -> bool) -> Result<u64, String> {
+    fn read(&self, receiver: NodeId, chunk: &mut dyn FnMut(Bytes) -> bool) -> Result<u64, String> {
         self.machine
-            .snapshot(chunk)
+            .snapshot_for(receiver, chunk)
             .map_err(|error| error.to_string())
     }
 }

@@ -217,8 +217,9 @@ impl MemberClient {
         self.send_piece(call.0, &SnapshotPiece::Begin { vote, meta })
             .await?;
         let (sender, mut chunks) = mpsc::channel(CHUNKS_AHEAD);
+        let receiver = self.to;
         let reading = tokio::task::spawn_blocking(move || {
-            source.read(&mut |chunk| sender.blocking_send(chunk).is_ok())
+            source.read(receiver, &mut |chunk| sender.blocking_send(chunk).is_ok())
         });
         let mut number = 0;
         while let Some(bytes) = chunks.recv().await {

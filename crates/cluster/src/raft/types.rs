@@ -6,6 +6,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use crate::group::NodeId;
+
 openraft::declare_raft_types!(
     /// The types that openraft is instantiated with.
     pub(crate) TypeConfig:
@@ -55,6 +57,6 @@ pub(crate) enum SnapshotContent {
 
 /// A state machine from which a snapshot can be read.
 pub(crate) trait SnapshotSource: Send + Sync {
-    /// Passes the state to `chunk` in pieces, until `chunk` returns false.
-    fn read(&self, chunk: &mut dyn FnMut(Bytes) -> bool) -> Result<u64, String>;
+    /// Passes the state for `receiver` to `chunk` in pieces, until `chunk` returns false.
+    fn read(&self, receiver: NodeId, chunk: &mut dyn FnMut(Bytes) -> bool) -> Result<u64, String>;
 }

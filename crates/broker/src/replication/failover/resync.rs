@@ -260,7 +260,8 @@ impl Replication {
                 }
             }
             loose.retain(|queue, _| {
-                let queue = self.queue(*queue);
+                // The leader of a stream knows nothing of its deliveries.
+                let queue = self.queue(*queue).filter(|queue| queue.stream.is_none());
                 queue.is_some_and(|queue| queue.driver == QueueDriver::Replicated(group))
             });
             if leader == self.me() {

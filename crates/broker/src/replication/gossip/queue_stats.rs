@@ -294,11 +294,16 @@ impl Replication {
     }
 
     /// Returns the statistics that a queue's leader has reported. Returns `None` if this node leads
-    /// the queue or the current leader has reported nothing.
+    /// the queue or the current leader has reported nothing. For a stream, every node reports a
+    /// part, and the result is their sum.
     pub(crate) fn stats_from_leader(
         &self,
         queue: &Queue,
     ) -> Option<(QueueCounts, QueueTraffic, ResidentCounts)> {
+        if let Some(stream) = &queue.stream {
+            let (counts, traffic) = stream.cluster_stats();
+            return Some((counts, traffic, ResidentCounts::default()));
+        }
         let Leader::Remote(node) = self.queue_leader(queue) else {
             return None;
         };

@@ -12,13 +12,14 @@ use std::time::Duration;
 
 use amqp::Value;
 use broker_core::metadata::{MetadataOutcome, QueueDeclaration};
-use broker_core::settings::QueueKind;
+
 use cluster::NodeId;
 use tokio::time::{Instant, sleep};
 
 use crate::replication::Replication;
 
-const ARGUMENT: &str = "x-quorum-initial-group-size";
+/// The arguments of quorum queues and of streams. Each type refuses that of the other.
+const ARGUMENTS: [&str; 2] = ["x-quorum-initial-group-size", "x-initial-cluster-size"];
 const RESERVED_GROUPS: u32 = 2;
 /// The minimum number of groups at which some are reserved.
 const RESERVE_FROM_GROUPS: u32 = 5;
@@ -78,7 +79,7 @@ impl Replication {
             let mut most = BTreeMap::new();
             for record in metadata
                 .queues()
-                .filter(|record| record.kind == QueueKind::Quorum)
+                .filter(|record| record.kind.is_replicated())
             {
                 let asked = record
                     .settings
@@ -109,7 +110,10 @@ impl Replication {
     /// Returns the number of groups that ordinary queues are spread over, and the reserved group
     /// for this queue if it gets one.
     pub(crate) fn groups_for(&self, wanted: &QueueDeclaration) -> (u32, Option<u32>) {
-        let asked = wanted.arguments.get(ARGUMENT).and_then(Value::as_i64);
+        let asked = ARGUMENTS
+            .iter()
+            .find_map(|key| wanted.arguments.get(key))
+            .and_then(Value::as_i64);
         let size = self.effective_group_size(asked.and_then(|size| u32::try_from(size).ok()));
         let spare = reserved_groups(self.group_count);
         // A node that runs an older release would put the queue into a different group.

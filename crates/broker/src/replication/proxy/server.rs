@@ -38,6 +38,7 @@ impl Replication {
         match call {
             Call::Query(question) => self.on_query(from, number, question),
             Call::Backup { id, step } => self.on_backup_step(from, number, id, step),
+            Call::Stream(call) => self.on_stream_call(from, number, queue, call),
             Call::Purge if let Some(queue) = self.led_queue(queue) => {
                 self.serve_purge(from, number, queue)
             }
@@ -93,7 +94,7 @@ impl Replication {
             }
             Call::ReplicaStatus => self.serve_replica_status(from, queue.id.0),
             // These calls can be slow, so `on_call` runs them in their own tasks.
-            Call::Query(_) | Call::Purge | Call::Backup { .. } => {
+            Call::Query(_) | Call::Purge | Call::Backup { .. } | Call::Stream(_) => {
                 CallResponse::Error(WireError::Unavailable)
             }
             // The caller retries shortly.

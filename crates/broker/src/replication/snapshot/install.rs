@@ -211,6 +211,16 @@ fn install_queue(
     index: u64,
     runs: impl Iterator<Item = MessageRun>,
 ) -> Result<(), SnapshotError> {
+    if let Some(stream) = &queue.stream {
+        let pieces = runs.flat_map(|run| match run {
+            Ok(pieces) => pieces.into_iter().map(Ok).collect(),
+            Err(error) => vec![Err(error)],
+        });
+        super::stream::install(replication, stream, pieces)?;
+        // The stream may have been deleted in the meantime.
+        replication.drop_deleted_stores(vec![queue.store()]);
+        return Ok(());
+    }
     let (store, segments) = (queue.store(), replication.storage.segments());
     let mut successor = QueueBuilder {
         engine: replication,

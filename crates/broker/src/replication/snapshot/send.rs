@@ -9,7 +9,7 @@ use std::io;
 use broker_core::metadata::QueueId;
 use broker_core::queue::{EntryId, EntryState, EntryView};
 use bytes::Bytes;
-use cluster::{Scratch, SnapshotMachine};
+use cluster::{NodeId, Scratch, SnapshotMachine};
 use serde::{Deserialize, Serialize};
 use storage::{SegmentBuffer, StorageError, Tier};
 use thiserror::Error;
@@ -46,6 +46,8 @@ pub(crate) enum SnapshotError {
     Empty,
     #[error("the snapshot received from another member has the invalid message id {0}")]
     EntryId(u64),
+    #[error("the snapshot received from another member has invalid data for stream number {0}")]
+    Stream(u64),
     #[error(
         "cannot send a snapshot yet: this node has messages for queues whose declarations it has not received"
     )]
@@ -92,10 +94,12 @@ impl SnapshotMachine for ReplicatedMetadata {
     }
 }
 
-impl SnapshotMachine for ReplicatedGroup {
-    type Error = SnapshotError;
-
-    fn snapshot(&self, chunk: &mut dyn FnMut(Bytes) -> bool) -> Result<u64, SnapshotError> {
+impl ReplicatedGroup {
+    fn write_snapshot(
+        &self,
+        mut receiver: Option<NodeId>,
+        chunk: &mut dyn FnMut(Bytes) -> bool,
+    ) -> Result<u64, SnapshotError> {
         let replication = self.replication().ok_or(SnapshotError::Stopping)?;
 
         let knows_all =
@@ -105,6 +109,13 @@ impl SnapshotMachine for ReplicatedGroup {
         }
         let mut out = ChunkWriter::default();
         for queue in replication.queues_of(self.stream()) {
+            if let Some(own) = &queue.stream {
+                let add = |piece| out.add(piece, &mut *chunk);
+                if !super::stream::send(&replication, own, &mut receiver, add)? {
+                    return Ok(0);
+                }
+                continue;
+            }
             queue.log_watermark_again(&replication);
             let mut from = 0;
             loop {
@@ -130,6 +141,22 @@ impl SnapshotMachine for ReplicatedGroup {
             .into_iter()
             .for_each(|group| replication.groups.wait_for_removals(group));
         Ok(0)
+    }
+}
+
+impl SnapshotMachine for ReplicatedGroup {
+    type Error = SnapshotError;
+
+    fn snapshot(&self, chunk: &mut dyn FnMut(Bytes) -> bool) -> Result<u64, SnapshotError> {
+        self.write_snapshot(None, chunk)
+    }
+
+    fn snapshot_for(
+        &self,
+        receiver: NodeId,
+        chunk: &mut dyn FnMut(Bytes) -> bool,
+    ) -> Result<u64, SnapshotError> {
+        self.write_snapshot(Some(receiver), chunk)
     }
 
     fn scratch(&self) -> io::Result<Box<dyn Scratch>> {

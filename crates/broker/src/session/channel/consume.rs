@@ -8,6 +8,7 @@ use amqp::Table;
 use broker_core::arguments::ConsumerArguments;
 use broker_core::permission::Operation;
 use broker_core::queue::{Consumer, ConsumerId, Pause, QueueError};
+use broker_core::settings::QueueKind;
 use broker_core::{ConsumerTag, QueueName, Refusal};
 
 use super::Channel;
@@ -109,6 +110,12 @@ impl Channel {
         }
         self.node.check_consumer_limit(&self.state.connection)?;
         let record = self.accessible_queue(&queue)?;
+        if record.kind == QueueKind::Stream {
+            let queue = self.live_queue(&record)?;
+            self.consume_stream(queue, &tag, consume.no_ack, consume.arguments)
+                .await?;
+            return Ok(tag);
+        }
         let arguments =
             ConsumerArguments::parse(&consume.arguments, record.kind, &record.name, &record.vhost)?;
         let queue = self.live_queue(&record)?;
@@ -217,6 +224,9 @@ impl Channel {
         self.node.remove_consumer(&queue, consumer, &mut deferred);
         if let Some(deletion) = self.node.run_deferred(&queue, deferred) {
             let _ = deletion.await;
+        }
+        if self.has_named_offsets {
+            self.node.commit_named_offsets(&[queue]).await;
         }
     }
 

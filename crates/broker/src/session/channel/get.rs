@@ -1,6 +1,7 @@
 //! `basic.get`, for local and remote queues.
 
 use broker_core::permission::Operation;
+use broker_core::refusal::StreamError;
 use broker_core::{QueueName, Refusal};
 
 use super::Channel;
@@ -65,6 +66,9 @@ impl Channel {
         }
         let record = self.accessible_queue(&queue)?;
         let queue = self.live_queue(&record)?;
+        if queue.stream.is_some() {
+            return Err(Refusal::stream(StreamError::Get, &queue.name, &queue.vhost));
+        }
         // Skip this for an empty replicated queue, or polling clients would keep the log busy.
         if !queue.driver.is_replicated() || queue.counts().ready > 0 {
             self.await_log(&queue, 1).await;

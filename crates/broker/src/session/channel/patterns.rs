@@ -47,7 +47,12 @@ impl Channel {
             consumers.map(|(tag, (_, id))| (*id, tag)).collect();
         let next_channel = ChannelId(self.node.next_id());
         for (queue, (consumer, messages)) in by_queue {
-            if let Some(queue) = self.node.queue(queue) {
+            // A stream requeues nothing.
+            if let Some(queue) = self
+                .node
+                .queue(queue)
+                .filter(|queue| queue.stream.is_none())
+            {
                 watcher.on_close_with_unacked(UnackedAtClose {
                     channel: self.state.id,
                     next_channel,

@@ -120,7 +120,7 @@ impl RaftLogStorage<TypeConfig> for GapFilling {
 struct Stateless(RaftLog);
 
 impl SnapshotSource for Stateless {
-    fn read(&self, _: &mut dyn FnMut(Bytes) -> bool) -> Result<u64, String> {
+    fn read(&self, _: crate::NodeId, _: &mut dyn FnMut(Bytes) -> bool) -> Result<u64, String> {
         Ok(0)
     }
 }

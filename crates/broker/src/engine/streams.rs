@@ -1,0 +1,315 @@
+//! The engine's work for streams: applying batches to them, retention, logging named offsets,
+//! reading from disk and delivering.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use broker_core::Timestamp;
+use broker_core::channel::PublishOutcome;
+use broker_core::metadata::QueueId;
+use bytes::Bytes;
+use parking_lot::Mutex;
+use tokio::sync::{Semaphore, oneshot};
+
+use crate::base::clock;
+use crate::base::limits::{DISPATCH_SLICE, DISPATCH_SLICE_BYTES};
+use crate::client::outbox;
+use crate::engine::Engine;
+use crate::format::batch::{BatchCommand, BatchCommands, BlobSpan, StreamCommand};
+use crate::format::stream_block::{BlockEntry, StreamBlock};
+use crate::log::completion::{Completion, PeerReceipt};
+use crate::queue::admission::Load;
+use crate::queue::{Deferred, Queue};
+use crate::stream::reader::{DeliveryRun, Demand, Reader};
+use crate::stream::{ReadOutcome, Stream};
+
+/// The most threads that read blocks from disk at once, for all consumers together.
+const DISK_READS_MAX: usize = 4;
+
+/// The streams of a node.
+pub(crate) struct Streams {
+    /// May include deleted streams, until [`Engine::all_streams`] is called.
+    ids: Mutex<BTreeSet<QueueId>>,
+    /// The streams with a trim that is staged and has no outcome yet.
+    trimming: Arc<Mutex<BTreeSet<QueueId>>>,
+    disk_reads: Arc<Semaphore>,
+}
+
+impl Default for Streams {
+    fn default() -> Self {
+        Self {
+            ids: Mutex::default(),
+            trimming: Arc::default(),
+            disk_reads: Arc::new(Semaphore::new(DISK_READS_MAX)),
+        }
+    }
+}
+
+/// The streams that one batch has commands for. Leaders, followers and recovery all apply a batch
+/// through this, and so assign the same offsets.
+#[derive(Default)]
+pub(super) struct StreamBatch<'a>(BTreeMap<u64, StreamPart<'a>>);
+
+struct StreamPart<'a> {
+    queue: Arc<Queue>,
+    entries: Vec<BlockEntry>,
+    commands: Vec<StreamCommand<'a>>,
+    load: Load,
+    /// The messages that are not dead letters.
+    published: u64,
+}
+
+impl<'a> StreamBatch<'a> {
+    pub(super) fn add(&mut self, queue: &Arc<Queue>) {
+        self.0.entry(queue.id.0).or_insert_with(|| StreamPart {
+            queue: queue.clone(),
+            entries: Vec::new(),
+            commands: Vec::new(),
+            load: Load::default(),
+            published: 0,
+        });
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Applies the batch to each of the streams that does not include it yet.
+    pub(super) fn apply(mut self, engine: &Engine, index: u64, batch: &'a Bytes, is_leading: bool) {
+        self.collect_parts(batch);
+        for part in self.0.into_values() {
+            let Some(stream) = &part.queue.stream else {
+                continue;
+            };
+            if !stream.apply(
+                &engine.storage,
+                (index, batch),
+                part.entries,
+                &part.commands,
+            ) {
+                continue;
+            }
+            if is_leading {
+                stream.count_published(part.published);
+            }
+            if part.queue.report_stream_arrivals(engine, part.load) {
+                engine.release_parked(&part.queue);
+            }
+        }
+    }
+
+    fn collect_parts(&mut self, batch: &'a [u8]) {
+        for command in BatchCommands::of(batch).into_iter().flatten().flatten() {
+            match command {
+                BatchCommand::Publish {
+                    meta,
+                    targets,
+                    blob_at,
+                    blob_len,
+                } => {
+                    let Some(blob) = BlobSpan::of(batch, blob_at, blob_len) else {
+                        continue;
+                    };
+                    for target in targets.iter() {
+                        if let Some(part) = self.0.get_mut(&target) {
+                            part.add_message(&blob, meta.published_at);
+                        }
+                    }
+                }
+                BatchCommand::Stream { queue, command } => {
+                    if let Some(part) = self.0.get_mut(&queue) {
+                        part.commands.push(command);
+                    }
+                }
+                BatchCommand::Remove { .. }
+                | BatchCommand::Returned { .. }
+                | BatchCommand::Watermark { .. } => {}
+            }
+        }
+    }
+}
+
+impl StreamPart<'_> {
+    fn add_message(&mut self, blob: &BlobSpan, arrived: Timestamp) {
+        let (at, len) = (blob.at, blob.len);
+        self.entries.push(BlockEntry { at, len, arrived });
+        let bytes = self.queue.logical_bytes(blob.lengths);
+        self.load.add(Load::of(bytes, len.into()));
+        self.published += u64::from(!blob.dead_lettered);
+    }
+}
+
+type OnOutcome = Box<dyn FnOnce(bool) + Send>;
+
+/// Calls a function once, with whether some staged commands were committed.
+struct CommandReceipt(Mutex<Option<OnOutcome>>);
+
+impl PeerReceipt for CommandReceipt {
+    fn complete(&self, _position: u32, outcome: PublishOutcome) {
+        let then = self.0.lock().take();
+        if let Some(then) = then {
+            then(outcome == PublishOutcome::Stored);
+        }
+    }
+}
+
+impl Drop for CommandReceipt {
+    fn drop(&mut self) {
+        self.complete(0, PublishOutcome::Rejected);
+    }
+}
+
+impl Engine {
+    /// Starts the periodic work for a stream that has just been put into the queue map.
+    pub(super) fn register_stream(&self, stream: &Stream) {
+        stream.on_registered(&self.storage);
+        self.streams.ids.lock().insert(stream.id);
+    }
+
+    pub(crate) fn all_streams(&self) -> Vec<(Arc<Queue>, Arc<Stream>)> {
+        let mut found = Vec::new();
+        self.streams.ids.lock().retain(|id| {
+            let queue = self.queue(*id);
+            let pair = queue.and_then(|queue| Some((queue.clone(), queue.stream.clone()?)));
+            pair.map(|pair| found.push(pair)).is_some()
+        });
+        found
+    }
+
+    /// Runs the periodic work of all streams.
+    pub(crate) fn tick_streams(&self) {
+        let is_memory_low = self.flow.alarms.is_low_on_memory();
+        for (queue, stream) in self.all_streams() {
+            stream.write_out_if_due(&self.storage, is_memory_low);
+            if !stream.pending_offsets.is_being_logged() {
+                drop(self.log_named_offsets(&queue));
+            }
+            self.enforce_retention(&queue, &stream);
+        }
+    }
+
+    /// Logs the removal of the messages that are beyond a stream's limits. Only the leader does,
+    /// and only while it knows the current policies.
+    fn enforce_retention(&self, queue: &Queue, stream: &Stream) {
+        if !self.leads(queue.driver) || self.is_starting() {
+            return;
+        }
+        let Some(first) = stream.due_trim(clock::now()) else {
+            return;
+        };
+        let is_outdated = self.cluster().is_some_and(|own| !own.is_up_to_date());
+        if is_outdated || self.is_fenced(queue.driver) {
+            return;
+        }
+        let (id, trimming) = (queue.id, self.streams.trimming.clone());
+        if !trimming.lock().insert(id) {
+            return;
+        }
+        let then = move |_: bool| {
+            trimming.lock().remove(&id);
+        };
+        self.log_stream_commands(queue, &[StreamCommand::Trim { first }], Box::new(then));
+    }
+
+    fn log_stream_commands(&self, queue: &Queue, commands: &[StreamCommand<'_>], then: OnOutcome) {
+        let receipt = Arc::new(CommandReceipt(Mutex::new(Some(then))));
+        if let Some(group) = queue.driver.group() {
+            let (backlog, completion) = (&self.write_backlog, Completion::Peer(receipt, 0));
+            self.groups
+                .stage_stream_commands(group, backlog, (queue.id, commands), completion);
+        }
+    }
+
+    /// Stages the named offsets that this node's consumers have advanced, if there are any. The
+    /// result receives whether they were committed.
+    pub(crate) fn log_named_offsets(&self, queue: &Queue) -> Option<oneshot::Receiver<bool>> {
+        let stream = queue.stream.as_ref()?;
+        let offsets = stream.pending_offsets.begin_attempt()?;
+        let commands = offsets.iter().map(|(name, offset)| {
+            let offset = *offset;
+            StreamCommand::StoreOffset { name, offset }
+        });
+        let (stream, mut sent) = (stream.clone(), offsets.clone());
+        let (done, outcome) = oneshot::channel();
+        let then = move |is_committed: bool| {
+            if !is_committed {
+                sent.clear();
+            }
+            stream.pending_offsets.end_attempt(&sent);
+            // Usually nobody waits.
+            let _ = done.send(is_committed);
+        };
+        self.log_stream_commands(queue, &Vec::from_iter(commands), Box::new(then));
+        Some(outcome)
+    }
+
+    /// Stages the deletion of a named offset. The result receives whether it was committed.
+    pub(crate) fn log_offset_deletion(&self, queue: &Queue, name: &str) -> oneshot::Receiver<bool> {
+        let (done, outcome) = oneshot::channel();
+        let then = move |is_committed: bool| {
+            // The caller may have stopped waiting.
+            let _ = done.send(is_committed);
+        };
+        let commands = [StreamCommand::DeleteOffset { name }];
+        self.log_stream_commands(queue, &commands, Box::new(then));
+        outcome
+    }
+
+    /// Reads this node's replica at an offset. The disk is read on a blocking thread, so that
+    /// readers of old messages delay no other work.
+    pub(crate) async fn read_replica(&self, stream: &Arc<Stream>, offset: u64) -> ReadOutcome {
+        if let Some(outcome) = stream.read_in_memory(offset) {
+            return outcome;
+        }
+        let permit = self.streams.disk_reads.clone().acquire_owned().await;
+        let (engine, stream) = (self.weak_engine.clone(), stream.clone());
+        let reading = tokio::task::spawn_blocking(move || {
+            let _permit = permit;
+            let engine = engine.upgrade()?;
+            Some(stream.read(&engine.storage, offset))
+        });
+        // Either fails only while the node stops.
+        reading.await.ok().flatten().unwrap_or(ReadOutcome::End)
+    }
+
+    /// Delivers one slice to a consumer: from `block`, and then from the following blocks as far as
+    /// they are in memory. Returns the last block that it has used.
+    pub(crate) fn deliver_from_stream(
+        &self,
+        (queue, stream): (&Arc<Queue>, &Stream),
+        reader: &Reader,
+        mut block: Arc<StreamBlock>,
+    ) -> Arc<StreamBlock> {
+        let is_traced = self.firehose.is_tracing(&queue.vhost);
+        let has_queue = |id: QueueId| self.has_queue(id);
+        let mut run = DeliveryRun {
+            queue_name: queue.name.as_str(),
+            firehose: is_traced.then_some(&self.firehose),
+            has_quotas: self.unacked_quotas.any(),
+            has_queue: &has_queue,
+            messages_left: DISPATCH_SLICE,
+            bytes_left: DISPATCH_SLICE_BYTES,
+            properties: Vec::new(),
+            trace_copies: Vec::new(),
+            exhausted_quotas: Default::default(),
+        };
+        outbox::turn(|| {
+            reader.deliver(stream, &block, &mut run);
+            while run.has_budget()
+                && let Demand::From(offset) = reader.demand()
+                && offset == block.end()
+                && let Some(ReadOutcome::Block(next)) = stream.read_in_memory(offset)
+            {
+                block = next;
+                reader.deliver(stream, &block, &mut run);
+            }
+        });
+        let deferred = Deferred {
+            trace_copies: run.trace_copies,
+            exhausted_quotas: run.exhausted_quotas,
+            ..Deferred::default()
+        };
+        self.run_deferred(queue, deferred);
+        block
+    }
+}

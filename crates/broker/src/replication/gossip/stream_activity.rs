@@ -1,0 +1,93 @@
+//! Sends what this node does for each stream to the other nodes, so that operators see the
+//! consumers and the traffic of the whole cluster on every node.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU32, Ordering};
+
+use broker_core::metadata::QueueId;
+use cluster::{Capability, NodeId};
+use serde::{Deserialize, Serialize};
+
+use crate::replication::Replication;
+use crate::replication::protocol::Wire;
+use crate::stream::activity::{NodeActivity, StreamSummary};
+
+/// Every so many rounds, unchanged reports are sent again, for nodes that have missed them.
+const ROUNDS_BETWEEN_REPEATS: u32 = 5;
+
+const REPORTS_PER_MESSAGE: usize = 64;
+
+/// Part of the link protocol.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(in crate::replication) struct StreamReport {
+    queue: u64,
+    activity: NodeActivity,
+    /// Only from the leader, to a node without a replica.
+    summary: Option<StreamSummary>,
+}
+
+impl StreamReport {
+    /// Returns the largest of the values that the receiver adds up.
+    pub(in crate::replication) fn largest(&self) -> u64 {
+        let own = &self.activity;
+        let summary = self.summary.as_ref();
+        let size = summary.map_or(0, |own| own.next_offset.max(own.bytes).max(own.segments));
+        let counts = [own.consumers, own.published, own.delivered, own.acked];
+        counts.into_iter().fold(size, u64::max)
+    }
+}
+
+/// The number of rounds of reports so far.
+#[derive(Default)]
+pub(in crate::replication) struct StreamReportRounds(AtomicU32);
+
+impl Replication {
+    /// Sends the reports that are due. Called once a second.
+    pub(crate) fn send_stream_reports(&self) {
+        let round = self.stream_report_rounds.0.fetch_add(1, Ordering::Relaxed);
+        let repeat = round.is_multiple_of(ROUNDS_BETWEEN_REPEATS);
+        let mut nodes = self.other_nodes();
+        nodes.retain(|node| self.links.supports(*node, Capability::Streams));
+        let mut reports: BTreeMap<NodeId, Vec<StreamReport>> = BTreeMap::new();
+        for (queue, stream) in self.all_streams() {
+            let Some(activity) = stream.take_report(repeat) else {
+                continue;
+            };
+            for node in &nodes {
+                let needs_summary =
+                    self.leads(queue.driver) && !self.has_replica(*node, queue.driver);
+                reports.entry(*node).or_default().push(StreamReport {
+                    queue: queue.id.0,
+                    activity,
+                    summary: needs_summary.then(|| stream.summary()),
+                });
+            }
+        }
+        for (node, reports) in reports {
+            for some in reports.chunks(REPORTS_PER_MESSAGE) {
+                self.send_to(node, &Wire::StreamReports(some.to_vec()));
+            }
+        }
+    }
+
+    pub(in crate::replication) fn on_stream_reports(
+        &self,
+        from: NodeId,
+        reports: Vec<StreamReport>,
+    ) {
+        for report in reports {
+            if let Some(queue) = self.queue(QueueId(report.queue))
+                && let Some(stream) = &queue.stream
+            {
+                stream.on_report(from.0, report.activity, report.summary);
+            }
+        }
+    }
+
+    /// Stops counting the stream consumers of a node whose link is down.
+    pub(in crate::replication) fn forget_stream_consumers(&self, node: NodeId) {
+        for (_, stream) in self.all_streams() {
+            stream.on_node_down(node.0);
+        }
+    }
+}

@@ -1,0 +1,107 @@
+//! The part of a group's snapshot that holds one stream.
+//!
+//! It starts with the stream's checkpoint, whose `entry` is the first offset that is sent. Blocks
+//! follow. The messages that the receiver already has are left out, so a member that was down for a
+//! while does not receive a long stream again.
+
+use broker_core::metadata::QueueId;
+use bytes::Bytes;
+use cluster::NodeId;
+use tokio::runtime::Handle;
+use tokio::sync::oneshot;
+
+use super::send::{SnapshotError, SnapshotMessage};
+use crate::format::stream_block::StreamBlock;
+use crate::format::stream_checkpoint::StreamState;
+use crate::replication::Replication;
+use crate::stream::{ReadOutcome, Stream};
+
+fn piece(stream: &Stream, entry: u64, blob: Bytes) -> SnapshotMessage {
+    SnapshotMessage {
+        queue: stream.id.0,
+        entry,
+        priority: 0,
+        persistent: true,
+        expires_at: None,
+        delivery_state: Vec::new(),
+        blob,
+    }
+}
+
+/// Blocks until the node has said where its replica ends. The call runs as a task, which a runtime
+/// that stops can cancel.
+fn ask_replica_end(replication: &Replication, node: NodeId, stream: QueueId) -> Option<u64> {
+    let replication = replication.weak_self.upgrade()?;
+    let (answer, answered) = oneshot::channel();
+    Handle::try_current().ok()?.spawn(async move {
+        // The receiver waits until this is sent or dropped.
+        let _ = answer.send(replication.replica_end(node, stream).await);
+    });
+    answered.blocking_recv().ok()?
+}
+
+/// Passes the pieces of a stream to `add`. Returns false as soon as `add` does. `receiver` is
+/// cleared if that node does not respond, so that it is not asked about every other stream.
+pub(super) fn send(
+    replication: &Replication,
+    stream: &Stream,
+    receiver: &mut Option<NodeId>,
+    mut add: impl FnMut(SnapshotMessage) -> Result<bool, SnapshotError>,
+) -> Result<bool, SnapshotError> {
+    let state = stream.state();
+    let mut offset = state.first_offset;
+    if let Some(node) = *receiver
+        && offset < state.next_offset
+    {
+        match ask_replica_end(replication, node, stream.id) {
+            Some(end) => offset = end.clamp(offset, state.next_offset),
+            None => *receiver = None,
+        }
+    }
+    if !add(piece(stream, offset, state.encode()))? {
+        return Ok(false);
+    }
+    while offset < state.next_offset {
+        offset = match stream.read(&replication.storage, offset) {
+            ReadOutcome::Block(block) => {
+                let (bytes, end) = stream.encode_from(block, offset);
+                if !add(piece(stream, offset, bytes))? {
+                    return Ok(false);
+                }
+                end
+            }
+            // Retention has removed them meanwhile, which the receiver learns from the log.
+            ReadOutcome::Skip { to } => to,
+            ReadOutcome::End => break,
+            ReadOutcome::Unreadable { end, why } => {
+                tracing::error!(
+                    queue = stream.id.0,
+                    offset,
+                    end,
+                    why,
+                    "left unreadable messages of a stream out of a snapshot"
+                );
+                end
+            }
+        };
+    }
+    Ok(true)
+}
+
+/// Installs the pieces of a stream. Without any, the stream is newer than the snapshot.
+pub(super) fn install(
+    replication: &Replication,
+    stream: &Stream,
+    mut pieces: impl Iterator<Item = Result<SnapshotMessage, SnapshotError>>,
+) -> Result<(), SnapshotError> {
+    let (storage, invalid) = (&replication.storage, || SnapshotError::Stream(stream.id.0));
+    let Some(head) = pieces.next().transpose()? else {
+        return Ok(stream.save(storage)?);
+    };
+    let state = StreamState::decode(&head.blob).ok_or_else(invalid)?;
+    if head.entry > stream.next_offset().max(state.first_offset) {
+        return Err(invalid());
+    }
+    let blocks = pieces.map(|piece| StreamBlock::decode(piece?.blob).ok_or_else(invalid));
+    stream.install(storage, state, blocks)
+}

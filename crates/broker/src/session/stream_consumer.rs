@@ -1,0 +1,153 @@
+//! The task of one consumer of a stream. It fetches the block at the consumer's position and
+//! delivers it in slices, for as long as the consumer has credit.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::format::stream_block::StreamBlock;
+use crate::queue::Queue;
+use crate::session::node::{Node, WeakNode};
+use crate::stats::incidents::IncidentKind;
+use crate::stream::reader::{Demand, Reader};
+use crate::stream::{ReadOutcome, Stream};
+
+/// A consumer that is blocked for this long frees its block, and reads it again later.
+const BLOCK_KEPT_FOR: Duration = Duration::from_secs(1);
+
+/// How often a waiting consumer in a cluster checks that its node still has a replica.
+const REPLICA_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The delay before a node without a replica looks for the stream's leader again.
+const LEADER_RETRY_DELAY: Duration = Duration::from_millis(100);
+
+/// The least time between two incidents of one consumer.
+const INCIDENT_INTERVAL: Duration = Duration::from_secs(60);
+
+pub(super) struct StreamConsumer {
+    /// Weak, so that a waiting consumer does not keep a stopped node alive.
+    node: WeakNode,
+    queue: Arc<Queue>,
+    stream: Arc<Stream>,
+    reader: Arc<Reader>,
+    /// The messages that the consumer has missed since the last incident.
+    missed: u64,
+    last_incident: Option<Instant>,
+}
+
+impl StreamConsumer {
+    pub(super) fn spawn(node: &Node, queue: Arc<Queue>, stream: Arc<Stream>, reader: Arc<Reader>) {
+        let consumer = Self {
+            node: node.downgrade(),
+            queue,
+            stream,
+            reader,
+            missed: 0,
+            last_incident: None,
+        };
+        tokio::spawn(consumer.run());
+    }
+
+    async fn run(mut self) {
+        let mut held: Option<Arc<StreamBlock>> = None;
+        loop {
+            let offset = match self.reader.demand() {
+                Demand::Ended => return,
+                Demand::From(offset) => offset,
+                Demand::Blocked if held.is_none() => {
+                    self.reader.wake.notified().await;
+                    continue;
+                }
+                Demand::Blocked => {
+                    let woken = timeout(BLOCK_KEPT_FOR, self.reader.wake.notified()).await;
+                    held = held.filter(|_| woken.is_ok());
+                    continue;
+                }
+            };
+            let outcome = match held.take().filter(|block| block.contains(offset)) {
+                Some(block) => ReadOutcome::Block(block),
+                None => self.fetch(offset).await,
+            };
+            let Some(node) = self.node.upgrade() else {
+                return;
+            };
+            match outcome {
+                ReadOutcome::Block(block) => {
+                    let source = (&self.queue, &*self.stream);
+                    held = Some(node.deliver_from_stream(source, &self.reader, block));
+                    drop(node);
+                    tokio::task::yield_now().await;
+                }
+                ReadOutcome::Skip { to } => self.skip_to(&node, to),
+                ReadOutcome::End => {}
+                ReadOutcome::Unreadable { end, why } => return self.give_up(offset, end, &why),
+            }
+        }
+    }
+
+    /// Reads at an offset. If there is no message yet, waits for a change before it returns.
+    async fn fetch(&self, offset: u64) -> ReadOutcome {
+        let Some(node) = self.node.upgrade() else {
+            return ReadOutcome::End;
+        };
+        // Created before the read, so that no later message is missed.
+        let changed = self.stream.changed.notified();
+        let local = node.read_replica(&self.stream, offset).await;
+        if !matches!(local, ReadOutcome::End) {
+            return local;
+        }
+        if let Some(replication) = &node.replication
+            && !replication.has_replica(replication.me(), self.queue.driver)
+        {
+            match replication.poll_stream_at_leader(&self.queue, offset).await {
+                Some(remote) => return remote,
+                None => sleep(LEADER_RETRY_DELAY).await,
+            }
+            return ReadOutcome::End;
+        }
+        let is_clustered = node.is_clustered();
+        drop(node);
+        tokio::select! {
+            biased;
+            () = changed => {}
+            () = self.reader.wake.notified() => {}
+            () = sleep(REPLICA_CHECK_INTERVAL), if is_clustered => {}
+        }
+        ReadOutcome::End
+    }
+
+    /// Moves the consumer past the messages that retention has removed, and reports that.
+    fn skip_to(&mut self, node: &Node, offset: u64) {
+        self.missed += self.reader.skip_to(offset);
+        let is_recent = |last: Instant| last.elapsed() < INCIDENT_INTERVAL;
+        if self.last_incident.is_some_and(is_recent) {
+            return;
+        }
+        self.last_incident = Some(Instant::now());
+        let kind = IncidentKind::ConsumerOvertaken {
+            consumer: self.reader.consumer().tag,
+            client: self.reader.channel.client_and_number().0,
+            messages: std::mem::take(&mut self.missed),
+            offset,
+        };
+        node.report_incident(&self.queue, kind);
+    }
+
+    /// Cancels the consumer at messages that cannot be read. Skipping them would hide their loss
+    /// from the client.
+    fn give_up(&self, offset: u64, end: u64, why: &str) {
+        let consumer = self.reader.consumer();
+        if !self.stream.cancel(consumer.id) {
+            return;
+        }
+        tracing::error!(
+            vhost = %self.queue.vhost, queue = %self.queue.name, consumer = %consumer.tag,
+            offset, end, why,
+            "cancelled a consumer because messages of its stream cannot be read from disk; it can \
+             continue at the offset `end`. To find the damage, stop the node and run `sluicemq \
+             check-data`"
+        );
+        self.reader.channel.consumer_cancelled(&consumer.tag);
+    }
+}
