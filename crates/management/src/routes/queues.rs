@@ -9,6 +9,8 @@ use broker_core::metadata::{
     Destination, MetadataChange, QueueDeclaration, QueueDeletion, QueueRecord, Vhost,
 };
 use broker_core::permission::Operation;
+use broker_core::refusal::StreamError;
+use broker_core::settings::QueueKind;
 use broker_core::{QueueName, Refusal, UserName, VhostName};
 use management_api::Binding;
 use serde_json::{Value, json};
@@ -397,10 +399,14 @@ async fn set_paused(
     queue: &str,
     paused: bool,
 ) -> Result<StatusCode> {
-    let id = find(api, caller, vhost, queue)?.id;
+    let record = find(api, caller, vhost, queue)?;
     let operation = Operation::QueuePause { queue };
     caller.check_permission(&api.broker().metadata(), vhost, &operation)?;
-    api.apply(MetadataChange::SetQueuePaused { queue: id, paused })
+    if paused && record.kind == QueueKind::Stream {
+        return Err(Refusal::stream(StreamError::Action, &record.name, vhost).into());
+    }
+    let queue = record.id;
+    api.apply(MetadataChange::SetQueuePaused { queue, paused })
         .await?;
     Ok(StatusCode::NO_CONTENT)
 }

@@ -64,6 +64,8 @@ async fn a_stream_shows_its_offsets_and_refuses_what_would_remove_messages() {
     let refused = admin.delete(&format!("{STREAM}/contents")).await;
     let reason = "queue.purge not supported by stream queues queue 's' in vhost '/'";
     refused.expect_refusal(400, "bad_request", reason);
+    let refused = admin.put(&format!("{STREAM}/pause"), json!({})).await;
+    refused.expect_status(400);
     let refused = admin.post(&format!("{STREAM}/redrive"), json!({})).await;
     refused.expect_status(400);
 
