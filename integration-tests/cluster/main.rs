@@ -39,6 +39,7 @@ mod retries;
 mod scenario;
 mod small_journal;
 mod soak;
+mod streams;
 mod tenants;
 mod unacked;
 mod vhost_defaults;

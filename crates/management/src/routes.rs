@@ -36,6 +36,7 @@ mod quorum;
 mod reload;
 mod setting_hints;
 mod single_sign_on;
+mod streams;
 mod users;
 mod vhosts;
 mod web_ui;
@@ -73,6 +74,7 @@ fn all() -> RouteTable {
         .merge(cluster::paths())
         .merge(groups::paths())
         .merge(quorum::paths())
+        .merge(streams::paths())
         .merge(messages::paths())
         .merge(bindings::paths())
         .merge(clients::paths())

@@ -79,6 +79,8 @@ pub enum Capability {
     ActiveConsumers,
     /// A query of the HTTP API may come from a user of an external authentication back end.
     ExternalUsers,
+    /// Queues can be streams, with their commands in batches, their calls and their statistics.
+    Streams,
     /// A large frame may arrive in pieces, with urgent frames in between.
     FramePieces,
     /// The HTTP API answers queries about problems, traffic, blocked queues, memory, disk usage,
@@ -114,6 +116,7 @@ impl Capability {
             | Self::FramePieces
             | Self::ExtendedQueries => 13,
             Self::CommittedMembers => 14,
+            Self::Streams => 14,
         }
     }
 }

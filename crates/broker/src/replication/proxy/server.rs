@@ -38,6 +38,7 @@ impl Replication {
         match call {
             Call::Query(question) => self.on_query(from, number, question),
             Call::Backup { id, step } => self.on_backup_step(from, number, id, step),
+            Call::Stream(call) => self.on_stream_call(from, number, queue, call),
             Call::Purge if let Some(queue) = self.led_queue(queue) => {
                 self.serve_purge(from, number, queue)
             }
@@ -97,7 +98,7 @@ impl Replication {
             Call::ReplicaStatus
             | Call::CommittedMembers { .. }
             | Call::Query(_)
-            | Call::Purge
+            | Call::Purge | Call::Stream(_)
             | Call::Backup { .. } => CallResponse::Error(WireError::Unavailable),
             // The caller retries shortly.
             Call::Get { .. } if self.is_fenced(queue.driver) || self.is_starting() => {
