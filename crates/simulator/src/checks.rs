@@ -5,6 +5,7 @@ mod availability;
 mod deliveries;
 mod publishes;
 mod queues;
+mod streams;
 #[cfg(test)]
 mod tests;
 mod timeline;
@@ -67,6 +68,7 @@ pub(crate) fn judge(records: &[Record], is_drained: bool) -> Verdict {
         deliveries::check(&timeline, entries, &mut violations);
     }
     queues::check(&timeline, &mut violations);
+    streams::check(records, &timeline, &mut violations);
     let longest_stall = availability::check(records, &timeline, &mut violations);
     violations.sort_by_key(|violation| violation.at);
     Verdict {

@@ -3,6 +3,7 @@
 
 mod operator;
 mod status;
+mod stream_contents;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,6 +13,7 @@ use broker::Broker;
 pub(crate) use self::operator::Command;
 use self::operator::Operator;
 pub(crate) use self::status::{Contents, Status};
+pub(crate) use self::stream_contents::StreamContents;
 use crate::clients::{self, Role, Workload};
 use crate::environment::network::SimulatedNetwork;
 use crate::environment::scheduler::{self, now};
@@ -140,8 +142,16 @@ impl Cluster {
         &self,
         read: fn(&Broker) -> T,
     ) -> Result<Vec<T>, String> {
+        self.query_async(move |broker| async move { read(&broker) })
+    }
+
+    /// Like `query`, for a question that may have to wait.
+    pub(crate) fn query_async<T: Send + 'static, F: Future<Output = T> + Send + 'static>(
+        &self,
+        read: impl FnOnce(Broker) -> F + Copy + Send + 'static,
+    ) -> Result<Vec<T>, String> {
         let ask = |node: &Node| {
-            let task = node.spawn(|broker| async move { read(&broker) });
+            let task = node.spawn(read);
             task.ok_or_else(|| format!("node {} is not serving", node.number))
         };
         let tasks: Vec<Task<T>> = self.nodes.iter().map(ask).collect::<Result<_, _>>()?;

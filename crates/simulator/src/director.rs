@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use crate::checks::stalls;
 use crate::clients::{self, Role};
-use crate::cluster::{Cluster, Contents, Status};
+use crate::cluster::{Cluster, Contents, Status, StreamContents};
 use crate::environment::scheduler::now;
 use crate::faults;
 use crate::history::{self, Check, Event};
@@ -59,6 +59,9 @@ fn run_phases(cluster: &mut Cluster) -> Result<(), Unmet> {
         Some(role) => Err(not_live(format!("a client gets no answer: {role}"))),
         None => compare_members(cluster, |queue| queue != Queue::Backlog),
     })?;
+    for stream in wait_for(cluster, compare_streams)? {
+        history::record(Event::StreamHolds(stream.queue, stream.messages));
+    }
     cluster.add_client(Role::Consumer(Queue::Backlog));
     wait_for(cluster, |cluster| compare_members(cluster, |_| true))
 }
@@ -184,6 +187,23 @@ fn compare_members(cluster: &Cluster, must_be_empty: fn(Queue) -> bool) -> Resul
         }
     }
     Ok(())
+}
+
+/// Returns the streams once all nodes show the same messages at the same offsets, without a gap.
+fn compare_streams(cluster: &Cluster) -> Result<Vec<StreamContents>, Unmet> {
+    let mut shown = cluster.query_async(StreamContents::of).map_err(not_live)?;
+    let numbers = cluster.numbers();
+    for (node, streams) in numbers.iter().zip(&shown) {
+        if let Some(stream) = streams.iter().find(|stream| !stream.is_dense()) {
+            let text = format!("{} has a gap on node {node}", stream.queue.name());
+            return Err((Check::StreamOffset, text));
+        }
+        if *streams != shown[0] {
+            let text = format!("nodes {} and {node} show different streams", numbers[0]);
+            return Err((Check::MembersEqual, text));
+        }
+    }
+    Ok(shown.swap_remove(0))
 }
 
 /// Describes the messages of a replica, and names those that another one lacks.

@@ -48,6 +48,10 @@ pub(crate) enum Check {
     DeliveryLimit,
     /// Only the publishes of a commit are delivered
     Transaction,
+    /// A message of a stream has the same offset for all consumers and on all members
+    StreamOffset,
+    /// A consumer of a stream skips only what was acknowledged or what retention has removed
+    StreamPosition,
     /// A queue stays near its capacity
     Capacity,
     /// A queue with `reject-publish` confirms nothing above its length limit
@@ -83,6 +87,10 @@ pub(crate) enum Step {
     Delivered {
         redelivered: bool,
         count: u32,
+    },
+    /// It was delivered from a stream.
+    Read {
+        offset: u64,
     },
     Acked,
     Requeued,
@@ -128,6 +136,8 @@ pub(crate) enum Event {
     Ended(u64),
     /// The cluster is healthy.
     Recovered,
+    /// What a stream holds in the end, as offsets with their messages.
+    StreamHolds(Queue, Vec<(u64, MessageId)>),
     Note(String),
     /// A rule was broken in a way that the other events do not show.
     Violated(Check, String),
@@ -169,6 +179,9 @@ impl fmt::Display for Record {
             Event::Isolated { node, .. } => write!(f, "node {node} is cut off from all others"),
             Event::Ended(node) => write!(f, "the process of node {node} has ended"),
             Event::Recovered => write!(f, "the cluster is healthy"),
+            Event::StreamHolds(queue, messages) => {
+                write!(f, "{} holds {} messages", queue.name(), messages.len())
+            }
             Event::Note(text) => f.write_str(text),
             Event::Violated(check, text) => write!(f, "VIOLATION of {check}: {text}"),
         }

@@ -219,6 +219,8 @@ impl Planner {
             queues.push(Queue::DeadLetters);
         }
         queues.push(Queue::Backlog);
+        let (whole, trimmed) = (Some(Queue::Stream), Some(Queue::TrimmedStream));
+        queues.extend(self.pick([None, whole, whole, trimmed]));
         queues
     }
 

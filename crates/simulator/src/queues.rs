@@ -15,7 +15,7 @@ pub(crate) const PREFETCH: usize = 4;
 /// The direct exchange in front of [`Queue::Routed`].
 pub(crate) const EXCHANGE: &str = "routes";
 
-/// A queue. All but `Classic` are quorum queues.
+/// A queue. All but `Classic` and the two streams are quorum queues.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Queue {
     /// Has no consumer until the end, so its messages reach segments and snapshots.
@@ -40,9 +40,29 @@ pub(crate) enum Queue {
     SingleActive,
     /// Is reached through bindings that keep changing.
     Routed,
+    /// A stream without retention, whose consumer has a named offset.
+    Stream,
+    /// A stream that keeps only its newest messages.
+    TrimmedStream,
 }
 
 impl Queue {
+    pub(crate) fn is_stream(self) -> bool {
+        matches!(self, Self::Stream | Self::TrimmedStream)
+    }
+
+    /// Returns the arguments of a consumer.
+    pub(crate) fn consumer_arguments(self) -> Table {
+        let mut table = Table::default();
+        if self.is_stream() {
+            table.push("x-stream-offset", "first");
+        }
+        if self == Self::Stream {
+            table.push("x-stream-offset-name", "reader");
+        }
+        table
+    }
+
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Backlog => "backlog",
@@ -56,6 +76,8 @@ impl Queue {
             Self::Transactions => "transactions",
             Self::SingleActive => "single-active",
             Self::Routed => "routed",
+            Self::Stream => "stream",
+            Self::TrimmedStream => "trimmed-stream",
         }
     }
 
@@ -72,6 +94,14 @@ impl Queue {
         let mut table = Table::default();
         if self == Self::Classic {
             table.push("x-queue-type", "classic");
+            return table;
+        }
+        if self.is_stream() {
+            table.push("x-queue-type", "stream");
+            if self == Self::TrimmedStream {
+                table.push("x-max-length-bytes", Value::I64(20_000));
+                table.push("x-stream-max-segment-size-bytes", Value::I64(4_000));
+            }
             return table;
         }
         table.push("x-queue-type", "quorum");
@@ -116,6 +146,6 @@ impl Queue {
     /// Returns whether only a missing leader or majority keeps its publishes from being confirmed.
     pub(crate) fn always_confirms(self) -> bool {
         use Queue::{Backlog, Reconnects, Retries, SingleActive, Work};
-        matches!(self, Backlog | Work | Reconnects | Retries | SingleActive)
+        matches!(self, Backlog | Work | Reconnects | Retries | SingleActive) || self.is_stream()
     }
 }

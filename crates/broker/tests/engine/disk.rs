@@ -34,7 +34,7 @@ pub(crate) fn id_of(broker: &Broker, queue: &str) -> QueueId {
     found.expect("the queue is declared").id
 }
 
-async fn wait_until(what: &str, mut holds: impl FnMut() -> bool) {
+pub(crate) async fn wait_until(what: &str, mut holds: impl FnMut() -> bool) {
     let waiting = async {
         while !holds() {
             tokio::time::sleep(Duration::from_millis(2)).await;

@@ -10,4 +10,5 @@ mod idle;
 mod messages;
 mod metadata;
 mod quorum;
+mod streams;
 mod tenants;

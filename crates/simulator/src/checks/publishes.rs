@@ -16,7 +16,8 @@ pub(super) fn check(
         |check, entry, text| violations.push(Violation::of_message(check, entry, text));
     let find = |step| entries.iter().find(|entry| entry.step == step);
     let published = find(Step::Published);
-    let is_delivery = |entry: &&Entry| matches!(entry.step, Step::Delivered { .. });
+    let is_delivery =
+        |entry: &&Entry| matches!(entry.step, Step::Delivered { .. } | Step::Read { .. });
     for delivery in entries.iter().filter(is_delivery) {
         let source = match delivery.queue {
             Queue::DeadLetters => Queue::Retries,
@@ -62,7 +63,7 @@ pub(super) fn check(
             confirmed,
             "was routed by a removed binding",
         );
-    } else if is_drained && find(Step::Acked).is_none() {
+    } else if is_drained && !published.queue.is_stream() && find(Step::Acked).is_none() {
         report(
             Check::Lost,
             confirmed,

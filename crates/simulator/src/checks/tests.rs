@@ -118,6 +118,34 @@ fn only_published_and_committed_messages_are_delivered() {
 }
 
 #[test]
+fn a_message_of_a_stream_keeps_its_offset_and_no_consumer_skips_it() {
+    let read = |offset| Step::Read { offset };
+    let holds =
+        |messages: &[(u64, MessageId)]| Event::StreamHolds(Queue::Stream, messages.to_vec());
+    let history = History::of(Queue::Stream)
+        .confirmed(1)
+        .confirmed(2)
+        .steps(2, 1, &[read(0)]);
+    history.clone().then(holds(&[(0, 1), (1, 2)])).violates(&[]);
+    history
+        .clone()
+        .then(holds(&[(0, 1)]))
+        .violates(&[Check::Lost]);
+    history
+        .clone()
+        .steps(3, 2, &[read(0)])
+        .violates(&[Check::StreamOffset]);
+    history
+        .clone()
+        .steps(3, 2, &[read(1)])
+        .violates(&[Check::StreamPosition]);
+    history
+        .steps(2, 1, &[Acked])
+        .steps(3, 2, &[read(1)])
+        .violates(&[]);
+}
+
+#[test]
 fn new_messages_keep_their_order() {
     let history = History::of(Queue::Work)
         .confirmed(1)

@@ -123,7 +123,7 @@ impl Timeline {
                     period.time.end = period.time.end.min(at);
                 }
             }
-            Event::Note(_) | Event::Violated(..) => {}
+            Event::StreamHolds(..) | Event::Note(_) | Event::Violated(..) => {}
         }
     }
 

@@ -55,7 +55,13 @@ impl Inbox {
         let count = properties.and_then(|own| own.header("x-delivery-count")?.as_i64());
         let count = count.unwrap_or(0) as u32;
         let message = message_of(view.body);
-        self.record(message, Step::Delivered { redelivered, count });
+        let offset = properties.and_then(|own| own.header("x-stream-offset")?.as_i64());
+        let step = offset.map_or(Step::Delivered { redelivered, count }, |offset| {
+            Step::Read {
+                offset: offset as u64,
+            }
+        });
+        self.record(message, step);
         self.received
             .with(|own| own.deliveries.push((tag, message)));
     }

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use amqp::Table;
 use broker::Consume;
 use broker_core::{ConsumerTag, Refusal};
 
@@ -40,12 +39,16 @@ pub(super) async fn consume(
             consumer_tag: tag.clone(),
             no_ack: false,
             exclusive: false,
-            arguments: Table::default(),
+            arguments: queue.consumer_arguments(),
         };
         channel.consume(consume).await?;
         channel.start_consumer(&tag);
     }
-    let lifetime = if queue == Queue::Reconnects { 3 } else { 10 };
+    let lifetime = if queue == Queue::Reconnects || queue.is_stream() {
+        3
+    } else {
+        10
+    };
     let end = now() + around(Duration::from_secs(lifetime));
     // The deliveries, by the time at which they are settled.
     let mut held = BTreeSet::new();
