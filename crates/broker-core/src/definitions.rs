@@ -10,7 +10,6 @@ mod export;
 mod import;
 mod progress;
 mod report;
-mod skipped_streams;
 mod unsupported;
 
 use serde::{Deserialize, Serialize};
@@ -18,7 +17,6 @@ use serde::{Deserialize, Serialize};
 pub use import::{ImportPlan, parse_default_queue_type, parse_tags};
 pub use progress::{ImportProgress, PendingChange};
 pub use report::{ImportError, ImportNote, ImportReport, ImportedObject};
-pub use skipped_streams::record_skipped_streams;
 pub use unsupported::inactive_parameter_warning;
 
 use crate::names::{ExchangeName, QueueName, UserName, VhostName};

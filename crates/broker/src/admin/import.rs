@@ -3,16 +3,13 @@
 use std::mem::{Discriminant, discriminant};
 
 use broker_core::UserName;
-use broker_core::definitions::{
-    ImportError, ImportPlan, ImportProgress, ImportReport, record_skipped_streams,
-};
+use broker_core::definitions::{ImportError, ImportPlan, ImportProgress, ImportReport};
 use broker_core::metadata::MetadataChange;
 
 use crate::broker::Broker;
 
 impl Broker {
-    /// Applies the changes in order. Queues of an unsupported type are skipped with their bindings,
-    /// so that the definitions of a RabbitMQ cluster can be imported without its streams.
+    /// Applies the changes in order. Queues of an unsupported type are skipped with their bindings.
     ///
     /// New exchanges and queues record `author`, the user who requested the import.
     ///
@@ -46,7 +43,6 @@ impl Broker {
         }
         let report = progress.into_report();
         log(&report, refused.is_none());
-        self.record_skipped_streams(&report).await;
         match refused {
             Some((_, error)) => Err(error),
             None => Ok(report),
@@ -61,15 +57,6 @@ impl Broker {
             declaration.user = author
                 .filter(|user| !metadata.has_queue_limit(user))
                 .cloned();
-        }
-    }
-
-    async fn record_skipped_streams(&self, report: &ImportReport) {
-        let change = record_skipped_streams(&self.metadata(), &report.unsupported_queues);
-        if let Some(change) = change
-            && let Err(refusal) = self.apply(&change).await
-        {
-            tracing::warn!(%refusal, "failed to record the skipped streams for `sluicectl doctor`");
         }
     }
 }

@@ -30,7 +30,6 @@
 use std::sync::Arc;
 
 use broker_core::metadata::{ExchangeRecord, MetadataEvent, QueueId, QueueRecord};
-
 use rustc_hash::{FxHashMap, FxHashSet};
 use storage::{Recovery, Replayed, ReplayedRecord, StoreId};
 

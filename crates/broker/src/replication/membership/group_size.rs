@@ -12,7 +12,6 @@ use std::time::Duration;
 
 use amqp::Value;
 use broker_core::metadata::{MetadataOutcome, QueueDeclaration};
-
 use cluster::NodeId;
 use tokio::time::{Instant, sleep};
 
