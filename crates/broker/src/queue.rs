@@ -132,7 +132,8 @@ pub(crate) struct Queue {
     /// Decides whether a publish is enqueued or parked.
     pub(crate) admission: AdmissionControl,
     /// Set if this is the store of a delayed exchange. Clients cannot see such a queue.
-    pub(crate) delayed_exchange: Option<ExchangeName>,
+    /// Boxed, so that other queues spend one word on it.
+    pub(crate) delayed_exchange: Option<Box<ExchangeName>>,
     /// Set if this is a stream. The state machine then has no messages and no consumers.
     pub(crate) stream: Option<Arc<Stream>>,
     state: StateLock,

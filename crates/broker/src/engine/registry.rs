@@ -33,7 +33,7 @@ impl Engine {
     /// Creates the store of a delayed exchange, without registering it.
     pub(super) fn new_delay_store(&self, record: &QueueRecord, exchange: ExchangeName) -> Queue {
         let mut store = self.new_queue(record);
-        store.delayed_exchange = Some(exchange);
+        store.delayed_exchange = Some(Box::new(exchange));
         store
     }
 
