@@ -116,6 +116,7 @@ impl Channel {
             let queue = self.live_queue(&record)?;
             self.consume_stream(queue, &tag, consume.no_ack, consume.arguments)
                 .await?;
+            self.publish_consumer_created(&tag, &queue.name, consume.no_ack, consume.exclusive, &consume.arguments);
             return Ok(tag);
         }
         let arguments =
