@@ -286,8 +286,11 @@ auth_oauth2:
 management_oauth2:
   # Show a login button for each resource server that has a client_id.
   enabled: false
-  # Then leave out the form for a user name and a password. The HTTP API still accepts passwords.
+  # Then leave out the form for a user name and a password.
   hide_login_form: true
+  # Refuse user names and passwords over HTTP, including for metrics_need_login, so that only bearer
+  # tokens and the operator key work. This applies even if enabled is false.
+  disable_basic_auth: false
   # The provider's name on the button.
   label: null
   # The client that is registered at the provider for the web UI. A public client has no secret.

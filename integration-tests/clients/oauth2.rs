@@ -36,12 +36,16 @@ fn now() -> u64 {
 
 impl Scene {
     fn start() -> Scene {
+        Scene::start_with(&[])
+    }
+
+    fn start_with(settings: &[&str]) -> Scene {
         let pair = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256);
         let pair = pair.expect("A key can be generated.");
         let files = SettingsFile::new(SETTINGS);
         files.write_beside("key.pem", &pair.public_key_pem());
         Scene {
-            broker: files.start_broker(&[]),
+            broker: files.start_broker(settings),
             key: EncodingKey::from_ec_der(&pair.serialize_der()),
             _files: files,
         }
@@ -73,6 +77,15 @@ impl Scene {
 
     fn http(&self) -> Http {
         Http::new(self.broker.management().expect("The HTTP API is on."))
+    }
+
+    fn sluicectl(&self) -> Command {
+        let address = self.broker.management().expect("The HTTP API is on.");
+        let mut command = Command::new(programs::built("sluicectl"));
+        command
+            .env_clear()
+            .env("SLUICECTL_URL", format!("http://{address}"));
+        command
     }
 
     fn get(&self, path: &str, token: &str) -> Answer {
@@ -248,16 +261,12 @@ fn the_http_api_and_sluicectl_take_a_token() {
             .as_nobody();
         assert_eq!(options.send().body, json!({"password": true, "oauth2": []}));
 
-        let url = format!(
-            "http://{}",
-            scene.broker.management().expect("The HTTP API is on.")
-        );
         let token = scene.token(json!({"scope": "mq.tag:management mq.configure:%2F/bob-*"}));
         let declare = |queue: &str| {
-            let output = Command::new(programs::built("sluicectl"))
-                .env_clear()
+            let output = scene
+                .sluicectl()
                 .env("SLUICECTL_ACCESS_TOKEN", &token)
-                .args(["--url", &url, "declare", "queue", queue])
+                .args(["declare", "queue", queue])
                 .output();
             output.expect("sluicectl must start.")
         };
@@ -265,5 +274,38 @@ fn the_http_api_and_sluicectl_take_a_token() {
         assert!(output.status.success(), "{output:?}");
         // The operator key of this machine would permit it.
         assert!(!declare("alice-1").status.success());
+    });
+}
+
+#[test]
+fn passwords_can_be_refused_over_http() {
+    own_broker(|| {
+        let scene = Scene::start_with(&["management_oauth2.disable_basic_auth=true"]);
+        assert_eq!(scene.http().send("GET", "/api/whoami", None).status, 401);
+        let token = scene.token(json!({}));
+        assert_eq!(scene.get("/api/whoami", &token).status, 200);
+        Connection::open(scene.broker.address()).close();
+    });
+}
+
+#[test]
+fn auth_test_explains_a_token() {
+    own_broker(|| {
+        let scene = Scene::start();
+        let explain = |changes: Value| {
+            let output = scene
+                .sluicectl()
+                .args(["auth", "test", "--jwt", &scene.token(changes)])
+                .output();
+            let output = output.expect("sluicectl must start.");
+            String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned()
+        };
+        let text = explain(json!({"scope": "mq.read:%2F/u-{sub} read:*/*"}));
+        assert!(
+            text.contains("u-bob") && text.contains("without the prefix"),
+            "{text}"
+        );
+        let text = explain(json!({"iss": "other"}));
+        assert!(text.contains("auth_oauth2.accepted_issuers"), "{text}");
     });
 }

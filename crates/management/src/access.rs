@@ -448,6 +448,12 @@ pub(crate) async fn check_login(
     if user == OPERATOR && is_operator_key(api, password, peer) {
         return Ok(Caller::operator());
     }
+    // A bearer token has no user name.
+    if api.options().single_sign_on.refuses_passwords && !user.is_empty() {
+        return Err(ApiError::NotAuthorised(
+            "Basic authentication is disabled; use an access token",
+        ));
+    }
     let login = Login {
         user: user.to_owned(),
         secret: Some(password.to_vec()),

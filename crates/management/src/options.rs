@@ -67,6 +67,8 @@ pub struct SingleSignOn {
     pub logins: Vec<Arc<BrowserLogin>>,
     /// Whether the login page has no form for a user name and a password.
     pub hides_login_form: bool,
+    /// Whether the HTTP API accepts only bearer tokens and the operator key.
+    pub refuses_passwords: bool,
 }
 
 /// A setting that the node does not apply.

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use auth::backend::oauth2::OAuth2Backend;
 use auth::backend::{
     Backend, HttpBackend, HttpBackendOptions, HttpUrl, InternalBackend, LdapBackend,
     LdapBackendOptions, LdapGroup,
@@ -15,7 +16,7 @@ use settings::{AuthHttp, AuthLdap, AuthLdapGroup, HttpMethod, Secret, Settings};
 use tls::OutgoingTlsOptions;
 
 use crate::failure::Failure;
-use crate::wiring;
+use crate::{oauth2, wiring};
 
 /// Creates the authenticator with the configured chain.
 pub(crate) fn authenticator(
@@ -37,7 +38,8 @@ pub(crate) fn check(settings: &Settings) -> Result<(), Failure> {
         }
     }
 
-    authenticator(settings, Arc::new(NoUsers)).map(drop)
+    authenticator(settings, Arc::new(NoUsers))?;
+    oauth2::single_sign_on(settings).map(drop)
 }
 
 fn chain(
@@ -77,6 +79,7 @@ fn backend(
     Ok(match name {
         HttpBackend::NAME => Arc::new(http(&settings.auth_http)?),
         LdapBackend::NAME => Arc::new(ldap(&settings.auth_ldap)?),
+        OAuth2Backend::NAME => Arc::new(oauth2::backend(&settings.auth_oauth2)?),
         InternalBackend::NAME => Arc::new(InternalBackend::new(directory.clone())),
         _ => return Err("there is no such back end".to_owned()),
     })

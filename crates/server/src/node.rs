@@ -239,6 +239,7 @@ async fn prepare_and_bind(
     let tls = wiring::tls_options(settings).map(load).transpose()?;
     let https = wiring::https_options(settings).map(load).transpose()?;
     let mut http = wiring::management_options(settings, &loaded.files, handle);
+    http.single_sign_on = crate::oauth2::single_sign_on(settings)?;
     http.configuration_findings = wiring::configuration_findings(loaded);
     let management = Management::new(
         broker.clone(),

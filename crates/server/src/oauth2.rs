@@ -7,7 +7,9 @@ use auth::backend::oauth2::{
     ResourceServer,
 };
 use management::SingleSignOn;
-use settings::{AuthOAuth2, OAuth2ResourceServer, Settings};
+use settings::{AuthOAuth2, ManagementOAuth2, OAuth2ResourceServer, Settings};
+
+use crate::failure::Failure;
 
 /// Creates the back end. The error names the setting that cannot be used.
 pub(crate) fn backend(section: &AuthOAuth2) -> Result<OAuth2Backend, String> {
@@ -28,19 +30,31 @@ fn backend_options(section: &AuthOAuth2) -> OAuth2Options {
     }
 }
 
-/// Creates the logins that the web UI offers. The error names the setting that cannot be used.
-pub(crate) fn single_sign_on(settings: &Settings) -> Result<SingleSignOn, String> {
+/// Creates the logins that the web UI offers.
+pub(crate) fn single_sign_on(settings: &Settings) -> Result<SingleSignOn, Failure> {
     let timeout = settings.auth_oauth2.timeout.as_duration();
     let logins = browser_clients(settings).into_iter();
     let logins = logins.map(|client| BrowserLogin::new(client, timeout).map(Arc::new));
+    let logins =
+        logins
+            .collect::<Result<Vec<_>, String>>()
+            .map_err(|why| Failure::AuthBackend {
+                backend: OAuth2Backend::NAME.to_owned(),
+                why,
+            })?;
     Ok(SingleSignOn {
-        logins: logins.collect::<Result<_, _>>()?,
-        hides_login_form: hides_login_form(settings),
+        logins,
+        ..password_rules(&settings.management_oauth2)
     })
 }
 
-fn hides_login_form(settings: &Settings) -> bool {
-    settings.management_oauth2.enabled && settings.management_oauth2.hide_login_form
+fn password_rules(section: &ManagementOAuth2) -> SingleSignOn {
+    SingleSignOn {
+        logins: Vec::new(),
+        hides_login_form: section.disable_basic_auth
+            || (section.enabled && section.hide_login_form),
+        refuses_passwords: section.disable_basic_auth,
+    }
 }
 
 fn browser_clients(settings: &Settings) -> Vec<BrowserClientOptions> {
@@ -151,6 +165,7 @@ pub(crate) mod tests {
         };
         let value = match name {
             "verify_aud" | "require_exp" | "enabled" | "hide_login_form" => "false",
+            "disable_basic_auth" => "true",
             "timeout" | "key_refresh_interval" | "key_fetch_interval" => "7s",
             "resource_servers" if key.starts_with("auth") => "{mq: {scope_prefix: other}}",
             "resource_servers" => "{mq: {label: other}}",
@@ -173,7 +188,7 @@ pub(crate) mod tests {
             (
                 backend_options(&settings.auth_oauth2),
                 browser_clients(&settings),
-                hides_login_form(&settings),
+                format!("{:?}", password_rules(&settings.management_oauth2)),
             )
         };
         let changed = format!("{key}={value}");

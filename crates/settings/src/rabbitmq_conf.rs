@@ -66,6 +66,7 @@ pub(crate) fn read(
     access::translate(&mut translation, &mut report);
     oauth2::translate(&mut translation);
     auth_backends::translate(&mut translation);
+    oauth2::translate_switches(&mut translation);
     let (mut layers, lines, required) = translation.finish(keys, &mut report, errors);
 
     let unknown_variables = environment.finish(keys, &mut layers, &mut report, errors);

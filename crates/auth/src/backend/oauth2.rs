@@ -90,10 +90,10 @@ impl OAuth2Backend {
     }
 
     async fn verify(&self, secret: &[u8], now_ms: u64) -> Result<Identity, BackendError> {
-        let token = UnverifiedToken::parse(secret).map_err(BackendError::Refused)?;
+        let token = UnverifiedToken::parse(secret).map_err(BackendError::Inapplicable)?;
         let (server, provider) = self
             .server_for(&token.audiences)
-            .map_err(BackendError::Refused)?;
+            .map_err(BackendError::Inapplicable)?;
         let key = provider.key_for(&token).await?;
         let claims = Claims::from(token.verify(&key).map_err(BackendError::Refused)?);
         let issuer_note = provider

@@ -138,9 +138,18 @@ fn usable_backend(
                 "auth_oauth2.resource_server_id",
                 "auth_oauth2.resource_servers",
             ];
-            match keys.into_iter().any(is_set) {
+            let sources = [
+                "auth_oauth2.issuer",
+                "auth_oauth2.jwks_uri",
+                "auth_oauth2.signing_keys",
+                "auth_oauth2.providers",
+            ];
+            match keys.into_iter().any(is_set) && sources.into_iter().any(is_set) {
                 true => Ok("oauth2"),
-                false => Err("token logins need auth_oauth2.resource_server_id"),
+                false => Err(
+                    "token logins need auth_oauth2.resource_server_id, and an issuer, a jwks_uri \
+                     or signing_keys",
+                ),
             }
         }
         "ldap" if !is_set("auth_ldap.servers") => Err("LDAP logins need auth_ldap.servers"),

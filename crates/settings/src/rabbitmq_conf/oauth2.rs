@@ -122,7 +122,6 @@ pub(super) fn translate(conf: &mut Translation<'_>) {
         CLIENT_FIELDS,
     );
     client_secrets(conf);
-    enable_web_ui(conf);
 }
 
 /// Sets the lists and maps of a section. Its single values have rules of their own.
@@ -190,25 +189,49 @@ fn client_secrets(conf: &mut Translation<'_>) {
     }
 }
 
-/// Turns the login on, unless it cannot work. The web UI then keeps its password form.
-fn enable_web_ui(conf: &mut Translation<'_>) {
-    let Some(index) = conf.find("management.oauth_enabled") else {
-        return;
-    };
-    let is_enabled = conf.is_true(index);
-    let backends = conf.find_all("auth_backends.**");
-    let has_backend = conf.is_set_later("auth.backends")
-        || backends
-            .iter()
-            .any(|index| conf.value(*index).contains("oauth2"));
+/// Applies the switches that depend on the chain of back ends. One that cannot work is reported,
+/// and passwords keep working.
+pub(super) fn translate_switches(conf: &mut Translation<'_>) {
+    let chain = conf.effective("auth.backends").and_then(Value::as_sequence);
+    let mut links = chain.into_iter().flatten().filter_map(Value::as_str);
+    let has_backend = links.any(|link| link.contains("oauth2"));
+    if let Some(index) = conf.find("management.oauth_enabled") {
+        let is_enabled = conf.is_true(index);
+        match web_ui_obstacle(conf, has_backend).filter(|_| is_enabled) {
+            Some(why) => conf.outcomes[index] = ConfOutcome::Unsupported(why),
+            None => conf.set(index, "management_oauth2.enabled", is_enabled.into()),
+        }
+    }
+    if let Some(index) = conf.find("management.disable_basic_auth") {
+        let is_disabled = conf.is_true(index);
+        if is_disabled && !has_backend {
+            let why = "the HTTP API accepts passwords, because there is no back end oauth2";
+            conf.outcomes[index] = ConfOutcome::Unprotected { why, closes: &[] };
+        } else {
+            conf.set(
+                index,
+                "management_oauth2.disable_basic_auth",
+                is_disabled.into(),
+            );
+        }
+    }
+}
+
+/// Returns why the web UI cannot log in at a provider, if it cannot.
+fn web_ui_obstacle(conf: &Translation<'_>, has_backend: bool) -> Option<&'static str> {
     let start = conf.find("management.oauth_initiated_logon_type");
-    let starts_at_provider = start.is_some_and(|index| conf.value(index) == "idp_initiated");
-    if is_enabled && !has_backend {
-        conf.outcomes[index] = ConfOutcome::Unsupported("auth_backends does not include oauth2");
-    } else if is_enabled && starts_at_provider {
-        conf.outcomes[index] = ConfOutcome::Unsupported("a login cannot start at the provider");
+    let client_keys = [
+        "management_oauth2.client_id",
+        "management_oauth2.resource_servers",
+    ];
+    if !has_backend {
+        Some("there is no back end oauth2")
+    } else if start.is_some_and(|index| conf.value(index) == "idp_initiated") {
+        Some("a login cannot start at the provider")
+    } else if client_keys.iter().all(|key| conf.effective(key).is_none()) {
+        Some("the login needs management.oauth_client_id")
     } else {
-        conf.set(index, "management_oauth2.enabled", is_enabled.into());
+        None
     }
 }
 

@@ -415,7 +415,10 @@ pub(super) const KEYS: &[(&str, Rule)] = &[
     ),
     (
         "management.disable_basic_auth",
-        Rule::Unprotected("false", &[], "the HTTP API accepts passwords"),
+        Rule::Combined(
+            "management_oauth2.disable_basic_auth",
+            "an error without the back end `oauth2`",
+        ),
     ),
     (
         "management.restrictions.operator_policy_changes.disabled \

@@ -184,6 +184,12 @@ impl<'a> Translation<'a> {
         self.values.get(key).map(|(index, _)| *index)
     }
 
+    /// Returns the value that a key has so far, unless that is its default.
+    pub(super) fn effective(&self, key: &str) -> Option<&Value> {
+        let later = last_value(self.later, key).map(|(value, _)| value);
+        later.or_else(|| self.values.get(key).map(|(_, value)| value))
+    }
+
     /// Marks entries that have no effect because of another one.
     pub(super) fn supersede(&mut self, indexes: impl IntoIterator<Item = usize>) {
         for index in indexes {

@@ -191,6 +191,8 @@ pub struct ManagementOAuth2 {
     pub enabled: bool,
     /// Whether the login page then has no form for a user name and a password.
     pub hide_login_form: bool,
+    /// Whether the HTTP API refuses user names and passwords.
+    pub disable_basic_auth: bool,
     /// The name on the login button.
     pub label: Option<String>,
     /// The id under which the web UI is registered at the provider.
@@ -218,6 +220,7 @@ impl Default for ManagementOAuth2 {
         Self {
             enabled: false,
             hide_login_form: true,
+            disable_basic_auth: false,
             label: None,
             client_id: None,
             client_secret: None,

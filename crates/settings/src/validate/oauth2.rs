@@ -9,12 +9,12 @@ const DAY_MS: u64 = 24 * 3600 * 1000;
 
 pub(super) fn check(settings: &Settings, broken: &mut Vec<Violation>) {
     if !settings.auth.uses("oauth2") {
-        return require(
-            !settings.management_oauth2.enabled,
-            "management_oauth2.enabled",
-            "add oauth2 to auth.backends, so that the provider's tokens are accepted",
-            broken,
-        );
+        let section = &settings.management_oauth2;
+        let rule = "add oauth2 to auth.backends, so that the provider's tokens are accepted";
+        require(!section.enabled, "management_oauth2.enabled", rule, broken);
+        let key = "management_oauth2.disable_basic_auth";
+        require(!section.disable_basic_auth, key, rule, broken);
+        return;
     }
     let section = &settings.auth_oauth2;
     let servers = section.servers();

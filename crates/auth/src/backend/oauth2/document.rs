@@ -85,7 +85,7 @@ impl<T: Send + Sync + 'static> Document<T> {
         &self,
         find: impl Fn(&T) -> Option<R>,
     ) -> Result<Option<R>, String> {
-        if let Some(found) = self.content().and_then(|content| find(&*content)) {
+        if let Some(found) = self.content().and_then(|content| find(&content)) {
             return Ok(Some(found));
         }
         let interval = self.schedule.retry_interval;
@@ -97,7 +97,7 @@ impl<T: Send + Sync + 'static> Document<T> {
             is_due
         })
         .await?;
-        let found = self.content().and_then(|content| find(&*content));
+        let found = self.content().and_then(|content| find(&content));
         if found.is_some() {
             self.state.send_modify(|state| state.searched_at = None);
         }

@@ -98,7 +98,9 @@ impl Setup {
 
     async fn assert_refused(&self, token: &str, reason: &str) {
         match self.verify(token).await {
-            Err(BackendError::Refused(why)) => assert!(why.contains(reason), "{why}"),
+            Err(BackendError::Refused(why) | BackendError::Inapplicable(why)) => {
+                assert!(why.contains(reason), "{why}");
+            }
             other => panic!("expected a refusal with {reason:?}; got {other:?}"),
         }
     }

@@ -79,8 +79,10 @@ fn keys_that_do_not_fit_together_are_refused() {
             ".scope",
         ),
         (
-            format!("{BASE}management.oauth_enabled = true"),
-            "management_oauth2.client_id",
+            format!(
+                "{BASE}management.oauth_enabled = true\nmanagement.oauth_resource_servers.x.label = X"
+            ),
+            "id of a resource server",
         ),
     ] {
         let error = conf(&text).set(BACKEND).error();
@@ -92,8 +94,23 @@ fn keys_that_do_not_fit_together_are_refused() {
 fn a_web_ui_login_that_cannot_work_leaves_the_password_form() {
     let enabled = format!("{BASE}management.oauth_enabled = true\n");
     let from_provider = format!("{enabled}management.oauth_initiated_logon_type = idp_initiated");
-    for setup in [conf(&enabled), conf(&from_provider).set(BACKEND)] {
+    for setup in [
+        conf(&enabled),
+        conf(&enabled).set(BACKEND),
+        conf(&from_provider).set(BACKEND),
+    ] {
         assert!(!setup.loaded().settings.management_oauth2.enabled);
         assert!(setup.severities().contains(&false));
     }
+}
+
+#[test]
+fn the_chain_of_the_same_file_enables_the_switches() {
+    let setup = conf(&format!(
+        "{BASE}auth_backends.1 = rabbit_auth_backend_oauth2\nmanagement.oauth_enabled = true\n\
+         management.oauth_client_id = ui\nmanagement.disable_basic_auth = true"
+    ));
+    assert!(setup.severities().is_empty());
+    let section = setup.loaded().settings.management_oauth2;
+    assert!(section.enabled && section.disable_basic_auth);
 }
