@@ -47,15 +47,6 @@ macro_rules! word {
 }
 
 word! {
-    /// How the HTTP back end sends its parameters.
-    HttpMethod, "one of post, get",
-    /// As a form in the body.
-    Post = "post",
-    /// In the URL's query.
-    Get = "get",
-}
-
-word! {
     /// A key of the section `listeners` that serves clients.
     ListenerName,
     "one of amqp, amqps, additional_amqp, additional_amqps, management, management_tls, metrics",
@@ -73,6 +64,15 @@ word! {
     ManagementTls = "management_tls",
     /// `listeners.metrics`.
     Metrics = "metrics",
+}
+
+word! {
+    /// How the HTTP back end sends its parameters.
+    HttpMethod, "one of post, get",
+    /// As a form in the body.
+    Post = "post",
+    /// In the URL's query.
+    Get = "get",
 }
 
 word! {
