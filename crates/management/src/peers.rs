@@ -55,10 +55,10 @@ pub(crate) enum PeerQuery {
     },
     /// An operation on the messages of a queue. Sent to the queue's leader.
     Errand(Box<QueueOperation>),
-    /// Whether the caller of an operation that the node has forwarded may do something.
-    Permission(delegation::Ticket, AccessRequest<'static>),
     /// The node's recent audit records, as one list. Needs `Capability::AuditTrail`.
     Audit,
+    /// Whether the caller of an operation that the node has forwarded may do something.
+    Permission(delegation::Ticket, AccessRequest<'static>),
     /// The numbers of connections and channels.
     ClientTotals,
     /// The number of messages waiting in each transient delayed exchange on the node.
