@@ -113,10 +113,10 @@ impl Channel {
         self.node.check_consumer_limit(&self.state.connection)?;
         let record = self.accessible_queue(&queue)?;
         if record.kind == QueueKind::Stream {
-            let queue = self.live_queue(&record)?;
-            self.consume_stream(queue, &tag, consume.no_ack, consume.arguments)
+            let stream = self.live_queue(&record)?;
+            self.consume_stream(stream, &tag, consume.no_ack, consume.arguments.clone())
                 .await?;
-            self.publish_consumer_created(&tag, &queue.name, consume.no_ack, consume.exclusive, &consume.arguments);
+            self.publish_consumer_created(&tag, &queue, consume.no_ack, consume.exclusive, &consume.arguments);
             return Ok(tag);
         }
         let arguments =
