@@ -8,8 +8,8 @@
 mod authorize;
 mod commit_wait;
 mod consume;
-mod consumer_events;
 mod consume_stream;
+mod consumer_events;
 mod get;
 mod patterns;
 mod prepare;

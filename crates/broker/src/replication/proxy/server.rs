@@ -98,7 +98,8 @@ impl Replication {
             Call::ReplicaStatus
             | Call::CommittedMembers { .. }
             | Call::Query(_)
-            | Call::Purge | Call::Stream(_)
+            | Call::Purge
+            | Call::Stream(_)
             | Call::Backup { .. } => CallResponse::Error(WireError::Unavailable),
             // The caller retries shortly.
             Call::Get { .. } if self.is_fenced(queue.driver) || self.is_starting() => {

@@ -116,7 +116,13 @@ impl Channel {
             let stream = self.live_queue(&record)?;
             self.consume_stream(stream, &tag, consume.no_ack, consume.arguments.clone())
                 .await?;
-            self.publish_consumer_created(&tag, &queue, consume.no_ack, consume.exclusive, &consume.arguments);
+            self.publish_consumer_created(
+                &tag,
+                &queue,
+                consume.no_ack,
+                consume.exclusive,
+                &consume.arguments,
+            );
             return Ok(tag);
         }
         let arguments =

@@ -28,7 +28,11 @@ const FORWARD_TIMEOUT: Duration = Duration::from_secs(50);
 const RESPONSE_BYTES_MAX: usize = 128 << 20;
 
 /// Runs the operation on this node if it leads the queue, and otherwise forwards it to the leader.
-pub(super) async fn run(mut operation: QueueOperation, api: Api, query: ListQuery) -> Result<Response> {
+pub(super) async fn run(
+    mut operation: QueueOperation,
+    api: Api,
+    query: ListQuery,
+) -> Result<Response> {
     let record = readable_queue(&operation, &api).await?;
     if record.kind == QueueKind::Stream {
         return match operation.work {
