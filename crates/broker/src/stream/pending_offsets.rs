@@ -17,7 +17,7 @@ struct Pending {
 }
 
 impl PendingOffsets {
-    pub(super) fn advance(&self, name: &str, offset: u64) {
+    pub(crate) fn advance(&self, name: &str, offset: u64) {
         let offsets = &mut self.0.lock().offsets;
         if let Some(pending) = offsets.get_mut(name) {
             *pending = offset.max(*pending);

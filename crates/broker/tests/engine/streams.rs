@@ -208,3 +208,22 @@ async fn two_consumers_of_a_channel_have_their_own_credit_and_named_offset() {
     assert!(!broker.delete_stream_offset(id, "a").await.unwrap());
     broker.shutdown().await.unwrap();
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_named_offset_that_starts_at_next_skips_nothing_although_nothing_was_acknowledged() {
+    let dir = tempfile::tempdir().unwrap();
+    let broker = open(dir.path()).await;
+    declare(&broker, &[]).await;
+    publish(&broker, 0..3).await;
+    let named = [("x-stream-offset-name", Value::from("worker"))];
+    let mut first = Client::connect(&broker);
+    consume(&mut first, "c", 10, &named).await;
+    assert_eq!(view(&broker).named_offsets[0].next_offset, 3);
+    first.channel.close().await;
+
+    publish(&broker, 3..5).await;
+    let mut second = Client::connect(&broker);
+    consume(&mut second, "c", 10, &named).await;
+    assert_eq!(received(&second, 2).await, [3, 4]);
+    broker.shutdown().await.unwrap();
+}

@@ -28,7 +28,7 @@ impl Channel {
         let prefetch = self.prefetch.count();
         let request =
             ConsumeRequest::parse(&arguments, prefetch, no_ack, &queue.name, &queue.vhost)?;
-        let (start_offset, not_before) = self.find_start(&queue, &request).await?;
+        let (start_offset, not_before) = self.prepare_start(&queue, &request).await?;
 
         let id = ConsumerId(self.node.next_id());
         let mut paused = Pause::WINDOW;
@@ -70,9 +70,11 @@ impl Channel {
     }
 
     /// Returns the offset at which a consumer starts, and the time before which it skips messages.
-    async fn find_start(
+    /// A new named offset is stored with that start: a position such as `next` would be a later
+    /// one for the consumer's successor, which would skip the messages in between.
+    async fn prepare_start(
         &mut self,
-        queue: &Queue,
+        queue: &Arc<Queue>,
         request: &ConsumeRequest,
     ) -> Result<(u64, Timestamp), Refusal> {
         let (now, name) = (clock::now(), request.offset_name.as_deref());
@@ -87,16 +89,21 @@ impl Channel {
             return Err(Refusal::stream(why, &queue.name, &queue.vhost));
         }
         let retained = bounds.first_offset..bounds.next_offset;
-        Ok(
-            match request.start.resolve(bounds.named_offset, retained, now) {
-                Seek::Offset(offset) => (offset, Timestamp(0)),
-                Seek::Time(time) if bounds.offset_at_time < bounds.next_offset => {
-                    (bounds.offset_at_time, time)
-                }
-                // rabbitmq: a time in the future means `next`
-                Seek::Time(_) => (bounds.next_offset, Timestamp(0)),
-            },
-        )
+        let (offset, not_before) = match request.start.resolve(bounds.named_offset, retained, now) {
+            Seek::Offset(offset) => (offset, Timestamp(0)),
+            Seek::Time(time) if bounds.offset_at_time < bounds.next_offset => {
+                (bounds.offset_at_time, time)
+            }
+            // rabbitmq: a time in the future means `next`
+            Seek::Time(_) => (bounds.next_offset, Timestamp(0)),
+        };
+        // A named offset never decreases, so a mistaken start beyond the end must not be stored.
+        if let Some(name) = name.filter(|_| is_new_name && offset <= bounds.next_offset) {
+            stream_of(queue)?.pending_offsets.advance(name, offset);
+            let streams = std::slice::from_ref(queue);
+            self.node.commit_named_offsets(streams).await;
+        }
+        Ok((offset, not_before))
     }
 
     /// Returns the streams in which the channel's acks may have advanced a named offset.
