@@ -20,6 +20,7 @@ use crate::format::stream_block::{BlockEntry, StreamBlock};
 use crate::log::completion::{Completion, PeerReceipt};
 use crate::queue::admission::Load;
 use crate::queue::{Deferred, Queue};
+use crate::stats::incidents::IncidentKind;
 use crate::stream::reader::{DeliveryRun, Demand, Reader};
 use crate::stream::{ReadOutcome, Stream};
 
@@ -266,10 +267,24 @@ impl Engine {
         let reading = tokio::task::spawn_blocking(move || {
             let _permit = permit;
             let engine = engine.upgrade()?;
-            Some(stream.read(&engine.storage, offset))
+            Some(engine.read_replica_blocking(&stream, offset))
         });
         // Either fails only while the node stops.
         reading.await.ok().flatten().unwrap_or(ReadOutcome::End)
+    }
+
+    /// Reads this node's replica at an offset, and reports a failure as an incident. Blocks if the
+    /// message is not in memory.
+    pub(crate) fn read_replica_blocking(&self, stream: &Stream, offset: u64) -> ReadOutcome {
+        let outcome = stream.read(&self.storage, offset);
+        if let ReadOutcome::Unreadable { end, why } = &outcome
+            && let Some(queue) = self.queue(stream.id)
+            && stream.record_unreadable(clock::now())
+        {
+            let (end, why) = (*end, why.clone());
+            self.report_incident(&queue, IncidentKind::StreamUnreadable { offset, end, why });
+        }
+        outcome
     }
 
     /// Delivers one slice to a consumer: from `block`, and then from the following blocks as far as

@@ -94,6 +94,11 @@ impl StreamConsumer {
         // Created before the read, so that no later message is missed.
         let changed = self.stream.changed.notified();
         let local = node.read_replica(&self.stream, offset).await;
+        if let (ReadOutcome::Unreadable { .. }, Some(replication)) = (&local, &node.replication) {
+            // The leader has its own copy.
+            let remote = replication.poll_stream_at_leader(&self.queue, offset).await;
+            return remote.unwrap_or(local);
+        }
         if !matches!(local, ReadOutcome::End) {
             return local;
         }
@@ -141,12 +146,11 @@ impl StreamConsumer {
         if !self.stream.cancel(consumer.id) {
             return;
         }
-        tracing::error!(
+        tracing::warn!(
             vhost = %self.queue.vhost, queue = %self.queue.name, consumer = %consumer.tag,
             offset, end, why,
             "cancelled a consumer because messages of its stream cannot be read from disk; it can \
-             continue at the offset `end`. To find the damage, stop the node and run `sluicemq \
-             check-data`"
+             continue at the offset `end`"
         );
         self.reader.channel.consumer_cancelled(&consumer.tag);
     }

@@ -114,6 +114,16 @@ pub enum IncidentKind {
         /// The error for the first of them, with the file and the offset.
         why: String,
     },
+    /// Messages of a stream could not be read from disk. It has the name of `MessagesUnreadable`,
+    /// and is reported at most once a minute for each stream.
+    StreamUnreadable {
+        /// The offset at which the read failed.
+        offset: u64,
+        /// The offset after the unreadable messages.
+        end: u64,
+        /// The error, with the file and the position in it.
+        why: String,
+    },
     /// Retention has removed messages of a stream before a consumer received them. Reported at most
     /// once a minute for each consumer.
     ConsumerOvertaken {
@@ -170,7 +180,7 @@ impl IncidentKind {
             IncidentKind::QueueUnderfull { .. } => 5,
             IncidentKind::WaitedTooLong { .. } => 6,
             IncidentKind::PublishesRefused { .. } => 7,
-            IncidentKind::MessagesUnreadable { .. } => 8,
+            IncidentKind::MessagesUnreadable { .. } | IncidentKind::StreamUnreadable { .. } => 8,
             IncidentKind::ConsumerOvertaken { .. } => 13,
             IncidentKind::Client { pattern, .. } => match pattern {
                 ClientPattern::EmptyPolling { .. } => 9,
@@ -310,6 +320,12 @@ fn log_incident(incident: &Incident) {
             %vhost, %queue, %consumer, client, messages, offset,
             "retention removed messages of a stream before a consumer received them; make the \
              consumer faster, or raise max-age or max-length-bytes"
+        ),
+        IncidentKind::StreamUnreadable { offset, end, why } => tracing::error!(
+            %vhost, %queue, offset, end, why,
+            "failed to read messages of a stream from disk; a consumer that is cancelled there can \
+             continue at the offset `end`. To find the damage, stop the node and run `sluicemq \
+             check-data`"
         ),
         IncidentKind::MessagesUnreadable { messages, why } => tracing::error!(
             %vhost, %queue, messages, why,

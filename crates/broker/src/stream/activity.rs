@@ -6,10 +6,14 @@
 use std::collections::BTreeMap;
 
 use broker_core::queue::QueueCounts;
+use broker_core::{Millis, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use super::Stream;
 use crate::stats::traffic::QueueTraffic;
+
+/// The least time between two incidents about the unreadable messages of one stream.
+const UNREADABLE_INCIDENT_INTERVAL: Millis = Millis(60_000);
 
 /// What one node has done for a stream since it started. Part of the link protocol.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -42,6 +46,7 @@ pub(super) struct Activity {
     from_leader: Option<StreamSummary>,
     /// The activity and the applied index in this node's last report.
     reported: (NodeActivity, u64),
+    last_unreadable_incident: Option<Timestamp>,
 }
 
 fn stats_of(
@@ -68,6 +73,17 @@ fn stats_of(
 impl Stream {
     pub(crate) fn count_published(&self, messages: u64) {
         self.activity.lock().local.published += messages;
+    }
+
+    /// Records a failed read, and returns whether it is to be reported as an incident.
+    pub(crate) fn record_unreadable(&self, now: Timestamp) -> bool {
+        let mut activity = self.activity.lock();
+        let last = activity.last_unreadable_incident;
+        let is_due = last.is_none_or(|last| now.since(last) >= UNREADABLE_INCIDENT_INTERVAL);
+        if is_due {
+            activity.last_unreadable_incident = Some(now);
+        }
+        is_due
     }
 
     /// Returns the counts of this node's replica and consumers.

@@ -209,7 +209,7 @@ async fn paged_messages_come_back_in_order_and_the_durable_ones_after_a_restart(
 }
 
 /// Changes a letter of this message wherever it lies.
-fn damage(dir: &Path, body: &str) {
+pub(crate) fn damage(dir: &Path, body: &str) {
     use std::os::unix::fs::FileExt;
     let mut damaged = 0;
     for segment in std::fs::read_dir(dir).unwrap().flatten() {

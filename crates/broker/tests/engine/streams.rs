@@ -9,7 +9,7 @@ use broker::{Broker, Consume};
 use broker_core::{ConsumerTag, QueueName};
 
 use crate::client::{Client, Left, open, open_with};
-use crate::disk::{id_of, small_files, wait_until};
+use crate::disk::{damage, id_of, small_files, wait_until};
 
 fn body(offset: u64) -> String {
     format!("{offset:0>500}")
@@ -225,5 +225,31 @@ async fn a_named_offset_that_starts_at_next_skips_nothing_although_nothing_was_a
     let mut second = Client::connect(&broker);
     consume(&mut second, "c", 10, &named).await;
     assert_eq!(received(&second, 2).await, [3, 4]);
+    broker.shutdown().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_unreadable_block_is_one_incident_however_often_it_is_read() {
+    let dir = tempfile::tempdir().unwrap();
+    let broker = open(dir.path()).await;
+    declare(&broker, &[]).await;
+    publish(&broker, 0..10).await;
+    let id = id_of(&broker, "s");
+    assert!(broker.page_out(id, 0));
+    let in_journal = || broker.disk_report_of(id).unwrap().journal_bytes;
+    wait_until("the messages are in a block", || in_journal() == 0).await;
+    damage(&dir.path().join("segments"), &body(7));
+
+    for _ in 0..2 {
+        let browsed = broker.browse_stream(id, BrowseFrom::Offset(2), 1).await;
+        assert!(browsed.is_err());
+    }
+    let incidents = broker.recent_incidents();
+    let kinds = Vec::from_iter(incidents.iter().map(|incident| &incident.kind));
+    let [IncidentKind::StreamUnreadable { offset, end, .. }] = &kinds[..] else {
+        panic!("expected one incident, got {kinds:?}");
+    };
+    assert_eq!((*offset, *end), (2, 10));
+    assert_eq!(kinds[0].name(), "messages-unreadable");
     broker.shutdown().await.unwrap();
 }

@@ -170,6 +170,14 @@ pub(crate) fn incident(incident: &Incident) -> management_api::Incident {
             ),
             ..about
         },
+        IncidentKind::StreamUnreadable { offset, end, why } => management_api::Incident {
+            text: format!(
+                "failed to read the messages from offset {offset} from disk ({why}); a consumer \
+                 that is cancelled there can continue at offset {end}"
+            ),
+            entry: Some(*offset),
+            ..about
+        },
         IncidentKind::ConsumerOvertaken {
             consumer,
             client,

@@ -62,7 +62,7 @@ pub(super) fn send(
         return Ok(false);
     }
     while offset < state.next_offset {
-        offset = match stream.read(&replication.storage, offset) {
+        offset = match replication.read_replica_blocking(stream, offset) {
             ReadOutcome::Block(block) => {
                 let (bytes, end) = stream.encode_from(block, offset);
                 if !add(piece(stream, offset, bytes))? {
