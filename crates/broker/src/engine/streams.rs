@@ -16,7 +16,7 @@ use crate::base::limits::{DISPATCH_SLICE, DISPATCH_SLICE_BYTES};
 use crate::client::outbox;
 use crate::engine::Engine;
 use crate::format::batch::{BatchCommand, BatchCommands, BlobSpan, StreamCommand};
-use crate::format::stream_block::{BlockEntry, StreamBlock};
+use crate::format::stream_block::{BlockEntry, StreamBlock, copy_messages};
 use crate::log::completion::{Completion, PeerReceipt};
 use crate::queue::admission::Load;
 use crate::queue::{Deferred, Queue};
@@ -26,6 +26,10 @@ use crate::stream::{ReadOutcome, Stream};
 
 /// The most threads that read blocks from disk at once, for all consumers together.
 const DISK_READS_MAX: usize = 4;
+
+/// Streams copy their messages out of a batch that is this many times larger. A slow stream would
+/// otherwise keep the batches of the busy queues in its group in memory.
+const COPY_RATIO: usize = 4;
 
 /// The streams of a node.
 pub(crate) struct Streams {
@@ -78,13 +82,17 @@ impl<'a> StreamBatch<'a> {
     /// Applies the batch to each of the streams that does not include it yet.
     pub(super) fn apply(mut self, engine: &Engine, index: u64, batch: &'a Bytes, is_leading: bool) {
         self.collect_parts(batch);
-        for part in self.0.into_values() {
+        let entries = self.0.values().flat_map(|part| &part.entries);
+        let bytes: usize = entries.map(|entry| entry.len as usize).sum();
+        let is_small_share = bytes < batch.len() / COPY_RATIO;
+        for mut part in self.0.into_values() {
             let Some(stream) = &part.queue.stream else {
                 continue;
             };
+            let copy = is_small_share.then(|| copy_messages(batch, &mut part.entries));
             if !stream.apply(
                 &engine.storage,
-                (index, batch),
+                (index, copy.as_ref().unwrap_or(batch)),
                 part.entries,
                 &part.commands,
             ) {

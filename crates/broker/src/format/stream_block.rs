@@ -34,7 +34,18 @@ pub(crate) struct BlockEntry {
     pub(crate) arrived: Timestamp,
 }
 
-/// Consecutive messages in one buffer, which is either a batch or a stored block.
+/// Copies messages from `buffer` to a new one, and points their entries to the copies.
+pub(crate) fn copy_messages(buffer: &[u8], entries: &mut [BlockEntry]) -> Bytes {
+    let mut copy = Vec::with_capacity(entries.iter().map(|entry| entry.len as usize).sum());
+    for entry in entries {
+        let message = &buffer[entry.at as usize..][..entry.len as usize];
+        entry.at = copy.len() as u32;
+        copy.extend_from_slice(message);
+    }
+    copy.into()
+}
+
+/// Consecutive messages in one buffer: a batch, a copy of its messages, or a stored block.
 #[derive(Debug)]
 pub(crate) struct StreamBlock {
     first: u64,
@@ -232,5 +243,19 @@ mod tests {
         for len in 0..bytes.len() {
             assert!(StreamBlock::decode(bytes[..len].to_vec().into()).is_none());
         }
+    }
+
+    #[test]
+    fn a_copy_has_the_messages_and_nothing_else() {
+        let mut entries = [(2, 2), (6, 1)].map(|(at, len)| BlockEntry {
+            at,
+            len,
+            arrived: Timestamp(0),
+        });
+        let copy = copy_messages(b"..ab..c.", &mut entries);
+        assert_eq!(copy, b"abc"[..]);
+        let block = StreamBlock::new(0, copy, entries.to_vec());
+        let blobs = Vec::from_iter(block.messages_from(0).map(|message| message.blob));
+        assert_eq!(blobs, [&b"ab"[..], &b"c"[..]]);
     }
 }
