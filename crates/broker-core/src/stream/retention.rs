@@ -37,19 +37,16 @@ impl Retention {
     }
 
     /// Returns how many segments to drop from the start. `segments` are all that hold messages,
-    /// oldest first.
+    /// oldest first, and `closed_bytes` is the size of all but the newest.
     ///
     /// The size limit never drops the newest segment. The age limit does once all of its messages
     /// are too old, so that an idle stream becomes empty.
     pub fn segments_to_drop(
         &self,
-        segments: impl Iterator<Item = SegmentSummary> + Clone,
+        segments: impl Iterator<Item = SegmentSummary>,
+        mut closed_bytes: u64,
         now: Timestamp,
     ) -> usize {
-        let (total, newest) = segments.clone().fold((0, 0), |(total, _), segment| {
-            (total + segment.bytes, segment.bytes)
-        });
-        let mut closed_bytes: u64 = total - newest;
         let mut count = 0;
         for segment in segments {
             let is_over_size = self.max_bytes.is_some_and(|max| closed_bytes > max);
@@ -81,7 +78,7 @@ mod tests {
             bytes: 100,
             newest: Timestamp(ms),
         });
-        retention.segments_to_drop(segments.into_iter(), Timestamp(now))
+        retention.segments_to_drop(segments.into_iter(), 300, Timestamp(now))
     }
 
     #[test]

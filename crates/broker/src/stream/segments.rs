@@ -79,15 +79,13 @@ impl Segments {
 
     /// Returns the offset after the last segment that retention removes now, if it removes any.
     pub(super) fn due_trim(&self, retention: &Retention, now: Timestamp) -> Option<u64> {
-        if retention.max_bytes.is_none() && retention.max_age.is_none() {
-            return None;
-        }
+        let closed_bytes = self.bytes - self.segments.back()?.bytes;
         let summaries = self.segments.iter().map(|segment| SegmentSummary {
             bytes: segment.bytes,
             newest: segment.newest,
         });
-        let last = retention.segments_to_drop(summaries, now).checked_sub(1)?;
-        Some(self.segments.get(last)?.offsets.end)
+        let count = retention.segments_to_drop(summaries, closed_bytes, now);
+        Some(self.segments.get(count.checked_sub(1)?)?.offsets.end)
     }
 
     /// Removes the messages below an offset. If that is inside a segment, the size of the removed
