@@ -55,6 +55,9 @@ impl Replication {
             .get(&METADATA_STREAM)
             .map(ReplayedLog::last_index);
         self.identity().set_blank(last_index == Some(0));
+        if !self.all_streams().is_empty() {
+            self.require_streams();
+        }
         runtime.block_on(async {
             let peers = self.nodes.all();
             let tcp = TcpOptions {

@@ -46,6 +46,11 @@ fn describe_if_new(metadata: &Metadata, change: &MetadataChange) -> Option<Strin
 }
 
 impl Replication {
+    /// Refuses new links with nodes that do not know streams. Call when this node has a stream.
+    pub(super) fn require_streams(&self) {
+        self.identity().require(Capability::Streams);
+    }
+
     /// Refuses to introduce streams until every node supports them. An existing stream shows that
     /// for a node that has not connected.
     async fn check_streams_supported(&self, change: &MetadataChange) -> Result<(), Refusal> {

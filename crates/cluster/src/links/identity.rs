@@ -25,12 +25,13 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
 use std::{fmt, io};
 
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
+use super::handshake::Capability;
 use crate::group::NodeId;
 
 /// How many directories a node without a cluster id remembers having linked with.
@@ -182,6 +183,11 @@ pub enum IdentityError {
         "the other node runs release 0.1.0, which cannot join a cluster that has an id; upgrade it"
     )]
     OlderRelease,
+    /// The other node could not apply what the cluster has logged.
+    #[error(
+        "the other node runs an earlier release, which lacks a feature that this cluster uses; upgrade it"
+    )]
+    MissingCapability,
     /// Two processes have the same number.
     #[error(
         "two running processes claim to be node {}; stop one of them, or give it another `cluster.node`",
@@ -202,6 +208,8 @@ pub struct NodeIdentity {
     stored: Mutex<StoredIdentity>,
     store: StoreIdentity,
     is_blank: AtomicBool,
+    /// The oldest protocol version with which a peer is admitted.
+    version_min: AtomicU16,
     incarnation: u64,
     /// For each node with open links to this one: its incarnation and the number of links.
     incoming: Mutex<HashMap<NodeId, (u64, usize)>>,
@@ -220,6 +228,7 @@ impl NodeIdentity {
             stored: Mutex::new(stored),
             store,
             is_blank: AtomicBool::new(false),
+            version_min: AtomicU16::new(0),
             incarnation: rand::random(),
             incoming: Mutex::default(),
         })
@@ -228,6 +237,20 @@ impl NodeIdentity {
     /// Sets whether the node started without a log and has not served clients since.
     pub fn set_blank(&self, is_blank: bool) {
         self.is_blank.store(is_blank, Ordering::Release);
+    }
+
+    /// Refuses new links with nodes that lack this capability, until the process ends.
+    pub fn require(&self, capability: Capability) {
+        self.version_min
+            .fetch_max(capability.since(), Ordering::Relaxed);
+    }
+
+    /// Checks that a peer with this protocol version has the required capabilities.
+    pub(super) fn admit_version(&self, version: u16) -> Result<(), IdentityError> {
+        match version >= self.version_min.load(Ordering::Relaxed) {
+            true => Ok(()),
+            false => Err(IdentityError::MissingCapability),
+        }
     }
 
     /// Returns the id that this node proposes for a cluster without one.

@@ -37,12 +37,14 @@ pub(super) async fn exchange<S: AsyncRead + AsyncWrite + Unpin>(
 ) -> Result<Option<Claim>, LinkError> {
     if version < Capability::Identities.since() {
         identity.admit_peer(None)?;
+        identity.admit_version(version)?;
         return Ok(None);
     }
     write_introduction(stream, identity.introduction()).await?;
     let peer = read_introduction(stream).await?;
     let own = Arc::clone(identity);
     let decided = tokio::task::spawn_blocking(move || {
+        own.admit_version(version)?;
         // The cluster first: a foreign node must not hold a member's number even for a moment.
         own.admit_peer(Some(peer))?;
         match role {
@@ -91,4 +93,35 @@ async fn read_introduction(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<
         cluster_id: (cluster_id != 0).then_some(UniqueId(cluster_id)),
         incarnation: stream.read_u64_le().await?,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::links::identity::tests::identity;
+
+    #[tokio::test]
+    async fn a_node_that_lacks_a_required_capability_is_refused() {
+        let current = Capability::Streams.since();
+        for (version, is_admitted) in [(9, false), (current - 1, false), (current, true)] {
+            let (member, joining) = (identity(), identity());
+            member.require(Capability::Streams);
+            let (mut near, mut far) = tokio::io::duplex(1024);
+            let (accepted, _) = tokio::join!(
+                exchange(
+                    &mut near,
+                    &member,
+                    version,
+                    HandshakeRole::Acceptor(NodeId(2))
+                ),
+                exchange(
+                    &mut far,
+                    &joining,
+                    version,
+                    HandshakeRole::Dialer(NodeId(2))
+                ),
+            );
+            assert_eq!(accepted.is_ok(), is_admitted, "version {version}");
+        }
+    }
 }
