@@ -222,4 +222,17 @@ mod tests {
             None
         );
     }
+
+    #[test]
+    fn a_stream_that_an_earlier_release_refused_is_not_created_in_a_replay() {
+        let metadata = Metadata::default();
+        let stream = declaration(QUEUE_TYPE, "stream".into());
+        for revision in [None, Some(REVISION), Some(REVISION_WITH_NEW_KEYS)] {
+            let old = write_change(&stream, None, revision).unwrap();
+            assert!(check(&metadata, &stream, &old).is_err(), "{revision:?}");
+        }
+        let new = write_change(&stream, None, for_change(&stream, || true)).unwrap();
+        assert_eq!(read_change(&new).unwrap(), stream);
+        assert!(check(&metadata, &stream, &new).is_ok());
+    }
 }

@@ -45,14 +45,41 @@ fn describe_if_new(metadata: &Metadata, change: &MetadataChange) -> Option<Strin
     }
 }
 
+/// Whether the other nodes support streams.
+#[derive(Debug, PartialEq, Eq)]
+enum StreamSupport {
+    Complete,
+    /// This node runs an earlier release.
+    Missing(NodeId),
+    /// This node has not connected.
+    Unknown(NodeId),
+}
+
+/// An existing stream shows that the nodes which have not connected support streams.
+fn stream_support(
+    mut nodes: Vec<NodeId>,
+    supports: impl Fn(NodeId, Capability) -> bool,
+    has_streams: bool,
+) -> StreamSupport {
+    nodes.retain(|node| !supports(*node, Capability::Streams));
+    // Every release has `Joining`, so a node without it has never been linked.
+    let earlier = nodes
+        .iter()
+        .find(|node| supports(**node, Capability::Joining));
+    match (earlier, nodes.first()) {
+        (Some(node), _) => StreamSupport::Missing(*node),
+        (None, Some(node)) if !has_streams => StreamSupport::Unknown(*node),
+        (None, _) => StreamSupport::Complete,
+    }
+}
+
 impl Replication {
     /// Refuses new links with nodes that do not know streams. Call when this node has a stream.
     pub(super) fn require_streams(&self) {
         self.identity().require(Capability::Streams);
     }
 
-    /// Refuses to introduce streams until every node supports them. An existing stream shows that
-    /// for a node that has not connected.
+    /// Refuses to introduce streams until every node supports them.
     async fn check_streams_supported(&self, change: &MetadataChange) -> Result<(), Refusal> {
         if !declares_stream(change) && !self.metadata.read().introduces_streams(change) {
             return Ok(());
@@ -60,27 +87,21 @@ impl Replication {
         let supports = |node: NodeId, capability| self.links.supports(node, capability);
         let end = Instant::now() + UPGRADE_WAIT;
         loop {
-            let mut lacking = self.other_nodes();
-            lacking.retain(|node| !supports(*node, Capability::Streams));
-            // Every release has `Joining`, so a node without it has never been linked.
-            let earlier = lacking
-                .iter()
-                .find(|node| supports(**node, Capability::Joining));
-            let problem = match (earlier, lacking.first()) {
-                (Some(node), _) => Some((*node, "runs an earlier release")),
-                (None, None) => return Ok(()),
-                _ if !self.all_streams().is_empty() => return Ok(()),
-                (None, Some(node)) => (Instant::now() >= end)
-                    .then_some((*node, "has not connected, so its release is unknown")),
+            let has_streams = !self.all_streams().is_empty();
+            let (node, why) = match stream_support(self.other_nodes(), supports, has_streams) {
+                StreamSupport::Complete => return Ok(()),
+                StreamSupport::Missing(node) => (node, "runs an earlier release"),
+                StreamSupport::Unknown(node) if Instant::now() >= end => {
+                    (node, "has not connected, so its release is unknown")
+                }
+                StreamSupport::Unknown(_) => {
+                    sleep(UPGRADE_POLL).await;
+                    continue;
+                }
             };
-            if let Some((node, why)) = problem {
-                let what = format!(
-                    "the queue type 'stream' (node {} {why})",
-                    self.node_name(node)
-                );
-                return Err(Refusal::UpgradeUnfinished { what: what.into() });
-            }
-            sleep(UPGRADE_POLL).await;
+            let name = self.node_name(node);
+            let what = format!("the queue type 'stream' (node {name} {why})").into();
+            return Err(Refusal::UpgradeUnfinished { what });
         }
     }
 
@@ -159,6 +180,27 @@ mod tests {
         ] {
             assert_eq!(describe_if_new(&metadata, &change).as_deref(), described);
             metadata.apply(&change).unwrap();
+        }
+    }
+
+    #[test]
+    fn streams_need_every_node() {
+        let (current, earlier, absent) = (NodeId(1), NodeId(2), NodeId(3));
+        let supports = |node: NodeId, capability: Capability| {
+            node == current || (node == earlier && capability == Capability::Joining)
+        };
+        for (nodes, has_streams, expected) in [
+            (vec![current], false, StreamSupport::Complete),
+            (
+                vec![current, earlier],
+                false,
+                StreamSupport::Missing(earlier),
+            ),
+            (vec![absent, earlier], true, StreamSupport::Missing(earlier)),
+            (vec![current, absent], false, StreamSupport::Unknown(absent)),
+            (vec![current, absent], true, StreamSupport::Complete),
+        ] {
+            assert_eq!(stream_support(nodes, supports, has_streams), expected);
         }
     }
 }
