@@ -898,4 +898,31 @@ mod tests {
     fn an_unknown_version_is_refused() {
         assert_eq!(BatchCommands::of(&[9]).err(), Some(BatchError::Version(9)));
     }
+
+    #[test]
+    fn only_a_stream_command_raises_a_batch_to_version_3_and_its_bytes_do_not_change() {
+        assert_eq!(batch()[0], 1);
+        let commands = [
+            StreamCommand::Trim { first: 2 },
+            StreamCommand::StoreOffset {
+                name: "a",
+                offset: 3,
+            },
+            StreamCommand::DeleteOffset { name: "b" },
+        ];
+        let mut written = vec![BATCH_VERSION];
+        for command in commands {
+            put_stream_command(&mut written, 1, command);
+        }
+        let stored = b"\x03\
+            \x06\x01\0\0\0\0\0\0\0\x02\0\0\0\0\0\0\0\
+            \x07\x01\0\0\0\0\0\0\0\x01a\x03\0\0\0\0\0\0\0\
+            \x08\x01\0\0\0\0\0\0\0\x01b";
+        assert_eq!(written, stored);
+        let read = Vec::from_iter(BatchCommands::of(stored).unwrap().map(Result::unwrap));
+        assert_eq!(
+            read,
+            commands.map(|command| BatchCommand::Stream { queue: 1, command })
+        );
+    }
 }
