@@ -11,7 +11,7 @@ use amqp::{SHORT_STRING_BYTES_MAX, TABLE_DEPTH_MAX, Table};
 use crate::arguments::check_max_consumers;
 use crate::metadata::MetadataChange;
 use crate::names::VhostName;
-use crate::policy::PolicyForm;
+use crate::policy::{PolicyForm, VHOST_DEFAULTS};
 use crate::policy_value::PolicyValue;
 use crate::refusal::{PolicyError, Refusal, Result};
 use crate::time::Millis;
@@ -56,7 +56,7 @@ pub fn check_change(change: &MetadataChange) -> Result<()> {
         C::SetVhostLimits { limits, .. } | C::SetUserLimits { limits, .. } => {
             check_policy_value(limits, "the map of limits")
         }
-        C::SetVhostDefaults { definition, .. } => check_policy_value(definition, VHOST_DEFAULTS),
+        C::SetVhostDefaults { vhost, definition } => check_defaults(definition, vhost),
         C::SetPolicy { vhost, policy, .. } => {
             check_policy(policy)?;
             check_max_age(policy, vhost)
@@ -64,17 +64,16 @@ pub fn check_change(change: &MetadataChange) -> Result<()> {
         C::ReplaceFilePolicies { policies, defaults } => {
             for file in policies {
                 check_policy(&file.policy)?;
+                check_max_age(&file.policy, &file.vhost)?;
             }
             for file in defaults {
-                check_policy_value(&file.definition, VHOST_DEFAULTS)?;
+                check_defaults(&file.definition, &file.vhost)?;
             }
             Ok(())
         }
         _ => Ok(()),
     }
 }
-
-const VHOST_DEFAULTS: &str = "the map of vhost defaults";
 
 /// Checks a number of levels against the nesting limit. `what` names the value in the refusal.
 ///
@@ -121,14 +120,30 @@ fn check_policy(policy: &PolicyForm) -> Result<()> {
     Ok(())
 }
 
+fn check_defaults(definition: &PolicyValue, vhost: &VhostName) -> Result<()> {
+    check_policy_value(definition, "the map of vhost defaults")?;
+    check_max_age_in(Some(definition), VHOST_DEFAULTS, vhost)
+}
+
 /// Refuses a `max-age` of 0, which the parser of policies accepts because earlier releases did.
-fn check_max_age(policy: &PolicyForm, vhost: &VhostName) -> Result<()> {
+///
+/// # Errors
+/// `InvalidPolicy`.
+pub fn check_max_age(policy: &PolicyForm, vhost: &VhostName) -> Result<()> {
+    check_max_age_in(policy.definition.as_ref(), &policy.name, vhost)
+}
+
+fn check_max_age_in(
+    definition: Option<&PolicyValue>,
+    policy: &str,
+    vhost: &VhostName,
+) -> Result<()> {
     const KEY: &str = "max-age";
-    let value = policy.definition.as_ref().and_then(|keys| keys.get(KEY));
+    let value = definition.and_then(|keys| keys.get(KEY));
     match value {
         Some(value) if value.as_text().and_then(Millis::parse_age).is_none() => {
             Err(Refusal::InvalidPolicy {
-                policy: policy.name.clone(),
+                policy: policy.into(),
                 vhost: vhost.clone(),
                 why: PolicyError::Value {
                     key: KEY.into(),

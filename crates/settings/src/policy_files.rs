@@ -285,7 +285,7 @@ impl PolicyFileReader<'_> {
     }
 
     fn accept(&mut self, path: &KeyPath, vhost: &VhostName, scope: PolicyScope, form: PolicyForm) {
-        if let Err(refusal) = Policy::parse(&form, scope, PolicyOrigin::File, vhost) {
+        if let Err(refusal) = validate(&form, scope, vhost) {
             self.report_refusal(path, scope, &refusal);
             return;
         }
@@ -323,17 +323,17 @@ impl PolicyFileReader<'_> {
             definition: Some(definition.clone()),
             ..PolicyForm::default()
         };
-        let parsed = Policy::parse(&form, PolicyScope::User, PolicyOrigin::File, vhost);
+        let parsed = validate(&form, PolicyScope::User, vhost);
         let is_duplicate = parsed.is_ok() && !self.seen.defaults.insert(vhost.clone());
         match parsed {
-            Ok(_) if is_duplicate => {
+            Ok(()) if is_duplicate => {
                 let why = format!(
                     "the defaults of virtual host {vhost:?} are also set in another file; keep \
                      only one definition"
                 );
                 self.report(path, LocateTarget::Value, Problem::Refused { why });
             }
-            Ok(_) => self.read.defaults.push(FileDefaults {
+            Ok(()) => self.read.defaults.push(FileDefaults {
                 vhost: vhost.clone(),
                 definition,
             }),
@@ -503,6 +503,12 @@ fn to_policy_value(value: &Value) -> PolicyValue {
 fn shown(term: &PolicyValue) -> String {
     term.as_text()
         .map_or_else(|| term.to_string(), |text| format!("{text:?}"))
+}
+
+/// Checks a policy as the broker does when the files are applied.
+fn validate(form: &PolicyForm, scope: PolicyScope, vhost: &VhostName) -> Result<(), Refusal> {
+    Policy::parse(form, scope, PolicyOrigin::File, vhost)?;
+    value_checks::check_max_age(form, vhost)
 }
 
 #[cfg(test)]
