@@ -7,6 +7,7 @@
 
 import { startBroker } from './broker.mjs';
 import * as features from './features.mjs';
+import * as links from './links.mjs';
 import { findChromium, openBrowser } from './operator.mjs';
 import { stage } from './scene.mjs';
 import * as tour from './tour.mjs';
@@ -45,6 +46,8 @@ const TESTS = [
   troubleshooting.aStuckConsumerIsFixedByClosingItsConnection,
   troubleshooting.heldDeadLettersAreReleasedExaminedAndRedriven,
   features.messagesAreMovedAndAPolicyIsDeleted,
+  links.aShovelIsAddedPausedResumedRestartedAndDeleted,
+  links.aFailedFederationLinkShowsItsReasonAndNoPassword,
   features.aUserWithFewRightsSeesReasonsAndNoAdministration,
 ];
 

@@ -13,6 +13,7 @@ import { clusterPage } from './pages/cluster.js';
 import { consumersPage } from './pages/consumers.js';
 import { definitionsPage } from './pages/definitions.js';
 import { featuresPage } from './pages/features.js';
+import { federationPage, shovelsPage } from './pages/links.js';
 import { nodePage } from './pages/node.js';
 import { overviewPage, problemsPage } from './pages/overview.js';
 import { newPolicyPage, policiesPage, policyPage } from './pages/policies.js';
@@ -34,6 +35,8 @@ const ADMIN_TABS = [
   ['vhosts', 'Virtual hosts', vhostsPage, false],
   ['policies', 'Policies', policiesPage, false],
   ['limits', 'Limits', limitsPage, false],
+  ['shovels', 'Shovels', shovelsPage, false],
+  ['federation', 'Federation', federationPage, false],
   ['definitions', 'Definitions', definitionsPage, true],
   ['feature-flags', 'Feature flags', featuresPage, false],
 ];
@@ -78,6 +81,8 @@ const ROUTES = [
   ['new-policy', 'admin', () => newPolicyPage('policies')],
   ['new-policy/*/*', 'admin', (vhost, queue) => newPolicyPage('policies', { vhost, name: queue })],
   ['new-operator-policy', 'admin', () => newPolicyPage('operator-policies')],
+  ['dynamic-shovels', 'admin', () => adminPage('shovels')],
+  ['federation-upstreams', 'admin', () => adminPage('federation')],
   ['deprecated-features', 'admin', () => adminPage('feature-flags')],
   ['*', 'admin', adminPage],
 ];

@@ -63,6 +63,37 @@ export interface Named {
   name: string;
   vhost: string;
 }
+export interface Parameter extends Named {
+  value: Table;
+}
+export interface Shovel extends Named {
+  node: string;
+  type: string;
+  state: string;
+  reason?: string;
+  paused?: boolean;
+  blocked_status?: string;
+  src_queue?: string;
+  src_exchange?: string;
+  src_exchange_key?: string;
+  dest_queue?: string;
+  dest_exchange?: string;
+  dest_exchange_key?: string;
+}
+export interface FederationLink {
+  id: string;
+  node: string;
+  vhost: string;
+  type: string;
+  upstream: string;
+  uri: string;
+  status: string;
+  error?: string;
+  queue?: string;
+  upstream_queue?: string;
+  exchange?: string;
+  upstream_exchange?: string;
+}
 export interface Paged<Row> {
   items: Row[];
   filtered_count: number;

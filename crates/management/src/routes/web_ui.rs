@@ -71,6 +71,7 @@ const FILES: &[(&str, &str, &str)] = files![
     "pages/dead-letters.js": SCRIPT,
     "pages/definitions.js": SCRIPT,
     "pages/features.js": SCRIPT,
+    "pages/links.js": SCRIPT,
     "pages/node.js": SCRIPT,
     "pages/overview.js": SCRIPT,
     "pages/policies.js": SCRIPT,

@@ -1,0 +1,70 @@
+// The pages of shovels and federation. Each test removes what it has added.
+
+import assert from 'node:assert/strict';
+import { eventually } from './broker.mjs';
+
+/** @import { Test } from './main.mjs' */
+
+const PASSWORD = 'a-secret-password';
+
+/** @type {Test} */
+export async function aShovelIsAddedPausedResumedRestartedAndDeleted({ ui, broker, screenshot }) {
+  const name = '<b>a/b</b>';
+  await ui.goTo('Admin', 'Users');
+  await ui.openTab('Shovels');
+  await ui.press('Add a shovel');
+  await ui.fill({ Name: name, 'Destination URI': broker.nodes[0].amqp, 'Destination queue': 'shovel.out' }, ui.dialog);
+  ui.expectedRefusals.add(/parameters\/shovel\//);
+  await ui.press('Add', ui.dialog);
+  await ui.sees(/Must specify 'src-exchange' or 'src-queue'/, ui.dialog);
+  await ui.fill({ 'Source queue': 'shovel.in' }, ui.dialog);
+  await ui.press('Add', ui.dialog);
+  await ui.sees(/^running$/);
+  await ui.sees('queue shovel.in');
+  assert.doesNotMatch(await ui.main.innerHTML(), /guest/);
+  assert.equal(await ui.main.locator('b').count(), 0);
+  await screenshot('shovels');
+
+  await ui.press(`Pause shovel ${name}`);
+  await ui.sees(/^paused$/);
+  assert.equal((await broker.api('GET', 'shovels'))[0].paused, true);
+  await ui.press(`Resume shovel ${name}`);
+  await ui.sees(/^running$/);
+  await ui.press(`Restart shovel ${name}`);
+  await ui.isTold(`Restart shovel ${name}: done`);
+  await ui.press(`Delete shovel ${name}`);
+  await ui.press('Delete', ui.dialog);
+  await ui.find('cell', 'None').waitFor();
+  await eventually(async () => assert.deepEqual(await broker.api('GET', 'shovels'), []));
+  for (const queue of ['shovel.in', 'shovel.out']) {
+    await broker.api('DELETE', `queues/%2F/${queue}`);
+  }
+}
+
+/** @type {Test} */
+export async function aFailedFederationLinkShowsItsReasonAndNoPassword({ ui, broker, screenshot }) {
+  // The user has no permissions, so the link is refused.
+  await broker.api('PUT', 'users/nobody', { password: PASSWORD, tags: [] });
+  await ui.openTab('Federation');
+  await ui.press('Add an upstream');
+  await ui.fill({ Name: 'east', URI: broker.nodes[0].amqp.replace('guest:guest', `nobody:${PASSWORD}`) }, ui.dialog);
+  await ui.press('Add', ui.dialog);
+  await ui.find('rowheader', 'east').waitFor();
+  await broker.api('PUT', 'queues/%2F/federated', { durable: true });
+  await broker.api('PUT', 'policies/%2F/federated', { pattern: '^federated$', definition: { 'federation-upstream': 'east' } });
+  await eventually(async () => {
+    const [{ error }] = await broker.api('GET', 'federation-links');
+    assert.ok(error && (await ui.main.textContent())?.includes(error));
+  });
+  assert.ok(!(await ui.main.innerHTML()).includes(PASSWORD));
+  await screenshot('federation');
+
+  await ui.press('Restart link of queue federated to east');
+  await ui.isTold('Restart link of queue federated to east: done');
+  await ui.press('Delete upstream east');
+  await ui.press('Delete', ui.dialog);
+  await ui.find('link', 'queue federated').waitFor({ state: 'detached' });
+  await broker.api('DELETE', 'policies/%2F/federated');
+  await broker.api('DELETE', 'queues/%2F/federated');
+  await broker.api('DELETE', 'users/nobody');
+}
