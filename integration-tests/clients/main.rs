@@ -8,6 +8,7 @@ mod flow_scenarios;
 mod lapin_client;
 mod lapin_fixture;
 mod lapin_flow;
+mod link_commands;
 mod load_generator;
 mod more_clients;
 mod quorum_consumers;

@@ -8,6 +8,7 @@ mod descriptors;
 mod flood;
 mod interrupted;
 mod load;
+mod migration;
 mod oracle;
 mod paused;
 mod requeue_storm;

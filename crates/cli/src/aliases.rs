@@ -179,6 +179,22 @@ pub(crate) fn declares_user(words: &[String]) -> bool {
     has("declare") && (has("user") || has("users"))
 }
 
+/// Translates the names that `rabbitmqadmin` has for the commands of shovels and federation.
+fn link_command(kind: &str, verb: &str) -> Option<[&'static str; 2]> {
+    Some(match (kind, verb.replace('-', "_").as_str()) {
+        ("shovels", "list_all") => ["list", "shovels"],
+        ("shovels", "declare_amqp091") => ["declare", "shovel"],
+        ("federation", "list_all_links") => ["list", "federation-links"],
+        ("federation", "list_all_upstreams") => ["list", "federation-upstreams"],
+        (
+            "federation",
+            "declare_upstream" | "declare_upstream_for_queues" | "declare_upstream_for_exchanges",
+        ) => ["declare", "federation-upstream"],
+        ("federation", "delete_upstream") => ["delete", "federation-upstream"],
+        _ => return None,
+    })
+}
+
 /// Moves the verb before the object kind, so `queues list` becomes `list queues`. Drops a kind that
 /// the verb implies, as in `purge queue --name x`.
 fn verb_first(mut words: Vec<String>) -> Vec<String> {
@@ -194,6 +210,10 @@ fn verb_first(mut words: Vec<String>) -> Vec<String> {
         && words.get(at + 2).is_some_and(|next| next.starts_with("--"))
     {
         words.remove(at + 1);
+        return words;
+    }
+    if let Some(ours) = link_command(&first, &second) {
+        [words[at], words[at + 1]] = ours.map(str::to_owned);
         return words;
     }
     let kind = ObjectKind::from_str(&first, false);

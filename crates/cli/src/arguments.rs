@@ -136,12 +136,20 @@ pub(crate) enum Command {
     /// Diagnose a publisher.
     #[command(subcommand)]
     Publisher(publisher::Publisher),
+    /// Show, restart, pause or resume a shovel.
+    #[command(subcommand, alias = "shovels")]
+    Shovel(crate::commands::shovel::ShovelCommand),
+    /// Show or restart federation links.
+    #[command(subcommand)]
+    Federation(crate::commands::federation::Federation),
     /// Close client connections.
     #[command(subcommand)]
     Close(close::Close),
     /// Export, import and compare definitions.
     #[command(subcommand)]
     Definitions(definitions::Definitions),
+    /// Move definitions and messages from a running RabbitMQ to this broker.
+    Migrate(Box<crate::commands::migrate::Migrate>),
     /// Save a consistent copy of the running node or cluster, with its messages.
     Backup(crate::commands::backup::Backup),
     /// List, add and remove cluster nodes.

@@ -293,7 +293,7 @@ const SYSTEM_CA_BUNDLES: [&str; 3] = [
 ];
 
 /// Returns the system's CA certificates. `SSL_CERT_FILE` overrides their location.
-fn system_ca_certificates() -> Vec<u8> {
+pub(crate) fn system_ca_certificates() -> Vec<u8> {
     let named = environment("SSL_CERT_FILE");
     let mut files = named.iter().map(String::as_str).chain(SYSTEM_CA_BUNDLES);
     files
@@ -305,7 +305,8 @@ fn first<const N: usize>(values: [Option<String>; N]) -> Option<String> {
     values.into_iter().flatten().next()
 }
 
-fn read(path: &Path) -> Result<Vec<u8>> {
+/// Reads a file that an option names.
+pub(crate) fn read(path: &Path) -> Result<Vec<u8>> {
     std::fs::read(path).map_err(|error| {
         Failure::new(EX_USAGE, format!("cannot read {}", path.display())).why(error.to_string())
     })

@@ -13,16 +13,19 @@ pub(crate) mod dev;
 pub(crate) mod disk;
 pub(crate) mod doctor;
 pub(crate) mod events;
+pub(crate) mod federation;
 pub(crate) mod health;
 pub(crate) mod list;
 pub(crate) mod man_pages;
 pub(crate) mod messages;
+pub(crate) mod migrate;
 pub(crate) mod policy;
 pub(crate) mod publisher;
 pub(crate) mod purge;
 pub(crate) mod queue;
 pub(crate) mod redrive;
 pub(crate) mod route;
+pub(crate) mod shovel;
 pub(crate) mod show;
 pub(crate) mod status;
 pub(crate) mod top;
@@ -34,15 +37,20 @@ use clap::Parser;
 use crate::arguments::{Arguments, Command};
 use crate::command_context::CommandContext;
 use crate::failure::Result;
+use crate::output::Format;
 
 /// Runs a native command.
 pub(crate) fn execute(arguments: Arguments) -> Result<()> {
-    let Arguments { shared, command } = arguments;
-    // These commands need neither a broker nor the contexts file.
+    let Arguments {
+        mut shared,
+        command,
+    } = arguments;
     match &command {
+        // These three commands need neither a broker nor the contexts file.
         Command::Completions(completions) => return completions.run(),
         Command::ManPages(pages) => return pages.run(),
         Command::Dev(dev) => return dev.run(),
+        Command::Migrate(migrate) if migrate.json => shared.output = Some(Format::Json),
         _ => {}
     }
     let shell = &CommandContext::new(shared)?;
@@ -65,8 +73,11 @@ pub(crate) fn execute(arguments: Arguments) -> Result<()> {
         Command::Queue(queue) => queue.run(shell),
         Command::Policy(policy) => policy.run(shell),
         Command::Publisher(publisher) => publisher.run(shell),
+        Command::Shovel(shovel) => shovel.run(shell),
+        Command::Federation(federation) => federation.run(shell),
         Command::Close(close) => close.run(shell),
         Command::Definitions(definitions) => definitions.run(shell),
+        Command::Migrate(migrate) => migrate.run(shell),
         Command::Backup(backup) => backup.run(shell),
         Command::Cluster(cluster) => cluster.run(shell),
         Command::Top(top) => top.run(shell),

@@ -77,6 +77,13 @@ impl Failure {
         self
     }
 
+    /// Returns the headline and the causes as one line.
+    pub(crate) fn summary(&self) -> String {
+        [std::slice::from_ref(&self.what), &self.why[..]]
+            .concat()
+            .join(": ")
+    }
+
     pub(crate) fn print(&self) {
         eprint!("{self}");
     }
@@ -127,6 +134,8 @@ fn refused(status: u16, reason: String) -> Failure {
     let reason = reason
         .trim_end()
         .replace("Validation failed\n\n", "Validation failed: ");
+    // They also quote the URIs of shovels and upstreams.
+    let reason = crate::redact::text(&reason);
     match status {
         401 if reason.contains("Not_Authorized") || reason.contains("401") => {
             Failure::new(EX_DATAERR, "login failed: wrong user name or password")

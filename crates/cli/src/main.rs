@@ -19,6 +19,7 @@ mod problems;
 mod progress;
 mod rabbitmqadmin;
 mod rabbitmqctl;
+mod redact;
 mod terminal;
 mod usage;
 

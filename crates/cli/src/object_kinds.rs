@@ -1,7 +1,7 @@
 //! The kinds of object that can be listed, with their API paths and default table columns.
 
 use clap::ValueEnum;
-use management_api::api_path;
+use management_api::{FederationLink, Shovel, UPSTREAM_COMPONENT, api_path};
 
 /// A kind of object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -45,6 +45,15 @@ pub(crate) enum ObjectKind {
     /// Operator policies.
     #[value(alias = "operator-policy", alias = "operator_policies")]
     OperatorPolicies,
+    /// Shovels, with their state.
+    #[value(alias = "shovel")]
+    Shovels,
+    /// Federation links, with their state.
+    #[value(aliases = ["federation-link", "federation_links", "federation"])]
+    FederationLinks,
+    /// Federation upstreams, without their credentials.
+    #[value(aliases = ["federation-upstream", "federation_upstreams"])]
+    FederationUpstreams,
     /// Runtime parameters of virtual hosts.
     #[value(alias = "parameter")]
     Parameters,
@@ -89,6 +98,11 @@ impl ObjectKind {
             (Self::Incidents, _) => within("incidents"),
             (Self::Policies, _) => within("policies"),
             (Self::OperatorPolicies, _) => within("operator-policies"),
+            (Self::Shovels, _) => Shovel::list_path(vhost),
+            (Self::FederationLinks, _) => FederationLink::list_path(vhost),
+            (Self::FederationUpstreams, _) => {
+                api_path(["parameters", UPSTREAM_COMPONENT].into_iter().chain(vhost))
+            }
             (Self::VhostLimits, _) => within("vhost-limits"),
             (Self::Connections, Some(vhost)) => api_path(["vhosts", vhost, "connections"]),
             (Self::Channels, Some(vhost)) => api_path(["vhosts", vhost, "channels"]),
@@ -125,12 +139,15 @@ impl ObjectKind {
             Self::Permissions => api_path(["permissions", vhost, name]),
             Self::Policies => api_path(["policies", vhost, name]),
             Self::OperatorPolicies => api_path(["operator-policies", vhost, name]),
+            Self::Shovels => Shovel::path(vhost, name),
+            Self::FederationUpstreams => api_path(["parameters", UPSTREAM_COMPONENT, vhost, name]),
             Self::GlobalParameters => api_path(["global-parameters", name]),
             Self::Nodes => api_path(["nodes", name]),
             Self::Bindings
             | Self::Consumers
             | Self::Incidents
             | Self::TopicPermissions
+            | Self::FederationLinks
             | Self::Parameters
             | Self::VhostLimits
             | Self::UserLimits
@@ -156,6 +173,7 @@ impl ObjectKind {
             Self::Consumers => "consumer_tag",
             Self::Incidents => "kind",
             Self::Permissions | Self::TopicPermissions | Self::UserLimits => "user",
+            Self::FederationLinks => "id",
             Self::VhostLimits => "vhost",
             Self::Listeners => "protocol",
             Self::AuthAttempts => "protocol",
@@ -261,6 +279,32 @@ impl ObjectKind {
                 ("APPLY TO", "apply-to"),
                 ("PRIORITY", "priority"),
                 ("DEFINITION", "definition"),
+            ],
+            Self::Shovels => &[
+                ("VHOST", "vhost"),
+                ("NAME", "name"),
+                ("STATE", "state"),
+                ("SOURCE", "src_uri"),
+                ("FROM QUEUE", "src_queue"),
+                ("DESTINATION", "dest_uri"),
+                ("TO QUEUE", "dest_queue"),
+                ("FORWARDED", "forwarded"),
+                ("REASON", "reason"),
+            ],
+            Self::FederationLinks => &[
+                ("ID", "id"),
+                ("VHOST", "vhost"),
+                ("QUEUE", "queue"),
+                ("EXCHANGE", "exchange"),
+                ("UPSTREAM", "upstream"),
+                ("URI", "uri"),
+                ("STATUS", "status"),
+                ("ERROR", "error"),
+            ],
+            Self::FederationUpstreams => &[
+                ("VHOST", "vhost"),
+                ("NAME", "name"),
+                ("DEFINITION", "value"),
             ],
             Self::Parameters => &[
                 ("VHOST", "vhost"),

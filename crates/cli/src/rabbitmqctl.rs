@@ -12,6 +12,7 @@ mod command_line;
 mod eval;
 pub(crate) mod help;
 mod limits;
+mod links;
 mod listeners;
 mod lists;
 mod node;
@@ -37,12 +38,13 @@ type Handler = fn(&CommandContext, &CommandLine) -> Result<()>;
 /// Verbs with their handlers.
 type HandlerTable = &'static [(&'static str, Handler)];
 
-const GROUPS: [HandlerTable; 8] = [
+const GROUPS: [HandlerTable; 9] = [
     lists::VERBS,
     replicas::VERBS,
     users::VERBS,
     vhosts::VERBS,
     policies::VERBS,
+    links::VERBS,
     objects::VERBS,
     checks::VERBS,
     node::VERBS,

@@ -3,12 +3,12 @@
 use std::io::Read;
 
 use clap::{Args, Subcommand};
-use management_api::api_path;
+use management_api::{SHOVEL_COMPONENT, UPSTREAM_COMPONENT, api_path};
 use serde_json::{Value, json};
 use settings::ByteSize;
 
 use crate::arguments::{DeclaredArguments, ObjectName, json_object};
-use crate::command_context::CommandContext;
+use crate::command_context::{CommandContext, read};
 use crate::failure::{Failure, Result};
 use crate::object_kinds::exchange_in_path;
 
@@ -139,6 +139,12 @@ enum DeclareTarget {
     /// Create or update an operator policy, whose limits policies and clients cannot exceed.
     #[command(alias = "operator-policies", alias = "operator_policy")]
     OperatorPolicy(PolicyBody),
+    /// Create or update a shovel, which moves messages within a broker or between two.
+    #[command(alias = "shovels")]
+    Shovel(Box<super::shovel::ShovelBody>),
+    /// Create or update a federation upstream. A policy selects what is federated from it.
+    #[command(aliases = ["federation-upstreams", "federation_upstream", "federation"])]
+    FederationUpstream(Box<super::federation::UpstreamBody>),
     /// Set a runtime parameter of a virtual host.
     #[command(alias = "parameters")]
     Parameter {
@@ -340,6 +346,18 @@ impl DeclareTarget {
                 let path = api_path(["operator-policies", vhost, name]);
                 (format!("operator policy '{name}'"), path, policy.json()?)
             }
+            Self::Shovel(shovel) => {
+                let name = shovel.named.get();
+                let path = api_path(["parameters", SHOVEL_COMPONENT, vhost, name]);
+                let body = json!({"value": shovel.value(vhost)?});
+                (format!("shovel '{name}'"), path, body)
+            }
+            Self::FederationUpstream(upstream) => {
+                let name = upstream.named.get();
+                let path = api_path(["parameters", UPSTREAM_COMPONENT, vhost, name]);
+                let body = json!({"value": upstream.value()?});
+                (format!("federation upstream '{name}'"), path, body)
+            }
             Self::Parameter {
                 component,
                 name,
@@ -465,6 +483,16 @@ fn put(context: &CommandContext, what: &str, path: &str, body: &Value) -> Result
     let word = if created { "created" } else { "up to date" };
     context.print_status(format!("{what}: {word}"));
     Ok(())
+}
+
+/// Returns the secret in a file, or on standard input if the file is `-`.
+pub(crate) fn read_secret_file(file: &str) -> Result<String> {
+    if file == "-" {
+        return read_secret(file);
+    }
+    let bytes = read(std::path::Path::new(file))?;
+    let text = String::from_utf8_lossy(&bytes);
+    Ok(text.trim_end_matches(['\r', '\n']).to_owned())
 }
 
 /// Returns the password, reading it from standard input if it is `-`.

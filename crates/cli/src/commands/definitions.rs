@@ -166,7 +166,8 @@ fn dry_run(context: &CommandContext, file: &str) -> Result<()> {
     Err(Failure::new(EX_DATAERR, what).why_each(plan.errors.iter().map(describe).collect()))
 }
 
-fn describe(item: &ImportItem) -> String {
+/// Names an object of a report, with its reason if it has one.
+pub(super) fn describe(item: &ImportItem) -> String {
     let mut text = format!("{} \"{}\"", item.kind.replace('_', " "), item.name);
     if let Some(vhost) = &item.vhost {
         text.push_str(&format!(" in vhost \"{vhost}\""));
@@ -208,7 +209,8 @@ fn read(file: &str) -> Result<Value> {
     }
 }
 
-fn summarize_counts(definitions: &Value) -> String {
+/// Counts the objects in definitions: "2 queues, 1 binding".
+pub(super) fn summarize_counts(definitions: &Value) -> String {
     let counts: Vec<_> = LISTS
         .iter()
         .filter_map(|(list, _)| {

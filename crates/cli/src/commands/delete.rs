@@ -1,7 +1,7 @@
 //! `sluicectl delete`: deletes an object.
 
 use clap::{Args, Subcommand};
-use management_api::api_path;
+use management_api::{SHOVEL_COMPONENT, UPSTREAM_COMPONENT, api_path};
 
 use crate::arguments::ObjectName;
 use crate::command_context::CommandContext;
@@ -75,6 +75,12 @@ enum DeleteTarget {
     /// Delete an operator policy.
     #[command(alias = "operator-policies", alias = "operator_policy")]
     OperatorPolicy(NamedObject),
+    /// Delete a shovel.
+    #[command(alias = "shovels")]
+    Shovel(NamedObject),
+    /// Delete a federation upstream, which ends its links.
+    #[command(aliases = ["federation-upstreams", "federation_upstream", "federation"])]
+    FederationUpstream(NamedObject),
     /// Clear a runtime parameter of a virtual host.
     #[command(alias = "parameters")]
     Parameter {
@@ -146,6 +152,13 @@ impl Delete {
             DeleteTarget::OperatorPolicy(thing) => {
                 thing.request("operator policy", &["operator-policies", vhost])
             }
+            DeleteTarget::Shovel(thing) => {
+                thing.request("shovel", &["parameters", SHOVEL_COMPONENT, vhost])
+            }
+            DeleteTarget::FederationUpstream(thing) => thing.request(
+                "federation upstream",
+                &["parameters", UPSTREAM_COMPONENT, vhost],
+            ),
             DeleteTarget::GlobalParameter(thing) => {
                 thing.request("global parameter", &["global-parameters"])
             }

@@ -69,6 +69,9 @@ impl List {
                 }
             }
         };
+        if self.kind == ObjectKind::FederationUpstreams {
+            rows.iter_mut().for_each(crate::redact::value);
+        }
         if !is_page {
             self.filter_by_name(&mut rows)?;
         }

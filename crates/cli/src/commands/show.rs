@@ -26,11 +26,14 @@ impl Show {
                     .next_step("sluicectl list KIND"),
             );
         };
-        let shown = context.client()?.get(&path).map_err(|error| {
+        let mut shown = context.client()?.get(&path).map_err(|error| {
             Failure::from(error)
                 .while_doing(&format!("show '{name}'"))
                 .next_step("sluicectl list KIND")
         })?;
+        if self.kind == ObjectKind::FederationUpstreams {
+            crate::redact::value(&mut shown);
+        }
         context.print_object(&shown)
     }
 }

@@ -8,7 +8,7 @@ use crate::arguments::GlobalOptions;
 use crate::failure::{EX_USAGE, Failure, Result};
 
 /// Options that take no value.
-const FLAGS: [&str; 26] = [
+const FLAGS: [&str; 27] = [
     "quiet",
     "silent",
     "no-table-headers",
@@ -28,6 +28,7 @@ const FLAGS: [&str; 26] = [
     "per-connection",
     "skip-if-exists",
     "errors-only",
+    "only-down",
     "opt-in",
     "pre-hashed-password",
     "skip-if-unchanged",

@@ -16,15 +16,23 @@ use crate::failure::{EX_UNAVAILABLE, EX_USAGE, Failure, Result};
 use crate::terminal::print;
 
 /// The plugins whose function is built in.
-const BUILT_IN: [&str; 9] = [
+pub(crate) const BUILT_IN: [&str; 17] = [
     "rabbitmq_auth_mechanism_ssl",
     "rabbitmq_consistent_hash_exchange",
     "rabbitmq_delayed_message_exchange",
+    "rabbitmq_exchange_federation",
+    "rabbitmq_federation",
+    "rabbitmq_federation_management",
+    "rabbitmq_federation_prometheus",
     "rabbitmq_management",
     "rabbitmq_management_agent",
     "rabbitmq_prometheus",
+    "rabbitmq_queue_federation",
     "rabbitmq_random_exchange",
     "rabbitmq_recent_history_exchange",
+    "rabbitmq_shovel",
+    "rabbitmq_shovel_management",
+    "rabbitmq_shovel_prometheus",
     "rabbitmq_web_dispatch",
 ];
 
@@ -207,7 +215,7 @@ mod tests {
     fn what_is_built_in_is_enabled() {
         let names = output_of("p list -E -m -q management").unwrap();
         assert_eq!(names, "rabbitmq_management\n");
-        let names = output_of("p list -e -m -q management").unwrap();
+        let names = output_of("p list -e -m -q rabbitmq_management").unwrap();
         assert_eq!(names, "rabbitmq_management\nrabbitmq_management_agent\n");
         assert_eq!(
             output_of("p enable --offline rabbitmq_management rabbitmq_prometheus").unwrap(),
@@ -219,12 +227,12 @@ mod tests {
 
     #[test]
     fn nothing_can_be_added() {
-        let refused = output_of("p enable rabbitmq_management rabbitmq_shovel").unwrap_err();
+        let refused = output_of("p enable rabbitmq_management rabbitmq_stomp").unwrap_err();
         assert!(
-            refused.contains("rabbitmq_shovel is not enabled"),
+            refused.contains("rabbitmq_stomp is not enabled"),
             "{refused}"
         );
-        assert!(output_of("p disable rabbitmq_shovel").is_ok());
+        assert!(output_of("p disable rabbitmq_stomp").is_ok());
         assert!(output_of("p frobnicate").is_err());
     }
 }

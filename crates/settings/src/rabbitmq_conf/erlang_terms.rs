@@ -11,15 +11,23 @@ use crate::error::ConfigOrigin;
 use crate::load::{file_origin, read_text};
 
 /// Plugins whose function is built in.
-const BUILT_IN: [&str; 9] = [
+const BUILT_IN: [&str; 17] = [
     "rabbitmq_auth_mechanism_ssl",
     "rabbitmq_consistent_hash_exchange",
     "rabbitmq_delayed_message_exchange",
+    "rabbitmq_exchange_federation",
+    "rabbitmq_federation",
+    "rabbitmq_federation_management",
+    "rabbitmq_federation_prometheus",
     "rabbitmq_management",
     "rabbitmq_management_agent",
     "rabbitmq_prometheus",
+    "rabbitmq_queue_federation",
     "rabbitmq_random_exchange",
     "rabbitmq_recent_history_exchange",
+    "rabbitmq_shovel",
+    "rabbitmq_shovel_management",
+    "rabbitmq_shovel_prometheus",
     "rabbitmq_web_dispatch",
 ];
 

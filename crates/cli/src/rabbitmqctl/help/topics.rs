@@ -316,6 +316,28 @@ pub(super) const TOPICS: &[(&str, &[HelpEntry])] = &[
         ],
     ),
     (
+        "Shovels and federation",
+        &[
+            (
+                "shovel_status",
+                "[-p VHOST]",
+                "List shovels and their state.",
+            ),
+            ("restart_shovel", "[-p VHOST] NAME", "Restart a shovel."),
+            ("delete_shovel", "[-p VHOST] NAME", "Delete a shovel."),
+            (
+                "federation_status",
+                "[-p VHOST] [--only-down]",
+                "List federation links and their state.",
+            ),
+            (
+                "restart_federation_link",
+                "[-p VHOST] LINK_ID",
+                "Restart a federation link.",
+            ),
+        ],
+    ),
+    (
         "Health checks",
         &[
             ("ping", "", "Check that the node responds."),

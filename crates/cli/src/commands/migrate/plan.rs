@@ -1,0 +1,216 @@
+//! `sluicectl migrate plan`: reports what a migration would do. `start` acts on the same report.
+
+mod findings;
+
+use std::collections::BTreeMap;
+use std::fmt::Write;
+
+use clap::Args;
+use management_api::ImportItem;
+use management_api::definitions::LISTS;
+use serde::Serialize;
+use serde_json::json;
+
+use crate::commands::definitions::{describe, summarize_counts};
+use crate::failure::{EX_DATAERR, Failure, Result};
+use crate::output::{count_of, escape};
+use crate::redact;
+
+use super::address::Address;
+use super::brokers::{Brokers, items, text};
+use super::import::Import;
+use super::queues;
+
+/// The number of objects that are named for one finding, or in one error. JSON has all of them.
+const NAMED_MAX: usize = 10;
+
+/// The options of `plan` and `start`.
+#[derive(Args, Debug)]
+pub(super) struct PlanOptions {
+    /// Leave out the definitions that this broker refuses, instead of stopping.
+    #[arg(long)]
+    skip_unsupported: bool,
+}
+
+/// What a migration would do.
+pub(super) struct Plan {
+    pub(super) report: Report,
+    pub(super) import: Import,
+    pub(super) link_address: Address,
+}
+
+#[derive(Debug, Default, Serialize)]
+pub(super) struct Report {
+    /// The product and the version of the source.
+    source: String,
+    /// The address that the links connect to.
+    amqp: String,
+    /// The number of objects to import, by list.
+    definitions: BTreeMap<&'static str, usize>,
+    /// The queues whose messages are moved, and those messages.
+    queues: usize,
+    messages: u64,
+    differences: Vec<ImportItem>,
+    unsupported: Vec<ImportItem>,
+    /// What makes `start` refuse.
+    blockers: Vec<ImportItem>,
+}
+
+pub(super) fn run(brokers: &Brokers, options: &PlanOptions) -> Result<()> {
+    let plan = Plan::make(brokers, options)?;
+    let report = &plan.report;
+    brokers.context.print_result(&json!(report), || {
+        let overview = format!(
+            "From {}, linked at {}\n\nCarries over\n  definitions to import: {}\n  {} with {}\n",
+            escape::line(&report.source),
+            escape::line(&report.amqp),
+            summarize_counts(&plan.import.definitions),
+            count_of(report.queues, "queues"),
+            count_of(report.messages, "messages"),
+        );
+        overview + &report.findings_text()
+    })?;
+    plan.check()
+}
+
+impl Plan {
+    pub(super) fn make(brokers: &Brokers, options: &PlanOptions) -> Result<Self> {
+        let source = &brokers.source;
+        let link_address = brokers.link_address()?;
+        let theirs = source.get("/api/definitions")?;
+        let ours = brokers.target.get("/api/definitions")?;
+        let queues = queues::of_source(brokers)?;
+        let mut report = Report {
+            source: format!(
+                "{} {}",
+                text(&source.overview, "product_name"),
+                text(&source.overview, "product_version")
+            ),
+            amqp: link_address.to_string(),
+            queues: queues::moved(&queues).count(),
+            messages: queues::messages_left(&queues),
+            ..Report::default()
+        };
+        findings::of_queues(brokers, &theirs, &queues, &mut report)?;
+        findings::of_permissions(&source.user, &theirs, &queues, &mut report);
+        findings::of_plugins_and_protocols(brokers, &mut report)?;
+        findings::of_link_address(brokers, &link_address, &mut report);
+
+        let mut import = Import::select(theirs, &ours, &queues, brokers.only_vhost());
+        let mut preview = import.preview(brokers)?;
+        if options.skip_unsupported && !preview.errors.is_empty() {
+            import.drop_refused(&preview.errors);
+            report.unsupported.append(&mut preview.errors);
+            preview = import.preview(brokers)?;
+        }
+        findings::of_links(brokers, &import, &ours, &mut report);
+        report.differences.append(&mut import.kept);
+        report.differences.append(&mut preview.report.skipped);
+        report.differences.append(&mut preview.report.warnings);
+        report.blockers.append(&mut preview.errors);
+        for (list, _) in LISTS {
+            let count = items(&import.definitions, list).len();
+            report.definitions.insert(list, count);
+        }
+        report.tidy_reasons();
+        Ok(Self {
+            report,
+            import,
+            link_address,
+        })
+    }
+
+    /// Fails if the migration cannot start.
+    pub(super) fn check(&self) -> Result<()> {
+        let blockers = &self.report.blockers;
+        if blockers.is_empty() {
+            return Ok(());
+        }
+        Err(Failure::new(
+            EX_DATAERR,
+            "the migration cannot start; nothing was changed",
+        )
+        .why_each(first_few(blockers.iter().map(describe).collect()))
+        .next_step("resolve these; --skip-unsupported leaves out refused definitions"))
+    }
+}
+
+impl Report {
+    /// Puts each reason on one line, and removes the credentials of the URIs that it quotes.
+    fn tidy_reasons(&mut self) {
+        let lists = [
+            &mut self.differences,
+            &mut self.unsupported,
+            &mut self.blockers,
+        ];
+        let reasons = lists
+            .into_iter()
+            .flatten()
+            .filter_map(|item| item.reason.as_mut());
+        for reason in reasons {
+            let line = reason.trim().replace("\n\n", ": ").replace('\n', "; ");
+            *reason = redact::text(&line);
+        }
+    }
+
+    /// Formats what will differ and what is unsupported.
+    pub(super) fn findings_text(&self) -> String {
+        section("Will differ", &self.differences) + &section("Unsupported", &self.unsupported)
+    }
+}
+
+/// Formats findings, with each reason once and its objects below it.
+fn section(title: &str, findings: &[ImportItem]) -> String {
+    if findings.is_empty() {
+        return String::new();
+    }
+    let mut by_reason: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+    for finding in findings {
+        let object = describe(&ImportItem {
+            reason: None,
+            ..finding.clone()
+        });
+        let reason = finding.reason.as_deref().unwrap_or_default();
+        by_reason.entry(reason).or_default().push(object);
+    }
+    let mut lines = format!("\n{title}\n");
+    for (reason, objects) in by_reason {
+        // Writing to a string cannot fail.
+        for object in first_few(objects) {
+            let _ = writeln!(lines, "  {}", escape::line(&object));
+        }
+        let _ = writeln!(lines, "      {}", escape::line(reason));
+    }
+    lines
+}
+
+/// Shortens a list of lines, and says how many it has left out.
+pub(super) fn first_few(mut lines: Vec<String>) -> Vec<String> {
+    if lines.len() > NAMED_MAX {
+        let more = lines.len() - NAMED_MAX;
+        lines.truncate(NAMED_MAX);
+        lines.push(format!("and {more} more"));
+    }
+    lines
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::import::item;
+    use super::*;
+
+    #[test]
+    fn a_reason_is_printed_once_for_many_objects_and_without_passwords() {
+        let queues = (0..12).map(|n| item("queue", "/", &format!("q{n}"), "it is mirrored"));
+        let invalid = "Validation failed\n\namqp://u:secret@mq is invalid\n";
+        let mut report = Report {
+            differences: queues.collect(),
+            unsupported: vec![item("parameter", "/", "shovel/s", invalid)],
+            ..Report::default()
+        };
+        report.tidy_reasons();
+        let text = report.findings_text();
+        assert!(text.contains("\"q9\" in vhost \"/\"\n  and 2 more\n      it is mirrored\n"));
+        assert!(text.ends_with("      Validation failed: amqp://mq is invalid\n"));
+    }
+}

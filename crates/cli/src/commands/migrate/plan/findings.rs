@@ -1,0 +1,211 @@
+//! Examines the source for what the preview of an import cannot show.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{TcpStream, ToSocketAddrs};
+use std::time::Duration;
+
+use fancy_regex::Regex;
+use management_api::SettingHints;
+use serde_json::Value;
+
+use crate::failure::Result;
+use crate::output::count_of;
+use crate::rabbitmqctl::plugins;
+
+use super::super::address::Address;
+use super::super::brokers::{Brokers, items, text};
+use super::super::clients;
+use super::super::import::{Import, item};
+use super::super::names::UPSTREAM;
+use super::super::queues::{self, QueueId, Queues, id_of};
+use super::Report;
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+/// With more links than this, the report mentions what they cost the source.
+const MANY_LINKS: usize = 500;
+
+const MIRRORED: &str = "it is mirrored, and would be on one node here; to keep it replicated, \
+                        declare it here as a quorum queue before `migrate start`";
+const QUORUM_DEFAULTS: &str = "here every requeue counts towards the delivery limit, which is 20 \
+                               by default, and an acknowledgement timeout closes the channel; the \
+                               `quorum` settings change this";
+
+/// Reports the queues that are not moved, or that behave differently on the target.
+pub(super) fn of_queues(
+    brokers: &Brokers,
+    definitions: &Value,
+    queues: &Queues,
+    report: &mut Report,
+) -> Result<()> {
+    let hints: SettingHints = brokers.target.get_as("/api/setting-hints")?;
+    let effective = hints.queue_arguments.iter().filter(|hint| hint.has_effect);
+    let effective: BTreeSet<&str> = effective.map(|hint| hint.name.as_str()).collect();
+    let policies = items(definitions, "policies").iter();
+    let policies: BTreeMap<QueueId, &Value> = policies
+        .map(|policy| (id_of(policy), &policy["definition"]))
+        .collect();
+    let target = queues::of_target(brokers)?;
+    for (id, queue) in queues {
+        let (vhost, name) = id;
+        let mut differs =
+            |reason: &str| report.differences.push(item("queue", vhost, name, reason));
+        if let Some(exclusion) = queue.excluded {
+            differs(exclusion.explanation());
+            continue;
+        }
+        let policy = queue.policy.clone().unwrap_or_default();
+        let policy = policies.get(&(vhost.clone(), policy));
+        let has_key = |key: &str| policy.is_some_and(|definition| definition.get(key).is_some());
+        let has_setting =
+            |key: &str| has_key(key) || queue.arguments.get(format!("x-{key}")).is_some();
+        let is_quorum_here = target.get(id).is_some_and(|ours| ours.kind == "quorum");
+        if has_key("ha-mode") && queue.kind == "classic" && !is_quorum_here {
+            differs(MIRRORED);
+        }
+        if has_setting("message-ttl") {
+            differs("the time to live of its messages starts again when they are moved");
+        }
+        if has_setting("expires") {
+            differs("it expires here while it has no consumers; `migrate start` declares it again");
+        }
+        if has_setting("max-length") || has_setting("max-length-bytes") {
+            differs("its length limit applies to the moved and the new messages together");
+        }
+        for (key, _) in queue.arguments.as_object().into_iter().flatten() {
+            if key.starts_with("x-") && !effective.contains(key.as_str()) {
+                let reason = format!("its argument {key} has no effect here");
+                report.unsupported.push(item("queue", vhost, name, reason));
+            }
+        }
+    }
+    if !brokers.source.is_sluicemq() && queues.values().any(|queue| queue.kind == "quorum") {
+        let finding = item("queue_type", "", "quorum", QUORUM_DEFAULTS);
+        report.differences.push(finding);
+    }
+    if report.queues > MANY_LINKS {
+        let reason = "each queue's link opens a connection to the old broker; check its limits, \
+                      or migrate one virtual host at a time with --vhost";
+        let links = count_of(report.queues, "links");
+        report
+            .differences
+            .push(item("federation", "", &links, reason));
+    }
+    Ok(())
+}
+
+/// Reports the queues that the links' user may not read. The permissions of a user who is not in
+/// the definitions are unknown.
+pub(super) fn of_permissions(
+    user: &str,
+    definitions: &Value,
+    queues: &Queues,
+    report: &mut Report,
+) {
+    let mut users = items(definitions, "users").iter();
+    if !users.any(|found| found["name"] == user) {
+        return;
+    }
+    let permissions = items(definitions, "permissions").iter();
+    let patterns: BTreeMap<&str, Option<Regex>> = permissions
+        .filter(|permission| permission["user"] == user)
+        .map(|permission| {
+            // rabbitmq: an empty pattern permits nothing
+            let pattern = Some(text(permission, "read")).filter(|pattern| !pattern.is_empty());
+            let regex = Regex::new(pattern.unwrap_or("^$")).ok();
+            (text(permission, "vhost"), regex)
+        })
+        .collect();
+    for ((vhost, name), _) in queues::moved(queues) {
+        let may_read = patterns.get(vhost.as_str()).is_some_and(|regex| {
+            let regex = regex.as_ref();
+            regex.is_none_or(|regex| regex.is_match(name.as_str()).unwrap_or(true))
+        });
+        if !may_read {
+            let reason = format!("user '{user}' has no permission to read it on the old broker");
+            report.blockers.push(item("queue", vhost, name, reason));
+        }
+    }
+}
+
+pub(super) fn of_plugins_and_protocols(brokers: &Brokers, report: &mut Report) -> Result<()> {
+    let nodes = brokers.source.nodes.iter();
+    let enabled = nodes.flat_map(|node| items(node, "enabled_plugins"));
+    let enabled: BTreeSet<&str> = enabled.filter_map(Value::as_str).collect();
+    for plugin in enabled {
+        // The others are libraries that plugins depend on.
+        let is_feature = plugin.starts_with("rabbitmq_") && !plugin.ends_with("_common");
+        if is_feature && !plugins::BUILT_IN.contains(&plugin) {
+            let reason = "it is not built in, and plugins cannot be loaded";
+            report.unsupported.push(item("plugin", "", plugin, reason));
+        }
+    }
+    let mut connections: BTreeMap<String, usize> = BTreeMap::new();
+    for client in clients::of_source(brokers)? {
+        *connections.entry(client.protocol).or_default() += 1;
+    }
+    connections.retain(|protocol, _| !protocol.is_empty() && !protocol.ends_with("0-9-1"));
+    for (protocol, count) in connections {
+        let reason = format!(
+            "it is in use by {}, and this broker serves only AMQP 0-9-1",
+            count_of(count, "connections")
+        );
+        report
+            .unsupported
+            .push(item("protocol", "", &protocol, reason));
+    }
+    Ok(())
+}
+
+/// Reports an address that the links may fail to reach. Only the target can tell for certain.
+pub(super) fn of_link_address(brokers: &Brokers, address: &Address, report: &mut Report) {
+    let resolved = (address.bare_host(), address.amqp_port()).to_socket_addrs();
+    let mut sockets = resolved.into_iter().flatten();
+    let reason = if address.is_loopback() && !brokers.is_target_local() {
+        "it is a loopback address, but the new broker is on another host; see --from-amqp"
+    } else if !sockets.any(|socket| TcpStream::connect_timeout(&socket, CONNECT_TIMEOUT).is_ok()) {
+        "this machine cannot connect to it; if the new broker cannot either, use --from-amqp"
+    } else {
+        return;
+    };
+    let finding = item("address", "", &address.to_string(), reason);
+    report.differences.push(finding);
+}
+
+/// Reports the shovels and the federation that the brokers have apart from the migration.
+pub(super) fn of_links(brokers: &Brokers, import: &Import, target: &Value, report: &mut Report) {
+    for shovel in import.shovels() {
+        let reason = "it is copied and paused; move it like a client: delete it on the old \
+                      broker, then run `sluicectl shovel resume` here";
+        let (vhost, name) = id_of(shovel);
+        report
+            .differences
+            .push(item("shovel", &vhost, &name, reason));
+    }
+    let imported = items(&import.definitions, "policies").iter();
+    let imported = imported.map(|policy| (policy, true));
+    let existing = items(target, "policies")
+        .iter()
+        .map(|policy| (policy, false));
+    for (policy, is_imported) in imported.chain(existing) {
+        let (vhost, name) = id_of(policy);
+        let definition = &policy["definition"];
+        let pattern = definition["federation-upstream-pattern"].as_str();
+        let pattern = pattern.and_then(|pattern| Regex::new(pattern).ok());
+        let selects_migration = definition["federation-upstream-set"] == "all"
+            || pattern.is_some_and(|pattern| pattern.is_match(UPSTREAM).unwrap_or(false));
+        let mut keys = definition.as_object().into_iter().flatten();
+        if selects_migration && brokers.covers(&vhost) {
+            let reason = format!(
+                "it would also federate from the upstream {UPSTREAM} and so duplicate messages; \
+                 define it here with a pattern or a set that leaves that upstream out"
+            );
+            report.blockers.push(item("policy", &vhost, &name, reason));
+        } else if is_imported && keys.any(|(key, _)| key.starts_with("federation-")) {
+            let reason = "until you remove it on the old broker, both brokers receive what its \
+                          exchanges federate; its queues federate here after `migrate finish`";
+            report
+                .differences
+                .push(item("policy", &vhost, &name, reason));
+        }
+    }
+}
