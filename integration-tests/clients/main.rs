@@ -9,6 +9,7 @@ mod flow_scenarios;
 mod lapin_client;
 mod lapin_fixture;
 mod lapin_flow;
+mod link_commands;
 mod load_generator;
 mod logins;
 mod more_clients;
