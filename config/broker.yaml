@@ -326,6 +326,12 @@ policies:
   # need the same files; a node without any leaves the others' policies in place.
   path: null
 
+shovels:
+  # A YAML file that declares shovels, relative to the configuration file's directory. Default:
+  # shovels.yaml there, if present. Changes are detected automatically and applied completely or
+  # not at all. All cluster nodes need the same file and the secrets that it names.
+  path: null
+
 storage:
   # Size of one journal (write-ahead log) file, 1MiB to 1GiB. Full files are emptied and reused.
   journal_file_size: 64MiB

@@ -17,6 +17,8 @@ use crate::supervisor::Supervisor;
 
 /// The longest wait for the supervisors to act on the latest metadata.
 const CATCH_UP_MAX: Duration = Duration::from_secs(1);
+/// How long a start waits for the configured shovels to be stored. A full disk must not stop it.
+const STORE_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// The shovels and federation links of a node. Cheap to clone.
 #[derive(Clone)]
@@ -30,8 +32,9 @@ pub struct Links {
 impl Links {
     /// Starts the links of the metadata and the configured `shovels`, and follows changes until
     /// [`Links::stop`].
-    /// Must be called within a Tokio runtime.
-    pub fn start(broker: Broker, options: LinksOptions, shovels: Vec<FileShovel>) -> Self {
+    pub async fn start(broker: Broker, options: LinksOptions, shovels: Vec<FileShovel>) -> Self {
+        // A shovel that was removed from the configuration while the node was down must not start.
+        let stored = timeout(STORE_WAIT_MAX, files::store(&broker, &shovels, true)).await;
         let node = Arc::new(LinkNode {
             broker,
             options,
@@ -40,16 +43,18 @@ impl Links {
             tasks: TaskTracker::new(),
         });
         let (file_shovels, configured) = watch::channel(shovels);
-        let storing = files::store(node.broker.clone(), configured);
+        let storing = files::keep_stored(node.broker.clone(), configured, !stored.unwrap_or(false));
         let shutdown = node.shutdown.clone();
         node.tasks
             .spawn(shutdown.run_until_cancelled_owned(storing));
         let reconciled = vec![Supervisor::<Shovel>::start(&node)];
-        Self {
+        let links = Self {
             node,
             reconciled,
             file_shovels,
-        }
+        };
+        links.caught_up().await;
+        links
     }
 
     /// Replaces the shovels of the configuration. Those that have not changed keep running.

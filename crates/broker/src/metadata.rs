@@ -66,7 +66,7 @@ pub(crate) struct MetadataStore {
     applying: Mutex<()>,
     /// Copy of `Metadata::version`, so that caches can be checked without the lock.
     version: AtomicU64,
-    /// Counts the changes that this process has applied, for tasks that follow the metadata.
+    /// Starts at 1 and counts the changes since, for tasks that follow the metadata.
     changes: watch::Sender<u64>,
     staging: OnceLock<Arc<Staging<ProposalWaiter>>>,
     /// `None` on a standalone node.
@@ -107,7 +107,7 @@ impl MetadataStore {
             }),
             applying: Mutex::default(),
             version,
-            changes: watch::Sender::new(0),
+            changes: watch::Sender::new(1),
             staging: OnceLock::new(),
             proposer: asker.map(|node| Arc::new(MetadataProposer::new(node))),
         }

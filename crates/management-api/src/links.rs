@@ -31,7 +31,8 @@ pub struct Shovel {
     pub kind: String,
     /// `starting`, `running` or `terminated`. It is also `terminated` between retries.
     pub state: String,
-    /// Why it is terminated.
+    /// Why it is terminated, why its last attempt has failed while it is starting, or why the
+    /// destination holds it up while it is running.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
     /// Whether an operator has paused it. It is then `terminated` with the reason `paused`.
@@ -67,7 +68,7 @@ pub struct Shovel {
     /// The routing key that it publishes with.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub dest_exchange_key: Option<String>,
-    /// Messages published to the destination since it started.
+    /// Messages that the destination has confirmed since the shovel started on its node.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub forwarded: Option<u64>,
     /// Messages received from the source that wait to be published.

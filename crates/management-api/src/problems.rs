@@ -34,7 +34,7 @@ pub struct Problem {
     /// `auth-backend-failing`, `certificate-expiring`, `reload-failed`. For a replica group:
     /// `no-majority`. For a virtual host: `vhost-disk-limit`. For a queue: `publishers-blocked`, `consumer-stuck`,
     /// `unacked-without-consumer`, `dead-letters-held`, `poison-loop`, `queue-growing`,
-    /// `disk-pinned`. Later releases may add kinds.
+    /// `disk-pinned`. For a shovel or a federation link: `link-down`. Later releases may add kinds.
     pub kind: String,
     /// `critical` if clients or messages are affected now, otherwise `warning`.
     pub severity: String,
@@ -67,13 +67,13 @@ pub struct Problem {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct ProblemObject {
-    /// `queue`, `vhost`, `node` or `group`.
+    /// `queue`, `vhost`, `node`, `group`, `shovel` or `federation-link`.
     #[serde(rename = "type")]
     pub kind: String,
     /// The name of the queue, the virtual host or the node, or the number of the replica group.
-    /// Group 0 holds the metadata.
+    /// Group 0 holds the metadata. A shovel has its name, and a federation link its id.
     pub name: String,
-    /// The virtual host of a queue.
+    /// The virtual host of a queue or a link.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub vhost: Option<String>,
     /// Its page in the web UI, with percent-encoded names: `#/queues/VHOST/NAME`, `#/vhosts/NAME`

@@ -40,7 +40,10 @@ impl Finding {
     pub(crate) fn queue_kind(&self) -> Option<(QueueId, Kind)> {
         match &self.condition {
             Condition::Queue(record, _) => Some((record.id, self.condition.kind())),
-            Condition::Node(..) | Condition::Group { .. } | Condition::VhostDiskLimit(..) => None,
+            Condition::Node(..)
+            | Condition::Group { .. }
+            | Condition::VhostDiskLimit(..)
+            | Condition::Link(_) => None,
         }
     }
 }

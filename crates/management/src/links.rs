@@ -3,9 +3,11 @@
 use std::collections::BTreeMap;
 
 use bridge::{LinkId, LinkStatus, Links};
-use broker_core::MetadataChange;
+use broker_core::metadata::ParameterAuthor;
+use broker_core::{Metadata, MetadataChange};
 use serde_json::Value;
 
+use crate::access::Caller;
 use crate::error::{ApiError, Result};
 use crate::list::ListQuery;
 use crate::peers::{self, PeerQuery};
@@ -84,10 +86,25 @@ pub(crate) fn timestamp(status: &LinkStatus) -> String {
     seconds.replace('T', " ")
 }
 
+/// Returns the author to record for a parameter that the caller sets.
+pub(crate) fn author(caller: &Caller) -> ParameterAuthor {
+    match caller.stored_user() {
+        Some(user) if !caller.is_operator => ParameterAuthor::User(user.clone()),
+        // An administrator could give a stored user any permission.
+        _ if caller.is_administrator() => ParameterAuthor::Operator,
+        _ => ParameterAuthor::External(caller.user.clone()),
+    }
+}
+
 /// Refuses a change that sets an invalid parameter, or that replaces or deletes a shovel of the
 /// configuration.
 pub(crate) fn check_change(api: &Api, change: &MetadataChange) -> Result<()> {
-    let metadata = api.broker().metadata();
+    let fault = fault_of(&api.broker().metadata(), change);
+    fault.map_or(Ok(()), |fault| Err(ApiError::bad_request(fault)))
+}
+
+/// Returns why [`check_change`] refuses a change.
+pub(crate) fn fault_of(metadata: &Metadata, change: &MetadataChange) -> Option<String> {
     if let MetadataChange::SetParameter {
         component,
         vhost,
@@ -102,11 +119,11 @@ pub(crate) fn check_change(api: &Api, change: &MetadataChange) -> Result<()> {
         && let Some(stored) = metadata.parameter(component, vhost, name)
         && stored.author.is_file()
     {
-        return Err(ApiError::bad_request(format!(
+        return Some(format!(
             "{component} '{name}' in vhost '{vhost}' is defined in the configuration; change or \
              remove it there"
-        )));
+        ));
     }
-    let checked = bridge::check_parameter(&metadata, change);
-    checked.map_err(|invalid| ApiError::bad_request(invalid.to_string()))
+    let invalid = bridge::check_parameter(metadata, change).err()?;
+    Some(invalid.to_string())
 }

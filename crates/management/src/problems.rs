@@ -9,6 +9,7 @@
 //! so [`monitor`] fetches the kinds of their queues' problems in the background.
 
 mod describe;
+mod link_checks;
 mod merge;
 mod node_checks;
 mod queue_checks;
@@ -25,6 +26,7 @@ use serde_json::{Value, json};
 use tokio::time::MissedTickBehavior;
 
 pub(crate) use self::describe::dead_letter_step;
+pub(crate) use self::link_checks::explain_links;
 use crate::blocking::run_blocking;
 use crate::error::Result;
 use crate::findings::{Backlogs, Condition, Finding, Kind, Onsets};
@@ -84,6 +86,7 @@ fn findings_within(api: &Api, age_max: Duration) -> Arc<Vec<Finding>> {
         findings: Vec::new(),
     };
     node_checks::run(&mut check);
+    link_checks::run(&mut check);
     queue_checks::run(&mut check);
     let mut findings = check.findings;
     findings.sort_by_cached_key(|finding| {

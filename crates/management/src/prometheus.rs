@@ -11,6 +11,7 @@ mod extensions;
 mod flow;
 mod identity;
 mod incidents;
+mod links;
 mod node;
 mod problems;
 mod queues;
@@ -109,6 +110,7 @@ async fn aggregated(State(api): State<Api>) -> Result<Response> {
         storage::write(api, out);
         storage::write_logs(api, &scope, out);
         incidents::write(api, &scope, out);
+        links::write(api, &scope, out);
         consumers::write(api, &scope, out);
         flow::write_queues(api, &scope, out);
         flow::write_meters(api, out);
@@ -134,6 +136,7 @@ async fn per_object(State(api): State<Api>) -> Result<Response> {
         storage::write(api, out);
         storage::write_logs(api, &scope, out);
         incidents::write(api, &scope, out);
+        links::write(api, &scope, out);
         consumers::write(api, &scope, out);
         flow::write_queues(api, &scope, out);
         flow::write_meters(api, out);
@@ -195,6 +198,7 @@ const DETAILED_FAMILIES: &[(&[&str], WriteFn)] = &[
         node::write_logins(api, "detailed_", out);
     }),
     (&["ra_metrics"], storage::write_logs),
+    (&["link_metrics"], links::write),
     (&["vhost_status"], totals::write_vhosts),
     (&["exchange_bindings"], totals::write_exchange_bindings),
     (&["exchange_names"], totals::write_exchange_names),

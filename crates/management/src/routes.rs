@@ -35,6 +35,7 @@ mod queues;
 mod quorum;
 mod reload;
 mod setting_hints;
+mod shovels;
 mod single_sign_on;
 mod users;
 mod vhosts;
@@ -68,6 +69,7 @@ fn all() -> RouteTable {
         .merge(policy_plan::paths())
         .merge(setting_hints::paths())
         .merge(parameters::paths().with_secrets())
+        .merge(shovels::paths())
         .merge(exchanges::paths())
         .merge(queues::paths())
         .merge(cluster::paths())

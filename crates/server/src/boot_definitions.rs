@@ -68,7 +68,7 @@ pub(crate) async fn import(
     Ok(true)
 }
 
-/// Logs the stored shovels and federation upstreams, which do not run.
+/// Logs the stored federation upstreams, which do not run.
 pub(crate) fn log_idle_parameters(broker: &Broker) {
     let metadata = broker.metadata();
     for parameter in metadata.vhosts().flat_map(|vhost| vhost.parameters()) {

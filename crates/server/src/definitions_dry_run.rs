@@ -32,6 +32,7 @@ impl DryRun {
             let Some(pending) = progress.begin(change, &self.metadata) else {
                 continue;
             };
+            self.warn_if_invalid_link(change);
             let applied =
                 value_checks::check_change(change).and_then(|()| self.metadata.apply(change));
             let Err(error) = progress.finish(pending, applied, &self.metadata) else {
@@ -48,6 +49,24 @@ impl DryRun {
         self.warnings
             .extend(report.warnings.iter().map(ToString::to_string));
         Ok(())
+    }
+
+    /// A start stores an invalid link and lists it as failed, so that a file which release 0.1.0
+    /// accepted does not keep the node down.
+    fn warn_if_invalid_link(&mut self, change: &MetadataChange) {
+        if let MetadataChange::SetParameter {
+            component,
+            vhost,
+            name,
+            ..
+        } = change
+            && let Err(invalid) = bridge::check_parameter(&self.metadata, change)
+        {
+            self.warnings.push(format!(
+                "{component} '{name}' in vhost '{vhost}' will not run: invalid definition: {}",
+                invalid.summary()
+            ));
+        }
     }
 
     /// Returns the plan, after creating the virtual hosts that the broker may have stored.

@@ -51,6 +51,9 @@ pub(crate) enum Failure {
     /// The policy files are invalid.
     #[error("invalid policy files\n{0}")]
     Policies(SettingsError),
+    /// The shovel file is invalid.
+    #[error("invalid shovel file\n{0}")]
+    Shovels(SettingsError),
     /// The definitions cannot be imported.
     #[error("failed to import definitions\n{0}")]
     Definitions(#[from] DefinitionsError),
@@ -205,6 +208,7 @@ impl Failure {
             Self::Settings(_)
             | Self::UnsupportedSecurity(_)
             | Self::Policies(_)
+            | Self::Shovels(_)
             | Self::Definitions(_)
             | Self::Tls(_)
             | Self::AuthBackend { .. }

@@ -20,6 +20,7 @@ mod exec_as;
 mod failure;
 mod first_run;
 mod link_tls;
+mod links;
 mod listen;
 mod listener_tasks;
 mod logging;

@@ -11,8 +11,10 @@
 //! or a failure of the broker or of a listener.
 //!
 //! Shutdown stops deliveries first, so that messages requeued by one closing connection are not
-//! delivered to the next one to close. It then closes the listeners and their connections, and
-//! finally the storage. `shutdown.drain_timeout` or a second signal cuts this short. That loses no
+//! delivered to the next one to close. It then stops the links, closes the listeners and their
+//! connections, and finally the storage.
+//!
+//! `shutdown.drain_timeout` or a second signal cuts this short. That loses no
 //! confirmed message, because a confirm is sent only after the message is stored.
 
 use std::io;
@@ -33,6 +35,7 @@ use crate::audit_outputs;
 use crate::auth_backends;
 use crate::descriptors::DescriptorBudget;
 use crate::failure::Failure;
+use crate::links;
 use crate::listener_tasks::{Addresses, ListenerTasks};
 use crate::logging::LogLevel;
 use crate::reload::{LiveComponents, Reloader};
@@ -61,6 +64,7 @@ pub(crate) async fn run(
     let mut signals = Signals::install().map_err(Failure::Signals)?;
     log_settings(&loaded);
     let settings = &loaded.settings;
+    let shovels = links::read_shovels(settings).map_err(Failure::Shovels)?;
     let broker = tokio::select! {
         opened = open_with_progress(settings, forget_others) => opened?,
         // Recovery can take long. Interrupting it is safe, because it changes no confirmed data.
@@ -90,6 +94,9 @@ pub(crate) async fn run(
             return Err(failure);
         }
     };
+    let links = links::start(settings, &broker, shovels).await;
+    reload.set_links(links.clone());
+    begun.management.register_links(links.clone());
     let addresses = begun.serve(settings, &mut serving);
     // rabbitmq: Testcontainers and scripts wait for this exact text
     tracing::info!("Server startup complete");
@@ -99,7 +106,12 @@ pub(crate) async fn run(
     tracing::info!("stopping");
     systemd::stopping();
     let timeout = reload.settings().shutdown.drain_timeout.as_duration();
-    let stopping = stop(serving, &broker, audit_file);
+    let stopping = async {
+        // Links may be connected to this node's own listeners.
+        broker.stop_deliveries();
+        links.stop().await;
+        stop(serving, &broker, audit_file).await
+    };
     let ended = match drain(stopping, signals.wait_for_stop(), timeout).await {
         DrainOutcome::Completed(ended) => ended,
         DrainOutcome::TimedOut => Err(Failure::ShutdownTimedOut),
@@ -189,6 +201,7 @@ async fn open(
 
 /// Listeners that are bound but do not accept clients yet.
 struct BoundListeners {
+    management: Management,
     addresses: Addresses,
     amqp: Vec<(&'static str, AmqpServer)>,
     http: Vec<(&'static str, HttpServer)>,
@@ -286,6 +299,7 @@ fn bind(
 ) -> Result<BoundListeners, Failure> {
     let listeners = &settings.listeners;
     let mut begun = BoundListeners {
+        management: management.clone(),
         addresses: Addresses {
             cluster: parts.broker.cluster_listener(),
             ..Addresses::default()

@@ -16,6 +16,7 @@ use std::path::{Path, PathBuf};
 
 use amqp_server::LiveOptions;
 use auth::Authenticator;
+use bridge::Links;
 use broker::Broker;
 use broker::observe::{AuditScope, ReloadEvent};
 use broker_core::Refusal;
@@ -29,6 +30,7 @@ use tokio::sync::oneshot;
 
 use crate::descriptors::DescriptorBudget;
 use crate::failure::Failure;
+use crate::links::{read_shovels, shovels_fingerprint};
 use crate::logging::LogLevel;
 use crate::vhost_defaults::VhostDefaults;
 use crate::{config_warnings, first_run, systemd, wiring};
@@ -70,6 +72,10 @@ pub(crate) struct Reloader<'a> {
     configuration: ChangeDetector,
     certificates: ChangeDetector,
     policies: ChangeDetector,
+    /// The shovel file is reloaded as a part of the configuration.
+    shovels: ChangeDetector,
+    /// `None` until the links are started.
+    links: Option<Links>,
     vhost_defaults: VhostDefaults,
     /// Whether the configuration was last refused only because the TLS files were invalid.
     is_configuration_waiting_for_tls: bool,
@@ -99,6 +105,8 @@ impl<'a> Reloader<'a> {
             configuration: ChangeDetector::new(configuration_fingerprint(sources)),
             certificates: ChangeDetector::new(certificates_fingerprint(&settings)),
             policies: ChangeDetector::new(policies_fingerprint(&settings)),
+            shovels: ChangeDetector::new(shovels_fingerprint(&settings)),
+            links: None,
             vhost_defaults: VhostDefaults::new(&settings.limits.vhost_defaults),
             settings,
             components: parts,
@@ -112,6 +120,11 @@ impl<'a> Reloader<'a> {
     /// Returns the settings in effect.
     pub(crate) fn settings(&self) -> &Settings {
         &self.settings
+    }
+
+    /// Sets the links that receive the shovels of each reload.
+    pub(crate) fn set_links(&mut self, links: Links) {
+        self.links = Some(links);
     }
 
     /// Waits for a reload request from the HTTP API. This method is cancel safe.
@@ -153,9 +166,11 @@ impl<'a> Reloader<'a> {
     /// Checks the files for changes, and reloads those that have changed.
     pub(crate) async fn poll(&mut self) {
         self.vhost_defaults.apply(&self.components.broker).await;
+        let has_new_shovels = self.shovels.changed(shovels_fingerprint(&self.settings));
         if self
             .configuration
             .changed(configuration_fingerprint(self.sources))
+            || has_new_shovels
         {
             self.read_configuration();
         }
@@ -236,6 +251,16 @@ impl<'a> Reloader<'a> {
             differing.into_iter().partition(|key| is_live(key));
         let wanted = merge_live(&self.settings, &loaded.settings);
         // Run the steps that can fail before changing anything else.
+        if wanted.shovels == self.settings.shovels {
+            self.shovels.mark_read(shovels_fingerprint(&wanted));
+        }
+        let shovels = match read_shovels(&wanted) {
+            Ok(shovels) => shovels,
+            Err(error) => {
+                let errors = error.errors.iter().map(ToString::to_string);
+                return self.report_configuration_errors(errors);
+            }
+        };
         if let Err(error) = self.components.reload_tls(&wanted) {
             self.is_configuration_waiting_for_tls = true;
             return self.report_configuration_errors(std::iter::once(error.to_string()));
@@ -253,6 +278,9 @@ impl<'a> Reloader<'a> {
         self.components
             .broker
             .set_flow_policy(wiring::flow_policy(&wanted));
+        if let Some(links) = &self.links {
+            links.set_file_shovels(shovels);
+        }
         self.settings = wanted;
         config_warnings::log(&loaded);
         tracing::info!(

@@ -22,6 +22,7 @@ mod policy_files;
 mod rabbitmq_conf;
 mod scalar;
 mod sections;
+mod shovel_file;
 mod validate;
 mod watch;
 mod yaml;
@@ -46,11 +47,12 @@ pub use scalar::{
 pub use sections::{
     Audit, Auth, AuthCache, AuthHttp, AuthLdap, AuthLdapGroup, Definitions, Disk, Flow, FlowClient,
     FlowUser, FlowVhost, Limits, Listeners, Log, Management, ManagementTls, Memory, Node, Policies,
-    ProxyProtocol, Quorum, Settings, Shutdown, Storage, Tls, VhostLimits,
+    ProxyProtocol, Quorum, Settings, Shovels, Shutdown, Storage, Tls, VhostLimits,
 };
 pub use sections::{
     AuthOAuth2, ManagementOAuth2, OAuth2Client, OAuth2Provider, OAuth2ResourceServer,
 };
+pub use shovel_file::{DeclaredShovel, load_shovels};
 pub use watch::Fingerprint;
 pub use yaml::parse_yaml;
 

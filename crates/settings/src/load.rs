@@ -328,7 +328,7 @@ fn assignment_layers(
 }
 
 /// Resolves relative paths against the configuration file's directory, and looks there for the
-/// default of `policies.path`.
+/// defaults of `policies.path` and `shovels.path`.
 fn resolve_paths(settings: &mut Settings, file: Option<&Path>) {
     let Some(file) = file else { return };
     let dir = file.with_file_name("");
@@ -338,6 +338,7 @@ fn resolve_paths(settings: &mut Settings, file: Option<&Path>) {
     let (tls, https) = (&mut settings.tls, &mut settings.management_tls);
     let paths = [
         &mut settings.policies.path,
+        &mut settings.shovels.path,
         &mut settings.definitions.path,
         &mut settings.audit.file,
         &mut tls.certificate,
@@ -362,6 +363,9 @@ fn resolve_paths(settings: &mut Settings, file: Option<&Path>) {
     }
     for path in settings.auth_oauth2.paths_mut() {
         *path = dir.join(&*path);
+    }
+    if settings.shovels.path.is_none() {
+        settings.shovels.path = Some(dir.join("shovels.yaml")).filter(|path| path.exists());
     }
     if settings.policies.path.is_none() {
         settings.policies.path = ["policies.yaml", "policies.d"]

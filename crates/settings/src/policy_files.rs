@@ -480,7 +480,7 @@ fn with_unit(key: &str, value: &Value) -> Result<PolicyValue, ScalarError> {
     Ok(i64::try_from(number).map_or(PolicyValue::text(text), PolicyValue::Integer))
 }
 
-fn to_policy_value(value: &Value) -> PolicyValue {
+pub(crate) fn to_policy_value(value: &Value) -> PolicyValue {
     match value {
         Value::Null => PolicyValue::Null,
         Value::Bool(truth) => PolicyValue::Bool(*truth),

@@ -61,6 +61,8 @@ pub struct Settings {
     pub definitions: Definitions,
     /// The location of the policy files.
     pub policies: Policies,
+    /// The location of the shovel file.
+    pub shovels: Shovels,
     /// Journal and segment sizes.
     pub storage: Storage,
     /// The memory limit that blocks publishers.
@@ -271,6 +273,14 @@ pub struct Auth {
 pub struct Policies {
     /// A YAML file or a directory of `*.yaml` files, relative to the configuration file's
     /// directory.
+    pub path: Option<PathBuf>,
+}
+
+/// `shovels`: the location of the shovel file.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Shovels {
+    /// A YAML file, relative to the configuration file's directory.
     pub path: Option<PathBuf>,
 }
 

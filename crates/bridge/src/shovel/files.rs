@@ -34,51 +34,62 @@ pub struct FileShovel {
 }
 
 impl FileShovel {
-    /// Validates its keys.
+    /// Validates the keys of the configured shovel `name`.
     ///
     /// # Errors
     /// The faults, without passwords.
-    pub fn check(&self) -> Result<(), InvalidParameter> {
-        Definition::read(&self.name, &self.value, true).map(drop)
+    pub fn check(name: &str, value: &PolicyValue) -> Result<(), InvalidParameter> {
+        Definition::read(name, value, true).map(drop)
     }
 }
 
-/// Keeps the metadata in line with the configured shovels, until their sender is dropped.
-pub(crate) async fn store(broker: Broker, mut configured: watch::Receiver<Vec<FileShovel>>) {
+/// Keeps the metadata in line with the configured shovels, until their sender is dropped. `is_new`
+/// says whether they have yet to be stored for the first time.
+pub(crate) async fn keep_stored(
+    broker: Broker,
+    mut configured: watch::Receiver<Vec<FileShovel>>,
+    mut is_new: bool,
+) {
     let mut metadata_changes = broker.watch_metadata();
-    let this_node = NodeId(broker.cluster_node().unwrap_or(0));
-    let mut is_new = true;
     loop {
         metadata_changes.mark_unchanged();
         let shovels = configured.borrow().clone();
-        let mut others: Vec<u64> = broker
-            .cluster_nodes()
-            .iter()
-            .map(|view| view.node)
-            .collect();
-        others.retain(|node| *node != this_node.0);
-        let changes = changes(&broker.metadata(), &shovels, this_node, &others, is_new);
-        let mut has_failed = false;
-        for change in &changes {
-            if let Err(refusal) = broker.apply(change).await {
-                tracing::warn!(%refusal, "failed to store a shovel of the configuration; retrying");
-                has_failed = true;
-            }
-        }
-        is_new &= has_failed;
+        let is_stored = store(&broker, &shovels, is_new).await;
+        is_new &= !is_stored;
+        let metadata_changed = async {
+            sleep(PAUSE).await;
+            // The broker outlives this task.
+            let _ = metadata_changes.changed().await;
+        };
         tokio::select! {
             changed = configured.changed() => match changed {
                 Ok(()) => is_new = true,
                 Err(_) => return,
             },
-            () = sleep(RETRY_DELAY), if has_failed => {}
-            () = async {
-                sleep(PAUSE).await;
-                // The broker outlives this task.
-                let _ = metadata_changes.changed().await;
-            }, if !has_failed && !shovels.is_empty() => {}
+            () = sleep(RETRY_DELAY), if !is_stored => {}
+            () = metadata_changed, if is_stored && !shovels.is_empty() => {}
         }
     }
+}
+
+/// Applies the changes that are due. Returns whether all were accepted.
+pub(crate) async fn store(broker: &Broker, shovels: &[FileShovel], is_new: bool) -> bool {
+    let this_node = NodeId(broker.cluster_node().unwrap_or(0));
+    let mut others: Vec<u64> = broker
+        .cluster_nodes()
+        .iter()
+        .map(|view| view.node)
+        .collect();
+    others.retain(|node| *node != this_node.0);
+    let due = changes(&broker.metadata(), shovels, this_node, &others, is_new);
+    let mut is_stored = true;
+    for change in &due {
+        if let Err(refusal) = broker.apply(change).await {
+            tracing::warn!(%refusal, "failed to store a shovel of the configuration; retrying");
+            is_stored = false;
+        }
+    }
+    is_stored
 }
 
 /// Returns the changes that are due. Only a configuration that `is_new` overrides another node's.

@@ -303,6 +303,16 @@ fn of_settings(
             vhost,
             name,
             ..
+        } if matches!(change, MetadataChange::SetParameterPaused { .. }) => {
+            Action::named("parameter.set", Some(vhost), name)
+                .text("component", component)
+                .flag("paused", metadata.parameter(component, vhost, name)?.paused)
+        }
+        E::ParameterSet {
+            component,
+            vhost,
+            name,
+            ..
         } => Action::named("parameter.set", Some(vhost), name)
             .text("component", component)
             .value("value", &metadata.parameter(component, vhost, name)?.value),

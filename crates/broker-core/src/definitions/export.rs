@@ -169,6 +169,7 @@ fn parameters(vhost: &Vhost, shown: &Option<VhostName>) -> Vec<ParameterDefiniti
     };
     let own = vhost
         .parameters()
+        .filter(|p| !p.author.is_file())
         .map(|p| parameter(&p.component, &p.name, p.value.clone()));
     let bounds = (!vhost.limits().is_empty())
         .then(|| parameter("vhost-limits", "limits", limits(vhost.limits())));

@@ -485,7 +485,7 @@ fn what_needs_streams_shovels_or_federation_is_reported() {
     };
     assert_eq!(
         names(&report.warnings),
-        ["v", "f", "r", "shovel/s", "federation-upstream/u"]
+        ["v", "f", "r", "federation-upstream/u"]
     );
     assert_eq!(
         names(&report.skipped),

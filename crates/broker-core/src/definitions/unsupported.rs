@@ -38,7 +38,6 @@ fn drop_keys(map: &mut PolicyValue, is_retired: impl Fn(&str) -> bool) -> Vec<Bo
 /// Returns the warning for a parameter of this component, if it is stored but nothing runs it.
 pub fn inactive_parameter_warning(component: &str) -> Option<&'static str> {
     match component {
-        "shovel" => Some("it is stored but does not run: shovels are not supported"),
         "federation-upstream" | "federation-upstream-set" => {
             Some("it is stored but does not run: federation is not supported")
         }

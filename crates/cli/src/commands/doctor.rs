@@ -342,10 +342,9 @@ fn check_configuration(node: &Value, add: &mut impl FnMut(Severity, String, &str
     }
 }
 
-/// Returns the finding for a shovel or a federation upstream, and `None` for other parameters.
+/// Returns the finding for a federation upstream, and `None` for other parameters.
 fn unsupported_parameter(component: &str, vhost: &str, name: &str) -> Option<String> {
     let (kind, feature) = match component {
-        "shovel" => ("shovel", "shovels"),
         "federation-upstream" => ("federation upstream", "federation"),
         "federation-upstream-set" => ("federation upstream set", "federation"),
         _ => return None,
@@ -356,7 +355,7 @@ fn unsupported_parameter(component: &str, vhost: &str, name: &str) -> Option<Str
     ))
 }
 
-/// Prints a warning if the parameter that was just set is a shovel or a federation upstream.
+/// Prints a warning if the parameter that was just set is a federation upstream.
 pub(crate) fn warn_if_unsupported(component: &str, vhost: &str, name: &str) {
     if let Some(finding) = unsupported_parameter(component, vhost, name) {
         print_error(&format!("warning: {finding}"));
@@ -391,7 +390,7 @@ fn check_skipped_stream(stream: &Value, add: &mut impl FnMut(Severity, String, &
     add(Severity::Now, what, &next);
 }
 
-/// Reports shovels and federation upstreams. Their values are not shown: they contain passwords.
+/// Reports federation upstreams. Their values are not shown: they contain passwords.
 fn check_parameter(parameter: &Value, add: &mut impl FnMut(Severity, String, &str)) {
     let component = parameter["component"].as_str().unwrap_or_default();
     let name = parameter["name"].as_str().unwrap_or_default();
@@ -630,7 +629,7 @@ mod tests {
     }
 
     #[test]
-    fn shovels_and_federation_are_reported_by_name() {
+    fn federation_upstreams_are_reported_by_name() {
         let components = [
             "shovel",
             "federation-upstream",
@@ -642,8 +641,8 @@ mod tests {
         });
         let shown = report(json!({"name": "a"}), json!(parameters));
         let finding = r"'x\ny' in vhost '/' is stored but does not run";
-        assert_eq!(shown.matches(finding).count(), 3, "{shown}");
-        assert_eq!(shown.lines().count(), 6, "{shown}");
+        assert_eq!(shown.matches(finding).count(), 2, "{shown}");
+        assert_eq!(shown.lines().count(), 4, "{shown}");
         assert!(!shown.contains("secret"), "{shown}");
     }
 }

@@ -11,7 +11,9 @@ fn stage() -> Stage {
             {"vhost": "/", "name": "copies", "pattern": "", "definition": {"ha-mode": "all"}},
             {"vhost": "/", "name": "link", "pattern": "", "definition": {"federation-upstream": "u"}},
         ],
-        "parameters": [{"vhost": "/", "component": "shovel", "name": "move", "value": {}}],
+        "parameters": [{"vhost": "/", "component": "shovel", "name": "move", "value": {
+            "src-protocol": "amqp10", "src-uri": "amqp://", "src-address": "a", "dest-uri": "amqp://",
+        }}],
         "queues": [
             {"vhost": "/", "name": "jobs", "arguments": {"x-queue-master-locator": "random"}},
             {"vhost": "/", "name": "audit", "arguments": {"x-queue-type": "stream"}},
@@ -29,7 +31,6 @@ fn an_import_names_what_it_created_and_skipped() {
         "skipped policy \"copies\"",
         "skipped queue \"audit\"",
         "warning: queue \"jobs\"",
-        "warning: parameter \"shovel/move\" in vhost \"/\": it is stored but does not run",
         "imported: 3 created, 0 changed, 0 unchanged, 2 skipped",
     ] {
         assert!(ran.err.contains(expected), "{expected}: {ran:?}");
@@ -49,11 +50,11 @@ fn an_import_names_what_it_created_and_skipped() {
 }
 
 #[test]
-fn doctor_names_imported_shovels_federation_and_streams() {
+fn doctor_names_imported_federation_and_streams() {
     let stage = stage();
     stage.run("definitions import d.json").ok();
     let shown = stage.run("doctor").ok();
-    for expected in ["shovel 'move'", "policy 'link'", "stream 'audit'"] {
+    for expected in ["policy 'link'", "stream 'audit'"] {
         assert!(shown.contains(expected), "{expected}: {shown}");
     }
     stage.run("clear_global_parameter skipped_streams").ok();
@@ -61,12 +62,11 @@ fn doctor_names_imported_shovels_federation_and_streams() {
 }
 
 #[test]
-fn setting_a_shovel_warns_that_it_does_not_run() {
+fn setting_an_invalid_shovel_is_refused_with_the_reason() {
     let stage = Stage::set();
     for line in ["set_parameter shovel s {}", "declare parameter shovel s {}"] {
         let ran = stage.run(line);
-        assert!(ran.err.contains("is stored but does not run"), "{ran:?}");
-        ran.ok();
+        assert!(ran.err.contains("Must specify"), "{ran:?}");
     }
 }
 

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use auth::BackendFailure;
+use bridge::{LinkState, LinkStatus};
 use broker::observe::{DeadLetterFailure, GroupView, Usage};
 use broker_core::flow::{CapacityLimits, DiskLimit};
 use broker_core::metadata::QueueRecord;
@@ -21,6 +22,7 @@ pub(crate) enum Kind {
     AuthBackendFailing,
     CertificateExpiring,
     ReloadFailed,
+    LinkDown,
     PublishersBlocked,
     ConsumerStuck,
     UnackedWithoutConsumer,
@@ -31,7 +33,7 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
-    pub(crate) const ALL: [Self; 17] = [
+    pub(crate) const ALL: [Self; 18] = [
         Self::NodeUnreachable,
         Self::NoMajority,
         Self::MemoryAlarm,
@@ -42,6 +44,7 @@ impl Kind {
         Self::AuthBackendFailing,
         Self::CertificateExpiring,
         Self::ReloadFailed,
+        Self::LinkDown,
         Self::PublishersBlocked,
         Self::ConsumerStuck,
         Self::UnackedWithoutConsumer,
@@ -64,6 +67,7 @@ impl Kind {
             Self::AuthBackendFailing => "auth-backend-failing",
             Self::CertificateExpiring => "certificate-expiring",
             Self::ReloadFailed => "reload-failed",
+            Self::LinkDown => "link-down",
             Self::PublishersBlocked => "publishers-blocked",
             Self::ConsumerStuck => "consumer-stuck",
             Self::UnackedWithoutConsumer => "unacked-without-consumer",
@@ -91,6 +95,8 @@ pub(crate) enum Condition {
     },
     /// A vhost has reached its `max-disk` on this node.
     VhostDiskLimit(VhostName, Usage),
+    /// A shovel or federation link of this node moves no messages.
+    Link(Box<LinkStatus>),
     Queue(Arc<QueueRecord>, QueueCondition),
 }
 
@@ -189,6 +195,7 @@ impl Condition {
             },
             Self::Group { .. } => Kind::NoMajority,
             Self::VhostDiskLimit(..) => Kind::VhostDiskLimit,
+            Self::Link(_) => Kind::LinkDown,
             Self::Queue(_, condition) => match condition {
                 QueueCondition::PublishersBlocked { .. } => Kind::PublishersBlocked,
                 QueueCondition::ConsumerStuck { .. } => Kind::ConsumerStuck,
@@ -215,6 +222,8 @@ impl Condition {
                 NodeCondition::ReloadFailed { .. } => false,
             },
             Self::Group { .. } | Self::VhostDiskLimit(..) => true,
+            // A link that has never been started is invalid or unsupported.
+            Self::Link(link) => link.state == LinkState::Running || link.counts.failures > 0,
             Self::Queue(_, condition) => match condition {
                 QueueCondition::PublishersBlocked { channels, .. } => *channels > 0,
                 QueueCondition::ConsumerStuck { stalls_queue, .. } => *stalls_queue,

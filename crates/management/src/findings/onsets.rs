@@ -16,6 +16,7 @@ pub(crate) enum Tracked {
     /// The replica group with this number is unavailable.
     Group(u32),
     VhostDiskLimit(VhostName),
+    Link(bridge::LinkId),
     /// A problem of this queue.
     Queue(QueueId, Kind),
     /// The message with this entry id is the queue's oldest, and pins disk space.

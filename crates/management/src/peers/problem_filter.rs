@@ -31,6 +31,9 @@ impl ProblemFilter {
             Condition::VhostDiskLimit(vhost, _) => {
                 self.selects_vhost(metadata, vhost) && metadata.vhost(vhost).is_ok()
             }
+            Condition::Link(link) => {
+                self.caller.is_monitor() && self.selects_vhost(metadata, &link.id.vhost)
+            }
             Condition::Node(..) | Condition::Group { .. } => {
                 // The other kinds affect every user, and health checks show them to every user too.
                 let needs_monitor = matches!(

@@ -25,6 +25,7 @@ impl Audience<'_> {
             Condition::Node(name, condition) => self.node_problem(name, condition),
             Condition::Group { view, queues } => self.group_problem(view, *queues),
             Condition::VhostDiskLimit(vhost, usage) => self.vhost_problem(vhost.as_str(), usage),
+            Condition::Link(link) => super::link_checks::problem(link),
             Condition::Queue(record, condition) => queue_problem(record, condition),
         };
         Problem {

@@ -21,6 +21,7 @@ use crate::access::Administrator;
 use crate::blocking::run_blocking;
 use crate::body::decode_base64;
 use crate::error::{ApiError, Result};
+use crate::links;
 use crate::list::ListQuery;
 use crate::methods::get;
 use crate::operation_spec::QueryParameter;
@@ -244,6 +245,9 @@ async fn apply(
     author: Option<&UserName>,
     wants_report: bool,
 ) -> Result<Response> {
+    for change in &plan.changes {
+        links::check_change(api, change)?;
+    }
     let imported = api.broker().import_plan(plan, author).await;
     let mut report = imported.map_err(|error| definitions_error(error.refusal))?;
     let skipped = std::mem::take(&mut report.unsupported_queues);

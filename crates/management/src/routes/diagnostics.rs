@@ -34,7 +34,7 @@ use crate::methods::{get, post};
 use crate::path_params::Path;
 use crate::paths::exchange_name;
 use crate::peers::{self, ConsumerFilter, PeerQuery};
-use crate::problems::dead_letter_step;
+use crate::problems::{dead_letter_step, explain_links};
 use crate::render;
 use crate::state::Api;
 use crate::statistics::{ACKED, DELIVERED, FETCHED, PUBLISHED};
@@ -70,17 +70,23 @@ async fn diagnose_queue(
 ) -> Result<Json<QueueWhy>> {
     let vhost = VhostName::new(vhost);
     let record = find(&api, &caller, &vhost, &queue)?;
+    let mut shown = diagnose_at_leader(api.clone(), record.clone()).await?;
+    explain_links(&api, &caller, &record, &mut shown).await;
+    Ok(Json(shown))
+}
+
+async fn diagnose_at_leader(api: Api, record: Arc<QueueRecord>) -> Result<QueueWhy> {
     if let Some(node) = api.broker().remote_leader_of(record.id) {
-        let (vhost, queue) = (vhost.to_string(), queue);
+        let (vhost, queue) = (record.vhost.to_string(), record.name.to_string());
         let question = PeerQuery::Why { vhost, queue };
         let told = peers::query_node(&api, node, question, &ListQuery::default()).await;
         let told = told.into_iter().next().map(serde_json::from_value);
         if let Some(Ok(shown)) = told {
-            return Ok(Json(shown));
+            return Ok(shown);
         }
         // The leader is unreachable or runs an earlier release. Fall back to what this node knows.
     }
-    diagnose_locally(api, record).await.map(Json)
+    diagnose_locally(api, record).await
 }
 
 /// Diagnoses a queue for a peer that received the HTTP request.

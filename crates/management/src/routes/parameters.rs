@@ -18,6 +18,7 @@ use super::{RouteTable, delete_status, put_status};
 use crate::access::{Caller, Policymaker};
 use crate::body::LargeBody;
 use crate::error::{ApiError, Result};
+use crate::links;
 use crate::list::ListQuery;
 use crate::methods::get;
 use crate::path_params::Path;
@@ -48,7 +49,8 @@ pub(super) fn paths() -> RouteTable {
         )
 }
 
-/// Returns all parameters of a vhost, including its limits and operator policies.
+/// Returns all parameters of a vhost, including its limits and operator policies. The shovels of
+/// the configuration are left out.
 fn of_vhost(vhost: &Vhost) -> Vec<Parameter> {
     let parameter = |component: &str, name: &str, value| Parameter {
         value,
@@ -73,7 +75,7 @@ fn of_vhost(vhost: &Vhost) -> Vec<Parameter> {
         });
         parameter(OPERATOR_POLICY, &policy.name, value)
     });
-    let own = vhost.parameters();
+    let own = vhost.parameters().filter(|own| !own.author.is_file());
     own.map(|own| parameter(&own.component, &own.name, render::policy_value(&own.value)))
         .chain(limits)
         .chain(policies)
@@ -206,7 +208,9 @@ async fn put(
                 vhost: vhost.clone(),
                 name: name.as_str().into(),
                 value,
+                author: links::author(&caller),
             };
+            links::check_change(&api, &change)?;
             let outcome = api.apply(change).await?;
             if let Some(warning) = inactive_parameter_warning(&component) {
                 tracing::warn!(%vhost, "{component} {name:?}: {warning}");
@@ -241,12 +245,13 @@ async fn delete(
         }
         _ => {
             let (component, name) = (component.into(), name.into());
-            api.apply(MetadataChange::ClearParameter {
+            let change = MetadataChange::ClearParameter {
                 component,
                 vhost,
                 name,
-            })
-            .await?
+            };
+            links::check_change(&api, &change)?;
+            api.apply(change).await?
         }
     };
     delete_status(&outcome)

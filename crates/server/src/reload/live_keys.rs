@@ -27,6 +27,7 @@ const LIVE_PREFIXES: &[&str] = &[
     "memory.high_watermark",
     "node.default_queue_type",
     "policies.path",
+    "shovels.path",
     "quorum.consumer_timeout",
     "quorum.dead_letter_strategy",
     "quorum.delayed_retry",

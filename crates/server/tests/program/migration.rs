@@ -119,7 +119,7 @@ fn check_config_and_the_log_name_what_is_dropped_skipped_or_idle() {
         (
             "parameters",
             json!({"component": "shovel", "name": "s", "vhost": "/", "value": {}}),
-            "\"shovel/s\" in vhost \"/\": it is stored but does not run",
+            "invalid definition: Key",
         ),
     ] {
         let folder = folder();
@@ -132,19 +132,6 @@ fn check_config_and_the_log_name_what_is_dropped_skipped_or_idle() {
         assert!(line.contains("WARN"), "{line}");
         program.ready();
     }
-}
-
-#[test]
-fn a_shovel_is_logged_as_idle_when_it_is_set_and_at_each_start() {
-    const IDLE: &str = "shovel \"s\": it is stored but does not run";
-    let folder = folder();
-    let mut program = Program::start(configured(folder.path(), ""));
-    let api = program.listens("management");
-    let path = "/api/parameters/shovel/%2F/s";
-    assert_eq!(http(api, "PUT", path, r#"{"value": {}}"#).0, 201);
-    program.line_with(IDLE);
-    drop(program);
-    Program::start(configured(folder.path(), "")).line_with(IDLE);
 }
 
 #[test]

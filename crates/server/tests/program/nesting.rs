@@ -76,6 +76,14 @@ const BINDING: &str = "/api/bindings/%2F/e/amq.direct/e/amq.fanout";
 const PARAMETER: &str = "/api/parameters/shovel/%2F/p";
 const GLOBAL_PARAMETER: &str = "/api/global-parameters/g";
 
+/// Returns a valid shovel that does not run, with as many levels and keys `a` as `nested(levels)`.
+fn shovel(levels: usize) -> String {
+    let ends =
+        r#""src-protocol":"amqp10","src-uri":"amqp://","src-address":"x","dest-uri":"amqp://""#;
+    let deep = nested(levels - 1);
+    format!(r#"{{"value":{{{ends},"dest-properties":{{"a":1}},"internal_owner":{deep}}}}}"#)
+}
+
 /// Method, path and body of a request for each kind of object that stores a nested value.
 fn declarations(levels: usize) -> [(&'static str, &'static str, String); 5] {
     let value = nested(levels);
@@ -91,7 +99,7 @@ fn declarations(levels: usize) -> [(&'static str, &'static str, String); 5] {
             format!(r#"{{"type":"direct","durable":true,"arguments":{value}}}"#),
         ),
         ("POST", BINDING, format!(r#"{{"arguments":{value}}}"#)),
-        ("PUT", PARAMETER, format!(r#"{{"value":{value}}}"#)),
+        ("PUT", PARAMETER, shovel(levels)),
         ("PUT", GLOBAL_PARAMETER, format!(r#"{{"value":{value}}}"#)),
     ]
 }

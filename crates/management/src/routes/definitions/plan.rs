@@ -6,7 +6,9 @@
 use axum::Json;
 use axum::extract::State;
 use broker_core::VhostName;
-use broker_core::definitions::{Definitions, ImportError, ImportPlan, ImportProgress};
+use broker_core::definitions::{
+    Definitions, ImportError, ImportPlan, ImportProgress, ImportedObject,
+};
 use broker_core::metadata::Metadata;
 use management_api::definitions::differences;
 use management_api::{ChangedDefinition, ChangedValue, ImportItem};
@@ -17,6 +19,7 @@ use crate::access::Administrator;
 use crate::blocking::run_blocking;
 use crate::dry_run::check_change;
 use crate::error::Result;
+use crate::links;
 use crate::methods::post;
 use crate::path_params::Path;
 use crate::request_body::{LARGE_BYTES_MAX, RequestBody};
@@ -78,6 +81,15 @@ fn simulate(api: &Api, mut metadata: Metadata, plan: ImportPlan) -> management_a
     let mut progress = ImportProgress::new(plan.report);
     let mut errors = Vec::new();
     for change in &plan.changes {
+        if let Some(reason) = links::fault_of(&metadata, change)
+            && let Some(object) = ImportedObject::of(change)
+        {
+            errors.push(ImportItem {
+                reason: Some(reason),
+                ..item(object)
+            });
+            continue;
+        }
         let Some(pending) = progress.begin(change, &metadata) else {
             continue;
         };

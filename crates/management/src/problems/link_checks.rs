@@ -1,0 +1,106 @@
+//! Finds and explains the shovels and federation links that move no messages.
+
+use bridge::{LinkKind, LinkState, LinkStatus};
+use broker_core::metadata::QueueRecord;
+use management_api::text::shell_quoted;
+use management_api::{Problem, ProblemObject, QueueWhy};
+
+use super::Check;
+use crate::access::Caller;
+use crate::findings::{Condition, Tracked};
+use crate::links;
+use crate::state::Api;
+
+pub(super) fn run(check: &mut Check<'_>) {
+    for link in links::local_statuses(check.api) {
+        if link.error.is_some() {
+            let tracked = Tracked::Link(link.id.clone());
+            let since_ms = check.onsets.observe(tracked, check.now_ms);
+            check.add(Condition::Link(Box::new(link)), since_ms);
+        }
+    }
+}
+
+fn summary(link: &LinkStatus) -> String {
+    let state = match link.state {
+        LinkState::Paused => "is paused",
+        LinkState::Running => "is held up",
+        LinkState::Starting | LinkState::Down => "is down",
+    };
+    format!("{} in vhost '{}' {state}", link.title, link.id.vhost)
+}
+
+/// Returns the next step, and the command that helps with it.
+fn next_step(link: &LinkStatus) -> (&'static str, String) {
+    let (noun, name, vhost) = (
+        link.id.kind,
+        shell_quoted(&link.id.name),
+        shell_quoted(link.id.vhost.as_str()),
+    );
+    let status = format!("sluicectl {noun} status --vhost {vhost}");
+    match link.state {
+        LinkState::Paused => (
+            "resume it",
+            format!("sluicectl {noun} resume {name} --vhost {vhost}"),
+        ),
+        LinkState::Running => ("let the destination accept the messages", status),
+        _ if link.counts.failures == 0 => ("correct the cause, or delete its definition", status),
+        _ => (
+            "correct the cause, then restart it or wait for its next attempt",
+            format!("sluicectl {noun} restart {name} --vhost {vhost}"),
+        ),
+    }
+}
+
+pub(super) fn problem(link: &LinkStatus) -> Problem {
+    let (kind, page) = match link.id.kind {
+        LinkKind::Shovel => ("shovel", "#/admin/shovels"),
+        LinkKind::Federation => ("federation-link", "#/admin/federation"),
+    };
+    let (next, command) = next_step(link);
+    Problem {
+        object: ProblemObject {
+            kind: kind.to_owned(),
+            name: link.id.name.clone(),
+            vhost: Some(link.id.vhost.to_string()),
+            link: page.to_owned(),
+        },
+        summary: summary(link),
+        cause: link.error.clone().unwrap_or_default(),
+        next: next.to_owned(),
+        command: Some(command),
+        ..Problem::default()
+    }
+}
+
+/// The most links that the diagnosis of a queue names.
+const EXPLAINED_MAX: usize = 5;
+
+/// Adds to a queue's diagnosis the links that should fill or drain it and do not.
+pub(crate) async fn explain_links(
+    api: &Api,
+    caller: &Caller,
+    queue: &QueueRecord,
+    diagnosis: &mut QueueWhy,
+) {
+    let mut idle = links::statuses(api).await;
+    let own = (queue.vhost.clone(), queue.name.clone());
+    let metadata = api.broker().metadata();
+    idle.retain(|link| {
+        (link.error.is_some() || link.state == LinkState::Paused)
+            && link.queues.contains(&own)
+            && caller.can_see_vhost(&metadata, &link.id.vhost)
+    });
+    for link in idle.iter().take(EXPLAINED_MAX) {
+        diagnosis.text.push_str(&format!("; {}", summary(link)));
+        // The error may name hosts and users of another broker.
+        if let Some(error) = link.error.as_ref().filter(|_| caller.is_monitor()) {
+            diagnosis.text.push_str(&format!(": {error}"));
+        }
+    }
+    let needs_link = diagnosis.next.is_none() || diagnosis.verdict == "no_consumer";
+    if let Some(link) = idle.first().filter(|_| needs_link) {
+        let (step, command) = next_step(link);
+        diagnosis.next = Some(format!("{}: {step} (`{command}`)", link.title));
+    }
+}

@@ -1,0 +1,198 @@
+//! Reads the YAML file that declares shovels.
+//!
+//! This module knows the layout of the file, and the caller knows the keys of a shovel. Errors never
+//! quote a value, because URIs contain passwords.
+
+use std::path::Path;
+
+use broker_core::VhostName;
+use broker_core::names::NAME_BYTES_MAX;
+use broker_core::policy_value::PolicyValue;
+use broker_core::value_checks::check_depth;
+use serde_yaml::Value;
+
+use crate::error::{Diagnostic, Problem, SettingsError};
+use crate::key_path::KeyPath;
+use crate::layer::LayerSource;
+use crate::load::read_text;
+use crate::policy_files::to_policy_value;
+use crate::yaml::{self, LocateTarget};
+
+const SHOVELS: &str = "shovels";
+const LAYOUT: &str = "the file must have one key, `shovels`, with a list of shovels";
+
+/// The keys whose value is the path of a secret.
+const FILE_KEYS: [&str; 4] = [
+    "src-uri-file",
+    "src-password-file",
+    "dest-uri-file",
+    "dest-password-file",
+];
+
+/// A shovel of the file.
+#[derive(Clone, PartialEq)]
+pub struct DeclaredShovel {
+    /// Its vhost.
+    pub vhost: VhostName,
+    /// Its name.
+    pub name: String,
+    /// Its other keys. The paths of secrets are absolute.
+    pub value: PolicyValue,
+}
+
+/// Reads the shovel file. `check` returns the faults in the keys of one shovel.
+///
+/// # Errors
+/// The errors of the file, up to a limit, each with the position of its shovel.
+pub fn load_shovels(
+    path: &Path,
+    check: impl Fn(&DeclaredShovel) -> Vec<String>,
+) -> Result<Vec<DeclaredShovel>, SettingsError> {
+    let mut errors = Vec::new();
+    let Some(text) = read_text(path, &mut errors) else {
+        return Err(SettingsError { errors });
+    };
+    let tree = yaml::read(&text);
+    let source = LayerSource::File {
+        path: path.to_owned(),
+        text,
+    };
+    let tree = tree.map_err(|error| SettingsError {
+        errors: vec![Diagnostic {
+            origin: source.origin(error.position),
+            key: error.key,
+            problem: error.problem,
+        }],
+    })?;
+    let (shovels, faults) = read_shovels(&tree, path, &check);
+    for (at, why) in faults.into_iter().take(yaml::ERRORS_MAX) {
+        errors.push(Diagnostic {
+            origin: source.origin_of(&at, LocateTarget::Value),
+            key: (!at.steps().is_empty()).then(|| at.to_string()),
+            problem: Problem::Refused { why },
+        });
+    }
+    match errors.is_empty() {
+        true => Ok(shovels),
+        false => Err(SettingsError { errors }),
+    }
+}
+
+fn read_shovels(
+    tree: &Value,
+    file: &Path,
+    check: &impl Fn(&DeclaredShovel) -> Vec<String>,
+) -> (Vec<DeclaredShovel>, Vec<(KeyPath, String)>) {
+    let Some(items) = list_of(tree) else {
+        return (Vec::new(), vec![(KeyPath::default(), LAYOUT.to_owned())]);
+    };
+    let mut shovels: Vec<DeclaredShovel> = Vec::new();
+    let mut faults = Vec::new();
+    for (nth, item) in items.iter().enumerate() {
+        let found = match read_shovel(item, file) {
+            Ok(shovel) => {
+                let mut found = check(&shovel);
+                let mut earlier = shovels.iter();
+                if earlier.any(|other| other.vhost == shovel.vhost && other.name == shovel.name) {
+                    let name = &shovel.name;
+                    found.push(format!(
+                        "shovel {name:?} is defined twice; keep one of them"
+                    ));
+                }
+                shovels.push(shovel);
+                found
+            }
+            Err(why) => vec![why],
+        };
+        let at = KeyPath::dotted(SHOVELS).item(nth);
+        faults.extend(found.into_iter().map(|why| (at.clone(), why)));
+    }
+    (shovels, faults)
+}
+
+fn list_of(tree: &Value) -> Option<&[Value]> {
+    let list = match tree {
+        Value::Null => return Some(&[]),
+        Value::Mapping(keys) if keys.is_empty() => return Some(&[]),
+        Value::Mapping(keys) if keys.len() == 1 => keys.get(SHOVELS)?,
+        _ => return None,
+    };
+    match list {
+        Value::Null => Some(&[]),
+        Value::Sequence(items) => Some(items),
+        _ => None,
+    }
+}
+
+fn read_shovel(item: &Value, file: &Path) -> Result<DeclaredShovel, String> {
+    let PolicyValue::Map(mut entries) = to_policy_value(item) else {
+        return Err("a shovel must be a map; begin it with `- name: …`".to_owned());
+    };
+    let name = take_name(&mut entries, "name")?.ok_or("a shovel needs `name`; add it")?;
+    let vhost = take_name(&mut entries, "vhost")?;
+    for (key, value) in &mut entries {
+        if let Some(secret) = value.as_text().filter(|_| FILE_KEYS.contains(&&**key)) {
+            let beside = file.with_file_name("").join(secret);
+            let absolute = std::path::absolute(&beside).unwrap_or(beside);
+            *value = PolicyValue::text(absolute.to_string_lossy());
+        }
+    }
+    let value = PolicyValue::Map(entries);
+    check_depth(value.depth(), "the shovel").map_err(|refusal| refusal.to_string())?;
+    Ok(DeclaredShovel {
+        vhost: VhostName::new(vhost.as_deref().unwrap_or("/")),
+        name,
+        value,
+    })
+}
+
+/// Removes a key and returns its value, which must be a valid name.
+fn take_name(
+    entries: &mut Vec<(Box<str>, PolicyValue)>,
+    key: &str,
+) -> Result<Option<String>, String> {
+    let Some(at) = entries.iter().position(|(name, _)| &**name == key) else {
+        return Ok(None);
+    };
+    match entries.remove(at).1 {
+        PolicyValue::Text(text) if (1..=NAME_BYTES_MAX).contains(&text.len()) => {
+            Ok(Some(text.into_string()))
+        }
+        _ => Err(format!("`{key}` must be a string of 1 to 255 bytes")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn read(text: &str) -> (Vec<DeclaredShovel>, Vec<String>) {
+        let tree: Value = serde_yaml::from_str(text).unwrap();
+        let no_faults = |_: &DeclaredShovel| Vec::new();
+        let (shovels, faults) = read_shovels(&tree, Path::new("/etc/shovels.yaml"), &no_faults);
+        (shovels, faults.into_iter().map(|(_, why)| why).collect())
+    }
+
+    #[test]
+    fn the_vhost_has_a_default_and_secrets_lie_beside_the_file() {
+        let (shovels, faults) = read("shovels: [{name: s, src-password-file: secret}]");
+        assert_eq!(faults, [""; 0]);
+        assert_eq!(shovels[0].vhost.as_str(), "/");
+        let path = shovels[0].value.get("src-password-file");
+        assert_eq!(path, Some(&PolicyValue::text("/etc/secret")));
+        assert_eq!(shovels[0].value.get("name"), None);
+    }
+
+    #[test]
+    fn a_wrong_layout_is_explained() {
+        for (text, fault) in [
+            ("shovel: []", "one key"),
+            ("shovels: [amqp]", "must be a map"),
+            ("shovels: [{src-queue: q}]", "needs `name`"),
+            ("shovels: [{name: 1}]", "must be a string"),
+            ("shovels: [{name: s}, {name: s, vhost: /}]", "twice"),
+        ] {
+            assert!(read(text).1.concat().contains(fault), "{text}");
+        }
+    }
+}
