@@ -20,3 +20,4 @@ mod quorum_policies;
 mod quorum_rules;
 mod reload;
 mod scripts;
+mod shovels;

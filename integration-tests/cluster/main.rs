@@ -37,6 +37,7 @@ mod readiness;
 mod replicas;
 mod retries;
 mod scenario;
+mod shovels;
 mod small_journal;
 mod soak;
 mod tenants;

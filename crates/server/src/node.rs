@@ -12,10 +12,9 @@
 //!
 //! Shutdown stops deliveries first, so that messages requeued by one closing connection are not
 //! delivered to the next one to close. It then stops the links, closes the listeners and their
-//! connections, and finally the storage.
-//!
-//! `shutdown.drain_timeout` or a second signal cuts this short. That loses no
-//! confirmed message, because a confirm is sent only after the message is stored.
+//! connections, and finally the storage. `shutdown.drain_timeout` or a second signal cuts this
+//! short. That loses no confirmed message, because a confirm is sent only after the message is
+//! stored.
 
 use std::io;
 use std::net::SocketAddr;

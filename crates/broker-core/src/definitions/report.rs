@@ -54,7 +54,7 @@ impl ImportedObject {
     }
 
     /// Returns the object that a change is about, or `None` if definitions yield no such change.
-    pub(super) fn of(change: &MetadataChange) -> Option<Self> {
+    pub fn of(change: &MetadataChange) -> Option<Self> {
         use MetadataChange as C;
         Some(match change {
             C::PutUser { user, .. } => Self::new("user", None, user),

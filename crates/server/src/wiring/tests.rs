@@ -52,6 +52,7 @@ const PROGRAM: &str = include_str!("../../tests/program/main.rs");
 const RELOAD: &str = include_str!("../../tests/program/reload.rs");
 const MIGRATION: &str = include_str!("../../tests/program/migration.rs");
 const TLS: &str = include_str!("../../tests/program/tls.rs");
+const SHOVELS: &str = include_str!("../../../../integration-tests/clients/shovels.rs");
 const LINKS: &str = include_str!("../../../../integration-tests/cluster/link_security.rs");
 const MEMBERS: &str = include_str!("../../../../integration-tests/cluster/replicas.rs");
 const MEMBERSHIP: &str = include_str!("../../../../integration-tests/cluster/membership.rs");
@@ -133,6 +134,11 @@ const COVERED_BY: &[(&str, &str, &str)] = &[
         "definitions.skip_if_unchanged",
         RELOAD,
         "a_file_of_definitions_is_imported_again_when_that_is_asked_for",
+    ),
+    (
+        "shovels.path",
+        SHOVELS,
+        "a_configured_shovel_verifies_tls_reads_its_secret_and_follows_the_file",
     ),
     (
         "policies.path",
