@@ -6,6 +6,7 @@ mod amqprs_flow;
 mod audit;
 mod consumer_pools;
 mod flow_scenarios;
+mod http_backend;
 mod lapin_client;
 mod lapin_fixture;
 mod lapin_flow;

@@ -12,6 +12,7 @@ mod cross_node;
 mod deleted_vhost;
 mod delivery_counts;
 mod dev_cluster;
+mod external_users;
 mod fairness;
 mod faults;
 mod flow_control;

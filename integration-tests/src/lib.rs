@@ -3,6 +3,7 @@
 //! It looks at the broker from outside only: no crate of the broker is used here, its codec least
 //! of all, so that the tests and the broker cannot share a mistake.
 
+pub mod auth_service;
 mod broker_log;
 pub mod broker_process;
 pub mod channel;

@@ -1,0 +1,42 @@
+//! A user of an external back end has the same permissions on a queue that another node leads.
+
+use integration_tests::QueueSpec;
+use integration_tests::auth_service::{AuthService, PASSWORD};
+use serde_json::{Value, json};
+
+use crate::local_cluster::{NODES, Trio};
+
+#[test]
+fn the_leader_of_a_queue_applies_the_permissions_of_a_forwarded_request() {
+    let service = AuthService::start();
+    let urls = service.settings();
+    let mut settings = vec!["auth.backends=internal,http", "auth_http.timeout=1m"];
+    settings.extend(urls.iter().map(String::as_str));
+    let trio = Trio::of_nodes(NODES, &settings);
+    // A stored user of the same name must not lend its permissions.
+    trio.http(1).add_user("ann", "stored", ".*", ".*", ".*");
+    let home = trio.channel(1);
+    for queue in ["ann.from", "ann.to", "bob.jobs"] {
+        home.declare(&QueueSpec::durable(queue));
+    }
+    home.bind("bob.jobs", "amq.fanout", "");
+    home.put("ann.from", "1");
+    home.expect_ready("ann.from", 1);
+
+    let as_ann = |verb: &str, path: &str| {
+        let request = trio.http(2).request(verb, path);
+        request.as_user("ann", PASSWORD)
+    };
+    let peek = |queue: &str| as_ann("GET", &format!("/api/queues/%2F/{queue}/peek")).send();
+    assert_eq!(peek("ann.from").body.as_array().map(Vec::len), Some(1));
+    assert!(peek("bob.jobs").status >= 400);
+    let move_to = |target: Value| {
+        let request = as_ann("POST", "/api/queues/%2F/ann.from/move");
+        request.json(&json!({"to": target})).send()
+    };
+    let refused = move_to(json!({"exchange": "amq.fanout"}));
+    assert_eq!(refused.status, 401, "{}", refused.text);
+    let moved = move_to(json!({"queue": "ann.to"}));
+    assert_eq!(moved.body["moved"], 1, "{}", moved.text);
+    home.expect_ready("ann.to", 1);
+}
