@@ -55,10 +55,10 @@ pub(crate) enum PeerQuery {
     },
     /// An operation on the messages of a queue. Sent to the queue's leader.
     Errand(Box<QueueOperation>),
-    /// The node's recent audit records, as one list. Needs `Capability::AuditTrail`.
-    Audit,
     /// Whether the caller of an operation that the node has forwarded may do something.
     Permission(delegation::Ticket, AccessRequest<'static>),
+    /// The node's recent audit records, as one list. Needs `Capability::AuditTrail`.
+    Audit,
     /// The numbers of connections and channels.
     ClientTotals,
     /// The number of messages waiting in each transient delayed exchange on the node.
@@ -68,6 +68,10 @@ pub(crate) enum PeerQuery {
     /// The queue id and the kind of each of the node's problems with a queue. Needs
     /// `Capability::ExtendedQueries`.
     QueueProblems,
+    /// The status of the node's shovels and federation links. Needs `Capability::Links`.
+    Links,
+    /// Restarts the link if the node runs it. Needs `Capability::Links`.
+    RestartLink(bridge::LinkId),
     /// Closes the connection with this name.
     Close {
         name: String,
@@ -98,6 +102,8 @@ impl PeerQuery {
             Self::Connection(_)
                 | Self::Traffic(_)
                 | Self::Queue(_)
+                | Self::Links
+                | Self::RestartLink(_)
                 | Self::DelayedPage(_)
                 | Self::Memory
                 | Self::MemoryTree
@@ -107,6 +113,9 @@ impl PeerQuery {
     }
 
     fn is_supported_by(&self, api: &Api, node: u64) -> bool {
+        if matches!(self, Self::Links | Self::RestartLink(_)) {
+            return api.broker().supports_links(node);
+        }
         if matches!(self, Self::Audit) {
             return api.broker().supports_audit_trail(node);
         }

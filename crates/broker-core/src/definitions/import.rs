@@ -15,8 +15,8 @@ use super::{
 use crate::arguments::QUEUE_TYPE;
 use crate::ids::NodeId;
 use crate::metadata::{
-    Destination, EVENT_EXCHANGE, Metadata, MetadataChange, QueueDeclaration, Vhost, VhostRecord,
-    is_standard_exchange,
+    Destination, EVENT_EXCHANGE, Metadata, MetadataChange, ParameterAuthor, QueueDeclaration,
+    Vhost, VhostRecord, is_standard_exchange,
 };
 use crate::names::{ExchangeName, QueueName, UserName, VhostName};
 use crate::policy::{Policy, PolicyForm, PolicyOrigin, PolicyScope};
@@ -359,6 +359,7 @@ impl<'a> ImportPlanner<'a> {
                 vhost,
                 name: parameter.name.clone(),
                 value,
+                author: ParameterAuthor::Operator,
             }),
         }
         Ok(())

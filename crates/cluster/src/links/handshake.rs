@@ -73,6 +73,8 @@ pub enum Capability {
     RuleUpgrade,
     /// Nodes report the queues whose publishers their disk limits hold.
     DiskLimits,
+    /// Nodes run shovels and federation links, and answer queries about them.
+    Links,
     /// Nodes remember which of their consumers is a single active one, and tell the next leader.
     ActiveConsumers,
     /// A query of the HTTP API may come from a user of an external authentication back end.
@@ -96,6 +98,7 @@ impl Capability {
             Self::BarrierExemptions | Self::TransferNotices => 7,
             Self::ProposeInTerm | Self::SnapshotEndRetry => 8,
             Self::ForwardedOperations => 9,
+            Self::Links => 14,
             Self::ExternalUsers => 14,
             Self::Identities => 10,
             Self::AuditTrail => 14,

@@ -4,21 +4,14 @@ use amqp::protocol::{AMQPClass, connection};
 use amqp::{ByteString, Table, Value, encode_method, encode_method_with_table};
 use serde::Serialize;
 
-use super::ClientError;
-use super::connection::Connection;
-use super::socket::{Socket, TlsClientOptions};
-use crate::uri::Endpoint;
+use crate::connection::Connection;
+use crate::endpoint::Endpoint;
+use crate::error::ClientError;
+use crate::options::{ClientOptions, FRAME_BYTES_MAX, Mechanism};
+use crate::socket::Socket;
 
-/// The largest frame size to request. It is RabbitMQ's default; larger frames give no benefit.
-const FRAME_BYTES_MAX: u32 = 131_072;
-
-/// Options for opening connections.
-#[derive(Clone, Debug)]
-pub(crate) struct ClientOptions {
-    pub(crate) tls: TlsClientOptions,
-    /// The heartbeat interval; 0 disables heartbeats. The smaller of this and the broker's applies.
-    pub(crate) heartbeat_seconds: u16,
-}
+/// The smallest frame size that the protocol allows.
+const FRAME_BYTES_MIN: u32 = 4_096;
 
 /// The limits negotiated with `connection.tune`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,21 +24,34 @@ pub(crate) struct Tuning {
 
 /// The broker's product, version and platform, from `connection.start`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
-pub(crate) struct ServerIdentity {
-    pub(crate) product: String,
-    pub(crate) version: String,
-    pub(crate) platform: String,
+pub struct ServerIdentity {
+    /// The product name.
+    pub product: String,
+    /// The product version.
+    pub version: String,
+    /// The language or runtime.
+    pub platform: String,
 }
 
 impl Connection {
-    pub(crate) async fn open(
+    /// Connects, logs in and opens the vhost.
+    pub async fn open(endpoint: &Endpoint, options: &ClientOptions) -> Result<Self, ClientError> {
+        let opening = Self::open_without_timeout(endpoint, options);
+        let opened = tokio::time::timeout(options.connect_timeout, opening).await;
+        opened.map_err(|_elapsed| ClientError::Unreachable {
+            endpoint: endpoint.to_string(),
+            source: std::io::ErrorKind::TimedOut.into(),
+        })?
+    }
+
+    async fn open_without_timeout(
         endpoint: &Endpoint,
         options: &ClientOptions,
     ) -> Result<Self, ClientError> {
         let link = Socket::open(endpoint, &options.tls).await?;
         let mut connection = Self::unopened(link);
         connection.out.extend_from_slice(&amqp::PROTOCOL_HEADER);
-        connection.server = start_and_log_in(&mut connection, endpoint).await?;
+        start_and_log_in(&mut connection, endpoint, options).await?;
         let tuned = tune(&mut connection, options).await?;
         connection.apply_tuning(tuned);
         let open = connection::Open {
@@ -62,21 +68,50 @@ impl Connection {
 async fn start_and_log_in(
     connection: &mut Connection,
     endpoint: &Endpoint,
-) -> Result<ServerIdentity, ClientError> {
+    options: &ClientOptions,
+) -> Result<(), ClientError> {
     let start = connection.wait_for_reply(0, "the protocol header").await?;
-    let AMQPClass::Connection(connection::AMQPMethod::Start(_)) = start.call else {
+    let AMQPClass::Connection(connection::AMQPMethod::Start(offer)) = &start.call else {
         return Err(unexpected(&start.call, "connection.start"));
     };
-    let login = format!("\0{}\0{}", endpoint.user, endpoint.password);
+    let offered = offer.mechanisms.to_string();
+    let mut wanted = options.mechanisms.iter();
+    let is_offered = |wanted: &&Mechanism| offered.split(' ').any(|name| name == wanted.name());
+    let Some(mechanism) = wanted.find(is_offered) else {
+        return Err(ClientError::NoMechanism { offered });
+    };
     let start_ok = connection::StartOk {
-        mechanism: "PLAIN".into(),
-        response: login.as_str().into(),
+        mechanism: mechanism.name().into(),
+        response: sasl_response(*mechanism, endpoint).into(),
         locale: "en_US".into(),
         ..connection::StartOk::default()
     };
     let start_ok = AMQPClass::Connection(connection::AMQPMethod::StartOk(start_ok));
-    encode_method_with_table(&mut connection.out, 0, &start_ok, &client_properties());
-    Ok(identity(&start.table))
+    encode_method_with_table(
+        &mut connection.out,
+        0,
+        &start_ok,
+        &client_properties(options),
+    );
+    connection.server = identity(&start.table);
+    connection.server_properties = start.table;
+    Ok(())
+}
+
+fn sasl_response(mechanism: Mechanism, endpoint: &Endpoint) -> Vec<u8> {
+    let (user, password) = (endpoint.user.as_str(), endpoint.password.0.as_str());
+    match mechanism {
+        Mechanism::Plain => format!("\0{user}\0{password}").into_bytes(),
+        Mechanism::AmqPlain => {
+            let login: Table = [("LOGIN", user), ("PASSWORD", password)]
+                .into_iter()
+                .collect();
+            let mut response = Vec::new();
+            login.encode(&mut response);
+            response
+        }
+        Mechanism::External => Vec::new(),
+    }
 }
 
 async fn tune(connection: &mut Connection, options: &ClientOptions) -> Result<Tuning, ClientError> {
@@ -87,10 +122,11 @@ async fn tune(connection: &mut Connection, options: &ClientOptions) -> Result<Tu
     let AMQPClass::Connection(connection::AMQPMethod::Tune(tune)) = tune else {
         return Err(unexpected(&tune, "connection.tune"));
     };
+    let wanted = smaller_limit(options.frame_bytes_max, FRAME_BYTES_MAX);
     let tuned = Tuning {
-        frame_bytes_max: smaller_limit(tune.frame_max, FRAME_BYTES_MAX),
+        frame_bytes_max: smaller_limit(tune.frame_max, wanted).max(FRAME_BYTES_MIN),
         heartbeat_seconds: smaller_limit(tune.heartbeat, options.heartbeat_seconds),
-        channel_max: tune.channel_max,
+        channel_max: smaller_limit(tune.channel_max, options.channel_max),
     };
     let heartbeat = if options.heartbeat_seconds == 0 {
         0
@@ -123,7 +159,7 @@ fn smaller_limit<N: Ord + Default + Copy>(a: N, b: N) -> N {
 
 // `channel_flow_aware` tells SluiceMQ that this client stops publishing on `channel.flow`. Other
 // brokers ignore the capability.
-fn client_properties() -> Table {
+fn client_properties(options: &ClientOptions) -> Table {
     let capabilities: Table = [
         "publisher_confirms",
         "exchange_exchange_bindings",
@@ -138,10 +174,10 @@ fn client_properties() -> Table {
     .map(|name| (name, true))
     .collect();
     let mut properties: Table = [
-        ("product", "sluicemq-perf"),
+        ("product", options.product),
         ("version", env!("CARGO_PKG_VERSION")),
         ("platform", "Rust"),
-        ("connection_name", "sluicemq-perf"),
+        ("connection_name", options.connection_name.as_str()),
     ]
     .into_iter()
     .collect();
