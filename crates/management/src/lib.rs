@@ -20,6 +20,7 @@ mod compression;
 mod connections;
 mod cross_origin;
 mod delayed_counts;
+mod delegations;
 mod dry_run;
 mod error;
 mod findings;

@@ -14,12 +14,12 @@ use parking_lot::Mutex;
 use tls::TlsAcceptor;
 use tokio::sync::Semaphore;
 
+use crate::delegations::Delegations;
 use crate::error::Result;
 use crate::findings::FindingStore;
 use crate::memory_budget::MemoryBudget;
 use crate::operator_access::OperatorAccess;
 use crate::options::{ListenerInfo, ManagementOptions};
-use crate::peers::delegation::Delegations;
 use crate::reload::ReloadHandle;
 use crate::statistics::Statistics;
 use crate::time::now_ms;

@@ -207,7 +207,7 @@ impl FrameHandler {
         number: u16,
         content: assembler::AssembledMessage,
     ) -> Result<(), FrameFailure> {
-        let _routed = match &self.partial {
+        let routing = match &self.partial {
             Some(partial) => {
                 let mut routed = pin!(partial.begin_routing(&content));
                 match futures::poll!(routed.as_mut()) {
@@ -222,10 +222,10 @@ impl FrameHandler {
             }
             None => None,
         };
-        if matches!(
-            self.publish_assembled(number, content)?,
-            FrameOutcome::Done { .. }
-        ) {
+        let outcome = self.publish_assembled(number, content)?;
+        // Other large messages must not wait for an authentication back end.
+        drop(routing);
+        if matches!(outcome, FrameOutcome::Done { .. }) {
             return Ok(());
         }
         self.retry_pending_publish(number).await
