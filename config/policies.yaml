@@ -27,6 +27,11 @@
 #           dead-letter-routing-key: dead
 #           dead-letter-strategy: at-least-once    # quorum queues; or at-most-once
 #
+#           # federation: receive messages from other brokers; only one of the three keys
+#           federation-upstream: name
+#           # federation-upstream-set: all
+#           # federation-upstream-pattern: '^eu-'
+#
 #           # expiry and length limits
 #           message-ttl: 1h                # for messages published from now on
 #           expires: 7d                    # deletes a queue that is unused for this long
@@ -70,9 +75,6 @@
 #           stream-max-segment-size-bytes: 500MB
 #           stream-filter-size-bytes: 16
 #           initial-cluster-size: 3
-#           federation-upstream: name
-#           federation-upstream-set: name
-#           federation-upstream-pattern: '.*'
 #
 #     operator_policies: []              # the same format; they limit what policies can set
 #     defaults: {}                       # a definition for keys that no policy or argument sets

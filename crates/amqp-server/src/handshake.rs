@@ -198,8 +198,10 @@ impl AwaitHeader {
             return Err(HandshakeError::UnsupportedProtocol(header));
         }
         let has_certificate = context.tls.as_ref().is_some_and(|tls| tls.has_certificate);
+        let stored_name = context.broker.metadata().cluster_name().map(str::to_owned);
         wire.send(&server_properties::start(
             &context.options.identity,
+            stored_name.as_deref(),
             &context.authenticator.offered_mechanisms(has_certificate),
         ))
         .await?;

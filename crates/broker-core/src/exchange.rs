@@ -13,6 +13,7 @@ use amqp::{Table, Value};
 use serde::{Deserialize, Serialize};
 
 use crate::arguments::render_value;
+use crate::federation::HopRule;
 use crate::refusal::{BindingError, ExchangeArgumentError, Refusal};
 use crate::settings::QueueKind;
 
@@ -60,6 +61,10 @@ pub enum ExchangeKind {
     /// Holds a message for the delay in its header, then routes it like another type.
     #[serde(rename = "x-delayed-message")]
     DelayedMessage,
+    /// Routes like a fanout exchange, but only the messages that may cross one more federation
+    /// link. A downstream broker declares it.
+    #[serde(rename = "x-federation-upstream")]
+    FederationUpstream,
 }
 
 /// The names that RabbitMQ reports as an "invalid" exchange type rather than an "unknown" one,
@@ -105,13 +110,14 @@ const INVALID_TYPE_NAMES: &[&str] = &[
 
 impl ExchangeKind {
     /// All types, ordered by name.
-    pub const ALL: [ExchangeKind; 10] = [
+    pub const ALL: [ExchangeKind; 11] = [
         ExchangeKind::Direct,
         ExchangeKind::Fanout,
         ExchangeKind::Headers,
         ExchangeKind::Topic,
         ExchangeKind::ConsistentHash,
         ExchangeKind::DelayedMessage,
+        ExchangeKind::FederationUpstream,
         ExchangeKind::LocalRandom,
         ExchangeKind::ModulusHash,
         ExchangeKind::Random,
@@ -131,6 +137,7 @@ impl ExchangeKind {
             ExchangeKind::LocalRandom => "x-local-random",
             ExchangeKind::RecentHistory => "x-recent-history",
             ExchangeKind::DelayedMessage => "x-delayed-message",
+            ExchangeKind::FederationUpstream => "x-federation-upstream",
         }
     }
 
@@ -184,6 +191,9 @@ pub(crate) fn check_arguments(
         ExchangeKind::RecentHistory => {
             recent_history_length(arguments).map_err(ExchangeCheckError::InvalidArgument)?;
         }
+        ExchangeKind::FederationUpstream => {
+            HopRule::parse(arguments).map_err(ExchangeCheckError::InvalidArgument)?;
+        }
         ExchangeKind::DelayedMessage => {
             let delayed = delayed_type(arguments)?;
             check_arguments(delayed, arguments)?;
@@ -200,6 +210,10 @@ fn delayed_type(arguments: &Table) -> Result<ExchangeKind, ExchangeCheckError> {
     match ExchangeKind::parse(name).map_err(ExchangeCheckError::Refused)? {
         ExchangeKind::DelayedMessage => Err(ExchangeCheckError::InvalidArgument(
             ExchangeArgumentError::DelayedByItself,
+        )),
+        // Release 0.1.0 refused this. Accepting it in a replay would allocate a queue id.
+        ExchangeKind::FederationUpstream => Err(ExchangeCheckError::InvalidArgument(
+            ExchangeArgumentError::DelayedTypeMissing,
         )),
         kind => Ok(kind),
     }

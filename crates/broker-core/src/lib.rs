@@ -15,6 +15,7 @@ pub mod dead_letter;
 pub mod definitions;
 pub mod exchange;
 pub mod expiration;
+pub mod federation;
 pub mod flow;
 mod ids;
 mod message_view;

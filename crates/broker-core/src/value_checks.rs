@@ -9,15 +9,17 @@ use std::fmt::Display;
 use amqp::{SHORT_STRING_BYTES_MAX, TABLE_DEPTH_MAX, Table};
 
 use crate::arguments::check_max_consumers;
+use crate::federation;
 use crate::metadata::MetadataChange;
-use crate::policy::PolicyForm;
+use crate::names::VhostName;
+use crate::policy::{self, PolicyForm};
 use crate::policy_value::PolicyValue;
 use crate::refusal::{Refusal, Result};
 
 /// Checks every field table and `PolicyValue` in a change.
 ///
 /// # Errors
-/// `NestedTooDeep`, `NumberNotFinite` and `InvalidArgument`.
+/// `NestedTooDeep`, `NumberNotFinite`, `InvalidArgument` and `InvalidPolicy`.
 pub fn check_change(change: &MetadataChange) -> Result<()> {
     use MetadataChange as C;
     match change {
@@ -54,14 +56,14 @@ pub fn check_change(change: &MetadataChange) -> Result<()> {
         C::SetVhostLimits { limits, .. } | C::SetUserLimits { limits, .. } => {
             check_policy_value(limits, "the map of limits")
         }
-        C::SetVhostDefaults { definition, .. } => check_policy_value(definition, VHOST_DEFAULTS),
-        C::SetPolicy { policy, .. } => check_policy(policy),
+        C::SetVhostDefaults { vhost, definition } => check_defaults(vhost, definition),
+        C::SetPolicy { vhost, policy, .. } => check_policy(vhost, policy),
         C::ReplaceFilePolicies { policies, defaults } => {
             for file in policies {
-                check_policy(&file.policy)?;
+                check_policy(&file.vhost, &file.policy)?;
             }
             for file in defaults {
-                check_policy_value(&file.definition, VHOST_DEFAULTS)?;
+                check_defaults(&file.vhost, &file.definition)?;
             }
             Ok(())
         }
@@ -103,7 +105,11 @@ pub fn table_of(term: &PolicyValue, what: impl Display) -> Result<Table> {
     Ok(term.to_table())
 }
 
-fn check_policy(policy: &PolicyForm) -> Result<()> {
+/// Checks the fields of a policy, and its federation keys.
+///
+/// # Errors
+/// `NestedTooDeep`, `NumberNotFinite` and `InvalidPolicy`.
+pub fn check_policy(vhost: &VhostName, policy: &PolicyForm) -> Result<()> {
     let fields = [
         &policy.pattern,
         &policy.apply_to,
@@ -113,7 +119,23 @@ fn check_policy(policy: &PolicyForm) -> Result<()> {
     for field in fields.into_iter().flatten() {
         check_policy_value(field, format_args!("policy '{}'", policy.name))?;
     }
-    Ok(())
+    match &policy.definition {
+        Some(definition) => check_federation_keys(vhost, &policy.name, definition),
+        None => Ok(()),
+    }
+}
+
+fn check_defaults(vhost: &VhostName, definition: &PolicyValue) -> Result<()> {
+    check_policy_value(definition, VHOST_DEFAULTS)?;
+    check_federation_keys(vhost, policy::VHOST_DEFAULTS, definition)
+}
+
+fn check_federation_keys(vhost: &VhostName, name: &str, definition: &PolicyValue) -> Result<()> {
+    federation::check_definition(definition).map_err(|why| Refusal::InvalidPolicy {
+        policy: name.into(),
+        vhost: vhost.clone(),
+        why,
+    })
 }
 
 /// Checks the depth of a value and that its numbers are finite. Values are stored as JSON, which

@@ -14,7 +14,7 @@
 //! |---|---|
 //! | Publishing | `admission`, `parked`, `wait_list`, `remote_wait_list`, `enqueue` |
 //! | Transactions | `commit_turn`, `readers` |
-//! | Delivering | `consumers`, `dispatch`, `deliver`, `get`, `ack_timeout` |
+//! | Delivering | `consumers`, `dispatch`, `deliver`, `get`, `ack_timeout`, `demand` |
 //! | Removing | `effects`, `dead_letter`, `purge` |
 //! | Durability | `persist`, `delivery_records`, `lost_deliveries`, `lazy_load`, `unreadable`, `disk_usage` |
 //! | Replication | `leadership`, `delivery_watermark`, `requeue_streak`, `peer_events` |
@@ -28,6 +28,7 @@ pub(crate) mod dead_letter;
 pub(crate) mod deliver;
 mod delivery_records;
 mod delivery_watermark;
+mod demand;
 pub(crate) mod disk_usage;
 mod dispatch;
 mod effects;
@@ -413,6 +414,9 @@ impl Queue {
         }
         let is_at_prefetch = state.machine.is_limited_by_prefetch();
         state.clients.set_at_prefetch(now, is_at_prefetch);
+        if state.clients.has_demand_signal() {
+            state.update_demand();
+        }
         state.release_buffers();
         self.schedule(context, state);
         self.schedule_checks(context, now, state);

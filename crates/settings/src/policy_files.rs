@@ -285,7 +285,8 @@ impl PolicyFileReader<'_> {
     }
 
     fn accept(&mut self, path: &KeyPath, vhost: &VhostName, scope: PolicyScope, form: PolicyForm) {
-        if let Err(refusal) = Policy::parse(&form, scope, PolicyOrigin::File, vhost) {
+        let parsed = Policy::parse(&form, scope, PolicyOrigin::File, vhost);
+        if let Err(refusal) = parsed.and_then(|_| value_checks::check_policy(vhost, &form)) {
             self.report_refusal(path, scope, &refusal);
             return;
         }
@@ -323,7 +324,8 @@ impl PolicyFileReader<'_> {
             definition: Some(definition.clone()),
             ..PolicyForm::default()
         };
-        let parsed = Policy::parse(&form, PolicyScope::User, PolicyOrigin::File, vhost);
+        let parsed = Policy::parse(&form, PolicyScope::User, PolicyOrigin::File, vhost)
+            .and_then(|_| value_checks::check_policy(vhost, &form));
         let is_duplicate = parsed.is_ok() && !self.seen.defaults.insert(vhost.clone());
         match parsed {
             Ok(_) if is_duplicate => {

@@ -20,7 +20,12 @@ const CAPABILITIES: [&str; 9] = [
 ];
 
 /// Returns the encoded `connection.start` frame. `mechanisms` is a space-separated list.
-pub(super) fn start(identity: &ServerIdentity, mechanisms: &str) -> Vec<u8> {
+/// `stored_name` is the cluster name in the metadata, which replaces the configured one.
+pub(super) fn start(
+    identity: &ServerIdentity,
+    stored_name: Option<&str>,
+    mechanisms: &str,
+) -> Vec<u8> {
     let start = connection::Start {
         version_major: 0,
         version_minor: 9,
@@ -30,19 +35,20 @@ pub(super) fn start(identity: &ServerIdentity, mechanisms: &str) -> Vec<u8> {
     };
     let method = AMQPClass::Connection(connection::AMQPMethod::Start(start));
     let mut frame = Vec::new();
-    encode_method_with_table(&mut frame, 0, &method, &server_properties(identity));
+    let properties = server_properties(identity, stored_name.unwrap_or(&identity.cluster_name));
+    encode_method_with_table(&mut frame, 0, &method, &properties);
     frame
 }
 
 /// Returns the server properties sorted by key, as RabbitMQ sends them.
-fn server_properties(identity: &ServerIdentity) -> Table {
+fn server_properties(identity: &ServerIdentity, cluster_name: &str) -> Table {
     let mut capabilities = Table::new();
     for capability in CAPABILITIES {
         capabilities.push(capability, Value::Bool(true));
     }
     let mut properties = Table::new();
     properties.push("capabilities", Value::Table(capabilities));
-    properties.push("cluster_name", Value::from(identity.cluster_name.as_str()));
+    properties.push("cluster_name", Value::from(cluster_name));
     properties.push("copyright", Value::from(identity.copyright.as_str()));
     properties.push("information", Value::from(identity.information.as_str()));
     properties.push("platform", Value::from(identity.platform.as_str()));
@@ -63,7 +69,7 @@ mod tests {
 
     #[test]
     fn server_properties_come_sorted_with_all_capabilities_true() {
-        let bytes = start(&ServerIdentity::default(), "AMQPLAIN PLAIN");
+        let bytes = start(&ServerIdentity::default(), None, "AMQPLAIN PLAIN");
         let (frame, used) = FrameDecoder::new(8192).next(&bytes).unwrap().unwrap();
         assert_eq!(used, bytes.len());
         let Method::Other(other) = Method::decode(frame.payload).unwrap() else {

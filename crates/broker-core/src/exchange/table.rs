@@ -11,6 +11,7 @@ use super::hash::{ConsistentHash, ModulusHash};
 use super::headers::{HeadersMatch, HeadersTable};
 use super::topic::TopicTrie;
 use super::{ExchangeKind, HashSource};
+use crate::federation::HopRule;
 use crate::ids::QueueId;
 use crate::message_view::MessageView;
 
@@ -63,6 +64,7 @@ pub(crate) enum RoutingTable {
     ModulusHash(ModulusHash),
     Random(TargetSet),
     LocalRandom(TargetSet),
+    FederationUpstream(Box<HopRule>, TargetSet),
 }
 
 impl RoutingTable {
@@ -82,6 +84,10 @@ impl RoutingTable {
             ExchangeKind::ModulusHash => Self::ModulusHash(ModulusHash::default()),
             ExchangeKind::Random => Self::Random(TargetSet::default()),
             ExchangeKind::LocalRandom => Self::LocalRandom(TargetSet::default()),
+            ExchangeKind::FederationUpstream => {
+                let rule = HopRule::parse(arguments).unwrap_or_default();
+                Self::FederationUpstream(Box::new(rule), TargetSet::default())
+            }
         }
     }
 
@@ -96,7 +102,10 @@ impl RoutingTable {
                     keys.insert(bound.key.as_bytes().into(), targets);
                 }
             },
-            Self::Fanout(targets) | Self::Random(targets) | Self::LocalRandom(targets) => {
+            Self::Fanout(targets)
+            | Self::Random(targets)
+            | Self::LocalRandom(targets)
+            | Self::FederationUpstream(_, targets) => {
                 targets.add(bound.target);
             }
             Self::Topic(trie) => trie.bind(bound.key, bound.target),
@@ -121,7 +130,10 @@ impl RoutingTable {
                     }
                 }
             }
-            Self::Fanout(targets) | Self::Random(targets) | Self::LocalRandom(targets) => {
+            Self::Fanout(targets)
+            | Self::Random(targets)
+            | Self::LocalRandom(targets)
+            | Self::FederationUpstream(_, targets) => {
                 targets.remove(bound.target);
             }
             Self::Topic(trie) => trie.unbind(bound.key, bound.target),
@@ -152,6 +164,11 @@ impl RoutingTable {
                 };
                 out.extend(targets.pick(probe.seed, is_local));
             }
+            Self::FederationUpstream(rule, targets) => {
+                if rule.allows(probe.message.headers()) {
+                    out.extend(targets.iter());
+                }
+            }
         }
     }
 
@@ -161,6 +178,7 @@ impl RoutingTable {
             Self::Direct(_) | Self::Fanout(_) | Self::Topic(_) | Self::ModulusHash(_) => true,
             Self::ConsistentHash(ring) => ring.source() == &HashSource::RoutingKey,
             Self::Headers(_) | Self::Random(_) | Self::LocalRandom(_) => false,
+            Self::FederationUpstream(..) => false,
         }
     }
 
@@ -169,7 +187,7 @@ impl RoutingTable {
     pub(crate) fn ignores_keys(&self) -> bool {
         match self {
             Self::Fanout(_) | Self::Headers(_) | Self::Random(_) | Self::LocalRandom(_) => true,
-            Self::ConsistentHash(_) => true,
+            Self::ConsistentHash(_) | Self::FederationUpstream(..) => true,
             Self::Direct(_) | Self::Topic(_) | Self::ModulusHash(_) => false,
         }
     }

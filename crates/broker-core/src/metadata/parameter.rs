@@ -4,7 +4,7 @@ use super::event::MetadataEvent;
 use super::record::Parameter;
 use super::size_limits::PARAMETERS_MAX;
 use super::{Metadata, check_capacity, check_name_length};
-use crate::names::VhostName;
+use crate::names::{NAME_BYTES_MAX, VhostName};
 use crate::policy_value::PolicyValue;
 use crate::refusal::{Refusal, Result};
 
@@ -13,6 +13,9 @@ use crate::refusal::{Refusal, Result};
 const COMPONENTS: [&str; 3] = ["federation-upstream", "federation-upstream-set", "shovel"];
 
 impl Metadata {
+    /// The global parameter that holds the cluster name.
+    pub const CLUSTER_NAME: &str = "cluster_name";
+
     /// Returns a runtime parameter.
     pub fn parameter(&self, component: &str, vhost: &VhostName, name: &str) -> Option<&Parameter> {
         let parameters = &self.vhosts.get(vhost)?.parameters;
@@ -24,6 +27,12 @@ impl Metadata {
         self.global_parameters
             .iter()
             .map(|(name, value)| (&**name, value))
+    }
+
+    /// Returns the cluster name that is stored in the metadata, if it is a valid name.
+    pub fn cluster_name(&self) -> Option<&str> {
+        let name = self.global_parameters.get(Self::CLUSTER_NAME)?.as_text()?;
+        (name.len() <= NAME_BYTES_MAX).then_some(name)
     }
 
     pub(super) fn check_set_parameter(

@@ -161,6 +161,18 @@ impl<C: ContentHandle> QueueMachine<C> {
         self.round_robin.first(&mut self.slots).is_some()
     }
 
+    /// Returns whether a federated queue should take messages from its upstreams: none is ready,
+    /// and a consumer could receive one. Links consume with a negative priority and do not count,
+    /// so two queues that federate each other do not pass messages back and forth.
+    // rabbitmq docs: federated queues
+    pub fn wants_upstream_messages(&mut self) -> bool {
+        if self.amounts.ready.messages > 0 || self.rules.is_paused {
+            return false;
+        }
+        let first = self.round_robin.first(&mut self.slots);
+        first.is_some_and(|at| self.slots.get(at).priority >= 0)
+    }
+
     /// Runs one dispatch step for messages below `end` and charges it to the budget. Returns the
     /// reason if no step was possible.
     #[inline(always)]

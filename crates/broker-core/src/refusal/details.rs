@@ -265,6 +265,12 @@ pub enum ExchangeArgumentError {
     /// `hash-property` names a property that cannot be hashed.
     #[error("Unsupported property: {0}")]
     UnsupportedHashProperty(Box<str>),
+    /// An `x-federation-upstream` exchange has no `x-max-hops`.
+    #[error("Argument x-max-hops missing")]
+    MaxHopsMissing,
+    /// `x-max-hops` is not an integer.
+    #[error("Argument x-max-hops must be of type long")]
+    MaxHopsType,
 }
 
 /// Why a policy is invalid. `Display` gives the complete reason that the HTTP API shows.
@@ -317,6 +323,11 @@ pub enum PolicyError {
     /// The key existed only in older RabbitMQ releases.
     #[error("Validation failed\n\nuse of deprecated {0} argument is not permitted\n")]
     Retired(Box<str>),
+    /// More than one key selects federation upstreams.
+    #[error(
+        "Validation failed\n\ncannot specify federation-upstream, federation-upstream-set or federation-upstream-pattern together\n"
+    )]
+    SeveralUpstreamKeys,
 }
 
 /// Why the limits of a vhost or a user are invalid.

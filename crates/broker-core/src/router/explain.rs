@@ -117,7 +117,8 @@ impl Vhost {
                 ExchangeKind::ConsistentHash
                 | ExchangeKind::ModulusHash
                 | ExchangeKind::Random
-                | ExchangeKind::LocalRandom => chosen.contains(target),
+                | ExchangeKind::LocalRandom
+                | ExchangeKind::FederationUpstream => chosen.contains(target),
             })
             .map(|(binding, _)| binding)
             .collect()

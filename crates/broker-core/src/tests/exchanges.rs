@@ -209,6 +209,10 @@ fn arguments_of_exchanges_are_checked() {
         exchange r x-recent-history x-recent-history-length='3' => 406 Invalid argument 3, 'x-recent-history-length' must be a positive integer
         exchange r x-recent-history x-recent-history-length=20000 => 406 Invalid argument, 'x-recent-history-length' must not be greater than 10000
         exchange r x-recent-history x-recent-history-length=3 => new exchange r
+        exchange f x-federation-upstream => 406 Argument x-max-hops missing
+        exchange f x-federation-upstream x-max-hops='1' => 406 Argument x-max-hops must be of type long
+        exchange f x-federation-upstream x-max-hops=1 => new exchange f
+        exchange d x-delayed-message x-delayed-type=x-federation-upstream x-max-hops=1 => 406 Invalid argument, 'x-delayed-type' must be an existing exchange type
         exchange d x-delayed-message => 406 Invalid argument, 'x-delayed-type' must be an existing exchange type
         exchange d x-delayed-message x-delayed-type=5 => 406 Invalid argument, 'x-delayed-type' must be an existing exchange type
         exchange d x-delayed-message x-delayed-type=x-delayed-message => 406 Invalid argument, 'x-delayed-message' can't be used for 'x-delayed-type'

@@ -6,10 +6,11 @@
 //!
 //! Likewise, a policy with `max-consumers` or the vhost limit `max-disk` must not take effect in a
 //! replay after its author was told that it is invalid. It applies only if it was logged with
-//! `"revision": 3`.
+//! `"revision": 3`. The same holds for an exchange of type `x-federation-upstream`.
 
 use broker_core::Refusal;
 use broker_core::arguments::refused_by_first_release;
+use broker_core::exchange::ExchangeKind;
 use broker_core::flow::DiskLimit;
 use broker_core::metadata::{Metadata, MetadataChange};
 use broker_core::policy::PolicyForm;
@@ -33,7 +34,16 @@ pub(crate) fn new_key(change: &MetadataChange) -> Option<&'static str> {
     if sets_max_consumers(change) {
         return Some("the policy key 'max-consumers'");
     }
+    if declares_federation_exchange(change) {
+        return Some("the exchange type 'x-federation-upstream'");
+    }
     sets_disk_limit(change).then_some("the limit 'max-disk'")
+}
+
+/// Returns whether a change declares an exchange of type `x-federation-upstream`.
+pub(crate) fn declares_federation_exchange(change: &MetadataChange) -> bool {
+    matches!(change, MetadataChange::DeclareExchange { exchange_type, .. }
+        if **exchange_type == *ExchangeKind::FederationUpstream.name())
 }
 
 fn sets_max_consumers(change: &MetadataChange) -> bool {
@@ -192,6 +202,20 @@ mod tests {
             let new = write_change(&limit, None, for_change(&limit, || true)).unwrap();
             assert!(check(&metadata, &limit, &new).is_ok());
         }
+
+        let exchange = MetadataChange::DeclareExchange {
+            vhost: VhostName::new("/"),
+            exchange: broker_core::ExchangeName::new("x"),
+            exchange_type: "x-federation-upstream".into(),
+            durable: true,
+            auto_delete: true,
+            internal: true,
+            arguments: [("x-max-hops", 1_i64)].into_iter().collect(),
+        };
+        let old = serde_json::to_vec(&exchange).unwrap();
+        assert!(check(&metadata, &exchange, &old).is_err());
+        let new = write_change(&exchange, None, for_change(&exchange, || true)).unwrap();
+        assert!(check(&metadata, &exchange, &new).is_ok());
 
         let accepted = declaration("x-max-consumers", Value::I32(-1));
         assert!(value_checks::check_change(&accepted).is_err());

@@ -16,6 +16,7 @@ use rustc_hash::FxHashMap;
 
 use super::context::QueueContext;
 use super::delivery_records::DeliveryRecords;
+use super::demand::DemandSignal;
 use super::{Deferred, Queue, QueueState};
 use crate::base::clock;
 use crate::client::channel_state::ChannelState;
@@ -47,6 +48,8 @@ pub(crate) struct QueueClients {
     pub(crate) arrivals: RecentArrivals,
     /// Present only while deliveries have to be logged, or wait for the log.
     pub(super) records: Option<Box<DeliveryRecords>>,
+    /// Present only while a federation link watches the queue.
+    pub(super) demand: Option<Box<DemandSignal>>,
 }
 
 impl QueueClients {
@@ -76,12 +79,16 @@ impl QueueClients {
 pub(crate) struct LazyClients(Option<Box<QueueClients>>);
 
 impl LazyClients {
-    /// Removes and returns all clients. The statistics are kept.
+    /// Removes and returns all clients. The statistics and the demand signal are kept.
     pub(super) fn take_all(&mut self) -> QueueClients {
         let Some(clients) = &mut self.0 else {
             return QueueClients::default();
         };
-        let were = std::mem::take(&mut **clients);
+        let mut were = std::mem::take(&mut **clients);
+        clients.demand = were.demand.take();
+        if let Some(signal) = &mut clients.demand {
+            signal.set(false);
+        }
         clients.traffic = were.traffic;
         clients.arrivals = were.arrivals;
         clients.at_prefetch = were.at_prefetch;
@@ -98,6 +105,13 @@ impl LazyClients {
         {
             clients.at_prefetch.set_running(now, is_at_prefetch);
         }
+    }
+
+    /// Returns whether a federation link watches the queue.
+    #[inline]
+    pub(super) fn has_demand_signal(&self) -> bool {
+        let clients = self.0.as_ref();
+        clients.is_some_and(|clients| clients.demand.is_some())
     }
 
     /// Keeps a jump of the clock out of the statistics.

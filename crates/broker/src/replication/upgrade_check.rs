@@ -10,11 +10,11 @@ use std::time::Duration;
 use broker_core::Refusal;
 use broker_core::arguments::MAX_CONSUMERS;
 use broker_core::metadata::{Metadata, MetadataChange};
-use cluster::NodeId;
+use cluster::{Capability, NodeId};
 use tokio::time::{Instant, sleep};
 
 use super::Replication;
-use crate::metadata::revision::new_key;
+use crate::metadata::revision::{declares_federation_exchange, new_key};
 
 /// How long a change waits for the upgrade of the rules, or for this node's first link to another.
 const UPGRADE_WAIT: Duration = Duration::from_secs(5);
@@ -43,6 +43,14 @@ fn describe_if_new(metadata: &Metadata, change: &MetadataChange) -> Option<Strin
 }
 
 impl Replication {
+    /// Returns a node that did not know `x-federation-upstream` when it was last linked.
+    fn node_without_federation_exchanges(&self) -> Option<NodeId> {
+        self.other_nodes().into_iter().find(|node| {
+            self.links.supports(*node, Capability::Joining)
+                && !self.links.supports(*node, Capability::FederationExchanges)
+        })
+    }
+
     /// Checks that all nodes can apply a change, if an earlier release does not know it.
     pub(super) async fn check_all_upgraded(&self, change: &MetadataChange) -> Result<(), Refusal> {
         let described = describe_if_new(&self.metadata.read(), change);
@@ -52,6 +60,11 @@ impl Replication {
         let refusal = |node: NodeId, why: &str| Refusal::UpgradeUnfinished {
             what: format!("{what} (node {} {why})", self.node_name(node)).into(),
         };
+        if declares_federation_exchange(change)
+            && let Some(node) = self.node_without_federation_exchanges()
+        {
+            return Err(refusal(node, "runs an earlier release"));
+        }
         // Every release stores a queue's arguments, so a declaration cannot make the nodes differ.
         let is_stored_by_all = matches!(change, MetadataChange::DeclareQueue(_));
         let end = Instant::now() + UPGRADE_WAIT;

@@ -24,7 +24,7 @@ const MAGIC: [u8; 4] = *b"SLMQ";
 /// The protocol versions that this release supports. For rolling upgrades, each release must
 /// support the newest version of the previous one: `max` is raised first, and `min` a release
 /// later.
-pub(super) const VERSIONS: Versions = Versions { min: 1, max: 13 };
+pub(super) const VERSIONS: Versions = Versions { min: 1, max: 14 };
 
 /// A feature that was added to the cluster protocol after its first version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -64,6 +64,8 @@ pub enum Capability {
     Routing,
     /// Queues can be paused and can limit their consumers, and a consumer's prefetch can change.
     QueueControls,
+    /// The metadata can hold exchanges of type `x-federation-upstream`.
+    FederationExchanges,
     /// A channel's node tells a queue's leader the name of its client, and queue statistics include
     /// the time at prefetch.
     ConsumerStats,
@@ -95,6 +97,7 @@ impl Capability {
             Self::Identities => 10,
             Self::Backups | Self::SharedCapacity => 11,
             Self::ExtendedStats | Self::Routing => 12,
+            Self::FederationExchanges => 14,
             Self::QueueControls
             | Self::ConsumerStats
             | Self::RuleUpgrade

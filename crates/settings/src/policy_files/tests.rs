@@ -229,7 +229,30 @@ fn the_example_file_holds_every_key_and_is_valid_with_and_without_its_comments()
     let definition = read.policies[0].policy.definition.as_ref();
     for key in policy_key_names(PolicyScope::User) {
         let value = definition.and_then(|definition| definition.get(key));
-        assert!(value.is_some(), "{key} is not in policies.yaml");
+        // Of the keys that exclude each other, all but one are comments.
+        let is_alternative = uncommented.contains(&format!("# {key}:"));
+        assert!(
+            value.is_some() || is_alternative,
+            "{key} is not in policies.yaml"
+        );
+    }
+}
+
+#[test]
+fn federation_keys_are_checked() {
+    for (keys, reason) in [
+        (
+            "federation-upstream: a, federation-upstream-set: all",
+            "together",
+        ),
+        ("federation-upstream-pattern: '('", "upstream pattern"),
+    ] {
+        let policy = format!("policies: [{{name: p, pattern: '', definition: {{{keys}}}}}]");
+        for section in [policy, format!("defaults: {{{keys}}}")] {
+            let faults = PolicyDir::new().errors(&format!("vhosts:\n  /:\n    {section}\n"));
+            assert_eq!(faults.len(), 1, "{faults:?}");
+            assert!(faults[0].contains(reason), "{faults:?}");
+        }
     }
 }
 

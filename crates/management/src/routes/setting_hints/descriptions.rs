@@ -3,9 +3,6 @@
 /// The settings that are accepted only for compatibility.
 const WITHOUT_EFFECT: &[&str] = &[
     "consumer-disconnected-timeout",
-    "federation-upstream",
-    "federation-upstream-pattern",
-    "federation-upstream-set",
     "initial-cluster-size",
     "max-age",
     "max-in-memory-bytes",
@@ -84,6 +81,18 @@ const DESCRIPTIONS: &[(&str, &str)] = &[
     (
         "expires",
         "The queue is deleted when it has been unused for this long",
+    ),
+    (
+        "federation-upstream",
+        "The upstream from which messages are federated",
+    ),
+    (
+        "federation-upstream-pattern",
+        "Federates from the upstreams whose names match this regular expression",
+    ),
+    (
+        "federation-upstream-set",
+        "Federates from this set of upstreams; the set all has every upstream",
     ),
     (
         "flow-resume-capacity",
