@@ -4,6 +4,7 @@
 mod alarms;
 mod amqprs_flow;
 mod consumer_pools;
+mod federation;
 mod flow_scenarios;
 mod lapin_client;
 mod lapin_fixture;

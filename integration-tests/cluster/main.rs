@@ -13,6 +13,7 @@ mod delivery_counts;
 mod dev_cluster;
 mod fairness;
 mod faults;
+mod federation;
 mod flow_control;
 mod history;
 mod host;

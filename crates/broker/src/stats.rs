@@ -14,6 +14,7 @@ pub(crate) mod exchange;
 pub(crate) mod flow;
 pub(crate) mod incidents;
 pub(crate) mod sizes;
+pub(crate) mod topology;
 pub(crate) mod traffic;
 
 use std::sync::atomic::AtomicU64;
@@ -23,6 +24,7 @@ use self::counters::MessageCounters;
 use self::deaths::DeathLog;
 use self::events::EventBus;
 use self::incidents::{Incident, Incidents};
+use self::topology::TopologyFeed;
 use self::traffic::NodeTraffic;
 
 /// Everything that the node counts and reports.
@@ -31,6 +33,7 @@ pub(crate) struct Stats {
     pub(crate) counters: MessageCounters,
     pub(crate) traffic: NodeTraffic,
     pub(crate) events: EventBus,
+    pub(crate) topology: TopologyFeed,
     pub(crate) incidents: Incidents,
     pub(crate) death_log: DeathLog,
     pub(crate) patterns: SharedPatterns,

@@ -88,6 +88,7 @@ impl Engine {
                 _ => {}
             }
         }
+        self.stats.topology.on_events(events);
     }
 
     /// Drops the state that the node keeps for a deleted vhost, and closes its connections. Its

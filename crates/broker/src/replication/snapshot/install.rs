@@ -27,6 +27,7 @@ use crate::format::ids::{ENTRY_ID_MAX, METADATA_STORE, first_id_after};
 use crate::format::message_ref::MessageRef;
 use crate::queue::{Queue, QueueState};
 use crate::replication::Replication;
+use crate::stats::topology::TopologyChange;
 
 const DECLARATION_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
@@ -61,6 +62,7 @@ pub(super) fn install_metadata(
     // Drop the stores of deleted queues whose declarations have not been replayed since the start.
     replication.drop_deleted_stores(replication.storage.segments().stores());
     update_tenants(replication, tenants_before);
+    replication.stats.topology.send(TopologyChange::All);
     Ok(())
 }
 
