@@ -1,19 +1,20 @@
 //! Exchange types: their names, and the arguments and bindings that each type accepts.
 //!
 //! [`ExchangeKind`] lists the types. The submodules implement their routing: `table` holds the
-//! bindings of one exchange and delegates to `topic`, `headers` and `hash`. The crate's `router`
-//! follows a message across exchanges.
+//! bindings of one exchange and delegates to `topic`, `headers`, `hash` and `hops`. The crate's
+//! `router` follows a message across exchanges.
 
 pub(crate) mod hash;
 pub(crate) mod headers;
+pub mod hops;
 pub(crate) mod table;
 pub(crate) mod topic;
 
 use amqp::{Table, Value};
 use serde::{Deserialize, Serialize};
 
+use self::hops::HopRule;
 use crate::arguments::render_value;
-use crate::federation::HopRule;
 use crate::refusal::{BindingError, ExchangeArgumentError, Refusal};
 use crate::settings::QueueKind;
 

@@ -164,6 +164,13 @@ impl<'a> PropertiesBuilder<'a> {
         self
     }
 
+    /// Removes the user id.
+    #[must_use]
+    pub fn without_user_id(mut self) -> Self {
+        self.set(Field::UserId, None);
+        self
+    }
+
     /// Removes the headers table.
     #[must_use]
     pub fn without_headers(mut self) -> Self {

@@ -9,9 +9,9 @@ use smallvec::SmallVec;
 
 use super::hash::{ConsistentHash, ModulusHash};
 use super::headers::{HeadersMatch, HeadersTable};
+use super::hops::HopRule;
 use super::topic::TopicTrie;
 use super::{ExchangeKind, HashSource};
-use crate::federation::HopRule;
 use crate::ids::QueueId;
 use crate::message_view::MessageView;
 
