@@ -2,6 +2,8 @@
 //!
 //! The links that connect to the upstreams are in the crate `bridge`.
 
+use amqp::Value;
+
 use crate::metadata::{ExchangeRecord, QueueRecord, Vhost};
 use crate::pattern::Pattern;
 use crate::policy::{Definition, PolicyScope};
@@ -38,9 +40,13 @@ impl<'a> UpstreamSelector<'a> {
 
 impl Vhost {
     /// Returns the upstreams of a queue, as its policy or else the vhost defaults select them.
-    /// Exclusive queues and the queues of links are never federated.
+    /// Exclusive queues, streams and the queues of links are never federated.
     pub fn queue_upstreams(&self, queue: &QueueRecord) -> Option<UpstreamSelector<'_>> {
-        if queue.exclusive_owner.is_some() || queue.arguments.contains_key(INTERNAL_PURPOSE) {
+        let arguments = &queue.arguments;
+        if queue.exclusive_owner.is_some()
+            || arguments.contains_key(INTERNAL_PURPOSE)
+            || arguments.get("x-queue-type").and_then(Value::as_str) == Some("stream")
+        {
             return None;
         }
         self.policy_upstreams(queue.policy.as_deref())
@@ -86,26 +92,28 @@ mod tests {
     use crate::metadata::{Metadata, MetadataChange, VhostRecord};
     use crate::names::VhostName;
     use crate::policy::{ApplyTo, PolicyForm};
-    use crate::value_checks::check_change;
+
+    fn definition(keys: &[(&str, &str)]) -> PolicyValue {
+        let entry = |(key, text): &(&str, &str)| (Box::from(*key), PolicyValue::text(text));
+        PolicyValue::Map(keys.iter().map(entry).collect())
+    }
 
     fn set_policy(keys: &[(&str, &str)]) -> MetadataChange {
-        let entry = |(key, text): &(&str, &str)| (Box::from(*key), PolicyValue::text(text));
-        let definition = PolicyValue::Map(keys.iter().map(entry).collect());
         MetadataChange::SetPolicy {
             vhost: VhostName::new("/"),
             scope: PolicyScope::User,
-            policy: PolicyForm::new("p", "", ApplyTo::All, 0, definition),
+            policy: PolicyForm::new("p", "", ApplyTo::All, 0, definition(keys)),
         }
     }
 
     #[test]
     fn a_new_policy_has_one_federation_key_and_a_valid_pattern() {
-        assert!(check_change(&set_policy(&[(UPSTREAM_PATTERN, "^eu")])).is_ok());
+        assert!(check_definition(&definition(&[(UPSTREAM_PATTERN, "^eu")])).is_ok());
         for (keys, reason) in [
             (&[(UPSTREAM, "u"), (UPSTREAM_SET, "all")][..], "together"),
             (&[(UPSTREAM_PATTERN, "(")][..], "upstream pattern"),
         ] {
-            let refusal = check_change(&set_policy(keys)).unwrap_err();
+            let refusal = check_definition(&definition(keys)).unwrap_err();
             assert!(refusal.to_string().contains(reason), "{refusal}");
         }
     }

@@ -4,6 +4,7 @@ use broker_core::metadata::QueueId;
 use tokio::sync::{broadcast, watch};
 
 use crate::broker::Broker;
+use crate::replication::rpc::Leader;
 use crate::stats::topology::TopologyChange;
 
 impl Broker {
@@ -12,19 +13,28 @@ impl Broker {
         self.node().stats.topology.subscribe()
     }
 
-    /// Returns whether this node runs a queue: it is its home node or leads its replica group.
-    pub fn leads_queue(&self, queue: QueueId) -> bool {
-        let node = self.node();
-        node.queue(queue)
-            .is_some_and(|queue| !node.is_remote(&queue))
+    /// Returns the node that runs a queue: its home node, or the leader of its replica group. A
+    /// standalone node has the number 0.
+    pub fn queue_node(&self, queue: QueueId) -> Option<u64> {
+        let Some(replication) = &self.node().replication else {
+            return Some(0);
+        };
+        match replication.queue_leader(&*self.node().queue(queue)?) {
+            Leader::Local => Some(replication.me().0),
+            Leader::Remote(node) => Some(node.0),
+            Leader::Unknown => None,
+        }
     }
 
-    /// Returns the replica groups that this node leads. [`Broker::leads_queue`] changes only with
-    /// these and with the topology.
-    pub fn led_groups(&self) -> Vec<u32> {
-        let node = self.node();
-        (1..=node.group_count)
-            .filter(|group| node.leaders.is_leading(*group))
+    /// Returns a value that changes whenever [`Broker::queue_node`] does for an existing queue. It
+    /// has one entry for each replica group, however many queues there are.
+    pub fn group_leaders(&self) -> Vec<(bool, Option<u64>)> {
+        let Some(replication) = &self.node().replication else {
+            return Vec::new();
+        };
+        (1..=self.node().group_count)
+            .filter_map(|number| replication.group(number))
+            .map(|group| (group.is_leading(), group.leader().map(|node| node.0)))
             .collect()
     }
 

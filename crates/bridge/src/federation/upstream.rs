@@ -1,0 +1,340 @@
+//! The parameters `federation-upstream` and `federation-upstream-set`.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use broker_core::federation::UpstreamSelector;
+use broker_core::metadata::{Parameter, ParameterAuthor, Vhost};
+use broker_core::pattern::Pattern;
+use broker_core::policy_value::PolicyValue;
+use broker_core::{Metadata, VhostName};
+
+use crate::access::{check_local_access, may_forward_user_ids};
+use crate::forward::AckMode;
+use crate::parameter::{InvalidParameter, ParameterReader};
+use crate::uri::LinkUri;
+
+/// The component of upstreams.
+pub(crate) const COMPONENT: &str = "federation-upstream";
+/// The component of sets of upstreams.
+pub(crate) const SET_COMPONENT: &str = "federation-upstream-set";
+
+/// The set that has every upstream of its vhost.
+const ALL: &str = "all";
+const SET_MEMBERS_MAX: usize = 1_000;
+/// Ten years, the longest time that a queue argument may have.
+const MILLISECONDS_MAX: i64 = 315_360_000_000;
+
+/// The settings of the links to one upstream.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) struct Upstream {
+    pub(super) uris: Vec<LinkUri>,
+    pub(super) author: ParameterAuthor,
+    pub(super) prefetch_count: u16,
+    pub(super) ack_mode: AckMode,
+    pub(super) reconnect_delay: Duration,
+    pub(super) trusts_user_id: bool,
+    /// The names on the upstream, if they differ from the local ones.
+    pub(super) queue: Option<String>,
+    pub(super) exchange: Option<String>,
+    pub(super) consumer_tag: Option<String>,
+    pub(super) max_hops: i16,
+    /// The arguments of an exchange's buffer.
+    pub(super) expires_ms: Option<i64>,
+    pub(super) message_ttl_ms: Option<i64>,
+    pub(super) queue_type: &'static str,
+    /// Whether the buffer is deleted when its link is no longer defined.
+    pub(super) cleans_up: bool,
+    pub(super) binds_nowait: bool,
+    pub(super) uses_single_channel: bool,
+}
+
+/// An upstream that a policy selects.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) struct Member {
+    pub(super) name: Arc<str>,
+    /// Its settings, or why they are invalid. Release 0.1.0 stored parameters without checking them.
+    pub(super) upstream: Result<Arc<Upstream>, String>,
+}
+
+impl Upstream {
+    fn with_defaults(author: &ParameterAuthor) -> Self {
+        Self {
+            uris: Vec::new(),
+            author: author.clone(),
+            prefetch_count: 1_000,
+            ack_mode: AckMode::OnConfirm,
+            reconnect_delay: Duration::from_secs(5),
+            trusts_user_id: false,
+            queue: None,
+            exchange: None,
+            consumer_tag: None,
+            max_hops: 1,
+            expires_ms: None,
+            message_ttl_ms: None,
+            queue_type: "classic",
+            cleans_up: true,
+            binds_nowait: false,
+            uses_single_channel: false,
+        }
+    }
+
+    pub(super) fn parse(
+        name: &str,
+        value: &PolicyValue,
+        author: &ParameterAuthor,
+    ) -> Result<Self, InvalidParameter> {
+        let mut reader = ParameterReader::new(name, value);
+        let mut upstream = Self::with_defaults(author);
+        reader.require("uri");
+        upstream.uris = reader.uris("uri").unwrap_or_default();
+        upstream.read_keys(&mut reader);
+        reader.finish().map(|()| upstream)
+    }
+
+    /// Reads the keys that a member of a set can override.
+    fn read_keys(&mut self, reader: &mut ParameterReader<'_>) {
+        for (key, setting) in [
+            ("queue", &mut self.queue),
+            ("exchange", &mut self.exchange),
+            ("consumer-tag", &mut self.consumer_tag),
+        ] {
+            if let Some(name) = reader.name(key) {
+                *setting = (!name.is_empty()).then_some(name);
+            }
+        }
+        for (key, min, setting) in [
+            ("expires", 1, &mut self.expires_ms),
+            ("message-ttl", 0, &mut self.message_ttl_ms),
+        ] {
+            *setting = between(reader, key, min, MILLISECONDS_MAX).or(*setting);
+        }
+        let max_hops = between(reader, "max-hops", 1, i16::MAX.into());
+        set(&mut self.max_hops, max_hops.and_then(|hops| hops.try_into().ok()));
+        set(&mut self.prefetch_count, reader.integer("prefetch-count", u16::MAX));
+        set(&mut self.ack_mode, reader.ack_mode());
+        set(&mut self.reconnect_delay, reader.seconds("reconnect-delay"));
+        set(&mut self.trusts_user_id, reader.boolean("trust-user-id"));
+        set(&mut self.binds_nowait, reader.boolean("bind-nowait"));
+        set(&mut self.queue_type, reader.one_of("queue-type", &["classic", "quorum"]));
+        let cleanup = reader.one_of("resource-cleanup-mode", &["default", "never"]);
+        set(&mut self.cleans_up, cleanup.map(|mode| mode == "default"));
+        let channels = reader.one_of("channel-use-mode", &["multiple", "single"]);
+        set(&mut self.uses_single_channel, channels.map(|mode| mode == "single"));
+    }
+
+    /// Applies the keys of a member of the set `set`. Returns the name of the member's upstream.
+    fn override_with<'a>(
+        &mut self,
+        set: &'a str,
+        member: &'a PolicyValue,
+    ) -> Result<&'a str, InvalidParameter> {
+        let mut reader = ParameterReader::new(set, member);
+        reader.require("upstream");
+        let name = reader.text("upstream").unwrap_or_default();
+        self.read_keys(&mut reader);
+        reader.finish().map(|()| name)
+    }
+
+    /// Checks that the author may use these settings in `vhost`.
+    fn check_author(&self, metadata: &Metadata, vhost: &VhostName) -> Result<(), InvalidParameter> {
+        for uri in self.uris.iter().filter(|uri| uri.is_local()) {
+            let target = uri.vhost(vhost.as_str());
+            check_local_access(metadata, &self.author, vhost, &target).map_err(invalid)?;
+        }
+        if self.trusts_user_id && !may_forward_user_ids(metadata, &self.author) {
+            return Err(invalid("only an administrator may set trust-user-id".to_owned()));
+        }
+        Ok(())
+    }
+}
+
+fn set<T>(setting: &mut T, value: Option<T>) {
+    if let Some(value) = value {
+        *setting = value;
+    }
+}
+
+fn between(reader: &mut ParameterReader<'_>, key: &str, min: i64, max: i64) -> Option<i64> {
+    let is_number = |value: &PolicyValue| matches!(value, PolicyValue::Integer(_) | PolicyValue::Float(_));
+    reader.read(key, "a number", |value| is_number(value).then_some(()))?;
+    reader.read(key, &format!("an integer between {min} and {max}"), |value| {
+        value.as_integer().filter(|number| (min..=max).contains(number))
+    })
+}
+
+fn invalid(fault: String) -> InvalidParameter {
+    InvalidParameter {
+        faults: vec![fault],
+    }
+}
+
+fn set_members<'a>(name: &str, value: &'a PolicyValue) -> Result<&'a [PolicyValue], InvalidParameter> {
+    match value {
+        PolicyValue::List(members) if members.len() <= SET_MEMBERS_MAX => Ok(members),
+        _ => Err(invalid(format!(
+            "{name} should be a list of at most {SET_MEMBERS_MAX} objects with the key \"upstream\""
+        ))),
+    }
+}
+
+/// Validates the value of a `federation-upstream` parameter.
+pub(crate) fn check_upstream(
+    metadata: &Metadata,
+    vhost: &VhostName,
+    name: &str,
+    value: &PolicyValue,
+    author: &ParameterAuthor,
+) -> Result<(), InvalidParameter> {
+    Upstream::parse(name, value, author)?.check_author(metadata, vhost)
+}
+
+/// Validates the value of a `federation-upstream-set` parameter. Its upstreams need not exist yet.
+pub(crate) fn check_set(
+    metadata: &Metadata,
+    vhost: &VhostName,
+    name: &str,
+    value: &PolicyValue,
+    author: &ParameterAuthor,
+) -> Result<(), InvalidParameter> {
+    for member in set_members(name, value)? {
+        let mut upstream = Upstream::with_defaults(author);
+        upstream.override_with(name, member)?;
+        upstream.check_author(metadata, vhost)?;
+    }
+    Ok(())
+}
+
+/// Returns the upstreams of a vhost.
+pub(super) fn parameters(vhost: &Vhost) -> impl Iterator<Item = &Parameter> {
+    let all = vhost.parameters();
+    all.filter(|parameter| &*parameter.component == COMPONENT)
+}
+
+/// Returns the upstreams that a policy selects. Those that do not exist are left out.
+pub(super) fn select(metadata: &Metadata, vhost: &Vhost, selector: UpstreamSelector<'_>) -> Vec<Member> {
+    let find = |component: &str, name: &str| metadata.parameter(component, vhost.name(), name);
+    match selector {
+        UpstreamSelector::Name(name) => Vec::from_iter(find(COMPONENT, name).map(member_of)),
+        UpstreamSelector::Set(ALL) => parameters(vhost).map(member_of).collect(),
+        UpstreamSelector::Pattern(text) => match Pattern::compile(text) {
+            Ok(pattern) => parameters(vhost)
+                .filter(|parameter| pattern.matches(&parameter.name))
+                .map(member_of)
+                .collect(),
+            Err(error) => vec![Member {
+                name: text.into(),
+                upstream: Err(format!("the policy's federation-upstream-pattern is invalid: {error}")),
+            }],
+        },
+        UpstreamSelector::Set(name) => match find(SET_COMPONENT, name) {
+            Some(set) => members_of_set(metadata, set)
+                .unwrap_or_else(|error| vec![unusable(set, &error)]),
+            None => Vec::new(),
+        },
+    }
+}
+
+fn members_of_set(metadata: &Metadata, set: &Parameter) -> Result<Vec<Member>, InvalidParameter> {
+    let mut members = Vec::new();
+    for keys in set_members(&set.name, &set.value)? {
+        let name = Upstream::with_defaults(&set.author).override_with(&set.name, keys)?;
+        let Some(parameter) = metadata.parameter(COMPONENT, &set.vhost, name) else {
+            continue;
+        };
+        let mut member = member_of(parameter);
+        if let Ok(upstream) = &mut member.upstream {
+            Arc::make_mut(upstream).override_with(&set.name, keys)?;
+        }
+        members.push(member);
+    }
+    Ok(members)
+}
+
+fn member_of(parameter: &Parameter) -> Member {
+    match Upstream::parse(&parameter.name, &parameter.value, &parameter.author) {
+        Ok(upstream) => Member {
+            name: Arc::from(&*parameter.name),
+            upstream: Ok(Arc::new(upstream)),
+        },
+        Err(error) => unusable(parameter, &error),
+    }
+}
+
+fn unusable(parameter: &Parameter, error: &InvalidParameter) -> Member {
+    let (component, faults) = (&parameter.component, error.summary());
+    Member {
+        name: Arc::from(&*parameter.name),
+        upstream: Err(format!("the {component} is invalid: {faults}; set it again")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use broker_core::metadata::VhostRecord;
+    use broker_core::{MetadataChange, UserName};
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    fn value(json: Value) -> PolicyValue {
+        serde_json::from_value(json).unwrap()
+    }
+
+    #[test]
+    fn faults_are_named_without_the_password() {
+        let (metadata, vhost) = (Metadata::default(), VhostName::new("/"));
+        let author = ParameterAuthor::User(UserName::new("u"));
+        let uri = "amqp://u:secret@h";
+        for (keys, fault) in [
+            (json!({}), "Key \"uri\" not found in up"),
+            (json!({"uri": "http://u:secret@h"}), "not a valid URI"),
+            (json!({"uri": uri, "foo": 1}), "Unrecognised terms [{<<\"foo\">>,1}] in up"),
+            (json!({"uri": uri, "expires": "1"}), "expires should be a number"),
+            (json!({"uri": uri, "max-hops": 0}), "between 1 and 32767"),
+            (json!({"uri": uri, "queue-type": "stream"}), "one of [classic,quorum]"),
+            (json!({"uri": uri, "trust-user-id": true}), "only an administrator"),
+            (json!({"uri": "amqp:///v"}), "may not connect to vhost \"v\""),
+        ] {
+            let error = check_upstream(&metadata, &vhost, "up", &value(keys), &author);
+            let text = error.unwrap_err().to_string();
+            assert!(text.contains(fault) && !text.contains("secret"), "{text}");
+        }
+        for set in [json!({"upstream": "up"}), json!([{}]), json!([{"upstream": "up", "uri": uri}])] {
+            let error = check_set(&metadata, &vhost, "s", &value(set), &author);
+            assert!(!error.unwrap_err().to_string().contains("secret"));
+        }
+    }
+
+    #[test]
+    fn a_set_overrides_its_upstreams_and_a_stored_invalid_one_is_unusable() {
+        let (mut metadata, vhost) = (Metadata::default(), VhostName::new("/"));
+        let put_vhost = MetadataChange::PutVhost {
+            vhost: vhost.clone(),
+            record: VhostRecord::default(),
+        };
+        metadata.apply(&put_vhost).unwrap();
+        for (component, name, json) in [
+            (COMPONENT, "eu", json!({"uri": "amqp://h", "max-hops": 2, "queue": "a"})),
+            (COMPONENT, "us", json!({})),
+            (SET_COMPONENT, "s", json!([{"upstream": "eu", "queue": "b"}, {"upstream": "none"}])),
+        ] {
+            let change = MetadataChange::SetParameter {
+                component: component.into(),
+                vhost: vhost.clone(),
+                name: name.into(),
+                value: value(json),
+                author: ParameterAuthor::Unknown,
+            };
+            metadata.apply(&change).unwrap();
+        }
+        let selected = |selector| select(&metadata, metadata.vhost(&vhost).unwrap(), selector);
+        let set = selected(UpstreamSelector::Set("s"));
+        let upstream = set[0].upstream.as_ref().unwrap();
+        assert_eq!((set.len(), upstream.max_hops, upstream.queue.as_deref()), (1, 2, Some("b")));
+        assert_eq!(selected(UpstreamSelector::Set(ALL)).len(), 2);
+        let matching = selected(UpstreamSelector::Pattern("^u"));
+        assert!(matches!(&matching[..], [Member { upstream: Err(_), .. }]));
+        assert!(selected(UpstreamSelector::Name("none")).is_empty());
+    }
+}
