@@ -54,6 +54,17 @@ listeners:
   # Links between cluster nodes, usually on 25672. Opened only when cluster.nodes is set.
   cluster: off
 
+# The PROXY protocol, versions 1 and 2, by which a load balancer passes on its clients' addresses.
+# Set both keys or neither.
+proxy_protocol:
+  # The keys of `listeners` that use it: amqp, amqps, additional_amqp, additional_amqps, management,
+  # management_tls or metrics.
+  listeners: []
+  # Addresses or networks of the proxies. On those listeners they must send a header. Everyone else
+  # connects directly and must not send one.
+  #   trusted_sources: [10.0.0.5, 10.1.0.0/24]
+  trusted_sources: []
+
 management:
   # Prefix of every HTTP API path, for a reverse proxy that forwards it: /rabbitmq gives
   # /rabbitmq/api/overview.
@@ -121,6 +132,10 @@ management_tls:
   cipher_suites: []
 
 auth:
+  # The back ends that a login is tried against, in order: internal (the users that the broker
+  # stores), oauth2, ldap and http. The first that accepts it also decides the user's permissions.
+  # With ldap+internal, the first checks the password and the second gives the permissions.
+  backends: [internal]
   # SASL mechanisms offered to clients. PLAIN and AMQPLAIN send a user name and a password.
   # ANONYMOUS logs in as anonymous_user. EXTERNAL takes the user name from the client certificate
   # (see tls.login_from) and is offered only to clients that presented one.
@@ -146,6 +161,154 @@ auth:
   default_configure_permission: .*
   default_write_permission: .*
   default_read_permission: .*
+
+# Each node caches the answers of the back ends http and ldap.
+auth_cache:
+  # How long an answer is reused, or off. A changed password or permission can take this long to
+  # apply.
+  ttl: 15s
+  # Cache refusals too. Failures of a back end are never cached.
+  refusals: false
+  # Logins, and permission checks, that are kept per back end, 1 to 1000000. The oldest are dropped.
+  max_entries: 10000
+
+# The back end http, which asks a web service with RabbitMQ's protocol.
+auth_http:
+  # The URLs for logins, for access to a virtual host, and for permissions on queues and exchanges.
+  # With http+internal, only the first is needed.
+  user_url: null
+  vhost_url: null
+  resource_url: null
+  # The URL for the routing keys of topic exchanges. Without it, every key is allowed.
+  topic_url: null
+  # post sends a form. get puts the parameters, with the password, in the URL; it is the default if
+  # a rabbitmq.conf names the URLs.
+  method: post
+  # Time for one request. Keep it below limits.handshake_timeout.
+  timeout: 5s
+  # PEM file of the certificates that verify an https service. Default: those of the system.
+  authorities: null
+  # PEM files of a client certificate and its key, and the password of an encrypted key.
+  certificate: null
+  private_key: null
+  key_password: null
+
+# The back end ldap, which checks a password by binding as the user.
+auth_ldap:
+  # Replicas of one directory, as ldaps://HOST[:PORT] or ldap://HOST[:PORT]. If one cannot be
+  # reached, the next is tried.
+  servers: []
+  # Upgrade ldap:// connections to TLS. With false, passwords are sent unencrypted.
+  starttls: true
+  # Time for one login. Keep it below limits.handshake_timeout.
+  timeout: 5s
+  # The name to bind with. For a name DOMAIN\USER, it can also use ${ad_domain} and ${ad_user}.
+  #   user_dn_pattern: uid=${username},ou=people,dc=example,dc=com
+  user_dn_pattern: ${username}
+  # Find the user's DN by searching below lookup_base for the entry whose attribute equals the
+  # filled user_dn_pattern. With bind_dn this happens before the user's bind, otherwise after it.
+  lookup_attribute: null
+  lookup_base: null
+  # The account that searches for users and groups. Default: the user who logs in.
+  bind_dn: null
+  bind_password: null
+  # The filter that a group's entry matches if the user is a member.
+  member_filter: (|(member=${user_dn})(uniqueMember=${user_dn})(memberUid=${username}))
+  # The tags and permissions of each group's members. A user has those of all its groups. The
+  # patterns are regular expressions; an omitted one permits nothing.
+  #   groups: [{dn: "cn=ops,dc=example,dc=com", tags: [monitoring], vhosts: ["*"], read: ".*"}]
+  groups: []
+  # PEM file of the certificates that verify the servers. Default: those of the system.
+  authorities: null
+  # PEM files of a client certificate and its key, and the password of an encrypted key.
+  certificate: null
+  private_key: null
+  key_password: null
+
+# The back end oauth2: a JSON Web Token is the password, and its scopes are the permissions. It
+# needs resource_server_id, and one of issuer, jwks_uri and signing_keys.
+auth_oauth2:
+  # The audience (aud) that tokens must name.
+  resource_server_id: null
+  # Whether tokens must name that audience, and whether they must expire (exp).
+  verify_aud: true
+  require_exp: true
+  # Only scopes with this prefix count. Default: resource_server_id and a dot. It may be empty.
+  scope_prefix: null
+  # Claims besides scope that hold scopes or roles, as paths such as realm_access.roles.
+  additional_scopes_keys: []
+  # Roles or scopes that stand for other scopes, which are written with their prefix.
+  #   scope_aliases: {operator: 'sluicemq.tag:monitoring sluicemq.read:*/*'}
+  scope_aliases: {}
+  # Claims to take the user name from, before sub and client_id.
+  preferred_username_claims: []
+  # The provider's https URL. Tokens must name it as their issuer (iss), and its keys and endpoints
+  # are discovered below it.
+  issuer: null
+  # Further issuers that tokens may name. With neither this key nor issuer, any is accepted.
+  accepted_issuers: []
+  # The path of the discovery document below issuer, and query parameters for it.
+  discovery_endpoint_path: .well-known/openid-configuration
+  discovery_endpoint_params: {}
+  # URLs to use instead of the discovered ones. Only the web UI needs the last three.
+  jwks_uri: null
+  authorization_endpoint: null
+  token_endpoint: null
+  end_session_endpoint: null
+  # PEM file of the CA certificates that verify the provider. Default: those of the system.
+  authorities: null
+  # Keys that are not fetched, by key id (kid). Each file holds a public key or a certificate in
+  # PEM, or a JSON Web Key. Relative to the configuration file's directory.
+  #   signing_keys: {key-1: key-1.pem}
+  signing_keys: {}
+  # The key id for tokens without one. It is not needed if there is only one key.
+  default_key: null
+  # The signature algorithms to accept, such as RS256. Empty accepts all that fit the key.
+  algorithms: []
+  # Further audiences, by id. An entry names its provider, and may replace verify_aud,
+  # scope_prefix, additional_scopes_keys, scope_aliases and preferred_username_claims.
+  #   resource_servers: {staging: {provider: test-idp, scope_prefix: mq.}}
+  resource_servers: {}
+  # Further providers, by name. An entry has the keys from issuer to algorithms.
+  #   providers: {test-idp: {issuer: 'https://login.test.example.com'}}
+  providers: {}
+  # The provider of resource servers that name none. Default: the one that this section describes.
+  default_provider: null
+  # Time for a provider to answer.
+  timeout: 5s
+  # How often a provider's keys are fetched. A key that it withdraws is accepted until then.
+  key_refresh_interval: 1m
+  # A token with an unknown key causes a fetch. If that fails or does not bring the key, the next
+  # one waits this long.
+  key_fetch_interval: 5s
+
+# Login to the web UI at a provider of auth_oauth2.
+management_oauth2:
+  # Show a login button for each resource server that has a client_id.
+  enabled: false
+  # Then leave out the form for a user name and a password. The HTTP API still accepts passwords.
+  hide_login_form: true
+  # The provider's name on the button.
+  label: null
+  # The client that is registered at the provider for the web UI. A public client has no secret.
+  client_id: null
+  client_secret: null
+  # The scopes to request, separated by spaces.
+  scopes: openid profile
+  # Where the login's endpoints are discovered, if not below the issuer: another base URL, or the
+  # URL of the discovery document itself.
+  provider_url: null
+  metadata_url: null
+  # Further parameters for the provider's login page and for its token endpoint.
+  #   authorization_endpoint_params: {audience: sluicemq}
+  authorization_endpoint_params: {}
+  token_endpoint_params: {}
+  # Other values for single resource servers, by id: disabled, and the keys from label to
+  # token_endpoint_params except the secret.
+  #   resource_servers: {staging: {label: Staging, client_id: mq-staging}}
+  resource_servers: {}
+  # Their client secrets, by id. An entry with its own client_id does not use client_secret.
+  client_secrets: {}
 
 definitions:
   # Definitions to import at start, before clients connect: a file (RabbitMQ's JSON, or the same
@@ -351,6 +514,22 @@ log:
   level: info
   # Format of the log on standard error: text, json, or auto (text, coloured on a terminal).
   format: auto
+
+# The audit trail: who changed, purged or closed what, and failed logins. `sluicectl audit` shows
+# the recent records without any setting.
+audit:
+  # File that the node appends its records to, one JSON object per line. Relative to the
+  # configuration file's directory. Default: no file.
+  file: null
+  # Size at which the file is renamed to FILE.1 and a new one is begun, from 1MiB.
+  file_size: 64MiB
+  # Number of renamed files that are kept, 1 to 1000.
+  files_kept: 5
+  # Whether events are published to the exchange amq.rabbitmq.event. Whoever may read that exchange
+  # sees the events of all virtual hosts.
+  event_exchange: true
+  # The virtual host of that exchange; the same on all nodes. Default: auth.default_vhost.
+  event_vhost: null
 
 shutdown:
   # Longest time for a graceful stop on TERM or INT, which closes connections and flushes data.

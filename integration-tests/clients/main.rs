@@ -3,14 +3,19 @@
 
 mod alarms;
 mod amqprs_flow;
+mod audit;
 mod consumer_pools;
 mod federation;
 mod flow_scenarios;
 mod lapin_client;
 mod lapin_fixture;
 mod lapin_flow;
+mod link_commands;
 mod load_generator;
+mod logins;
 mod more_clients;
+mod oauth2;
+mod proxy_protocol;
 mod quorum_consumers;
 mod quorum_policies;
 mod quorum_rules;

@@ -9,6 +9,7 @@
 //! and [`queue`] for the queue state machine. [`Refusal`] is the error type.
 
 pub mod arguments;
+pub mod audit;
 pub mod channel;
 pub mod client_patterns;
 pub mod dead_letter;
@@ -17,6 +18,7 @@ pub mod exchange;
 pub mod expiration;
 pub mod federation;
 pub mod flow;
+pub mod grants;
 mod ids;
 mod message_view;
 pub mod metadata;

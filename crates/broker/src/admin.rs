@@ -7,6 +7,7 @@
 //!
 //! The crate also exports this module as `observe`.
 
+mod audit;
 pub(crate) mod backup;
 mod client;
 mod cluster;
@@ -18,6 +19,7 @@ mod federation;
 mod flow;
 mod import;
 mod journal;
+mod links;
 mod maintenance;
 mod messages;
 mod nodes;
@@ -38,6 +40,7 @@ pub use self::flow::{
     AlarmView, HeldChannel, HoldCause, HoldView, MemoryView, MeterView, QueueFlowView,
 };
 pub use self::journal::{JournalView, LogView, SYNC_BUCKETS_US, SegmentsView, SyncTimes};
+pub use self::links::LinkMemory;
 pub use self::messages::{MessageState, MessageStateFilter, QueuedMessage};
 pub use self::nodes::NodeMembershipError;
 pub use self::queue::{QueueIdRange, QueueView, persistent};
@@ -51,6 +54,8 @@ pub use crate::queue::resident::ResidentCounts;
 pub use crate::replication::membership::replicas::ReplicaStatus;
 pub use crate::replication::peer_query::QueryHandler;
 pub use crate::resources::disk_space::{Forecast, RESERVE_FOR_ACKS_BYTES};
+pub use crate::stats::audit::{AuditDrops, AuditSink};
+pub use crate::stats::audit_scope::AuditScope;
 pub use crate::stats::channel::ExchangePublishView;
 pub use crate::stats::deaths::{DeathCounts, DeathStrategy, QueueDeaths};
 pub use crate::stats::events::{Event, EventListener, ReceivedEvent, ReloadEvent};

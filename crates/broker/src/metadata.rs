@@ -14,12 +14,13 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
+use broker_core::audit::Actor;
 use broker_core::metadata::{Metadata, MetadataChange, MetadataOutcome};
 use broker_core::{Refusal, UserName, pattern, value_checks};
 use cluster::Staging;
 use parking_lot::{MappedRwLockReadGuard, Mutex, RwLock, RwLockReadGuard};
 use serde::{Deserialize, Serialize};
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 
 use self::proposal::{AttemptEvent, MetadataProposer};
 use crate::base::error::OpenError;
@@ -30,11 +31,20 @@ pub(crate) type ProposalResult = (u64, Result<MetadataOutcome, Refusal>);
 /// Sends the result of a change to the caller that proposed it.
 type ResultSender = oneshot::Sender<ProposalResult>;
 
+/// What the audit trail needs to know about a change, apart from its outcome. It stays in the memory
+/// of the proposing node, so neither another node nor a replay records the change again.
+#[derive(Clone)]
+pub(crate) struct ChangeOrigin {
+    pub(crate) actor: Actor,
+    /// Whether the change replaces a user with the password hash that the user already has.
+    pub(crate) keeps_password: bool,
+}
+
 /// Identifies who waits for a proposed change.
 pub(crate) enum ProposalWaiter {
     /// A caller on a standalone node. It is notified when the entry that was staged for it is
     /// applied.
-    Local(ResultSender),
+    Local(ResultSender, ChangeOrigin),
     /// A proposal of a cluster member. It is notified when this node applies the change with this
     /// ticket, no matter which node appended the entry.
     Ticket(u64),
@@ -56,6 +66,8 @@ pub(crate) struct MetadataStore {
     applying: Mutex<()>,
     /// Copy of `Metadata::version`, so that caches can be checked without the lock.
     version: AtomicU64,
+    /// Counts the changes that this process has applied, for tasks that follow the metadata.
+    changes: watch::Sender<u64>,
     staging: OnceLock<Arc<Staging<ProposalWaiter>>>,
     /// `None` on a standalone node.
     pub(crate) proposer: Option<Arc<MetadataProposer>>,
@@ -95,6 +107,7 @@ impl MetadataStore {
             }),
             applying: Mutex::default(),
             version,
+            changes: watch::Sender::new(0),
             staging: OnceLock::new(),
             proposer: asker.map(|node| Arc::new(MetadataProposer::new(node))),
         }
@@ -113,6 +126,7 @@ impl MetadataStore {
         state.applied = snapshot.applied;
         self.version
             .store(state.metadata.version(), Ordering::Release);
+        self.changes.send_modify(|count| *count += 1);
         Ok(())
     }
 
@@ -128,6 +142,11 @@ impl MetadataStore {
     /// Returns a number that changes whenever the metadata changes.
     pub(crate) fn version(&self) -> u64 {
         self.version.load(Ordering::Acquire)
+    }
+
+    /// Returns a counter that increases after each change.
+    pub(crate) fn watch(&self) -> watch::Receiver<u64> {
+        self.changes.subscribe()
     }
 
     /// Refuses a change that adds a pattern which is too large or too slow. The patterns are tried
@@ -153,6 +172,7 @@ impl MetadataStore {
         &self,
         change: &MetadataChange,
         author: Option<&UserName>,
+        origin: ChangeOrigin,
         is_upgraded: impl FnOnce() -> bool,
         is_up_to_date: impl FnOnce() -> bool,
     ) -> oneshot::Receiver<ProposalResult> {
@@ -169,12 +189,14 @@ impl MetadataStore {
         let revision = revision::for_change(change, is_upgraded);
         match json::write_change(change, author, revision) {
             Ok(bytes) if let Some(asking) = &self.proposer => {
-                asking.propose(staging, (change, bytes), is_up_to_date(), answer);
+                asking.propose(staging, (change, bytes), origin, is_up_to_date(), answer);
             }
-            Ok(bytes) => staging.stage(true, Some(ProposalWaiter::Local(answer)), |batch| {
-                batch.extend_from_slice(&(bytes.len() as u32).to_le_bytes());
-                batch.extend_from_slice(&bytes);
-            }),
+            Ok(bytes) => {
+                staging.stage(true, Some(ProposalWaiter::Local(answer, origin)), |batch| {
+                    batch.extend_from_slice(&(bytes.len() as u32).to_le_bytes());
+                    batch.extend_from_slice(&bytes);
+                })
+            }
             Err(error) => tracing::error!(%error, "failed to encode a metadata change"),
         }
         receiver
@@ -186,6 +208,12 @@ impl MetadataStore {
         self.proposer
             .iter()
             .for_each(|asking| asking.on_snapshot_installed());
+    }
+
+    /// Returns the origin of an applied change, if this run of this node proposed it.
+    pub(crate) fn take_origin(&self, (node, ticket): ChangeTicket) -> Option<ChangeOrigin> {
+        let proposer = self.proposer.as_ref().filter(|own| own.node == node)?;
+        proposer.take_origin(ticket)
     }
 
     /// Sends the result of an applied change to its waiting proposal, if this node proposed it.
@@ -243,6 +271,8 @@ impl MetadataStore {
         state.applied = state.applied.max(index);
         self.version
             .store(state.metadata.version(), Ordering::Release);
+        drop(state);
+        self.changes.send_modify(|count| *count += 1);
         outcome
     }
 

@@ -59,6 +59,9 @@ pub(crate) struct GlobalOptions {
     /// Password to log in with [env: SLUICECTL_PASSWORD].
     #[arg(long, global = true, id = "login_password", value_name = "PASSWORD")]
     pub(crate) password: Option<String>,
+    /// OAuth 2 access token to log in with, instead of a password [env: SLUICECTL_ACCESS_TOKEN].
+    #[arg(long, global = true, value_name = "TOKEN")]
+    pub(crate) access_token: Option<String>,
     /// Virtual host. Defaults to /, except that lists show all virtual hosts.
     #[arg(short = 'p', long, global = true)]
     pub(crate) vhost: Option<String>,
@@ -136,12 +139,20 @@ pub(crate) enum Command {
     /// Diagnose a publisher.
     #[command(subcommand)]
     Publisher(publisher::Publisher),
+    /// Show, restart, pause or resume a shovel.
+    #[command(subcommand, alias = "shovels")]
+    Shovel(crate::commands::shovel::ShovelCommand),
+    /// Show or restart federation links.
+    #[command(subcommand)]
+    Federation(crate::commands::federation::Federation),
     /// Close client connections.
     #[command(subcommand)]
     Close(close::Close),
     /// Export, import and compare definitions.
     #[command(subcommand)]
     Definitions(definitions::Definitions),
+    /// Move definitions and messages from a running RabbitMQ to this broker.
+    Migrate(Box<crate::commands::migrate::Migrate>),
     /// Save a consistent copy of the running node or cluster, with its messages.
     Backup(crate::commands::backup::Backup),
     /// List, add and remove cluster nodes.
@@ -156,10 +167,15 @@ pub(crate) enum Command {
     Wait(wait::Wait),
     /// Stream broker events as they happen.
     Events(events::Events),
+    /// Show who changed, purged or closed what, and failed logins, newest first.
+    Audit(crate::commands::audit::Audit),
     /// Check the broker for problems and list them, most severe first.
     Doctor(doctor::Doctor),
     /// Run a health check.
     Health(health::HealthCheck),
+    /// Diagnose logins.
+    #[command(subcommand)]
+    Auth(crate::commands::auth::Auth),
     /// Show the current user.
     Whoami,
     /// Manage saved connection settings (contexts).

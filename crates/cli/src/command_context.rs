@@ -138,8 +138,23 @@ impl CommandContext {
         })
     }
 
-    /// Builds a client that uses the operator key of a local node, unless a user was named.
+    /// Returns the token to log in with. `--user` and `--password` override the environment's token.
+    fn access_token(&self) -> Option<String> {
+        let shared = &self.global_options;
+        let names_login = shared.user.is_some() || shared.password.is_some();
+        let from_environment = environment("SLUICECTL_ACCESS_TOKEN").filter(|_| !names_login);
+        first([shared.access_token.clone(), from_environment])
+    }
+
+    /// Builds a client that uses the operator key of a local node, unless a user was named or a
+    /// token was given.
     fn api_client(&self, options: ClientOptions) -> Result<Client> {
+        if let Some(token) = self.access_token() {
+            let client = self.new_client(options)?.with_access_token(&token);
+            return client.map_err(|error| {
+                Failure::from(error).next_step("check --access-token or SLUICECTL_ACCESS_TOKEN")
+            });
+        }
         let shared = &self.global_options;
         let named = [
             shared.user.clone(),
@@ -293,7 +308,7 @@ const SYSTEM_CA_BUNDLES: [&str; 3] = [
 ];
 
 /// Returns the system's CA certificates. `SSL_CERT_FILE` overrides their location.
-fn system_ca_certificates() -> Vec<u8> {
+pub(crate) fn system_ca_certificates() -> Vec<u8> {
     let named = environment("SSL_CERT_FILE");
     let mut files = named.iter().map(String::as_str).chain(SYSTEM_CA_BUNDLES);
     files
@@ -305,7 +320,8 @@ fn first<const N: usize>(values: [Option<String>; N]) -> Option<String> {
     values.into_iter().flatten().next()
 }
 
-fn read(path: &Path) -> Result<Vec<u8>> {
+/// Reads a file that an option names.
+pub(crate) fn read(path: &Path) -> Result<Vec<u8>> {
     std::fs::read(path).map_err(|error| {
         Failure::new(EX_USAGE, format!("cannot read {}", path.display())).why(error.to_string())
     })

@@ -11,6 +11,7 @@
 //! serves the metrics.
 
 mod access;
+mod audit_file;
 mod blocking;
 mod body;
 mod bottleneck;
@@ -27,6 +28,7 @@ mod guarded_body;
 mod history_ranges;
 mod internal_client;
 mod json;
+mod links;
 mod list;
 mod memory_breakdown;
 mod memory_budget;
@@ -45,6 +47,7 @@ mod process;
 mod prometheus;
 mod reload;
 mod render;
+mod request_audit;
 mod request_body;
 mod routes;
 mod runtime_version;
@@ -56,6 +59,9 @@ mod statistics;
 mod time;
 mod write_timeout;
 
-pub use options::{ConfigurationFinding, CorsOptions, ListenerInfo, ManagementOptions};
+pub use audit_file::{AuditFile, AuditFileOptions};
+pub use options::{
+    ConfigurationFinding, CorsOptions, ListenerInfo, ManagementOptions, SingleSignOn,
+};
 pub use reload::{ReloadHandle, ReloadRequests, reload_channel};
 pub use server::{HttpServer, Management};

@@ -8,12 +8,16 @@
 //! left out of the result.
 
 mod consumer_filter;
+pub(crate) mod delegation;
 mod problem_filter;
 mod queue_operation;
 mod traffic_selection;
 
 use std::time::Duration;
 
+use broker::observe::AuditScope;
+use broker_core::audit::Actor;
+use broker_core::grants::AccessRequest;
 use broker_core::metadata::QueueId;
 use bytes::Bytes;
 use futures::future::join_all;
@@ -51,6 +55,10 @@ pub(crate) enum PeerQuery {
     },
     /// An operation on the messages of a queue. Sent to the queue's leader.
     Errand(Box<QueueOperation>),
+    /// Whether the caller of an operation that the node has forwarded may do something.
+    Permission(delegation::Ticket, AccessRequest<'static>),
+    /// The node's recent audit records, as one list. Needs `Capability::AuditTrail`.
+    Audit,
     /// The numbers of connections and channels.
     ClientTotals,
     /// The number of messages waiting in each transient delayed exchange on the node.
@@ -60,6 +68,10 @@ pub(crate) enum PeerQuery {
     /// The queue id and the kind of each of the node's problems with a queue. Needs
     /// `Capability::ExtendedQueries`.
     QueueProblems,
+    /// The status of the node's shovels and federation links. Needs `Capability::Links`.
+    Links,
+    /// Restarts the link if the node runs it. Needs `Capability::Links`.
+    RestartLink(bridge::LinkId),
     /// Closes the connection with this name.
     Close {
         name: String,
@@ -90,6 +102,8 @@ impl PeerQuery {
             Self::Connection(_)
                 | Self::Traffic(_)
                 | Self::Queue(_)
+                | Self::Links
+                | Self::RestartLink(_)
                 | Self::DelayedPage(_)
                 | Self::Memory
                 | Self::MemoryTree
@@ -99,6 +113,12 @@ impl PeerQuery {
     }
 
     fn is_supported_by(&self, api: &Api, node: u64) -> bool {
+        if matches!(self, Self::Links | Self::RestartLink(_)) {
+            return api.broker().supports_links(node);
+        }
+        if matches!(self, Self::Audit) {
+            return api.broker().supports_audit_trail(node);
+        }
         !self.is_extended() || api.broker().supports_extended_queries(node)
     }
 }
@@ -110,6 +130,9 @@ pub(crate) struct PeerRequest {
     pub(crate) user: Option<String>,
     /// The query string of the HTTP request, which controls how rows are rendered.
     pub(crate) query: ListQuery,
+    /// Who made the HTTP request. An earlier release neither sends nor reads it.
+    #[serde(default)]
+    pub(crate) actor: Option<Actor>,
 }
 
 /// Queries all other nodes and concatenates their rows. `user` limits them to one user's
@@ -215,6 +238,7 @@ fn encode_request(question: PeerQuery, user: Option<&str>, query: &ListQuery) ->
         question,
         user: user.map(str::to_owned),
         query: query.clone(),
+        actor: AuditScope::current().map(|scope| scope.actor()),
     };
     // These types always serialize successfully.
     serde_json::to_vec(&asked).unwrap_or_default().into()

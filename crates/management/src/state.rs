@@ -6,6 +6,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use auth::{Authenticator, LoginThrottle};
+use bridge::Links;
 use broker::Broker;
 use broker_core::metadata::{MetadataChange, MetadataOutcome};
 use parking_lot::Mutex;
@@ -18,6 +19,7 @@ use crate::findings::FindingStore;
 use crate::memory_budget::MemoryBudget;
 use crate::operator_access::OperatorAccess;
 use crate::options::{ListenerInfo, ManagementOptions};
+use crate::peers::delegation::Delegations;
 use crate::reload::ReloadHandle;
 use crate::statistics::Statistics;
 use crate::time::now_ms;
@@ -31,8 +33,10 @@ pub(crate) struct Api(Arc<Inner>);
 struct Inner {
     broker: Broker,
     authenticator: Authenticator,
+    delegations: Delegations,
     options: ManagementOptions,
     listeners: OnceLock<Vec<ListenerInfo>>,
+    links: OnceLock<Links>,
     /// The certificates of the TLS listeners.
     certificates: OnceLock<Vec<TlsAcceptor>>,
     auth_attempts: LoginAttempts,
@@ -68,9 +72,11 @@ impl Api {
             get_permits: Semaphore::new(CONCURRENT_GETS_MAX),
             broker,
             authenticator,
+            delegations: Delegations::default(),
             operator_access: OperatorAccess::new(&options.data_dir),
             options,
             listeners: OnceLock::new(),
+            links: OnceLock::new(),
             certificates: OnceLock::new(),
             auth_attempts: LoginAttempts::default(),
             findings: FindingStore::default(),
@@ -89,6 +95,10 @@ impl Api {
 
     pub(crate) fn authenticator(&self) -> &Authenticator {
         &self.0.authenticator
+    }
+
+    pub(crate) fn delegations(&self) -> &Delegations {
+        &self.0.delegations
     }
 
     pub(crate) fn operator_access(&self) -> &OperatorAccess {
@@ -179,6 +189,17 @@ impl Api {
 
     pub(crate) fn listeners(&self) -> &[ListenerInfo] {
         self.0.listeners.get().map_or(&[], Vec::as_slice)
+    }
+
+    pub(crate) fn register_links(&self, links: Links) {
+        if self.0.links.set(links).is_err() {
+            tracing::warn!("links were registered twice; keeping the first registration");
+        }
+    }
+
+    /// Returns the node's shovels and federation links, once they have been started.
+    pub(crate) fn links(&self) -> Option<&Links> {
+        self.0.links.get()
     }
 
     pub(crate) fn started_at_ms(&self) -> u64 {

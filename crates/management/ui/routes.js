@@ -8,11 +8,13 @@ import { tabs } from './components/layout.js';
 import { channelsPage, connectionPage, connectionsPage } from './connections.js';
 import { link } from './elements.js';
 import { exchangePage, exchangesPage } from './exchanges.js';
+import { auditPage } from './pages/audit.js';
 import { channelPage } from './pages/channel.js';
 import { clusterPage } from './pages/cluster.js';
 import { consumersPage } from './pages/consumers.js';
 import { definitionsPage } from './pages/definitions.js';
 import { featuresPage } from './pages/features.js';
+import { federationPage, shovelsPage } from './pages/links.js';
 import { nodePage } from './pages/node.js';
 import { overviewPage, problemsPage } from './pages/overview.js';
 import { newPolicyPage, policiesPage, policyPage } from './pages/policies.js';
@@ -31,9 +33,12 @@ import { may } from './session.js';
 const ADMIN_TABS = [
   ['users', 'Users', usersPage, true],
   ['permissions', 'Permissions', permissionsPage, true],
+  ['audit', 'Audit trail', auditPage, true],
   ['vhosts', 'Virtual hosts', vhostsPage, false],
   ['policies', 'Policies', policiesPage, false],
   ['limits', 'Limits', limitsPage, false],
+  ['shovels', 'Shovels', shovelsPage, false],
+  ['federation', 'Federation', federationPage, false],
   ['definitions', 'Definitions', definitionsPage, true],
   ['feature-flags', 'Feature flags', featuresPage, false],
 ];
@@ -78,6 +83,8 @@ const ROUTES = [
   ['new-policy', 'admin', () => newPolicyPage('policies')],
   ['new-policy/*/*', 'admin', (vhost, queue) => newPolicyPage('policies', { vhost, name: queue })],
   ['new-operator-policy', 'admin', () => newPolicyPage('operator-policies')],
+  ['dynamic-shovels', 'admin', () => adminPage('shovels')],
+  ['federation-upstreams', 'admin', () => adminPage('federation')],
   ['deprecated-features', 'admin', () => adminPage('feature-flags')],
   ['*', 'admin', adminPage],
 ];

@@ -70,9 +70,25 @@ pub(crate) enum Failure {
         /// What the system reported.
         error: io::Error,
     },
+    /// The audit file cannot be opened.
+    #[error("`audit.file`: cannot write to {}: {error}; specify a writable file", path.display())]
+    AuditFile {
+        /// The file.
+        path: PathBuf,
+        /// What the system reported.
+        error: io::Error,
+    },
     /// The TLS configuration cannot be loaded.
     #[error("section `tls`: {0}")]
     Tls(#[from] TlsError),
+    /// An authentication back end cannot be created.
+    #[error("section `auth_{backend}`: {why}")]
+    AuthBackend {
+        /// The back end's name.
+        backend: String,
+        /// What is wrong.
+        why: String,
+    },
     /// The environment specifies an invalid first user.
     #[error("{0}")]
     FirstUser(#[from] FirstUserError),
@@ -191,6 +207,7 @@ impl Failure {
             | Self::Policies(_)
             | Self::Definitions(_)
             | Self::Tls(_)
+            | Self::AuthBackend { .. }
             | Self::FirstUser(_)
             | Self::LogLevel(_) => EXIT_CONFIG,
             Self::Open { why, .. } => match why {
@@ -209,7 +226,7 @@ impl Failure {
             Self::Convert { .. } | Self::BackupUnreadable { .. } | Self::Restore { .. } => {
                 EXIT_UNAVAILABLE
             }
-            Self::ExecAs { .. } => EXIT_UNAVAILABLE,
+            Self::ExecAs { .. } | Self::AuditFile { .. } => EXIT_UNAVAILABLE,
             Self::ShutdownTimedOut | Self::ShutdownInterrupted => EXIT_TRY_AGAIN,
         }
     }

@@ -7,6 +7,8 @@
 
 mod accept_loss;
 mod allocator;
+mod audit_outputs;
+mod auth_backends;
 mod boot_definitions;
 mod check_config;
 mod check_data;
@@ -22,6 +24,7 @@ mod listen;
 mod listener_tasks;
 mod logging;
 mod node;
+mod oauth2;
 mod options;
 mod reload;
 mod restore;

@@ -8,7 +8,7 @@ use crate::arguments::GlobalOptions;
 use crate::failure::{EX_USAGE, Failure, Result};
 
 /// Options that take no value.
-const FLAGS: [&str; 26] = [
+const FLAGS: [&str; 27] = [
     "quiet",
     "silent",
     "no-table-headers",
@@ -28,6 +28,7 @@ const FLAGS: [&str; 26] = [
     "per-connection",
     "skip-if-exists",
     "errors-only",
+    "only-down",
     "opt-in",
     "pre-hashed-password",
     "skip-if-unchanged",
@@ -176,6 +177,7 @@ impl CommandLine {
             // For `list_user_limits`, `--user` selects whose limits are listed, not the login.
             user: text("user").filter(|_| self.verb() != "list_user_limits"),
             password: text("password"),
+            access_token: text("access-token"),
             vhost: text("vhost"),
             ca: text("ca").map(Into::into),
             tls_cert_file: text("tls-cert-file").map(Into::into),

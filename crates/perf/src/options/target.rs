@@ -3,10 +3,8 @@
 use std::path::PathBuf;
 use std::str::FromStr;
 
+use amqp_client::{ClientOptions, Endpoint, TlsClientOptions, UriError};
 use clap::Args;
-
-use crate::client::{ClientOptions, TlsClientOptions};
-use crate::uri::{Endpoint, UriError};
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct BrokerOptions {
@@ -45,8 +43,10 @@ impl BrokerOptions {
                 authorities: self.tls_ca.clone(),
                 insecure: self.tls_insecure,
                 identity,
+                ..TlsClientOptions::default()
             },
             heartbeat_seconds: self.heartbeat,
+            ..ClientOptions::new("sluicemq-perf")
         }
     }
 }

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use amqp::Table;
 use broker_core::exchange::ExchangeKind;
 use broker_core::metadata::{
-    ConnectionId, Destination, MetadataChange, MetadataOutcome, QueueDeclaration,
+    ConnectionId, Destination, EVENT_EXCHANGE, MetadataChange, MetadataOutcome, QueueDeclaration,
     QueueDeleteReason, QueueDeletion, QueueRecord,
 };
 use broker_core::permission::Operation;
@@ -157,7 +157,8 @@ impl Channel {
 
     async fn apply_change(&self, change: MetadataChange) -> Result<MetadataOutcome, Refusal> {
         let author = &self.state.connection.options.user;
-        self.node.apply_as(&change, Some(author)).await
+        let scope = self.state.connection.audit_scope();
+        scope.run(self.node.apply_as(&change, Some(author))).await
     }
 
     /// Handles `exchange.declare`.
@@ -174,9 +175,13 @@ impl Channel {
         if declare.passive {
             let exchange = declare.exchange.as_str();
             self.access
-                .check(&self.node, &Operation::ExchangeDeclarePassive { exchange })?;
+                .authorize(&self.node, &Operation::ExchangeDeclarePassive { exchange })
+                .await?;
             if ControlExchange::of(exchange).is_some() {
                 return Ok(());
+            }
+            if exchange == EVENT_EXCHANGE {
+                Box::pin(self.node.ensure_event_exchange(&vhost)).await?;
             }
             let metadata = self.node.metadata.read();
             return match metadata.vhost(&vhost)?.exchange(declare.exchange.as_str()) {
@@ -189,13 +194,15 @@ impl Channel {
         }
         // rabbitmq: an unknown type is reported even to a user who may not declare the exchange
         ExchangeKind::parse(&declare.exchange_type)?;
-        self.access.check(
-            &self.node,
-            &Operation::ExchangeDeclare {
-                exchange: declare.exchange.as_str(),
-                arguments: &declare.arguments,
-            },
-        )?;
+        self.access
+            .authorize(
+                &self.node,
+                &Operation::ExchangeDeclare {
+                    exchange: declare.exchange.as_str(),
+                    arguments: &declare.arguments,
+                },
+            )
+            .await?;
         self.apply_change(MetadataChange::DeclareExchange {
             vhost,
             exchange: declare.exchange,
@@ -226,7 +233,7 @@ impl Channel {
         let operation = Operation::ExchangeDelete {
             exchange: exchange.as_str(),
         };
-        self.access.check(&self.node, &operation)?;
+        self.access.authorize(&self.node, &operation).await?;
         let vhost = self.vhost();
         self.apply_change(MetadataChange::DeleteExchange {
             vhost,
@@ -259,7 +266,7 @@ impl Channel {
 
     async fn exchange_binding(&mut self, bind: BindExchange) -> Result<CheckedBinding, Refusal> {
         self.flush_and_wait().await;
-        self.check_exchange_binding(&bind)?;
+        self.check_exchange_binding(&bind).await?;
         Ok(CheckedBinding {
             vhost: self.vhost(),
             source: bind.source,
@@ -270,28 +277,33 @@ impl Channel {
         })
     }
 
-    fn check_exchange_binding(&self, bind: &BindExchange) -> Result<(), Refusal> {
+    async fn check_exchange_binding(&self, bind: &BindExchange) -> Result<(), Refusal> {
         if bind.source.as_str().is_empty() || bind.destination.as_str().is_empty() {
             return Err(Refusal::DefaultExchange);
         }
         let destination = Destination::Exchange(bind.destination.clone());
         self.check_binding(bind.source.as_str(), &destination, &bind.binding_key)
+            .await
     }
 
-    fn check_binding(
+    async fn check_binding(
         &self,
         source: &str,
         destination: &Destination,
         key: &str,
     ) -> Result<(), Refusal> {
-        self.access.check(
-            &self.node,
-            &Operation::Bind {
-                source,
-                destination,
-            },
-        )?;
-        self.access.check_binding_key(&self.node, source, key)
+        self.access
+            .authorize(
+                &self.node,
+                &Operation::Bind {
+                    source,
+                    destination,
+                },
+            )
+            .await?;
+        self.access
+            .authorize_binding_key(&self.node, source, key)
+            .await
     }
 
     /// Handles `queue.declare`.
@@ -310,7 +322,7 @@ impl Channel {
             let operation = Operation::QueueDeclarePassive {
                 queue: queue.as_str(),
             };
-            self.access.check(&self.node, &operation)?;
+            self.access.authorize(&self.node, &operation).await?;
             let record = self.accessible_queue(&queue)?;
             return self.declare_ok(&record).await;
         }
@@ -320,13 +332,15 @@ impl Channel {
         } else {
             declare.queue
         };
-        self.access.check(
-            &self.node,
-            &Operation::QueueDeclare {
-                queue: queue.as_str(),
-                arguments: &declare.arguments,
-            },
-        )?;
+        self.access
+            .authorize(
+                &self.node,
+                &Operation::QueueDeclare {
+                    queue: queue.as_str(),
+                    arguments: &declare.arguments,
+                },
+            )
+            .await?;
         let declaration = QueueDeclaration {
             vhost: self.vhost(),
             queue,
@@ -501,7 +515,7 @@ impl Channel {
 
     async fn queue_binding(&mut self, bind: BindQueue) -> Result<CheckedBinding, Refusal> {
         self.flush_and_wait().await;
-        let bind = self.checked_binding(bind)?;
+        let bind = self.checked_binding(bind).await?;
         Ok(CheckedBinding {
             vhost: self.vhost(),
             source: bind.exchange,
@@ -512,7 +526,7 @@ impl Channel {
         })
     }
 
-    fn checked_binding(&self, mut bind: BindQueue) -> Result<BindQueue, Refusal> {
+    async fn checked_binding(&self, mut bind: BindQueue) -> Result<BindQueue, Refusal> {
         // amqp: queue.bind; if the queue name and the key are both empty, the key is the name of
         // the last queue declared.
         if bind.queue.as_str().is_empty() && bind.binding_key.is_empty() {
@@ -526,7 +540,8 @@ impl Channel {
             return Err(Refusal::DefaultExchange);
         }
         let destination = Destination::Queue(bind.queue.clone());
-        self.check_binding(bind.exchange.as_str(), &destination, &bind.binding_key)?;
+        self.check_binding(bind.exchange.as_str(), &destination, &bind.binding_key)
+            .await?;
         Ok(bind)
     }
 
@@ -537,18 +552,21 @@ impl Channel {
     pub async fn purge_queue(&mut self, queue: QueueName) -> Result<u32, Refusal> {
         self.flush_and_wait().await;
         let queue = self.resolve_queue_name(queue)?;
-        self.access.check(
-            &self.node,
-            &Operation::QueueRead {
-                queue: queue.as_str(),
-            },
-        )?;
+        self.access
+            .authorize(
+                &self.node,
+                &Operation::QueueRead {
+                    queue: queue.as_str(),
+                },
+            )
+            .await?;
         if self.is_active_reply_name(&queue) {
             // Direct replies are never queued.
             return Ok(0);
         }
         let queue = self.live_queue(&*self.accessible_queue(&queue)?)?;
-        let purged = self.node.purge(&queue).await?;
+        let scope = self.state.connection.audit_scope();
+        let purged = scope.run(self.node.purge(&queue)).await?;
         if let Some(group) = queue.driver.group() {
             self.node
                 .groups
@@ -570,12 +588,14 @@ impl Channel {
     ) -> Result<u32, Refusal> {
         self.flush_and_wait().await;
         let queue = self.resolve_queue_name(queue)?;
-        self.access.check(
-            &self.node,
-            &Operation::QueueDelete {
-                queue: queue.as_str(),
-            },
-        )?;
+        self.access
+            .authorize(
+                &self.node,
+                &Operation::QueueDelete {
+                    queue: queue.as_str(),
+                },
+            )
+            .await?;
         let record = match self.accessible_queue(&queue) {
             Ok(record) => Some(record),
             // rabbitmq: deleting a queue that does not exist is not an error.
@@ -599,7 +619,8 @@ impl Channel {
         // a `basic.cancel` that arrives in its place as a failure.
         self.state.defer_cancels();
         self.cancels_held = true;
-        let ready = self.node.delete_queue(&live, deletion).await?;
+        let scope = self.state.connection.audit_scope();
+        let ready = scope.run(self.node.delete_queue(&live, deletion)).await?;
         Ok(u32::try_from(ready).unwrap_or(u32::MAX))
     }
 }

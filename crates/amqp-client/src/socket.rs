@@ -1,0 +1,93 @@
+//! A socket to a broker, with or without TLS.
+
+use std::io;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::net::TcpStream;
+
+use crate::endpoint::Endpoint;
+use crate::error::ClientError;
+use crate::options::TlsClientOptions;
+
+pub(crate) enum Socket {
+    Plain(TcpStream),
+    #[cfg(feature = "tls")]
+    Tls(Box<tokio_rustls::client::TlsStream<TcpStream>>),
+}
+
+impl Socket {
+    pub(crate) async fn open(
+        endpoint: &Endpoint,
+        trust: &TlsClientOptions,
+    ) -> Result<Self, ClientError> {
+        let unreachable = |source| ClientError::Unreachable {
+            endpoint: endpoint.to_string(),
+            source,
+        };
+        let connect = TcpStream::connect((endpoint.host.as_str(), endpoint.port));
+        let socket = connect.await.map_err(unreachable)?;
+        // Disable Nagle's algorithm, so that a publish does not wait for the previous TCP ACK.
+        socket.set_nodelay(true)?;
+        if endpoint.tls {
+            return Self::connect_tls(socket, endpoint, trust).await;
+        }
+        Ok(Self::Plain(socket))
+    }
+
+    #[cfg(feature = "tls")]
+    async fn connect_tls(
+        socket: TcpStream,
+        endpoint: &Endpoint,
+        trust: &TlsClientOptions,
+    ) -> Result<Self, ClientError> {
+        let stream = crate::encryption::connect(socket, &endpoint.host, trust).await?;
+        Ok(Self::Tls(Box::new(stream)))
+    }
+
+    #[cfg(not(feature = "tls"))]
+    async fn connect_tls(
+        _: TcpStream,
+        _: &Endpoint,
+        _: &TlsClientOptions,
+    ) -> Result<Self, ClientError> {
+        Err(ClientError::Tls(
+            "this build does not support TLS; rebuild it with the `tls` feature".to_owned(),
+        ))
+    }
+
+    pub(crate) fn poll_read(
+        &mut self,
+        cx: &mut Context<'_>,
+        bytes: &mut [u8],
+    ) -> Poll<io::Result<usize>> {
+        let mut buffer = ReadBuf::new(bytes);
+        let polled = match self {
+            Self::Plain(stream) => Pin::new(stream).poll_read(cx, &mut buffer),
+            #[cfg(feature = "tls")]
+            Self::Tls(stream) => Pin::new(stream).poll_read(cx, &mut buffer),
+        };
+        polled.map_ok(|()| buffer.filled().len())
+    }
+
+    pub(crate) fn poll_write(
+        &mut self,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        match self {
+            Self::Plain(stream) => Pin::new(stream).poll_write(cx, bytes),
+            #[cfg(feature = "tls")]
+            Self::Tls(stream) => Pin::new(stream).poll_write(cx, bytes),
+        }
+    }
+
+    pub(crate) fn poll_flush(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        match self {
+            Self::Plain(stream) => Pin::new(stream).poll_flush(cx),
+            #[cfg(feature = "tls")]
+            Self::Tls(stream) => Pin::new(stream).poll_flush(cx),
+        }
+    }
+}
