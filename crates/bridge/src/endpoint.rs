@@ -4,6 +4,7 @@
 
 mod inbox;
 mod local;
+mod nowait;
 mod remote;
 mod request;
 
@@ -11,12 +12,13 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use amqp::{Table, Value};
-use broker::{BindExchange, BindQueue, Consume, DeclareExchange, DeclareQueue, QueueDeclared};
+use broker::{BindQueue, Consume, DeclareExchange, DeclareQueue, QueueDeclared};
 use broker_core::metadata::ParameterAuthor;
 use broker_core::{ConsumerTag, ExchangeName, QueueName, VhostName};
 
 use self::inbox::Inbox;
 use self::local::LocalEnd;
+pub(crate) use self::nowait::BindingChange;
 use self::remote::RemoteEnd;
 use self::request::{Reply, Request};
 use crate::context::LinkContext;
@@ -191,21 +193,6 @@ impl Endpoint {
     /// Binds a queue.
     pub async fn bind_queue(&mut self, bind: BindQueue) -> Result<(), LinkError> {
         self.call(Request::BindQueue(bind)).await.map(drop)
-    }
-
-    /// Removes the binding of a queue.
-    pub async fn unbind_queue(&mut self, bind: BindQueue) -> Result<(), LinkError> {
-        self.call(Request::UnbindQueue(bind)).await.map(drop)
-    }
-
-    /// Binds an exchange to another.
-    pub async fn bind_exchange(&mut self, bind: BindExchange) -> Result<(), LinkError> {
-        self.call(Request::BindExchange(bind)).await.map(drop)
-    }
-
-    /// Removes the binding of an exchange.
-    pub async fn unbind_exchange(&mut self, bind: BindExchange) -> Result<(), LinkError> {
-        self.call(Request::UnbindExchange(bind)).await.map(drop)
     }
 
     /// Starts a consumer, whose messages a [`Forwarder`](crate::Forwarder) takes. A prefetch count of

@@ -100,8 +100,9 @@ impl FederationLink {
 
     async fn connect_upstream(&self, context: &LinkContext) -> Result<Endpoint, LinkError> {
         let (upstream, name) = (self.upstream()?, self.connection_name());
+        let uris = upstream.resolve_uris().await?;
         let options = EndpointOptions {
-            uris: &upstream.uris,
+            uris: &uris,
             default_vhost: self.vhost.as_str(),
             author: &upstream.author,
             connection_name: &name,
@@ -151,7 +152,10 @@ impl Link for FederationLink {
             (kind.to_owned(), name.to_owned()),
             (format!("upstream_{kind}"), self.remote_name().to_owned()),
             ("upstream".to_owned(), self.member.name.to_string()),
-            ("uri".to_owned(), uri.map(ToString::to_string).unwrap_or_default()),
+            (
+                "uri".to_owned(),
+                uri.map(ToString::to_string).unwrap_or_default(),
+            ),
             ("connection".to_owned(), self.connection_name()),
         ]);
         let mut unusable = upstream.err().cloned();
@@ -166,7 +170,10 @@ impl Link for FederationLink {
             }
         }
         LinkDescription {
-            title: format!("federation link of {kind} '{name}' to upstream '{}'", self.member.name),
+            title: format!(
+                "federation link of {kind} '{name}' to upstream '{}'",
+                self.member.name
+            ),
             queues,
             details,
             inactive: unusable.map(Inactive::Unusable),

@@ -9,6 +9,7 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use crate::federation;
 use crate::node::{LinkNode, LinksOptions};
 use crate::shovel::Shovel;
 use crate::shovel::files::{self, FileShovel};
@@ -44,7 +45,7 @@ impl Links {
         let shutdown = node.shutdown.clone();
         node.tasks
             .spawn(shutdown.run_until_cancelled_owned(storing));
-        let reconciled = vec![Supervisor::<Shovel>::start(&node)];
+        let reconciled = vec![Supervisor::<Shovel>::start(&node), federation::start(&node)];
         Self {
             node,
             reconciled,

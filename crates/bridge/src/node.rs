@@ -15,6 +15,8 @@ use crate::status::{LinkId, StatusCell};
 pub struct LinksOptions {
     /// The cluster name, unless the metadata has one.
     pub cluster_name: String,
+    /// Whether `cluster_name` is configured, and not derived from the name of the node.
+    pub is_cluster_name_configured: bool,
     /// The size limit of a message body, in bytes.
     pub max_message_size: u64,
 }

@@ -7,7 +7,6 @@ mod definition;
 pub(crate) mod files;
 mod properties;
 mod rewrite;
-mod secret;
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -4,7 +4,7 @@
 //! disagree about who is reachable, a link can briefly run twice or not at all. Neither loses a
 //! message, because the source keeps what has not been acknowledged.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ use crate::runner::Runner;
 use crate::status::{LinkCounts, LinkId, LinkState, LinkStatus, StatusCell, now_ms};
 
 /// How often the nodes that can run links are compared, while there is a link.
-const PLACEMENT_INTERVAL: Duration = Duration::from_millis(250);
+pub(crate) const PLACEMENT_INTERVAL: Duration = Duration::from_millis(250);
 /// The pause after reading the metadata, which combines a burst of changes into one reading.
 const PAUSE_MIN: Duration = Duration::from_millis(10);
 /// The pause is at least this many times as long as the reading took.
@@ -28,6 +28,11 @@ const PAUSE_FACTOR: u32 = 10;
 
 const NO_NODE: &str = "no node can run it: this node is drained or cannot reach a majority of its \
                        cluster";
+
+/// Returns how long to pause after a reading of the metadata that took this long.
+pub(crate) fn pause_after(reading: Duration) -> Duration {
+    PAUSE_MIN.max(reading * PAUSE_FACTOR)
+}
 
 pub(crate) struct Supervisor<L> {
     node: Arc<LinkNode>,
@@ -45,8 +50,9 @@ struct Slot<L> {
 }
 
 impl<L: Link> Supervisor<L> {
-    /// Starts the supervisor. Returns the count of metadata changes that it has acted on.
-    pub(crate) fn start(node: &Arc<LinkNode>) -> watch::Receiver<u64> {
+    /// Creates a supervisor without links, for a caller that follows the metadata itself. Also
+    /// returns the count of metadata changes that it has acted on.
+    pub(crate) fn new(node: &Arc<LinkNode>) -> (Self, watch::Receiver<u64>) {
         let (reconciled, receiver) = watch::channel(0);
         let supervisor = Self {
             node: node.clone(),
@@ -54,6 +60,12 @@ impl<L: Link> Supervisor<L> {
             ending: BTreeMap::new(),
             reconciled,
         };
+        (supervisor, receiver)
+    }
+
+    /// Starts the supervisor. Returns the count of metadata changes that it has acted on.
+    pub(crate) fn start(node: &Arc<LinkNode>) -> watch::Receiver<u64> {
+        let (supervisor, receiver) = Self::new(node);
         node.tasks.spawn(supervisor.run());
         receiver
     }
@@ -61,6 +73,10 @@ impl<L: Link> Supervisor<L> {
     async fn run(mut self) {
         let shutdown = self.node.shutdown.clone();
         shutdown.run_until_cancelled(self.follow_changes()).await;
+        self.stop_all();
+    }
+
+    pub(crate) fn stop_all(&mut self) {
         for (id, slot) in std::mem::take(&mut self.slots) {
             self.stop(id, slot, StopReason::Shutdown);
         }
@@ -73,9 +89,13 @@ impl<L: Link> Supervisor<L> {
             let (began, seen) = (Instant::now(), *changes.borrow_and_update());
             let nodes = broker.link_nodes();
             let desired = L::desired(&broker.metadata());
-            self.reconcile(desired, &nodes);
-            self.reconciled.send_replace(seen);
-            sleep(PAUSE_MIN.max(began.elapsed() * PAUSE_FACTOR)).await;
+            let assign = |link: L| {
+                let owner = placement::owner(&link.id(), &nodes);
+                (link, owner)
+            };
+            self.replace(self.ids(), desired.into_iter().map(assign));
+            self.finish_round(seen);
+            sleep(pause_after(began.elapsed())).await;
             let nodes_changed = async {
                 while broker.link_nodes() == nodes {
                     sleep(PLACEMENT_INTERVAL).await;
@@ -88,16 +108,40 @@ impl<L: Link> Supervisor<L> {
         }
     }
 
-    fn reconcile(&mut self, desired: Vec<L>, nodes: &[u64]) {
-        self.ending.retain(|_, task| !task.is_finished());
-        let mut before = std::mem::take(&mut self.slots);
-        for link in desired {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.slots.is_empty()
+    }
+
+    pub(crate) fn ids(&self) -> Vec<LinkId> {
+        self.slots.keys().cloned().collect()
+    }
+
+    /// Returns the ids in the vhost of `prefix` whose names begin with its name.
+    pub(crate) fn ids_with_prefix(&self, prefix: &LinkId) -> Vec<LinkId> {
+        let from = self.slots.range(prefix.clone()..).map(|(id, _)| id);
+        from.take_while(|id| id.vhost == prefix.vhost && id.name.starts_with(&prefix.name))
+            .cloned()
+            .collect()
+    }
+
+    pub(crate) fn link(&self, id: &LinkId) -> Option<&L> {
+        self.slots.get(id).map(|slot| &*slot.link)
+    }
+
+    /// Replaces the links `before` with `desired`, each given with the node that runs it. A link
+    /// whose definition and node are unchanged keeps running.
+    pub(crate) fn replace(
+        &mut self,
+        before: Vec<LinkId>,
+        desired: impl IntoIterator<Item = (L, Option<u64>)>,
+    ) {
+        let mut kept = BTreeSet::new();
+        for (link, owner) in desired {
             let id = link.id();
-            if self.slots.contains_key(&id) {
+            if !kept.insert(id.clone()) {
                 continue;
             }
-            let owner = placement::owner(&id, nodes);
-            let slot = match before.remove(&id) {
+            let slot = match self.slots.remove(&id) {
                 Some(slot) if slot.owner == owner && *slot.link == link => slot,
                 Some(slot) => {
                     self.stop(id.clone(), slot, StopReason::Replaced);
@@ -107,10 +151,18 @@ impl<L: Link> Supervisor<L> {
             };
             self.slots.insert(id, slot);
         }
-        for (id, slot) in before {
+        for id in before.into_iter().filter(|id| !kept.contains(id)) {
             self.node.cells.lock().remove(&id);
-            self.stop(id, slot, StopReason::Removed);
+            if let Some(slot) = self.slots.remove(&id) {
+                self.stop(id, slot, StopReason::Removed);
+            }
         }
+    }
+
+    /// Records that this many metadata changes have been acted on.
+    pub(crate) fn finish_round(&mut self, seen: u64) {
+        self.ending.retain(|_, task| !task.is_finished());
+        self.reconciled.send_replace(seen);
     }
 
     fn stop(&mut self, id: LinkId, slot: Slot<L>, reason: StopReason) {

@@ -5,6 +5,7 @@
 
 use broker_core::{Metadata, MetadataChange};
 
+use crate::federation;
 use crate::parameter::InvalidParameter;
 
 /// Checks a change that sets the parameter of a link. Any other change passes.
@@ -27,6 +28,8 @@ pub fn check_parameter(
     };
     match &**component {
         crate::shovel::COMPONENT => crate::shovel::check(metadata, vhost, name, value, author),
+        federation::COMPONENT => federation::check_upstream(metadata, vhost, name, value, author),
+        federation::SET_COMPONENT => federation::check_set(metadata, vhost, name, value, author),
         _ => Ok(()),
     }
 }

@@ -178,7 +178,6 @@ async fn execute(channel: &mut Channel, request: Request) -> Result<Reply, Refus
         Request::DeclareExchange(declare) => channel.declare_exchange(declare).await?,
         Request::DeleteExchange(exchange) => channel.delete_exchange(exchange, false).await?,
         Request::BindQueue(bind) => channel.bind_queue(bind).await?,
-        Request::UnbindQueue(bind) => channel.unbind_queue(bind).await?,
         Request::BindExchange(bind) => channel.bind_exchange(bind).await?,
         Request::UnbindExchange(bind) => channel.unbind_exchange(bind).await?,
         Request::Qos(prefetch) => channel.qos(0, prefetch)?,

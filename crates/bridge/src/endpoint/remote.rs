@@ -64,16 +64,51 @@ impl RemoteEnd {
 
     pub(super) async fn call(&mut self, request: Request) -> Result<Reply, LinkError> {
         let (channel, method, table) = methods::encode(request)?;
+        self.call_on(channel, &method, &table).await
+    }
+
+    /// Sends a request whose reply has no content, or with `nowait` asks for none.
+    pub(super) async fn send(
+        &mut self,
+        request: Request,
+        nowait: bool,
+        uses_message_channel: bool,
+    ) -> Result<(), LinkError> {
+        let (mut channel, mut method, table) = methods::encode(request)?;
+        if uses_message_channel {
+            channel = MESSAGE_CHANNEL;
+        }
+        if !nowait {
+            return self.call_on(channel, &method, &table).await.map(drop);
+        }
+        self.ensure_open(channel).await?;
+        methods::set_nowait(&mut method);
+        encode_method_with_table(&mut self.out, channel, &method, &table);
+        self.flush();
+        Ok(())
+    }
+
+    async fn call_on(
+        &mut self,
+        channel: u16,
+        method: &AMQPClass,
+        table: &Table,
+    ) -> Result<Reply, LinkError> {
+        self.ensure_open(channel).await?;
+        let reply = self.exchange(channel, method, table).await;
+        if reply.is_err() {
+            self.has_topology_channel = false;
+        }
+        reply.map(methods::decode_reply)
+    }
+
+    async fn ensure_open(&mut self, channel: u16) -> Result<(), LinkError> {
         if channel == TOPOLOGY_CHANNEL && !self.has_topology_channel {
             let open = AMQPClass::Channel(channel::AMQPMethod::Open(channel::Open {}));
             self.exchange(channel, &open, &Table::new()).await?;
             self.has_topology_channel = true;
         }
-        let reply = self.exchange(channel, &method, &table).await;
-        if reply.is_err() {
-            self.has_topology_channel = false;
-        }
-        reply.map(methods::decode_reply)
+        Ok(())
     }
 
     /// Sends a method and waits for the reply.

@@ -9,7 +9,6 @@ pub(super) enum Request {
     DeclareExchange(DeclareExchange),
     DeleteExchange(ExchangeName),
     BindQueue(BindQueue),
-    UnbindQueue(BindQueue),
     BindExchange(BindExchange),
     UnbindExchange(BindExchange),
     Qos(u16),

@@ -93,7 +93,9 @@ mod tests {
 
     #[test]
     fn a_binding_travels_as_far_as_the_tightest_limit_and_never_back() {
-        let at_b = path("c", "b", 2).upstream_arguments(&Table::new(), "A").unwrap();
+        let at_b = path("c", "b", 2)
+            .upstream_arguments(&Table::new(), "A")
+            .unwrap();
         assert_eq!(path("b", "c", 9).upstream_arguments(&at_b, "A"), None);
         assert_eq!(path("b", "a", 9).hops_left(&at_b), Some(1));
         let at_a = path("b", "a", 9).upstream_arguments(&at_b, "A").unwrap();

@@ -44,7 +44,12 @@ pub(super) struct Buffer<'a> {
 }
 
 impl<'a> Buffer<'a> {
-    pub(super) fn new(upstream: &'a Upstream, path: BindingPath, remote: &str, remote_vhost: &str) -> Self {
+    pub(super) fn new(
+        upstream: &'a Upstream,
+        path: BindingPath,
+        remote: &str,
+        remote_vhost: &str,
+    ) -> Self {
         Self {
             upstream,
             queue: buffer_name(&path, remote, remote_vhost),
@@ -122,7 +127,11 @@ impl<'a> Buffer<'a> {
         source.delete_exchange(self.exchange(old)).await
     }
 
-    async fn declare_exchange(&mut self, source: &mut Endpoint, suffix: &str) -> Result<(), LinkError> {
+    async fn declare_exchange(
+        &mut self,
+        source: &mut Endpoint,
+        suffix: &str,
+    ) -> Result<(), LinkError> {
         if !self.uses_fanout {
             let (kind, rule) = (ExchangeKind::FederationUpstream, self.hop_rule());
             let declare = self.internal_exchange(suffix, kind, rule.to_arguments());
@@ -140,7 +149,12 @@ impl<'a> Buffer<'a> {
         source.declare_exchange(declare).await
     }
 
-    fn internal_exchange(&self, suffix: &str, kind: ExchangeKind, mut arguments: Table) -> DeclareExchange {
+    fn internal_exchange(
+        &self,
+        suffix: &str,
+        kind: ExchangeKind,
+        mut arguments: Table,
+    ) -> DeclareExchange {
         arguments.push(INTERNAL_PURPOSE, PURPOSE);
         DeclareExchange {
             exchange: self.exchange(suffix),
@@ -199,7 +213,12 @@ impl<'a> Buffer<'a> {
     }
 
     /// Returns a change for each binding of `all` that `others` lacks.
-    fn missing(&self, all: &BindingSet, others: &BindingSet, is_removal: bool) -> Vec<BindingChange> {
+    fn missing(
+        &self,
+        all: &BindingSet,
+        others: &BindingSet,
+        is_removal: bool,
+    ) -> Vec<BindingChange> {
         let destination = self.exchange(self.suffix);
         all.iter()
             .filter(|(identity, _)| !others.contains_key(*identity))
@@ -219,10 +238,14 @@ impl<'a> Buffer<'a> {
 
     /// Checks that nobody has deleted the exchanges through which messages reach the buffer.
     pub(super) async fn check(&self, source: &mut Endpoint) -> Result<(), LinkError> {
-        source.declare_exchange(passive_exchange(self.exchange(self.suffix))).await?;
+        source
+            .declare_exchange(passive_exchange(self.exchange(self.suffix)))
+            .await?;
         // An auto-delete exchange goes with its last binding, and is not needed until the next one.
         if !self.bound.is_empty() {
-            source.declare_exchange(passive_exchange(self.remote.clone())).await?;
+            source
+                .declare_exchange(passive_exchange(self.remote.clone()))
+                .await?;
         }
         Ok(())
     }
@@ -292,7 +315,10 @@ pub(super) async fn find_queue(
     }
 }
 
-pub(super) async fn has_exchange(source: &mut Endpoint, exchange: ExchangeName) -> Result<bool, LinkError> {
+pub(super) async fn has_exchange(
+    source: &mut Endpoint,
+    exchange: ExchangeName,
+) -> Result<bool, LinkError> {
     match source.declare_exchange(passive_exchange(exchange)).await {
         Err(error) if error.is_not_found() => Ok(false),
         declared => declared.map(|()| true),

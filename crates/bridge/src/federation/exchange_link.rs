@@ -92,7 +92,10 @@ pub(super) async fn run(
     let mut attempt = Attempt::new(link, exchange, context, source, buffer).await?;
     let set_up = attempt.set_up().await;
     let needs_fanout = &exchange.state.needs_fanout;
-    needs_fanout.store(set_up.is_err() && attempt.buffer.uses_fanout, Ordering::Relaxed);
+    needs_fanout.store(
+        set_up.is_err() && attempt.buffer.uses_fanout,
+        Ordering::Relaxed,
+    );
     if context.stop_reason().is_none() {
         set_up.map_err(|error| error.context(UPSTREAM_FAILED))?;
         attempt.forward().await?;
@@ -108,7 +111,11 @@ pub(super) async fn clean_up(
 ) -> Result<(), LinkError> {
     sleep(CLEAN_UP_DELAY).await;
     let remaining = remaining_links(&context.broker().metadata(), link, exchange);
-    if remaining.iter().flatten().any(|other| may_share_buffer(link, other)) {
+    if remaining
+        .iter()
+        .flatten()
+        .any(|other| may_share_buffer(link, other))
+    {
         return Ok(());
     }
     let (mut source, buffer) = connect(link, exchange, context).await?;
@@ -145,12 +152,8 @@ fn remaining_links(
 
 /// Returns whether two links of one exchange read from the same exchange at the same address.
 fn may_share_buffer(link: &FederationLink, other: &FederationLink) -> bool {
-    let addresses = |link: &FederationLink| -> Vec<String> {
-        let uris = link.upstream().into_iter().flat_map(|upstream| &upstream.uris);
-        uris.map(ToString::to_string).collect()
-    };
-    let own = addresses(link);
-    let is_same_broker = addresses(other).iter().any(|address| own.contains(address));
+    let upstreams = link.upstream().ok().zip(other.upstream().ok());
+    let is_same_broker = upstreams.is_some_and(|(own, other)| own.shares_address_with(other));
     link.id() == other.id() || (is_same_broker && link.remote_name() == other.remote_name())
 }
 
@@ -163,14 +166,20 @@ async fn fix_cluster_name(context: &LinkContext) -> Result<(), LinkError> {
         return Ok(());
     }
     // Nodes that do this at the same time choose the same name.
-    let first = broker.cluster_nodes().into_iter().min_by_key(|node| node.node);
+    let first = broker
+        .cluster_nodes()
+        .into_iter()
+        .min_by_key(|node| node.node);
     let name = first.map_or_else(|| options.cluster_name.clone(), |first| first.name);
     let change = MetadataChange::SetGlobalParameter {
         name: Metadata::CLUSTER_NAME.into(),
         value: PolicyValue::text(&name),
     };
     broker.apply(&change).await?;
-    tracing::info!(name, "stored the cluster name, by which federation upstreams know this broker");
+    tracing::info!(
+        name,
+        "stored the cluster name, by which federation upstreams know this broker"
+    );
     Ok(())
 }
 
@@ -257,7 +266,9 @@ impl<'a> Attempt<'a> {
     fn local_bindings(&self) -> Vec<Arc<Binding>> {
         let metadata = self.context.broker().metadata();
         let vhost = metadata.vhost(&self.link.vhost).ok();
-        vhost.map_or_else(Vec::new, |vhost| vhost.bindings_from(self.exchange.name.as_str()))
+        vhost.map_or_else(Vec::new, |vhost| {
+            vhost.bindings_from(self.exchange.name.as_str())
+        })
     }
 
     async fn set_up(&mut self) -> Result<(), LinkError> {
@@ -269,7 +280,10 @@ impl<'a> Attempt<'a> {
             // The buffer has other arguments, which only a new queue can change.
             Err(error) if has_code(&error, ReplyCode::PreconditionFailed) => {
                 let declare_interim = self.buffer.declaration(interim.clone());
-                self.forwarder.source().ensure_queue(declare_interim).await?;
+                self.forwarder
+                    .source()
+                    .ensure_queue(declare_interim)
+                    .await?;
                 self.rebind(&interim).await?;
                 self.drain_and_delete(queue.clone()).await?;
                 self.forwarder.source().declare_queue(declare).await?;
@@ -302,7 +316,9 @@ impl<'a> Attempt<'a> {
 
     async fn rebind(&mut self, queue: &QueueName) -> Result<(), LinkError> {
         let local = self.local_bindings();
-        self.buffer.rebind(self.forwarder.source(), queue, &local).await
+        self.buffer
+            .rebind(self.forwarder.source(), queue, &local)
+            .await
     }
 
     async fn consume(&mut self, queue: QueueName) -> Result<(), LinkError> {
@@ -314,7 +330,11 @@ impl<'a> Attempt<'a> {
             arguments: Table::new(),
         };
         let prefetch = self.upstream.prefetch_count;
-        self.forwarder.source().consume(consume, prefetch).await.map(drop)
+        self.forwarder
+            .source()
+            .consume(consume, prefetch)
+            .await
+            .map(drop)
     }
 
     /// Forwards all messages of a queue that is no longer bound, and deletes it. It need not exist.
@@ -325,14 +345,19 @@ impl<'a> Attempt<'a> {
                 let Some(found) = find_queue(source, &queue).await? else {
                     return Ok(());
                 };
-                match (source.is_consuming(), found.message_count, found.consumer_count) {
+                match (
+                    source.is_consuming(),
+                    found.message_count,
+                    found.consumer_count,
+                ) {
                     (true, 0, _) => source.cancel().await?,
                     (true, _, _) => {}
                     (false, 0, 0) => return source.delete_queue(queue).await,
                     (false, _, 0) => self.consume(queue.clone()).await?,
                     // Its unacknowledged messages would be deleted too.
                     (false, _, _) => {
-                        let why = format!("queue '{queue}' must be replaced but has another consumer");
+                        let why =
+                            format!("queue '{queue}' must be replaced but has another consumer");
                         return Err(LinkError::new(why));
                     }
                 }
@@ -370,7 +395,8 @@ impl<'a> Attempt<'a> {
                     }
                 }
             };
-            updated.map_err(|error| error.context("failed to keep the bindings on the upstream"))?;
+            updated
+                .map_err(|error| error.context("failed to keep the bindings on the upstream"))?;
         }
     }
 }

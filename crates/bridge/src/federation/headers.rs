@@ -114,7 +114,10 @@ mod tests {
         let mut message = Message {
             exchange: "x".into(),
             routing_key: b"k"[..].into(),
-            properties: PropertiesBuilder::new().headers(&headers).user_id("u").build(),
+            properties: PropertiesBuilder::new()
+                .headers(&headers)
+                .user_id("u")
+                .build(),
             body: Vec::new(),
             redelivered: false,
         };
@@ -132,6 +135,9 @@ mod tests {
         assert!(headers.contains_key("x-original-cc") && !headers.contains_key("CC"));
         let entries = headers.get(RECEIVED_FROM).unwrap().as_array().unwrap();
         let visits = |entry: &Value| entry.as_table()?.get(VISIT_COUNT)?.as_i64();
-        assert_eq!(entries.iter().filter_map(visits).collect::<Vec<_>>(), [2, 1]);
+        assert_eq!(
+            entries.iter().filter_map(visits).collect::<Vec<_>>(),
+            [2, 1]
+        );
     }
 }

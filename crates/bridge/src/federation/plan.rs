@@ -32,7 +32,11 @@ impl<'a> Plan<'a> {
     /// Returns all links of the vhost. Its queues are not read unless it has an upstream or a set.
     pub(super) fn all_links(mut self) -> Vec<FederationLink> {
         let (vhost, mut links) = (self.vhost, Vec::new());
-        let has_set = || vhost.parameters().any(|parameter| &*parameter.component == SET_COMPONENT);
+        let has_set = || {
+            vhost
+                .parameters()
+                .any(|parameter| &*parameter.component == SET_COMPONENT)
+        };
         if upstream::parameters(vhost).next().is_none() && !has_set() {
             return links;
         }
@@ -47,7 +51,9 @@ impl<'a> Plan<'a> {
 
     pub(super) fn of_queue(&mut self, queue: &QueueRecord) -> Vec<FederationLink> {
         let selector = self.vhost.queue_upstreams(queue);
-        self.links(selector, queue.policy.as_ref(), || Local::Queue(LocalQueue::of(queue)))
+        self.links(selector, queue.policy.as_ref(), || {
+            Local::Queue(LocalQueue::of(queue))
+        })
     }
 
     pub(super) fn of_exchange(&mut self, exchange: &ExchangeRecord) -> Vec<FederationLink> {

@@ -6,7 +6,7 @@
 //! A queue's links run on the node that runs the queue, because only that node knows whether a
 //! consumer is waiting.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::HashSet;
 use std::sync::Arc;
 
 use broker::Broker;
@@ -123,38 +123,31 @@ impl Planner {
             }
         }
         if let Some(desired) = desired {
-            self.replace(before, desired);
+            let (broker, nodes) = (&self.broker, &self.cluster.nodes);
+            let assigned = desired.into_iter().map(|link| assign(broker, nodes, link));
+            self.supervisor.replace(before, assigned);
         }
     }
 
     fn ids(&self, vhost: &VhostName, prefix: String) -> Vec<LinkId> {
         self.supervisor.ids_with_prefix(&link_id(vhost, prefix))
     }
+}
 
-    fn replace(&mut self, before: Vec<LinkId>, desired: Vec<FederationLink>) {
-        let mut kept = BTreeSet::new();
-        for mut link in desired {
-            if kept.insert(link.id()) {
-                let owner = self.assign(&mut link);
-                self.supervisor.put(link, owner);
-            }
-        }
-        for id in before.into_iter().filter(|id| !kept.contains(id)) {
-            self.supervisor.remove(id);
-        }
-    }
-
-    /// Returns the node that runs a link.
-    fn assign(&self, link: &mut FederationLink) -> Option<u64> {
-        let nodes = &self.cluster.nodes;
-        let Local::Queue(queue) = &mut link.local else {
-            return placement::owner(&link.id(), nodes);
-        };
-        let owner = self.broker.queue_node(queue.id);
-        let owner = owner.filter(|node| nodes.contains(node));
-        queue.is_available = owner.is_some();
-        owner
-    }
+/// Returns a link together with the node that runs it.
+fn assign(
+    broker: &Broker,
+    nodes: &[u64],
+    mut link: FederationLink,
+) -> (FederationLink, Option<u64>) {
+    let Local::Queue(queue) = &mut link.local else {
+        let owner = placement::owner(&link.id(), nodes);
+        return (link, owner);
+    };
+    let owner = broker.queue_node(queue.id);
+    let owner = owner.filter(|node| nodes.contains(node));
+    queue.is_available = owner.is_some();
+    (link, owner)
 }
 
 fn take_waiting(
@@ -177,7 +170,9 @@ fn desired_after(metadata: &Metadata, change: &TopologyChange) -> Option<Vec<Fed
     let links = match change {
         TopologyChange::Bindings(..) => return None,
         TopologyChange::All => Some(FederationLink::desired(metadata)),
-        TopologyChange::Vhost(name) => vhost(name).map(|vhost| Plan::new(metadata, vhost).all_links()),
+        TopologyChange::Vhost(name) => {
+            vhost(name).map(|vhost| Plan::new(metadata, vhost).all_links())
+        }
         TopologyChange::Queue(name, queue) => vhost(name).and_then(|vhost| {
             Some(Plan::new(metadata, vhost).of_queue(vhost.queue(queue.as_str())?))
         }),

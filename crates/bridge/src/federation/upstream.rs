@@ -4,14 +4,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use broker_core::federation::UpstreamSelector;
-use broker_core::metadata::{Parameter, ParameterAuthor, Vhost};
+use broker_core::metadata::{NodeId, Parameter, ParameterAuthor, PermissionRecord, Vhost};
 use broker_core::pattern::Pattern;
 use broker_core::policy_value::PolicyValue;
 use broker_core::{Metadata, VhostName};
 
 use crate::access::{check_local_access, may_forward_user_ids};
+use crate::error::LinkError;
 use crate::forward::AckMode;
 use crate::parameter::{InvalidParameter, ParameterReader};
+use crate::secret::Secret;
 use crate::uri::LinkUri;
 
 /// The component of upstreams.
@@ -28,8 +30,14 @@ const MILLISECONDS_MAX: i64 = 315_360_000_000;
 /// The settings of the links to one upstream.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Upstream {
+    /// Empty if the URI is a secret.
     pub(super) uris: Vec<LinkUri>,
+    secret_uri: Option<Secret>,
+    secret_password: Option<Secret>,
     pub(super) author: ParameterAuthor,
+    /// The author's permissions, if the upstream is a vhost of this broker. A consumer is checked
+    /// only when it starts, so a change of these must restart the links.
+    permissions: Vec<Option<PermissionRecord>>,
     pub(super) prefetch_count: u16,
     pub(super) ack_mode: AckMode,
     pub(super) reconnect_delay: Duration,
@@ -61,7 +69,14 @@ impl Upstream {
     fn with_defaults(author: &ParameterAuthor) -> Self {
         Self {
             uris: Vec::new(),
-            author: author.clone(),
+            secret_uri: None,
+            secret_password: None,
+            author: match author {
+                // It makes no difference which node has stored it.
+                ParameterAuthor::File(_) => ParameterAuthor::File(NodeId(0)),
+                other => other.clone(),
+            },
+            permissions: Vec::new(),
             prefetch_count: 1_000,
             ack_mode: AckMode::OnConfirm,
             reconnect_delay: Duration::from_secs(5),
@@ -79,14 +94,23 @@ impl Upstream {
         }
     }
 
-    pub(super) fn parse(
+    /// Only an upstream from the configuration may refer to secrets.
+    fn parse(
         name: &str,
         value: &PolicyValue,
         author: &ParameterAuthor,
     ) -> Result<Self, InvalidParameter> {
         let mut reader = ParameterReader::new(name, value);
         let mut upstream = Self::with_defaults(author);
-        reader.require("uri");
+        if author.is_file() {
+            upstream.secret_uri = Secret::read(&mut reader, "uri");
+            upstream.secret_password = Secret::read(&mut reader, "password");
+        }
+        if upstream.secret_uri.is_none() {
+            reader.require("uri");
+        } else if reader.has("uri") {
+            reader.fault("Cannot specify 'uri' and a file or variable for it");
+        }
         upstream.uris = reader.uris("uri").unwrap_or_default();
         upstream.read_keys(&mut reader);
         reader.finish().map(|()| upstream)
@@ -110,17 +134,29 @@ impl Upstream {
             *setting = between(reader, key, min, MILLISECONDS_MAX).or(*setting);
         }
         let max_hops = between(reader, "max-hops", 1, i16::MAX.into());
-        set(&mut self.max_hops, max_hops.and_then(|hops| hops.try_into().ok()));
-        set(&mut self.prefetch_count, reader.integer("prefetch-count", u16::MAX));
+        set(
+            &mut self.max_hops,
+            max_hops.and_then(|hops| hops.try_into().ok()),
+        );
+        set(
+            &mut self.prefetch_count,
+            reader.integer("prefetch-count", u16::MAX),
+        );
         set(&mut self.ack_mode, reader.ack_mode());
         set(&mut self.reconnect_delay, reader.seconds("reconnect-delay"));
         set(&mut self.trusts_user_id, reader.boolean("trust-user-id"));
         set(&mut self.binds_nowait, reader.boolean("bind-nowait"));
-        set(&mut self.queue_type, reader.one_of("queue-type", &["classic", "quorum"]));
+        set(
+            &mut self.queue_type,
+            reader.one_of("queue-type", &["classic", "quorum"]),
+        );
         let cleanup = reader.one_of("resource-cleanup-mode", &["default", "never"]);
         set(&mut self.cleans_up, cleanup.map(|mode| mode == "default"));
         let channels = reader.one_of("channel-use-mode", &["multiple", "single"]);
-        set(&mut self.uses_single_channel, channels.map(|mode| mode == "single"));
+        set(
+            &mut self.uses_single_channel,
+            channels.map(|mode| mode == "single"),
+        );
     }
 
     /// Applies the keys of a member of the set `set`. Returns the name of the member's upstream.
@@ -136,14 +172,39 @@ impl Upstream {
         reader.finish().map(|()| name)
     }
 
+    /// Returns the URIs with the current values of their secrets.
+    pub(super) async fn resolve_uris(&self) -> Result<Vec<LinkUri>, LinkError> {
+        let (uri, password) = (self.secret_uri.as_ref(), self.secret_password.as_ref());
+        crate::secret::resolve_uris(&self.uris, uri, password).await
+    }
+
+    /// Returns whether the two have an address in common, or name the same secret for it.
+    pub(super) fn shares_address_with(&self, other: &Self) -> bool {
+        let is_other = |own: &LinkUri| {
+            other
+                .uris
+                .iter()
+                .any(|uri| uri.to_string() == own.to_string())
+        };
+        self.uris.iter().any(is_other)
+            || (self.secret_uri.is_some() && self.secret_uri == other.secret_uri)
+    }
+
+    /// Returns the vhosts of this broker that its URIs name, for links of the vhost `own`.
+    fn local_vhosts(&self, own: &VhostName) -> Vec<VhostName> {
+        let local = self.uris.iter().filter(|uri| uri.is_local());
+        local.map(|uri| uri.vhost(own.as_str())).collect()
+    }
+
     /// Checks that the author may use these settings in `vhost`.
     fn check_author(&self, metadata: &Metadata, vhost: &VhostName) -> Result<(), InvalidParameter> {
-        for uri in self.uris.iter().filter(|uri| uri.is_local()) {
-            let target = uri.vhost(vhost.as_str());
+        for target in self.local_vhosts(vhost) {
             check_local_access(metadata, &self.author, vhost, &target).map_err(invalid)?;
         }
         if self.trusts_user_id && !may_forward_user_ids(metadata, &self.author) {
-            return Err(invalid("only an administrator may set trust-user-id".to_owned()));
+            return Err(invalid(
+                "only an administrator may set trust-user-id".to_owned(),
+            ));
         }
         Ok(())
     }
@@ -156,11 +217,18 @@ fn set<T>(setting: &mut T, value: Option<T>) {
 }
 
 fn between(reader: &mut ParameterReader<'_>, key: &str, min: i64, max: i64) -> Option<i64> {
-    let is_number = |value: &PolicyValue| matches!(value, PolicyValue::Integer(_) | PolicyValue::Float(_));
+    let is_number =
+        |value: &PolicyValue| matches!(value, PolicyValue::Integer(_) | PolicyValue::Float(_));
     reader.read(key, "a number", |value| is_number(value).then_some(()))?;
-    reader.read(key, &format!("an integer between {min} and {max}"), |value| {
-        value.as_integer().filter(|number| (min..=max).contains(number))
-    })
+    reader.read(
+        key,
+        &format!("an integer between {min} and {max}"),
+        |value| {
+            value
+                .as_integer()
+                .filter(|number| (min..=max).contains(number))
+        },
+    )
 }
 
 fn invalid(fault: String) -> InvalidParameter {
@@ -169,7 +237,10 @@ fn invalid(fault: String) -> InvalidParameter {
     }
 }
 
-fn set_members<'a>(name: &str, value: &'a PolicyValue) -> Result<&'a [PolicyValue], InvalidParameter> {
+fn set_members<'a>(
+    name: &str,
+    value: &'a PolicyValue,
+) -> Result<&'a [PolicyValue], InvalidParameter> {
     match value {
         PolicyValue::List(members) if members.len() <= SET_MEMBERS_MAX => Ok(members),
         _ => Err(invalid(format!(
@@ -212,8 +283,13 @@ pub(super) fn parameters(vhost: &Vhost) -> impl Iterator<Item = &Parameter> {
 }
 
 /// Returns the upstreams that a policy selects. Those that do not exist are left out.
-pub(super) fn select(metadata: &Metadata, vhost: &Vhost, selector: UpstreamSelector<'_>) -> Vec<Member> {
+pub(super) fn select(
+    metadata: &Metadata,
+    vhost: &Vhost,
+    selector: UpstreamSelector<'_>,
+) -> Vec<Member> {
     let find = |component: &str, name: &str| metadata.parameter(component, vhost.name(), name);
+    let member_of = |parameter: &Parameter| member_of(metadata, parameter);
     match selector {
         UpstreamSelector::Name(name) => Vec::from_iter(find(COMPONENT, name).map(member_of)),
         UpstreamSelector::Set(ALL) => parameters(vhost).map(member_of).collect(),
@@ -224,12 +300,15 @@ pub(super) fn select(metadata: &Metadata, vhost: &Vhost, selector: UpstreamSelec
                 .collect(),
             Err(error) => vec![Member {
                 name: text.into(),
-                upstream: Err(format!("the policy's federation-upstream-pattern is invalid: {error}")),
+                upstream: Err(format!(
+                    "the policy's federation-upstream-pattern is invalid: {error}"
+                )),
             }],
         },
         UpstreamSelector::Set(name) => match find(SET_COMPONENT, name) {
-            Some(set) => members_of_set(metadata, set)
-                .unwrap_or_else(|error| vec![unusable(set, &error)]),
+            Some(set) => {
+                members_of_set(metadata, set).unwrap_or_else(|error| vec![unusable(set, &error)])
+            }
             None => Vec::new(),
         },
     }
@@ -242,7 +321,7 @@ fn members_of_set(metadata: &Metadata, set: &Parameter) -> Result<Vec<Member>, I
         let Some(parameter) = metadata.parameter(COMPONENT, &set.vhost, name) else {
             continue;
         };
-        let mut member = member_of(parameter);
+        let mut member = member_of(metadata, parameter);
         if let Ok(upstream) = &mut member.upstream {
             Arc::make_mut(upstream).override_with(&set.name, keys)?;
         }
@@ -251,13 +330,21 @@ fn members_of_set(metadata: &Metadata, set: &Parameter) -> Result<Vec<Member>, I
     Ok(members)
 }
 
-fn member_of(parameter: &Parameter) -> Member {
-    match Upstream::parse(&parameter.name, &parameter.value, &parameter.author) {
-        Ok(upstream) => Member {
-            name: Arc::from(&*parameter.name),
-            upstream: Ok(Arc::new(upstream)),
-        },
-        Err(error) => unusable(parameter, &error),
+fn member_of(metadata: &Metadata, parameter: &Parameter) -> Member {
+    let mut upstream = match Upstream::parse(&parameter.name, &parameter.value, &parameter.author) {
+        Ok(upstream) => upstream,
+        Err(error) => return unusable(parameter, &error),
+    };
+    if let ParameterAuthor::User(user) = &parameter.author {
+        for vhost in upstream.local_vhosts(&parameter.vhost) {
+            upstream
+                .permissions
+                .push(metadata.permission(user, &vhost).cloned());
+        }
+    }
+    Member {
+        name: Arc::from(&*parameter.name),
+        upstream: Ok(Arc::new(upstream)),
     }
 }
 
@@ -265,7 +352,9 @@ fn unusable(parameter: &Parameter, error: &InvalidParameter) -> Member {
     let (component, faults) = (&parameter.component, error.summary());
     Member {
         name: Arc::from(&*parameter.name),
-        upstream: Err(format!("the {component} is invalid: {faults}; set it again")),
+        upstream: Err(format!(
+            "the {component} is invalid: {faults}; set it again"
+        )),
     }
 }
 
@@ -289,18 +378,41 @@ mod tests {
         for (keys, fault) in [
             (json!({}), "Key \"uri\" not found in up"),
             (json!({"uri": "http://u:secret@h"}), "not a valid URI"),
-            (json!({"uri": uri, "foo": 1}), "Unrecognised terms [{<<\"foo\">>,1}] in up"),
-            (json!({"uri": uri, "expires": "1"}), "expires should be a number"),
+            (
+                json!({"uri": uri, "foo": 1}),
+                "Unrecognised terms [{<<\"foo\">>,1}] in up",
+            ),
+            (
+                json!({"uri": uri, "expires": "1"}),
+                "expires should be a number",
+            ),
             (json!({"uri": uri, "max-hops": 0}), "between 1 and 32767"),
-            (json!({"uri": uri, "queue-type": "stream"}), "one of [classic,quorum]"),
-            (json!({"uri": uri, "trust-user-id": true}), "only an administrator"),
-            (json!({"uri": "amqp:///v"}), "may not connect to vhost \"v\""),
+            (
+                json!({"uri": uri, "queue-type": "stream"}),
+                "one of [classic,quorum]",
+            ),
+            (
+                json!({"uri": uri, "trust-user-id": true}),
+                "only an administrator",
+            ),
+            (
+                json!({"uri": "amqp:///v"}),
+                "may not connect to vhost \"v\"",
+            ),
+            (
+                json!({"uri": uri, "password-file": "/p"}),
+                "Unrecognised terms",
+            ),
         ] {
             let error = check_upstream(&metadata, &vhost, "up", &value(keys), &author);
             let text = error.unwrap_err().to_string();
             assert!(text.contains(fault) && !text.contains("secret"), "{text}");
         }
-        for set in [json!({"upstream": "up"}), json!([{}]), json!([{"upstream": "up", "uri": uri}])] {
+        for set in [
+            json!({"upstream": "up"}),
+            json!([{}]),
+            json!([{"upstream": "up", "uri": uri}]),
+        ] {
             let error = check_set(&metadata, &vhost, "s", &value(set), &author);
             assert!(!error.unwrap_err().to_string().contains("secret"));
         }
@@ -315,9 +427,17 @@ mod tests {
         };
         metadata.apply(&put_vhost).unwrap();
         for (component, name, json) in [
-            (COMPONENT, "eu", json!({"uri": "amqp://h", "max-hops": 2, "queue": "a"})),
+            (
+                COMPONENT,
+                "eu",
+                json!({"uri": "amqp://h", "max-hops": 2, "queue": "a"}),
+            ),
             (COMPONENT, "us", json!({})),
-            (SET_COMPONENT, "s", json!([{"upstream": "eu", "queue": "b"}, {"upstream": "none"}])),
+            (
+                SET_COMPONENT,
+                "s",
+                json!([{"upstream": "eu", "queue": "b"}, {"upstream": "none"}]),
+            ),
         ] {
             let change = MetadataChange::SetParameter {
                 component: component.into(),
@@ -331,10 +451,19 @@ mod tests {
         let selected = |selector| select(&metadata, metadata.vhost(&vhost).unwrap(), selector);
         let set = selected(UpstreamSelector::Set("s"));
         let upstream = set[0].upstream.as_ref().unwrap();
-        assert_eq!((set.len(), upstream.max_hops, upstream.queue.as_deref()), (1, 2, Some("b")));
+        assert_eq!(
+            (set.len(), upstream.max_hops, upstream.queue.as_deref()),
+            (1, 2, Some("b"))
+        );
         assert_eq!(selected(UpstreamSelector::Set(ALL)).len(), 2);
         let matching = selected(UpstreamSelector::Pattern("^u"));
-        assert!(matches!(&matching[..], [Member { upstream: Err(_), .. }]));
+        assert!(matches!(
+            &matching[..],
+            [Member {
+                upstream: Err(_),
+                ..
+            }]
+        ));
         assert!(selected(UpstreamSelector::Name("none")).is_empty());
     }
 }

@@ -8,10 +8,10 @@ use broker_core::policy_value::PolicyValue;
 use broker_core::{QueueName, VhostName};
 
 use super::properties::PropertyOverrides;
-use super::secret::Secret;
 use crate::error::LinkError;
 use crate::forward::AckMode;
 use crate::parameter::{InvalidParameter, ParameterReader};
+use crate::secret::Secret;
 use crate::uri::LinkUri;
 
 /// The vhost of a URI without a path.
@@ -243,21 +243,10 @@ impl End {
 
     /// Returns the URIs with the current values of their secrets.
     pub(super) async fn resolve_uris(&self) -> Result<Vec<LinkUri>, LinkError> {
-        let mut uris = self.uris.clone();
-        if let Some(secret) = &self.secret_uri {
-            let parsed = secret.load().await?.parse::<LinkUri>();
-            let invalid =
-                |why: String| LinkError::new(format!("{secret} is not a valid URI: {why}"));
-            uris.push(parsed.map_err(invalid)?);
-            if self.protocol == LOCAL {
-                uris.iter_mut().for_each(LinkUri::make_local);
-            }
-        }
-        if let Some(secret) = &self.secret_password {
-            let password = secret.load().await?;
-            for uri in &mut uris {
-                uri.set_password(password.clone());
-            }
+        let (uri, password) = (self.secret_uri.as_ref(), self.secret_password.as_ref());
+        let mut uris = crate::secret::resolve_uris(&self.uris, uri, password).await?;
+        if self.protocol == LOCAL {
+            uris.iter_mut().for_each(LinkUri::make_local);
         }
         Ok(uris)
     }

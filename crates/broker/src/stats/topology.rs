@@ -19,7 +19,7 @@ pub enum TopologyChange {
     Bindings(VhostName, ExchangeName),
     /// A vhost was deleted, or its policies, defaults or parameters have changed.
     Vhost(VhostName),
-    /// Anything may have changed.
+    /// Permissions have changed, or anything may have.
     All,
 }
 
@@ -55,7 +55,8 @@ impl TopologyChange {
             | E::PolicyDeleted { vhost, .. }
             | E::ParameterSet { vhost, .. }
             | E::ParameterCleared { vhost, .. } => Self::Vhost(vhost.clone()),
-            E::GlobalParameterSet { .. } | E::GlobalParameterCleared { .. } => Self::All,
+            // A link can read from another vhost than its own.
+            E::PermissionSet { .. } | E::PermissionCleared { .. } => Self::All,
             _ => return None,
         })
     }

@@ -40,15 +40,6 @@ pub(super) fn encode(request: Request) -> Result<Encoded, LinkError> {
             };
             of_queue(queue::AMQPMethod::Bind(method), bind.arguments)
         }
-        Request::UnbindQueue(bind) => {
-            let method = queue::Unbind {
-                queue: short(bind.queue)?,
-                exchange: short(bind.exchange)?,
-                routing_key: short(bind.binding_key)?,
-                ..Default::default()
-            };
-            of_queue(queue::AMQPMethod::Unbind(method), bind.arguments)
-        }
         Request::BindExchange(bind) => {
             let method = exchange::Bind {
                 destination: short(bind.destination)?,
@@ -96,6 +87,17 @@ pub(super) fn encode(request: Request) -> Result<Encoded, LinkError> {
             (MESSAGE_CHANNEL, AMQPClass::Confirm(select), Table::new())
         }
     })
+}
+
+/// Asks the broker not to reply, if this is one of the methods that links send in that way.
+pub(super) fn set_nowait(method: &mut AMQPClass) {
+    match method {
+        AMQPClass::Basic(basic::AMQPMethod::Consume(method)) => method.nowait = true,
+        AMQPClass::Basic(basic::AMQPMethod::Cancel(method)) => method.nowait = true,
+        AMQPClass::Exchange(exchange::AMQPMethod::Bind(method)) => method.nowait = true,
+        AMQPClass::Exchange(exchange::AMQPMethod::Unbind(method)) => method.nowait = true,
+        _ => {}
+    }
 }
 
 fn declare_queue(declare: DeclareQueue) -> Result<Encoded, LinkError> {

@@ -1,6 +1,6 @@
 //! Passwords and URIs that the configuration names instead of containing them.
 //!
-//! Only the reference is stored in the metadata. The node that runs the shovel reads the secret each
+//! Only the reference is stored in the metadata. The node that runs the link reads the secret each
 //! time it connects, so a replaced file takes effect at the next attempt.
 
 use std::fmt;
@@ -8,18 +8,19 @@ use std::io;
 
 use crate::error::LinkError;
 use crate::parameter::ParameterReader;
+use crate::uri::LinkUri;
 
 const FILE_BYTES_MAX: u64 = 16_384;
 
-#[derive(Debug, PartialEq, Eq)]
-pub(super) enum Secret {
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Secret {
     File(String),
     Variable(String),
 }
 
 impl Secret {
     /// Reads the keys `KEY-file` and `KEY-env`.
-    pub(super) fn read(keys: &mut ParameterReader<'_>, key: &str) -> Option<Self> {
+    pub(crate) fn read(keys: &mut ParameterReader<'_>, key: &str) -> Option<Self> {
         let file = keys.text(&format!("{key}-file"));
         let variable = keys.text(&format!("{key}-env"));
         if file.is_some() && variable.is_some() {
@@ -30,7 +31,7 @@ impl Secret {
     }
 
     /// Returns the value, without a final line break.
-    pub(super) async fn load(&self) -> Result<String, LinkError> {
+    async fn load(&self) -> Result<String, LinkError> {
         let text = match self {
             Self::File(path) => read_file(path).await.map_err(|error| error.to_string()),
             // The error would show a value that is not UTF-8.
@@ -41,6 +42,27 @@ impl Secret {
         let text = text.map_err(|why| LinkError::new(format!("cannot read {self}: {why}")))?;
         Ok(text.trim_end_matches(['\r', '\n']).to_owned())
     }
+}
+
+/// Returns `uris` and the URI in `secret_uri`, all with the password in `secret_password`.
+pub(crate) async fn resolve_uris(
+    uris: &[LinkUri],
+    secret_uri: Option<&Secret>,
+    secret_password: Option<&Secret>,
+) -> Result<Vec<LinkUri>, LinkError> {
+    let mut uris = uris.to_vec();
+    if let Some(secret) = secret_uri {
+        let parsed = secret.load().await?.parse::<LinkUri>();
+        let invalid = |why: String| LinkError::new(format!("{secret} is not a valid URI: {why}"));
+        uris.push(parsed.map_err(invalid)?);
+    }
+    if let Some(secret) = secret_password {
+        let password = secret.load().await?;
+        for uri in &mut uris {
+            uri.set_password(password.clone());
+        }
+    }
+    Ok(uris)
 }
 
 async fn read_file(path: &str) -> io::Result<String> {

@@ -1,0 +1,62 @@
+//! The requests that federation sends without waiting for a reply.
+//!
+//! A reply would arrive behind all deliveries that are under way, which the link does not read while
+//! it waits. If the broker refuses such a request, the endpoint fails.
+
+use broker::{BindExchange, Consume};
+
+use super::request::Request;
+use super::{End, Endpoint};
+use crate::error::LinkError;
+
+/// The addition or removal of a binding between two exchanges.
+pub(crate) struct BindingChange {
+    pub(crate) binding: BindExchange,
+    pub(crate) is_removal: bool,
+    pub(crate) nowait: bool,
+    /// Whether it is sent on the channel of the deliveries instead of that of the declarations.
+    pub(crate) uses_message_channel: bool,
+}
+
+impl Endpoint {
+    /// Sets the prefetch count of the consumers that are started from now on. 0 means no limit.
+    pub(crate) async fn set_prefetch(&mut self, prefetch: u16) -> Result<(), LinkError> {
+        self.call(Request::Qos(prefetch)).await.map(drop)
+    }
+
+    /// Starts a consumer, which must have a tag.
+    pub(crate) async fn consume_nowait(&mut self, consume: Consume) -> Result<(), LinkError> {
+        self.consumers.push(consume.consumer_tag.clone());
+        self.send(Request::Consume(consume), true, true).await
+    }
+
+    /// Cancels all consumers. The messages that are under way are still forwarded.
+    pub(crate) async fn cancel_nowait(&mut self) -> Result<(), LinkError> {
+        while let Some(tag) = self.consumers.pop() {
+            self.send(Request::Cancel(tag), true, true).await?;
+        }
+        Ok(())
+    }
+
+    /// Adds or removes a binding between two exchanges.
+    pub(crate) async fn change_binding(&mut self, change: BindingChange) -> Result<(), LinkError> {
+        let request = match change.is_removal {
+            true => Request::UnbindExchange(change.binding),
+            false => Request::BindExchange(change.binding),
+        };
+        self.send(request, change.nowait, change.uses_message_channel)
+            .await
+    }
+
+    async fn send(
+        &mut self,
+        request: Request,
+        nowait: bool,
+        uses_message_channel: bool,
+    ) -> Result<(), LinkError> {
+        match &mut self.end {
+            End::Local(end) => end.call(request).await.map(drop),
+            End::Remote(end) => end.send(request, nowait, uses_message_channel).await,
+        }
+    }
+}
