@@ -15,6 +15,7 @@ mod dev_cluster;
 mod external_users;
 mod fairness;
 mod faults;
+mod federation;
 mod flow_control;
 mod history;
 mod host;

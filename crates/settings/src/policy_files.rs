@@ -285,7 +285,8 @@ impl PolicyFileReader<'_> {
     }
 
     fn accept(&mut self, path: &KeyPath, vhost: &VhostName, scope: PolicyScope, form: PolicyForm) {
-        if let Err(refusal) = Policy::parse(&form, scope, PolicyOrigin::File, vhost) {
+        let parsed = Policy::parse(&form, scope, PolicyOrigin::File, vhost);
+        if let Err(refusal) = parsed.and_then(|_| value_checks::check_policy(vhost, &form)) {
             self.report_refusal(path, scope, &refusal);
             return;
         }
@@ -323,7 +324,8 @@ impl PolicyFileReader<'_> {
             definition: Some(definition.clone()),
             ..PolicyForm::default()
         };
-        let parsed = Policy::parse(&form, PolicyScope::User, PolicyOrigin::File, vhost);
+        let parsed = Policy::parse(&form, PolicyScope::User, PolicyOrigin::File, vhost)
+            .and_then(|_| value_checks::check_policy(vhost, &form));
         let is_duplicate = parsed.is_ok() && !self.seen.defaults.insert(vhost.clone());
         match parsed {
             Ok(_) if is_duplicate => {
@@ -480,7 +482,7 @@ fn with_unit(key: &str, value: &Value) -> Result<PolicyValue, ScalarError> {
     Ok(i64::try_from(number).map_or(PolicyValue::text(text), PolicyValue::Integer))
 }
 
-fn to_policy_value(value: &Value) -> PolicyValue {
+pub(crate) fn to_policy_value(value: &Value) -> PolicyValue {
     match value {
         Value::Null => PolicyValue::Null,
         Value::Bool(truth) => PolicyValue::Bool(*truth),

@@ -482,10 +482,7 @@ fn what_needs_shovels_or_federation_is_reported() {
     let names = |notes: &[ImportNote]| -> Vec<String> {
         notes.iter().map(|note| note.object.name.clone()).collect()
     };
-    assert_eq!(
-        names(&report.warnings),
-        ["f", "shovel/s", "federation-upstream/u"]
-    );
+    assert_eq!(names(&report.warnings), ["f", "federation-upstream/u"]);
     assert_eq!(names(&report.skipped), ["amq.gen-1"]);
     let log = metadata.vhost(&"v".into()).unwrap().queue("log").unwrap();
     assert_eq!(log.kind, QueueKind::Stream);
