@@ -32,6 +32,7 @@ const TESTS = [
   features.loginRefusesAWrongPassword,
   features.hostileNamesAndBodiesStayText,
   features.aQueueIsPausedAndDeletedByKeyboard,
+  features.aStreamIsDeclaredAndBrowsedFromAnOffset,
   features.listsHavePagesColumnsAndBulkActions,
   features.exchangesTestRoutesAndShowDelayedMessages,
   features.aUserIsEditedWithoutLosingThePassword,

@@ -3,6 +3,7 @@
 //! It looks at the broker from outside only: no crate of the broker is used here, its codec least
 //! of all, so that the tests and the broker cannot share a mistake.
 
+pub mod auth_service;
 mod broker_log;
 pub mod broker_process;
 pub mod channel;
@@ -15,6 +16,7 @@ pub mod ports;
 pub mod programs;
 pub mod request;
 pub mod socket;
+pub mod stream;
 pub mod vhost;
 pub mod wire;
 

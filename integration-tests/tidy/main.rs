@@ -46,6 +46,7 @@ const BROKER_MODULES: &[&str] = &[
     "replication",
     "engine",
     "queue",
+    "stream",
     "log",
     "client",
     "metadata",

@@ -6,7 +6,7 @@
 //! only values and properties.
 //!
 //! Start with [`metadata`] for the topology, [`router`] for the path from an exchange to queues,
-//! and [`queue`] for the queue state machine. [`Refusal`] is the error type.
+//! [`queue`] for the queue state machine and [`stream`] for streams. [`Refusal`] is the error type.
 
 pub mod arguments;
 pub mod audit;
@@ -16,6 +16,7 @@ pub mod dead_letter;
 pub mod definitions;
 pub mod exchange;
 pub mod expiration;
+pub mod federation;
 pub mod flow;
 pub mod grants;
 mod ids;
@@ -35,6 +36,7 @@ pub mod router;
 pub mod setting_shapes;
 pub mod settings;
 mod settlement;
+pub mod stream;
 pub mod time;
 pub mod value_checks;
 

@@ -13,6 +13,8 @@ pub(crate) mod incoming_body;
 mod limits;
 pub(crate) mod node;
 mod queue_access;
+mod stream_access;
+mod stream_consumer;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -106,7 +108,7 @@ impl Session {
     /// Replaces the session's external user, for the channels that are opened later and for the
     /// time at which the connection is closed. Open channels need [`Channel::set_external_user`].
     pub fn set_external_user(&self, user: ExternalUser) {
-        *self.external.lock() = Some(Box::new(ExternalLogin::new(user, &self.state)));
+        *self.external.lock() = Some(Box::new(ExternalLogin::new(user, &self.node, &self.state)));
     }
 
     /// Like [`Session::check_vhost_access`], also for an external user.

@@ -8,9 +8,9 @@ use clap::{Args, Parser, Subcommand};
 use serde_json::{Map, Value};
 
 use crate::commands::{
-    bind, close, cluster, completions, context, declare, definitions, delete, dev, disk, doctor,
-    events, health, list, man_pages, messages, policy, publisher, purge, queue, redrive, route,
-    show, status, top, wait,
+    audit, bind, close, cluster, completions, context, declare, definitions, delete, dev, disk,
+    doctor, events, health, list, man_pages, messages, policy, publisher, purge, queue, redrive,
+    route, show, status, top, wait,
 };
 use crate::failure::{Failure, Result};
 use crate::output::{Format, TableStyle};
@@ -130,7 +130,7 @@ pub(crate) enum Command {
     Redrive(redrive::Redrive),
     /// Show which queues a message would be routed to, and why.
     Route(route::Route),
-    /// Diagnose, pause or resume a queue.
+    /// Diagnose, pause or resume a queue, or manage a stream's named offsets.
     #[command(subcommand)]
     Queue(queue::Queue),
     /// Check, compare and apply policy files.
@@ -168,7 +168,7 @@ pub(crate) enum Command {
     /// Stream broker events as they happen.
     Events(events::Events),
     /// Show who changed, purged or closed what, and failed logins, newest first.
-    Audit(crate::commands::audit::Audit),
+    Audit(audit::Audit),
     /// Check the broker for problems and list them, most severe first.
     Doctor(doctor::Doctor),
     /// Run a health check.

@@ -60,6 +60,11 @@ pub trait Transport: Send + Sync {
     }
     /// Returns whether the link to the node is currently up.
     fn is_up(&self, to: NodeId) -> bool;
+    /// Returns whether the link to the node is up and the node has recently read from it. This
+    /// turns false well before a link that loses its packets counts as broken.
+    fn is_responsive(&self, to: NodeId) -> bool {
+        self.is_up(to)
+    }
     /// Returns whether the link to the node is up and goes through another node.
     fn is_relayed(&self, to: NodeId) -> bool {
         let _ = to;
@@ -86,6 +91,11 @@ pub trait Transport: Send + Sync {
 pub trait Service: Send + Sync {
     /// Handles a message. The next message from the same node waits until this returns.
     fn message(&self, from: NodeId, message: Bytes);
+    /// Runs `work`, which dispatches the frames of one read or applies one entry, so that the
+    /// service can batch its output.
+    fn run_turn(&self, work: &mut dyn FnMut()) {
+        work();
+    }
     /// Called when the link to the node comes up.
     fn up(&self, node: NodeId);
     /// Called when the link to the node breaks. Messages may have been lost in both directions.
@@ -199,6 +209,12 @@ impl Links {
         self.transport.get().is_some_and(|to| to.is_up(node))
     }
 
+    /// See [`Transport::is_responsive`].
+    pub(crate) fn is_responsive(&self, node: NodeId) -> bool {
+        let transport = self.transport.get();
+        transport.is_some_and(|transport| transport.is_responsive(node))
+    }
+
     /// Returns whether the link to the node is up and goes through another node.
     pub fn is_relayed(&self, node: NodeId) -> bool {
         self.transport.get().is_some_and(|to| to.is_relayed(node))
@@ -213,6 +229,19 @@ impl Links {
     /// Sends a message to the service of another node. Returns false if it cannot be queued.
     pub fn message(&self, to: NodeId, message: &[u8]) -> bool {
         self.send(to, LinkFrameKind::Message, StreamId(0), 0, message)
+    }
+
+    /// Like [`Links::message`], for a message of about `bytes` bytes that `write` appends directly
+    /// to its frame.
+    pub fn write_message(
+        &self,
+        to: NodeId,
+        bytes: usize,
+        write: impl FnOnce(&mut Vec<u8>),
+    ) -> bool {
+        let mut frame = Frame::begin(LinkFrameKind::Message, StreamId(0), 0, bytes);
+        write(&mut frame);
+        self.send_frame(to, frame.into())
     }
 
     /// Like [`Links::message`], for a small message that may overtake earlier ones.
@@ -259,6 +288,14 @@ impl Links {
             let (kind, body) = (LinkFrameKind::Outcome, [OUTCOME_NOT_LEADER]);
             // If the link back is down, the sender abandons the batch when that link comes up.
             let _ = self.send(from, kind, frame.group, frame.number, &body);
+        }
+    }
+
+    /// See [`Service::run_turn`].
+    pub(crate) fn run_turn(&self, work: &mut dyn FnMut()) {
+        match self.service.get().and_then(Weak::upgrade) {
+            Some(service) => service.run_turn(work),
+            None => work(),
         }
     }
 
@@ -392,10 +429,11 @@ impl Links {
         number: u64,
         body: &[u8],
     ) -> bool {
-        let (transport, frame) = (
-            self.transport.get(),
-            Frame::write(kind, group, number, body),
-        );
+        self.send_urgent_frame(to, Frame::write(kind, group, number, body))
+    }
+
+    pub(crate) fn send_urgent_frame(&self, to: NodeId, frame: Bytes) -> bool {
+        let transport = self.transport.get();
         transport.is_some_and(|transport| transport.send_urgent(to, frame))
     }
 

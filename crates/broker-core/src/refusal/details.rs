@@ -139,6 +139,15 @@ pub enum ArgumentError {
     /// The number is 0, but must be at least 1.
     #[error("{{value_zero,0}}")]
     Zero,
+    /// The value is not a position in a stream.
+    #[error("{{invalid_stream_offset_arg,{0}}}")]
+    StreamOffset(Box<str>),
+    /// A filter has no values, or more than this many.
+    #[error("\"expected 1 to {0} filter values\"")]
+    FilterValueCount(usize),
+    /// A name is empty, or longer than this many bytes.
+    #[error("\"expected a name of 1 to {0} bytes\"")]
+    NameLength(usize),
 }
 
 /// How an argument or flag of a redeclaration differs from that of the existing object.
@@ -265,6 +274,12 @@ pub enum ExchangeArgumentError {
     /// `hash-property` names a property that cannot be hashed.
     #[error("Unsupported property: {0}")]
     UnsupportedHashProperty(Box<str>),
+    /// An `x-federation-upstream` exchange has no `x-max-hops`.
+    #[error("Argument x-max-hops missing")]
+    MaxHopsMissing,
+    /// `x-max-hops` is not an integer.
+    #[error("Argument x-max-hops must be of type long")]
+    MaxHopsType,
 }
 
 /// Why a policy is invalid. `Display` gives the complete reason that the HTTP API shows.
@@ -317,6 +332,11 @@ pub enum PolicyError {
     /// The key existed only in older RabbitMQ releases.
     #[error("Validation failed\n\nuse of deprecated {0} argument is not permitted\n")]
     Retired(Box<str>),
+    /// More than one key selects federation upstreams.
+    #[error(
+        "Validation failed\n\ncannot specify federation-upstream, federation-upstream-set or federation-upstream-pattern together\n"
+    )]
+    SeveralUpstreamKeys,
 }
 
 /// Why the limits of a vhost or a user are invalid.

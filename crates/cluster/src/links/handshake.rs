@@ -66,6 +66,8 @@ pub enum Capability {
     Routing,
     /// Queues can be paused and can limit their consumers, and a consumer's prefetch can change.
     QueueControls,
+    /// The metadata can hold exchanges of type `x-federation-upstream`.
+    FederationExchanges,
     /// A channel's node tells a queue's leader the name of its client, and queue statistics include
     /// the time at prefetch.
     ConsumerStats,
@@ -79,11 +81,15 @@ pub enum Capability {
     ActiveConsumers,
     /// A query of the HTTP API may come from a user of an external authentication back end.
     ExternalUsers,
+    /// Queues can be streams, with their commands in batches, their calls and their statistics.
+    Streams,
     /// A large frame may arrive in pieces, with urgent frames in between.
     FramePieces,
     /// The HTTP API answers queries about problems, traffic, blocked queues, memory, disk usage,
     /// replica groups, dead letters and delayed messages.
     ExtendedQueries,
+    /// The leader of a group tells other nodes its committed members.
+    CommittedMembers,
 }
 
 impl Capability {
@@ -104,6 +110,7 @@ impl Capability {
             Self::AuditTrail => 14,
             Self::Backups | Self::SharedCapacity => 11,
             Self::ExtendedStats | Self::Routing => 12,
+            Self::FederationExchanges => 14,
             Self::QueueControls
             | Self::ConsumerStats
             | Self::RuleUpgrade
@@ -111,6 +118,8 @@ impl Capability {
             | Self::ActiveConsumers
             | Self::FramePieces
             | Self::ExtendedQueries => 13,
+            Self::CommittedMembers => 14,
+            Self::Streams => 14,
         }
     }
 }

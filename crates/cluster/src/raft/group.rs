@@ -33,6 +33,10 @@ use crate::machine::{Abandoned, SnapshotMachine};
 /// member that is receiving a snapshot.
 const KEPT_FOR_SNAPSHOT_BYTES_MAX: usize = 512 << 20;
 
+/// openraft syncs each of a leader's entries on its own, and every entry costs several frames, so
+/// more entries in flight only make each of them smaller.
+const IN_FLIGHT_WHEN_BUSY: usize = 2;
+
 /// A replica group with members on several nodes.
 pub struct RaftGroup<M: SnapshotMachine> {
     shared: Arc<GroupState<M>>,
@@ -194,6 +198,21 @@ impl<M: SnapshotMachine> RaftGroup<M> {
         self.is_leading() && !self.shared.is_transferring() && self.shared.has_lease_now()
     }
 
+    /// Returns the members, if this node is certainly the leader and no change of them is
+    /// uncommitted. The members in [`ReplicaGroup::status`] can be outdated or be revoked.
+    pub fn committed_members(&self) -> Option<Vec<NodeId>> {
+        let metrics = self.shared.raft()?.server_metrics();
+        let stored = Arc::clone(&metrics.borrow().membership_config);
+        let applied = self.shared.applied_index.load(Ordering::Acquire);
+        let is_applied = stored.log_id().is_some_and(|id| id.index < applied);
+        match &stored.membership().get_joint_config()[..] {
+            [voters] if is_applied && self.has_quorum_lease() => {
+                Some(voters.iter().copied().map(NodeId).collect())
+            }
+            _ => None,
+        }
+    }
+
     /// Returns whether this node is the leader because the previous one chose it as its successor.
     pub fn leads_by_transfer(&self) -> bool {
         let term = self.shared.leading_term();
@@ -257,6 +276,16 @@ impl<M: SnapshotMachine> ReplicaGroup<M::Context> for RaftGroup<M> {
 
     fn in_flight(&self) -> usize {
         self.shared.in_flight.load(Ordering::Acquire)
+    }
+
+    fn in_flight_when_busy(&self) -> usize {
+        static N: OnceLock<usize> = OnceLock::new(); // EXPERIMENT
+        return *N.get_or_init(|| {
+            std::env::var("X_FLIGHT")
+                .ok()
+                .and_then(|n| n.parse().ok())
+                .unwrap_or(IN_FLIGHT_WHEN_BUSY)
+        }); // EXPERIMENT
     }
 
     fn has_capacity(&self) -> bool {

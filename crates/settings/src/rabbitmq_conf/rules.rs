@@ -415,7 +415,10 @@ pub(super) const KEYS: &[(&str, Rule)] = &[
     ),
     (
         "management.disable_basic_auth",
-        Rule::Unprotected("false", &[], "the HTTP API accepts passwords"),
+        Rule::Combined(
+            "management_oauth2.disable_basic_auth",
+            "an error without the back end `oauth2`",
+        ),
     ),
     (
         "management.restrictions.operator_policy_changes.disabled \
@@ -772,7 +775,7 @@ pub(super) const KEYS: &[(&str, Rule)] = &[
     (
         "stream.** mqtt.** stomp.** web_mqtt.** web_stomp.** amqp1_0.** \
          session_max_per_connection link_max_per_session",
-        Rule::Unsupported("", "only AMQP 0-9-1 is served, and there are no streams"),
+        Rule::Unsupported("", "only AMQP 0-9-1 is served, also for streams"),
     ),
     (
         "prometheus.path",

@@ -27,6 +27,7 @@ use crate::format::ids::{ENTRY_ID_MAX, METADATA_STORE, first_id_after};
 use crate::format::message_ref::MessageRef;
 use crate::queue::{Queue, QueueState};
 use crate::replication::Replication;
+use crate::stats::topology::TopologyChange;
 
 const DECLARATION_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
@@ -62,6 +63,7 @@ pub(super) fn install_metadata(
     // Drop the stores of deleted queues whose declarations have not been replayed since the start.
     replication.drop_deleted_stores(replication.storage.segments().stores());
     update_tenants(replication, tenants_before);
+    replication.stats.topology.send(TopologyChange::All);
     Ok(())
 }
 
@@ -212,6 +214,16 @@ fn install_queue(
     index: u64,
     runs: impl Iterator<Item = MessageRun>,
 ) -> Result<(), SnapshotError> {
+    if let Some(stream) = &queue.stream {
+        let pieces = runs.flat_map(|run| match run {
+            Ok(pieces) => pieces.into_iter().map(Ok).collect(),
+            Err(error) => vec![Err(error)],
+        });
+        super::stream::install(replication, stream, pieces)?;
+        // The stream may have been deleted in the meantime.
+        replication.drop_deleted_stores(vec![queue.store()]);
+        return Ok(());
+    }
     let (store, segments) = (queue.store(), replication.storage.segments());
     let mut successor = QueueBuilder {
         engine: replication,

@@ -3,11 +3,6 @@
 /// The settings that are accepted only for compatibility.
 const WITHOUT_EFFECT: &[&str] = &[
     "consumer-disconnected-timeout",
-    "federation-upstream",
-    "federation-upstream-pattern",
-    "federation-upstream-set",
-    "initial-cluster-size",
-    "max-age",
     "max-in-memory-bytes",
     "max-in-memory-length",
     "queue-leader-locator",
@@ -15,7 +10,6 @@ const WITHOUT_EFFECT: &[&str] = &[
     "queue-mode",
     "queue-version",
     "stream-filter-size-bytes",
-    "stream-max-segment-size-bytes",
     "target-group-size",
 ];
 
@@ -86,6 +80,18 @@ const DESCRIPTIONS: &[(&str, &str)] = &[
         "The queue is deleted when it has been unused for this long",
     ),
     (
+        "federation-upstream",
+        "The upstream from which messages are federated",
+    ),
+    (
+        "federation-upstream-pattern",
+        "Federates from the upstreams whose names match this regular expression",
+    ),
+    (
+        "federation-upstream-set",
+        "Federates from this set of upstreams; the set all has every upstream",
+    ),
+    (
         "flow-resume-capacity",
         "The bytes at which blocked publishers resume; by default the capacity",
     ),
@@ -97,6 +103,11 @@ const DESCRIPTIONS: &[(&str, &str)] = &[
         "hold-timeout",
         "How long a blocked publisher's message waits before it is nacked",
     ),
+    ("initial-cluster-size", "The number of a stream's replicas"),
+    (
+        "max-age",
+        "How long a stream keeps its messages: a number and Y, M, D, h, m or s",
+    ),
     (
         "max-consumers",
         "Further consumers are refused at this number",
@@ -107,7 +118,7 @@ const DESCRIPTIONS: &[(&str, &str)] = &[
     ),
     (
         "max-length-bytes",
-        "The most bytes of ready messages; overflow says what happens beyond it",
+        "The most bytes of ready messages, or those beyond which a stream drops its oldest",
     ),
     ("max-priority", "The highest priority of a message"),
     (
@@ -134,12 +145,16 @@ const DESCRIPTIONS: &[(&str, &str)] = &[
     ),
     (
         "queue-type",
-        "A quorum queue is replicated, and a classic queue is on one node",
+        "A classic queue is on one node, a quorum queue is replicated, and a stream is a log",
     ),
     ("quorum-initial-group-size", "The number of replicas"),
     (
         "single-active-consumer",
         "Whether only one consumer at a time receives messages",
+    ),
+    (
+        "stream-max-segment-size-bytes",
+        "The size of the segments in which a stream drops its oldest messages",
     ),
 ];
 
