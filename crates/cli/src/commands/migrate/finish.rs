@@ -196,7 +196,7 @@ impl Round {
                 shovel.and_then(|shovel| shovel.reason.as_ref()),
                 queue.messages,
             ) {
-                (Some(reason), _) => format!("its shovel has failed: {reason}"),
+                (Some(reason), _) => format!("its shovel reports: {reason}"),
                 (None, Some(0)) => return None,
                 (None, Some(count)) => format!(
                     "{} left, {} unacknowledged",

@@ -161,7 +161,7 @@ fn queue_rows(
             (_, Some(shovel), _) if shovel.state == Shovel::TERMINATED => {
                 ("error".to_owned(), shovel.reason.as_deref())
             }
-            (_, Some(_), _) => ("draining".to_owned(), None),
+            (_, Some(shovel), _) => ("draining".to_owned(), shovel.reason.as_deref()),
             (_, _, Some(link)) => (link.status.clone(), link.error.as_deref()),
             _ => ("none".to_owned(), None),
         };

@@ -133,7 +133,9 @@ pub(super) fn of_plugins_and_protocols(brokers: &Brokers, report: &mut Report) -
     let enabled: BTreeSet<&str> = enabled.filter_map(Value::as_str).collect();
     for plugin in enabled {
         // The others are libraries that plugins depend on.
-        let is_feature = plugin.starts_with("rabbitmq_") && !plugin.ends_with("_common");
+        let is_feature = plugin.starts_with("rabbitmq_")
+            && !plugin.ends_with("_common")
+            && !plugin.ends_with("_client");
         if is_feature && !plugins::BUILT_IN.contains(&plugin) {
             let reason = "it is not built in, and plugins cannot be loaded";
             report.unsupported.push(item("plugin", "", plugin, reason));
