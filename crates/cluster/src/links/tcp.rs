@@ -85,12 +85,13 @@ impl TcpTransport {
             },
             peers: Arc::default(),
         });
+        // First, because the service sends a message as soon as a link is up.
+        links.connect(Arc::clone(&transport) as Arc<dyn Transport>);
         let (terms, others) = (transport.config.clone(), Arc::clone(&transport.peers));
         tokio::spawn(listen(Arc::downgrade(links), terms, others));
         for (node, address) in peers {
             transport.set_peer(node, &address);
         }
-        links.connect(Arc::clone(&transport) as Arc<dyn Transport>);
         transport
     }
 
