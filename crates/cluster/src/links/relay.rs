@@ -31,6 +31,8 @@ const DIRECT_HEAD_START: Duration = Duration::from_millis(500);
 const RELAY_HEAD_START: Duration = Duration::from_millis(500);
 /// How often a direct connection is tried while the link is relayed.
 const DIRECT_RETRY_EVERY: Duration = Duration::from_secs(2);
+/// How long a new direct connection is tried before a relayed one is used.
+const DIRECT_LAST_TRY: Duration = Duration::from_millis(200);
 
 /// A direct or relayed stream to another node.
 pub(super) enum LinkPath {
@@ -54,8 +56,25 @@ impl LinkPath {
     }
 }
 
-/// Returns the first connection to the node that succeeds. The direct one gets a head start.
+/// Connects to the node, directly if possible.
 pub(super) async fn connect(
+    peer: &Peer,
+    terms: &LinkConfig,
+    others: &Peers,
+) -> Result<LinkPath, LinkError> {
+    let path = first_connection(peer, terms, others).await?;
+    // The node may have started since the direct attempt. Replacing a relayed link later would
+    // requeue the deliveries that depend on it.
+    if path.relay_node().is_some()
+        && let Ok(Ok(stream)) = timeout(DIRECT_LAST_TRY, peer.dial(terms)).await
+    {
+        return Ok(LinkPath::Direct(stream));
+    }
+    Ok(path)
+}
+
+/// Returns the first connection to the node that succeeds. The direct one gets a head start.
+async fn first_connection(
     peer: &Peer,
     terms: &LinkConfig,
     others: &Peers,
@@ -79,7 +98,11 @@ pub(super) async fn connect(
             },
         };
     };
-    around.await.ok_or(why)
+    // A relay that has lost power stays silent for seconds.
+    tokio::select! {
+        way = around => way.ok_or(why),
+        stream = retry_direct(peer, terms, DIRECT_HEAD_START) => Ok(LinkPath::Direct(stream)),
+    }
 }
 
 /// Asks one node after another to relay the link, and returns the first link that comes up.
@@ -123,8 +146,12 @@ async fn request_relay(
 
 /// Retries until a direct connection to the node succeeds.
 pub(super) async fn await_direct(peer: &Peer, terms: &LinkConfig) -> Box<dyn LinkStream> {
+    retry_direct(peer, terms, DIRECT_RETRY_EVERY).await
+}
+
+async fn retry_direct(peer: &Peer, terms: &LinkConfig, every: Duration) -> Box<dyn LinkStream> {
     loop {
-        sleep(DIRECT_RETRY_EVERY).await;
+        sleep(every).await;
         if let Ok(stream) = peer.dial(terms).await {
             return stream;
         }
