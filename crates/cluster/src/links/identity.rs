@@ -22,19 +22,28 @@
 //!
 //! Each process has a random *incarnation*. While one incarnation of a node has a link to this
 //! node, any other is refused, so a second process with the same number cannot displace the first.
+//!
+//! A power loss leaves the links of the previous incarnation open. So a new one waits until the
+//! previous one sends something, which proves that it runs, or until its links time out. If both
+//! have the same directory, a second of silence is enough.
 
 use std::collections::HashMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
 use std::{fmt, io};
 
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, sleep};
 
 use crate::group::NodeId;
 
 /// How many directories a node without a cluster id remembers having linked with.
 const LINKED_MAX: usize = 1024;
+/// After this silence, two heartbeat intervals, an incarnation yields to one from the same directory.
+const REPLACED_AFTER: Duration = Duration::from_secs(1);
+const CLAIM_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The random id of a data directory or of a cluster; 32 hexadecimal digits as text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -203,8 +212,8 @@ pub struct NodeIdentity {
     store: StoreIdentity,
     is_blank: AtomicBool,
     incarnation: u64,
-    /// For each node with open links to this one: its incarnation and the number of links.
-    incoming: Mutex<HashMap<NodeId, (u64, usize)>>,
+    /// The incarnation of each node that has open links to this one.
+    incoming: Mutex<HashMap<NodeId, Weak<Claim>>>,
 }
 
 impl fmt::Debug for NodeIdentity {
@@ -270,20 +279,49 @@ impl NodeIdentity {
         self.update(|stored| stored.after_handshake(peer, self.is_blank.load(Ordering::Acquire)))
     }
 
-    /// Reserves a node's number for one incarnation, for as long as the claim lives.
-    pub(super) fn claim(
-        self: &Arc<Self>,
+    /// Reserves a node's number for one incarnation, for as long as the claim lives. If another one
+    /// has it, waits until that is known to be running or to have ended.
+    pub(super) async fn claim(
+        &self,
         node: NodeId,
-        incarnation: u64,
-    ) -> Result<Claim, IdentityError> {
-        let mut incoming = self.incoming.lock();
-        let (holder, links) = incoming.entry(node).or_insert((incarnation, 0));
-        if *holder != incarnation {
-            return Err(IdentityError::Duplicate(node));
+        peer: Introduction,
+    ) -> Result<Arc<Claim>, IdentityError> {
+        let asked_at = Instant::now();
+        loop {
+            if let Some(claim) = self.try_claim(node, peer, asked_at)? {
+                return Ok(claim);
+            }
+            sleep(CLAIM_POLL_INTERVAL).await;
         }
-        *links += 1;
-        let identity = Arc::clone(self);
-        Ok(Claim { identity, node })
+    }
+
+    fn try_claim(
+        &self,
+        node: NodeId,
+        peer: Introduction,
+        asked_at: Instant,
+    ) -> Result<Option<Arc<Claim>>, IdentityError> {
+        let mut incoming = self.incoming.lock();
+        if let Some(held) = incoming.get(&node).and_then(Weak::upgrade) {
+            if held.holder.incarnation == peer.incarnation {
+                return Ok(Some(held));
+            }
+            let heard_at = *held.heard_at.lock();
+            if heard_at > asked_at {
+                return Err(IdentityError::Duplicate(node));
+            }
+            if held.holder.directory_id != peer.directory_id || heard_at.elapsed() < REPLACED_AFTER
+            {
+                return Ok(None);
+            }
+        }
+        let claim = Arc::new(Claim {
+            holder: peer,
+            heard_at: Mutex::new(Instant::now()),
+        });
+        incoming.retain(|_, held| held.strong_count() > 0);
+        incoming.insert(node, Arc::downgrade(&claim));
+        Ok(Some(claim))
     }
 
     fn update(
@@ -303,21 +341,16 @@ impl NodeIdentity {
     }
 }
 
-/// Reserves a node's number while one link from it is open.
+/// Reserves a node's number for one incarnation. All open links from that incarnation share it.
 pub(super) struct Claim {
-    identity: Arc<NodeIdentity>,
-    node: NodeId,
+    holder: Introduction,
+    heard_at: Mutex<Instant>,
 }
 
-impl Drop for Claim {
-    fn drop(&mut self) {
-        let mut incoming = self.identity.incoming.lock();
-        if let Some((_, links)) = incoming.get_mut(&self.node) {
-            *links -= 1;
-            if *links == 0 {
-                incoming.remove(&self.node);
-            }
-        }
+impl Claim {
+    /// Records that the holder has sent something, and so is still running.
+    pub(super) fn renew(&self) {
+        *self.heard_at.lock() = Instant::now();
     }
 }
 
@@ -385,16 +418,43 @@ pub(super) mod tests {
         assert_eq!(node.cluster_id(), None);
     }
 
-    #[test]
-    fn a_number_is_free_again_when_the_last_link_of_its_holder_ends() {
-        let (node, peer) = (identity(), NodeId(3));
-        let [first, second] = [7, 7].map(|incarnation| node.claim(peer, incarnation).unwrap());
+    const PEER: NodeId = NodeId(3);
+
+    /// Returns two incarnations of one directory.
+    fn incarnations() -> [Introduction; 2] {
+        let own = identity().introduction();
+        [7, 8].map(|incarnation| Introduction { incarnation, ..own })
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_number_is_free_again_when_the_last_link_of_its_holder_ends() {
+        let (node, holder) = (identity(), identity().introduction());
+        let first = node.claim(PEER, holder).await.unwrap();
+        let second = node.claim(PEER, holder).await.unwrap();
         drop(first);
-        assert!(matches!(
-            node.claim(peer, 8),
-            Err(IdentityError::Duplicate(_))
-        ));
+        let other = identity().introduction();
+        let waited = tokio::time::timeout(REPLACED_AFTER * 2, node.claim(PEER, other)).await;
+        assert!(waited.is_err());
         drop(second);
-        assert!(node.claim(peer, 8).is_ok());
+        assert!(node.claim(PEER, other).await.is_ok());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_restarted_node_replaces_its_silent_incarnation() {
+        let (node, [old, new]) = (identity(), incarnations());
+        let _open_link = node.claim(PEER, old).await.unwrap();
+        assert!(node.claim(PEER, new).await.is_ok());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_copy_of_a_running_node_is_a_duplicate() {
+        let (node, [original, copy]) = (identity(), incarnations());
+        let link = node.claim(PEER, original).await.unwrap();
+        let heartbeat = async {
+            sleep(REPLACED_AFTER / 2).await;
+            link.renew();
+        };
+        let (refused, ()) = tokio::join!(node.claim(PEER, copy), heartbeat);
+        assert!(matches!(refused, Err(IdentityError::Duplicate(_))));
     }
 }

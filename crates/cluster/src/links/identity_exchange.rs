@@ -34,7 +34,7 @@ pub(super) async fn exchange<S: AsyncRead + AsyncWrite + Unpin>(
     identity: &Arc<NodeIdentity>,
     version: u16,
     role: HandshakeRole,
-) -> Result<Option<Claim>, LinkError> {
+) -> Result<Option<Arc<Claim>>, LinkError> {
     if version < Capability::Identities.since() {
         identity.admit_peer(None)?;
         return Ok(None);
@@ -42,15 +42,14 @@ pub(super) async fn exchange<S: AsyncRead + AsyncWrite + Unpin>(
     write_introduction(stream, identity.introduction()).await?;
     let peer = read_introduction(stream).await?;
     let own = Arc::clone(identity);
-    let decided = tokio::task::spawn_blocking(move || {
-        // The cluster first: a foreign node must not hold a member's number even for a moment.
-        own.admit_peer(Some(peer))?;
-        match role {
-            HandshakeRole::Acceptor(dialer) => own.claim(dialer, peer.incarnation).map(Some),
-            HandshakeRole::Dialer(_) => Ok(None),
-        }
-    });
-    let decided = decided.await.map_err(io::Error::other)?;
+    // The cluster first: a foreign node must not hold a member's number even for a moment.
+    let admitted = tokio::task::spawn_blocking(move || own.admit_peer(Some(peer)));
+    let admitted = admitted.await.map_err(io::Error::other)?;
+    let decided = match (admitted, role) {
+        (Err(error), _) => Err(error),
+        (Ok(()), HandshakeRole::Acceptor(dialer)) => identity.claim(dialer, peer).await.map(Some),
+        (Ok(()), HandshakeRole::Dialer(_)) => Ok(None),
+    };
     let verdict = match decided {
         Ok(_) => ACCEPTED,
         Err(IdentityError::Duplicate(_)) => DUPLICATE,

@@ -82,7 +82,7 @@ async fn serve(
             identity_exchange::exchange(&mut stream, &terms.identity, version, role).await?;
         Ok((stream, from, claim))
     };
-    let (mut stream, from, _claim) = time::timeout(HANDSHAKE_TIME_MAX, accepting)
+    let (mut stream, from, claim) = time::timeout(HANDSHAKE_TIME_MAX, accepting)
         .await
         .unwrap_or(Err(LinkError::TimedOut))?;
     let mut buffer = BytesMut::with_capacity(READ_BYTES);
@@ -101,6 +101,9 @@ async fn serve(
         let Some(links) = links.upgrade() else {
             return Ok(());
         };
+        if let Some(claim) = &claim {
+            claim.renew();
+        }
         let known = links.peer_status(from);
         while let Some(frame) = next_frame(&mut buffer, &mut pieces)? {
             if incoming.is_none()
