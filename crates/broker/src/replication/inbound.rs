@@ -51,6 +51,7 @@ impl Service for Replication {
         self.remote_usage.resend_all();
         self.invalidate_attachments(node);
         self.send_to(node, &Wire::Reattach);
+        self.request_resyncs_from(node);
         self.on_link_reset(node);
         self.send_alarms(node);
         self.send_maintenance(node);

@@ -63,6 +63,15 @@ impl Resync {
         });
     }
 
+    /// Makes a running resync wait for a node that was unreachable when it began.
+    fn wait_also_for(&self, node: NodeId) {
+        if let Some(awaited) = self.awaited.lock().as_mut()
+            && awaited.nodes.insert(node)
+        {
+            awaited.deadline = Instant::now() + RESYNC_TIMEOUT;
+        }
+    }
+
     /// Records that this node no longer leads the group, and cancels a running resync.
     pub(crate) fn step_down(&self) {
         let mut missing = self.awaited.lock();
@@ -131,6 +140,21 @@ impl Replication {
         }
         // The caller holds locks, so this node's own response is left to the next tick.
         self.schedule_resync_response(group, me);
+    }
+
+    /// Sends a resync request for every group that this node leads to a node whose link has come
+    /// up. That node may have missed the election, and so cannot tell that it has to respond.
+    pub(in crate::replication) fn request_resyncs_from(&self, node: NodeId) {
+        if !self.links.supports(node, Capability::Resync) {
+            return;
+        }
+        for group in 1..=self.group_count {
+            // The request of a replaced leader would cancel the response to its successor.
+            if let Some(own) = self.group(group).filter(|own| own.has_quorum_lease()) {
+                own.machine().resync().wait_also_for(node);
+                self.send_to(node, &Wire::ResyncRequest { group });
+            }
+        }
     }
 
     /// Handles a resync request from the leader of a group.
@@ -399,6 +423,17 @@ mod tests {
         assert_eq!(call.stop_waiting_for(|_| true), None, "it ends once");
         call.step_down();
         assert!(is_open());
+    }
+
+    #[test]
+    fn a_node_that_becomes_reachable_is_awaited_only_by_a_running_resync() {
+        let resync = Resync::default();
+        resync.begin(BTreeSet::from([NodeId(1)]));
+        resync.wait_also_for(NodeId(2));
+        assert_eq!(resync.stop_waiting_for(|node| node == NodeId(1)), None);
+        assert!(resync.stop_waiting_for(|node| node == NodeId(2)).is_some());
+        resync.wait_also_for(NodeId(3));
+        assert!(!resync.blocks_deliveries());
     }
 
     #[test]
