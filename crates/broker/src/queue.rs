@@ -290,6 +290,11 @@ impl Queue {
         deferred: &mut Deferred,
     ) {
         self.with_machine(context, deferred, |machine, now, effects| {
+            // A node does not report a fetched message that its client has already requeued. The
+            // requeue must count all the same.
+            if matches!(how, Settlement::Requeue(_)) && context.is_resyncing(self.driver) {
+                machine.restore_unacked(now, channel, None, entries);
+            }
             let held = machine.settle(now, channel, entries, how, effects);
             // The remaining entries were requeued while their node was unreachable. The client does
             // not know that and has processed them, so settle them anyway. Only in a replicated log

@@ -65,13 +65,17 @@ impl Channel {
         }
         let record = self.accessible_queue(&queue)?;
         let queue = self.live_queue(&record)?;
+        let cannot_serve =
+            |own: &Self| own.node.is_remote(&queue) || own.node.is_fenced(queue.driver);
+        // `await_log` prepares nothing in that state, so it is repeated below if the state ends.
+        let is_unprepared = cannot_serve(self);
         // Skip this for an empty replicated queue, or polling clients would keep the log busy.
         if !queue.driver.is_replicated() || queue.counts().ready > 0 {
             self.await_log(&queue, 1).await;
         }
         // Released on return. By then the message is counted as unacked, or there is none.
         let _place = self.node.engine.reserve_quota(&self.state, no_ack)?;
-        if self.node.is_remote(&queue) || self.node.is_fenced(queue.driver) {
+        if is_unprepared || cannot_serve(self) {
             let got = self.node.get_remote(&queue, &self.state, no_ack).await;
             if let Some(got) = got.map_err(|error| call_refusal(error, &queue))? {
                 self.watch_get(&record, got.is_none());
