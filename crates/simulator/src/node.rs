@@ -231,6 +231,7 @@ async fn main(number: u64, options: BrokerOptions, control: &Control, disk: &Sim
     tokio::time::sleep(rand::random_range(Duration::ZERO..START_TIME_MAX)).await;
     let was_full = disk.is_full();
     let opened = Broker::open(options).await;
+    let mut is_stopping = false;
     let ended = match &opened {
         Err(error) => Err(error.to_string()),
         Ok(broker) => {
@@ -240,6 +241,7 @@ async fn main(number: u64, options: BrokerOptions, control: &Control, disk: &Sim
                 why = broker.failed() => Err(why),
                 why = follow_maintenance(broker, control) => Err(why),
                 () = control.stop.notified() => {
+                    is_stopping = true;
                     set_phase(Phase::Stopping);
                     broker.stop_deliveries();
                     let reason = "shutdown".into();
@@ -252,8 +254,9 @@ async fn main(number: u64, options: BrokerOptions, control: &Control, disk: &Sim
     };
     if let Err(why) = ended {
         let text = format!("node {number} failed: {why}");
-        // A start needs free space.
-        match opened.is_err() && (was_full || disk.is_full()) {
+        // A start needs free space, and a stop does not wait for it.
+        let lacks_space = why.contains(&std::io::ErrorKind::StorageFull.to_string());
+        match opened.is_err() && (was_full || disk.is_full()) || is_stopping && lacks_space {
             true => history::note(text),
             false => history::violation(Check::FatalStop, text),
         }
