@@ -71,7 +71,11 @@ pub(super) fn check(timeline: &Timeline, entries: &[Entry], violations: &mut Vec
             "was delivered with count {}, then {}",
             previous.count, next.count
         );
-        if next.count < previous.count {
+        let committed_count = match earlier.next_back() {
+            Some(before) if is_fetched_before_commit(timeline, before, previous) => before.count,
+            _ => previous.count,
+        };
+        if next.count < previous.count.min(committed_count) {
             report(Check::DeliveryCount, &counts);
         } else if next.count == previous.count && was_held_at_crash(timeline, previous, next) {
             report(
@@ -80,6 +84,20 @@ pub(super) fn check(timeline: &Timeline, entries: &[Entry], violations: &mut Vec
             );
         }
     }
+}
+
+/// Returns whether `basic.get` took a message whose requeue a fault may have kept from committing.
+/// It does not wait for that commit while consumers are waiting.
+fn is_fetched_before_commit(
+    timeline: &Timeline,
+    before: &Delivery<'_>,
+    fetched: &Delivery<'_>,
+) -> bool {
+    timeline.connection(fetched.entry).is_poller
+        && before.settled.is_some_and(|requeue| {
+            let committed_at = requeue.at + COMMITTED_AFTER;
+            fetched.entry.at < committed_at && !timeline.is_calm(requeue.at..committed_at)
+        })
 }
 
 fn deliveries(entries: &[Entry]) -> Vec<Delivery<'_>> {

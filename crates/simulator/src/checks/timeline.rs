@@ -22,6 +22,8 @@ pub(super) struct Entry {
 
 pub(super) struct Connection {
     pub(super) node: u64,
+    /// Whether it uses `basic.get`.
+    pub(super) is_poller: bool,
     pub(super) opened: Duration,
     pub(super) closing: Duration,
     pub(super) closed: Duration,
@@ -74,10 +76,13 @@ impl Timeline {
         };
         match *event {
             Event::Connected {
-                connection, node, ..
+                connection,
+                node,
+                ref role,
             } => {
                 let own = Connection {
                     node,
+                    is_poller: role.starts_with("poller"),
                     opened: at,
                     closing: NEVER,
                     closed: NEVER,
