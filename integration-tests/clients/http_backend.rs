@@ -165,6 +165,13 @@ fn the_service_decides_http_requests_and_auth_test_explains_it() {
         let queues = scene.as_ann("GET", "/api/queues", &none).body;
         assert_eq!(queues.as_array().map(Vec::len), Some(1), "{queues}");
         assert_eq!(queues[0]["name"], "ann.jobs");
+        let stream = json!({"durable": true, "arguments": {"x-queue-type": "stream"}});
+        for (name, expected) in [("ann.log", 404), ("bob.log", 401)] {
+            let path = format!("/api/queues/%2F/{name}");
+            scene.http.ok("PUT", &path, Some(&stream));
+            let offset = format!("{path}/offsets/missing");
+            assert_eq!(status("DELETE", &offset, &none), expected, "{name}");
+        }
         assert_eq!(
             status("POST", "/api/auth/test", &json!({"username": "ann"})),
             401

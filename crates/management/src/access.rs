@@ -279,7 +279,7 @@ impl Caller {
 
     /// Like [`Caller::authorize`], but refuses what a back end's server has not allowed yet.
     // rabbitmq: management acts over AMQP with the user's own permissions
-    pub(crate) fn check_permission(
+    fn check_permission(
         &self,
         metadata: &Metadata,
         vhost: &VhostName,

@@ -83,7 +83,7 @@ async fn delete_offset(
     let vhost = VhostName::new(vhost);
     let record = find_stream(&api, &caller, &vhost, &queue)?;
     let operation = Operation::QueueRead { queue: &queue };
-    caller.check_permission(&api.broker().metadata(), &vhost, &operation)?;
+    caller.authorize(&api, &vhost, &operation).await?;
     match api.broker().delete_stream_offset(record.id, &name).await? {
         true => Ok(StatusCode::NO_CONTENT),
         false => Err(ApiError::ObjectNotFound),
