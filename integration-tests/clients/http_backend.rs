@@ -100,6 +100,14 @@ fn the_service_decides_logins_and_amqp_permissions() {
             ..Login::of("ann", PASSWORD)
         }));
 
+        let _stored = Connection::open_as(scene.broker.address(), &Login::of("ann", "stored"));
+        for verb in ["GET", "DELETE"] {
+            let answer = scene.as_ann(verb, "/api/connections/username/ann", &Json::Null);
+            assert_eq!(answer.status, 401, "{verb}");
+        }
+        let overview = scene.as_ann("GET", "/api/overview", &Json::Null).body;
+        assert_eq!(overview["object_totals"]["connections"], 0);
+
         let connection = scene.connect();
         let channel = connection.channel(1);
         channel.declare(&QueueSpec::durable("ann.jobs"));

@@ -50,6 +50,9 @@ pub(crate) struct Caller {
 /// The name under which the audit trail records the holder of the operator key.
 const KEY_HOLDER: &str = "(operator key)";
 
+/// A user filter that matches no connection. A login with `PLAIN` cannot carry this name.
+const NOBODY: &str = "\0";
+
 const ADMINISTRATOR: &str = "administrator";
 const MONITORING: &str = "monitoring";
 const POLICYMAKER: &str = "policymaker";
@@ -175,7 +178,21 @@ impl Caller {
 
     /// Returns the user whose connections the caller may see, or `None` if it may see all.
     pub(crate) fn user_filter(&self) -> Option<&str> {
-        (!self.is_monitor()).then(|| self.user.as_str())
+        (!self.is_monitor()).then(|| self.own_name().unwrap_or(NOBODY))
+    }
+
+    /// Returns whether the connections of this user count as the caller's own.
+    pub(crate) fn owns_connections_of(&self, user: &str) -> bool {
+        self.own_name() == Some(user)
+    }
+
+    /// Returns the caller's name, unless it is also the name of an unrelated stored user.
+    /// Connections record only the name, so those of the two cannot be told apart.
+    fn own_name(&self) -> Option<&str> {
+        let external = self.external.as_ref();
+        let is_shared =
+            external.is_some_and(|user| user.own.is_some() && user.stored_tags.is_some());
+        (!is_shared).then(|| self.user.as_str())
     }
 
     /// Returns whether the caller may see all connections, all vhosts and the nodes.

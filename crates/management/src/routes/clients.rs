@@ -252,7 +252,7 @@ async fn find_connection(
             ClientRow::Remote(found.ok_or(ApiError::ObjectNotFound)?)
         }
     };
-    if !caller.is_monitor() && user_of(&row) != caller.user.as_str() {
+    if !caller.is_monitor() && !caller.owns_connections_of(user_of(&row)) {
         return Err(ApiError::NotAuthorised(NOT_OWNER_REASON));
     }
     Ok(row)
@@ -325,7 +325,7 @@ async fn close_connection(
     State(api): State<Api>,
 ) -> Result<StatusCode> {
     let found = find_connection(&api, &caller, &name, &ListQuery::default()).await?;
-    if !caller.is_administrator() && user_of(&found) != caller.user.as_str() {
+    if !caller.is_administrator() && !caller.owns_connections_of(user_of(&found)) {
         return Err(ApiError::NotAuthorised(NOT_OWNER_REASON));
     }
     match found {
@@ -341,7 +341,7 @@ async fn connections_of_user(
     query: ListQuery,
     State(api): State<Api>,
 ) -> Result<Response> {
-    if !caller.is_monitor() && caller.user.as_str() != user {
+    if !caller.is_monitor() && !caller.owns_connections_of(&user) {
         return Err(ApiError::NotAuthorised(NOT_OWNER_REASON));
     }
     let here = local_views(&api, Some(&user)).into_iter();
@@ -365,7 +365,7 @@ async fn close_connections_of_user(
     headers: HeaderMap,
     State(api): State<Api>,
 ) -> Result<StatusCode> {
-    if !caller.is_administrator() && caller.user.as_str() != user {
+    if !caller.is_administrator() && !caller.owns_connections_of(&user) {
         return Err(ApiError::NotAuthorised(NOT_OWNER_REASON));
     }
     let reason = reason(&headers);

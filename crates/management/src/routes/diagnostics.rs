@@ -330,8 +330,9 @@ async fn diagnose_publisher(
     State(api): State<Api>,
 ) -> Result<Response> {
     let connections = api.broker().connections();
-    let is_seen =
-        |connection: &&ConnectionView| caller.is_monitor() || *connection.user() == caller.user;
+    let is_seen = |connection: &&ConnectionView| {
+        caller.is_monitor() || caller.owns_connections_of(connection.user().as_str())
+    };
     let channels = connections
         .iter()
         .filter(is_seen)
