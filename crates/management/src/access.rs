@@ -168,6 +168,19 @@ impl Caller {
         self.has_management_access()
     }
 
+    /// Repeats the login of a long-running request, because an external back end does not announce
+    /// changes. Returns whether the user may still use the API.
+    pub(crate) async fn log_in_again(&mut self, api: &Api, login: &Login) -> bool {
+        let Ok(user) = api.authenticator().log_in(login).await else {
+            return false;
+        };
+        *self = Self::of(api, &user);
+        if self.own_permissions().is_some() && !self.is_monitor() {
+            self.fetch_vhosts(api, None).await;
+        }
+        self.has_management_access()
+    }
+
     fn has_any_tag(&self, tags: &[&str]) -> bool {
         self.tags.iter().any(|tag| tags.contains(&&**tag))
     }
@@ -422,9 +435,7 @@ async fn authenticate(parts: &Parts, api: &Api) -> Result<Caller> {
         return Err(ApiError::NoCredentials);
     }
     api.broker().caught_up().await;
-    let header = header.and_then(|header| header.to_str().ok());
-    match header.and_then(|header| basic_credentials(header).or_else(|| bearer_credentials(header)))
-    {
+    match credentials_of(parts) {
         credentials if has_key => Ok(operator_caller(api, credentials, peer)),
         Some((user, password)) => check_login(api, &user, &password, peer).await,
         None => {
@@ -433,6 +444,27 @@ async fn authenticate(parts: &Parts, api: &Api) -> Result<Caller> {
             Err(ApiError::BadCredentials)
         }
     }
+}
+
+/// The credentials of a request, for [`Caller::log_in_again`].
+pub(crate) struct RequestLogin(pub(crate) Option<Login>);
+
+impl FromRequestParts<Api> for RequestLogin {
+    type Rejection = ApiError;
+
+    async fn from_request_parts(parts: &mut Parts, _api: &Api) -> Result<Self> {
+        let address = peer_ip(parts);
+        Ok(Self(credentials_of(parts).map(|(user, secret)| Login {
+            user,
+            secret: Some(secret),
+            address,
+        })))
+    }
+}
+
+fn credentials_of(parts: &Parts) -> Option<(String, Vec<u8>)> {
+    let header = parts.headers.get(header::AUTHORIZATION)?.to_str().ok()?;
+    basic_credentials(header).or_else(|| bearer_credentials(header))
 }
 
 fn is_operator_key(api: &Api, key: &[u8], peer: IpAddr) -> bool {

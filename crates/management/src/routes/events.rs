@@ -3,8 +3,9 @@
 
 use std::convert::Infallible;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use auth::backend::Login;
 use axum::extract::{Extension, State};
 use axum::response::sse::{Event as Message, KeepAlive, Sse};
 use broker::observe::{Event, EventListener, ReceivedEvent};
@@ -15,7 +16,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio_util::sync::CancellationToken;
 
 use super::RouteTable;
-use crate::access::Caller;
+use crate::access::{Caller, RequestLogin};
 use crate::error::ApiError;
 use crate::list::ListQuery;
 use crate::methods::get;
@@ -32,10 +33,16 @@ const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(15);
 /// How often an idle stream checks that its user still exists.
 const USER_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
+/// How often the login of an external user is repeated.
+const LOGIN_INTERVAL: Duration = Duration::from_secs(60);
+
 /// One client's event stream, with its caller and its event type filter.
 struct EventStream {
     api: Api,
     caller: Caller,
+    /// The credentials of an external user.
+    login: Option<Login>,
+    logged_in_at: Instant,
     prefix: String,
     listener: EventListener,
     shutdown: CancellationToken,
@@ -44,6 +51,7 @@ struct EventStream {
 
 async fn events(
     caller: Caller,
+    RequestLogin(login): RequestLogin,
     query: ListQuery,
     State(api): State<Api>,
     Extension(shutdown): Extension<CancellationToken>,
@@ -57,6 +65,8 @@ async fn events(
         _place: place,
         listener: api.broker().subscribe_events(),
         api,
+        login: login.filter(|_| !caller.is_internal()),
+        logged_in_at: Instant::now(),
         caller,
         prefix: query.get("type").unwrap_or_default().to_owned(),
         shutdown,
@@ -77,6 +87,14 @@ impl EventStream {
                 () = tokio::time::sleep(USER_CHECK_INTERVAL) => None,
                 () = self.shutdown.cancelled() => return None,
             };
+            if let Some(login) = &self.login
+                && self.logged_in_at.elapsed() >= LOGIN_INTERVAL
+            {
+                if !self.caller.log_in_again(&self.api, login).await {
+                    return None;
+                }
+                self.logged_in_at = Instant::now();
+            }
             if !self.caller.refresh(&self.api.broker().metadata()) {
                 return None;
             }
