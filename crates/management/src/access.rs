@@ -507,9 +507,10 @@ pub(crate) async fn check_login(
     }
     // A bearer token has no user name.
     if api.options().single_sign_on.refuses_passwords && !user.is_empty() {
-        return Err(ApiError::NotAuthorised(
-            "Basic authentication is disabled; use an access token",
-        ));
+        let why = "Basic authentication is disabled; use an access token";
+        api.auth_attempts().failed();
+        record_failed_login(api, user, why);
+        return Err(ApiError::NotAuthorised(why));
     }
     let login = Login {
         user: user.to_owned(),
