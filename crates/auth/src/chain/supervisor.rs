@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use broker_core::grants::AccessRequest;
 use parking_lot::Mutex;
+use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 use super::cache::{Cache, CacheOptions};
@@ -17,11 +18,16 @@ use crate::backend::{Backend, BackendError, Identity, Login, RemoteUser};
 /// continues, so that any answer restores the full timeout.
 const UNRESPONSIVE_WAIT: Duration = Duration::from_millis(250);
 
+/// The most calls that continue after their clients have stopped waiting. Further calls end with
+/// their clients, so a server that hangs cannot make them accumulate.
+pub(super) const DETACHED_CALLS_MAX: usize = 32;
+
 const HEALTH_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 pub(super) struct Supervisor {
     backend: Arc<dyn Backend>,
     health: Mutex<Health>,
+    detached_calls: Arc<Semaphore>,
     logins: Option<Cache<Result<Identity, BackendError>>>,
     checks: Option<Cache<bool>>,
 }
@@ -32,6 +38,7 @@ impl Supervisor {
         Self {
             backend,
             health: Mutex::default(),
+            detached_calls: Arc::new(Semaphore::new(DETACHED_CALLS_MAX)),
             logins: cache.map(Cache::new),
             checks: cache.map(Cache::new),
         }
@@ -117,8 +124,8 @@ impl Supervisor {
         }
     }
 
-    /// Runs a call in a task of its own, so that its result is recorded even if the client stops
-    /// waiting.
+    /// Runs a call. Up to [`DETACHED_CALLS_MAX`] have a task of their own, so that their results
+    /// are recorded even if the client stops waiting.
     async fn run<T: Send + 'static>(
         self: &Arc<Self>,
         call: impl Future<Output = Result<T, BackendError>> + Send + 'static,
@@ -128,7 +135,7 @@ impl Supervisor {
         };
         let is_unresponsive = self.health.lock().is_unresponsive();
         let supervisor = self.clone();
-        let task = tokio::spawn(async move {
+        let recorded = Box::pin(async move {
             let started = Instant::now();
             let result = tokio::time::timeout(timeout, call).await;
             let result = result.unwrap_or_else(|_| Err(timed_out(timeout)));
@@ -141,13 +148,24 @@ impl Supervisor {
             supervisor.update_health(|health| health.record_call(error, is_late));
             result
         });
-        let finished = match is_unresponsive {
-            true => tokio::time::timeout(UNRESPONSIVE_WAIT, task)
+        let permit = self.detached_calls.clone().try_acquire_owned();
+        let answer = async move {
+            let Ok(permit) = permit else {
+                return recorded.await;
+            };
+            let task = tokio::spawn(async move {
+                let _permit = permit;
+                recorded.await
+            });
+            task.await
+                .unwrap_or_else(|error| Err(BackendError::Unavailable(error.to_string())))
+        };
+        match is_unresponsive {
+            true => tokio::time::timeout(UNRESPONSIVE_WAIT, answer)
                 .await
                 .map_err(|_| BackendError::Unavailable("still not answering".to_owned()))?,
-            false => task.await,
-        };
-        finished.unwrap_or_else(|error| Err(BackendError::Unavailable(error.to_string())))
+            false => answer.await,
+        }
     }
 
     pub(super) fn failure(&self) -> Option<BackendFailure> {

@@ -166,6 +166,21 @@ async fn a_back_end_that_hangs_delays_only_the_first_user_of_the_next_one() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn few_calls_outlive_the_clients_that_gave_up() {
+    let backend = Fake::new("a");
+    let chain = Chain::new(vec![link(&backend)], None);
+    *backend.mode.lock() = Mode::Hangs;
+    let idle = Arc::strong_count(&backend);
+    for _ in 0..200 {
+        let login = tokio::time::timeout(Duration::from_millis(1), log_in(&chain, "ann", "a"));
+        assert!(login.await.is_err());
+    }
+    // Each running call holds the back end.
+    let running = Arc::strong_count(&backend) - idle;
+    assert_eq!(running, supervisor::DETACHED_CALLS_MAX);
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_cache_keeps_a_bounded_number_of_acceptances_for_a_time() {
     let backend = Fake::new("a");
     let cache = CacheOptions {
