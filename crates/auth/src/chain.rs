@@ -213,6 +213,14 @@ async fn attempt(
         let why = format!("the credentials belong to user {:?}", identity.user);
         answer = Err(BackendError::Refused(why));
     }
+    // People often choose their own name at a provider, and it appears in log lines.
+    if let Ok(identity) = &answer
+        && backend.name() != InternalBackend::NAME
+        && identity.user.contains(char::is_control)
+    {
+        let why = "the user name has a control character".to_owned();
+        answer = Err(BackendError::Refused(why));
+    }
     attempts.push(Attempt {
         backend: backend.name(),
         role,

@@ -124,6 +124,7 @@ async fn a_refusal_or_a_failure_moves_on_and_only_a_failure_is_reported() {
     assert_eq!(second.calls(), 0);
     assert_eq!(tags(&chain, "ann", "b").await.as_deref(), Some("b"));
     assert_eq!(tags(&chain, "ann", "c").await, None);
+    assert_eq!(tags(&chain, "ann\nforged line", "a").await, None);
     assert!(chain.failures().is_empty());
 
     *first.mode.lock() = Mode::Fails;
