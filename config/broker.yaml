@@ -534,9 +534,11 @@ audit:
   file_size: 64MiB
   # Number of renamed files that are kept, 1 to 1000.
   files_kept: 5
-  # Whether events are published to the exchange amq.rabbitmq.event. Whoever may read that exchange
-  # sees the events of all virtual hosts.
+  # Whether the events of all virtual hosts are published to the exchange amq.rabbitmq.event.
   event_exchange: true
+  # Whether every user with read permission may bind to that exchange, as in RabbitMQ. Otherwise the
+  # user also needs the tag monitoring or administrator.
+  event_exchange_for_all_users: false
   # The virtual host of that exchange; the same on all nodes. Default: auth.default_vhost.
   event_vhost: null
 

@@ -3,7 +3,7 @@
 use std::process::Command;
 
 use integration_tests::http::Http;
-use integration_tests::request::queue_bind;
+use integration_tests::request::{exchange_bind, queue_bind};
 use integration_tests::{
     BrokerProcess, Connection, ConsumerSpec, Login, QueueSpec, SettingsFile, Table, own_broker,
     programs,
@@ -203,6 +203,56 @@ fn the_event_exchange_appears_on_first_use_and_reports_clients_of_every_vhost() 
             (event.routing_key.as_str(), interface),
             ("policy.set", Some("policy-file"))
         );
+    });
+}
+
+#[test]
+fn the_event_exchange_needs_a_monitoring_tag_unless_it_is_open_to_all_users() {
+    const SETTING: &str = "audit.event_exchange_for_all_users";
+    own_broker(|| {
+        let broker = BrokerProcess::start_with(&[]);
+        let http = http_of(&broker);
+        let set_tags = |tags: &str| {
+            let user = json!({"password": SECRET, "tags": tags});
+            http.ok("PUT", "/api/users/ann", Some(&user));
+        };
+        http.add_user("ann", SECRET, ".*", ".*", ".*");
+        set_tags("policymaker");
+        let ann = Connection::open_as(broker.address(), &Login::of("ann", SECRET));
+        let channel = ann.channel(1);
+        channel.declare(&QueueSpec::durable("q"));
+        for (number, method) in [
+            (2, queue_bind("q", EVENTS, "#", &Table::default())),
+            (3, exchange_bind("amq.fanout", EVENTS, "#")),
+            (4, exchange_bind(EVENTS, "amq.fanout", "")),
+        ] {
+            let close = ann.channel(number).refused(&method);
+            assert_eq!(close.code, 403);
+            assert!(close.text.contains(SETTING), "{}", close.text);
+        }
+        let path = format!("/api/bindings/%2F/e/{EVENTS}/q/q");
+        let request = http.request("POST", &path).json(&json!({}));
+        let answer = request.as_user("ann", SECRET).send();
+        assert!(answer.refusal().2.to_string().contains(SETTING));
+
+        // Events that match no binding do not go to the alternate exchange of a policy.
+        let policy = json!({
+            "pattern": "event$", "apply-to": "exchanges",
+            "definition": {"alternate-exchange": "amq.fanout"},
+        });
+        http.ok("PUT", "/api/policies/%2F/unrouted", Some(&policy));
+        channel.bind("q", "amq.fanout", "");
+        set_tags("monitoring");
+        channel.bind("q", EVENTS, "queue.created");
+        channel.consume(&ConsumerSpec::of("q").no_ack());
+        ann.channel(5).declare(&QueueSpec::durable("other"));
+        assert_eq!(channel.expect_delivery().routing_key, "queue.created");
+
+        let broker = BrokerProcess::start_with(&[&format!("{SETTING}=true")]);
+        http_of(&broker).add_user("bob", SECRET, ".*", ".*", ".*");
+        let bob = Connection::open_as(broker.address(), &Login::of("bob", SECRET)).channel(1);
+        bob.declare(&QueueSpec::durable("q"));
+        bob.bind("q", EVENTS, "#");
     });
 }
 

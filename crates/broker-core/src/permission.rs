@@ -11,7 +11,7 @@ use smallvec::{SmallVec, smallvec};
 
 use crate::arguments::DEAD_LETTER_EXCHANGE;
 use crate::exchange::{ALTERNATE_EXCHANGE, ExchangeKind};
-use crate::metadata::{Destination, Metadata};
+use crate::metadata::{Destination, EVENT_EXCHANGE, Metadata};
 use crate::names::{UserName, VhostName};
 use crate::refusal::{Permission, Refusal, Resource, ResourceKind, Result};
 
@@ -20,6 +20,12 @@ const DEFAULT_EXCHANGE: &str = "amq.default";
 
 /// The user tag that allows any value in the `user_id` property.
 pub const IMPERSONATOR: &str = "impersonator";
+
+/// Returns whether a user with these tags may see what happens in all vhosts.
+pub fn has_monitoring_tag(tags: &[Box<str>]) -> bool {
+    tags.iter()
+        .any(|tag| matches!(&**tag, "monitoring" | "administrator"))
+}
 
 /// An operation that requires permissions, with the names of the resources that it affects.
 #[derive(Clone, Copy, Debug)]
@@ -158,6 +164,17 @@ impl<'a> Operation<'a> {
             } => smallvec![required(permission, kind, name)],
             Operation::Publish { exchange } => smallvec![required(Write, Exchange, exchange)],
         }
+    }
+
+    /// Returns whether the operation routes messages from or to the event exchange. A publish does
+    /// not, because the exchange is internal.
+    pub fn uses_event_exchange(&self) -> bool {
+        let is_use = |need: &RequiredPermission<'_>| {
+            need.name == EVENT_EXCHANGE
+                && need.kind == ResourceKind::Exchange
+                && need.permission != Permission::Configure
+        };
+        !matches!(self, Operation::Publish { .. }) && self.required_permissions().iter().any(is_use)
     }
 
     /// Returns whether this is a passive declaration, for which any permission suffices.

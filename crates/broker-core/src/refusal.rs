@@ -495,6 +495,13 @@ pub enum Refusal {
         vhost: VhostName,
         why: StreamError,
     },
+
+    // --- The event exchange. ---
+    /// The user has the permission for the event exchange, but not the tag.
+    #[error(
+        "access to exchange 'amq.rabbitmq.event' needs the tag 'monitoring' or 'administrator', or the setting audit.event_exchange_for_all_users; refused for user '{user}'"
+    )]
+    EventExchangeRestricted { user: UserName },
 }
 
 #[cfg(test)]

@@ -21,7 +21,7 @@ use broker::{ExternalPermissions, ExternalUser, PermissionSource};
 use broker_core::metadata::Metadata;
 use broker_core::permission::Operation;
 use broker_core::refusal::Permission;
-use broker_core::{UserName, VhostName};
+use broker_core::{Refusal, UserName, VhostName};
 use management_api::{OPERATOR, OPERATOR_KEY_HEADER};
 
 use self::external::{ExternalCaller, OwnPermissions};
@@ -242,7 +242,15 @@ impl Caller {
                 .fetch_for_operation(requests, operation.is_passive())
                 .await;
         }
-        self.check_permission(&api.broker().metadata(), vhost, operation)
+        self.check_permission(&api.broker().metadata(), vhost, operation)?;
+        if operation.uses_event_exchange()
+            && !self.is_monitor()
+            && api.broker().is_event_exchange_restricted(vhost)
+        {
+            let user = self.user.clone();
+            return Err(Refusal::EventExchangeRestricted { user }.into());
+        }
+        Ok(())
     }
 
     /// Fails unless the caller's topic permissions allow the key on the exchange.

@@ -88,6 +88,7 @@ impl From<Refusal> for ApiError {
             Refusal::PolicyReadOnly { .. } | Refusal::DeprecatedFeature { .. } => {
                 return Self::bad_request(refusal.to_string());
             }
+            Refusal::EventExchangeRestricted { .. } => return Self::Forbidden(refusal.to_string()),
             Refusal::NoMajority { .. } => return Self::Unavailable(refusal.to_string()),
             _ => {}
         }

@@ -23,6 +23,9 @@ pub(crate) fn open(
         let vhost = audit.event_vhost.as_ref().unwrap_or(&first_user.vhost);
         broker.enable_event_exchange(VhostName::new(vhost));
     }
+    if audit.event_exchange_for_all_users {
+        broker.open_event_exchange_to_all_users();
+    }
     let Some(path) = &audit.file else {
         return Ok(None);
     };

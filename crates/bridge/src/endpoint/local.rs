@@ -7,7 +7,7 @@ use std::sync::Arc;
 use amqp::Table;
 use broker::admin::{INTERNAL_MECHANISM, OPERATOR_MECHANISM};
 use broker::{Channel, Publish, Session, SessionOptions, Signal};
-use broker_core::metadata::ParameterAuthor;
+use broker_core::metadata::{EVENT_EXCHANGE, ParameterAuthor};
 use broker_core::{Refusal, UserName, VhostName};
 use futures::FutureExt;
 use tokio::runtime::Handle;
@@ -30,6 +30,9 @@ pub(super) struct LocalEnd {
     channel: Option<Channel>,
     inbox: Arc<Inbox>,
     max_message_size: u64,
+    /// Whether the link must not bind to the event exchange although its session may. Without a
+    /// recorded author, it may be the link of any policymaker.
+    is_denied_events: bool,
     runtime: Handle,
     tasks: TaskTracker,
 }
@@ -67,6 +70,7 @@ impl LocalEnd {
             channel: None,
             inbox: inbox.clone(),
             max_message_size: context.node.options.max_message_size,
+            is_denied_events: author.is_unknown() && broker.is_event_exchange_restricted(vhost),
             runtime: Handle::current(),
             tasks: context.endpoint_tasks.clone(),
         };
@@ -87,6 +91,12 @@ impl LocalEnd {
     }
 
     pub(super) async fn call(&mut self, request: Request) -> Result<Reply, LinkError> {
+        if self.is_denied_events && binds_to_events(&request) {
+            return Err(LinkError::new(format!(
+                "the parameter has no recorded author, so it may not bind to exchange \
+                 '{EVENT_EXCHANGE}'; set it again as a user with the tag 'monitoring'"
+            )));
+        }
         self.session.caught_up().await;
         let reply = execute(self.channel(), request).await;
         self.flush();
@@ -159,6 +169,14 @@ impl Drop for LocalEnd {
             session.close().await;
         };
         self.tasks.spawn_on(close, &self.runtime);
+    }
+}
+
+fn binds_to_events(request: &Request) -> bool {
+    match request {
+        Request::BindQueue(bind) => bind.exchange.as_str() == EVENT_EXCHANGE,
+        Request::BindExchange(bind) => bind.source.as_str() == EVENT_EXCHANGE,
+        _ => false,
     }
 }
 

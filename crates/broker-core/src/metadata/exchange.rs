@@ -298,6 +298,8 @@ pub(super) fn with_selected_policy(
     let alternate = argument.or(by_policy);
     // rabbitmq: the default exchange cannot be an alternate exchange
     let alternate = alternate.filter(|name| !name.is_empty());
+    // A policy must not pass the events of all vhosts to users who may not bind to them.
+    let alternate = alternate.filter(|_| record.name.as_str() != super::EVENT_EXCHANGE);
     record.alternate = alternate.map(ExchangeName::new);
     record
 }

@@ -52,6 +52,7 @@ impl Refusal {
             | R::BuiltInExchange { .. }
             | R::DefaultExchange
             | R::DeletionOfSystemExchange { .. }
+            | R::EventExchangeRestricted { .. }
             | R::ExclusiveUse { .. }
             | R::InternalExchange { .. }
             | R::LoginRefused { .. }

@@ -20,6 +20,17 @@ impl Broker {
             .enable_exchange(vhost, &node.metadata.read());
     }
 
+    /// Lets users without the tag `monitoring` or `administrator` use the event exchange.
+    pub fn open_event_exchange_to_all_users(&self) {
+        self.node().stats.audit.allow_all_users();
+    }
+
+    /// Returns whether the event exchange needs one of those tags in this vhost.
+    pub fn is_event_exchange_restricted(&self, vhost: &VhostName) -> bool {
+        let node = self.node();
+        node.stats.audit.is_restricted(vhost, &node.metadata.read())
+    }
+
     /// Sends all audit records to `sink`, beginning with those that the node has kept so far.
     pub fn set_audit_sink(&self, sink: Arc<dyn AuditSink>) {
         self.node().stats.audit.set_sink(sink);

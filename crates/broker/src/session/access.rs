@@ -6,7 +6,7 @@ use std::collections::HashMap;
 use amqp::Properties;
 use broker_core::grants::AccessRequest;
 use broker_core::metadata::Metadata;
-use broker_core::permission::{IMPERSONATOR, Operation};
+use broker_core::permission::{IMPERSONATOR, Operation, has_monitoring_tag};
 use broker_core::refusal::{Permission, Tenant, TenantLimitKind};
 use broker_core::router::carbon_copy_keys;
 use broker_core::{Refusal, UserName, VhostName};
@@ -27,6 +27,8 @@ pub(crate) struct ChannelAccess {
     external: Option<Box<ExternalPermissions>>,
     /// Whether an external user may set any `user_id`. `None` for a stored user.
     is_impersonator: Option<bool>,
+    /// Whether an external user has a monitoring tag. `None` for a stored user.
+    is_monitor: Option<bool>,
     version: u64,
     /// The exchanges that the user may publish to. Clients choose the names, so the map uses the
     /// standard hasher, which resists hash flooding.
@@ -55,6 +57,7 @@ impl ChannelAccess {
             is_operator: options.is_operator(),
             external: None,
             is_impersonator: None,
+            is_monitor: None,
             version: 0,
             publishable: HashMap::new(),
             last: None,
@@ -68,6 +71,7 @@ impl ChannelAccess {
         Self {
             external: permissions.map(Box::new),
             is_impersonator: Some(user.tags.iter().any(|tag| &**tag == IMPERSONATOR)),
+            is_monitor: Some(has_monitoring_tag(&user.tags)),
             ..self
         }
     }
@@ -101,7 +105,21 @@ impl ChannelAccess {
             Some(external) => metadata
                 .check_granted_access(user, vhost, operation, |request| external.allows(request)),
             None => metadata.check_access(user, vhost, operation),
+        }?;
+        if operation.uses_event_exchange()
+            && node.stats.audit.is_restricted(vhost, &metadata)
+            && !self.is_monitor(&metadata)
+        {
+            return Err(Refusal::EventExchangeRestricted { user: user.clone() });
         }
+        Ok(())
+    }
+
+    fn is_monitor(&self, metadata: &Metadata) -> bool {
+        self.is_monitor.unwrap_or_else(|| {
+            let stored = metadata.user(&self.user);
+            stored.is_some_and(|stored| has_monitoring_tag(&stored.tags))
+        })
     }
 
     /// Checks the user's topic permission for a binding key on an exchange.

@@ -44,6 +44,8 @@ pub(crate) struct AuditTrail {
     kept: Mutex<KeptRecords>,
     /// The vhost of the event exchange. Not set while the exchange is turned off.
     event_vhost: OnceLock<VhostName>,
+    /// Whether the event exchange needs no user tag.
+    is_for_all_users: AtomicBool,
     is_exchange_bound: AtomicBool,
     pending_events: Mutex<VecDeque<Arc<AuditRecord>>>,
     dropped_events: AtomicU64,
@@ -162,6 +164,20 @@ impl AuditTrail {
     pub(crate) fn enable_exchange(&self, vhost: VhostName, metadata: &Metadata) {
         self.event_vhost.get_or_init(|| vhost);
         self.update(metadata);
+    }
+
+    /// Lets users without a monitoring tag use the event exchange.
+    pub(crate) fn allow_all_users(&self) {
+        self.is_for_all_users.store(true, Ordering::Relaxed);
+    }
+
+    /// Returns whether only users with a monitoring tag may use the event exchange in this vhost.
+    /// That includes one that an earlier configuration has left, because it may be turned on again.
+    pub(crate) fn is_restricted(&self, vhost: &VhostName, metadata: &Metadata) -> bool {
+        let found = metadata.vhost(vhost);
+        let exists = found.is_ok_and(|found| found.exchange(EVENT_EXCHANGE).is_some());
+        !self.is_for_all_users.load(Ordering::Relaxed)
+            && (exists || self.event_vhost() == Some(vhost))
     }
 
     /// Returns whether the event exchange has a binding.

@@ -82,6 +82,7 @@ pub(crate) const NON_DEFAULT_VALUES: &[(&str, &str)] = &[
     ("audit.file_size", "1MiB"),
     ("audit.files_kept", "1"),
     ("audit.event_exchange", "false"),
+    ("audit.event_exchange_for_all_users", "true"),
     ("audit.event_vhost", "events"),
     ("shutdown.drain_timeout", "5s"),
     ("listeners.additional_amqp", "1"),

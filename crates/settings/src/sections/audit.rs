@@ -18,6 +18,8 @@ pub struct Audit {
     pub files_kept: u32,
     /// Whether events are published to `amq.rabbitmq.event`.
     pub event_exchange: bool,
+    /// Whether users without the tag `monitoring` or `administrator` may use that exchange.
+    pub event_exchange_for_all_users: bool,
     /// The virtual host of that exchange. Defaults to that of the first user.
     pub event_vhost: Option<String>,
 }
@@ -29,6 +31,7 @@ impl Default for Audit {
             file_size: ByteSize::mib(64),
             files_kept: 5,
             event_exchange: true,
+            event_exchange_for_all_users: false,
             event_vhost: None,
         }
     }
