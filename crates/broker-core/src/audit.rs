@@ -84,14 +84,25 @@ impl Actor {
 /// not displace the others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Category {
-    /// Changes of users, permissions, policies and the like, and deletions of lasting objects.
+    /// Changes of users, permissions, policies and the like.
     Change,
+    /// Deletions of lasting queues and exchanges.
+    Deletion,
     /// Declarations, bindings and the removal of temporary objects, which applications do all day.
     Routine,
-    /// Purges, moves, forced closes and other operations.
+    /// Purges, moves and other operations.
     Operation,
+    /// Forced closes, of which one request or the expiry of tokens can cause thousands.
+    Close,
     /// Failed logins, which anyone can cause.
     Login,
+}
+
+impl Category {
+    /// Returns whether such actions may use the space that an output reserves for when it is behind.
+    pub fn has_priority(self) -> bool {
+        matches!(self, Self::Change | Self::Deletion | Self::Operation)
+    }
 }
 
 /// Something that was done to one object.

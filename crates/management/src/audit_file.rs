@@ -9,7 +9,7 @@ use std::io::{self, Write};
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
@@ -22,6 +22,8 @@ use crate::time::now_ms;
 
 /// The number of records that may wait for the thread.
 const QUEUED_MAX: usize = 65_536;
+/// The number of further records that may wait if they have priority.
+const QUEUED_RESERVED: usize = 8_192;
 /// Records are collected for this long, so that a burst needs only one sync.
 const BATCH_TIME: Duration = Duration::from_millis(100);
 /// A batch ends at this size. A file exceeds its limit only if one batch does.
@@ -49,12 +51,17 @@ pub struct AuditFile {
 struct RecordQueue {
     /// `None` stops the thread.
     sender: SyncSender<Option<Arc<AuditRecord>>>,
+    /// The number of records that the thread has not taken yet.
+    queued: Arc<AtomicUsize>,
     dropped: Arc<AtomicU64>,
 }
 
 impl AuditSink for RecordQueue {
     fn append(&self, record: &Arc<AuditRecord>) {
-        if self.sender.try_send(Some(record.clone())).is_err() {
+        let queued = self.queued.fetch_add(1, Ordering::Relaxed);
+        let may_wait = queued < QUEUED_MAX || record.action.category.has_priority();
+        if !may_wait || self.sender.try_send(Some(record.clone())).is_err() {
+            self.queued.fetch_sub(1, Ordering::Relaxed);
             self.dropped.fetch_add(1, Ordering::Relaxed);
         }
     }
@@ -73,14 +80,19 @@ impl AuditFile {
         if let Some(directory) = options.path.parent() {
             fs::create_dir_all(directory)?;
         }
-        let (sender, receiver) = sync_channel(QUEUED_MAX);
+        let (sender, receiver) = sync_channel(QUEUED_MAX + QUEUED_RESERVED);
         let dropped = Arc::new(AtomicU64::new(0));
         let writer = Writer::new(options, dropped.clone());
         writer.open()?;
+        let queued = writer.queued.clone();
         let thread = thread::Builder::new().name("audit-file".into());
         Ok(Self {
             thread: thread.spawn(move || writer.run(&receiver))?,
-            queue: Arc::new(RecordQueue { sender, dropped }),
+            queue: Arc::new(RecordQueue {
+                sender,
+                queued,
+                dropped,
+            }),
         })
     }
 
@@ -99,6 +111,7 @@ impl AuditFile {
 
 struct Writer {
     options: AuditFileOptions,
+    queued: Arc<AtomicUsize>,
     dropped: Arc<AtomicU64>,
     /// The part of `dropped` that the file has reported.
     reported: u64,
@@ -109,6 +122,7 @@ impl Writer {
     fn new(options: AuditFileOptions, dropped: Arc<AtomicU64>) -> Self {
         Self {
             options,
+            queued: Arc::default(),
             dropped,
             reported: 0,
             is_failing: false,
@@ -127,6 +141,7 @@ impl Writer {
                     is_open = false;
                     break;
                 };
+                self.queued.fetch_sub(1, Ordering::Relaxed);
                 self.encode(&record, &mut lines);
                 count += 1;
                 let left = end.checked_duration_since(Instant::now());
@@ -239,6 +254,8 @@ impl Writer {
 
 #[cfg(test)]
 mod tests {
+    use broker_core::audit::Category;
+
     use super::*;
 
     fn writer(path: PathBuf) -> Writer {
@@ -267,6 +284,30 @@ mod tests {
             ["audit", "audit.1", "audit.2"].map(|name| fs::read_to_string(path(name)).unwrap());
         assert_eq!(texts, ["8\n", "c\n7\n", "3\n4\n"]);
         assert!(!path("audit.3").exists());
+    }
+
+    #[test]
+    fn a_queue_that_is_full_of_routine_records_still_takes_a_change() {
+        let (sender, receiver) = sync_channel(QUEUED_MAX + QUEUED_RESERVED);
+        let queue = RecordQueue {
+            sender,
+            queued: Arc::default(),
+            dropped: Arc::default(),
+        };
+        let record = |category: Category| {
+            Arc::new(AuditRecord {
+                at_ms: 0,
+                actor: Actor::BROKER,
+                action: Action::new("event", None, "").category(category),
+            })
+        };
+        let routine = record(Category::Routine);
+        for _ in 0..QUEUED_MAX + 2 {
+            queue.append(&routine);
+        }
+        queue.append(&record(Category::Change));
+        assert_eq!(queue.dropped(), 2);
+        assert_eq!(receiver.try_iter().count(), QUEUED_MAX + 1);
     }
 
     #[test]

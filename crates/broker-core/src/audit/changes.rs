@@ -16,30 +16,30 @@ use crate::policy_value::PolicyValue;
 
 /// Returns the actions of a change that produced `events` and left `metadata`. `keeps_password`
 /// tells whether a `PutUser` carried the hash that its user already had.
+///
+/// The actions are built one by one, because deleting a vhost has one for each of its objects.
 pub fn actions_of(
     change: &MetadataChange,
     events: &[MetadataEvent],
     metadata: &Metadata,
     keeps_password: bool,
-) -> Vec<Action> {
-    let mut actions = Vec::new();
-    for event in events {
+) -> impl Iterator<Item = Action> {
+    events.iter().flat_map(move |event| {
         if let Some(action) = of_topology(change, event) {
-            actions.push(action);
-            continue;
+            return vec![action];
         }
-        let first = actions.len();
+        let mut actions = Vec::new();
         if let MetadataEvent::UserPut { user, created } = event {
             actions.extend(of_user(change, user, *created, keeps_password));
         }
         actions.extend(of_vhost(event, metadata));
         actions.extend(of_access(event, metadata));
         actions.extend(of_settings(change, event, metadata));
-        for action in &mut actions[first..] {
+        for action in &mut actions {
             action.category = Category::Change;
         }
-    }
-    actions
+        actions
+    })
 }
 
 /// Returns an action for each queue that a change of policies has reconfigured. These are
@@ -76,7 +76,7 @@ fn of_topology(change: &MetadataChange, event: &MetadataEvent) -> Option<Action>
     use MetadataEvent as E;
     let category = |is_routine: bool| match is_routine {
         true => Category::Routine,
-        false => Category::Change,
+        false => Category::Deletion,
     };
     Some(match event {
         E::QueueDeclared {
@@ -90,11 +90,11 @@ fn of_topology(change: &MetadataChange, event: &MetadataEvent) -> Option<Action>
             .category(Category::Routine),
         E::QueueDeleted { record, why } => {
             let is_temporary = record.auto_delete || record.exclusive_owner.is_some();
+            let is_lost = *why == QueueDeleteReason::NodeForgotten;
+            let is_requested = *why == QueueDeleteReason::Deleted;
             let action = of_queue("queue.deleted", record)
                 .text("reason", reason_name(*why))
-                .category(category(
-                    is_temporary || *why == QueueDeleteReason::VhostDeleted,
-                ));
+                .category(category(is_temporary || !(is_requested || is_lost)));
             match change {
                 MetadataChange::DeleteQueue(deletion) => action.number("messages", deletion.ready),
                 _ => action,

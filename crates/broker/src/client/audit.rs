@@ -4,7 +4,7 @@
 //! event exchange, and cost one relaxed load while nothing is bound to it.
 // rabbitmq: routing keys and headers of the event exchange
 
-use broker_core::audit::{Action, Actor, Interface};
+use broker_core::audit::{Action, Actor, Category, Interface};
 use broker_core::{QueueName, Refusal};
 
 use super::channel_state::ChannelState;
@@ -32,7 +32,9 @@ impl ConnectionState {
     /// Records that the current actor closes the connection, unless it is internal.
     pub(crate) fn record_forced_close(&self, stats: &Stats, refusal: &Refusal) {
         if !self.is_internal() {
-            let action = self.action("connection.force_closed");
+            let action = self
+                .action("connection.force_closed")
+                .category(Category::Close);
             let action = action.text("reason", refusal.to_string());
             stats.record_action(AuditScope::current_actor(), action);
         }

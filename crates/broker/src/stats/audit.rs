@@ -20,6 +20,8 @@ use crate::base::clock;
 const RECORDS_KEPT_MAX: usize = 1_000;
 /// The number of events that may wait for the event exchange.
 const EVENTS_PENDING_MAX: usize = 16_384;
+/// The number of further ones that may wait if they are records with priority.
+const EVENTS_RESERVED: usize = 4_096;
 
 /// A destination for audit records, such as a file.
 pub trait AuditSink: Send + Sync {
@@ -92,7 +94,11 @@ impl AuditTrail {
         list.push_back((position, record.clone()));
         drop(kept);
         if self.is_exchange_bound() {
-            self.push_event(record);
+            let reserved = match record.action.category.has_priority() {
+                true => EVENTS_RESERVED,
+                false => 0,
+            };
+            self.push_event(record, EVENTS_PENDING_MAX + reserved);
         }
     }
 
@@ -100,13 +106,13 @@ impl AuditTrail {
     pub(crate) fn publish(&self, describe: impl FnOnce() -> (Actor, Action)) {
         if self.is_exchange_bound() {
             let (actor, action) = describe();
-            self.push_event(stamped(actor, action));
+            self.push_event(stamped(actor, action), EVENTS_PENDING_MAX);
         }
     }
 
-    fn push_event(&self, record: Arc<AuditRecord>) {
+    fn push_event(&self, record: Arc<AuditRecord>, pending_max: usize) {
         let mut pending = self.pending_events.lock();
-        if pending.len() < EVENTS_PENDING_MAX {
+        if pending.len() < pending_max {
             pending.push_back(record);
         } else {
             drop(pending);
@@ -224,7 +230,8 @@ mod tests {
         for _ in 0..EVENTS_PENDING_MAX + 3 {
             trail.publish(|| (Actor::BROKER, action("channel.created", Category::Routine)));
         }
+        trail.record(Actor::BROKER, action("user.deleted", Category::Change));
         assert_eq!(trail.drops().exchange, 3);
-        assert_eq!(trail.take_events(usize::MAX).len(), EVENTS_PENDING_MAX);
+        assert_eq!(trail.take_events(usize::MAX).len(), EVENTS_PENDING_MAX + 1);
     }
 }
