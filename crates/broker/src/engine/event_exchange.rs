@@ -35,13 +35,15 @@ impl Engine {
         let Some(vhost) = trail.event_vhost() else {
             return;
         };
-        let records = trail.take_events(count_max);
+        let mut records = trail.take_events(count_max);
+        // An alarm cannot block whoever causes events, and that may be anyone with a wrong password.
+        if !records.is_empty() && self.flow.alarms.any() {
+            trail.drop_events(records.len() as u64);
+            records.clear();
+        }
+        records.extend(trail.alarm_events(self.flow.alarms.local()));
         if records.is_empty() {
             return;
-        }
-        // An alarm cannot block whoever causes events, and that may be anyone with a wrong password.
-        if self.flow.alarms.any() {
-            return trail.drop_events(records.len() as u64);
         }
         let mut turn = TransientBatch::default();
         for record in records {

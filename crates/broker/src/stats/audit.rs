@@ -23,6 +23,9 @@ const EVENTS_PENDING_MAX: usize = 16_384;
 /// The number of further ones that may wait if they are records with priority.
 const EVENTS_RESERVED: usize = 4_096;
 
+/// The values of the header `source` in events about alarms.
+const ALARM_SOURCES: [&str; 2] = ["memory", "disk"];
+
 /// A destination for audit records, such as a file.
 pub trait AuditSink: Send + Sync {
     /// Takes the next record. Must not block.
@@ -51,6 +54,8 @@ pub(crate) struct AuditTrail {
     is_exchange_bound: AtomicBool,
     pending_events: Mutex<VecDeque<Arc<AuditRecord>>>,
     dropped_events: AtomicU64,
+    /// The alarms of [`ALARM_SOURCES`] that were last reported as set.
+    reported_alarms: [AtomicBool; 2],
 }
 
 #[derive(Default)]
@@ -118,6 +123,21 @@ impl AuditTrail {
             drop(pending);
             self.drop_events(1);
         }
+    }
+
+    /// Returns an event for each of the node's alarms that has changed since the last call.
+    pub(crate) fn alarm_events(&self, (memory, disk): (bool, bool)) -> Vec<Arc<AuditRecord>> {
+        let mut events = Vec::new();
+        for (index, is_set) in [memory, disk].into_iter().enumerate() {
+            let was_set = self.reported_alarms[index].swap(is_set, Ordering::Relaxed);
+            if was_set != is_set && self.is_exchange_bound() {
+                let name = if is_set { "alarm.set" } else { "alarm.cleared" };
+                let source = ALARM_SOURCES[index];
+                let action = Action::new(name, None, source).text("source", source);
+                events.push(stamped(Actor::BROKER, action));
+            }
+        }
+        events
     }
 
     /// Removes and returns the oldest events that wait for the event exchange.
@@ -220,6 +240,21 @@ mod tests {
         let recent = trail.recent();
         assert_eq!(recent.len(), 1 + RECORDS_KEPT_MAX);
         assert_eq!(recent[0].action.name, "queue.deleted");
+    }
+
+    #[test]
+    fn each_change_of_an_alarm_is_one_event() {
+        let trail = AuditTrail::default();
+        trail.is_exchange_bound.store(true, Ordering::Relaxed);
+        let describe =
+            |event: Arc<AuditRecord>| format!("{} {}", event.action.name, event.action.object);
+        let events = |alarms| Vec::from_iter(trail.alarm_events(alarms).into_iter().map(describe));
+        assert_eq!(events((true, false)), ["alarm.set memory"]);
+        assert!(events((true, false)).is_empty());
+        assert_eq!(
+            events((false, true)),
+            ["alarm.cleared memory", "alarm.set disk"]
+        );
     }
 
     #[test]
