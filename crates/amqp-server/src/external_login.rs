@@ -58,6 +58,7 @@ impl ExternalLogin {
         };
         let (user, vhost, peer) = session.identity();
         tracing::warn!(%peer, %user, reason = %refusal, "new secret refused");
+        session.record_refused_secret(&refusal.to_string());
         Err(match refusal {
             SecretRefusal::OtherUser(_) => ProtocolError::SecretOfOtherUser.into(),
             SecretRefusal::Backend(BackendError::Expired(_)) => {

@@ -111,6 +111,11 @@ impl Session {
         *self.external.lock() = Some(Box::new(ExternalLogin::new(user, &self.node, &self.state)));
     }
 
+    /// Records in the audit trail that the client's new secret was refused for this reason.
+    pub fn record_refused_secret(&self, reason: &str) {
+        self.state.record_refused_secret(&self.node.stats, reason);
+    }
+
     /// Like [`Session::check_vhost_access`], also for an external user.
     ///
     /// # Errors

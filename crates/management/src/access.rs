@@ -410,6 +410,10 @@ async fn authenticate(parts: &Parts, api: &Api) -> Result<Caller> {
     let key = parts.headers.get(OPERATOR_KEY_HEADER);
     let has_key = key.is_some_and(|key| is_operator_key(api, key.as_bytes(), peer));
     if header.is_none() && !has_key {
+        if key.is_some() {
+            let error = "the operator key is wrong, or was sent from another machine";
+            record_failed_login(api, "", error);
+        }
         return Err(ApiError::NoCredentials);
     }
     api.broker().caught_up().await;
@@ -466,6 +470,7 @@ pub(crate) async fn check_login(
     }
     // A bearer token has no user name.
     if api.options().single_sign_on.refuses_passwords && !user.is_empty() {
+        record_failed_login(api, user, "logins with a password are disabled");
         return Err(ApiError::NotAuthorised(
             "Basic authentication is disabled; use an access token",
         ));

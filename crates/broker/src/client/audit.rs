@@ -4,7 +4,7 @@
 //! event exchange, and cost one relaxed load while nothing is bound to it.
 // rabbitmq: routing keys and headers of the event exchange
 
-use broker_core::audit::{Action, Actor, Category, Interface};
+use broker_core::audit::{Action, Actor, Category, Interface, LoginAttempt};
 use broker_core::{QueueName, Refusal};
 
 use super::channel_state::ChannelState;
@@ -38,6 +38,22 @@ impl ConnectionState {
             let action = action.text("reason", refusal.to_string());
             stats.record_action(AuditScope::current_actor(), action);
         }
+    }
+
+    /// Records a refused `connection.update-secret` as a failed login.
+    pub(crate) fn record_refused_secret(&self, stats: &Stats, reason: &str) {
+        let options = &self.options;
+        let attempt = LoginAttempt {
+            interface: Interface::Amqp,
+            user: options.user.as_str(),
+            peer: options.peer,
+        };
+        let (actor, action) = attempt.failed(&format!("connection.update-secret: {reason}"));
+        let action = action
+            .text("connection_name", self.name())
+            .text("auth_mechanism", &options.mechanism)
+            .flag("ssl", options.tls.is_some());
+        stats.record_action(actor, action);
     }
 
     fn publish(&self, stats: &Stats, describe: impl FnOnce() -> Action) {
