@@ -6,7 +6,7 @@
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -28,6 +28,9 @@ const QUEUED_RESERVED: usize = 8_192;
 const BATCH_TIME: Duration = Duration::from_millis(100);
 /// A batch ends at this size. A file exceeds its limit only if one batch does.
 const BATCH_BYTES: usize = 256 << 10;
+
+/// Records name the users and addresses of all vhosts, so other local users may not read them.
+const FILE_MODE: u32 = 0o640;
 
 /// Where the audit file is, and how much of it is kept.
 #[derive(Clone, Debug)]
@@ -223,6 +226,7 @@ impl Writer {
             .read(true)
             .append(true)
             .create(true)
+            .mode(FILE_MODE)
             .open(path)?;
         // A crash may have left an incomplete line, which must not spoil the next one.
         if let Some(last) = file.metadata()?.len().checked_sub(1) {
@@ -254,6 +258,8 @@ impl Writer {
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::fs::MetadataExt;
+
     use broker_core::audit::Category;
 
     use super::*;
@@ -284,6 +290,7 @@ mod tests {
             ["audit", "audit.1", "audit.2"].map(|name| fs::read_to_string(path(name)).unwrap());
         assert_eq!(texts, ["8\n", "c\n7\n", "3\n4\n"]);
         assert!(!path("audit.3").exists());
+        assert_eq!(fs::metadata(path("audit")).unwrap().mode() & 0o007, 0);
     }
 
     #[test]
