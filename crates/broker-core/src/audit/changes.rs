@@ -28,7 +28,7 @@ pub fn actions_of(
         if let Some(action) = of_topology(change, event) {
             return vec![action];
         }
-        let mut actions = Vec::new();
+        let mut actions: Vec<Action> = Vec::new();
         if let MetadataEvent::UserPut { user, created } = event {
             actions.extend(of_user(change, user, *created, keeps_password));
         }
