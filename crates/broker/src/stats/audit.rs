@@ -20,6 +20,11 @@ use crate::base::clock;
 const RECORDS_KEPT_MAX: usize = 1_000;
 /// The number of events that may wait for the event exchange.
 const EVENTS_PENDING_MAX: usize = 16_384;
+/// The number of further ones that may wait if they are records with priority.
+const EVENTS_RESERVED: usize = 4_096;
+
+/// The values of the header `source` in events about alarms.
+const ALARM_SOURCES: [&str; 2] = ["memory", "disk"];
 
 /// A destination for audit records, such as a file.
 pub trait AuditSink: Send + Sync {
@@ -44,9 +49,13 @@ pub(crate) struct AuditTrail {
     kept: Mutex<KeptRecords>,
     /// The vhost of the event exchange. Not set while the exchange is turned off.
     event_vhost: OnceLock<VhostName>,
+    /// Whether the event exchange needs no user tag.
+    is_for_all_users: AtomicBool,
     is_exchange_bound: AtomicBool,
     pending_events: Mutex<VecDeque<Arc<AuditRecord>>>,
     dropped_events: AtomicU64,
+    /// The alarms of [`ALARM_SOURCES`] that were last reported as set.
+    reported_alarms: [AtomicBool; 2],
 }
 
 #[derive(Default)]
@@ -90,7 +99,11 @@ impl AuditTrail {
         list.push_back((position, record.clone()));
         drop(kept);
         if self.is_exchange_bound() {
-            self.push_event(record);
+            let reserved = match record.action.category.has_priority() {
+                true => EVENTS_RESERVED,
+                false => 0,
+            };
+            self.push_event(record, EVENTS_PENDING_MAX + reserved);
         }
     }
 
@@ -98,18 +111,33 @@ impl AuditTrail {
     pub(crate) fn publish(&self, describe: impl FnOnce() -> (Actor, Action)) {
         if self.is_exchange_bound() {
             let (actor, action) = describe();
-            self.push_event(stamped(actor, action));
+            self.push_event(stamped(actor, action), EVENTS_PENDING_MAX);
         }
     }
 
-    fn push_event(&self, record: Arc<AuditRecord>) {
+    fn push_event(&self, record: Arc<AuditRecord>, pending_max: usize) {
         let mut pending = self.pending_events.lock();
-        if pending.len() < EVENTS_PENDING_MAX {
+        if pending.len() < pending_max {
             pending.push_back(record);
         } else {
             drop(pending);
             self.drop_events(1);
         }
+    }
+
+    /// Returns an event for each of the node's alarms that has changed since the last call.
+    pub(crate) fn alarm_events(&self, (memory, disk): (bool, bool)) -> Vec<Arc<AuditRecord>> {
+        let mut events = Vec::new();
+        for (index, is_set) in [memory, disk].into_iter().enumerate() {
+            let was_set = self.reported_alarms[index].swap(is_set, Ordering::Relaxed);
+            if was_set != is_set && self.is_exchange_bound() {
+                let name = if is_set { "alarm.set" } else { "alarm.cleared" };
+                let source = ALARM_SOURCES[index];
+                let action = Action::new(name, None, source).text("source", source);
+                events.push(stamped(Actor::BROKER, action));
+            }
+        }
+        events
     }
 
     /// Removes and returns the oldest events that wait for the event exchange.
@@ -164,6 +192,20 @@ impl AuditTrail {
         self.update(metadata);
     }
 
+    /// Lets users without a monitoring tag use the event exchange.
+    pub(crate) fn allow_all_users(&self) {
+        self.is_for_all_users.store(true, Ordering::Relaxed);
+    }
+
+    /// Returns whether only users with a monitoring tag may use the event exchange in this vhost.
+    /// That includes one that an earlier configuration has left, because it may be turned on again.
+    pub(crate) fn is_restricted(&self, vhost: &VhostName, metadata: &Metadata) -> bool {
+        let found = metadata.vhost(vhost);
+        let exists = found.is_ok_and(|found| found.exchange(EVENT_EXCHANGE).is_some());
+        !self.is_for_all_users.load(Ordering::Relaxed)
+            && (exists || self.event_vhost() == Some(vhost))
+    }
+
     /// Returns whether the event exchange has a binding.
     pub(crate) fn is_exchange_bound(&self) -> bool {
         self.is_exchange_bound.load(Ordering::Relaxed)
@@ -201,6 +243,21 @@ mod tests {
     }
 
     #[test]
+    fn each_change_of_an_alarm_is_one_event() {
+        let trail = AuditTrail::default();
+        trail.is_exchange_bound.store(true, Ordering::Relaxed);
+        let describe =
+            |event: Arc<AuditRecord>| format!("{} {}", event.action.name, event.action.object);
+        let events = |alarms| Vec::from_iter(trail.alarm_events(alarms).into_iter().map(describe));
+        assert_eq!(events((true, false)), ["alarm.set memory"]);
+        assert!(events((true, false)).is_empty());
+        assert_eq!(
+            events((false, true)),
+            ["alarm.cleared memory", "alarm.set disk"]
+        );
+    }
+
+    #[test]
     fn events_are_built_only_for_a_binding_and_their_buffer_is_bounded() {
         let trail = AuditTrail::default();
         trail.publish(|| panic!("nothing is bound"));
@@ -208,7 +265,8 @@ mod tests {
         for _ in 0..EVENTS_PENDING_MAX + 3 {
             trail.publish(|| (Actor::BROKER, action("channel.created", Category::Routine)));
         }
+        trail.record(Actor::BROKER, action("user.deleted", Category::Change));
         assert_eq!(trail.drops().exchange, 3);
-        assert_eq!(trail.take_events(usize::MAX).len(), EVENTS_PENDING_MAX);
+        assert_eq!(trail.take_events(usize::MAX).len(), EVENTS_PENDING_MAX + 1);
     }
 }
