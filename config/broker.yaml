@@ -22,8 +22,8 @@ node:
   # Cluster name, which dashboards use to tell brokers apart. A name set over HTTP replaces it.
   # Default: the node name.
   cluster_name: null
-  # Type of queues that are declared without x-queue-type: classic or quorum. A virtual host's
-  # default queue type overrides it.
+  # Type of queues that are declared without x-queue-type: classic, quorum or stream. A virtual
+  # host's default queue type overrides it.
   default_queue_type: classic
   # Product name in the AMQP handshake. Set it to RabbitMQ for clients that accept nothing else.
   # The broker then also refuses channel.flow from clients (540), as RabbitMQ does, instead of
@@ -286,8 +286,11 @@ auth_oauth2:
 management_oauth2:
   # Show a login button for each resource server that has a client_id.
   enabled: false
-  # Then leave out the form for a user name and a password. The HTTP API still accepts passwords.
+  # Then leave out the form for a user name and a password.
   hide_login_form: true
+  # Refuse user names and passwords over HTTP, including for metrics_need_login, so that only bearer
+  # tokens and the operator key work. This applies even if enabled is false.
+  disable_basic_auth: false
   # The provider's name on the button.
   label: null
   # The client that is registered at the provider for the web UI. A public client has no secret.

@@ -14,7 +14,8 @@ use crate::metadata::MetadataChange;
 use crate::names::VhostName;
 use crate::policy::{self, PolicyForm};
 use crate::policy_value::PolicyValue;
-use crate::refusal::{Refusal, Result};
+use crate::refusal::{PolicyError, Refusal, Result};
+use crate::time::Millis;
 
 /// Checks every field table and `PolicyValue` in a change.
 ///
@@ -57,7 +58,10 @@ pub fn check_change(change: &MetadataChange) -> Result<()> {
             check_policy_value(limits, "the map of limits")
         }
         C::SetVhostDefaults { vhost, definition } => check_defaults(vhost, definition),
-        C::SetPolicy { vhost, policy, .. } => check_policy(vhost, policy),
+        C::SetPolicy { vhost, policy, .. } => {
+            check_policy(vhost, policy)?;
+            check_max_age(policy, vhost)
+        }
         C::ReplaceFilePolicies { policies, defaults } => {
             for file in policies {
                 check_policy(&file.vhost, &file.policy)?;
@@ -136,6 +140,26 @@ fn check_federation_keys(vhost: &VhostName, name: &str, definition: &PolicyValue
         vhost: vhost.clone(),
         why,
     })
+}
+
+/// Refuses a `max-age` of 0, which the parser of policies accepts because earlier releases did.
+fn check_max_age(policy: &PolicyForm, vhost: &VhostName) -> Result<()> {
+    const KEY: &str = "max-age";
+    let value = policy.definition.as_ref().and_then(|keys| keys.get(KEY));
+    match value {
+        Some(value) if value.as_text().and_then(Millis::parse_age).is_none() => {
+            Err(Refusal::InvalidPolicy {
+                policy: policy.name.clone(),
+                vhost: vhost.clone(),
+                why: PolicyError::Value {
+                    key: KEY.into(),
+                    value: value.clone(),
+                    noun: "max age".into(),
+                },
+            })
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Checks the depth of a value and that its numbers are finite. Values are stored as JSON, which

@@ -45,6 +45,7 @@ pub(crate) mod release;
 pub(crate) mod restore;
 pub(crate) mod route;
 pub(crate) mod route_cache;
+mod streams;
 #[cfg(test)]
 pub(crate) mod testing;
 mod tombstones;
@@ -65,6 +66,7 @@ use self::direct_reply::DirectReplies;
 use self::hooks::{ClusterHandles, ClusterHooks};
 use self::maintenance::Maintenance;
 use self::recent_history::RecentHistories;
+use self::streams::Streams;
 use self::tombstones::Tombstones;
 use self::unpin::Unpinner;
 use crate::base::data_dir::DataDir;
@@ -109,6 +111,7 @@ pub(crate) struct Engine {
     pub(crate) disk_space: DiskSpace,
     pub(crate) age_index: AgeIndex,
     pub(crate) unpinner: Unpinner,
+    streams: Streams,
     pub(crate) weak_engine: Weak<Self>,
     /// This node has applied the declaration of every queue with a lower id. Such a queue is either
     /// live or deleted.
@@ -157,6 +160,7 @@ impl Engine {
             disk_space: DiskSpace::default(),
             age_index: AgeIndex::default(),
             unpinner: Unpinner::default(),
+            streams: Streams::default(),
             weak_engine: weak_engine.clone(),
             known_queues_below: AtomicU64::new(0),
             id_counter: AtomicU64::new(first_id),

@@ -17,9 +17,6 @@ use crate::group::{AppliedObserver, Batch, ReplicaGroup};
 pub const BATCH_BYTES: usize = 256 * 1024;
 /// A batch is full at this many commands, and is then proposed even while others are in flight.
 pub const BATCH_COMMANDS: usize = 1024;
-/// With fewer entries in flight, a batch of any size is proposed. A limit of one would leave the
-/// journal idle between a sync and the next proposal.
-pub const IN_FLIGHT_EAGER: usize = 4;
 /// A batch of this size is large: growing it further would cost more in copying than it saves.
 pub const BATCH_LARGE_BYTES: usize = 32 * 1024;
 /// Commands of this total size get an entry of their own, however busy the group is.
@@ -163,16 +160,16 @@ impl<C: Send + 'static> StagingGuard<'_, C> {
         self.commands(1, logged, context, build);
     }
 
-    /// As `command`, for `count` commands that share one context.
+    /// As `command`, for `count` commands with any number of contexts.
     pub fn commands(
         &mut self,
         count: usize,
         logged: bool,
-        context: Option<C>,
+        contexts: impl IntoIterator<Item = C>,
         build: impl FnOnce(&mut Vec<u8>),
     ) {
         if let Some(state) = self.state.as_mut() {
-            state.add(count, logged, context, build);
+            state.add(count, logged, contexts, build);
         }
     }
 }
@@ -203,7 +200,7 @@ impl<C> StagingState<C> {
         &mut self,
         count: usize,
         logged: bool,
-        context: Option<C>,
+        contexts: impl IntoIterator<Item = C>,
         build: impl FnOnce(&mut Vec<u8>),
     ) {
         let mut unfinished = RollbackGuard {
@@ -213,7 +210,7 @@ impl<C> StagingState<C> {
         build(unfinished.buffer);
         unfinished.len = unfinished.buffer.len();
         drop(unfinished);
-        self.contexts.extend(context);
+        self.contexts.extend(contexts);
         self.commands += count;
         self.logged |= logged;
         if self.buffer.len() >= BATCH_BYTES || self.commands >= BATCH_COMMANDS {
@@ -253,7 +250,7 @@ impl<C> StagingState<C> {
         }
         let in_flight_max = match self.buffer.len() >= BATCH_LARGE_BYTES {
             true => IN_FLIGHT_LARGE,
-            false => IN_FLIGHT_EAGER,
+            false => group.in_flight_when_busy(),
         };
         if self.commands > 0 && self.full.is_empty() && group.in_flight() < in_flight_max {
             let batch = self.cut();

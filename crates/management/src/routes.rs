@@ -37,6 +37,7 @@ mod reload;
 mod setting_hints;
 mod shovels;
 mod single_sign_on;
+mod streams;
 mod users;
 mod vhosts;
 mod web_ui;
@@ -75,6 +76,7 @@ fn all() -> RouteTable {
         .merge(cluster::paths())
         .merge(groups::paths())
         .merge(quorum::paths())
+        .merge(streams::paths())
         .merge(messages::paths())
         .merge(bindings::paths())
         .merge(clients::paths())

@@ -303,10 +303,9 @@ fn of_settings(
             vhost,
             name,
             ..
-        } if matches!(change, MetadataChange::SetParameterPaused { .. }) => {
-            Action::named("parameter.set", Some(vhost), name)
-                .text("component", component)
-                .flag("paused", metadata.parameter(component, vhost, name)?.paused)
+        } if let MetadataChange::SetParameterPaused { paused, .. } = change => {
+            let event = either(*paused, "parameter.paused", "parameter.resumed");
+            Action::named(event, Some(vhost), name).text("component", component)
         }
         E::ParameterSet {
             component,

@@ -10,11 +10,16 @@ use cluster::{NodeId, PeerStatus, Service};
 
 use super::Replication;
 use super::protocol::{self, Wire};
+use super::protocol_delivery::Delivery;
+use crate::client::outbox;
 use crate::queue::Queue;
 use crate::resources::disk_limits::DiskHolds;
 
 impl Service for Replication {
     fn message(&self, from: NodeId, message: Bytes) {
+        if let Some(delivery) = Delivery::read(&message) {
+            return self.on_remote_delivery(from, delivery);
+        }
         match protocol::decode(&message) {
             Some(message) => self.dispatch_message(from, message),
             None => tracing::error!(
@@ -22,6 +27,10 @@ impl Service for Replication {
                 "failed to decode a cluster message from another node"
             ),
         }
+    }
+
+    fn run_turn(&self, work: &mut dyn FnMut()) {
+        outbox::turn(work);
     }
 
     fn peer_status(&self, node: NodeId) -> PeerStatus {
@@ -56,6 +65,7 @@ impl Service for Replication {
         self.flow.alarms.set_remote(node.0, false, false);
         self.flow.disk.set_remote(node.0, DiskHolds::default());
         self.remote_stats.forget(node);
+        self.forget_stream_consumers(node);
         let gone: BTreeSet<ChannelId> = self
             .remote_channels
             .channels
@@ -118,12 +128,16 @@ impl Replication {
                 entry,
                 redelivered,
                 message,
-            } => self.on_remote_delivery(
-                from,
-                (ConsumerId(consumer), EntryId(entry)),
-                redelivered,
-                &message,
-            ),
+            } => {
+                let message = message.view();
+                let delivery = Delivery {
+                    consumer,
+                    entry,
+                    redelivered,
+                    message,
+                };
+                self.on_remote_delivery(from, delivery);
+            }
             Wire::Cancelled { consumer } => self.on_consumer_cancelled(ConsumerId(consumer)),
             Wire::ActiveConsumer { queue, consumer } => {
                 self.on_active_consumer(from, QueueId(queue), ConsumerId(consumer))
@@ -196,6 +210,7 @@ impl Replication {
             } => self.on_queue_depth(QueueId(queue), messages, bytes),
             Wire::QueueStats(figures) => self.remote_stats.receive(from, figures),
             Wire::ExtendedQueueStats(figures) => self.remote_stats.receive_extended(from, figures),
+            Wire::StreamReports(reports) => self.on_stream_reports(from, reports),
             Wire::TimeAtPrefetch(rows) => self.remote_stats.receive_time_at_prefetch(from, rows),
             Wire::ChannelClient {
                 channel_id,

@@ -8,6 +8,7 @@
 mod authorize;
 mod commit_wait;
 mod consume;
+mod consume_stream;
 mod consumer_events;
 mod get;
 mod patterns;
@@ -103,6 +104,8 @@ pub struct Channel {
     has_settled_locally: bool,
     /// Whether publishes may carry the `user_id` of any user.
     trusts_user_ids: bool,
+    /// Whether a consumer of the channel has used a named offset of a stream.
+    has_named_offsets: bool,
 }
 
 impl Channel {
@@ -136,6 +139,7 @@ impl Channel {
             last_settles: LastSettlements::default(),
             has_settled_locally: false,
             trusts_user_ids: false,
+            has_named_offsets: false,
         }
     }
 
@@ -267,10 +271,12 @@ impl Channel {
         }
         self.stop_replies();
         let session = self.state.connection.clone();
+        let streams = self.streams_with_named_offsets();
         self.node
             .detach(&self.state, ReturnCause::ChannelClosed)
             .await;
         self.wait_for_settlements().await;
+        self.node.commit_named_offsets(&streams).await;
         self.state.close_confirms();
         let ended = {
             let mut channels = session.channels.lock();

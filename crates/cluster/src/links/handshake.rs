@@ -81,11 +81,15 @@ pub enum Capability {
     ActiveConsumers,
     /// A query of the HTTP API may come from a user of an external authentication back end.
     ExternalUsers,
+    /// Queues can be streams, with their commands in batches, their calls and their statistics.
+    Streams,
     /// A large frame may arrive in pieces, with urgent frames in between.
     FramePieces,
     /// The HTTP API answers queries about problems, traffic, blocked queues, memory, disk usage,
     /// replica groups, dead letters and delayed messages.
     ExtendedQueries,
+    /// The leader of a group tells other nodes its committed members.
+    CommittedMembers,
 }
 
 impl Capability {
@@ -114,6 +118,8 @@ impl Capability {
             | Self::ActiveConsumers
             | Self::FramePieces
             | Self::ExtendedQueries => 13,
+            Self::CommittedMembers => 14,
+            Self::Streams => 14,
         }
     }
 }

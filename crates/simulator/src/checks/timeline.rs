@@ -123,7 +123,7 @@ impl Timeline {
                     period.time.end = period.time.end.min(at);
                 }
             }
-            Event::Note(_) | Event::Violated(..) => {}
+            Event::StreamHolds(..) | Event::Note(_) | Event::Violated(..) => {}
         }
     }
 
@@ -136,6 +136,12 @@ impl Timeline {
     pub(super) fn possible_consumers(&self, queue: Queue, at: Duration) -> usize {
         let faults = self.disturbances.iter().filter(|own| !own.nodes.is_empty());
         queue.consumers() * (1 + faults.filter(|own| own.time.start < at).count())
+    }
+
+    /// Returns how many faults began before this time.
+    pub(super) fn faults_before(&self, at: Duration) -> usize {
+        let faults = self.disturbances.iter();
+        faults.filter(|own| own.time.start < at).count()
     }
 
     /// Returns whether the cluster was healthy for the whole time.

@@ -3,8 +3,6 @@
 /// The settings that are accepted only for compatibility.
 const WITHOUT_EFFECT: &[&str] = &[
     "consumer-disconnected-timeout",
-    "initial-cluster-size",
-    "max-age",
     "max-in-memory-bytes",
     "max-in-memory-length",
     "queue-leader-locator",
@@ -12,7 +10,6 @@ const WITHOUT_EFFECT: &[&str] = &[
     "queue-mode",
     "queue-version",
     "stream-filter-size-bytes",
-    "stream-max-segment-size-bytes",
     "target-group-size",
 ];
 
@@ -106,6 +103,11 @@ const DESCRIPTIONS: &[(&str, &str)] = &[
         "hold-timeout",
         "How long a blocked publisher's message waits before it is nacked",
     ),
+    ("initial-cluster-size", "The number of a stream's replicas"),
+    (
+        "max-age",
+        "How long a stream keeps its messages: a number and Y, M, D, h, m or s",
+    ),
     (
         "max-consumers",
         "Further consumers are refused at this number",
@@ -116,7 +118,7 @@ const DESCRIPTIONS: &[(&str, &str)] = &[
     ),
     (
         "max-length-bytes",
-        "The most bytes of ready messages; overflow says what happens beyond it",
+        "The most bytes of ready messages, or those beyond which a stream drops its oldest",
     ),
     ("max-priority", "The highest priority of a message"),
     (
@@ -143,12 +145,16 @@ const DESCRIPTIONS: &[(&str, &str)] = &[
     ),
     (
         "queue-type",
-        "A quorum queue is replicated, and a classic queue is on one node",
+        "A classic queue is on one node, a quorum queue is replicated, and a stream is a log",
     ),
     ("quorum-initial-group-size", "The number of replicas"),
     (
         "single-active-consumer",
         "Whether only one consumer at a time receives messages",
+    ),
+    (
+        "stream-max-segment-size-bytes",
+        "The size of the segments in which a stream drops its oldest messages",
     ),
 ];
 
