@@ -335,6 +335,11 @@ shovels:
   # not at all. All cluster nodes need the same file and the secrets that it names.
   path: null
 
+federation:
+  # A YAML file that declares federation upstreams, relative to the configuration file's directory.
+  # Default: federation.yaml there, if present. It is applied like the file of shovels.
+  path: null
+
 storage:
   # Size of one journal (write-ahead log) file, 1MiB to 1GiB. Full files are emptied and reused.
   journal_file_size: 64MiB

@@ -10,15 +10,15 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::federation;
+use crate::files::{self, FileParameter};
 use crate::node::{LinkNode, LinksOptions};
 use crate::shovel::Shovel;
-use crate::shovel::files::{self, FileShovel};
 use crate::status::{LinkId, LinkStatus};
 use crate::supervisor::Supervisor;
 
 /// The longest wait for the supervisors to act on the latest metadata.
 const CATCH_UP_MAX: Duration = Duration::from_secs(1);
-/// How long a start waits for the configured shovels to be stored. A full disk must not stop it.
+/// How long a start waits for the configured parameters to be stored. A full disk must not stop it.
 const STORE_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// The shovels and federation links of a node. Cheap to clone.
@@ -27,15 +27,19 @@ pub struct Links {
     node: Arc<LinkNode>,
     /// For each supervisor, the count of metadata changes that it has acted on.
     reconciled: Vec<watch::Receiver<u64>>,
-    file_shovels: watch::Sender<Vec<FileShovel>>,
+    file_parameters: watch::Sender<Vec<FileParameter>>,
 }
 
 impl Links {
-    /// Starts the links of the metadata and the configured `shovels`, and follows changes until
+    /// Starts the links of the metadata and the configured `parameters`, and follows changes until
     /// [`Links::stop`].
-    pub async fn start(broker: Broker, options: LinksOptions, shovels: Vec<FileShovel>) -> Self {
-        // A shovel that was removed from the configuration while the node was down must not start.
-        let stored = timeout(STORE_WAIT_MAX, files::store(&broker, &shovels, true)).await;
+    pub async fn start(
+        broker: Broker,
+        options: LinksOptions,
+        parameters: Vec<FileParameter>,
+    ) -> Self {
+        // A link that was removed from the configuration while the node was down must not start.
+        let stored = timeout(STORE_WAIT_MAX, files::store(&broker, &parameters, true)).await;
         let node = Arc::new(LinkNode {
             broker,
             options,
@@ -43,7 +47,7 @@ impl Links {
             shutdown: CancellationToken::new(),
             tasks: TaskTracker::new(),
         });
-        let (file_shovels, configured) = watch::channel(shovels);
+        let (file_parameters, configured) = watch::channel(parameters);
         let storing = files::keep_stored(node.broker.clone(), configured, !stored.unwrap_or(false));
         let shutdown = node.shutdown.clone();
         node.tasks
@@ -52,16 +56,16 @@ impl Links {
         let links = Self {
             node,
             reconciled,
-            file_shovels,
+            file_parameters,
         };
         links.caught_up().await;
         links
     }
 
-    /// Replaces the shovels of the configuration. Those that have not changed keep running.
-    pub fn set_file_shovels(&self, shovels: Vec<FileShovel>) {
-        if *self.file_shovels.borrow() != shovels {
-            self.file_shovels.send_replace(shovels);
+    /// Replaces the parameters of the configuration. Links that have not changed keep running.
+    pub fn set_file_parameters(&self, parameters: Vec<FileParameter>) {
+        if *self.file_parameters.borrow() != parameters {
+            self.file_parameters.send_replace(parameters);
         }
     }
 

@@ -1,10 +1,8 @@
 //! Shovels: links that a runtime parameter of the component `shovel` defines.
 //!
-//! `definition` reads the parameter, `rewrite` changes the messages, and `files` stores the shovels
-//! of the configuration as parameters.
+//! `definition` reads the parameter, and `rewrite` changes the messages.
 
 mod definition;
-pub(crate) mod files;
 mod properties;
 mod rewrite;
 

@@ -17,7 +17,6 @@ use serde::{Deserialize, Serialize};
 pub use import::{ImportPlan, parse_default_queue_type, parse_tags};
 pub use progress::{ImportProgress, PendingChange};
 pub use report::{ImportError, ImportNote, ImportReport, ImportedObject};
-pub use unsupported::inactive_parameter_warning;
 
 use crate::names::{ExchangeName, QueueName, UserName, VhostName};
 use crate::policy::PolicyForm;

@@ -2,13 +2,12 @@
 //!
 //! The links that connect to the upstreams are in the crate `bridge`.
 
-use amqp::Value;
-
 use crate::metadata::{ExchangeRecord, QueueRecord, Vhost};
 use crate::pattern::Pattern;
 use crate::policy::{Definition, PolicyScope};
 use crate::policy_value::PolicyValue;
 use crate::refusal::PolicyError;
+use crate::settings::QueueKind;
 
 const UPSTREAM: &str = "federation-upstream";
 const UPSTREAM_SET: &str = "federation-upstream-set";
@@ -42,10 +41,9 @@ impl Vhost {
     /// Returns the upstreams of a queue, as its policy or else the vhost defaults select them.
     /// Exclusive queues, streams and the queues of links are never federated.
     pub fn queue_upstreams(&self, queue: &QueueRecord) -> Option<UpstreamSelector<'_>> {
-        let arguments = &queue.arguments;
         if queue.exclusive_owner.is_some()
-            || arguments.contains_key(INTERNAL_PURPOSE)
-            || arguments.get("x-queue-type").and_then(Value::as_str) == Some("stream")
+            || queue.arguments.contains_key(INTERNAL_PURPOSE)
+            || queue.kind == QueueKind::Stream
         {
             return None;
         }

@@ -177,7 +177,7 @@ pub struct FederationLink {
     pub consumer_tag: Option<String>,
     /// `starting`, `running` or `error`.
     pub status: String,
-    /// Why its status is `error`.
+    /// Why its status is `error`, why its last attempt failed, or why it is held up.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
     /// The name of a running link's local connection.

@@ -96,8 +96,8 @@ pub(crate) fn author(caller: &Caller) -> ParameterAuthor {
     }
 }
 
-/// Refuses a change that sets an invalid parameter, or that replaces or deletes a shovel of the
-/// configuration.
+/// Refuses a change that sets an invalid parameter, or that replaces or deletes a parameter of
+/// the configuration.
 pub(crate) fn check_change(api: &Api, change: &MetadataChange) -> Result<()> {
     let fault = fault_of(&api.broker().metadata(), change);
     fault.map_or(Ok(()), |fault| Err(ApiError::bad_request(fault)))

@@ -15,6 +15,7 @@ pub(crate) mod disk;
 mod events;
 mod exchanges;
 mod features;
+mod federation;
 pub(crate) mod groups;
 mod health;
 mod incidents;
@@ -71,6 +72,7 @@ fn all() -> RouteTable {
         .merge(setting_hints::paths())
         .merge(parameters::paths().with_secrets())
         .merge(shovels::paths())
+        .merge(federation::paths())
         .merge(exchanges::paths())
         .merge(queues::paths())
         .merge(cluster::paths())

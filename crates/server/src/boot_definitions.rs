@@ -11,8 +11,8 @@ use broker::Broker;
 use broker::observe::AuditScope;
 use broker_core::Metadata;
 use broker_core::audit::{Actor, Interface};
-use broker_core::definitions::{Definitions, inactive_parameter_warning};
-use broker_core::metadata::{MetadataChange, Parameter};
+use broker_core::definitions::Definitions;
+use broker_core::metadata::MetadataChange;
 use broker_core::policy_value::PolicyValue;
 use settings::{Problem, Settings, SettingsError, TextPosition};
 use sha2::{Digest, Sha256};
@@ -66,22 +66,6 @@ pub(crate) async fn import(
     let remembered = broker.apply(&remember).await;
     remembered.map_err(|refusal| refused(path, refusal.to_string()))?;
     Ok(true)
-}
-
-/// Logs the stored federation upstreams, which do not run.
-pub(crate) fn log_idle_parameters(broker: &Broker) {
-    let metadata = broker.metadata();
-    for parameter in metadata.vhosts().flat_map(|vhost| vhost.parameters()) {
-        let Parameter {
-            component,
-            vhost,
-            name,
-            ..
-        } = parameter;
-        if let Some(warning) = inactive_parameter_warning(component) {
-            tracing::warn!(%vhost, "{component} {name:?}: {warning}");
-        }
-    }
 }
 
 fn refused(path: &Path, why: String) -> DefinitionsError {

@@ -27,10 +27,10 @@ pub(crate) fn configuration(sources: &Sources) -> Result<(), Failure> {
             line(&mut told, format_args!("  {}", file.display()));
         }
     }
-    if let Some(path) = &settings.shovels.path {
-        let shovels = crate::links::read_shovels(settings).map_err(Failure::Shovels)?;
-        let (count, path) = (shovels.len(), path.display());
-        line(&mut told, format_args!("shovels: {count} in {path}"));
+    for (kind, path) in crate::links::files(settings) {
+        let entries = crate::links::read_file(kind, path).map_err(Failure::LinkFile)?;
+        let (key, count, path) = (kind.key(), entries.len(), path.display());
+        line(&mut told, format_args!("{key}: {count} in {path}"));
     }
     if let Some(path) = &settings.definitions.path {
         let warnings = boot_definitions::check(path, settings)?;

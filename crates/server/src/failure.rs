@@ -51,9 +51,9 @@ pub(crate) enum Failure {
     /// The policy files are invalid.
     #[error("invalid policy files\n{0}")]
     Policies(SettingsError),
-    /// The shovel file is invalid.
-    #[error("invalid shovel file\n{0}")]
-    Shovels(SettingsError),
+    /// The file of shovels or of federation upstreams is invalid.
+    #[error("invalid file of shovels or federation upstreams\n{0}")]
+    LinkFile(SettingsError),
     /// The definitions cannot be imported.
     #[error("failed to import definitions\n{0}")]
     Definitions(#[from] DefinitionsError),
@@ -208,7 +208,7 @@ impl Failure {
             Self::Settings(_)
             | Self::UnsupportedSecurity(_)
             | Self::Policies(_)
-            | Self::Shovels(_)
+            | Self::LinkFile(_)
             | Self::Definitions(_)
             | Self::Tls(_)
             | Self::AuthBackend { .. }

@@ -1,35 +1,66 @@
-//! Reads the shovel file, and starts the node's shovels and federation links.
+//! Reads the files of shovels and federation upstreams, and starts the node's links.
 
-use bridge::{FileShovel, Links, LinksOptions};
+use std::path::Path;
+
+use bridge::{FileParameter, Links, LinksOptions};
 use broker::Broker;
-use settings::{DeclaredShovel, Fingerprint, Settings, SettingsError};
+use settings::{DeclaredLink, Fingerprint, LinkFile, Settings, SettingsError};
 
 use crate::wiring;
 
-/// Returns the validated shovels of the configured file.
-pub(crate) fn read_shovels(settings: &Settings) -> Result<Vec<FileShovel>, SettingsError> {
-    let Some(path) = &settings.shovels.path else {
-        return Ok(Vec::new());
+/// Returns the configured files.
+pub(crate) fn files(settings: &Settings) -> impl Iterator<Item = (LinkFile, &Path)> {
+    let shovels = (LinkFile::Shovels, settings.shovels.path.as_deref());
+    let upstreams = (LinkFile::Upstreams, settings.federation.path.as_deref());
+    [shovels, upstreams]
+        .into_iter()
+        .filter_map(|(kind, path)| Some((kind, path?)))
+}
+
+/// Returns the validated entries of one file.
+pub(crate) fn read_file(kind: LinkFile, path: &Path) -> Result<Vec<FileParameter>, SettingsError> {
+    let component = match kind {
+        LinkFile::Shovels => "shovel",
+        LinkFile::Upstreams => "federation-upstream",
     };
-    let declared = settings::load_shovels(path, |shovel| {
-        let invalid = FileShovel::check(&shovel.name, &shovel.value).err();
+    let convert = |DeclaredLink { vhost, name, value }| FileParameter {
+        component,
+        vhost,
+        name,
+        value,
+    };
+    let declared = settings::load_links(kind, path, |link| {
+        let invalid = convert(link.clone()).check().err();
         invalid.map(|invalid| invalid.faults).unwrap_or_default()
     })?;
-    let convert = |DeclaredShovel { vhost, name, value }| FileShovel { vhost, name, value };
     Ok(declared.into_iter().map(convert).collect())
 }
 
-/// Returns the fingerprint by which a change of the shovel file is detected.
-pub(crate) fn shovels_fingerprint(settings: &Settings) -> Fingerprint {
-    Fingerprint::of_files(settings.shovels.path.as_deref())
+/// Returns the validated entries of all configured files.
+pub(crate) fn read_link_files(settings: &Settings) -> Result<Vec<FileParameter>, SettingsError> {
+    let mut parameters = Vec::new();
+    for (kind, path) in files(settings) {
+        parameters.extend(read_file(kind, path)?);
+    }
+    Ok(parameters)
+}
+
+/// Returns the fingerprint by which a change of the files is detected.
+pub(crate) fn link_files_fingerprint(settings: &Settings) -> Fingerprint {
+    Fingerprint::of_files(files(settings).map(|(_, path)| path))
 }
 
 /// Starts the links. They are clients, so the policies must be in effect by now.
-pub(crate) async fn start(settings: &Settings, broker: &Broker, shovels: Vec<FileShovel>) -> Links {
+pub(crate) async fn start(
+    settings: &Settings,
+    broker: &Broker,
+    parameters: Vec<FileParameter>,
+) -> Links {
     let amqp = wiring::amqp_options(settings);
     let options = LinksOptions {
         cluster_name: amqp.identity.cluster_name,
+        is_cluster_name_configured: settings.node.cluster_name.is_some(),
         max_message_size: amqp.max_message_size,
     };
-    Links::start(broker.clone(), options, shovels).await
+    Links::start(broker.clone(), options, parameters).await
 }

@@ -64,7 +64,7 @@ pub(crate) async fn run(
     let mut signals = Signals::install().map_err(Failure::Signals)?;
     log_settings(&loaded);
     let settings = &loaded.settings;
-    let shovels = links::read_shovels(settings).map_err(Failure::Shovels)?;
+    let link_parameters = links::read_link_files(settings).map_err(Failure::LinkFile)?;
     let broker = tokio::select! {
         opened = open_with_progress(settings, forget_others) => opened?,
         // Recovery can take long. Interrupting it is safe, because it changes no confirmed data.
@@ -94,7 +94,7 @@ pub(crate) async fn run(
             return Err(failure);
         }
     };
-    let links = links::start(settings, &broker, shovels).await;
+    let links = links::start(settings, &broker, link_parameters).await;
     reload.set_links(links.clone());
     begun.management.register_links(links.clone());
     let addresses = begun.serve(settings, &mut serving);
@@ -280,7 +280,6 @@ async fn prepare(
     first_run::apply_defaults(broker, wiring::defaults(settings))
         .await
         .map_err(Failure::Prepare)?;
-    boot_definitions::log_idle_parameters(broker);
     let definitions = &settings.definitions;
     let imported = match &definitions.path {
         Some(path) => boot_definitions::import(broker, path, definitions.skip_if_unchanged)

@@ -30,7 +30,7 @@ use tokio::sync::oneshot;
 
 use crate::descriptors::DescriptorBudget;
 use crate::failure::Failure;
-use crate::links::{read_shovels, shovels_fingerprint};
+use crate::links::{link_files_fingerprint, read_link_files};
 use crate::logging::LogLevel;
 use crate::vhost_defaults::VhostDefaults;
 use crate::{config_warnings, first_run, systemd, wiring};
@@ -72,8 +72,8 @@ pub(crate) struct Reloader<'a> {
     configuration: ChangeDetector,
     certificates: ChangeDetector,
     policies: ChangeDetector,
-    /// The shovel file is reloaded as a part of the configuration.
-    shovels: ChangeDetector,
+    /// The files of shovels and upstreams are reloaded as a part of the configuration.
+    link_files: ChangeDetector,
     /// `None` until the links are started.
     links: Option<Links>,
     vhost_defaults: VhostDefaults,
@@ -105,7 +105,7 @@ impl<'a> Reloader<'a> {
             configuration: ChangeDetector::new(configuration_fingerprint(sources)),
             certificates: ChangeDetector::new(certificates_fingerprint(&settings)),
             policies: ChangeDetector::new(policies_fingerprint(&settings)),
-            shovels: ChangeDetector::new(shovels_fingerprint(&settings)),
+            link_files: ChangeDetector::new(link_files_fingerprint(&settings)),
             links: None,
             vhost_defaults: VhostDefaults::new(&settings.limits.vhost_defaults),
             settings,
@@ -122,7 +122,7 @@ impl<'a> Reloader<'a> {
         &self.settings
     }
 
-    /// Sets the links that receive the shovels of each reload.
+    /// Sets the links that receive the shovels and upstreams of each reload.
     pub(crate) fn set_links(&mut self, links: Links) {
         self.links = Some(links);
     }
@@ -166,11 +166,13 @@ impl<'a> Reloader<'a> {
     /// Checks the files for changes, and reloads those that have changed.
     pub(crate) async fn poll(&mut self) {
         self.vhost_defaults.apply(&self.components.broker).await;
-        let has_new_shovels = self.shovels.changed(shovels_fingerprint(&self.settings));
+        let has_new_links = self
+            .link_files
+            .changed(link_files_fingerprint(&self.settings));
         if self
             .configuration
             .changed(configuration_fingerprint(self.sources))
-            || has_new_shovels
+            || has_new_links
         {
             self.read_configuration();
         }
@@ -251,11 +253,12 @@ impl<'a> Reloader<'a> {
             differing.into_iter().partition(|key| is_live(key));
         let wanted = merge_live(&self.settings, &loaded.settings);
         // Run the steps that can fail before changing anything else.
-        if wanted.shovels == self.settings.shovels {
-            self.shovels.mark_read(shovels_fingerprint(&wanted));
+        if wanted.shovels == self.settings.shovels && wanted.federation == self.settings.federation
+        {
+            self.link_files.mark_read(link_files_fingerprint(&wanted));
         }
-        let shovels = match read_shovels(&wanted) {
-            Ok(shovels) => shovels,
+        let link_parameters = match read_link_files(&wanted) {
+            Ok(parameters) => parameters,
             Err(error) => {
                 let errors = error.errors.iter().map(ToString::to_string);
                 return self.report_configuration_errors(errors);
@@ -279,7 +282,7 @@ impl<'a> Reloader<'a> {
             .broker
             .set_flow_policy(wiring::flow_policy(&wanted));
         if let Some(links) = &self.links {
-            links.set_file_shovels(shovels);
+            links.set_file_parameters(link_parameters);
         }
         self.settings = wanted;
         config_warnings::log(&loaded);

@@ -15,6 +15,7 @@ mod explain;
 mod key_path;
 mod keys;
 mod layer;
+mod link_file;
 mod load;
 mod overlay;
 mod parse_error;
@@ -22,7 +23,6 @@ mod policy_files;
 mod rabbitmq_conf;
 mod scalar;
 mod sections;
-mod shovel_file;
 mod validate;
 mod watch;
 mod yaml;
@@ -30,6 +30,7 @@ mod yaml;
 pub use encoding::decode_text;
 pub use error::{ConfigOrigin, Diagnostic, Problem, SettingsError, TextPosition};
 pub use explain::{Explanation, explain, key_names};
+pub use link_file::{DeclaredLink, LinkFile, load_links};
 pub use load::{
     Assignment, CONF_D_FILES_MAX, FILE_BYTES_MAX, LoadedSettings, Sources, VARIABLE_PREFIX, load,
     read_structured,
@@ -45,14 +46,13 @@ pub use scalar::{
     Timeout, TimeoutAction, TlsVersion, Watermark,
 };
 pub use sections::{
-    Audit, Auth, AuthCache, AuthHttp, AuthLdap, AuthLdapGroup, Definitions, Disk, Flow, FlowClient,
-    FlowUser, FlowVhost, Limits, Listeners, Log, Management, ManagementTls, Memory, Node, Policies,
-    ProxyProtocol, Quorum, Settings, Shovels, Shutdown, Storage, Tls, VhostLimits,
+    Audit, Auth, AuthCache, AuthHttp, AuthLdap, AuthLdapGroup, Definitions, Disk, Federation, Flow,
+    FlowClient, FlowUser, FlowVhost, Limits, Listeners, Log, Management, ManagementTls, Memory,
+    Node, Policies, ProxyProtocol, Quorum, Settings, Shovels, Shutdown, Storage, Tls, VhostLimits,
 };
 pub use sections::{
     AuthOAuth2, ManagementOAuth2, OAuth2Client, OAuth2Provider, OAuth2ResourceServer,
 };
-pub use shovel_file::{DeclaredShovel, load_shovels};
 pub use watch::Fingerprint;
 pub use yaml::parse_yaml;
 

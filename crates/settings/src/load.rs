@@ -328,7 +328,7 @@ fn assignment_layers(
 }
 
 /// Resolves relative paths against the configuration file's directory, and looks there for the
-/// defaults of `policies.path` and `shovels.path`.
+/// defaults of `policies.path`, `shovels.path` and `federation.path`.
 fn resolve_paths(settings: &mut Settings, file: Option<&Path>) {
     let Some(file) = file else { return };
     let dir = file.with_file_name("");
@@ -339,6 +339,7 @@ fn resolve_paths(settings: &mut Settings, file: Option<&Path>) {
     let paths = [
         &mut settings.policies.path,
         &mut settings.shovels.path,
+        &mut settings.federation.path,
         &mut settings.definitions.path,
         &mut settings.audit.file,
         &mut tls.certificate,
@@ -366,6 +367,9 @@ fn resolve_paths(settings: &mut Settings, file: Option<&Path>) {
     }
     if settings.shovels.path.is_none() {
         settings.shovels.path = Some(dir.join("shovels.yaml")).filter(|path| path.exists());
+    }
+    if settings.federation.path.is_none() {
+        settings.federation.path = Some(dir.join("federation.yaml")).filter(|path| path.exists());
     }
     if settings.policies.path.is_none() {
         settings.policies.path = ["policies.yaml", "policies.d"]

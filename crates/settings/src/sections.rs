@@ -63,6 +63,8 @@ pub struct Settings {
     pub policies: Policies,
     /// The location of the shovel file.
     pub shovels: Shovels,
+    /// The location of the file of federation upstreams.
+    pub federation: Federation,
     /// Journal and segment sizes.
     pub storage: Storage,
     /// The memory limit that blocks publishers.
@@ -280,6 +282,14 @@ pub struct Policies {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Shovels {
+    /// A YAML file, relative to the configuration file's directory.
+    pub path: Option<PathBuf>,
+}
+
+/// `federation`: the location of the file of upstreams.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Federation {
     /// A YAML file, relative to the configuration file's directory.
     pub path: Option<PathBuf>,
 }

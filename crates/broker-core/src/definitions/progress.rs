@@ -6,7 +6,6 @@
 use std::collections::BTreeSet;
 
 use super::report::{ImportError, ImportReport, ImportedObject};
-use super::unsupported::{inactive_parameter_warning, inactive_policy_warning};
 use crate::metadata::{
     Destination, Limits, Metadata, MetadataChange, MetadataOutcome, PermissionRecord,
     TopicPermissionRecord, UserRecord, VhostRecord,
@@ -80,14 +79,6 @@ impl ImportProgress {
         let Some(object) = ImportedObject::of(change) else {
             return Ok(());
         };
-        let warning = match change {
-            MetadataChange::SetParameter { component, .. } => inactive_parameter_warning(component),
-            MetadataChange::SetPolicy { policy, .. } => inactive_policy_warning(policy),
-            _ => None,
-        };
-        if let Some(warning) = warning {
-            self.report.warn(object.clone(), warning);
-        }
         let is_limits = matches!(
             change,
             MetadataChange::SetUserLimits { .. } | MetadataChange::SetVhostLimits { .. }

@@ -461,7 +461,7 @@ fn the_report_tells_created_changed_unchanged_and_skipped_apart() {
 }
 
 #[test]
-fn what_needs_shovels_or_federation_is_reported() {
+fn streams_shovels_and_federation_are_imported_without_a_warning() {
     let mut metadata = Metadata::new(ClusterDefaults::default());
     let report = report_of(
         &mut metadata,
@@ -482,7 +482,7 @@ fn what_needs_shovels_or_federation_is_reported() {
     let names = |notes: &[ImportNote]| -> Vec<String> {
         notes.iter().map(|note| note.object.name.clone()).collect()
     };
-    assert_eq!(names(&report.warnings), ["f", "federation-upstream/u"]);
+    assert!(report.warnings.is_empty());
     assert_eq!(names(&report.skipped), ["amq.gen-1"]);
     let log = metadata.vhost(&"v".into()).unwrap().queue("log").unwrap();
     assert_eq!(log.kind, QueueKind::Stream);

@@ -1,4 +1,4 @@
-//! Handles the parts of definitions that RabbitMQ 4 has retired or that SluiceMQ does not support.
+//! Handles the parts of definitions that RabbitMQ 4 has retired.
 
 use crate::policy::PolicyForm;
 use crate::policy_value::PolicyValue;
@@ -25,26 +25,4 @@ fn drop_keys(map: &mut PolicyValue, is_retired: impl Fn(&str) -> bool) -> Vec<Bo
     };
     let dropped = entries.extract_if(.., |entry| is_retired(&entry.0));
     dropped.map(|(key, _)| key).collect()
-}
-
-/// Returns the warning for a parameter of this component, if it is stored but nothing runs it.
-pub fn inactive_parameter_warning(component: &str) -> Option<&'static str> {
-    match component {
-        "federation-upstream" | "federation-upstream-set" => {
-            Some("it is stored but does not run: federation is not supported")
-        }
-        _ => None,
-    }
-}
-
-/// Returns the warning for a policy that depends on federation.
-pub(super) fn inactive_policy_warning(policy: &PolicyForm) -> Option<&'static str> {
-    let Some(PolicyValue::Map(entries)) = &policy.definition else {
-        return None;
-    };
-    let federates = entries
-        .iter()
-        .any(|(key, _)| key.starts_with("federation-"));
-    federates
-        .then_some("its federation keys are stored but do not run: federation is not supported")
 }

@@ -13,7 +13,6 @@ use crate::failure::{Failure, Result};
 use crate::object_kinds::exchange_in_path;
 
 use super::bind::Bind;
-use super::doctor::warn_if_unsupported;
 
 /// Create or update a queue, exchange, user, policy or other object.
 #[derive(Args, Debug)]
@@ -464,14 +463,7 @@ impl Declare {
             Declaration::Bind(bind) => return bind.bind(context),
             Declaration::Put { what, path, body } => (what, path, body),
         };
-        put(context, &what, &path, &body)?;
-        if let DeclareTarget::Parameter {
-            component, name, ..
-        } = &self.what
-        {
-            warn_if_unsupported(component, vhost, name);
-        }
-        Ok(())
+        put(context, &what, &path, &body)
     }
 }
 

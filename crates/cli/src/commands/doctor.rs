@@ -15,7 +15,7 @@ use crate::command_context::CommandContext;
 use crate::failure::Result;
 use crate::output::{Format, bytes, count_of, escape};
 use crate::problems;
-use crate::terminal::{print, print_error};
+use crate::terminal::print;
 
 /// Check the broker for problems and list them, most severe first.
 #[derive(Args, Debug)]
@@ -75,7 +75,6 @@ impl Doctor {
             queues: get(&queues)["items"].take(),
             users: get("/api/users"),
             policies: get("/api/policies"),
-            parameters: get("/api/parameters"),
             skipped_streams: get(&format!("/api/global-parameters/{SKIPPED_STREAMS}"))["value"]
                 .take(),
             whoami: get("/api/whoami"),
@@ -142,7 +141,6 @@ struct BrokerSnapshot {
     queues: Value,
     users: Value,
     policies: Value,
-    parameters: Value,
     skipped_streams: Value,
     whoami: Value,
 }
@@ -179,12 +177,6 @@ impl BrokerSnapshot {
             check_partitions(node, &mut add);
             check_data_dir(node, &mut add);
             check_configuration(node, &mut add);
-        }
-        for parameter in items(&self.parameters) {
-            check_parameter(parameter, &mut add);
-        }
-        for policy in items(&self.policies) {
-            check_policy(policy, &mut add);
         }
         for stream in items(&self.skipped_streams) {
             check_skipped_stream(stream, &mut add);
@@ -342,39 +334,6 @@ fn check_configuration(node: &Value, add: &mut impl FnMut(Severity, String, &str
     }
 }
 
-/// Returns the finding for a federation upstream, and `None` for other parameters.
-fn unsupported_parameter(component: &str, vhost: &str, name: &str) -> Option<String> {
-    let (kind, feature) = match component {
-        "federation-upstream" => ("federation upstream", "federation"),
-        "federation-upstream-set" => ("federation upstream set", "federation"),
-        _ => return None,
-    };
-    Some(format!(
-        "{kind} '{name}' in vhost '{vhost}' is stored but does not run: this release does not \
-         support {feature}"
-    ))
-}
-
-/// Prints a warning if the parameter that was just set is a federation upstream.
-pub(crate) fn warn_if_unsupported(component: &str, vhost: &str, name: &str) {
-    if let Some(finding) = unsupported_parameter(component, vhost, name) {
-        print_error(&format!("warning: {finding}"));
-    }
-}
-
-fn check_policy(policy: &Value, add: &mut impl FnMut(Severity, String, &str)) {
-    let mut keys = policy["definition"].as_object().into_iter().flatten();
-    let problem = if keys.any(|(key, _)| key.starts_with("federation-")) {
-        "federates nothing: this release does not support federation"
-    } else {
-        return;
-    };
-    let name = policy["name"].as_str().unwrap_or_default();
-    let vhost = policy["vhost"].as_str().unwrap_or_default();
-    let what = format!("policy '{name}' in vhost '{vhost}' {problem}");
-    add(Severity::Soon, what, "change or delete the policy");
-}
-
 fn check_skipped_stream(stream: &Value, add: &mut impl FnMut(Severity, String, &str)) {
     let name = stream["name"].as_str().unwrap_or_default();
     let vhost = stream["vhost"].as_str().unwrap_or_default();
@@ -383,22 +342,6 @@ fn check_skipped_stream(stream: &Value, add: &mut impl FnMut(Severity, String, &
     );
     let next = format!(
         "import the definitions again, then: sluicectl clear_global_parameter {SKIPPED_STREAMS}"
-    );
-    add(Severity::Now, what, &next);
-}
-
-/// Reports federation upstreams. Their values are not shown: they contain passwords.
-fn check_parameter(parameter: &Value, add: &mut impl FnMut(Severity, String, &str)) {
-    let component = parameter["component"].as_str().unwrap_or_default();
-    let name = parameter["name"].as_str().unwrap_or_default();
-    let vhost = parameter["vhost"].as_str().unwrap_or_default();
-    let Some(what) = unsupported_parameter(component, vhost, name) else {
-        return;
-    };
-    let next = format!(
-        "move its messages by other means, then: sluicectl delete parameter {component} {} --vhost {}",
-        shell_quoted(name),
-        shell_quoted(vhost)
     );
     add(Severity::Now, what, &next);
 }
@@ -611,11 +554,10 @@ mod tests {
         assert_eq!(found, ["node a reaches node b only through another node"]);
     }
 
-    fn report(node: Value, parameters: Value) -> String {
+    fn report(node: Value) -> String {
         let seen = BrokerSnapshot {
             nodes: json!([node, {"name": "b"}]),
             policies: json!([{"name": "p"}]),
-            parameters,
             ..BrokerSnapshot::default()
         };
         text(&seen.risks())
@@ -625,7 +567,7 @@ mod tests {
     fn a_wide_data_directory_is_reported_with_the_command_that_narrows_it() {
         let with_mode = |mode: &str| {
             let node = json!({"name": "a", "db_dir": "/it's here", "data_dir_mode": mode});
-            report(node, Value::Null)
+            report(node)
         };
         for mode in ["0750", "0700", "2750"] {
             assert_eq!(with_mode(mode), "no risks found\n");
@@ -644,26 +586,8 @@ mod tests {
             {"severity": "error", "text": "one"},
             {"severity": "warning", "text": "two"},
         ]});
-        let shown = report(node, Value::Null);
+        let shown = report(node);
         assert!(shown.contains("NOW   configuration error on node a: one\n"));
         assert!(shown.contains("SOON  configuration warning on node a: two\n"));
-    }
-
-    #[test]
-    fn federation_upstreams_are_reported_by_name() {
-        let components = [
-            "shovel",
-            "federation-upstream",
-            "federation-upstream-set",
-            "vhost-limits",
-        ];
-        let parameters = components.map(|component| {
-            json!({"component": component, "vhost": "/", "name": "x\ny", "value": "secret"})
-        });
-        let shown = report(json!({"name": "a"}), json!(parameters));
-        let finding = r"'x\ny' in vhost '/' is stored but does not run";
-        assert_eq!(shown.matches(finding).count(), 2, "{shown}");
-        assert_eq!(shown.lines().count(), 4, "{shown}");
-        assert!(!shown.contains("secret"), "{shown}");
     }
 }

@@ -5,7 +5,6 @@ use serde_json::{Map, Value, json};
 
 use crate::command_context::CommandContext;
 use crate::commands::delete::is_not_found;
-use crate::commands::doctor::warn_if_unsupported;
 use crate::failure::{EX_DATAERR, EX_UNAVAILABLE, Failure, Result};
 
 use super::command_line::CommandLine;
@@ -219,7 +218,6 @@ fn set_parameter(context: &CommandContext, command_line: &CommandLine) -> Result
     let value: Value = serde_json::from_str(value)?;
     let path = api_path(["parameters", component, vhost, name]);
     context.client()?.put(&path, &json!({"value": value}))?;
-    warn_if_unsupported(component, vhost, name);
     Ok(())
 }
 

@@ -53,16 +53,15 @@ fn an_import_names_what_it_created_and_skipped() {
 }
 
 #[test]
-fn doctor_names_imported_federation_and_streams() {
+fn doctor_names_the_streams_that_an_earlier_import_skipped() {
     let stage = stage();
     stage.run("definitions import d.json").ok();
     // Releases without streams left this parameter.
     let skipped = r#"set_global_parameter skipped_streams [{"name":"audit","vhost":"/"}]"#;
     stage.run(skipped).ok();
     let shown = stage.run("doctor").ok();
-    for expected in ["policy 'link'", "stream 'audit'"] {
-        assert!(shown.contains(expected), "{expected}: {shown}");
-    }
+    assert!(shown.contains("stream 'audit'"), "{shown}");
+    assert!(!shown.contains("policy 'link'"), "{shown}");
     stage.run("clear_global_parameter skipped_streams").ok();
     assert!(!stage.run("doctor").ok().contains("stream 'audit'"));
 }

@@ -34,7 +34,8 @@ fn summary(link: &LinkStatus) -> String {
 fn next_step(link: &LinkStatus) -> (&'static str, String) {
     let (noun, name, vhost) = (
         link.id.kind,
-        shell_quoted(&link.id.name),
+        // Commands address a federation link by its short id.
+        shell_quoted(link.details.get("id").unwrap_or(&link.id.name)),
         shell_quoted(link.id.vhost.as_str()),
     );
     let status = format!("sluicectl {noun} status --vhost {vhost}");

@@ -7,7 +7,6 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Response;
 use broker_core::VhostName;
-use broker_core::definitions::inactive_parameter_warning;
 use broker_core::metadata::{MetadataChange, MetadataOutcome, Vhost};
 use broker_core::policy::{PolicyForm, PolicyScope};
 use broker_core::policy_value::PolicyValue;
@@ -49,8 +48,8 @@ pub(super) fn paths() -> RouteTable {
         )
 }
 
-/// Returns all parameters of a vhost, including its limits and operator policies. The shovels of
-/// the configuration are left out.
+/// Returns all parameters of a vhost, including its limits and operator policies. The shovels and
+/// upstreams of the configuration are left out.
 fn of_vhost(vhost: &Vhost) -> Vec<Parameter> {
     let parameter = |component: &str, name: &str, value| Parameter {
         value,
@@ -212,9 +211,6 @@ async fn put(
             };
             links::check_change(&api, &change)?;
             let outcome = api.apply(change).await?;
-            if let Some(warning) = inactive_parameter_warning(&component) {
-                tracing::warn!(%vhost, "{component} {name:?}: {warning}");
-            }
             Ok(put_status(&outcome))
         }
     }

@@ -28,6 +28,7 @@ const LIVE_PREFIXES: &[&str] = &[
     "node.default_queue_type",
     "policies.path",
     "shovels.path",
+    "federation.path",
     "quorum.consumer_timeout",
     "quorum.dead_letter_strategy",
     "quorum.delayed_retry",

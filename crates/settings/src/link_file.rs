@@ -1,6 +1,6 @@
-//! Reads the YAML file that declares shovels.
+//! Reads the YAML files that declare shovels and federation upstreams.
 //!
-//! This module knows the layout of the file, and the caller knows the keys of a shovel. Errors never
+//! This module knows the layout of a file, and the caller knows the keys of an entry. Errors never
 //! quote a value, because URIs contain passwords.
 
 use std::path::Path;
@@ -18,20 +18,31 @@ use crate::load::read_text;
 use crate::policy_files::to_policy_value;
 use crate::yaml::{self, LocateTarget};
 
-const SHOVELS: &str = "shovels";
-const LAYOUT: &str = "the file must have one key, `shovels`, with a list of shovels";
+/// The endings of the keys whose value is the path of a secret.
+const FILE_KEYS: [&str; 2] = ["uri-file", "password-file"];
 
-/// The keys whose value is the path of a secret.
-const FILE_KEYS: [&str; 4] = [
-    "src-uri-file",
-    "src-password-file",
-    "dest-uri-file",
-    "dest-password-file",
-];
+/// What a file declares.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LinkFile {
+    /// Shovels.
+    Shovels,
+    /// Federation upstreams.
+    Upstreams,
+}
 
-/// A shovel of the file.
+impl LinkFile {
+    /// Returns the file's only key.
+    pub fn key(self) -> &'static str {
+        match self {
+            Self::Shovels => "shovels",
+            Self::Upstreams => "upstreams",
+        }
+    }
+}
+
+/// An entry of a file.
 #[derive(Clone, PartialEq)]
-pub struct DeclaredShovel {
+pub struct DeclaredLink {
     /// Its vhost.
     pub vhost: VhostName,
     /// Its name.
@@ -40,14 +51,15 @@ pub struct DeclaredShovel {
     pub value: PolicyValue,
 }
 
-/// Reads the shovel file. `check` returns the faults in the keys of one shovel.
+/// Reads a file. `check` returns the faults in the keys of one entry.
 ///
 /// # Errors
-/// The errors of the file, up to a limit, each with the position of its shovel.
-pub fn load_shovels(
+/// The errors of the file, up to a limit, each with the position of its entry.
+pub fn load_links(
+    kind: LinkFile,
     path: &Path,
-    check: impl Fn(&DeclaredShovel) -> Vec<String>,
-) -> Result<Vec<DeclaredShovel>, SettingsError> {
+    check: impl Fn(&DeclaredLink) -> Vec<String>,
+) -> Result<Vec<DeclaredLink>, SettingsError> {
     let mut errors = Vec::new();
     let Some(text) = read_text(path, &mut errors) else {
         return Err(SettingsError { errors });
@@ -64,7 +76,7 @@ pub fn load_shovels(
             problem: error.problem,
         }],
     })?;
-    let (shovels, faults) = read_shovels(&tree, path, &check);
+    let (links, faults) = read_links(kind, &tree, path, &check);
     for (at, why) in faults.into_iter().take(yaml::ERRORS_MAX) {
         errors.push(Diagnostic {
             origin: source.origin_of(&at, LocateTarget::Value),
@@ -73,48 +85,49 @@ pub fn load_shovels(
         });
     }
     match errors.is_empty() {
-        true => Ok(shovels),
+        true => Ok(links),
         false => Err(SettingsError { errors }),
     }
 }
 
-fn read_shovels(
+fn read_links(
+    kind: LinkFile,
     tree: &Value,
     file: &Path,
-    check: &impl Fn(&DeclaredShovel) -> Vec<String>,
-) -> (Vec<DeclaredShovel>, Vec<(KeyPath, String)>) {
-    let Some(items) = list_of(tree) else {
-        return (Vec::new(), vec![(KeyPath::default(), LAYOUT.to_owned())]);
+    check: &impl Fn(&DeclaredLink) -> Vec<String>,
+) -> (Vec<DeclaredLink>, Vec<(KeyPath, String)>) {
+    let key = kind.key();
+    let Some(items) = list_of(tree, key) else {
+        let why = format!("the file must have one key, `{key}`, with a list of {key}");
+        return (Vec::new(), vec![(KeyPath::default(), why)]);
     };
-    let mut shovels: Vec<DeclaredShovel> = Vec::new();
+    let mut links: Vec<DeclaredLink> = Vec::new();
     let mut faults = Vec::new();
     for (nth, item) in items.iter().enumerate() {
-        let found = match read_shovel(item, file) {
-            Ok(shovel) => {
-                let mut found = check(&shovel);
-                let mut earlier = shovels.iter();
-                if earlier.any(|other| other.vhost == shovel.vhost && other.name == shovel.name) {
-                    let name = &shovel.name;
-                    found.push(format!(
-                        "shovel {name:?} is defined twice; keep one of them"
-                    ));
+        let found = match read_link(item, file) {
+            Ok(link) => {
+                let mut found = check(&link);
+                let mut earlier = links.iter();
+                if earlier.any(|other| other.vhost == link.vhost && other.name == link.name) {
+                    let name = &link.name;
+                    found.push(format!("{name:?} is defined twice; keep one of them"));
                 }
-                shovels.push(shovel);
+                links.push(link);
                 found
             }
             Err(why) => vec![why],
         };
-        let at = KeyPath::dotted(SHOVELS).item(nth);
+        let at = KeyPath::dotted(key).item(nth);
         faults.extend(found.into_iter().map(|why| (at.clone(), why)));
     }
-    (shovels, faults)
+    (links, faults)
 }
 
-fn list_of(tree: &Value) -> Option<&[Value]> {
+fn list_of<'a>(tree: &'a Value, key: &str) -> Option<&'a [Value]> {
     let list = match tree {
         Value::Null => return Some(&[]),
         Value::Mapping(keys) if keys.is_empty() => return Some(&[]),
-        Value::Mapping(keys) if keys.len() == 1 => keys.get(SHOVELS)?,
+        Value::Mapping(keys) if keys.len() == 1 => keys.get(key)?,
         _ => return None,
     };
     match list {
@@ -124,22 +137,23 @@ fn list_of(tree: &Value) -> Option<&[Value]> {
     }
 }
 
-fn read_shovel(item: &Value, file: &Path) -> Result<DeclaredShovel, String> {
+fn read_link(item: &Value, file: &Path) -> Result<DeclaredLink, String> {
     let PolicyValue::Map(mut entries) = to_policy_value(item) else {
-        return Err("a shovel must be a map; begin it with `- name: …`".to_owned());
+        return Err("an entry must be a map; begin it with `- name: …`".to_owned());
     };
-    let name = take_name(&mut entries, "name")?.ok_or("a shovel needs `name`; add it")?;
+    let name = take_name(&mut entries, "name")?.ok_or("an entry needs `name`; add it")?;
     let vhost = take_name(&mut entries, "vhost")?;
     for (key, value) in &mut entries {
-        if let Some(secret) = value.as_text().filter(|_| FILE_KEYS.contains(&&**key)) {
+        let is_path = FILE_KEYS.iter().any(|ending| key.ends_with(ending));
+        if let Some(secret) = value.as_text().filter(|_| is_path) {
             let beside = file.with_file_name("").join(secret);
             let absolute = std::path::absolute(&beside).unwrap_or(beside);
             *value = PolicyValue::text(absolute.to_string_lossy());
         }
     }
     let value = PolicyValue::Map(entries);
-    check_depth(value.depth(), "the shovel").map_err(|refusal| refusal.to_string())?;
-    Ok(DeclaredShovel {
+    check_depth(value.depth(), "the entry").map_err(|refusal| refusal.to_string())?;
+    Ok(DeclaredLink {
         vhost: VhostName::new(vhost.as_deref().unwrap_or("/")),
         name,
         value,
@@ -166,10 +180,15 @@ fn take_name(
 mod tests {
     use super::*;
 
-    fn read(text: &str) -> (Vec<DeclaredShovel>, Vec<String>) {
+    fn read(text: &str) -> (Vec<DeclaredLink>, Vec<String>) {
         let tree: Value = serde_yaml::from_str(text).unwrap();
-        let no_faults = |_: &DeclaredShovel| Vec::new();
-        let (shovels, faults) = read_shovels(&tree, Path::new("/etc/shovels.yaml"), &no_faults);
+        let no_faults = |_: &DeclaredLink| Vec::new();
+        let (shovels, faults) = read_links(
+            LinkFile::Shovels,
+            &tree,
+            Path::new("/etc/shovels.yaml"),
+            &no_faults,
+        );
         (shovels, faults.into_iter().map(|(_, why)| why).collect())
     }
 

@@ -1,9 +1,9 @@
-//! Stores the shovels of this node's configuration as runtime parameters, so that they are placed,
-//! listed and paused like any other.
+//! Stores the shovels and federation upstreams of this node's configuration as runtime parameters, so
+//! that they are treated like any other.
 //!
-//! The nodes of a cluster should have the same shovels. If they differ, the node that has loaded its
-//! configuration last decides a shovel's definition, and the shovel exists as long as any running
-//! node has it. A node deletes only the shovels that it, or a node that has left, has stored.
+//! The nodes of a cluster should have the same files. If they differ, the node that has loaded its
+//! configuration last decides a parameter's value, and the parameter exists as long as any running
+//! node has it. A node deletes only the parameters that it, or a node that has left, has stored.
 
 use std::time::Duration;
 
@@ -14,47 +14,59 @@ use broker_core::{Metadata, MetadataChange, VhostName};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use super::COMPONENT;
-use super::definition::Definition;
 use crate::parameter::InvalidParameter;
+use crate::validation::check_parameter;
 
 /// The shortest time between two comparisons with the metadata.
 const PAUSE: Duration = Duration::from_millis(250);
 const RETRY_DELAY: Duration = Duration::from_secs(5);
 
-/// A shovel from the configuration.
+/// A shovel or a federation upstream from the configuration.
 #[derive(Clone, PartialEq)]
-pub struct FileShovel {
-    /// Its vhost. The shovel exists while the vhost does.
+pub struct FileParameter {
+    /// `shovel` or `federation-upstream`.
+    pub component: &'static str,
+    /// Its vhost. The parameter exists while the vhost does.
     pub vhost: VhostName,
     /// Its name.
     pub name: String,
-    /// The keys of its parameter.
+    /// Its keys.
     pub value: PolicyValue,
 }
 
-impl FileShovel {
-    /// Validates the keys of the configured shovel `name`.
+impl FileParameter {
+    /// Validates its keys.
     ///
     /// # Errors
     /// The faults, without passwords.
-    pub fn check(name: &str, value: &PolicyValue) -> Result<(), InvalidParameter> {
-        Definition::read(name, value, true).map(drop)
+    pub fn check(&self) -> Result<(), InvalidParameter> {
+        // No permissions apply to the configuration, so the check needs no metadata.
+        check_parameter(&Metadata::default(), &self.to_change(NodeId(0)))
+    }
+
+    fn to_change(&self, node: NodeId) -> MetadataChange {
+        MetadataChange::SetParameter {
+            component: self.component.into(),
+            vhost: self.vhost.clone(),
+            name: self.name.as_str().into(),
+            value: self.value.clone(),
+            author: ParameterAuthor::File(node),
+        }
     }
 }
 
-/// Keeps the metadata in line with the configured shovels, until their sender is dropped. `is_new`
+/// Keeps the metadata in line with the configured parameters, until their sender is dropped. `is_new`
 /// says whether they have yet to be stored for the first time.
 pub(crate) async fn keep_stored(
     broker: Broker,
-    mut configured: watch::Receiver<Vec<FileShovel>>,
+    mut configured: watch::Receiver<Vec<FileParameter>>,
     mut is_new: bool,
 ) {
     let mut metadata_changes = broker.watch_metadata();
     loop {
         metadata_changes.mark_unchanged();
-        let shovels = configured.borrow().clone();
-        let is_stored = store(&broker, &shovels, is_new).await;
+        let parameters = configured.borrow().clone();
+        let is_stored = store(&broker, &parameters, is_new).await;
         is_new &= !is_stored;
         let metadata_changed = async {
             sleep(PAUSE).await;
@@ -67,13 +79,13 @@ pub(crate) async fn keep_stored(
                 Err(_) => return,
             },
             () = sleep(RETRY_DELAY), if !is_stored => {}
-            () = metadata_changed, if is_stored && !shovels.is_empty() => {}
+            () = metadata_changed, if is_stored && !parameters.is_empty() => {}
         }
     }
 }
 
 /// Applies the changes that are due. Returns whether all were accepted.
-pub(crate) async fn store(broker: &Broker, shovels: &[FileShovel], is_new: bool) -> bool {
+pub(crate) async fn store(broker: &Broker, parameters: &[FileParameter], is_new: bool) -> bool {
     let this_node = NodeId(broker.cluster_node().unwrap_or(0));
     let mut others: Vec<u64> = broker
         .cluster_nodes()
@@ -81,11 +93,11 @@ pub(crate) async fn store(broker: &Broker, shovels: &[FileShovel], is_new: bool)
         .map(|view| view.node)
         .collect();
     others.retain(|node| *node != this_node.0);
-    let due = changes(&broker.metadata(), shovels, this_node, &others, is_new);
+    let due = changes(&broker.metadata(), parameters, this_node, &others, is_new);
     let mut is_stored = true;
     for change in &due {
         if let Err(refusal) = broker.apply(change).await {
-            tracing::warn!(%refusal, "failed to store a shovel of the configuration; retrying");
+            tracing::warn!(%refusal, "failed to store a link of the configuration; retrying");
             is_stored = false;
         }
     }
@@ -95,37 +107,40 @@ pub(crate) async fn store(broker: &Broker, shovels: &[FileShovel], is_new: bool)
 /// Returns the changes that are due. Only a configuration that `is_new` overrides another node's.
 fn changes(
     metadata: &Metadata,
-    shovels: &[FileShovel],
+    parameters: &[FileParameter],
     this_node: NodeId,
     other_nodes: &[u64],
     is_new: bool,
 ) -> Vec<MetadataChange> {
     let author = ParameterAuthor::File(this_node);
     let mut changes = Vec::new();
-    for FileShovel { vhost, name, value } in shovels {
-        let is_due = match metadata.parameter(COMPONENT, vhost, name) {
+    for parameter in parameters {
+        let FileParameter {
+            component,
+            vhost,
+            name,
+            value,
+        } = parameter;
+        let is_due = match metadata.parameter(component, vhost, name) {
             Some(stored) if is_new => stored.author != author || stored.value != *value,
             Some(stored) => !stored.author.is_file(),
             None => metadata.vhost(vhost).is_ok(),
         };
         if is_due {
-            changes.push(MetadataChange::SetParameter {
-                component: COMPONENT.into(),
-                vhost: vhost.clone(),
-                name: name.as_str().into(),
-                value: value.clone(),
-                author: author.clone(),
-            });
+            changes.push(parameter.to_change(this_node));
         } else if is_new && metadata.vhost(vhost).is_err() {
-            tracing::warn!(%vhost, shovel = name, "a configured shovel waits for its vhost to be created");
+            tracing::warn!(%vhost, name, "a configured {component} waits for its vhost to be created");
         }
     }
     for stored in metadata.vhosts().flat_map(|vhost| vhost.parameters()) {
         let is_own =
             matches!(stored.author, ParameterAuthor::File(node) if !other_nodes.contains(&node.0));
-        let is_it =
-            |shovel: &FileShovel| shovel.vhost == stored.vhost && *shovel.name == *stored.name;
-        if is_new && is_own && !shovels.iter().any(is_it) {
+        let is_it = |own: &FileParameter| {
+            *own.component == *stored.component
+                && own.vhost == stored.vhost
+                && *own.name == *stored.name
+        };
+        if is_new && is_own && !parameters.iter().any(is_it) {
             changes.push(MetadataChange::ClearParameter {
                 component: stored.component.clone(),
                 vhost: stored.vhost.clone(),
