@@ -6,7 +6,7 @@
 //!
 //! Likewise, a policy with `max-consumers` or the vhost limit `max-disk` must not take effect in a
 //! replay after its author was told that it is invalid. It applies only if it was logged with
-//! `"revision": 3`. The same holds for an exchange of type `x-federation-upstream`. A declaration of a
+//! `"revision": 3`, and so does an exchange of type `x-federation-upstream`. A declaration of a
 //! stream needs `"revision": 4`.
 
 use broker_core::Refusal;
@@ -43,6 +43,12 @@ pub(crate) fn new_key(change: &MetadataChange) -> Option<&'static str> {
     sets_disk_limit(change).then_some("the limit 'max-disk'")
 }
 
+/// Returns whether a change declares an exchange of type `x-federation-upstream`.
+pub(crate) fn declares_federation_exchange(change: &MetadataChange) -> bool {
+    matches!(change, MetadataChange::DeclareExchange { exchange_type, .. }
+        if **exchange_type == *ExchangeKind::FederationUpstream.name())
+}
+
 /// Returns whether a change is a declaration that names the queue type `stream`. No earlier release
 /// has logged a change that makes it the default type.
 pub(crate) fn declares_stream(change: &MetadataChange) -> bool {
@@ -51,12 +57,6 @@ pub(crate) fn declares_stream(change: &MetadataChange) -> bool {
     };
     let named = wanted.arguments.get(QUEUE_TYPE);
     named.and_then(|word| word.as_str()) == Some(QueueKind::Stream.name())
-}
-
-/// Returns whether a change declares an exchange of type `x-federation-upstream`.
-pub(crate) fn declares_federation_exchange(change: &MetadataChange) -> bool {
-    matches!(change, MetadataChange::DeclareExchange { exchange_type, .. }
-        if **exchange_type == *ExchangeKind::FederationUpstream.name())
 }
 
 fn sets_max_consumers(change: &MetadataChange) -> bool {

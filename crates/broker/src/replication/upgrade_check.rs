@@ -46,6 +46,14 @@ fn describe_if_new(metadata: &Metadata, change: &MetadataChange) -> Option<Strin
 }
 
 impl Replication {
+    /// Returns a node that did not know `x-federation-upstream` when it was last linked.
+    fn node_without_federation_exchanges(&self) -> Option<NodeId> {
+        self.other_nodes().into_iter().find(|node| {
+            self.links.supports(*node, Capability::Joining)
+                && !self.links.supports(*node, Capability::FederationExchanges)
+        })
+    }
+
     /// Refuses to introduce streams until every node supports them. An existing stream shows that
     /// for a node that has not connected.
     async fn check_streams_supported(&self, change: &MetadataChange) -> Result<(), Refusal> {
@@ -77,14 +85,6 @@ impl Replication {
             }
             sleep(UPGRADE_POLL).await;
         }
-    }
-
-    /// Returns a node that did not know `x-federation-upstream` when it was last linked.
-    fn node_without_federation_exchanges(&self) -> Option<NodeId> {
-        self.other_nodes().into_iter().find(|node| {
-            self.links.supports(*node, Capability::Joining)
-                && !self.links.supports(*node, Capability::FederationExchanges)
-        })
     }
 
     /// Checks that all nodes can apply a change, if an earlier release does not know it.
