@@ -329,6 +329,17 @@ policies:
   # need the same files; a node without any leaves the others' policies in place.
   path: null
 
+shovels:
+  # A YAML file that declares shovels, relative to the configuration file's directory. Default:
+  # shovels.yaml there, if present. Changes are detected automatically and applied completely or
+  # not at all. All cluster nodes need the same file and the secrets that it names.
+  path: null
+
+federation:
+  # A YAML file that declares federation upstreams, relative to the configuration file's directory.
+  # Default: federation.yaml there, if present. It is applied like the file of shovels.
+  path: null
+
 storage:
   # Size of one journal (write-ahead log) file, 1MiB to 1GiB. Full files are emptied and reused.
   journal_file_size: 64MiB
@@ -528,9 +539,11 @@ audit:
   file_size: 64MiB
   # Number of renamed files that are kept, 1 to 1000.
   files_kept: 5
-  # Whether events are published to the exchange amq.rabbitmq.event. Whoever may read that exchange
-  # sees the events of all virtual hosts.
+  # Whether the events of all virtual hosts are published to the exchange amq.rabbitmq.event.
   event_exchange: true
+  # Whether every user with read permission may bind to that exchange, as in RabbitMQ. Otherwise the
+  # user also needs the tag monitoring or administrator.
+  event_exchange_for_all_users: false
   # The virtual host of that exchange; the same on all nodes. Default: auth.default_vhost.
   event_vhost: null
 

@@ -7,6 +7,7 @@
 
 import { startBroker } from './broker.mjs';
 import * as features from './features.mjs';
+import * as links from './links.mjs';
 import { findChromium, openBrowser } from './operator.mjs';
 import { stage } from './scene.mjs';
 import * as tour from './tour.mjs';
@@ -47,6 +48,8 @@ const TESTS = [
   troubleshooting.heldDeadLettersAreReleasedExaminedAndRedriven,
   features.messagesAreMovedAndAPolicyIsDeleted,
   features.theAuditTrailShowsWhoMovedMessagesAndFailedLogins,
+  links.aShovelIsAddedPausedResumedRestartedAndDeleted,
+  links.aFailedFederationLinkShowsItsReasonAndNoPassword,
   features.aUserWithFewRightsSeesReasonsAndNoAdministration,
 ];
 

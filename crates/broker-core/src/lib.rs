@@ -16,6 +16,7 @@ pub mod dead_letter;
 pub mod definitions;
 pub mod exchange;
 pub mod expiration;
+pub mod federation;
 pub mod flow;
 pub mod grants;
 mod ids;

@@ -9,9 +9,10 @@ use std::fmt::Display;
 use amqp::{SHORT_STRING_BYTES_MAX, TABLE_DEPTH_MAX, Table};
 
 use crate::arguments::check_max_consumers;
+use crate::federation;
 use crate::metadata::MetadataChange;
 use crate::names::VhostName;
-use crate::policy::{PolicyForm, VHOST_DEFAULTS};
+use crate::policy::{self, PolicyForm};
 use crate::policy_value::PolicyValue;
 use crate::refusal::{PolicyError, Refusal, Result};
 use crate::time::Millis;
@@ -56,24 +57,22 @@ pub fn check_change(change: &MetadataChange) -> Result<()> {
         C::SetVhostLimits { limits, .. } | C::SetUserLimits { limits, .. } => {
             check_policy_value(limits, "the map of limits")
         }
-        C::SetVhostDefaults { vhost, definition } => check_defaults(definition, vhost),
-        C::SetPolicy { vhost, policy, .. } => {
-            check_policy(policy)?;
-            check_max_age(policy, vhost)
-        }
+        C::SetVhostDefaults { vhost, definition } => check_defaults(vhost, definition),
+        C::SetPolicy { vhost, policy, .. } => check_policy(vhost, policy),
         C::ReplaceFilePolicies { policies, defaults } => {
             for file in policies {
-                check_policy(&file.policy)?;
-                check_max_age(&file.policy, &file.vhost)?;
+                check_policy(&file.vhost, &file.policy)?;
             }
             for file in defaults {
-                check_defaults(&file.definition, &file.vhost)?;
+                check_defaults(&file.vhost, &file.definition)?;
             }
             Ok(())
         }
         _ => Ok(()),
     }
 }
+
+const VHOST_DEFAULTS: &str = "the map of vhost defaults";
 
 /// Checks a number of levels against the nesting limit. `what` names the value in the refusal.
 ///
@@ -107,7 +106,11 @@ pub fn table_of(term: &PolicyValue, what: impl Display) -> Result<Table> {
     Ok(term.to_table())
 }
 
-fn check_policy(policy: &PolicyForm) -> Result<()> {
+/// Checks the fields of a policy, and its federation keys.
+///
+/// # Errors
+/// `NestedTooDeep`, `NumberNotFinite` and `InvalidPolicy`.
+pub fn check_policy(vhost: &VhostName, policy: &PolicyForm) -> Result<()> {
     let fields = [
         &policy.pattern,
         &policy.apply_to,
@@ -117,33 +120,33 @@ fn check_policy(policy: &PolicyForm) -> Result<()> {
     for field in fields.into_iter().flatten() {
         check_policy_value(field, format_args!("policy '{}'", policy.name))?;
     }
-    Ok(())
+    match &policy.definition {
+        Some(definition) => check_keys(vhost, &policy.name, definition),
+        None => Ok(()),
+    }
 }
 
-fn check_defaults(definition: &PolicyValue, vhost: &VhostName) -> Result<()> {
-    check_policy_value(definition, "the map of vhost defaults")?;
-    check_max_age_in(Some(definition), VHOST_DEFAULTS, vhost)
+fn check_defaults(vhost: &VhostName, definition: &PolicyValue) -> Result<()> {
+    check_policy_value(definition, VHOST_DEFAULTS)?;
+    check_keys(vhost, policy::VHOST_DEFAULTS, definition)
+}
+
+fn check_keys(vhost: &VhostName, name: &str, definition: &PolicyValue) -> Result<()> {
+    check_max_age(vhost, name, definition)?;
+    federation::check_definition(definition).map_err(|why| Refusal::InvalidPolicy {
+        policy: name.into(),
+        vhost: vhost.clone(),
+        why,
+    })
 }
 
 /// Refuses a `max-age` of 0, which the parser of policies accepts because earlier releases did.
-///
-/// # Errors
-/// `InvalidPolicy`.
-pub fn check_max_age(policy: &PolicyForm, vhost: &VhostName) -> Result<()> {
-    check_max_age_in(policy.definition.as_ref(), &policy.name, vhost)
-}
-
-fn check_max_age_in(
-    definition: Option<&PolicyValue>,
-    policy: &str,
-    vhost: &VhostName,
-) -> Result<()> {
+fn check_max_age(vhost: &VhostName, name: &str, definition: &PolicyValue) -> Result<()> {
     const KEY: &str = "max-age";
-    let value = definition.and_then(|keys| keys.get(KEY));
-    match value {
+    match definition.get(KEY) {
         Some(value) if value.as_text().and_then(Millis::parse_age).is_none() => {
             Err(Refusal::InvalidPolicy {
-                policy: policy.into(),
+                policy: name.into(),
                 vhost: vhost.clone(),
                 why: PolicyError::Value {
                     key: KEY.into(),

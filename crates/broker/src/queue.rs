@@ -14,7 +14,7 @@
 //! |---|---|
 //! | Publishing | `admission`, `parked`, `wait_list`, `remote_wait_list`, `enqueue` |
 //! | Transactions | `commit_turn`, `readers` |
-//! | Delivering | `consumers`, `dispatch`, `deliver`, `get`, `ack_timeout` |
+//! | Delivering | `consumers`, `dispatch`, `deliver`, `get`, `ack_timeout`, `demand` |
 //! | Removing | `effects`, `dead_letter`, `purge` |
 //! | Durability | `persist`, `delivery_records`, `lost_deliveries`, `lazy_load`, `unreadable`, `disk_usage` |
 //! | Replication | `leadership`, `delivery_watermark`, `requeue_streak`, `peer_events` |
@@ -28,6 +28,7 @@ pub(crate) mod dead_letter;
 pub(crate) mod deliver;
 mod delivery_records;
 mod delivery_watermark;
+mod demand;
 pub(crate) mod disk_usage;
 mod dispatch;
 mod effects;
@@ -312,6 +313,11 @@ impl Queue {
         deferred: &mut Deferred,
     ) {
         self.with_machine(context, deferred, |machine, now, effects| {
+            // A node does not report a fetched message that its client has already requeued. The
+            // requeue must count all the same.
+            if matches!(how, Settlement::Requeue(_)) && context.is_resyncing(self.driver) {
+                machine.restore_unacked(now, channel, None, entries);
+            }
             let held = machine.settle(now, channel, entries, how, effects);
             // The remaining entries were requeued while their node was unreachable. The client does
             // not know that and has processed them, so settle them anyway. Only in a replicated log
@@ -438,6 +444,9 @@ impl Queue {
         }
         let is_at_prefetch = state.machine.is_limited_by_prefetch();
         state.clients.set_at_prefetch(now, is_at_prefetch);
+        if state.clients.has_demand_signal() {
+            state.update_demand();
+        }
         state.release_buffers();
         self.schedule(context, state);
         self.schedule_checks(context, now, state);

@@ -16,6 +16,7 @@ pub(crate) mod exchange;
 pub(crate) mod flow;
 pub(crate) mod incidents;
 pub(crate) mod sizes;
+pub(crate) mod topology;
 pub(crate) mod traffic;
 
 use std::sync::atomic::AtomicU64;
@@ -29,6 +30,7 @@ use self::counters::MessageCounters;
 use self::deaths::DeathLog;
 use self::events::EventBus;
 use self::incidents::{Incident, Incidents};
+use self::topology::TopologyFeed;
 use self::traffic::NodeTraffic;
 
 /// Everything that the node counts and reports.
@@ -37,6 +39,7 @@ pub(crate) struct Stats {
     pub(crate) counters: MessageCounters,
     pub(crate) traffic: NodeTraffic,
     pub(crate) events: EventBus,
+    pub(crate) topology: TopologyFeed,
     pub(crate) audit: AuditTrail,
     pub(crate) incidents: Incidents,
     pub(crate) death_log: DeathLog,

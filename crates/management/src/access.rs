@@ -21,7 +21,7 @@ use broker::{ExternalPermissions, ExternalUser, PermissionSource};
 use broker_core::metadata::Metadata;
 use broker_core::permission::Operation;
 use broker_core::refusal::Permission;
-use broker_core::{UserName, VhostName};
+use broker_core::{Refusal, UserName, VhostName};
 use management_api::{OPERATOR, OPERATOR_KEY_HEADER};
 
 use self::external::{ExternalCaller, OwnPermissions};
@@ -49,6 +49,9 @@ pub(crate) struct Caller {
 
 /// The name under which the audit trail records the holder of the operator key.
 const KEY_HOLDER: &str = "(operator key)";
+
+/// A user filter that matches no connection. A login with `PLAIN` cannot carry this name.
+const NOBODY: &str = "\0";
 
 const ADMINISTRATOR: &str = "administrator";
 const MONITORING: &str = "monitoring";
@@ -165,6 +168,19 @@ impl Caller {
         self.has_management_access()
     }
 
+    /// Repeats the login of a long-running request, because an external back end does not announce
+    /// changes. Returns whether the user may still use the API.
+    pub(crate) async fn log_in_again(&mut self, api: &Api, login: &Login) -> bool {
+        let Ok(user) = api.authenticator().log_in(login).await else {
+            return false;
+        };
+        *self = Self::of(api, &user);
+        if self.own_permissions().is_some() && !self.is_monitor() {
+            self.fetch_vhosts(api, None).await;
+        }
+        self.has_management_access()
+    }
+
     fn has_any_tag(&self, tags: &[&str]) -> bool {
         self.tags.iter().any(|tag| tags.contains(&&**tag))
     }
@@ -175,7 +191,21 @@ impl Caller {
 
     /// Returns the user whose connections the caller may see, or `None` if it may see all.
     pub(crate) fn user_filter(&self) -> Option<&str> {
-        (!self.is_monitor()).then(|| self.user.as_str())
+        (!self.is_monitor()).then(|| self.own_name().unwrap_or(NOBODY))
+    }
+
+    /// Returns whether the connections of this user count as the caller's own.
+    pub(crate) fn owns_connections_of(&self, user: &str) -> bool {
+        self.own_name() == Some(user)
+    }
+
+    /// Returns the caller's name, unless it is also the name of an unrelated stored user.
+    /// Connections record only the name, so those of the two cannot be told apart.
+    fn own_name(&self) -> Option<&str> {
+        let external = self.external.as_ref();
+        let is_shared =
+            external.is_some_and(|user| user.own.is_some() && user.stored_tags.is_some());
+        (!is_shared).then(|| self.user.as_str())
     }
 
     /// Returns whether the caller may see all connections, all vhosts and the nodes.
@@ -242,7 +272,15 @@ impl Caller {
                 .fetch_for_operation(requests, operation.is_passive())
                 .await;
         }
-        self.check_permission(&api.broker().metadata(), vhost, operation)
+        self.check_permission(&api.broker().metadata(), vhost, operation)?;
+        if operation.uses_event_exchange()
+            && !self.is_monitor()
+            && api.broker().is_event_exchange_restricted(vhost)
+        {
+            let user = self.user.clone();
+            return Err(Refusal::EventExchangeRestricted { user }.into());
+        }
+        Ok(())
     }
 
     /// Fails unless the caller's topic permissions allow the key on the exchange.
@@ -279,7 +317,7 @@ impl Caller {
 
     /// Like [`Caller::authorize`], but refuses what a back end's server has not allowed yet.
     // rabbitmq: management acts over AMQP with the user's own permissions
-    pub(crate) fn check_permission(
+    fn check_permission(
         &self,
         metadata: &Metadata,
         vhost: &VhostName,
@@ -402,12 +440,14 @@ async fn authenticate(parts: &Parts, api: &Api) -> Result<Caller> {
     let key = parts.headers.get(OPERATOR_KEY_HEADER);
     let has_key = key.is_some_and(|key| is_operator_key(api, key.as_bytes(), peer));
     if header.is_none() && !has_key {
+        if key.is_some() {
+            let error = "the operator key is wrong, or was sent from another machine";
+            record_failed_login(api, "", error);
+        }
         return Err(ApiError::NoCredentials);
     }
     api.broker().caught_up().await;
-    let header = header.and_then(|header| header.to_str().ok());
-    match header.and_then(|header| basic_credentials(header).or_else(|| bearer_credentials(header)))
-    {
+    match credentials_of(parts) {
         credentials if has_key => Ok(operator_caller(api, credentials, peer)),
         Some((user, password)) => check_login(api, &user, &password, peer).await,
         None => {
@@ -416,6 +456,27 @@ async fn authenticate(parts: &Parts, api: &Api) -> Result<Caller> {
             Err(ApiError::BadCredentials)
         }
     }
+}
+
+/// The credentials of a request, for [`Caller::log_in_again`].
+pub(crate) struct RequestLogin(pub(crate) Option<Login>);
+
+impl FromRequestParts<Api> for RequestLogin {
+    type Rejection = ApiError;
+
+    async fn from_request_parts(parts: &mut Parts, _api: &Api) -> Result<Self> {
+        let address = peer_ip(parts);
+        Ok(Self(credentials_of(parts).map(|(user, secret)| Login {
+            user,
+            secret: Some(secret),
+            address,
+        })))
+    }
+}
+
+fn credentials_of(parts: &Parts) -> Option<(String, Vec<u8>)> {
+    let header = parts.headers.get(header::AUTHORIZATION)?.to_str().ok()?;
+    basic_credentials(header).or_else(|| bearer_credentials(header))
 }
 
 fn is_operator_key(api: &Api, key: &[u8], peer: IpAddr) -> bool {
@@ -458,9 +519,10 @@ pub(crate) async fn check_login(
     }
     // A bearer token has no user name.
     if api.options().single_sign_on.refuses_passwords && !user.is_empty() {
-        return Err(ApiError::NotAuthorised(
-            "Basic authentication is disabled; use an access token",
-        ));
+        let why = "Basic authentication is disabled; use an access token";
+        api.auth_attempts().failed();
+        record_failed_login(api, user, why);
+        return Err(ApiError::NotAuthorised(why));
     }
     let login = Login {
         user: user.to_owned(),

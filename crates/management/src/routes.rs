@@ -15,6 +15,7 @@ pub(crate) mod disk;
 mod events;
 mod exchanges;
 mod features;
+mod federation;
 pub(crate) mod groups;
 mod health;
 mod incidents;
@@ -35,6 +36,7 @@ mod queues;
 mod quorum;
 mod reload;
 mod setting_hints;
+mod shovels;
 mod single_sign_on;
 mod streams;
 mod users;
@@ -69,6 +71,8 @@ fn all() -> RouteTable {
         .merge(policy_plan::paths())
         .merge(setting_hints::paths())
         .merge(parameters::paths().with_secrets())
+        .merge(shovels::paths())
+        .merge(federation::paths())
         .merge(exchanges::paths())
         .merge(queues::paths())
         .merge(cluster::paths())

@@ -27,6 +27,11 @@ pub(crate) fn configuration(sources: &Sources) -> Result<(), Failure> {
             line(&mut told, format_args!("  {}", file.display()));
         }
     }
+    for (kind, path) in crate::links::files(settings) {
+        let entries = crate::links::read_file(kind, path).map_err(Failure::LinkFile)?;
+        let (key, count, path) = (kind.key(), entries.len(), path.display());
+        line(&mut told, format_args!("{key}: {count} in {path}"));
+    }
     if let Some(path) = &settings.definitions.path {
         let warnings = boot_definitions::check(path, settings)?;
         line(&mut told, format_args!("definitions: {}", path.display()));

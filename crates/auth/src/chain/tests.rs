@@ -124,6 +124,7 @@ async fn a_refusal_or_a_failure_moves_on_and_only_a_failure_is_reported() {
     assert_eq!(second.calls(), 0);
     assert_eq!(tags(&chain, "ann", "b").await.as_deref(), Some("b"));
     assert_eq!(tags(&chain, "ann", "c").await, None);
+    assert_eq!(tags(&chain, "ann\nforged line", "a").await, None);
     assert!(chain.failures().is_empty());
 
     *first.mode.lock() = Mode::Fails;
@@ -163,6 +164,21 @@ async fn a_back_end_that_hangs_delays_only_the_first_user_of_the_next_one() {
     *first.mode.lock() = Mode::Works;
     assert_eq!(tags(&chain, "ann", "a").await.as_deref(), Some("a"));
     assert!(chain.failures().is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn few_calls_outlive_the_clients_that_gave_up() {
+    let backend = Fake::new("a");
+    let chain = Chain::new(vec![link(&backend)], None);
+    *backend.mode.lock() = Mode::Hangs;
+    let idle = Arc::strong_count(&backend);
+    for _ in 0..200 {
+        let login = tokio::time::timeout(Duration::from_millis(1), log_in(&chain, "ann", "a"));
+        assert!(login.await.is_err());
+    }
+    // Each running call holds the back end.
+    let running = Arc::strong_count(&backend) - idle;
+    assert_eq!(running, supervisor::DETACHED_CALLS_MAX);
 }
 
 #[tokio::test(start_paused = true)]

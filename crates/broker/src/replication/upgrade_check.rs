@@ -14,7 +14,7 @@ use cluster::{Capability, NodeId};
 use tokio::time::{Instant, sleep};
 
 use super::Replication;
-use crate::metadata::revision::{declares_stream, new_key};
+use crate::metadata::revision::{declares_federation_exchange, declares_stream, new_key};
 
 /// How long a change waits for the upgrade of the rules, or for this node's first link to another.
 const UPGRADE_WAIT: Duration = Duration::from_secs(5);
@@ -74,6 +74,14 @@ fn stream_support(
 }
 
 impl Replication {
+    /// Returns a node that did not know `x-federation-upstream` when it was last linked.
+    fn node_without_federation_exchanges(&self) -> Option<NodeId> {
+        self.other_nodes().into_iter().find(|node| {
+            self.links.supports(*node, Capability::Joining)
+                && !self.links.supports(*node, Capability::FederationExchanges)
+        })
+    }
+
     /// Refuses new links with nodes that do not know streams. Call when this node has a stream.
     pub(super) fn require_streams(&self) {
         self.identity().require(Capability::Streams);
@@ -115,6 +123,11 @@ impl Replication {
         let refusal = |node: NodeId, why: &str| Refusal::UpgradeUnfinished {
             what: format!("{what} (node {} {why})", self.node_name(node)).into(),
         };
+        if declares_federation_exchange(change)
+            && let Some(node) = self.node_without_federation_exchanges()
+        {
+            return Err(refusal(node, "runs an earlier release"));
+        }
         // Every release stores a queue's arguments, so a declaration cannot make the nodes differ.
         let is_stored_by_all = matches!(change, MetadataChange::DeclareQueue(_));
         let end = Instant::now() + UPGRADE_WAIT;

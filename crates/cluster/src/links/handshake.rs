@@ -66,6 +66,8 @@ pub enum Capability {
     Routing,
     /// Queues can be paused and can limit their consumers, and a consumer's prefetch can change.
     QueueControls,
+    /// The metadata can hold exchanges of type `x-federation-upstream`.
+    FederationExchanges,
     /// A channel's node tells a queue's leader the name of its client, and queue statistics include
     /// the time at prefetch.
     ConsumerStats,
@@ -108,6 +110,7 @@ impl Capability {
             Self::AuditTrail => 14,
             Self::Backups | Self::SharedCapacity => 11,
             Self::ExtendedStats | Self::Routing => 12,
+            Self::FederationExchanges => 14,
             Self::QueueControls
             | Self::ConsumerStats
             | Self::RuleUpgrade

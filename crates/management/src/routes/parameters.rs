@@ -7,7 +7,6 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Response;
 use broker_core::VhostName;
-use broker_core::definitions::inactive_parameter_warning;
 use broker_core::metadata::{MetadataChange, MetadataOutcome, Vhost};
 use broker_core::policy::{PolicyForm, PolicyScope};
 use broker_core::policy_value::PolicyValue;
@@ -18,6 +17,7 @@ use super::{RouteTable, delete_status, put_status};
 use crate::access::{Caller, Policymaker};
 use crate::body::LargeBody;
 use crate::error::{ApiError, Result};
+use crate::links;
 use crate::list::ListQuery;
 use crate::methods::get;
 use crate::path_params::Path;
@@ -48,7 +48,8 @@ pub(super) fn paths() -> RouteTable {
         )
 }
 
-/// Returns all parameters of a vhost, including its limits and operator policies.
+/// Returns all parameters of a vhost, including its limits and operator policies. The shovels and
+/// upstreams of the configuration are left out.
 fn of_vhost(vhost: &Vhost) -> Vec<Parameter> {
     let parameter = |component: &str, name: &str, value| Parameter {
         value,
@@ -73,7 +74,7 @@ fn of_vhost(vhost: &Vhost) -> Vec<Parameter> {
         });
         parameter(OPERATOR_POLICY, &policy.name, value)
     });
-    let own = vhost.parameters();
+    let own = vhost.parameters().filter(|own| !own.author.is_file());
     own.map(|own| parameter(&own.component, &own.name, render::policy_value(&own.value)))
         .chain(limits)
         .chain(policies)
@@ -206,11 +207,10 @@ async fn put(
                 vhost: vhost.clone(),
                 name: name.as_str().into(),
                 value,
+                author: links::author(&caller),
             };
+            links::check_change(&api, &change)?;
             let outcome = api.apply(change).await?;
-            if let Some(warning) = inactive_parameter_warning(&component) {
-                tracing::warn!(%vhost, "{component} {name:?}: {warning}");
-            }
             Ok(put_status(&outcome))
         }
     }
@@ -241,12 +241,13 @@ async fn delete(
         }
         _ => {
             let (component, name) = (component.into(), name.into());
-            api.apply(MetadataChange::ClearParameter {
+            let change = MetadataChange::ClearParameter {
                 component,
                 vhost,
                 name,
-            })
-            .await?
+            };
+            links::check_change(&api, &change)?;
+            api.apply(change).await?
         }
     };
     delete_status(&outcome)

@@ -27,6 +27,8 @@ const LIVE_PREFIXES: &[&str] = &[
     "memory.high_watermark",
     "node.default_queue_type",
     "policies.path",
+    "shovels.path",
+    "federation.path",
     "quorum.consumer_timeout",
     "quorum.dead_letter_strategy",
     "quorum.delayed_retry",
