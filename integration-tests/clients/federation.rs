@@ -3,7 +3,7 @@
 use integration_tests::http::Http;
 use integration_tests::{
     BrokerProcess, Channel, Connection, ConsumerSpec, Delivery, ExchangeSpec, Properties,
-    Publication, QueueSpec, expect_soon, own_broker,
+    Publication, QueueSpec, SettingsFile, expect_soon, own_broker,
 };
 use serde_json::{Value, json};
 
@@ -184,12 +184,18 @@ fn messages_and_bindings_do_not_circle_between_exchanges_that_federate_each_othe
 }
 
 #[test]
-fn a_queue_takes_from_its_upstream_only_for_a_waiting_consumer() {
+fn a_queue_takes_from_a_configured_upstream_only_for_a_waiting_consumer() {
     own_broker(|| {
-        let (up, down) = (Site::start("up"), Site::start("down"));
+        let up = Site::start("up");
+        let files = SettingsFile::new("federation: {path: upstreams.yaml}\n");
+        let uri = format!("amqp://guest:wrong@{}", up.0.address());
+        let upstreams =
+            format!("upstreams: [{{name: other, uri: '{uri}', password-file: secret}}]");
+        files.write_beside("upstreams.yaml", &upstreams);
+        files.write_beside("secret", "guest\n");
+        let down = Site(files.start_broker(&[]));
         let (remote, local) = (up.channel(), down.channel());
         local.declare(&QueueSpec::quorum("q"));
-        down.set_upstream(&up, json!({}));
         down.set_policy("^q$", 0);
         down.expect_links(&["running"]);
         up.expect_listed("/api/queues", "type", &["quorum"]);
@@ -208,7 +214,7 @@ fn a_queue_takes_from_its_upstream_only_for_a_waiting_consumer() {
 
         let link = &down.http().ok("GET", "/api/federation-links/%2F", None)[0];
         assert_eq!(link["consumer_tag"], "federation-link-other");
-        assert!(!link.to_string().contains("guest:guest"), "{link}");
+        assert!(!link.to_string().contains("wrong"), "{link}");
         let text = |field: &str| link[field].as_str().unwrap_or_default();
         for (id, status) in [("00000000", 404), (text("id"), 204)] {
             let path = format!(

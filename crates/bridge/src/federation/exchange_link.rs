@@ -177,7 +177,7 @@ async fn fix_cluster_name(context: &LinkContext) -> Result<(), LinkError> {
     };
     broker.apply(&change).await?;
     tracing::info!(
-        name,
+        cluster_name = name,
         "stored the cluster name, by which federation upstreams know this broker"
     );
     Ok(())

@@ -257,6 +257,12 @@ pub(crate) fn check_upstream(
     value: &PolicyValue,
     author: &ParameterAuthor,
 ) -> Result<(), InvalidParameter> {
+    if let ParameterAuthor::External(user) = author {
+        return Err(invalid(format!(
+            "links publish with the permissions of the upstream's author, and this broker does not \
+             store those of user \"{user}\"; set it as an administrator or as a stored user"
+        )));
+    }
     Upstream::parse(name, value, author)?.check_author(metadata, vhost)
 }
 

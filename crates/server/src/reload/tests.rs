@@ -37,6 +37,7 @@ pub(crate) const NON_DEFAULT_VALUES: &[(&str, &str)] = &[
     ("definitions.skip_if_unchanged", "false"),
     ("policies.path", "p.yaml"),
     ("shovels.path", "s.yaml"),
+    ("federation.path", "f.yaml"),
     ("storage.journal_file_size", "32MiB"),
     ("storage.journal_cap", "512MiB"),
     ("storage.segment_size", "8MiB"),

@@ -53,6 +53,7 @@ const RELOAD: &str = include_str!("../../tests/program/reload.rs");
 const MIGRATION: &str = include_str!("../../tests/program/migration.rs");
 const TLS: &str = include_str!("../../tests/program/tls.rs");
 const SHOVELS: &str = include_str!("../../../../integration-tests/clients/shovels.rs");
+const FEDERATION: &str = include_str!("../../../../integration-tests/clients/federation.rs");
 const LINKS: &str = include_str!("../../../../integration-tests/cluster/link_security.rs");
 const MEMBERS: &str = include_str!("../../../../integration-tests/cluster/replicas.rs");
 const MEMBERSHIP: &str = include_str!("../../../../integration-tests/cluster/membership.rs");
@@ -139,6 +140,11 @@ const COVERED_BY: &[(&str, &str, &str)] = &[
         "shovels.path",
         SHOVELS,
         "a_configured_shovel_verifies_tls_reads_its_secret_and_follows_the_file",
+    ),
+    (
+        "federation.path",
+        FEDERATION,
+        "a_queue_takes_from_a_configured_upstream_only_for_a_waiting_consumer",
     ),
     (
         "policies.path",
