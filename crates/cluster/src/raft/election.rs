@@ -133,11 +133,13 @@ pub(super) async fn run_election_timer<M: SnapshotMachine>(
             continue;
         }
         since = Instant::now();
-        let last = shared.log.last_log_id();
+        let (last, vote) = (shared.log.last_log_id(), shared.log.vote());
         // Its log may lack the entry that removed it from the group.
         let wanted = shared.members().contains(&shared.links.node().0)
             && shared.may_vote_for(last).await
-            && shared.pre_vote(&voters, times).await;
+            && shared.pre_vote(&voters, times).await
+            // It may have voted for another candidate meanwhile, whom an election would depose.
+            && shared.log.vote() == vote;
         wait = match wanted {
             true => {
                 if raft.trigger().elect().await.is_err() {
