@@ -53,8 +53,6 @@ pub enum Capability {
     ForwardedOperations,
     /// The handshake compares cluster ids, and the metadata can hold one.
     Identities,
-    /// Nodes keep an audit trail, and the metadata can hold the event exchange.
-    AuditTrail,
     /// Nodes take part in a backup that another node coordinates.
     Backups,
     /// The leader of a full queue shares its freed capacity among the channels of all nodes.
@@ -66,8 +64,6 @@ pub enum Capability {
     Routing,
     /// Queues can be paused and can limit their consumers, and a consumer's prefetch can change.
     QueueControls,
-    /// The metadata can hold exchanges of type `x-federation-upstream`.
-    FederationExchanges,
     /// A channel's node tells a queue's leader the name of its client, and queue statistics include
     /// the time at prefetch.
     ConsumerStats,
@@ -75,14 +71,8 @@ pub enum Capability {
     RuleUpgrade,
     /// Nodes report the queues whose publishers their disk limits hold.
     DiskLimits,
-    /// Nodes run shovels and federation links, and answer queries about them.
-    Links,
     /// Nodes remember which of their consumers is a single active one, and tell the next leader.
     ActiveConsumers,
-    /// A query of the HTTP API may come from a user of an external authentication back end.
-    ExternalUsers,
-    /// Queues can be streams, with their commands in batches, their calls and their statistics.
-    Streams,
     /// A large frame may arrive in pieces, with urgent frames in between.
     FramePieces,
     /// The HTTP API answers queries about problems, traffic, blocked queues, memory, disk usage,
@@ -90,6 +80,16 @@ pub enum Capability {
     ExtendedQueries,
     /// The leader of a group tells other nodes its committed members.
     CommittedMembers,
+    /// Nodes run shovels and federation links, and answer queries about them.
+    Links,
+    /// The metadata can hold exchanges of type `x-federation-upstream`.
+    FederationExchanges,
+    /// Queues can be streams, with their commands in batches, their calls and their statistics.
+    Streams,
+    /// A query of the HTTP API may come from a user of an external authentication back end.
+    ExternalUsers,
+    /// Nodes keep an audit trail, and the metadata can hold the event exchange.
+    AuditTrail,
 }
 
 impl Capability {
@@ -104,13 +104,9 @@ impl Capability {
             Self::BarrierExemptions | Self::TransferNotices => 7,
             Self::ProposeInTerm | Self::SnapshotEndRetry => 8,
             Self::ForwardedOperations => 9,
-            Self::Links => 14,
-            Self::ExternalUsers => 14,
             Self::Identities => 10,
-            Self::AuditTrail => 14,
             Self::Backups | Self::SharedCapacity => 11,
             Self::ExtendedStats | Self::Routing => 12,
-            Self::FederationExchanges => 14,
             Self::QueueControls
             | Self::ConsumerStats
             | Self::RuleUpgrade
@@ -118,8 +114,12 @@ impl Capability {
             | Self::ActiveConsumers
             | Self::FramePieces
             | Self::ExtendedQueries => 13,
-            Self::CommittedMembers => 14,
-            Self::Streams => 14,
+            Self::CommittedMembers
+            | Self::Links
+            | Self::FederationExchanges
+            | Self::Streams
+            | Self::ExternalUsers
+            | Self::AuditTrail => 14,
         }
     }
 }
