@@ -77,6 +77,9 @@ fn describe_sources(loaded: &LoadedSettings, told: &mut String) {
         let severity = if finding.is_error { "error" } else { "warning" };
         line(told, format_args!("{severity}: {}", finding.text));
     }
+    for warning in loaded.settings.unused_section_warnings() {
+        line(told, format_args!("warning: {warning}"));
+    }
     for name in &loaded.unknown_variables {
         line(
             told,

@@ -1,9 +1,12 @@
-//! Logs the parts of a RabbitMQ configuration that the broker ignores.
+//! Logs the parts of the configuration that the broker ignores.
 
 use settings::{ConfLine, ConfOutcome, LoadedSettings};
 
-/// Logs one line for each unsupported setting, file or plugin, and a summary.
+/// Logs one line for each unused section and unsupported setting, file or plugin, and a summary.
 pub(crate) fn log(loaded: &LoadedSettings) {
+    for detail in loaded.settings.unused_section_warnings() {
+        tracing::warn!(detail, "ignoring the settings of an unused back end");
+    }
     let lines = &loaded.rabbitmq_conf;
     for finding in lines.iter().filter_map(ConfLine::finding) {
         let setting = finding.text;

@@ -123,6 +123,35 @@ pub struct AuthLdapGroup {
 }
 
 impl Settings {
+    /// Returns a warning for each section that is set although `auth.backends` lacks its back end.
+    pub fn unused_section_warnings(&self) -> Vec<String> {
+        let unset = Self::default();
+        let sections = [
+            ("auth_http", "http", self.auth_http != unset.auth_http),
+            ("auth_ldap", "ldap", self.auth_ldap != unset.auth_ldap),
+            (
+                "auth_oauth2",
+                "oauth2",
+                self.auth_oauth2 != unset.auth_oauth2,
+            ),
+            (
+                "management_oauth2",
+                "oauth2",
+                self.management_oauth2 != unset.management_oauth2,
+            ),
+        ];
+        let mut warnings = Vec::new();
+        for (section, backend, is_set) in sections {
+            if is_set && !self.auth.uses(backend) {
+                warnings.push(format!(
+                    "the settings of {section} have no effect, because auth.backends does not \
+                     name {backend}; add it there, or remove them"
+                ));
+            }
+        }
+        warnings
+    }
+
     /// Returns the file paths of `auth_http` and `auth_ldap`.
     pub(crate) fn auth_backend_paths_mut(&mut self) -> impl Iterator<Item = &mut PathBuf> {
         let (http, ldap) = (&mut self.auth_http, &mut self.auth_ldap);
@@ -183,6 +212,35 @@ impl Default for AuthLdap {
             certificate: None,
             private_key: None,
             key_password: None,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_section_without_its_back_end_gets_a_warning() {
+        assert!(Settings::default().unused_section_warnings().is_empty());
+        let sections = "auth_http: {timeout: 1s}\nauth_ldap: {timeout: 1s}\n\
+                        auth_oauth2: {resource_server_id: mq}\nmanagement_oauth2: {client_id: ui}";
+        let cases: [(&str, &[&str]); 3] = [
+            (
+                "internal",
+                &["auth_http", "auth_ldap", "auth_oauth2", "management_oauth2"],
+            ),
+            ("oauth2, internal+http", &["auth_ldap"]),
+            ("oauth2, ldap+http", &[]),
+        ];
+        for (backends, unused) in cases {
+            let yaml = format!("auth: {{backends: [{backends}]}}\n{sections}");
+            let settings: Settings = serde_yaml::from_str(&yaml).expect("valid types");
+            let warnings = settings.unused_section_warnings();
+            assert_eq!(warnings.len(), unused.len(), "{warnings:?}");
+            for (warning, section) in warnings.iter().zip(unused) {
+                assert!(warning.contains(section), "{warning}");
+            }
         }
     }
 }
