@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::changes::{actions_of, queue_policy_actions};
 pub use self::login::LoginAttempt;
+pub use self::redact::without_secrets;
 use crate::names::{UserName, VhostName};
 use crate::policy_value::PolicyValue;
 

@@ -12,6 +12,7 @@ use broker::{
     BrokerOptions, ClusterMember, ClusterOptions, ClusterSecret, FlowOptions, LinkSecurity,
     TcpNetwork,
 };
+use broker_core::audit::without_secrets;
 use broker_core::flow::{ClientOverride, FlowPolicy, HoldBounds, SignalMode, UserOverride};
 use broker_core::metadata::ClusterDefaults;
 use broker_core::settings as core;
@@ -408,7 +409,7 @@ pub(crate) fn configuration_findings(loaded: &LoadedSettings) -> Vec<Configurati
         .collect()
 }
 
-/// Returns the settings as JSON for operators, with every secret replaced by dots.
+/// Returns the settings as JSON for operators, without secrets, also those in URLs.
 fn masked(settings: &Settings) -> serde_json::Value {
     let mut shown = serde_json::to_value(settings).unwrap_or_default();
     mask(&mut shown);
@@ -427,6 +428,7 @@ fn mask(value: &mut serde_json::Value) {
             }
         }
         serde_json::Value::Array(items) => items.iter_mut().for_each(mask),
+        serde_json::Value::String(text) => *text = without_secrets(text).into_owned(),
         _ => {}
     }
 }

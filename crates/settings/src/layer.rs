@@ -7,6 +7,7 @@
 
 use std::path::{Path, PathBuf};
 
+use broker_core::audit::without_secrets;
 use serde_yaml::Value;
 
 use crate::error::{ConfigOrigin, Diagnostic, Problem, TextPosition};
@@ -407,22 +408,44 @@ pub(crate) const HIDDEN: &str = "(hidden)";
 /// The value of a key is secret if its path contains one of these words.
 const SECRET_WORDS: [&str; 2] = ["password", "secret"];
 
+fn is_secret(key: &str) -> bool {
+    SECRET_WORDS.iter().any(|word| key.contains(word))
+}
+
+/// Copies a value without the user info and the query of its URLs, and without secret entries.
+fn masked(value: &Value) -> Value {
+    match value {
+        Value::String(text) => Value::String(without_secrets(text).into_owned()),
+        Value::Sequence(items) => Value::Sequence(items.iter().map(masked).collect()),
+        Value::Mapping(entries) => {
+            let entries = entries.iter().map(|(key, inner)| {
+                let shown = match key.as_str().is_some_and(is_secret) {
+                    true => Value::from(HIDDEN),
+                    false => masked(inner),
+                };
+                (key.clone(), shown)
+            });
+            Value::Mapping(entries.collect())
+        }
+        other => other.clone(),
+    }
+}
+
 /// Formats a value for an error message. Passwords and secrets are hidden.
 pub(crate) fn format_for_error(path: &KeyPath, value: &Value) -> String {
-    let path = path.to_string();
-    match SECRET_WORDS.iter().any(|word| path.contains(word)) {
+    match is_secret(&path.to_string()) {
         true => HIDDEN.to_owned(),
-        false => yaml::format_value(value),
+        false => yaml::format_value(&masked(value)),
     }
 }
 
 /// Formats a value for the log: strings without quotes, entries with their contents. Secrets are
 /// hidden.
 pub(crate) fn format_for_log(path: &KeyPath, value: &Value) -> String {
-    match (format_for_error(path, value), value) {
-        (shown, _) if shown == HIDDEN => shown,
-        (_, Value::String(text)) => text.clone(),
-        (_, whole) => yaml::on_one_line(whole),
+    match masked(value) {
+        _ if is_secret(&path.to_string()) => HIDDEN.to_owned(),
+        Value::String(text) => text,
+        whole => yaml::on_one_line(&whole),
     }
 }
 
@@ -476,4 +499,28 @@ fn string_hint(text: &str, expected: &str) -> Option<String> {
         .bytes()
         .all(|b| b.is_ascii_digit() || b == b'_' || b == b',');
     digits_only.then(|| "remove the digit separators".to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_user_info_and_the_query_of_a_url_are_not_shown() {
+        let url = "https://ann:s3cret@example.com/user?key=s3cret";
+        let path = KeyPath::dotted("auth_http.user_url");
+        assert_eq!(
+            format_for_log(&path, &Value::from(url)),
+            "https://[redacted]@example.com/user?[redacted]"
+        );
+        let entries = format!("{{a: {{issuer: '{url}', params: {{client_secret: s3cret}}}}}}");
+        for yaml in [entries, format!("['{url}']")] {
+            let value: Value = serde_yaml::from_str(&yaml).expect("valid YAML");
+            let shown = format_for_log(&path, &value) + &format_for_error(&path, &value);
+            assert!(
+                shown.contains("example.com") && !shown.contains("s3cret"),
+                "{shown}"
+            );
+        }
+    }
 }

@@ -97,7 +97,7 @@ fn is_secret(key: &str) -> bool {
 /// Returns the text without a JSON Web Token, and without the credentials and the query of a URI.
 ///
 /// The URI is not parsed, because a password with unescaped delimiters must be removed too.
-pub(super) fn without_secrets(text: &str) -> Cow<'_, str> {
+pub fn without_secrets(text: &str) -> Cow<'_, str> {
     if contains_token(text) {
         return Cow::Borrowed(REDACTED);
     }

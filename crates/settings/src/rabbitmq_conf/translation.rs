@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use broker_core::audit::without_secrets;
 use serde_yaml::Value;
 
 use super::last_value;
@@ -161,7 +162,7 @@ impl<'a> Translation<'a> {
         let word = self.last_segment(index);
         let found = match word.contains("pass") || word.contains("secret") {
             true => layer::HIDDEN.to_owned(),
-            false => format!("{:?}", self.value(index)),
+            false => format!("{:?}", without_secrets(self.value(index))),
         };
         self.errors
             .push(self.entries[index].error(Problem::BadValue {
