@@ -4,19 +4,22 @@
 //! that do not fit into the queue or cannot be written are counted, and the next line that is
 //! written says how many are missing.
 
+mod login_budget;
+
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use broker::observe::AuditSink;
-use broker_core::audit::{Action, Actor, AuditRecord};
+use broker_core::audit::{Action, Actor, AuditRecord, Category};
 
+use self::login_budget::LoginBudget;
 use crate::render;
 use crate::time::now_ms;
 
@@ -119,6 +122,7 @@ struct Writer {
     /// The part of `dropped` that the file has reported.
     reported: u64,
     is_failing: bool,
+    logins: LoginBudget,
 }
 
 impl Writer {
@@ -129,6 +133,7 @@ impl Writer {
             dropped,
             reported: 0,
             is_failing: false,
+            logins: LoginBudget::default(),
         }
     }
 
@@ -136,8 +141,12 @@ impl Writer {
         let mut is_open = true;
         while is_open {
             let (mut lines, mut count) = (Vec::new(), 0);
-            let mut next = receiver.recv().ok();
-            is_open = next.is_some();
+            let first = match self.logins.report_at() {
+                Some(due) => receiver.recv_timeout(due.saturating_duration_since(Instant::now())),
+                None => receiver.recv().map_err(RecvTimeoutError::from),
+            };
+            is_open = !matches!(first, Err(RecvTimeoutError::Disconnected));
+            let mut next = first.ok();
             let end = Instant::now() + BATCH_TIME;
             while let Some(message) = next.take() {
                 let Some(record) = message else {
@@ -145,15 +154,49 @@ impl Writer {
                     break;
                 };
                 self.queued.fetch_sub(1, Ordering::Relaxed);
-                self.encode(&record, &mut lines);
-                count += 1;
+                count += u64::from(self.encode_within_budget(&record, &mut lines));
                 let left = end.checked_duration_since(Instant::now());
                 if let Some(left) = left.filter(|_| lines.len() < BATCH_BYTES) {
                     next = receiver.recv_timeout(left).ok();
                 }
             }
+            let is_due = self
+                .logins
+                .report_at()
+                .is_some_and(|due| due <= Instant::now());
+            if (is_due || !is_open)
+                && let Some(report) = self.logins.take_report()
+            {
+                self.encode_report(report, &mut lines);
+                count += 1;
+            }
             self.write_batch(lines, count);
         }
+    }
+
+    /// Encodes the record, unless it is a failed login beyond their limit. Returns whether it did.
+    fn encode_within_budget(&mut self, record: &AuditRecord, lines: &mut Vec<u8>) -> bool {
+        let start = lines.len();
+        self.encode(record, lines);
+        let address = record.actor.address.map(|address| address.ip());
+        let is_admitted = record.action.category != Category::Login
+            || self
+                .logins
+                .admit(address, lines.len() - start, Instant::now());
+        if !is_admitted {
+            lines.truncate(start);
+        }
+        is_admitted
+    }
+
+    /// Encodes a record about the file itself.
+    fn encode_report(&self, action: Action, lines: &mut Vec<u8>) {
+        let report = AuditRecord {
+            at_ms: now_ms(),
+            actor: Actor::BROKER,
+            action,
+        };
+        self.encode(&report, lines);
     }
 
     fn encode(&self, record: &AuditRecord, lines: &mut Vec<u8>) {
@@ -168,12 +211,7 @@ impl Writer {
         let missing = self.dropped.load(Ordering::Relaxed) - self.reported;
         if missing > 0 {
             let action = Action::new("audit.records_dropped", None, "audit file");
-            let report = AuditRecord {
-                at_ms: now_ms(),
-                actor: Actor::BROKER,
-                action: action.number("records", missing),
-            };
-            self.encode(&report, &mut lines);
+            self.encode_report(action.number("records", missing), &mut lines);
         }
         if lines.is_empty() {
             return;
@@ -260,7 +298,7 @@ impl Writer {
 mod tests {
     use std::os::unix::fs::MetadataExt;
 
-    use broker_core::audit::Category;
+    use broker_core::audit::{Interface, LoginAttempt};
 
     use super::*;
 
@@ -315,6 +353,51 @@ mod tests {
         queue.append(&record(Category::Change));
         assert_eq!(queue.dropped(), 2);
         assert_eq!(receiver.try_iter().count(), QUEUED_MAX + 1);
+    }
+
+    #[test]
+    fn a_flood_of_failed_logins_is_counted_and_rotates_nothing_away() {
+        const FAILURES: u64 = 6_000;
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("audit");
+        let file = AuditFile::open(AuditFileOptions {
+            path: path.clone(),
+            bytes_max: 1 << 20,
+            files_kept: 1,
+            node: "n".into(),
+        })
+        .unwrap();
+        let sink = file.sink();
+        let append = |(actor, action): (Actor, Action)| {
+            sink.append(&Arc::new(AuditRecord {
+                at_ms: 0,
+                actor,
+                action,
+            }));
+        };
+        let attempt = LoginAttempt {
+            interface: Interface::Amqp,
+            user: "eve",
+            peer: "192.0.2.7:4000".parse().unwrap(),
+        };
+        append((Actor::BROKER, Action::new("queue.purged", None, "before")));
+        for _ in 0..FAILURES {
+            append(attempt.failed("wrong password"));
+        }
+        append((Actor::BROKER, Action::new("queue.purged", None, "after")));
+        file.close();
+
+        let (mut purges, mut written, mut omitted) = (0, 0_u64, 0);
+        for line in fs::read_to_string(path).unwrap().lines() {
+            let record: serde_json::Value = serde_json::from_str(line).unwrap();
+            match record["event"].as_str().unwrap() {
+                "queue.purged" => purges += 1,
+                "user.authentication.failure" => written += 1,
+                _ => omitted += record["details"]["records"].as_u64().unwrap(),
+            }
+        }
+        assert_eq!((purges, written + omitted), (2, FAILURES));
+        assert!((1_000..3_000).contains(&written), "{written}");
     }
 
     #[test]
