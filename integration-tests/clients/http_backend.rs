@@ -204,6 +204,20 @@ fn the_service_decides_http_requests_and_auth_test_explains_it() {
 }
 
 #[test]
+fn an_administrator_can_clear_the_cached_logins() {
+    own_broker(|| {
+        let scene = Scene::start(&["auth_cache.ttl=1h"]);
+        let status = |verb: &str, path: &str| scene.as_ann(verb, path, &Json::Null).status;
+        assert_eq!(status("DELETE", "/api/auth/cache"), 401);
+        assert_eq!(status("GET", "/api/whoami"), 200);
+        assert_eq!(scene.service.requests("/user"), 1);
+        assert_eq!(scene.sluicectl(&["clear_auth_backend_cache"]).0, Some(0));
+        assert_eq!(status("GET", "/api/whoami"), 200);
+        assert_eq!(scene.service.requests("/user"), 2);
+    });
+}
+
+#[test]
 fn connected_clients_keep_working_while_the_service_hangs_or_is_down() {
     own_broker(|| {
         let scene = Scene::start(&[]);

@@ -183,6 +183,12 @@ impl Chain {
         Ok(Some(AuthenticatedUser::external(origin, link.authorizer())))
     }
 
+    pub(crate) fn clear_cache(&self) {
+        for backend in &self.backends {
+            backend.clear_cache();
+        }
+    }
+
     pub(crate) fn failures(&self) -> Vec<BackendFailure> {
         let backends = self.backends.iter();
         backends.filter_map(|backend| backend.failure()).collect()

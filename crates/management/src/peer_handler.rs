@@ -77,6 +77,7 @@ async fn handle_request(api: Api, asked: PeerRequest) -> Vec<Value> {
             PeerQuery::Consumers(which) => routes::consumers::local_reports_json(&api, &which),
             PeerQuery::Permission(..) => Vec::new(),
             PeerQuery::Audit => vec![render::json(&routes::audit::local_records(&api))],
+            PeerQuery::ClearAuthCache => routes::auth_cache::clear_local(&api),
             PeerQuery::ClientTotals => vec![routes::overview::client_totals(&api, user)],
             PeerQuery::DelayedMessages => delayed_counts::local_counts(&api),
             PeerQuery::Problems(filter) => vec![render::json(&problems::local_list(&api, &filter))],

@@ -59,6 +59,8 @@ pub(crate) enum PeerQuery {
     Permission(delegation::Ticket, AccessRequest<'static>),
     /// The node's recent audit records, as one list. Needs `Capability::AuditTrail`.
     Audit,
+    /// Empties the cache of the authentication back ends. Needs `Capability::ExternalUsers`.
+    ClearAuthCache,
     /// The numbers of connections and channels.
     ClientTotals,
     /// The number of messages waiting in each transient delayed exchange on the node.
@@ -115,6 +117,9 @@ impl PeerQuery {
     fn is_supported_by(&self, api: &Api, node: u64) -> bool {
         if matches!(self, Self::Links | Self::RestartLink(_)) {
             return api.broker().supports_links(node);
+        }
+        if matches!(self, Self::ClearAuthCache) {
+            return api.broker().supports_external_users(node);
         }
         if matches!(self, Self::Audit) {
             return api.broker().supports_audit_trail(node);

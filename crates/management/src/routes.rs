@@ -4,6 +4,7 @@
 //! same [`RouteTable`] produces both the router and the OpenAPI document.
 
 pub(crate) mod audit;
+pub(crate) mod auth_cache;
 mod backup;
 mod bindings;
 pub(crate) mod clients;
@@ -89,6 +90,7 @@ fn all() -> RouteTable {
         .merge(reload::paths())
         .merge(logins::paths().with_secrets())
         .merge(login_test::paths().with_secrets())
+        .merge(auth_cache::paths())
         .merge(single_sign_on::paths().with_secrets())
         .merge(health::paths())
         .merge(diagnostics::paths())

@@ -33,6 +33,11 @@ impl Authenticator {
         self.chain.start_health_checks();
     }
 
+    /// Forgets the cached answers of all back ends.
+    pub fn clear_cache(&self) {
+        self.chain.clear_cache();
+    }
+
     /// Returns the back ends that do not work at the moment.
     pub fn backend_failures(&self) -> Vec<BackendFailure> {
         self.chain.failures()

@@ -74,6 +74,10 @@ impl<T: Clone> Cache<T> {
         entries.answers.get(key).cloned()
     }
 
+    pub(super) fn clear(&self) {
+        self.entries.lock().evict(0);
+    }
+
     pub(super) fn insert(&self, key: CacheKey, answer: T, is_refusal: bool) {
         if is_refusal && !self.options.keeps_refusals {
             return;

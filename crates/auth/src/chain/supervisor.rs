@@ -168,6 +168,15 @@ impl Supervisor {
         }
     }
 
+    pub(super) fn clear_cache(&self) {
+        if let Some(logins) = &self.logins {
+            logins.clear();
+        }
+        if let Some(checks) = &self.checks {
+            checks.clear();
+        }
+    }
+
     pub(super) fn failure(&self) -> Option<BackendFailure> {
         let error = self.health.lock().error().cloned()?;
         Some(BackendFailure {

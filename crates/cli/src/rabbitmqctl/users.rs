@@ -23,6 +23,7 @@ pub(super) const VERBS: HandlerTable = &[
     ("clear_password", clear_password),
     ("set_user_tags", set_user_tags),
     ("authenticate_user", authenticate_user),
+    ("clear_auth_backend_cache", clear_auth_backend_cache),
     ("hash_password", hash_password),
     ("list_users", list_users),
     ("set_permissions", set_permissions),
@@ -188,6 +189,13 @@ pub(super) fn is_password_valid(
         Err(ClientError::Refused { status: 401, .. }) => Ok(false),
         Err(error) => Err(error.into()),
     }
+}
+
+fn clear_auth_backend_cache(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+    command_line.exact_arguments([])?;
+    command_line.banner("Clearing the cache of the authentication back ends on all nodes ...");
+    context.client()?.delete("/api/auth/cache")?;
+    Ok(())
 }
 
 fn hash_password(context: &CommandContext, command_line: &CommandLine) -> Result<()> {

@@ -139,6 +139,11 @@ pub(super) const TOPICS: &[(&str, &[HelpEntry])] = &[
                 "USER [PASSWORD]",
                 "Check a user's password. The password defaults to standard input.",
             ),
+            (
+                "clear_auth_backend_cache",
+                "",
+                "Forget the cached answers of the LDAP and HTTP back ends on all nodes.",
+            ),
             ("hash_password", "PASSWORD", "Print the hash of a password."),
             ("list_users", "", "List users and their tags."),
             (

@@ -1,0 +1,48 @@
+//! The route that empties the cache of the authentication back ends on all nodes.
+
+use axum::extract::State;
+use axum::http::StatusCode;
+use futures::future::join_all;
+use serde_json::Value;
+
+use super::RouteTable;
+use crate::access::Administrator;
+use crate::error::Result;
+use crate::list::ListQuery;
+use crate::methods::delete;
+use crate::peers::{self, PeerQuery};
+use crate::state::Api;
+
+pub(super) fn paths() -> RouteTable {
+    RouteTable::new().route("/auth/cache", delete(clear))
+}
+
+/// Clears the cache of every node that responds, and fails if one does not.
+async fn clear(_: Administrator, State(api): State<Api>) -> Result<StatusCode> {
+    api.authenticator().clear_cache();
+    let this_node = api.broker().cluster_node();
+    let mut asking = Vec::new();
+    for node in api.broker().cluster_nodes() {
+        if Some(node.node) != this_node {
+            asking.push(clear_remote(&api, node.node));
+        }
+    }
+    for result in join_all(asking).await {
+        result?;
+    }
+    Ok(StatusCode::NO_CONTENT)
+}
+
+async fn clear_remote(api: &Api, node: u64) -> Result<()> {
+    let rows = peers::query_node(api, node, PeerQuery::ClearAuthCache, &ListQuery::default()).await;
+    match rows.is_empty() {
+        true => Err(peers::unavailable(api, node)),
+        false => Ok(()),
+    }
+}
+
+/// Clears this node's cache for another node, and returns the row that confirms it.
+pub(crate) fn clear_local(api: &Api) -> Vec<Value> {
+    api.authenticator().clear_cache();
+    vec![Value::Bool(true)]
+}
