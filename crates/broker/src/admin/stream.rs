@@ -11,6 +11,7 @@ use crate::format::blind_copies::without_bcc;
 use crate::format::message_view::MessageView;
 use crate::format::stream_block::StreamBlock;
 use crate::stream::ReadOutcome;
+use crate::stream::activity::NamedOffsets;
 
 /// One call of [`Broker::browse_stream`] reads no further block once it holds this many bytes.
 const BROWSE_BYTES_MAX: usize = 16 << 20;
@@ -32,7 +33,8 @@ pub struct StreamView {
     pub last_timestamp_ms: Option<u64>,
     /// The number of consumers on each node that has any. A standalone node has the number 0.
     pub readers: BTreeMap<u64, u64>,
-    /// The named offsets, ordered by name.
+    /// The named offsets, ordered by name. Empty on a node without a replica, where
+    /// [`Broker::stream_offsets`] has them.
     pub named_offsets: Vec<NamedOffset>,
 }
 
@@ -53,6 +55,16 @@ pub struct NamedOffset {
     pub next_offset: u64,
     /// The number of retained messages from there on.
     pub lag: u64,
+}
+
+fn with_lags(offsets: NamedOffsets) -> Vec<NamedOffset> {
+    let (first, next) = (offsets.first_offset, offsets.next_offset);
+    let named = |(name, offset): (String, u64)| NamedOffset {
+        name,
+        next_offset: offset,
+        lag: next.saturating_sub(offset.max(first)),
+    };
+    offsets.by_name.into_iter().map(named).collect()
 }
 
 /// Where [`Broker::browse_stream`] starts.
@@ -101,11 +113,8 @@ impl Broker {
         let summary = stream.summary();
         let (first_offset, next_offset) = (summary.first_offset, summary.next_offset);
         let if_retained = |ms: u64| (first_offset < next_offset).then_some(ms);
-        let named = |(name, offset): (String, u64)| NamedOffset {
-            name,
-            next_offset: offset,
-            lag: next_offset.saturating_sub(offset.max(first_offset)),
-        };
+        let has_replica = self.node().has_local_replica(&queue);
+        let named = has_replica.then(|| with_lags(stream.named_offsets()));
         Some(StreamView {
             first_offset,
             next_offset,
@@ -114,8 +123,23 @@ impl Broker {
             first_timestamp_ms: if_retained(summary.first_arrived_ms),
             last_timestamp_ms: if_retained(summary.last_arrived_ms),
             readers: stream.readers_by_node(self.node().node_id().0),
-            named_offsets: summary.named_offsets.into_iter().map(named).collect(),
+            named_offsets: named.unwrap_or_default(),
         })
+    }
+
+    /// Returns the named offsets of a stream, ordered by name, on any node. Returns `None` if the
+    /// stream no longer exists.
+    ///
+    /// # Errors
+    /// The queue is not a stream, or this node has no replica and the stream has no leader.
+    pub async fn stream_offsets(
+        &self,
+        queue: QueueId,
+    ) -> Result<Option<Vec<NamedOffset>>, Refusal> {
+        let Some(queue) = self.node().queue(queue) else {
+            return Ok(None);
+        };
+        Ok(Some(with_lags(self.node().named_offsets(&queue).await?)))
     }
 
     /// Returns up to `count` messages of a stream in offset order, on any node. It returns fewer

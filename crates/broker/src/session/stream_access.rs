@@ -10,6 +10,7 @@ use crate::base::limits::REMOTE_CALL_MS_MAX;
 use crate::queue::Queue;
 use crate::replication::rpc::no_leader_refusal;
 use crate::session::node::Node;
+use crate::stream::activity::NamedOffsets;
 use crate::stream::{ReadOutcome, Stream, StreamBounds};
 
 /// How long a cancel, a close or a shutdown waits for named offsets to be committed. After that,
@@ -27,6 +28,23 @@ pub(super) fn stream_of(queue: &Queue) -> Result<&Arc<Stream>, Refusal> {
 }
 
 impl Node {
+    pub(crate) fn has_local_replica(&self, queue: &Queue) -> bool {
+        let replication = self.replication.as_ref();
+        replication.is_none_or(|own| own.has_replica(own.me(), queue.driver))
+    }
+
+    /// Returns the named offsets of this node's replica, or those of the leader if it has none.
+    pub(crate) async fn named_offsets(&self, queue: &Queue) -> Result<NamedOffsets, Refusal> {
+        let stream = stream_of(queue)?;
+        let at_leader = match &self.replication {
+            Some(own) if !self.has_local_replica(queue) => {
+                own.named_offsets_at_leader(queue).await?
+            }
+            _ => None,
+        };
+        Ok(at_leader.unwrap_or_else(|| stream.named_offsets()))
+    }
+
     /// Returns the bounds of a stream, including every message that has been confirmed. The named
     /// offset also includes the acks of this node that are not committed yet.
     pub(crate) async fn stream_bounds(

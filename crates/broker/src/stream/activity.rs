@@ -26,7 +26,7 @@ pub(crate) struct NodeActivity {
 }
 
 /// The state of a stream's log, as operators see it. Part of the link protocol.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct StreamSummary {
     pub(crate) applied_index: u64,
     pub(crate) first_offset: u64,
@@ -35,7 +35,14 @@ pub(crate) struct StreamSummary {
     pub(crate) segments: u64,
     pub(crate) first_arrived_ms: u64,
     pub(crate) last_arrived_ms: u64,
-    pub(crate) named_offsets: BTreeMap<String, u64>,
+}
+
+/// The named offsets of a stream, with the bounds that give their lag. Part of the link protocol.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct NamedOffsets {
+    pub(crate) first_offset: u64,
+    pub(crate) next_offset: u64,
+    pub(crate) by_name: BTreeMap<String, u64>,
 }
 
 #[derive(Default)]
@@ -121,7 +128,7 @@ impl Stream {
         if let Some(newer) = &self.activity.lock().from_leader
             && newer.applied_index > applied_index
         {
-            return newer.clone();
+            return *newer;
         }
         let log = self.log.lock();
         StreamSummary {
@@ -132,7 +139,16 @@ impl Stream {
             segments: log.segments.count() as u64,
             first_arrived_ms: log.state.first_arrived_ms,
             last_arrived_ms: log.state.last_arrived_ms,
-            named_offsets: log.state.named_offsets.clone(),
+        }
+    }
+
+    /// Returns the named offsets of this node's replica.
+    pub(crate) fn named_offsets(&self) -> NamedOffsets {
+        let log = self.log.lock();
+        NamedOffsets {
+            first_offset: log.state.first_offset,
+            next_offset: log.state.next_offset,
+            by_name: log.state.named_offsets.clone(),
         }
     }
 

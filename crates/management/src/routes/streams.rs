@@ -63,10 +63,10 @@ async fn list_offsets(
     State(api): State<Api>,
 ) -> Result<Response> {
     let record = find_stream(&api, &caller, &VhostName::new(vhost), &queue)?;
+    let offsets = api.broker().stream_offsets(record.id).await?;
     run_blocking(move || {
-        let view = api.broker().stream_view(record.id);
         query.respond(
-            view.ok_or(ApiError::ObjectNotFound)?.named_offsets,
+            offsets.ok_or(ApiError::ObjectNotFound)?,
             |offset| offset.name.as_str(),
             |offset| render::json(&render::named_offset(offset)),
         )

@@ -19,6 +19,7 @@ use crate::queue::Queue;
 use crate::replication::Replication;
 use crate::replication::protocol::{Call, CallResponse, Wire, WireError};
 use crate::replication::rpc::{CallError, Leader, no_leader_refusal};
+use crate::stream::activity::NamedOffsets;
 use crate::stream::{ReadOutcome, Stream, StreamBounds};
 
 /// How long the leader waits for a message before it responds that there is none.
@@ -39,6 +40,8 @@ pub(crate) enum StreamCall {
     Read { offset: u64, may_wait: bool },
     /// To any node: asks for the next offset of its own replica.
     ReplicaEnd,
+    /// To the leader: asks for the [`NamedOffsets`].
+    NamedOffsets,
 }
 
 /// Part of the link protocol.
@@ -50,6 +53,7 @@ pub(crate) enum StreamResponse {
     End,
     Unreadable { end: u64, why: String },
     ReplicaEnd(u64),
+    NamedOffsets(NamedOffsets),
 }
 
 /// Converts the response to a read. Returns `None` if it is not a valid one.
@@ -65,7 +69,9 @@ fn read_outcome(response: CallResponse, offset: u64) -> Option<ReadOutcome> {
         StreamResponse::Skip { to } => (to > offset).then_some(ReadOutcome::Skip { to }),
         StreamResponse::End => Some(ReadOutcome::End),
         StreamResponse::Unreadable { end, why } => Some(ReadOutcome::Unreadable { end, why }),
-        StreamResponse::Bounds(_) | StreamResponse::ReplicaEnd(_) => None,
+        StreamResponse::Bounds(_)
+        | StreamResponse::ReplicaEnd(_)
+        | StreamResponse::NamedOffsets(_) => None,
     }
 }
 
@@ -99,6 +105,21 @@ impl Replication {
         match self.call_stream_leader(queue, call).await? {
             None => Ok(None),
             Some(CallResponse::Stream(StreamResponse::Bounds(bounds))) => Ok(Some(bounds)),
+            Some(_) => Err(no_leader_refusal(queue)),
+        }
+    }
+
+    /// Returns the named offsets at the leader, or `None` if this node is the leader.
+    pub(crate) async fn named_offsets_at_leader(
+        &self,
+        queue: &Queue,
+    ) -> Result<Option<NamedOffsets>, Refusal> {
+        match self
+            .call_stream_leader(queue, StreamCall::NamedOffsets)
+            .await?
+        {
+            None => Ok(None),
+            Some(CallResponse::Stream(StreamResponse::NamedOffsets(offsets))) => Ok(Some(offsets)),
             Some(_) => Err(no_leader_refusal(queue)),
         }
     }
@@ -165,11 +186,14 @@ impl Replication {
     async fn serve_stream_call(&self, queue: u64, call: StreamCall) -> Option<StreamResponse> {
         let queue = match call {
             StreamCall::ReplicaEnd => self.queue(QueueId(queue)),
-            StreamCall::Bounds { .. } | StreamCall::Read { .. } => self.led_queue(queue),
+            StreamCall::Bounds { .. } | StreamCall::Read { .. } | StreamCall::NamedOffsets => {
+                self.led_queue(queue)
+            }
         };
         let stream = queue?.stream.clone()?;
         Some(match call {
             StreamCall::ReplicaEnd => StreamResponse::ReplicaEnd(stream.next_offset()),
+            StreamCall::NamedOffsets => StreamResponse::NamedOffsets(stream.named_offsets()),
             StreamCall::Bounds { time_ms, name } => {
                 StreamResponse::Bounds(stream.bounds(Timestamp(time_ms), name.as_deref()))
             }
