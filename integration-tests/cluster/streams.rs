@@ -75,3 +75,30 @@ fn a_node_without_a_replica_serves_publishers_consumers_and_browsing() {
     let browsed = trio.http(outside).ok("GET", path, None);
     assert_eq!(browsed[0]["message"]["payload"], "c");
 }
+
+#[test]
+fn retention_frees_the_copy_of_a_node_that_has_left_the_group() {
+    let trio = Trio::start();
+    trio.channel(1).declare(&stream("s"));
+    trio.expect_voters(["s".to_owned()].into_iter());
+    let leader = trio.leader("s", 1);
+    let [former, _] = others(leader);
+    trio.channel(leader).put_all("s", ["a", "b", "c"]);
+    let has_copy = || {
+        let disk = trio.http(former).ok("GET", "/api/queues/%2F/s/disk", None);
+        disk["journal_bytes"] != 0 || disk["segment_bytes"] != 0
+    };
+    expect_soon("a copy of the messages", &true, has_copy);
+
+    let http = trio.http(leader);
+    let member = json!({"node": name_of(former)});
+    let path = "/api/queues/quorum/%2F/s/replicas/delete";
+    http.ok("DELETE", path, Some(&member));
+    expect_soon("the number of members", &Some(2), || {
+        let shown = http.ok("GET", "/api/queues/%2F/s", None);
+        shown["members"].as_array().map(Vec::len)
+    });
+    let policy = json!({"pattern": "^s$", "definition": {"max-age": "1s"}});
+    http.ok("PUT", "/api/policies/%2F/short", Some(&policy));
+    expect_soon("a copy of the messages", &false, has_copy);
+}

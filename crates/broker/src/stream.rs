@@ -36,7 +36,7 @@ use serde::{Deserialize, Serialize};
 use storage::{Location, Storage, StoreId};
 use tokio::sync::Notify;
 
-use self::activity::Activity;
+use self::activity::{Activity, StreamSummary};
 use self::log::{Lookup, StreamLog};
 use self::pending_offsets::PendingOffsets;
 use self::readers::Readers;
@@ -131,6 +131,22 @@ impl Stream {
             self.changed.notify_waiters();
         }
         true
+    }
+
+    /// Removes the messages that the leader's retention has removed. A node that has left the group
+    /// no longer receives that through the log. It keeps the rest, because it may join again, and
+    /// the log then continues from its replica.
+    pub(crate) fn follow_retention(&self, storage: &Storage, at_leader: &StreamSummary) {
+        let mut log = self.log.lock();
+        let before = log.state.first_offset;
+        if at_leader.applied_index > log.state.applied_index {
+            log.trim(at_leader.first_offset);
+        }
+        if log.state.first_offset > before {
+            self.release_dead(storage, &mut log);
+            // No journal record has this trim, so it needs a checkpoint.
+            storage.page_out(self.store(), 0);
+        }
     }
 
     /// Asks the storage to write out the messages in memory if they are many, or if memory is

@@ -116,7 +116,7 @@ impl StreamLog {
         }
     }
 
-    fn trim(&mut self, first: u64) {
+    pub(super) fn trim(&mut self, first: u64) {
         let first = first.min(self.state.next_offset);
         if first <= self.state.first_offset {
             return;

@@ -79,6 +79,9 @@ impl Replication {
             if let Some(queue) = self.queue(QueueId(report.queue))
                 && let Some(stream) = &queue.stream
             {
+                if let Some(summary) = &report.summary {
+                    stream.follow_retention(&self.storage, summary);
+                }
                 stream.on_report(from.0, report.activity, report.summary);
             }
         }
