@@ -231,6 +231,15 @@ impl Stream {
         }
     }
 
+    /// Returns whether the outcome of a read means that this replica lacks a retained message.
+    pub(crate) fn has_lost(&self, offset: u64, outcome: &ReadOutcome) -> bool {
+        match outcome {
+            ReadOutcome::Block(_) | ReadOutcome::End => false,
+            ReadOutcome::Skip { .. } => offset >= self.log.lock().state.first_offset,
+            ReadOutcome::Unreadable { .. } => true,
+        }
+    }
+
     /// Encodes the messages of `block` from `offset` on for another node, and adds those that
     /// follow in memory until the block is full. Returns the bytes and the offset after them.
     pub(crate) fn encode_from(&self, block: Arc<StreamBlock>, offset: u64) -> (Bytes, u64) {

@@ -93,12 +93,7 @@ impl StreamConsumer {
         };
         // Created before the read, so that no later message is missed.
         let changed = self.stream.changed.notified();
-        let local = node.read_replica(&self.stream, offset).await;
-        if let (ReadOutcome::Unreadable { .. }, Some(replication)) = (&local, &node.replication) {
-            // The leader has its own copy.
-            let remote = replication.poll_stream_at_leader(&self.queue, offset).await;
-            return remote.unwrap_or(local);
-        }
+        let local = node.read_retained(&self.stream, offset).await;
         if !matches!(local, ReadOutcome::End) {
             return local;
         }

@@ -10,7 +10,7 @@ use std::time::Duration;
 use broker_core::metadata::QueueId;
 use broker_core::{Refusal, Timestamp};
 use bytes::Bytes;
-use cluster::NodeId;
+use cluster::{Capability, NodeId};
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
@@ -25,7 +25,7 @@ use crate::stream::{ReadOutcome, Stream, StreamBounds};
 /// How long the leader waits for a message before it responds that there is none.
 const POLL_WAIT: Duration = Duration::from_secs(1);
 
-/// How long a node waits for the response to a poll before it looks for the leader again.
+/// How long a node waits for the response to a read before it tries another node.
 const POLL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long the sender of a snapshot waits to hear what the receiver has.
@@ -42,6 +42,8 @@ pub(crate) enum StreamCall {
     ReplicaEnd,
     /// To the leader: asks for the [`NamedOffsets`].
     NamedOffsets,
+    /// To any node: asks for the messages from an offset on, from its own replica only.
+    ReadReplica { offset: u64 },
 }
 
 /// Part of the link protocol.
@@ -72,6 +74,15 @@ fn read_outcome(response: CallResponse, offset: u64) -> Option<ReadOutcome> {
         StreamResponse::Bounds(_)
         | StreamResponse::ReplicaEnd(_)
         | StreamResponse::NamedOffsets(_) => None,
+    }
+}
+
+fn read_response(stream: &Stream, offset: u64, outcome: ReadOutcome) -> StreamResponse {
+    match outcome {
+        ReadOutcome::Block(block) => StreamResponse::Block(stream.encode_from(block, offset).0),
+        ReadOutcome::Skip { to } => StreamResponse::Skip { to },
+        ReadOutcome::End => StreamResponse::End,
+        ReadOutcome::Unreadable { end, why } => StreamResponse::Unreadable { end, why },
     }
 }
 
@@ -155,6 +166,44 @@ impl Replication {
         read_outcome(response.await?, offset)
     }
 
+    /// Returns `local`, the outcome of a read of this node's replica, unless the replica has lost
+    /// the message and another node has it.
+    pub(crate) async fn recover_stream_read(
+        &self,
+        stream: &Stream,
+        offset: u64,
+        local: ReadOutcome,
+    ) -> ReadOutcome {
+        if !stream.has_lost(offset, &local) {
+            return local;
+        }
+        let block = self.read_other_replicas(stream.id, offset).await;
+        block.map_or(local, ReadOutcome::Block)
+    }
+
+    /// Asks one node after another for the block with this offset. Former members are asked too.
+    pub(in crate::replication) async fn read_other_replicas(
+        &self,
+        queue: QueueId,
+        offset: u64,
+    ) -> Option<Arc<StreamBlock>> {
+        for node in self.other_nodes() {
+            if self.is_unreachable(node) || !self.links.supports(node, Capability::Streams) {
+                continue;
+            }
+            let call = Call::Stream(StreamCall::ReadReplica { offset });
+            let response = self
+                .call_with_timeout(node, queue, call, POLL_TIMEOUT)
+                .await;
+            if let Some(ReadOutcome::Block(block)) =
+                response.and_then(|own| read_outcome(own, offset))
+            {
+                return Some(block);
+            }
+        }
+        None
+    }
+
     /// Returns the next offset of a node's replica, which is 0 if it does not know the stream.
     /// Returns `None` if the node does not respond.
     pub(in crate::replication) async fn replica_end(
@@ -185,7 +234,7 @@ impl Replication {
 
     async fn serve_stream_call(&self, queue: u64, call: StreamCall) -> Option<StreamResponse> {
         let queue = match call {
-            StreamCall::ReplicaEnd => self.queue(QueueId(queue)),
+            StreamCall::ReplicaEnd | StreamCall::ReadReplica { .. } => self.queue(QueueId(queue)),
             StreamCall::Bounds { .. } | StreamCall::Read { .. } | StreamCall::NamedOffsets => {
                 self.led_queue(queue)
             }
@@ -196,6 +245,9 @@ impl Replication {
             StreamCall::NamedOffsets => StreamResponse::NamedOffsets(stream.named_offsets()),
             StreamCall::Bounds { time_ms, name } => {
                 StreamResponse::Bounds(stream.bounds(Timestamp(time_ms), name.as_deref()))
+            }
+            StreamCall::ReadReplica { offset } => {
+                read_response(&stream, offset, self.read_replica(&stream, offset).await)
             }
             StreamCall::Read { offset, may_wait } => {
                 self.serve_read(&stream, offset, may_wait).await
@@ -214,11 +266,8 @@ impl Replication {
             // The read below shows whether anything has arrived.
             let _ = timeout(POLL_WAIT, changed).await;
         }
-        match self.read_replica(stream, offset).await {
-            ReadOutcome::Block(block) => StreamResponse::Block(stream.encode_from(block, offset).0),
-            ReadOutcome::Skip { to } => StreamResponse::Skip { to },
-            ReadOutcome::End => StreamResponse::End,
-            ReadOutcome::Unreadable { end, why } => StreamResponse::Unreadable { end, why },
-        }
+        let local = self.read_replica(stream, offset).await;
+        let outcome = self.recover_stream_read(stream, offset, local).await;
+        read_response(stream, offset, outcome)
     }
 }

@@ -28,16 +28,35 @@ fn piece(stream: &Stream, entry: u64, blob: Bytes) -> SnapshotMessage {
     }
 }
 
-/// Blocks until the node has said where its replica ends. The call runs as a task, which a runtime
-/// that stops can cancel.
-fn ask_replica_end(replication: &Replication, node: NodeId, stream: QueueId) -> Option<u64> {
-    let replication = replication.weak_self.upgrade()?;
+/// Blocks until a call to other nodes has ended. It runs as a task, which a runtime that stops can
+/// cancel.
+fn wait_for<T: Send + 'static>(
+    call: impl Future<Output = Option<T>> + Send + 'static,
+) -> Option<T> {
     let (answer, answered) = oneshot::channel();
     Handle::try_current().ok()?.spawn(async move {
         // The receiver waits until this is sent or dropped.
-        let _ = answer.send(replication.replica_end(node, stream).await);
+        let _ = answer.send(call.await);
     });
     answered.blocking_recv().ok()?
+}
+
+fn ask_replica_end(replication: &Replication, node: NodeId, stream: QueueId) -> Option<u64> {
+    let replication = replication.weak_self.upgrade()?;
+    wait_for(async move { replication.replica_end(node, stream).await })
+}
+
+/// Reads this node's replica, or that of another node where this one has lost the message.
+fn read(replication: &Replication, stream: &Stream, offset: u64) -> ReadOutcome {
+    let (local, id) = (replication.read_replica_blocking(stream, offset), stream.id);
+    if !stream.has_lost(offset, &local) {
+        return local;
+    }
+    let elsewhere = replication
+        .weak_self
+        .upgrade()
+        .and_then(|own| wait_for(async move { own.read_other_replicas(id, offset).await }));
+    elsewhere.map_or(local, ReadOutcome::Block)
 }
 
 /// Passes the pieces of a stream to `add`. Returns false as soon as `add` does. `receiver` is
@@ -62,7 +81,7 @@ pub(super) fn send(
         return Ok(false);
     }
     while offset < state.next_offset {
-        offset = match replication.read_replica_blocking(stream, offset) {
+        offset = match read(replication, stream, offset) {
             ReadOutcome::Block(block) => {
                 let (bytes, end) = stream.encode_from(block, offset);
                 if !add(piece(stream, offset, bytes))? {
@@ -70,7 +89,8 @@ pub(super) fn send(
                 }
                 end
             }
-            // Retention has removed them meanwhile, which the receiver learns from the log.
+            // Retention has removed them meanwhile, which the receiver learns from the log, or no
+            // reachable node has them.
             ReadOutcome::Skip { to } => to,
             ReadOutcome::End => break,
             ReadOutcome::Unreadable { end, why } => {
