@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::format::stream_block::StreamBlock;
@@ -13,7 +14,7 @@ use crate::stats::incidents::IncidentKind;
 use crate::stream::reader::{Demand, Reader};
 use crate::stream::{ReadOutcome, Stream};
 
-/// A consumer that is blocked for this long frees its block, and reads it again later.
+/// A consumer that is blocked for this long frees its blocks, and reads them again later.
 const BLOCK_KEPT_FOR: Duration = Duration::from_secs(1);
 
 /// How often a waiting consumer in a cluster checks that its node still has a replica.
@@ -31,6 +32,8 @@ pub(super) struct StreamConsumer {
     queue: Arc<Queue>,
     stream: Arc<Stream>,
     reader: Arc<Reader>,
+    /// The read of the block after the one that is being delivered.
+    read_ahead: Option<JoinHandle<ReadOutcome>>,
     /// The messages that the consumer has missed since the last incident.
     missed: u64,
     last_incident: Option<Instant>,
@@ -43,6 +46,7 @@ impl StreamConsumer {
             queue,
             stream,
             reader,
+            read_ahead: None,
             missed: 0,
             last_incident: None,
         };
@@ -61,13 +65,16 @@ impl StreamConsumer {
                 }
                 Demand::Blocked => {
                     let woken = timeout(BLOCK_KEPT_FOR, self.reader.wake.notified()).await;
-                    held = held.filter(|_| woken.is_ok());
+                    if woken.is_err() {
+                        (held, self.read_ahead) = (None, None);
+                    }
                     continue;
                 }
             };
+            let follows_held = held.as_ref().is_some_and(|block| block.end() == offset);
             let outcome = match held.take().filter(|block| block.contains(offset)) {
                 Some(block) => ReadOutcome::Block(block),
-                None => self.fetch(offset).await,
+                None => self.next_block(offset, follows_held).await,
             };
             let Some(node) = self.node.upgrade() else {
                 return;
@@ -84,6 +91,29 @@ impl StreamConsumer {
                 ReadOutcome::Unreadable { end, why } => return self.give_up(offset, end, &why),
             }
         }
+    }
+
+    /// Like `fetch`. A consumer that reads one block after another also starts to read the next one
+    /// from disk, so that the read overlaps with the deliveries. A seek reads only its own block.
+    async fn next_block(&mut self, offset: u64, is_sequential: bool) -> ReadOutcome {
+        let ahead = match self.read_ahead.take() {
+            Some(reading) => reading.await.ok(),
+            None => None,
+        };
+        let outcome = match ahead {
+            Some(ReadOutcome::Block(block)) if block.contains(offset) => ReadOutcome::Block(block),
+            _ => self.fetch(offset).await,
+        };
+        if is_sequential
+            && let ReadOutcome::Block(block) = &outcome
+            && self.stream.read_in_memory(block.end()).is_none()
+            && let Some(node) = self.node.upgrade()
+        {
+            let (stream, next) = (self.stream.clone(), block.end());
+            let reading = async move { node.read_replica(&stream, next).await };
+            self.read_ahead = Some(tokio::spawn(reading));
+        }
+        outcome
     }
 
     /// Reads at an offset. If there is no message yet, waits for a change before it returns.

@@ -229,6 +229,25 @@ async fn a_named_offset_that_starts_at_next_skips_nothing_although_nothing_was_a
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_replay_passes_through_many_stored_blocks_into_the_tail_in_order() {
+    let dir = tempfile::tempdir().unwrap();
+    let broker = open(dir.path()).await;
+    let small_blocks = [("x-stream-max-segment-size-bytes", Value::I64(5_000))];
+    declare(&broker, &small_blocks).await;
+    publish(&broker, 0..100).await;
+    let id = id_of(&broker, "s");
+    assert!(broker.page_out(id, 0));
+    let in_journal = || broker.disk_report_of(id).unwrap().journal_bytes;
+    wait_until("the messages are in blocks", || in_journal() == 0).await;
+    publish(&broker, 100..110).await;
+
+    let mut client = Client::connect(&broker);
+    consume(&mut client, "c", 200, &[("x-stream-offset", Value::I64(3))]).await;
+    assert_eq!(received(&client, 107).await, Vec::from_iter(3..110));
+    broker.shutdown().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_unreadable_block_is_one_incident_however_often_it_is_read() {
     let dir = tempfile::tempdir().unwrap();
     let broker = open(dir.path()).await;
