@@ -10,7 +10,7 @@ use amqp::{SHORT_STRING_BYTES_MAX, TABLE_DEPTH_MAX, Table};
 
 use crate::arguments::check_max_consumers;
 use crate::federation;
-use crate::metadata::MetadataChange;
+use crate::metadata::{Metadata, MetadataChange};
 use crate::names::VhostName;
 use crate::policy::{self, PolicyForm};
 use crate::policy_value::PolicyValue;
@@ -132,7 +132,6 @@ fn check_defaults(vhost: &VhostName, definition: &PolicyValue) -> Result<()> {
 }
 
 fn check_keys(vhost: &VhostName, name: &str, definition: &PolicyValue) -> Result<()> {
-    check_max_age(vhost, name, definition)?;
     federation::check_definition(definition).map_err(|why| Refusal::InvalidPolicy {
         policy: name.into(),
         vhost: vhost.clone(),
@@ -140,23 +139,65 @@ fn check_keys(vhost: &VhostName, name: &str, definition: &PolicyValue) -> Result
     })
 }
 
-/// Refuses a `max-age` of 0, which the parser of policies accepts because earlier releases did.
-fn check_max_age(vhost: &VhostName, name: &str, definition: &PolicyValue) -> Result<()> {
-    const KEY: &str = "max-age";
-    match definition.get(KEY) {
-        Some(value) if value.as_text().and_then(Millis::parse_age).is_none() => {
-            Err(Refusal::InvalidPolicy {
-                policy: name.into(),
-                vhost: vhost.clone(),
-                why: PolicyError::Value {
-                    key: KEY.into(),
-                    value: value.clone(),
-                    noun: "max age".into(),
-                },
-            })
-        }
-        _ => Ok(()),
+const MAX_AGE: &str = "max-age";
+
+fn is_no_age(value: &PolicyValue) -> bool {
+    value.as_text().and_then(Millis::parse_age).is_none()
+}
+
+/// Refuses a policy that introduces a `max-age` of 0. This is not part of [`check_change`], because
+/// files that an earlier release accepted must still load.
+///
+/// # Errors
+/// `InvalidPolicy`.
+pub fn check_new_max_age(metadata: &Metadata, change: &MetadataChange) -> Result<()> {
+    let MetadataChange::SetPolicy {
+        vhost,
+        scope,
+        policy,
+    } = change
+    else {
+        return Ok(());
+    };
+    let value = policy
+        .definition
+        .as_ref()
+        .and_then(|keys| keys.get(MAX_AGE));
+    let Some(value) = value.filter(|value| is_no_age(value)) else {
+        return Ok(());
+    };
+    let found = metadata.vhost(vhost).ok();
+    let stored = found.and_then(|found| found.policies(*scope).find(&policy.name));
+    if stored.is_some_and(|stored| stored.definition.get(MAX_AGE) == Some(value)) {
+        return Ok(());
     }
+    Err(Refusal::InvalidPolicy {
+        policy: policy.name.clone(),
+        vhost: vhost.clone(),
+        why: PolicyError::Value {
+            key: MAX_AGE.into(),
+            value: value.clone(),
+            noun: "max age".into(),
+        },
+    })
+}
+
+/// Returns a warning if a valid definition has a `max-age` of 0. `policy` is `None` for the defaults
+/// of the vhost, and `get` looks up a key of the definition.
+pub fn max_age_warning<'a>(
+    vhost: &VhostName,
+    policy: Option<&str>,
+    get: impl FnOnce(&str) -> Option<&'a PolicyValue>,
+) -> Option<String> {
+    get(MAX_AGE).filter(|value| is_no_age(value))?;
+    let owner = policy.map_or_else(
+        || "the defaults".to_owned(),
+        |name| format!("policy '{name}'"),
+    );
+    Some(format!(
+        "the max-age of 0 in {owner} of vhost '{vhost}' has no effect; remove the key, or set an \
+         age such as 7D"
+    ))
 }
 
 /// Checks the depth of a value and that its numbers are finite. Values are stored as JSON, which

@@ -9,6 +9,7 @@ use auth::{Authenticator, LoginThrottle};
 use bridge::Links;
 use broker::Broker;
 use broker_core::metadata::{MetadataChange, MetadataOutcome};
+use broker_core::value_checks;
 use parking_lot::Mutex;
 
 use tls::TlsAcceptor;
@@ -212,6 +213,7 @@ impl Api {
 
     /// Applies a metadata change through the broker, and converts a refusal to an API error.
     pub(crate) async fn apply(&self, change: MetadataChange) -> Result<MetadataOutcome> {
+        value_checks::check_new_max_age(&self.broker().metadata(), &change)?;
         Ok(self.broker().apply(&change).await?)
     }
 

@@ -6,9 +6,8 @@ use std::io::{Write as _, stdout};
 
 use settings::{ChangedKey, Explanation, LoadedSettings, Sources};
 
-use crate::boot_definitions;
 use crate::failure::Failure;
-use crate::wiring;
+use crate::{boot_definitions, config_warnings, wiring};
 
 /// Validates the configuration, and prints its errors or a summary of it.
 pub(crate) fn configuration(sources: &Sources) -> Result<(), Failure> {
@@ -25,6 +24,9 @@ pub(crate) fn configuration(sources: &Sources) -> Result<(), Failure> {
         );
         for file in &files.files {
             line(&mut told, format_args!("  {}", file.display()));
+        }
+        for warning in config_warnings::of_policy_files(&files) {
+            line(&mut told, format_args!("  warning: {warning}"));
         }
     }
     for (kind, path) in crate::links::files(settings) {

@@ -4,6 +4,8 @@ use broker_core::definitions::{Definitions, ImportPlan, ImportProgress};
 use broker_core::metadata::VhostRecord;
 use broker_core::{Metadata, MetadataChange, Refusal, value_checks};
 
+use crate::config_warnings;
+
 const MUST_EXIST: &str = "the start fails unless the data directory has it";
 
 /// A simulated import, which does not touch the broker's data.
@@ -33,6 +35,10 @@ impl DryRun {
                 continue;
             };
             self.warn_if_invalid_link(change);
+            if let MetadataChange::SetPolicy { vhost, policy, .. } = change {
+                self.warnings
+                    .extend(config_warnings::of_policy(vhost, policy));
+            }
             let applied =
                 value_checks::check_change(change).and_then(|()| self.metadata.apply(change));
             let Err(error) = progress.finish(pending, applied, &self.metadata) else {

@@ -441,6 +441,7 @@ impl<'a> Reloader<'a> {
     }
 
     fn report_policies_loaded(&self, files: &PolicyFiles) {
+        config_warnings::log_policies(&self.components.broker.metadata());
         let files_shown = display_paths(&files.files).join(", ");
         self.components
             .broker

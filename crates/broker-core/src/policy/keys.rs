@@ -510,8 +510,8 @@ fn accepts(values: ValueRule, value: &PolicyValue) -> bool {
     }
 }
 
-/// Returns whether the string matches `^[0-9]+[YMDhms]$`. Stored policies may have an age of 0,
-/// so `value_checks` refuses that before a policy is logged.
+/// Returns whether the string matches `^[0-9]+[YMDhms]$`. Stored policies and files may have an
+/// age of 0, so only `value_checks::check_new_max_age` refuses that.
 fn is_max_age(word: &str) -> bool {
     let Some(digits) = word.strip_suffix(['Y', 'M', 'D', 'h', 'm', 's']) else {
         return false;

@@ -347,9 +347,14 @@ fn check_skipped_stream(stream: &Value, add: &mut impl FnMut(Severity, String, &
 }
 
 fn check_retention(stream: &Value, add: &mut impl FnMut(Severity, String, &str)) {
+    // A max-age of 0 has no effect.
+    let is_limit = |value: &Value| match value.as_str() {
+        Some(age) => age.bytes().any(|byte| matches!(byte, b'1'..=b'9')),
+        None => !value.is_null(),
+    };
     let is_set = |key: &str| {
-        !stream["arguments"][format!("x-{key}")].is_null()
-            || !stream["effective_policy_definition"][key].is_null()
+        is_limit(&stream["arguments"][format!("x-{key}")])
+            || is_limit(&stream["effective_policy_definition"][key])
     };
     if is_set("max-age") || is_set("max-length-bytes") {
         return;

@@ -13,7 +13,7 @@ use broker_core::definitions::{
     Definitions, ExporterInfo, ImportNote, ImportPlan, ImportReport, ImportedObject,
 };
 use broker_core::metadata::{Metadata, MetadataChange};
-use broker_core::{Refusal, UserName, VhostName};
+use broker_core::{Refusal, UserName, VhostName, value_checks};
 use management_api::{ImportItem, encoded};
 
 use super::RouteTable;
@@ -247,6 +247,8 @@ async fn apply(
 ) -> Result<Response> {
     for change in &plan.changes {
         links::check_change(api, change)?;
+        value_checks::check_new_max_age(&api.broker().metadata(), change)
+            .map_err(definitions_error)?;
     }
     let imported = api.broker().import_plan(plan, author).await;
     let mut report = imported.map_err(|error| definitions_error(error.refusal))?;

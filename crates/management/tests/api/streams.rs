@@ -83,3 +83,18 @@ async fn a_stream_shows_its_offsets_and_refuses_what_would_remove_messages() {
         assert_eq!(listed.expect_status(200).json(), json!([]));
     }
 }
+
+#[tokio::test]
+async fn a_new_max_age_of_zero_is_refused_in_a_policy_and_in_an_import() {
+    let stage = Stage::set().await;
+    let admin = stage.admin();
+    let policy =
+        json!({"vhost": "/", "name": "p", "pattern": "s", "definition": {"max-age": "0s"}});
+    let refused = admin.put("/api/policies/%2F/p", policy.clone()).await;
+    refused.expect_status(400);
+    let refused = admin
+        .post("/api/definitions", json!({"policies": [policy]}))
+        .await;
+    refused.expect_status(400);
+    admin.get("/api/policies/%2F/p").await.expect_status(404);
+}

@@ -309,15 +309,3 @@ fn only_the_first_errors_of_a_file_are_reported() {
         "{faults:?}"
     );
 }
-
-#[test]
-fn a_max_age_of_zero_is_refused_in_a_policy_and_in_the_defaults() {
-    for section in [
-        "policies: [{name: p, pattern: s, definition: {max-age: 0s}}]",
-        "defaults: {max-age: 0s}",
-    ] {
-        let errors = PolicyDir::new().errors(&format!("vhosts:\n  /:\n    {section}\n"));
-        assert_eq!(errors.len(), 1, "{errors:?}");
-        assert!(errors[0].contains("a valid max age"), "{errors:?}");
-    }
-}
