@@ -86,7 +86,7 @@ fn retention_frees_the_copy_of_a_node_that_has_left_the_group() {
     trio.channel(leader).put_all("s", ["a", "b", "c"]);
     let has_copy = || {
         let disk = trio.http(former).ok("GET", "/api/queues/%2F/s/disk", None);
-        disk["journal_bytes"] != 0 || disk["segment_bytes"] != 0
+        disk["journal_bytes"] != 0 || disk["live_bytes"] != 0
     };
     expect_soon("a copy of the messages", &true, has_copy);
 
