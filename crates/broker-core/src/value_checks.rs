@@ -182,8 +182,8 @@ pub fn check_new_max_age(metadata: &Metadata, change: &MetadataChange) -> Result
     })
 }
 
-/// Returns a warning if a valid definition has a `max-age` of 0. `policy` is `None` for the defaults
-/// of the vhost, and `get` looks up a key of the definition.
+/// Returns a warning if a valid definition has a `max-age` of 0. `policy` is `None` for the
+/// defaults of the vhost, and `get` looks up a key of the definition.
 pub fn max_age_warning<'a>(
     vhost: &VhostName,
     policy: Option<&str>,
