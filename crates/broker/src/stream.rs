@@ -36,7 +36,7 @@ use serde::{Deserialize, Serialize};
 use storage::{Location, Storage, StoreId};
 use tokio::sync::Notify;
 
-use self::activity::Activity;
+use self::activity::{Activity, StreamSummary};
 use self::log::{Lookup, StreamLog};
 use self::pending_offsets::PendingOffsets;
 use self::readers::Readers;
@@ -133,6 +133,22 @@ impl Stream {
         true
     }
 
+    /// Removes the messages that the leader's retention has removed. A node that has left the group
+    /// no longer receives that through the log. It keeps the rest, because it may join again, and
+    /// the log then continues from its replica.
+    pub(crate) fn follow_retention(&self, storage: &Storage, at_leader: &StreamSummary) {
+        let mut log = self.log.lock();
+        let before = log.state.first_offset;
+        if at_leader.applied_index > log.state.applied_index {
+            log.trim(at_leader.first_offset);
+        }
+        if log.state.first_offset > before {
+            self.release_dead(storage, &mut log);
+            // No journal record has this trim, so it needs a checkpoint.
+            storage.page_out(self.store(), 0);
+        }
+    }
+
     /// Asks the storage to write out the messages in memory if they are many, or if memory is
     /// short.
     pub(crate) fn write_out_if_due(&self, storage: &Storage, is_memory_low: bool) {
@@ -212,6 +228,15 @@ impl Stream {
                 Err(error) => error.to_string(),
             };
             failed = Some((stored.location, why));
+        }
+    }
+
+    /// Returns whether the outcome of a read means that this replica lacks a retained message.
+    pub(crate) fn has_lost(&self, offset: u64, outcome: &ReadOutcome) -> bool {
+        match outcome {
+            ReadOutcome::Block(_) | ReadOutcome::End => false,
+            ReadOutcome::Skip { .. } => offset >= self.log.lock().state.first_offset,
+            ReadOutcome::Unreadable { .. } => true,
         }
     }
 

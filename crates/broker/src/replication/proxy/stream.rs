@@ -10,7 +10,7 @@ use std::time::Duration;
 use broker_core::metadata::QueueId;
 use broker_core::{Refusal, Timestamp};
 use bytes::Bytes;
-use cluster::NodeId;
+use cluster::{Capability, NodeId};
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
@@ -19,12 +19,13 @@ use crate::queue::Queue;
 use crate::replication::Replication;
 use crate::replication::protocol::{Call, CallResponse, Wire, WireError};
 use crate::replication::rpc::{CallError, Leader, no_leader_refusal};
+use crate::stream::activity::NamedOffsets;
 use crate::stream::{ReadOutcome, Stream, StreamBounds};
 
 /// How long the leader waits for a message before it responds that there is none.
 const POLL_WAIT: Duration = Duration::from_secs(1);
 
-/// How long a node waits for the response to a poll before it looks for the leader again.
+/// How long a node waits for the response to a read before it tries another node.
 const POLL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long the sender of a snapshot waits to hear what the receiver has.
@@ -39,6 +40,10 @@ pub(crate) enum StreamCall {
     Read { offset: u64, may_wait: bool },
     /// To any node: asks for the next offset of its own replica.
     ReplicaEnd,
+    /// To the leader: asks for the [`NamedOffsets`].
+    NamedOffsets,
+    /// To any node: asks for the messages from an offset on, from its own replica only.
+    ReadReplica { offset: u64 },
 }
 
 /// Part of the link protocol.
@@ -50,6 +55,7 @@ pub(crate) enum StreamResponse {
     End,
     Unreadable { end: u64, why: String },
     ReplicaEnd(u64),
+    NamedOffsets(NamedOffsets),
 }
 
 /// Converts the response to a read. Returns `None` if it is not a valid one.
@@ -65,7 +71,18 @@ fn read_outcome(response: CallResponse, offset: u64) -> Option<ReadOutcome> {
         StreamResponse::Skip { to } => (to > offset).then_some(ReadOutcome::Skip { to }),
         StreamResponse::End => Some(ReadOutcome::End),
         StreamResponse::Unreadable { end, why } => Some(ReadOutcome::Unreadable { end, why }),
-        StreamResponse::Bounds(_) | StreamResponse::ReplicaEnd(_) => None,
+        StreamResponse::Bounds(_)
+        | StreamResponse::ReplicaEnd(_)
+        | StreamResponse::NamedOffsets(_) => None,
+    }
+}
+
+fn read_response(stream: &Stream, offset: u64, outcome: ReadOutcome) -> StreamResponse {
+    match outcome {
+        ReadOutcome::Block(block) => StreamResponse::Block(stream.encode_from(block, offset).0),
+        ReadOutcome::Skip { to } => StreamResponse::Skip { to },
+        ReadOutcome::End => StreamResponse::End,
+        ReadOutcome::Unreadable { end, why } => StreamResponse::Unreadable { end, why },
     }
 }
 
@@ -103,6 +120,21 @@ impl Replication {
         }
     }
 
+    /// Returns the named offsets at the leader, or `None` if this node is the leader.
+    pub(crate) async fn named_offsets_at_leader(
+        &self,
+        queue: &Queue,
+    ) -> Result<Option<NamedOffsets>, Refusal> {
+        match self
+            .call_stream_leader(queue, StreamCall::NamedOffsets)
+            .await?
+        {
+            None => Ok(None),
+            Some(CallResponse::Stream(StreamResponse::NamedOffsets(offsets))) => Ok(Some(offsets)),
+            Some(_) => Err(no_leader_refusal(queue)),
+        }
+    }
+
     /// Reads at the leader. Returns `None` if this node is the leader.
     pub(crate) async fn read_stream_at_leader(
         &self,
@@ -132,6 +164,44 @@ impl Replication {
         let call = Call::Stream(StreamCall::Read { offset, may_wait });
         let response = self.call_with_timeout(leader, queue.id, call, POLL_TIMEOUT);
         read_outcome(response.await?, offset)
+    }
+
+    /// Returns `local`, the outcome of a read of this node's replica, unless the replica has lost
+    /// the message and another node has it.
+    pub(crate) async fn recover_stream_read(
+        &self,
+        stream: &Stream,
+        offset: u64,
+        local: ReadOutcome,
+    ) -> ReadOutcome {
+        if !stream.has_lost(offset, &local) {
+            return local;
+        }
+        let block = self.read_other_replicas(stream.id, offset).await;
+        block.map_or(local, ReadOutcome::Block)
+    }
+
+    /// Asks one node after another for the block with this offset. Former members are asked too.
+    pub(in crate::replication) async fn read_other_replicas(
+        &self,
+        queue: QueueId,
+        offset: u64,
+    ) -> Option<Arc<StreamBlock>> {
+        for node in self.other_nodes() {
+            if self.is_unreachable(node) || !self.links.supports(node, Capability::Streams) {
+                continue;
+            }
+            let call = Call::Stream(StreamCall::ReadReplica { offset });
+            let response = self
+                .call_with_timeout(node, queue, call, POLL_TIMEOUT)
+                .await;
+            if let Some(ReadOutcome::Block(block)) =
+                response.and_then(|own| read_outcome(own, offset))
+            {
+                return Some(block);
+            }
+        }
+        None
     }
 
     /// Returns the next offset of a node's replica, which is 0 if it does not know the stream.
@@ -164,14 +234,20 @@ impl Replication {
 
     async fn serve_stream_call(&self, queue: u64, call: StreamCall) -> Option<StreamResponse> {
         let queue = match call {
-            StreamCall::ReplicaEnd => self.queue(QueueId(queue)),
-            StreamCall::Bounds { .. } | StreamCall::Read { .. } => self.led_queue(queue),
+            StreamCall::ReplicaEnd | StreamCall::ReadReplica { .. } => self.queue(QueueId(queue)),
+            StreamCall::Bounds { .. } | StreamCall::Read { .. } | StreamCall::NamedOffsets => {
+                self.led_queue(queue)
+            }
         };
         let stream = queue?.stream.clone()?;
         Some(match call {
             StreamCall::ReplicaEnd => StreamResponse::ReplicaEnd(stream.next_offset()),
+            StreamCall::NamedOffsets => StreamResponse::NamedOffsets(stream.named_offsets()),
             StreamCall::Bounds { time_ms, name } => {
                 StreamResponse::Bounds(stream.bounds(Timestamp(time_ms), name.as_deref()))
+            }
+            StreamCall::ReadReplica { offset } => {
+                read_response(&stream, offset, self.read_replica(&stream, offset).await)
             }
             StreamCall::Read { offset, may_wait } => {
                 self.serve_read(&stream, offset, may_wait).await
@@ -190,11 +266,8 @@ impl Replication {
             // The read below shows whether anything has arrived.
             let _ = timeout(POLL_WAIT, changed).await;
         }
-        match self.read_replica(stream, offset).await {
-            ReadOutcome::Block(block) => StreamResponse::Block(stream.encode_from(block, offset).0),
-            ReadOutcome::Skip { to } => StreamResponse::Skip { to },
-            ReadOutcome::End => StreamResponse::End,
-            ReadOutcome::Unreadable { end, why } => StreamResponse::Unreadable { end, why },
-        }
+        let local = self.read_replica(stream, offset).await;
+        let outcome = self.recover_stream_read(stream, offset, local).await;
+        read_response(stream, offset, outcome)
     }
 }
