@@ -106,7 +106,7 @@ pub fn table_of(term: &PolicyValue, what: impl Display) -> Result<Table> {
     Ok(term.to_table())
 }
 
-/// Checks the fields of a policy, and its federation keys.
+/// Checks the fields of a policy.
 ///
 /// # Errors
 /// `NestedTooDeep`, `NumberNotFinite` and `InvalidPolicy`.
@@ -121,23 +121,46 @@ pub fn check_policy(vhost: &VhostName, policy: &PolicyForm) -> Result<()> {
         check_policy_value(field, format_args!("policy '{}'", policy.name))?;
     }
     match &policy.definition {
-        Some(definition) => check_keys(vhost, &policy.name, definition),
+        Some(definition) => check_max_age(vhost, &policy.name, definition),
         None => Ok(()),
     }
 }
 
 fn check_defaults(vhost: &VhostName, definition: &PolicyValue) -> Result<()> {
     check_policy_value(definition, VHOST_DEFAULTS)?;
-    check_keys(vhost, policy::VHOST_DEFAULTS, definition)
+    check_max_age(vhost, policy::VHOST_DEFAULTS, definition)
 }
 
-fn check_keys(vhost: &VhostName, name: &str, definition: &PolicyValue) -> Result<()> {
-    check_max_age(vhost, name, definition)?;
-    federation::check_definition(definition).map_err(|why| Refusal::InvalidPolicy {
-        policy: name.into(),
-        vhost: vhost.clone(),
-        why,
-    })
+/// Checks the federation keys of the policies and defaults that a change sets. This is not part of
+/// [`check_change`], because files that release 0.1.0 accepted must not keep a node from starting.
+///
+/// # Errors
+/// `InvalidPolicy`.
+pub fn check_federation_keys(change: &MetadataChange) -> Result<()> {
+    let check = |vhost: &VhostName, name: &str, definition: Option<&PolicyValue>| {
+        let checked = definition.map_or(Ok(()), federation::check_definition);
+        checked.map_err(|why| Refusal::InvalidPolicy {
+            policy: name.into(),
+            vhost: vhost.clone(),
+            why,
+        })
+    };
+    match change {
+        MetadataChange::SetPolicy { vhost, policy, .. } => {
+            check(vhost, &policy.name, policy.definition.as_ref())
+        }
+        MetadataChange::ReplaceFilePolicies { policies, defaults } => {
+            for file in policies {
+                let form = &file.policy;
+                check(&file.vhost, &form.name, form.definition.as_ref())?;
+            }
+            for file in defaults {
+                check(&file.vhost, policy::VHOST_DEFAULTS, Some(&file.definition))?;
+            }
+            Ok(())
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Refuses a `max-age` of 0, which the parser of policies accepts because earlier releases did.

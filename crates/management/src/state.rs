@@ -212,6 +212,7 @@ impl Api {
 
     /// Applies a metadata change through the broker, and converts a refusal to an API error.
     pub(crate) async fn apply(&self, change: MetadataChange) -> Result<MetadataOutcome> {
+        broker_core::value_checks::check_federation_keys(&change)?;
         Ok(self.broker().apply(&change).await?)
     }
 

@@ -26,6 +26,13 @@ pub(crate) fn configuration(sources: &Sources) -> Result<(), Failure> {
         for file in &files.files {
             line(&mut told, format_args!("  {}", file.display()));
         }
+        let change = broker_core::MetadataChange::ReplaceFilePolicies {
+            policies: files.policies,
+            defaults: files.defaults,
+        };
+        if let Some(warning) = crate::links::policy_warning(&change) {
+            line(&mut told, format_args!("  warning: {warning}"));
+        }
     }
     for (kind, path) in crate::links::files(settings) {
         let entries = crate::links::read_file(kind, path).map_err(Failure::LinkFile)?;

@@ -54,6 +54,7 @@ impl DryRun {
     /// A start stores an invalid link and lists it as failed, so that a file which release 0.1.0
     /// accepted does not keep the node down.
     fn warn_if_invalid_link(&mut self, change: &MetadataChange) {
+        self.warnings.extend(crate::links::policy_warning(change));
         if let MetadataChange::SetParameter {
             component,
             vhost,

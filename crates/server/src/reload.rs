@@ -405,6 +405,9 @@ impl<'a> Reloader<'a> {
             policies: files.policies.clone(),
             defaults: files.defaults.clone(),
         };
+        if let Some(warning) = crate::links::policy_warning(&change) {
+            tracing::warn!("{warning}");
+        }
         let scope = AuditScope::new(Actor::local(Interface::PolicyFile));
         match scope.run(broker.apply(&change)).await {
             Ok(outcome) => {

@@ -365,12 +365,17 @@ fn resolve_paths(settings: &mut Settings, file: Option<&Path>) {
     for path in settings.auth_oauth2.paths_mut() {
         *path = dir.join(&*path);
     }
-    if settings.shovels.path.is_none() {
-        settings.shovels.path = Some(dir.join("shovels.yaml")).filter(|path| path.exists());
-    }
-    if settings.federation.path.is_none() {
-        settings.federation.path = Some(dir.join("federation.yaml")).filter(|path| path.exists());
-    }
+    // A configuration from before these defaults may use their names for another purpose.
+    let taken = [
+        Some(file),
+        settings.policies.path.as_deref(),
+        settings.definitions.path.as_deref(),
+    ];
+    let [shovels, upstreams] = ["shovels.yaml", "federation.yaml"].map(|name| {
+        Some(dir.join(name)).filter(|path| path.exists() && !taken.contains(&Some(path.as_path())))
+    });
+    settings.shovels.path = settings.shovels.path.take().or(shovels);
+    settings.federation.path = settings.federation.path.take().or(upstreams);
     if settings.policies.path.is_none() {
         settings.policies.path = ["policies.yaml", "policies.d"]
             .into_iter()

@@ -247,6 +247,7 @@ async fn apply(
 ) -> Result<Response> {
     for change in &plan.changes {
         links::check_change(api, change)?;
+        broker_core::value_checks::check_federation_keys(change).map_err(definitions_error)?;
     }
     let imported = api.broker().import_plan(plan, author).await;
     let mut report = imported.map_err(|error| definitions_error(error.refusal))?;

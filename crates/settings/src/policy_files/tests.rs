@@ -239,19 +239,17 @@ fn the_example_file_holds_every_key_and_is_valid_with_and_without_its_comments()
 }
 
 #[test]
-fn federation_keys_are_checked() {
-    for (keys, reason) in [
-        (
-            "federation-upstream: a, federation-upstream-set: all",
-            "together",
-        ),
-        ("federation-upstream-pattern: '('", "upstream pattern"),
+fn federation_keys_that_the_first_release_accepted_still_load() {
+    for keys in [
+        "federation-upstream: a, federation-upstream-set: all",
+        "federation-upstream-pattern: '('",
     ] {
         let policy = format!("policies: [{{name: p, pattern: '', definition: {{{keys}}}}}]");
         for section in [policy, format!("defaults: {{{keys}}}")] {
-            let faults = PolicyDir::new().errors(&format!("vhosts:\n  /:\n    {section}\n"));
-            assert_eq!(faults.len(), 1, "{faults:?}");
-            assert!(faults[0].contains(reason), "{faults:?}");
+            let dir = PolicyDir::new();
+            let path = dir.write("p.yaml", &format!("vhosts:\n  /:\n    {section}\n"));
+            let read = load_policies(&path).expect("no faults");
+            assert_eq!(read.policies.len() + read.defaults.len(), 1);
         }
     }
 }
