@@ -31,12 +31,25 @@ struct Entry {
     was_refused: bool,
 }
 
+impl Entry {
+    /// Returns whether a return of either would look the same.
+    fn is_same_as(&self, other: &Self) -> bool {
+        let (own, other) = (&self.delivery.message, &other.delivery.message);
+        own.routing_key == other.routing_key
+            && own.exchange == other.exchange
+            && own.properties == other.properties
+            && own.body == other.body
+    }
+}
+
 pub(super) struct Unconfirmed {
     /// Indexed by sequence number minus `first_sequence`. `None` is a confirmed publish.
     in_flight: VecDeque<Option<Entry>>,
     first_sequence: u64,
     in_flight_count: usize,
     window: usize,
+    /// The sequence number of the first publish after the latest return.
+    after_last_return: u64,
     /// The messages that wait for `retry_at`.
     refused: Vec<Entry>,
     /// The messages that are published before any new one.
@@ -60,6 +73,7 @@ impl Unconfirmed {
             first_sequence: 1,
             in_flight_count: 0,
             window: if starts_slowly { 1 } else { WINDOW_MAX },
+            after_last_return: 0,
             refused: Vec::new(),
             retries: VecDeque::new(),
             retry_at: None,
@@ -174,7 +188,12 @@ impl Unconfirmed {
         };
         let start = if multiple { 0 } else { end.saturating_sub(1) };
         for at in start..end {
-            if let Some(entry) = self.in_flight[at].take() {
+            if let Some(mut entry) = self.in_flight[at].take() {
+                match (is_ack, entry.is_returned) {
+                    (true, false) => self.take_over_return(start, at, &mut entry),
+                    (false, true) => self.pass_on_return(at, &entry),
+                    _ => {}
+                }
                 self.settle(entry, is_ack, now, &mut accepted);
             }
         }
@@ -183,6 +202,33 @@ impl Unconfirmed {
             self.first_sequence += 1;
         }
         Ok(())
+    }
+
+    /// Returns how many places of `in_flight` were filled before the latest return.
+    fn places_before_return(&self) -> usize {
+        self.after_last_return.saturating_sub(self.first_sequence) as usize
+    }
+
+    /// A return is recorded for the oldest of several equal publishes, but may belong to any of them.
+    /// It counts for the first that is acked, because a later confirm may be a nack. `older` is the
+    /// number of places that may hold unconfirmed publishes before the place `at` of `acked`.
+    fn take_over_return(&mut self, older: usize, at: usize, acked: &mut Entry) {
+        if at >= self.places_before_return() {
+            return;
+        }
+        let mut entries = self.in_flight.range_mut(..older).flatten();
+        if let Some(other) = entries.find(|other| other.is_returned && other.is_same_as(acked)) {
+            (other.is_returned, acked.is_returned) = (false, true);
+        }
+    }
+
+    /// A nacked publish is repeated anyway, so its return may be that of a later, equal publish.
+    fn pass_on_return(&mut self, at: usize, nacked: &Entry) {
+        let end = self.places_before_return().max(at);
+        let mut entries = self.in_flight.range_mut(at..end).flatten();
+        if let Some(other) = entries.find(|other| !other.is_returned && other.is_same_as(nacked)) {
+            other.is_returned = true;
+        }
     }
 
     fn settle(
@@ -220,6 +266,7 @@ impl Unconfirmed {
     /// by content. If the broker has changed the properties, all publishes with the same body count
     /// as returned, because a duplicate is better than a loss.
     fn mark_returned(&mut self, returned: &Message) -> Result<(), LinkError> {
+        self.after_last_return = self.first_sequence + self.in_flight.len() as u64;
         let is_alike = |entry: &Entry| {
             let own = &entry.delivery.message;
             own.routing_key == returned.routing_key
@@ -299,6 +346,28 @@ mod tests {
         assert_eq!(unconfirmed.next_retry(), Some(&message(12)));
         assert_eq!(confirm(&mut unconfirmed, 4, true), [12]);
         assert_eq!((unconfirmed.len(), unconfirmed.bytes()), (0, 0));
+    }
+
+    #[test]
+    fn of_two_equal_messages_neither_is_accepted_after_one_nack_and_one_return() {
+        for confirms in [[(1, false), (2, true)], [(2, true), (1, false)]] {
+            let mut unconfirmed = Unconfirmed::new(false);
+            for tag in [1, 2] {
+                let message = message(0);
+                unconfirmed.add(Delivery { tag, message });
+            }
+            unconfirmed.mark_returned(&message(0)).unwrap();
+            for (sequence, is_ack) in confirms {
+                let outcome = Outcome::Confirm {
+                    sequence,
+                    multiple: false,
+                    is_ack,
+                };
+                let handled = unconfirmed.on_outcome(outcome, Instant::now(), drop);
+                handled.unwrap();
+            }
+            assert_eq!(unconfirmed.waiting(), 2, "{confirms:?}");
+        }
     }
 
     #[test]
