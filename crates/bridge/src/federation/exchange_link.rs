@@ -345,11 +345,15 @@ impl<'a> Attempt<'a> {
                 let Some(found) = find_queue(source, &queue).await? else {
                     return Ok(());
                 };
+                // A delivery may have arrived after the cancellation, together with that reply.
+                let is_idle = self.forwarder.is_idle();
+                let source = self.forwarder.source();
                 match (
                     source.is_consuming(),
                     found.message_count,
                     found.consumer_count,
                 ) {
+                    _ if !is_idle => {}
                     (true, 0, _) => source.cancel().await?,
                     (true, _, _) => {}
                     (false, 0, 0) => return source.delete_queue(queue).await,
