@@ -129,6 +129,23 @@ fn unroutable_and_refused_messages_are_kept_and_explained() {
 }
 
 #[test]
+fn a_shovel_waits_for_a_missing_exchange_before_it_consumes_again() {
+    own_broker(|| {
+        let broker = BrokerProcess::start();
+        let channel = channel(&broker);
+        channel.declare(&QueueSpec::durable("in"));
+        channel.declare(&QueueSpec::durable("out"));
+        channel.put_all("in", ["kept"]);
+        define(&broker, &json!({"dest-queue": null, "dest-exchange": "x"}));
+        expect_status(&broker, "reason", "failed to set up topology: 404");
+        channel.declare_exchange(&ExchangeSpec::durable("x", "fanout"));
+        channel.bind("out", "x", "");
+        http(&broker).ok("DELETE", "/api/shovels/vhost/%2F/s/restart", None);
+        assert_eq!(channel.get_soon("out").text(), "kept");
+    });
+}
+
+#[test]
 fn local_ends_obey_the_author_and_a_pause_outlives_a_restart() {
     own_broker(|| {
         let mut broker = BrokerProcess::start();

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use amqp::Table;
-use broker::{BindQueue, Consume, DeclareQueue, QueueDeclared};
+use broker::{BindQueue, Consume, DeclareExchange, DeclareQueue, QueueDeclared};
 use broker_core::metadata::{NodeId, Parameter, ParameterAuthor, PermissionRecord};
 use broker_core::policy_value::PolicyValue;
 use broker_core::{ConsumerTag, ExchangeName, Metadata, MetadataChange, QueueName, VhostName};
@@ -141,6 +141,10 @@ impl Shovel {
         let destination = self.connect(context, &definition.destination).await;
         let mut destination =
             destination.map_err(|error| error.context(DESTINATION_UNREACHABLE))?;
+        if context.is_retry {
+            let checked = check_exchange(&definition.destination, &mut destination).await;
+            checked.map_err(|error| error.context(TOPOLOGY_FAILED))?;
+        }
         let declared = set_up(definition, &mut source, &mut destination).await;
         let declared = declared.map_err(|error| error.context(TOPOLOGY_FAILED))?;
         let limit = match definition.delete_after {
@@ -278,6 +282,28 @@ impl Link for Shovel {
         // Whoever sees that the shovel is gone expects its messages to have left the source.
         context.wait_for_close().await;
         self.delete(context).await
+    }
+}
+
+/// Fails if the destination's exchange is missing. Otherwise every attempt would take messages and
+/// give them back, until the delivery limit of a quorum queue drops them.
+async fn check_exchange(end: &End, destination: &mut Endpoint) -> Result<(), LinkError> {
+    let Some(name) = end.exchange.as_deref().filter(|name| !name.is_empty()) else {
+        return Ok(());
+    };
+    let declare = DeclareExchange {
+        exchange: ExchangeName::new(name),
+        exchange_type: "direct".to_owned(),
+        passive: true,
+        durable: true,
+        auto_delete: false,
+        internal: false,
+        arguments: Table::new(),
+    };
+    match destination.declare_exchange(declare).await {
+        Err(error) if error.is_not_found() => Err(error),
+        // A login that may publish need not be allowed to declare.
+        _ => Ok(()),
     }
 }
 
