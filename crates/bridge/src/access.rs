@@ -41,13 +41,15 @@ fn is_open_to_all_authors(metadata: &Metadata, own: &VhostName, target: &VhostNa
     })
 }
 
-/// Returns whether the author's links may publish messages with the `user_id` of any user.
-pub(crate) fn may_forward_user_ids(metadata: &Metadata, author: &ParameterAuthor) -> bool {
+/// Returns whether the author has the rights of an administrator. Only then may its links publish
+/// messages with the `user_id` of any user.
+pub(crate) fn is_administrator(metadata: &Metadata, author: &ParameterAuthor) -> bool {
     match author {
         ParameterAuthor::User(user) => metadata
             .user(user)
             .is_some_and(|record| has_tag(record, "administrator")),
-        _ => true,
+        ParameterAuthor::External(_) => false,
+        ParameterAuthor::Unknown | ParameterAuthor::Operator | ParameterAuthor::File(_) => true,
     }
 }
 

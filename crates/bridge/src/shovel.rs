@@ -18,7 +18,7 @@ use tokio::time::{Instant, timeout_at};
 
 use self::definition::{DEFAULT_VHOST, Definition, DeleteAfter, End};
 use self::rewrite::Rewriter;
-use crate::access::check_local_access;
+use crate::access::{check_local_access, is_administrator};
 use crate::context::LinkContext;
 use crate::endpoint::{Endpoint, EndpointOptions};
 use crate::error::LinkError;
@@ -67,6 +67,8 @@ pub(crate) struct Shovel {
     /// The author's permissions at the local ends. A consumer is checked only when it starts, so a
     /// change of these must restart the shovel.
     permissions: Vec<Option<PermissionRecord>>,
+    /// This too is checked only when a local end is opened.
+    is_of_administrator: bool,
 }
 
 impl Shovel {
@@ -87,6 +89,7 @@ impl Shovel {
         Self {
             vhost: parameter.vhost.clone(),
             name: parameter.name.clone(),
+            is_of_administrator: is_administrator(metadata, &author),
             author,
             is_paused: parameter.paused,
             definition,

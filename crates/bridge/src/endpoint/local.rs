@@ -15,7 +15,7 @@ use tokio_util::task::TaskTracker;
 
 use super::inbox::Inbox;
 use super::request::{Reply, Request};
-use crate::access::{check_local_access, may_forward_user_ids};
+use crate::access::{check_local_access, is_administrator};
 use crate::context::LinkContext;
 use crate::error::LinkError;
 use crate::message::Message;
@@ -75,7 +75,7 @@ impl LocalEnd {
             tasks: context.endpoint_tasks.clone(),
         };
         end.channel = Some(end.session.open_channel(CHANNEL)?);
-        if may_forward_user_ids(&broker.metadata(), author) {
+        if is_administrator(&broker.metadata(), author) {
             end.trust_user_ids();
         }
         Ok(end)

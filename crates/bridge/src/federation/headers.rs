@@ -90,6 +90,7 @@ impl QueueOrigin {
         if let Some(copies) = headers.remove("CC") {
             headers.insert("x-original-cc", copies);
         }
+        headers.remove("BCC");
         let mut entry = self.fields.clone();
         entry.push("redelivered", message.redelivered);
         entry.push(VISIT_COUNT, i64::saturating_add(visits, 1));

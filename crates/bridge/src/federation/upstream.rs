@@ -9,7 +9,7 @@ use broker_core::pattern::Pattern;
 use broker_core::policy_value::PolicyValue;
 use broker_core::{Metadata, VhostName};
 
-use crate::access::{check_local_access, may_forward_user_ids};
+use crate::access::{check_local_access, is_administrator};
 use crate::error::LinkError;
 use crate::forward::AckMode;
 use crate::parameter::{InvalidParameter, ParameterReader};
@@ -172,6 +172,12 @@ impl Upstream {
         reader.finish().map(|()| name)
     }
 
+    /// Returns whether only its author may choose what it reads. The other policymakers of its vhost
+    /// can see the login in a parameter, but not one in a file, and a local URI has none.
+    fn has_private_access(&self) -> bool {
+        self.author.is_file() || self.uris.iter().any(LinkUri::is_local)
+    }
+
     /// Returns the URIs with the current values of their secrets.
     pub(super) async fn resolve_uris(&self) -> Result<Vec<LinkUri>, LinkError> {
         let (uri, password) = (self.secret_uri.as_ref(), self.secret_password.as_ref());
@@ -201,7 +207,7 @@ impl Upstream {
         for target in self.local_vhosts(vhost) {
             check_local_access(metadata, &self.author, vhost, &target).map_err(invalid)?;
         }
-        if self.trusts_user_id && !may_forward_user_ids(metadata, &self.author) {
+        if self.trusts_user_id && !is_administrator(metadata, &self.author) {
             return Err(invalid(
                 "only an administrator may set trust-user-id".to_owned(),
             ));
@@ -329,7 +335,19 @@ fn members_of_set(metadata: &Metadata, set: &Parameter) -> Result<Vec<Member>, I
         };
         let mut member = member_of(metadata, parameter);
         if let Ok(upstream) = &mut member.upstream {
-            Arc::make_mut(upstream).override_with(&set.name, keys)?;
+            let upstream = Arc::make_mut(upstream);
+            let names = (upstream.queue.clone(), upstream.exchange.clone());
+            upstream.override_with(&set.name, keys)?;
+            let is_renamed = upstream.queue != names.0 || upstream.exchange != names.1;
+            let may_rename = !upstream.has_private_access()
+                || set.author == parameter.author
+                || is_administrator(metadata, &set.author);
+            if is_renamed && !may_rename {
+                return Err(invalid(format!(
+                    "only an administrator or the author of upstream '{name}' may override its \
+                     queue or exchange"
+                )));
+            }
         }
         members.push(member);
     }
@@ -471,5 +489,46 @@ mod tests {
             }]
         ));
         assert!(selected(UpstreamSelector::Name("none")).is_empty());
+    }
+
+    #[test]
+    fn a_set_does_not_gain_the_rights_of_the_author_of_its_upstream() {
+        let (mut metadata, vhost) = (Metadata::default(), VhostName::new("/"));
+        let put_vhost = MetadataChange::PutVhost {
+            vhost: vhost.clone(),
+            record: VhostRecord::default(),
+        };
+        metadata.apply(&put_vhost).unwrap();
+        let user = ParameterAuthor::External(UserName::new("u"));
+        let trusting = value(json!([{"upstream": "up", "trust-user-id": true}]));
+        assert!(check_set(&metadata, &vhost, "s", &trusting, &user).is_err());
+        for (uri, author, is_usable) in [
+            ("amqp:///other", user.clone(), false),
+            ("amqp:///other", ParameterAuthor::Operator, true),
+            ("amqp://h", user, true),
+        ] {
+            let members = json!([{"upstream": "up", "queue": "private"}]);
+            for (component, name, json, author) in [
+                (
+                    COMPONENT,
+                    "up",
+                    json!({"uri": uri}),
+                    ParameterAuthor::Operator,
+                ),
+                (SET_COMPONENT, "s", members, author),
+            ] {
+                let change = MetadataChange::SetParameter {
+                    component: component.into(),
+                    vhost: vhost.clone(),
+                    name: name.into(),
+                    value: value(json),
+                    author,
+                };
+                metadata.apply(&change).unwrap();
+            }
+            let found = metadata.vhost(&vhost).unwrap();
+            let set = select(&metadata, found, UpstreamSelector::Set("s"));
+            assert_eq!(set[0].upstream.is_ok(), is_usable, "{uri}");
+        }
     }
 }
