@@ -28,6 +28,9 @@ use crate::error::LinkError;
 use crate::message::Message;
 
 const REPLY_TIMEOUT: Duration = Duration::from_secs(60);
+/// The most bytes that wait to be written, besides one message of the largest size. The limit of
+/// unconfirmed messages keeps them below it, unless the broker confirms what it has not read.
+const UNWRITTEN_BYTES_MAX: u64 = 64 << 20;
 
 pub(super) struct RemoteEnd {
     handover: Arc<Handover>,
@@ -35,6 +38,7 @@ pub(super) struct RemoteEnd {
     encoder: FrameEncoder,
     /// The frames since the last flush.
     out: Vec<u8>,
+    unwritten_bytes_max: u64,
     has_topology_channel: bool,
 }
 
@@ -49,14 +53,15 @@ impl RemoteEnd {
         let mut connection = Connection::open(address, options).await?;
         connection.open_channel(MESSAGE_CHANNEL).await?;
         let properties = std::mem::take(&mut connection.server_properties);
+        let size_max = context.node.options.max_message_size;
         let end = Self {
             handover: Arc::default(),
             inbox: inbox.clone(),
             encoder: connection.encoder,
             out: Vec::new(),
+            unwritten_bytes_max: size_max.saturating_add(UNWRITTEN_BYTES_MAX),
             has_topology_channel: false,
         };
-        let size_max = context.node.options.max_message_size;
         let driver = Driver::new(connection, end.handover.clone(), inbox.clone(), size_max);
         context.endpoint_tasks.spawn(driver.run());
         Ok((end, properties))
@@ -158,8 +163,13 @@ impl RemoteEnd {
     }
 
     pub(super) fn flush(&mut self) {
-        if !self.out.is_empty() {
-            self.handover.send(&mut self.out);
+        if self.out.is_empty() {
+            return;
+        }
+        let waiting = self.handover.send(&mut self.out);
+        if waiting as u64 > self.unwritten_bytes_max {
+            let error = LinkError::new("the broker does not read what the link sends");
+            self.inbox.update(|state| state.fail(error));
         }
     }
 

@@ -43,10 +43,14 @@ struct HandoverState {
 }
 
 impl Handover {
-    /// Takes the frames in `out`, and leaves it empty.
-    pub(super) fn send(&self, out: &mut Vec<u8>) {
-        move_bytes(out, &mut self.state.lock().out);
+    /// Takes the frames in `out`, and leaves it empty. Returns the bytes that now wait for the driver.
+    pub(super) fn send(&self, out: &mut Vec<u8>) -> usize {
+        let mut state = self.state.lock();
+        move_bytes(out, &mut state.out);
+        let waiting = state.out.len();
+        drop(state);
         self.wake();
+        waiting
     }
 
     pub(super) fn expect_reply(&self, channel: u16, reply: oneshot::Sender<CallResult>) {
