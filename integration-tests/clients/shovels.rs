@@ -146,6 +146,28 @@ fn a_shovel_waits_for_a_missing_exchange_before_it_consumes_again() {
 }
 
 #[test]
+fn the_event_exchange_reports_the_states_of_a_shovel() {
+    own_broker(|| {
+        let broker = BrokerProcess::start();
+        let listener = channel(&broker);
+        listener.declare(&QueueSpec::durable("events"));
+        listener.bind("events", "amq.rabbitmq.event", "shovel.#");
+        listener.consume(&ConsumerSpec::of("events").no_ack());
+        let expect = |key: &str, status: Option<&str>| {
+            let event = listener.expect_delivery();
+            let header = |name: &str| event.properties.get(name).and_then(|value| value.as_text());
+            assert_eq!(event.routing_key, key);
+            assert_eq!((header("name"), header("status")), (Some("s"), status));
+        };
+        define(&broker, &json!({}));
+        expect("shovel.worker.status", Some("starting"));
+        expect("shovel.worker.status", Some("running"));
+        http(&broker).ok("DELETE", PARAMETER, None);
+        expect("shovel.worker.removed", None);
+    });
+}
+
+#[test]
 fn local_ends_obey_the_author_and_a_pause_outlives_a_restart() {
     own_broker(|| {
         let mut broker = BrokerProcess::start();

@@ -10,6 +10,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 use tokio_util::task::TaskTracker;
 
+use crate::events;
 use crate::node::LinkNode;
 use crate::status::{LinkState, StatusCell};
 
@@ -85,6 +86,8 @@ impl LinkContext {
             let mut status = self.cell.status.lock();
             status.error = None;
             tracing::info!(vhost = %status.id.vhost, link = status.title, "link is running");
+            drop(status);
+            events::publish_status(self.broker(), &self.cell);
         }
     }
 

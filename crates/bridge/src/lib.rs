@@ -13,6 +13,7 @@ mod access;
 mod context;
 mod endpoint;
 mod error;
+mod events;
 mod federation;
 mod files;
 mod forward;

@@ -12,6 +12,7 @@ use tokio_util::task::TaskTracker;
 
 use crate::context::{LinkContext, StopReason, wait_for_stop};
 use crate::error::LinkError;
+use crate::events;
 use crate::link::Link;
 use crate::node::LinkNode;
 use crate::status::{LinkState, StatusCell};
@@ -83,6 +84,7 @@ impl<L: Link> Runner<L> {
 
     async fn attempt(&mut self, started_at: Instant, is_retry: bool) -> AttemptEnd {
         self.cell.set_state(LinkState::Starting);
+        events::publish_status(&self.node.broker, &self.cell);
         let (stop, context) = self.context(started_at, is_retry);
         let link = self.link.clone();
         let end = {
@@ -155,6 +157,7 @@ impl<L: Link> Runner<L> {
         let delay = self.link.reconnect_delay();
         let delay = delay.map(|base| retry_delay(base, failures));
         self.report_failure(error, delay);
+        events::publish_status(&self.node.broker, &self.cell);
         tokio::select! {
             reason = self.interrupted() => Some(reason),
             () = sleep(delay.unwrap_or_default()), if delay.is_some() => None,

@@ -13,6 +13,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
 use crate::context::StopReason;
+use crate::events;
 use crate::link::{Inactive, Link};
 use crate::node::LinkNode;
 use crate::placement;
@@ -152,7 +153,10 @@ impl<L: Link> Supervisor<L> {
             self.slots.insert(id, slot);
         }
         for id in before.into_iter().filter(|id| !kept.contains(id)) {
-            self.node.cells.lock().remove(&id);
+            let cell = self.node.cells.lock().remove(&id);
+            if let Some(cell) = cell.filter(|cell| cell.is_local) {
+                events::publish_removed(&self.node.broker, &cell);
+            }
             if let Some(slot) = self.slots.remove(&id) {
                 self.stop(id, slot, StopReason::Removed);
             }
@@ -202,6 +206,9 @@ impl<L: Link> Supervisor<L> {
         self.node.cells.lock().insert(id.clone(), cell.clone());
         let link = Arc::new(link);
         let runs = is_local && state == LinkState::Starting;
+        if is_local && !runs {
+            events::publish_status(&self.node.broker, &cell);
+        }
         let task = runs.then(|| self.spawn(id, link.clone(), cell));
         Slot { link, owner, task }
     }
