@@ -13,7 +13,7 @@ use rustix::process::Signal;
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::support::{Program, command, exchange_as, folder, http, refused};
+use crate::support::{Program, command, exchange_as, folder, http, refused, until};
 
 /// `alice:wonderland`, in base64.
 const ALICE: &str = "YWxpY2U6d29uZGVybGFuZA==";
@@ -152,6 +152,34 @@ fn escaped_keys_are_read_and_a_refused_declaration_stays_refused() {
     let dead = post("/api/queues/%2F/dead/get", get);
     let death = &dead[0]["properties"]["headers"]["x-death"][0];
     assert_eq!(death["routing-keys"][0], "caf\u{F7E9}");
+}
+
+/// This fixture was written by a later build that did not run links yet and logged parameters exactly
+/// as release 0.1.0 does. It has one message in the queue `in`, the shovel `valid` from there to `out`,
+/// the shovel `invalid`, and a policy with two federation keys that selects an invalid upstream.
+#[test]
+fn links_that_were_stored_unchecked_run_or_are_shown_as_failed() {
+    let root = unpack("../links-without-authors.tar.gz");
+    let mut program = Program::start(command(&root.path().join("links"), &["--set", MANAGEMENT]));
+    let address = program.listens("management");
+    let list = |path: &str| -> Value {
+        serde_json::from_str(&http(address, "GET", path, "").1).unwrap_or_default()
+    };
+    let shovels = until(|| list("/api/shovels"), |all| all[1]["forwarded"] == 1);
+    assert_eq!(shovels[0]["name"], "invalid");
+    assert_eq!(shovels[0]["state"], "terminated");
+    let reason = shovels[0]["reason"].to_string();
+    assert!(
+        reason.contains("not a valid URI") && !reason.contains("s3cret"),
+        "{reason}"
+    );
+    let get = r#"{"count":1,"ackmode":"ack_requeue_false","encoding":"auto"}"#;
+    let (_, moved) = http(address, "POST", "/api/queues/%2F/out/get", get);
+    assert!(moved.contains(r#""stored""#), "{moved}");
+    until(
+        || list("/api/federation-links"),
+        |all| all[0]["status"] == "error",
+    );
 }
 
 fn member(root: &Path, node: usize) -> Command {
