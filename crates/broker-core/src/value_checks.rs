@@ -57,14 +57,14 @@ pub fn check_change(change: &MetadataChange) -> Result<()> {
         C::SetVhostLimits { limits, .. } | C::SetUserLimits { limits, .. } => {
             check_policy_value(limits, "the map of limits")
         }
-        C::SetVhostDefaults { vhost, definition } => check_defaults(vhost, definition),
-        C::SetPolicy { vhost, policy, .. } => check_policy(vhost, policy),
+        C::SetVhostDefaults { definition, .. } => check_policy_value(definition, VHOST_DEFAULTS),
+        C::SetPolicy { policy, .. } => check_policy(policy),
         C::ReplaceFilePolicies { policies, defaults } => {
             for file in policies {
-                check_policy(&file.vhost, &file.policy)?;
+                check_policy(&file.policy)?;
             }
             for file in defaults {
-                check_defaults(&file.vhost, &file.definition)?;
+                check_policy_value(&file.definition, VHOST_DEFAULTS)?;
             }
             Ok(())
         }
@@ -106,11 +106,11 @@ pub fn table_of(term: &PolicyValue, what: impl Display) -> Result<Table> {
     Ok(term.to_table())
 }
 
-/// Checks the fields of a policy, and its federation keys.
+/// Checks the fields of a policy.
 ///
 /// # Errors
-/// `NestedTooDeep`, `NumberNotFinite` and `InvalidPolicy`.
-pub fn check_policy(vhost: &VhostName, policy: &PolicyForm) -> Result<()> {
+/// `NestedTooDeep` and `NumberNotFinite`.
+pub fn check_policy(policy: &PolicyForm) -> Result<()> {
     let fields = [
         &policy.pattern,
         &policy.apply_to,
@@ -120,23 +120,48 @@ pub fn check_policy(vhost: &VhostName, policy: &PolicyForm) -> Result<()> {
     for field in fields.into_iter().flatten() {
         check_policy_value(field, format_args!("policy '{}'", policy.name))?;
     }
-    match &policy.definition {
-        Some(definition) => check_keys(vhost, &policy.name, definition),
-        None => Ok(()),
+    Ok(())
+}
+
+/// Checks what only a request is refused for. This is not part of [`check_change`], because files
+/// that release 0.1.0 accepted must not keep a node from starting.
+///
+/// # Errors
+/// `InvalidPolicy`.
+pub fn check_request(metadata: &Metadata, change: &MetadataChange) -> Result<()> {
+    check_new_max_age(metadata, change)?;
+    check_federation_keys(change)
+}
+
+/// Checks the federation keys of the policies and defaults that a change sets.
+///
+/// # Errors
+/// `InvalidPolicy`.
+pub fn check_federation_keys(change: &MetadataChange) -> Result<()> {
+    let check = |vhost: &VhostName, name: &str, definition: Option<&PolicyValue>| {
+        let checked = definition.map_or(Ok(()), federation::check_definition);
+        checked.map_err(|why| Refusal::InvalidPolicy {
+            policy: name.into(),
+            vhost: vhost.clone(),
+            why,
+        })
+    };
+    match change {
+        MetadataChange::SetPolicy { vhost, policy, .. } => {
+            check(vhost, &policy.name, policy.definition.as_ref())
+        }
+        MetadataChange::ReplaceFilePolicies { policies, defaults } => {
+            for file in policies {
+                let form = &file.policy;
+                check(&file.vhost, &form.name, form.definition.as_ref())?;
+            }
+            for file in defaults {
+                check(&file.vhost, policy::VHOST_DEFAULTS, Some(&file.definition))?;
+            }
+            Ok(())
+        }
+        _ => Ok(()),
     }
-}
-
-fn check_defaults(vhost: &VhostName, definition: &PolicyValue) -> Result<()> {
-    check_policy_value(definition, VHOST_DEFAULTS)?;
-    check_keys(vhost, policy::VHOST_DEFAULTS, definition)
-}
-
-fn check_keys(vhost: &VhostName, name: &str, definition: &PolicyValue) -> Result<()> {
-    federation::check_definition(definition).map_err(|why| Refusal::InvalidPolicy {
-        policy: name.into(),
-        vhost: vhost.clone(),
-        why,
-    })
 }
 
 const MAX_AGE: &str = "max-age";
@@ -145,12 +170,8 @@ fn is_no_age(value: &PolicyValue) -> bool {
     value.as_text().and_then(Millis::parse_age).is_none()
 }
 
-/// Refuses a policy that introduces a `max-age` of 0. This is not part of [`check_change`], because
-/// files that an earlier release accepted must still load.
-///
-/// # Errors
-/// `InvalidPolicy`.
-pub fn check_new_max_age(metadata: &Metadata, change: &MetadataChange) -> Result<()> {
+/// Refuses a policy that introduces a `max-age` of 0.
+fn check_new_max_age(metadata: &Metadata, change: &MetadataChange) -> Result<()> {
     let MetadataChange::SetPolicy {
         vhost,
         scope,

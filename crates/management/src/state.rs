@@ -213,7 +213,7 @@ impl Api {
 
     /// Applies a metadata change through the broker, and converts a refusal to an API error.
     pub(crate) async fn apply(&self, change: MetadataChange) -> Result<MetadataOutcome> {
-        value_checks::check_new_max_age(&self.broker().metadata(), &change)?;
+        value_checks::check_request(&self.broker().metadata(), &change)?;
         Ok(self.broker().apply(&change).await?)
     }
 

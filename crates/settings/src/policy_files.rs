@@ -286,7 +286,7 @@ impl PolicyFileReader<'_> {
 
     fn accept(&mut self, path: &KeyPath, vhost: &VhostName, scope: PolicyScope, form: PolicyForm) {
         let parsed = Policy::parse(&form, scope, PolicyOrigin::File, vhost);
-        if let Err(refusal) = parsed.and_then(|_| value_checks::check_policy(vhost, &form)) {
+        if let Err(refusal) = parsed.and_then(|_| value_checks::check_policy(&form)) {
             self.report_refusal(path, scope, &refusal);
             return;
         }
@@ -325,7 +325,7 @@ impl PolicyFileReader<'_> {
             ..PolicyForm::default()
         };
         let parsed = Policy::parse(&form, PolicyScope::User, PolicyOrigin::File, vhost)
-            .and_then(|_| value_checks::check_policy(vhost, &form));
+            .and_then(|_| value_checks::check_policy(&form));
         let is_duplicate = parsed.is_ok() && !self.seen.defaults.insert(vhost.clone());
         match parsed {
             Ok(_) if is_duplicate => {

@@ -247,8 +247,7 @@ async fn apply(
 ) -> Result<Response> {
     for change in &plan.changes {
         links::check_change(api, change)?;
-        value_checks::check_new_max_age(&api.broker().metadata(), change)
-            .map_err(definitions_error)?;
+        value_checks::check_request(&api.broker().metadata(), change).map_err(definitions_error)?;
     }
     let imported = api.broker().import_plan(plan, author).await;
     let mut report = imported.map_err(|error| definitions_error(error.refusal))?;
