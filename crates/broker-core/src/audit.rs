@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::changes::{actions_of, queue_policy_actions};
 pub use self::login::LoginAttempt;
-pub use self::redact::without_secrets;
+pub use self::redact::{without_secrets, without_tokens};
 use crate::names::{UserName, VhostName};
 use crate::policy_value::PolicyValue;
 

@@ -18,6 +18,7 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use broker::observe::AuditScope;
 use broker::{ExternalPermissions, ExternalUser, PermissionSource};
+use broker_core::audit::without_tokens;
 use broker_core::metadata::Metadata;
 use broker_core::permission::Operation;
 use broker_core::refusal::Permission;
@@ -536,8 +537,9 @@ pub(crate) async fn check_login(
         }
         Err(why) => {
             api.auth_attempts().failed();
-            tracing::warn!(%why, "HTTP login refused");
-            record_failed_login(api, user, &why.to_string());
+            let why = without_tokens(&why.to_string());
+            tracing::warn!(%peer, %why, "HTTP login refused");
+            record_failed_login(api, user, &why);
             tokio::time::sleep(api.record_login_failure(peer)).await;
             Err(ApiError::BadCredentials)
         }

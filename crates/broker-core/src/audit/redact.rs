@@ -120,11 +120,30 @@ pub fn without_secrets(text: &str) -> Cow<'_, str> {
     Cow::Owned(shown)
 }
 
-/// A JSON Web Token begins with `{"` in Base64, and has at least three parts.
+/// Replaces each JSON Web Token in the text, and keeps the rest. This is for log lines that quote
+/// the user name of a login, where a misconfigured client sends its token.
+pub fn without_tokens(text: &str) -> String {
+    let mut shown = String::new();
+    for piece in text.split_inclusive(is_separator) {
+        let word = piece.trim_end_matches(is_separator);
+        shown.push_str(if is_token(word) { REDACTED } else { word });
+        shown.push_str(&piece[word.len()..]);
+    }
+    shown
+}
+
 fn contains_token(text: &str) -> bool {
-    let is_separator = |c: char| !c.is_ascii_alphanumeric() && !matches!(c, '.' | '-' | '_');
-    let mut words = text.split(is_separator);
-    words.any(|word| word.starts_with("eyJ") && word.matches('.').count() >= 2)
+    text.split(is_separator).any(is_token)
+}
+
+/// A JSON Web Token begins with `{"` in Base64, and has at least three parts.
+fn is_token(word: &str) -> bool {
+    word.starts_with("eyJ") && word.matches('.').count() >= 2
+}
+
+/// Returns whether the character cannot be part of a JSON Web Token.
+fn is_separator(c: char) -> bool {
+    !c.is_ascii_alphanumeric() && !matches!(c, '.' | '-' | '_')
 }
 
 /// Returns at most `bytes_max` bytes of the text, and an ellipsis if there is more.
@@ -154,6 +173,18 @@ mod tests {
             ("Bearer eyJhbGciOiJub25lIn0.e30.c2ln", "[redacted]"),
         ] {
             assert_eq!(without_secrets(text), shown);
+        }
+    }
+
+    #[test]
+    fn a_refusal_keeps_everything_but_its_tokens() {
+        let refusal = |name: &str| format!("user {name:?}: ldap://host has no uid={name}");
+        assert_eq!(
+            without_tokens(&refusal("eyJhbGciOiJub25lIn0.e30.c2ln")),
+            refusal("[redacted]")
+        );
+        for name in ["", "zoë@mail.example.com", "eyJ.x"] {
+            assert_eq!(without_tokens(&refusal(name)), refusal(name));
         }
     }
 

@@ -6,6 +6,7 @@ use auth::backend::{BackendError, Login};
 use auth::{Attempt, AuthenticatedUser, Permissions, Role};
 use axum::Json;
 use axum::extract::{ConnectInfo, State};
+use broker_core::audit::without_tokens;
 use broker_core::metadata::Metadata;
 use broker_core::permission::Operation;
 use broker_core::refusal::{Permission, ResourceKind};
@@ -47,7 +48,8 @@ async fn test_login(
     let login = login_of(&test, peer.ip().to_canonical())?;
     let explained = api.authenticator().explain(&login).await;
     let accepted = explained.result.is_ok();
-    tracing::info!(user = %administrator.user, tested = ?login.user, accepted, "login tested");
+    let tested = without_tokens(&login.user);
+    tracing::info!(user = %administrator.user, ?tested, accepted, "login tested");
     let mut report = LoginReport {
         accepted,
         steps: explained.attempts.into_iter().map(step).collect(),
