@@ -3,10 +3,9 @@
 
 use std::net::SocketAddr;
 
-use super::redact::{shortened, without_secrets};
+use super::redact::{shortened, without_secrets, without_tokens};
 use super::{Action, Actor, Category, Interface};
 use crate::names::{NAME_BYTES_MAX, UserName};
-use crate::policy_value::PolicyValue;
 
 /// An attempt to log in.
 #[derive(Clone, Copy, Debug)]
@@ -28,7 +27,13 @@ impl LoginAttempt<'_> {
     /// Describes the attempt as refused for this reason.
     pub fn failed(self, error: &str) -> (Actor, Action) {
         let (actor, action) = self.describe("user.authentication.failure");
-        (actor, action.value("error", &PolicyValue::text(error)))
+        // The reason quotes the user name, and names the back ends by URLs without credentials.
+        // Treating it as one URI would remove the text between such a URL and an email address.
+        let error = match without_secrets(self.user) == self.user {
+            true => without_tokens(error),
+            false => without_secrets(error).into_owned(),
+        };
+        (actor, action.text("error", error))
     }
 
     fn describe(self, name: &'static str) -> (Actor, Action) {
@@ -61,5 +66,20 @@ mod tests {
             !shown.contains("eyJ") && shown.contains("192.0.2.7:4000"),
             "{shown}"
         );
+    }
+
+    #[test]
+    fn a_reason_is_redacted_only_if_the_user_name_has_a_secret() {
+        for (user, is_kept) in [("ann@example.com", true), ("amqp://ann:pw@host", false)] {
+            let attempt = LoginAttempt {
+                interface: Interface::Amqp,
+                user,
+                peer: "192.0.2.7:4000".parse().unwrap(),
+            };
+            let error = format!("ldaps://host has no entry for {user}");
+            let shown = format!("{:?}", attempt.failed(&error));
+            assert_eq!(shown.contains(&error), is_kept, "{shown}");
+            assert!(!shown.contains(":pw"), "{shown}");
+        }
     }
 }
