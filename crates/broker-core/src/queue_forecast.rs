@@ -4,10 +4,11 @@
 //! into a [`QueueForecast`]. The worst case is a *stall*: one message occupies the consumers until
 //! its acknowledgement timeout, on every delivery that the delivery limit allows, while publishers
 //! continue. All figures count live messages, so they do not depend on the traffic that merely
-//! passes through the journal.
+//! passes through the journal. A stream has no stall, and grows until its retention applies.
 
 use crate::queue::QueueCounts;
 use crate::settings::{DeliveryLimitCounts, Overflow, QueueKind, QueueSettings};
+use crate::stream::Retention;
 use crate::time::Timestamp;
 
 /// The approximate bytes that a stored message takes beside those that length limits count.
@@ -130,11 +131,14 @@ impl RecentArrivals {
         };
         let grown_bytes = i128::from(stored_bytes) - i128::from(start.stored_bytes);
         let growth = grown_bytes * 1_000 / i128::from(period_ms);
-        let added_bytes = match arrived.messages {
-            0 => Some(0),
-            _ => growth_ms_max(settings, counts, arrived, period_ms)
-                .and_then(|ms| scale(arrived.disk_bytes(), ms, period_ms)),
+        let growth_ms = match kind {
+            _ if arrived.messages == 0 => Some(0),
+            QueueKind::Stream => stream_growth_ms_max(settings, counts, arrived, period_ms),
+            QueueKind::Classic | QueueKind::Quorum => {
+                growth_ms_max(settings, counts, arrived, period_ms)
+            }
         };
+        let added_bytes = growth_ms.and_then(|ms| scale(arrived.disk_bytes(), ms, period_ms));
         QueueForecast {
             incoming_bytes_per_s: scale(arrived.disk_bytes(), 1_000, period_ms).unwrap_or(0),
             growth_bytes_per_s: i64::try_from(growth).unwrap_or(i64::MAX),
@@ -176,6 +180,24 @@ fn growth_ms_max(
         .chain(settings.message_ttl_ms)
         .chain(stall_ms_max(settings))
         .min()
+}
+
+/// Returns how long a stream can grow if it receives `arrived` every `period_ms`. Retention removes
+/// whole segments, so the size limit is exceeded by one, and a message can reach twice the age limit.
+fn stream_growth_ms_max(
+    settings: &QueueSettings,
+    counts: &QueueCounts,
+    arrived: MessageVolume,
+    period_ms: u64,
+) -> Option<u64> {
+    let retention = Retention::of(settings);
+    let by_size = retention.max_bytes.and_then(|limit| {
+        let largest = limit.saturating_add(retention.segment_bytes);
+        let room = largest.saturating_sub(counts.bytes());
+        scale(room, period_ms, arrived.bytes)
+    });
+    let by_age = retention.max_age.map(|age| age.0.saturating_mul(2));
+    by_size.into_iter().chain(by_age).min()
 }
 
 /// Returns `value × factor / divisor`, rounded up and saturated, or `None` if the divisor is 0.
@@ -261,6 +283,26 @@ mod tests {
             s.overflow = Overflow::FlowToDisk;
         });
         assert_eq!(ignored, bytes(|_| {}));
+    }
+
+    #[test]
+    fn retention_bounds_the_worst_case_of_a_stream() {
+        let arrivals = steady(0..100);
+        let bytes = |max_length_bytes, max_age_ms| {
+            let settings = QueueSettings {
+                max_length_bytes,
+                max_age_ms,
+                segment_bytes: Some(2 * MESSAGE.bytes),
+                ..QueueSettings::default()
+            };
+            let counts = QueueCounts::default();
+            let found = arrivals.forecast(second(100), QueueKind::Stream, &settings, &counts);
+            found.worst_case_bytes
+        };
+        assert_eq!(bytes(None, None), None);
+        assert_eq!(bytes(Some(10 * MESSAGE.bytes), None), Some(12_000));
+        assert_eq!(bytes(None, Some(7_000)), Some(14_000));
+        assert_eq!(bytes(Some(10 * MESSAGE.bytes), Some(3_000)), Some(6_000));
     }
 
     #[test]
