@@ -70,13 +70,15 @@ impl Audience<'_> {
                     ),
                     None => "disk alarm".to_owned(),
                 },
-                "consume or purge the largest queues, or enlarge the disk",
+                "consume or purge the largest queues, lower the retention of streams, or enlarge \
+                 the disk",
                 Some("sluicectl disk"),
             ),
             NodeCondition::StoreLimit(usage) => (
                 "is blocking publishers at storage.store_limit",
                 self.node_limit_cause("persistent messages", usage),
-                "consume or purge the largest queues, or raise storage.store_limit",
+                "consume or purge the largest queues, lower the retention of streams, or raise \
+                 storage.store_limit",
                 Some("sluicectl top --by bytes"),
             ),
             NodeCondition::TempLimit(usage) => (
@@ -161,7 +163,9 @@ impl Audience<'_> {
             },
             summary: format!("vhost '{vhost}' is blocking publishers at max-disk"),
             cause: format!("its messages use {used} on node {}", self.node),
-            next: "consume or purge its largest queues, or raise max-disk".to_owned(),
+            next: "consume or purge its largest queues, lower the retention of its streams, or \
+                   raise max-disk"
+                .to_owned(),
             command: Some(format!(
                 "sluicectl top --by bytes --vhost {}",
                 shell_quoted(vhost)
@@ -379,7 +383,11 @@ fn unblocking_step(is_paused: bool, cause: &BlockCause, consumers: u64) -> Strin
         BlockCause::Memory => "memory-limit or max-memory",
         // Other queues may be using the space.
         BlockCause::Disk(limit) => {
-            return format!("consume or purge the largest queues, or raise {limit}");
+            let streams = match limit {
+                DiskLimit::Store | DiskLimit::Vhost => "lower the retention of streams, ",
+                DiskLimit::Temp => "",
+            };
+            return format!("consume or purge the largest queues, {streams}or raise {limit}");
         }
         BlockCause::Other(_) => "the limit",
     };

@@ -1,6 +1,7 @@
 //! Renders the state of streams.
 
 use broker::observe::{self, StreamView};
+use broker_core::flow::DiskLimit;
 use broker_core::metadata::QueueRecord;
 use management_api::text::{bytes, counted};
 use management_api::{NamedOffset, QueueFigures, QueueWhy};
@@ -34,7 +35,13 @@ pub(super) fn add_to_stats(api: &Api, view: &StreamView, figures: &mut QueueFigu
 }
 
 /// Replaces the diagnosis of a queue with that of a stream, whose messages are not a backlog.
-pub(crate) fn explain_stream(record: &QueueRecord, view: &StreamView, why: &mut QueueWhy) {
+/// `disk_limit` is the limit that blocks its publishers, on any node.
+pub(crate) fn explain_stream(
+    record: &QueueRecord,
+    view: &StreamView,
+    disk_limit: Option<DiskLimit>,
+    why: &mut QueueWhy,
+) {
     let consumers: u64 = view.readers.values().sum();
     let mut findings = vec![format!(
         "the stream retains {} ({}) and has {}",
@@ -60,6 +67,12 @@ pub(crate) fn explain_stream(record: &QueueRecord, view: &StreamView, why: &mut 
              frees disk space"
                 .to_owned(),
         );
+    }
+    if let Some(limit) = disk_limit {
+        findings.insert(0, format!("{limit} is reached: publishers are blocked"));
+        why.next = Some(format!(
+            "lower max-age or max-length-bytes with a policy, or raise {limit}"
+        ));
     }
     "stream".clone_into(&mut why.verdict);
     why.text = findings.join("; ");

@@ -121,7 +121,8 @@ async fn diagnose_locally(api: Api, record: Arc<QueueRecord>) -> Result<QueueWhy
         let figures = queue_load(&api, &record, flow.as_ref(), &clients);
         let mut shown = render_diagnosis(figures, flow.as_ref().and_then(render::queue_flow));
         if let Some(view) = api.broker().stream_view(record.id) {
-            render::explain_stream(&record, &view, &mut shown);
+            let disk_limit = flow.as_ref().and_then(|flow| flow.disk_limit);
+            render::explain_stream(&record, &view, disk_limit, &mut shown);
         }
         if let Some((messages, at)) = api.broker().refused_publishes(record.id) {
             let seconds = now_ms().saturating_sub(at.0) / 1_000;

@@ -1,5 +1,7 @@
 //! Streams over HTTP: their fields, browsing, and the actions that they refuse.
 
+use std::time::{Duration, Instant};
+
 use serde_json::{Value, json};
 
 use crate::support::{Http, Stage};
@@ -81,6 +83,26 @@ async fn a_stream_shows_its_offsets_and_refuses_what_would_remove_messages() {
     for list in ["connections", "publishers/%2F", "consumers"] {
         let listed = admin.get(&format!("/api/stream/{list}")).await;
         assert_eq!(listed.expect_status(200).json(), json!([]));
+    }
+}
+
+#[tokio::test]
+async fn the_diagnosis_of_a_stream_names_the_limit_that_blocks_its_publishers() {
+    let stage = Stage::set().await;
+    let admin = stage.admin();
+    fill(&admin).await;
+    stage.broker.set_disk_limits(Some(1), None);
+    let next = "lower max-age or max-length-bytes with a policy, or raise storage.store_limit";
+    let deadline = Instant::now() + Duration::from_secs(30);
+    loop {
+        let why = admin.get(&format!("{STREAM}/why")).await.json();
+        let text = why["text"].as_str().expect("a text");
+        if text.starts_with("storage.store_limit is reached") {
+            assert_eq!(why["next"], next);
+            break;
+        }
+        assert!(Instant::now() < deadline, "{why}");
+        tokio::time::sleep(Duration::from_millis(5)).await;
     }
 }
 
