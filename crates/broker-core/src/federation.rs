@@ -125,8 +125,6 @@ mod tests {
         };
         metadata.apply(&put_vhost).unwrap();
         let policy = set_policy(&[(UPSTREAM_SET, "all"), (UPSTREAM, "u")]);
-        assert!(crate::value_checks::check_federation_keys(&policy).is_err());
-        assert!(crate::value_checks::check_change(&policy).is_ok());
         metadata.apply(&policy).unwrap();
         let vhost = metadata.vhost(&name).unwrap();
         let of = |name| vhost.exchange_upstreams(vhost.exchange(name).unwrap().record());

@@ -255,3 +255,23 @@ fn contains(term: &PolicyValue, test: fn(&PolicyValue) -> bool) -> bool {
             _ => false,
         }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::policy::{ApplyTo, PolicyScope};
+
+    #[test]
+    fn two_federation_keys_are_refused_only_in_a_request() {
+        let keys = ["federation-upstream", "federation-upstream-set"];
+        let entries = keys.map(|key| (Box::from(key), PolicyValue::text("all")));
+        let definition = PolicyValue::Map(entries.into_iter().collect());
+        let change = MetadataChange::SetPolicy {
+            vhost: VhostName::new("/"),
+            scope: PolicyScope::User,
+            policy: PolicyForm::new("p", "", ApplyTo::All, 0, definition),
+        };
+        assert!(check_request(&Metadata::default(), &change).is_err());
+        assert!(check_change(&change).is_ok());
+    }
+}
