@@ -96,6 +96,11 @@ export async function aStreamIsDeclaredAndBrowsedFromAnOffset({ ui, broker }) {
   await ui.press('Show');
   await messages.getByText('older').waitFor({ state: 'detached' });
   await ui.sees('newer', messages);
+  await ui.fill({ 'From offset': '', 'From time': '2020-01-01T00:00' });
+  // The form ignores a submission while it is busy with the one before.
+  await ui.main.locator('form [aria-busy=true]').waitFor({ state: 'detached' });
+  await ui.press('Show');
+  await ui.sees('older', messages);
   await ui.goTo('Overview');
   // The last refresh of the stream's page may still be on its way.
   ui.expectedRefusals.add(/queues\/%2F\/history/);

@@ -15,12 +15,16 @@ export async function aShovelIsAddedPausedResumedRestartedAndDeleted({ ui, broke
   await ui.press('Add a shovel');
   await ui.fill({ Name: name, 'Destination URI': broker.nodes[0].amqp, 'Destination queue': 'shovel.out' }, ui.dialog);
   ui.expectedRefusals.add(/parameters\/shovel\//);
-  await ui.press('Add', ui.dialog);
+  // The form is higher than the window, and Enter submits it without scrolling to its end.
+  await ui.page.keyboard.press('Enter');
   await ui.sees(/Must specify 'src-exchange' or 'src-queue'/, ui.dialog);
+  const [refusal, frame] = [await ui.dialog.locator('.refusal').boundingBox(), await ui.dialog.boundingBox()];
+  assert.ok(refusal && frame && refusal.y < frame.y + frame.height, 'the refusal is out of sight');
   await ui.fill({ 'Source queue': 'shovel.in' }, ui.dialog);
   await ui.press('Add', ui.dialog);
   await ui.sees(/^running$/);
   await ui.sees('queue shovel.in');
+  await ui.sees('(this broker)');
   assert.doesNotMatch(await ui.main.innerHTML(), /guest/);
   assert.equal(await ui.main.locator('b').count(), 0);
   await screenshot('shovels');
@@ -32,7 +36,8 @@ export async function aShovelIsAddedPausedResumedRestartedAndDeleted({ ui, broke
   await ui.sees(/^running$/);
   await ui.press(`Restart shovel ${name}`);
   await ui.isTold(`Restart shovel ${name}: done`);
-  await ui.press(`Delete shovel ${name}`);
+  // A change of state moves the buttons, which a click can miss. The keyboard cannot.
+  await ui.find('button', `Delete shovel ${name}`).press('Enter');
   await ui.press('Delete', ui.dialog);
   await ui.find('cell', 'None').waitFor();
   await eventually(async () => assert.deepEqual(await broker.api('GET', 'shovels'), []));
@@ -59,9 +64,10 @@ export async function aFailedFederationLinkShowsItsReasonAndNoPassword({ ui, bro
   assert.ok(!(await ui.main.innerHTML()).includes(PASSWORD));
   await screenshot('federation');
 
-  await ui.press('Restart link of queue federated to east');
+  // The rows move whenever the link tries again, so these buttons are pressed with the keyboard.
+  await ui.find('button', 'Restart link of queue federated to east').press('Enter');
   await ui.isTold('Restart link of queue federated to east: done');
-  await ui.press('Delete upstream east');
+  await ui.find('button', 'Delete upstream east').press('Enter');
   await ui.press('Delete', ui.dialog);
   await ui.find('link', 'queue federated').waitFor({ state: 'detached' });
   await broker.api('DELETE', 'policies/%2F/federated');

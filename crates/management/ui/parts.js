@@ -106,6 +106,8 @@ export function bareForm(caption, fields, submit) {
       moveOn();
     } catch (error) {
       outcome.replaceChildren(refused(error));
+      // The end of a long form may be out of sight.
+      outcome.scrollIntoView({ block: 'nearest' });
     } finally {
       outcome.ariaBusy = 'false';
     }

@@ -25,8 +25,17 @@ const lines = (...parts) => parts.filter(Boolean).map((part) => element('div', {
 /** @param {string | undefined} words */
 const detail = (words) => words && element('small', { class: 'quiet' }, words);
 
-/** @param {string | undefined} uri */
-const uriText = (uri) => uri && element('code', {}, withoutCredentials(uri));
+/** @param {string | undefined} node */
+const runsOn = (node) => detail(node && `Node: ${node}`);
+
+/**
+ * A URI without a host means this broker, which few readers would guess.
+ * @param {string | undefined} uri
+ */
+function uriText(uri) {
+  const shown = uri && withoutCredentials(uri);
+  return shown && element('span', {}, element('code', {}, shown), /^amqp:\/\/(\/|$)/.test(shown) && detail(' (this broker)'));
+}
 
 /**
  * A button for an action that needs no confirmation.
@@ -92,6 +101,7 @@ async function addParameter(component, noun, { vhost, name, others = {}, ...fiel
  * @type {(uri?: string, queue?: string, exchange?: string, key?: string) => Content}
  */
 const shovelEnd = (uri, queue, exchange, key) => lines(
+  queue === undefined && exchange === undefined && uri && 'each message’s own exchange',
   queue !== undefined && `queue ${queue}`,
   exchange !== undefined && `exchange ${exchange || '(default)'}`,
   key && `key ${key}`,
@@ -135,7 +145,7 @@ export function shovelsPage() {
     { title: 'Virtual host', field: 'vhost' },
     { title: 'State', field: 'state', show: (name, { paused, reason, blocked_status: blocked = 'running', node }) => (paused
       ? state('paused')
-      : lines(state(name === 'running' ? blocked : name), detail(reason), detail(node))) },
+      : lines(state(name === 'running' ? blocked : name), detail(reason), runsOn(node))) },
     { title: 'Source', field: 'src_uri', show: (uri, row) => shovelEnd(uri, row.src_queue, row.src_exchange, row.src_exchange_key) },
     { title: 'Destination', field: 'dest_uri', show: (uri, row) => shovelEnd(uri, row.dest_queue, row.dest_exchange, row.dest_exchange_key) },
     number('Forwarded', 'forwarded'),
@@ -168,9 +178,9 @@ function federationLinks() {
   const columns = [
     { title: 'Queue or exchange', field: 'type', show: (type, row) => link(localName(row), `${type}s`, row.vhost, row.queue ?? row.exchange) },
     { title: 'Virtual host', field: 'vhost' },
-    { title: 'State', field: 'status', show: (status, { error, node }) => lines(state(status), detail(error), detail(node)) },
+    { title: 'State', field: 'status', show: (status, { error, node }) => lines(state(status), detail(error), runsOn(node)) },
     { title: 'Upstream', field: 'upstream', show: (name, { uri }) => lines(name, uriText(uri)) },
-    { title: 'Name there', field: '', show: (_, row) => row.upstream_queue ?? row.upstream_exchange ?? '' },
+    { title: 'Name on the upstream', field: '', show: (_, row) => row.upstream_queue ?? row.upstream_exchange ?? '' },
     ...actionColumn(buttons),
   ];
   return live('Federation links', () => get('federation-links'), (/** @type {FederationLink[]} */ rows) =>
@@ -197,8 +207,8 @@ const addUpstream = () => formButton('Add an upstream', 'Add', () => [
   ['name', 'Name', { required: true }],
   /** @type {Field} */ (vhostField()),
   uriField('uri', 'URI', { required: true }),
-  ['queue', 'Queue there', { help: 'Leave it empty for the local name.' }],
-  ['exchange', 'Exchange there', { help: 'Leave it empty for the local name.' }],
+  ['queue', 'Upstream queue', { help: 'Leave it empty for the local name.' }],
+  ['exchange', 'Upstream exchange', { help: 'Leave it empty for the local name.' }],
   ['max-hops', 'Maximum hops', { type: 'number', min: 1, placeholder: '1' }],
   ...COMMON_FIELDS,
 ], async (values) => {

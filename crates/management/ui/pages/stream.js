@@ -60,7 +60,7 @@ export function streamBrowser(stream) {
     (message) => messageDisclosure(message, stream.vhost), 'No messages');
   /** @type {HTMLFormElement} */
   const form = bareForm('Show', [
-    ['offset', 'From offset', { placeholder: 'first, last, 1000 or 15m' }],
+    ['offset', 'From offset', { placeholder: '1000, first, last, or age: 15m' }],
     ['since', 'From time', { type: 'datetime-local', step: 1 }],
   ], async (/** @type {Record<string, string>} */ { offset, since }) => {
     if (offset && since) {
