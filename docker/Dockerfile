@@ -23,13 +23,15 @@ COPY --from=manifests /src /src
 RUN cargo build --release --locked --package sluicemq --package sluicectl
 COPY . .
 # Cargo compares modification times, and the real sources may be older than the compiled stubs.
-# libgcc_s is the only library that the programs need and the base image lacks.
+# libgcc_s is the only library that the programs need and the base image lacks. It has no CA
+# certificates either, which shovels, federation and login back ends need to verify public servers.
 RUN find crates -name '*.rs' -exec touch {} + \
  && cargo build --release --locked --package sluicemq --package sluicectl \
  && mkdir -p /out/lib \
  && cp target/release/sluicemq target/release/sluicectl /out/ \
  && strip /out/sluicemq /out/sluicectl \
- && cp "$(gcc -print-file-name=libgcc_s.so.1)" /out/lib/
+ && cp "$(gcc -print-file-name=libgcc_s.so.1)" /out/lib/ \
+ && cp /etc/ssl/certs/ca-certificates.crt /out/lib/
 
 # The default is repeated because buildah 1.28 ignores ARG defaults when it looks for unused
 # stages, and would skip `build`.
@@ -55,6 +57,9 @@ RUN sluicemq --version | grep sluicemq \
  && mkdir -p /var/lib/sluicemq /var/lib/rabbitmq /etc/rabbitmq /usr/local/bin \
  && chmod 1777 /var/lib/sluicemq /var/lib/rabbitmq \
  && ln -s /usr/bin/docker-entrypoint.sh /usr/local/bin/ \
+ && if [ -e /usr/lib/ca-certificates.crt ] && [ ! -e /etc/ssl/certs/ca-certificates.crt ]; then \
+      mkdir -p /etc/ssl/certs && ln -s /usr/lib/ca-certificates.crt /etc/ssl/certs/; \
+    fi \
  && if [ ! -e /bin/bash ]; then \
       printf '#!/bin/sh\nexec /bin/sh "$@"\n' >/bin/bash && chmod 755 /bin/bash; \
     fi

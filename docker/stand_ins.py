@@ -82,8 +82,12 @@ def make_rust(root: Path, workspace: Path) -> list[str]:
             *RUST_PACKAGES,
         )
         _unpack(archives, root)
-    # The package's installation script, which is not run, would create this link.
+    # The packages' installation scripts, which are not run, would create this link and this bundle.
     (root / "usr" / "bin" / "cc").symlink_to("gcc")
+    authorities = sorted((root / "usr/share/ca-certificates/mozilla").glob("*.crt"))
+    bundle = root / "etc/ssl/certs/ca-certificates.crt"
+    bundle.parent.mkdir(parents=True, exist_ok=True)
+    bundle.write_bytes(b"".join(file.read_bytes() for file in authorities))
     _copy_toolchain(root / "usr" / "local", workspace)
     _copy_crates(root / CARGO_HOME, workspace)
     extra = [tool for tool in ABSENT_TOOLS if os.path.lexists(root / "usr" / "bin" / tool)]
