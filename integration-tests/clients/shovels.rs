@@ -249,8 +249,9 @@ fn a_configured_shovel_verifies_tls_reads_its_secret_and_follows_the_file() {
             settings.write_beside("shovels.yaml", &format!("shovels:\n  - {shovel}\n"));
         };
         settings.write_beside("password", &format!("{PASSWORD}\n"));
-        declare("");
         let near = settings.start_broker(&["log.level=info"]);
+        // The file does not exist until the broker runs.
+        declare("");
         expect_status(&near, "reason", "failed to connect to source: TLS");
         declare(&format!("?cacertfile={}", file("ca.pem")));
         expect_status(&near, "state", "running");

@@ -35,7 +35,10 @@ use crate::logging::LogLevel;
 use crate::vhost_defaults::VhostDefaults;
 use crate::{config_warnings, first_run, systemd, wiring};
 use debounce::ChangeDetector;
-use fingerprints::{certificates_fingerprint, configuration_fingerprint, policies_fingerprint};
+use fingerprints::{
+    certificates_fingerprint, configuration_fingerprint, new_defaults_fingerprint,
+    policies_fingerprint,
+};
 use live_keys::{is_live, merge_live};
 
 /// The components of a running broker that accept new settings.
@@ -74,6 +77,8 @@ pub(crate) struct Reloader<'a> {
     policies: ChangeDetector,
     /// The files of shovels and upstreams are reloaded as a part of the configuration.
     link_files: ChangeDetector,
+    /// Files such as `shovels.yaml` that did not exist when the configuration was loaded.
+    new_defaults: ChangeDetector,
     /// `None` until the links are started.
     links: Option<Links>,
     vhost_defaults: VhostDefaults,
@@ -106,6 +111,7 @@ impl<'a> Reloader<'a> {
             certificates: ChangeDetector::new(certificates_fingerprint(&settings)),
             policies: ChangeDetector::new(policies_fingerprint(&settings)),
             link_files: ChangeDetector::new(link_files_fingerprint(&settings)),
+            new_defaults: ChangeDetector::new(new_defaults_fingerprint(sources, &settings)),
             links: None,
             vhost_defaults: VhostDefaults::new(&settings.limits.vhost_defaults),
             settings,
@@ -169,10 +175,14 @@ impl<'a> Reloader<'a> {
         let has_new_links = self
             .link_files
             .changed(link_files_fingerprint(&self.settings));
+        let has_new_defaults = self
+            .new_defaults
+            .changed(new_defaults_fingerprint(self.sources, &self.settings));
         if self
             .configuration
             .changed(configuration_fingerprint(self.sources))
             || has_new_links
+            || has_new_defaults
         {
             self.read_configuration();
         }

@@ -25,6 +25,13 @@ use crate::yaml;
 /// The prefix of environment variables that set a key, as in `SLUICEMQ__LIMITS__HEARTBEAT`.
 pub const VARIABLE_PREFIX: &str = "SLUICEMQ__";
 
+/// The defaults of `policies.path`, beside the configuration file. The first that exists is used.
+pub(crate) const POLICIES_DEFAULTS: [&str; 2] = ["policies.yaml", "policies.d"];
+/// The default of `shovels.path`, beside the configuration file.
+pub(crate) const SHOVELS_DEFAULT: &str = "shovels.yaml";
+/// The default of `federation.path`, beside the configuration file.
+pub(crate) const FEDERATION_DEFAULT: &str = "federation.yaml";
+
 /// A configuration file larger than this is not read.
 pub const FILE_BYTES_MAX: u64 = 1 << 20;
 
@@ -371,13 +378,13 @@ fn resolve_paths(settings: &mut Settings, file: Option<&Path>) {
         settings.policies.path.as_deref(),
         settings.definitions.path.as_deref(),
     ];
-    let [shovels, upstreams] = ["shovels.yaml", "federation.yaml"].map(|name| {
+    let [shovels, upstreams] = [SHOVELS_DEFAULT, FEDERATION_DEFAULT].map(|name| {
         Some(dir.join(name)).filter(|path| path.exists() && !taken.contains(&Some(path.as_path())))
     });
     settings.shovels.path = settings.shovels.path.take().or(shovels);
     settings.federation.path = settings.federation.path.take().or(upstreams);
     if settings.policies.path.is_none() {
-        settings.policies.path = ["policies.yaml", "policies.d"]
+        settings.policies.path = POLICIES_DEFAULTS
             .into_iter()
             .map(|name| dir.join(name))
             .find(|path| path.exists());

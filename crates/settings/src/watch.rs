@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use crate::load;
 use crate::policy_files;
+use crate::sections::Settings;
 
 /// The metadata of a set of files at one moment. Equal fingerprints mean that nothing was written.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -38,6 +39,25 @@ impl Fingerprint {
         Self::of_files(files.iter().map(PathBuf::as_path))
     }
 
+    /// Returns the fingerprint of the files beside a configuration file that are the default of a
+    /// path which `settings` lacks, such as a `shovels.yaml` that was created after the last load.
+    pub fn of_new_defaults(file: &Path, settings: &Settings) -> Self {
+        let [policy_file, policy_directory] = load::POLICIES_DEFAULTS;
+        let defaults = [
+            (&settings.policies.path, policy_file),
+            (&settings.policies.path, policy_directory),
+            (&settings.shovels.path, load::SHOVELS_DEFAULT),
+            (&settings.federation.path, load::FEDERATION_DEFAULT),
+        ];
+        let files: Vec<PathBuf> = defaults
+            .into_iter()
+            .filter(|(configured, _)| configured.is_none())
+            .map(|(_, name)| file.with_file_name(name))
+            .filter(|path| path.exists())
+            .collect();
+        Self::of_files(files.iter().map(PathBuf::as_path))
+    }
+
     /// Returns the fingerprint of a policy file or a directory of policy files.
     pub fn of_policies(path: &Path) -> Self {
         let files = policy_files::files_of(path, &mut Vec::new());
@@ -54,4 +74,32 @@ fn stamp(path: &Path) -> Option<FileStamp> {
         mtime: (found.mtime(), found.mtime_nsec()),
         ctime: (found.ctime(), found.ctime_nsec()),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::load::Sources;
+
+    #[test]
+    fn a_default_file_is_new_until_the_settings_are_loaded_again() {
+        for name in ["policies.yaml", "shovels.yaml", "federation.yaml"] {
+            let dir = tempfile::tempdir().expect("a temporary directory");
+            let file = dir.path().join("broker.yaml");
+            std::fs::write(&file, "log:\n  level: warn\n").expect("written");
+            let sources = Sources {
+                file: Some(file.clone()),
+                ..Sources::default()
+            };
+            let loaded = || load::load(&sources).expect("valid settings").settings;
+            let has_new = |settings: &Settings| {
+                Fingerprint::of_new_defaults(&file, settings) != Fingerprint::default()
+            };
+            let before = loaded();
+            assert!(!has_new(&before), "{name}");
+            std::fs::write(dir.path().join(name), "").expect("written");
+            assert!(has_new(&before), "{name}");
+            assert!(!has_new(&loaded()), "{name}");
+        }
+    }
 }

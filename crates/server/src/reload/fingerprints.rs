@@ -14,6 +14,13 @@ pub(super) fn configuration_fingerprint(sources: &Sources) -> Fingerprint {
     }
 }
 
+pub(super) fn new_defaults_fingerprint(sources: &Sources, settings: &Settings) -> Fingerprint {
+    match &sources.file {
+        Some(file) => Fingerprint::of_new_defaults(file, settings),
+        None => Fingerprint::default(),
+    }
+}
+
 pub(super) fn certificates_fingerprint(settings: &Settings) -> Fingerprint {
     let options = [
         wiring::tls_options(settings),
