@@ -179,7 +179,12 @@ impl<L: Link> Runner<L> {
     async fn clean_up(&self, started_at: Instant) {
         let (_stop, context) = self.context(started_at, false);
         let cleaning = timeout(CLEAN_UP_MAX, self.link.clean_up(&context));
-        let cleaned = self.node.shutdown.run_until_cancelled(cleaning).await;
+        // A link that has nothing to delete succeeds even if the node is stopping.
+        let cleaned = tokio::select! {
+            biased;
+            cleaned = cleaning => Some(cleaned),
+            () = self.node.shutdown.cancelled() => None,
+        };
         context.wait_for_close().await;
         let error = match cleaned {
             Some(Ok(Ok(()))) => return,
