@@ -54,6 +54,12 @@ policies: {}
 
 # Additional environment variables for the broker's container.
 extraEnvVars: []
+# Additional volumes of the pod, and their mounts in the broker's container: for example a private CA
+# of a shovel or a login back end. The names data, configuration, policies and tls are taken.
+extraVolumes: []
+#   - {name: ldap-ca, secret: {secretName: ldap-ca}}
+extraVolumeMounts: []
+#   - {name: ldap-ca, mountPath: /etc/sluicemq-ldap, readOnly: true}
 
 service:
   type: ClusterIP
