@@ -52,7 +52,8 @@ pub struct Prefetch {
 }
 
 impl Prefetch {
-    /// Handles `basic.qos`. A global limit applies per consumer, like any other.
+    /// Handles `basic.qos`. If the limit is global, the caller also applies it to each existing
+    /// consumer.
     // rabbitmq: basic.qos
     pub fn set(&mut self, prefetch_size: u32, prefetch_count: u16) -> Result<(), Refusal> {
         if prefetch_size != 0 {
