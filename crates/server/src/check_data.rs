@@ -42,12 +42,12 @@ fn next_step(error: &CheckError) -> &'static str {
 
 fn format_report(report: &DataReport) -> String {
     let checked = &report.checked;
+    let contents = segment_contents(checked.items, report.stream_blocks);
     let mut lines = vec![format!(
-        "{} with {}, {} with {}, {}, {}",
+        "{} with {}, {} with {contents}, {}, {}",
         counted(checked.journal_files, "journal file"),
         counted(checked.records, "record"),
         counted(checked.segments, "segment"),
-        counted(checked.items, "message"),
         counted(checked.checkpoints, "checkpoint"),
         counted(checked.bytes, "byte")
     )];
@@ -85,4 +85,24 @@ fn format_report(report: &DataReport) -> String {
         lines.push("nothing is damaged".to_owned());
     }
     lines.join("\n") + "\n"
+}
+
+/// Describes the items in segments, each of which is a message or a block of a stream.
+fn segment_contents(items: u64, stream_blocks: u64) -> String {
+    let messages = counted(items.saturating_sub(stream_blocks), "message");
+    match stream_blocks {
+        0 => messages,
+        _ => format!("{messages} and {}", counted(stream_blocks, "stream block")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_blocks_of_streams_are_not_counted_as_messages() {
+        assert_eq!(segment_contents(5, 0), "5 messages");
+        assert_eq!(segment_contents(5, 4), "1 message and 4 stream blocks");
+    }
 }

@@ -50,6 +50,8 @@ pub enum CheckError {
 pub struct DataReport {
     /// The files that were checked, and the damage found in them.
     pub checked: DirectoryReport,
+    /// How many of the items in segments are blocks of a stream, each with one or more messages.
+    pub stream_blocks: u64,
     /// Whether vhosts, users and queues can be read. If not, queues are identified only by their
     /// ids.
     pub metadata_readable: bool,
@@ -100,6 +102,7 @@ pub fn check_data(dir: &Path, salvage: Option<&Path>) -> Result<DataReport, Chec
         queues: BTreeMap::new(),
         seen: HashSet::new(),
         streams: HashMap::new(),
+        stream_blocks: 0,
         open_files: HashMap::new(),
         error: None,
     };
@@ -112,6 +115,7 @@ pub fn check_data(dir: &Path, salvage: Option<&Path>) -> Result<DataReport, Chec
     Ok(DataReport {
         problems: problems(&known, &checked),
         checked,
+        stream_blocks: saving.stream_blocks,
         metadata_readable: known.metadata_readable,
         queues,
     })
@@ -139,6 +143,7 @@ struct MessageScanner<'a> {
     queues: BTreeMap<u64, QueueReport>,
     seen: HashSet<(u64, u64)>,
     streams: HashMap<u64, StreamScan>,
+    stream_blocks: u64,
     open_files: HashMap<u64, BufWriter<File>>,
     error: Option<CheckError>,
 }
@@ -232,6 +237,7 @@ impl MessageScanner<'_> {
     }
 
     fn visit_block(&mut self, queue: u64, block: &StreamBlock) {
+        self.stream_blocks += 1;
         for message in block.messages_from(0) {
             if self.stream_scan(queue).accept_stored(message.offset) {
                 self.count_message(queue, message.offset, message.blob);
