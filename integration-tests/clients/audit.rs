@@ -78,6 +78,8 @@ fn actions_are_recorded_with_their_actor_and_without_secrets() {
         connection.drop_socket();
 
         let all = records(&http);
+        let is_internal = |record: &Value| record["object"] == "sluicemq_unfinished_first_user";
+        assert!(!all.iter().any(is_internal), "{all:?}");
         let new = &all[at_start..];
         let closed = format!(
             "connection.force_closed {} guest http",

@@ -19,9 +19,6 @@ use settings::Auth;
 /// The maximum number of users listed in the log at startup.
 const USERS_LOGGED_MAX: usize = 20;
 
-/// The global parameter that names the first user while it is being created.
-const UNFINISHED_PARAMETER: &str = "sluicemq_unfinished_first_user";
-
 /// Creates the first user and virtual host if there is no user yet, or if the environment names a
 /// user that is missing. Then logs the existing users and where they came from.
 pub(crate) async fn populate(
@@ -56,7 +53,7 @@ fn missing_changes(metadata: &Metadata, first: &FirstUser, rights: &Auth) -> Vec
     let is_new = !exists && (first.is_explicit || metadata.users().next().is_none());
     let unfinished = metadata
         .global_parameters()
-        .find(|(parameter, _)| *parameter == UNFINISHED_PARAMETER);
+        .find(|(parameter, _)| *parameter == Metadata::UNFINISHED_FIRST_USER);
     let lacks_permission = exists
         && unfinished.is_some_and(|(_, user)| user.as_text() == Some(name.as_str()))
         && !metadata.permissions().any(|(user, ..)| *user == name);
@@ -69,7 +66,7 @@ fn missing_changes(metadata: &Metadata, first: &FirstUser, rights: &Auth) -> Vec
         }
         if is_new {
             missing.push(MetadataChange::SetGlobalParameter {
-                name: UNFINISHED_PARAMETER.into(),
+                name: Metadata::UNFINISHED_FIRST_USER.into(),
                 value: PolicyValue::text(&first.user),
             });
             missing.push(user);
@@ -78,7 +75,7 @@ fn missing_changes(metadata: &Metadata, first: &FirstUser, rights: &Auth) -> Vec
     }
     if is_new || unfinished.is_some() {
         missing.push(MetadataChange::ClearGlobalParameter {
-            name: UNFINISHED_PARAMETER.into(),
+            name: Metadata::UNFINISHED_FIRST_USER.into(),
         });
     }
     missing

@@ -16,6 +16,9 @@ impl Metadata {
     /// The global parameter that holds the cluster name.
     pub const CLUSTER_NAME: &str = "cluster_name";
 
+    /// The global parameter that names the first user while it is being created.
+    pub const UNFINISHED_FIRST_USER: &str = "sluicemq_unfinished_first_user";
+
     /// Returns a runtime parameter.
     pub fn parameter(&self, component: &str, vhost: &VhostName, name: &str) -> Option<&Parameter> {
         let parameters = &self.vhosts.get(vhost)?.parameters;

@@ -4,7 +4,7 @@
 //! disconnects right after its request is therefore recorded like any other.
 
 use broker_core::audit::{self, Actor};
-use broker_core::metadata::{MetadataChange, MetadataEvent};
+use broker_core::metadata::{Metadata, MetadataChange, MetadataEvent};
 
 use super::Engine;
 use crate::metadata::ChangeOrigin;
@@ -53,6 +53,9 @@ impl Engine {
         events: &[MetadataEvent],
         origin: &ChangeOrigin,
     ) {
+        if is_bookkeeping(change, &origin.actor) {
+            return;
+        }
         let (trail, metadata) = (&self.stats.audit, self.metadata.read());
         for action in audit::actions_of(change, events, &metadata, origin.keeps_password) {
             trail.record(origin.actor.clone(), action);
@@ -62,5 +65,17 @@ impl Engine {
                 trail.publish(|| (origin.actor.clone(), action));
             }
         }
+    }
+}
+
+/// Returns whether a change only tracks the broker's own progress in creating the first user. The
+/// same change by a user is recorded.
+fn is_bookkeeping(change: &MetadataChange, actor: &Actor) -> bool {
+    match change {
+        MetadataChange::SetGlobalParameter { name, .. }
+        | MetadataChange::ClearGlobalParameter { name } => {
+            &**name == Metadata::UNFINISHED_FIRST_USER && *actor == Actor::BROKER
+        }
+        _ => false,
     }
 }
