@@ -1,9 +1,11 @@
-//! Refuses to pause a queue, to limit its consumers, to set `max-disk` or to declare a stream while
-//! a node may run an earlier release. Such a node would skip the change, so its metadata would
-//! differ from that of the others.
+//! Refuses a change that an earlier release does not know while a node may run one: pausing a queue
+//! or a shovel, limiting consumers, setting `max-disk`, and declaring a stream or an exchange of
+//! type `x-federation-upstream`. Such a node would skip the change, so its metadata would differ
+//! from that of the others.
 //!
 //! `MetadataChange::UpgradeRules` is the logged evidence that all nodes know these changes,
-//! including the nodes that are down.
+//! including the nodes that are down. Streams and federation exchanges also have capabilities of
+//! their own.
 
 use std::time::Duration;
 
@@ -19,6 +21,10 @@ use crate::metadata::revision::{declares_federation_exchange, declares_stream, n
 /// How long a change waits for the upgrade of the rules, or for this node's first link to another.
 const UPGRADE_WAIT: Duration = Duration::from_secs(5);
 const UPGRADE_POLL: Duration = Duration::from_millis(50);
+
+// The reasons in a refusal, which follow the name of a node.
+const EARLIER_RELEASE: &str = "runs an earlier release";
+const UNKNOWN_RELEASE: &str = "has not connected, so its release is unknown";
 
 /// Returns a description of the change if all nodes must be upgraded for it.
 fn describe_if_new(metadata: &Metadata, change: &MetadataChange) -> Option<String> {
@@ -74,14 +80,6 @@ fn stream_support(
 }
 
 impl Replication {
-    /// Returns a node that did not know `x-federation-upstream` when it was last linked.
-    fn node_without_federation_exchanges(&self) -> Option<NodeId> {
-        self.other_nodes().into_iter().find(|node| {
-            self.links.supports(*node, Capability::Joining)
-                && !self.links.supports(*node, Capability::FederationExchanges)
-        })
-    }
-
     /// Refuses new links with nodes that do not know streams. Call when this node has a stream.
     pub(super) fn require_streams(&self) {
         self.identity().require(Capability::Streams);
@@ -98,10 +96,8 @@ impl Replication {
             let has_streams = !self.all_streams().is_empty();
             let (node, why) = match stream_support(self.other_nodes(), supports, has_streams) {
                 StreamSupport::Complete => return Ok(()),
-                StreamSupport::Missing(node) => (node, "runs an earlier release"),
-                StreamSupport::Unknown(node) if Instant::now() >= end => {
-                    (node, "has not connected, so its release is unknown")
-                }
+                StreamSupport::Missing(node) => (node, EARLIER_RELEASE),
+                StreamSupport::Unknown(node) if Instant::now() >= end => (node, UNKNOWN_RELEASE),
                 StreamSupport::Unknown(_) => {
                     sleep(UPGRADE_POLL).await;
                     continue;
@@ -124,16 +120,16 @@ impl Replication {
             what: format!("{what} (node {} {why})", self.node_name(node)).into(),
         };
         if declares_federation_exchange(change)
-            && let Some(node) = self.node_without_federation_exchanges()
+            && let Some(node) = self.node_without(Capability::FederationExchanges)
         {
-            return Err(refusal(node, "runs an earlier release"));
+            return Err(refusal(node, EARLIER_RELEASE));
         }
         // Every release stores a queue's arguments, so a declaration cannot make the nodes differ.
         let is_stored_by_all = matches!(change, MetadataChange::DeclareQueue(_));
         let end = Instant::now() + UPGRADE_WAIT;
         loop {
             if let Some(node) = self.node_of_earlier_release() {
-                return Err(refusal(node, "runs an earlier release"));
+                return Err(refusal(node, EARLIER_RELEASE));
             }
             if is_stored_by_all || self.metadata.read().has_upgraded_rules() {
                 return Ok(());
@@ -142,8 +138,7 @@ impl Replication {
                 return Ok(());
             };
             if Instant::now() >= end {
-                let why = "has not connected, so its release is unknown";
-                return Err(refusal(node, why));
+                return Err(refusal(node, UNKNOWN_RELEASE));
             }
             sleep(UPGRADE_POLL).await;
         }

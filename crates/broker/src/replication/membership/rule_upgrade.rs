@@ -8,10 +8,15 @@ use crate::replication::Replication;
 impl Replication {
     /// Returns a node that ran an earlier release when it was last linked to this one.
     pub(in crate::replication) fn node_of_earlier_release(&self) -> Option<NodeId> {
+        self.node_without(Capability::RuleUpgrade)
+    }
+
+    /// Returns a node that lacked a capability when it was last linked.
+    pub(in crate::replication) fn node_without(&self, capability: Capability) -> Option<NodeId> {
         // Every release has `Joining`, so a node without it has never been linked.
         self.other_nodes().into_iter().find(|node| {
             self.links.supports(*node, Capability::Joining)
-                && !self.links.supports(*node, Capability::RuleUpgrade)
+                && !self.links.supports(*node, capability)
         })
     }
 
