@@ -67,9 +67,7 @@ pub use hint::{SettingHint, SettingHints};
 pub use http_client::{Answered, Client, ClientError, ClientOptions};
 pub use import::{ImportItem, ImportReport};
 pub use incident::{DeadLettersHeld, Incident, IncidentCount};
-pub use links::{
-    FederationLink, Remaining, SHOVEL_COMPONENT, Shovel, UPSTREAM_COMPONENT, UPSTREAM_SET_COMPONENT,
-};
+pub use links::{FederationLink, Remaining, SHOVEL_COMPONENT, Shovel, UPSTREAM_COMPONENT};
 pub use login_test::{LOGIN_TEST_ROUTE, LoginReport, LoginStep, LoginTest, PermissionCheck};
 pub use memory_tree::{MemoryPart, MemoryTree, QueueMemory};
 pub use message::{GetRequest, GotMessage, MessageContent, PublishRequest, QueuedMessage, Routed};

@@ -10,8 +10,6 @@ use crate::api_path;
 pub const SHOVEL_COMPONENT: &str = "shovel";
 /// The component of the runtime parameters that define federation upstreams.
 pub const UPSTREAM_COMPONENT: &str = "federation-upstream";
-/// The component of the runtime parameters that define sets of federation upstreams.
-pub const UPSTREAM_SET_COMPONENT: &str = "federation-upstream-set";
 
 /// The status of a shovel, as `GET /api/shovels` lists it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
