@@ -14,6 +14,9 @@ pub(crate) const PRODUCT: &str = "SluiceMQ";
 
 const URI_BYTES_MAX: usize = 16_384;
 
+const AMBIGUOUS_PASSWORD: &str = "it has an @ after a / or ?; encode @, / and ? in the password, \
+                                  the vhost and the query as %40, %2F and %3F";
+
 /// The address of one end of a link. Without a host it means this broker. `Display` and `Debug` omit
 /// the login and the query.
 #[derive(Clone, PartialEq, Eq)]
@@ -66,6 +69,14 @@ impl FromStr for LinkUri {
             UriError::Percent(_) => "a % is not part of an encoded character".to_owned(),
             other => other.to_string(),
         })?;
+        // The end of a password such as `a@b/c` would be shown as the host and the vhost.
+        let behind_host = text
+            .splitn(3, '/')
+            .last()
+            .and_then(|rest| rest.split_once(['/', '?']));
+        if uri.password.is_some() && behind_host.is_some_and(|(_, rest)| rest.contains('@')) {
+            return Err(AMBIGUOUS_PASSWORD.to_owned());
+        }
         let options = options_of(&uri.query)?;
         Ok(Self { uri, options })
     }
@@ -183,6 +194,8 @@ mod tests {
             "secret",
             "amqp://u:secret",
             "amqp://u:%secret@h",
+            "amqp://u:a@b/secret@h",
+            "amqp://u:a@secret?b@h",
             "amqp://h/a/secret",
             "amqp://h?heartbeat=secret",
             "amqp://h?verify=secret",
