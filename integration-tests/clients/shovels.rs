@@ -146,6 +146,35 @@ fn a_shovel_waits_for_a_missing_exchange_before_it_consumes_again() {
 }
 
 #[test]
+fn a_destination_that_keeps_failing_does_not_use_up_the_delivery_limit() {
+    own_broker(|| {
+        let broker = BrokerProcess::start();
+        let (api, channel) = (http(&broker), channel(&broker));
+        api.add_user("mover", PASSWORD, ".*", "^$", ".*");
+        channel.declare(&QueueSpec::quorum("in").argument("x-delivery-limit", 1));
+        channel.declare(&QueueSpec::durable("out"));
+        channel.put_all("in", numbers(0..5));
+        let uri = format!("amqp://mover:{PASSWORD}@{}", broker.address());
+        define(&broker, &json!({"dest-uri": uri}));
+        let metrics = Http::new(broker.metrics().expect("They are served."));
+        expect_soon("three failures", &true, || {
+            let text = metrics.send("GET", "/metrics", None).text;
+            text.lines()
+                .filter(|line| line.starts_with("sluicemq_link_failures_total"))
+                .filter_map(|line| line.rsplit_once(' ')?.1.parse::<u64>().ok())
+                .any(|failures| failures >= 3)
+        });
+        expect_status(&broker, "state", "terminated");
+        expect_status(&broker, "reason", "ACCESS_REFUSED");
+
+        let everything = json!({"configure": ".*", "write": ".*", "read": ".*"});
+        api.ok("PUT", "/api/permissions/%2F/mover", Some(&everything));
+        expect_status(&broker, "forwarded", "5");
+        assert_eq!(channel.take_all("out"), numbers(0..5));
+    });
+}
+
+#[test]
 fn the_event_exchange_reports_the_states_of_a_shovel() {
     own_broker(|| {
         let broker = BrokerProcess::start();

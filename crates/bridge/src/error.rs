@@ -13,6 +13,7 @@ const TEXT_BYTES_MAX: usize = 1_024;
 pub struct LinkError {
     text: String,
     code: Option<u16>,
+    is_final: bool,
 }
 
 impl LinkError {
@@ -23,6 +24,7 @@ impl LinkError {
         Self {
             text: text.replace(char::is_control, " "),
             code: None,
+            is_final: false,
         }
     }
 
@@ -31,6 +33,7 @@ impl LinkError {
     pub fn context(self, step: &str) -> Self {
         Self {
             code: self.code,
+            is_final: self.is_final,
             ..Self::new(format!("{step}: {}", self.text))
         }
     }
@@ -43,6 +46,16 @@ impl LinkError {
     /// Returns whether a queue or an exchange does not exist.
     pub fn is_not_found(&self) -> bool {
         self.code == Some(ReplyCode::NotFound.number())
+    }
+
+    /// Makes the link stay down until it is restarted.
+    pub(crate) fn into_final(mut self) -> Self {
+        self.is_final = true;
+        self
+    }
+
+    pub(crate) fn is_final(&self) -> bool {
+        self.is_final
     }
 
     pub(crate) fn consumer_cancelled() -> Self {

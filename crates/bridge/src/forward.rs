@@ -5,8 +5,11 @@
 //!
 //! Publishes are confirmed in every ack mode. The mode only decides when the source is acknowledged.
 //! A message that the destination refuses or cannot route stays in the link and is published again
-//! (`unconfirmed`). It is not requeued, because that could count towards a delivery limit.
+//! (`unconfirmed`). It is not requeued, because that could count towards a delivery limit. For the
+//! same reason, a destination that fails while the link holds messages is opened again without
+//! closing the source (`reconnect`).
 
+mod reconnect;
 mod source_acks;
 mod unconfirmed;
 
@@ -16,6 +19,7 @@ use std::time::Duration;
 use broker::admin::LinkMemory;
 use tokio::time::{Instant, sleep_until, timeout};
 
+use self::reconnect::{DESTINATION_FAILED, Reconnect};
 use self::source_acks::SourceAcks;
 use self::unconfirmed::Unconfirmed;
 use crate::context::LinkContext;
@@ -34,9 +38,12 @@ const UNCONFIRMED_BYTES_SCARCE: usize = 128 << 10;
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 /// Acks that are withheld for a limit are sent when nothing has happened for this long.
 const WITHHOLD_IDLE_MAX: Duration = Duration::from_secs(1);
+/// A destination that has answered no publish for this long is reported.
+const CONFIRM_WAIT_MAX: Duration = Duration::from_secs(30);
 
 const SOURCE_FAILED: &str = "the source failed";
-const DESTINATION_FAILED: &str = "the destination failed";
+const NO_CONFIRMS: &str = "the destination has confirmed no message for 30 s; check that its queue \
+                           is available, or restart the link";
 
 /// When a link acknowledges a message to its source.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -76,7 +83,13 @@ type Rewrite<'a> = Box<dyn FnMut(&mut Message) -> Verdict + Send + 'a>;
 pub struct Forwarder<'a> {
     context: &'a LinkContext,
     source: Endpoint,
-    destination: Endpoint,
+    /// `None` from a failure until it has been opened again.
+    destination: Option<Endpoint>,
+    reconnect: Option<Reconnect<'a>>,
+    /// Whether the destination has failed and has not been seen to work since.
+    is_down: bool,
+    /// Since when publishes have been in flight without any answer.
+    unanswered_since: Option<Instant>,
     options: ForwardOptions,
     rewrite: Rewrite<'a>,
     /// Deliveries that have left the source's inbox and are not taken yet, and their size.
@@ -85,6 +98,8 @@ pub struct Forwarder<'a> {
     outcomes: Vec<Outcome>,
     unconfirmed: Unconfirmed,
     acks: SourceAcks,
+    /// With `OnPublish`, the tags whose publish has failed. They are acknowledged when confirmed.
+    unpublished: Vec<u64>,
     /// The number of deliveries that have been published or dropped.
     taken: u64,
     /// Whether further deliveries are taken.
@@ -98,6 +113,10 @@ struct Turn {
     published_bytes: usize,
     backpressure: Backpressure,
     is_throttled: bool,
+    /// Whether the destination has answered a publish.
+    is_answered: bool,
+    /// Whether it has answered none for [`CONFIRM_WAIT_MAX`].
+    is_stalled: bool,
 }
 
 impl<'a> Forwarder<'a> {
@@ -121,7 +140,10 @@ impl<'a> Forwarder<'a> {
         Ok(Self {
             context,
             source,
-            destination,
+            destination: Some(destination),
+            reconnect: None,
+            is_down: false,
+            unanswered_since: None,
             options,
             rewrite: Box::new(rewrite),
             received: VecDeque::new(),
@@ -129,10 +151,23 @@ impl<'a> Forwarder<'a> {
             outcomes: Vec::new(),
             unconfirmed: Unconfirmed::new(context.is_retry),
             acks: SourceAcks::new(budget),
+            unpublished: Vec::new(),
             taken: 0,
             is_taking: true,
             memory: context.broker().link_memory(),
         })
+    }
+
+    /// Sets how a destination that fails while the link holds messages is opened again, with the
+    /// link's reconnect delay. Without a delay, [`Forwarder::run`] fails instead.
+    pub(crate) fn reconnect_with<F>(
+        &mut self,
+        delay: Option<Duration>,
+        connect: impl Fn() -> F + Send + 'a,
+    ) where
+        F: Future<Output = Result<Endpoint, LinkError>> + Send + 'a,
+    {
+        self.reconnect = delay.map(|delay| Reconnect::new(delay, connect));
     }
 
     /// Returns the source, to start or cancel its consumer or to change its bindings.
@@ -152,7 +187,9 @@ impl<'a> Forwarder<'a> {
     /// An endpoint has failed, or the source has cancelled the consumer.
     pub async fn run(&mut self) -> Result<ForwardEnd, LinkError> {
         let context = self.context;
-        context.set_running();
+        if !self.is_down {
+            context.set_running();
+        }
         loop {
             if context.stop_reason().is_some() {
                 return Ok(ForwardEnd::Stopped);
@@ -175,7 +212,10 @@ impl<'a> Forwarder<'a> {
     /// # Errors
     /// An endpoint has failed.
     pub async fn finish(mut self) -> Result<(), LinkError> {
-        if let Ok(drained) = timeout(DRAIN_TIMEOUT, self.drain()).await {
+        self.reconnect = None;
+        if self.destination.is_some()
+            && let Ok(drained) = timeout(DRAIN_TIMEOUT, self.drain()).await
+        {
             drained?;
         }
         self.is_taking = false;
@@ -224,28 +264,72 @@ impl<'a> Forwarder<'a> {
         let mut turn = Turn::default();
         // A source that has failed delivers its unacknowledged messages again.
         self.is_taking &= self.options.ack_mode == AckMode::NoAck || self.source.check().is_ok();
-        let published = self.take_outcomes().and_then(|()| self.publish(&mut turn));
-        self.destination.flush();
+        let published = self.use_destination(&mut turn);
         if published.is_err() {
             self.acks.lift_budget();
         }
         // What was confirmed before a failure is still acknowledged.
         let acked = self.send_acks();
         self.report(&turn);
-        published.map_err(|error| error.context(DESTINATION_FAILED))?;
+        if let Err(error) = published {
+            self.on_destination_failure(error.context(DESTINATION_FAILED))?;
+        }
         let checked = acked.and_then(|()| self.source.check());
         checked.map_err(|error| error.context(SOURCE_FAILED))?;
         Ok(turn)
     }
 
-    fn take_outcomes(&mut self) -> Result<(), LinkError> {
+    /// Takes the confirms and publishes. A destination that fails is closed.
+    fn use_destination(&mut self, turn: &mut Turn) -> Result<(), LinkError> {
+        let Some(mut destination) = self.destination.take() else {
+            return Ok(());
+        };
         let now = Instant::now();
-        self.destination.take_outcomes(&mut self.outcomes);
+        destination.take_outcomes(&mut self.outcomes);
+        turn.is_answered = !self.outcomes.is_empty();
+        let published = self
+            .settle_outcomes(now)
+            .and_then(|()| self.publish(&mut destination, turn));
+        destination.flush();
+        published?;
+        self.destination = Some(destination);
+
+        let is_held_back = turn.backpressure != Backpressure::None || turn.is_throttled;
+        let expects_answer = self.unconfirmed.has_in_flight() && !is_held_back;
+        let since = self
+            .unanswered_since
+            .filter(|_| !turn.is_answered)
+            .unwrap_or(now);
+        self.unanswered_since = expects_answer.then_some(since);
+        turn.is_stalled = expects_answer && now >= since + CONFIRM_WAIT_MAX;
+        // A new connection alone proves nothing, because the same publish may close it again.
+        if self.is_down && (turn.is_answered || turn.is_stalled || !expects_answer) {
+            self.is_down = false;
+            self.context.set_running();
+        }
+        Ok(())
+    }
+
+    /// Keeps the messages for the next connection. Returns the error if the attempt ends instead.
+    fn on_destination_failure(&mut self, error: LinkError) -> Result<(), LinkError> {
+        let has_messages = !self.is_idle();
+        let Some(reconnect) = self.reconnect.as_mut().filter(|_| has_messages) else {
+            return Err(error);
+        };
+        reconnect.on_failure(self.context, &error);
+        self.unconfirmed.restart();
+        (self.is_down, self.unanswered_since) = (true, None);
+        Ok(())
+    }
+
+    fn settle_outcomes(&mut self, now: Instant) -> Result<(), LinkError> {
         let acks_on_confirm = self.options.ack_mode == AckMode::OnConfirm;
         for outcome in self.outcomes.drain(..) {
             self.unconfirmed.on_outcome(outcome, now, |tag| {
                 if acks_on_confirm {
                     self.acks.mark_done(tag);
+                } else if let Some(at) = self.unpublished.iter().position(|own| *own == tag) {
+                    self.acks.mark_done(self.unpublished.swap_remove(at));
                 }
             })?;
         }
@@ -253,8 +337,8 @@ impl<'a> Forwarder<'a> {
         Ok(())
     }
 
-    fn publish(&mut self, turn: &mut Turn) -> Result<(), LinkError> {
-        turn.backpressure = self.destination.check()?;
+    fn publish(&mut self, destination: &mut Endpoint, turn: &mut Turn) -> Result<(), LinkError> {
+        turn.backpressure = destination.check()?;
         if turn.backpressure != Backpressure::None {
             return Ok(());
         }
@@ -263,13 +347,13 @@ impl<'a> Forwarder<'a> {
             false => UNCONFIRMED_BYTES_MAX,
         };
         while turn.published_bytes < TURN_BYTES_MAX && self.unconfirmed.may_publish() {
-            if self.destination.is_throttled() {
+            if destination.is_throttled() {
                 turn.is_throttled = true;
                 break;
             }
             if let Some(message) = self.unconfirmed.next_retry() {
                 turn.published_bytes += message.size();
-                self.destination.publish(message, self.options.mandatory)?;
+                destination.publish(message, self.options.mandatory)?;
                 continue;
             }
             if self.unconfirmed.bytes() >= bytes_max {
@@ -279,7 +363,7 @@ impl<'a> Forwarder<'a> {
                 break;
             };
             turn.published_bytes += delivery.message.size();
-            self.forward(delivery)?;
+            self.forward(destination, delivery)?;
         }
         Ok(())
     }
@@ -297,7 +381,11 @@ impl<'a> Forwarder<'a> {
         Some(delivery)
     }
 
-    fn forward(&mut self, mut delivery: Delivery) -> Result<(), LinkError> {
+    fn forward(
+        &mut self,
+        destination: &mut Endpoint,
+        mut delivery: Delivery,
+    ) -> Result<(), LinkError> {
         let (mode, tag) = (self.options.ack_mode, delivery.tag);
         if mode != AckMode::NoAck {
             self.acks.add(tag);
@@ -305,9 +393,12 @@ impl<'a> Forwarder<'a> {
         let is_done = match (self.rewrite)(&mut delivery.message) {
             Verdict::Drop => mode != AckMode::NoAck,
             Verdict::Forward => {
-                self.destination
-                    .publish(&delivery.message, self.options.mandatory)?;
+                let published = destination.publish(&delivery.message, self.options.mandatory);
                 self.unconfirmed.add(delivery);
+                if published.is_err() && mode == AckMode::OnPublish {
+                    self.unpublished.push(tag);
+                }
+                published?;
                 mode == AckMode::OnPublish
             }
         };
@@ -334,7 +425,15 @@ impl<'a> Forwarder<'a> {
         let bytes = waiting_bytes + self.received_bytes + self.unconfirmed.bytes();
         self.memory.set(bytes as u64);
         let (forwarded, refused) = self.unconfirmed.take_counts();
-        let trouble = self.unconfirmed.trouble();
+        if forwarded > 0
+            && let Some(reconnect) = &mut self.reconnect
+        {
+            reconnect.reset_delay();
+        }
+        let trouble = turn
+            .is_stalled
+            .then_some(NO_CONFIRMS)
+            .or(self.unconfirmed.trouble());
         let mut status = self.context.cell.status.lock();
         let counts = &mut status.counts;
         counts.forwarded += forwarded;
@@ -346,7 +445,7 @@ impl<'a> Forwarder<'a> {
             Backpressure::None if turn.is_throttled || trouble.is_some() => Backpressure::Flow,
             signalled => signalled,
         };
-        if status.error.is_some() != trouble.is_some() {
+        if !self.is_down && status.error.as_deref() != trouble {
             status.error = trouble.map(str::to_owned);
             if let Some(error) = trouble {
                 tracing::warn!(vhost = %status.id.vhost, link = status.title, error, "link is held up");
@@ -360,15 +459,29 @@ impl<'a> Forwarder<'a> {
             tokio::task::yield_now().await;
             return;
         }
-        let retry_at = self.unconfirmed.retry_at();
+        let since = self.unanswered_since.filter(|_| !turn.is_stalled);
+        let stalled_at = since.map(|since| since + CONFIRM_WAIT_MAX);
+        let due_at = self
+            .unconfirmed
+            .retry_at()
+            .into_iter()
+            .chain(stalled_at)
+            .min();
         // The source has fewer messages than the limit, so their acks must not wait for the rest.
         let is_starved = self.acks.is_withholding() && self.is_idle();
         let now = Instant::now();
-        tokio::select! {
-            () = self.source.changed(false) => {}
-            () = self.destination.changed(turn.is_throttled) => {}
-            () = sleep_until(retry_at.unwrap_or(now)), if retry_at.is_some() => {}
-            () = sleep_until(now + WITHHOLD_IDLE_MAX), if is_starved => self.acks.lift_budget(),
+        if let Some(destination) = &mut self.destination {
+            tokio::select! {
+                () = self.source.changed(false) => {}
+                () = destination.changed(turn.is_throttled) => {}
+                () = sleep_until(due_at.unwrap_or(now)), if due_at.is_some() => {}
+                () = sleep_until(now + WITHHOLD_IDLE_MAX), if is_starved => self.acks.lift_budget(),
+            }
+        } else if let Some(reconnect) = &mut self.reconnect {
+            tokio::select! {
+                () = self.source.changed(false) => {}
+                opened = reconnect.connected(self.context) => self.destination = Some(opened),
+            }
         }
         // Waking up need not suspend the task, so give other tasks their turn.
         tokio::task::coop::consume_budget().await;

@@ -10,6 +10,7 @@
 //! a definition before it is stored.
 
 mod access;
+mod back_off;
 mod context;
 mod endpoint;
 mod error;

@@ -44,6 +44,7 @@ impl Links {
             broker,
             options,
             cells: Default::default(),
+            cluster_name_lock: Default::default(),
             shutdown: CancellationToken::new(),
             tasks: TaskTracker::new(),
         });

@@ -26,6 +26,8 @@ pub(crate) struct LinkNode {
     pub(crate) options: LinksOptions,
     /// All links of the cluster, including those that other nodes run.
     pub(crate) cells: Mutex<BTreeMap<LinkId, Arc<StatusCell>>>,
+    /// Held while a link stores the cluster name, so that links that start together store it once.
+    pub(crate) cluster_name_lock: tokio::sync::Mutex<()>,
     pub(crate) shutdown: CancellationToken,
     /// The supervisors and the tasks of their links.
     pub(crate) tasks: TaskTracker,

@@ -10,6 +10,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::task::TaskTracker;
 
+use crate::back_off::{DELAY_MIN, report_failure, retry_delay};
 use crate::context::{LinkContext, StopReason, wait_for_stop};
 use crate::error::LinkError;
 use crate::events;
@@ -20,10 +21,6 @@ use crate::status::{LinkState, StatusCell};
 /// How long a running link may take to settle its messages after it is asked to stop.
 const STOP_GRACE: Duration = Duration::from_secs(3);
 const CLEAN_UP_MAX: Duration = Duration::from_secs(10);
-/// The delay after the first failure, and the shortest of all.
-const DELAY_MIN: Duration = Duration::from_millis(100);
-/// The delay doubles up to this, unless the link's own delay is longer.
-const DELAY_MAX: Duration = Duration::from_secs(30);
 /// A link that has been running for this long starts again with the shortest delay.
 const HEALTHY_AFTER: Duration = Duration::from_secs(10);
 
@@ -154,26 +151,13 @@ impl<L: Link> Runner<L> {
 
     /// Reports a failure and waits for the next attempt.
     async fn back_off(&mut self, error: &LinkError, failures: u32) -> Option<StopReason> {
-        let delay = self.link.reconnect_delay();
+        let delay = self.link.reconnect_delay().filter(|_| !error.is_final());
         let delay = delay.map(|base| retry_delay(base, failures));
-        self.report_failure(error, delay);
-        events::publish_status(&self.node.broker, &self.cell);
+        report_failure(&self.node.broker, &self.cell, error, delay);
         tokio::select! {
             reason = self.interrupted() => Some(reason),
             () = sleep(delay.unwrap_or_default()), if delay.is_some() => None,
         }
-    }
-
-    fn report_failure(&self, error: &LinkError, delay: Option<Duration>) {
-        self.cell.set_state(LinkState::Down);
-        let mut status = self.cell.status.lock();
-        status.counts.failures += 1;
-        status.error = Some(error.to_string());
-        let next = match delay {
-            Some(delay) => format!("retrying in {delay:?}"),
-            None => "it stays down until it is restarted".to_owned(),
-        };
-        tracing::warn!(vhost = %status.id.vhost, link = status.title, %error, "link failed; {next}");
     }
 
     async fn clean_up(&self, started_at: Instant) {
@@ -196,31 +180,5 @@ impl<L: Link> Runner<L> {
             vhost = %status.id.vhost, link = status.title, %error,
             "failed to delete what a removed link had declared on the other broker"
         );
-    }
-}
-
-/// Returns the delay after this many failures in a row.
-// rabbitmq: the first restart is immediate
-fn retry_delay(base: Duration, failures: u32) -> Duration {
-    let Some(doublings) = failures.checked_sub(2) else {
-        return DELAY_MIN;
-    };
-    let doubled = base.max(DELAY_MIN).saturating_mul(1 << doublings.min(16));
-    doubled.min(base.max(DELAY_MAX))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_delay_doubles_up_to_a_limit() {
-        let delays = |base: u64| {
-            [1, 2, 3, 5, u32::MAX]
-                .map(|failures| retry_delay(Duration::from_secs(base), failures).as_millis())
-        };
-        assert_eq!(delays(5), [100, 5_000, 10_000, 30_000, 30_000]);
-        assert_eq!(delays(60), [100, 60_000, 60_000, 60_000, 60_000]);
-        assert_eq!(delays(0), [100, 100, 200, 800, 30_000]);
     }
 }

@@ -132,6 +132,28 @@ impl Shovel {
         Ok(endpoint)
     }
 
+    /// Connects to the destination again while the source stays open.
+    async fn reopen_destination(
+        &self,
+        context: &LinkContext,
+        end: &End,
+        trusts_user_ids: bool,
+    ) -> Result<Endpoint, LinkError> {
+        let destination = self.connect(context, end).await;
+        let mut destination =
+            destination.map_err(|error| error.context(DESTINATION_UNREACHABLE))?;
+        let checked = check_exchange(end, &mut destination).await;
+        checked.map_err(|error| error.context(TOPOLOGY_FAILED))?;
+        if let Some(declaration) = end.declaration() {
+            let declared = destination.ensure_queue(declaration).await;
+            declared.map_err(|error| error.context(TOPOLOGY_FAILED))?;
+        }
+        if trusts_user_ids {
+            destination.trust_user_ids();
+        }
+        Ok(destination)
+    }
+
     /// Connects and forwards. Returns `LimitReached` when the shovel has to be deleted.
     async fn forward(
         &self,
@@ -159,7 +181,8 @@ impl Shovel {
             return Ok(ForwardEnd::LimitReached);
         }
         // This broker has validated the `user_id` of its own messages.
-        if source.uri().is_local() && !definition.properties.sets_user_id() {
+        let trusts_user_ids = source.uri().is_local() && !definition.properties.sets_user_id();
+        if trusts_user_ids {
             destination.trust_user_ids();
         }
         let (options, prefetch) = forward_options(definition, limit);
@@ -176,6 +199,9 @@ impl Shovel {
             Verdict::Forward
         })
         .await?;
+        forwarder.reconnect_with(self.reconnect_delay(), move || {
+            self.reopen_destination(context, &definition.destination, trusts_user_ids)
+        });
         let consumed = forwarder.source().consume(consume, prefetch).await;
         consumed.map_err(|error| error.context("failed to consume from source"))?;
         let end = match deadline {
@@ -288,8 +314,8 @@ impl Link for Shovel {
     }
 }
 
-/// Fails if the destination's exchange is missing. Otherwise every attempt would take messages and
-/// give them back, until the delivery limit of a quorum queue drops them.
+/// Fails if the destination's exchange is missing, so that no messages are taken or published
+/// that cannot arrive.
 async fn check_exchange(end: &End, destination: &mut Endpoint) -> Result<(), LinkError> {
     let Some(name) = end.exchange.as_deref().filter(|name| !name.is_empty()) else {
         return Ok(());

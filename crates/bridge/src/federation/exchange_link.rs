@@ -161,6 +161,7 @@ fn may_share_buffer(link: &FederationLink, other: &FederationLink) -> bool {
 /// depend on the node that runs the link or on a host name that may change.
 async fn fix_cluster_name(context: &LinkContext) -> Result<(), LinkError> {
     let (broker, options) = (context.broker(), &context.node.options);
+    let _storing = context.node.cluster_name_lock.lock().await;
     let is_stored = broker.metadata().cluster_name().is_some();
     if is_stored || options.is_cluster_name_configured {
         return Ok(());
@@ -252,7 +253,10 @@ impl<'a> Attempt<'a> {
             mandatory: false,
             limit: None,
         };
-        let forwarder = Forwarder::new(context, source, destination, options, rewrite).await?;
+        let mut forwarder = Forwarder::new(context, source, destination, options, rewrite).await?;
+        forwarder.reconnect_with(Some(upstream.reconnect_delay), move || {
+            link.connect_local(context)
+        });
         Ok(Self {
             link,
             exchange,

@@ -81,6 +81,9 @@ pub(super) async fn run(
         limit: None,
     };
     let mut forwarder = Forwarder::new(context, source, destination, options, rewrite).await?;
+    forwarder.reconnect_with(Some(upstream.reconnect_delay), move || {
+        link.connect_local(context)
+    });
     let consume = Consume {
         queue: remote,
         consumer_tag: ConsumerTag::new(link.consumer_tag(upstream)),

@@ -160,6 +160,20 @@ impl Unconfirmed {
         retries.sort_by_key(|entry| entry.delivery.tag);
     }
 
+    /// Makes all messages due, in their original order, for a new channel. The window starts at one.
+    pub(super) fn restart(&mut self) {
+        self.retries.extend(self.in_flight.drain(..).flatten());
+        self.retries.extend(self.refused.drain(..));
+        let retries = self.retries.make_contiguous();
+        retries.sort_by_key(|entry| entry.delivery.tag);
+        for entry in retries {
+            entry.is_returned = false;
+        }
+        (self.first_sequence, self.after_last_return) = (1, 0);
+        (self.in_flight_count, self.window) = (0, 1);
+        (self.retry_at, self.is_halted) = (None, false);
+    }
+
     /// Calls `accepted` with the delivery tag of each message that the destination has accepted.
     pub(super) fn on_outcome(
         &mut self,
@@ -385,6 +399,20 @@ mod tests {
             confirm(&mut unconfirmed, sequence, false);
         }
         assert_eq!(unconfirmed.trouble(), Some(NACKED));
+    }
+
+    #[test]
+    fn a_new_channel_gets_the_unaccepted_messages_in_order() {
+        let mut unconfirmed = with_three();
+        assert_eq!(confirm(&mut unconfirmed, 1, true), [11]);
+        confirm(&mut unconfirmed, 2, false);
+        unconfirmed.restart();
+        for (sequence, tag) in [(1, 12), (2, 13)] {
+            assert!(unconfirmed.may_publish());
+            assert_eq!(unconfirmed.next_retry(), Some(&message(tag)));
+            assert_eq!(confirm(&mut unconfirmed, sequence, true), [u64::from(tag)]);
+        }
+        assert_eq!((unconfirmed.len(), unconfirmed.bytes()), (0, 0));
     }
 
     #[test]

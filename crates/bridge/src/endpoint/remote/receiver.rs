@@ -96,9 +96,12 @@ impl Receiver {
         };
         let (size, limit) = (header.body_size, self.max_message_size);
         if size > limit {
-            return Err(LinkError::new(format!(
-                "a message of {size} bytes is larger than limits.max_message_size ({limit})"
-            )));
+            let error = LinkError::new(format!(
+                "a message of {size} bytes is larger than limits.max_message_size ({limit}); \
+                 remove the message or raise the limit, then restart the link"
+            ));
+            // Each further attempt would count towards the source's delivery limit.
+            return Err(error.into_final());
         }
         partial.message.properties = match header.scan.header_encoding {
             TableEncoding::Canonical => header.properties.raw().to_vec(),
