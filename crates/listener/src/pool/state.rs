@@ -119,6 +119,8 @@ pub(super) struct State<T> {
     /// The background task has ended.
     pub(super) finished: bool,
     counts: PoolSnapshot,
+    /// The time with all members in use. A sum of floats would depend on how it is divided.
+    at_max: Duration,
     wait_seconds: Histogram,
     hold_seconds: Histogram,
     create_seconds: Histogram,
@@ -152,6 +154,7 @@ impl<T: Member> State<T> {
             is_closed: false,
             finished: false,
             counts: PoolSnapshot::default(),
+            at_max: Duration::ZERO,
             wait_seconds: exporter.histogram("wait_seconds"),
             hold_seconds: exporter.histogram("hold_seconds"),
             create_seconds: exporter.histogram("create_seconds"),
@@ -342,6 +345,7 @@ impl<T: Member> State<T> {
             min: self.limits.min,
             max: self.limits.max,
             waiters: self.waiters(),
+            at_max_seconds: self.at_max.as_secs_f64(),
             ..self.counts.clone()
         }
     }
@@ -415,7 +419,7 @@ impl<T: Member> State<T> {
         let elapsed = now - mem::replace(&mut self.accounted, now);
         self.shrinker.observe(self.holders.len(), elapsed);
         if self.holders.len() >= self.limits.max {
-            self.counts.at_max_seconds += elapsed.as_secs_f64();
+            self.at_max += elapsed;
         }
         now
     }
