@@ -1,5 +1,7 @@
 //! Connects the broker's audit trail to the configured outputs: the event exchange and the file.
 
+use std::path::Path;
+
 use auth::FirstUser;
 use broker::Broker;
 use broker_core::VhostName;
@@ -20,8 +22,7 @@ pub(crate) fn open(
 ) -> Result<Option<AuditFile>, Failure> {
     let audit = &settings.audit;
     if audit.event_exchange {
-        let vhost = audit.event_vhost.as_ref().unwrap_or(&first_user.vhost);
-        broker.enable_event_exchange(VhostName::new(vhost));
+        broker.enable_event_exchange(event_vhost(settings, first_user));
     }
     if audit.event_exchange_for_all_users {
         broker.open_event_exchange_to_all_users();
@@ -29,18 +30,27 @@ pub(crate) fn open(
     let Some(path) = &audit.file else {
         return Ok(None);
     };
-    let opened = AuditFile::open(AuditFileOptions {
-        path: path.clone(),
-        bytes_max: audit.file_size.as_bytes(),
-        files_kept: audit.files_kept,
-        node: wiring::node_name(settings),
-    });
+    let opened = AuditFile::open(file_options(settings, path));
     let file = opened.map_err(|error| Failure::AuditFile {
         path: path.clone(),
         error,
     })?;
     broker.set_audit_sink(file.sink());
     Ok(Some(file))
+}
+
+pub(crate) fn event_vhost(settings: &Settings, first_user: &FirstUser) -> VhostName {
+    let configured = settings.audit.event_vhost.as_ref();
+    VhostName::new(configured.unwrap_or(&first_user.vhost))
+}
+
+pub(crate) fn file_options(settings: &Settings, path: &Path) -> AuditFileOptions {
+    AuditFileOptions {
+        path: path.to_owned(),
+        bytes_max: settings.audit.file_size.as_bytes(),
+        files_kept: settings.audit.files_kept,
+        node: wiring::node_name(settings),
+    }
 }
 
 /// Writes the last records to the file. Call it after the broker has stopped.

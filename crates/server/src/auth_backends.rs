@@ -95,11 +95,15 @@ fn cache_options(settings: &Settings) -> Option<CacheOptions> {
 }
 
 fn http(section: &AuthHttp) -> Result<HttpBackend, String> {
+    HttpBackend::new(http_options(section)?).map_err(|error| error.to_string())
+}
+
+fn http_options(section: &AuthHttp) -> Result<HttpBackendOptions, String> {
     let url = |key: &str, text: &Option<String>| {
         let parsed = text.as_deref().map(str::parse::<HttpUrl>).transpose();
         parsed.map_err(|error| format!("{key}: {error}"))
     };
-    let options = HttpBackendOptions {
+    Ok(HttpBackendOptions {
         user_url: url("user_url", &section.user_url)?.ok_or("user_url is not set")?,
         vhost_url: url("vhost_url", &section.vhost_url)?,
         resource_url: url("resource_url", &section.resource_url)?,
@@ -111,17 +115,20 @@ fn http(section: &AuthHttp) -> Result<HttpBackend, String> {
             section.certificate.clone().zip(section.private_key.clone()),
             section.key_password.as_ref(),
         ),
-    };
-    HttpBackend::new(options).map_err(|error| error.to_string())
+    })
 }
 
 fn ldap(section: &AuthLdap) -> Result<LdapBackend, String> {
     if !LdapBackend::is_valid_filter(&section.member_filter) {
         return Err("member_filter: expected an LDAP filter, such as (member=${user_dn})".into());
     }
+    LdapBackend::new(ldap_options(section)?).map_err(|error| error.to_string())
+}
+
+fn ldap_options(section: &AuthLdap) -> Result<LdapBackendOptions, String> {
     let bind_password = section.bind_password.as_ref().map(revealed);
     let groups = section.groups.iter().map(ldap_group);
-    let options = LdapBackendOptions {
+    Ok(LdapBackendOptions {
         servers: section.servers.clone(),
         starttls: section.starttls,
         tls: tls_options(
@@ -138,8 +145,7 @@ fn ldap(section: &AuthLdap) -> Result<LdapBackend, String> {
         service_account: section.bind_dn.clone().zip(bind_password),
         member_filter: section.member_filter.clone(),
         groups: groups.collect::<Result<_, String>>()?,
-    };
-    LdapBackend::new(options).map_err(|error| error.to_string())
+    })
 }
 
 fn ldap_group(group: &AuthLdapGroup) -> Result<LdapGroup, String> {
@@ -170,4 +176,72 @@ fn tls_options(
 
 fn revealed(secret: &Secret) -> String {
     secret.reveal().to_owned()
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use settings::{Assignment, Sources};
+
+    use super::*;
+
+    /// Keys that others need in order to take effect.
+    const WORKING: [&str; 9] = [
+        "auth_http.user_url=http://localhost/user",
+        "auth_http.certificate=file",
+        "auth_http.private_key=file",
+        "auth_ldap.certificate=file",
+        "auth_ldap.private_key=file",
+        "auth_ldap.lookup_attribute=uid",
+        "auth_ldap.lookup_base=dc=example",
+        "auth_ldap.bind_dn=cn=broker",
+        "auth_ldap.bind_password=secret",
+    ];
+
+    /// Returns the options of the cache and of both back ends, with their secrets.
+    fn wired_options(change: Option<&str>) -> String {
+        let assignments = WORKING.into_iter().chain(change);
+        let sources = Sources {
+            assignments: Vec::from_iter(assignments.map(|text| Assignment::Set(text.to_owned()))),
+            ..Sources::default()
+        };
+        let settings = settings::load(&sources).expect("valid settings").settings;
+        let http = http_options(&settings.auth_http).expect("valid URLs");
+        let ldap = ldap_options(&settings.auth_ldap).expect("valid groups");
+        let tls =
+            |tls: OutgoingTlsOptions| (tls.authorities, tls.client_certificate, tls.key_password);
+        let options = (
+            cache_options(&settings),
+            (
+                http.user_url,
+                http.vhost_url,
+                http.resource_url,
+                http.topic_url,
+            ),
+            (http.uses_post, http.timeout, tls(http.tls)),
+            (ldap.servers, ldap.starttls, ldap.timeout, tls(ldap.tls)),
+            (ldap.user_dn_pattern, ldap.lookup, ldap.service_account),
+            (ldap.member_filter, ldap.groups),
+        );
+        format!("{options:?}")
+    }
+
+    /// Returns whether a key changes the options of the cache, the HTTP or the LDAP back end.
+    pub(crate) fn acts_on(key: &str) -> bool {
+        let Some(("auth_cache" | "auth_http" | "auth_ldap", name)) = key.split_once('.') else {
+            return false;
+        };
+        let value = match name {
+            "ttl" | "timeout" => "7s",
+            "refusals" => "true",
+            "starttls" => "false",
+            "max_entries" => "7",
+            "method" => "get",
+            "servers" => "['ldaps://other']",
+            "user_dn_pattern" | "member_filter" => "(other=${username})",
+            "groups" => "[{dn: other}]",
+            _ if name.ends_with("_url") => "http://other/",
+            _ => "other",
+        };
+        wired_options(None) != wired_options(Some(&format!("{key}={value}")))
+    }
 }

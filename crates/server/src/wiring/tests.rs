@@ -54,6 +54,9 @@ const MIGRATION: &str = include_str!("../../tests/program/migration.rs");
 const TLS: &str = include_str!("../../tests/program/tls.rs");
 const SHOVELS: &str = include_str!("../../../../integration-tests/clients/shovels.rs");
 const FEDERATION: &str = include_str!("../../../../integration-tests/clients/federation.rs");
+const PROXY: &str = include_str!("../../../../integration-tests/clients/proxy_protocol.rs");
+const HTTP_BACKEND: &str = include_str!("../../../../integration-tests/clients/http_backend.rs");
+const AUDIT: &str = include_str!("../../../../integration-tests/clients/audit.rs");
 const LINKS: &str = include_str!("../../../../integration-tests/cluster/link_security.rs");
 const MEMBERS: &str = include_str!("../../../../integration-tests/cluster/replicas.rs");
 const MEMBERSHIP: &str = include_str!("../../../../integration-tests/cluster/membership.rs");
@@ -137,6 +140,36 @@ const COVERED_BY: &[(&str, &str, &str)] = &[
         "a_file_of_definitions_is_imported_again_when_that_is_asked_for",
     ),
     (
+        "proxy_protocol.listeners",
+        PROXY,
+        "the_address_from_a_trusted_proxy_decides_the_loopback_rule_and_is_listed",
+    ),
+    (
+        "proxy_protocol.trusted_sources",
+        PROXY,
+        "another_source_connects_directly_and_its_header_is_refused",
+    ),
+    (
+        "auth.backends",
+        HTTP_BACKEND,
+        "the_service_decides_logins_and_amqp_permissions",
+    ),
+    (
+        "audit.file",
+        AUDIT,
+        "actions_are_recorded_with_their_actor_and_without_secrets",
+    ),
+    (
+        "audit.event_exchange",
+        AUDIT,
+        "an_imported_binding_creates_the_event_exchange_unless_that_is_turned_off",
+    ),
+    (
+        "audit.event_exchange_for_all_users",
+        AUDIT,
+        "the_event_exchange_needs_a_monitoring_tag_unless_it_is_open_to_all_users",
+    ),
+    (
         "shovels.path",
         SHOVELS,
         "a_configured_shovel_verifies_tls_reads_its_secret_and_follows_the_file",
@@ -217,8 +250,14 @@ fn wired_options(settings: &Settings) -> String {
     let auth = auth_policy(settings);
     let (handle, _) = management::reload_channel();
     let broker = broker_options(settings);
+    let audit_file = crate::audit_outputs::file_options(settings, "file".as_ref());
+    let audit = (
+        audit_file.bytes_max,
+        audit_file.files_kept,
+        crate::audit_outputs::event_vhost(settings, &first),
+    );
     format!(
-        "{:?} {:?} {:?} {:?} {:?} {:?} {:?} {:?} {:?} {:?} {:?}",
+        "{:?} {:?} {:?} {:?} {:?} {:?} {:?} {:?} {:?} {:?} {:?} {audit:?}",
         amqp_options(settings),
         {
             let options = management_options(settings, &[], handle.clone());
@@ -278,6 +317,7 @@ fn no_key_is_dead() {
         let arrives = second.is_some_and(|(key, value)| wired_options(&with(key, value)) != plain);
         let seen = COVERED_BY.iter().any(|(seen, ..)| *seen == key);
         let seen = seen || crate::oauth2::tests::acts_on(&key);
+        let seen = seen || crate::auth_backends::tests::acts_on(&key);
         assert!(arrives || seen, "nobody acts on {key}");
     }
 }
