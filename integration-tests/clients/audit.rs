@@ -5,8 +5,8 @@ use std::process::Command;
 use integration_tests::http::Http;
 use integration_tests::request::{exchange_bind, queue_bind};
 use integration_tests::{
-    BrokerProcess, Connection, ConsumerSpec, Login, QueueSpec, SettingsFile, Table, own_broker,
-    programs,
+    BrokerProcess, Connection, ConsumerSpec, Login, QueueSpec, SettingsFile, Table, expect_soon,
+    own_broker, programs,
 };
 use serde_json::{Value, json};
 
@@ -73,7 +73,11 @@ fn actions_are_recorded_with_their_actor_and_without_secrets() {
         stranger.send(0, &Login::of("eve", SECRET).start_ok());
         assert_eq!(stranger.expect_close(0).code, 403);
         stranger.drop_socket();
-        let name = http.ok("GET", "/api/connections", None)[0]["name"].clone();
+        let listed_name = || http.ok("GET", "/api/connections", None)[0]["name"].clone();
+        expect_soon("the connection is listed", &true, || {
+            listed_name().is_string()
+        });
+        let name = listed_name();
         http.ok("DELETE", "/api/connections/username/ann", None);
         connection.drop_socket();
 

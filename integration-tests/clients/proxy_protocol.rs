@@ -5,7 +5,8 @@ use std::net::{SocketAddr, TcpStream};
 
 use integration_tests::connection::{PATIENCE, PROTOCOL_HEADER, open};
 use integration_tests::http::Http;
-use integration_tests::{BrokerProcess, Connection, Login, own_broker};
+use integration_tests::{BrokerProcess, Connection, Login, expect_soon, own_broker};
+use serde_json::json;
 
 const TEXT_HEADER: &[u8] = b"PROXY TCP4 192.0.2.7 192.0.2.1 4000 5672\r\n";
 /// The same addresses in version 2.
@@ -64,11 +65,9 @@ fn the_address_from_a_trusted_proxy_decides_the_loopback_rule_and_is_listed() {
         local.wait_for(0, &["connection.open-ok"]);
 
         let get = |path: &str| get_as_guest(&broker, b"PROXY UNKNOWN\r\n", path);
-        let connections = get("/api/connections");
-        assert!(
-            connections.contains("127.0.0.9:4001 -> 192.0.2.1:5672"),
-            "{connections}"
-        );
+        expect_soon("the connection is listed", &true, || {
+            get("/api/connections").contains("127.0.0.9:4001 -> 192.0.2.1:5672")
+        });
         let audit = get("/api/audit");
         assert_eq!(
             audit.matches(r#""address":"192.0.2.7:4000""#).count(),
@@ -90,9 +89,8 @@ fn another_source_connects_directly_and_its_header_is_refused() {
         }
         let _direct = Connection::open(broker.address());
         let http = Http::new(broker.management().expect("The HTTP API is on."));
-        assert_eq!(
-            http.ok("GET", "/api/connections", None)[0]["peer_host"],
-            "127.0.0.1"
-        );
+        expect_soon("the client's address", &json!("127.0.0.1"), || {
+            http.ok("GET", "/api/connections", None)[0]["peer_host"].clone()
+        });
     });
 }

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::{Child, Command};
 
 use integration_tests::http::Http;
-use integration_tests::{BrokerProcess, Connection, say};
+use integration_tests::{BrokerProcess, Connection, expect_soon, say};
 use serde_json::{Value, json};
 
 const HAPROXY: &str = "/usr/sbin/haproxy";
@@ -96,14 +96,11 @@ fn clients_behind_haproxy_have_their_own_addresses() {
         let client = Connection::open(proxy.address).into_stream();
         let own = client.local_addr().expect("It is connected.");
         let name = format!("{own} -> {}", proxy.address);
-        let listed = direct.ok("GET", "/api/connections", None);
-        let found = items(&listed).find(|connection| connection["name"] == name);
-        let encrypted = found.and_then(|connection| connection["ssl"].as_bool());
-        assert_eq!(
-            encrypted,
-            Some(is_encrypted),
-            "{options}: {name} in {listed}"
-        );
+        expect_soon(&format!("{options}: {name}"), &Some(is_encrypted), || {
+            let listed = direct.ok("GET", "/api/connections", None);
+            let found = items(&listed).find(|connection| connection["name"] == name);
+            found.and_then(|connection| connection["ssl"].as_bool())
+        });
     }
 
     let proxy = Proxy::start(directory, management, "send-proxy-v2");

@@ -469,7 +469,7 @@ fn streams_shovels_and_federation_are_imported_without_a_warning() {
             "vhosts": [{"name": "v", "metadata": {"default_queue_type": "stream"}}],
             "policies": [
                 {"vhost": "v", "name": "f", "pattern": "", "definition": {"federation-upstream": "u"}},
-                {"vhost": "v", "name": "r", "pattern": "", "apply-to": "streams", "definition": {"max-age": "1D"}},
+                {"vhost": "v", "name": "r", "pattern": "", "priority": 1, "apply-to": "streams", "definition": {"max-age": "1D"}},
             ],
             "parameters": [
                 {"vhost": "v", "component": "shovel", "name": "s", "value": {}},
