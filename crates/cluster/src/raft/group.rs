@@ -33,10 +33,6 @@ use crate::machine::{Abandoned, SnapshotMachine};
 /// member that is receiving a snapshot.
 const KEPT_FOR_SNAPSHOT_BYTES_MAX: usize = 512 << 20;
 
-/// openraft syncs each of a leader's entries on its own, and every entry costs several frames, so
-/// more entries in flight only make each of them smaller.
-const IN_FLIGHT_WHEN_BUSY: usize = 2;
-
 /// A replica group with members on several nodes.
 pub struct RaftGroup<M: SnapshotMachine> {
     shared: Arc<GroupState<M>>,
@@ -276,16 +272,6 @@ impl<M: SnapshotMachine> ReplicaGroup<M::Context> for RaftGroup<M> {
 
     fn in_flight(&self) -> usize {
         self.shared.in_flight.load(Ordering::Acquire)
-    }
-
-    fn in_flight_when_busy(&self) -> usize {
-        static N: OnceLock<usize> = OnceLock::new(); // EXPERIMENT
-        return *N.get_or_init(|| {
-            std::env::var("X_FLIGHT")
-                .ok()
-                .and_then(|n| n.parse().ok())
-                .unwrap_or(IN_FLIGHT_WHEN_BUSY)
-        }); // EXPERIMENT
     }
 
     fn has_capacity(&self) -> bool {
