@@ -7,6 +7,9 @@
 //! A *live* setting is one that can change at run time (see [`live_keys`]). Those that concern
 //! connections apply to clients that connect afterwards. Changes to all other settings are reported
 //! as requiring a restart.
+//!
+//! The status is updated before the outcome is logged or announced, so that a client which reacts
+//! to the log line or the event finds the same outcome in the HTTP API and the metrics.
 
 mod debounce;
 mod fingerprints;
@@ -40,6 +43,8 @@ use fingerprints::{
     policies_fingerprint,
 };
 use live_keys::{is_live, merge_live};
+
+const POLICIES_REFUSED: &str = "failed to apply the policy files; policies are unchanged";
 
 /// The components of a running broker that accept new settings.
 pub(crate) struct LiveComponents {
@@ -225,8 +230,8 @@ impl<'a> Reloader<'a> {
             self.applied_policies = None;
             let fault =
                 "another node has applied different policy files; give all nodes the same files";
-            tracing::error!(fault, "this node's policy files are no longer in effect");
-            self.report_policy_errors(vec![fault.to_owned()]);
+            let summary = "this node's policy files are no longer in effect";
+            self.report_policy_errors(summary, vec![fault.to_owned()]);
         }
     }
 
@@ -242,6 +247,10 @@ impl<'a> Reloader<'a> {
 
     fn report_configuration_errors(&self, errors: impl Iterator<Item = String>) {
         let errors: Vec<String> = errors.collect();
+        self.requests.update_status(|status| {
+            status.configuration.failures += 1;
+            status.configuration.faults.clone_from(&errors);
+        });
         for fault in &errors {
             tracing::error!(
                 fault,
@@ -251,10 +260,6 @@ impl<'a> Reloader<'a> {
         self.components
             .broker
             .emit_reload_event(ReloadEvent::ConfigurationRefused, &errors.join("; "));
-        self.requests.update_status(|status| {
-            status.configuration.failures += 1;
-            status.configuration.faults = errors;
-        });
     }
 
     fn apply_configuration(&mut self, loaded: LoadedSettings) {
@@ -295,6 +300,13 @@ impl<'a> Reloader<'a> {
             links.set_file_parameters(link_parameters);
         }
         self.settings = wanted;
+        self.requests.update_status(|status| {
+            status.configuration.files = display_paths(&loaded.files);
+            status.configuration.loads += 1;
+            status.configuration.faults.clear();
+            status.certificate_faults.clear();
+            status.restart_needed.clone_from(&restart);
+        });
         config_warnings::log(&loaded);
         tracing::info!(
             log_level = self.settings.log.level,
@@ -310,13 +322,6 @@ impl<'a> Reloader<'a> {
                 "some changed settings take effect only after a restart"
             );
         }
-        self.requests.update_status(|status| {
-            status.configuration.files = display_paths(&loaded.files);
-            status.configuration.loads += 1;
-            status.configuration.faults.clear();
-            status.certificate_faults.clear();
-            status.restart_needed = restart;
-        });
     }
 
     /// Applies changed alarm thresholds and disk limits immediately.
@@ -352,22 +357,22 @@ impl<'a> Reloader<'a> {
         }
         match self.components.reload_tls(&self.settings) {
             Ok(()) => {
+                self.requests
+                    .update_status(|status| status.certificate_faults.clear());
                 tracing::info!("certificates reloaded");
                 self.components
                     .broker
                     .emit_reload_event(ReloadEvent::CertificatesReloaded, "");
-                self.requests
-                    .update_status(|status| status.certificate_faults.clear());
             }
             Err(error) => {
-                tracing::error!(%error, "failed to reload the TLS certificates; keeping the previous ones");
-                self.components
-                    .broker
-                    .emit_reload_event(ReloadEvent::CertificatesRefused, &error.to_string());
                 self.requests.update_status(|status| {
                     status.configuration.failures += 1;
                     status.certificate_faults = vec![error.to_string()];
                 });
+                tracing::error!(%error, "failed to reload the TLS certificates; keeping the previous ones");
+                self.components
+                    .broker
+                    .emit_reload_event(ReloadEvent::CertificatesRefused, &error.to_string());
             }
         }
     }
@@ -376,27 +381,24 @@ impl<'a> Reloader<'a> {
         match read_policies(self.settings.policies.path.clone()).await {
             Ok(files) => self.apply_policies(files).await,
             Err(error) => {
-                let errors: Vec<String> = error.errors.iter().map(ToString::to_string).collect();
-                for fault in &errors {
-                    tracing::error!(
-                        fault,
-                        "failed to apply the policy files; policies are unchanged"
-                    );
-                }
                 self.pending_policies = None;
-                self.report_policy_errors(errors);
+                let errors = error.errors.iter().map(ToString::to_string).collect();
+                self.report_policy_errors(POLICIES_REFUSED, errors);
             }
         }
     }
 
-    fn report_policy_errors(&self, errors: Vec<String>) {
+    fn report_policy_errors(&self, summary: &str, errors: Vec<String>) {
+        self.requests.update_status(|status| {
+            status.policies.failures += 1;
+            status.policies.faults.clone_from(&errors);
+        });
+        for fault in &errors {
+            tracing::error!(fault, "{summary}");
+        }
         self.components
             .broker
             .emit_reload_event(ReloadEvent::PoliciesRefused, &errors.join("; "));
-        self.requests.update_status(|status| {
-            status.policies.failures += 1;
-            status.policies.faults = errors;
-        });
     }
 
     async fn apply_policies(&mut self, files: PolicyFiles) {
@@ -421,12 +423,12 @@ impl<'a> Reloader<'a> {
         let scope = AuditScope::new(Actor::local(Interface::PolicyFile));
         match scope.run(broker.apply(&change)).await {
             Ok(outcome) => {
+                self.report_policies_loaded(&files);
                 tracing::info!(
                     policies = files.policies.len(),
                     changes = outcome.events.len(),
                     "policy files applied"
                 );
-                self.report_policies_loaded(&files);
                 self.applied_policies = Some((files, broker.metadata().version()));
             }
             Err(refusal) => {
@@ -438,11 +440,7 @@ impl<'a> Reloader<'a> {
                     ),
                     other => other.to_string(),
                 };
-                tracing::error!(
-                    fault,
-                    "failed to apply the policy files; policies are unchanged"
-                );
-                self.report_policy_errors(vec![fault]);
+                self.report_policy_errors(POLICIES_REFUSED, vec![fault]);
                 if matches!(
                     refusal,
                     Refusal::VhostNotFound { .. } | Refusal::UpgradeUnfinished { .. }
@@ -454,16 +452,16 @@ impl<'a> Reloader<'a> {
     }
 
     fn report_policies_loaded(&self, files: &PolicyFiles) {
-        config_warnings::log_policies(&self.components.broker.metadata());
-        let files_shown = display_paths(&files.files).join(", ");
-        self.components
-            .broker
-            .emit_reload_event(ReloadEvent::PoliciesReloaded, &files_shown);
         self.requests.update_status(|status| {
             status.policies.files = display_paths(&files.files);
             status.policies.loads += 1;
             status.policies.faults.clear();
         });
+        config_warnings::log_policies(&self.components.broker.metadata());
+        let files_shown = display_paths(&files.files).join(", ");
+        self.components
+            .broker
+            .emit_reload_event(ReloadEvent::PoliciesReloaded, &files_shown);
     }
 }
 
