@@ -236,12 +236,12 @@ fn a_migration_loses_nothing_although_each_broker_is_killed() {
         catch_up(&orders, &load, &mut received);
         orders.connection().close();
 
+        // The publisher has just reconnected, and a new connection is not listed at once.
+        expect_soon("the number of clients on the source", &Some(1), || {
+            let status = report(migrate(&source, &target, "status"));
+            status["clients"].as_array().map(Vec::len)
+        });
         let status = report(migrate(&source, &target, "status"));
-        assert_eq!(
-            status["clients"].as_array().map(Vec::len),
-            Some(1),
-            "{status}"
-        );
         assert!(status["messages_left"].as_u64() > Some(0), "{status}");
         expect_exit(69, migrate(&source, &target, "finish"));
         load.is_stopped.store(true, Ordering::SeqCst);
