@@ -19,4 +19,4 @@ pub use endpoint::Endpoint;
 pub use error::ClientError;
 pub use handshake::ServerIdentity;
 pub use options::{ClientOptions, Mechanism, Password, TlsClientOptions};
-pub use uri::{Uri, UriError, redact};
+pub use uri::{Uri, UriError};

@@ -99,18 +99,6 @@ impl fmt::Debug for Uri {
     }
 }
 
-/// Removes everything that may be a login or a query from a URI, even from an invalid one.
-pub fn redact(text: &str) -> String {
-    let is_scheme = |scheme: &str| scheme.bytes().all(|byte| byte.is_ascii_alphanumeric());
-    let (scheme, rest) = match text.split_once("://") {
-        Some((scheme, _)) if is_scheme(scheme) => text.split_at(scheme.len() + "://".len()),
-        _ => ("", text),
-    };
-    let start = rest.rfind('@').map_or(0, |at| at + 1);
-    let end = rest.find('?').unwrap_or(rest.len());
-    format!("{scheme}{}", rest.get(start..end).unwrap_or("..."))
-}
-
 fn split_address(address: &str) -> Result<(Option<String>, Option<u16>), UriError> {
     if address.is_empty() {
         return Ok((None, None));
@@ -198,8 +186,6 @@ mod tests {
         ] {
             let shown = text.parse::<Uri>().map(|uri| format!("{uri} {uri:?}"));
             assert!(!shown.unwrap_or_default().contains("secret"), "{text}");
-            assert!(!redact(text).contains("secret"), "{text}");
         }
-        assert_eq!(redact("amqp://u:p@h/a/b?x=1"), "amqp://h/a/b");
     }
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use amqp::{SHORT_STRING_BYTES_MAX, Table};
-use amqp_client::redact;
+use broker_core::audit::uri_address;
 use broker_core::policy_value::PolicyValue;
 use broker_core::value_checks::table_of;
 
@@ -188,7 +188,7 @@ impl<'a> ParameterReader<'a> {
             match text.parse::<LinkUri>() {
                 Ok(uri) => uris.push(uri),
                 Err(why) => {
-                    let mut shown = redact(text);
+                    let mut shown = uri_address(text);
                     shown.truncate(shown.floor_char_boundary(FAULT_BYTES_MAX / 2));
                     self.fault(format!("\"{shown}\" not a valid URI: {why}"));
                 }

@@ -5,8 +5,9 @@ use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
 
-use amqp_client::{ClientOptions, Endpoint, Mechanism, Password, Uri, UriError, redact};
+use amqp_client::{ClientOptions, Endpoint, Mechanism, Password, Uri, UriError};
 use broker_core::VhostName;
+use broker_core::audit::uri_address;
 use broker_core::policy_value::PolicyValue;
 
 /// The client property `product` of links.
@@ -145,7 +146,7 @@ fn number<N: FromStr>(key: &str, value: &str) -> Result<N, String> {
 pub fn without_secrets(value: &PolicyValue) -> PolicyValue {
     match value {
         PolicyValue::Text(text) if text.contains(":/") || text.contains('@') => {
-            PolicyValue::text(redact(text))
+            PolicyValue::text(uri_address(text))
         }
         PolicyValue::List(items) => PolicyValue::List(items.iter().map(without_secrets).collect()),
         PolicyValue::Map(entries) => {

@@ -7,6 +7,7 @@
 mod changes;
 mod login;
 mod redact;
+mod secrets;
 
 use std::net::SocketAddr;
 
@@ -14,7 +15,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::changes::{actions_of, queue_policy_actions};
 pub use self::login::LoginAttempt;
-pub use self::redact::{without_secrets, without_tokens};
+pub use self::secrets::{uri_address, without_secrets, without_tokens};
 use crate::names::{UserName, VhostName};
 use crate::policy_value::PolicyValue;
 

@@ -3,7 +3,8 @@
 
 use std::net::SocketAddr;
 
-use super::redact::{shortened, without_secrets, without_tokens};
+use super::redact::shortened;
+use super::secrets::{without_secrets, without_tokens};
 use super::{Action, Actor, Category, Interface};
 use crate::names::{NAME_BYTES_MAX, UserName};
 

@@ -1,7 +1,6 @@
 //! Copies a free-form value for the audit trail, without its secrets and within a size limit.
 
-use std::borrow::Cow;
-
+use super::secrets::{REDACTED, without_secrets};
 use crate::policy_value::PolicyValue;
 
 /// The approximate size limit of one field. It keeps the headers of an event within a small frame.
@@ -10,7 +9,6 @@ pub(super) const FIELD_BYTES_MAX: usize = 2_048;
 const VALUE_BYTES: usize = 16;
 const DEPTH_MAX: usize = 8;
 
-const REDACTED: &str = "[redacted]";
 const ELLIPSIS: &str = "…";
 
 /// The value of a key that contains one of these words is a secret.
@@ -94,58 +92,6 @@ fn is_secret(key: &str) -> bool {
     SECRET_WORDS.iter().any(|word| key.contains(word))
 }
 
-/// Returns the text without a JSON Web Token, and without the credentials and the query of a URI.
-///
-/// The URI is not parsed, because a password with unescaped delimiters must be removed too.
-pub fn without_secrets(text: &str) -> Cow<'_, str> {
-    if contains_token(text) {
-        return Cow::Borrowed(REDACTED);
-    }
-    let Some((scheme, rest)) = text.split_once("://") else {
-        return Cow::Borrowed(text);
-    };
-    let (location, query) = rest.split_at(rest.find('?').unwrap_or(rest.len()));
-    // Either a password contains `?` or the query contains `@`, so no part is safe to show.
-    if query.contains('@') {
-        return Cow::Owned(format!("{scheme}://{REDACTED}"));
-    }
-    let mut shown = match location.rsplit_once('@') {
-        Some((_, host)) => format!("{scheme}://{REDACTED}@{host}"),
-        None => format!("{scheme}://{location}"),
-    };
-    if !query.is_empty() {
-        shown.push('?');
-        shown.push_str(REDACTED);
-    }
-    Cow::Owned(shown)
-}
-
-/// Replaces each JSON Web Token in the text, and keeps the rest. This is for log lines that quote
-/// the user name of a login, where a misconfigured client sends its token.
-pub fn without_tokens(text: &str) -> String {
-    let mut shown = String::new();
-    for piece in text.split_inclusive(is_separator) {
-        let word = piece.trim_end_matches(is_separator);
-        shown.push_str(if is_token(word) { REDACTED } else { word });
-        shown.push_str(&piece[word.len()..]);
-    }
-    shown
-}
-
-fn contains_token(text: &str) -> bool {
-    text.split(is_separator).any(is_token)
-}
-
-/// A JSON Web Token begins with `{"` in Base64, and has at least three parts.
-fn is_token(word: &str) -> bool {
-    word.starts_with("eyJ") && word.matches('.').count() >= 2
-}
-
-/// Returns whether the character cannot be part of a JSON Web Token.
-fn is_separator(c: char) -> bool {
-    !c.is_ascii_alphanumeric() && !matches!(c, '.' | '-' | '_')
-}
-
 /// Returns at most `bytes_max` bytes of the text, and an ellipsis if there is more.
 pub(super) fn shortened(text: &str, bytes_max: usize) -> String {
     let kept = &text[..text.floor_char_boundary(bytes_max)];
@@ -158,35 +104,6 @@ pub(super) fn shortened(text: &str, bytes_max: usize) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn credentials_and_tokens_are_removed_from_texts() {
-        for (text, shown) in [
-            ("moneyJobs.eu.#", "moneyJobs.eu.#"),
-            ("amqp://host/%2F", "amqp://host/%2F"),
-            ("amqp://ann:pw@host/v", "amqp://[redacted]@host/v"),
-            ("amqp://ann:p@w/x@host", "amqp://[redacted]@host"),
-            ("amqp://ann:p?w@host", "amqp://[redacted]"),
-            ("amqps://host?password=pw", "amqps://host?[redacted]"),
-            ("amqps://host?password=p@w", "amqps://[redacted]"),
-            ("amqp://a:pw@one amqp://b:pw@two", "amqp://[redacted]@two"),
-            ("Bearer eyJhbGciOiJub25lIn0.e30.c2ln", "[redacted]"),
-        ] {
-            assert_eq!(without_secrets(text), shown);
-        }
-    }
-
-    #[test]
-    fn a_refusal_keeps_everything_but_its_tokens() {
-        let refusal = |name: &str| format!("user {name:?}: ldap://host has no uid={name}");
-        assert_eq!(
-            without_tokens(&refusal("eyJhbGciOiJub25lIn0.e30.c2ln")),
-            refusal("[redacted]")
-        );
-        for name in ["", "zoë@mail.example.com", "eyJ.x"] {
-            assert_eq!(without_tokens(&refusal(name)), refusal(name));
-        }
-    }
 
     #[test]
     fn secrets_are_removed_at_every_level() {
