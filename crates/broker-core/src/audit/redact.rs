@@ -1,6 +1,6 @@
 //! Copies a free-form value for the audit trail, without its secrets and within a size limit.
 
-use super::secrets::{REDACTED, without_secrets};
+use super::secrets::{REDACTED, uri_without_secrets, without_secrets};
 use crate::policy_value::PolicyValue;
 
 /// The approximate size limit of one field. It keeps the headers of an event within a small frame.
@@ -29,7 +29,7 @@ pub(super) fn redacted(value: &PolicyValue) -> PolicyValue {
     let mut copier = Copier {
         bytes_left: FIELD_BYTES_MAX,
     };
-    copier.copy(value, 0)
+    copier.copy(value, 0, false)
 }
 
 struct Copier {
@@ -37,14 +37,18 @@ struct Copier {
 }
 
 impl Copier {
-    fn copy(&mut self, value: &PolicyValue, depth: usize) -> PolicyValue {
+    /// `is_uri` says that the value's key names a URI or a list of URIs.
+    fn copy(&mut self, value: &PolicyValue, depth: usize, is_uri: bool) -> PolicyValue {
         self.bytes_left = self.bytes_left.saturating_sub(VALUE_BYTES);
         match value {
+            PolicyValue::Text(text) if is_uri => {
+                PolicyValue::Text(self.text(&uri_without_secrets(text)))
+            }
             PolicyValue::Text(text) => PolicyValue::Text(self.text(&without_secrets(text))),
             PolicyValue::List(_) | PolicyValue::Map(_) if depth == DEPTH_MAX => {
                 PolicyValue::text(ELLIPSIS)
             }
-            PolicyValue::List(items) => PolicyValue::List(self.list(items, depth + 1)),
+            PolicyValue::List(items) => PolicyValue::List(self.list(items, depth + 1, is_uri)),
             PolicyValue::Map(entries) => PolicyValue::Map(self.map(entries, depth + 1)),
             scalar => scalar.clone(),
         }
@@ -56,14 +60,14 @@ impl Copier {
         text.into()
     }
 
-    fn list(&mut self, items: &[PolicyValue], depth: usize) -> Vec<PolicyValue> {
+    fn list(&mut self, items: &[PolicyValue], depth: usize, is_uri: bool) -> Vec<PolicyValue> {
         let mut copies = Vec::new();
         for item in items {
             if self.bytes_left == 0 {
                 copies.push(PolicyValue::text(ELLIPSIS));
                 break;
             }
-            copies.push(self.copy(item, depth));
+            copies.push(self.copy(item, depth, is_uri));
         }
         copies
     }
@@ -81,7 +85,8 @@ impl Copier {
                 break;
             }
             let value = if is_secret(key) { &hidden } else { value };
-            copies.push((self.text(key), self.copy(value, depth)));
+            let is_uri = key.ends_with("uri");
+            copies.push((self.text(key), self.copy(value, depth, is_uri)));
         }
         copies
     }
@@ -115,6 +120,10 @@ mod tests {
         assert_eq!(
             redacted(&value("amqp://ann:pw@host", "pw")),
             value("amqp://[redacted]@host", "[redacted]")
+        );
+        assert_eq!(
+            redacted(&value("amqp:/ann:pw@host", "pw")),
+            value("[redacted]@host", "[redacted]")
         );
     }
 

@@ -68,7 +68,16 @@ pub fn without_secrets(text: &str) -> Cow<'_, str> {
 /// invalid.
 pub fn uri_address(text: &str) -> String {
     let parts = SafeParts::of_uri(text);
-    format!("{}{}", parts.scheme, parts.address.unwrap_or("..."))
+    let address = parts.address.unwrap_or("...");
+    without_tokens(&format!("{}{address}", parts.scheme))
+}
+
+/// Like [`without_secrets`], for a text that is meant as a URI even if it has no valid scheme.
+pub(super) fn uri_without_secrets(text: &str) -> String {
+    match contains_token(text) {
+        true => REDACTED.to_owned(),
+        false => SafeParts::of_uri(text).with_markers(),
+    }
 }
 
 /// Replaces each JSON Web Token in the text, and keeps the rest. This is for log lines that quote
@@ -140,8 +149,10 @@ mod tests {
             ("amqps://h?password=a@secret", "amqps://..."),
             ("amqp:/u:secret@h", "h"),
             ("u:secret://x@h", "h"),
+            ("amqp://h/eyJ0.secret.c2ln", "amqp://h/[redacted]"),
         ] {
             assert_eq!(uri_address(text), address);
+            assert!(!uri_without_secrets(text).contains("secret"), "{text}");
         }
     }
 }
