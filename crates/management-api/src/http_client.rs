@@ -10,7 +10,7 @@ mod tls_connector;
 use std::io::{self, BufRead, BufReader, Read};
 use std::net::IpAddr;
 use std::path::PathBuf;
-use std::sync::{Arc, OnceLock};
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use base64::Engine;
@@ -127,7 +127,7 @@ impl Client {
             let connector =
                 ().chain(ConnectProxyConnector::default())
                     .chain(TcpConnector::default())
-                    .chain(TlsConnector(Arc::new(tls)));
+                    .chain(TlsConnector(tls));
             Agent::with_parts(config, connector, DefaultResolver::default())
         } else {
             config.new_agent()

@@ -32,6 +32,5 @@ pub use load::{ClientCertificates, NamedCertificate, TlsOptions, TlsVersion};
 pub use mutual::MutualTls;
 pub use outgoing::{OutgoingTls, OutgoingTlsOptions};
 pub use server_checks::ServerChecks;
-pub use server_verifier::ServerVerifier;
 pub use stream::ListenerStream;
 pub use tokio_rustls::server::TlsStream;

@@ -1,4 +1,4 @@
-//! TLS for connections that the broker opens to other services, such as an identity provider.
+//! TLS for connections to other services, such as an identity provider or the HTTP API.
 
 use std::io;
 use std::path::PathBuf;
@@ -7,10 +7,11 @@ use std::sync::Arc;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
-use tokio_rustls::rustls::ClientConfig;
+use tokio_rustls::rustls::crypto::CryptoProvider;
 use tokio_rustls::rustls::crypto::aws_lc_rs::default_provider;
-use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName};
-use tokio_rustls::rustls::sign::SingleCertAndKey;
+use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use tokio_rustls::rustls::sign::{CertifiedKey, SingleCertAndKey};
+use tokio_rustls::rustls::{ClientConfig, Error};
 
 use crate::credentials::{certificates, certified_key, trust_anchors};
 use crate::error::TlsError;
@@ -55,20 +56,30 @@ impl OutgoingTls {
                        them, or set `authorities` to a PEM file";
             TlsError::IncompatibleOptions(why.to_owned())
         })?;
-        let builder = ClientConfig::builder_with_provider(provider.clone())
-            .with_safe_default_protocol_versions()
-            .map_err(|error| TlsError::IncompatibleOptions(error.to_string()))?
-            .dangerous()
-            .with_custom_certificate_verifier(Arc::new(verifier));
-        let mut config = match &options.client_certificate {
-            Some((certificate, key)) => {
-                let password = options.key_password.as_deref();
-                let key = certified_key(certificate, key, password, &provider)?;
-                builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(key)))
-            }
-            None => builder.with_no_client_auth(),
+        let password = options.key_password.as_deref();
+        let identity = match &options.client_certificate {
+            Some((certificate, key)) => Some(certified_key(certificate, key, password, &provider)?),
+            None => None,
         };
+        let mut config = client_config(provider, verifier, identity)
+            .map_err(|error| TlsError::IncompatibleOptions(error.to_string()))?;
         config.enable_sni = !checks.ignore_name;
+        Ok(Self(Arc::new(config)))
+    }
+
+    /// Like [`OutgoingTls::load`], for a caller that has read the certificates to trust, and
+    /// optionally a client's certificate chain and its key.
+    ///
+    /// # Errors
+    /// None of the trusted certificates can be parsed, or the key does not fit the chain.
+    pub fn from_der(
+        trusted: Vec<CertificateDer<'static>>,
+        identity: Option<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>)>,
+    ) -> Result<Self, Error> {
+        let provider = Arc::new(default_provider());
+        let verifier = AdjustedVerifier::new(trusted, ServerChecks::default(), provider.clone())?;
+        let identity = identity.map(|(chain, key)| CertifiedKey::from_der(chain, key, &provider));
+        let config = client_config(provider, verifier, identity.transpose()?)?;
         Ok(Self(Arc::new(config)))
     }
 
@@ -86,6 +97,21 @@ impl OutgoingTls {
         let connector = TlsConnector::from(self.config());
         connector.connect(name, stream).await
     }
+}
+
+fn client_config(
+    provider: Arc<CryptoProvider>,
+    verifier: AdjustedVerifier,
+    identity: Option<CertifiedKey>,
+) -> Result<ClientConfig, Error> {
+    let builder = ClientConfig::builder_with_provider(provider)
+        .with_safe_default_protocol_versions()?
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(verifier));
+    Ok(match identity {
+        Some(key) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(key))),
+        None => builder.with_no_client_auth(),
+    })
 }
 
 fn trusted(options: &OutgoingTlsOptions) -> Result<Vec<CertificateDer<'static>>, TlsError> {

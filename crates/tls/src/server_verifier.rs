@@ -20,7 +20,7 @@ use x509_cert::der::Decode;
 
 /// Accepts a certificate that a trusted one has issued, or that is itself trusted.
 #[derive(Debug)]
-pub struct ServerVerifier {
+pub(crate) struct ServerVerifier {
     trusted: Vec<CertificateDer<'static>>,
     chains: Arc<WebPkiServerVerifier>,
 }
@@ -30,7 +30,7 @@ impl ServerVerifier {
     ///
     /// # Errors
     /// None of the certificates can be parsed.
-    pub fn new(
+    pub(crate) fn new(
         trusted: Vec<CertificateDer<'static>>,
         provider: Arc<CryptoProvider>,
     ) -> Result<Self, Error> {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
-use tls::ServerVerifier;
+use tls::OutgoingTls;
 use ureq::tls::{Certificate, ClientCert, PrivateKey, RootCerts, TlsConfig};
 
 use super::{ClientError, ClientOptions};
@@ -64,19 +64,14 @@ pub(super) fn ureq_tls_config(
 pub(super) fn verifying_tls(
     trusted: &[u8],
     identity: Option<(&[u8], &[u8])>,
-) -> Result<rustls::ClientConfig, Box<dyn std::error::Error>> {
+) -> Result<Arc<rustls::ClientConfig>, Box<dyn std::error::Error>> {
     let certificates = |pem: &[u8]| -> Result<Vec<CertificateDer<'static>>, _> {
         CertificateDer::pem_slice_iter(pem).collect::<Result<_, rustls::pki_types::pem::Error>>()
     };
-    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-    let verifier = ServerVerifier::new(certificates(trusted)?, provider.clone())?;
-    let builder = rustls::ClientConfig::builder_with_provider(provider)
-        .with_safe_default_protocol_versions()?
-        .dangerous()
-        .with_custom_certificate_verifier(Arc::new(verifier));
-    Ok(match identity {
-        Some((chain, key)) => builder
-            .with_client_auth_cert(certificates(chain)?, PrivateKeyDer::from_pem_slice(key)?)?,
-        None => builder.with_no_client_auth(),
-    })
+    let trusted = certificates(trusted)?;
+    let identity = match identity {
+        Some((chain, key)) => Some((certificates(chain)?, PrivateKeyDer::from_pem_slice(key)?)),
+        None => None,
+    };
+    Ok(OutgoingTls::from_der(trusted, identity)?.config())
 }
