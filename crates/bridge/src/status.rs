@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use broker_core::{QueueName, VhostName};
 use parking_lot::Mutex;
+use platform::now_ms;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
@@ -154,9 +154,4 @@ impl StatusCell {
         self.settled.store(0, Ordering::Relaxed);
         self.status.lock().counts = LinkCounts::default();
     }
-}
-
-pub(crate) fn now_ms() -> u64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH);
-    u64::try_from(since.unwrap_or_default().as_millis()).unwrap_or(u64::MAX)
 }

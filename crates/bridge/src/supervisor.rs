@@ -18,7 +18,7 @@ use crate::link::{Inactive, Link};
 use crate::node::LinkNode;
 use crate::placement;
 use crate::runner::Runner;
-use crate::status::{LinkCounts, LinkId, LinkState, LinkStatus, StatusCell, now_ms};
+use crate::status::{LinkCounts, LinkId, LinkState, LinkStatus, StatusCell};
 
 /// How often the nodes that can run links are compared, while there is a link.
 pub(crate) const PLACEMENT_INTERVAL: Duration = Duration::from_millis(250);
@@ -196,7 +196,7 @@ impl<L: Link> Supervisor<L> {
             title: description.title,
             node: this_node.and(owner),
             state,
-            since_ms: now_ms(),
+            since_ms: platform::now_ms(),
             error,
             queues: description.queues,
             details: description.details,

@@ -1,21 +1,15 @@
 //! The wall clock, and timestamps in RabbitMQ's format.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
+pub(crate) use platform::now_ms;
+
 /// The Gregorian calendar repeats after 400 years, which have 146,097 days.
 const CYCLE_YEARS: u64 = 400;
 const CYCLE_MS: u64 = 146_097 * 86_400_000;
-
-/// Returns the current time in milliseconds since the epoch.
-pub(crate) fn now_ms() -> u64 {
-    let since = SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .unwrap_or_default();
-    u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
-}
 
 /// Formats a time as ISO 8601 with milliseconds, in UTC.
 pub(crate) fn iso8601(at_ms: u64) -> String {

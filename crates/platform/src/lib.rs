@@ -47,6 +47,12 @@ pub fn host_name() -> String {
     system.nodename().to_string_lossy().into_owned()
 }
 
+/// Returns the milliseconds since the Unix epoch, or zero if the clock is before it.
+pub fn now_ms() -> u64 {
+    let elapsed = std::time::UNIX_EPOCH.elapsed().unwrap_or_default();
+    u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX)
+}
+
 /// Narrows the umask, so that files are created with at most mode 0640 and directories with 0750.
 /// Must be called before any thread is started.
 pub fn keep_new_files_private() {

@@ -16,7 +16,7 @@ mod token;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use async_trait::async_trait;
 use tokio::task::JoinSet;
@@ -138,7 +138,7 @@ impl Backend for OAuth2Backend {
     // rabbitmq: the user name of the login is ignored
     async fn login(&self, login: &Login) -> Result<Identity, BackendError> {
         let secret = login.secret.as_deref().unwrap_or_default();
-        self.verify(secret, now_ms()).await
+        self.verify(secret, platform::now_ms()).await
     }
 
     async fn update_secret(&self, login: &Login) -> Result<Option<Identity>, BackendError> {
@@ -160,11 +160,6 @@ impl Backend for OAuth2Backend {
             false => Err(failures.join("; ")),
         }
     }
-}
-
-fn now_ms() -> u64 {
-    let elapsed = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
-    u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX)
 }
 
 #[cfg(test)]

@@ -7,7 +7,6 @@ use amqp::{Properties, PropertiesBuilder, Table, Value};
 use super::definition::Definition;
 use super::properties::PropertyOverrides;
 use crate::message::Message;
-use crate::status::now_ms;
 
 const SHOVELLED: &str = "x-shovelled";
 const SHOVELLED_TIMESTAMP: &str = "x-shovelled-timestamp";
@@ -82,7 +81,10 @@ impl<'a> Rewriter<'a> {
             headers.push(SHOVELLED, hops);
         }
         if self.adds_timestamp {
-            headers.insert(SHOVELLED_TIMESTAMP, (now_ms() / 1_000).cast_signed());
+            headers.insert(
+                SHOVELLED_TIMESTAMP,
+                (platform::now_ms() / 1_000).cast_signed(),
+            );
         }
     }
 }
