@@ -25,13 +25,11 @@ pub(crate) fn configuration(sources: &Sources) -> Result<(), Failure> {
         for file in &files.files {
             line(&mut told, format_args!("  {}", file.display()));
         }
-        let mut warnings = config_warnings::of_policy_files(&files);
         let change = broker_core::MetadataChange::ReplaceFilePolicies {
             policies: files.policies,
             defaults: files.defaults,
         };
-        warnings.extend(crate::links::policy_warning(&change));
-        for warning in warnings {
+        for warning in config_warnings::of_change(&change) {
             line(&mut told, format_args!("  warning: {warning}"));
         }
     }

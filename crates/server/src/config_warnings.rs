@@ -1,10 +1,9 @@
 //! Warns about the parts of the configuration and of policies that the broker ignores.
 
-use broker_core::Metadata;
-use broker_core::VhostName;
 use broker_core::policy::{PolicyForm, PolicyScope};
-use broker_core::value_checks::max_age_warning;
-use settings::{ConfLine, ConfOutcome, LoadedSettings, PolicyFiles};
+use broker_core::value_checks::{check_federation_keys, max_age_warning};
+use broker_core::{Metadata, MetadataChange, Refusal, VhostName};
+use settings::{ConfLine, ConfOutcome, LoadedSettings};
 
 /// Logs one line for each unused section and unsupported setting, file or plugin, and a summary.
 pub(crate) fn log(loaded: &LoadedSettings) {
@@ -57,20 +56,41 @@ pub(crate) fn log_policies(metadata: &Metadata) {
     }
 }
 
-/// Returns a warning if a policy has a key without effect.
-pub(crate) fn of_policy(vhost: &VhostName, policy: &PolicyForm) -> Option<String> {
-    let definition = policy.definition.as_ref()?;
-    max_age_warning(vhost, Some(&*policy.name), |key| definition.get(key))
+/// Returns the warnings about the policies and vhost defaults in a change from a file.
+pub(crate) fn of_change(change: &MetadataChange) -> Vec<String> {
+    let federation = of_federation_keys(change);
+    match change {
+        MetadataChange::SetPolicy { vhost, policy, .. } => federation
+            .into_iter()
+            .chain(of_max_age(vhost, policy))
+            .collect(),
+        MetadataChange::ReplaceFilePolicies { policies, defaults } => {
+            let policies = policies.iter();
+            let policies = policies.filter_map(|own| of_max_age(&own.vhost, &own.policy));
+            let defaults = defaults.iter();
+            let defaults = defaults
+                .filter_map(|own| max_age_warning(&own.vhost, None, |key| own.definition.get(key)));
+            policies.chain(defaults).chain(federation).collect()
+        }
+        _ => Vec::new(),
+    }
 }
 
-/// Returns a warning for each key without effect in the policy files.
-pub(crate) fn of_policy_files(files: &PolicyFiles) -> Vec<String> {
-    let policies = files.policies.iter();
-    let policies = policies.filter_map(|own| of_policy(&own.vhost, &own.policy));
-    let defaults = files.defaults.iter();
-    let defaults =
-        defaults.filter_map(|own| max_age_warning(&own.vhost, None, |key| own.definition.get(key)));
-    policies.chain(defaults).collect()
+/// Returns a warning if a change from a file sets federation keys that the HTTP API would refuse.
+pub(crate) fn of_federation_keys(change: &MetadataChange) -> Option<String> {
+    let Err(Refusal::InvalidPolicy { policy, vhost, why }) = check_federation_keys(change) else {
+        return None;
+    };
+    let why = why.to_string();
+    let why = why.trim_start_matches("Validation failed").trim();
+    Some(format!(
+        "policy '{policy}' in vhost '{vhost}' may not federate as intended: {why}"
+    ))
+}
+
+fn of_max_age(vhost: &VhostName, policy: &PolicyForm) -> Option<String> {
+    let definition = policy.definition.as_ref()?;
+    max_age_warning(vhost, Some(&*policy.name), |key| definition.get(key))
 }
 
 #[cfg(test)]
@@ -85,7 +105,11 @@ mod tests {
                     - {name: zero, pattern: s, definition: {max-age: 0s}}\n      \
                     - {name: week, pattern: t, definition: {max-age: 7D}}\n";
         std::fs::write(&path, text).expect("written");
-        let warnings = of_policy_files(&settings::load_policies(&path).expect("valid"));
+        let files = settings::load_policies(&path).expect("valid");
+        let warnings = of_change(&MetadataChange::ReplaceFilePolicies {
+            policies: files.policies,
+            defaults: files.defaults,
+        });
         assert_eq!(warnings.len(), 2, "{warnings:?}");
         assert!(warnings[0].contains("policy 'zero' of vhost '/' has no effect"));
         assert!(warnings[1].contains("the defaults of vhost '/' has no effect"));

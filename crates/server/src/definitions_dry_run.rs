@@ -35,10 +35,7 @@ impl DryRun {
                 continue;
             };
             self.warn_if_invalid_link(change);
-            if let MetadataChange::SetPolicy { vhost, policy, .. } = change {
-                self.warnings
-                    .extend(config_warnings::of_policy(vhost, policy));
-            }
+            self.warnings.extend(config_warnings::of_change(change));
             let applied =
                 value_checks::check_change(change).and_then(|()| self.metadata.apply(change));
             let Err(error) = progress.finish(pending, applied, &self.metadata) else {
@@ -60,7 +57,6 @@ impl DryRun {
     /// A start stores an invalid link and lists it as failed, so that a file which release 0.1.0
     /// accepted does not keep the node down.
     fn warn_if_invalid_link(&mut self, change: &MetadataChange) {
-        self.warnings.extend(crate::links::policy_warning(change));
         if let MetadataChange::SetParameter {
             component,
             vhost,

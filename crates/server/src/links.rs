@@ -4,7 +4,6 @@ use std::path::Path;
 
 use bridge::{FileParameter, Links, LinksOptions};
 use broker::Broker;
-use broker_core::{MetadataChange, Refusal, value_checks};
 use settings::{DeclaredLink, Fingerprint, LinkFile, Settings, SettingsError};
 
 use crate::wiring;
@@ -49,20 +48,6 @@ pub(crate) fn read_link_files(settings: &Settings) -> Result<Vec<FileParameter>,
 /// Returns the fingerprint by which a change of the files is detected.
 pub(crate) fn link_files_fingerprint(settings: &Settings) -> Fingerprint {
     Fingerprint::of_files(files(settings).map(|(_, path)| path))
-}
-
-/// Returns a warning if a change from a file sets federation keys that the HTTP API would refuse.
-pub(crate) fn policy_warning(change: &MetadataChange) -> Option<String> {
-    let Err(Refusal::InvalidPolicy { policy, vhost, why }) =
-        value_checks::check_federation_keys(change)
-    else {
-        return None;
-    };
-    let why = why.to_string();
-    let why = why.trim_start_matches("Validation failed").trim();
-    Some(format!(
-        "policy '{policy}' in vhost '{vhost}' may not federate as intended: {why}"
-    ))
 }
 
 /// Starts the links. They are clients, so the policies must be in effect by now.

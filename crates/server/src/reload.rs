@@ -417,7 +417,7 @@ impl<'a> Reloader<'a> {
             policies: files.policies.clone(),
             defaults: files.defaults.clone(),
         };
-        if let Some(warning) = crate::links::policy_warning(&change) {
+        if let Some(warning) = config_warnings::of_federation_keys(&change) {
             tracing::warn!("{warning}");
         }
         let scope = AuditScope::new(Actor::local(Interface::PolicyFile));
