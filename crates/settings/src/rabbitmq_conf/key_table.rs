@@ -48,7 +48,7 @@ fn the_documented_tables_are_current() {
     let page = std::fs::read_to_string(&path).expect("the page exists");
     let (head, rest) = page.split_once(BEGIN).expect("the first marker");
     let (_, tail) = rest.split_once(END).expect("the second marker");
-    let (keys, options) = (table(KEYS), table(TLS_OPTIONS));
+    let (keys, options) = (table(&KEYS.concat()), table(TLS_OPTIONS));
     let wanted = format!("{head}{BEGIN}\n{keys}\n### TLS options\n\n{options}\n{END}{tail}");
     if std::env::var_os("REGENERATE_DOCS").is_some() {
         return std::fs::write(&path, wanted).expect("the page is writable");
@@ -60,7 +60,7 @@ fn the_documented_tables_are_current() {
 #[test]
 fn every_rule_maps_to_an_existing_key() {
     let known = Keys::new().all();
-    for (names, rule) in KEYS.iter().chain(TLS_OPTIONS) {
+    for (names, rule) in KEYS.iter().copied().flatten().chain(TLS_OPTIONS) {
         if let Rule::Value(key, _) | Rule::Path(key) | Rule::Combined(key, _) = *rule {
             assert!(known.iter().any(|known| known == key), "{names}: {key}");
         }
