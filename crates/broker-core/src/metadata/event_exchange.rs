@@ -3,12 +3,9 @@
 //! It is not a standard exchange. A change of its own creates it, because an earlier release
 //! refuses a binding to it, and that binding must stay refused in every replay.
 
-use std::sync::Arc;
-
 use amqp::Table;
 
 use super::event::MetadataEvent;
-use super::exchange::with_policy;
 use super::record::ExchangeRecord;
 use super::{Metadata, MetadataChange};
 use crate::exchange::ExchangeKind;
@@ -59,13 +56,6 @@ impl Metadata {
             declared_by: None,
             alternate: None,
         };
-        let record = Arc::new(with_policy(record, into));
-        into.put_exchange(record.clone());
-        self.exchange_count += 1;
-        events.push(MetadataEvent::ExchangeDeclared {
-            record,
-            created: true,
-        });
-        Ok(())
+        self.add_exchange(record, events)
     }
 }

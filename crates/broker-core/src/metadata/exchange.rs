@@ -129,7 +129,6 @@ impl Metadata {
         };
         let delay_store =
             (kind == ExchangeKind::DelayedMessage).then(|| self.allocate_delay_store());
-        let into = self.vhost_mut(vhost)?;
         let record = ExchangeRecord {
             vhost: vhost.clone(),
             name: wanted.exchange.clone(),
@@ -143,6 +142,16 @@ impl Metadata {
             declared_by: author.cloned(),
             alternate: None,
         };
+        self.add_exchange(record, events)
+    }
+
+    /// Stores a new exchange with the policy that matches it.
+    pub(super) fn add_exchange(
+        &mut self,
+        record: ExchangeRecord,
+        events: &mut Vec<MetadataEvent>,
+    ) -> Result<()> {
+        let into = self.vhost_mut(&record.vhost)?;
         let record = Arc::new(with_policy(record, into));
         into.put_exchange(record.clone());
         self.exchange_count += 1;
