@@ -394,6 +394,16 @@ mod tests {
         serde_json::from_value(json).unwrap()
     }
 
+    fn metadata_with_vhost() -> (Metadata, VhostName) {
+        let (mut metadata, vhost) = (Metadata::default(), VhostName::new("/"));
+        let put_vhost = MetadataChange::PutVhost {
+            vhost: vhost.clone(),
+            record: VhostRecord::default(),
+        };
+        metadata.apply(&put_vhost).unwrap();
+        (metadata, vhost)
+    }
+
     #[test]
     fn faults_are_named_without_the_password() {
         let (metadata, vhost) = (Metadata::default(), VhostName::new("/"));
@@ -444,12 +454,7 @@ mod tests {
 
     #[test]
     fn a_set_overrides_its_upstreams_and_a_stored_invalid_one_is_unusable() {
-        let (mut metadata, vhost) = (Metadata::default(), VhostName::new("/"));
-        let put_vhost = MetadataChange::PutVhost {
-            vhost: vhost.clone(),
-            record: VhostRecord::default(),
-        };
-        metadata.apply(&put_vhost).unwrap();
+        let (mut metadata, vhost) = metadata_with_vhost();
         for (component, name, json) in [
             (
                 COMPONENT,
@@ -493,12 +498,7 @@ mod tests {
 
     #[test]
     fn a_set_does_not_gain_the_rights_of_the_author_of_its_upstream() {
-        let (mut metadata, vhost) = (Metadata::default(), VhostName::new("/"));
-        let put_vhost = MetadataChange::PutVhost {
-            vhost: vhost.clone(),
-            record: VhostRecord::default(),
-        };
-        metadata.apply(&put_vhost).unwrap();
+        let (mut metadata, vhost) = metadata_with_vhost();
         let user = ParameterAuthor::External(UserName::new("u"));
         let trusting = value(json!([{"upstream": "up", "trust-user-id": true}]));
         assert!(check_set(&metadata, &vhost, "s", &trusting, &user).is_err());
