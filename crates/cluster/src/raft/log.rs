@@ -5,6 +5,7 @@
 //! index* of an entry is `index + 1`.
 
 mod disk;
+mod parallel_write;
 mod raft_storage;
 mod state;
 
@@ -20,6 +21,7 @@ use storage::{Position, StreamId};
 use tokio::sync::{oneshot, watch};
 
 pub use self::disk::{LogDisk, LogDone, LogObserver, control_stream};
+use self::parallel_write::ParallelWrites;
 use self::state::LoggedEntry;
 pub(crate) use self::state::RaftLogState;
 use super::control::{self, ControlRecord};
@@ -39,6 +41,7 @@ struct LogInner {
     applied: OnceLock<watch::Receiver<Option<LogId>>>,
     /// Machine index of the last entry that openraft has committed since the start.
     commit_index: AtomicU64,
+    parallel_writes: ParallelWrites,
 }
 
 impl RaftLog {
@@ -55,6 +58,7 @@ impl RaftLog {
             state: Mutex::new(state),
             applied: OnceLock::new(),
             commit_index: AtomicU64::new(0),
+            parallel_writes: ParallelWrites::default(),
         }))
     }
 
@@ -89,6 +93,10 @@ impl RaftLog {
 
     pub(crate) fn disk(&self) -> &dyn LogDisk {
         &*self.0.disk
+    }
+
+    pub(super) fn parallel_writes(&self) -> &ParallelWrites {
+        &self.0.parallel_writes
     }
 
     /// Returns the journal position of an entry's batch, once it is durable.

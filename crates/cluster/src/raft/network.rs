@@ -20,7 +20,8 @@ use tokio::sync::{RwLock, mpsc};
 
 use super::encoding::{self, Encoded, GroupStopped};
 use super::followers::FollowerAcks;
-use super::inflight_append::InflightAppend;
+use super::inflight_append::{InflightAppend, last_of};
+use super::log::RaftLog;
 use super::transfer::TransferPermit;
 use super::types::{SnapshotContent, SnapshotMeta, TypeConfig, Vote};
 use super::validation::{self, InvalidMessage};
@@ -52,6 +53,7 @@ pub(super) type SnapshotSendLock = Arc<RwLock<()>>;
 pub(super) struct Network {
     pub(super) links: Arc<Links>,
     pub(super) stream: StreamId,
+    pub(super) log: RaftLog,
     pub(super) transfer_permit: TransferPermit,
     pub(super) followers: FollowerAcks,
     pub(super) sending_snapshot: SnapshotSendLock,
@@ -61,6 +63,7 @@ pub(super) struct Network {
 pub(super) struct MemberClient {
     links: Arc<Links>,
     stream: StreamId,
+    log: RaftLog,
     transfer_permit: TransferPermit,
     followers: FollowerAcks,
     sending_snapshot: SnapshotSendLock,
@@ -98,6 +101,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
         MemberClient {
             links: Arc::clone(&self.links),
             stream: self.stream,
+            log: self.log.clone(),
             transfer_permit: self.transfer_permit.clone(),
             followers: self.followers.clone(),
             sending_snapshot: Arc::clone(&self.sending_snapshot),
@@ -268,8 +272,14 @@ impl RaftNetwork<TypeConfig> for MemberClient {
     ) -> Result<AppendEntriesResponse<u64>, CallError<openraft::error::Infallible>> {
         let to = self.to;
         let unreachable = || NotReachable::new(&crate::links::Unreachable(to));
+        self.log.parallel_writes().wait_if_stalled().await;
         if !self.send_append(&request) {
             return Err(unreachable().into());
+        }
+        // openraft already counts this node's own copy. See `log::parallel_write`.
+        if let Some(last) = last_of(&request) {
+            let own_writes = self.log.parallel_writes();
+            own_writes.wait_until_written(last.index).await;
         }
         let replied = match request.entries.is_empty() {
             true => reply_to(&mut self.heartbeat).await,

@@ -100,6 +100,7 @@ impl<M: SnapshotMachine> GroupState<M> {
         let network = Network {
             links: Arc::clone(&self.links),
             stream: self.stream,
+            log: self.log.clone(),
             transfer_permit: self.transfer_permit.clone(),
             followers: self.followers.clone(),
             sending_snapshot: Arc::clone(&self.sending_snapshot),

@@ -1,6 +1,7 @@
 //! Implements openraft's log storage traits for [`RaftLog`].
 
 use std::fmt::Debug;
+use std::io;
 use std::mem;
 use std::ops::RangeBounds;
 use std::sync::atomic::Ordering;
@@ -82,16 +83,25 @@ impl RaftLogStorage<TypeConfig> for RaftLog {
         I: IntoIterator<Item = Entry> + Send,
         I::IntoIter: Send,
     {
+        if self.parallel_writes().has_failed() {
+            let error = io::Error::other("an earlier entry could not be written");
+            return Err(StorageIOError::write_logs(&error).into());
+        }
         let mut entries = entries.into_iter().peekable();
         let mut callback = Some(callback);
         let mut state = self.0.state.lock();
         while let Some(entry) = entries.next() {
-            let last = entries.peek().is_none();
+            let is_last = entries.peek().is_none();
+            let is_early = self.parallel_writes().begin(&state, &entry);
             // The journal reports in order, so the last record's callback covers all before it.
-            let then: LogDone = match callback.take_if(|_| last) {
+            let then: LogDone = match callback.take_if(|_| is_last && !is_early) {
                 Some(callback) => Box::new(move |result| {
                     callback.log_io_completed(result.map(|_| ()));
                 }),
+                None if is_early => {
+                    let log = self.clone();
+                    Box::new(move |result| log.parallel_writes().complete(result.is_ok()))
+                }
                 None => Box::new(|_| {}),
             };
             self.append_entry(&mut state, entry, then)

@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 
-use openraft::EntryPayload;
+use openraft::{EmptyNode, EntryPayload, Membership};
 use storage::Position;
 
 use crate::group::NodeId;
@@ -56,6 +56,16 @@ impl RaftLogState {
     pub(crate) fn last_log_id(&self) -> Option<LogId> {
         let last = self.entries.back().map(|logged| logged.entry.log_id);
         last.or(self.purged)
+    }
+
+    /// Returns the latest members, whether or not they are committed. Takes linear time.
+    pub(super) fn members(&self) -> &Membership<u64, EmptyNode> {
+        let mut newest_first = self.entries.iter().rev();
+        let logged = newest_first.find_map(|logged| match &logged.entry.payload {
+            EntryPayload::Membership(members) => Some(members),
+            EntryPayload::Blank | EntryPayload::Normal(_) => None,
+        });
+        logged.unwrap_or(self.membership.membership())
     }
 
     pub(super) fn get(&self, index: u64) -> Option<&LoggedEntry> {
