@@ -19,6 +19,7 @@
 
 mod adapter;
 mod bootstrap;
+mod commit_notice;
 mod control;
 mod conversion;
 mod divergence;

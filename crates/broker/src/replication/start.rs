@@ -24,6 +24,9 @@ const GROUP_INIT_TIMEOUT: Duration = Duration::from_secs(5);
 
 const GROUP_INIT_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
+/// See [`RaftTimeouts::commit_notice_delay_ms`]. No confirm waits for it.
+const COMMIT_NOTICE_DELAY_MS: u64 = 1;
+
 impl Replication {
     /// Opens the links and the replica groups. The journal must be running.
     pub(crate) fn open(
@@ -129,7 +132,14 @@ impl Replication {
             engine: self.weak_engine.clone(),
             stream,
         });
-        let times = RaftTimeouts::default();
+        let times = RaftTimeouts {
+            // A metadata change is acknowledged only once the followers have applied it.
+            commit_notice_delay_ms: match stream {
+                METADATA_STREAM => 0,
+                _ => COMMIT_NOTICE_DELAY_MS,
+            },
+            ..RaftTimeouts::default()
+        };
         let beginning = match self.metadata_group() {
             _ if self.options.force_new_cluster => StartMode::ForceNewCluster,
             Some(metadata) => StartMode::IfInitialMember(metadata.initial_member(), members),

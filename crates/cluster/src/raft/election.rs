@@ -63,6 +63,7 @@ impl ElectionTimeout {
             heartbeat_ms,
             election_ms_min,
             election_ms_max,
+            ..
         } = self.times;
         let spread = rand::rng().random_range(0..=election_ms_max - election_ms_min);
         Duration::from_millis(election_ms_max + heartbeat_ms + spread)

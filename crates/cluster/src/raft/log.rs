@@ -18,7 +18,7 @@ use std::sync::{Arc, OnceLock};
 use openraft::{EntryPayload, StorageIOError};
 use parking_lot::Mutex;
 use storage::{Position, StreamId};
-use tokio::sync::{oneshot, watch};
+use tokio::sync::{Notify, oneshot, watch};
 
 pub use self::disk::{LogDisk, LogDone, LogObserver, control_stream};
 use self::parallel_write::ParallelWrites;
@@ -42,6 +42,7 @@ struct LogInner {
     /// Machine index of the last entry that openraft has committed since the start.
     commit_index: AtomicU64,
     parallel_writes: ParallelWrites,
+    appended: Notify,
 }
 
 impl RaftLog {
@@ -59,6 +60,7 @@ impl RaftLog {
             applied: OnceLock::new(),
             commit_index: AtomicU64::new(0),
             parallel_writes: ParallelWrites::default(),
+            appended: Notify::new(),
         }))
     }
 
@@ -80,6 +82,17 @@ impl RaftLog {
     pub(crate) fn last_index(&self) -> u64 {
         let last = self.0.state.lock().last_log_id();
         last.map_or(0, |last| last.index + 1)
+    }
+
+    /// Waits until the log has reached this index.
+    pub(super) async fn wait_for_entry(&self, index: u64) {
+        loop {
+            let appended = self.0.appended.notified();
+            if self.last_log_id().is_some_and(|last| last.index >= index) {
+                return;
+            }
+            appended.await;
+        }
     }
 
     /// Returns the bytes of all batches in memory. Takes linear time.

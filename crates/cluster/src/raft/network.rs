@@ -18,6 +18,7 @@ use serde::{Deserialize, Serialize};
 use storage::StreamId;
 use tokio::sync::{RwLock, mpsc};
 
+use super::commit_notice::CommitNotices;
 use super::encoding::{self, Encoded, GroupStopped};
 use super::followers::FollowerAcks;
 use super::inflight_append::{InflightAppend, last_of};
@@ -54,6 +55,7 @@ pub(super) struct Network {
     pub(super) links: Arc<Links>,
     pub(super) stream: StreamId,
     pub(super) log: RaftLog,
+    pub(super) commit_notice_delay: Duration,
     pub(super) transfer_permit: TransferPermit,
     pub(super) followers: FollowerAcks,
     pub(super) sending_snapshot: SnapshotSendLock,
@@ -64,6 +66,7 @@ pub(super) struct MemberClient {
     links: Arc<Links>,
     stream: StreamId,
     log: RaftLog,
+    commit_notices: CommitNotices,
     transfer_permit: TransferPermit,
     followers: FollowerAcks,
     sending_snapshot: SnapshotSendLock,
@@ -102,6 +105,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
             links: Arc::clone(&self.links),
             stream: self.stream,
             log: self.log.clone(),
+            commit_notices: CommitNotices::new(self.commit_notice_delay),
             transfer_permit: self.transfer_permit.clone(),
             followers: self.followers.clone(),
             sending_snapshot: Arc::clone(&self.sending_snapshot),
@@ -272,6 +276,9 @@ impl RaftNetwork<TypeConfig> for MemberClient {
     ) -> Result<AppendEntriesResponse<u64>, CallError<openraft::error::Infallible>> {
         let to = self.to;
         let unreachable = || NotReachable::new(&crate::links::Unreachable(to));
+        if self.commit_notices.is_superseded(&request, &self.log).await {
+            return Ok(AppendEntriesResponse::Success);
+        }
         self.log.parallel_writes().wait_if_stalled().await;
         if !self.send_append(&request) {
             return Err(unreachable().into());
@@ -291,6 +298,9 @@ impl RaftNetwork<TypeConfig> for MemberClient {
         if !matches!(answer, AppendEntriesResponse::HigherVote(_)) {
             let term = request.vote.leader_id().get_term();
             self.followers.accepted(self.to.0, term, call.since);
+        }
+        if matches!(answer, AppendEntriesResponse::Success) {
+            self.commit_notices.record_success(&request, call.since);
         }
         Ok(answer)
     }

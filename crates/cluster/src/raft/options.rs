@@ -12,6 +12,9 @@ pub struct RaftTimeouts {
     pub election_ms_min: u64,
     /// The upper bound of the randomized election timeout, and the length of the leader lease.
     pub election_ms_max: u64,
+    /// How long a leader waits for further entries, which carry its commit index, before it sends
+    /// that index by itself. Followers apply entries that much later.
+    pub commit_notice_delay_ms: u64,
 }
 
 impl Default for RaftTimeouts {
@@ -23,6 +26,7 @@ impl Default for RaftTimeouts {
             heartbeat_ms: 200,
             election_ms_min: 450,
             election_ms_max: 800,
+            commit_notice_delay_ms: 0,
         }
     }
 }

@@ -101,6 +101,7 @@ impl<M: SnapshotMachine> GroupState<M> {
             links: Arc::clone(&self.links),
             stream: self.stream,
             log: self.log.clone(),
+            commit_notice_delay: Duration::from_millis(times.commit_notice_delay_ms),
             transfer_permit: self.transfer_permit.clone(),
             followers: self.followers.clone(),
             sending_snapshot: Arc::clone(&self.sending_snapshot),

@@ -110,6 +110,7 @@ impl RaftLogStorage<TypeConfig> for RaftLog {
         let void = mem::take(&mut state.discarded);
         drop(state);
         drop(void);
+        self.0.appended.notify_waiters();
         if let Some(callback) = callback {
             callback.log_io_completed(Ok(()));
         }

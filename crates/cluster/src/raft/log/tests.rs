@@ -1,14 +1,18 @@
 //! Tests of the Raft log and of the state that it saves.
 
 use std::collections::VecDeque;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::FutureExt;
 use openraft::RaftLogReader;
+use openraft::raft::AppendEntriesRequest;
 use openraft::storage::RaftLogStorage;
+use tokio::time::Instant;
 
 use super::*;
 use crate::group::NodeId;
+use crate::raft::commit_notice::CommitNotices;
 use crate::raft::types::LeaderId;
 
 fn voted(vote: Vote) -> RaftLogState {
@@ -129,6 +133,35 @@ fn nothing_vouches_for_a_state_that_has_arrived_until_it_is_installed() {
         );
         assert_eq!(log.covered(0).0, reached);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_commit_notice_is_left_out_only_for_entries_that_follow_a_recent_acknowledgement() {
+    let blank = |index| Entry {
+        log_id: LogId::new(LeaderId::new(1, 1), index),
+        payload: EntryPayload::Blank,
+    };
+    let request = |previous: Option<u64>, entries| AppendEntriesRequest {
+        vote: Vote::new_committed(1, 1),
+        prev_log_id: previous.map(|index| blank(index).log_id),
+        entries,
+        leader_commit: None,
+    };
+    let mut state = voted(Vote::new_committed(1, 1));
+    assert!(state.put(blank(0), None));
+    let log = RaftLog::new(StreamId(1), state, Arc::new(Unsynced), Arc::new(Unsynced));
+    let mut notices = CommitNotices::new(Duration::from_millis(1));
+    notices.record_success(&request(None, vec![blank(0)]), Instant::now());
+    let (notice, probe) = (request(Some(0), vec![]), request(Some(1), vec![]));
+    assert!(!notices.is_superseded(&notice, &log).await);
+
+    assert!(log.0.state.lock().put(blank(1), None));
+    assert!(notices.is_superseded(&notice, &log).await);
+    assert!(!notices.is_superseded(&probe, &log).await);
+    let entries = request(Some(0), vec![blank(1)]);
+    assert!(!notices.is_superseded(&entries, &log).await);
+    tokio::time::advance(Duration::from_secs(1)).await;
+    assert!(!notices.is_superseded(&notice, &log).await);
 }
 
 #[test]
