@@ -8,6 +8,7 @@
 //! frames, over the connections that a [`Network`] provides.
 
 mod call_ids;
+mod chunks;
 mod error;
 mod frame;
 mod handshake;
@@ -35,6 +36,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 pub use self::call_ids::CallIds;
+pub(crate) use self::chunks::Chunks;
 pub use self::error::LinkError;
 pub(crate) use self::frame::{Frame, LinkFrameKind, OUTCOME_NOT_LEADER};
 pub use self::handshake::{Capability, Secret};
@@ -54,6 +56,10 @@ const ADDRESS_BYTES_MAX: usize = 1_024;
 pub trait Transport: Send + Sync {
     /// Queues a frame. Returns false if the node is unreachable or too much is queued for it.
     fn send(&self, to: NodeId, frame: Bytes) -> bool;
+    /// Like `send`, for a frame in several parts, of which the first has the whole header.
+    fn send_parts(&self, to: NodeId, parts: Vec<Bytes>) -> bool {
+        self.send(to, parts.concat().into())
+    }
     /// Like `send`, for a small frame that may overtake earlier ones.
     fn send_urgent(&self, to: NodeId, frame: Bytes) -> bool {
         self.send(to, frame)
@@ -440,6 +446,11 @@ impl Links {
     pub(crate) fn send_frame(&self, to: NodeId, frame: Bytes) -> bool {
         let transport = self.transport.get();
         transport.is_some_and(|transport| transport.send(to, frame))
+    }
+
+    pub(crate) fn send_parts(&self, to: NodeId, parts: Vec<Bytes>) -> bool {
+        let transport = self.transport.get();
+        transport.is_some_and(|transport| transport.send_parts(to, parts))
     }
 
     /// Returns an id that no other call of this node has used.

@@ -4,10 +4,14 @@
 //! frame = kind u8 · group u32 · number u64 · body
 //! ```
 
-use bytes::{Buf, Bytes};
+use bytes::{Buf, BufMut, Bytes};
 use storage::StreamId;
 
+use super::chunks::Chunks;
+
 const HEADER_BYTES: usize = 13;
+/// Enough for a frame without its batches, in most cases.
+const SMALL_FRAME_BYTES: usize = 256;
 
 /// The body of an `Outcome` frame for a batch that was not appended and may be sent again.
 pub(crate) const OUTCOME_NOT_LEADER: u8 = 2;
@@ -103,19 +107,16 @@ pub(crate) struct Frame {
 
 impl Frame {
     pub(crate) fn write(kind: LinkFrameKind, group: StreamId, number: u64, body: &[u8]) -> Bytes {
-        Self::write_parts(kind, group, number, [body, &[]])
-    }
-
-    pub(crate) fn write_parts(
-        kind: LinkFrameKind,
-        group: StreamId,
-        number: u64,
-        [head, body]: [&[u8]; 2],
-    ) -> Bytes {
-        let mut frame = Self::begin(kind, group, number, head.len() + body.len());
-        frame.extend_from_slice(head);
+        let mut frame = Self::begin(kind, group, number, body.len());
         frame.extend_from_slice(body);
         frame.into()
+    }
+
+    /// Returns the header of a frame whose body may have large parts.
+    pub(crate) fn begin_chunks(kind: LinkFrameKind, group: StreamId, number: u64) -> Chunks {
+        let mut frame = Chunks::with_capacity(SMALL_FRAME_BYTES);
+        frame.copy(&Self::header(kind, group, number));
+        frame
     }
 
     /// Returns the header of a frame, in a buffer that has capacity for a body of `body_bytes`.
@@ -126,10 +127,17 @@ impl Frame {
         body_bytes: usize,
     ) -> Vec<u8> {
         let mut frame = Vec::with_capacity(HEADER_BYTES + body_bytes);
-        frame.push(kind as u8);
-        frame.extend_from_slice(&group.0.to_le_bytes());
-        frame.extend_from_slice(&number.to_le_bytes());
+        frame.extend_from_slice(&Self::header(kind, group, number));
         frame
+    }
+
+    fn header(kind: LinkFrameKind, group: StreamId, number: u64) -> [u8; HEADER_BYTES] {
+        let mut header = [0; HEADER_BYTES];
+        let mut rest = &mut header[..];
+        rest.put_u8(kind as u8);
+        rest.put_u32_le(group.0);
+        rest.put_u64_le(number);
+        header
     }
 
     /// Returns whether the sender of this encoded frame keeps its content and retries if the link

@@ -8,18 +8,18 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::Notify;
 use tokio::time::{self, Instant};
 
+use super::chunks::Chunks;
 use super::error::LinkError;
 use super::handshake::{self, Capability, Secret, VERSIONS};
 use super::identity::NodeIdentity;
 use super::identity_exchange::{self, HandshakeRole};
 use super::network::Network;
 use super::security::LinkStream;
-use super::send_queue::SendQueue;
+use super::send_queue::{QueuedFrame, SendQueue};
 use crate::group::NodeId;
 
 /// The limit of the send queue for one node, which fills when that node stops reading. Above it,
@@ -111,8 +111,8 @@ impl Peer {
         self.version.load(Ordering::Acquire) >= capability.since()
     }
 
-    pub(super) fn push(&self, frame: Bytes, is_urgent: bool) -> bool {
-        let may_refuse = !is_urgent && super::Frame::is_retried(&frame);
+    pub(super) fn push(&self, frame: QueuedFrame, is_urgent: bool) -> bool {
+        let may_refuse = !is_urgent && super::Frame::is_retried(frame.start());
         let mut waiting = self.waiting.lock();
         // Checked under the lock, so that no frame from before a break stays in the queue.
         if !self.up.load(Ordering::Acquire) || waiting.bytes > WAITING_BYTES_MAX && may_refuse {
@@ -138,12 +138,14 @@ impl Peer {
 
     /// Moves the next write into `out`. The other argument and the result are those of
     /// [`SendQueue::take`].
-    pub(super) fn take(&self, can_split: bool, out: &mut BytesMut) -> usize {
+    pub(super) fn take(&self, can_split: bool, out: &mut Chunks) -> usize {
         let mut parts = Vec::new();
         let round_bytes = self.waiting.lock().take(can_split, &mut parts);
         for (prefix, bytes) in parts {
-            out.extend_from_slice(&prefix.to_le_bytes());
-            out.extend_from_slice(&bytes);
+            if let Some(prefix) = prefix {
+                out.copy(&prefix.to_le_bytes());
+            }
+            out.share(&bytes);
         }
         round_bytes
     }

@@ -5,7 +5,7 @@
 //! They are taken in *rounds*: a round is everything that was waiting when the previous one ended.
 
 use std::collections::{BTreeSet, VecDeque};
-use std::mem;
+use std::{mem, vec};
 
 use bytes::Bytes;
 
@@ -20,21 +20,76 @@ pub(super) const MORE_PIECES: u32 = 1 << 31;
 /// Set in the length prefix of the last piece of a frame.
 pub(super) const LAST_PIECE: u32 = 1 << 30;
 
-/// A frame or a piece of one, with its length prefix.
-pub(super) type Part = (u32, Bytes);
+/// Bytes to write, with a length prefix if they begin a frame or a piece.
+pub(super) type Part = (Option<u32>, Bytes);
+
+/// What is left to write of a frame.
+pub(super) struct QueuedFrame {
+    first: Bytes,
+    rest: vec::IntoIter<Bytes>,
+    /// The size of `first` and `rest`.
+    bytes: usize,
+    /// Whether a piece has been taken.
+    is_split: bool,
+    /// The id of the call, if the frame is an `Append`.
+    append_call: Option<u64>,
+}
+
+impl From<Bytes> for QueuedFrame {
+    fn from(frame: Bytes) -> Self {
+        Self::new(frame, vec::IntoIter::default())
+    }
+}
+
+impl From<Vec<Bytes>> for QueuedFrame {
+    fn from(parts: Vec<Bytes>) -> Self {
+        let mut parts = parts.into_iter();
+        Self::new(parts.next().unwrap_or_default(), parts)
+    }
+}
+
+impl QueuedFrame {
+    fn new(first: Bytes, rest: vec::IntoIter<Bytes>) -> Self {
+        Self {
+            bytes: first.len() + rest.as_slice().iter().map(Bytes::len).sum::<usize>(),
+            is_split: false,
+            append_call: Frame::append_call(&first),
+            first,
+            rest,
+        }
+    }
+
+    /// Returns the first part, which has the header.
+    pub(super) fn start(&self) -> &[u8] {
+        &self.first
+    }
+
+    /// Moves the next `count` bytes to `parts`, behind a prefix with their length and `flag`.
+    fn take(&mut self, mut count: usize, flag: u32, parts: &mut Vec<Part>) {
+        let mut prefix = Some(count as u32 | flag);
+        self.bytes -= count;
+        loop {
+            let part = self.first.split_to(count.min(self.first.len()));
+            count -= part.len();
+            parts.push((prefix.take(), part));
+            match (count > 0).then(|| self.rest.next()).flatten() {
+                Some(next) => self.first = next,
+                None => return,
+            }
+        }
+    }
+}
 
 #[derive(Default)]
 pub(super) struct SendQueue {
-    urgent: Vec<Bytes>,
-    waiting: VecDeque<Bytes>,
+    urgent: Vec<QueuedFrame>,
+    waiting: VecDeque<QueuedFrame>,
     /// The bytes in `urgent` and `waiting`.
     pub(super) bytes: usize,
     /// The rest of the current round.
-    round: VecDeque<Bytes>,
+    round: VecDeque<QueuedFrame>,
     /// The size of the whole current round.
     round_bytes: usize,
-    /// How much of the first frame in `round` has been taken.
-    offset: usize,
     /// The ids of the `Append` calls in `waiting` and `round`.
     appends: BTreeSet<u64>,
 }
@@ -42,11 +97,15 @@ pub(super) struct SendQueue {
 impl SendQueue {
     /// Queues a frame, unless it repeats an `Append` call that has not been written completely. A
     /// leader repeats a call that takes long, and on a slow link the copies would pile up.
-    pub(super) fn push(&mut self, frame: Bytes, is_urgent: bool) {
-        if !is_urgent && Frame::append_call(&frame).is_some_and(|call| !self.appends.insert(call)) {
+    pub(super) fn push(&mut self, frame: QueuedFrame, is_urgent: bool) {
+        if !is_urgent
+            && frame
+                .append_call
+                .is_some_and(|call| !self.appends.insert(call))
+        {
             return;
         }
-        self.bytes += frame.len();
+        self.bytes += frame.bytes;
         match is_urgent {
             true => self.urgent.push(frame),
             false => self.waiting.push_back(frame),
@@ -56,9 +115,9 @@ impl SendQueue {
     /// Appends the parts for the next write to `parts`. Frames are split only if `can_split`. If
     /// this ends a round, returns its size, and otherwise 0.
     pub(super) fn take(&mut self, can_split: bool, parts: &mut Vec<Part>) -> usize {
-        for frame in self.urgent.drain(..) {
-            self.bytes -= frame.len();
-            parts.push((frame.len() as u32, frame));
+        for mut frame in self.urgent.drain(..) {
+            self.bytes -= frame.bytes;
+            frame.take(frame.bytes, 0, parts);
         }
         if self.round.is_empty() {
             self.round = mem::take(&mut self.waiting);
@@ -66,10 +125,9 @@ impl SendQueue {
         }
         let mut taken = 0;
         while taken < PIECE_BYTES
-            && let Some(part) = self.next_part(can_split)
+            && let Some(bytes) = self.take_piece(can_split, parts)
         {
-            taken += part.1.len();
-            parts.push(part);
+            taken += bytes;
         }
         match self.round.is_empty() {
             true => mem::take(&mut self.round_bytes),
@@ -77,28 +135,20 @@ impl SendQueue {
         }
     }
 
-    fn next_part(&mut self, can_split: bool) -> Option<Part> {
-        let frame = self.round.pop_front()?;
-        if !can_split || frame.len() <= PIECE_BYTES {
-            self.on_taken(&frame);
-            return Some((frame.len() as u32, frame));
+    /// Takes the next frame or piece of the round, and returns its size.
+    fn take_piece(&mut self, can_split: bool, parts: &mut Vec<Part>) -> Option<usize> {
+        let frame = self.round.front_mut()?;
+        if can_split && frame.bytes > PIECE_BYTES {
+            frame.is_split = true;
+            frame.take(PIECE_BYTES, MORE_PIECES, parts);
+            return Some(PIECE_BYTES);
         }
-        let start = mem::take(&mut self.offset);
-        let end = frame.len().min(start + PIECE_BYTES);
-        let (len, piece) = ((end - start) as u32, frame.slice(start..end));
-        if end == frame.len() {
-            self.on_taken(&frame);
-            return Some((len | LAST_PIECE, piece));
-        }
-        self.offset = end;
-        self.round.push_front(frame);
-        Some((len | MORE_PIECES, piece))
-    }
-
-    fn on_taken(&mut self, frame: &[u8]) {
-        if let Some(call) = Frame::append_call(frame) {
+        let (bytes, flag) = (frame.bytes, if frame.is_split { LAST_PIECE } else { 0 });
+        frame.take(bytes, flag, parts);
+        if let Some(call) = self.round.pop_front()?.append_call {
             self.appends.remove(&call);
         }
+        Some(bytes)
     }
 }
 
@@ -111,20 +161,24 @@ mod tests {
 
     const PIECE: u32 = PIECE_BYTES as u32;
 
+    fn zeros(bytes: usize) -> QueuedFrame {
+        Bytes::from(vec![0; bytes]).into()
+    }
+
     /// Returns the length prefixes of the next write, and the size of the round that it ends.
     fn write(queue: &mut SendQueue, can_split: bool) -> (Vec<u32>, usize) {
         let mut parts = Vec::new();
         let ended = queue.take(can_split, &mut parts);
-        (parts.iter().map(|part| part.0).collect(), ended)
+        (parts.iter().filter_map(|part| part.0).collect(), ended)
     }
 
     #[test]
     fn only_an_urgent_frame_is_written_between_the_pieces_of_another() {
         let mut queue = SendQueue::default();
-        queue.push(vec![0; PIECE_BYTES + 5].into(), false);
+        queue.push(zeros(PIECE_BYTES + 5), false);
         assert_eq!(write(&mut queue, true), (vec![PIECE | MORE_PIECES], 0));
-        queue.push(vec![0; 20].into(), false);
-        queue.push(vec![0; 30].into(), true);
+        queue.push(zeros(20), false);
+        queue.push(zeros(30), true);
         assert_eq!(
             write(&mut queue, true),
             (vec![30, 5 | LAST_PIECE], PIECE_BYTES + 5)
@@ -135,21 +189,38 @@ mod tests {
     }
 
     #[test]
+    fn the_pieces_of_a_frame_are_independent_of_its_parts() {
+        let sizes = [20, PIECE_BYTES - 20, 1, PIECE_BYTES + 4];
+        let frame = Vec::from_iter(
+            (0..)
+                .zip(sizes)
+                .map(|(fill, size)| Bytes::from(vec![fill; size])),
+        );
+        let (mut queue, mut parts) = (SendQueue::default(), Vec::new());
+        queue.push(frame.clone().into(), false);
+        while queue.take(true, &mut parts) == 0 {}
+        let (prefixes, bytes): (Vec<_>, Vec<_>) = parts.into_iter().unzip();
+        let more = Some(PIECE | MORE_PIECES);
+        assert_eq!(prefixes, [more, None, more, None, Some(5 | LAST_PIECE)]);
+        assert_eq!(bytes.concat(), frame.concat());
+    }
+
+    #[test]
     fn a_call_is_repeated_only_after_it_has_been_written() {
         let mut queue = SendQueue::default();
         let append = |call| Frame::write(LinkFrameKind::Append, StreamId(1), call, &[0; 7]);
         for call in [1, 2, 1] {
-            queue.push(append(call), false);
+            queue.push(append(call).into(), false);
         }
         assert_eq!(write(&mut queue, true), (vec![20, 20], 40));
-        queue.push(append(1), false);
+        queue.push(append(1).into(), false);
         assert_eq!(write(&mut queue, true), (vec![20], 20));
     }
 
     #[test]
     fn a_node_of_an_older_release_gets_whole_frames() {
         let mut queue = SendQueue::default();
-        queue.push(vec![0; PIECE_BYTES + 5].into(), false);
+        queue.push(zeros(PIECE_BYTES + 5), false);
         assert_eq!(write(&mut queue, false), (vec![PIECE + 5], PIECE_BYTES + 5));
     }
 }

@@ -126,13 +126,19 @@ impl Transport for TcpTransport {
     fn send(&self, to: NodeId, frame: Bytes) -> bool {
         self.peers
             .get(to)
-            .is_some_and(|peer| peer.push(frame, false))
+            .is_some_and(|peer| peer.push(frame.into(), false))
+    }
+
+    fn send_parts(&self, to: NodeId, parts: Vec<Bytes>) -> bool {
+        self.peers
+            .get(to)
+            .is_some_and(|peer| peer.push(parts.into(), false))
     }
 
     fn send_urgent(&self, to: NodeId, frame: Bytes) -> bool {
         self.peers
             .get(to)
-            .is_some_and(|peer| peer.push(frame, true))
+            .is_some_and(|peer| peer.push(frame.into(), true))
     }
 
     fn is_up(&self, to: NodeId) -> bool {

@@ -7,16 +7,20 @@
 //! For a field of such a type, use `#[serde(with = "encoding")]`.
 
 use std::collections::BTreeSet;
+use std::iter::Peekable;
+use std::ptr;
 
 use bytes::Bytes;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest, VoteResponse};
 use openraft::{EmptyNode, EntryPayload, Membership};
+use postcard::ser_flavors::Flavor;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::types::{
     Command, Entry, LeaderId, LogId, SnapshotMeta, StoredMembership, TypeConfig, Vote,
 };
+use crate::links::Chunks;
 
 /// A type that is sent or stored in a fixed form.
 pub(super) trait Encoded: Sized {
@@ -32,15 +36,47 @@ pub(super) fn encode<T: Encoded>(value: &T) -> postcard::Result<Vec<u8>> {
     postcard::to_stdvec(&value.to_form())
 }
 
-/// Returns a size that the encoded request exceeds only if it has large memberships.
-pub(super) fn append_bytes_estimate(request: &AppendEntriesRequest<TypeConfig>) -> usize {
-    const ENTRY_HEADER_BYTES: usize = 40;
-    const REQUEST_HEADER_BYTES: usize = 96;
-    let entries = request.entries.iter().map(|entry| match &entry.payload {
-        EntryPayload::Normal(command) => ENTRY_HEADER_BYTES + command.payload.len(),
-        EntryPayload::Blank | EntryPayload::Membership(_) => ENTRY_HEADER_BYTES,
-    });
-    REQUEST_HEADER_BYTES + entries.sum::<usize>()
+/// Appends an encoded request to `frame`, which shares its batches instead of copying them.
+pub(super) fn append_to_frame(
+    request: &AppendEntriesRequest<TypeConfig>,
+    frame: Chunks,
+) -> postcard::Result<Chunks> {
+    let batches = request
+        .entries
+        .iter()
+        .filter_map(|entry| match &entry.payload {
+            EntryPayload::Normal(command) => Some(&command.payload),
+            EntryPayload::Blank | EntryPayload::Membership(_) => None,
+        });
+    let batches = batches.peekable();
+    postcard::serialize_with_flavor(&request.to_form(), SharingOutput { frame, batches })
+}
+
+/// An output for postcard that recognises the next batch by its address.
+struct SharingOutput<I: Iterator> {
+    frame: Chunks,
+    batches: Peekable<I>,
+}
+
+impl<'a, I: Iterator<Item = &'a Bytes>> Flavor for SharingOutput<I> {
+    type Output = Chunks;
+
+    fn try_push(&mut self, byte: u8) -> postcard::Result<()> {
+        self.frame.copy(&[byte]);
+        Ok(())
+    }
+
+    fn try_extend(&mut self, bytes: &[u8]) -> postcard::Result<()> {
+        match self.batches.next_if(|batch| ptr::eq(&batch[..], bytes)) {
+            Some(batch) => self.frame.share(batch),
+            None => self.frame.copy(bytes),
+        }
+        Ok(())
+    }
+
+    fn finalize(self) -> postcard::Result<Chunks> {
+        Ok(self.frame)
+    }
 }
 
 /// Decodes a value. Bytes after it are ignored.

@@ -127,9 +127,11 @@ impl<M: SnapshotMachine> GroupState<M> {
             true => (LinkFrameKind::ProposeInTerm, &term.to_le_bytes()[..]),
             false => (LinkFrameKind::Propose, &[][..]),
         };
-        let frame = Frame::write_parts(kind, self.stream, number, [head, &batch.payload]);
+        let mut frame = Frame::begin_chunks(kind, self.stream, number);
+        frame.copy(head);
+        frame.share(&batch.payload);
         // Send under the lock, so that the batch is in the table when its outcome arrives.
-        if !self.links.send_frame(to, frame) {
+        if !self.links.send_parts(to, frame.into_parts()) {
             return Err(batch);
         }
         let Batch {

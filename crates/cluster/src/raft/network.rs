@@ -152,15 +152,15 @@ impl MemberClient {
             return false;
         };
         if call.should_send() {
-            let bytes = encoding::append_bytes_estimate(request);
-            let header = Frame::begin(LinkFrameKind::Append, stream, call.call.0, bytes);
-            let Ok(frame) = postcard::to_extend(&request.to_form(), header) else {
+            let header = Frame::begin_chunks(LinkFrameKind::Append, stream, call.call.0);
+            let Ok(frame) = encoding::append_to_frame(request, header) else {
                 return false;
             };
-            let bytes = frame.len();
+            let parts = frame.into_parts();
+            let bytes = parts.iter().map(Bytes::len).sum();
             let is_sent = match request.entries.is_empty() {
-                true => links.send_urgent_frame(to, frame.into()),
-                false => links.send_frame(to, frame.into()),
+                true => links.send_urgent_frame(to, parts.concat().into()),
+                false => links.send_parts(to, parts),
             };
             if !is_sent {
                 return false;

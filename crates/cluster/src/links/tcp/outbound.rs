@@ -5,16 +5,15 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use bytes::BytesMut;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::AsyncReadExt;
 use tokio::time::{self, Instant};
 
 use super::{ECHO_REMOVED, ECHO_UNKNOWN, HEARTBEAT_EVERY, REDIAL_AFTER_MIN, SILENCE_MAX};
-use crate::links::Links;
 use crate::links::handshake::Capability;
-use crate::links::peer::{LinkConfig, Peer, Peers, WAITING_BYTES_MAX};
+use crate::links::peer::{LinkConfig, Peer, Peers};
 use crate::links::relay::{self, LinkPath};
 use crate::links::security::LinkStream;
+use crate::links::{Chunks, Links};
 
 /// After a round of this size the service is notified, because a sender may have paused for the
 /// backlog.
@@ -117,7 +116,7 @@ async fn write_link(
         }
     };
     let writing = async {
-        let mut out = BytesMut::new();
+        let mut out = Chunks::default();
         let can_split = peer.supports(Capability::FramePieces);
         loop {
             let arrived = peer.frame_queued.notified();
@@ -127,21 +126,14 @@ async fn write_link(
                     continue;
                 }
                 // An empty frame is a heartbeat.
-                out.extend_from_slice(&0u32.to_le_bytes());
+                out.copy(&0u32.to_le_bytes());
             }
-            let written = async {
-                write.write_all(&out).await?;
-                write.flush().await
-            };
-            if written.await.is_err() || links.strong_count() == 0 || peer.is_closed() {
+            let written = out.write_to(&mut write).await;
+            if written.is_err() || links.strong_count() == 0 || peer.is_closed() {
                 return;
             }
             if let (DRAINED_NOTICE_BYTES.., Some(links)) = (round_bytes, links.upgrade()) {
                 links.drained();
-            }
-            out.clear();
-            if out.capacity() > WAITING_BYTES_MAX {
-                out = BytesMut::new();
             }
         }
     };
