@@ -112,10 +112,11 @@ impl StateMachine for ReplicatedGroup {
         };
         replication.mark_removals_committed(self.stream(), &origins);
         if !entry.leading {
-            let bytes = message_bytes(&entry.payload);
             self.apply_as_follower(&replication, &entry);
             if !origins.is_empty() {
-                replication.write_backlog.remove(bytes);
+                replication
+                    .write_backlog
+                    .remove(message_bytes(&entry.payload));
                 complete::report_outcomes(&replication, &origins, |_| PublishOutcome::Stored);
             }
             return Bytes::new();
