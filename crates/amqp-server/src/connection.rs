@@ -31,8 +31,11 @@
 //! `read_delay` and `bulk_read` also postpone reads, but only by milliseconds and only to batch the
 //! work of fast publishers.
 
+use std::future::poll_fn;
 use std::io;
+use std::pin::pin;
 use std::sync::Arc;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use broker::{Session, Signal};
@@ -282,9 +285,25 @@ impl<R: AsyncRead + Unpin> OpenConnection<R> {
         }
     }
 
-    /// Runs one turn: handles every complete frame in the read buffer, then lets the touched
-    /// channels do their end-of-turn work.
+    /// Runs one turn. This task writes small output itself, at the end of the turn or before it
+    /// waits for anything, so a reply does not wake the writer task.
     async fn turn(&mut self) -> Result<(), CloseReason> {
+        let (outcome, publishes) = {
+            let mut handling = pin!(self.handle_input());
+            let poll = |context: &mut Context<'_>| {
+                let mut polled = Poll::Pending;
+                broker::turn(|| polled = handling.as_mut().poll(context));
+                polled
+            };
+            poll_fn(poll).await
+        };
+        self.update_bulk_mode(publishes);
+        outcome
+    }
+
+    /// Handles every complete frame in the read buffer, then lets the touched channels do their
+    /// end-of-turn work. Also returns the argument for [`OpenConnection::update_bulk_mode`].
+    async fn handle_input(&mut self) -> (Result<(), CloseReason>, Option<PublishRead>) {
         let said = self.outbox.append_count();
         let (used, outcome) = self.handler.handle_frames(self.input.bytes()).await;
         self.input.consume(used);
@@ -301,11 +320,10 @@ impl<R: AsyncRead + Unpin> OpenConnection<R> {
             publishes: self.handler.publishes(),
             unconfirmed: self.handler.unconfirmed(),
         });
-        broker::turn(|| self.handler.end_turn());
+        self.handler.end_turn();
         self.read_delay
             .end_turn(pays && can_wait, self.outbox.append_count());
-        self.update_bulk_mode(poured);
-        outcome
+        (outcome, poured)
     }
 
     /// Updates bulk mode and the low-water mark. `poured` describes a read of publishes, and is
