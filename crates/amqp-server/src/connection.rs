@@ -38,16 +38,17 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use broker::{Session, Signal};
+use broker::Session;
 use broker_core::Refusal;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::task::JoinHandle;
-use tokio::time::{Instant, Interval, MissedTickBehavior};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::bulk_read::{BATCH_TIMEOUT, BulkReader, PublishRead};
 use crate::close_reason::CloseReason;
 use crate::context::{ConnectionContext, SocketAddresses};
+use crate::control_events::{ControlEvent, ControlEvents};
 use crate::frame_handler::FrameHandler;
 use crate::handshake::{self, HandshakeResult};
 use crate::heartbeat::{HeartbeatMonitor, PeerLiveness};
@@ -162,10 +163,7 @@ impl ReadState {
 
 /// The event that woke the reader task.
 enum ConnectionEvent {
-    Shutdown,
-    OutboxFailed,
-    Signal(Signal),
-    Tick,
+    Control(ControlEvent),
     /// It is time to check partial messages. The value says whether a frame was still arriving.
     StallCheck(bool),
     Read(io::Result<usize>),
@@ -232,10 +230,12 @@ impl<R: AsyncRead + Unpin> OpenConnection<R> {
     }
 
     async fn serve(&mut self, shutdown: &CancellationToken) -> CloseReason {
-        let mut ticks = ticks(
-            self.heartbeat_monitor
-                .interval()
-                .unwrap_or(IDLE_CHECK_INTERVAL),
+        let tick_interval = self.heartbeat_monitor.interval();
+        let mut control = ControlEvents::new(
+            shutdown.clone(),
+            self.outbox.clone(),
+            self.session.clone(),
+            tick_interval.unwrap_or(IDLE_CHECK_INTERVAL),
         );
         // Further methods may have arrived in the same read as `connection.open`.
         let mut outcome = self.turn().await;
@@ -247,15 +247,17 @@ impl<R: AsyncRead + Unpin> OpenConnection<R> {
             if gate != ReadState::Reading {
                 self.update_bulk_mode(None);
             }
-            outcome = match self.wait(gate, &mut ticks, shutdown).await {
-                ConnectionEvent::Shutdown => Err(close_for_refusal(&Refusal::Shutdown)),
-                ConnectionEvent::OutboxFailed => {
+            outcome = match self.wait(gate, &mut control).await {
+                ConnectionEvent::Control(ControlEvent::Shutdown) => {
+                    Err(close_for_refusal(&Refusal::Shutdown))
+                }
+                ConnectionEvent::Control(ControlEvent::OutboxFailed) => {
                     Err(CloseReason::Dropped(self.outbox.take_error().to_string()))
                 }
-                ConnectionEvent::Signal(signal) => {
+                ConnectionEvent::Control(ControlEvent::Signal(signal)) => {
                     Box::pin(self.handler.handle_signal(signal)).await
                 }
-                ConnectionEvent::Tick => self.tick(gate),
+                ConnectionEvent::Control(ControlEvent::Tick) => self.tick(gate),
                 ConnectionEvent::StallCheck(is_within_frame) => {
                     self.stall_timer
                         .start_if_needed(self.handler.has_partial_message());
@@ -376,12 +378,7 @@ impl<R: AsyncRead + Unpin> OpenConnection<R> {
         ReadState::Reading
     }
 
-    async fn wait(
-        &mut self,
-        gate: ReadState,
-        ticks: &mut Interval,
-        shutdown: &CancellationToken,
-    ) -> ConnectionEvent {
+    async fn wait(&mut self, gate: ReadState, control: &mut ControlEvents) -> ConnectionEvent {
         let Self {
             reader,
             input,
@@ -400,10 +397,7 @@ impl<R: AsyncRead + Unpin> OpenConnection<R> {
         let stall_end = stalled.map_or_else(Instant::now, |(since, _)| since) + WRITE_STALL_MAX;
         tokio::select! {
             biased;
-            () = shutdown.cancelled() => ConnectionEvent::Shutdown,
-            () = outbox.wait_for_failure() => ConnectionEvent::OutboxFailed,
-            signal = session.next_signal() => ConnectionEvent::Signal(signal),
-            _ = ticks.tick() => ConnectionEvent::Tick,
+            event = control.next() => ConnectionEvent::Control(event),
             is_within_frame = stall_timer.due() => ConnectionEvent::StallCheck(is_within_frame),
             count = async {
                 if low_water.is_some() {
@@ -562,11 +556,4 @@ async fn read<R: AsyncRead + Unpin>(
 
 fn close_for_refusal(refusal: &Refusal) -> CloseReason {
     CloseReason::ClosedByServer(Close::refusal(refusal, MethodId::NONE))
-}
-
-fn ticks(interval: Duration) -> Interval {
-    let mut ticks = tokio::time::interval_at(Instant::now() + interval, interval);
-    // Avoid a burst of ticks after a long turn. Those checks would find no new input.
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    ticks
 }

@@ -23,6 +23,7 @@ mod close_reason;
 mod connection;
 mod connection_count;
 mod context;
+mod control_events;
 mod dispatch;
 mod external_login;
 mod frame_handler;
