@@ -31,7 +31,7 @@
 //! `read_delay` and `bulk_read` also postpone reads, but only by milliseconds and only to batch the
 //! work of fast publishers.
 
-use std::future::poll_fn;
+use std::future::{pending, poll_fn};
 use std::io;
 use std::pin::pin;
 use std::sync::Arc;
@@ -386,15 +386,10 @@ impl<R: AsyncRead + Unpin> OpenConnection<R> {
             outbox,
             read_delay: pace,
             low_water,
-            write_stall: stalled,
+            write_stall,
             stall_timer,
             ..
         } = self;
-        let pause = match gate {
-            ReadState::RateLimited(pause) => pause,
-            _ => Duration::ZERO,
-        };
-        let stall_end = stalled.map_or_else(Instant::now, |(since, _)| since) + WRITE_STALL_MAX;
         tokio::select! {
             biased;
             event = control.next() => ConnectionEvent::Control(event),
@@ -411,25 +406,7 @@ impl<R: AsyncRead + Unpin> OpenConnection<R> {
                 }
                 read(input, reader, gate).await
             }, if gate.allows_read() => ConnectionEvent::Read(count),
-            () = session.wait_for_backlog(), if gate == ReadState::WriteBacklog => ConnectionEvent::ReadResumed,
-            () = session.wait_until_unblocked(), if gate == ReadState::PublishesParked => ConnectionEvent::ReadResumed,
-            () = tokio::time::sleep(pause), if matches!(gate, ReadState::RateLimited(_)) => ConnectionEvent::PauseEnded,
-            eased = tokio::time::timeout_at(stall_end, outbox.wait_until_drained()), if gate == ReadState::OutboxFull => {
-                self.after_stall(eased.is_ok())
-            }
-        }
-    }
-
-    /// Chooses the event after the outbox has drained or the stall timeout has expired. A timeout
-    /// is not a stall if any bytes were written in the meantime.
-    fn after_stall(&self, eased: bool) -> ConnectionEvent {
-        let progress = self
-            .write_stall
-            .is_none_or(|(_, before)| before != self.outbox.written_total());
-        if eased || progress {
-            ConnectionEvent::ReadResumed
-        } else {
-            ConnectionEvent::WriteStalled
+            event = end_of_pause(gate, session, outbox, *write_stall) => event,
         }
     }
 
@@ -538,6 +515,35 @@ impl<R> Drop for OpenConnection<R> {
             runtime.spawn(async move { session.close().await });
         }
     }
+}
+
+/// Waits until the condition that limits reading may have ended.
+async fn end_of_pause(
+    gate: ReadState,
+    session: &Session,
+    outbox: &FrameOutbox,
+    write_stall: Option<(Instant, u64)>,
+) -> ConnectionEvent {
+    match gate {
+        ReadState::Reading => pending().await,
+        ReadState::WriteBacklog => session.wait_for_backlog().await,
+        ReadState::PublishesParked => session.wait_until_unblocked().await,
+        ReadState::RateLimited(pause) => {
+            tokio::time::sleep(pause).await;
+            return ConnectionEvent::PauseEnded;
+        }
+        ReadState::OutboxFull => {
+            let since = write_stall.map_or_else(Instant::now, |(since, _)| since);
+            let drained = outbox.wait_until_drained();
+            let waited = tokio::time::timeout_at(since + WRITE_STALL_MAX, drained).await;
+            // A timeout is not a stall if any bytes were written in the meantime.
+            let is_stuck = |(_, written)| written == outbox.written_total();
+            if waited.is_err() && write_stall.is_some_and(is_stuck) {
+                return ConnectionEvent::WriteStalled;
+            }
+        }
+    }
+    ConnectionEvent::ReadResumed
 }
 
 /// Reads from the socket. If the client's publishes are parked, reads only a little and after a
