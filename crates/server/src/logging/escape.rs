@@ -61,12 +61,11 @@ struct EscapingWriter<W>(W);
 
 impl<W: Write> Write for EscapingWriter<W> {
     fn write_str(&mut self, text: &str) -> fmt::Result {
-        for character in text.chars() {
-            match needs_escape(character) {
-                true => write!(self.0, "{}", character.escape_default())?,
-                false => self.0.write_char(character)?,
-            }
+        let mut written = 0;
+        for (at, special) in text.match_indices(needs_escape) {
+            write!(self.0, "{}{}", &text[written..at], special.escape_default())?;
+            written = at + special.len();
         }
-        Ok(())
+        self.0.write_str(&text[written..])
     }
 }
