@@ -18,8 +18,10 @@ use broker_core::metadata::QueueId;
 use broker_core::queue::{ChannelId, EntryId, Settlement};
 use cluster::{Capability, NodeId};
 use parking_lot::Mutex;
+use tokio::runtime::Handle;
 use tokio::time::Instant;
 
+use crate::base::offload;
 use crate::client::channel_state::ChannelState;
 use crate::format::ids::stream_of;
 use crate::queue::{Deferred, Queue, QueueDriver};
@@ -365,9 +367,14 @@ impl Replication {
                  unacknowledged messages, which may be redelivered"
             );
         }
-        for queue in queues {
-            self.activate_queue(&queue);
-        }
+        // The caller is the tick or a link, and the node loses its leases if either stalls.
+        let Some(this) = self.weak_self.upgrade() else {
+            return;
+        };
+        let (runtime, count) = (Handle::try_current().ok(), queues.len() as u64);
+        offload::in_background(runtime.as_ref(), count, move || {
+            queues.iter().for_each(|queue| this.activate_queue(queue));
+        });
     }
 
     /// Detaches a channel from a queue if the channel has closed. It may have closed while a

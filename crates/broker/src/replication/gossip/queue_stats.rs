@@ -3,6 +3,7 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use broker_core::metadata::QueueId;
@@ -13,9 +14,10 @@ use cluster::{Capability, NodeId};
 use dashmap::DashMap;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
+use tokio::runtime::Handle;
 use tokio::time::Instant;
 
-use crate::base::clock;
+use crate::base::{clock, offload};
 use crate::queue::Queue;
 use crate::queue::resident::ResidentCounts;
 use crate::replication::Replication;
@@ -153,6 +155,9 @@ pub(in crate::replication) struct RemoteStats {
     last_sent: Mutex<LastSent>,
     /// The queues whose statistics have changed since the last scan, without duplicates.
     changed: Mutex<Vec<QueueId>>,
+    /// Set during a scan. A scan of very many queues runs in the background, because the tick also
+    /// renews the metadata lease.
+    is_scanning: AtomicBool,
 }
 
 #[derive(Default)]
@@ -321,7 +326,10 @@ impl Replication {
     }
 
     /// Sends the changed statistics to the other nodes, at most once a second. Called on each tick.
-    pub(in crate::replication) fn tick_queue_stats(&self) {
+    pub(in crate::replication) fn tick_queue_stats(self: &Arc<Self>) {
+        if self.remote_stats.is_scanning.load(Ordering::Acquire) {
+            return;
+        }
         let now = Instant::now();
         let are_all = {
             let mut told = self.remote_stats.last_sent.lock();
@@ -337,6 +345,22 @@ impl Replication {
             are_all
         };
         let changed = std::mem::take(&mut *self.remote_stats.changed.lock());
+        let count = match are_all {
+            true => self.queues.len(),
+            false => changed.len(),
+        };
+        self.remote_stats.is_scanning.store(true, Ordering::Release);
+        let this = Arc::clone(self);
+        offload::in_background(Some(&Handle::current()), count as u64, move || {
+            this.send_queue_stats(&changed, are_all);
+            this.remote_stats
+                .is_scanning
+                .store(false, Ordering::Release);
+        });
+    }
+
+    /// Sends the statistics of the queues that this node leads, among the `changed` ones or all.
+    fn send_queue_stats(&self, changed: &[QueueId], are_all: bool) {
         let queues: Vec<Arc<Queue>> = match are_all {
             true => self.all_queues(),
             false => changed.iter().filter_map(|id| self.queue(*id)).collect(),
