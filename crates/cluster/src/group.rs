@@ -97,6 +97,10 @@ pub struct GroupStatus {
     pub applied_index: u64,
 }
 
+/// With fewer entries in flight, a batch of any size is proposed. A limit of one would leave the
+/// journal idle between a sync and the next proposal.
+pub const IN_FLIGHT_EAGER: usize = 4;
+
 /// A membership change. Only one can be in progress at a time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MemberChange {
@@ -137,6 +141,11 @@ pub trait ReplicaGroup<C>: Send + Sync {
     fn propose(&self, batch: Batch<C>) -> Result<u64, ProposeError<C>>;
     /// Returns the number of entries that were proposed here and are not applied yet.
     fn in_flight(&self) -> usize;
+    /// Returns how many entries in flight keep the group busy. Beyond that, small batches wait and
+    /// grow.
+    fn in_flight_when_busy(&self) -> usize {
+        IN_FLIGHT_EAGER
+    }
     /// Returns whether the node's journal is keeping up. If not, publishers should be blocked.
     fn has_capacity(&self) -> bool;
     /// Returns the state of the group.

@@ -26,8 +26,8 @@ mod staging;
 pub use commit::{CommitShards, RunTurn, Tag};
 pub use disk::JournalDisk;
 pub use group::{
-    AppliedObserver, Batch, GroupStatus, MemberChange, MemberError, NodeId, ProposeError,
-    ReplicaGroup, Role,
+    AppliedObserver, Batch, GroupStatus, IN_FLIGHT_EAGER, MemberChange, MemberError, NodeId,
+    ProposeError, ReplicaGroup, Role,
 };
 pub use links::{
     CallIds, Capability, IdentityError, LinkError, LinkSecurity, LinkStream, Links, Network,
@@ -43,6 +43,6 @@ pub use raft::{
 };
 pub use solo::SoloGroup;
 pub use staging::{
-    BATCH_BYTES, BATCH_COMMANDS, BATCH_LARGE_BYTES, IN_FLIGHT_EAGER, IN_FLIGHT_FULL_MAX,
-    IN_FLIGHT_LARGE, Staging, StagingGuard,
+    BATCH_BYTES, BATCH_COMMANDS, BATCH_LARGE_BYTES, IN_FLIGHT_FULL_MAX, IN_FLIGHT_LARGE, Staging,
+    StagingGuard,
 };

@@ -17,9 +17,6 @@ use crate::group::{AppliedObserver, Batch, ReplicaGroup};
 pub const BATCH_BYTES: usize = 256 * 1024;
 /// A batch is full at this many commands, and is then proposed even while others are in flight.
 pub const BATCH_COMMANDS: usize = 1024;
-/// With fewer entries in flight, a batch of any size is proposed. A limit of one would leave the
-/// journal idle between a sync and the next proposal.
-pub const IN_FLIGHT_EAGER: usize = 4;
 /// A batch of this size is large: growing it further would cost more in copying than it saves.
 pub const BATCH_LARGE_BYTES: usize = 32 * 1024;
 /// Commands of this total size get an entry of their own, however busy the group is.
@@ -253,7 +250,7 @@ impl<C> StagingState<C> {
         }
         let in_flight_max = match self.buffer.len() >= BATCH_LARGE_BYTES {
             true => IN_FLIGHT_LARGE,
-            false => IN_FLIGHT_EAGER,
+            false => group.in_flight_when_busy(),
         };
         if self.commands > 0 && self.full.is_empty() && group.in_flight() < in_flight_max {
             let batch = self.cut();

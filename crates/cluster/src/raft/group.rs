@@ -33,6 +33,10 @@ use crate::machine::{Abandoned, SnapshotMachine};
 /// member that is receiving a snapshot.
 const KEPT_FOR_SNAPSHOT_BYTES_MAX: usize = 512 << 20;
 
+/// openraft has one request in flight to each follower, and every entry costs several frames, so
+/// more entries in flight only make each of them smaller.
+const IN_FLIGHT_WHEN_BUSY: usize = 1;
+
 /// A replica group with members on several nodes.
 pub struct RaftGroup<M: SnapshotMachine> {
     shared: Arc<GroupState<M>>,
@@ -272,6 +276,10 @@ impl<M: SnapshotMachine> ReplicaGroup<M::Context> for RaftGroup<M> {
 
     fn in_flight(&self) -> usize {
         self.shared.in_flight.load(Ordering::Acquire)
+    }
+
+    fn in_flight_when_busy(&self) -> usize {
+        IN_FLIGHT_WHEN_BUSY
     }
 
     fn has_capacity(&self) -> bool {
