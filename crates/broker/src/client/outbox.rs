@@ -7,13 +7,22 @@
 //! outboxes are not flushed after each push, but once at the end.
 
 use std::cell::RefCell;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
+use std::thread;
 
 use crate::format::message_view::MessageView;
 
 /// The most outboxes that a thread flushes itself at the end of a turn. With more, it wakes their
 /// writer tasks, which run in parallel.
 const INLINE_FLUSH_MAX: usize = 4;
+
+/// The same for small outboxes. With few cores, writer tasks have no idle core to run on, and waking
+/// them only adds work.
+static SMALL_INLINE_FLUSH_MAX: LazyLock<usize> =
+    LazyLock::new(|| match thread::available_parallelism().map(usize::from) {
+        Ok(..=4) => 64,
+        _ => INLINE_FLUSH_MAX,
+    });
 
 /// The pending bytes in an outbox above which no more deliveries are dispatched to its connection.
 pub const OUTBOX_HIGH_WATER: usize = 1 << 20;
@@ -119,14 +128,17 @@ struct TurnGuard;
 impl Drop for TurnGuard {
     fn drop(&mut self) {
         let mut filled = PENDING_FLUSHES.take().unwrap_or_default();
-        if filled.len() > INLINE_FLUSH_MAX {
+        if filled.len() > *SMALL_INLINE_FLUSH_MAX {
             return filled.iter().for_each(|outbox| outbox.wake_writer());
         }
         // Flush the small outboxes first, so that a confirm unblocks its publisher while deliveries
         // are still being written.
         let slight = filled.extract_if(.., |outbox| !outbox.is_large());
         slight.for_each(|outbox| outbox.flush_now());
-        filled.iter().for_each(|outbox| outbox.flush_now());
+        match filled.len() {
+            ..=INLINE_FLUSH_MAX => filled.iter().for_each(|outbox| outbox.flush_now()),
+            _ => filled.iter().for_each(|outbox| outbox.wake_writer()),
+        }
     }
 }
 
