@@ -93,8 +93,8 @@ pub trait StateMachine: Send + Sync + 'static {
     fn fail(&self, _why: &str) {}
 
     /// Returns whether state from outside this log, which applying entries depends on, is out of
-    /// date. A follower then delays applying for a limited time.
-    fn awaits_dependencies(&self) -> bool {
+    /// date. Applying is then delayed for a limited time. Clients wait while a leader does that.
+    fn awaits_dependencies(&self, _is_leader: bool) -> bool {
         false
     }
 }

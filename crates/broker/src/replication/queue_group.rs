@@ -166,9 +166,18 @@ impl StateMachine for ReplicatedGroup {
 
     /// Asks a follower without a metadata lease to wait, because a message gets the TTL that its
     /// queue has when the message is applied.
-    fn awaits_dependencies(&self) -> bool {
-        self.replication()
-            .is_some_and(|replication| !replication.is_up_to_date())
+    ///
+    /// A leader waits only while its node is starting and applying the metadata log. Otherwise its
+    /// batches would come before their queues, and be parsed again for each of them.
+    fn awaits_dependencies(&self, is_leader: bool) -> bool {
+        let Some(replication) = self.replication() else {
+            return false;
+        };
+        if !is_leader {
+            return !replication.is_up_to_date();
+        }
+        let metadata = replication.metadata_group();
+        replication.is_starting() && metadata.is_some_and(|group| !group.has_applied(u64::MAX))
     }
 
     fn fail(&self, why: &str) {

@@ -32,7 +32,7 @@ use crate::machine::{CommittedEntry, SnapshotMachine};
 /// How long a committed entry waits for the local write. If the disk fails, the node stops.
 const LOCAL_WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 const LOCAL_WRITE_POLL: Duration = Duration::from_millis(1);
-/// How long a follower waits while `StateMachine::awaits_dependencies` is true.
+/// How long a member waits while `StateMachine::awaits_dependencies` is true.
 const DEPENDENCIES_TIMEOUT: Duration = Duration::from_secs(5);
 const DEPENDENCIES_POLL: Duration = Duration::from_millis(5);
 
@@ -60,7 +60,6 @@ pub(super) trait Applier: SnapshotSource {
     fn log(&self) -> &RaftLog;
     /// The last entry that the machine's checkpoints cover, and the members at that entry.
     fn checkpointed(&self) -> (Option<LogId>, StoredMembership);
-    fn is_leader(&self) -> bool;
     /// See `StateMachine::awaits_dependencies`.
     fn awaits_dependencies(&self) -> bool;
     /// Applies one entry, whose command is `None` if it is openraft's own, and publishes its id.
@@ -158,12 +157,9 @@ impl<M: SnapshotMachine> Applier for GroupState<M> {
         self.log.covered(self.covered.load(Ordering::Acquire))
     }
 
-    fn is_leader(&self) -> bool {
-        self.leading_term().is_some()
-    }
-
     fn awaits_dependencies(&self) -> bool {
-        self.machine.awaits_dependencies()
+        self.machine
+            .awaits_dependencies(self.leading_term().is_some())
     }
 
     fn apply(&self, id: LogId, command: Option<Command>, applied: &watch::Sender<Option<LogId>>) {
@@ -229,12 +225,11 @@ impl Adapter {
         }
     }
 
-    /// See `StateMachine::awaits_dependencies`. A leader does not wait, because clients are waiting
-    /// for it.
+    /// See `StateMachine::awaits_dependencies`.
     async fn await_dependencies(&mut self) {
         while self.group.awaits_dependencies() {
             let since = *self.awaits_since.get_or_insert_with(Instant::now);
-            if since.elapsed() > DEPENDENCIES_TIMEOUT || self.group.is_leader() {
+            if since.elapsed() > DEPENDENCIES_TIMEOUT {
                 return;
             }
             tokio::time::sleep(DEPENDENCIES_POLL).await;

@@ -365,7 +365,11 @@ impl Replication {
             true => self.all_queues(),
             false => changed.iter().filter_map(|id| self.queue(*id)).collect(),
         };
-        let figures = queues.into_iter().filter_map(|queue| {
+        // Any other queue stays marked as changed until the full scan that follows an election.
+        let led = queues
+            .into_iter()
+            .filter(|queue| self.queue_leader(queue) == Leader::Local);
+        let figures = led.filter_map(|queue| {
             let figures = queue.with_state_unloaded(|state| {
                 // A queue that has not been loaded yet is scanned again next time.
                 state.stats_dirty = state.is_unloaded();
@@ -379,8 +383,7 @@ impl Replication {
                     ..WireQueueStats::of(&counts, &state.clients.traffic)
                 })
             });
-            let is_own = self.queue_leader(&queue) == Leader::Local;
-            Some((queue.id, figures.filter(|_| is_own)?))
+            Some((queue.id, figures?))
         });
         let news = self.remote_stats.take_changed(figures, are_all);
         for some in news.chunks(QUEUES_PER_MESSAGE) {

@@ -134,10 +134,6 @@ impl Applier for Stateless {
         self.0.covered(0)
     }
 
-    fn is_leader(&self) -> bool {
-        false
-    }
-
     fn awaits_dependencies(&self) -> bool {
         false
     }
