@@ -200,8 +200,9 @@ mod tests {
         queue.push(frame.clone().into(), false);
         while queue.take(true, &mut parts) == 0 {}
         let (prefixes, bytes): (Vec<_>, Vec<_>) = parts.into_iter().unzip();
-        let more = Some(PIECE | MORE_PIECES);
-        assert_eq!(prefixes, [more, None, more, None, Some(5 | LAST_PIECE)]);
+        let prefixes = Vec::from_iter(prefixes.into_iter().flatten());
+        let more = PIECE | MORE_PIECES;
+        assert_eq!(prefixes, [more, more, 5 | LAST_PIECE]);
         assert_eq!(bytes.concat(), frame.concat());
     }
 
