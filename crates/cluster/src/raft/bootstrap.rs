@@ -463,8 +463,8 @@ impl<M: SnapshotMachine> GroupState<M> {
     async fn probe_all(&self) -> Option<Vec<LogSummary>> {
         let here = self.links.node();
         let mut others: BTreeSet<NodeId> = self.members().into_iter().map(NodeId).collect();
-        let goes_by_hearsay = others.is_empty();
-        if goes_by_hearsay {
+        let knows_no_members = others.is_empty();
+        if knows_no_members {
             // The log lacks even the first entry, and there may be no leader to send it.
             others.clone_from(&self.bootstrap.configured_members);
         }
@@ -474,8 +474,8 @@ impl<M: SnapshotMachine> GroupState<M> {
             others.extend(self.links.other_nodes());
         }
         let mut answers = self.probe(others.iter().copied(), &[]).await;
-        if goes_by_hearsay {
-            // The membership may have changed since it was configured.
+        if knows_no_members || answers.len() < others.len() {
+            // The membership may have changed since it was configured or backed up.
             let named = answers
                 .iter()
                 .flat_map(|answer| &answer.members)
