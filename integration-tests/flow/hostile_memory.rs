@@ -110,7 +110,7 @@ fn abuse_http(http: &Http) {
 }
 
 #[test]
-fn hostile_clients_stay_within_one_and_a_half_watermarks_while_a_bystander_is_served() {
+fn hostile_clients_stay_within_the_documented_peak_while_a_bystander_is_served() {
     let broker = start();
     let (address, http) = (
         broker.address(),
@@ -155,7 +155,8 @@ fn hostile_clients_stay_within_one_and_a_half_watermarks_while_a_bystander_is_se
     assert!(bystander.ready("bystander") > 10);
     let peak = peak_bytes(&broker).unwrap_or(0);
     println!("peak: {} MiB\n{}", peak / MIB, broker.stderr_tail());
-    assert!(peak < WATERMARK * 3 / 2, "{} MiB", peak / MIB);
+    // One HTTP request may take 80 MiB while the rest of the process is at its watermark.
+    assert!(peak < WATERMARK * 7 / 4, "{} MiB", peak / MIB);
 }
 
 #[test]

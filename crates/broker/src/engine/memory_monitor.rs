@@ -16,6 +16,7 @@
 //! pages out when the resident size approaches the watermark.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use broker_core::flow::fair_share;
 use broker_core::metadata::QueueId;
@@ -40,6 +41,10 @@ const NEAR_WATERMARK_PERCENT: u64 = 75;
 /// The percentage of the watermark that queued messages may keep in memory while the process is
 /// close to an alarm.
 const KEPT_NEAR_WATERMARK_PERCENT: u64 = 15;
+
+/// [`Engine::wait_for_paging`] makes at most this many checks, which take two seconds.
+const PAGING_CHECKS_MAX: u32 = 100;
+const PAGING_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
 impl Engine {
     /// Checks every memory pool. While one is full, the publishers of queues above their fair share
@@ -71,7 +76,7 @@ impl Engine {
     ///
     /// `coming_bytes` is memory that is about to be allocated. Returns whether paging was needed
     /// and there was something to page out.
-    pub(crate) fn page_out_near_watermark(&self, coming_bytes: u64) -> bool {
+    pub(super) fn page_out_near_watermark(&self, coming_bytes: u64) -> bool {
         let (alarms, memory) = (&self.flow.alarms, &self.flow.memory);
         let Some(watermark) = alarms.memory_limit() else {
             return false;
@@ -86,6 +91,24 @@ impl Engine {
             self.page_out_beyond_shares(kept_bytes, None);
         }
         is_due
+    }
+
+    /// Waits until `coming_bytes` more would take the process at most `excess_bytes` beyond its
+    /// watermark. Returns earlier if paging out cannot achieve that, or takes too long.
+    pub(crate) async fn wait_for_paging(&self, coming_bytes: u64, excess_bytes: u64) {
+        let alarms = &self.flow.alarms;
+        for _ in 0..PAGING_CHECKS_MAX {
+            let Some(watermark) = alarms.memory_limit() else {
+                return;
+            };
+            alarms.check_memory();
+            if alarms.memory_used() + coming_bytes <= watermark.saturating_add(excess_bytes)
+                || !self.page_out_near_watermark(coming_bytes)
+            {
+                return;
+            }
+            tokio::time::sleep(PAGING_CHECK_INTERVAL).await;
+        }
     }
 
     /// Checks the pool of the node or of a vhost, and adds the queues whose publishers must be

@@ -90,6 +90,11 @@ impl WriteBacklog {
         self.staged_bytes.load(Ordering::Relaxed) as u64
     }
 
+    /// Returns how many bytes may be stored between two memory checks.
+    pub(crate) fn step_bytes(&self) -> usize {
+        self.step_bytes
+    }
+
     /// Returns whether publishers must wait.
     pub(crate) fn is_high(&self) -> bool {
         self.is_above(self.bytes_max)

@@ -8,7 +8,6 @@
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use broker_core::Refusal;
 
@@ -20,12 +19,9 @@ use crate::client::connection_state::ConnectionState;
 /// The number of copies of a complete body while it is routed: as received, in its batch, and in
 /// the journal's write buffer.
 const COPIES: u64 = 3;
-/// Those copies may exceed the memory watermark by the watermark divided by this.
+/// Those copies may exceed the memory watermark by the watermark divided by this. A body that
+/// needs more waits for queues to page out.
 const HEADROOM_DIVISOR: u64 = 4;
-/// A body that needs more headroom waits for queues to page out, for at most this many checks (two
-/// seconds).
-const HEADROOM_CHECKS_MAX: u32 = 100;
-const HEADROOM_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The partial messages of one connection, by channel.
 pub struct IncomingBodies {
@@ -139,28 +135,12 @@ impl IncomingBodies {
         let (node, bytes) = (self.node.clone(), size as usize);
         node.write_backlog.reserve(bytes).await;
         let routed = RoutedBody { node, bytes };
-        for _ in 0..HEADROOM_CHECKS_MAX {
-            if self.has_headroom_for(size) {
-                break;
-            }
-            tokio::time::sleep(HEADROOM_CHECK_INTERVAL).await;
+        let watermark = self.node.flow.alarms.memory_limit().unwrap_or(u64::MAX);
+        let (coming, headroom) = (COPIES * size, watermark / HEADROOM_DIVISOR);
+        if coming > headroom {
+            self.node.wait_for_paging(coming, headroom).await;
         }
         routed
-    }
-
-    /// Returns whether the copies of a body fit into memory, or paging out cannot make them fit.
-    fn has_headroom_for(&self, size: u64) -> bool {
-        let alarms = &self.node.flow.alarms;
-        let Some(watermark) = alarms.memory_limit() else {
-            return true;
-        };
-        let headroom = watermark / HEADROOM_DIVISOR;
-        if COPIES * size <= headroom {
-            return true;
-        }
-        alarms.check_memory();
-        alarms.memory_used() + COPIES * size <= watermark + headroom
-            || !self.node.page_out_near_watermark(COPIES * size)
     }
 
     /// Prepends the spilled part of the channel's body to `last_part`.
