@@ -3,7 +3,9 @@
 //!
 //! A message that a consumer can receive at once does not cause an overflow, because RabbitMQ
 //! counts after delivering. Callers enqueue whole batches before they dispatch, so this module
-//! delivers from the head before it drops or refuses a message.
+//! delivers from the head before it drops or refuses a message. Where the caller holds returned
+//! messages back, it delivers nothing, and instead does not count the messages that the consumers
+//! have credit for.
 
 use super::WORK_PER_CALL_MAX;
 use super::dispatch::{DispatchStep, no_quota};
@@ -50,6 +52,12 @@ impl<C: ContentHandle> QueueMachine<C> {
             if self.is_suspended {
                 return LimitCheck::Refused { dead_letter };
             }
+            if self.is_head_held_back() {
+                return match self.exceeds_limits_after_dispatch(1, u64::from(bytes)) {
+                    true => LimitCheck::Refused { dead_letter },
+                    false => LimitCheck::Accepted,
+                };
+            }
             match self.dispatch_one(now, out, may_take) {
                 DispatchStep::Delivered(_) | DispatchStep::Expired => {}
                 DispatchStep::NoCredit | DispatchStep::Empty => {
@@ -79,6 +87,12 @@ impl<C: ContentHandle> QueueMachine<C> {
                 return;
             }
             work -= 1;
+            if self.is_head_held_back() {
+                if self.exceeds_limits_after_dispatch(0, 0) && self.drop_first_without_credit(out) {
+                    continue;
+                }
+                return;
+            }
             match self.dispatch_one(now, out, may_take) {
                 DispatchStep::Delivered(_) | DispatchStep::Expired => {}
                 DispatchStep::NoCredit => self.drop_head(out),
@@ -106,6 +120,42 @@ impl<C: ContentHandle> QueueMachine<C> {
         if let Some(head) = self.ready.head() {
             self.dead_letter_or_drop(head.position, DeathReason::MaxLength, out);
         }
+    }
+
+    /// Returns whether a consumer is waiting for a message that only the caller may deliver.
+    fn is_head_held_back(&mut self) -> bool {
+        self.holds_back_returned && self.has_returned() && self.has_waiting_consumer()
+    }
+
+    /// Drops the first ready message that no consumer has credit for. Returns whether there is one.
+    fn drop_first_without_credit(&mut self, out: &mut Effects<C>) -> bool {
+        let credit = usize::try_from(self.free_credit()).unwrap_or(usize::MAX);
+        let Some(position) = self.ready.positions(&self.table).nth(credit) else {
+            return false;
+        };
+        self.dead_letter_or_drop(position, DeathReason::MaxLength, out);
+        true
+    }
+
+    /// Like `exceeds_limits`, without the messages that the consumers have credit for.
+    fn exceeds_limits_after_dispatch(&self, more: u64, more_bytes: u64) -> bool {
+        let (messages, bytes) = self.limited_size();
+        let mut excess = (messages + more).saturating_sub(self.rules.max_length);
+        let mut excess_bytes = bytes
+            .saturating_add(more_bytes)
+            .saturating_sub(self.rules.max_bytes);
+        let credit = self.free_credit();
+        if excess_bytes == 0 {
+            return excess > credit.min(self.amounts.ready.messages);
+        }
+        for ((_, bytes), _) in self.upcoming().zip(0..credit) {
+            excess = excess.saturating_sub(1);
+            excess_bytes = excess_bytes.saturating_sub(u64::from(bytes));
+            if excess == 0 && excess_bytes == 0 {
+                return false;
+            }
+        }
+        true
     }
 
     /// Returns whether the queue would exceed a limit with this many more messages and bytes.

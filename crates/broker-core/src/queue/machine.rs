@@ -61,6 +61,8 @@ pub struct QueueMachine<C: ContentHandle> {
     pub(super) trimming: bool,
     /// See `set_suspended`.
     pub(super) is_suspended: bool,
+    /// See `hold_back_returned`.
+    pub(super) holds_back_returned: bool,
     pub(super) expiry_reported: bool,
     pub(super) had_consumers: bool,
     /// The first dead letter from another queue that has arrived since the last complete dispatch,
@@ -94,6 +96,7 @@ impl<C: ContentHandle> QueueMachine<C> {
             byte_credit: super::consumer_slots::NO_LIMIT,
             trimming: false,
             is_suspended: false,
+            holds_back_returned: false,
             expiry_reported: false,
             had_consumers: false,
             first_new_dead_letter: NO_DEAD_LETTER,
@@ -152,6 +155,12 @@ impl<C: ContentHandle> QueueMachine<C> {
     #[inline]
     pub fn set_suspended(&mut self, is_suspended: bool) {
         self.is_suspended = is_suspended;
+    }
+
+    /// Keeps the length limits from delivering a quorum queue's returned messages, so that the
+    /// caller alone decides when they are delivered.
+    pub fn hold_back_returned(&mut self) {
+        self.holds_back_returned = true;
     }
 
     /// The second half of `reconfigure`: removes the messages that the current rules do not allow.

@@ -113,6 +113,7 @@ impl ScriptRunner {
             "enqueue" => return self.publish(rest),
             "publish" => self.publish(rest),
             "dispatch" => {}
+            "hold-back-returned" => self.queue.hold_back_returned(),
             "room" => self.quota = Some(number(rest[0])),
             "hand-out" => return self.dispatch(number(rest[0]) as u32),
             "consumer" => self.consume(rest),

@@ -221,3 +221,39 @@ fn a_lowered_limit_drops_a_bounded_number_per_call() {
     }
     assert_eq!((calls, queue.counts().ready, out.len()), (3, 100, 9_900));
 }
+
+#[test]
+fn a_limit_that_refuses_does_not_deliver_a_returned_message_that_is_held_back() {
+    for limit in ["max-length=1", "max-bytes=4"] {
+        check(&format!(
+            "
+            queue quorum {limit} overflow=reject-publish
+            hold-back-returned
+            consumer c1 prefetch=2
+            enqueue a bytes=4
+            returned a 1 1
+            enqueue b c bytes=4 => -
+            enqueue d bytes=4 => d/overflow
+            dispatch => c1:a*(1,1) c1:b
+            order c
+            "
+        ));
+    }
+}
+
+#[test]
+fn drop_head_passes_over_held_back_messages_that_a_consumer_has_credit_for() {
+    check(
+        "
+        queue quorum max-length=1
+        hold-back-returned
+        consumer c1 prefetch=2
+        enqueue a
+        returned a 1 1
+        enqueue b c => -
+        enqueue d => c!maxlength
+        dispatch => c1:a*(1,1) c1:b
+        order d
+        ",
+    );
+}
