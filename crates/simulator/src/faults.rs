@@ -74,8 +74,12 @@ fn begin(cluster: &mut Cluster, fault: &Fault, until: Duration, status: &Status)
             }
             nodes[machine].replace_disk(image);
         }
-        Fault::Drain(machine) => nodes[machine].set_drained(true),
+        Fault::Drain(machine) => {
+            history::record(Event::TransferRequested);
+            nodes[machine].set_drained(true);
+        }
         Fault::Transfer(group, machine) => {
+            history::record(Event::TransferRequested);
             let to = nodes[machine].number;
             nodes[rand::random_range(0..nodes.len())].spawn(|broker| async move {
                 let result = broker.transfer_leader(group, to).await;

@@ -127,6 +127,8 @@ pub(crate) enum Event {
         fault: String,
         disturbed: Vec<u64>,
     },
+    /// The operator transfers a group or drains a node.
+    TransferRequested,
     /// No packet reaches or leaves the node until the given time.
     Isolated {
         node: u64,
@@ -176,6 +178,7 @@ impl fmt::Display for Record {
             Event::Unbound(key) => write!(f, "key {key} is unbound"),
             Event::EpisodeBegan { .. } => write!(f, "an episode of faults begins"),
             Event::FaultBegan { fault, .. } => write!(f, "FAULT: {fault}"),
+            Event::TransferRequested => write!(f, "the operator asks for a leadership transfer"),
             Event::Isolated { node, .. } => write!(f, "node {node} is cut off from all others"),
             Event::Ended(node) => write!(f, "the process of node {node} has ended"),
             Event::Recovered => write!(f, "the cluster is healthy"),

@@ -150,4 +150,6 @@ fn was_held_at_crash(timeline: &Timeline, previous: &Delivery<'_>, next: &Delive
         && previous.settled.is_none()
         && connection.lost < connection.closing.min(next.entry.at)
         && timeline.is_calm(at..at + RECORDED_AFTER)
+        // A leader that was appointed by a transfer counts no lost deliveries.
+        && !timeline.has_transfer(at..next.entry.at)
 }

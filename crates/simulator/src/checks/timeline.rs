@@ -54,6 +54,8 @@ pub(super) struct Timeline {
     disturbances: Vec<Period>,
     /// The times in which a node is cut off from all others.
     pub(super) isolations: Vec<(u64, Range<Duration>)>,
+    /// When the operator asked for a leadership transfer.
+    transfers: Vec<Duration>,
     /// For each key, the time in which it is certainly bound.
     pub(super) bound: BTreeMap<u64, Range<Duration>>,
     /// For each key, the time from which it is certainly unbound.
@@ -123,6 +125,7 @@ impl Timeline {
             Event::EpisodeBegan { ref may_stall } => self.episodes.push(period(may_stall)),
             Event::FaultBegan { ref disturbed, .. } => self.disturbances.push(period(disturbed)),
             Event::Isolated { node, until } => self.isolations.push((node, at..until)),
+            Event::TransferRequested => self.transfers.push(at),
             Event::Recovered => {
                 for period in self.episodes.iter_mut().chain(&mut self.disturbances) {
                     period.time.end = period.time.end.min(at);
@@ -147,6 +150,11 @@ impl Timeline {
     pub(super) fn faults_before(&self, at: Duration) -> usize {
         let faults = self.disturbances.iter();
         faults.filter(|own| own.time.start < at).count()
+    }
+
+    /// Returns whether the operator asked for a leadership transfer in this time.
+    pub(super) fn has_transfer(&self, time: Range<Duration>) -> bool {
+        self.transfers.iter().any(|at| time.contains(at))
     }
 
     /// Returns whether the cluster was healthy for the whole time.
