@@ -59,7 +59,7 @@ impl QueueState {
     /// this node becomes the leader.
     pub(super) fn take_over(&mut self) {
         self.mark_redelivered_up_to(reach_of(self.checkpoint.watermark(), &self.machine));
-        // They wait for the commit of their counts; see `delivery_records`.
+        // Returned messages wait for the commit of their counts; see `delivery_records`.
         self.machine.hold_back_returned();
         let own = self.uncommitted.get_or_insert_default();
         if !std::mem::replace(&mut own.has_taken_over, true) {
