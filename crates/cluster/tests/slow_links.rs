@@ -4,7 +4,7 @@
 use std::collections::HashMap;
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -25,10 +25,14 @@ struct SlowTransport {
     from: NodeId,
     nodes: HashMap<NodeId, Arc<Links>>,
     busy_until: Mutex<HashMap<NodeId, Instant>>,
+    drops_frames: Arc<AtomicBool>,
 }
 
 impl SlowTransport {
     fn deliver_at(&self, time: Instant, to: NodeId, frame: Bytes) -> bool {
+        if self.drops_frames.load(Ordering::Relaxed) {
+            return true;
+        }
         let (from, links) = (self.from, self.nodes[&to].clone());
         tokio::spawn(async move {
             sleep_until(time).await;
@@ -155,12 +159,18 @@ async fn open_group(
 }
 
 fn connect_nodes() -> HashMap<NodeId, Arc<Links>> {
+    connect_nodes_with(&Arc::default())
+}
+
+/// Connects the nodes with links that drop all frames while the flag is set.
+fn connect_nodes_with(drops_frames: &Arc<AtomicBool>) -> HashMap<NodeId, Arc<Links>> {
     let nodes = HashMap::from(NODES.map(|node| (node, Links::new(node))));
     for (node, links) in &nodes {
         links.connect(Arc::new(SlowTransport {
             from: *node,
             nodes: nodes.clone(),
             busy_until: Mutex::default(),
+            drops_frames: drops_frames.clone(),
         }));
     }
     nodes
@@ -218,4 +228,23 @@ async fn a_leadership_transfer_does_not_wait_for_the_entry_of_another_group() {
     until("the successor leads", || moving[1].has_quorum_lease()).await;
     assert_eq!(busy[0].machine().applied.load(Ordering::Relaxed), 0);
     assert!(moving[1].leads_by_transfer());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_successor_that_regains_its_lease_no_longer_leads_by_transfer() {
+    let drops_frames = Arc::default();
+    let nodes = connect_nodes_with(&drops_frames);
+    let group = open_group(&nodes, StreamId(1)).await;
+    let successor = &group[1];
+    group[0].transfer_leader(NODES[1]).unwrap();
+    until("the successor leads", || successor.is_leading()).await;
+    let term = successor.status().term;
+    assert!(successor.leads_by_transfer());
+
+    drops_frames.store(true, Ordering::Relaxed);
+    until("its lease expires", || !successor.is_leading()).await;
+    drops_frames.store(false, Ordering::Relaxed);
+    until("it leads again", || successor.is_leading()).await;
+    assert_eq!(successor.status().term, term);
+    assert!(!successor.leads_by_transfer());
 }

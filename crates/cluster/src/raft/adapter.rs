@@ -87,6 +87,10 @@ impl<M: SnapshotMachine> GroupState<M> {
             return;
         }
         standing.leading = leads;
+        if !leads {
+            // If it leads again in this term, the cause is a fault and not the transfer.
+            self.transfer_permit.expire(standing.own_term);
+        }
         // Set first, so that any thread that sees `leading` as false also sees this.
         self.stepping_down.store(!leads, Ordering::Release);
         self.leading.store(leads, Ordering::Release);

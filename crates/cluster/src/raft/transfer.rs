@@ -53,6 +53,15 @@ impl TransferPermit {
         given_in > 0 && given_in.checked_add(1) == Some(term)
     }
 
+    /// Forgets the permit if it was given for the election of this term.
+    pub(super) fn expire(&self, term: u64) {
+        let given_in = term.saturating_sub(1);
+        // A permit for a later election stays.
+        let _ = self
+            .0
+            .compare_exchange(given_in, 0, Ordering::AcqRel, Ordering::Acquire);
+    }
+
     /// Encodes a vote request. The permit is appended if it was given for this election.
     pub(super) fn write_vote(
         &self,
