@@ -69,6 +69,16 @@ impl ElectionTimeout {
         Duration::from_millis(election_ms_max + heartbeat_ms + spread)
     }
 
+    /// The timeout of a leader that is deposed and then hears from no successor.
+    ///
+    /// It is short, because the cause is usually a candidate that was a moment too late and now
+    /// lacks this leader's first entry, so it cannot win. If there is a successor, the pre-vote
+    /// fails.
+    fn after_leading(&mut self) -> Duration {
+        self.failed_elections = 0;
+        self.after_pre_vote()
+    }
+
     /// The timeout before a failed election is repeated.
     fn after_election(&mut self) -> Duration {
         let RaftTimeouts {
@@ -127,7 +137,10 @@ pub(super) async fn run_election_timer<M: SnapshotMachine>(
         let is_voter = voters.contains(&shared.links.node().0);
         if leads || heard.is_some() || !is_voter {
             since = heard.unwrap_or_else(Instant::now);
-            wait = timeout.after_leader_contact();
+            wait = match leads && heard.is_none() {
+                true => timeout.after_leading(),
+                false => timeout.after_leader_contact(),
+            };
             continue;
         }
         if since.elapsed() < wait {
