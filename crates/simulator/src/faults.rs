@@ -61,7 +61,10 @@ fn begin(cluster: &mut Cluster, fault: &Fault, until: Duration, status: &Status)
     match *fault {
         Fault::Kill(machine) | Fault::Replace(machine) => nodes[machine].kill(),
         Fault::PowerLoss(machine) => nodes[machine].lose_power(),
-        Fault::Stop(machine) => nodes[machine].stop(),
+        Fault::Stop(machine) => {
+            history::record(Event::TransferRequested);
+            nodes[machine].stop();
+        }
         Fault::Pause(machine) => nodes[machine].set_paused(true),
         Fault::SlowDisk(machine, delay) => nodes[machine].disk.slow_down(delay, until),
         Fault::FullDisk(machine) => nodes[machine].disk.set_full(true),

@@ -127,7 +127,7 @@ pub(crate) enum Event {
         fault: String,
         disturbed: Vec<u64>,
     },
-    /// The operator transfers a group or drains a node.
+    /// The operator transfers a group, or drains or stops a node.
     TransferRequested,
     /// No packet reaches or leaves the node until the given time.
     Isolated {

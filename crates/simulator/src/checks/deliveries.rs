@@ -10,8 +10,9 @@ use crate::queues::{DELIVERY_LIMIT, Queue};
 /// How long a healthy cluster may take to commit a settlement.
 const COMMITTED_AFTER: Duration = Duration::from_secs(1);
 /// How long a healthy cluster may take to record a delivery, so that a crash counts: up to
-/// 200 ms until the periodic check finds it, and then a commit.
-const RECORDED_AFTER: Duration = Duration::from_millis(350);
+/// 200 ms until the periodic check finds it, and then a commit, which takes up to 300 ms on the
+/// slowest links and disks.
+const RECORDED_AFTER: Duration = Duration::from_millis(500);
 /// A close that is answered within this time has not run into its timeout of three seconds.
 const PROMPT_CLOSE: Duration = Duration::from_millis(2_900);
 
