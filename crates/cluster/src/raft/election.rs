@@ -127,14 +127,16 @@ pub(super) async fn run_election_timer<M: SnapshotMachine>(
         shared.resolve_tail_if_removed(&raft).await;
         shared.check_caught_up_as_leader().await;
         look = shared.links.next_tick(POLL_EVERY);
-        let (leads, voters) = {
+        let (leads, membership) = {
             let metrics = metrics.borrow();
-            let voters: BTreeSet<u64> =
-                metrics.membership_config.membership().voter_ids().collect();
-            (metrics.state == ServerState::Leader, voters)
+            let membership = Arc::clone(&metrics.membership_config);
+            (metrics.state == ServerState::Leader, membership)
         };
+        let voter_sets = membership.membership().get_joint_config();
         let heard = shared.last_contact.get().filter(|heard| *heard > since);
-        let is_voter = voters.contains(&shared.links.node().0);
+        let is_voter = voter_sets
+            .iter()
+            .any(|voters| voters.contains(&shared.links.node().0));
         if leads || heard.is_some() || !is_voter {
             since = heard.unwrap_or_else(Instant::now);
             wait = match leads && heard.is_none() {
@@ -151,7 +153,7 @@ pub(super) async fn run_election_timer<M: SnapshotMachine>(
         // Its log may lack the entry that removed it from the group.
         let wanted = shared.members().contains(&shared.links.node().0)
             && shared.may_vote_for(last).await
-            && shared.pre_vote(&voters, times).await
+            && shared.pre_vote(voter_sets, times).await
             // It may have voted for another candidate meanwhile, whom an election would depose.
             && shared.log.vote() == vote;
         wait = match wanted {
@@ -166,10 +168,21 @@ pub(super) async fn run_election_timer<M: SnapshotMachine>(
     }
 }
 
+/// Returns whether the nodes are a majority of each voter set. A joint consensus has two sets.
+///
+/// A majority of all voters together is not enough. Members that have one could never win, and their
+/// elections would keep the term ahead of the member that can.
+fn is_quorum(voter_sets: &[BTreeSet<u64>], nodes: &BTreeSet<u64>) -> bool {
+    voter_sets
+        .iter()
+        .all(|voters| voters.intersection(nodes).count() * 2 > voters.len())
+}
+
 impl<M: SnapshotMachine> GroupState<M> {
-    /// Runs a pre-vote. Returns whether a majority would vote for this member.
-    async fn pre_vote(self: &Arc<Self>, voters: &BTreeSet<u64>, times: RaftTimeouts) -> bool {
+    /// Runs a pre-vote. Returns whether this member would win an election.
+    async fn pre_vote(self: &Arc<Self>, voter_sets: &[BTreeSet<u64>], times: RaftTimeouts) -> bool {
         let here = self.links.node();
+        let voters: BTreeSet<u64> = voter_sets.iter().flatten().copied().collect();
         let Ok(question) = encoding::encode(&self.log.last_log_id()) else {
             return false;
         };
@@ -185,14 +198,14 @@ impl<M: SnapshotMachine> GroupState<M> {
                 let answer = timeout(time_limit, asking).await;
                 let yes = matches!(answer, Ok(Ok(answer)) if answer.first() == Some(&1));
                 // The receiver is gone if enough others have replied.
-                let _ = answers.send(yes).await;
+                let _ = answers.send((node, yes)).await;
             });
         }
         drop(answers);
-        let mut wanted_by = 1;
-        while wanted_by * 2 <= voters.len() {
+        let mut granted = BTreeSet::from([here.0]);
+        while !is_quorum(voter_sets, &granted) {
             match coming.recv().await {
-                Some(yes) => wanted_by += usize::from(yes),
+                Some((node, yes)) => granted.extend(yes.then_some(node.0)),
                 None => return false,
             }
         }
@@ -206,5 +219,19 @@ impl<M: SnapshotMachine> GroupState<M> {
         let heard = self.last_contact.get();
         let hears = heard.is_some_and(|heard| heard.elapsed() <= lease);
         !leads && !hears && last >= self.log.last_log_id()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_joint_consensus_needs_a_majority_of_both_voter_sets() {
+        let joint = [BTreeSet::from([1, 2, 3]), BTreeSet::from([1, 2])];
+        assert!(is_quorum(&joint, &BTreeSet::from([1, 2])));
+        assert!(!is_quorum(&joint, &BTreeSet::from([2, 3])));
+        assert!(is_quorum(&joint[..1], &BTreeSet::from([2, 3])));
+        assert!(!is_quorum(&joint[..1], &BTreeSet::from([2])));
     }
 }
