@@ -30,7 +30,7 @@ struct SlowTransport {
 
 impl SlowTransport {
     fn deliver_at(&self, time: Instant, to: NodeId, frame: Bytes) -> bool {
-        if self.drops_frames.load(Ordering::Relaxed) {
+        if to == NODES[1] && self.drops_frames.load(Ordering::Relaxed) {
             return true;
         }
         let (from, links) = (self.from, self.nodes[&to].clone());
@@ -162,7 +162,7 @@ fn connect_nodes() -> HashMap<NodeId, Arc<Links>> {
     connect_nodes_with(&Arc::default())
 }
 
-/// Connects the nodes with links that drop all frames while the flag is set.
+/// Connects the nodes with links that drop all frames to the second node while the flag is set.
 fn connect_nodes_with(drops_frames: &Arc<AtomicBool>) -> HashMap<NodeId, Arc<Links>> {
     let nodes = HashMap::from(NODES.map(|node| (node, Links::new(node))));
     for (node, links) in &nodes {
@@ -241,6 +241,7 @@ async fn a_successor_that_regains_its_lease_no_longer_leads_by_transfer() {
     let term = successor.status().term;
     assert!(successor.leads_by_transfer());
 
+    // The others still hear it, so its lease expires long before they would start an election.
     drops_frames.store(true, Ordering::Relaxed);
     until("its lease expires", || !successor.is_leading()).await;
     drops_frames.store(false, Ordering::Relaxed);
