@@ -288,7 +288,7 @@ pub enum Refusal {
     /// `basic.recover` without requeue.
     #[error("requeue=false")]
     RecoverWithoutRequeue,
-    /// The request needs something that nodes of an earlier release cannot read.
+    /// A logged change lacks the revision that it needs, because an earlier release proposed it.
     #[error(
         "{what} is not accepted until all nodes of the cluster are upgraded; finish the upgrade"
     )]

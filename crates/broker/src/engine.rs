@@ -18,7 +18,6 @@
 pub(crate) mod apply;
 mod audit;
 pub(crate) mod backup_source;
-mod compatibility;
 pub(crate) mod complete;
 mod connections;
 pub(crate) mod dead_letter;

@@ -8,7 +8,7 @@
 
 mod json;
 mod proposal;
-pub(crate) mod revision;
+mod revision;
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -165,15 +165,13 @@ impl MetadataStore {
     /// Proposes a change that `author` requested. The result is sent when the change is durable and
     /// applied.
     ///
-    /// `is_upgraded` returns whether all nodes read the newest form of a change, and
-    /// `is_up_to_date` whether this node is in contact with a majority. Each is called only if the
-    /// change depends on it.
+    /// `is_up_to_date` returns whether this node is in contact with a majority. It is called only if
+    /// the change depends on it.
     pub(crate) fn propose(
         &self,
         change: &MetadataChange,
         author: Option<&UserName>,
         origin: ChangeOrigin,
-        is_upgraded: impl FnOnce() -> bool,
         is_up_to_date: impl FnOnce() -> bool,
     ) -> oneshot::Receiver<ProposalResult> {
         let (answer, receiver) = oneshot::channel();
@@ -186,7 +184,7 @@ impl MetadataStore {
             return receiver;
         };
 
-        let revision = revision::for_change(change, is_upgraded);
+        let revision = revision::for_change(change);
         match json::write_change(change, author, revision) {
             Ok(bytes) if let Some(asking) = &self.proposer => {
                 asking.propose(staging, (change, bytes), origin, is_up_to_date(), answer);

@@ -8,7 +8,6 @@
 //! |---|---|
 //! | `start`, `journal`, `tick` | Opening the groups, their records in the journal, periodic work |
 //! | `metadata_group`, `queue_group` | The state machines of the Raft groups |
-//! | `upgrade_check` | Metadata changes that are refused until all nodes are upgraded |
 //! | `early_batches`, `snapshot` | Batches that precede their queue; members that are far behind |
 //! | `protocol`, `rpc`, `inbound` | The messages between nodes; sending and receiving them |
 //! | `proxy` | Client access to queues that another node leads |
@@ -19,7 +18,6 @@
 
 mod backup;
 mod early_batches;
-mod event_exchange;
 pub(crate) mod failover;
 #[cfg(any(test, fuzzing))]
 pub mod fuzz;
@@ -43,7 +41,6 @@ pub(crate) mod rpc;
 mod snapshot;
 mod start;
 mod tick;
-mod upgrade_check;
 
 use std::collections::{BTreeSet, HashMap};
 use std::ops::Deref;
@@ -262,5 +259,11 @@ impl Replication {
         let mut others = self.nodes.ids();
         others.retain(|node| *node != self.me());
         others
+    }
+
+    /// Returns whether this node has linked with every other node since it started.
+    fn has_linked_with_all(&self) -> bool {
+        let mut others = self.other_nodes().into_iter();
+        others.all(|node| self.links.has_linked(node))
     }
 }

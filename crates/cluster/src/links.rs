@@ -76,8 +76,12 @@ pub trait Transport: Send + Sync {
         let _ = to;
         false
     }
-    /// Returns whether the node's release has the capability; false until the node has been
-    /// reached.
+    /// Returns whether this process has completed a handshake with the node at its current address.
+    fn has_linked(&self, to: NodeId) -> bool {
+        self.is_up(to)
+    }
+    /// Returns whether the node's release had the capability at the last handshake; false before
+    /// the first one.
     fn supports(&self, to: NodeId, capability: Capability) -> bool {
         let _ = (to, capability);
         true
@@ -332,7 +336,13 @@ impl Links {
         }
     }
 
-    /// Returns whether the node's release has the capability.
+    /// See [`Transport::has_linked`].
+    pub fn has_linked(&self, node: NodeId) -> bool {
+        let transport = self.transport.get();
+        transport.is_some_and(|transport| transport.has_linked(node))
+    }
+
+    /// See [`Transport::supports`].
     pub fn supports(&self, node: NodeId, capability: Capability) -> bool {
         let transport = self.transport.get();
         transport.is_some_and(|transport| transport.supports(node, capability))
@@ -340,8 +350,7 @@ impl Links {
 
     /// Sends a request to join the cluster to every reachable node.
     pub fn request_join(&self, address: &str) {
-        let others = self.other_nodes().into_iter();
-        for node in others.filter(|node| self.supports(*node, Capability::Joining)) {
+        for node in self.other_nodes() {
             // An unreachable node gets the next request.
             let _ = self.send(
                 node,

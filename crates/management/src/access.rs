@@ -42,8 +42,7 @@ pub(crate) struct Caller {
     /// Whether `user` is only a label for the key's holder, and not the broker user of that name.
     #[serde(default)]
     is_anonymous: bool,
-    /// Set if a back end other than the internal one has accepted the user. A node without
-    /// `Capability::ExternalUsers` would take such a caller for the stored user of that name.
+    /// Set if a back end other than the internal one has accepted the user.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     external: Option<ExternalCaller>,
 }

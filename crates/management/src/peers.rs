@@ -4,8 +4,7 @@
 //! rows from all nodes. A query and its response are JSON, and [`crate::peer_handler`] is the
 //! receiving side. The node that received the HTTP request has already authenticated the caller.
 //!
-//! A node that responds too slowly, or runs an earlier release that does not know the query, is
-//! left out of the result.
+//! A node that responds too slowly is left out of the result.
 
 mod consumer_filter;
 pub(crate) mod delegation;
@@ -20,7 +19,6 @@ use broker_core::audit::Actor;
 use broker_core::grants::AccessRequest;
 use broker_core::metadata::QueueId;
 use bytes::Bytes;
-use futures::future::join_all;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -57,22 +55,21 @@ pub(crate) enum PeerQuery {
     Errand(Box<QueueOperation>),
     /// Whether the caller of an operation that the node has forwarded may do something.
     Permission(delegation::Ticket, AccessRequest<'static>),
-    /// The node's recent audit records, as one list. Needs `Capability::AuditTrail`.
+    /// The node's recent audit records, as one list.
     Audit,
-    /// Empties the cache of the authentication back ends. Needs `Capability::ExternalUsers`.
+    /// Empties the cache of the authentication back ends.
     ClearAuthCache,
     /// The numbers of connections and channels.
     ClientTotals,
     /// The number of messages waiting in each transient delayed exchange on the node.
     DelayedMessages,
-    /// The node's problems that pass the filter, as one `Problems`. Needs `Capability::ExtendedQueries`.
+    /// The node's problems that pass the filter, as one `Problems`.
     Problems(ProblemFilter),
-    /// The queue id and the kind of each of the node's problems with a queue. Needs
-    /// `Capability::ExtendedQueries`.
+    /// The queue id and the kind of each of the node's problems with a queue.
     QueueProblems,
-    /// The status of the node's shovels and federation links. Needs `Capability::Links`.
+    /// The status of the node's shovels and federation links.
     Links,
-    /// Restarts the link if the node runs it. Needs `Capability::Links`.
+    /// Restarts the link if the node runs it.
     RestartLink(bridge::LinkId),
     /// Closes the connection with this name.
     Close {
@@ -96,38 +93,6 @@ pub(crate) enum PeerQuery {
     Groups,
 }
 
-impl PeerQuery {
-    /// Returns whether the query is sent only to nodes that support extended queries.
-    fn is_extended(&self) -> bool {
-        matches!(
-            self,
-            Self::Connection(_)
-                | Self::Traffic(_)
-                | Self::Queue(_)
-                | Self::Links
-                | Self::RestartLink(_)
-                | Self::DelayedPage(_)
-                | Self::Memory
-                | Self::MemoryTree
-                | Self::Disk(_)
-                | Self::Groups
-        )
-    }
-
-    fn is_supported_by(&self, api: &Api, node: u64) -> bool {
-        if matches!(self, Self::Links | Self::RestartLink(_)) {
-            return api.broker().supports_links(node);
-        }
-        if matches!(self, Self::ClearAuthCache) {
-            return api.broker().supports_external_users(node);
-        }
-        if matches!(self, Self::Audit) {
-            return api.broker().supports_audit_trail(node);
-        }
-        !self.is_extended() || api.broker().supports_extended_queries(node)
-    }
-}
-
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct PeerRequest {
     pub(crate) question: PeerQuery,
@@ -135,7 +100,7 @@ pub(crate) struct PeerRequest {
     pub(crate) user: Option<String>,
     /// The query string of the HTTP request, which controls how rows are rendered.
     pub(crate) query: ListQuery,
-    /// Who made the HTTP request. An earlier release neither sends nor reads it.
+    /// Who made the HTTP request.
     #[serde(default)]
     pub(crate) actor: Option<Actor>,
 }
@@ -149,23 +114,11 @@ pub(crate) async fn query_all(
     query: &ListQuery,
 ) -> Vec<Value> {
     let broker = api.broker();
-    let Some(this_node) = broker.cluster_node() else {
+    if broker.cluster_node().is_none() {
         return Vec::new();
-    };
-    let answers: Vec<Bytes> = if question.is_extended() {
-        let mut nodes = broker.cluster_nodes();
-        nodes.retain(|node| node.node != this_node && question.is_supported_by(api, node.node));
-        let request = encode_request(question, user, query);
-        let mut asking = Vec::new();
-        for node in nodes {
-            asking.push(broker.query_peer(node.node, request.clone()));
-        }
-        let answers = join_all(asking).await;
-        answers.into_iter().flatten().collect()
-    } else {
-        let request = encode_request(question, user, query);
-        broker.query_peers(request).await
-    };
+    }
+    let request = encode_request(question, user, query);
+    let answers = broker.query_peers(request).await;
     answers
         .iter()
         .flat_map(|answer| decode_rows(answer))
@@ -192,9 +145,6 @@ pub(crate) async fn query_node(
     question: PeerQuery,
     query: &ListQuery,
 ) -> Vec<Value> {
-    if !question.is_supported_by(api, node) {
-        return Vec::new();
-    }
     let asked = encode_request(question, None, query);
     let answer = api.broker().query_peer(node, asked).await;
     answer.map_or_else(Vec::new, |answer| decode_rows(&answer))
@@ -208,9 +158,6 @@ pub(crate) async fn query_node_with_timeout(
     query: &ListQuery,
     timeout: Duration,
 ) -> Vec<Value> {
-    if !question.is_supported_by(api, node) {
-        return Vec::new();
-    }
     let answer = api
         .broker()
         .query_peer_with_timeout(node, encode_request(question, None, query), timeout)
@@ -230,10 +177,10 @@ pub(crate) async fn query_required<T: DeserializeOwned>(
     row.ok_or_else(|| unavailable(api, node))
 }
 
-/// Returns the error for a node that does not answer an extended query.
+/// Returns the error for a node that does not answer a query.
 pub(crate) fn unavailable(api: &Api, node: u64) -> ApiError {
     ApiError::Unavailable(format!(
-        "node {} did not respond, or runs an earlier release that cannot answer this request",
+        "node {} did not respond; check that it runs, and try again",
         api.node_name(node)
     ))
 }

@@ -149,8 +149,7 @@ pub(crate) async fn cluster_list(
     .await
 }
 
-/// Returns the rows of each other reachable node. A node that does not respond or does not know the
-/// query has none.
+/// Returns the rows of each other reachable node. A node that does not respond has none.
 async fn query_reachable(api: &Api, query: PeerQuery) -> Vec<(ClusterNodeView, Vec<Value>)> {
     let here = api.broker().cluster_node();
     let mut nodes = api.broker().cluster_nodes();
@@ -159,16 +158,7 @@ async fn query_reachable(api: &Api, query: PeerQuery) -> Vec<(ClusterNodeView, V
     for node in nodes {
         let query = query.clone();
         queries.push(async move {
-            let is_supported = match &query {
-                PeerQuery::Problems(filter) if !filter.caller.is_internal() => {
-                    api.broker().supports_external_users(node.node)
-                }
-                _ => api.broker().supports_extended_queries(node.node),
-            };
-            let rows = match is_supported {
-                true => peers::query_node(api, node.node, query, &ListQuery::default()).await,
-                false => Vec::new(),
-            };
+            let rows = peers::query_node(api, node.node, query, &ListQuery::default()).await;
             (node, rows)
         });
     }

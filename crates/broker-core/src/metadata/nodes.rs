@@ -76,11 +76,6 @@ impl ClusterMembership {
         self.cluster_id.as_deref()
     }
 
-    /// Returns whether no node has joined or been forgotten yet.
-    pub fn is_empty(&self) -> bool {
-        self.joined.is_empty() && self.forgotten.is_empty()
-    }
-
     /// Returns whether the node's address is recorded.
     pub fn has_joined(&self, node: NodeId) -> bool {
         self.joined.contains_key(&node)

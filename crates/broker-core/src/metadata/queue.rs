@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::change::{MetadataChange, QueueDeclaration, QueueDeleteReason, QueueDeletion};
+use super::change::{QueueDeclaration, QueueDeleteReason, QueueDeletion};
 use super::event::MetadataEvent;
 use super::exchange::RESERVED_PREFIX;
 use super::queue_checks::{
@@ -43,22 +43,6 @@ impl Metadata {
     /// Returns the id that the next queue will get. All lower ids have been used.
     pub fn next_queue_id(&self) -> QueueId {
         QueueId(self.next_queue_id)
-    }
-
-    /// Returns whether a change would create a stream or make streams a default type. Earlier
-    /// releases refuse such a change or cannot read it.
-    pub fn introduces_streams(&self, change: &MetadataChange) -> bool {
-        match change {
-            MetadataChange::DeclareQueue(wanted) => matches!(
-                self.check_declare_queue(wanted),
-                Ok(DeclareQueueAction::Create(QueueKind::Stream))
-            ),
-            MetadataChange::PutVhost { record, .. } => {
-                record.default_queue_type == Some(QueueKind::Stream)
-            }
-            MetadataChange::SetDefaults { defaults } => defaults.queue_kind == QueueKind::Stream,
-            _ => false,
-        }
     }
 
     /// Validates a declaration in RabbitMQ's order. The channel has already checked the

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use broker_core::VhostName;
 use broker_core::audit::{Action, Actor, AuditRecord};
-use cluster::{Capability, NodeId};
 
 use crate::broker::Broker;
 use crate::stats::audit::{AuditDrops, AuditSink};
@@ -56,12 +55,6 @@ impl Broker {
     /// Returns the recent audit records of this node, oldest first.
     pub fn recent_audit_records(&self) -> Vec<Arc<AuditRecord>> {
         self.node().stats.audit.recent()
-    }
-
-    /// Returns whether another node is known to keep an audit trail.
-    pub fn supports_audit_trail(&self, node: u64) -> bool {
-        let replication = self.node().replication.as_ref();
-        replication.is_some_and(|own| own.links.supports(NodeId(node), Capability::AuditTrail))
     }
 
     /// Returns how many records did not reach the audit file or the event exchange.

@@ -4,7 +4,6 @@
 use std::sync::Arc;
 
 use broker_core::flow::Meter;
-use cluster::{Capability, NodeId};
 use tokio::sync::watch;
 
 use crate::broker::Broker;
@@ -54,7 +53,7 @@ impl Broker {
         }
     }
 
-    /// Returns the nodes that can run links: those that are reachable, upgraded and not drained. A
+    /// Returns the nodes that can run links: those that are reachable and not drained. A
     /// standalone node has the number 0. A node without a majority gets an empty list, because the
     /// others take its links over.
     pub fn link_nodes(&self) -> Vec<u64> {
@@ -70,14 +69,8 @@ impl Broker {
             return Vec::new();
         }
         let others = replication.other_nodes().into_iter();
-        let able = others.filter(|node| replication.can_lead(*node) && self.supports_links(node.0));
+        let able = others.filter(|node| replication.can_lead(*node));
         nodes.extend(able.map(|node| node.0));
         nodes
-    }
-
-    /// Returns whether another node runs links and answers queries about them.
-    pub fn supports_links(&self, node: u64) -> bool {
-        let replication = self.node().replication.as_ref();
-        replication.is_some_and(|own| own.links.supports(NodeId(node), Capability::Links))
     }
 }

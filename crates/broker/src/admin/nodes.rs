@@ -24,9 +24,6 @@ pub enum NodeMembershipError {
     /// The node number or the address is invalid.
     #[error("invalid node: expected NUMBER@HOST:PORT, with a number from 1 to {max}", max = NODES_MAX)]
     Malformed,
-    /// Some node runs an older release or has not been reached yet.
-    #[error("a node has not been reached yet or runs an older version: start or upgrade it first")]
-    OlderRelease,
     /// The metadata change was refused or could not be committed.
     #[error(transparent)]
     Refused(#[from] Refusal),
@@ -37,20 +34,16 @@ impl Broker {
     /// afterwards.
     ///
     /// # Errors
-    /// This node is standalone, the number or address is invalid, another node may run an older
-    /// release, or there is no majority.
+    /// This node is standalone, the number or address is invalid, or there is no majority.
     pub async fn join_node(&self, node: u64, address: &str) -> Result<(), NodeMembershipError> {
-        let Some(replication) = &self.node().replication else {
+        if self.node().replication.is_none() {
             return Err(NodeMembershipError::NoCluster);
-        };
+        }
         let host_and_port = address.rsplit_once(':');
         let sound = host_and_port
             .is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok());
         if !sound || !(1..=NODES_MAX).contains(&node) {
             return Err(NodeMembershipError::Malformed);
-        }
-        if !replication.all_support_joining(NodeId(node)) {
-            return Err(NodeMembershipError::OlderRelease);
         }
         let change = MetadataChange::JoinNode {
             node: CoreNodeId(node),
@@ -65,8 +58,7 @@ impl Broker {
     /// queues that it hosted are deleted.
     ///
     /// # Errors
-    /// This node is standalone, the node is unknown or running, another node may run an older
-    /// release, or there is no majority.
+    /// This node is standalone, the node is unknown or running, or there is no majority.
     // rabbitmq: forget_cluster_node
     pub async fn forget_node(&self, node: u64) -> Result<(), NodeMembershipError> {
         let Some(replication) = &self.node().replication else {
@@ -77,9 +69,6 @@ impl Broker {
         }
         if self.is_up(NodeId(node)) {
             return Err(NodeMembershipError::Running(node));
-        }
-        if !replication.all_support_joining(NodeId(node)) {
-            return Err(NodeMembershipError::OlderRelease);
         }
         let node = CoreNodeId(node);
         self.apply(&MetadataChange::ForgetNode { node }).await?;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cluster::{Capability, NodeId};
+use cluster::NodeId;
 use futures::future::join_all;
 
 use crate::base::limits::PEER_QUERY_MS_MAX;
@@ -17,21 +17,6 @@ impl Broker {
         if let Some(replication) = &self.node().replication {
             replication.set_query_handler(informant);
         }
-    }
-
-    /// Returns whether another node responds to the queries of [`Capability::ExtendedQueries`].
-    pub fn supports_extended_queries(&self, node: u64) -> bool {
-        let replication = self.node().replication.as_ref();
-        replication.is_some_and(|own| {
-            own.links
-                .supports(NodeId(node), Capability::ExtendedQueries)
-        })
-    }
-
-    /// Returns whether another node knows the users of [`Capability::ExternalUsers`].
-    pub fn supports_external_users(&self, node: u64) -> bool {
-        let replication = self.node().replication.as_ref();
-        replication.is_some_and(|own| own.links.supports(NodeId(node), Capability::ExternalUsers))
     }
 
     /// Sends a query to all other reachable nodes and returns their responses. Nodes that do not

@@ -158,7 +158,6 @@ fn try_publish(
         .unwrap_or_default();
     // rabbitmq docs: dead letter exchanges, routing
     let new_key = record.dead_letter_routing_key().map(routing_key::truncated);
-    let escaped_key = new_key.and_then(|key| engine.escaped_key_truncated(key));
     let letter = DeadLetterRouting {
         routing_key: new_key.unwrap_or(&own_key),
         keys_replaced: blob.keys_replaced || new_key.is_some(),
@@ -171,9 +170,7 @@ fn try_publish(
     }
     let message = NewMessage {
         exchange: exchange.as_str(),
-        routing_key: new_key.map_or(blob.routing_key, |key| {
-            RoutingKey::with_escaped(key, escaped_key.as_deref())
-        }),
+        routing_key: new_key.map_or(blob.routing_key, RoutingKey::new),
         properties: &properties,
         body: blob.body,
         dead_lettered: true,

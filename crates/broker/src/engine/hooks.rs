@@ -5,7 +5,7 @@ use std::sync::{Arc, Weak};
 
 use broker_core::metadata::{ConnectionId, QueueId};
 use broker_core::queue::{ChannelId, ConsumerId, EntryId, Pause, ReturnCause, Settlement};
-use cluster::{NodeId, ReplicaGroup};
+use cluster::{Capability, NodeId, ReplicaGroup};
 use smallvec::SmallVec;
 use storage::ReplayedRecord;
 
@@ -93,8 +93,10 @@ pub(crate) trait ClusterHooks: Send + Sync {
     /// Reloads the list of nodes from the metadata.
     fn refresh_nodes(&self);
 
-    /// Returns whether every node can read the formats of this release.
-    fn is_upgraded(&self) -> bool;
+    /// Returns whether every node of the cluster has the capability. A node that this one has not
+    /// linked with since it started counts as lacking it.
+    #[allow(dead_code)] // Needed only while a capability changes what all nodes must read.
+    fn all_support(&self, capability: Capability) -> bool;
 
     /// Returns whether this node has applied every metadata change that any node has acknowledged.
     fn is_up_to_date(&self) -> bool;

@@ -45,10 +45,9 @@ impl InternalMessage<'_> {
         if found.is_err() {
             return;
         }
-        let escaped_key = engine.escaped_key_truncated(key);
         let message = NewMessage {
             exchange: self.exchange,
-            routing_key: RoutingKey::with_escaped(key, escaped_key.as_deref()),
+            routing_key: RoutingKey::new(key),
             properties: self.properties,
             body: self.body,
             ..NewMessage::EMPTY

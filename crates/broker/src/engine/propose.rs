@@ -27,13 +27,7 @@ impl Engine {
                 .is_some_and(|cluster| cluster.is_up_to_date())
         };
         let origin = self.origin_of(change, actor);
-        self.metadata.propose(
-            change,
-            author,
-            origin,
-            || self.all_nodes_upgraded(),
-            is_up_to_date,
-        )
+        self.metadata.propose(change, author, origin, is_up_to_date)
     }
 
     /// Proposes a change and waits until this node has applied it. Returns its log index and outcome.

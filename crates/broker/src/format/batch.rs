@@ -25,9 +25,8 @@
 //!           · properties (u32 length) · body
 //! ```
 //!
-//! Version 2 adds the delivery state *unacked*. Only a batch that has one gets that version, because
-//! release 0.1.0 must be able to apply the others during a rolling upgrade. Version 3 adds the
-//! commands 6 to 8 in the same way.
+//! Version 2 adds the delivery state *unacked*. Version 3 adds the commands 6 to 8. A batch has the
+//! lowest version that covers its commands.
 
 use std::ops::Range;
 

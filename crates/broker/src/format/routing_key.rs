@@ -1,8 +1,8 @@
 //! A message's routing key, which is any bytes, and the escaped form that release 0.1.0 stored.
 //!
 //! That release stored keys as text. It wrote each byte that was not valid UTF-8 as the character
-//! U+F700 plus the byte. Such keys are still read, and they are written only while a cluster has a
-//! node that reads nothing else.
+//! U+F700 plus the byte. Release 0.2.0 did the same while a node of its cluster might run
+//! 0.1.0. Such keys are still read, and keep their form when their message is copied.
 
 use std::borrow::Cow;
 use std::ptr;
@@ -26,15 +26,6 @@ impl<'a> RoutingKey<'a> {
         Self {
             stored: bytes,
             is_escaped: false,
-        }
-    }
-
-    /// Creates a key from raw bytes. If `escaped` is given, the key is stored in that form.
-    #[inline]
-    pub(crate) fn with_escaped(bytes: &'a [u8], escaped: Option<&'a str>) -> Self {
-        Self {
-            stored: escaped.map_or(bytes, str::as_bytes),
-            is_escaped: escaped.is_some(),
         }
     }
 
@@ -72,26 +63,6 @@ impl<'a> RoutingKey<'a> {
 pub(crate) fn needs_no_escape(key: &[u8]) -> bool {
     let has_no_escape = |text: &str| text.chars().all(|one| escaped_byte(one).is_none());
     key.is_ascii() || str::from_utf8(key).is_ok_and(has_no_escape)
-}
-
-/// Returns the escaped form of a key, which can be three times as long.
-#[cold]
-pub(crate) fn escape(key: &[u8]) -> String {
-    let mut text = String::with_capacity(key.len());
-    let put = |text: &mut String, bytes: &[u8]| {
-        let escapes = bytes.iter().map(|byte| FIRST_ESCAPE + u32::from(*byte));
-        text.extend(escapes.filter_map(char::from_u32));
-    };
-    for chunk in key.utf8_chunks() {
-        for character in chunk.valid().chars() {
-            match escaped_byte(character) {
-                None => text.push(character),
-                Some(_) => put(&mut text, character.encode_utf8(&mut [0; 4]).as_bytes()),
-            }
-        }
-        put(&mut text, chunk.invalid());
-    }
-    text
 }
 
 #[cold]
@@ -132,22 +103,23 @@ mod tests {
 
     #[test]
     fn an_escaped_key_gives_the_bytes_that_were_published() {
-        let all: Vec<u8> = (0..=u8::MAX).collect();
-        for key in [
-            &all[..],
-            "a\u{F7E9}".as_bytes(),
-            "\u{FF21}ž".as_bytes(),
-            b"",
+        let escaped_key = |text: &'static str| RoutingKey {
+            stored: text.as_bytes(),
+            is_escaped: true,
+        };
+        for (key, escaped) in [
+            (&b"caf\xe9.log\xff"[..], "caf\u{F7E9}.log\u{F7FF}"),
+            ("a\u{F7E9}".as_bytes(), "a\u{F7EF}\u{F79F}\u{F7A9}"),
+            ("\u{FF21}ž".as_bytes(), "\u{FF21}ž"),
+            (&b""[..], ""),
         ] {
-            let escaped = escape(key);
-            assert_eq!(RoutingKey::with_escaped(b"", Some(&escaped)).bytes(), key);
+            assert_eq!(escaped_key(escaped).bytes(), key);
             assert_eq!(RoutingKey::new(key).bytes(), key);
-            let old = RoutingKey::with_escaped(b"", Some("dead"));
+            let old = escaped_key("dead");
             assert_eq!(old.bytes_of_last_death(escaped.as_bytes()), key);
             assert_eq!(RoutingKey::new(b"dead").bytes_of_last_death(key), key);
             assert_eq!(needs_no_escape(key), escaped.as_bytes() == key);
         }
-        assert_eq!(escape(b"caf\xe9.log"), "caf\u{F7E9}.log");
     }
 
     #[test]

@@ -2,7 +2,7 @@
 //!
 //! Refused changes are in the log too. Accepting one in a replay would shift the ids of all later
 //! queues, and so misplace their messages. A declaration with such arguments therefore creates a
-//! queue only if it was logged with `"revision": 2`, which is written once all nodes know it.
+//! queue only if it was logged with `"revision": 2`.
 //!
 //! Likewise, a policy with `max-consumers` or the vhost limit `max-disk` must not take effect in a
 //! replay after its author was told that it is invalid. It applies only if it was logged with
@@ -33,7 +33,7 @@ fn has_revision(json: &[u8], revision: u32) -> bool {
 }
 
 /// Returns a description of the policy key or limit of revision 3 that a change sets, if any.
-pub(crate) fn new_key(change: &MetadataChange) -> Option<&'static str> {
+fn new_key(change: &MetadataChange) -> Option<&'static str> {
     if sets_max_consumers(change) {
         return Some("the policy key 'max-consumers'");
     }
@@ -44,14 +44,14 @@ pub(crate) fn new_key(change: &MetadataChange) -> Option<&'static str> {
 }
 
 /// Returns whether a change declares an exchange of type `x-federation-upstream`.
-pub(crate) fn declares_federation_exchange(change: &MetadataChange) -> bool {
+fn declares_federation_exchange(change: &MetadataChange) -> bool {
     matches!(change, MetadataChange::DeclareExchange { exchange_type, .. }
         if **exchange_type == *ExchangeKind::FederationUpstream.name())
 }
 
 /// Returns whether a change is a declaration that names the queue type `stream`. No earlier release
 /// has logged a change that makes it the default type.
-pub(crate) fn declares_stream(change: &MetadataChange) -> bool {
+fn declares_stream(change: &MetadataChange) -> bool {
     let MetadataChange::DeclareQueue(wanted) = change else {
         return false;
     };
@@ -85,12 +85,8 @@ fn sets_disk_limit(change: &MetadataChange) -> bool {
     }
 }
 
-/// Returns the revision to log with a change, if it needs one and all nodes understand it.
-pub(super) fn for_change(
-    change: &MetadataChange,
-    is_upgraded: impl FnOnce() -> bool,
-) -> Option<u32> {
-    // A cluster member does not propose such a change before all nodes know the key.
+/// Returns the revision to log with a change, if it needs one.
+pub(super) fn for_change(change: &MetadataChange) -> Option<u32> {
     if new_key(change).is_some() {
         return Some(REVISION_WITH_NEW_KEYS);
     }
@@ -100,7 +96,7 @@ pub(super) fn for_change(
     let MetadataChange::DeclareQueue(wanted) = change else {
         return None;
     };
-    (refused_by_first_release(&wanted.arguments).is_some() && is_upgraded()).then_some(REVISION)
+    refused_by_first_release(&wanted.arguments).map(|_| REVISION)
 }
 
 /// Refuses a change, logged as `json`, that the release which logged it has refused.
@@ -186,10 +182,10 @@ mod tests {
             (declaration("x-dead-letter-routing-key", binary), true),
             (declaration("x-dead-letter-routing-key", "k".into()), false),
         ] {
-            let old = write_change(&change, None, for_change(&change, || false)).unwrap();
+            let old = write_change(&change, None, None).unwrap();
             assert_eq!(old, serde_json::to_vec(&change).unwrap());
             assert_eq!(check(&metadata, &change, &old).is_err(), was_refused);
-            let new = write_change(&change, None, for_change(&change, || true)).unwrap();
+            let new = write_change(&change, None, for_change(&change)).unwrap();
             assert_eq!(read_change(&new).unwrap(), change);
             assert!(check(&metadata, &change, &new).is_ok());
         }
@@ -208,7 +204,7 @@ mod tests {
             {"name": "p", "pattern": "", "definition": {"max-consumers": 1}}}"#;
         let policy = read_change(refused).unwrap();
         assert!(check(&metadata, &policy, refused).is_err());
-        let new = write_change(&policy, None, for_change(&policy, || true)).unwrap();
+        let new = write_change(&policy, None, for_change(&policy)).unwrap();
         assert_eq!(read_change(&new).unwrap(), policy);
         assert!(check(&metadata, &policy, &new).is_ok());
 
@@ -219,7 +215,7 @@ mod tests {
         for limit in [vhost_limit("max-disk"), all_limits] {
             let old = serde_json::to_vec(&limit).unwrap();
             assert!(check(&metadata, &limit, &old).is_err());
-            let new = write_change(&limit, None, for_change(&limit, || true)).unwrap();
+            let new = write_change(&limit, None, for_change(&limit)).unwrap();
             assert!(check(&metadata, &limit, &new).is_ok());
         }
 
@@ -234,7 +230,7 @@ mod tests {
         };
         let old = serde_json::to_vec(&exchange).unwrap();
         assert!(check(&metadata, &exchange, &old).is_err());
-        let new = write_change(&exchange, None, for_change(&exchange, || true)).unwrap();
+        let new = write_change(&exchange, None, for_change(&exchange)).unwrap();
         assert!(check(&metadata, &exchange, &new).is_ok());
 
         let accepted = declaration("x-max-consumers", Value::I32(-1));
@@ -256,7 +252,7 @@ mod tests {
             let old = write_change(&stream, None, revision).unwrap();
             assert!(check(&metadata, &stream, &old).is_err(), "{revision:?}");
         }
-        let new = write_change(&stream, None, for_change(&stream, || true)).unwrap();
+        let new = write_change(&stream, None, for_change(&stream)).unwrap();
         assert_eq!(read_change(&new).unwrap(), stream);
         assert!(check(&metadata, &stream, &new).is_ok());
     }

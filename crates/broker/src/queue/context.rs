@@ -64,7 +64,6 @@ pub(crate) struct QueueContext {
     pub(super) runtime: Option<Handle>,
     pub(super) weak_context: Weak<Self>,
     is_starting: AtomicBool,
-    may_log_unacked: AtomicBool,
     /// `None` on a standalone node. Weak, because the implementation owns this context.
     peers: Option<Weak<dyn PeerEvents>>,
 }
@@ -98,7 +97,6 @@ impl QueueContext {
             runtime: Handle::try_current().ok(),
             weak_context: weak_context.clone(),
             is_starting: AtomicBool::new(peers.is_some()),
-            may_log_unacked: AtomicBool::new(peers.is_none()),
             peers,
         })
     }
@@ -126,16 +124,6 @@ impl QueueContext {
     /// Records that the metadata log has been replayed.
     pub(crate) fn finish_start(&self) {
         self.is_starting.store(false, Ordering::Release);
-    }
-
-    /// Returns whether every node can read the record of an unacked delivery.
-    pub(super) fn may_log_unacked(&self) -> bool {
-        self.may_log_unacked.load(Ordering::Acquire)
-    }
-
-    /// Records that no node of the cluster runs release 0.1.0 any more.
-    pub(crate) fn allow_logging_unacked(&self) {
-        self.may_log_unacked.store(true, Ordering::Release);
     }
 
     /// Returns whether this node runs the rules of queues with this driver.

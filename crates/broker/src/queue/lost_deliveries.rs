@@ -200,7 +200,7 @@ impl Queue {
         state: &mut QueueState,
         count: u64,
     ) {
-        if !state.machine.has_delivery_limit() || !context.may_log_unacked() {
+        if !state.machine.has_delivery_limit() {
             return;
         }
         let (mut ids, mut bytes) = (Vec::new(), 0);
@@ -233,9 +233,7 @@ impl Queue {
     ) -> bool {
         let until = too_recent_from(now);
         let from = std::mem::replace(&mut state.unacked_records().checked_until, until);
-        let tracks_unacked = state.machine.has_delivery_limit()
-            && state.machine.has_unacked()
-            && context.may_log_unacked();
+        let tracks_unacked = state.machine.has_delivery_limit() && state.machine.has_unacked();
         if tracks_unacked {
             let ids = state.machine.delivered_between(from, until);
             state.unacked_records().due.extend(ids);

@@ -1,7 +1,7 @@
 //! Carries the steps of a backup between its coordinator and the other nodes.
 
 use broker_core::metadata::QueueId;
-use cluster::{Capability, NodeId};
+use cluster::NodeId;
 
 use super::Replication;
 use super::protocol::{Call, CallResponse, Wire};
@@ -15,9 +15,6 @@ impl Replication {
         id: u64,
         step: BackupStep,
     ) -> Result<BackupReply, String> {
-        if self.links.is_up(node) && !self.links.supports(node, Capability::Backups) {
-            return Err("it runs a release without backups; upgrade it first".to_owned());
-        }
         match self.call(node, QueueId(0), Call::Backup { id, step }).await {
             Some(CallResponse::Backup(reply)) => reply,
             _ => Err("it did not answer; check that it runs, and try again".to_owned()),

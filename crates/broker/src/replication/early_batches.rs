@@ -110,9 +110,6 @@ impl Replication {
 
     /// Restores a newly declared queue from its checkpoint and its early batches, and registers it.
     pub(super) fn register_declared(&self, queue: &Arc<Queue>) {
-        if queue.stream.is_some() {
-            self.require_streams();
-        }
         let checkpoint = self.claim_checkpoint(queue.store()).unwrap_or_default();
         restore_queue(self, queue, checkpoint);
         self.take_early_batches(queue.id, |batches| {

@@ -8,7 +8,7 @@ use broker_core::metadata::{ConnectionId, QueueId};
 use broker_core::queue::{
     ChannelId, ConsumerId, EntryId, Pause, ReturnCause, Settlement, TimedOut,
 };
-use cluster::{NodeId, ReplicaGroup};
+use cluster::{Capability, NodeId, ReplicaGroup};
 use smallvec::SmallVec;
 use storage::ReplayedRecord;
 
@@ -107,8 +107,9 @@ impl ClusterHooks for Replication {
         Self::refresh_nodes(self);
     }
 
-    fn is_upgraded(&self) -> bool {
-        Self::is_upgraded(self)
+    fn all_support(&self, capability: Capability) -> bool {
+        let mut others = self.other_nodes().into_iter();
+        others.all(|node| self.links.supports(node, capability))
     }
 
     fn is_up_to_date(&self) -> bool {

@@ -3,8 +3,7 @@
 
 use std::sync::{Arc, Weak};
 
-use broker_core::arguments::{QUEUE_LEADER_LOCATOR, QUEUE_MASTER_LOCATOR};
-use broker_core::metadata::{MetadataChange, MetadataOutcome, QueueDeclaration};
+use broker_core::metadata::{MetadataChange, MetadataOutcome};
 use broker_core::{Refusal, UserName};
 use bytes::Bytes;
 use cluster::{Abandoned, CommittedEntry, StateMachine};
@@ -28,9 +27,6 @@ impl Replication {
         author: Option<&UserName>,
     ) -> Result<MetadataOutcome, Refusal> {
         self.metadata.check_patterns(change).await?;
-        self.check_all_upgraded(change).await?;
-        let renamed = self.with_renamed_locator(change);
-        let change = renamed.as_ref().unwrap_or(change);
         let placed = self.with_placement(change, |wanted| self.groups_for(wanted));
         let (index, outcome) = self
             .commit(placed.as_ref().unwrap_or(change), author)
@@ -38,33 +34,6 @@ impl Replication {
         self.wait_for_apply_barrier(index).await;
         self.wait_for_group_size(&outcome).await;
         Ok(outcome)
-    }
-
-    /// Rewrites the declaration of a new queue to use `x-queue-leader-locator` instead of
-    /// `x-queue-master-locator`, if some node understands only the former. Returns `None` if no
-    /// rewrite is needed.
-    fn with_renamed_locator(&self, change: &MetadataChange) -> Option<MetadataChange> {
-        let MetadataChange::DeclareQueue(wanted) = change else {
-            return None;
-        };
-        let locator = wanted.arguments.get(QUEUE_MASTER_LOCATOR)?;
-        if self.is_upgraded() {
-            return None;
-        }
-        let metadata = self.metadata.read();
-        let vhost = metadata.vhost(&wanted.vhost).ok()?;
-        if vhost.queue(wanted.queue.as_str()).is_some() || metadata.check(change).is_err() {
-            return None;
-        }
-        let mut arguments = wanted.arguments.clone();
-        arguments.remove(QUEUE_MASTER_LOCATOR);
-        if !arguments.contains_key(QUEUE_LEADER_LOCATOR) {
-            arguments.insert(QUEUE_LEADER_LOCATOR, locator.clone());
-        }
-        Some(MetadataChange::DeclareQueue(QueueDeclaration {
-            arguments,
-            ..wanted.clone()
-        }))
     }
 }
 
@@ -100,7 +69,6 @@ impl StateMachine for ReplicatedMetadata {
             return Bytes::new();
         }
         let reconfigures = replication.apply_metadata_entry(&entry, waiting);
-        replication.allow_current_formats();
         if reconfigures {
             checkpoint_now(&replication);
         }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use broker_core::metadata::QueueId;
 use bytes::Bytes;
-use cluster::{Capability, NodeId};
+use cluster::NodeId;
 use futures::future::BoxFuture;
 
 use super::Replication;
@@ -62,8 +62,7 @@ impl Replication {
         question: Bytes,
         timeout: Duration,
     ) -> Option<Bytes> {
-        // A node that runs an older release would not understand the query.
-        if !self.links.is_up(node) || !self.links.supports(node, Capability::Resync) {
+        if !self.links.is_up(node) {
             return None;
         }
         match self

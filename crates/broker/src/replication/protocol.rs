@@ -3,7 +3,10 @@
 //!
 //! A message is one version byte followed by a [`Wire`] in postcard encoding. That encoding is
 //! positional: variants and fields can be renamed but not reordered. New variants go at the end,
-//! and are sent only to nodes that have the capability noted above them.
+//! and are sent only to nodes that have their `Capability`.
+//!
+//! A *superseded* variant is not sent. Release 0.2.0 chooses it for a node that it has not linked
+//! with yet, so it arrives if the link comes up between that choice and the send.
 //!
 //! Channel and consumer ids are unique in the cluster, because they include the id of their node.
 
@@ -73,7 +76,6 @@ pub(crate) enum WireError {
     ConsumerExists,
     /// The node does not lead the queue, does not know it, or cannot serve the call yet.
     Unavailable,
-    // From here on: `Capability::QueueControls`, in response to `Call::AttachNew` only.
     ConsumerLimit(u32),
     ConsumersUnknown,
 }
@@ -97,7 +99,7 @@ pub(crate) enum CallResponse {
         message: WireMessage,
     },
     Error(WireError),
-    /// The status of the responding node's replica of the queue.
+    /// Superseded by `ExtendedReplicaStatus`.
     ReplicaStatus {
         term: u64,
         last_index: u64,
@@ -110,8 +112,7 @@ pub(crate) enum CallResponse {
     Query(Bytes),
     /// The result of a backup step, or why it failed.
     Backup(Result<BackupReply, String>),
-    // From here on: `Capability::ExtendedStats`.
-    /// Like `ReplicaStatus`, with the commit index.
+    /// The status of the responding node's replica of the queue.
     ExtendedReplicaStatus {
         term: u64,
         last_index: u64,
@@ -121,11 +122,9 @@ pub(crate) enum CallResponse {
         messages: u64,
         is_voter: bool,
     },
-    // From here on: `Capability::CommittedMembers`.
     /// The committed members of a group, or `None` if the responding node cannot be sure of them.
     CommittedMembers(Option<Vec<u64>>),
 
-    // From here on: `Capability::Streams`.
     /// The response to a call about a stream.
     Stream(StreamResponse),
 }
@@ -142,7 +141,7 @@ pub(crate) struct AttachRequest {
 /// A request that expects a [`CallResponse`]. Most go to the leader of a queue.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) enum Call {
-    /// Adds a consumer, using its id as the consumer tag.
+    /// Adds a consumer, using its id as the consumer tag. Superseded by `AttachWithTag`.
     Attach(AttachRequest),
     Counts,
     Purge,
@@ -154,7 +153,6 @@ pub(crate) enum Call {
     ReplicaStatus,
     /// A query for the node's query handler. It concerns no queue.
     Query(Bytes),
-    // From here on: protocol version 9 (forwarded queue operations).
     /// Adds a consumer with the tag that its client knows.
     AttachWithTag(AttachRequest, String),
     /// Like `Counts`, and marks the queue as used because a client has declared it again.
@@ -164,22 +162,18 @@ pub(crate) enum Call {
         unused: bool,
         empty: bool,
     },
-    // From here on: `Capability::Backups`.
     /// Runs one step of the backup with this id. It concerns no queue.
     Backup {
         id: u64,
         step: BackupStep,
     },
-    // From here on: `Capability::QueueControls`.
     /// Like `AttachWithTag`, for a consumer that no leader has accepted yet.
     AttachNew(AttachRequest, String),
-    // From here on: `Capability::CommittedMembers`.
     /// Asks the leader of a group for its committed members. It concerns no queue.
     CommittedMembers {
         group: u32,
     },
 
-    // From here on: `Capability::Streams`.
     /// A call about a stream.
     Stream(StreamCall),
 }
@@ -258,7 +252,6 @@ pub(super) enum Wire {
     ReattachGroup {
         stream: u32,
     },
-    // From here on: protocol version 3 (resync).
     /// From a group's new leader: asks for the receiver's unacknowledged deliveries and uncommitted
     /// settlements.
     ResyncRequest {
@@ -298,14 +291,13 @@ pub(super) enum Wire {
         messages: u64,
         bytes: u64,
     },
-    /// The statistics of queues that the sender leads.
+    /// Superseded by `ExtendedQueueStats`.
     QueueStats(Vec<(u64, WireQueueStats)>),
-    // From here on: protocol version 4 (notification of applied metadata changes).
     /// The sender has applied a metadata change that the receiver proposed.
     MetadataApplied {
         index: u64,
     },
-    /// A direct reply for a client of the receiver.
+    /// A direct reply whose routing key is the reply address. Superseded by `DirectReplyTo`.
     DirectReply {
         message: WireMessage,
     },
@@ -314,7 +306,6 @@ pub(super) enum Wire {
         memory: bool,
         disk: bool,
     },
-    // From here on: protocol version 5 (relayed links and metadata leases).
     /// To the metadata leader: requests a lease. `requested_ms` is the time on the sender's clock.
     LeaseRequest {
         requested_ms: u64,
@@ -324,19 +315,16 @@ pub(super) enum Wire {
         requested_ms: u64,
         last_index: u64,
     },
-    // From here on: protocol version 6 (leadership transfer).
     /// Whether the sender is in maintenance mode and must not lead.
     Maintenance {
         is_drained: bool,
     },
-    // From here on: protocol version 7 (reports of nodes without a lease).
     /// From the metadata leader: these nodes hold no lease, and cannot get one before they have
     /// applied the change at `index`.
     WithoutLease {
         index: u64,
         nodes: Vec<u64>,
     },
-    // From here on: protocol version 9 (forwarded queue operations).
     /// To the channel's node: these deliveries timed out and have been requeued.
     Withdrawn {
         queue: u64,
@@ -360,7 +348,6 @@ pub(super) enum Wire {
     CancelDelete {
         queue: u64,
     },
-    // From here on: `Capability::SharedCapacity`.
     /// To the leader: these channels are blocked by the queue.
     Blocked {
         queue: u64,
@@ -372,23 +359,19 @@ pub(super) enum Wire {
         grants: Vec<CapacityGrant>,
         leader: LeaderState,
     },
-    // From here on: `Capability::ExtendedStats`.
-    /// Like `QueueStats`, with the fields of each queue's `ResidentCounts`.
+    /// The statistics of queues that the sender leads, each with the fields of its `ResidentCounts`.
     ExtendedQueueStats(Vec<(u64, WireQueueStats, [u64; 4])>),
-    // From here on: `Capability::Routing`.
-    /// Like `DirectReply`, for a message whose routing key may differ from the reply address.
+    /// A direct reply for the client of the receiver that has the reply address `name`.
     DirectReplyTo {
         name: String,
         message: WireMessage,
     },
-    // From here on: `Capability::QueueControls`.
     /// To the leader: changes the prefetch of a consumer.
     SetPrefetch {
         queue: u64,
         consumer: u64,
         prefetch: u16,
     },
-    // From here on: `Capability::ConsumerStats`.
     /// To the leader: how its incidents should name a channel that has just attached a consumer or
     /// got a delivery.
     ChannelClient {
@@ -399,10 +382,8 @@ pub(super) enum Wire {
     /// Follows `ExtendedQueueStats`. Each row has a queue, its milliseconds with every consumer at
     /// its prefetch, and whether that time is still growing.
     TimeAtPrefetch(Vec<(u64, u64, bool)>),
-    // From here on: `Capability::DiskLimits`.
     /// The publishers that the sender's disk limits hold. Replaces its previous report.
     DiskHolds(DiskHolds),
-    // From here on: `Capability::ActiveConsumers`.
     /// From the queue's leader: this is now its single active consumer.
     ActiveConsumer {
         queue: u64,
@@ -415,7 +396,6 @@ pub(super) enum Wire {
         consumer: u64,
     },
 
-    // From here on: `Capability::Streams`.
     /// The sender's consumers and traffic for each of these streams.
     StreamReports(Vec<StreamReport>),
 }

@@ -1,9 +1,8 @@
 //! The encoding of a routing key in messages between nodes.
 //!
-//! Release 0.1.0 reads the key as text in the escaped form (see `format::routing_key`), which for
-//! nearly all keys is the key itself. Any other key is prefixed with a byte that cannot start UTF-8
-//! text. Such a key is only stored once all nodes have `Capability::Routing`, so it never reaches a node
-//! that lacks it.
+//! A key is sent as text in the escaped form (see `format::routing_key`) if it is stored in that form
+//! or equals it, as nearly all keys do. Any other key is prefixed with a byte that cannot start UTF-8
+//! text.
 
 use std::borrow::Cow;
 
@@ -69,7 +68,7 @@ mod tests {
     }
 
     #[test]
-    fn plain_and_escaped_keys_are_the_text_of_the_first_release() {
+    fn plain_and_escaped_keys_are_sent_as_text() {
         let plain = WireKey::of(RoutingKey::new("žena".as_bytes()));
         assert_eq!(encoded(&plain), encoded(&"žena"));
         let old = encoded(&"caf\u{F7E9}");

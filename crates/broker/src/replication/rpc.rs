@@ -10,7 +10,7 @@ use std::time::Duration;
 use broker_core::Refusal;
 use broker_core::metadata::QueueId;
 use broker_core::queue::{QueueError, ReturnCause, Settlement};
-use cluster::{CallIds, Capability, NodeId};
+use cluster::{CallIds, NodeId};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
@@ -172,10 +172,6 @@ impl Replication {
         }
     }
 
-    pub(super) fn supports_forwarded_ops(&self, node: NodeId) -> bool {
-        self.links.supports(node, Capability::ForwardedOperations)
-    }
-
     pub(super) async fn call(
         &self,
         to: NodeId,
@@ -194,20 +190,6 @@ impl Replication {
         time_limit: Duration,
     ) -> Option<CallResponse> {
         let calls = &self.pending_calls;
-        let call = match call {
-            Call::Redeclare | Call::PrepareDelete { .. } if !self.supports_forwarded_ops(to) => {
-                Call::Counts
-            }
-            Call::AttachWithTag(attach, _) | Call::AttachNew(attach, _)
-                if !self.supports_forwarded_ops(to) =>
-            {
-                Call::Attach(attach)
-            }
-            Call::AttachNew(attach, tag) if !self.links.supports(to, Capability::QueueControls) => {
-                Call::AttachWithTag(attach, tag)
-            }
-            call => call,
-        };
         let queue = queue.0;
         let (number, answered) = calls.add(to, GetRequest::of(queue, &call));
         let asked = self.send_to(
@@ -235,7 +217,7 @@ impl Replication {
         queue: &Queue,
         call: &Call,
     ) -> Option<CallResponse> {
-        let is_reattach = matches!(call, Call::Attach(_) | Call::AttachWithTag(..));
+        let is_reattach = matches!(call, Call::AttachWithTag(..));
         let replaced = async {
             while [Leader::Remote(leader), Leader::Unknown].contains(&self.queue_leader(queue)) {
                 sleep(RETRY_DELAY_MAX).await;

@@ -58,9 +58,6 @@ impl Replication {
             .get(&METADATA_STREAM)
             .map(ReplayedLog::last_index);
         self.identity().set_blank(last_index == Some(0));
-        if !self.all_streams().is_empty() {
-            self.require_streams();
-        }
         runtime.block_on(async {
             let peers = self.nodes.all();
             let tcp = TcpOptions {
@@ -168,7 +165,6 @@ impl Replication {
     /// been applied, because all earlier changes have then been applied too.
     pub(crate) fn mark_started(&self) {
         self.identity().set_blank(false);
-        self.allow_current_formats();
         self.finish_start();
     }
 

@@ -114,7 +114,7 @@ impl Node {
         let change = MetadataChange::CreateEventExchange { vhost };
         let creation = async {
             match &self.replication {
-                Some(replication) => replication.create_event_exchange(&change).await,
+                Some(replication) => replication.apply(&change).await,
                 None => self.apply_standalone(&change, None).await,
             }
         };

@@ -7,6 +7,10 @@ use thiserror::Error;
 use super::identity::IdentityError;
 use crate::group::NodeId;
 
+/// How to continue with a node whose release is too old to link with this one.
+pub(super) const UPGRADE_PATH: &str =
+    "upgrade it to 0.2.0 first, or stop all nodes and upgrade them together";
+
 /// Why a link could not be established.
 #[derive(Debug, Error)]
 pub enum LinkError {
@@ -37,7 +41,21 @@ pub enum LinkError {
     /// The nodes belong to different clusters, or a node number is in use twice.
     #[error(transparent)]
     Identity(#[from] IdentityError),
-    /// The nodes have no protocol version in common.
+    /// The dialer closed the connection instead of answering the hello. It supports none of the
+    /// offered versions, was looking for another node, or is not a node.
+    #[error("the peer closed the connection without answering the handshake")]
+    Unanswered,
+    /// The other node's newest protocol version is older than any that this release supports.
+    #[error(
+        "the other node runs release 0.1.0 (cluster protocol {version}), which cannot link with \
+         this release; {path}",
+        path = UPGRADE_PATH
+    )]
+    OldRelease {
+        /// The newest version that the other node supports.
+        version: u16,
+    },
+    /// The nodes have no protocol version in common for another reason.
     #[error(
         "incompatible cluster protocol: the other node supports versions {min} to {max}; upgrade \
          the older node"

@@ -27,7 +27,8 @@ pub(crate) enum LinkFrameKind {
     Vote = 3,
     /// A piece of a snapshot.
     Snapshot = 4,
-    /// A batch that is forwarded to the leader.
+    /// A batch that is forwarded to the leader. Only release 0.2.0 sends it, while its first link to
+    /// the leader comes up.
     Propose = 5,
     /// The result of a forwarded batch.
     Outcome = 6,
@@ -52,7 +53,7 @@ pub(crate) enum LinkFrameKind {
     /// The leader is transferring leadership, and will still report the outcome of every batch that
     /// it has received.
     TransferNotice = 16,
-    /// As `Propose`, prefixed with the only term in which the batch may be accepted (u64).
+    /// A forwarded batch, prefixed with the only term in which it may be accepted (u64).
     ProposeInTerm = 17,
 }
 

@@ -24,102 +24,21 @@ const MAGIC: [u8; 4] = *b"SLMQ";
 /// The protocol versions that this release supports. For rolling upgrades, each release must
 /// support the newest version of the previous one: `max` is raised first, and `min` a release
 /// later.
-pub(super) const VERSIONS: Versions = Versions { min: 1, max: 14 };
+pub(super) const VERSIONS: Versions = Versions { min: 14, max: 15 };
 
-/// A feature that was added to the cluster protocol after its first version.
+/// A feature that a peer may lack, because it is newer than the oldest supported protocol version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Capability {
-    /// Nodes can join and be removed. They announce their address, and the metadata lists those
-    /// that joined.
-    Joining,
-    /// A new leader collects the unacked and settled messages from all nodes.
-    Resync,
-    /// A node notifies the requester of a metadata change when it has applied the change.
-    AppliedNotices,
-    /// Nodes relay links between other nodes, and request metadata leases.
-    Relays,
-    /// A leader can permit the immediate election of its successor.
-    TransferPermits,
-    /// The metadata leader names the nodes that a change need not wait for.
-    BarrierExemptions,
-    /// A leader announces a leadership transfer to all nodes.
-    TransferNotices,
-    /// A forwarded batch names the term that it is meant for.
-    ProposeInTerm,
-    /// The end of a snapshot may be sent again while the snapshot is being installed.
-    SnapshotEndRetry,
-    /// Declarations, conditional deletions and operations on deliveries are forwarded to the
-    /// leader, which reports the deliveries that it took back.
-    ForwardedOperations,
-    /// The handshake compares cluster ids, and the metadata can hold one.
-    Identities,
-    /// Nodes take part in a backup that another node coordinates.
-    Backups,
-    /// The leader of a full queue shares its freed capacity among the channels of all nodes.
-    SharedCapacity,
-    /// Queue statistics include the messages in memory, and members report their commit index.
-    ExtendedStats,
-    /// Routing keys are any bytes, a direct reply may have another key than its address, and queue
-    /// declarations may be of revision 2.
-    Routing,
-    /// Queues can be paused and can limit their consumers, and a consumer's prefetch can change.
-    QueueControls,
-    /// A channel's node tells a queue's leader the name of its client, and queue statistics include
-    /// the time at prefetch.
-    ConsumerStats,
-    /// The metadata can be switched from the rules of release 0.1.0 to the current ones.
-    RuleUpgrade,
-    /// Nodes report the queues whose publishers their disk limits hold.
-    DiskLimits,
-    /// Nodes remember which of their consumers is a single active one, and tell the next leader.
-    ActiveConsumers,
-    /// A large frame may arrive in pieces, with urgent frames in between.
-    FramePieces,
-    /// The HTTP API answers queries about problems, traffic, blocked queues, memory, disk usage,
-    /// replica groups, dead letters and delayed messages.
-    ExtendedQueries,
-    /// The leader of a group tells other nodes its committed members.
-    CommittedMembers,
-    /// Nodes run shovels and federation links, and answer queries about them.
-    Links,
-    /// The metadata can hold exchanges of type `x-federation-upstream`.
-    FederationExchanges,
-    /// Queues can be streams, with their commands in batches, their calls and their statistics.
-    Streams,
-    /// A query of the HTTP API may come from a user of an external authentication back end.
-    ExternalUsers,
-    /// Nodes keep an audit trail, and the metadata can hold the event exchange.
-    AuditTrail,
+    /// Queue statistics include the counts of removed messages by reason, and requeues can be marked
+    /// as caused by the broker. Added in 0.3.0; delete when 0.2.0 can no longer be a peer.
+    MessageAccounting,
 }
 
 impl Capability {
     /// Returns the protocol version that introduced the capability.
     pub(super) fn since(self) -> u16 {
         match self {
-            Self::Joining => 2,
-            Self::Resync => 3,
-            Self::AppliedNotices => 4,
-            Self::Relays => 5,
-            Self::TransferPermits => 6,
-            Self::BarrierExemptions | Self::TransferNotices => 7,
-            Self::ProposeInTerm | Self::SnapshotEndRetry => 8,
-            Self::ForwardedOperations => 9,
-            Self::Identities => 10,
-            Self::Backups | Self::SharedCapacity => 11,
-            Self::ExtendedStats | Self::Routing => 12,
-            Self::QueueControls
-            | Self::ConsumerStats
-            | Self::RuleUpgrade
-            | Self::DiskLimits
-            | Self::ActiveConsumers
-            | Self::FramePieces
-            | Self::ExtendedQueries => 13,
-            Self::CommittedMembers
-            | Self::Links
-            | Self::FederationExchanges
-            | Self::Streams
-            | Self::ExternalUsers
-            | Self::AuditTrail => 14,
+            Self::MessageAccounting => 15,
         }
     }
 }
@@ -208,6 +127,14 @@ async fn magic(stream: &mut (impl AsyncRead + Unpin)) -> Result<(), LinkError> {
     }
 }
 
+/// Returns whether the other end has closed the connection. It is reset if data was left unread.
+fn is_closed(error: &io::Error) -> bool {
+    matches!(
+        error.kind(),
+        io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset
+    )
+}
+
 /// Runs the handshake as the dialer of node `to`. Returns the agreed version.
 pub(super) async fn dial<S: AsyncRead + AsyncWrite + Unpin>(
     stream: &mut S,
@@ -219,23 +146,28 @@ pub(super) async fn dial<S: AsyncRead + AsyncWrite + Unpin>(
     magic(stream).await?;
     let (min, max) = (stream.read_u16_le().await?, stream.read_u16_le().await?);
     let acceptor = NodeId(stream.read_u64_le().await?);
+    // Read the whole hello before refusing it, so that the acceptor sees no connection reset.
+    let mut acceptor_nonce: Nonce = [0; NONCE_BYTES];
+    stream.read_exact(&mut acceptor_nonce).await?;
     if acceptor != to {
         return Err(LinkError::WrongNode {
             expected: to,
             found: acceptor,
         });
     }
+    if max < versions.min {
+        return Err(LinkError::OldRelease { version: max });
+    }
     let version = versions
         .newest_with(Versions { min, max })
         .ok_or(LinkError::Version { min, max })?;
-    let mut terms = Transcript {
+    let terms = Transcript {
         version,
         acceptor,
         dialer: me,
-        acceptor_nonce: [0; NONCE_BYTES],
+        acceptor_nonce,
         dialer_nonce: rand::random(),
     };
-    stream.read_exact(&mut terms.acceptor_nonce).await?;
     let mut answer = Vec::from(MAGIC);
     answer.extend_from_slice(&version.to_le_bytes());
     answer.extend_from_slice(&me.0.to_le_bytes());
@@ -246,9 +178,10 @@ pub(super) async fn dial<S: AsyncRead + AsyncWrite + Unpin>(
     let mut proof = [0; PROOF_BYTES];
     stream.read_exact(&mut proof).await.map_err(|error| {
         // The acceptor also closes the connection if the proof is wrong.
-        match error.kind() {
-            io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset => LinkError::Closed,
-            _ => error.into(),
+        if is_closed(&error) {
+            LinkError::Closed
+        } else {
+            error.into()
         }
     })?;
     terms.check(secret, ACCEPTOR, &proof)?;
@@ -270,7 +203,10 @@ pub(super) async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
     hello.extend_from_slice(&acceptor_nonce);
     stream.write_all(&hello).await?;
     stream.flush().await?;
-    magic(stream).await?;
+    magic(stream).await.map_err(|error| match error {
+        LinkError::Io(error) if is_closed(&error) => LinkError::Unanswered,
+        error => error,
+    })?;
     let version = stream.read_u16_le().await?;
     if !versions.contains(version) {
         return Err(LinkError::Version {
@@ -354,6 +290,16 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn the_previous_release_links_without_the_new_capabilities() {
+        let previous = Versions { min: 1, max: 14 };
+        for (dialer, acceptor) in [(previous, VERSIONS), (VERSIONS, previous)] {
+            let (dialed, accepted) = meet_in("s", dialer, "s", acceptor, 2).await;
+            assert!(dialed.unwrap() < Capability::MessageAccounting.since());
+            assert_eq!(accepted.unwrap(), NodeId(1));
+        }
+    }
+
+    #[tokio::test]
     async fn a_node_with_another_secret_is_refused_on_both_sides() {
         let (dialed, accepted) = meet("s", "t", 2).await;
         assert!(matches!(dialed, Err(LinkError::Closed)), "{dialed:?}");
@@ -364,9 +310,10 @@ mod tests {
     async fn a_node_that_stops_in_the_handshake_is_not_said_to_have_another_secret() {
         let (mut dialer, mut acceptor) = tokio::io::duplex(1024);
         let stopping = async move {
+            let versions = [VERSIONS.min, VERSIONS.max].map(u16::to_le_bytes).concat();
             let hello = [
                 &MAGIC[..],
-                &[1, 0, 1, 0],
+                &versions[..],
                 &2u64.to_le_bytes(),
                 &[0; NONCE_BYTES],
             ];

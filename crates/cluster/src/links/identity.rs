@@ -16,8 +16,6 @@
 //!   linked with the directory that the id comes from. Every real member has, since the proposer
 //!   waits for that. A directory from another cluster has not, and is refused.
 //!
-//! Release 0.1.0 has no ids. It is admitted only as long as the cluster has none.
-//!
 //! # Duplicate node numbers
 //!
 //! Each process has a random *incarnation*. While one incarnation of a node has a link to this
@@ -28,7 +26,7 @@
 //! have the same directory, a second of silence is enough.
 
 use std::collections::HashMap;
-use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use std::{fmt, io};
@@ -37,7 +35,6 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
-use super::handshake::Capability;
 use crate::group::NodeId;
 
 /// How many directories a node without a cluster id remembers having linked with.
@@ -112,19 +109,8 @@ impl StoredIdentity {
         }
     }
 
-    /// Decides whether to link with a peer, and returns what must be stored first. `peer` is `None`
-    /// for release 0.1.0.
-    fn after_handshake(
-        &self,
-        peer: Option<Introduction>,
-        is_blank: bool,
-    ) -> Result<Self, IdentityError> {
-        let Some(peer) = peer else {
-            return match self.cluster_id {
-                Some(_) => Err(IdentityError::OlderRelease),
-                None => Ok(self.clone()),
-            };
-        };
+    /// Decides whether to link with a peer, and returns what must be stored first.
+    fn after_handshake(&self, peer: Introduction, is_blank: bool) -> Result<Self, IdentityError> {
         match (self.cluster_id, peer.cluster_id) {
             (Some(ours), Some(theirs)) if ours != theirs => {
                 Err(IdentityError::OtherCluster { ours, theirs })
@@ -187,16 +173,6 @@ pub enum IdentityError {
         "the other node refuses the link because of its data directory; its log has the reason"
     )]
     Refused,
-    /// The other node cannot say which cluster it belongs to.
-    #[error(
-        "the other node runs release 0.1.0, which cannot join a cluster that has an id; upgrade it"
-    )]
-    OlderRelease,
-    /// The other node could not apply what the cluster has logged.
-    #[error(
-        "the other node runs an earlier release, which lacks a feature that this cluster uses; upgrade it"
-    )]
-    MissingCapability,
     /// Two processes have the same number.
     #[error(
         "two running processes claim to be node {}; stop one of them, or give it another `cluster.node`",
@@ -217,8 +193,6 @@ pub struct NodeIdentity {
     stored: Mutex<StoredIdentity>,
     store: StoreIdentity,
     is_blank: AtomicBool,
-    /// The oldest protocol version with which a peer is admitted.
-    version_min: AtomicU16,
     incarnation: u64,
     /// The incarnation of each node that has open links to this one.
     incoming: Mutex<HashMap<NodeId, Weak<Claim>>>,
@@ -237,7 +211,6 @@ impl NodeIdentity {
             stored: Mutex::new(stored),
             store,
             is_blank: AtomicBool::new(false),
-            version_min: AtomicU16::new(0),
             incarnation: rand::random(),
             incoming: Mutex::default(),
         })
@@ -246,20 +219,6 @@ impl NodeIdentity {
     /// Sets whether the node started without a log and has not served clients since.
     pub fn set_blank(&self, is_blank: bool) {
         self.is_blank.store(is_blank, Ordering::Release);
-    }
-
-    /// Refuses new links with nodes that lack this capability, until the process ends.
-    pub fn require(&self, capability: Capability) {
-        self.version_min
-            .fetch_max(capability.since(), Ordering::Relaxed);
-    }
-
-    /// Checks that a peer with this protocol version has the required capabilities.
-    pub(super) fn admit_version(&self, version: u16) -> Result<(), IdentityError> {
-        match version >= self.version_min.load(Ordering::Relaxed) {
-            true => Ok(()),
-            false => Err(IdentityError::MissingCapability),
-        }
     }
 
     /// Returns the id that this node proposes for a cluster without one.
@@ -298,7 +257,7 @@ impl NodeIdentity {
     }
 
     /// Decides whether to link with a peer. May write to the disk.
-    pub(super) fn admit_peer(&self, peer: Option<Introduction>) -> Result<(), IdentityError> {
+    pub(super) fn admit_peer(&self, peer: Introduction) -> Result<(), IdentityError> {
         self.update(|stored| stored.after_handshake(peer, self.is_blank.load(Ordering::Acquire)))
     }
 
@@ -393,7 +352,7 @@ pub(super) mod tests {
     }
 
     fn meet(node: &NodeIdentity, peer: &NodeIdentity) -> Result<(), IdentityError> {
-        node.admit_peer(Some(peer.introduction()))
+        node.admit_peer(peer.introduction())
     }
 
     #[test]
@@ -418,15 +377,6 @@ pub(super) mod tests {
         let refused = meet(&foreign, &member);
         assert!(matches!(refused, Err(IdentityError::UnknownCluster { .. })));
         assert_eq!(foreign.cluster_id(), None);
-    }
-
-    #[test]
-    fn an_older_release_is_admitted_until_the_cluster_has_an_id() {
-        assert!(identity().admit_peer(None).is_ok());
-        assert!(matches!(
-            founder().admit_peer(None),
-            Err(IdentityError::OlderRelease)
-        ));
     }
 
     #[test]

@@ -1,5 +1,5 @@
-//! The second part of the handshake, from version 10 on: both ends send their identity, and each
-//! decides whether to link. `identity` has the rules.
+//! The second part of the handshake: both ends send their identity, and each decides whether to
+//! link. `identity` has the rules.
 //!
 //! ```text
 //! both ways   introduction = directory id u128 · cluster id u128 (0: none) · incarnation u64
@@ -12,7 +12,6 @@ use std::sync::Arc;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 use super::error::LinkError;
-use super::handshake::Capability;
 use super::identity::{Claim, IdentityError, Introduction, NodeIdentity, UniqueId};
 use crate::group::NodeId;
 
@@ -32,22 +31,13 @@ pub(super) enum HandshakeRole {
 pub(super) async fn exchange<S: AsyncRead + AsyncWrite + Unpin>(
     stream: &mut S,
     identity: &Arc<NodeIdentity>,
-    version: u16,
     role: HandshakeRole,
 ) -> Result<Option<Arc<Claim>>, LinkError> {
-    if version < Capability::Identities.since() {
-        identity.admit_peer(None)?;
-        identity.admit_version(version)?;
-        return Ok(None);
-    }
     write_introduction(stream, identity.introduction()).await?;
     let peer = read_introduction(stream).await?;
     let own = Arc::clone(identity);
     // The cluster first: a foreign node must not hold a member's number even for a moment.
-    let admitted = tokio::task::spawn_blocking(move || {
-        own.admit_version(version)?;
-        own.admit_peer(Some(peer))
-    });
+    let admitted = tokio::task::spawn_blocking(move || own.admit_peer(peer));
     let admitted = admitted.await.map_err(io::Error::other)?;
     let decided = match (admitted, role) {
         (Err(error), _) => Err(error),
@@ -94,35 +84,4 @@ async fn read_introduction(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<
         cluster_id: (cluster_id != 0).then_some(UniqueId(cluster_id)),
         incarnation: stream.read_u64_le().await?,
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::links::identity::tests::identity;
-
-    #[tokio::test]
-    async fn a_node_that_lacks_a_required_capability_is_refused() {
-        let current = Capability::Streams.since();
-        for (version, is_admitted) in [(9, false), (current - 1, false), (current, true)] {
-            let (member, joining) = (identity(), identity());
-            member.require(Capability::Streams);
-            let (mut near, mut far) = tokio::io::duplex(1024);
-            let (accepted, _) = tokio::join!(
-                exchange(
-                    &mut near,
-                    &member,
-                    version,
-                    HandshakeRole::Acceptor(NodeId(2))
-                ),
-                exchange(
-                    &mut far,
-                    &joining,
-                    version,
-                    HandshakeRole::Dialer(NodeId(2))
-                ),
-            );
-            assert_eq!(accepted.is_ok(), is_admitted, "version {version}");
-        }
-    }
 }

@@ -71,7 +71,7 @@ pub(super) struct Peer {
     pub(super) is_relayed: AtomicBool,
     /// The address at which the node was found, among those that its name resolves to.
     resolved_address: Mutex<Option<SocketAddr>>,
-    /// The negotiated protocol version, while the link is up.
+    /// The protocol version of the last handshake; 0 before the first one.
     version: AtomicU16,
     /// Whether the node has left the cluster or moved. The link is then closed and not reconnected.
     closed: AtomicBool,
@@ -107,6 +107,10 @@ impl Peer {
         self.up.load(Ordering::Acquire) && !self.is_relayed.load(Ordering::Acquire)
     }
 
+    pub(super) fn has_linked(&self) -> bool {
+        self.version.load(Ordering::Acquire) != 0
+    }
+
     pub(super) fn supports(&self, capability: Capability) -> bool {
         self.version.load(Ordering::Acquire) >= capability.since()
     }
@@ -136,11 +140,10 @@ impl Peer {
         self.up.store(up, Ordering::Release);
     }
 
-    /// Moves the next write into `out`. The other argument and the result are those of
-    /// [`SendQueue::take`].
-    pub(super) fn take(&self, can_split: bool, out: &mut Chunks) -> usize {
+    /// Moves the next write into `out`. The result is that of [`SendQueue::take`].
+    pub(super) fn take(&self, out: &mut Chunks) -> usize {
         let mut parts = Vec::new();
-        let round_bytes = self.waiting.lock().take(can_split, &mut parts);
+        let round_bytes = self.waiting.lock().take(&mut parts);
         for (prefix, bytes) in parts {
             if let Some(prefix) = prefix {
                 out.copy(&prefix.to_le_bytes());
@@ -166,6 +169,8 @@ impl Peer {
                 }
                 // Keep an earlier error: the right node's refusal is more useful than `WrongNode`.
                 Err(LinkError::WrongNode { .. }) if refusal.is_some() => {}
+                // Nor may a failure at another address hide that the node needs an upgrade.
+                Err(_) if matches!(refusal, Some(LinkError::OldRelease { .. })) => {}
                 Err(error) => refusal = Some(error),
             }
         }
@@ -217,8 +222,7 @@ impl Peer {
     ) -> Result<(), LinkError> {
         let LinkConfig { me, secret, .. } = terms;
         let version = handshake::dial(stream, *me, self.node, secret, VERSIONS).await?;
-        identity_exchange::exchange(stream, &terms.identity, version, HandshakeRole::Dialer(*me))
-            .await?;
+        identity_exchange::exchange(stream, &terms.identity, HandshakeRole::Dialer(*me)).await?;
         self.version.store(version, Ordering::Release);
         let node = self.node.0;
         tracing::debug!(node, version, "negotiated the cluster protocol version");

@@ -20,7 +20,6 @@ use tokio::time::{sleep, timeout};
 
 use super::error::LinkError;
 use super::frame::{Frame, LinkFrameKind};
-use super::handshake::Capability;
 use super::peer::{HANDSHAKE_TIME_MAX, LinkConfig, Peer, Peers};
 use super::security::LinkStream;
 use crate::group::NodeId;
@@ -108,7 +107,7 @@ async fn first_connection(
 /// Asks one node after another to relay the link, and returns the first link that comes up.
 async fn connect_relayed(peer: &Peer, terms: &LinkConfig, others: &Peers) -> Option<LinkPath> {
     let mut relays = others.directly_connected();
-    relays.retain(|relay| relay.node != peer.node && relay.supports(Capability::Relays));
+    relays.retain(|relay| relay.node != peer.node);
     let mut requests = FuturesUnordered::new();
     for relay in &relays {
         requests.push(connect_through(relay, peer, terms));

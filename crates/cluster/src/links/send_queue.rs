@@ -112,9 +112,9 @@ impl SendQueue {
         }
     }
 
-    /// Appends the parts for the next write to `parts`. Frames are split only if `can_split`. If
-    /// this ends a round, returns its size, and otherwise 0.
-    pub(super) fn take(&mut self, can_split: bool, parts: &mut Vec<Part>) -> usize {
+    /// Appends the parts for the next write to `parts`. If this ends a round, returns its size, and
+    /// otherwise 0.
+    pub(super) fn take(&mut self, parts: &mut Vec<Part>) -> usize {
         for mut frame in self.urgent.drain(..) {
             self.bytes -= frame.bytes;
             frame.take(frame.bytes, 0, parts);
@@ -125,7 +125,7 @@ impl SendQueue {
         }
         let mut taken = 0;
         while taken < PIECE_BYTES
-            && let Some(bytes) = self.take_piece(can_split, parts)
+            && let Some(bytes) = self.take_piece(parts)
         {
             taken += bytes;
         }
@@ -136,9 +136,9 @@ impl SendQueue {
     }
 
     /// Takes the next frame or piece of the round, and returns its size.
-    fn take_piece(&mut self, can_split: bool, parts: &mut Vec<Part>) -> Option<usize> {
+    fn take_piece(&mut self, parts: &mut Vec<Part>) -> Option<usize> {
         let frame = self.round.front_mut()?;
-        if can_split && frame.bytes > PIECE_BYTES {
+        if frame.bytes > PIECE_BYTES {
             frame.is_split = true;
             frame.take(PIECE_BYTES, MORE_PIECES, parts);
             return Some(PIECE_BYTES);
@@ -166,9 +166,9 @@ mod tests {
     }
 
     /// Returns the length prefixes of the next write, and the size of the round that it ends.
-    fn write(queue: &mut SendQueue, can_split: bool) -> (Vec<u32>, usize) {
+    fn write(queue: &mut SendQueue) -> (Vec<u32>, usize) {
         let mut parts = Vec::new();
-        let ended = queue.take(can_split, &mut parts);
+        let ended = queue.take(&mut parts);
         (parts.iter().filter_map(|part| part.0).collect(), ended)
     }
 
@@ -176,16 +176,16 @@ mod tests {
     fn only_an_urgent_frame_is_written_between_the_pieces_of_another() {
         let mut queue = SendQueue::default();
         queue.push(zeros(PIECE_BYTES + 5), false);
-        assert_eq!(write(&mut queue, true), (vec![PIECE | MORE_PIECES], 0));
+        assert_eq!(write(&mut queue), (vec![PIECE | MORE_PIECES], 0));
         queue.push(zeros(20), false);
         queue.push(zeros(30), true);
         assert_eq!(
-            write(&mut queue, true),
+            write(&mut queue),
             (vec![30, 5 | LAST_PIECE], PIECE_BYTES + 5)
         );
         assert_eq!(queue.bytes, 20);
-        assert_eq!(write(&mut queue, true), (vec![20], 20));
-        assert_eq!(write(&mut queue, true), (vec![], 0));
+        assert_eq!(write(&mut queue), (vec![20], 20));
+        assert_eq!(write(&mut queue), (vec![], 0));
     }
 
     #[test]
@@ -198,7 +198,7 @@ mod tests {
         );
         let (mut queue, mut parts) = (SendQueue::default(), Vec::new());
         queue.push(frame.clone().into(), false);
-        while queue.take(true, &mut parts) == 0 {}
+        while queue.take(&mut parts) == 0 {}
         let (prefixes, bytes): (Vec<_>, Vec<_>) = parts.into_iter().unzip();
         let prefixes = Vec::from_iter(prefixes.into_iter().flatten());
         let more = PIECE | MORE_PIECES;
@@ -213,15 +213,8 @@ mod tests {
         for call in [1, 2, 1] {
             queue.push(append(call).into(), false);
         }
-        assert_eq!(write(&mut queue, true), (vec![20, 20], 40));
+        assert_eq!(write(&mut queue), (vec![20, 20], 40));
         queue.push(append(1).into(), false);
-        assert_eq!(write(&mut queue, true), (vec![20], 20));
-    }
-
-    #[test]
-    fn a_node_of_an_older_release_gets_whole_frames() {
-        let mut queue = SendQueue::default();
-        queue.push(zeros(PIECE_BYTES + 5), false);
-        assert_eq!(write(&mut queue, false), (vec![PIECE + 5], PIECE_BYTES + 5));
+        assert_eq!(write(&mut queue), (vec![20], 20));
     }
 }

@@ -8,6 +8,7 @@
 
 mod inbound;
 mod outbound;
+mod unanswered;
 
 use std::fmt;
 use std::sync::atomic::Ordering;
@@ -157,6 +158,10 @@ impl Transport for TcpTransport {
         self.peers.get(to).is_some_and(|peer| {
             peer.up.load(Ordering::Acquire) && peer.is_relayed.load(Ordering::Acquire)
         })
+    }
+
+    fn has_linked(&self, to: NodeId) -> bool {
+        self.peers.get(to).is_some_and(|peer| peer.has_linked())
     }
 
     fn supports(&self, to: NodeId, capability: Capability) -> bool {

@@ -27,7 +27,7 @@ use super::pending::{PendingProposal, Proposer};
 use super::shared::GroupState;
 use super::types::Command;
 use crate::group::{Batch, NodeId};
-use crate::links::{Capability, Frame, LinkFrameKind};
+use crate::links::{Frame, LinkFrameKind};
 use crate::machine::{Abandoned, SnapshotMachine};
 
 /// A batch that waits for a leader.
@@ -123,12 +123,8 @@ impl<M: SnapshotMachine> GroupState<M> {
         {
             return Err(batch);
         }
-        let (kind, head) = match self.links.supports(to, Capability::ProposeInTerm) {
-            true => (LinkFrameKind::ProposeInTerm, &term.to_le_bytes()[..]),
-            false => (LinkFrameKind::Propose, &[][..]),
-        };
-        let mut frame = Frame::begin_chunks(kind, self.stream, number);
-        frame.copy(head);
+        let mut frame = Frame::begin_chunks(LinkFrameKind::ProposeInTerm, self.stream, number);
+        frame.copy(&term.to_le_bytes());
         frame.share(&batch.payload);
         // Send under the lock, so that the batch is in the table when its outcome arrives.
         if !self.links.send_parts(to, frame.into_parts()) {

@@ -326,8 +326,7 @@ impl<M: SnapshotMachine> ReplicaGroup<M::Context> for RaftGroup<M> {
         }
         match self.shared.leader() {
             Some(leader) if leader != self.shared.links.node() => {
-                // The full set is only for leaders of older releases; this node's copy may be out
-                // of date.
+                // The leader looks up only this node in the set, which may otherwise be out of date.
                 let (MemberChange::Add(node) | MemberChange::Remove(node)) = change;
                 if let Ok(body) = postcard::to_stdvec(&(&members, node.0)) {
                     let stream = self.shared.stream;

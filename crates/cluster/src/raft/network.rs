@@ -27,7 +27,7 @@ use super::transfer::TransferPermit;
 use super::types::{SnapshotContent, SnapshotMeta, TypeConfig, Vote};
 use super::validation::{self, InvalidMessage};
 use crate::group::NodeId;
-use crate::links::{Capability, Frame, LinkFrameKind, Links};
+use crate::links::{Frame, LinkFrameKind, Links};
 
 /// Chunks of a snapshot that are read ahead of the link.
 const CHUNKS_AHEAD: usize = 4;
@@ -36,9 +36,6 @@ const LINK_FULL_PAUSE: Duration = Duration::from_millis(2);
 /// How often the end of a snapshot is resent until the member replies. It may take long to install
 /// the snapshot, or may have restarted.
 const RESEND_END_EVERY: Duration = Duration::from_millis(500);
-/// The same for a member of an older release, which replies to a repeated end that it has no
-/// snapshot.
-const RESEND_END_LEGACY_AFTER: Duration = Duration::from_secs(30);
 /// A snapshot pauses while this much is queued on the link, because the heartbeats of all groups
 /// share it.
 const LINK_BYTES_MAX: usize = 4 << 20;
@@ -239,14 +236,10 @@ impl MemberClient {
         }
         let read = reading.await.map_err(|error| NetworkError::new(&error))?;
         read.map_err(|why| NetworkError::new(&std::io::Error::other(why)))?;
-        let timeout = match self.links.supports(self.to, Capability::SnapshotEndRetry) {
-            true => RESEND_END_EVERY,
-            false => RESEND_END_LEGACY_AFTER,
-        };
         let answer = loop {
             self.send_piece(call.0, &SnapshotPiece::End { chunks: number })
                 .await?;
-            if let Ok(answer) = tokio::time::timeout(timeout, &mut answer).await {
+            if let Ok(answer) = tokio::time::timeout(RESEND_END_EVERY, &mut answer).await {
                 break answer.map_err(|error| NetworkError::new(&error))?;
             }
         };

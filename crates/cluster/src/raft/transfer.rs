@@ -15,9 +15,6 @@
 //! The permit only waives the lease, which the leader has already stopped relying on. Raft's rules
 //! on terms and logs still apply. If the successor has not taken over after a few leases, the
 //! leader resumes.
-//!
-//! If any member's release does not support permits, the leader instead stops its heartbeats until
-//! the lease has expired, and then sends `TimeoutNow` without a permit.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -33,11 +30,9 @@ use super::inbound::log_decode_error;
 use super::shared::GroupState;
 use super::types::{LogId, Raft};
 use crate::group::NodeId;
-use crate::links::{Capability, Frame, LinkFrameKind};
+use crate::links::{Frame, LinkFrameKind};
 use crate::machine::SnapshotMachine;
 
-/// Added to the lease, for heartbeats that were still in transit.
-const SILENCE_MARGIN: Duration = Duration::from_millis(50);
 /// How many leases the leader waits for its successor to take over.
 const SUCCESSOR_LEASES_MAX: u32 = 3;
 const POLL_EVERY: Duration = Duration::from_millis(2);
@@ -103,10 +98,7 @@ impl<M: SnapshotMachine> GroupState<M> {
     async fn transfer(&self, raft: &Raft, to: NodeId) {
         let lease = Duration::from_millis(self.lease_ms);
         self.announce_transfer();
-        let asked = match self.all_support_permits() {
-            true => self.transfer_with_permit(raft, to, lease).await,
-            false => self.transfer_by_lease_expiry(raft, to, lease).await,
-        };
+        let asked = self.transfer_with_permit(raft, to, lease).await;
         // If the successor does not take over, this node resumes. It must not resume too soon: a
         // successor that is only slow would overwrite the entries that are proposed here.
         let end = Instant::now() + SUCCESSOR_LEASES_MAX * lease;
@@ -114,7 +106,6 @@ impl<M: SnapshotMachine> GroupState<M> {
         {
             tokio::time::sleep(POLL_EVERY).await;
         }
-        raft.runtime_config().heartbeat(true);
         {
             // Clear the flag and propose the deferred batches under one lock, so that they keep
             // their order.
@@ -129,17 +120,10 @@ impl<M: SnapshotMachine> GroupState<M> {
 
     /// Notifies all nodes, because non-members forward batches too.
     fn announce_transfer(&self) {
-        let others = self.links.other_nodes().into_iter();
-        for node in others.filter(|node| self.links.supports(*node, Capability::TransferNotices)) {
+        for node in self.links.other_nodes() {
             self.links
                 .send(node, LinkFrameKind::TransferNotice, self.stream, 0, &[]);
         }
-    }
-
-    fn all_support_permits(&self) -> bool {
-        let members = self.members().into_iter().map(NodeId);
-        let mut others = members.filter(|node| *node != self.links.node());
-        others.all(|node| self.links.supports(node, Capability::TransferPermits))
     }
 
     /// Sends a permit to a member once it has the whole log. Returns whether it was sent.
@@ -151,15 +135,6 @@ impl<M: SnapshotMachine> GroupState<M> {
         let leave = postcard::to_stdvec(&term).unwrap_or_default();
         self.links
             .send(to, LinkFrameKind::TimeoutNow, self.stream, 0, &leave);
-        true
-    }
-
-    /// Stops heartbeats until the lease has expired, then asks a member to start an election.
-    async fn transfer_by_lease_expiry(&self, raft: &Raft, to: NodeId, lease: Duration) -> bool {
-        raft.runtime_config().heartbeat(false);
-        tokio::time::sleep(lease + SILENCE_MARGIN).await;
-        self.links
-            .send(to, LinkFrameKind::TimeoutNow, self.stream, 0, &[]);
         true
     }
 
@@ -191,7 +166,8 @@ impl<M: SnapshotMachine> GroupState<M> {
         false
     }
 
-    /// Starts an election at the leader's request. The body, if there is one, is the permit.
+    /// Starts an election at the leader's request. The body is the permit. Release 0.2.0 sends
+    /// none, and lets its lease expire first, while it has not linked with every member.
     pub(super) fn on_timeout_now(self: Arc<Self>, from: NodeId, frame: &Frame) {
         let Some(raft) = self.raft() else { return };
         if !frame.body.is_empty() {

@@ -104,8 +104,8 @@ pub(crate) enum NodeCondition {
     Unreachable,
     /// Has the bytes in use and the limit, if they are known.
     MemoryAlarm(Option<(u64, u64)>),
-    /// Has the free bytes and the limit, if they are known.
-    DiskAlarm(Option<(u64, u64)>),
+    /// Has the free bytes and the limit.
+    DiskAlarm((u64, u64)),
     StoreLimit(Usage),
     TempLimit(Usage),
     AuthBackendFailing(Vec<BackendFailure>),

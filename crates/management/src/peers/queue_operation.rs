@@ -5,7 +5,6 @@ use serde::{Deserialize, Serialize};
 
 use super::delegation::Ticket;
 use crate::access::Caller;
-use crate::list::ListQuery;
 use crate::path_params::Path;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -15,15 +14,6 @@ pub(crate) enum QueueOperationKind {
     Move(Box<MoveRequest>),
     Deaths,
 }
-
-/// The parameters of a peek that only nodes with extended queries know.
-const EXTENDED_PARAMETERS: [&str; 5] = [
-    "after",
-    "state",
-    "application_reason",
-    "older_than_ms",
-    "newer_than_ms",
-];
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct QueueOperation {
@@ -48,21 +38,6 @@ impl QueueOperation {
             vhost,
             queue,
             work,
-        }
-    }
-
-    /// Returns whether only a node that supports extended queries can run the operation.
-    pub(crate) fn is_extended(&self, query: &ListQuery) -> bool {
-        match &self.work {
-            QueueOperationKind::Peek | QueueOperationKind::Unacked => EXTENDED_PARAMETERS
-                .iter()
-                .any(|name| query.get(name).is_some()),
-            QueueOperationKind::Move(request) => {
-                request.until.is_some()
-                    || request.entries.is_some()
-                    || request.filter.application_reason.is_some()
-            }
-            QueueOperationKind::Deaths => true,
         }
     }
 }

@@ -62,7 +62,7 @@ impl Audience<'_> {
             ),
             NodeCondition::DiskAlarm(figures) => (
                 "is blocking all publishers",
-                match figures.filter(|_| self.is_monitor) {
+                match self.is_monitor.then_some(*figures) {
                     Some((free, limit)) => format!(
                         "disk alarm: {} free, {} needed",
                         bytes(free),

@@ -35,7 +35,7 @@ fn check_alarms(check: &mut Check<'_>) {
         add(check, api.node(), NodeCondition::MemoryAlarm(figures));
     }
     if alarms.disk {
-        let figures = Some((alarms.disk_free, alarms.disk_free_limit));
+        let figures = (alarms.disk_free, alarms.disk_free_limit);
         add(check, api.node(), NodeCondition::DiskAlarm(figures));
     }
 }
@@ -69,19 +69,6 @@ fn check_peers(check: &mut Check<'_>) {
     for node in api.broker().cluster_nodes() {
         if !node.is_up {
             add(check, &node.name, NodeCondition::Unreachable);
-        }
-    }
-    // A node of an earlier release reports no problems, but its alarms block this node too.
-    for (node, (memory, disk)) in api.broker().remote_alarms() {
-        if api.broker().supports_extended_queries(node) {
-            continue;
-        }
-        let name = api.node_name(node);
-        if memory {
-            add(check, &name, NodeCondition::MemoryAlarm(None));
-        }
-        if disk {
-            add(check, &name, NodeCondition::DiskAlarm(None));
         }
     }
 }

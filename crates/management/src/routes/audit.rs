@@ -92,10 +92,7 @@ async fn remote_records(api: &Api, node: u64) -> Vec<AuditRecord> {
         vec![AuditRecord {
             time: iso8601(now_ms()),
             event: AUDIT_INCOMPLETE.to_owned(),
-            object: format!(
-                "the records of node {name} are missing: it did not respond, or runs an earlier \
-                 release"
-            ),
+            object: format!("the records of node {name} are missing: it did not respond"),
             interface: Interface::Broker.name().to_owned(),
             node: name,
             ..AuditRecord::default()

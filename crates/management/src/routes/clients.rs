@@ -242,12 +242,7 @@ async fn find_connection(
         Some(view) => ClientRow::Local(name.to_owned(), view),
         None => {
             let question = PeerQuery::Connection(name.to_owned());
-            let mut all = peers::query_all(api, question, None, query).await;
-            if all.is_empty() {
-                // A node of an earlier release can only list all of its connections.
-                let plain = ListQuery::default();
-                all = peers::query_all(api, PeerQuery::Connections, None, &plain).await;
-            }
+            let all = peers::query_all(api, question, None, query).await;
             let found = all.into_iter().find(|shown| shown["name"] == name);
             ClientRow::Remote(found.ok_or(ApiError::ObjectNotFound)?)
         }

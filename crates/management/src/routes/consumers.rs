@@ -44,7 +44,7 @@ struct ConsumerReport {
     consumer: Option<Consumer>,
     /// Set by the queue's leader: whether the consumer is active, and its activity status.
     activity: Option<(bool, String)>,
-    /// Set by the queue's leader, unless it runs an earlier release.
+    /// Set by the queue's leader.
     #[serde(default)]
     load: Option<LoadReport>,
 }
@@ -129,10 +129,6 @@ fn merge_reports(told: Vec<ConsumerReport>) -> Vec<(u64, Consumer)> {
             consumer.messages_unacknowledged = Some(load.unacked);
             consumer.oldest_unacked_ms = load.oldest_unacked_ms;
             consumer.ack_latency_ms = load.ack_latency_ms;
-        }
-        // A node of an earlier release sends no client name.
-        if consumer.client_name.is_empty() {
-            consumer.client_name = consumer.channel_details.connection_name.clone();
         }
         Some((part.id, consumer))
     });

@@ -84,7 +84,7 @@ async fn diagnose_at_leader(api: Api, record: Arc<QueueRecord>) -> Result<QueueW
         if let Some(Ok(shown)) = told {
             return Ok(shown);
         }
-        // The leader is unreachable or runs an earlier release. Fall back to what this node knows.
+        // The leader is unreachable. Fall back to what this node knows.
     }
     diagnose_locally(api, record).await
 }

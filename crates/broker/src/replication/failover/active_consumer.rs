@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use broker_core::metadata::QueueId;
 use broker_core::queue::ConsumerId;
-use cluster::{Capability, NodeId};
+use cluster::NodeId;
 
 use crate::queue::Queue;
 use crate::replication::Replication;
@@ -27,9 +27,7 @@ impl Replication {
         self.attachments.set_active(queue, consumer);
         let (queue, consumer) = (queue.0, consumer.0);
         for node in self.other_nodes() {
-            if self.links.supports(node, Capability::ActiveConsumers) {
-                self.send_to(node, &Wire::ActiveConsumer { queue, consumer });
-            }
+            self.send_to(node, &Wire::ActiveConsumer { queue, consumer });
         }
     }
 
@@ -59,7 +57,7 @@ impl Replication {
         }
         if leader == self.me() {
             self.on_was_active(queue, consumer);
-        } else if self.links.supports(leader, Capability::ActiveConsumers) {
+        } else {
             let (queue, consumer) = (queue.id.0, consumer.0);
             self.send_to(leader, &Wire::WasActive { queue, consumer });
         }

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use broker_core::metadata::QueueId;
 use broker_core::queue::{ChannelId, EntryId, Settlement};
-use cluster::{Capability, NodeId};
+use cluster::NodeId;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::time::Instant;
@@ -131,10 +131,7 @@ impl Replication {
     pub(crate) fn start_resync(&self, group: u32, roll_call: &Resync) {
         self.remote_stats.request_full_scan();
         let others = self.other_nodes().into_iter();
-        let others: BTreeSet<NodeId> = others
-            .filter(|node| self.links.is_up(*node))
-            .filter(|node| self.links.supports(*node, Capability::Resync))
-            .collect();
+        let others: BTreeSet<NodeId> = others.filter(|node| self.links.is_up(*node)).collect();
         let me = self.me();
         roll_call.begin(others.iter().copied().chain([me]).collect());
         for node in others {
@@ -147,9 +144,6 @@ impl Replication {
     /// Sends a resync request for every group that this node leads to a node whose link has come
     /// up. That node may have missed the election, and so cannot tell that it has to respond.
     pub(in crate::replication) fn request_resyncs_from(&self, node: NodeId) {
-        if !self.links.supports(node, Capability::Resync) {
-            return;
-        }
         for group in 1..=self.group_count {
             // The request of a replaced leader would cancel the response to its successor.
             if let Some(own) = self.group(group).filter(|own| own.has_quorum_lease()) {
@@ -174,9 +168,6 @@ impl Replication {
     /// re-established. Messages on the old link may have been lost, and `node` has requeued the
     /// unacknowledged deliveries of this node's clients.
     pub(in crate::replication) fn resync_after_reconnect(&self, node: NodeId) {
-        if !self.links.supports(node, Capability::Resync) {
-            return;
-        }
         for group in (1..=self.group_count).filter(|group| self.group_leader(*group) == Some(node))
         {
             self.schedule_resync_response(group, node);

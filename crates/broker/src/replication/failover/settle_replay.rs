@@ -19,7 +19,7 @@ use std::time::Duration;
 use broker_core::channel::PublishOutcome;
 use broker_core::metadata::QueueId;
 use broker_core::queue::{EntryId, Settlement};
-use cluster::{CallIds, Capability, NodeId};
+use cluster::{CallIds, NodeId};
 use dashmap::DashMap;
 use parking_lot::Mutex;
 use smallvec::SmallVec;
@@ -264,10 +264,6 @@ impl SettlementBuffer {
         }
         untold
     }
-
-    fn clear_group(&self, group: u32) {
-        self.groups.remove(&group);
-    }
 }
 
 impl Replication {
@@ -346,13 +342,6 @@ impl Replication {
             .settlement_buffer
             .next_actions(Instant::now(), leader_of)
         {
-            if leader != self.me() && !self.links.supports(leader, Capability::Resync) {
-                // A leader that runs a release without resyncs never asks for a replay.
-                if self.links.is_up(leader) {
-                    self.settlement_buffer.clear_group(group);
-                }
-                continue;
-            }
             match due {
                 ReplayAction::Replay => self.replay_settlements(group, leader),
                 ReplayAction::RequestBarrier(mark) if leader == self.me() => {

@@ -4,7 +4,7 @@
 //! A node sends its alarms when they change and when a link comes up.
 // rabbitmq: alarms apply to the whole cluster
 
-use cluster::{Capability, NodeId};
+use cluster::NodeId;
 use parking_lot::Mutex;
 
 use crate::replication::Replication;
@@ -27,11 +27,8 @@ impl Replication {
     }
 
     pub(in crate::replication) fn send_alarms(&self, to: NodeId) {
-        if self.links.supports(to, Capability::AppliedNotices) {
-            let (memory, disk) = self.flow.alarms.local();
-            let disk = disk || self.needs_alarm_for_disk_holds(to);
-            self.send_to(to, &Wire::Alarms { memory, disk });
-        }
+        let (memory, disk) = self.flow.alarms.local();
+        self.send_to(to, &Wire::Alarms { memory, disk });
     }
 
     pub(in crate::replication) fn on_peer_alarms(&self, from: NodeId, memory: bool, disk: bool) {

@@ -1,10 +1,9 @@
 //! Shares the holds of each node's disk limits, because a queue that a node stores can be published
 //! to through any other node.
 //!
-//! A node sends all of its holds when they change and when a link is reset. A node of an earlier
-//! release cannot hold single queues for another node, so it is sent a disk alarm instead.
+//! A node sends all of its holds when they change and when a link is reset.
 
-use cluster::{Capability, NodeId};
+use cluster::NodeId;
 use parking_lot::Mutex;
 
 use crate::replication::Replication;
@@ -35,16 +34,6 @@ impl Replication {
     }
 
     fn send_disk_holds(&self, to: NodeId, holds: &DiskHolds) {
-        if self.links.supports(to, Capability::DiskLimits) {
-            self.send_to(to, &Wire::DiskHolds(holds.clone()));
-        } else {
-            self.send_alarms(to);
-        }
-    }
-
-    /// Returns whether a node must be sent a disk alarm in place of this node's holds.
-    pub(super) fn needs_alarm_for_disk_holds(&self, node: NodeId) -> bool {
-        !self.links.supports(node, Capability::DiskLimits)
-            && !self.flow.disk.status().holds.queues.is_empty()
+        self.send_to(to, &Wire::DiskHolds(holds.clone()));
     }
 }

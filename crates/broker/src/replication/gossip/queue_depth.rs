@@ -7,7 +7,7 @@
 use std::collections::{HashMap, HashSet};
 
 use broker_core::metadata::QueueId;
-use cluster::{Capability, NodeId};
+use cluster::NodeId;
 use parking_lot::Mutex;
 
 use crate::base::clock;
@@ -86,7 +86,7 @@ impl Replication {
     /// Sends a queue's depth to a node that may publish to it, unless that node already has the
     /// current value.
     pub(in crate::replication) fn send_depth_if_changed(&self, to: NodeId, queue: &Queue) {
-        if queue.admission.is_unrestricted() || !self.links.supports(to, Capability::Resync) {
+        if queue.admission.is_unrestricted() {
             return;
         }
         // Read and send under the lock, so that an older depth cannot overtake a newer one.

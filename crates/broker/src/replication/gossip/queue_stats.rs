@@ -10,7 +10,7 @@ use broker_core::metadata::QueueId;
 use broker_core::queue::QueueCounts;
 use broker_core::time::Stopwatch;
 use broker_core::{Millis, Timestamp};
-use cluster::{Capability, NodeId};
+use cluster::NodeId;
 use dashmap::DashMap;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -37,8 +37,7 @@ const QUEUES_PER_MESSAGE: usize = 512;
 pub(in crate::replication) struct WireQueueStats {
     counts: [u64; 14],
     traffic: [u64; 8],
-    /// Not part of the encoding, which older nodes also use. `Wire::ExtendedQueueStats` carries it
-    /// separately.
+    /// Not part of the encoding. `Wire::ExtendedQueueStats` carries it separately.
     #[serde(skip)]
     resident: ResidentCounts,
     /// Not part of the encoding either. `Wire::TimeAtPrefetch` carries it.
@@ -390,12 +389,8 @@ impl Replication {
             let message = Wire::ExtendedQueueStats(some.iter().map(extended_row).collect());
             let times = prefetch_rows(clock::now(), some);
             for node in self.other_nodes() {
-                if self.links.supports(node, Capability::ExtendedStats) {
-                    self.send_to(node, &message);
-                } else if self.links.supports(node, Capability::Resync) {
-                    self.send_to(node, &Wire::QueueStats(some.to_vec()));
-                }
-                if !times.is_empty() && self.links.supports(node, Capability::ConsumerStats) {
+                self.send_to(node, &message);
+                if !times.is_empty() {
                     self.send_to(node, &Wire::TimeAtPrefetch(times.clone()));
                 }
             }

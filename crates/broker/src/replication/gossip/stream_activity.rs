@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use broker_core::metadata::QueueId;
-use cluster::{Capability, NodeId};
+use cluster::NodeId;
 use serde::{Deserialize, Serialize};
 
 use crate::replication::Replication;
@@ -46,8 +46,7 @@ impl Replication {
     pub(crate) fn send_stream_reports(&self) {
         let round = self.stream_report_rounds.0.fetch_add(1, Ordering::Relaxed);
         let repeat = round.is_multiple_of(ROUNDS_BETWEEN_REPEATS);
-        let mut nodes = self.other_nodes();
-        nodes.retain(|node| self.links.supports(*node, Capability::Streams));
+        let nodes = self.other_nodes();
         let mut reports: BTreeMap<NodeId, Vec<StreamReport>> = BTreeMap::new();
         for (queue, stream) in self.all_streams() {
             let Some(activity) = stream.take_report(repeat) else {

@@ -11,7 +11,7 @@ use std::time::Duration;
 use broker_core::metadata::TenantCounts;
 use broker_core::refusal::Tenant;
 use broker_core::{UserName, VhostName};
-use cluster::{Capability, NodeId};
+use cluster::NodeId;
 use parking_lot::{Mutex, RwLock};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
@@ -154,9 +154,7 @@ impl Replication {
         let message = Wire::TenantUsage(open);
         for node in self.other_nodes() {
             // An unreachable node receives the usage when it reconnects.
-            if self.links.supports(node, Capability::Joining) {
-                self.send_to(node, &message);
-            }
+            self.send_to(node, &message);
         }
     }
 }

@@ -8,7 +8,7 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use cluster::{Capability, CommittedEntry, NodeId};
+use cluster::{CommittedEntry, NodeId};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::timeout;
@@ -45,14 +45,7 @@ impl Replication {
     }
 
     fn awaited_nodes(&self, index: u64) -> Vec<NodeId> {
-        let links = &self.links;
-        // A leader that runs an older release does not report nodes without a lease. A node that
-        // cannot respond would then delay every change, so it is skipped.
-        let are_excused = !self.metadata_leader_lacks(Capability::BarrierExemptions);
-        let can_answer =
-            |node| links.is_up(node) && links.supports(node, Capability::AppliedNotices);
         let mut others = self.other_nodes();
-        others.retain(|node| are_excused || can_answer(*node));
         let known = self.apply_barrier.passed.lock();
         others.retain(|node| known.get(node).is_none_or(|last| *last < index));
         others
@@ -71,10 +64,8 @@ impl Replication {
                 self.pass_apply_barrier(excused.iter().copied(), index);
                 continue;
             }
-            if self.links.supports(asker, Capability::AppliedNotices) {
-                self.send_to(asker, &Wire::MetadataApplied { index });
-            }
-            if !excused.is_empty() && self.links.supports(asker, Capability::BarrierExemptions) {
+            self.send_to(asker, &Wire::MetadataApplied { index });
+            if !excused.is_empty() {
                 let nodes = excused.iter().map(|node| node.0).collect();
                 self.send_to(asker, &Wire::WithoutLease { index, nodes });
             }

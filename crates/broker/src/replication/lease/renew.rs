@@ -12,7 +12,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use cluster::{Capability, NodeId, ReplicaGroup};
+use cluster::{NodeId, ReplicaGroup};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -128,14 +128,6 @@ impl MetadataLease {
 }
 
 impl Replication {
-    /// Returns whether the metadata leader is reachable and runs a release without this capability.
-    pub(super) fn metadata_leader_lacks(&self, capability: Capability) -> bool {
-        let leader = self.metadata_group().and_then(|metadata| metadata.leader());
-        leader.is_some_and(|leader| {
-            self.links.is_up(leader) && !self.links.supports(leader, capability)
-        })
-    }
-
     /// Returns whether this node holds a lease, and so has applied every change that any node has
     /// acknowledged.
     pub(crate) fn is_up_to_date(&self) -> bool {
@@ -173,10 +165,6 @@ impl Replication {
         let asked_ms = (now - own.epoch).as_millis() as u64;
         if leader == self.me() {
             self.on_lease_request(leader, asked_ms);
-        } else if self.metadata_leader_lacks(Capability::Relays) {
-            // A leader that runs an older release grants no leases, so this node serves without
-            // one, as that release did.
-            self.on_lease_grant(leader, asked_ms, 0);
         } else {
             self.send_to(
                 leader,

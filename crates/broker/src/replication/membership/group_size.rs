@@ -115,12 +115,7 @@ impl Replication {
             .and_then(Value::as_i64);
         let size = self.effective_group_size(asked.and_then(|size| u32::try_from(size).ok()));
         let spare = reserved_groups(self.group_count);
-        // A node that runs an older release would put the queue into a different group.
-        let is_unusual = size != self.effective_group_size(None)
-            && self
-                .other_nodes()
-                .into_iter()
-                .all(|other| self.supports_forwarded_ops(other));
+        let is_unusual = size != self.effective_group_size(None);
         let led = spare.clone().filter(|group| {
             self.group_leader(group + 1)
                 .is_some_and(|leader| !self.is_unreachable(leader))

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use broker_core::metadata::MetadataChange;
-use cluster::{Capability, NodeIdentity, StoredIdentity, UniqueId};
+use cluster::{NodeIdentity, StoredIdentity, UniqueId};
 use serde::{Deserialize, Serialize};
 
 use super::json_file;
@@ -57,16 +57,6 @@ pub(crate) fn replace_cluster_id(
 }
 
 impl Replication {
-    /// Whether every node has [`Capability::Routing`]. A node that is down is assumed to have it once
-    /// the cluster has an id, because release 0.1.0 cannot join such a cluster.
-    pub(crate) fn is_upgraded(&self) -> bool {
-        let links = &self.links;
-        let has_id = self.identity().cluster_id().is_some();
-        self.other_nodes().into_iter().all(|other| {
-            links.supports(other, Capability::Routing) || (has_id && !links.is_up(other))
-        })
-    }
-
     pub(in crate::replication) fn identity(&self) -> &Arc<NodeIdentity> {
         let identity = self.identity.get();
         identity.expect("`prepare` loads it before anything else runs")
@@ -88,13 +78,10 @@ impl Replication {
         }
     }
 
-    /// Proposes a cluster id if there is none and this node has linked with all others, none of
-    /// which runs release 0.1.0.
+    /// Proposes a cluster id if there is none and this node has linked with all others. A member
+    /// with a history takes only the id of a directory that it has linked with.
     pub(crate) async fn agree_on_cluster_id(&self) {
-        let mut others = self.other_nodes().into_iter();
-        if self.identity().cluster_id().is_some()
-            || !others.all(|other| self.links.supports(other, Capability::Identities))
-        {
+        if self.identity().cluster_id().is_some() || !self.has_linked_with_all() {
             return;
         }
         let id = self.identity().directory_id().to_string().into();

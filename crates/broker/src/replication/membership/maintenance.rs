@@ -1,6 +1,6 @@
 //! Tells the other nodes whether this one is in maintenance mode and must not lead.
 
-use cluster::{Capability, NodeId};
+use cluster::NodeId;
 
 use crate::replication::Replication;
 use crate::replication::protocol::Wire;
@@ -16,9 +16,7 @@ impl Replication {
 
     /// Sends this node's maintenance state to another node.
     pub(crate) fn send_maintenance(&self, to: NodeId) {
-        if self.links.supports(to, Capability::TransferPermits) {
-            let is_drained = self.maintenance.is_drained();
-            self.send_to(to, &Wire::Maintenance { is_drained });
-        }
+        let is_drained = self.maintenance.is_drained();
+        self.send_to(to, &Wire::Maintenance { is_drained });
     }
 }

@@ -14,7 +14,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use broker_core::metadata::{MetadataChange, NodeId as CoreNodeId};
-use cluster::{Capability, NodeId, PeerStatus, ReplicaGroup, TcpTransport};
+use cluster::{NodeId, PeerStatus, ReplicaGroup, TcpTransport};
 use parking_lot::{Mutex, RwLock};
 
 use super::reconcile::next_change;
@@ -322,17 +322,6 @@ impl Replication {
         }
     }
 
-    /// Returns whether every node other than `subject` understands a logged join or removal. A node
-    /// that runs an older release would skip the change, and its node list would differ from the
-    /// others' permanently. If the roster is not empty, all nodes have already understood such a
-    /// change.
-    pub(crate) fn all_support_joining(&self, subject: NodeId) -> bool {
-        let others = self.nodes.ids().into_iter();
-        let mut others = others.filter(|other| *other != self.me() && *other != subject);
-        !self.metadata.read().membership().is_empty()
-            || others.all(|other| self.links.supports(other, Capability::Joining))
-    }
-
     /// Records the nodes from the configuration in the metadata, so that nodes that join later need
     /// not be configured with all of them.
     fn record_initial_members(&self) {
@@ -372,8 +361,7 @@ impl Replication {
     /// Proposes a change that records a node and its address. At most one such proposal per node is
     /// pending.
     fn propose_join(&self, from: NodeId, address: &str) {
-        let understood = self.all_support_joining(from);
-        if !understood || !self.nodes.pending_joins.lock().insert(from) {
+        if !self.nodes.pending_joins.lock().insert(from) {
             return;
         }
         let change = MetadataChange::JoinNode {

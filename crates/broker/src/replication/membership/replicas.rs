@@ -2,7 +2,7 @@
 //! for the members.
 
 use broker_core::metadata::QueueId;
-use cluster::{Capability, NodeId, ReplicaGroup};
+use cluster::NodeId;
 
 use crate::queue::Queue;
 use crate::replication::Replication;
@@ -15,8 +15,7 @@ pub struct ReplicaStatus {
     pub term: u64,
     /// The index of the last entry in its log.
     pub last_index: u64,
-    /// The index of the last entry that it knows to be committed. Release 0.1.0 reports its applied
-    /// index instead.
+    /// The index of the last entry that it knows to be committed.
     pub commit_index: u64,
     /// The index of the last entry that it has applied.
     pub applied_index: u64,
@@ -56,10 +55,6 @@ impl Replication {
         let (own, leader) = (self.group(group)?, self.group_leader(group)?);
         if leader == self.me() {
             return own.committed_members();
-        }
-        // The leader of an earlier release cannot be asked.
-        if self.links.is_up(leader) && !self.links.supports(leader, Capability::CommittedMembers) {
-            return Some(own.status().members);
         }
         let call = Call::CommittedMembers { group };
         match self.call(leader, QueueId(0), call).await? {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use broker_core::metadata::QueueId;
-use cluster::{Capability, NodeId};
+use cluster::NodeId;
 
 use crate::queue::Queue;
 use crate::queue::admission::LeaderState;
@@ -14,15 +14,12 @@ use crate::replication::protocol::Wire;
 use crate::replication::rpc::Leader;
 
 impl Replication {
-    /// Returns the other node that distributes the queue's free capacity, if it is reachable and
-    /// supports that.
+    /// Returns the other node that distributes the queue's free capacity, if it is reachable.
     pub(crate) fn capacity_leader(&self, queue: &Queue) -> Option<NodeId> {
-        let links = &self.links;
         let Leader::Remote(leader) = self.queue_leader(queue) else {
             return None;
         };
-        (links.is_up(leader) && links.supports(leader, Capability::SharedCapacity))
-            .then_some(leader)
+        self.links.is_up(leader).then_some(leader)
     }
 
     pub(crate) fn send_reports(&self, queue: QueueId, leader: NodeId, reports: Vec<ParkedReport>) {

@@ -122,7 +122,7 @@ impl Replication {
     }
 
     fn send_to_leader(&self, queue: &Queue, operation: &Wire) -> bool {
-        matches!(self.queue_leader(queue), Leader::Remote(node) if self.supports_forwarded_ops(node) && self.send_to(node, operation))
+        matches!(self.queue_leader(queue), Leader::Remote(node) if self.send_to(node, operation))
     }
 
     /// Closes a channel that did not acknowledge a delivery from a remote queue in time.

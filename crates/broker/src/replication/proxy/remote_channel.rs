@@ -12,7 +12,7 @@ use broker_core::flow::ClientFlow;
 use broker_core::metadata::{ConnectionId, QueueId};
 use broker_core::queue::{ChannelId, ConsumerId, Pause, ReturnCause, TimedOut, TimeoutAction};
 use broker_core::{UserName, VhostName};
-use cluster::{Capability, NodeId};
+use cluster::NodeId;
 use dashmap::DashMap;
 use rand::seq::SliceRandom;
 
@@ -131,7 +131,7 @@ impl RemoteChannels {
         if let Some(known) = self.channels.get(&channel_state) {
             return known.1.clone();
         }
-        // Used until the node has sent the client's name, which an earlier release never does.
+        // Used until the node has sent the client's name.
         let name = format!("(a client of node {})", replication.node_name(from));
         let make = || {
             let outbox = RemoteOutbox {
@@ -186,14 +186,12 @@ impl Replication {
     /// Tells a queue's leader whose channel this is. Call it after the request that makes the
     /// leader create its remote channel.
     pub(in crate::replication) fn send_channel_client(&self, to: NodeId, channel: &ChannelState) {
-        if self.links.supports(to, Capability::ConsumerStats) {
-            let message = Wire::ChannelClient {
-                channel_id: channel.id.0,
-                channel_number: channel.number,
-                client_name: channel.connection.client_name(),
-            };
-            self.send_to(to, &message);
-        }
+        let message = Wire::ChannelClient {
+            channel_id: channel.id.0,
+            channel_number: channel.number,
+            client_name: channel.connection.client_name(),
+        };
+        self.send_to(to, &message);
     }
 
     /// Handles `Wire::ChannelClient`. Does nothing if the channel has been detached since.
@@ -261,18 +259,18 @@ impl Replication {
             return;
         };
         let (channel, timeout_ms) = (late.channel.0, late.timeout_ms);
-        let word =
-            match late.action != TimeoutAction::CloseChannel && self.supports_forwarded_ops(at) {
-                true => Wire::Withdrawn {
-                    queue: queue.0,
-                    channel_id: channel,
-                    entries: late.entries.iter().map(|entry| entry.0).collect(),
-                },
-                false => Wire::TimedOut {
-                    channel_id: channel,
-                    timeout_ms,
-                },
-            };
+        let word = if late.action == TimeoutAction::CloseChannel {
+            Wire::TimedOut {
+                channel_id: channel,
+                timeout_ms,
+            }
+        } else {
+            Wire::Withdrawn {
+                queue: queue.0,
+                channel_id: channel,
+                entries: late.entries.iter().map(|entry| entry.0).collect(),
+            }
+        };
         self.send_to(at, &word);
     }
 }

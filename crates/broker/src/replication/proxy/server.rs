@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use broker_core::ConsumerTag;
 use broker_core::metadata::QueueId;
 use broker_core::queue::{Consumer, ConsumerId, EntryId, Pause};
-use cluster::{Capability, NodeId};
+use cluster::NodeId;
 
 use super::queue_ops;
 use crate::format::batch::Blob;
@@ -79,7 +79,7 @@ impl Replication {
 
     fn serve_call(&self, from: NodeId, queue: u64, call: Call) -> CallResponse {
         match call {
-            Call::ReplicaStatus => return self.serve_replica_status(from, queue),
+            Call::ReplicaStatus => return self.serve_replica_status(queue),
             Call::CommittedMembers { group } => return self.serve_committed_members(group),
             _ => {}
         }
@@ -122,22 +122,13 @@ impl Replication {
         }
     }
 
-    fn serve_replica_status(&self, from: NodeId, queue: u64) -> CallResponse {
-        let is_extended = self.links.supports(from, Capability::ExtendedStats);
+    fn serve_replica_status(&self, queue: u64) -> CallResponse {
         let queue = self.queue(QueueId(queue));
         match queue.and_then(|queue| self.local_replica_status(&queue)) {
-            Some(copy) if is_extended => CallResponse::ExtendedReplicaStatus {
+            Some(copy) => CallResponse::ExtendedReplicaStatus {
                 term: copy.term,
                 last_index: copy.last_index,
                 commit_index: copy.commit_index,
-                applied_index: copy.applied_index,
-                checkpoint_index: copy.checkpoint_index,
-                messages: copy.messages,
-                is_voter: copy.is_voter,
-            },
-            Some(copy) => CallResponse::ReplicaStatus {
-                term: copy.term,
-                last_index: copy.last_index,
                 applied_index: copy.applied_index,
                 checkpoint_index: copy.checkpoint_index,
                 messages: copy.messages,

@@ -10,7 +10,7 @@ use std::time::Duration;
 use broker_core::metadata::QueueId;
 use broker_core::{Refusal, Timestamp};
 use bytes::Bytes;
-use cluster::{Capability, NodeId};
+use cluster::NodeId;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
@@ -188,7 +188,7 @@ impl Replication {
         offset: u64,
     ) -> Option<Arc<StreamBlock>> {
         for node in self.other_nodes() {
-            if self.is_unreachable(node) || !self.links.supports(node, Capability::Streams) {
+            if self.is_unreachable(node) {
                 continue;
             }
             let call = Call::Stream(StreamCall::ReadReplica { offset });

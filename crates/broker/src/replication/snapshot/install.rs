@@ -50,7 +50,6 @@ pub(super) fn install_metadata(
     replication.firehose.update(&replication.metadata.read());
     replication.stats.audit.update(&replication.metadata.read());
     replication.refresh_nodes();
-    replication.allow_current_formats();
     let left = declare_missing(replication);
     let next = replication.metadata.read().next_queue_id();
     replication.mark_queues_known_below(next.0);

@@ -38,7 +38,12 @@ impl Channel {
         self.access.check_size(publish.body.len())?;
         let scan = properties.scan();
         let control_exchange = ControlExchange::of(publish.exchange);
-        let escaped_key = self.check_key(publish.routing_key)?;
+        // Only the HTTP API can send a longer key.
+        if key.len() > SHORT_STRING_BYTES_MAX {
+            return Err(Refusal::NameTooLong {
+                what: "routing key".into(),
+            });
+        }
         let route = match control_exchange.is_some() {
             true => Ok(Arc::default()),
             false => self.routes.route(
@@ -77,31 +82,10 @@ impl Channel {
             route_may_be_stale: is_cut_off && !targets_queue_by_name(publish, &route),
             counts_as_routed: route.has_replies(),
             route,
-            escaped_key,
             histories: self.routes.take_histories(),
             properties: wants_replies.then(|| self.with_reply_name(properties)),
             has_bcc: scan.has_headers && properties.header("BCC").is_some(),
         })
-    }
-
-    /// Refuses a routing key that cannot be stored. Returns its escaped form if it must be stored
-    /// that way.
-    #[inline]
-    fn check_key(&self, key: &[u8]) -> Result<Option<Box<str>>, Refusal> {
-        // Only the HTTP API can send a longer key.
-        if key.len() > SHORT_STRING_BYTES_MAX {
-            return Err(Refusal::NameTooLong {
-                what: "routing key".into(),
-            });
-        }
-        match self.node.escaped_key(key) {
-            Some(escaped) if escaped.len() > SHORT_STRING_BYTES_MAX => {
-                Err(Refusal::UpgradeUnfinished {
-                    what: format!("a binary routing key of {} bytes", key.len()).into(),
-                })
-            }
-            escaped => Ok(escaped.map(String::into_boxed_str)),
-        }
     }
 
     /// Returns whether the publish requests direct replies. Refuses it if the channel has no direct
@@ -150,8 +134,6 @@ pub(super) struct PreparedPublish {
     /// Whether it counts as routed without a queue: a direct reply, or a message that a control
     /// exchange accepted.
     pub(super) counts_as_routed: bool,
-    /// The form in which the routing key is stored, if that differs from the key itself.
-    escaped_key: Option<Box<str>>,
 }
 
 impl PreparedPublish {
@@ -213,7 +195,6 @@ impl PreparedPublish {
         };
         route_bytes
             + size_of_val(&self.histories[..])
-            + self.escaped_key.as_deref().map_or(0, str::len)
             + self.properties.as_ref().map_or(0, Vec::len)
     }
 
@@ -226,7 +207,7 @@ impl PreparedPublish {
     pub(super) fn message<'a>(&'a self, publish: &Publish<'a>) -> NewMessage<'a> {
         NewMessage {
             exchange: publish.exchange,
-            routing_key: RoutingKey::with_escaped(publish.routing_key, self.escaped_key.as_deref()),
+            routing_key: RoutingKey::new(publish.routing_key),
             properties: self.properties.as_deref().unwrap_or(publish.properties),
             body: publish.body,
             dead_lettered: false,

@@ -9,6 +9,7 @@ use bytes::{Buf, Bytes, BytesMut};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{self, Instant};
 
+use super::unanswered::UnansweredHandshakes;
 use super::{
     ECHO_MEMBER, ECHO_REMOVED, ECHO_UNKNOWN, HEARTBEAT_EVERY, REDIAL_AFTER_MIN, SILENCE_MAX,
 };
@@ -28,6 +29,7 @@ const READ_BYTES: usize = 256 << 10;
 
 pub(super) async fn listen(links: Weak<Links>, terms: LinkConfig, peers: Arc<Peers>) {
     let streams = Arc::new(IncomingStreams::default());
+    let unanswered = Arc::new(UnansweredHandshakes::default());
     loop {
         if links.strong_count() == 0 {
             return;
@@ -36,9 +38,11 @@ pub(super) async fn listen(links: Weak<Links>, terms: LinkConfig, peers: Arc<Pee
             Ok(Ok((stream, address))) => {
                 let (links, terms) = (links.clone(), terms.clone());
                 let (peers, streams) = (Arc::clone(&peers), Arc::clone(&streams));
+                let unanswered = Arc::clone(&unanswered);
                 tokio::spawn(async move {
                     match serve(links, stream, &terms, &peers, &streams).await {
-                        // The dialer only checked which node is here, and disconnected.
+                        Err(LinkError::Unanswered) => unanswered.report(address),
+                        // The dialer gave up, or only checked that the port is open.
                         Err(LinkError::Io(error))
                             if error.kind() == io::ErrorKind::UnexpectedEof =>
                         {
@@ -75,11 +79,9 @@ async fn serve(
     let number = streams.next_number();
     let accepting = async {
         let mut stream = stream.await?;
-        let (from, version) =
-            handshake::accept(&mut stream, terms.me, &terms.secret, VERSIONS).await?;
+        let (from, _) = handshake::accept(&mut stream, terms.me, &terms.secret, VERSIONS).await?;
         let role = HandshakeRole::Acceptor(from);
-        let claim =
-            identity_exchange::exchange(&mut stream, &terms.identity, version, role).await?;
+        let claim = identity_exchange::exchange(&mut stream, &terms.identity, role).await?;
         Ok((stream, from, claim))
     };
     let (mut stream, from, claim) = time::timeout(HANDSHAKE_TIME_MAX, accepting)

@@ -9,7 +9,6 @@ use tokio::io::AsyncReadExt;
 use tokio::time::{self, Instant};
 
 use super::{ECHO_REMOVED, ECHO_UNKNOWN, HEARTBEAT_EVERY, REDIAL_AFTER_MIN, SILENCE_MAX};
-use crate::links::handshake::Capability;
 use crate::links::peer::{LinkConfig, Peer, Peers};
 use crate::links::relay::{self, LinkPath};
 use crate::links::security::LinkStream;
@@ -117,10 +116,9 @@ async fn write_link(
     };
     let writing = async {
         let mut out = Chunks::default();
-        let can_split = peer.supports(Capability::FramePieces);
         loop {
             let arrived = peer.frame_queued.notified();
-            let round_bytes = peer.take(can_split, &mut out);
+            let round_bytes = peer.take(&mut out);
             if out.is_empty() {
                 if time::timeout(HEARTBEAT_EVERY, arrived).await.is_ok() {
                     continue;

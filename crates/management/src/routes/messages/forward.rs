@@ -43,13 +43,6 @@ pub(super) async fn run(
     let Some(node) = api.broker().remote_leader_of(record.id) else {
         return run_locally(operation, api, query).await;
     };
-    // An earlier release would ignore the parameters that it does not know.
-    if operation.is_extended(&query) && !api.broker().supports_extended_queries(node) {
-        return Err(peers::unavailable(&api, node));
-    }
-    if !operation.caller.is_internal() && !api.broker().supports_external_users(node) {
-        return Err(peers::unavailable(&api, node));
-    }
     let permissions = operation.caller.permission_source();
     let delegation = permissions.map(|permissions| Delegation::begin(&api, permissions));
     operation.ticket = delegation.as_ref().map(|delegation| delegation.ticket);

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use broker_core::metadata::QueueId;
 use broker_core::queue::ConsumerId;
-use cluster::{Capability, NodeId};
+use cluster::NodeId;
 
 use super::Attachment;
 use crate::queue::Queue;
@@ -33,15 +33,14 @@ impl Replication {
         self.call(leader, queue, Call::Counts).await;
     }
 
-    /// Sends a consumer's prefetch to its leader, and returns whether it was sent. A leader of an
-    /// earlier release keeps the prefetch with which the consumer was attached.
+    /// Sends a consumer's prefetch to its leader, and returns whether it was sent.
     pub(super) fn send_prefetch(&self, at: NodeId, own: &Attachment) -> bool {
         let message = Wire::SetPrefetch {
             queue: own.queue.id.0,
             consumer: own.consumer.id.0,
             prefetch: own.consumer.prefetch,
         };
-        self.links.supports(at, Capability::QueueControls) && self.send_to(at, &message)
+        self.send_to(at, &message)
     }
 
     /// Brings the prefetch of a consumer that was just attached to a local queue, with `applied`,

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use broker_core::queue::{Consumer, ConsumerId, EntryId, Pause};
-use cluster::{Capability, NodeId};
+use cluster::NodeId;
 use storage::StreamId;
 
 use super::Attachment;
@@ -34,12 +34,7 @@ impl Replication {
     /// stepped down, if only briefly, and has dropped all of them.
     pub(crate) fn request_reattach(&self, stream: StreamId) {
         for node in self.other_nodes() {
-            let message = match self.links.supports(node, Capability::Joining) {
-                true => Wire::ReattachGroup { stream: stream.0 },
-                // An older release can only reattach all of its consumers at once.
-                false => Wire::Reattach,
-            };
-            self.send_to(node, &message);
+            self.send_to(node, &Wire::ReattachGroup { stream: stream.0 });
         }
     }
 
