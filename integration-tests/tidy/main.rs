@@ -4,6 +4,7 @@
 //! The rules are the constants in this file. `crates/README.md` explains the layers.
 
 mod crates;
+mod features;
 mod lexer;
 mod modules;
 mod source;
@@ -33,7 +34,7 @@ const CRATE_LAYERS: &[&[&str]] = &[
 ];
 
 /// Crates that only support tests. They may use any layer, and are only ever dev-dependencies.
-const TEST_KITS: &[&str] = &["test-kit"];
+const TEST_KITS: &[&str] = &["test-kit", "test-dependencies"];
 
 /// The top-level modules of `broker`. Each uses only those listed after it, in its tests too.
 const BROKER_MODULES: &[&str] = &[

@@ -121,7 +121,7 @@ impl Stage {
 
     /// The program with nothing but a file of contexts of its own.
     pub(crate) fn command(&self) -> Command {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_sluicectl"));
+        let mut command = Command::new(integration_tests::programs::built("sluicectl"));
         command
             .env_clear()
             .env("SLUICECTL_CONFIG", self.dir.path().join("contexts.yaml"))

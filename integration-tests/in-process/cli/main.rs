@@ -11,5 +11,5 @@ mod rabbitmqctl;
 mod self_signed;
 mod streams;
 mod support;
-#[path = "../../../management/tests/test_broker/mod.rs"]
+#[path = "../../../crates/management/tests/test_broker/mod.rs"]
 mod test_broker;
