@@ -127,7 +127,7 @@ churn! {
     queue_deleted queue_deleted_details,
 }
 
-/// Message totals over all queues.
+/// Message totals over all queues whose counts are known.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default)]

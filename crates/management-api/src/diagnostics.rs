@@ -15,7 +15,8 @@ pub struct QueueWhy {
     /// `no_consumer`, `consumers_are_the_limit`, `tenant_limit`, `stuck_consumer`, `poison_loop`,
     /// `consumers_have_room`, `keeping_up`, `idle` or `unused`; `paused` if an operator has paused
     /// it; `no_majority` if too few of the queue's members are online; `node_down` if the only node
-    /// that hosts it is unreachable; otherwise `stream` for a stream.
+    /// that hosts it is unreachable; `unknown` if its leader does not respond; otherwise `stream`
+    /// for a stream.
     pub verdict: String,
     /// Human-readable explanation.
     pub text: String,

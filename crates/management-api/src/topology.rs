@@ -2,15 +2,16 @@
 
 use std::collections::BTreeMap;
 
-use serde::{Deserialize, Serialize};
-use serde_json::Value;
+use serde::{Deserialize, Deserializer, Serialize};
+use serde_json::{Map, Value};
 
 use crate::client::{ConnectionDetails, Consumer};
 use crate::flow::QueueFlow;
 use crate::incident::DeadLettersHeld;
 use crate::rate::{MessageStats, Rate};
 
-/// A queue. Lists omit the fields that only the detailed form has.
+/// A queue. Lists omit the fields that only the detailed form has. All counts and rates are absent
+/// while they are unknown, such as in the states `down` and `minority`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default)]
@@ -71,10 +72,12 @@ pub struct Queue {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub delayed_retry: Option<String>,
 
-    /// Statistics; absent if they were not requested.
+    /// Statistics; absent if they were not requested or are unknown.
+    #[serde(deserialize_with = "figures_if_present")]
     #[serde(flatten, skip_serializing_if = "Option::is_none")]
     pub figures: Option<QueueFigures>,
-    /// The three message counts, if only totals were requested.
+    /// The three message counts, if only totals were requested and they are known.
+    #[serde(deserialize_with = "totals_if_alone")]
     #[serde(flatten, skip_serializing_if = "Option::is_none")]
     pub totals: Option<QueueCountsOnly>,
 
@@ -95,6 +98,40 @@ pub struct Queue {
     pub incoming: Option<Vec<Value>>,
 }
 
+/// Reads the statistics among a queue's remaining fields. Each has a default, so a queue without
+/// any would otherwise be read as empty.
+fn figures_if_present<'de, D: Deserializer<'de>>(
+    source: D,
+) -> Result<Option<QueueFigures>, D::Error> {
+    let fields = Map::<String, Value>::deserialize(source)?;
+    let is_count = |name: &String| name.starts_with("message") || name == "consumers";
+    let has_count = fields.keys().any(is_count);
+    let figures = serde_json::from_value::<QueueFigures>(Value::Object(fields)).ok();
+    Ok(figures.filter(|figures| has_count || *figures != QueueFigures::default()))
+}
+
+/// Reads the three message counts, if a queue has no other statistics.
+fn totals_if_alone<'de, D: Deserializer<'de>>(
+    source: D,
+) -> Result<Option<QueueCountsOnly>, D::Error> {
+    let fields = Map::<String, Value>::deserialize(source)?;
+    if fields.len() != 3 {
+        return Ok(None);
+    }
+    Ok(serde_json::from_value(Value::Object(fields)).ok())
+}
+
+/// Removes the defaults from a schema's properties, because an absent count is not zero.
+#[cfg(feature = "schema")]
+fn remove_defaults(schema: &mut schemars::Schema) {
+    let properties = schema.get_mut("properties").and_then(Value::as_object_mut);
+    for property in properties.into_iter().flat_map(|all| all.values_mut()) {
+        if let Some(property) = property.as_object_mut() {
+            property.remove("default");
+        }
+    }
+}
+
 /// A queue's total, ready and unacknowledged message counts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
@@ -110,6 +147,7 @@ pub struct QueueCountsOnly {
 /// A queue's statistics.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", schemars(transform = remove_defaults))]
 #[serde(default)]
 pub struct QueueFigures {
     /// All messages.
@@ -307,4 +345,34 @@ pub struct Binding {
     pub arguments: Value,
     /// Identifies the binding in URL paths.
     pub properties_key: String,
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn parse(queue: Value) -> Queue {
+        serde_json::from_value(queue).expect("a queue")
+    }
+
+    #[test]
+    fn a_queue_without_counts_is_not_read_as_empty() {
+        let down = parse(json!({"name": "q", "state": "down", "other": 1}));
+        assert_eq!((down.figures, down.totals), (None, None));
+    }
+
+    #[test]
+    fn an_empty_queue_is_read_with_its_counts() {
+        let empty = Queue {
+            figures: Some(QueueFigures::default()),
+            ..Queue::default()
+        };
+        assert_eq!(parse(json!(empty)), empty);
+        let totals = json!({"messages": 0, "messages_ready": 0, "messages_unacknowledged": 0});
+        let read = parse(totals);
+        assert_eq!(read.figures, Some(QueueFigures::default()));
+        assert_eq!(read.totals, Some(QueueCountsOnly::default()));
+    }
 }

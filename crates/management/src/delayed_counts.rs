@@ -37,11 +37,11 @@ impl DelayedCounts {
     }
 
     /// Returns the number of messages waiting in the exchange; `None` if it is not a delayed
-    /// exchange.
+    /// exchange, or if the number is unknown.
     pub(crate) fn count_for(&self, api: &Api, exchange: &ExchangeRecord) -> Option<u64> {
         let remote = self.0.get(&exchange.delay_store?.0).copied();
-        let known = api.broker().delayed_messages(exchange);
-        Some(known.unwrap_or(0).saturating_add(remote.unwrap_or(0)))
+        let known = api.broker().delayed_messages(exchange)?;
+        Some(known.saturating_add(remote.unwrap_or(0)))
     }
 }
 

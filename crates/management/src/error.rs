@@ -36,7 +36,7 @@ pub(crate) enum ApiError {
     },
     /// 412: a precondition failed.
     Precondition(String),
-    /// 503: too few members of the cluster can be reached.
+    /// 503: too few members of the cluster can be reached, or a queue's node cannot.
     Unavailable(String),
     /// 500: the text is logged and not sent to the client.
     Internal(String),
@@ -89,7 +89,10 @@ impl From<Refusal> for ApiError {
                 return Self::bad_request(refusal.to_string());
             }
             Refusal::EventExchangeRestricted { .. } => return Self::Forbidden(refusal.to_string()),
-            Refusal::NoMajority { .. } => return Self::Unavailable(refusal.to_string()),
+            // A 404 would tell the client that a queue whose node is down does not exist.
+            Refusal::NoMajority { .. } | Refusal::QueueDown { .. } => {
+                return Self::Unavailable(refusal.to_string());
+            }
             _ => {}
         }
         match refusal.code() {

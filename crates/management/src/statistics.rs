@@ -92,6 +92,8 @@ pub(crate) struct Statistics {
     queues: SeriesTable<QueueId, 15>,
     /// Only the queues that have blocked publishers or been overfull.
     blocked: SeriesTable<QueueId, 2>,
+    /// 1 while a queue's values are unknown. Only the queues whose history has such a gap.
+    gaps: SeriesTable<QueueId, 1>,
     channels: SeriesTable<u64, 15>,
     connections: SeriesTable<ConnectionId, 2>,
     /// By the id from `Broker::exchange_traffic_with_id`.
@@ -117,6 +119,15 @@ impl Statistics {
 
     pub(crate) fn queue(&self, queue: QueueId) -> Option<&TrafficSeries> {
         self.queues.series(&queue)
+    }
+
+    /// Reads a queue's series, without samples for the times at which its values were unknown.
+    pub(crate) fn queue_readings(&self, queue: QueueId, range: Option<HistoryRange>) -> Readings {
+        let readings = Readings::of(self.queue(queue), range);
+        match self.gaps.series(&queue).zip(range) {
+            Some((gaps, range)) => readings.with_gaps(gaps, range),
+            None => readings,
+        }
     }
 
     /// Returns the time for which a queue has blocked publishers while this node led it.
@@ -198,6 +209,7 @@ impl Statistics {
     fn end_pass(&mut self) {
         self.queues.remove_unsampled();
         self.blocked.remove_unsampled();
+        self.gaps.remove_unsampled();
         self.channels.remove_unsampled();
         self.connections.remove_unsampled();
         self.exchanges.remove_unsampled();
@@ -211,6 +223,7 @@ impl Statistics {
             let slot = self.timeline.oldest_slot();
             self.sample_bytes = self.queues.forget_until(slot)
                 + self.blocked.forget_until(slot)
+                + self.gaps.forget_until(slot)
                 + self.channels.forget_until(slot)
                 + self.connections.forget_until(slot)
                 + self.exchanges.forget_until(slot)

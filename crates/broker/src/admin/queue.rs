@@ -14,6 +14,7 @@ use crate::base::clock;
 use crate::broker::Broker;
 use crate::queue::Queue;
 use crate::queue::resident::ResidentCounts;
+use crate::replication::rpc::Leader;
 use crate::stats::deaths::QueueDeaths;
 use crate::stats::incidents::DeadLetterFailure;
 use crate::stats::traffic::QueueTraffic;
@@ -172,7 +173,41 @@ impl Broker {
         Millis(total_ms)
     }
 
-    /// Returns a queue's counts, or `None` if the queue no longer exists.
+    /// Returns a queue's counts, or `None` if they are unknown or the queue no longer exists. They
+    /// are unknown while the queue has no reachable leader or no majority, and until the report of
+    /// a leader on another node arrives.
+    pub fn known_queue_counts(&self, queue: QueueId) -> Option<QueueCounts> {
+        let queue = self.node().queue(queue)?;
+        self.known_stats(&queue).map(|(counts, _)| counts)
+    }
+
+    /// Like [`Broker::known_queue_counts`], with the queue's traffic.
+    pub(super) fn known_stats(&self, queue: &Queue) -> Option<(QueueCounts, QueueTraffic)> {
+        let Some(replication) = &self.node().replication else {
+            return Some(queue.local_stats());
+        };
+        let group = self.group_of(queue.id);
+        if group.is_some_and(|group| group.leader.is_none() || !group.has_majority()) {
+            return None;
+        }
+        let leader = replication.queue_leader(queue);
+        match leader {
+            Leader::Unknown => return None,
+            Leader::Remote(node) if replication.is_unreachable(node) => return None,
+            Leader::Local | Leader::Remote(_) => {}
+        }
+        if let Some((counts, traffic, _)) = replication.stats_from_leader(queue) {
+            return Some((counts, traffic));
+        }
+        let (counts, traffic) = queue.local_stats();
+        // A leader does not report an unused queue. If this node's replica has messages, a report
+        // is still to come.
+        let is_known = leader == Leader::Local || counts.messages() == 0;
+        is_known.then_some((counts, traffic))
+    }
+
+    /// Returns a queue's counts, or `None` if the queue no longer exists. Without a report from the
+    /// leader they are those of this node, which may be zero; see [`Broker::known_queue_counts`].
     pub fn queue_counts(&self, queue: QueueId) -> Option<QueueCounts> {
         let queue = self.node().queue(queue)?;
         let elsewhere = self.remote_stats(&queue);
@@ -209,9 +244,9 @@ impl Broker {
 
     /// Returns the number of messages waiting in a delayed exchange, or `None` for other exchanges.
     /// A transient exchange keeps messages on each node that they were published to, and only this
-    /// node's are counted.
+    /// node's are counted. Also returns `None` while the count is unknown.
     pub fn delayed_messages(&self, exchange: &ExchangeRecord) -> Option<u64> {
-        Some(self.queue_counts(exchange.delay_store?)?.messages())
+        Some(self.known_queue_counts(exchange.delay_store?)?.messages())
     }
 
     /// Returns every setting of a queue with its origin (argument, policy, operator policy, vhost

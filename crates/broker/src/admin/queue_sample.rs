@@ -26,6 +26,9 @@ pub struct QueueSample {
     pub id: QueueId,
     /// The queue's leader. Each leader counts `traffic` for itself.
     pub leader: QueueLeader,
+    /// Whether `counts` and `traffic` are known; see [`Broker::known_queue_counts`]. If not, they
+    /// are zero.
+    pub is_known: bool,
     /// The message counts, as the leader last reported them.
     pub counts: QueueCounts,
     /// The message counters, as the leader last reported them.
@@ -48,11 +51,8 @@ impl Broker {
                 Some(Leader::Remote(node)) => QueueLeader::Remote(node.0),
                 Some(Leader::Unknown) => QueueLeader::Unknown,
             };
-            let (counts, traffic) = match replication.and_then(|own| own.stats_from_leader(&queue))
-            {
-                Some((counts, traffic, _)) => (counts, traffic),
-                None => queue.local_stats(),
-            };
+            let stats = self.known_stats(&queue);
+            let (counts, traffic) = stats.unwrap_or_default();
             let (overfull_ms, is_blocking) = match queue.admission.is_unrestricted() {
                 true => (0, false),
                 false => queue.admission.with_state(|state| {
@@ -64,6 +64,7 @@ impl Broker {
             sample(QueueSample {
                 id: queue.id,
                 leader,
+                is_known: stats.is_some(),
                 counts,
                 traffic,
                 overfull_ms,

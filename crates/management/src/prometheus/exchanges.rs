@@ -99,7 +99,9 @@ fn add_delayed_messages(api: &Api, scope: &Scope, out: &mut Exposition) {
         if !is_led || !scope.has_vhost(&exchange.vhost) {
             continue;
         }
-        let messages = broker.delayed_messages(&exchange).unwrap_or(0);
+        let Some(messages) = broker.delayed_messages(&exchange) else {
+            continue;
+        };
         sum += messages;
         if !scope.is_aggregated() {
             let labels = [

@@ -29,7 +29,8 @@ pub(super) fn views(api: &Api, scope: &Scope) -> Vec<QueueView> {
         .collect()
 }
 
-/// Returns the wanted queues in the scope that this node leads, sorted by vhost and name.
+/// Returns the wanted queues in the scope that this node leads with a majority, sorted by vhost and
+/// name.
 pub(super) fn led_records(
     api: &Api,
     scope: &Scope,
@@ -47,6 +48,7 @@ pub(super) fn led_records(
         is_wanted(record)
             && scope.has_queue(record.name.as_str())
             && api.broker().leads_queue(record.id)
+            && api.broker().known_queue_counts(record.id).is_some()
     };
     records.retain(is_told);
     records

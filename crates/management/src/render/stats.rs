@@ -9,7 +9,7 @@ use crate::statistics::{HistoryRange, Readings, TrafficSeries, traffic_values};
 /// The indexes of the counters that make up `deliver_get`: deliveries and gets in both ack modes.
 const DELIVER_GET: [usize; 4] = [4, 5, 6, 7];
 
-/// Like [`message_stats`], for the current counters of a queue or a channel and its series.
+/// Like [`message_stats`], for the current counters of a channel and its series.
 pub(crate) fn message_stats_of(
     counts: &TrafficCounts,
     series: Option<&TrafficSeries>,

@@ -21,7 +21,7 @@ use crate::delayed_counts::DelayedCounts;
 use crate::history_ranges::HistoryRanges;
 use crate::paths;
 use crate::state::Api;
-use crate::statistics::{BYTES, MESSAGES, READY, RECEIVED, Readings, SENT, UNACKED};
+use crate::statistics::{BYTES, MESSAGES, READY, RECEIVED, SENT, UNACKED, traffic_values};
 use crate::time::{iso8601, now_ms};
 
 /// The user reported for exchanges that no user declared.
@@ -78,7 +78,9 @@ fn add_replicas(api: &Api, record: &QueueRecord, shown: &mut Queue) {
     }
 }
 
-/// Renders a queue. `view` is the broker's current snapshot of it.
+/// Renders a queue. `view` is the broker's current snapshot of it. Unknown statistics are omitted,
+/// except with [`QueueDetail::Single`], whose caller first asks the leader for them.
+// rabbitmq: a queue that is down has no counts
 pub(crate) fn queue(
     api: &Api,
     metadata: &Metadata,
@@ -116,11 +118,11 @@ pub(crate) fn queue(
         shown.delivery_limit = Some(incidents::delivery_limit(record));
         shown.delayed_retry = Some(incidents::delayed_retry(record));
     }
-    let counts = view.map(|view| view.counts).unwrap_or_default();
+    let known_counts = || api.broker().known_queue_counts(record.id);
     match detail {
         QueueDetail::Static => return shown,
         QueueDetail::Totals => {
-            shown.totals = Some(QueueCountsOnly {
+            shown.totals = known_counts().map(|counts| QueueCountsOnly {
                 messages: counts.messages(),
                 messages_ready: counts.ready,
                 messages_unacknowledged: counts.unacked,
@@ -131,21 +133,27 @@ pub(crate) fn queue(
     }
     let problems = api.findings().kinds_of(record.id).into_iter();
     shown.problems = problems.map(|kind| kind.name().to_owned()).collect();
-    let mut figures = queue_stats(record, view, counts, detailed);
-    if record.kind == QueueKind::Classic {
-        let timestamp = api.broker().head_timestamp(record.id);
-        figures.head_message_timestamp = Some(json!(timestamp));
-    }
-    if record.kind == QueueKind::Stream
-        && let Some(state) = api.broker().stream_view(record.id)
-    {
-        stream::add_to_stats(api, &state, &mut figures);
-    }
-    add_rates(api, record, view, &mut figures, detail, histories);
-    if let Some(view) = view {
-        incidents::add_to_stats(view, &mut figures);
-    }
-    shown.figures = Some(figures);
+    let counts = match detail {
+        QueueDetail::Single => view.map(|view| view.counts),
+        _ => known_counts(),
+    };
+    shown.figures = counts.map(|counts| {
+        let mut figures = queue_stats(record, view, counts, detailed);
+        if record.kind == QueueKind::Classic {
+            let timestamp = api.broker().head_timestamp(record.id);
+            figures.head_message_timestamp = Some(json!(timestamp));
+        }
+        if record.kind == QueueKind::Stream
+            && let Some(state) = api.broker().stream_view(record.id)
+        {
+            stream::add_to_stats(api, &state, &mut figures);
+        }
+        add_rates(api, record, view, &mut figures, detail, histories);
+        if let Some(view) = view {
+            incidents::add_to_stats(view, &mut figures);
+        }
+        figures
+    });
     let flow = api.broker().queue_flow(record.id);
     shown.flow = flow.as_ref().and_then(flow::queue_flow);
     if let Some(owner) = record.exclusive_owner {
@@ -192,8 +200,7 @@ fn add_rates(
     let statistics = api.statistics().lock();
     let since_ms = ends.and_then(|ends| statistics.ages().since_ms(record.id, ends.oldest));
     figures.oldest_message_age_ms = since_ms.map(|since_ms| now_ms().saturating_sub(since_ms));
-    let series = statistics.queue(record.id);
-    let lengths = Readings::of(series, histories.lengths);
+    let lengths = statistics.queue_readings(record.id, histories.lengths);
     let length = |index: usize| lengths.details(index, histories.lengths);
     figures.messages_details = length(MESSAGES);
     figures.messages_ready_details = length(READY);
@@ -201,7 +208,9 @@ fn add_rates(
     figures.message_bytes_details = (detail == QueueDetail::Single).then(|| length(BYTES));
     let traffic = view.map(|view| view.traffic.into()).unwrap_or_default();
     figures.idle_since = statistics.queue_idle_since_ms(record.id).map(iso8601);
-    figures.message_stats = stats::message_stats_of(&traffic, series, histories.messages);
+    let counters = statistics.queue_readings(record.id, histories.messages);
+    let counters = counters.with_values(&traffic_values(&traffic, &QueueCounts::default()));
+    figures.message_stats = stats::message_stats(&counters, histories.messages);
 }
 
 fn queue_stats(
@@ -365,7 +374,7 @@ pub(crate) fn vhost(
         .unwrap_or(metadata.defaults().queue_kind);
     let mut totals = QueueCounts::default();
     for queue in vhost.queues() {
-        if let Some(counts) = api.broker().queue_counts(queue.id) {
+        if let Some(counts) = api.broker().known_queue_counts(queue.id) {
             totals.ready += counts.ready;
             totals.unacked += counts.unacked;
             totals.delayed += counts.delayed;

@@ -84,7 +84,7 @@ async fn diagnose_at_leader(api: Api, record: Arc<QueueRecord>) -> Result<QueueW
         if let Some(Ok(shown)) = told {
             return Ok(shown);
         }
-        // The leader is unreachable or runs an earlier release. Fall back to what this node knows.
+        // The leader is unreachable. Fall back to what this node knows.
     }
     diagnose_locally(api, record).await
 }
@@ -116,6 +116,9 @@ async fn diagnose_locally(api: Api, record: Arc<QueueRecord>) -> Result<QueueWhy
         .broker()
         .is_queue_down(&record)
         .then(|| api.node_name(record.home.0));
+    // Another node diagnoses the queue only if the leader does not.
+    let has_counts =
+        api.broker().leads_queue(record.id) && api.broker().known_queue_counts(record.id).is_some();
     let mut shown = run_blocking(move || {
         let flow = api.broker().queue_flow(record.id);
         let figures = queue_load(&api, &record, flow.as_ref(), &clients);
@@ -165,6 +168,15 @@ async fn diagnose_locally(api: Api, record: Arc<QueueRecord>) -> Result<QueueWhy
         Ok(shown)
     })
     .await?;
+    if !has_counts {
+        shown.verdict = "unknown".to_owned();
+        shown.text = "the queue's leader does not respond, so its counts are unknown".to_owned();
+        shown.next = Some("try again, or check the nodes with `sluicectl status`".to_owned());
+        let local = ["held_publishers", "parked", "max_consumers"];
+        shown
+            .figures
+            .retain(|name, _| local.contains(&name.as_str()));
+    }
     if let Some(why) = group.and_then(|group| group.unavailable_reason()) {
         shown.verdict = "no_majority".to_owned();
         shown.text = why;

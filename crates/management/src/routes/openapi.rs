@@ -220,6 +220,19 @@ mod tests {
     }
 
     #[test]
+    fn the_counts_of_a_queue_are_optional_and_have_no_default() {
+        let document = describe("x", "1");
+        let queue = &document["components"]["schemas"]["Queue"];
+        for count in ["messages", "messages_ready", "consumers"] {
+            let property = &queue["properties"][count];
+            assert_eq!(property["type"], "integer", "{queue}");
+            assert!(property.get("default").is_none(), "{property}");
+            let mut required = queue["required"].as_array().into_iter().flatten();
+            assert!(!required.any(|name| name == count), "{queue}");
+        }
+    }
+
+    #[test]
     fn every_reference_leads_to_a_schema() {
         let document = describe("x", "1");
         let schemas = document["components"]["schemas"]

@@ -160,7 +160,7 @@ fn totals(caller: &Caller, api: &Api) -> (ObjectTotals, QueueCounts) {
             objects.queues += vhost.queue_count();
             for queue in vhost
                 .queues()
-                .filter_map(|queue| api.broker().queue_counts(queue.id))
+                .filter_map(|queue| api.broker().known_queue_counts(queue.id))
             {
                 counts.ready += queue.ready;
                 counts.unacked += queue.unacked;

@@ -1,7 +1,7 @@
 //! Completes the details of one queue with what only other nodes know.
 //!
-//! Every node has a queue's counts. But each node blocks its own channels, each leader has counted
-//! the time for which the queue blocked publishers, and some figures exist only on the leader.
+//! Only the leader has a queue's current counts and some other figures. Each node blocks its own
+//! channels, and each leader has counted the time for which the queue blocked publishers.
 
 use broker_core::metadata::QueueId;
 use management_api::{Queue, QueueFigures, QueueFlow};
@@ -60,6 +60,46 @@ pub(super) async fn gather(api: &Api, queue: QueueId, query: &ListQuery) -> Vec<
         .collect()
 }
 
+/// Replaces the counts of a queue that another node leads with those that the leader has just
+/// reported. Removes the statistics if it has not responded, or if the queue is unavailable.
+pub(super) fn use_counts_of_leader(shown: &mut Queue, reports: &[QueueReport]) {
+    let is_available = !matches!(shown.state.as_str(), "down" | "minority");
+    let of_leader = reports.iter().find_map(|report| report.figures.as_ref());
+    let Some(of_leader) = of_leader.filter(|_| is_available) else {
+        shown.figures = None;
+        return;
+    };
+    let Some(own) = shown.figures.take() else {
+        return;
+    };
+    let mut figures = QueueFigures {
+        messages_details: own.messages_details,
+        messages_ready_details: own.messages_ready_details,
+        messages_unacknowledged_details: own.messages_unacknowledged_details,
+        message_bytes_details: own.message_bytes_details,
+        message_stats: own.message_stats,
+        idle_since: own.idle_since,
+        ..of_leader.clone()
+    };
+    // The report omits the fields that are `null` in the detailed form.
+    let or_null = |reported: Option<Value>, own: Option<Value>| {
+        reported.or_else(|| own.is_some().then_some(Value::Null))
+    };
+    figures.single_active_consumer_tag = or_null(
+        figures.single_active_consumer_tag,
+        own.single_active_consumer_tag,
+    );
+    figures.exclusive_consumer_tag =
+        or_null(figures.exclusive_consumer_tag, own.exclusive_consumer_tag);
+    figures.head_message_timestamp =
+        or_null(figures.head_message_timestamp, own.head_message_timestamp);
+    // The consumers of a stream are on every node, and the leader learns of them no sooner.
+    if own.readers.is_some() {
+        (figures.consumers, figures.readers) = (own.consumers, own.readers);
+    }
+    shown.figures = Some(figures);
+}
+
 /// Adds the other nodes' reports and the time blocked to a queue that this node has rendered.
 pub(super) fn complete(
     api: &Api,
@@ -68,26 +108,19 @@ pub(super) fn complete(
     reports: Vec<QueueReport>,
     histories: HistoryRanges,
 ) {
-    let Some(figures) = &mut shown.figures else {
-        return;
-    };
     let mut blocked = blocked_time(api, queue, histories);
     let mut flows = vec![shown.flow.take()];
     for report in reports {
         blocked.add(&report.blocked);
-        let Some(of_leader) = report.figures else {
+        if report.figures.is_some() {
+            flows.insert(0, report.flow);
+        } else {
             flows.push(report.flow);
-            continue;
-        };
-        flows.insert(0, report.flow);
-        figures.oldest_message_age_ms = of_leader.oldest_message_age_ms;
-        figures.next_delayed_at = of_leader.next_delayed_at;
-        figures.last_delayed_at = of_leader.last_delayed_at;
-        figures.dead_letters_held = of_leader.dead_letters_held;
-        figures.messages_dead_lettered = of_leader.messages_dead_lettered;
-        figures.messages_dropped = of_leader.messages_dropped;
+        }
     }
-    figures.blocked_ms = Some(blocked.value(BLOCKED));
-    figures.blocked_ms_details = Some(blocked.details(BLOCKED, histories.lengths));
+    if let Some(figures) = &mut shown.figures {
+        figures.blocked_ms = Some(blocked.value(BLOCKED));
+        figures.blocked_ms_details = Some(blocked.details(BLOCKED, histories.lengths));
+    }
     shown.flow = render::merge_queue_flows(flows.into_iter().flatten());
 }

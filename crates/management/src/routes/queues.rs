@@ -195,35 +195,39 @@ fn list_response(
     )
 }
 
-/// Returns the value of a common sort or filter field without rendering the whole queue.
+/// Returns the value of a common sort or filter field without rendering the whole queue. An unknown
+/// count or rate is `null`.
 fn sort_key(api: &Api, record: &QueueRecord, field: &str) -> Option<Value> {
-    let counts = || api.broker().queue_counts(record.id).unwrap_or_default();
+    let counts = || api.broker().known_queue_counts(record.id);
     Some(match field {
         "name" => json!(record.name.as_str()),
         "vhost" => json!(record.vhost.as_str()),
         "type" => json!(record.kind.name()),
         "durable" => json!(record.durable),
-        "messages" => json!(counts().messages()),
-        "messages_ready" => json!(counts().ready),
-        "messages_unacknowledged" => json!(counts().unacked),
-        "message_bytes" => json!(counts().bytes()),
-        "consumers" => json!(counts().consumers),
+        "messages" => json!(counts().map(|counts| counts.messages())),
+        "messages_ready" => json!(counts().map(|counts| counts.ready)),
+        "messages_unacknowledged" => json!(counts().map(|counts| counts.unacked)),
+        "message_bytes" => json!(counts().map(|counts| counts.bytes())),
+        "consumers" => json!(counts().map(|counts| counts.consumers)),
         "auto_delete" => json!(record.auto_delete),
         "exclusive" => json!(record.exclusive_owner.is_some()),
         "policy" => json!(record.policy.as_deref()),
         "operator_policy" => json!(record.operator_policy.as_deref()),
         "messages_details.rate" => {
+            let is_known = counts().is_some();
             let statistics = api.statistics().lock();
             let series = statistics.queue(record.id);
-            json!(series.map_or(0.0, |series| series.rate(MESSAGES)))
+            json!(is_known.then(|| series.map_or(0.0, |series| series.rate(MESSAGES))))
         }
         "state" => json!(render::queue_state(api, record)),
         "problems" => json!(api.findings().kinds_of(record.id).len()),
         rate => {
             let counter = rate.strip_prefix("message_stats.")?;
             let counter = counter.strip_suffix("_details.rate")?;
+            let is_known = counts().is_some();
             let statistics = api.statistics().lock();
-            json!(stats::rate_of(statistics.queue(record.id), counter)?)
+            let per_second = stats::rate_of(statistics.queue(record.id), counter)?;
+            json!(is_known.then_some(per_second))
         }
     })
 }
@@ -267,12 +271,17 @@ async fn one(
         QueueDetail::Listed => QueueDetail::Single,
         fewer => fewer,
     };
+    let is_led_here =
+        api.broker().leads_queue(record.id) && api.broker().known_queue_counts(record.id).is_some();
     let mut shown = render_queue(&api, &record, detail, histories);
     if detail == QueueDetail::Single {
         let consumers = consumers::all(&api, ConsumerFilter::of_queue(&record));
         let reports = queue_reports::gather(&api, record.id, &query);
         let (consumers, reports) = futures::future::join(consumers, reports).await;
         shown.consumer_details = Some(consumers?);
+        if !is_led_here {
+            queue_reports::use_counts_of_leader(&mut shown, &reports);
+        }
         queue_reports::complete(&api, record.id, &mut shown, reports, histories);
     }
     Ok(query.respond_one(render::json(&shown)))

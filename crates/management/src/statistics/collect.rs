@@ -19,11 +19,11 @@ use crate::time::now_ms;
 const THIS_NODE: u32 = 0;
 const UNKNOWN_NODE: u32 = u32::MAX;
 
-/// Runs one sampling pass. It reads the broker before it locks the statistics, so that their
-/// readers never wait for the broker's locks.
+/// Runs one sampling pass. It does not read the broker while it has locked the statistics, so that
+/// their readers never wait for the broker's locks.
 pub(crate) fn sample(broker: &Broker, data_dir: &Path, statistics: &Mutex<Statistics>) {
     let at_ms = now_ms();
-    let snapshot = CounterSnapshot::read(broker, data_dir);
+    let snapshot = CounterSnapshot::read(broker, data_dir, statistics);
     statistics.lock().record(at_ms, snapshot);
 }
 
@@ -33,6 +33,8 @@ pub(super) struct CounterSnapshot {
     queues: Vec<(QueueId, QueueLeader, [u64; 15])>,
     /// The queues whose values are all zero, of which there may be thousands.
     unused_queues: Vec<(QueueId, QueueLeader)>,
+    /// The queues whose values are unknown.
+    unknown_queues: Vec<QueueId>,
     /// The total time overfull of each queue that has any or is blocking, and whether it is.
     blocking: HashMap<QueueId, (u64, bool)>,
     /// The oldest and newest entry numbers of each queue that has messages.
@@ -47,7 +49,7 @@ pub(super) struct CounterSnapshot {
 }
 
 impl CounterSnapshot {
-    fn read(broker: &Broker, data_dir: &Path) -> Self {
+    fn read(broker: &Broker, data_dir: &Path, statistics: &Mutex<Statistics>) -> Self {
         // Read before the counters, so that a deleted vhost's counts are never attributed to its
         // successor.
         let generations = broker.vhost_generations();
@@ -62,6 +64,11 @@ impl CounterSnapshot {
         let ranges = with_messages.keys();
         let ranges = ranges.filter_map(|queue| Some((*queue, broker.queue_id_range(*queue)?)));
         snapshot.entry_ranges = ranges.collect();
+        // In the sums, a queue keeps its last known counts, so that it does not seem to be drained.
+        for queue in &snapshot.unknown_queues {
+            let [.., messages, ready, unacked, bytes] = statistics.lock().last_values(*queue);
+            with_messages.insert(*queue, [messages, ready, unacked, bytes]);
+        }
         snapshot.read_vhosts(broker, &generations, &with_messages);
         snapshot.read_clients(broker);
         snapshot.churn = churn_values(&broker.churn());
@@ -82,6 +89,7 @@ impl CounterSnapshot {
             self.blocking.insert(queue.id, blocking);
         }
         match traffic_values(&queue.traffic.into(), &queue.counts) {
+            _ if !queue.is_known => self.unknown_queues.push(queue.id),
             values if values == [0; 15] => self.unused_queues.push((queue.id, queue.leader)),
             values => self.queues.push((queue.id, queue.leader, values)),
         }
@@ -162,6 +170,17 @@ impl Statistics {
             self.queues
                 .sample_from(queue, source, TRAFFIC_COUNTERS, &timeline, values);
             self.record_blocking(queue, leader, snapshot.blocking.get(&queue).copied());
+            if self.gaps.series(&queue).is_some_and(|gaps| !gaps.is_zero()) {
+                self.gaps.sample(queue, &timeline, [0]);
+            }
+        }
+        for queue in snapshot.unknown_queues {
+            let values = self.last_values(queue);
+            self.queues
+                .sample_from(queue, UNKNOWN_NODE, TRAFFIC_COUNTERS, &timeline, values);
+            let blocking = snapshot.blocking.get(&queue).copied();
+            self.record_blocking(queue, QueueLeader::Unknown, blocking);
+            self.gaps.sample(queue, &timeline, [1]);
         }
         self.ages.begin_pass();
         for (queue, ends) in snapshot.entry_ranges {
@@ -192,6 +211,10 @@ impl Statistics {
         self.churn.record(&timeline, snapshot.churn);
         self.process.record(&timeline, snapshot.process);
         self.end_pass();
+    }
+
+    fn last_values(&self, queue: QueueId) -> [u64; 15] {
+        self.queue(queue).map_or([0; 15], Series::last)
     }
 
     /// Adds the part of the last interval for which a queue blocked publishers. Only its leader

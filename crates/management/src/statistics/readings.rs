@@ -19,6 +19,10 @@ struct Reading {
     rate: f64,
     /// Newest first. They have no times, so that the nodes' clocks need not agree.
     samples: Vec<u64>,
+    /// The indexes of the samples that are unknown, in order. Only those of a queue can be, and
+    /// they are not sent to other nodes.
+    #[serde(skip)]
+    gaps: Vec<u64>,
 }
 
 impl Reading {
@@ -26,6 +30,8 @@ impl Reading {
     fn add(&mut self, other: &Self) {
         self.value = self.value.saturating_add(other.value);
         self.rate += other.rate;
+        self.gaps.extend(&other.gaps);
+        self.gaps.sort_unstable();
         let oldest = |samples: &[u64]| samples.last().copied().unwrap_or(0);
         let length = self.samples.len().max(other.samples.len());
         let own_oldest = oldest(&self.samples);
@@ -45,7 +51,9 @@ impl Reading {
         let Some(range) = range else {
             return rate;
         };
-        let samples = self.samples.iter().zip(0..).map(|(sample, index)| Sample {
+        let samples = self.samples.iter().zip(0_u64..);
+        let samples = samples.filter(|(_, index)| self.gaps.binary_search(index).is_err());
+        let samples = samples.map(|(sample, index)| Sample {
             sample: *sample,
             timestamp: range.timestamp_ms(index),
         });
@@ -82,8 +90,20 @@ impl Readings {
             value,
             rate,
             samples,
+            gaps: Vec::new(),
         });
         Self(readings.collect())
+    }
+
+    /// Omits the samples at which `gaps` is not zero.
+    pub(super) fn with_gaps(mut self, gaps: &Series<1>, range: HistoryRange) -> Self {
+        let [marks] = gaps.samples(range);
+        let unknown = (0_u64..).zip(marks).filter(|(_, mark)| *mark != 0);
+        let indexes: Vec<u64> = unknown.map(|(index, _)| index).collect();
+        for reading in &mut self.0 {
+            reading.gaps.clone_from(&indexes);
+        }
+        self
     }
 
     /// Replaces the values of the last pass with the current ones.

@@ -59,6 +59,11 @@ impl<const N: usize> Series<N> {
             .map_or(0, |changes| changes.memory_bytes())
     }
 
+    /// Returns whether all samples that are kept are zero.
+    pub(super) fn is_zero(&self) -> bool {
+        self.changes.is_none() && self.last == [0; N]
+    }
+
     /// Returns the values of the last pass.
     pub(super) fn last(&self) -> [u64; N] {
         self.last

@@ -11,6 +11,7 @@ fn queue(published: u64, ready: u64) -> QueueSample {
     QueueSample {
         id: QUEUE,
         leader: QueueLeader::Local,
+        is_known: true,
         counts: QueueCounts {
             ready,
             ..QueueCounts::default()
@@ -52,7 +53,9 @@ fn range(statistics: &Statistics, age_s: u64, increment_s: u64) -> HistoryRange 
 
 fn details(statistics: &Statistics, index: usize, age_s: u64, increment_s: u64) -> Rate {
     let range = Some(range(statistics, age_s, increment_s));
-    Readings::of(statistics.queue(QUEUE), range).details(index, range)
+    statistics
+        .queue_readings(QUEUE, range)
+        .details(index, range)
 }
 
 fn values(details: &Rate) -> Vec<u64> {
@@ -141,6 +144,25 @@ fn a_deleted_queue_frees_its_samples() {
     pass(&mut statistics, &[]);
     assert_eq!(statistics.sample_bytes, 0);
     assert_eq!(values(&details(&statistics, READY, 60, 5)), [0; 3]);
+}
+
+#[test]
+fn unknown_values_leave_a_gap_until_it_is_an_hour_old() {
+    let unknown = QueueSample {
+        is_known: false,
+        ..queue(0, 0)
+    };
+    let mut statistics = sampled([queue(7, 7), unknown, unknown, queue(7, 7)]);
+    let shown = details(&statistics, READY, 60, 5);
+    assert_eq!(values(&shown), [7, 7]);
+    assert_eq!((shown.rate, shown.avg), (0.0, Some(7.0)));
+    let samples = shown.samples.iter().flatten();
+    let times: Vec<u64> = samples.map(|it| it.timestamp - START_MS).collect();
+    assert_eq!(times, [20_000, 5_000]);
+    for _ in 0..722 {
+        pass(&mut statistics, &[queue(7, 7)]);
+    }
+    assert!(statistics.gaps.series(&QUEUE).is_none());
 }
 
 #[test]

@@ -13,7 +13,7 @@ import UPlot from '../vendor/uplot/uPlot.esm.js';
  * @typedef {object} ChartData Times are in seconds since the epoch.
  * @property {[number, number]} range
  * @property {number[]} times Oldest first.
- * @property {number[][]} values For each line, one value per time.
+ * @property {(number | null)[][]} values For each line, one value per time; `null` interrupts it.
  * @property {{label: string, value: number}[]} marks
  * @property {{label: string, periods: [number, number][]}} [shading]
  */
@@ -113,7 +113,7 @@ export function chart(title, unit, labels) {
     const isShaded = data.shading?.periods.some(([from, to]) => from < moment && moment <= to);
     tooltip.replaceChildren(
       element('time', {}, clock(moment, true)),
-      ...data.values.map((values, line) => legendEntry(`line-${line}`, labels[line], unit.format(values[index]))),
+      ...data.values.map((values, line) => legendEntry(`line-${line}`, labels[line], unit.format(values[index] ?? NaN))),
       ...(isShaded && data.shading ? [legendEntry('shading', data.shading.label)] : []));
     const x = over.offsetLeft + left;
     tooltip.style.left = `${x > frame.clientWidth / 2 ? x - tooltip.offsetWidth - 12 : x + 12}px`;

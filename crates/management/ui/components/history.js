@@ -19,6 +19,7 @@ import { group, select } from './layout.js';
 /** Captions by length in seconds. */
 const RANGES = new Map([['60', 'Last minute'], ['600', 'Last 10 minutes'], ['3600', 'Last hour']]);
 const rangeSeconds = () => Number(chosen('range', RANGES, '600'));
+const stepSeconds = () => (rangeSeconds() > 600 ? 30 : 5);
 
 /**
  * Returns the query string that requests samples for the chosen range.
@@ -26,7 +27,7 @@ const rangeSeconds = () => Number(chosen('range', RANGES, '600'));
  */
 export function historyQuery(...kinds) {
   const age = rangeSeconds();
-  return kinds.map((kind) => `${kind}_age=${age}&${kind}_incr=${age > 600 ? 30 : 5}`).join('&');
+  return kinds.map((kind) => `${kind}_age=${age}&${kind}_incr=${stepSeconds()}`).join('&');
 }
 
 const COMPACT = new Intl.NumberFormat('en', { notation: 'compact', maximumSignificantDigits: 3 });
@@ -87,8 +88,11 @@ function historyChart(source, title, unit, pointsOf, lines, extrasOf) {
     const end = sampled.at(-1) ?? Date.now() / 1000;
     /** @type {[number, number]} */
     const range = [end - rangeSeconds(), end];
-    const times = sampled.length > 0 ? sampled : range;
-    const values = series.map((points) => times.map((moment) => points.get(moment) ?? 0));
+    // The broker also leaves out the samples that are unknown. The lines are interrupted there.
+    const step = stepSeconds();
+    const gaps = new Set(sampled.filter((moment, at) => sampled[at + 1] - moment > 1.5 * step).map((moment) => moment + step));
+    const times = sampled.length > 0 ? [...sampled, ...gaps].sort((one, other) => one - other) : range;
+    const values = series.map((points) => times.map((moment) => (gaps.has(moment) ? null : points.get(moment) ?? 0)));
     draw({ range, times, values, marks: [], ...extrasOf?.(object) });
   }
   return { node, refresh };
@@ -166,7 +170,13 @@ export function queueCharts(source) {
     size.node.hidden = (await source()).flow?.capacity_bytes === undefined;
     await size.refresh();
   };
-  return chartGroup(depth, messageRates(source), { node: size.node, refresh: refreshSize });
+  const charts = chartGroup(depth, messageRates(source), { node: size.node, refresh: refreshSize });
+  // A queue whose counts are unknown has no samples either.
+  const refresh = async () => {
+    charts.node.hidden = (await source()).messages === undefined;
+    await charts.refresh();
+  };
+  return { node: charts.node, refresh };
 }
 
 /** @param {Source} source */

@@ -3,7 +3,7 @@
 /** @import { Column, Named, Overview, Page, Paged, Problems } from '../types.js' */
 import { get } from '../api.js';
 import { clusterCharts, historyQuery } from '../components/history.js';
-import { group, loaded, note, tiles } from '../components/layout.js';
+import { counted, group, loaded, note, tiles } from '../components/layout.js';
 import { NODE_COLUMNS } from '../components/node-table.js';
 import { problemList, readProblems } from '../components/problems.js';
 import { link } from '../elements.js';
@@ -32,6 +32,11 @@ function totals({ queue_totals: messages, object_totals: objects }) {
   ]);
 }
 
+/** Says how many queues are missing from the totals. */
+const unknownCounts = () => live('Unknown counts', () => get('queues?page=1&page_size=1&columns=name&filter=messages%3Dnull'),
+  (/** @type {Paged<unknown>} */ { filtered_count: queues }) =>
+    queues > 0 && note(`The totals leave out ${counted(queues, 'queue')} with unknown counts.`));
+
 function longestQueues() {
   const query = `page=1&page_size=${ROWS}&sort=messages&sort_reverse=true&columns=name,vhost,messages,consumers`;
   /** @type {Column<Named>[]} */
@@ -58,6 +63,7 @@ export function overviewPage() {
       live('Problems', readProblems, (/** @type {Problems} */ problems) => problemList(problems, ROWS)),
       loaded('Overview', () => get(`overview?${historyQuery('lengths', 'msg_rates')}`), (_, current) => [
         live('Totals', current, totals),
+        unknownCounts(),
         clusterCharts(current),
         group('pair wide', longestQueues(), ...(may('monitoring') ? [nodes] : [])),
         live('Version', current, about),

@@ -72,10 +72,18 @@ function incidentTable({ items }) {
   return items.length > 0 && table('Recent incidents', columns, items);
 }
 
+/** @param {Queue} queue */
+function knownFigures(queue) {
+  if (queue.messages === undefined) {
+    return note('The counts, rates and history are unknown until the queue can be reached. It may hold messages.');
+  }
+  return isStream(queue) ? streamFigures(queue) : figures(queue);
+}
+
 /** @type {Tab} */
 const overviewTab = (queue, current) => [
   live('Diagnosis', () => get(`${queuePath(queue)}/why`), diagnosis),
-  live('Figures', current, isStream(queue) ? streamFigures : figures),
+  live('Figures', current, knownFigures),
   ...(isStream(queue) ? [namedOffsets(queue)] : []),
   queueCharts(current),
   live('Blocked publishers', current, blockedPublishers),

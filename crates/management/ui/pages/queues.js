@@ -59,6 +59,7 @@ const FILTERS = [
   ['state=paused', 'Paused'],
   ['state=minority', 'Without a majority'],
   ['state=down', 'Down'],
+  ['messages=null', 'With unknown counts'],
   ['type=quorum', 'Quorum queues'],
   ['type=classic', 'Classic queues'],
   ['type=stream', 'Streams'],
