@@ -1,8 +1,11 @@
 //! Classic queues go with their node, and durable ones come back with it, as clients of other nodes see it.
 
+use std::process::Command;
 use std::thread;
 
+use integration_tests::programs::built;
 use integration_tests::{ConsumerSpec, Properties, Publication, QueueSpec, expect_soon};
+use serde_json::json;
 
 use crate::local_cluster::Trio;
 
@@ -82,4 +85,59 @@ fn dead_letters_go_as_soon_as_the_node_of_their_target_is_back() {
     let consumer = trio.channel(home);
     consumer.consume(&ConsumerSpec::of("target"));
     assert_eq!(consumer.expect_texts(1), ["m"]);
+}
+
+/// Runs `sluicectl` against node 1. Returns its exit code and all that it has printed.
+fn sluicectl(trio: &Trio, arguments: &str) -> (Option<i32>, String) {
+    let address = trio.node(1).management().expect("It is served.");
+    let mut command = Command::new(built("sluicectl"));
+    command.args(["--host", "127.0.0.1", "--port", &address.port().to_string()]);
+    command.args(arguments.split(' '));
+    let output = command.output().expect("sluicectl can be run.");
+    let printed = [output.stdout, output.stderr].concat();
+    let text = String::from_utf8_lossy(&printed).into_owned();
+    (output.status.code(), text)
+}
+
+#[test]
+fn a_queue_that_cannot_be_reached_has_no_counts_and_is_not_empty() {
+    let mut trio = Trio::start();
+    trio.channel(1).declare(&QueueSpec::durable("empty"));
+    trio.channel(1).declare(&QueueSpec::quorum("replicated"));
+    trio.channel(3).declare(&QueueSpec::durable("q"));
+    trio.channel(3).put_all("q", ["m"]);
+    let http = trio.http(1);
+    let get = |rest: &str| http.ok("GET", &format!("/api/queues/%2F{rest}"), None);
+    let counts = |queue: &str| get(&format!("/{queue}?columns=state,messages,consumers"));
+    let running = json!({"state": "running", "messages": 1, "consumers": 0});
+    assert_eq!(counts("q"), running, "without waiting for a report");
+
+    trio.kill(3);
+    expect_soon("no counts", &json!({"state": "down"}), || counts("q"));
+    let sorted = json!([
+        {"name": "q"},
+        {"name": "empty", "messages": 0},
+        {"name": "replicated", "messages": 0},
+    ]);
+    for form in ["", "&disable_stats=true&enable_queue_totals=true"] {
+        let list = format!("?sort=messages&columns=name,messages{form}");
+        expect_soon("the list", &sorted, || get(&list));
+    }
+    assert!(get("/q/why")["figures"].get("ready").is_none());
+    for (arguments, code, words) in [
+        ("wait empty q --timeout 3", 75, "counts are unknown"),
+        ("delete queue q --if-empty --if-there", 69, "is down"),
+        ("status", 0, "the counts of 1 queue are unknown"),
+    ] {
+        let (exit, text) = sluicectl(&trio, arguments);
+        assert_eq!(exit, Some(code), "{arguments}: {text}");
+        assert!(text.contains(words), "{arguments}: {text}");
+    }
+
+    trio.restart(&[3]);
+    expect_soon("the counts", &running, || counts("q"));
+    trio.kill(2);
+    trio.kill(3);
+    let minority = json!({"state": "minority"});
+    expect_soon("no counts", &minority, || counts("replicated"));
 }

@@ -17,6 +17,7 @@ mod object_kinds;
 mod output;
 mod problems;
 mod progress;
+mod queue_counts;
 mod rabbitmqadmin;
 mod rabbitmqctl;
 mod redact;

@@ -7,7 +7,7 @@ use crate::arguments::ObjectName;
 use crate::command_context::CommandContext;
 use crate::failure::{Failure, Result};
 use crate::output::count_of;
-use crate::progress;
+use crate::{progress, queue_counts};
 
 /// Remove all ready messages from a queue.
 #[derive(Args, Debug)]
@@ -28,24 +28,22 @@ impl Purge {
             ))
         };
         let before = ready(client, &path).map_err(failed)?;
+        let messages = before.map_or_else(
+            || "an unknown number of messages".to_owned(),
+            |count| count_of(count, "messages"),
+        );
         // A purge is one request, which the broker processes in slices. Show a spinner in case it
         // takes long.
-        let bar = progress::spinner(
-            &format!("purging {}", count_of(before, "messages")),
-            context.quiet(),
-        );
+        let bar = progress::spinner(&format!("purging {messages}"), context.quiet());
         let purged = client.delete(&format!("{path}/contents"));
         bar.finish_and_clear();
         purged.map_err(failed)?;
-        context.print_status(format!(
-            "queue '{name}': purged {}",
-            count_of(before, "messages")
-        ));
+        context.print_status(format!("queue '{name}': purged {messages}"));
         Ok(())
     }
 }
 
-fn ready(client: &Client, path: &str) -> Result<u64, management_api::ClientError> {
+fn ready(client: &Client, path: &str) -> Result<Option<u64>, management_api::ClientError> {
     let queue = client.get(path)?;
-    Ok(queue["messages_ready"].as_u64().unwrap_or_default())
+    Ok(queue_counts::known(&queue, "messages_ready"))
 }

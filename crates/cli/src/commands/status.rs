@@ -8,6 +8,7 @@ use crate::command_context::CommandContext;
 use crate::failure::Result;
 use crate::output::{Table, bytes, cell, count_of, duration_ms};
 use crate::problems;
+use crate::queue_counts;
 use crate::usage;
 
 use super::watch::WatchOption;
@@ -30,10 +31,12 @@ impl Status {
             // Listing nodes needs the monitoring tag. Without it, show the rest.
             let nodes = client.get("/api/nodes").unwrap_or_else(|_| json!([]));
             let problems = problems::fetch(client, PROBLEMS_MAX);
-            let whole = json!({"overview": overview, "nodes": nodes, "problems": problems});
+            let unknown = queue_counts::unknown_queues(client, "/api/queues");
+            let mut whole = json!({"overview": overview, "nodes": nodes, "problems": problems});
+            whole["queues_unknown"] = json!(unknown);
             context.print_result(&whole, || {
                 let problems = problems.as_ref().map(problems_text).unwrap_or_default();
-                format!("{}{problems}", text(&overview, &nodes))
+                format!("{}{problems}", text(&overview, &nodes, unknown))
             })
         })
     }
@@ -54,7 +57,7 @@ fn problems_text(list: &Problems) -> String {
     }
 }
 
-fn text(overview: &Value, nodes: &Value) -> String {
+fn text(overview: &Value, nodes: &Value, unknown_queues: Option<u64>) -> String {
     let mut table = Table::without_header(2);
     let mut line = |head: &str, value: String| table.push([head.to_owned(), value]);
     let field = |key: &str| cell(overview.get(key));
@@ -87,6 +90,9 @@ fn text(overview: &Value, nodes: &Value) -> String {
             count("messages_unacknowledged")
         ),
     );
+    if let Some(note) = unknown_queues.and_then(queue_counts::unknown_text) {
+        line("", note);
+    }
     let rate = |key: &str| {
         overview["message_stats"][key]["rate"]
             .as_f64()
@@ -193,12 +199,13 @@ mod tests {
              "mem_limit": 1 << 30, "mem_alarm": true, "disk_free": 5_u64 << 30, "usage": usage},
             {"name": "rabbit@there", "running": false},
         ]);
-        insta::assert_snapshot!(text(&overview, &nodes), @r"
+        insta::assert_snapshot!(text(&overview, &nodes, Some(1)), @r"
         broker             SluiceMQ 0.1.0
         compatible with    RabbitMQ 4.3.6
         cluster            rabbit@here
         objects            3 queues, 7 exchanges, 2 connections, 4 channels, 1 consumer
         messages           10 ready, 2 unacked
+                           the counts of 1 queue are unknown
         rates              12.2/s published, 0.0/s delivered, 0.0/s acked
         node rabbit@here   up 1 min 1 s, memory 1.0 MiB of 1.0 GiB, disk free 5.0 GiB, MEMORY ALARM
           memory           1.0 MiB of 1.0 GiB (0.1%)

@@ -6,6 +6,7 @@ use serde_json::Value;
 
 use crate::command_context::CommandContext;
 use crate::failure::Result;
+use crate::queue_counts;
 use crate::terminal::watch;
 
 use super::watch::refresh_interval;
@@ -78,6 +79,12 @@ impl Top {
             ("ACK/S", "message_stats.ack_details.rate"),
             ("CONSUMERS", "consumers"),
         ];
-        context.print_rows(&rows, &usual, "name")
+        context.print_rows(&rows, &usual, "name")?;
+        // These queues are sorted last, so they may not be among the rows.
+        let unknown = queue_counts::unknown_queues(context.client()?, &list);
+        if let Some(note) = unknown.and_then(queue_counts::unknown_text) {
+            context.print_status(format!("{note}; see `sluicectl list queues`"));
+        }
+        Ok(())
     }
 }

@@ -8,7 +8,8 @@ use serde_json::Value;
 
 use crate::command_context::CommandContext;
 use crate::failure::{EX_TEMPFAIL, Failure, Result};
-use crate::output::count_of;
+use crate::output::{cell, count_of};
+use crate::queue_counts;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -47,7 +48,14 @@ pub(crate) enum Wait {
 
 impl Wait {
     pub(crate) fn run(&self, context: &CommandContext) -> Result<()> {
-        wait_until(context, &self.describe(), || self.is_met(context))
+        let mut unknown = None;
+        let outcome = wait_until(context, &self.describe(), || {
+            self.is_met(context, &mut unknown)
+        });
+        outcome.map_err(|failure| match unknown {
+            Some(why) => failure.why(why).next_step("sluicectl queue why QUEUE"),
+            None => failure,
+        })
     }
 
     fn describe(&self) -> String {
@@ -66,24 +74,31 @@ impl Wait {
         }
     }
 
-    fn is_met(&self, context: &CommandContext) -> Result<bool> {
+    /// Returns whether the condition is met. Sets `unknown` to the reason if it depends on a count
+    /// that is unknown.
+    fn is_met(&self, context: &CommandContext, unknown: &mut Option<String>) -> Result<bool> {
+        *unknown = None;
+        let mut read = |name: &str, field: &str| -> Result<Option<u64>> {
+            let Some(found) = queue(context, name)? else {
+                return Ok(None);
+            };
+            let count = queue_counts::known(&found, field);
+            if count.is_none() {
+                let (state, node) = (cell(found.get("state")), cell(found.get("node")));
+                *unknown = Some(format!(
+                    "the queue's counts are unknown (state {state}, node {node})"
+                ));
+            }
+            Ok(count)
+        };
         match self {
             Self::Ready => is_ready(context),
             Self::Queue { name } => Ok(queue(context, name)?.is_some()),
-            Self::Empty { queue: name } => {
-                Ok(queue(context, name)?.is_some_and(|queue| queue["messages"] == 0))
-            }
-            Self::Consumers { queue: name, count } => at_least(context, name, "consumers", *count),
-            Self::Messages { queue: name, count } => at_least(context, name, "messages", *count),
+            Self::Empty { queue: name } => Ok(read(name, "messages")? == Some(0)),
+            Self::Consumers { queue: name, count } => Ok(read(name, "consumers")? >= Some(*count)),
+            Self::Messages { queue: name, count } => Ok(read(name, "messages")? >= Some(*count)),
         }
     }
-}
-
-fn at_least(context: &CommandContext, name: &str, field: &str, count: u64) -> Result<bool> {
-    let queue = queue(context, name)?;
-    Ok(queue
-        .and_then(|queue| queue[field].as_u64())
-        .is_some_and(|has| has >= count))
 }
 
 fn queue(context: &CommandContext, name: &str) -> Result<Option<Value>> {

@@ -9,6 +9,7 @@ use crate::commands::close;
 use crate::commands::definitions;
 use crate::commands::delete::is_not_found;
 use crate::failure::{EX_DATAERR, EX_USAGE, Failure, Result};
+use crate::queue_counts;
 use crate::terminal::print;
 
 use super::command_line::CommandLine;
@@ -25,8 +26,8 @@ pub(super) const VERBS: HandlerTable = &[
     ("import_definitions", import_definitions),
 ];
 
-fn messages(client: &Client, path: &str, field: &str) -> Result<u64, ClientError> {
-    Ok(client.get(path)?[field].as_u64().unwrap_or_default())
+fn messages(client: &Client, path: &str, field: &str) -> Result<Option<u64>, ClientError> {
+    Ok(queue_counts::known(&client.get(path)?, field))
 }
 
 fn delete_queue(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
@@ -41,7 +42,11 @@ fn delete_queue(context: &CommandContext, command_line: &CommandLine) -> Result<
         Ok(messages)
     });
     match deleted {
-        Ok(messages) => {
+        Ok(None) => {
+            print("Queue was successfully deleted\n");
+            Ok(())
+        }
+        Ok(Some(messages)) => {
             let word = if messages == 1 { "message" } else { "messages" };
             print(&format!(
                 "Queue was successfully deleted with {messages} ready {word}\n"

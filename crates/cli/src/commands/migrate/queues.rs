@@ -6,6 +6,7 @@ use management_api::api_path;
 use serde_json::Value;
 
 use crate::failure::Result;
+use crate::queue_counts;
 
 use super::brokers::{Brokers, text};
 
@@ -14,9 +15,6 @@ pub(super) type QueueId = (String, String);
 
 /// Queues by virtual host and name.
 pub(super) type Queues = BTreeMap<QueueId, Queue>;
-
-/// The states in which a queue's counts mean nothing.
-const STATES_WITHOUT_COUNTS: [&str; 4] = ["down", "crashed", "stopped", "minority"];
 
 /// A queue of either broker.
 #[derive(Clone, Debug, Default)]
@@ -102,8 +100,7 @@ impl Queue {
         } else {
             (kind == "stream").then_some(Exclusion::Stream)
         };
-        let has_counts = !STATES_WITHOUT_COUNTS.contains(&text(json, "state"));
-        let count = |field: &str| json[field].as_u64().filter(|_| has_counts);
+        let count = |field: &str| queue_counts::known(json, field);
         let policy = json["policy"].as_str().filter(|name| !name.is_empty());
         Self {
             kind: kind.to_owned(),

@@ -71,6 +71,9 @@ impl Status {
         let empty = queues::moved(&queues)
             .filter(|(_, queue)| queue.is_empty())
             .count();
+        let unknown = queues::moved(&queues)
+            .filter(|(_, queue)| queue.messages.is_none())
+            .count();
         let can_finish = stranded.is_empty() && clients.iter().all(|client| client.may_be_link);
         let context = brokers.context;
         match context.format() {
@@ -83,6 +86,7 @@ impl Status {
                     "messages_left": left,
                     "queues_total": total,
                     "queues_empty": empty,
+                    "queues_unknown": unknown,
                     "queues": rows,
                     "clients": clients,
                     "stranded": stranded,
@@ -106,7 +110,9 @@ impl Status {
             count_of(clients.len(), "clients"),
         );
         let (since, at_first) = *first_reading.get_or_insert((Instant::now(), left));
-        if left > 0 && left < at_first {
+        if let Some(note) = crate::queue_counts::unknown_text(unknown as u64) {
+            let _ = write!(text, "; {note}");
+        } else if left > 0 && left < at_first {
             let rate = (at_first - left) as f64 / since.elapsed().as_secs_f64();
             let remaining = duration_ms((left as f64 / rate * 1000.0) as u64);
             let _ = write!(text, "; {rate:.0} fewer a second, about {remaining} to go");
