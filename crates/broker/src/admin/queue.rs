@@ -199,6 +199,9 @@ impl Broker {
         if let Some((counts, traffic, _)) = replication.stats_from_leader(queue) {
             return Some((counts, traffic));
         }
+        if matches!(leader, Leader::Remote(node) if replication.awaits_stats_from(node)) {
+            return None;
+        }
         let (counts, traffic) = queue.local_stats();
         // A leader does not report an unused queue. If this node's replica has messages, a report
         // is still to come.

@@ -47,6 +47,7 @@ impl Service for Replication {
 
     fn up(&self, node: NodeId) {
         self.announce_address();
+        self.remote_stats.record_link_up(node);
         self.remote_stats.resend_all();
         self.remote_usage.resend_all();
         self.invalidate_attachments(node);

@@ -26,6 +26,8 @@ use crate::replication::rpc::Leader;
 use crate::stats::traffic::QueueTraffic;
 
 const SEND_INTERVAL: Duration = Duration::from_secs(1);
+/// How long after a link comes up a queue without a report may still get one.
+const FIRST_REPORT_TIME: Duration = Duration::from_secs(3);
 /// The number of scans of only the changed queues between two full scans. A full scan also drops
 /// the entries of deleted queues.
 const SCANS_BETWEEN_FULL_SCANS: u32 = 60;
@@ -151,6 +153,8 @@ impl WireQueueStats {
 #[derive(Default)]
 pub(in crate::replication) struct RemoteStats {
     received: DashMap<QueueId, (NodeId, WireQueueStats)>,
+    /// When the link to each reachable node came up.
+    linked_at: DashMap<NodeId, Instant>,
     last_sent: Mutex<LastSent>,
     /// The queues whose statistics have changed since the last scan, without duplicates.
     changed: Mutex<Vec<QueueId>>,
@@ -180,7 +184,12 @@ impl RemoteStats {
         self.last_sent.lock().scans_until_full = 0;
     }
 
+    pub(in crate::replication) fn record_link_up(&self, node: NodeId) {
+        self.linked_at.insert(node, Instant::now());
+    }
+
     pub(in crate::replication) fn forget(&self, node: NodeId) {
+        self.linked_at.remove(&node);
         self.received.retain(|_, (from, _)| *from != node);
     }
 
@@ -314,6 +323,12 @@ impl Replication {
         let heard = self.remote_stats.received.get(&queue.id)?;
         let (from, figures) = &*heard;
         (*from == node).then(|| (figures.counts(), figures.traffic(), figures.resident))
+    }
+
+    /// Returns whether a node's first report since its link came up may still be to come.
+    pub(crate) fn awaits_stats_from(&self, node: NodeId) -> bool {
+        let linked_at = self.remote_stats.linked_at.entry(node);
+        linked_at.or_insert_with(Instant::now).elapsed() < FIRST_REPORT_TIME
     }
 
     /// Like `stats_from_leader`, for the time with every consumer at its prefetch.
