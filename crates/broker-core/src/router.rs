@@ -9,6 +9,8 @@
 mod explain;
 mod request;
 
+use std::num::IntErrorKind;
+
 use rustc_hash::FxHashSet;
 use smallvec::SmallVec;
 
@@ -22,6 +24,7 @@ use crate::ids::QueueId;
 use crate::metadata::{Exchange, Vhost};
 use crate::names::{ExchangeName, NAME_BYTES_MAX, QueueName};
 use crate::refusal::{Refusal, Result};
+use crate::settings::TIME_MS_MAX;
 
 /// The prefix of the generated addresses of direct reply-to.
 pub const REPLY_PREFIX: &str = "amq.rabbitmq.reply-to.";
@@ -29,9 +32,8 @@ pub const REPLY_PREFIX: &str = "amq.rabbitmq.reply-to.";
 /// The header that sets the delay of a message, in milliseconds.
 const DELAY_HEADER: &str = "x-delay";
 
-/// The maximum delay, in milliseconds.
-// rabbitmq: delayed message exchange plugin, ERL_MAX_T
-const DELAY_MS_MAX: i64 = 4_294_967_295;
+/// Longer delays count as this one, 1,000 years, so that every due time is a valid date.
+const DELAY_MS_MAX: u64 = 100 * TIME_MS_MAX;
 
 /// The header that keeps a message out of the history of a recent-history exchange.
 const NO_STORE_HEADER: &str = "x-recent-history-no-store";
@@ -247,23 +249,29 @@ impl Vhost {
 }
 
 /// Returns the delay in the `x-delay` header: an integer of any width, a decimal string, or a
-/// float, which is truncated. Returns `None` for any other value and for a delay out of range.
-// rabbitmq: delayed message exchange plugin
+/// float, which is truncated. Returns `None` for any other value and for a delay below 1 ms.
+// rabbitmq: delayed message exchange plugin, which does not wait at all beyond 2^32 - 1 ms
 fn delay_ms(request: &RouteRequest<'_>) -> Option<u64> {
-    let value = request.message.headers()?.get(DELAY_HEADER)?;
-    let ms = match value {
+    delay_ms_of(request.message.headers()?.get(DELAY_HEADER)?)
+}
+
+fn delay_ms_of(header: &amqp::Value) -> Option<u64> {
+    let ms = match header {
+        // These casts saturate.
         amqp::Value::F32(number) => *number as i64,
         amqp::Value::F64(number) => *number as i64,
         other => match (other.as_i64(), other.as_str()) {
             (Some(ms), _) => ms,
-            (None, Some(text)) => text.parse().ok()?,
+            (None, Some(text)) => match text.parse::<i64>() {
+                Ok(ms) => ms,
+                Err(error) if *error.kind() == IntErrorKind::PosOverflow => i64::MAX,
+                Err(_) => return None,
+            },
             (None, None) => return None,
         },
     };
-    (1..=DELAY_MS_MAX)
-        .contains(&ms)
-        .then(|| u64::try_from(ms).ok())
-        .flatten()
+    let ms = u64::try_from(ms).ok()?;
+    (ms > 0).then_some(ms.min(DELAY_MS_MAX))
 }
 
 fn is_kept_out_of_history(request: &RouteRequest<'_>) -> bool {
