@@ -127,20 +127,21 @@ impl Upstream {
                 *setting = (!name.is_empty()).then_some(name);
             }
         }
-        for (key, min, setting) in [
-            ("expires", 1, &mut self.expires_ms),
-            ("message-ttl", 0, &mut self.message_ttl_ms),
-        ] {
-            *setting = between(reader, key, min, MILLISECONDS_MAX).or(*setting);
-        }
-        let max_hops = between(reader, "max-hops", 1, i16::MAX.into());
+        // rabbitmq: stores `expires` and `max-hops` of 0, which some clients send for "not set"
+        let expires = between(reader, "expires", 0, MILLISECONDS_MAX).filter(|ms| *ms > 0);
+        self.expires_ms = expires.or(self.expires_ms);
+        let max_hops = between(reader, "max-hops", 0, i16::MAX.into()).filter(|hops| *hops > 0);
         set(
             &mut self.max_hops,
             max_hops.and_then(|hops| hops.try_into().ok()),
         );
+        let message_ttl = between(reader, "message-ttl", 0, MILLISECONDS_MAX);
+        self.message_ttl_ms = message_ttl.or(self.message_ttl_ms);
+        // rabbitmq: stores counts that `basic.qos` cannot carry
+        let prefetch = reader.integer("prefetch-count", u32::MAX);
         set(
             &mut self.prefetch_count,
-            reader.integer("prefetch-count", u16::MAX),
+            prefetch.map(|count| u16::try_from(count).unwrap_or(u16::MAX)),
         );
         set(&mut self.ack_mode, reader.ack_mode());
         set(&mut self.reconnect_delay, reader.seconds("reconnect-delay"));
@@ -420,7 +421,7 @@ mod tests {
                 json!({"uri": uri, "expires": "1"}),
                 "expires should be a number",
             ),
-            (json!({"uri": uri, "max-hops": 0}), "between 1 and 32767"),
+            (json!({"uri": uri, "max-hops": -1}), "between 0 and 32767"),
             (
                 json!({"uri": uri, "queue-type": "stream"}),
                 "one of [classic,quorum]",
@@ -450,6 +451,20 @@ mod tests {
             let error = check_set(&metadata, &vhost, "s", &value(set), &author);
             assert!(!error.unwrap_err().to_string().contains("secret"));
         }
+    }
+
+    #[test]
+    fn a_zero_counts_as_not_set_and_a_large_prefetch_as_the_largest() {
+        let parse = |keys| Upstream::parse("up", &value(keys), &ParameterAuthor::Operator).unwrap();
+        let read = |found: &Upstream| (found.expires_ms, found.max_hops, found.prefetch_count);
+        let keys =
+            json!({"uri": "amqp://h", "expires": 0, "max-hops": 0, "prefetch-count": 100_000});
+        assert_eq!(read(&parse(keys)), (None, 1, u16::MAX));
+
+        let mut upstream = parse(json!({"uri": "amqp://h", "expires": 5, "max-hops": 2}));
+        let member = value(json!({"upstream": "up", "expires": 0, "max-hops": 0}));
+        upstream.override_with("s", &member).unwrap();
+        assert_eq!(read(&upstream), (Some(5), 2, 1_000));
     }
 
     #[test]
