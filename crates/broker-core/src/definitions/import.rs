@@ -39,6 +39,10 @@ fn is_predeclared(name: &str) -> bool {
     name.is_empty() || name.starts_with("amq.")
 }
 
+// The components of parameters that are stored as other objects.
+const VHOST_LIMITS: &str = "vhost-limits";
+const OPERATOR_POLICY: &str = "operator_policy";
+
 const RESERVED_NAME: &str = "its name is empty or begins with the reserved prefix amq.";
 
 /// The changes that import definitions.
@@ -314,19 +318,26 @@ impl<'a> ImportPlanner<'a> {
         Ok(())
     }
 
-    // rabbitmq: imports in this order, so the exchanges exist even if a policy is refused
+    /// Limits and policies precede the queues that they apply to. Other parameters come last,
+    /// because a shovel starts at once and would declare its queues with other settings.
     fn vhost_contents(&mut self, definitions: &Definitions) -> Result<()> {
         self.exchanges(definitions)?;
         for policy in definitions.policies.iter().flatten() {
             let vhost = self.resolve_vhost(policy.vhost.as_ref())?;
             self.policy(vhost, PolicyScope::User, policy.form.clone());
         }
-        for parameter in definitions.parameters.iter().flatten() {
+        let parameters = definitions.parameters.iter().flatten();
+        let (early, late): (Vec<_>, Vec<_>) = parameters
+            .partition(|parameter| matches!(&*parameter.component, VHOST_LIMITS | OPERATOR_POLICY));
+        for parameter in early {
             self.parameter(parameter)?;
         }
         self.queues(definitions)?;
         for binding in definitions.bindings.iter().flatten() {
             self.binding(binding)?;
+        }
+        for parameter in late {
+            self.parameter(parameter)?;
         }
         Ok(())
     }
@@ -335,13 +346,13 @@ impl<'a> ImportPlanner<'a> {
         let vhost = self.resolve_vhost(parameter.vhost.as_ref())?;
         let value = parameter.value.clone();
         match &*parameter.component {
-            "vhost-limits" => {
+            VHOST_LIMITS => {
                 self.changes.push(MetadataChange::SetVhostLimits {
                     vhost,
                     limits: value,
                 });
             }
-            "operator_policy" => {
+            OPERATOR_POLICY => {
                 let form = policy_form(&parameter.name, &value);
                 self.policy(vhost, PolicyScope::Operator, form);
             }

@@ -1,6 +1,7 @@
 //! Follows an import change by change: decides what is skipped, and builds the report.
 //!
-//! The caller applies the changes, to a broker or to metadata in memory. It calls
+//! The caller first passes every change to [`ImportProgress::simulate`], so that an import that
+//! would be refused changes nothing. It then applies them to the broker, and calls
 //! [`ImportProgress::begin`] before each one and [`ImportProgress::finish`] after it.
 
 use std::collections::BTreeSet;
@@ -14,6 +15,7 @@ use crate::names::{QueueName, VhostName};
 use crate::policy::Policy;
 use crate::policy_value::PolicyValue;
 use crate::refusal::Refusal;
+use crate::value_checks;
 
 /// The state of an import in progress.
 #[derive(Debug)]
@@ -35,6 +37,26 @@ impl ImportProgress {
             report,
             skipped_queues: BTreeSet::new(),
         }
+    }
+
+    /// Applies a change to a copy of the metadata, with the checks that a broker makes before it
+    /// proposes one. This can be slow, because new patterns are tried on the existing names.
+    ///
+    /// # Errors
+    /// Those of [`ImportProgress::finish`].
+    pub fn simulate(
+        &mut self,
+        change: &MetadataChange,
+        metadata: &mut Metadata,
+    ) -> Result<(), Box<ImportError>> {
+        let Some(pending) = self.begin(change, metadata) else {
+            return Ok(());
+        };
+        let checked = metadata.new_patterns(change).check();
+        let applied = checked
+            .and_then(|()| value_checks::check_change(change))
+            .and_then(|()| metadata.apply(change));
+        self.finish(pending, applied, metadata)
     }
 
     /// Returns `None` if the change must not be applied, because it binds a skipped queue.

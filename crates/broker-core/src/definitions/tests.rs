@@ -367,10 +367,7 @@ fn report_of(metadata: &mut Metadata, json: Json) -> ImportReport {
     let plan = definitions.plan(metadata).unwrap();
     let mut progress = ImportProgress::new(plan.report);
     for change in &plan.changes {
-        if let Some(pending) = progress.begin(change, metadata) {
-            let applied = metadata.apply(change);
-            progress.finish(pending, applied, metadata).unwrap();
-        }
+        progress.simulate(change, metadata).unwrap();
     }
     progress.into_report()
 }
@@ -487,4 +484,26 @@ fn streams_shovels_and_federation_are_imported_without_a_warning() {
     let log = metadata.vhost(&"v".into()).unwrap().queue("log").unwrap();
     assert_eq!(log.kind, QueueKind::Stream);
     assert_eq!(log.settings.max_age_ms, Some(86_400_000));
+}
+
+#[test]
+fn limits_are_set_before_the_queues_and_shovels_after_the_bindings() {
+    let mut metadata = Metadata::new(ClusterDefaults::default());
+    let report = report_of(
+        &mut metadata,
+        json!({
+            "vhosts": [{"name": "v"}],
+            "parameters": [
+                {"vhost": "v", "component": "shovel", "name": "s", "value": {}},
+                {"vhost": "v", "component": "vhost-limits", "name": "limits", "value": {"max-queues": 1}},
+            ],
+            "queues": [{"vhost": "v", "name": "q", "durable": true}],
+            "bindings": [{"vhost": "v", "source": "amq.topic", "destination": "q", "destination_type": "queue"}],
+        }),
+    );
+    let kinds: Vec<&str> = report.created.iter().map(|object| object.kind).collect();
+    assert_eq!(
+        kinds,
+        ["vhost", "vhost_limits", "queue", "binding", "parameter"]
+    );
 }

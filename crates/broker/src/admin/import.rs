@@ -13,6 +13,9 @@ impl Broker {
     ///
     /// New exchanges and queues record `author`, the user who requested the import.
     ///
+    /// The caller first checks the plan with [`ImportProgress::simulate`]. A change is then refused
+    /// only because of a concurrent change or the state of the cluster.
+    ///
     /// # Errors
     /// The first refusal. The remaining changes of the same kind are still applied; later kinds
     /// are not.

@@ -1,6 +1,7 @@
 //! Routes for exporting and importing definitions.
 
 mod plan;
+mod simulation;
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
@@ -13,7 +14,7 @@ use broker_core::definitions::{
     Definitions, ExporterInfo, ImportNote, ImportPlan, ImportReport, ImportedObject,
 };
 use broker_core::metadata::{Metadata, MetadataChange};
-use broker_core::{Refusal, UserName, VhostName, value_checks};
+use broker_core::{Refusal, UserName, VhostName};
 use management_api::{ImportItem, encoded};
 
 use super::RouteTable;
@@ -21,7 +22,6 @@ use crate::access::Administrator;
 use crate::blocking::run_blocking;
 use crate::body::decode_base64;
 use crate::error::{ApiError, Result};
-use crate::links;
 use crate::list::ListQuery;
 use crate::methods::get;
 use crate::operation_spec::QueryParameter;
@@ -131,8 +131,15 @@ async fn import(
     State(api): State<Api>,
     body: RequestBody,
 ) -> Result<Response> {
-    let definitions = parse(&body.read(LARGE_BYTES_MAX).await?)?;
-    let plan = cluster_plan(&definitions, &api.broker().metadata(), caller.stored_user())?;
+    let body = body.read(LARGE_BYTES_MAX).await?;
+    let (broker, user) = (api.broker().clone(), caller.stored_user().cloned());
+    let plan = run_blocking(move || {
+        let definitions = parse(&body)?;
+        let metadata = broker.metadata().clone();
+        let plan = cluster_plan(&definitions, &metadata, user.as_ref())?;
+        simulation::check(&plan, metadata).map(|()| plan)
+    })
+    .await?;
     apply(&api, plan, caller.broker_user(), query.is_true("report")).await
 }
 
@@ -184,8 +191,15 @@ async fn import_vhost(
 ) -> Result<Response> {
     let vhost = VhostName::new(vhost);
     api.broker().metadata().vhost(&vhost)?;
-    let definitions = parse(&body.read(LARGE_BYTES_MAX).await?)?;
-    let plan = definitions.plan_in(&api.broker().metadata(), &vhost)?;
+    let body = body.read(LARGE_BYTES_MAX).await?;
+    let broker = api.broker().clone();
+    let plan = run_blocking(move || {
+        let definitions = parse(&body)?;
+        let metadata = broker.metadata().clone();
+        let plan = definitions.plan_in(&metadata, &vhost)?;
+        simulation::check(&plan, metadata).map(|()| plan)
+    })
+    .await?;
     apply(&api, plan, caller.broker_user(), query.is_true("report")).await
 }
 
@@ -245,10 +259,6 @@ async fn apply(
     author: Option<&UserName>,
     wants_report: bool,
 ) -> Result<Response> {
-    for change in &plan.changes {
-        links::check_change(api, change)?;
-        value_checks::check_request(&api.broker().metadata(), change).map_err(definitions_error)?;
-    }
     let imported = api.broker().import_plan(plan, author).await;
     let mut report = imported.map_err(|error| definitions_error(error.refusal))?;
     let skipped = std::mem::take(&mut report.unsupported_queues);

@@ -384,3 +384,21 @@ fn settings_change_for_clients_that_come_later_and_open_connections_stay() {
     assert_eq!(later.log_in_plain().heartbeat, 7);
     open.open_vhost();
 }
+
+#[test]
+fn a_start_imports_no_file_of_a_directory_if_one_would_be_refused() {
+    let folder = folder();
+    let (data, files) = (folder.path().join("data"), folder.path().join("files"));
+    fs::create_dir(&files).expect("a directory");
+    fs::write(files.join("1.yaml"), "vhosts: [{name: shop}]").expect("written");
+    let queues = "queues: [{name: q, vhost: shop, arguments: {x-max-length: -1}}]";
+    fs::write(files.join("2.yaml"), queues).expect("written");
+    let set = format!("definitions.path={}", files.display());
+    let (code, told) = refused(command(&data, &["--set", &set]));
+    assert_eq!(code, Some(78), "{told}");
+    assert!(told.contains("2.yaml: queue \"q\""), "{told}");
+
+    let mut program = Program::start(command(&data, &MANAGEMENT));
+    let management = program.listens("management");
+    assert_eq!(http(management, "GET", "/api/vhosts/shop", "").0, 404);
+}

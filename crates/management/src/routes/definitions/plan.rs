@@ -6,20 +6,17 @@
 use axum::Json;
 use axum::extract::State;
 use broker_core::VhostName;
-use broker_core::definitions::{
-    Definitions, ImportError, ImportPlan, ImportProgress, ImportedObject,
-};
-use broker_core::metadata::Metadata;
+use broker_core::definitions::{Definitions, ImportPlan, ImportProgress, ImportedObject};
+use broker_core::metadata::{Metadata, MetadataChange};
 use management_api::definitions::differences;
 use management_api::{ChangedDefinition, ChangedValue, ImportItem};
 use serde_json::Value;
 
+use super::simulation::{ChangeError, apply_change};
 use super::{cluster_plan, exporter, item, parse, render};
 use crate::access::Administrator;
 use crate::blocking::run_blocking;
-use crate::dry_run::check_change;
 use crate::error::Result;
-use crate::links;
 use crate::methods::post;
 use crate::path_params::Path;
 use crate::request_body::{LARGE_BYTES_MAX, RequestBody};
@@ -81,21 +78,8 @@ fn simulate(api: &Api, mut metadata: Metadata, plan: ImportPlan) -> management_a
     let mut progress = ImportProgress::new(plan.report);
     let mut errors = Vec::new();
     for change in &plan.changes {
-        if let Some(reason) = links::fault_of(&metadata, change)
-            && let Some(object) = ImportedObject::of(change)
-        {
-            errors.push(ImportItem {
-                reason: Some(reason),
-                ..item(object)
-            });
-            continue;
-        }
-        let Some(pending) = progress.begin(change, &metadata) else {
-            continue;
-        };
-        let applied = check_change(&metadata, change).and_then(|()| metadata.apply(change));
-        if let Err(error) = progress.finish(pending, applied, &metadata) {
-            errors.push(error_item(*error));
+        if let Err(error) = apply_change(&mut progress, change, &mut metadata) {
+            errors.push(error_item(change, error));
         }
     }
     management_api::ImportPlan {
@@ -105,9 +89,15 @@ fn simulate(api: &Api, mut metadata: Metadata, plan: ImportPlan) -> management_a
     }
 }
 
-fn error_item(mut error: ImportError) -> ImportItem {
-    // Without its object, the error's text is only the reason.
-    let object = error.object.take();
+fn error_item(change: &MetadataChange, error: ChangeError) -> ImportItem {
+    let reason = match error {
+        ChangeError::Link(reason) => reason,
+        ChangeError::Refused(mut error) => {
+            // Without its object, the error's text is only the reason.
+            error.object = None;
+            error.to_string()
+        }
+    };
     let unnamed = || ImportItem {
         kind: "definitions".to_owned(),
         vhost: None,
@@ -115,8 +105,8 @@ fn error_item(mut error: ImportError) -> ImportItem {
         reason: None,
     };
     ImportItem {
-        reason: Some(error.to_string()),
-        ..object.map_or_else(unnamed, item)
+        reason: Some(reason),
+        ..ImportedObject::of(change).map_or_else(unnamed, item)
     }
 }
 

@@ -1,0 +1,50 @@
+//! Applies an import over HTTP to a copy of the metadata, to find what the broker would refuse.
+
+use broker_core::definitions::{
+    ImportError, ImportPlan, ImportProgress, ImportReport, ImportedObject,
+};
+use broker_core::metadata::{Metadata, MetadataChange};
+use broker_core::value_checks;
+
+use super::definitions_error;
+use crate::error::{ApiError, Result};
+use crate::links;
+
+/// Why a change of an import would be refused.
+pub(super) enum ChangeError {
+    /// A shovel or an upstream is invalid, or is defined in the configuration.
+    Link(String),
+    /// The broker's rules refuse it.
+    Refused(Box<ImportError>),
+}
+
+/// Applies one change to the copy, with the checks that only a request has to pass.
+pub(super) fn apply_change(
+    progress: &mut ImportProgress,
+    change: &MetadataChange,
+    metadata: &mut Metadata,
+) -> std::result::Result<(), ChangeError> {
+    if let Some(reason) = links::fault_of(metadata, change) {
+        return Err(ChangeError::Link(reason));
+    }
+    if let Err(refusal) = value_checks::check_request(metadata, change) {
+        let object = ImportedObject::of(change);
+        let error = ImportError { object, refusal };
+        return Err(ChangeError::Refused(Box::new(error)));
+    }
+    progress
+        .simulate(change, metadata)
+        .map_err(ChangeError::Refused)
+}
+
+/// Returns the first error that the import would have. Call this on the blocking pool.
+pub(super) fn check(plan: &ImportPlan, mut metadata: Metadata) -> Result<()> {
+    let mut progress = ImportProgress::new(ImportReport::default());
+    for change in &plan.changes {
+        apply_change(&mut progress, change, &mut metadata).map_err(|error| match error {
+            ChangeError::Link(reason) => ApiError::bad_request(reason),
+            ChangeError::Refused(error) => definitions_error(error.refusal),
+        })?;
+    }
+    Ok(())
+}
