@@ -11,6 +11,7 @@
 //! The status is updated before the outcome is logged or announced, so that a client which reacts
 //! to the log line or the event finds the same outcome in the HTTP API and the metrics.
 
+mod blank_files;
 mod debounce;
 mod fingerprints;
 mod live_keys;
@@ -19,15 +20,14 @@ use std::path::{Path, PathBuf};
 
 use amqp_server::LiveOptions;
 use auth::Authenticator;
-use bridge::Links;
+use bridge::{FileParameter, Links};
 use broker::Broker;
 use broker::observe::{AuditScope, ReloadEvent};
 use broker_core::Refusal;
 use broker_core::audit::{Actor, Interface};
 use broker_core::metadata::MetadataChange;
-use broker_core::policy::{PolicyOrigin, PolicyScope};
 use management::ReloadRequests;
-use settings::{LoadedSettings, PolicyFiles, Settings, SettingsError, Sources};
+use settings::{BlankFile, LoadedSettings, PolicyFiles, Settings, SettingsError, Sources};
 use tls::{TlsAcceptor, TlsError};
 use tokio::sync::oneshot;
 
@@ -37,6 +37,7 @@ use crate::links::{link_files_fingerprint, read_link_files};
 use crate::logging::LogLevel;
 use crate::vhost_defaults::VhostDefaults;
 use crate::{config_warnings, first_run, systemd, wiring};
+use blank_files::{BlankFiles, removes_any};
 use debounce::ChangeDetector;
 use fingerprints::{
     certificates_fingerprint, configuration_fingerprint, new_defaults_fingerprint,
@@ -86,6 +87,11 @@ pub(crate) struct Reloader<'a> {
     new_defaults: ChangeDetector,
     /// `None` until the links are started.
     links: Option<Links>,
+    /// Whether the files of shovels and upstreams have been accepted since the start.
+    has_accepted_links: bool,
+    blank_files: BlankFiles,
+    /// Whether the policy files must be read although they have not changed.
+    are_policies_due: bool,
     vhost_defaults: VhostDefaults,
     /// Whether the configuration was last refused only because the TLS files were invalid.
     is_configuration_waiting_for_tls: bool,
@@ -118,6 +124,9 @@ impl<'a> Reloader<'a> {
             link_files: ChangeDetector::new(link_files_fingerprint(&settings)),
             new_defaults: ChangeDetector::new(new_defaults_fingerprint(sources, &settings)),
             links: None,
+            has_accepted_links: false,
+            blank_files: BlankFiles::new(loaded),
+            are_policies_due: false,
             vhost_defaults: VhostDefaults::new(&settings.limits.vhost_defaults),
             settings,
             components: parts,
@@ -133,9 +142,52 @@ impl<'a> Reloader<'a> {
         &self.settings
     }
 
-    /// Sets the links that receive the shovels and upstreams of each reload.
+    /// Sets the links that receive the shovels and upstreams of each reload. Reports a blank file
+    /// whose links the start has kept.
     pub(crate) fn set_links(&mut self, links: Links) {
         self.links = Some(links);
+        match self.read_links(&self.settings, self.blank_files.of_configuration()) {
+            Ok(parameters) => self.apply_links(parameters),
+            Err(errors) => self.report_configuration_errors(errors.into_iter()),
+        }
+    }
+
+    /// Reads the files of shovels and upstreams. A blank one is an error while it has links.
+    /// So is a blank file of the configuration, until the links have been accepted once.
+    fn read_links(
+        &self,
+        settings: &Settings,
+        blank_configuration: &[BlankFile],
+    ) -> Result<Vec<FileParameter>, Vec<String>> {
+        let blank_configuration = if self.has_accepted_links {
+            &[][..]
+        } else {
+            blank_configuration
+        };
+        let files = match read_link_files(settings, blank_configuration) {
+            Ok(files) => files,
+            Err(error) => return Err(error.errors.iter().map(ToString::to_string).collect()),
+        };
+        let mut errors = Vec::new();
+        for (component, file) in &files.blank {
+            let links = self.links.as_ref();
+            if links.is_some_and(|links| links.has_file_parameters(component)) {
+                errors.push(file.to_string());
+            }
+        }
+        errors.dedup();
+        if errors.is_empty() {
+            Ok(files.parameters)
+        } else {
+            Err(errors)
+        }
+    }
+
+    fn apply_links(&mut self, parameters: Vec<FileParameter>) {
+        if let Some(links) = &self.links {
+            links.set_file_parameters(parameters);
+            self.has_accepted_links = true;
+        }
     }
 
     /// Waits for a reload request from the HTTP API. This method is cancel safe.
@@ -200,7 +252,7 @@ impl<'a> Reloader<'a> {
                 self.read_configuration();
             }
         }
-        if self.policies.changed(policies_fingerprint(&self.settings)) {
+        if self.policies.changed(policies_fingerprint(&self.settings)) || self.are_policies_due {
             self.read_policies().await;
         } else if let Some((files, version)) = self.pending_policies.take() {
             let now = self.components.broker.metadata().version();
@@ -263,6 +315,10 @@ impl<'a> Reloader<'a> {
     }
 
     fn apply_configuration(&mut self, loaded: LoadedSettings) {
+        let emptied = self.blank_files.check_configuration(&loaded);
+        if !emptied.is_empty() {
+            return self.report_configuration_errors(emptied.into_iter());
+        }
         let differing = settings::differing_keys(&self.settings, &loaded.settings);
         let (live, restart): (Vec<String>, Vec<String>) =
             differing.into_iter().partition(|key| is_live(key));
@@ -272,12 +328,9 @@ impl<'a> Reloader<'a> {
         {
             self.link_files.mark_read(link_files_fingerprint(&wanted));
         }
-        let link_parameters = match read_link_files(&wanted) {
+        let link_parameters = match self.read_links(&wanted, &loaded.blank_files) {
             Ok(parameters) => parameters,
-            Err(error) => {
-                let errors = error.errors.iter().map(ToString::to_string);
-                return self.report_configuration_errors(errors);
-            }
+            Err(errors) => return self.report_configuration_errors(errors.into_iter()),
         };
         if let Err(error) = self.components.reload_tls(&wanted) {
             self.is_configuration_waiting_for_tls = true;
@@ -296,9 +349,8 @@ impl<'a> Reloader<'a> {
         self.components
             .broker
             .set_flow_policy(wiring::flow_policy(&wanted));
-        if let Some(links) = &self.links {
-            links.set_file_parameters(link_parameters);
-        }
+        self.apply_links(link_parameters);
+        self.are_policies_due |= self.blank_files.set_configuration(&loaded);
         self.settings = wanted;
         self.requests.update_status(|status| {
             status.configuration.files = display_paths(&loaded.files);
@@ -378,6 +430,7 @@ impl<'a> Reloader<'a> {
     }
 
     async fn read_policies(&mut self) {
+        self.are_policies_due = false;
         match read_policies(self.settings.policies.path.clone()).await {
             Ok(files) => self.apply_policies(files).await,
             Err(error) => {
@@ -403,13 +456,21 @@ impl<'a> Reloader<'a> {
 
     async fn apply_policies(&mut self, files: PolicyFiles) {
         self.pending_policies = None;
-        self.applied_policies = None;
         let broker = &self.components.broker;
         if self.settings.policies.path.is_none() && !self.settings.cluster.nodes.is_empty() {
             // This node has no policy files, so leave those applied by other nodes unchanged.
+            self.applied_policies = None;
             return self.report_policies_loaded(&files);
         }
-        if files.policies.is_empty() && files.defaults.is_empty() && !has_file_policies(broker) {
+        let accepted = self
+            .blank_files
+            .accept_policies(&files, &self.settings, &broker.metadata());
+        if let Err(errors) = accepted {
+            return self.report_policy_errors(POLICIES_REFUSED, errors);
+        }
+        self.applied_policies = None;
+        let is_empty = files.policies.is_empty() && files.defaults.is_empty();
+        if is_empty && !removes_any(&files, &broker.metadata()) {
             return self.report_policies_loaded(&files);
         }
         let version = broker.metadata().version();
@@ -483,19 +544,6 @@ async fn read_policies(path: Option<PathBuf>) -> Result<PolicyFiles, SettingsErr
             Path::new("policies.path"),
             broken.to_string(),
         ))
-    })
-}
-
-fn has_file_policies(broker: &Broker) -> bool {
-    let metadata = broker.metadata();
-    let mut vhosts = metadata.vhosts();
-    vhosts.any(|vhost| {
-        let scopes = [PolicyScope::User, PolicyScope::Operator];
-        let mut policies = scopes
-            .into_iter()
-            .flat_map(|scope| vhost.policies(scope).iter());
-        policies.any(|policy| policy.origin == PolicyOrigin::File)
-            || vhost.defaults_origin() == PolicyOrigin::File
     })
 }
 

@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use broker_core::audit::without_secrets;
 use serde_yaml::Value;
 
+use crate::blank_file::{BlankFile, FileKind};
 use crate::error::{ConfigOrigin, Diagnostic, Problem, TextPosition};
 use crate::key_path::{KeyPath, Step};
 use crate::keys::{KeyLookup, Keys};
@@ -88,9 +89,13 @@ pub(crate) fn from_file(
     keys: &Keys,
     path: &Path,
     text: String,
+    blank_files: &mut Vec<BlankFile>,
     errors: &mut Vec<Diagnostic>,
 ) -> Option<Layer> {
     let read = yaml::read(&text);
+    if read.as_ref().is_ok_and(|tree| tree.is_null()) {
+        blank_files.push(BlankFile::new(path, FileKind::Configuration));
+    }
     let source = LayerSource::File {
         path: path.to_owned(),
         text,

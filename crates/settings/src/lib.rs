@@ -9,6 +9,7 @@
 //! [`load_policies`] reads policy files and validates them with the policy rules of `broker-core`,
 //! so that a file can be checked before a broker sees it. No other crate parses YAML.
 
+mod blank_file;
 mod encoding;
 mod error;
 mod explain;
@@ -27,6 +28,7 @@ mod validate;
 mod watch;
 mod yaml;
 
+pub use blank_file::{BlankFile, FileKind};
 pub use encoding::decode_text;
 pub use error::{ConfigOrigin, Diagnostic, Problem, SettingsError, TextPosition};
 pub use explain::{Explanation, explain, key_names};

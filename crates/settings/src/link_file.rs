@@ -51,7 +51,8 @@ pub struct DeclaredLink {
     pub value: PolicyValue,
 }
 
-/// Reads a file. `check` returns the faults in the keys of one entry.
+/// Reads a file. `check` returns the faults in the keys of one entry. Returns `None` for a
+/// [blank file](crate::BlankFile).
 ///
 /// # Errors
 /// The errors of the file, up to a limit, each with the position of its entry.
@@ -59,7 +60,7 @@ pub fn load_links(
     kind: LinkFile,
     path: &Path,
     check: impl Fn(&DeclaredLink) -> Vec<String>,
-) -> Result<Vec<DeclaredLink>, SettingsError> {
+) -> Result<Option<Vec<DeclaredLink>>, SettingsError> {
     let mut errors = Vec::new();
     let Some(text) = read_text(path, &mut errors) else {
         return Err(SettingsError { errors });
@@ -76,6 +77,9 @@ pub fn load_links(
             problem: error.problem,
         }],
     })?;
+    if tree.is_null() {
+        return Ok(None);
+    }
     let (links, faults) = read_links(kind, &tree, path, &check);
     for (at, why) in faults.into_iter().take(yaml::ERRORS_MAX) {
         errors.push(Diagnostic {
@@ -85,7 +89,7 @@ pub fn load_links(
         });
     }
     match errors.is_empty() {
-        true => Ok(links),
+        true => Ok(Some(links)),
         false => Err(SettingsError { errors }),
     }
 }
@@ -125,7 +129,6 @@ fn read_links(
 
 fn list_of<'a>(tree: &'a Value, key: &str) -> Option<&'a [Value]> {
     let list = match tree {
-        Value::Null => return Some(&[]),
         Value::Mapping(keys) if keys.is_empty() => return Some(&[]),
         Value::Mapping(keys) if keys.len() == 1 => keys.get(key)?,
         _ => return None,

@@ -11,6 +11,7 @@ use std::fs;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
+use crate::blank_file::BlankFile;
 use crate::encoding::decode_text;
 use crate::error::{ConfigOrigin, Diagnostic, Problem, SettingsError};
 use crate::key_path::KeyPath;
@@ -76,6 +77,8 @@ pub struct LoadedSettings {
     pub settings: Settings,
     /// The files that were read, in order.
     pub files: Vec<PathBuf>,
+    /// Those of the files that state nothing.
+    pub blank_files: Vec<BlankFile>,
     /// Keys whose value is not the built-in default, by path.
     pub changed: Vec<ChangedKey>,
     /// How each setting of the `rabbitmq.conf` was used.
@@ -103,10 +106,17 @@ pub fn load(sources: &Sources) -> Result<LoadedSettings, SettingsError> {
     let keys = Keys::new();
     // These layers are read first, because they can supply what a rabbitmq.conf lacks.
     let (mut later, mut later_files, mut later_faults) = (Vec::new(), Vec::new(), Vec::new());
+    let mut blank_files = Vec::new();
     if let Some(file) = &sources.file {
         for path in config_files(file, &mut later_faults) {
             if let Some(text) = read_text(&path, &mut later_faults) {
-                later.extend(layer::from_file(&keys, &path, text, &mut later_faults));
+                later.extend(layer::from_file(
+                    &keys,
+                    &path,
+                    text,
+                    &mut blank_files,
+                    &mut later_faults,
+                ));
             }
             later_files.push(path);
         }
@@ -145,6 +155,7 @@ pub fn load(sources: &Sources) -> Result<LoadedSettings, SettingsError> {
     Ok(LoadedSettings {
         settings,
         files: [rabbitmq.files, later_files].concat(),
+        blank_files: [rabbitmq.blank_files, blank_files].concat(),
         changed,
         rabbitmq_conf: rabbitmq.lines,
         unknown_variables: rabbitmq.unknown_variables,

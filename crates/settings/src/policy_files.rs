@@ -16,6 +16,7 @@ use broker_core::refusal::{PolicyError, Refusal};
 use broker_core::value_checks;
 use serde_yaml::Value;
 
+use crate::blank_file::{BlankFile, FileKind};
 use crate::error::{Diagnostic, Problem, SettingsError};
 use crate::key_path::KeyPath;
 use crate::keys;
@@ -29,6 +30,8 @@ use crate::yaml::{self, LocateTarget};
 pub struct PolicyFiles {
     /// The files, in the order in which they were read.
     pub files: Vec<PathBuf>,
+    /// Those of the files that state nothing.
+    pub blank_files: Vec<BlankFile>,
     /// Policies and operator policies.
     pub policies: Vec<FilePolicy>,
     /// Defaults of virtual hosts.
@@ -95,6 +98,9 @@ fn read_file(
         text,
     };
     match tree {
+        Ok(Value::Null) => read
+            .blank_files
+            .push(BlankFile::new(path, FileKind::Policies)),
         Ok(tree) => PolicyFileReader {
             path,
             source: &source,

@@ -23,6 +23,7 @@ use std::path::PathBuf;
 
 use serde_yaml::Value;
 
+use crate::blank_file::BlankFile;
 use crate::error::{ConfigOrigin, Diagnostic};
 use crate::key_path::KeyPath;
 use crate::keys::Keys;
@@ -38,6 +39,7 @@ pub use report::{ConfLine, ConfOutcome, Finding};
 pub(crate) struct RabbitMqConfig {
     pub(crate) layers: Vec<Layer>,
     pub(crate) files: Vec<PathBuf>,
+    pub(crate) blank_files: Vec<BlankFile>,
     pub(crate) lines: Vec<ConfLine>,
     pub(crate) findings: Vec<Finding>,
     pub(crate) unknown_variables: Vec<String>,
@@ -78,6 +80,7 @@ pub(crate) fn read(
     RabbitMqConfig {
         layers,
         files,
+        blank_files: report.blank_files,
         lines,
         findings: report.findings,
         unknown_variables,

@@ -402,3 +402,105 @@ fn a_start_imports_no_file_of_a_directory_if_one_would_be_refused() {
     let management = program.listens("management");
     assert_eq!(http(management, "GET", "/api/vhosts/shop", "").0, 404);
 }
+
+/// Starts a broker with the `broker.yaml` of a directory.
+fn start_in(directory: &Path) -> (Program, SocketAddr) {
+    let config = directory.join("broker.yaml");
+    let config = config.to_str().expect("a text");
+    let options = [MANAGEMENT[0], MANAGEMENT[1], "--config", config];
+    let mut program = Program::start(command(&directory.join("data"), &options));
+    let management = program.listens("management");
+    (program, management)
+}
+
+const SHOVELS: &str = "shovels:\n  - {name: s, src-uri: 'amqp://', src-queue: a, \
+                       dest-uri: 'amqp://', dest-queue: b}\n";
+
+/// Returns the numbers of policies and of shovels.
+fn policies_and_shovels(management: SocketAddr) -> [usize; 2] {
+    ["/api/policies", "/api/shovels"]
+        .map(|path| json(management, path).as_array().expect("a list").len())
+}
+
+#[test]
+fn an_emptied_file_removes_nothing_in_a_reload_or_a_restart() {
+    for (name, explicit, left) in [
+        ("p.yaml", "vhosts: {}", [0, 1]),
+        ("s.yaml", "shovels: []", [1, 0]),
+        ("broker.yaml", "{}", [0, 0]),
+    ] {
+        let folder = folder();
+        let write = |name: &str, text: &str| {
+            fs::write(folder.path().join(name), text).expect("written");
+        };
+        write(
+            "broker.yaml",
+            "policies: {path: p.yaml}\nshovels: {path: s.yaml}\n",
+        );
+        write("p.yaml", &policies("limit", 5));
+        write("s.yaml", SHOVELS);
+        let expect_kept = |management: SocketAddr| {
+            let (status, answer) = http(management, "POST", "/api/reload", "");
+            assert_eq!(status, 400, "{name}: {answer}");
+            assert!(answer.contains(&format!("`{explicit}`")), "{answer}");
+            until(
+                || policies_and_shovels(management),
+                |found| *found == [1, 1],
+            );
+        };
+        let (program, management) = start_in(folder.path());
+        until(
+            || policies_and_shovels(management),
+            |found| *found == [1, 1],
+        );
+        write(name, "");
+        expect_kept(management);
+        drop(program);
+
+        let (_program, management) = start_in(folder.path());
+        let status = json(management, "/api/reload").to_string();
+        assert!(status.contains("the file is empty"), "{name}: {status}");
+        expect_kept(management);
+        write(name, explicit);
+        until(|| policies_and_shovels(management), |found| *found == left);
+    }
+}
+
+#[test]
+fn files_that_were_always_blank_stop_neither_a_start_nor_a_removal() {
+    let folder = folder();
+    let at = |name: &str| folder.path().join(name);
+    fs::create_dir(at("policies.d")).expect("a directory");
+    for name in [
+        "broker.yaml",
+        "policies.yaml",
+        "shovels.yaml",
+        "federation.yaml",
+    ] {
+        fs::write(at(name), "# nothing yet\n").expect("written");
+    }
+    fs::write(at("policies.d/p.yaml"), policies("limit", 5)).expect("written");
+    let (_program, management) = start_in(folder.path());
+    assert_eq!(policies_and_shovels(management), [1, 0]);
+    fs::remove_file(at("policies.d/p.yaml")).expect("removed");
+    let (status, answer) = http(management, "POST", "/api/reload", "");
+    assert!(status < 300, "{answer}");
+    assert_eq!(policies_and_shovels(management), [0, 0]);
+}
+
+#[test]
+fn check_config_warns_about_an_empty_file_of_definitions() {
+    let folder = folder();
+    let file = folder.path().join("definitions.json");
+    fs::write(&file, "").expect("written");
+    let set = format!("definitions.path={}", file.display());
+    let options = ["check-config", "--set", &set];
+    let mut check = command(&folder.path().join("data"), &options);
+    let output = check.output().expect("it runs");
+    let text = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success(), "{text}");
+    assert!(
+        text.contains("definitions.json: the file is empty"),
+        "{text}"
+    );
+}

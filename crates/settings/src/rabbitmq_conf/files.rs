@@ -7,6 +7,7 @@ use super::environment::Environment;
 use super::erlang_terms;
 use super::report::ConfReport;
 use super::syntax::{ConfEntry, Statement, statements};
+use crate::blank_file::{BlankFile, FileKind};
 use crate::error::{ConfigOrigin, Diagnostic, Problem, TextPosition};
 use crate::load::{CONF_D_FILES_MAX, file_origin, files_in, read_text, unreadable};
 
@@ -117,7 +118,12 @@ impl ConfFileReader<'_> {
         }
         self.files.push(path.to_owned());
         let text = read_text(path, self.errors).unwrap_or_default();
-        for (line, statement) in statements(&text) {
+        let found = statements(&text);
+        if found.is_empty() {
+            let blank = BlankFile::new(path, FileKind::RabbitMqConf);
+            self.report.blank_files.push(blank);
+        }
+        for (line, statement) in found {
             let origin = ConfigOrigin::File {
                 path: path.to_owned(),
                 position: Some(TextPosition { line, column: 1 }),

@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use crate::blank_file::BlankFile;
 use crate::error::ConfigOrigin;
 
 /// One setting of a `rabbitmq.conf`. It prints as a sentence that says how the setting is used.
@@ -90,6 +91,7 @@ fn closure_text(listeners: &[&str]) -> String {
 #[derive(Default)]
 pub(super) struct ConfReport {
     pub(super) findings: Vec<Finding>,
+    pub(super) blank_files: Vec<BlankFile>,
     pub(super) closed: Vec<(ConfigOrigin, &'static str)>,
 }
 

@@ -1,0 +1,106 @@
+//! Decides which blank files are errors.
+//!
+//! A file that was already blank when its contents were last applied is a placeholder. Any other
+//! may have lost its contents, and must not remove what is in effect. At a start the earlier
+//! contents are unknown, so no file counts as a placeholder.
+
+use std::collections::HashSet;
+use std::path::PathBuf;
+
+use broker_core::Metadata;
+use broker_core::policy::{PolicyOrigin, PolicyScope};
+use settings::{BlankFile, FileKind, LoadedSettings, PolicyFiles, Settings};
+
+/// What is known about the blank files of a running broker.
+pub(super) struct BlankFiles {
+    /// The files of the configuration in effect.
+    configuration: Vec<PathBuf>,
+    /// The blank ones among them.
+    blank_configuration: Vec<BlankFile>,
+    /// The files that were blank when the policies were last accepted.
+    policy_placeholders: Vec<BlankFile>,
+}
+
+impl BlankFiles {
+    pub(super) fn new(loaded: &LoadedSettings) -> Self {
+        Self {
+            configuration: loaded.files.clone(),
+            blank_configuration: loaded.blank_files.clone(),
+            policy_placeholders: Vec::new(),
+        }
+    }
+
+    /// Returns the blank files of the configuration in effect.
+    pub(super) fn of_configuration(&self) -> &[BlankFile] {
+        &self.blank_configuration
+    }
+
+    /// Returns an error for each file of the configuration that has become blank.
+    pub(super) fn check_configuration(&self, loaded: &LoadedSettings) -> Vec<String> {
+        let blank = loaded.blank_files.iter();
+        blank
+            .filter(|file| self.configuration.contains(&file.path))
+            .filter(|file| !self.blank_configuration.contains(file))
+            .map(ToString::to_string)
+            .collect()
+    }
+
+    /// Records a configuration that is now in effect. Returns whether other files are blank now.
+    pub(super) fn set_configuration(&mut self, loaded: &LoadedSettings) -> bool {
+        let has_changed = self.blank_configuration != loaded.blank_files;
+        self.configuration.clone_from(&loaded.files);
+        self.blank_configuration.clone_from(&loaded.blank_files);
+        has_changed
+    }
+
+    /// Accepts the policy files, unless a blank file may be why they lack something that is stored.
+    pub(super) fn accept_policies(
+        &mut self,
+        files: &PolicyFiles,
+        settings: &Settings,
+        metadata: &Metadata,
+    ) -> Result<(), Vec<String>> {
+        let configuration = self.blank_configuration.iter();
+        let configuration = configuration.filter(|file| file.kind == FileKind::Configuration);
+        let blank: Vec<BlankFile> = configuration.chain(&files.blank_files).cloned().collect();
+        // A blank configuration file matters only because it may have had `policies.path`.
+        let has_path = settings.policies.path.is_some();
+        let errors: Vec<String> = blank
+            .iter()
+            .filter(|file| file.kind == FileKind::Policies || !has_path)
+            .filter(|file| !self.policy_placeholders.contains(file))
+            .map(ToString::to_string)
+            .collect();
+        if !errors.is_empty() && removes_any(files, metadata) {
+            return Err(errors);
+        }
+        self.policy_placeholders = blank;
+        Ok(())
+    }
+}
+
+/// Returns whether applying the files would remove a policy or the defaults of a vhost.
+pub(super) fn removes_any(files: &PolicyFiles, metadata: &Metadata) -> bool {
+    let policies = files.policies.iter();
+    let defined: HashSet<_> = policies
+        .map(|file| (&file.vhost, file.scope, &*file.policy.name))
+        .collect();
+    for vhost in metadata.vhosts() {
+        let name = vhost.name();
+        if vhost.defaults_origin() == PolicyOrigin::File
+            && !files.defaults.iter().any(|file| file.vhost == *name)
+        {
+            return true;
+        }
+        for scope in [PolicyScope::User, PolicyScope::Operator] {
+            for policy in vhost.policies(scope).iter() {
+                if policy.origin == PolicyOrigin::File
+                    && !defined.contains(&(name, scope, &*policy.name))
+                {
+                    return true;
+                }
+            }
+        }
+    }
+    false
+}
