@@ -23,6 +23,9 @@ pub(crate) enum ChannelSlot {
     /// from another thread, are ignored.
     // rabbitmq: ignores them until the channel's process has exited
     ClosedByClient,
+    /// The client has closed the channel, and `close-ok` waits until its publishes are stored.
+    /// Frames are ignored, except for those of the close handshake.
+    Storing,
 }
 
 /// An open channel.
@@ -147,7 +150,8 @@ impl ChannelTable {
                     ChannelSlot::Open(open) => Some(*open),
                     ChannelSlot::Closing
                     | ChannelSlot::CloseCrossed
-                    | ChannelSlot::ClosedByClient => None,
+                    | ChannelSlot::ClosedByClient
+                    | ChannelSlot::Storing => None,
                 }
             }
             _ => None,
@@ -170,6 +174,25 @@ impl ChannelTable {
         Some(open)
     }
 
+    /// Keeps the number of a channel that the client has just closed in use.
+    pub(crate) fn begin_storing(&mut self, number: u16) {
+        if let Some(slot @ (ChannelSlot::CloseCrossed | ChannelSlot::ClosedByClient)) =
+            self.slots.get_mut(&number)
+        {
+            *slot = ChannelSlot::Storing;
+            self.in_use += 1;
+        }
+    }
+
+    /// Undoes [`ChannelTable::begin_storing`]. The close may have crossed the server's, so the
+    /// client's `close-ok` stays allowed.
+    pub(crate) fn end_storing(&mut self, number: u16) {
+        if let Some(slot @ ChannelSlot::Storing) = self.slots.get_mut(&number) {
+            *slot = ChannelSlot::CloseCrossed;
+            self.in_use -= 1;
+        }
+    }
+
     /// Frees the numbers that the client closed in an earlier turn. From now on, using one of them
     /// without reopening it is a protocol error.
     pub(crate) fn begin_turn(&mut self) {
@@ -187,7 +210,7 @@ impl ChannelTable {
                 self.in_use -= 1;
                 Some(*open)
             }
-            ChannelSlot::Closing => {
+            ChannelSlot::Closing | ChannelSlot::Storing => {
                 self.in_use -= 1;
                 None
             }
@@ -242,7 +265,10 @@ impl ChannelTable {
     pub(crate) fn all_open(&mut self) -> impl Iterator<Item = &mut OpenChannel> {
         self.slots.values_mut().filter_map(|slot| match slot {
             ChannelSlot::Open(open) => Some(&mut **open),
-            ChannelSlot::Closing | ChannelSlot::CloseCrossed | ChannelSlot::ClosedByClient => None,
+            ChannelSlot::Closing
+            | ChannelSlot::CloseCrossed
+            | ChannelSlot::ClosedByClient
+            | ChannelSlot::Storing => None,
         })
     }
 
@@ -255,9 +281,10 @@ impl ChannelTable {
             .into_values()
             .filter_map(|slot| match slot {
                 ChannelSlot::Open(open) => Some(*open),
-                ChannelSlot::Closing | ChannelSlot::CloseCrossed | ChannelSlot::ClosedByClient => {
-                    None
-                }
+                ChannelSlot::Closing
+                | ChannelSlot::CloseCrossed
+                | ChannelSlot::ClosedByClient
+                | ChannelSlot::Storing => None,
             })
             .collect()
     }

@@ -4,7 +4,8 @@
 //! of the outbox. The reader task, in this module, waits for the next event: bytes from the client,
 //! a signal from the broker, a timer, the end of a pause, or shutdown. It handles all complete
 //! frames of one read as one *turn*, using `frame_handler`. When the connection ends, its
-//! [`CloseReason`] selects the close sequence.
+//! [`CloseReason`] selects the close sequence. A close by the client first waits until its
+//! publishes are stored (`store_wait`).
 //!
 //! # Flow control
 //!
@@ -30,6 +31,8 @@
 //!
 //! `read_delay` and `bulk_read` also postpone reads, but only by milliseconds and only to batch the
 //! work of fast publishers.
+
+mod store_wait;
 
 use std::future::{pending, poll_fn};
 use std::io;
@@ -166,6 +169,8 @@ enum ConnectionEvent {
     Control(ControlEvent),
     /// It is time to check partial messages. The value says whether a frame was still arriving.
     StallCheck(bool),
+    /// The wait of a closed channel for its publishes has ended.
+    CloseFinished(Result<(), CloseReason>),
     Read(io::Result<usize>),
     ReadResumed,
     PauseEnded,
@@ -223,20 +228,29 @@ impl<R: AsyncRead + Unpin> OpenConnection<R> {
     /// Serves the connection until it ends, then runs the close sequence and releases its
     /// resources.
     async fn run(mut self, shutdown: &CancellationToken) -> CloseReason {
-        let end = self.serve(shutdown).await;
+        let mut end = self.serve(shutdown).await;
         self.low_water = None;
+        if end == CloseReason::ClosedByClient
+            && let Err(failure) = Box::pin(self.wait_until_stored(shutdown)).await
+        {
+            end = failure;
+        }
         Box::pin(self.finish(&end, shutdown)).await;
         end
     }
 
-    async fn serve(&mut self, shutdown: &CancellationToken) -> CloseReason {
+    fn control_events(&self, shutdown: &CancellationToken) -> ControlEvents {
         let tick_interval = self.heartbeat_monitor.interval();
-        let mut control = ControlEvents::new(
+        ControlEvents::new(
             shutdown.clone(),
             self.outbox.clone(),
             self.session.clone(),
             tick_interval.unwrap_or(IDLE_CHECK_INTERVAL),
-        );
+        )
+    }
+
+    async fn serve(&mut self, shutdown: &CancellationToken) -> CloseReason {
+        let mut control = self.control_events(shutdown);
         // Further methods may have arrived in the same read as `connection.open`.
         let mut outcome = self.turn().await;
         loop {
@@ -264,15 +278,11 @@ impl<R: AsyncRead + Unpin> OpenConnection<R> {
                     let is_blocked = gate != ReadState::Reading || self.handler.is_blocked();
                     self.handler.check_progress(is_within_frame || is_blocked)
                 }
-                ConnectionEvent::Read(Ok(0)) => {
-                    Err(CloseReason::Dropped("client closed the socket".into()))
-                }
-                ConnectionEvent::Read(Err(error)) => {
-                    Err(CloseReason::Dropped(format!("socket error: {error}")))
-                }
-                ConnectionEvent::Read(Ok(count)) => {
-                    self.session.record_read(count);
-                    self.heartbeat_monitor.record_input();
+                ConnectionEvent::CloseFinished(outcome) => outcome,
+                ConnectionEvent::Read(read) => {
+                    if let Err(end) = self.record_read(read) {
+                        return end;
+                    }
                     self.raise_low_water();
                     self.turn().await
                 }
@@ -284,6 +294,22 @@ impl<R: AsyncRead + Unpin> OpenConnection<R> {
                     WRITE_STALL_MAX.as_secs()
                 ))),
             };
+        }
+    }
+
+    /// Counts a read of the socket.
+    ///
+    /// # Errors
+    /// The socket has ended or failed.
+    fn record_read(&mut self, read: io::Result<usize>) -> Result<(), CloseReason> {
+        match read {
+            Ok(0) => Err(CloseReason::Dropped("client closed the socket".into())),
+            Err(error) => Err(CloseReason::Dropped(format!("socket error: {error}"))),
+            Ok(count) => {
+                self.session.record_read(count);
+                self.heartbeat_monitor.record_input();
+                Ok(())
+            }
         }
     }
 
@@ -382,6 +408,7 @@ impl<R: AsyncRead + Unpin> OpenConnection<R> {
         let Self {
             reader,
             input,
+            handler,
             session,
             outbox,
             read_delay: pace,
@@ -394,6 +421,7 @@ impl<R: AsyncRead + Unpin> OpenConnection<R> {
             biased;
             event = control.next() => ConnectionEvent::Control(event),
             is_within_frame = stall_timer.due() => ConnectionEvent::StallCheck(is_within_frame),
+            outcome = handler.finish_next_close() => ConnectionEvent::CloseFinished(outcome),
             count = async {
                 if low_water.is_some() {
                     match tokio::time::timeout(BATCH_TIMEOUT, input.fill(reader)).await {
@@ -472,18 +500,23 @@ impl<R: AsyncRead + Unpin> OpenConnection<R> {
             let left = end - Instant::now();
             let (reader, input) = (&mut self.reader, &mut self.input);
             match linger::until_close_ok(reader, input, &decoder, left).await {
-                CloseReply::Close => self.outbox.reply(0, &reply::connection_close_ok()),
+                CloseReply::Close | CloseReply::CloseAfterMessages => {
+                    self.outbox.reply(0, &reply::connection_close_ok());
+                }
                 CloseReply::CloseOk => {}
                 CloseReply::Nothing => return,
             }
         }
     }
 
+    /// Waits for the reply to the server's close. A close of the client that crosses it gets
+    /// `close-ok` only if all of its publishes are stored, because some clients then ignore the
+    /// server's error.
     async fn await_close_ok(&mut self) {
         let limit = linger::close_ok_timeout(self.heartbeat_s);
         let decoder = self.handler.decoder();
         let word = linger::until_close_ok(&mut self.reader, &mut self.input, &decoder, limit).await;
-        if word == CloseReply::Close {
+        if word == CloseReply::Close && !self.handler.has_unstored_publishes() {
             self.outbox.reply(0, &reply::connection_close_ok());
         }
     }

@@ -2,10 +2,12 @@
 //!
 //! Publishes, acks, nacks and rejects take the *fast path*: they are executed at once, without
 //! awaiting. All other methods take the *slow path* through `dispatch`. The submodule `publish`
-//! handles messages, and `control` handles errors and broker signals.
+//! handles messages, `control` handles errors and broker signals, and `close_waits` withholds
+//! `close-ok` until a channel's publishes are stored.
 //!
 //! This module never accesses the socket. It reads from a byte slice and writes to the outbox.
 
+mod close_waits;
 mod control;
 mod publish;
 
@@ -15,6 +17,7 @@ use std::sync::Arc;
 use amqp::{BasicPublish, Frame, FrameDecoder, FrameError, FrameKind, Method, MethodError};
 use broker::Session;
 
+use self::close_waits::CloseWaits;
 use crate::assembler::{self, Assembly};
 use crate::channel_table::{ChannelSlot, ChannelTable};
 use crate::client_capabilities::ClientCapabilities;
@@ -55,6 +58,8 @@ pub(crate) struct FrameHandler {
     message_size_max: u64,
     /// Created when the first message arrives in several parts.
     partial: Option<Box<PartialMessages>>,
+    /// Created when a channel first closes with publishes that are not stored.
+    close_waits: Option<Box<CloseWaits>>,
     /// Whether the broker has blocked the connection and not yet unblocked it.
     blocked: bool,
     /// The number of messages published in the last turn.
@@ -84,6 +89,7 @@ impl FrameHandler {
             decoder: FrameDecoder::new(tuned.frame_max),
             message_size_max,
             partial: None,
+            close_waits: None,
             blocked: false,
             publishes: 0,
             rate_limited: false,
@@ -235,12 +241,18 @@ impl FrameHandler {
                 }
             }
             Some(
-                ChannelSlot::Closing | ChannelSlot::CloseCrossed | ChannelSlot::ClosedByClient,
+                ChannelSlot::Closing
+                | ChannelSlot::CloseCrossed
+                | ChannelSlot::ClosedByClient
+                | ChannelSlot::Storing,
             ) if !is_allowed_while_closing(frame.payload) => {
                 return Ok(DONE);
             }
             Some(
-                ChannelSlot::Closing | ChannelSlot::CloseCrossed | ChannelSlot::ClosedByClient,
+                ChannelSlot::Closing
+                | ChannelSlot::CloseCrossed
+                | ChannelSlot::ClosedByClient
+                | ChannelSlot::Storing,
             )
             | None => {}
         }

@@ -38,6 +38,8 @@ pub(crate) enum CloseReply {
     CloseOk,
     /// The peer sent its own `connection.close` and expects `close-ok`.
     Close,
+    /// Like `Close`, after messages that were discarded.
+    CloseAfterMessages,
     /// The peer disconnected, timed out or sent an invalid frame.
     Nothing,
 }
@@ -60,13 +62,18 @@ pub(crate) async fn until_close_ok<R: AsyncRead + Unpin>(
     limit: Duration,
 ) -> CloseReply {
     let listen = async {
+        let mut has_messages = false;
         loop {
             while let Ok(Some((frame, used))) = decoder.next(input.bytes()) {
                 let is_method = frame.kind == FrameKind::Method && frame.channel == 0;
                 let said = is_method.then(|| MethodId::of(frame.payload));
+                has_messages |= matches!(frame.kind, FrameKind::Header | FrameKind::Body);
                 input.consume(used);
                 match said {
                     Some(CONNECTION_CLOSE_OK) => return CloseReply::CloseOk,
+                    Some(CONNECTION_CLOSE) if has_messages => {
+                        return CloseReply::CloseAfterMessages;
+                    }
                     Some(CONNECTION_CLOSE) => return CloseReply::Close,
                     _ => {}
                 }

@@ -231,11 +231,17 @@ impl Session {
                 .await;
             channel.record_close(&self.node.stats);
         }
+        self.delete_exclusive_queues().await;
+        self.node.remove_session(&self.state);
+    }
+
+    /// Deletes the exclusive queues of a connection that is closing. The session still counts as a
+    /// connection, and receives signals, until [`Session::close`].
+    pub async fn delete_exclusive_queues(&self) {
         if self.state.owns_exclusive.swap(false, Ordering::AcqRel) {
             let scope = self.state.audit_scope();
             scope.run(self.node.end_connection(self.state.id)).await;
         }
-        self.node.remove_session(&self.state);
     }
 }
 

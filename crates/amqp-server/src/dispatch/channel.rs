@@ -40,6 +40,7 @@ impl FrameHandler {
             Some(ChannelSlot::Open(_) | ChannelSlot::Closing) => {
                 return Err(ProtocolError::ChannelOpenTwice.into());
             }
+            Some(ChannelSlot::Storing) => self.cancel_close_ok(number),
             Some(ChannelSlot::CloseCrossed | ChannelSlot::ClosedByClient) | None => {}
         }
         if self.channels.is_full() {
@@ -56,15 +57,14 @@ impl FrameHandler {
     async fn handle_channel_close(&mut self, number: u16) -> MethodResult {
         match self.channels.slot(number) {
             None => return Err(ProtocolError::ChannelNotOpen.into()),
-            Some(ChannelSlot::Closing) => self.channels.mark_close_crossed(number),
-            Some(ChannelSlot::CloseCrossed | ChannelSlot::ClosedByClient) => {}
-            Some(ChannelSlot::Open(_)) => {
-                if let Some(open) = self.channels.close_by_client(number) {
-                    open.channel.close().await;
-                }
+            Some(ChannelSlot::Closing) => self.on_crossed_close(number),
+            Some(ChannelSlot::CloseCrossed | ChannelSlot::ClosedByClient) => {
+                self.outbox.reply(number, &reply::channel_close_ok());
             }
+            // The reply that is withheld answers this close too.
+            Some(ChannelSlot::Storing) => {}
+            Some(ChannelSlot::Open(_)) => self.close_for_client(number).await,
         }
-        self.outbox.reply(number, &reply::channel_close_ok());
         Ok(())
     }
 
@@ -75,8 +75,11 @@ impl FrameHandler {
                 ChannelSlot::Closing | ChannelSlot::CloseCrossed | ChannelSlot::ClosedByClient,
             ) => {
                 self.channels.remove(number);
+                self.forget_store_wait(number);
                 Ok(())
             }
+            // The closes have crossed, and the client still waits for the server's reply.
+            Some(ChannelSlot::Storing) => Ok(()),
             Some(ChannelSlot::Open(open)) => match std::mem::take(&mut open.late_close_ok) {
                 true => Ok(()),
                 false => Err(ProtocolError::UnimplementedMethod.into()),

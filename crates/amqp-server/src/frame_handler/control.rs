@@ -59,6 +59,7 @@ impl FrameHandler {
         if open.touched {
             open.channel.end_turn();
         }
+        self.keep_store_wait(&mut open.channel);
         open.channel.close().await;
         let close = Close::refusal(refusal, at);
         let (user, vhost, peer) = self.session.identity();
@@ -70,6 +71,7 @@ impl FrameHandler {
     pub(crate) async fn close_channels(&mut self) {
         self.session.stop_deliveries();
         self.partial = None;
+        self.start_all_store_waits();
         let closing = self.channels.take_all().into_iter().map(|mut open| {
             if open.touched {
                 open.channel.end_turn();

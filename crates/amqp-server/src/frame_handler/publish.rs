@@ -104,7 +104,10 @@ impl FrameHandler {
             Some(ChannelSlot::Open(open)) => open.assembly.take(),
             // The frame was in flight when the channel was closed.
             Some(
-                ChannelSlot::Closing | ChannelSlot::CloseCrossed | ChannelSlot::ClosedByClient,
+                ChannelSlot::Closing
+                | ChannelSlot::CloseCrossed
+                | ChannelSlot::ClosedByClient
+                | ChannelSlot::Storing,
             ) => return Ok(DONE),
             None => None,
         };

@@ -69,6 +69,14 @@ impl Display for HoldReason<'_> {
     }
 }
 
+/// Returns the error for a message that flow control has dropped.
+pub(crate) fn held_too_long(vhost: &VhostName, queue: &QueueName) -> Refusal {
+    Refusal::HeldTooLong {
+        queue: queue.clone(),
+        vhost: vhost.clone(),
+    }
+}
+
 /// The flow-control state of a channel, guarded by `ChannelState::flow`.
 pub(crate) struct ChannelFlow {
     pub(crate) hold: ChannelHold<QueueId>,
@@ -228,9 +236,8 @@ impl ChannelState {
     /// Ends all holds because the channel has closed, and decides what happens to its parked
     /// messages.
     ///
-    /// - Without confirms, they stay and are enqueued later, because a clean close is the only
-    ///   assurance that such a client gets. They are discarded if the channel was closed for a
-    ///   refusal.
+    /// - Without confirms, they stay, and `close-ok` waits for them. They are discarded if the
+    ///   channel was closed for a refusal.
     /// - With confirms, they are discarded, because they were never confirmed.
     /// - A commit that was admitted is completed. One that still waits for admission is dropped.
     ///
@@ -250,7 +257,7 @@ impl ChannelState {
             let is_transactional = self.facts.transactional.load(Ordering::Relaxed);
             leave(
                 queue,
-                is_transactional || self.is_fire_and_forget() && !was_refused,
+                is_transactional || self.plain_publishes.has_pending() && !was_refused,
             );
         }
         let mut flow = self.flow.lock();
@@ -265,13 +272,16 @@ impl ChannelState {
     }
 
     /// Handles the refusal of a publish without confirms. Such publishes are dropped during the
-    /// grace period after the first one. After that, the channel is closed.
+    /// grace period after the first one. After that, the channel is closed. If it stays open, the
+    /// client learns of the loss when it closes the channel.
     pub(crate) fn on_unconfirmed_refusal(
         self: &Arc<Self>,
         node_flow: &FlowControl,
         vhost: &VhostName,
         queue: &QueueName,
     ) {
+        self.plain_publishes
+            .record_loss(|| held_too_long(vhost, queue));
         let now = clock::now();
         let since = *self.flow.lock().refused_since.get_or_insert(now);
         if now.since(since).0 >= node_flow.options.bounds.grace_ms {
@@ -293,10 +303,9 @@ impl ChannelState {
         }
         drop(flow);
         tracing::warn!("{} {FlowIgnoredLine}", self.subject());
-        let refusal = Refusal::HeldTooLong {
-            queue: queue.clone(),
-            vhost: vhost.clone(),
-        };
+        let refusal = held_too_long(vhost, queue);
+        // Further publishes are ignored, and the client's own close may cross this one.
+        self.plain_publishes.record_loss(|| refusal.clone());
         self.connection.signals.send(Signal::CloseChannel {
             number: self.number,
             refusal,

@@ -3,6 +3,8 @@
 //! The locks here may be taken while a queue is locked, but never the other way round. The order is
 //! queue, channel, outbox.
 
+pub(crate) mod plain_publishes;
+
 use std::ops::RangeInclusive;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
@@ -16,6 +18,7 @@ use broker_core::queue::{ChannelId, EntryId};
 use broker_core::{ConsumerTag, Refusal};
 use parking_lot::Mutex;
 
+use self::plain_publishes::PlainPublishes;
 use super::channel_block::ChannelFlow;
 use super::connection_state::ConnectionState;
 use super::outbox::Outgoing;
@@ -41,6 +44,7 @@ pub(crate) struct ChannelState {
     pub(crate) facts: ChannelInfo,
     pub(crate) deliveries: Mutex<ChannelDeliveries>,
     confirms: Mutex<ConfirmState>,
+    pub(crate) plain_publishes: PlainPublishes,
     deferred_cancels: Mutex<Option<Vec<ConsumerTag>>>,
     /// The queues that hold the channel, and what it has parked.
     pub(crate) flow: Mutex<ChannelFlow>,
@@ -141,6 +145,7 @@ impl ChannelState {
                 runs: Vec::new(),
                 is_closed: false,
             }),
+            plain_publishes: PlainPublishes::default(),
             deferred_cancels: Mutex::default(),
             flow: Mutex::new(ChannelFlow::new(hold)),
             spill: Mutex::default(),

@@ -17,6 +17,7 @@
 //! queue's leader grants the turns (`queue::remote_wait_list`).
 //!
 //! A transaction waits as a whole, before any of it takes effect (`session::channel::commit_wait`).
+//! A close waits for the publishes without confirms (`session::channel::store_wait`).
 //!
 //! # Backpressure
 //!

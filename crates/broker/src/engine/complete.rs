@@ -9,6 +9,7 @@ use broker_core::channel::PublishOutcome;
 
 use super::Engine;
 use crate::client::channel_state::ChannelState;
+use crate::client::channel_state::plain_publishes::unconfirmed_by_queue;
 use crate::client::outbox::Outgoing;
 use crate::client::signals::Signal;
 use crate::log::completion::{CommitReceipt, Completion, DeadLetterReceipt, message_count};
@@ -48,6 +49,17 @@ pub(crate) fn report_outcomes(
         }
         at += message_count(run);
     }
+}
+
+/// Rejects messages whose queues could not be reached or did not confirm their commit. Unlike a
+/// rejection by a queue's rule, this makes the close of a channel without confirms fail.
+pub(crate) fn report_lost(engine: &Engine, origins: &[Completion]) {
+    for channel in origins.iter().filter_map(Completion::plain_publisher) {
+        channel
+            .plain_publishes
+            .record_loss(|| unconfirmed_by_queue(channel.number));
+    }
+    report_outcomes(engine, origins, |_| PublishOutcome::Rejected);
 }
 
 /// Answers a `tx.commit` whose last parked message has completed.
@@ -90,9 +102,13 @@ fn confirm_channel(
 ) {
     let mut open: Option<(u64, u64, PublishOutcome)> = None;
     let mut end = first;
+    let mut plain = 0;
     for completion in origins {
         let places = end..end + completion.message_count();
         end = places.end;
+        if completion.plain_publisher().is_some() {
+            plain += places.len() as u64;
+        }
         let Completion::Channel {
             first_seq: Some(first_number),
             ..
@@ -117,6 +133,9 @@ fn confirm_channel(
     if let Some((from, to, outcome)) = open {
         channel.complete_publishes(from..=to, outcome);
         channel.send_confirms();
+    }
+    if plain > 0 {
+        channel.plain_publishes.complete(plain);
     }
     channel.connection.complete((end - first) as u64);
 }

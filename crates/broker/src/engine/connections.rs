@@ -47,7 +47,7 @@ impl Engine {
             // A deleted queue has already unblocked its channels.
             match self.queue(queue) {
                 Some(queue) if keeps_parked => queue.admission.keep_parked(channel),
-                Some(queue) => queue.admission.discard_parked(channel),
+                Some(queue) => queue.admission.discard_parked(&queue, channel),
                 None => {}
             }
         });
@@ -66,6 +66,14 @@ impl Engine {
             .collect();
         self.release_quotas(channel);
         gone
+    }
+
+    /// Discards and logs the messages that closed channels have left parked. Call it when the node
+    /// stops, after all connections have ended.
+    pub(crate) fn discard_parked_at_stop(&self) {
+        for queue in self.all_queues() {
+            queue.admission.discard_at_stop(&queue);
+        }
     }
 
     pub(crate) fn remove_session(&self, session: &ConnectionState) {

@@ -20,6 +20,8 @@ pub(crate) enum Completion {
         /// The sequence number of the first publish, if the channel is in confirm mode.
         first_seq: Option<u64>,
         count: u32,
+        /// Whether the channel's `plain_publishes` counts them.
+        is_plain: bool,
     },
     /// A publish of a transaction that is being committed.
     Commit {
@@ -57,12 +59,49 @@ impl Completion {
         receipt: Option<&Arc<CommitReceipt>>,
     ) -> Self {
         match receipt {
-            None => Completion::Channel {
-                channel: channel.clone(),
-                first_seq: number,
-                count: 1,
-            },
+            None => Completion::publishes(channel, number, 1),
             Some(receipt) => Completion::commit(channel, receipt),
+        }
+    }
+
+    /// Returns the completion of consecutive publishes outside a transaction. Without a sequence
+    /// number they are plain publishes, and are counted as pending.
+    pub(crate) fn publishes(
+        channel: &Arc<ChannelState>,
+        first_seq: Option<u64>,
+        count: u32,
+    ) -> Self {
+        let is_plain = first_seq.is_none();
+        if is_plain {
+            channel.plain_publishes.add(count.into());
+        }
+        Completion::Channel {
+            channel: channel.clone(),
+            first_seq,
+            count,
+            is_plain,
+        }
+    }
+
+    /// Returns the completion of a barrier that the channel's connection waits for.
+    pub(crate) fn barrier(channel: &Arc<ChannelState>) -> Self {
+        Completion::Channel {
+            channel: channel.clone(),
+            first_seq: None,
+            count: 1,
+            is_plain: false,
+        }
+    }
+
+    /// Returns the channel, if this completion stands for plain publishes.
+    pub(crate) fn plain_publisher(&self) -> Option<&Arc<ChannelState>> {
+        match self {
+            Completion::Channel {
+                channel,
+                is_plain: true,
+                ..
+            } => Some(channel),
+            _ => None,
         }
     }
 

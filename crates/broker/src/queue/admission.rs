@@ -14,6 +14,7 @@
 
 mod commit;
 mod disk;
+mod exit;
 mod round_robin;
 
 use std::sync::Arc;
@@ -28,6 +29,7 @@ use broker_core::settings::{Overflow, QueueSettings};
 use broker_core::{Millis, QueueName, Timestamp};
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 
+use self::exit::{ParkExit, record_exit};
 use self::round_robin::RoundRobinState;
 use super::Queue;
 use super::context::QueueContext;
@@ -437,6 +439,12 @@ impl AdmissionControl {
         let mut state = self.state();
         // Hold the channel again, because it may have been released since `admit`.
         if state.closed || !self.hold(context, queue, &mut state, channel) {
+            let exit = if state.closed {
+                ParkExit::QueueDeleted
+            } else {
+                ParkExit::PublisherGone
+            };
+            record_exit(queue, exit, [&parked]);
             return Some(parked);
         }
         let waiting = state.wait_list.parked_of(channel.id).len();
@@ -606,7 +614,7 @@ impl AdmissionControl {
     }
 
     /// Discards the parked messages of a closed channel.
-    pub(crate) fn discard_parked(&self, channel: &ChannelState) {
+    pub(crate) fn discard_parked(&self, queue: &Queue, channel: &ChannelState) {
         let gone = {
             let mut state = self.state();
             let gone = state.wait_list.remove(channel.id);
@@ -614,7 +622,18 @@ impl AdmissionControl {
             gone
         };
         // Drop them outside the lock, because that releases their memory and disk space.
-        drop(gone);
+        if let Some(line) = gone {
+            record_exit(queue, ParkExit::PublisherGone, &line.parked);
+        }
+    }
+
+    /// Discards all parked messages because the node stops.
+    pub(crate) fn discard_at_stop(&self, queue: &Queue) {
+        if self.is_unrestricted() {
+            return;
+        }
+        let gone = self.state().wait_list.take_heads(|_| true);
+        record_exit(queue, ParkExit::Stop, &gone);
     }
 
     /// Releases all channels because the queue is deleted. Its parked messages will never be
@@ -635,6 +654,8 @@ impl AdmissionControl {
             }
             lines
         };
+        let parked = lines.iter().flat_map(|line| &line.parked);
+        record_exit(queue, ParkExit::QueueDeleted, parked);
         lines
             .into_channels()
             .map(|line| line.parked.into())
@@ -666,6 +687,7 @@ impl AdmissionControl {
         } else if can_publish {
             state.take_round_robin(context, queue, now, &mut released);
         }
+        record_exit(queue, ParkExit::Enqueued, &released.messages);
         state.releasing = !released.messages.is_empty();
         if released.messages.is_empty() {
             self.release_idle(context, queue, &mut state);
@@ -711,6 +733,7 @@ impl AdmissionControl {
             context.page_out(queue, keep_bytes);
         }
         let (overdue, late) = state.take_overdue(context, queue.id, now);
+        record_exit(queue, ParkExit::HoldTimeout, &overdue);
         for channel in &late {
             // This resumes a client that obeys `channel.flow`, before its publishes are refused.
             channel.time_out_hold(&context.flow, queue.id);

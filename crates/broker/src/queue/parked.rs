@@ -4,8 +4,8 @@
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
-use broker_core::Timestamp;
 use broker_core::flow::ParkLocation;
+use broker_core::{Refusal, Timestamp};
 use bytes::Bytes;
 
 use super::admission::Load;
@@ -88,6 +88,11 @@ impl ParkedMessage {
                 Ok(bytes) => Some(bytes),
                 Err(error) => {
                     tracing::error!(%error, "failed to read a blocked publisher's message from disk");
+                    let publishes = &self.channel.plain_publishes;
+                    if publishes.has_pending() {
+                        let what = "failed to read a parked message from disk".into();
+                        publishes.record_loss(|| Refusal::Broken { what });
+                    }
                     None
                 }
             },

@@ -20,6 +20,7 @@ mod publish_cache;
 mod publish_counts;
 mod reserve;
 mod settle;
+mod store_wait;
 mod topology;
 mod transaction;
 mod transaction_buffer;
@@ -261,7 +262,8 @@ impl Channel {
         node.wait_for_settlements(&self.last_settles).await;
     }
 
-    /// Closes the channel: cancels its consumers and requeues its unacked deliveries.
+    /// Closes the channel: cancels its consumers and requeues its unacked deliveries. It does not
+    /// wait for its publishes; [`Channel::store_wait`] does.
     pub async fn close(mut self) {
         self.end_turn();
         self.watch_close();

@@ -157,10 +157,9 @@ impl Channel {
                     .publish_batch(&node.write_backlog, encoded, parts);
                 continue;
             }
-            let completions = runs.into_iter().map(|run| Completion::Channel {
-                channel: channel.clone(),
-                first_seq: first.map(|first| first + u64::from(run.start)),
-                count: run.end - run.start,
+            let completions = runs.into_iter().map(|run| {
+                let first_seq = first.map(|first| first + u64::from(run.start));
+                Completion::publishes(channel, first_seq, run.end - run.start)
             });
             node.groups
                 .publish_batch(&node.write_backlog, encoded, completions);

@@ -92,8 +92,19 @@ impl Channel {
             };
             match queue.admission.park(node, &queue, channel, parked) {
                 None => node.release_parked(&queue),
-                Some(parked) => complete_for_deleted_queue(node, vec![parked]),
+                Some(parked) => self.complete_unparked(parked),
             }
+        }
+    }
+
+    /// Completes a message that was not parked because its queue was deleted or the broker is
+    /// closing the channel. In the second case it must not count as stored.
+    fn complete_unparked(&self, parked: ParkedPublish) {
+        let is_closed = self.state.flow.lock().is_closed;
+        if !is_closed {
+            complete_for_deleted_queue(&self.node, vec![parked]);
+        } else if let ParkedContent::Message { completion, .. } = parked.content {
+            self.complete_as_rejected(completion);
         }
     }
 

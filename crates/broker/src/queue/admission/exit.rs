@@ -1,0 +1,58 @@
+//! The ways in which parked messages leave a queue's wait list. All go through [`record_exit`].
+
+use broker_core::Refusal;
+
+use crate::client::channel_block::held_too_long;
+use crate::queue::Queue;
+use crate::queue::parked::{ParkedContent, ParkedPublish};
+
+/// Why a message is no longer parked for a queue.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum ParkExit {
+    /// The queue has admitted it.
+    Enqueued,
+    /// It has waited until the hold timeout.
+    HoldTimeout,
+    /// Its channel has closed, and either used confirms or was closed by the broker.
+    PublisherGone,
+    /// The queue was deleted.
+    QueueDeleted,
+    /// The node stops.
+    Stop,
+}
+
+/// Records that these messages are no longer parked for the queue. Waiting commits are skipped,
+/// because their messages were never parked. Call it before their outcomes are reported. The
+/// admission lock may be held.
+pub(super) fn record_exit<'a>(
+    queue: &Queue,
+    exit: ParkExit,
+    parked: impl IntoIterator<Item = &'a ParkedPublish>,
+) {
+    let mut messages: u64 = 0;
+    for parked in parked {
+        let ParkedContent::Message { completion, .. } = &parked.content else {
+            continue;
+        };
+        messages += 1;
+        let Some(channel) = completion.plain_publisher() else {
+            continue;
+        };
+        let publishes = &channel.plain_publishes;
+        match exit {
+            ParkExit::Enqueued | ParkExit::QueueDeleted => {}
+            ParkExit::HoldTimeout | ParkExit::PublisherGone => {
+                publishes.record_loss(|| held_too_long(&queue.vhost, &queue.name));
+            }
+            ParkExit::Stop => publishes.record_loss(|| Refusal::Shutdown),
+        }
+    }
+    if exit == ParkExit::Stop && messages > 0 {
+        tracing::warn!(
+            vhost = %queue.vhost,
+            queue = %queue.name,
+            messages,
+            "dropped parked messages at shutdown; their publishers got no confirm or close-ok and must publish them again"
+        );
+    }
+}
