@@ -2,6 +2,8 @@
 
 use std::cell::Cell;
 
+use integration_tests::connection::Scope;
+use integration_tests::request::channel_close;
 use integration_tests::{
     Close, ConsumerSpec, ExchangeSpec, Method, Publication, QueueSpec, expect_soon,
 };
@@ -79,6 +81,43 @@ fn a_message_that_waits_for_one_queue_reaches_another_on_its_own_node() {
     }
     home.consume(&ConsumerSpec::of("elsewhere"));
     assert_eq!(home.expect_texts(3), ["a", "b", "c"]);
+}
+
+#[test]
+fn a_close_waits_for_a_full_queue_that_another_node_leads() {
+    let trio = Trio::start();
+    let home = trio.channel(1);
+    home.declare(&QueueSpec::durable("classic").argument("x-capacity-messages", 1));
+    home.declare(&QueueSpec::quorum("quorum").argument("x-capacity-messages", 1));
+    for (queue, node) in [
+        ("classic", 2),
+        ("quorum", others(trio.leader("quorum", 1))[0]),
+    ] {
+        let publisher = trio.channel(node);
+        for text in ["a", "b", "c", "d"] {
+            publisher.put(queue, text);
+        }
+        publisher.sync();
+        publisher.send(&channel_close());
+        publisher.connection().expect_quiet();
+        home.consume(&ConsumerSpec::of(queue).no_ack());
+        publisher.wait_for(&["channel.close-ok"]);
+        assert_eq!(home.expect_texts(4), ["a", "b", "c", "d"], "{queue}");
+    }
+}
+
+#[test]
+fn a_close_fails_if_the_node_of_a_queue_was_lost_with_a_message() {
+    let mut trio = Trio::start();
+    trio.channel(1).declare(&QueueSpec::durable("classic"));
+    let publisher = trio.channel(2);
+    publisher.put("classic", "stored");
+    trio.channel(1).expect_ready("classic", 1);
+    trio.kill(1);
+    publisher.put("classic", "lost");
+    let close = publisher.refused(&channel_close());
+    assert_eq!((close.scope, close.code), (Scope::Connection, 541));
+    assert!(close.text.contains("may not be stored"), "{close:?}");
 }
 
 #[test]

@@ -114,7 +114,7 @@ fn an_ack_counts_though_the_leader_is_back_before_it_knows_the_queue() {
 fn an_ack_counts_though_the_leader_has_given_the_message_to_another_meanwhile() {
     let trio = Trio::start();
     let (leader, consumer) = consume(&trio, &QueueSpec::quorum("q"));
-    consumer.put("q", "m");
+    consumer.put_all("q", ["m"]);
     let held = consumer.expect_delivery();
     let (away, other) = (trio.node(others(leader)[0]), trio.channel(leader));
     away.pause();

@@ -2,6 +2,7 @@
 //! stays bounded whatever they ignore, and that a crash keeps what was confirmed and nothing else.
 
 mod bounded;
+mod close;
 mod crash;
 mod disk_limits;
 mod hostile_memory;

@@ -87,6 +87,18 @@ async fn connection_closes_that_cross_are_both_answered() {
 }
 
 #[tokio::test]
+async fn a_crossing_close_gets_no_close_ok_after_a_discarded_publish() {
+    let world = TestBroker::new().await;
+    let mut client = world.open_channel().await;
+    client.declare(1, "q").await;
+    world.shutdown.cancel();
+    assert_eq!(client.closed().await.code, 320);
+    client.publish(1, "q", b"discarded").await;
+    client.send_method(0, connection_close()).await;
+    assert_eq!(client.receive().await, Received::End);
+}
+
+#[tokio::test]
 async fn after_a_broken_frame_nothing_more_is_read() {
     let world = TestBroker::new().await;
     let mut client = world.open_channel().await;

@@ -1,5 +1,6 @@
 //! Flow control without a socket: who is held by an overfull queue, who is not, and how it ends.
 
+mod close;
 mod commits;
 mod disk_limits;
 mod ends;
