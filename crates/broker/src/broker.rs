@@ -381,6 +381,7 @@ impl Broker {
     /// # Errors
     /// The last write or sync failed.
     pub async fn shutdown(&self) -> Result<(), OpenError> {
+        self.node.discard_parked_at_stop();
         self.node.publish_events(usize::MAX);
         let streams = self.node.all_streams().into_iter();
         let streams = Vec::from_iter(streams.map(|(queue, _)| queue));

@@ -431,7 +431,7 @@ impl GroupLogs {
         channel: &Arc<ChannelState>,
     ) {
         channel.connection.submit(1);
-        self.stage_barrier(group, backlog, Completion::publish(channel, None, None));
+        self.stage_barrier(group, backlog, Completion::barrier(channel));
     }
 
     /// Stages the buffered commands, followed by a barrier whose outcome is reported to `origin`.

@@ -176,7 +176,7 @@ impl Engine {
                 engine
                     .groups
                     .retry_abandoned(number, &batch.payload, &batch.contexts);
-                complete::report_outcomes(&engine, &batch.contexts, |_| PublishOutcome::Rejected);
+                complete::report_lost(&engine, &batch.contexts);
             }
         })
     }
@@ -318,7 +318,7 @@ impl Engine {
             ?why,
             "rejected pending publishes: the replica group did not confirm their commit"
         );
-        complete::report_outcomes(self, origins, |_| PublishOutcome::Rejected);
+        complete::report_lost(self, origins);
     }
 
     /// Keeps a batch for a queue that is not declared yet. In a cluster, a declaration comes

@@ -308,7 +308,7 @@ impl Replication {
         for sent in lost {
             self.write_backlog.remove(message_bytes(&sent.payload));
             self.on_remote_batch_completed(&sent.payload);
-            complete::report_outcomes(self, &sent.completions, |_| PublishOutcome::Rejected);
+            complete::report_lost(self, &sent.completions);
             sent.group.on_batch_completed();
         }
     }
