@@ -35,6 +35,22 @@ pub struct FileParameter {
 }
 
 impl FileParameter {
+    /// Returns the stored parameters of a component that this node deletes if its configuration
+    /// lacks them.
+    pub fn stored(broker: &Broker, component: &'static str) -> Vec<Self> {
+        let (_, others) = nodes(broker);
+        let metadata = broker.metadata();
+        let all = metadata.vhosts().flat_map(|vhost| vhost.parameters());
+        all.filter(|stored| &*stored.component == component && is_own(&stored.author, &others))
+            .map(|stored| Self {
+                component,
+                vhost: stored.vhost.clone(),
+                name: stored.name.to_string(),
+                value: stored.value.clone(),
+            })
+            .collect()
+    }
+
     /// Validates its keys.
     ///
     /// # Errors
@@ -84,8 +100,8 @@ pub(crate) async fn keep_stored(
     }
 }
 
-/// Applies the changes that are due. Returns whether all were accepted.
-pub(crate) async fn store(broker: &Broker, parameters: &[FileParameter], is_new: bool) -> bool {
+/// Returns this node and the other nodes of the cluster.
+fn nodes(broker: &Broker) -> (NodeId, Vec<u64>) {
     let this_node = NodeId(broker.cluster_node().unwrap_or(0));
     let mut others: Vec<u64> = broker
         .cluster_nodes()
@@ -93,6 +109,17 @@ pub(crate) async fn store(broker: &Broker, parameters: &[FileParameter], is_new:
         .map(|view| view.node)
         .collect();
     others.retain(|node| *node != this_node.0);
+    (this_node, others)
+}
+
+/// Returns whether the author is the configuration of this node, or of a node that has left.
+fn is_own(author: &ParameterAuthor, other_nodes: &[u64]) -> bool {
+    matches!(author, ParameterAuthor::File(node) if !other_nodes.contains(&node.0))
+}
+
+/// Applies the changes that are due. Returns whether all were accepted.
+pub(crate) async fn store(broker: &Broker, parameters: &[FileParameter], is_new: bool) -> bool {
+    let (this_node, others) = nodes(broker);
     let due = changes(&broker.metadata(), parameters, this_node, &others, is_new);
     let mut is_stored = true;
     for change in &due {
@@ -133,14 +160,12 @@ fn changes(
         }
     }
     for stored in metadata.vhosts().flat_map(|vhost| vhost.parameters()) {
-        let is_own =
-            matches!(stored.author, ParameterAuthor::File(node) if !other_nodes.contains(&node.0));
         let is_it = |own: &FileParameter| {
             *own.component == *stored.component
                 && own.vhost == stored.vhost
                 && *own.name == *stored.name
         };
-        if is_new && is_own && !parameters.iter().any(is_it) {
+        if is_new && is_own(&stored.author, other_nodes) && !parameters.iter().any(is_it) {
             changes.push(MetadataChange::ClearParameter {
                 component: stored.component.clone(),
                 vhost: stored.vhost.clone(),

@@ -70,6 +70,12 @@ impl Links {
         }
     }
 
+    /// Returns whether the configuration has a parameter of this component.
+    pub fn has_file_parameters(&self, component: &str) -> bool {
+        let parameters = self.file_parameters.borrow();
+        parameters.iter().any(|own| own.component == component)
+    }
+
     /// Waits until the statuses reflect the metadata changes that this node has applied so far.
     pub async fn caught_up(&self) {
         let current = *self.node.broker.watch_metadata().borrow();

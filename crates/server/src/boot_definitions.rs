@@ -23,6 +23,8 @@ use crate::wiring;
 // rabbitmq: definitions, skip_if_unchanged
 const HASH_PARAMETER: &str = "imported_definition_hash_value";
 
+const DEFINES_NOTHING: &str = "the file is empty or defines nothing; check how it is generated";
+
 /// Why the definitions cannot be imported.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum DefinitionsError {
@@ -41,16 +43,25 @@ pub(crate) enum DefinitionsError {
 
 /// Imports a file, or the files of a directory in name order. With `skip_if_unchanged`, does
 /// nothing if the same content was imported last time. Returns whether an import took place.
+/// If any file would be refused, none is imported.
 pub(crate) async fn import(
     broker: &Broker,
     path: &Path,
     skip_if_unchanged: bool,
 ) -> Result<bool, DefinitionsError> {
     let (files, hash) = read(path)?;
+    for (file, _) in files.iter().filter(|(_, found)| defines_nothing(found)) {
+        tracing::warn!(file = %file.display(), "definitions import: {DEFINES_NOTHING}");
+    }
+    if files.iter().all(|(_, found)| defines_nothing(found)) {
+        // The stored hash stays, so that a restored file still counts as imported.
+        return Ok(false);
+    }
     if skip_if_unchanged && stored_hash(broker).as_deref() == Some(hash.as_str()) {
         tracing::info!(file = %path.display(), "skipped the definitions import: unchanged since the last import");
         return Ok(false);
     }
+    let files = checked(broker, path, files).await?;
     for (file, definitions) in &files {
         tracing::info!(file = %file.display(), "importing definitions");
         let plan = definitions.plan(&broker.metadata());
@@ -68,6 +79,43 @@ pub(crate) async fn import(
     Ok(true)
 }
 
+fn defines_nothing(definitions: &Definitions) -> bool {
+    *definitions == Definitions::default()
+}
+
+/// Returns the files if a copy of the broker's metadata accepts all of them.
+async fn checked(
+    broker: &Broker,
+    path: &Path,
+    files: Vec<(PathBuf, Definitions)>,
+) -> Result<Vec<(PathBuf, Definitions)>, DefinitionsError> {
+    let broker = broker.clone();
+    let checking = tokio::task::spawn_blocking(move || {
+        let metadata = broker.metadata().clone();
+        simulate(DryRun::new(metadata, false), &files).map(|_| files)
+    });
+    checking
+        .await
+        .map_err(|error| refused(path, error.to_string()))?
+}
+
+/// Imports the files in memory. Returns warnings.
+fn simulate(
+    mut dry_run: DryRun,
+    files: &[(PathBuf, Definitions)],
+) -> Result<Vec<String>, DefinitionsError> {
+    for (file, definitions) in files {
+        if defines_nothing(definitions) {
+            let warning = format!("{}: {DEFINES_NOTHING}", file.display());
+            dry_run.warnings.push(warning);
+        }
+        dry_run
+            .import(definitions)
+            .map_err(|why| refused(file, why))?;
+    }
+    Ok(dry_run.warnings)
+}
+
 fn refused(path: &Path, why: String) -> DefinitionsError {
     DefinitionsError::Refused {
         path: path.display().to_string(),
@@ -80,13 +128,7 @@ pub(crate) fn check(path: &Path, settings: &Settings) -> Result<Vec<String>, Def
     // The stored metadata is not read: a running broker may be writing it.
     let has_data = settings.node.data_dir.join("journal").exists();
     let metadata = Metadata::new(wiring::defaults(settings));
-    let mut dry_run = DryRun::new(metadata, has_data);
-    for (file, definitions) in &read(path)?.0 {
-        dry_run
-            .import(definitions)
-            .map_err(|why| refused(file, why))?;
-    }
-    Ok(dry_run.warnings)
+    simulate(DryRun::new(metadata, has_data), &read(path)?.0)
 }
 
 /// Returns the definitions of each file with its path, and one hash over all files.

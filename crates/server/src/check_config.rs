@@ -4,7 +4,7 @@
 use std::fmt::Write as _;
 use std::io::{Write as _, stdout};
 
-use settings::{ChangedKey, Explanation, LoadedSettings, Sources};
+use settings::{BlankFile, ChangedKey, Explanation, FileKind, LoadedSettings, Sources};
 
 use crate::failure::Failure;
 use crate::{boot_definitions, config_warnings, wiring};
@@ -25,6 +25,9 @@ pub(crate) fn configuration(sources: &Sources) -> Result<(), Failure> {
         for file in &files.files {
             line(&mut told, format_args!("  {}", file.display()));
         }
+        for blank in &files.blank_files {
+            line(&mut told, format_args!("  warning: {blank}"));
+        }
         let change = broker_core::MetadataChange::ReplaceFilePolicies {
             policies: files.policies,
             defaults: files.defaults,
@@ -35,8 +38,15 @@ pub(crate) fn configuration(sources: &Sources) -> Result<(), Failure> {
     }
     for (kind, path) in crate::links::files(settings) {
         let entries = crate::links::read_file(kind, path).map_err(Failure::LinkFile)?;
-        let (key, count, path) = (kind.key(), entries.len(), path.display());
-        line(&mut told, format_args!("{key}: {count} in {path}"));
+        let (key, count) = (kind.key(), entries.as_ref().map_or(0, Vec::len));
+        line(
+            &mut told,
+            format_args!("{key}: {count} in {}", path.display()),
+        );
+        if entries.is_none() {
+            let blank = BlankFile::new(path, FileKind::Links(kind));
+            line(&mut told, format_args!("  warning: {blank}"));
+        }
     }
     if let Some(path) = &settings.definitions.path {
         let warnings = boot_definitions::check(path, settings)?;

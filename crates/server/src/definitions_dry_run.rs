@@ -2,7 +2,7 @@
 
 use broker_core::definitions::{Definitions, ImportPlan, ImportProgress};
 use broker_core::metadata::VhostRecord;
-use broker_core::{Metadata, MetadataChange, Refusal, value_checks};
+use broker_core::{Metadata, MetadataChange, Refusal};
 
 use crate::config_warnings;
 
@@ -31,14 +31,9 @@ impl DryRun {
         let plan = self.plan(definitions)?;
         let mut progress = ImportProgress::new(plan.report);
         for change in &plan.changes {
-            let Some(pending) = progress.begin(change, &self.metadata) else {
-                continue;
-            };
             self.warn_if_invalid_link(change);
             self.warnings.extend(config_warnings::of_change(change));
-            let applied =
-                value_checks::check_change(change).and_then(|()| self.metadata.apply(change));
-            let Err(error) = progress.finish(pending, applied, &self.metadata) else {
+            let Err(error) = progress.simulate(change, &mut self.metadata) else {
                 continue;
             };
             if !(self.has_unknown_objects && is_missing_object(&error.refusal)) {

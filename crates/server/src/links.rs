@@ -4,7 +4,7 @@ use std::path::Path;
 
 use bridge::{FileParameter, Links, LinksOptions};
 use broker::Broker;
-use settings::{DeclaredLink, Fingerprint, LinkFile, Settings, SettingsError};
+use settings::{BlankFile, DeclaredLink, FileKind, Fingerprint, LinkFile, Settings, SettingsError};
 
 use crate::wiring;
 
@@ -17,12 +17,27 @@ pub(crate) fn files(settings: &Settings) -> impl Iterator<Item = (LinkFile, &Pat
         .filter_map(|(kind, path)| Some((kind, path?)))
 }
 
-/// Returns the validated entries of one file.
-pub(crate) fn read_file(kind: LinkFile, path: &Path) -> Result<Vec<FileParameter>, SettingsError> {
-    let component = match kind {
+/// The validated contents of the configured files.
+#[derive(Default)]
+pub(crate) struct LinkFiles {
+    pub(crate) parameters: Vec<FileParameter>,
+    /// The components whose parameters are unknown, each with the blank file that is the cause.
+    pub(crate) blank: Vec<(&'static str, BlankFile)>,
+}
+
+fn component_of(kind: LinkFile) -> &'static str {
+    match kind {
         LinkFile::Shovels => "shovel",
         LinkFile::Upstreams => "federation-upstream",
-    };
+    }
+}
+
+/// Returns the validated entries of one file, or `None` if it is blank.
+pub(crate) fn read_file(
+    kind: LinkFile,
+    path: &Path,
+) -> Result<Option<Vec<FileParameter>>, SettingsError> {
+    let component = component_of(kind);
     let convert = |DeclaredLink { vhost, name, value }| FileParameter {
         component,
         vhost,
@@ -33,16 +48,34 @@ pub(crate) fn read_file(kind: LinkFile, path: &Path) -> Result<Vec<FileParameter
         let invalid = convert(link.clone()).check().err();
         invalid.map(|invalid| invalid.faults).unwrap_or_default()
     })?;
-    Ok(declared.into_iter().map(convert).collect())
+    Ok(declared.map(|links| links.into_iter().map(convert).collect()))
 }
 
-/// Returns the validated entries of all configured files.
-pub(crate) fn read_link_files(settings: &Settings) -> Result<Vec<FileParameter>, SettingsError> {
-    let mut parameters = Vec::new();
-    for (kind, path) in files(settings) {
-        parameters.extend(read_file(kind, path)?);
+/// Reads all configured files. Where none is configured, a file in `blank_configuration` may have
+/// lost the path.
+pub(crate) fn read_link_files(
+    settings: &Settings,
+    blank_configuration: &[BlankFile],
+) -> Result<LinkFiles, SettingsError> {
+    let mut read = LinkFiles::default();
+    for kind in [LinkFile::Shovels, LinkFile::Upstreams] {
+        let blank = match files(settings).find(|(found, _)| *found == kind) {
+            Some((_, path)) => match read_file(kind, path)? {
+                Some(parameters) => {
+                    read.parameters.extend(parameters);
+                    None
+                }
+                None => Some(BlankFile::new(path, FileKind::Links(kind))),
+            },
+            None => blank_configuration
+                .iter()
+                .find(|file| file.kind == FileKind::Configuration)
+                .cloned(),
+        };
+        read.blank
+            .extend(blank.map(|file| (component_of(kind), file)));
     }
-    Ok(parameters)
+    Ok(read)
 }
 
 /// Returns the fingerprint by which a change of the files is detected.
@@ -50,12 +83,13 @@ pub(crate) fn link_files_fingerprint(settings: &Settings) -> Fingerprint {
     Fingerprint::of_files(files(settings).map(|(_, path)| path))
 }
 
-/// Starts the links. They are clients, so the policies must be in effect by now.
-pub(crate) async fn start(
-    settings: &Settings,
-    broker: &Broker,
-    parameters: Vec<FileParameter>,
-) -> Links {
+/// Starts the links. They are clients, so the policies must be in effect by now. The stored links
+/// of a blank file are kept.
+pub(crate) async fn start(settings: &Settings, broker: &Broker, read: LinkFiles) -> Links {
+    let mut parameters = read.parameters;
+    for (component, _) in read.blank {
+        parameters.extend(FileParameter::stored(broker, component));
+    }
     let amqp = wiring::amqp_options(settings);
     let options = LinksOptions {
         cluster_name: amqp.identity.cluster_name,

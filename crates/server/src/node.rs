@@ -63,7 +63,8 @@ pub(crate) async fn run(
     let mut signals = Signals::install().map_err(Failure::Signals)?;
     log_settings(&loaded);
     let settings = &loaded.settings;
-    let link_parameters = links::read_link_files(settings).map_err(Failure::LinkFile)?;
+    let link_parameters =
+        links::read_link_files(settings, &loaded.blank_files).map_err(Failure::LinkFile)?;
     let broker = tokio::select! {
         opened = open_with_progress(settings, forget_others) => opened?,
         // Recovery can take long. Interrupting it is safe, because it changes no confirmed data.

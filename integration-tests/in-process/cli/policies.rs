@@ -96,3 +96,12 @@ fn what_the_file_does_not_hold_goes_only_when_pruned_and_only_where_the_file_spe
     let left = stage.run("list policies -o csv --columns vhost,name").ok();
     assert_eq!(left, "vhost,name\n/,limit\nother,old\n");
 }
+
+#[test]
+fn an_empty_file_prunes_nothing() {
+    let stage = Stage::set();
+    fs::write(stage.folder().join("p.yaml"), "").expect("written");
+    let ran = stage.run("policy apply p.yaml --prune");
+    let error = ran.fails_with(65);
+    assert!(error.contains("`vhosts: {}`"), "{error}");
+}

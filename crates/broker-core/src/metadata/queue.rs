@@ -252,7 +252,7 @@ impl Metadata {
                 vhost: vhost.clone(),
             });
         }
-        // rabbitmq: a stream ignores if-unused and if-empty
+        // The conditions of a stream are checked before its deletion is proposed.
         if record.kind == QueueKind::Stream {
             return Ok(Some(record.clone()));
         }

@@ -286,7 +286,7 @@ fn a_delayed_exchange_holds_what_asks_for_it() {
         route d k x-delay=0 => q
         route d k x-delay=-5000 => q
         route d k x-delay=4294967295l => delay d 4294967295
-        route d k x-delay=4294967296l => q
+        route d k x-delay=4294967296l => delay d 4294967296
         route d k x-delay=soon => q
         route f k x-delay=7 => lost delay d 7
         ",

@@ -40,10 +40,12 @@ impl Attributes {
 
     pub(crate) fn unpack(packed: u64) -> Self {
         let expiry = packed & EXPIRY_MASK;
+        // The highest value stands for every later time too, so the message must not expire then.
+        let expires = expiry != 0 && expiry != EXPIRY_MASK;
         let priority = (packed >> 40) as u8;
         let head = (packed >> 48) as u16;
         Self {
-            expires_at: (expiry != 0).then(|| broker_core::Timestamp(EPOCH_2020_MS + expiry)),
+            expires_at: expires.then(|| broker_core::Timestamp(EPOCH_2020_MS + expiry)),
             priority: priority.checked_sub(1),
             uncounted_bytes: (head != u16::MAX).then_some(head),
         }
@@ -60,6 +62,16 @@ mod tests {
     use broker_core::Timestamp;
 
     use super::*;
+
+    #[test]
+    fn a_time_beyond_the_format_does_not_come_back_earlier() {
+        let attributes = Attributes {
+            expires_at: Some(Timestamp(EPOCH_2020_MS + (1 << 41))),
+            priority: None,
+            uncounted_bytes: None,
+        };
+        assert_eq!(Attributes::unpack(attributes.pack()).expires_at, None);
+    }
 
     #[test]
     fn attributes_come_back_as_they_went() {

@@ -222,8 +222,13 @@ impl Node {
         queue: &Queue,
         mut deletion: QueueDeletion,
     ) -> Result<u64, Refusal> {
-        // rabbitmq: a stream ignores the conditions, and reports no messages
+        // rabbitmq: a stream reports no messages
         if queue.stream.is_some() {
+            self.check_stream_deletion(queue, &deletion).await?;
+            if self.queue(queue.id).is_none() {
+                // The stream is already deleted, and its name may now belong to another queue.
+                return Ok(0);
+            }
             return self
                 .apply(&MetadataChange::DeleteQueue(deletion))
                 .await

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use broker_core::metadata::QueueDeletion;
 use broker_core::{Refusal, Timestamp};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
@@ -19,6 +20,9 @@ const NAMED_OFFSETS_WAIT_MAX: Duration = Duration::from_secs(3);
 
 /// The delay before named offsets are logged again for a caller that waits.
 const NAMED_OFFSETS_RETRY_DELAY: Duration = Duration::from_millis(50);
+
+/// Within this time, every node reports a change of a stream's consumers. Nodes report each second.
+const CONSUMER_REPORT_WAIT: Duration = Duration::from_millis(1_500);
 
 pub(super) fn stream_of(queue: &Queue) -> Result<&Arc<Stream>, Refusal> {
     queue.stream.as_ref().ok_or_else(|| Refusal::QueueNotFound {
@@ -63,6 +67,37 @@ impl Node {
         let mut bounds = at_leader.unwrap_or_else(|| stream.bounds(time, name));
         bounds.named_offset = bounds.named_offset.max(pending);
         Ok(bounds)
+    }
+
+    /// Checks the `if-unused` and `if-empty` conditions of a stream's deletion. This happens before
+    /// the change is proposed, because logs hold deletions whose conditions were ignored.
+    pub(super) async fn check_stream_deletion(
+        &self,
+        queue: &Queue,
+        deletion: &QueueDeletion,
+    ) -> Result<(), Refusal> {
+        if deletion.if_unused {
+            if !self.other_nodes().is_empty() {
+                sleep(CONSUMER_REPORT_WAIT).await;
+            }
+            let (_, consumers) = queue.declare_ok_counts();
+            if consumers > 0 {
+                return Err(Refusal::QueueInUse {
+                    queue: queue.name.clone(),
+                    vhost: queue.vhost.clone(),
+                });
+            }
+        }
+        if deletion.if_empty {
+            let bounds = self.stream_bounds(queue, Timestamp(0), None).await?;
+            if bounds.first_offset < bounds.next_offset {
+                return Err(Refusal::QueueNotEmpty {
+                    queue: queue.name.clone(),
+                    vhost: queue.vhost.clone(),
+                });
+            }
+        }
+        Ok(())
     }
 
     /// Reads this node's replica, or that of another node where this one has lost the message.

@@ -68,6 +68,8 @@ struct DesiredPolicies {
     /// The normalized policies, for comparing with the broker's.
     by_key: BTreeMap<PolicyId, Value>,
     vhosts: BTreeSet<String>,
+    /// A message for each file that states nothing.
+    blank_files: Vec<String>,
 }
 
 /// Identifies a policy by its API collection, vhost and name.
@@ -102,11 +104,12 @@ fn read(file: &Path) -> Result<DesiredPolicies> {
     Ok(DesiredPolicies::new(
         serde_json::to_value(files.policies)?,
         serde_json::to_value(files.defaults)?,
+        files.blank_files.iter().map(ToString::to_string).collect(),
     ))
 }
 
 impl DesiredPolicies {
-    fn new(policies: Value, defaults: Value) -> Self {
+    fn new(policies: Value, defaults: Value, blank_files: Vec<String>) -> Self {
         let items = |list: &Value| list.as_array().cloned().unwrap_or_default();
         let by_key: BTreeMap<PolicyId, Value> = items(&policies)
             .iter()
@@ -132,6 +135,7 @@ impl DesiredPolicies {
             policies,
             defaults,
             by_key,
+            blank_files,
         }
     }
 
@@ -356,6 +360,10 @@ fn drift(context: &CommandContext, file: &Path) -> Result<()> {
 
 fn apply(context: &CommandContext, file: &Path, prune: bool) -> Result<()> {
     let wanted = read(file)?;
+    if prune && !wanted.blank_files.is_empty() {
+        let what = format!("cannot prune policies with {}", file.display());
+        return Err(Failure::new(EX_DATAERR, what).why_each(wanted.blank_files));
+    }
     if wanted
         .defaults
         .as_array()

@@ -220,3 +220,30 @@ async fn an_import_records_its_user_and_is_not_stopped_by_that_users_queue_limit
     let names: Vec<_> = own.map(|queue| queue["name"].clone()).collect();
     assert_eq!(names, ["a", "b"]);
 }
+
+#[tokio::test]
+async fn a_refused_import_changes_nothing() {
+    let stage = Stage::set().await;
+    let admin = stage.admin();
+    let limit = admin.put("/api/vhost-limits/%2F/max-queues", json!({"value": 2}));
+    limit.await.expect_status(204);
+    let before = admin.get("/api/definitions").await.json();
+    let queue = |name: &str| json!({"vhost": "/", "name": name, "durable": true});
+    let other_a = json!({"vhost": "/", "name": "a", "arguments": {"x-max-length": 1}});
+    let binding = json!({"vhost": "/", "source": "x", "destination": "none",
+                         "destination_type": "queue"});
+    let shovel = json!({"vhost": "/", "component": "shovel", "name": "s", "value": {}});
+    for (section, elements) in [
+        ("queues", json!([queue("a"), queue("b"), queue("c")])),
+        ("queues", json!([queue("a"), other_a])),
+        ("bindings", json!([binding])),
+        ("parameters", json!([shovel])),
+    ] {
+        let mut body = json!({"exchanges": [{"vhost": "/", "name": "x", "type": "direct"}]});
+        body[section] = elements;
+        for path in ["/api/definitions", "/api/definitions/%2F"] {
+            admin.post(path, body.clone()).await.expect_status(400);
+            assert_eq!(admin.get("/api/definitions").await.json(), before, "{body}");
+        }
+    }
+}

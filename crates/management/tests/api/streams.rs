@@ -120,3 +120,20 @@ async fn a_new_max_age_of_zero_is_refused_in_a_policy_and_in_an_import() {
     refused.expect_status(400);
     admin.get("/api/policies/%2F/p").await.expect_status(404);
 }
+
+#[tokio::test]
+async fn a_stream_is_deleted_only_if_the_conditions_hold() {
+    let stage = Stage::set().await;
+    let admin = stage.admin();
+    fill(&admin).await;
+    let (if_empty, if_unused) = (
+        format!("{STREAM}?if-empty=true"),
+        format!("{STREAM}?if-unused=true"),
+    );
+    admin.delete(&if_empty).await.expect_status(400);
+    assert_eq!(peek(&admin, "count=9").await.len(), 5);
+    admin.delete(&if_unused).await.expect_status(204);
+    let body = json!({"durable": true, "arguments": {"x-queue-type": "stream"}});
+    admin.put(STREAM, body).await.expect_status(201);
+    admin.delete(&if_empty).await.expect_status(204);
+}
