@@ -45,6 +45,8 @@ mod soak;
 mod streams;
 mod tenants;
 mod unacked;
+mod upgrade;
+mod versions;
 mod vhost_defaults;
 mod via_follower;
 

@@ -1,0 +1,311 @@
+//! A rolling upgrade from the previous release under load, by the steps of `docs/upgrading.md`.
+//! `integration-tests/upgrade/run` builds that release and runs the test.
+
+use std::collections::BTreeSet;
+use std::env;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use integration_tests::http::Http;
+use integration_tests::ports::free_addresses;
+use integration_tests::programs::built;
+use integration_tests::stream::{reader, start_reading, stream};
+use integration_tests::{
+    BrokerProcess, Channel, Connection, Properties, Publication, QueueSpec, expect_after,
+    expect_soon,
+};
+use serde_json::json;
+use tempfile::TempDir;
+
+use crate::clients::{Clients, LINES, line};
+use crate::history::{History, What};
+use crate::invariants::{confirmed_is_not_lost, order_is_kept};
+use crate::local_cluster::{NODES, others};
+
+const PREVIOUS_BINARY: &str = "SLUICEMQ_TEST_PREVIOUS_BINARY";
+const PREVIOUS_VERSION: &str = "0.2.0";
+const VERSION: &str = env!("CARGO_PKG_VERSION");
+const ALL: [u64; 3] = [1, 2, 3];
+/// The time for the cluster to recover from a restart. The previous release is not optimised.
+const RECOVERY: Duration = Duration::from_secs(60);
+/// Runs the program at `$0` as long as it exists, and afterwards the broker under test, `$1`.
+const LAUNCHER: &str = r#"if [ -e "$0" ]; then shift; exec "$0" "$@"; fi; exec "$@""#;
+
+/// A node that runs the previous release until its binary is replaced.
+struct Node {
+    process: BrokerProcess,
+    /// Holds a link to the previous release; `None` once the binary has been replaced.
+    previous: Option<TempDir>,
+}
+
+impl Node {
+    fn start(previous_binary: &Path, settings: &[String]) -> Node {
+        let previous = tempfile::tempdir().expect("A temporary directory.");
+        let link = previous.path().join("sluicemq");
+        std::os::unix::fs::symlink(previous_binary, &link).expect("A link can be made.");
+        let launcher = ["sh", "-c", LAUNCHER, link.to_str().expect("UTF-8.")];
+        let settings = Vec::from_iter(settings.iter().map(String::as_str));
+        Node {
+            process: BrokerProcess::start_by(&launcher, &settings, &[]),
+            previous: Some(previous),
+        }
+    }
+
+    fn channel(&self) -> Channel {
+        Connection::open(self.process.address()).channel(1)
+    }
+
+    fn http(&self) -> Http {
+        Http::new(self.process.management().expect("It is served."))
+    }
+
+    /// Runs `sluicectl` against this node until it succeeds, and returns its output.
+    #[track_caller]
+    fn sluicectl(&self, command: &str) -> String {
+        let program = match env::var_os("BINARIES_DIR") {
+            Some(directory) => PathBuf::from(directory).join("sluicectl"),
+            None => built("sluicectl"),
+        };
+        let address = self.process.management().expect("It is served.");
+        let run = || {
+            let mut sluicectl = Command::new(&program);
+            sluicectl.env("SLUICECTL_URL", format!("http://{address}"));
+            let output = sluicectl.args(command.split(' ')).output();
+            output.expect("sluicectl can be run.")
+        };
+        let deadline = Instant::now() + RECOVERY;
+        loop {
+            let output = run();
+            if output.status.success() {
+                return String::from_utf8_lossy(&output.stdout).into_owned();
+            }
+            assert!(Instant::now() < deadline, "{command}: {output:?}");
+        }
+    }
+}
+
+struct Cluster {
+    nodes: Vec<Node>,
+    history: History,
+    /// The texts that the stream, the queue `backlog` and node 1's `classic` have confirmed.
+    streamed: Vec<String>,
+    backlog: Vec<String>,
+    classic: Vec<String>,
+}
+
+impl Cluster {
+    /// Starts three nodes of the previous release, which keep their AMQP ports across restarts.
+    fn start(previous_binary: &Path) -> Cluster {
+        let (links, amqp) = (free_addresses(NODES), free_addresses(NODES));
+        let members = format!("1@{},2@{},3@{}", links[0], links[1], links[2]);
+        let nodes: Vec<Node> = std::thread::scope(|scope| {
+            let starting = [0_usize, 1, 2].map(|index| {
+                let settings = [
+                    format!("cluster.node={}", index + 1),
+                    format!("cluster.nodes={members}"),
+                    "cluster.secret=known to all three nodes".to_owned(),
+                    format!("listeners.cluster={}", links[index]),
+                    format!("listeners.amqp={}", amqp[index]),
+                ];
+                scope.spawn(move || Node::start(previous_binary, &settings))
+            });
+            Vec::from(starting.map(|node| node.join().expect("The node must start.")))
+        });
+        Cluster {
+            nodes,
+            history: History::default(),
+            streamed: Vec::new(),
+            backlog: Vec::new(),
+            classic: Vec::new(),
+        }
+    }
+
+    fn node(&self, number: u64) -> &Node {
+        &self.nodes[number as usize - 1]
+    }
+
+    fn declare(&self) {
+        let channel = self.node(1).channel();
+        let named = ["backlog", "in", "out", "dead"].map(str::to_owned);
+        for queue in (0..LINES).map(line).chain(named) {
+            channel.declare(&QueueSpec::quorum(&queue));
+        }
+        let rejecting = QueueSpec::quorum("rejecting")
+            .argument("x-dead-letter-exchange", "")
+            .argument("x-dead-letter-routing-key", "dead")
+            .argument("x-dead-letter-strategy", "at-least-once")
+            .argument("x-overflow", "reject-publish");
+        for queue in [rejecting, stream("events"), QueueSpec::durable("classic")] {
+            channel.declare(&queue);
+        }
+        let shovel = json!({"value": {
+            "src-uri": "amqp://", "src-queue": "in",
+            "dest-uri": "amqp://", "dest-queue": "out", "reconnect-delay": 0.1,
+        }});
+        let path = "/api/parameters/shovel/%2F/s";
+        self.node(1).http().ok("PUT", path, Some(&shovel));
+    }
+
+    /// Upgrades one node, and checks the cluster while the node is down and when it is back.
+    fn upgrade(&mut self, number: u64) {
+        let index = number as usize - 1;
+        self.node(number).sluicectl("await_online_quorum_plus_one");
+        let status = self.nodes[index].process.terminate();
+        assert!(status.success(), "node {number}: {status}");
+        self.check(&format!("node {number} is down"), &others(number));
+
+        self.nodes[index].previous = None;
+        self.nodes[index].process.restart();
+        self.node(number).sluicectl("health ready");
+        self.check(&format!("node {number} is upgraded"), &ALL);
+    }
+
+    /// Checks everything through each running node.
+    fn check(&mut self, state: &str, running: &[u64]) {
+        println!("checking: {state}");
+        self.expect_load_confirmed(running);
+        for &number in running {
+            if self.node(number).previous.is_none() {
+                self.expect_versions(number, running);
+            }
+            let channel = self.node(number).channel();
+            let text = format!("{state}, through node {number}");
+            for queue in ["backlog", "events", "in", "rejecting"] {
+                publish(&channel, queue, &text);
+            }
+            self.backlog.push(text.clone());
+            self.streamed.push(text.clone());
+            if running.contains(&1) {
+                publish(&channel, "classic", &text);
+                self.classic.push(text.clone());
+            }
+            expect_after(RECOVERY, "the shovel's message", &true, || {
+                channel.take_all("out").contains(&text)
+            });
+            expect_after(RECOVERY, "the dead letter", &true, || {
+                if let Some(delivery) = channel.get("rejecting") {
+                    channel.discard(&delivery);
+                }
+                channel.take_all("dead").contains(&text)
+            });
+            let reading = start_reading(channel, 1000, &reader("events", "first"));
+            expect_in_order(&self.streamed, || reading.expect_delivery().text());
+        }
+    }
+
+    /// Waits until every queue of the load confirms a further publish through each running node.
+    fn expect_load_confirmed(&self, running: &[u64]) {
+        let since = Instant::now();
+        let pairs = |node: &u64| Vec::from_iter((0..LINES).map(|queue| (*node, queue)));
+        let expected = BTreeSet::from_iter(running.iter().flat_map(pairs));
+        expect_after(RECOVERY, "confirms by node and queue", &expected, || {
+            let events = self.history.events().into_iter();
+            events
+                .filter(|event| event.at > since && event.what == What::Confirmed)
+                .filter(|event| running.contains(&event.node))
+                .map(|event| (event.node, event.id.queue))
+                .collect::<BTreeSet<_>>()
+        });
+    }
+
+    /// Checks the node lists of an upgraded node.
+    fn expect_versions(&self, asked: u64, running: &[u64]) {
+        let node = self.node(asked);
+        let printed = node.process.run_task("--version");
+        let commit = printed.split(['(', ')']).nth(1);
+        let expected = ALL.map(|number| {
+            if !running.contains(&number) {
+                json!([null, null])
+            } else if self.node(number).previous.is_some() {
+                json!([PREVIOUS_VERSION, null])
+            } else {
+                json!([VERSION, commit])
+            }
+        });
+        for path in ["/api/nodes", "/api/cluster/nodes"] {
+            expect_soon(&format!("{path} of node {asked}"), &expected, || {
+                let rows = node.http().ok("GET", path, None);
+                [&rows[0], &rows[1], &rows[2]]
+                    .map(|row| json!([row["sluicemq_version"], row["sluicemq_commit"]]))
+            });
+        }
+        for command in ["cluster nodes", "status"] {
+            expect_soon(&format!("the versions in `{command}`"), &true, || {
+                let printed = node.sluicectl(command);
+                let mut versions = expected.iter().filter_map(|pair| pair[0].as_str());
+                versions.all(|version| printed.contains(version))
+            });
+        }
+    }
+
+    /// Stops the load, and checks that every confirmed message has arrived in its order.
+    fn expect_nothing_lost(&self, clients: Clients) {
+        assert!(
+            clients.stop_publishing(RECOVERY),
+            "some publishes have no outcome"
+        );
+        let none = Vec::<String>::new();
+        expect_after(RECOVERY, "lost messages", &none, || {
+            confirmed_is_not_lost::judge(&self.history.events())
+        });
+        assert_eq!(order_is_kept::judge(&self.history.events()), none);
+        clients.end();
+        let channel = self.node(2).channel();
+        for (queue, texts) in [("backlog", &self.backlog), ("classic", &self.classic)] {
+            expect_in_order(texts, || channel.get_soon(queue).text());
+        }
+        for node in &self.nodes {
+            let log = node.process.stderr_tail();
+            assert!(!log.contains("task panicked"), "{log}");
+        }
+    }
+}
+
+impl Drop for Cluster {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            for (number, node) in ALL.iter().zip(&self.nodes) {
+                println!("node {number}:\n{}", node.process.stderr_tail());
+            }
+        }
+    }
+}
+
+/// Publishes until the queue confirms. A publish may be nacked while a leader changes.
+#[track_caller]
+fn publish(channel: &Channel, queue: &str, text: &str) {
+    let publication = Publication::to_queue(queue, text).with(Properties::persistent());
+    expect_soon(&format!("a confirm from {queue}"), &true, || {
+        channel.publish_confirmed(&publication)
+    });
+}
+
+/// Asserts that `next` returns these texts. One may repeat, if a nacked publish was stored too.
+#[track_caller]
+fn expect_in_order(expected: &[String], next: impl Fn() -> String) {
+    let mut texts = Vec::new();
+    while texts.len() < expected.len() {
+        texts.push(next());
+        texts.dedup();
+    }
+    assert_eq!(texts, expected);
+}
+
+#[test]
+#[ignore = "needs the previous release; run integration-tests/upgrade/run"]
+fn three_nodes_are_upgraded_one_by_one_under_load() {
+    let Some(previous_binary) = env::var_os(PREVIOUS_BINARY) else {
+        return integration_tests::say(&format!("SKIPPED: {PREVIOUS_BINARY} is not set"));
+    };
+    let previous_binary = std::fs::canonicalize(previous_binary);
+    let mut cluster = Cluster::start(&previous_binary.expect("The previous release exists."));
+    cluster.declare();
+    let addresses = ALL.map(|number| (number, cluster.node(number).process.address()));
+    let clients = Clients::start(&addresses, &cluster.history);
+    cluster.check("no node is upgraded", &ALL);
+    for number in ALL {
+        cluster.upgrade(number);
+    }
+    cluster.expect_nothing_lost(clients);
+}
