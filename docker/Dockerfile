@@ -7,6 +7,8 @@
 # BASE_IMAGE  The image that they run on. It needs glibc and a shell.
 # BINARIES    The stage or image that provides /out/sluicemq, /out/sluicectl and /out/lib. Name an
 #             image of your own to use prebuilt programs and skip the `build` stage.
+# SLUICEMQ_COMMIT
+#             The commit that the programs report. The context has no .git to take it from.
 ARG RUST_IMAGE=rust:1.95-slim-bookworm
 ARG BASE_IMAGE=busybox:1.37-glibc
 ARG BINARIES=build
@@ -22,6 +24,8 @@ WORKDIR /src
 COPY --from=manifests /src /src
 RUN cargo build --release --locked --package sluicemq --package sluicectl
 COPY . .
+# Declared here, so that a new commit does not invalidate the compiled dependencies.
+ARG SLUICEMQ_COMMIT=
 # Cargo compares modification times, and the real sources may be older than the compiled stubs.
 # libgcc_s is the only library that the programs need and the base image lacks. It has no CA
 # certificates either, which shovels, federation and login back ends need to verify public servers.

@@ -57,7 +57,8 @@ def stage(binaries: dict[str, Path], prefix: Path, timestamp: int) -> Contents:
         program = prefix / "bin" / name
         write(program, binaries[name].read_bytes(), 0o755)
         subprocess.run(["strip", program], check=True)
-        versions[name] = subprocess.check_output([program, "--version"], text=True).split()[-1]
+        # The line is `NAME VERSION` or `NAME VERSION (COMMIT)`.
+        versions[name] = subprocess.check_output([program, "--version"], text=True).split()[1]
         for shell, path in COMPLETIONS.items():
             script = subprocess.check_output([program, "completions", shell])
             write(prefix / path.format(name), script)

@@ -20,7 +20,7 @@ use crate::output::{Format, TableStyle};
 /// The common commands of rabbitmqctl, rabbitmq-diagnostics and rabbitmqadmin also work, with
 /// hyphens or underscores: `sluicectl list_queues name messages`.
 #[derive(Debug, Parser)]
-#[command(name = "sluicectl", version, propagate_version = true)]
+#[command(name = "sluicectl", version = env!("BUILD_VERSION"), propagate_version = true)]
 #[command(after_help = after_help())]
 pub(crate) struct Arguments {
     #[command(flatten)]

@@ -322,7 +322,8 @@ pub struct Node {
     /// Connection, channel and queue churn.
     #[serde(flatten)]
     pub churn: ChurnRates,
-    /// Runtime and file I/O counters, each with its `…_details`.
+    /// Runtime and file I/O counters, each with its `…_details`, and all further fields, such as
+    /// `sluicemq_version` and `sluicemq_commit`.
     #[serde(flatten)]
     pub counters: BTreeMap<String, Value>,
 }

@@ -37,6 +37,20 @@ pub fn duration_ms(ms: u64) -> String {
     }
 }
 
+/// Returns `0.3.0 (0123abcd)`, or only the version if the commit is unknown.
+pub fn version(version: &str, commit: Option<&str>) -> String {
+    match commit {
+        Some(commit) => format!("{version} ({commit})"),
+        None => version.to_owned(),
+    }
+}
+
+/// Returns the [`version`] that made a backup, given what its `backup.json` records. Release 0.2.0
+/// recorded `0.1.0`, and release 0.1.0 could not make backups.
+pub fn backup_version(release: &str, commit: Option<&str>) -> String {
+    version(if release == "0.1.0" { "0.2.0" } else { release }, commit)
+}
+
 /// Quotes a word for a command that the reader may paste into a shell.
 pub fn shell_quoted(word: &str) -> String {
     format!("'{}'", word.replace('\'', r"'\''"))

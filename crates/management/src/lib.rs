@@ -36,6 +36,7 @@ mod memory_budget;
 mod memory_tree;
 mod methods;
 mod name_filter;
+mod node_version;
 mod operation_spec;
 mod operator_access;
 mod options;

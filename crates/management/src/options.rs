@@ -18,6 +18,8 @@ pub struct ManagementOptions {
     pub product_name: String,
     /// The product version to report.
     pub product_version: String,
+    /// The commit that the program was built from, if it is known.
+    pub commit: Option<String>,
     /// The RabbitMQ version that the broker is compatible with.
     pub rabbitmq_version: String,
     /// The data directory.
@@ -94,6 +96,7 @@ impl ManagementOptions {
             node: node.into(),
             product_name: "SluiceMQ".into(),
             product_version: env!("CARGO_PKG_VERSION").into(),
+            commit: None,
             rabbitmq_version: RABBITMQ_VERSION.into(),
             data_dir: PathBuf::new(),
             config_files: Vec::new(),

@@ -146,6 +146,8 @@ export interface BrokerNode {
   name: string;
   running: boolean;
   being_drained?: boolean;
+  sluicemq_version?: string;
+  sluicemq_commit?: string;
   uptime?: number;
   mem_used?: number;
   mem_limit?: number;

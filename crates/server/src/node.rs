@@ -441,7 +441,8 @@ async fn stop(
 fn log_settings(loaded: &LoadedSettings) {
     let data_dir = loaded.settings.node.data_dir.display();
     let node = wiring::node_name(&loaded.settings);
-    tracing::info!(version = env!("CARGO_PKG_VERSION"), node, %data_dir, "starting");
+    let commit = wiring::commit();
+    tracing::info!(version = env!("CARGO_PKG_VERSION"), commit, node, %data_dir, "starting");
     for file in &loaded.files {
         tracing::info!(file = %file.display(), "read configuration file");
     }

@@ -9,7 +9,7 @@ use settings::{Assignment, Sources};
 /// SluiceMQ, an AMQP 0-9-1 message broker. Without options, it starts with the default
 /// configuration and stores its data in ./data.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Parser)]
-#[command(name = "sluicemq", version, disable_help_subcommand = true)]
+#[command(name = "sluicemq", version = env!("BUILD_VERSION"), disable_help_subcommand = true)]
 pub(crate) struct Options {
     /// Command to run instead of starting the broker.
     #[command(subcommand)]
@@ -164,7 +164,7 @@ mod tests {
         assert!(!told.use_stderr());
         assert_eq!(
             told.to_string(),
-            format!("sluicemq {}\n", env!("CARGO_PKG_VERSION"))
+            format!("sluicemq {}\n", env!("BUILD_VERSION"))
         );
     }
 }

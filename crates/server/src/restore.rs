@@ -5,6 +5,7 @@ use std::io::{BufReader, Read, Write};
 use std::path::Path;
 
 use broker::RestoreAs;
+use management_api::text::backup_version;
 use settings::Sources;
 
 use crate::failure::Failure;
@@ -42,15 +43,18 @@ pub(crate) fn run(
     };
     let data_dir = wiring::broker_options(&settings).data_dir;
     let input = BufReader::with_capacity(1 << 20, input);
-    let report = match broker::restore(input, &data_dir, &role) {
-        Ok(report) => report,
+    let restored = match broker::restore(input, &data_dir, &role) {
+        Ok(restored) => restored,
         Err(why) => return Err(Failure::Restore { data_dir, why }),
     };
-    let messages: u64 = report.queues.iter().map(|queue| queue.messages).sum();
+    let queues = restored.report.queues.iter();
+    let messages: u64 = queues.map(|queue| queue.messages).sum();
+    let version = backup_version(&restored.release, restored.commit.as_deref());
     // The operation has succeeded, so a failure to print is ignored.
     let _ = writeln!(
         std::io::stdout(),
-        "restored and verified {} (messages: {messages}); {next}",
+        "restored and verified {} (messages: {messages}); {next}\n\
+         the backup was made by SluiceMQ {version}",
         data_dir.display()
     );
     Ok(())

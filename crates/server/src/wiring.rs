@@ -368,6 +368,11 @@ pub(crate) fn login_from(settings: &Settings) -> CertificateName {
     }
 }
 
+/// Returns the commit that this program was built from, if the build script found one.
+pub(crate) fn commit() -> Option<&'static str> {
+    Some(env!("BUILD_COMMIT")).filter(|commit| !commit.is_empty())
+}
+
 /// Returns the options of the HTTP API.
 pub(crate) fn management_options(
     settings: &Settings,
@@ -383,6 +388,7 @@ pub(crate) fn management_options(
             "RabbitMQ" => defaults.rabbitmq_version.clone(),
             _ => env!("CARGO_PKG_VERSION").to_owned(),
         },
+        commit: commit().map(str::to_owned),
         data_dir: settings.node.data_dir.clone(),
         config_files: config_files.to_vec(),
         auth_mechanisms: auth.mechanisms.iter().map(ToString::to_string).collect(),

@@ -68,11 +68,16 @@ pub struct Backup {
 
 impl Broker {
     /// Captures the data of this node, or of all nodes of its cluster. With `skip_unreachable`,
-    /// nodes that are down are left out as long as every replica group has a majority.
+    /// nodes that are down are left out as long as every replica group has a majority. The archive
+    /// records this release, and `commit` as the commit that the program was built from.
     ///
     /// # Errors
     /// See [`BackupError`].
-    pub async fn begin_backup(&self, skip_unreachable: bool) -> Result<Backup, BackupError> {
+    pub async fn begin_backup(
+        &self,
+        skip_unreachable: bool,
+        commit: Option<String>,
+    ) -> Result<Backup, BackupError> {
         let node = self.node();
         let (skipped, reachable): (Vec<NodeId>, Vec<NodeId>) =
             (node.other_nodes().into_iter()).partition(|other| node.is_unreachable(*other));
@@ -90,6 +95,7 @@ impl Broker {
             format: backup_archive::FORMAT,
             id: UniqueId::random(),
             release: env!("CARGO_PKG_VERSION").to_owned(),
+            commit,
             created_at_ms: clock::now().0,
             nodes: nodes.clone(),
             skipped_nodes: skipped.iter().map(|other| other.0).collect(),

@@ -17,7 +17,11 @@ pub(crate) const END: [u8; 2 * BLOCK_BYTES as usize] = [0; 2 * BLOCK_BYTES as us
 pub(crate) struct BackupDescription {
     pub(crate) format: u32,
     pub(crate) id: UniqueId,
+    /// The version of the node that made the archive. Release 0.2.0 wrote `0.1.0`.
     pub(crate) release: String,
+    /// The commit of that node, if it was known.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) commit: Option<String>,
     pub(crate) created_at_ms: u64,
     /// The numbers of the nodes in the archive; a standalone node is 0.
     pub(crate) nodes: Vec<u64>,

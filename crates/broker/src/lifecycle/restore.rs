@@ -33,6 +33,17 @@ pub enum RestoreAs {
     },
 }
 
+/// The result of a restore.
+#[derive(Debug)]
+pub struct RestoredBackup {
+    /// The release that made the backup, as the archive records it.
+    pub release: String,
+    /// The commit of that release, if the archive records it.
+    pub commit: Option<String>,
+    /// The contents of the restored directory.
+    pub report: DataReport,
+}
+
 /// Why a backup was not restored.
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreError {
@@ -88,7 +99,7 @@ pub fn restore(
     backup: impl Read,
     dir: &Path,
     role: &RestoreAs,
-) -> Result<DataReport, RestoreError> {
+) -> Result<RestoredBackup, RestoreError> {
     let mut archive = tar::Archive::new(backup);
     let mut entries = archive.entries().map_err(invalid_backup)?;
     let description = read_description(entries.next().and_then(Result::ok))?;
@@ -123,7 +134,11 @@ pub fn restore(
     }
     platform::sync_tree(dir).map_err(write_error(dir))?;
     data_dir::remove_marker(dir, RESTORING).map_err(write_error(dir))?;
-    Ok(report)
+    Ok(RestoredBackup {
+        release: description.release,
+        commit: description.commit,
+        report,
+    })
 }
 
 fn read_description(

@@ -7,10 +7,25 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use indicatif::HumanBytes;
+use management_api::text::backup_version;
+use serde_json::Value;
 
 use crate::command_context::CommandContext;
 use crate::failure::{EX_UNAVAILABLE, Failure, Result};
+use crate::output::cell;
 use crate::progress;
+
+/// The size of the tar header before `backup.json`, which is the first file of an archive.
+const TAR_HEADER_BYTES: usize = 512;
+/// How much of an archive's start is kept for reading `backup.json`.
+const HEAD_BYTES: usize = 64 << 10;
+
+/// An archive that was received completely.
+struct Downloaded {
+    bytes: u64,
+    /// The version of the node that made it.
+    version: Option<String>,
+}
 
 /// Save a consistent copy of the running node or cluster, with all definitions and durable
 /// messages. `sluicemq restore` reads it.
@@ -48,23 +63,27 @@ impl Backup {
             .mode(0o600)
             .open(&partial);
         let mut file = file.map_err(|error| self.cannot_write(&error))?;
-        let saved = self.download(context, &mut file).and_then(|bytes| {
+        let saved = self.download(context, &mut file).and_then(|downloaded| {
             let published = publish(&file, Path::new(&partial), &self.file);
             published.map_err(|error| self.cannot_write(&error))?;
-            Ok(bytes)
+            Ok(downloaded)
         });
         // Ignore a failed cleanup, so that the original error is reported.
-        let bytes = saved.inspect_err(|_| drop(fs::remove_file(&partial)))?;
-        let (size, path) = (HumanBytes(bytes), self.file.display());
+        let saved = saved.inspect_err(|_| drop(fs::remove_file(&partial)))?;
+        let (size, path) = (HumanBytes(saved.bytes), self.file.display());
         context.print_status(format!("saved a backup of {size} to {path}"));
+        if let Some(version) = saved.version {
+            context.print_status(format!("the backup was made by SluiceMQ {version}"));
+        }
         Ok(())
     }
 
-    fn download(&self, context: &CommandContext, output: &mut dyn Write) -> Result<u64> {
+    fn download(&self, context: &CommandContext, output: &mut dyn Write) -> Result<Downloaded> {
         let path = format!("/api/backup?skip_unreachable={}", self.skip_unreachable);
         let (total_bytes, mut archive) = context.streaming_client()?.download(&path)?;
         let bar = progress::bytes(total_bytes, "backup", context.quiet());
         let mut buffer = vec![0; 1 << 20];
+        let mut head = Vec::new();
         while bar.position() < total_bytes {
             let read = match archive.read(&mut buffer) {
                 Ok(0) => Err(io::ErrorKind::UnexpectedEof.into()),
@@ -77,11 +96,15 @@ impl Backup {
             })?;
             let written = output.write_all(&buffer[..read]);
             written.map_err(|error| self.cannot_write(&error))?;
+            head.extend_from_slice(&buffer[..read.min(HEAD_BYTES - head.len())]);
             bar.inc(read as u64);
         }
         bar.finish_and_clear();
         output.flush().map_err(|error| self.cannot_write(&error))?;
-        Ok(total_bytes)
+        Ok(Downloaded {
+            bytes: total_bytes,
+            version: version_in(&head),
+        })
     }
 
     fn cannot_write(&self, error: &io::Error) -> Failure {
@@ -94,10 +117,39 @@ impl Backup {
     }
 }
 
+/// Returns the version that the start of an archive records.
+fn version_in(head: &[u8]) -> Option<String> {
+    let json = serde_json::Deserializer::from_slice(head.get(TAR_HEADER_BYTES..)?);
+    let description = json.into_iter::<Value>().next()?.ok()?;
+    let field = |key: &str| description.get(key).map(|value| cell(Some(value)));
+    Some(backup_version(
+        &field("release")?,
+        field("commit").as_deref(),
+    ))
+}
+
 /// Makes the file durable under its final name.
 fn publish(file: &File, partial: &Path, name: &Path) -> io::Result<()> {
     file.sync_all()?;
     fs::rename(partial, name)?;
     let dir = name.parent().filter(|dir| !dir.as_os_str().is_empty());
     File::open(dir.unwrap_or(Path::new(".")))?.sync_all()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_version_is_read_from_the_first_file() {
+        let version = |json: &str| {
+            let padding = "\0".repeat(TAR_HEADER_BYTES);
+            version_in(format!("{padding}{json}{padding}").as_bytes())
+        };
+        let current = version(r#"{"release": "0.3.0", "commit": "0123abcd"}"#);
+        assert_eq!(current.as_deref(), Some("0.3.0 (0123abcd)"));
+        assert_eq!(version(r#"{"release": "0.1.0"}"#).as_deref(), Some("0.2.0"));
+        assert_eq!(version(r#"{"release": "#), None);
+        assert_eq!(version_in(b"short"), None);
+    }
 }

@@ -10,7 +10,8 @@ use crate::failure::{EX_USAGE, Failure, Result};
 /// List, add and remove cluster nodes.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Cluster {
-    /// List the nodes, whether they are running, and how many replica groups each hosts and leads.
+    /// List the nodes, whether they are running, how many replica groups each hosts and leads, and
+    /// their versions.
     Nodes,
     /// Allow a node to join the cluster; it can be started afterwards.
     ///
@@ -27,7 +28,7 @@ pub(crate) enum Cluster {
     },
 }
 
-const COLUMNS: [(&str, &str); 7] = [
+const COLUMNS: [(&str, &str); 9] = [
     ("number", "number"),
     ("name", "name"),
     ("address", "address"),
@@ -35,6 +36,8 @@ const COLUMNS: [(&str, &str); 7] = [
     ("member", "member"),
     ("groups", "groups"),
     ("leads", "leads"),
+    ("version", "sluicemq_version"),
+    ("commit", "sluicemq_commit"),
 ];
 
 impl Cluster {

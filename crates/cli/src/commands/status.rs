@@ -1,6 +1,7 @@
 //! `sluicectl status` and `whoami`: an overview of the broker, and the current user.
 
 use clap::Args;
+use management_api::text::version;
 use management_api::{NodeUsage, Problems, Usage};
 use serde_json::{Value, json};
 
@@ -104,6 +105,11 @@ fn text(overview: &Value, nodes: &Value) -> String {
     for node in nodes.as_array().into_iter().flatten() {
         let name = cell(node.get("name"));
         line(&format!("node {name}"), node_summary(node));
+        let shown = |key: &str| node.get(key).map(|value| cell(Some(value)));
+        if let Some(number) = shown("sluicemq_version") {
+            let commit = shown("sluicemq_commit");
+            line("  version", version(&number, commit.as_deref()));
+        }
         for (resource, used) in usage::of_node(node).iter().flat_map(usage_rows) {
             let mark = if used.reached { ", LIMIT REACHED" } else { "" };
             line(&format!("  {resource}"), usage::text(&used) + mark);
@@ -170,7 +176,7 @@ mod tests {
     #[test]
     fn the_broker_at_a_glance() {
         let overview = json!({
-            "product_name": "SluiceMQ", "product_version": "0.1.0", "rabbitmq_version": "4.3.6",
+            "product_name": "SluiceMQ", "product_version": "0.3.0", "rabbitmq_version": "4.3.6",
             "cluster_name": "rabbit@here",
             "object_totals": {"queues": 3, "exchanges": 7, "connections": 2, "channels": 4, "consumers": 1},
             "queue_totals": {"messages_ready": 10, "messages_unacknowledged": 2},
@@ -190,17 +196,19 @@ mod tests {
         });
         let nodes = json!([
             {"name": "rabbit@here", "running": true, "uptime": 61_000, "mem_used": 1 << 20,
-             "mem_limit": 1 << 30, "mem_alarm": true, "disk_free": 5_u64 << 30, "usage": usage},
+             "mem_limit": 1 << 30, "mem_alarm": true, "disk_free": 5_u64 << 30, "usage": usage,
+             "sluicemq_version": "0.3.0", "sluicemq_commit": "0123abcd"},
             {"name": "rabbit@there", "running": false},
         ]);
         insta::assert_snapshot!(text(&overview, &nodes), @r"
-        broker             SluiceMQ 0.1.0
+        broker             SluiceMQ 0.3.0
         compatible with    RabbitMQ 4.3.6
         cluster            rabbit@here
         objects            3 queues, 7 exchanges, 2 connections, 4 channels, 1 consumer
         messages           10 ready, 2 unacked
         rates              12.2/s published, 0.0/s delivered, 0.0/s acked
         node rabbit@here   up 1 min 1 s, memory 1.0 MiB of 1.0 GiB, disk free 5.0 GiB, MEMORY ALARM
+          version          0.3.0 (0123abcd)
           memory           1.0 MiB of 1.0 GiB (0.1%)
           store            1.0 MiB of 1.0 MiB (100.0%), LIMIT REACHED
           temp             1.0 MiB, no limit

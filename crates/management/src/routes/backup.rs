@@ -24,7 +24,8 @@ async fn backup(
     State(api): State<Api>,
 ) -> Result<Response> {
     let skip_unreachable = query.get("skip_unreachable") == Some("true");
-    let begun = api.broker().begin_backup(skip_unreachable).await;
+    let commit = api.options().commit.clone();
+    let begun = api.broker().begin_backup(skip_unreachable, commit).await;
     let backup = begun.map_err(|error| ApiError::Unavailable(error.to_string()))?;
     let bytes = backup.total_bytes();
     tracing::info!(user = %caller.user, bytes, "sending a backup");

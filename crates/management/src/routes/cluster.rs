@@ -6,6 +6,7 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Response;
 use broker::observe::NodeMembershipError;
+use futures::future::join_all;
 use serde_json::{Value, json};
 
 use super::RouteTable;
@@ -14,6 +15,7 @@ use crate::body::Body;
 use crate::error::{ApiError, Result};
 use crate::list::ListQuery;
 use crate::methods::{get, put};
+use crate::node_version;
 use crate::path_params::Path;
 use crate::state::Api;
 
@@ -27,8 +29,8 @@ async fn list(_: Monitor, query: ListQuery, State(api): State<Api>) -> Response 
     let metadata = api.broker().metadata_group();
     let groups = api.broker().queue_groups();
     let here = api.broker().cluster_node();
-    let nodes = api.broker().cluster_nodes().into_iter();
-    let shown = nodes.map(|node| {
+    let mut rows = Vec::new();
+    for node in api.broker().cluster_nodes() {
         let has = groups
             .iter()
             .filter(|group| group.members.contains(&node.node));
@@ -38,7 +40,7 @@ async fn list(_: Monitor, query: ListQuery, State(api): State<Api>) -> Response 
         let is_member = metadata
             .as_ref()
             .is_some_and(|group| group.members.contains(&node.node));
-        json!({
+        let row = json!({
             "number": node.node,
             "name": node.name,
             "address": node.address,
@@ -47,9 +49,11 @@ async fn list(_: Monitor, query: ListQuery, State(api): State<Api>) -> Response 
             "member": is_member,
             "groups": has.count(),
             "leads": leads.count(),
-        })
-    });
-    query.respond_unpaged(shown.collect(), Value::clone)
+        });
+        rows.push(node_version::add_of_node(&api, node.node, row));
+    }
+    let rows = join_all(rows).await;
+    query.respond_unpaged(rows, Value::clone)
 }
 
 /// Resolves a node's number or name to its number.

@@ -28,6 +28,7 @@ use crate::list::ListQuery;
 use crate::memory_breakdown::breakdown;
 use crate::memory_tree::memory_tree;
 use crate::methods::{get, post, put};
+use crate::node_version;
 use crate::path_params::Path;
 use crate::peers::{self, PeerQuery};
 use crate::process::ProcessStats;
@@ -59,7 +60,8 @@ pub(super) fn paths() -> RouteTable {
 
 async fn list(_: Monitor, query: ListQuery, State(api): State<Api>) -> Result<Response> {
     HistoryRanges::of_node(&api, &query)?;
-    let mut nodes = peers::query_all(&api, PeerQuery::Node, None, &query).await;
+    let reported = peers::query_all(&api, PeerQuery::Node, None, &query).await;
+    let mut nodes: Vec<Value> = reported.into_iter().map(node_version::complete).collect();
     nodes.push(local_node_json(&api, &query));
     let is_there = |name: &str| nodes.iter().any(|node| node["name"] == name);
     let silent = api.broker().cluster_nodes().into_iter();
@@ -76,6 +78,7 @@ async fn list(_: Monitor, query: ListQuery, State(api): State<Api>) -> Result<Re
 pub(crate) fn local_node_json(api: &Api, query: &ListQuery) -> Value {
     let histories = HistoryRanges::of_node(api, query).unwrap_or_default();
     let mut shown = render::json(&node(api, histories));
+    node_version::add_own(api, &mut shown);
     let options = api.options();
     if let Ok(dir) = std::fs::metadata(&options.data_dir) {
         shown["data_dir_mode"] = json!(format!("{:04o}", dir.permissions().mode() & 0o777));
@@ -180,7 +183,7 @@ async fn one(
         let Some(shown) = said.pop() else {
             return Ok(query.respond_one(unresponsive_node(&node)));
         };
-        shown
+        node_version::complete(shown)
     };
     // A node of an earlier release does not send its memory, and is shown without it.
     if query.is_true("memory")

@@ -1,4 +1,4 @@
-// The state and the resources of nodes.
+// The state, the version and the resources of nodes.
 
 /** @import { BrokerNode, Column, Content } from '../types.js' */
 import { element, link } from '../elements.js';
@@ -24,10 +24,19 @@ export function nodeState(node) {
     node.partitions?.map((peer) => badge(`no direct link to ${peer}`, 'warning')));
 }
 
+/**
+ * The version with the commit, as far as they are known.
+ * @param {BrokerNode} node
+ */
+export function nodeVersion({ sluicemq_version: version = '–', sluicemq_commit: commit }) {
+  return commit ? `${version} (${commit})` : version;
+}
+
 /** @type {Column<BrokerNode>[]} */
 export const NODE_COLUMNS = [
   { title: 'Node', field: 'name', show: (name) => link(name, 'nodes', name) },
   { title: 'State', field: '', show: (_, node) => nodeState(node) },
+  { title: 'Version', field: '', show: (_, node) => nodeVersion(node) },
   { title: 'Memory', field: 'usage.memory', show: (usage) => usageMeter('Memory', usage) },
   { title: 'Disk free', field: 'disk_free', show: bytes, isNumber: true },
 ];

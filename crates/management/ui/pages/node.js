@@ -5,7 +5,7 @@ import { Refusal, get, path } from '../api.js';
 import { nodeDiskReport } from '../components/disk-report.js';
 import { historyQuery, nodeCharts } from '../components/history.js';
 import { card, loaded, tabs, tiles, usageMeter } from '../components/layout.js';
-import { nodeState } from '../components/node-table.js';
+import { nodeState, nodeVersion } from '../components/node-table.js';
 import { problemsOf } from '../components/problems.js';
 import { element, link } from '../elements.js';
 import { bytes, count, duration } from '../figures.js';
@@ -42,6 +42,7 @@ function usageTable({ usage }) {
 
 /** @param {BrokerNode & Record<string, unknown>} node */
 const details = (node) => facts({
+  Version: nodeVersion(node),
   'Process ID': node.os_pid,
   Processors: node.processors,
   Threads: node.proc_used,

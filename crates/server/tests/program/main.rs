@@ -1,5 +1,6 @@
 //! The program from outside: options, ready line, start-up errors, signals, exit codes.
 
+mod build_script;
 mod migration;
 mod nesting;
 mod reload;
@@ -7,6 +8,7 @@ mod stored_data;
 mod subcommands;
 mod support;
 mod tls;
+mod version;
 
 use std::net::{TcpListener, TcpStream};
 use std::time::{Duration, Instant};
@@ -202,17 +204,6 @@ fn a_wrong_command_line_is_told_with_its_own_exit_code() {
     let (code, told) = refused(command(folder.path(), &["--bogus"]));
     assert_eq!(code, Some(64), "{told}");
     assert!(told.contains("unexpected argument '--bogus'"), "{told}");
-}
-
-#[test]
-fn the_version_is_told_and_ends_with_zero() {
-    let folder = folder();
-    let output = command(folder.path(), &["--version"])
-        .output()
-        .expect("it runs");
-    assert_eq!(output.status.code(), Some(0));
-    let version = format!("sluicemq {}\n", env!("CARGO_PKG_VERSION"));
-    assert_eq!(String::from_utf8_lossy(&output.stdout), version);
 }
 
 #[test]

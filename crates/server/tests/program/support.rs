@@ -127,7 +127,7 @@ pub(crate) fn http(address: SocketAddr, method: &str, path: &str, body: &str) ->
 }
 
 /// `guest:guest`, as basic authentication has it.
-const GUEST: &str = "Z3Vlc3Q6Z3Vlc3Q=";
+pub(crate) const GUEST: &str = "Z3Vlc3Q6Z3Vlc3Q=";
 
 /// A request over any stream.
 pub(crate) fn exchange(
