@@ -4,6 +4,8 @@
 //! `shop`, the user `alice`, the policy `limit`, and the queues `quorum` and `classic` with 100 and
 //! 70 messages, of which the first five were acknowledged. In the cluster, `classic` is on node 1.
 
+mod release_0_2_0;
+
 use std::fs;
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::path::Path;
@@ -27,7 +29,7 @@ const LINKS: [&str; 3] = [
 
 fn unpack(fixture: &str) -> TempDir {
     let root = folder();
-    let fixtures = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/0.1.0");
+    let fixtures = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures");
     let status = Command::new("tar")
         .arg("-xzf")
         .arg(fixtures.join(fixture))
@@ -92,7 +94,7 @@ fn run_task(task: &str, dir: &Path) -> (Option<i32>, String) {
 
 #[test]
 fn a_lone_node_opens_whole_and_then_refuses_to_start_without_a_segment() {
-    let root = unpack("lone-node.tar.gz");
+    let root = unpack("0.1.0/lone-node.tar.gz");
     let dir = root.path().join("lone");
     let node = || command(&dir, &["--set", MANAGEMENT]);
     let (code, report) = run_task("check-data", &dir);
@@ -129,7 +131,7 @@ fn a_lone_node_opens_whole_and_then_refuses_to_start_without_a_segment() {
 /// of it in the second. `kept` is bound to `amq.direct` with the key U+F7E9.
 #[test]
 fn escaped_keys_are_read_and_a_refused_declaration_stays_refused() {
-    let root = unpack("routing-keys.tar.gz");
+    let root = unpack("0.1.0/routing-keys.tar.gz");
     let mut program = Program::start(command(&root.path().join("keys"), &["--set", MANAGEMENT]));
     let address = program.listens("management");
     let post = |path: &str, body: &str| -> Value {
@@ -159,7 +161,7 @@ fn escaped_keys_are_read_and_a_refused_declaration_stays_refused() {
 /// the shovel `invalid`, and a policy with two federation keys that selects an invalid upstream.
 #[test]
 fn links_that_were_stored_unchecked_run_or_are_shown_as_failed() {
-    let root = unpack("../links-without-authors.tar.gz");
+    let root = unpack("links-without-authors.tar.gz");
     let mut program = Program::start(command(&root.path().join("links"), &["--set", MANAGEMENT]));
     let address = program.listens("management");
     let list = |path: &str| -> Value {
@@ -182,13 +184,13 @@ fn links_that_were_stored_unchecked_run_or_are_shown_as_failed() {
     );
 }
 
-fn member(root: &Path, node: usize) -> Command {
-    let [one, two, three] = LINKS;
+fn member(root: &Path, links: [&str; 3], node: usize) -> Command {
+    let [one, two, three] = links;
     let settings = [
         MANAGEMENT.to_owned(),
         format!("cluster.nodes=1@{one},2@{two},3@{three}"),
         format!("cluster.node={node}"),
-        format!("listeners.cluster={}", LINKS[node - 1]),
+        format!("listeners.cluster={}", links[node - 1]),
         "cluster.secret=known to all three nodes".to_owned(),
     ];
     let options: Vec<&str> = settings
@@ -198,32 +200,40 @@ fn member(root: &Path, node: usize) -> Command {
     command(&root.join(format!("node-{node}")), &options)
 }
 
-/// Starts the three nodes, asserts that everything is there, and stops them.
-fn run_cluster(root: &Path) {
+/// Starts the three nodes, runs the check against the first, and stops them.
+fn run_cluster(root: &Path, links: [&str; 3], check: fn(SocketAddr)) {
     let mut programs: Vec<Program> = (1..=3)
-        .map(|node| Program::start(member(root, node)))
+        .map(|node| Program::start(member(root, links, node)))
         .collect();
     let addresses: Vec<SocketAddr> = programs
         .iter_mut()
         .map(|program| program.listens("management"))
         .collect();
-    assert_whole(addresses[0]);
+    check(addresses[0]);
     stop(programs);
+}
+
+/// Returns whether the nodes of a stored cluster can listen on their addresses, or prints why not.
+fn can_listen(links: [&str; 3]) -> bool {
+    for address in links {
+        if let Err(error) = TcpListener::bind(address) {
+            println!("SKIPPED: a stored cluster: cannot listen on {address}: {error}");
+            return false;
+        }
+    }
+    true
 }
 
 #[test]
 fn a_cluster_opens_whole_and_a_member_that_lost_a_segment_refetches_it() {
-    for address in LINKS {
-        if let Err(error) = TcpListener::bind(address) {
-            println!("SKIPPED: the cluster of release 0.1.0: cannot listen on {address}: {error}");
-            return;
-        }
+    if !can_listen(LINKS) {
+        return;
     }
-    let root = unpack("three-nodes.tar.gz");
-    run_cluster(root.path());
+    let root = unpack("0.1.0/three-nodes.tar.gz");
+    run_cluster(root.path(), LINKS, assert_whole);
 
     let dir = root.path().join("node-2");
     fs::remove_file(dir.join("segments/0000000000000000-00000001.segment")).expect("it is there");
-    run_cluster(root.path());
+    run_cluster(root.path(), LINKS, assert_whole);
     assert!(dir.join("set-aside-1").exists());
 }
