@@ -68,9 +68,13 @@ impl Node {
             None => built("sluicectl"),
         };
         let address = self.process.management().expect("It is served.");
+        let metrics = self.process.metrics().expect("It is served.");
         let run = || {
             let mut sluicectl = Command::new(&program);
+            // The user's saved contexts and variables must not point it at another broker.
+            sluicectl.env_clear().env("HOME", self.process.data_dir());
             sluicectl.env("SLUICECTL_URL", format!("http://{address}"));
+            sluicectl.env("SLUICECTL_HEALTH_URL", format!("http://{metrics}"));
             let output = sluicectl.args(command.split(' ')).output();
             output.expect("sluicectl can be run.")
         };
