@@ -459,7 +459,7 @@ quorum:
   # ack is ignored.
   consumer_timeout_action: close
   # How often a message can be requeued: a number or unlimited. After that it is dead-lettered,
-  # or dropped if there is no dead-letter exchange, so that it cannot crash consumers forever.
+  # so that it cannot crash consumers forever.
   delivery_limit: 20
   # What counts towards delivery_limit. returns: every nack, reject, recover, lost connection and
   # timeout. failures: only rejects and lost connections, as in RabbitMQ 4.3.
@@ -471,6 +471,17 @@ quorum:
   # The guarantee for dead letters. at-most-once: published once, without waiting for a confirm.
   # at-least-once: kept by the source queue until every target has confirmed them.
   dead_letter_strategy: at-most-once
+  # Whether messages that would otherwise be lost go to the queue sluicemq.dead-letters of their
+  # virtual host: those that exceed delivery_limit without a dead-letter exchange, and at-most-once
+  # dead letters that reach no queue. With false they are dropped, as in RabbitMQ.
+  default_dead_letter_queue: true
+  # The size of the messages that one such queue keeps. Beyond it, the oldest are dropped.
+  default_dead_letter_queue_max_size: 64MiB
+  # How long such a queue keeps a message.
+  default_dead_letter_queue_max_age: 7d
+  # The size of the messages that these queues keep together. Beyond it, the largest queues drop
+  # their oldest messages.
+  default_dead_letter_queue_max_total_size: 1GiB
   # Which requeued messages wait before they are delivered again: disabled, all, failed (reject,
   # lost connection) or returned (all others).
   delayed_retry_type: disabled

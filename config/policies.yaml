@@ -26,6 +26,7 @@
 #           dead-letter-exchange: orders.dlx       # rejected, expired and over-limit messages
 #           dead-letter-routing-key: dead
 #           dead-letter-strategy: at-least-once    # quorum queues; or at-most-once
+#           default-dead-letter-queue: false       # drop what sluicemq.dead-letters would keep
 #
 #           # federation: receive messages from other brokers; only one of the three keys
 #           federation-upstream: name

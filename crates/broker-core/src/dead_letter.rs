@@ -4,11 +4,13 @@
 //! [`record_death`] updates the headers, and [`is_cycle`] detects dead-letter cycles.
 
 mod attempts;
+mod default_queue;
 mod history;
 
 use serde::{Deserialize, Serialize};
 
 pub use attempts::{ATTEMPTS_KEPT_MAX, Attempt, AttemptOutcome, DeliveryHistory, REASON_BYTES_MAX};
+pub use default_queue::{DEFAULT_DEAD_LETTER_QUEUE, DefaultQueueLimits};
 pub use history::{Death, history_bytes, is_cycle, record_death};
 
 /// Why a message was dead-lettered.

@@ -17,10 +17,12 @@
 mod apply;
 mod binding;
 mod change;
+mod default_dead_letters;
 mod event;
 mod event_exchange;
 mod exchange;
 mod exchange_bindings;
+mod features;
 mod file_policies;
 mod initial;
 mod limits;
@@ -53,6 +55,7 @@ pub use event::{MetadataEvent, MetadataOutcome};
 pub use event_exchange::EVENT_EXCHANGE;
 pub use exchange::CONTROL_EXCHANGE_NAMES;
 pub use exchange_bindings::Exchange;
+pub use features::Feature;
 pub use file_policies::{ObjectPlan, PolicyDifference, PolicyPlan, ValuePlan};
 pub use initial::initial_changes;
 pub use limits::TenantCounts;
@@ -72,6 +75,7 @@ pub(crate) use vhost_lifecycle::is_standard_exchange;
 pub use crate::ids::{ConnectionId, NodeId, QueueId};
 
 use self::rule_upgrade::UpgradedRules;
+use crate::dead_letter::DefaultQueueLimits;
 use crate::names::{ExchangeName, NAME_BYTES_MAX, UserName, VhostName};
 use crate::policy_value::PolicyValue;
 use crate::refusal::{Refusal, Result};
@@ -98,6 +102,8 @@ pub struct ClusterDefaults {
     pub relaxed_redeclaration: bool,
     /// What happens to a dead letter that returns to a queue after exceeding its delivery limit.
     pub delivery_limit_cycles: DeliveryLimitCycles,
+    /// How much the default dead-letter queues keep.
+    pub default_dead_letter_queues: DefaultQueueLimits,
 }
 
 /// The complete metadata of a cluster or a standalone node.
@@ -131,6 +137,8 @@ pub struct Metadata {
     default_settings: DefaultQueueSettings,
     /// `None` while the rules of release 0.1.0 apply.
     upgraded_rules: Option<UpgradedRules>,
+    features: BTreeSet<Feature>,
+    default_dead_letter_queues: BTreeSet<QueueId>,
 }
 
 /// A user's record and limits.
@@ -149,18 +157,29 @@ struct UserPermissions {
 }
 
 /// The settings that all queues without arguments, policies and vhost defaults share.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 struct DefaultQueueSettings {
     classic: Arc<QueueSettings>,
     quorum: Arc<QueueSettings>,
+    /// The configured defaults, without those that need a feature that is not enabled.
+    defaults: QuorumDefaults,
+}
+
+impl Default for DefaultQueueSettings {
+    fn default() -> Self {
+        Self::of(&ClusterDefaults::default(), &BTreeSet::new())
+    }
 }
 
 impl DefaultQueueSettings {
-    fn of(defaults: &ClusterDefaults) -> Self {
-        let of_kind = |kind| Arc::new(QueueSettings::of_kind(kind, &defaults.quorum));
+    fn of(configured: &ClusterDefaults, features: &BTreeSet<Feature>) -> Self {
+        let mut defaults = configured.quorum;
+        defaults.default_dead_letter_queue &= features.contains(&Feature::MessageAccounting);
+        let of_kind = |kind| Arc::new(QueueSettings::of_kind(kind, &defaults));
         Self {
             classic: of_kind(QueueKind::Classic),
             quorum: of_kind(QueueKind::Quorum),
+            defaults,
         }
     }
 }
@@ -171,7 +190,7 @@ impl Metadata {
     pub fn new(defaults: ClusterDefaults) -> Self {
         Self {
             defaults,
-            default_settings: DefaultQueueSettings::of(&defaults),
+            default_settings: DefaultQueueSettings::of(&defaults, &BTreeSet::new()),
             ..Self::default()
         }
     }

@@ -50,6 +50,7 @@ mod machine;
 mod message;
 mod ready;
 mod recovery;
+mod removal;
 mod round_robin;
 mod rules;
 mod settle;
@@ -73,12 +74,13 @@ pub use counts::QueueCounts;
 pub use delivery_history::HISTORIES_KEPT_MAX;
 pub use dispatch::{DispatchBudget, DispatchEnd};
 pub use effect::{
-    CancelCause, Delivery, Effect, Effects, EnqueueRefusal, FetchedMessage, QueueError,
-    RemovalReason, TimedOut, TimeoutAction,
+    CancelCause, Delivery, Effect, Effects, EnqueueRefusal, FetchedMessage, QueueError, TimedOut,
+    TimeoutAction,
 };
 pub use entry::{ChannelId, ConsumerId, EnqueueRun, Entry, EntryId, EntryState, EntryView};
 pub use handle::ContentHandle;
 pub use machine::QueueMachine;
+pub use removal::{MessageBalance, RemovalCounts, RemovalReason};
 
 pub use crate::dead_letter::{
     ATTEMPTS_KEPT_MAX, Attempt, AttemptOutcome, DeliveryHistory, REASON_BYTES_MAX,
@@ -105,6 +107,10 @@ pub const CONSUMERS_PER_QUEUE_MAX: usize = 1 << 20;
 /// Maximum number of a queue's dead letters that are published and awaiting confirms at one time.
 // rabbitmq: dead_letter_worker_consumer_prefetch
 pub const DEAD_LETTERS_IN_FLIGHT_MAX: usize = 32;
+
+/// Like [`DEAD_LETTERS_IN_FLIGHT_MAX`], for a queue that keeps its at-most-once dead letters only
+/// until it knows whether they need the default dead-letter queue.
+pub const AT_MOST_ONCE_IN_FLIGHT_MAX: usize = 1024;
 
 /// Delay before retrying a dead letter that its targets did not accept, in milliseconds.
 // rabbitmq: dead_letter_worker_publisher_confirm_timeout

@@ -97,7 +97,7 @@ pub enum Overflow {
     RejectPublish,
     /// New messages are refused and dead-lettered. Quorum queues drop from the head instead.
     RejectPublishDlx,
-    /// Publishers are blocked, and nothing is dropped.
+    /// Publishers are blocked, and the queue drops nothing.
     FlowControl,
     /// Messages are paged to disk, and publishers are not blocked.
     FlowToDisk,
@@ -162,7 +162,7 @@ impl DeadLetterStrategy {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum DeliveryLimitCounts {
-    /// Every return.
+    /// Every return, except those that the broker causes for its own reasons.
     #[default]
     Returns,
     /// Only rejects and lost consumers, as in RabbitMQ 4.3.
@@ -347,6 +347,8 @@ pub struct QueueSettings {
     pub dead_letter_routing_key: Option<Arc<str>>,
     /// The delivery guarantee of dead-lettering.
     pub dead_letter_strategy: DeadLetterStrategy,
+    /// Whether a message that would otherwise be lost goes to the default dead-letter queue.
+    pub default_dead_letter_queue: bool,
     /// The highest priority of a classic priority queue. Quorum queues always have 32 levels.
     pub max_priority: Option<u8>,
     /// Whether only one consumer at a time receives messages.
@@ -424,6 +426,13 @@ pub struct QuorumDefaults {
     /// a minute. This also applies to classic queues. `None` disables the detection.
     #[serde(default = "poison_loop_returns_default")]
     pub poison_loop_returns: Option<u32>,
+    /// Whether a message that would otherwise be lost goes to the default dead-letter queue.
+    #[serde(default = "enabled")]
+    pub default_dead_letter_queue: bool,
+}
+
+fn enabled() -> bool {
+    true
 }
 
 fn poison_loop_returns_default() -> Option<u32> {
@@ -441,6 +450,7 @@ impl Default for QuorumDefaults {
             delayed_retry: None,
             expire_anywhere: false,
             poison_loop_returns: poison_loop_returns_default(),
+            default_dead_letter_queue: true,
         }
     }
 }
@@ -463,6 +473,7 @@ impl QueueSettings {
                 delivery_limit: defaults.delivery_limit,
                 consumer_timeout_ms: defaults.consumer_timeout_ms,
                 dead_letter_strategy: defaults.dead_letter_strategy,
+                default_dead_letter_queue: defaults.default_dead_letter_queue,
                 delayed_retry: defaults.delayed_retry,
                 expire_anywhere: defaults.expire_anywhere,
                 ..shared

@@ -37,6 +37,9 @@ pub enum ReturnCause {
     ConnectionLost,
     /// The node of its connection cannot be reached.
     NodeDown,
+    /// The broker ended the delivery for a reason of its own, such as back-pressure, a drain or an
+    /// orderly stop. It never counts towards the delivery limit.
+    Broker,
 }
 
 impl ReturnCause {
@@ -48,7 +51,8 @@ impl ReturnCause {
             ReturnCause::Nack
             | ReturnCause::Recover
             | ReturnCause::Timeout
-            | ReturnCause::NodeDown => false,
+            | ReturnCause::NodeDown
+            | ReturnCause::Broker => false,
         }
     }
 }

@@ -64,6 +64,7 @@ pub use crate::stats::events::{Event, EventListener, ReceivedEvent, ReloadEvent}
 pub use crate::stats::exchange::ExchangeOutcomes;
 pub use crate::stats::flow::FlowCounts;
 pub use crate::stats::incidents::{DeadLetterFailure, INCIDENTS_KEPT_MAX, Incident, IncidentKind};
+pub use crate::stats::removals::{DROPS_KEPT_MAX, DROPS_REPORTED_FOR, DroppedMessages};
 pub use crate::stats::sizes::{SIZE_CLASSES, SizeCounts};
 pub use crate::stats::topology::TopologyChange;
 pub use crate::stats::traffic::{ChurnCounts, QueueTraffic, SocketCounts, TrafficCounts};

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use broker_core::flow::ClientFlow;
 use broker_core::metadata::{
-    ConnectionId, Metadata, MetadataChange, MetadataOutcome, QueueDeleteReason,
+    ConnectionId, Feature, Metadata, MetadataChange, MetadataOutcome, QueueDeleteReason,
 };
 use broker_core::{Refusal, UserName, VhostName};
 use cluster::{CommitShards, NodeId, ReplicaGroup, RunTurn, SoloGroup, Staging};
@@ -33,6 +33,7 @@ use crate::log::completion::Completion;
 use crate::metadata::ProposalWaiter;
 use crate::options::BrokerOptions;
 use crate::resources::disk_space::RESERVE_FOR_ACKS_BYTES;
+use crate::session::default_dead_letters::DefaultQueueCreator;
 use crate::session::external::{ExternalPermissions, ExternalUser};
 use crate::session::node::{Node, WeakNode};
 use crate::session::{Session, authorize_vhost};
@@ -107,6 +108,7 @@ impl Broker {
             // never replace this one afterwards.
             replication.agree_on_cluster_id().await;
             replication.upgrade_rules().await;
+            replication.enable_features().await;
             replication.wait_for_group_init().await;
             replication.mark_started();
         }
@@ -157,13 +159,15 @@ impl Broker {
         }
     }
 
-    /// Switches a standalone node to the current metadata rules, unless its log has done so.
+    /// Switches a standalone node to the current metadata rules and features, unless its log has
+    /// done so.
     async fn upgrade_standalone_rules(&self) {
-        let node = &self.node;
-        if node.replication.is_some() || node.metadata.read().has_upgraded_rules() {
+        let (node, feature) = (&self.node, Feature::MessageAccounting);
+        if node.replication.is_some() || node.metadata.read().has_feature(feature) {
             return;
         }
-        let applied = node.propose(&MetadataChange::UpgradeRules);
+        drop(node.propose(&MetadataChange::UpgradeRules));
+        let applied = node.propose(&MetadataChange::EnableFeature { feature });
         // A node with a full disk must start, so that consumers can free space. Later changes are
         // logged behind this one whether or not the start waits for it.
         let free_bytes = node.storage.free_bytes().unwrap_or(u64::MAX);
@@ -359,7 +363,8 @@ impl Broker {
 
     /// Returns the node's message counters, by outcome.
     pub fn message_counts(&self) -> MessageCounts {
-        self.node.stats.counters.counts()
+        let stats = &self.node.stats;
+        stats.counters.counts(&stats.removals.totals())
     }
 
     /// Stops deliveries to all clients. Call this before closing all connections.
@@ -372,6 +377,7 @@ impl Broker {
             .collect();
         for session in sessions {
             session.patterns.mark_closed_by_broker();
+            session.back_pressure.exempt();
             node.stop_deliveries(&session);
         }
     }
@@ -383,6 +389,8 @@ impl Broker {
     pub async fn shutdown(&self) -> Result<(), OpenError> {
         self.node.discard_parked_at_stop();
         self.node.publish_events(usize::MAX);
+        // An at-most-once dead letter that is still in its source queue would be published again.
+        self.node.dead_letters_in_flight.wait_all_completed().await;
         let streams = self.node.all_streams().into_iter();
         let streams = Vec::from_iter(streams.map(|(queue, _)| queue));
         self.node.commit_named_offsets(&streams).await;
@@ -453,6 +461,7 @@ impl Broker {
 async fn tick(node: WeakNode) {
     let mut turn: u32 = 0;
     let mut still: u32 = 0;
+    let mut default_queues = DefaultQueueCreator::default();
     loop {
         // A node with nothing to write wakes only as often as its links need.
         let sleeps_long = still >= IDLE_TICKS && turn.is_multiple_of(LINKS_TICKS);
@@ -479,7 +488,10 @@ async fn tick(node: WeakNode) {
         if turn.is_multiple_of(RECORD_CHECK_TICKS) {
             node.check_delivery_records();
             node.tick_streams();
+            node.mark_blocked_consumers();
+            node.enforce_default_queue_limits();
         }
+        default_queues.tick(&node, now);
         node.unpinner.sweep(&node, now);
         if turn.is_multiple_of(LINKS_TICKS)
             && let Some(replication) = &node.replication

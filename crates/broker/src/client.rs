@@ -3,6 +3,7 @@
 //! flow control.
 
 mod audit;
+mod back_pressure;
 pub(crate) mod channel_block;
 pub(crate) mod channel_state;
 mod connection_block;

@@ -17,11 +17,14 @@
 
 pub(crate) mod apply;
 mod audit;
+mod back_pressure;
 pub(crate) mod backup_source;
 pub(crate) mod complete;
 mod connections;
 pub(crate) mod dead_letter;
+mod dead_letter_outcome;
 pub(crate) mod deadlines;
+mod default_dead_letters;
 mod deferred;
 pub(crate) mod delayed;
 pub(crate) mod direct_reply;
@@ -61,6 +64,7 @@ use broker_core::metadata::{ClusterDefaults, Metadata, NodeId};
 use storage::Storage;
 
 use self::backup_source::BackupSource;
+use self::default_dead_letters::WaitingDeadLetters;
 use self::direct_reply::DirectReplies;
 use self::hooks::{ClusterHandles, ClusterHooks};
 use self::maintenance::Maintenance;
@@ -111,6 +115,7 @@ pub(crate) struct Engine {
     pub(crate) age_index: AgeIndex,
     pub(crate) unpinner: Unpinner,
     streams: Streams,
+    waiting_dead_letters: WaitingDeadLetters,
     pub(crate) weak_engine: Weak<Self>,
     /// This node has applied the declaration of every queue with a lower id. Such a queue is either
     /// live or deleted.
@@ -160,6 +165,7 @@ impl Engine {
             age_index: AgeIndex::default(),
             unpinner: Unpinner::default(),
             streams: Streams::default(),
+            waiting_dead_letters: WaitingDeadLetters::default(),
             weak_engine: weak_engine.clone(),
             known_queues_below: AtomicU64::new(0),
             id_counter: AtomicU64::new(first_id),

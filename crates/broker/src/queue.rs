@@ -15,7 +15,7 @@
 //! | Publishing | `admission`, `parked`, `wait_list`, `remote_wait_list`, `enqueue` |
 //! | Transactions | `commit_turn`, `readers` |
 //! | Delivering | `consumers`, `dispatch`, `deliver`, `get`, `ack_timeout`, `demand` |
-//! | Removing | `effects`, `dead_letter`, `purge` |
+//! | Removing | `effects`, `removal`, `dead_letter`, `purge` |
 //! | Durability | `persist`, `delivery_records`, `lost_deliveries`, `lazy_load`, `unreadable`, `disk_usage` |
 //! | Replication | `leadership`, `delivery_watermark`, `requeue_streak`, `peer_events` |
 
@@ -46,6 +46,7 @@ mod preload_progress;
 mod purge;
 pub(crate) mod readers;
 pub(crate) mod remote_wait_list;
+mod removal;
 mod requeue_streak;
 pub(crate) mod resident;
 mod scratch;
@@ -72,6 +73,7 @@ use self::dead_letter::OutgoingDeadLetters;
 use self::delivery_watermark::UncommittedState;
 use self::lazy_load::{StateLock, Unloaded};
 use self::log_throttle::LogThrottles;
+use self::removal::QueueRemovals;
 use self::scratch::ScratchLists;
 use crate::base::clock;
 use crate::base::limits::{DISPATCH_SLICE, DISPATCH_SLICE_BYTES, METADATA_MS_MAX};
@@ -82,7 +84,6 @@ use crate::format::batch::MessageLengths;
 use crate::format::checkpoint::CheckpointState;
 use crate::format::message_ref::{MessageRef, ResidentBatch};
 use crate::resources::memory::QueueMemory;
-use crate::stats::deaths::QueueDeaths;
 use crate::stats::incidents::IncidentKind;
 use crate::stats::traffic::QueueTraffic;
 use crate::stream::Stream;
@@ -130,6 +131,7 @@ pub(crate) struct Queue {
     /// The home node of a classic queue.
     pub(crate) home: broker_core::metadata::NodeId,
     pub(crate) auto_delete: bool,
+    pub(crate) is_default_dead_letter_queue: bool,
     /// Decides whether a publish is enqueued or parked.
     pub(crate) admission: AdmissionControl,
     /// Set if this is the store of a delayed exchange. Clients cannot see such a queue.
@@ -151,7 +153,7 @@ pub(crate) struct QueueState {
     /// both messages and consumers.
     pub(crate) read_ahead: Option<Box<ReadAhead>>,
     /// Boxed, like the other state that most queues never need.
-    pub(crate) deaths: Option<Box<QueueDeaths>>,
+    pub(crate) removals: Option<Box<QueueRemovals>>,
     pub(crate) throttles: Option<Box<LogThrottles>>,
     /// Dead letters that wait to be published.
     pub(crate) dead_letters: Option<Box<OutgoingDeadLetters>>,
@@ -223,7 +225,7 @@ impl Queue {
             checkpoint: CheckpointState::default(),
             read_ahead: None,
             throttles: None,
-            deaths: None,
+            removals: None,
             dead_letters: None,
             scratch: ScratchLists::default(),
             uncommitted: None,
@@ -245,6 +247,7 @@ impl Queue {
             driver,
             home: record.home,
             auto_delete: record.auto_delete,
+            is_default_dead_letter_queue: record.is_default_dead_letter_queue,
             admission: AdmissionControl::new(&record.settings),
             delayed_exchange: None,
             stream: (record.kind == QueueKind::Stream)
@@ -461,12 +464,7 @@ impl Queue {
         now: Timestamp,
         state: &mut QueueState,
     ) -> bool {
-        if !state.stats_dirty
-            && let Some(peers) = context.peers()
-        {
-            peers.stats_changed(self.id);
-            state.stats_dirty = true;
-        }
+        self.mark_stats_changed(context, state);
         let arrived = std::mem::take(&mut state.arrived);
         let counts = state.machine.counts();
         state.memory.report(&counts);
@@ -481,6 +479,17 @@ impl Queue {
         };
         self.admission
             .size_changed(context, self, now, size, arrived)
+    }
+
+    /// Has the queue's statistics sent to the other nodes.
+    #[inline]
+    fn mark_stats_changed(&self, context: &QueueContext, state: &mut QueueState) {
+        if !state.stats_dirty
+            && let Some(peers) = context.peers()
+        {
+            peers.stats_changed(self.id);
+            state.stats_dirty = true;
+        }
     }
 
     fn schedule(self: &Arc<Self>, context: &QueueContext, state: &mut QueueState) {

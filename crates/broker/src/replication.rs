@@ -55,7 +55,7 @@ use tokio::time::Instant;
 use self::early_batches::EarlyBatches;
 use self::failover::{cleanup, resync, settle_replay};
 use self::gossip::tenant_usage::RemoteUsage;
-use self::gossip::{alarms, disk_holds, queue_depth, queue_stats};
+use self::gossip::{alarms, disk_holds, queue_balance, queue_depth, queue_stats};
 use self::lease::{barrier, grant, renew};
 use self::membership::{address_book, group_size, nodes, rebalance};
 use self::metadata_group::ReplicatedMetadata;
@@ -110,6 +110,7 @@ pub(crate) struct Replication {
     /// The other nodes that are in maintenance mode and must not lead.
     drained_nodes: Mutex<BTreeSet<NodeId>>,
     remote_stats: queue_stats::RemoteStats,
+    remote_balances: queue_balance::RemoteBalances,
     stream_report_rounds: gossip::stream_activity::StreamReportRounds,
     pending_resyncs: resync::PendingResyncs,
     pub(crate) nodes: nodes::ClusterNodes,
@@ -185,6 +186,7 @@ impl Replication {
             sent_disk_holds: disk_holds::SentDiskHolds::default(),
             drained_nodes: Mutex::default(),
             remote_stats: queue_stats::RemoteStats::default(),
+            remote_balances: queue_balance::RemoteBalances::default(),
             stream_report_rounds: Default::default(),
             pending_resyncs: resync::PendingResyncs::default(),
         }

@@ -8,6 +8,7 @@
 mod access;
 pub(crate) mod channel;
 mod control_exchange;
+pub(crate) mod default_dead_letters;
 pub(crate) mod external;
 pub(crate) mod incoming_body;
 mod limits;
@@ -74,6 +75,13 @@ impl Session {
         let (sum, reads) = &self.state.received;
         sum.fetch_add(bytes as u64, Ordering::Relaxed);
         reads.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Keeps all requeues of this session from counting towards a delivery limit, and its consumers
+    /// from timing out. This is for links, which hold a message for as long as its destination
+    /// makes them wait.
+    pub fn exempt_from_delivery_limit(&self) {
+        self.state.back_pressure.exempt();
     }
 
     /// Opens a channel.

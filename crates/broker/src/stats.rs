@@ -15,6 +15,7 @@ pub(crate) mod events;
 pub(crate) mod exchange;
 pub(crate) mod flow;
 pub(crate) mod incidents;
+pub(crate) mod removals;
 pub(crate) mod sizes;
 pub(crate) mod topology;
 pub(crate) mod traffic;
@@ -30,6 +31,7 @@ use self::counters::MessageCounters;
 use self::deaths::DeathLog;
 use self::events::EventBus;
 use self::incidents::{Incident, Incidents};
+use self::removals::NodeRemovals;
 use self::topology::TopologyFeed;
 use self::traffic::NodeTraffic;
 
@@ -37,6 +39,7 @@ use self::traffic::NodeTraffic;
 #[derive(Default)]
 pub(crate) struct Stats {
     pub(crate) counters: MessageCounters,
+    pub(crate) removals: NodeRemovals,
     pub(crate) traffic: NodeTraffic,
     pub(crate) events: EventBus,
     pub(crate) topology: TopologyFeed,

@@ -13,6 +13,7 @@ use broker::{
     TcpNetwork,
 };
 use broker_core::audit::without_secrets;
+use broker_core::dead_letter::DefaultQueueLimits;
 use broker_core::flow::{ClientOverride, FlowPolicy, HoldBounds, SignalMode, UserOverride};
 use broker_core::metadata::ClusterDefaults;
 use broker_core::settings as core;
@@ -217,6 +218,15 @@ pub(crate) fn defaults(settings: &Settings) -> ClusterDefaults {
             DeliveryLimitCycles::Keep => core::DeliveryLimitCycles::Keep,
             DeliveryLimitCycles::Drop => core::DeliveryLimitCycles::Drop,
         },
+        default_dead_letter_queues: default_queue_limits(&settings.quorum),
+    }
+}
+
+fn default_queue_limits(quorum: &Quorum) -> DefaultQueueLimits {
+    DefaultQueueLimits {
+        max_bytes: quorum.default_dead_letter_queue_max_size.as_bytes(),
+        max_age_ms: quorum.default_dead_letter_queue_max_age.as_ms(),
+        total_max_bytes: quorum.default_dead_letter_queue_max_total_size.as_bytes(),
     }
 }
 
@@ -234,6 +244,7 @@ pub(crate) fn quorum_defaults(settings: &Settings) -> core::QuorumDefaults {
             TimeoutAction::Cancel => core::ConsumerTimeoutAction::Cancel,
             TimeoutAction::Return => core::ConsumerTimeoutAction::Return,
         },
+        default_dead_letter_queue: quorum.default_dead_letter_queue,
         dead_letter_strategy: match quorum.dead_letter_strategy {
             DeadLetterStrategy::AtMostOnce => core::DeadLetterStrategy::AtMostOnce,
             DeadLetterStrategy::AtLeastOnce => core::DeadLetterStrategy::AtLeastOnce,

@@ -411,6 +411,29 @@ fn quorum(settings: &Settings, broken: &mut Vec<Violation>) {
         broken,
     );
     delayed_retry(&settings.quorum, broken);
+    default_dead_letter_queue(&settings.quorum, broken);
+}
+
+fn default_dead_letter_queue(quorum: &Quorum, broken: &mut Vec<Violation>) {
+    let limits = [
+        (
+            "quorum.default_dead_letter_queue_max_size",
+            quorum.default_dead_letter_queue_max_size.as_bytes(),
+        ),
+        (
+            "quorum.default_dead_letter_queue_max_age",
+            quorum.default_dead_letter_queue_max_age.as_ms(),
+        ),
+        (
+            "quorum.default_dead_letter_queue_max_total_size",
+            quorum.default_dead_letter_queue_max_total_size.as_bytes(),
+        ),
+    ];
+    for (key, limit) in limits {
+        let rule =
+            "it must be above 0; to keep nothing, set quorum.default_dead_letter_queue to false";
+        require(limit > 0, key, rule, broken);
+    }
 }
 
 /// The largest factor by which the retry delay can grow with one requeue.

@@ -13,7 +13,8 @@ use crate::support::{Ran, Stage};
 fn stage() -> Stage {
     let stage = Stage::set();
     let link = stage.folder().join("rabbitmqadmin");
-    std::os::unix::fs::symlink(integration_tests::programs::built("sluicectl"), link).expect("a link");
+    std::os::unix::fs::symlink(integration_tests::programs::built("sluicectl"), link)
+        .expect("a link");
     stage.run("declare vhost shop").ok();
     stage
         .run("declare user app --secret s3cret --tags administrator")

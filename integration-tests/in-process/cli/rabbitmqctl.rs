@@ -210,7 +210,8 @@ fn under_another_tools_name_it_speaks_that_tools_language() {
     let stage = Stage::set();
     let link = |name: &str| {
         let path = stage.folder().join(name);
-        std::os::unix::fs::symlink(integration_tests::programs::built("sluicectl"), &path).expect("a link");
+        std::os::unix::fs::symlink(integration_tests::programs::built("sluicectl"), &path)
+            .expect("a link");
         path
     };
     let url = format!("http://{}", stage.api);
@@ -363,7 +364,8 @@ fn the_alarm_checks_fail_during_an_alarm() {
 fn wait_fails_if_the_process_ends_before_the_broker_is_ready() {
     let stage = Stage::set();
     let link = stage.folder().join("rabbitmqctl");
-    std::os::unix::fs::symlink(integration_tests::programs::built("sluicectl"), &link).expect("a link");
+    std::os::unix::fs::symlink(integration_tests::programs::built("sluicectl"), &link)
+        .expect("a link");
     let wait = |pid: u32, timeout: &str| {
         let mut command = std::process::Command::new(&link);
         command

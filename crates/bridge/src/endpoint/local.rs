@@ -65,6 +65,7 @@ impl LocalEnd {
             mechanism: mechanism.into(),
             tls: None,
         })?;
+        session.exempt_from_delivery_limit();
         let mut end = Self {
             session: Arc::new(session),
             channel: None,

@@ -34,6 +34,7 @@ impl AttemptOutcome {
             AttemptOutcome::Returned(ReturnCause::ChannelClosed) => "channel-closed",
             AttemptOutcome::Returned(ReturnCause::ConnectionLost) => "connection-lost",
             AttemptOutcome::Returned(ReturnCause::NodeDown) => "node-down",
+            AttemptOutcome::Returned(ReturnCause::Broker) => "broker",
             AttemptOutcome::Discarded(DiscardCause::Nack) => "nack-discard",
             AttemptOutcome::Discarded(DiscardCause::Reject) => "reject-discard",
         }

@@ -141,6 +141,7 @@ impl Metadata {
             } => self
                 .check_delete_exchange(vhost, exchange, *if_unused)
                 .map(|_| ()),
+            C::CreateDefaultDeadLetterQueue(wanted) => self.vhost(&wanted.vhost).map(|_| ()),
             C::DeclareQueue(declaration) => self.check_declare_queue(declaration).map(|_| ()),
             C::DeleteQueue(deletion) => self.check_delete_queue(deletion).map(|_| ()),
             C::RemoveQueue { .. }
@@ -175,6 +176,7 @@ impl Metadata {
             | C::AssignHome { .. }
             | C::SetMember { .. }
             | C::SetDefaults { .. }
+            | C::EnableFeature { .. }
             | C::UpgradeRules => Ok(()),
         }
     }
@@ -219,6 +221,7 @@ impl Metadata {
             | C::CreateEventExchange { .. }
             | C::DeleteExchange { .. }
             | C::DeclareQueue(_)
+            | C::CreateDefaultDeadLetterQueue(_)
             | C::DeleteQueue(_)
             | C::RemoveQueue { .. }
             | C::SetQueuePaused { .. }
@@ -232,6 +235,7 @@ impl Metadata {
             | C::ForgetNode { .. }
             | C::SetMember { .. }
             | C::SetDefaults { .. }
+            | C::EnableFeature { .. }
             | C::UpgradeRules => self.apply_cluster_change(change, events),
         }
     }
@@ -409,6 +413,9 @@ impl Metadata {
                 exchange,
                 if_unused,
             } => self.delete_exchange(vhost, exchange, *if_unused, events),
+            C::CreateDefaultDeadLetterQueue(wanted) => {
+                self.create_default_dead_letter_queue(wanted, events)
+            }
             C::DeclareQueue(declaration) => self.declare_queue(declaration, events),
             C::DeleteQueue(deletion) => self.delete_queue(deletion, events),
             C::RemoveQueue { queue, why } => {
@@ -490,6 +497,10 @@ impl Metadata {
                 self.set_defaults(*defaults, events);
                 Ok(())
             }
+            C::EnableFeature { feature } => {
+                self.enable_feature(*feature, events);
+                Ok(())
+            }
             C::UpgradeRules => {
                 self.upgrade_rules(events);
                 Ok(())
@@ -503,7 +514,7 @@ impl Metadata {
             return;
         }
         self.defaults = defaults;
-        self.default_settings = DefaultQueueSettings::of(&defaults);
+        self.default_settings = DefaultQueueSettings::of(&defaults, &self.features);
         events.push(MetadataEvent::DefaultsChanged);
         self.reconfigure_all(|_| ChangedPolicies::defaults(), events);
     }

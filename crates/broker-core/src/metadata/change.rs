@@ -7,8 +7,8 @@
 use amqp::Table;
 use serde::{Deserialize, Serialize};
 
-use super::ClusterDefaults;
 use super::record::{Destination, ParameterAuthor, VhostRecord};
+use super::{ClusterDefaults, Feature};
 use crate::ids::{ConnectionId, NodeId, QueueId};
 use crate::names::{ExchangeName, QueueName, UserName, VhostName};
 use crate::policy::{PolicyForm, PolicyScope};
@@ -176,6 +176,9 @@ pub enum MetadataChange {
 
     /// Creates a queue, or confirms that an equivalent one exists.
     DeclareQueue(QueueDeclaration),
+    /// Creates the default dead-letter queue, unless a queue has its name. Must not be proposed
+    /// before `Feature::MessageAccounting` is enabled.
+    CreateDefaultDeadLetterQueue(QueueDeclaration),
     /// Deletes a queue by name, on behalf of a client. Does nothing if it does not exist.
     DeleteQueue(QueueDeletion),
     /// Deletes a queue by id, on behalf of the broker. Does nothing if it does not exist.
@@ -244,6 +247,9 @@ pub enum MetadataChange {
     /// Replaces the rules of release 0.1.0 with the current ones, unless that has been done. Must
     /// not be proposed while any node runs a release that does not know this change.
     UpgradeRules,
+    /// Enables a feature, unless that has been done. Must not be proposed while any node runs a
+    /// release without it.
+    EnableFeature { feature: Feature },
 }
 
 /// The fields of `queue.declare`.

@@ -7,6 +7,7 @@ use super::reconfigure::ChangedPolicies;
 use super::record::QueueRecord;
 use super::vhost::Vhost;
 use super::{Metadata, check_capacity, check_name_length};
+use crate::dead_letter::DEFAULT_DEAD_LETTER_QUEUE;
 use crate::names::VhostName;
 use crate::policy::{
     Definition, EffectiveDefinition, EffectiveSettings, POLICIES_PER_VHOST_MAX, Policy, PolicyForm,
@@ -21,7 +22,7 @@ impl Metadata {
     /// Returns a queue's settings with the origin of each value.
     pub fn explain_settings(&self, record: &QueueRecord) -> Option<EffectiveSettings> {
         let vhost = self.vhosts.get(&record.vhost)?;
-        Some(effective_settings(self.settings_inputs(vhost, record)))
+        Some(self.effective_settings_of(vhost, record))
     }
 
     /// Returns the merged policy and operator policy of a queue, as the HTTP API shows them.
@@ -45,10 +46,12 @@ impl Metadata {
             return record;
         };
         let (name, kind) = (record.name.as_str(), record.kind);
+        let takes_policies = !record.is_default_dead_letter_queue;
         let policy_name = |scope| {
             vhost
                 .policies(scope)
                 .for_queue(name, kind)
+                .filter(|_| takes_policies)
                 .map(|policy: &Policy| policy.name.clone())
         };
         record.policy = policy_name(PolicyScope::User);
@@ -64,15 +67,32 @@ impl Metadata {
             && record.operator_policy.is_none()
             && vhost.defaults.is_empty()
             && !record.paused
+            && record.name.as_str() != DEFAULT_DEAD_LETTER_QUEUE
             && record.arguments.len() <= 1;
         match (is_plain, record.kind) {
             (true, QueueKind::Classic) => self.default_settings.classic.clone(),
             (true, QueueKind::Quorum) => self.default_settings.quorum.clone(),
             (true, QueueKind::Stream) | (false, _) => Arc::new(QueueSettings {
                 paused: record.paused,
-                ..effective_settings(self.settings_inputs(vhost, record)).settings
+                ..self.effective_settings_of(vhost, record).settings
             }),
         }
+    }
+
+    fn effective_settings_of(&self, vhost: &Vhost, record: &QueueRecord) -> EffectiveSettings {
+        if record.is_default_dead_letter_queue {
+            let limits = &self.defaults.default_dead_letter_queues;
+            return EffectiveSettings {
+                kind: record.kind,
+                settings: limits.queue_settings(&self.default_settings.defaults),
+                sources: Vec::new(),
+            };
+        }
+        let mut effective = effective_settings(self.settings_inputs(vhost, record));
+        // An ordinary queue of that name must not pass its dead letters to itself.
+        effective.settings.default_dead_letter_queue &=
+            record.name.as_str() != DEFAULT_DEAD_LETTER_QUEUE;
+        effective
     }
 
     fn settings_inputs<'a>(
@@ -91,7 +111,7 @@ impl Metadata {
             operator: find(PolicyScope::Operator, &record.operator_policy),
             vhost_defaults: &vhost.defaults,
             precedence: self.defaults_precedence(record.id),
-            defaults: &self.defaults.quorum,
+            defaults: &self.default_settings.defaults,
         }
     }
 

@@ -90,7 +90,7 @@ impl Metadata {
 
     fn check_queue_limits(&self, vhost: &Vhost, wanted: &QueueDeclaration) -> Result<()> {
         if let Some(limit) = limits::limit_value(&vhost.limits, limits::MAX_QUEUES)
-            && vhost.queue_count() as u64 >= limit
+            && Self::limited_queues_of(vhost) >= limit
         {
             return Err(Refusal::VhostQueueLimit {
                 queue: wanted.queue.clone(),
@@ -109,7 +109,7 @@ impl Metadata {
             });
         }
         match self.defaults.queue_limit {
-            Some(limit) if self.queues.len() as u64 >= limit => Err(Refusal::ClusterQueueLimit {
+            Some(limit) if self.limited_queues() >= limit => Err(Refusal::ClusterQueueLimit {
                 queue: wanted.queue.clone(),
                 limit,
             }),
@@ -148,8 +148,18 @@ impl Metadata {
             }
             DeclareQueueAction::Create(kind) => kind,
         };
+        self.add_queue(self.new_queue_record(wanted, kind), events);
+        Ok(())
+    }
+
+    /// Returns the record of the next queue, without its policies and settings.
+    pub(super) fn new_queue_record(
+        &self,
+        wanted: &QueueDeclaration,
+        kind: QueueKind,
+    ) -> QueueRecord {
         let id = QueueId(self.next_queue_id);
-        let record = QueueRecord {
+        QueueRecord {
             id,
             vhost: wanted.vhost.clone(),
             name: wanted.queue.clone(),
@@ -166,8 +176,13 @@ impl Metadata {
             policy: None,
             operator_policy: None,
             paused: false,
+            is_default_dead_letter_queue: false,
             settings: Arc::default(),
-        };
+        }
+    }
+
+    /// Adds a record from [`Metadata::new_queue_record`].
+    pub(super) fn add_queue(&mut self, record: QueueRecord, events: &mut Vec<MetadataEvent>) {
         let record = Arc::new(self.with_queue_settings(record));
         self.next_queue_id += 1;
         self.put_queue(record.clone());
@@ -175,7 +190,6 @@ impl Metadata {
             record,
             created: true,
         });
-        Ok(())
     }
 
     /// Adds a queue to every index.
@@ -189,6 +203,9 @@ impl Metadata {
         if let Some(user) = &record.declared_by {
             *self.queue_counts_by_user.entry(user.clone()).or_default() += 1;
         }
+        if record.is_default_dead_letter_queue {
+            self.default_dead_letter_queues.insert(record.id);
+        }
         self.queues.insert(record.id, record.clone());
         if let Some(vhost) = self.vhosts.get_mut(&record.vhost) {
             vhost.put_queue(record);
@@ -197,6 +214,7 @@ impl Metadata {
 
     /// Removes a queue from every index except those of its vhost.
     pub(super) fn unindex_queue(&mut self, record: &QueueRecord) {
+        self.default_dead_letter_queues.remove(&record.id);
         if self.queues.remove(&record.id).is_some()
             && let Some(user) = &record.declared_by
         {

@@ -125,8 +125,10 @@ impl Metadata {
         let operator = Reselection::new(&vhost.operator_policies, &changed.operator_policies);
         let mut records = Vec::new();
         for current in vhost.queues() {
-            let applies =
-                |policy: &Policy| policy.applies_to_queue(current.name.as_str(), current.kind);
+            let applies = |policy: &Policy| {
+                !current.is_default_dead_letter_queue
+                    && policy.applies_to_queue(current.name.as_str(), current.kind)
+            };
             let policy = user.select(current.policy.as_deref(), applies);
             let operator_policy = operator.select(current.operator_policy.as_deref(), applies);
             let is_affected = changed.defaults

@@ -54,6 +54,10 @@ pub struct QueueRecord {
     /// Whether an operator has paused the queue's deliveries.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub paused: bool,
+    /// Whether this is a default dead-letter queue. No policy applies to it, and it counts against
+    /// no limit of a tenant.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_default_dead_letter_queue: bool,
     /// The effective settings, merged from arguments, policies and defaults. They are not stored,
     /// but recomputed when a snapshot is restored.
     #[serde(skip)]

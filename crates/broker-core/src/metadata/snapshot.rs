@@ -5,8 +5,11 @@
 
 use std::sync::Arc;
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize, Serializer};
 
+use super::Feature;
 use super::record::{
     Binding, ExchangeRecord, Limits, Parameter, QueueRecord, UserRecord, VhostRecord,
 };
@@ -36,6 +39,8 @@ pub struct MetadataSnapshot {
     version: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
     upgraded_rules: Option<UpgradedRules>,
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    features: BTreeSet<Feature>,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -138,6 +143,7 @@ impl Metadata {
             next_binding: self.next_binding_sequence,
             version: self.version,
             upgraded_rules: self.upgraded_rules.clone(),
+            features: self.features.clone(),
         }
     }
 
@@ -148,7 +154,8 @@ impl Metadata {
     pub fn restore(snapshot: MetadataSnapshot) -> Result<Self> {
         let mut restored = Self {
             defaults: snapshot.defaults,
-            default_settings: DefaultQueueSettings::of(&snapshot.defaults),
+            default_settings: DefaultQueueSettings::of(&snapshot.defaults, &snapshot.features),
+            features: snapshot.features,
             membership: snapshot.roster,
             next_queue_id: snapshot.next_queue,
             next_binding_sequence: snapshot.next_binding,

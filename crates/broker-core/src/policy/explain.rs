@@ -61,6 +61,10 @@ fn values(settings: &QueueSettings) -> Vec<(&'static str, PolicyValue)> {
             "dead-letter-strategy",
             PolicyValue::text(s.dead_letter_strategy.name()),
         ),
+        (
+            "default-dead-letter-queue",
+            PolicyValue::Bool(s.default_dead_letter_queue),
+        ),
         ("max-priority", number(s.max_priority)),
         (
             "single-active-consumer",

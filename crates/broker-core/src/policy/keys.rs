@@ -76,9 +76,10 @@ const STREAM_KEYS: [&str; 6] = [
 /// The prefixes of the keys that mean nothing to a stream, but do not keep a policy from applying
 /// to it. Any other key does.
 // rabbitmq: rabbit_stream_queue, the keys missing from unsupported_policies
-const IGNORED_BY_STREAMS: [&str; 5] = [
+const IGNORED_BY_STREAMS: [&str; 6] = [
     "alternate-exchange",
     "consumer-",
+    "default-dead-letter-queue",
     "delayed-retry-",
     "federation-",
     "queue-version",
@@ -304,6 +305,13 @@ const KEYS: &[PolicyKeySpec] = &[
     key(
         "expire-anywhere",
         "expire-anywhere value",
+        ValueRule::Bool,
+        true,
+        NONE,
+    ),
+    key(
+        "default-dead-letter-queue",
+        "default-dead-letter-queue value",
         ValueRule::Bool,
         true,
         NONE,

@@ -182,6 +182,10 @@ impl SettingsMerger<'_> {
                 .keyword("dead-letter-strategy", DeadLetterStrategy::parse)
                 .filter(|_| self.kind == QueueKind::Quorum)
                 .unwrap_or(base.dead_letter_strategy),
+            default_dead_letter_queue: self.kind == QueueKind::Quorum
+                && self
+                    .policy_flag("default-dead-letter-queue")
+                    .unwrap_or(base.default_dead_letter_queue),
             max_priority: self.max_priority(),
             single_active_consumer: self.single_active_consumer(),
             max_consumers: self.smaller_limit("max-consumers", ""),
@@ -333,16 +337,17 @@ impl SettingsMerger<'_> {
 
     /// Returns the boolean argument, or else the policy value.
     fn flag(&mut self, key: &'static str) -> Option<bool> {
-        let argument = self
-            .argument(key)
-            .and_then(Value::as_bool)
-            .map(|truth| (truth, SettingOrigin::Argument));
-        let by_policy = || {
-            let (term, origin) = self.policy(key)?;
-            Some((term.as_bool()?, origin))
+        let Some(truth) = self.argument(key).and_then(Value::as_bool) else {
+            return self.policy_flag(key);
         };
-        let (truth, origin) = argument.or_else(by_policy)?;
-        self.record_source(key, PolicyValue::Bool(truth), origin);
+        self.record_source(key, PolicyValue::Bool(truth), SettingOrigin::Argument);
+        Some(truth)
+    }
+
+    fn policy_flag(&mut self, key: &'static str) -> Option<bool> {
+        let (value, origin) = self.policy(key)?;
+        let truth = value.as_bool()?;
+        self.record_source(key, value, origin);
         Some(truth)
     }
 

@@ -125,6 +125,7 @@ impl<C: ContentHandle> QueueMachine<C> {
             ring_links: None,
             is_held_back: false,
             ack_latency: AckLatency::default(),
+            blocked_at: Timestamp::default(),
             role: SlotRole::Consumer(Box::new(consumer)),
         }
     }

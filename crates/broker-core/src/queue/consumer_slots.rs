@@ -15,6 +15,7 @@ use super::entry::{ChannelId, ConsumerId};
 use super::round_robin::RingLinks;
 use super::unacked::UnackedList;
 use crate::names::ConsumerTag;
+use crate::time::Timestamp;
 
 /// Stands for unlimited credit or no timeout.
 pub(super) const NO_LIMIT: u64 = u64::MAX;
@@ -56,6 +57,8 @@ pub(super) struct ConsumerSlot {
     /// Whether the slot is counted in `SlotIndex::held_back`.
     pub(super) is_held_back: bool,
     pub(super) ack_latency: AckLatency,
+    /// When the broker last blocked the client while the slot had unacked deliveries.
+    pub(super) blocked_at: Timestamp,
 }
 
 impl ConsumerSlot {
@@ -182,6 +185,7 @@ impl ConsumerSlots {
         self.update(at, |old| {
             lease.unacked = std::mem::replace(&mut old.unacked, UnackedList::EMPTY);
             lease.slot_seq = old.slot_seq;
+            lease.blocked_at = old.blocked_at;
             *old = lease;
         });
         at

@@ -122,6 +122,13 @@ impl<C: ContentHandle> QueueMachine<C> {
         }
     }
 
+    /// Returns the number of messages that were enqueued, refused at a length limit or restored.
+    /// Those that `remove_entries` took out do not count: they left under an earlier leader or
+    /// before a restart.
+    pub fn entered(&self) -> u64 {
+        self.entered
+    }
+
     /// Returns the ready message count and the consumer count for `queue.declare-ok`.
     // rabbitmq: a quorum queue with a single active consumer does not count waiting consumers
     pub fn declare_ok_counts(&self) -> (u64, u64) {

@@ -1,20 +1,19 @@
-//! The dead letters of an at-least-once queue that their targets have not yet confirmed.
+//! The pending dead letters of a queue: those whose outcome the driver has not reported yet.
 //!
-//! They are published in the order in which they were dead-lettered, with at most
-//! `DEAD_LETTERS_IN_FLIGHT_MAX` in flight at a time. Those that the targets did not accept are
-//! retried after a delay.
+//! They are published in the order in which they were dead-lettered, with a bounded number in
+//! flight at a time. Those that the targets did not accept are retried after a delay.
 
 use std::collections::VecDeque;
 
+use super::DEAD_LETTER_RETRY_MS;
 use super::delayed::DelayQueue;
 use super::table::TablePosition;
-use super::{DEAD_LETTER_RETRY_MS, DEAD_LETTERS_IN_FLIGHT_MAX};
 use crate::time::{Millis, Timestamp};
 
 #[derive(Debug, Default)]
 pub(super) struct PendingDeadLetters {
     waiting: VecDeque<TablePosition>,
-    in_flight: Vec<TablePosition>,
+    in_flight: VecDeque<TablePosition>,
     retrying: DelayQueue,
 }
 
@@ -29,13 +28,21 @@ impl PendingDeadLetters {
 
     /// Marks the next waiting dead letter as in flight and returns it, unless the in-flight limit
     /// is reached.
-    pub(super) fn send_next(&mut self) -> Option<TablePosition> {
-        if self.in_flight.len() >= DEAD_LETTERS_IN_FLIGHT_MAX {
+    pub(super) fn send_next(&mut self, in_flight_max: usize) -> Option<TablePosition> {
+        if self.in_flight.len() >= in_flight_max {
             return None;
         }
         let place = self.waiting.pop_front()?;
-        self.in_flight.push(place);
+        self.in_flight.push_back(place);
         Some(place)
+    }
+
+    /// Makes an in-flight dead letter the next one to be sent.
+    pub(super) fn send_again(&mut self, place: TablePosition) {
+        if let Some(at) = self.in_flight.iter().rposition(|sent| *sent == place) {
+            self.in_flight.remove(at);
+            self.waiting.push_front(place);
+        }
     }
 
     /// Schedules a retry of an in-flight dead letter that its targets did not accept.
@@ -72,7 +79,7 @@ impl PendingDeadLetters {
 
     /// Returns any one pending dead letter.
     pub(super) fn first(&self) -> Option<TablePosition> {
-        let oldest = self.in_flight.first().or_else(|| self.waiting.front());
+        let oldest = self.in_flight.front().or_else(|| self.waiting.front());
         oldest.copied().or_else(|| self.retrying.first())
     }
 }

@@ -6,14 +6,15 @@
 
 use super::consumer_slots::{ConsumerSlot, NO_LIMIT, SlotRole};
 use super::dispatch::no_quota;
-use super::effect::{CancelCause, Effect, Effects, RemovalReason, TimedOut, TimeoutAction};
+use super::effect::{CancelCause, Effect, Effects, TimedOut, TimeoutAction};
 use super::entry::{ChannelId, EntryId};
 use super::handle::ContentHandle;
 use super::machine::QueueMachine;
 use super::message::State;
 use super::ready::Head;
+use super::removal::RemovalReason;
 use super::table::{MessageTable, TablePosition};
-use super::{Pause, WORK_PER_CALL_MAX};
+use super::{AT_MOST_ONCE_IN_FLIGHT_MAX, DEAD_LETTERS_IN_FLIGHT_MAX, Pause, WORK_PER_CALL_MAX};
 use crate::dead_letter::DeathReason;
 use crate::settings::{ConsumerTimeoutAction, QueueKind};
 use crate::settlement::{ReturnCause, Settlement};
@@ -62,6 +63,8 @@ impl<C: ContentHandle> QueueMachine<C> {
     fn queue_expires_at(&self) -> Option<Timestamp> {
         // rabbitmq: a quorum queue does not expire while it has unacked messages
         let is_held = self.rules.kind == QueueKind::Quorum && self.amounts.unacked.messages > 0;
+        // Pending dead letters would be lost only because the broker waits for their targets.
+        let is_held = is_held || self.amounts.dead.messages > 0;
         if self.slots.consumer_count() > 0 || self.expiry_reported || is_held {
             return None;
         }
@@ -181,6 +184,14 @@ impl<C: ContentHandle> QueueMachine<C> {
             message.state = State::Unacked(hold);
         }
         true
+    }
+
+    /// Records that the broker is blocking this channel's client. The deliveries that it holds now
+    /// do not count towards the delivery limit if they time out.
+    pub fn mark_blocked(&mut self, now: Timestamp, channel: ChannelId) {
+        for at in self.slots.of_channel(channel) {
+            self.slots.get_mut(at).blocked_at = now;
+        }
     }
 
     /// Handles a jump of the system clock: consumer timeouts and the queue's idle time restart from
@@ -346,9 +357,31 @@ impl<C: ContentHandle> QueueMachine<C> {
     /// Removes dead letters that all their targets have confirmed.
     // rabbitmq: quorum, at-least-once
     pub fn dead_letter_confirmed(&mut self, ids: &[EntryId], out: &mut Effects<C>) {
+        self.remove_dead_letters(ids, RemovalReason::DeadLettered, out);
+    }
+
+    /// Removes pending dead letters whose outcome is `why`.
+    pub fn remove_dead_letters(
+        &mut self,
+        ids: &[EntryId],
+        why: RemovalReason,
+        out: &mut Effects<C>,
+    ) {
         for id in ids {
             if let Some(place) = self.dead_letter_position(*id) {
-                self.remove_at(place, RemovalReason::DeadLettered, out);
+                self.remove_at(place, why, out);
+            }
+        }
+        self.send_dead_letters(out);
+    }
+
+    /// Publishes dead letters that are in flight again, in the given order.
+    pub fn resend_dead_letters(&mut self, ids: &[EntryId], out: &mut Effects<C>) {
+        for id in ids.iter().rev() {
+            if let Some(place) = self.dead_letter_position(*id)
+                && let Some(dead) = &mut self.dead_letters
+            {
+                dead.send_again(place);
             }
         }
         self.send_dead_letters(out);
@@ -374,10 +407,15 @@ impl<C: ContentHandle> QueueMachine<C> {
     }
 
     pub(super) fn send_dead_letters(&mut self, out: &mut Effects<C>) {
+        let in_flight_max = if self.is_at_least_once() {
+            DEAD_LETTERS_IN_FLIGHT_MAX
+        } else {
+            AT_MOST_ONCE_IN_FLIGHT_MAX
+        };
         let Some(dead) = &mut self.dead_letters else {
             return;
         };
-        while let Some(place) = dead.send_next() {
+        while let Some(place) = dead.send_next(in_flight_max) {
             let Some((id, message)) = self.table.cell_mut(place) else {
                 continue;
             };
@@ -420,8 +458,8 @@ impl<C: ContentHandle> QueueMachine<C> {
         self.send_dead_letters(out);
     }
 
-    /// Drops all pending dead letters, because the settings no longer ask for at-least-once
-    /// dead-lettering.
+    /// Drops all pending dead letters, because the settings ask neither for at-least-once
+    /// dead-lettering nor for the default dead-letter queue.
     // rabbitmq: quorum, policy change to at-most-once
     pub(super) fn drop_dead_letters(&mut self, out: &mut Effects<C>) {
         while let Some(place) = self.dead_letters.as_ref().and_then(|dead| dead.first()) {

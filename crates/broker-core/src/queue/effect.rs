@@ -2,6 +2,7 @@
 //! types.
 
 use super::entry::{ChannelId, ConsumerId, EntryId};
+use super::removal::RemovalReason;
 use crate::dead_letter::{DeathReason, DeliveryHistory};
 use crate::names::ConsumerTag;
 use crate::time::Timestamp;
@@ -78,9 +79,9 @@ pub enum Effect<C> {
         /// The acquired count that the dead letter carries. It equals `delivery_count`, because
         /// only counted returns survive dead-lettering.
         acquired_count: u32,
-        /// True for at-least-once dead-lettering: the queue keeps the message, and the driver must
-        /// call `dead_letter_confirmed` or `dead_letter_failed` for it. If false, the message has
-        /// left the queue.
+        /// True for a pending dead letter: the queue keeps the message, and the driver must report
+        /// its outcome, for example with `dead_letter_confirmed` or `dead_letter_failed`. If false,
+        /// the message has left the queue.
         kept: bool,
         /// The message's delivery history, if any is known.
         history: Option<Box<DeliveryHistory>>,
@@ -147,28 +148,6 @@ pub enum EnqueueRefusal {
     Overflow,
     /// The driver passed an id that is not greater than the previous one.
     IdNotIncreasing,
-}
-
-/// Why a message was removed from its queue.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum RemovalReason {
-    /// A consumer acked it.
-    Acked,
-    /// A consumer rejected it, and there is no dead-letter exchange.
-    Discarded,
-    /// It expired, and there is no dead-letter exchange.
-    Expired,
-    /// It was dropped to enforce a length limit, and there is no dead-letter exchange.
-    MaxLength,
-    /// It exceeded the delivery limit, and there is no dead-letter exchange.
-    DeliveryLimit,
-    /// The queue was purged.
-    Purged,
-    /// All targets of its dead letter have confirmed.
-    DeadLettered,
-    /// It was a pending dead letter when the queue's settings turned at-least-once dead-lettering
-    /// off.
-    DeadLetterDropped,
 }
 
 /// Why the queue cancelled a consumer.

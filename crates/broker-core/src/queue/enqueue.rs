@@ -62,6 +62,7 @@ impl<C: ContentHandle> QueueMachine<C> {
                 self.enforce_limits(now, out, may_take);
             }
             LimitCheck::Refused { dead_letter: dies } => {
+                self.entered += 1;
                 if dies && self.has_dead_letter_exchange() {
                     let message = alone.message((content.clone(), bytes), 0, None);
                     let reason = DeathReason::MaxLength;
@@ -104,6 +105,7 @@ impl<C: ContentHandle> QueueMachine<C> {
         }
         self.ready.push_run(level, first, amount.messages);
         self.amounts.ready.add_all(amount);
+        self.entered += amount.messages;
         if expires_at.is_some() {
             (0..amount.messages).for_each(|later| self.track_expiry(first.plus(later), expires_at));
         }

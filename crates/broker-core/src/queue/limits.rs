@@ -7,13 +7,13 @@
 //! messages back, it delivers nothing, and instead does not count the messages that the consumers
 //! have credit for.
 
-use super::WORK_PER_CALL_MAX;
 use super::dispatch::{DispatchStep, no_quota};
 use super::effect::Effects;
 use super::entry::{ChannelId, ConsumerId};
 use super::handle::ContentHandle;
 use super::machine::QueueMachine;
 use super::rules::{DeadLetterMode, OverflowAction};
+use super::{AT_MOST_ONCE_IN_FLIGHT_MAX, WORK_PER_CALL_MAX};
 use crate::dead_letter::DeathReason;
 use crate::settings::QueueKind;
 use crate::time::Timestamp;
@@ -116,6 +116,21 @@ impl<C: ContentHandle> QueueMachine<C> {
         self.enforce_limits(now, out, &mut no_quota);
     }
 
+    /// Drops the oldest ready messages until the queue has at most `bytes_max` of ready ones, or
+    /// `WORK_PER_CALL_MAX` are dropped. Returns whether more have to be dropped.
+    pub fn trim_to(&mut self, bytes_max: u64, out: &mut Effects<C>) -> bool {
+        if self.is_suspended {
+            return false;
+        }
+        for _ in 0..WORK_PER_CALL_MAX {
+            if self.amounts.ready.bytes <= bytes_max {
+                return false;
+            }
+            self.drop_head(out);
+        }
+        true
+    }
+
     fn drop_head(&mut self, out: &mut Effects<C>) {
         if let Some(head) = self.ready.head() {
             self.dead_letter_or_drop(head.position, DeathReason::MaxLength, out);
@@ -167,7 +182,8 @@ impl<C: ContentHandle> QueueMachine<C> {
     }
 
     /// Returns the messages and bytes that count towards the limits. The pending dead letters of a
-    /// drop-head queue do not count, because they were dropped to satisfy the limit.
+    /// drop-head queue do not count, because they were dropped to satisfy the limit. At-most-once
+    /// dead letters count only when they pile up.
     fn limited_size(&self) -> (u64, u64) {
         let ready = self.amounts.ready;
         match self.rules.kind {
@@ -176,6 +192,11 @@ impl<C: ContentHandle> QueueMachine<C> {
                 let (delayed, dead) = (self.amounts.delayed, self.amounts.dead);
                 let dead = match self.rules.overflow {
                     OverflowAction::DropHead => (0, 0),
+                    _ if !self.is_at_least_once()
+                        && dead.messages <= AT_MOST_ONCE_IN_FLIGHT_MAX as u64 =>
+                    {
+                        (0, 0)
+                    }
                     OverflowAction::Refuse { .. } | OverflowAction::Nothing => {
                         (dead.messages, dead.bytes)
                     }

@@ -6,17 +6,18 @@
 //! themselves. The rules that decide on a transition are in the sibling modules.
 
 use super::consumer_slots::ConsumerSlots;
-use super::counts::Amounts;
+use super::counts::{Amount, Amounts};
 use super::dead_letters::PendingDeadLetters;
 use super::delayed::DelayQueue;
 use super::delivery_history::DeliveryHistories;
 use super::dispatch::no_quota;
-use super::effect::{Effect, Effects, RemovalReason};
+use super::effect::{Effect, Effects};
 use super::entry::EntryId;
 use super::expiry_heap::ExpiryHeap;
 use super::handle::ContentHandle;
 use super::message::{Message, State};
 use super::ready::ReadyQueue;
+use super::removal::RemovalReason;
 use super::round_robin::RoundRobin;
 use super::rules::{DeadLetterMode, QueueRules};
 use super::single_active::Candidates;
@@ -46,6 +47,8 @@ pub struct QueueMachine<C: ContentHandle> {
     /// Present only if messages expire at any position in the queue.
     pub(super) expiry_heap: Option<Box<ExpiryHeap>>,
     pub(super) amounts: Amounts,
+    /// See `entered`.
+    pub(super) entered: u64,
     /// The slot of the single active consumer.
     pub(super) active: Option<u32>,
     /// The consumers that may become the single active consumer.
@@ -88,6 +91,7 @@ impl<C: ContentHandle> QueueMachine<C> {
             histories: None,
             expiry_heap: settings.expire_anywhere.then(Box::default),
             amounts: Amounts::default(),
+            entered: 0,
             active: None,
             candidates: None,
             next_timeout: None,
@@ -106,6 +110,11 @@ impl<C: ContentHandle> QueueMachine<C> {
     /// Returns the queue's type.
     pub fn kind(&self) -> QueueKind {
         self.rules.kind
+    }
+
+    /// Returns whether the queue retries a dead letter until every target has it.
+    pub fn is_at_least_once(&self) -> bool {
+        self.rules.dead_letter_mode == DeadLetterMode::KeepUntilConfirmed
     }
 
     /// Returns when a message that arrives at `now` with this `expiration` expires. The time is
@@ -165,7 +174,7 @@ impl<C: ContentHandle> QueueMachine<C> {
 
     /// The second half of `reconfigure`: removes the messages that the current rules do not allow.
     pub fn enforce_rules(&mut self, now: Timestamp, out: &mut Effects<C>) {
-        if self.rules.dead_letter_mode != DeadLetterMode::KeepUntilConfirmed {
+        if !self.rules.may_keep_dead_letters() {
             self.drop_dead_letters(out);
         }
         self.enforce_limits(now, out, &mut no_quota);
@@ -316,49 +325,49 @@ impl<C: ContentHandle> QueueMachine<C> {
         reason: DeathReason,
         out: &mut Effects<C>,
     ) {
-        match self.rules.dead_letter_mode {
-            DeadLetterMode::Drop => self.remove_at(place, removal_reason(reason), out),
-            DeadLetterMode::KeepUntilConfirmed if !self.too_many_dead(reason) => {
-                self.unlink(place);
-                self.mark_dead(place, reason);
-                if let Some((id, message)) = self.table.cell_mut(place) {
-                    out.push(Effect::DeadLetterPending {
-                        id,
-                        reason,
-                        delivery_count: message.delivery_count,
-                        acquired_count: message.acquired_count,
-                    });
-                }
-                self.send_dead_letters(out);
+        if self.rules.keeps_dead_letter(reason) && !self.too_many_dead(reason) {
+            self.unlink(place);
+            self.mark_dead(place, reason);
+            if let Some((id, message)) = self.table.cell_mut(place) {
+                out.push(Effect::DeadLetterPending {
+                    id,
+                    reason,
+                    delivery_count: message.delivery_count,
+                    acquired_count: message.acquired_count,
+                });
             }
-            DeadLetterMode::PublishOnce | DeadLetterMode::KeepUntilConfirmed => {
-                self.unlink(place);
-                let past = take_history(&mut self.histories, place);
-                if let Some((id, message)) = self.table.remove(place) {
-                    out.push(dead_letter_effect(&self.rules, id, message, reason, past));
-                }
+            self.send_dead_letters(out);
+        } else if self.rules.dead_letter_mode == DeadLetterMode::Drop {
+            self.remove_at(place, RemovalReason::of_death(reason), out);
+        } else {
+            self.unlink(place);
+            let past = take_history(&mut self.histories, place);
+            if let Some((id, message)) = self.table.remove(place) {
+                out.push(dead_letter_effect(&self.rules, id, message, reason, past));
             }
         }
     }
 
     /// Returns whether pending dead letters have themselves reached the length limit. Further
-    /// messages dropped by the limit are then dead-lettered at most once, so that memory stays
+    /// messages dropped by the limit are then published once and not kept, so that the queue stays
     /// bounded while a target is unavailable.
     fn too_many_dead(&self, reason: DeathReason) -> bool {
+        let Amount { messages, bytes } = self.amounts.dead;
+        let is_burst = !self.is_at_least_once()
+            && messages < AT_MOST_ONCE_BURST.messages
+            && bytes < AT_MOST_ONCE_BURST.bytes;
         reason == DeathReason::MaxLength
-            && (self.amounts.dead.messages >= self.rules.max_length
-                || self.amounts.dead.bytes >= self.rules.max_bytes)
+            && !is_burst
+            && (messages >= self.rules.max_length || bytes >= self.rules.max_bytes)
     }
 }
 
-fn removal_reason(reason: DeathReason) -> RemovalReason {
-    match reason {
-        DeathReason::Rejected => RemovalReason::Discarded,
-        DeathReason::Expired => RemovalReason::Expired,
-        DeathReason::MaxLength => RemovalReason::MaxLength,
-        DeathReason::DeliveryLimit => RemovalReason::DeliveryLimit,
-    }
-}
+/// The pending at-most-once dead letters that a queue keeps however low its length limit is. One
+/// batch of publishes can push many times the limit out of a short queue.
+const AT_MOST_ONCE_BURST: Amount = Amount {
+    messages: 65_536,
+    bytes: 64 << 20,
+};
 
 /// Builds the dead-letter effect for a message that is no longer in the queue.
 pub(super) fn dead_letter_effect<C>(

@@ -46,6 +46,7 @@ impl<C: ContentHandle> QueueMachine<C> {
             {
                 self.ready.push_run(level, first, amount.messages);
                 self.amounts.ready.add_all(amount);
+                self.entered += amount.messages;
             } else if let Some((id, rest, bytes)) = messages.next() {
                 let mut entry = Entry::new(id, C::unpack(rest), bytes);
                 entry.persistent = persistent;
@@ -72,6 +73,7 @@ impl<C: ContentHandle> QueueMachine<C> {
             self.unlink(place);
             take_history(&mut self.histories, place);
             if let Some((_, message)) = self.table.remove(place) {
+                self.entered -= 1;
                 gone.push(message.content);
             }
             if let Some(at) = lease {

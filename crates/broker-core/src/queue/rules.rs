@@ -3,6 +3,7 @@
 
 use std::num::NonZeroU32;
 
+use crate::dead_letter::DeathReason;
 use crate::settings::{
     ConsumerTimeoutAction, DeadLetterStrategy, DelayedRetry, DelayedRetryKind, DeliveryLimitCounts,
     Overflow, QueueKind, QueueSettings,
@@ -39,6 +40,8 @@ pub(super) struct QueueRules {
     pub(super) kind: QueueKind,
     pub(super) overflow: OverflowAction,
     pub(super) dead_letter_mode: DeadLetterMode,
+    /// Whether a message that would otherwise be lost goes to the default dead-letter queue.
+    uses_default_queue: bool,
     pub(super) single_active: bool,
     pub(super) is_paused: bool,
     pub(super) max_consumers: Option<NonZeroU32>,
@@ -83,6 +86,7 @@ impl QueueRules {
             kind,
             overflow: at_limit,
             dead_letter_mode: on_death,
+            uses_default_queue: settings.default_dead_letter_queue,
             single_active: settings.single_active_consumer,
             is_paused: settings.paused,
             max_consumers: settings
@@ -104,6 +108,21 @@ impl QueueRules {
             consumer_timeout_ms: settings.consumer_timeout_ms.unwrap_or(NO_LIMIT),
             retry: settings.delayed_retry.map(Box::new),
         }
+    }
+
+    /// Returns whether a message that dies for this reason stays as a pending dead letter until the
+    /// driver reports its outcome.
+    pub(super) fn keeps_dead_letter(&self, reason: DeathReason) -> bool {
+        match self.dead_letter_mode {
+            DeadLetterMode::Drop => self.uses_default_queue && reason == DeathReason::DeliveryLimit,
+            DeadLetterMode::PublishOnce => self.uses_default_queue,
+            DeadLetterMode::KeepUntilConfirmed => true,
+        }
+    }
+
+    /// Returns whether the queue can have pending dead letters.
+    pub(super) fn may_keep_dead_letters(&self) -> bool {
+        self.keeps_dead_letter(DeathReason::DeliveryLimit)
     }
 
     /// Returns the timeout in milliseconds for a consumer with this timeout of its own, or
@@ -163,7 +182,7 @@ impl QueueRules {
     // rabbitmq: quorum, delivery counting
     pub(super) fn counts_towards_limit(&self, cause: ReturnCause) -> bool {
         match self.delivery_limit_counts {
-            DeliveryLimitCounts::Returns => true,
+            DeliveryLimitCounts::Returns => cause != ReturnCause::Broker,
             DeliveryLimitCounts::Failures => cause.is_failure(),
         }
     }

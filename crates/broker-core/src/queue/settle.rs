@@ -2,11 +2,12 @@
 
 use super::consumer_slots::ConsumerSlots;
 use super::counts::Amount;
-use super::effect::{Effect, Effects, RemovalReason};
+use super::effect::{Effect, Effects};
 use super::entry::{ChannelId, EntryId};
 use super::handle::ContentHandle;
 use super::machine::{QueueMachine, take_history};
 use super::message::State;
+use super::removal::RemovalReason;
 use super::round_robin::RoundRobin;
 use super::table::TablePosition;
 use super::unacked::UnackedDelivery;
@@ -224,8 +225,15 @@ impl<C: ContentHandle> QueueMachine<C> {
         out: &mut Effects<C>,
     ) {
         let lease = self.slot_of(place);
+        let cause = if cause == ReturnCause::Timeout && self.was_blocked_during(place) {
+            ReturnCause::Broker
+        } else {
+            cause
+        };
         self.record_attempt(now, place, AttemptOutcome::Returned(cause));
-        self.detect_poison_loop(now, place, out);
+        if cause != ReturnCause::Broker {
+            self.detect_poison_loop(now, place, out);
+        }
         let counts = self.rules.counts_towards_limit(cause);
         let Some((id, message)) = self.table.cell_mut(place) else {
             return;
@@ -237,7 +245,8 @@ impl<C: ContentHandle> QueueMachine<C> {
         let (delivery_count, acquired_count) = (message.delivery_count, message.acquired_count);
         // A lost delivery was restored among the returned messages, and keeps its position there.
         let is_in_position = message.state == State::Returned;
-        if self.rules.over_delivery_limit(delivery_count) {
+        // A dead letter arrives with the count of its earlier queue, which may be over the limit.
+        if cause != ReturnCause::Broker && self.rules.over_delivery_limit(delivery_count) {
             self.dead_letter_or_drop(place, DeathReason::DeliveryLimit, out);
         } else {
             let until = self.rules.retry_at(now, cause, delivery_count, id);
@@ -295,6 +304,14 @@ impl<C: ContentHandle> QueueMachine<C> {
                 returns,
             });
         }
+    }
+
+    /// Returns whether the broker has blocked the client since this delivery began.
+    fn was_blocked_during(&self, place: TablePosition) -> bool {
+        self.delivery_of(place).is_some_and(|(since, slot)| {
+            let blocked_at = self.slots.get(slot).blocked_at;
+            blocked_at != Timestamp::default() && since <= blocked_at
+        })
     }
 
     fn delivery_of(&self, place: TablePosition) -> Option<(Timestamp, u32)> {

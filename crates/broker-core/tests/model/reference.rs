@@ -443,6 +443,7 @@ impl Naive {
             RemovalReason::Expired => Some(DeathReason::Expired),
             RemovalReason::MaxLength => Some(DeathReason::MaxLength),
             RemovalReason::DeliveryLimit => Some(DeathReason::DeliveryLimit),
+            other => panic!("{call:?} removed {id:?} for the reason {other:?}"),
         };
         if let Some(reason) = reason {
             assert_eq!(self.settings.dead_letter_exchange, None);

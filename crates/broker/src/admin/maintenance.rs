@@ -39,8 +39,11 @@ impl Broker {
         self.set_drained(true);
         let reason = REASON.into();
         let refusal = Refusal::ClosedByOperator { reason };
-        self.node()
-            .close_connections(refusal, |session| !session.is_internal());
+        let node = self.node();
+        for session in node.connections.iter().filter(|own| !own.is_internal()) {
+            session.back_pressure.exempt();
+        }
+        node.close_connections(refusal, |session| !session.is_internal());
         if let Some(replication) = &self.node().replication {
             replication.transfer_all_groups().await;
         }

@@ -5,7 +5,9 @@ use std::sync::atomic::Ordering;
 
 use broker_core::metadata::{ExchangeRecord, QueueId, QueueRecord};
 use broker_core::policy::SettingSource;
-use broker_core::queue::{ConsumerState, EntryId, QueueCounts};
+use broker_core::queue::{
+    ConsumerState, EntryId, MessageBalance, QueueCounts, RemovalCounts, RemovalReason,
+};
 use broker_core::settings::QueueKind;
 use broker_core::time::Stopwatch;
 use broker_core::{ConsumerTag, Millis, Timestamp};
@@ -17,6 +19,7 @@ use crate::queue::resident::ResidentCounts;
 use crate::replication::rpc::Leader;
 use crate::stats::deaths::QueueDeaths;
 use crate::stats::incidents::DeadLetterFailure;
+use crate::stats::removals::DroppedMessages;
 use crate::stats::traffic::QueueTraffic;
 
 /// A snapshot of a queue's state.
@@ -41,6 +44,9 @@ pub struct QueueView {
     pub traffic: QueueTraffic,
     /// The messages dead-lettered or dropped since the queue was created or the node started.
     pub deaths: QueueDeaths,
+    /// What became of the queue's messages since its leader began to lead it. For a stream, since it
+    /// was created. The report of another node can be a second old.
+    pub balance: MessageBalance,
     /// Why the queue cannot deliver its dead letters, and since when (milliseconds since the
     /// epoch).
     pub dead_letters_held: Option<(DeadLetterFailure, u64)>,
@@ -90,7 +96,12 @@ impl QueueView {
                 active_consumer: tag_where(|view| view.state == ConsumerState::SingleActive),
                 exclusive_consumer: tag_where(|view| view.consumer.exclusive),
                 traffic: state.clients.traffic,
-                deaths: state.deaths.as_deref().copied().unwrap_or_default(),
+                deaths: state
+                    .removals
+                    .as_ref()
+                    .map(|own| own.deaths)
+                    .unwrap_or_default(),
+                balance: state.balance(),
                 dead_letters_held: state.dead_letters.as_ref().and_then(|letters| letters.held),
                 delayed_until_ms: machine
                     .delayed_until()
@@ -232,7 +243,48 @@ impl Broker {
         {
             view.at_prefetch = at_prefetch;
         }
+        view.balance = self.cluster_balance(&queue, &view);
         Some(view)
+    }
+
+    /// Completes the balance that this node's copy of a queue has.
+    fn cluster_balance(&self, queue: &Queue, view: &QueueView) -> MessageBalance {
+        let (node, mut balance) = (self.node(), view.balance);
+        if let Some(stream) = &queue.stream {
+            let summary = stream.summary();
+            balance.entered = summary.next_offset;
+            balance.present = summary.next_offset.saturating_sub(summary.first_offset);
+            let removed = &mut balance.removed;
+            removed.add(RemovalReason::Retention, summary.first_offset);
+        } else if let Some(replication) = &node.replication
+            && node.is_remote(queue)
+        {
+            let unreported = MessageBalance {
+                entered: view.counts.messages(),
+                present: view.counts.messages(),
+                ..MessageBalance::default()
+            };
+            balance = replication.balance_from_leader(queue).unwrap_or(unreported);
+        }
+        let parked = node.stats.removals.parked_for(queue.id);
+        for (reason, messages) in parked.unwrap_or_default().iter() {
+            balance.add_never_enqueued(reason, messages);
+        }
+        if let Some(replication) = &node.replication {
+            replication.add_parked_elsewhere(queue.id, &mut balance);
+        }
+        balance
+    }
+
+    /// Returns the messages that have left this node's queues and parking places since it started,
+    /// also those of deleted queues. Acks, no-ack deliveries and retention are not included.
+    pub fn removed_messages(&self) -> RemovalCounts {
+        self.node().stats.removals.totals()
+    }
+
+    /// Returns the messages that this node has recently dropped although nobody asked for it.
+    pub fn recent_drops(&self) -> Vec<DroppedMessages> {
+        self.node().stats.removals.recent_drops(clock::now())
     }
 
     /// Calls `look` with the counts of every queue, locking each queue briefly. The stores of

@@ -139,6 +139,7 @@ impl ChannelState {
         }
         if !flow.queues.iter().any(|(held_by, _)| *held_by == queue) {
             flow.queues.push((queue, cause.to_string()));
+            self.connection.back_pressure.add_hold();
             count(&node_flow.counters.holds[cause.counter_index()], 1);
         }
         let effects = flow.hold.hold(now, queue);
@@ -183,7 +184,10 @@ impl ChannelState {
         self.unblock_for_disk(&mut flow, |held_by| held_by == queue);
         let effects = flow.hold.release(queue);
         self.execute_effects(node_flow, &mut flow, effects);
+        let holds = flow.queues.len();
         flow.queues.retain(|(held_by, _)| *held_by != queue);
+        let ended = holds - flow.queues.len();
+        self.connection.back_pressure.remove_holds(ended);
     }
 
     /// Records that the channel has waited too long for the queue. Called under the queue's
@@ -191,6 +195,7 @@ impl ChannelState {
     pub(crate) fn time_out_hold(self: &Arc<Self>, node_flow: &FlowControl, queue: QueueId) {
         let mut flow = self.flow.lock();
         self.unblock_for_disk(&mut flow, |held_by| held_by == queue);
+        self.connection.back_pressure.record_refusal();
         let effects = flow.hold.time_out(queue);
         self.execute_effects(node_flow, &mut flow, effects);
     }
@@ -253,6 +258,11 @@ impl ChannelState {
             let was_refused = std::mem::replace(&mut flow.is_closed, true);
             (std::mem::take(&mut flow.queues), was_refused)
         };
+        if !queues.is_empty() {
+            let back_pressure = &self.connection.back_pressure;
+            back_pressure.record_refusal();
+            back_pressure.remove_holds(queues.len());
+        }
         for (queue, _) in queues {
             let is_transactional = self.facts.transactional.load(Ordering::Relaxed);
             leave(

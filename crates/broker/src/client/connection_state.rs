@@ -14,6 +14,7 @@ use broker_core::{Refusal, UserName, VhostName};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use super::back_pressure::BackPressure;
 use super::channel_state::ChannelState;
 use super::connection_block::ConnectionFlow;
 use super::outbox::{OUTBOX_HIGH_WATER, Outbox};
@@ -111,6 +112,7 @@ pub(crate) struct ConnectionState {
     /// Sorted by id.
     pub(crate) channels: Mutex<Vec<Arc<ChannelState>>>,
     pub(crate) flow: ConnectionFlow,
+    pub(crate) back_pressure: BackPressure,
     pub(crate) memory: ConnectionMemory,
     /// Set while the connection is paused because its user or vhost has reached a publish rate
     /// limit.
@@ -177,6 +179,7 @@ impl ConnectionState {
             throttle: Mutex::default(),
             is_throttled: AtomicBool::new(false),
             received: Default::default(),
+            back_pressure: BackPressure::default(),
             is_closing: AtomicBool::new(false),
             patterns: ConnectionPatterns::default(),
         }
@@ -185,6 +188,9 @@ impl ConnectionState {
     /// Asks the connection's task to close it with this reason.
     pub(crate) fn request_close(&self, refusal: Refusal) {
         self.patterns.mark_closed_by_broker();
+        if matches!(refusal, Refusal::Shutdown | Refusal::MemoryExhausted { .. }) {
+            self.back_pressure.exempt();
+        }
         self.signals.send(Signal::CloseConnection { refusal });
     }
 
@@ -217,6 +223,11 @@ impl ConnectionState {
             self.is_throttled.store(false, Ordering::Release);
         }
         left
+    }
+
+    /// Returns whether the broker keeps the client from finishing its deliveries.
+    pub(crate) fn is_under_back_pressure(&self) -> bool {
+        self.back_pressure.applies() || self.throttle_remaining().is_some()
     }
 
     /// Stops processing the client's input until the throttle expires.

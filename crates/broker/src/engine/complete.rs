@@ -12,8 +12,7 @@ use crate::client::channel_state::ChannelState;
 use crate::client::channel_state::plain_publishes::unconfirmed_by_queue;
 use crate::client::outbox::Outgoing;
 use crate::client::signals::Signal;
-use crate::log::completion::{CommitReceipt, Completion, DeadLetterReceipt, message_count};
-use crate::stats::incidents::DeadLetterFailure;
+use crate::log::completion::{CommitReceipt, Completion, message_count};
 
 /// Reports an outcome to each completion. Confirms for consecutive completions of one channel are
 /// sent together. `verdict_of` receives the position of a message among the messages of all
@@ -38,13 +37,10 @@ pub(crate) fn report_outcomes(
             }
             Completion::DeadLetter { receipt, targets } => {
                 if receipt.add_outcome(targets, verdict_of(at)) {
-                    complete_dead_letter(engine, receipt);
+                    engine.complete_dead_letter(receipt);
                 }
             }
             Completion::Peer(receipt, position) => receipt.complete(*position, verdict_of(at)),
-            Completion::AtMostOnceDeadLetter => {
-                engine.dead_letters_in_flight.complete();
-            }
             Completion::Removals(_) | Completion::Ignored => {}
         }
         at += message_count(run);
@@ -138,17 +134,4 @@ fn confirm_channel(
         channel.plain_publishes.complete(plain);
     }
     channel.connection.complete((end - first) as u64);
-}
-
-/// Reports to the source queue of a dead letter whether all targets have accepted it.
-fn complete_dead_letter(engine: &Engine, receipt: &DeadLetterReceipt) {
-    let Some(queue) = engine.queue(receipt.queue) else {
-        return;
-    };
-    let Some(taken) = receipt.take_partial_result() else {
-        return engine.finish_dead_letter(&queue, receipt.entry, Ok(()));
-    };
-    // Record the progress first, because the retry may start at once.
-    queue.record_progress(engine, receipt.entry, receipt.progress.clone(), &taken);
-    engine.finish_dead_letter(&queue, receipt.entry, Err(DeadLetterFailure::Refused));
 }

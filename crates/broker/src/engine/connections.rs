@@ -16,6 +16,7 @@ impl Engine {
     /// Removes a channel's consumers from all its queues and requeues its unacked deliveries.
     /// Auto-delete queues that lose their last consumer are deleted before this returns.
     pub(crate) async fn detach(&self, channel: &Arc<ChannelState>, cause: ReturnCause) {
+        let cause = self.return_cause(&channel.connection, cause);
         let unacked = channel.deliveries.lock().unacked.len() as u64;
         for gone in offload::in_place(unacked, || self.detach_now(channel, cause)) {
             let _ = gone.await;
@@ -47,7 +48,7 @@ impl Engine {
             // A deleted queue has already unblocked its channels.
             match self.queue(queue) {
                 Some(queue) if keeps_parked => queue.admission.keep_parked(channel),
-                Some(queue) => queue.admission.discard_parked(&queue, channel),
+                Some(queue) => queue.admission.discard_parked(self, &queue, channel),
                 None => {}
             }
         });
@@ -72,7 +73,7 @@ impl Engine {
     /// stops, after all connections have ended.
     pub(crate) fn discard_parked_at_stop(&self) {
         for queue in self.all_queues() {
-            queue.admission.discard_at_stop(&queue);
+            queue.admission.discard_at_stop(self, &queue);
         }
     }
 

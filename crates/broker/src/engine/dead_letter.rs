@@ -5,30 +5,27 @@
 //! with a TTL of zero. Such queues are appended to a thread-local list instead of being handled
 //! recursively. Cycle detection ends every loop that no client keeps going.
 //!
-//! With the at-most-once strategy, the message has already left its queue and is dropped if it
-//! cannot be published. With at-least-once, the source queue keeps the message until every target
-//! has accepted it. Delayed exchanges release their messages through the same path.
+//! `dead_letter_outcome` handles what the targets report, and `default_dead_letters` the messages
+//! that reach none. Delayed exchanges release their messages through the same path.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
 use amqp::{Properties, Table};
-use broker_core::dead_letter::{self, Death};
+use broker_core::dead_letter::{self, Death, DeathReason};
 use broker_core::metadata::QueueId;
-use broker_core::queue::EntryId;
+use broker_core::queue::RemovalReason;
 use broker_core::router::{RouteRequest, RouteResult, carbon_copy_keys};
 use broker_core::settings::DeliveryLimitCycles;
 use broker_core::{ExchangeName, VhostName};
 
 use super::route::Route;
-use super::transient::TransientBatch;
 use super::{Engine, delayed};
 use crate::base::clock;
-use crate::format::batch::{EntryMeta, NewMessage};
+use crate::format::batch::{Blob, EntryMeta, NewMessage};
 use crate::format::routing_key::{self, RoutingKey};
-use crate::log::completion::{Completion, DeadLetterReceipt};
-use crate::log::republish_progress::RepublishProgress;
+use crate::log::completion::{DeadLetterAttempt, DeadLetterRetention};
 use crate::queue::Queue;
 use crate::queue::dead_letter::DeadLetterJob;
 use crate::stats::deaths::DeathStrategy;
@@ -76,135 +73,165 @@ fn publish_all(engine: &Engine, queue: &Arc<Queue>) {
     }
 }
 
+/// Why a dead letter was sent to no queue.
+#[derive(Clone, Copy)]
+enum Unsent {
+    Failed(DeadLetterFailure),
+    /// Each of its targets would form a cycle.
+    Cycle,
+}
+
+impl From<DeadLetterFailure> for Unsent {
+    fn from(failure: DeadLetterFailure) -> Self {
+        Self::Failed(failure)
+    }
+}
+
+pub(super) fn attempt_of(job: &DeadLetterJob) -> DeadLetterAttempt {
+    DeadLetterAttempt {
+        entry: job.entry,
+        reason: job.reason,
+        retention: job.retention,
+        fallback: None,
+    }
+}
+
 fn publish(engine: &Engine, queue: &Arc<Queue>, job: &DeadLetterJob) {
     let sent = match &queue.delayed_exchange {
-        Some(exchange) => delayed::release(engine, queue, exchange, job),
+        Some(exchange) => delayed::release(engine, queue, exchange, job).map_err(Unsent::from),
+        None if job.retention == DeadLetterRetention::UntilStored && job.progress.is_refused => {
+            Err(DeadLetterFailure::Refused.into())
+        }
         None => try_publish(engine, queue, job),
     };
-    match (sent, job.kept) {
-        (Err(why), true) => engine.finish_dead_letter(queue, job.entry, Err(why)),
-        // An at-least-once dead letter was already counted when it was dead-lettered.
-        (_, true) => {}
+    let Err(unsent) = sent else { return };
+    let (failure, if_dropped) = match unsent {
+        Unsent::Cycle => (DeadLetterFailure::NoRoute, RemovalReason::DeadLetterCycle),
+        Unsent::Failed(why @ DeadLetterFailure::Unreadable) => (why, RemovalReason::Unreadable),
+        Unsent::Failed(why @ DeadLetterFailure::Refused) => (why, RemovalReason::DeadLetterRefused),
+        Unsent::Failed(why) => (why, RemovalReason::DeadLetterUnroutable),
+    };
+    let strategy = match failure {
         // rabbitmq: if the dead-letter exchange does not exist, the queue counts as having none
-        (Err(DeadLetterFailure::ExchangeMissing), false) => {
-            queue.finish_dead_letter(engine, job.reason, DeathStrategy::Disabled);
+        DeadLetterFailure::ExchangeMissing => DeathStrategy::Disabled,
+        _ => DeathStrategy::AtMostOnce,
+    };
+    match job.retention {
+        DeadLetterRetention::None => {
+            queue.count_dead_letter(engine, (job.reason, strategy), if_dropped);
         }
-        (_, false) => queue.finish_dead_letter(engine, job.reason, DeathStrategy::AtMostOnce),
+        DeadLetterRetention::UntilStored => {
+            let has_exchange = engine.settings_of(queue).dead_letter_exchange.is_some();
+            let if_dropped = match job.reason {
+                DeathReason::DeliveryLimit if !has_exchange => RemovalReason::DeliveryLimit,
+                _ => if_dropped,
+            };
+            engine.send_to_default_queue(queue, job, strategy, if_dropped);
+        }
+        DeadLetterRetention::UntilConfirmed => {
+            engine.hold_dead_letter(queue, attempt_of(job), failure);
+        }
     }
 }
 
-/// Sends a message to these parts of its route while the source queue keeps it. The outcome is
-/// reported to the source.
-pub(super) fn send_at_least_once(
-    engine: &Engine,
-    source: &Arc<Queue>,
-    entry: EntryId,
-    progress: RepublishProgress,
-    parts: &[Arc<Route>],
-    meta: &EntryMeta,
-    message: &NewMessage<'_>,
-) {
-    if parts.is_empty() {
-        // The queues that refused it earlier are no longer targets.
-        return engine.finish_dead_letter(source, entry, Ok(()));
-    }
-    let verdicts: u32 = parts.iter().map(|part| part.outcome_count()).sum();
-    let receipt = Arc::new(DeadLetterReceipt::new(source.id, entry, progress, verdicts));
-    let mut turn = TransientBatch::default();
-    for part in parts {
-        part.send(engine, meta, message, &mut turn, || {
-            Completion::DeadLetter {
-                receipt: receipt.clone(),
-                targets: part.targets().into(),
-            }
-        });
-        if turn.is_full() {
-            turn.flush(engine);
-        }
-    }
-    turn.flush(engine);
+/// A message with the headers of its latest death.
+pub(super) struct DeadLetter<'a> {
+    blob: Blob<'a>,
+    properties: Vec<u8>,
+    headers: Table,
+    pub(super) meta: EntryMeta,
 }
 
-/// Adds the death headers to a dead letter, routes it and sends it. Fails if the message is
-/// unreadable or has no target.
-fn try_publish(
-    engine: &Engine,
-    queue: &Arc<Queue>,
-    job: &DeadLetterJob,
-) -> Result<(), DeadLetterFailure> {
+impl<'a> DeadLetter<'a> {
+    /// Returns `None` if the message cannot be read, or its headers cannot be changed.
+    fn new(queue: &Queue, job: &'a DeadLetterJob) -> Option<Self> {
+        let blob = job.loaded.as_ref()?.blob()?;
+        let death = Death {
+            queue: queue.name.as_str(),
+            reason: job.reason,
+            at: clock::now(),
+            exchange: blob.exchange,
+            routing_key: &blob.routing_key.bytes(),
+            include_cc: !blob.keys_replaced,
+            history: job.history.as_deref(),
+        };
+        let original = Properties::trusted(blob.properties);
+        let properties = dead_letter::record_death(original, blob.dead_lettered, &death).ok()?;
+        Some(Self::with_properties(job, blob, properties))
+    }
+
+    /// Like [`DeadLetter::new`], but leaves headers that cannot be changed as they are.
+    pub(super) fn with_any_headers(queue: &Queue, job: &'a DeadLetterJob) -> Option<Self> {
+        Self::new(queue, job).or_else(|| {
+            let blob = job.loaded.as_ref()?.blob()?;
+            Some(Self::with_properties(job, blob, blob.properties.to_vec()))
+        })
+    }
+
+    fn with_properties(job: &DeadLetterJob, blob: Blob<'a>, properties: Vec<u8>) -> Self {
+        let parsed = Properties::trusted(&properties);
+        let (scan, headers) = (parsed.scan(), parsed.headers());
+        let meta = EntryMeta {
+            persistent: scan.delivery_mode == Some(2),
+            priority: scan.priority,
+            published_at: clock::now(),
+            expires_at: None,
+            // rabbitmq: the delivery counts survive dead-lettering.
+            delivery_count: job.delivery_count,
+            acquired_count: job.acquired_count,
+        };
+        Self {
+            blob,
+            headers: headers.ok().flatten().unwrap_or_default(),
+            properties,
+            meta,
+        }
+    }
+
+    /// Returns the message with the exchange and the routing key that it had in its queue.
+    pub(super) fn message(&self) -> NewMessage<'_> {
+        NewMessage {
+            exchange: self.blob.exchange,
+            routing_key: self.blob.routing_key,
+            properties: &self.properties,
+            body: self.blob.body,
+            dead_lettered: true,
+            has_bcc: self.headers.contains_key("BCC"),
+            keys_replaced: self.blob.keys_replaced,
+        }
+    }
+}
+
+/// Routes a dead letter from its queue's dead-letter exchange, and sends it.
+fn try_publish(engine: &Engine, queue: &Arc<Queue>, job: &DeadLetterJob) -> Result<(), Unsent> {
     let record = engine.metadata.read().queue_by_id(queue.id).cloned();
     let record = record.ok_or(DeadLetterFailure::NoRoute)?;
     let exchange = record.settings.dead_letter_exchange.as_ref();
     let exchange = exchange.ok_or(DeadLetterFailure::ExchangeMissing)?;
-    let loaded = job.loaded.as_ref().ok_or(DeadLetterFailure::Unreadable)?;
-    let blob = loaded.blob().ok_or(DeadLetterFailure::Unreadable)?;
-    let own_key = blob.routing_key.bytes();
-    let death = Death {
-        queue: queue.name.as_str(),
-        reason: job.reason,
-        at: clock::now(),
-        exchange: blob.exchange,
-        routing_key: &own_key,
-        include_cc: !blob.keys_replaced,
-        history: job.history.as_deref(),
-    };
-    let original = Properties::trusted(blob.properties);
-    let properties = dead_letter::record_death(original, blob.dead_lettered, &death)
-        .map_err(|_| DeadLetterFailure::Unreadable)?;
-    let headers = Properties::trusted(&properties)
-        .headers()
-        .ok()
-        .flatten()
-        .unwrap_or_default();
+    let letter = DeadLetter::new(queue, job).ok_or(DeadLetterFailure::Unreadable)?;
     // rabbitmq docs: dead letter exchanges, routing
     let new_key = record.dead_letter_routing_key().map(routing_key::truncated);
-    let letter = DeadLetterRouting {
-        routing_key: new_key.unwrap_or(&own_key),
-        keys_replaced: blob.keys_replaced || new_key.is_some(),
-        headers: &headers,
-        seed: job.progress.seed,
-    };
-    let route = Arc::new(letter.route(engine, queue, exchange)?);
-    if route.is_empty() && !route.has_replies() {
-        return Err(DeadLetterFailure::NoRoute);
-    }
     let message = NewMessage {
         exchange: exchange.as_str(),
-        routing_key: new_key.map_or(blob.routing_key, RoutingKey::new),
-        properties: &properties,
-        body: blob.body,
-        dead_lettered: true,
-        has_bcc: headers.contains_key("BCC"),
-        keys_replaced: letter.keys_replaced,
+        routing_key: new_key.map_or(letter.blob.routing_key, RoutingKey::new),
+        keys_replaced: letter.blob.keys_replaced || new_key.is_some(),
+        ..letter.message()
     };
-    let scan = Properties::trusted(&properties).scan();
-    let meta = EntryMeta {
-        persistent: scan.delivery_mode == Some(2),
-        priority: scan.priority,
-        published_at: death.at,
-        expires_at: None,
-        // rabbitmq: the delivery counts survive dead-lettering.
-        delivery_count: job.delivery_count,
-        acquired_count: job.acquired_count,
+    let routing = DeadLetterRouting {
+        routing_key: &message.routing_key.bytes(),
+        keys_replaced: message.keys_replaced,
+        headers: &letter.headers,
+        seed: job.progress.seed,
     };
-    if job.kept {
-        let mut progress = job.progress.clone();
-        route.send_replies_once(engine, &message, &mut progress);
-        let parts = route.parts(engine, &progress);
-        for part in &parts {
-            part.admit_internal(engine, &message);
-        }
-        send_at_least_once(engine, queue, job.entry, progress, &parts, &meta, &message);
-    } else {
-        route.send_replies(engine, &message);
-        route.admit_internal(engine, &message);
-        let mut turn = TransientBatch::default();
-        route.send(engine, &meta, &message, &mut turn, || {
-            engine.dead_letters_in_flight.submit();
-            Completion::AtMostOnceDeadLetter
-        });
-        turn.flush(engine);
+    let route = routing.route(engine, queue, exchange)?;
+    let mut progress = job.progress.clone();
+    route.send_replies_once(engine, &message, &mut progress);
+    let parts = route.parts(engine, &progress);
+    for part in &parts {
+        part.admit_internal(engine, &message);
     }
+    let attempt = (attempt_of(job), progress);
+    engine.send_dead_letter(queue, attempt, &parts, &letter.meta, &message);
     engine.stats.counters.dead_lettered();
     Ok(())
 }
@@ -224,7 +251,7 @@ impl DeadLetterRouting<'_> {
         engine: &Engine,
         from: &Queue,
         exchange: &ExchangeName,
-    ) -> Result<Route, DeadLetterFailure> {
+    ) -> Result<Route, Unsent> {
         // A dead-letter routing key permanently replaces all keys. Until that happens, the `CC` and
         // `BCC` keys are routed again.
         let extra_keys = match self.keys_replaced {
@@ -245,18 +272,28 @@ impl DeadLetterRouting<'_> {
             .map_err(|_| DeadLetterFailure::ExchangeMissing)?;
         let cycles = metadata.defaults().delivery_limit_cycles;
         drop(metadata);
+        let mut has_cycle = false;
         routed.queues.retain(|id| {
             let to = engine.queue(*id);
-            to.is_some_and(|to| !self.forms_cycle(from, &to, cycles))
+            let is_cycle = to.is_some_and(|to| self.forms_cycle(from, &to, cycles));
+            has_cycle |= is_cycle;
+            !is_cycle
         });
-        Ok(Route::resolve(engine, &from.vhost, &routed))
+        let route = Route::resolve(engine, &from.vhost, &routed);
+        if !route.is_empty() || route.has_replies() {
+            Ok(route)
+        } else if has_cycle {
+            Err(Unsent::Cycle)
+        } else {
+            Err(DeadLetterFailure::NoRoute.into())
+        }
     }
 
     fn forms_cycle(&self, from: &Queue, to: &Queue, cycles: DeliveryLimitCycles) -> bool {
         let cycle = dead_letter::is_cycle(self.headers, to.name.as_str(), cycles);
         if cycle {
             tracing::warn!(vhost = %from.vhost, from = %from.name, to = %to.name,
-                "dropped a dead-lettered message: dead-letter cycle detected; check the \
+                "skipped a target of a dead letter: dead-letter cycle detected; check the \
                  dead-letter exchanges of these queues");
         }
         cycle

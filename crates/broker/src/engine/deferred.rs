@@ -57,7 +57,8 @@ impl Engine {
     fn on_ack_timeout(&self, channel_state: &Arc<ChannelState>, timed_out: &TimedOut) {
         if timed_out.action == TimeoutAction::CloseChannel {
             channel_state.request_close_for_timeout(timed_out.timeout_ms);
-            self.detach_now(channel_state, ReturnCause::Timeout);
+            let cause = self.return_cause(&channel_state.connection, ReturnCause::Timeout);
+            self.detach_now(channel_state, cause);
         }
     }
 }

@@ -10,12 +10,13 @@ use std::sync::Arc;
 
 use amqp::{Properties, PropertiesBuilder, Value};
 use broker_core::metadata::{ExchangeRecord, Metadata, QueueRecord, Vhost};
+use broker_core::queue::RemovalReason;
 use broker_core::router::{RouteRequest, RouteResult, carbon_copy_keys};
 use broker_core::settings::{DeadLetterStrategy, QueueKind, QueueSettings};
 use broker_core::{ExchangeName, QueueName, expiration};
 
 use super::Engine;
-use super::dead_letter::send_at_least_once;
+use super::dead_letter::attempt_of;
 use super::route::Route;
 use crate::base::clock;
 use crate::format::batch::{EntryMeta, NewMessage};
@@ -71,6 +72,7 @@ fn record(exchange: &ExchangeRecord) -> Option<QueueRecord> {
         policy: None,
         operator_policy: None,
         paused: false,
+        is_default_dead_letter_queue: false,
         settings: Arc::new(settings(&exchange.name)),
     })
 }
@@ -139,7 +141,12 @@ pub(crate) fn release(
     route.send_replies_once(engine, &message, &mut progress);
     if route.is_empty() && !route.has_replies() {
         tracing::debug!(vhost = %store.vhost, %exchange, "dropped an unroutable delayed message");
-        engine.finish_dead_letter(store, job.entry, Ok(()));
+        let outcome = if progress.is_accepted() || progress.in_histories {
+            RemovalReason::DeadLettered
+        } else {
+            RemovalReason::DeadLetterUnroutable
+        };
+        engine.finish_dead_letter(store, attempt_of(job), outcome);
         return Ok(());
     }
     let now = clock::now();
@@ -155,7 +162,7 @@ pub(crate) fn release(
         acquired_count: 0,
     };
     let parts = route.parts(engine, &progress);
-    send_at_least_once(engine, store, job.entry, progress, &parts, &meta, &message);
+    engine.send_dead_letter(store, (attempt_of(job), progress), &parts, &meta, &message);
     Ok(())
 }
 

@@ -46,16 +46,21 @@ fn is_stored_here(queue: &Queue, own_groups: &[u32]) -> bool {
 
 /// Returns the pools that count the queue's persistent messages.
 fn pools_for(queue: &Queue, status: &DiskStatus) -> DiskPools {
-    match queue.driver.group().is_some() && is_stored_here(queue, &status.own_groups) {
-        true => status.pools_of(&queue.vhost),
-        false => DiskPools::new(),
+    if queue.driver.group().is_some()
+        && !queue.is_default_dead_letter_queue
+        && is_stored_here(queue, &status.own_groups)
+    {
+        status.pools_of(&queue.vhost)
+    } else {
+        DiskPools::new()
     }
 }
 
 /// Returns the bytes that a limit counts for a queue, or `None` if such a queue has no messages of
-/// that kind.
+/// that kind. A default dead-letter queue has limits of its own, and must block no publisher.
 fn counted_bytes(scope: &DiskScope, queue: &Queue, bytes: QueueDiskBytes) -> Option<u64> {
     match scope {
+        _ if queue.is_default_dead_letter_queue => None,
         DiskScope::Store => queue.driver.group().map(|_| bytes.store),
         DiskScope::Temp => (queue.kind == QueueKind::Classic).then_some(bytes.temp),
         DiskScope::Vhost(_) => Some(bytes.store + bytes.temp),
@@ -200,7 +205,10 @@ impl Engine {
         if limit == DiskLimit::Temp || used_bytes.saturating_add(NEAR_LIMIT_BYTES) < limit_bytes {
             return None;
         }
-        let stored_bytes: u64 = in_scope.iter().map(|(_, bytes)| bytes.store).sum();
+        let counted = in_scope
+            .iter()
+            .filter(|(queue, _)| !queue.is_default_dead_letter_queue);
+        let stored_bytes: u64 = counted.map(|(_, bytes)| bytes.store).sum();
         let paged_bytes = used_bytes.saturating_sub(stored_bytes);
         let pool = before.pools.get(&scope).cloned();
         let pool = pool.unwrap_or_else(|| self.flow.disk.new_pool(limit));

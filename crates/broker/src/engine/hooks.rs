@@ -5,7 +5,7 @@ use std::sync::{Arc, Weak};
 
 use broker_core::metadata::{ConnectionId, QueueId};
 use broker_core::queue::{ChannelId, ConsumerId, EntryId, Pause, ReturnCause, Settlement};
-use cluster::{Capability, NodeId, ReplicaGroup};
+use cluster::{NodeId, ReplicaGroup};
 use smallvec::SmallVec;
 use storage::ReplayedRecord;
 
@@ -56,6 +56,9 @@ pub(crate) trait ClusterHooks: Send + Sync {
     /// Notifies the queue's leader that a channel has closed.
     fn detach_remote(&self, queue: &Queue, channel: ChannelId, cause: ReturnCause);
 
+    /// Tells the queue's leader that the broker is blocking the client of a channel.
+    fn mark_blocked_remote(&self, queue: &Queue, channel: ChannelId);
+
     /// Cancels this node's consumers of a deleted queue.
     fn cancel_attached(&self, queue: QueueId);
 
@@ -92,11 +95,6 @@ pub(crate) trait ClusterHooks: Send + Sync {
 
     /// Reloads the list of nodes from the metadata.
     fn refresh_nodes(&self);
-
-    /// Returns whether every node of the cluster has the capability. A node that this one has not
-    /// linked with since it started counts as lacking it.
-    #[allow(dead_code)] // Needed only while a capability changes what all nodes must read.
-    fn all_support(&self, capability: Capability) -> bool;
 
     /// Returns whether this node has applied every metadata change that any node has acknowledged.
     fn is_up_to_date(&self) -> bool;

@@ -103,6 +103,7 @@ impl Engine {
         }
         self.stats.traffic.vhost_deleted(vhost);
         self.stats.incidents.remove_vhost(vhost);
+        self.stats.removals.remove_vhost(vhost);
         let refusal = Refusal::VhostDeleted {
             vhost: vhost.clone(),
         };

@@ -18,12 +18,16 @@ impl Engine {
         change: &MetadataChange,
         groups_for: impl FnOnce(&QueueDeclaration) -> (u32, Option<u32>),
     ) -> Option<MetadataChange> {
-        let MetadataChange::DeclareQueue(wanted) = change else {
-            return None;
+        let (wanted, variant): (_, fn(_) -> _) = match change {
+            MetadataChange::DeclareQueue(wanted) => (wanted, MetadataChange::DeclareQueue),
+            MetadataChange::CreateDefaultDeadLetterQueue(wanted) => {
+                (wanted, MetadataChange::CreateDefaultDeadLetterQueue)
+            }
+            _ => return None,
         };
         let (groups, group) = groups_for(wanted);
         let is_homeless = wanted.node == NodeId::default();
-        Some(MetadataChange::DeclareQueue(QueueDeclaration {
+        Some(variant(QueueDeclaration {
             node: match is_homeless {
                 true => self.node_id(),
                 false => wanted.node,

@@ -11,7 +11,6 @@ use super::Engine;
 use crate::base::{clock, offload};
 use crate::client::connection_state::ConnectionState;
 use crate::queue::{Deferred, Queue};
-use crate::stats::incidents::DeadLetterFailure;
 
 impl Engine {
     /// Settles deliveries of a local channel. Returns false if the settlement has to wait for a
@@ -155,19 +154,6 @@ impl Engine {
         for queue in listed.into_iter().filter_map(|id| self.queue(id)) {
             self.with_queue(&queue, |deferred| queue.check_records(self, deferred));
         }
-    }
-
-    /// Reports the outcome of an at-least-once dead letter to its source queue, and runs the
-    /// deferred work.
-    pub(super) fn finish_dead_letter(
-        &self,
-        queue: &Arc<Queue>,
-        entry: EntryId,
-        outcome: Result<(), DeadLetterFailure>,
-    ) {
-        self.with_queue(queue, |deferred| {
-            queue.complete_dead_letter(self, entry, outcome, deferred)
-        });
     }
 
     /// Updates the memory accounting and the admission control of a queue whose contents were changed

@@ -45,6 +45,7 @@ pub(crate) fn transient_queue() -> QueueRecord {
         policy: None,
         operator_policy: None,
         paused: false,
+        is_default_dead_letter_queue: false,
         settings: Arc::default(),
     }
 }

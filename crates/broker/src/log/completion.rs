@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
 use broker_core::channel::PublishOutcome;
+use broker_core::dead_letter::DeathReason;
 use broker_core::metadata::QueueId;
 use broker_core::queue::EntryId;
 use parking_lot::Mutex;
@@ -11,6 +12,7 @@ use parking_lot::Mutex;
 use super::RemovalBatchId;
 use super::republish_progress::RepublishProgress;
 use crate::client::channel_state::ChannelState;
+use crate::stats::deaths::DeathStrategy;
 
 /// Identifies who is notified of the outcome of a staged message.
 pub(crate) enum Completion {
@@ -28,7 +30,7 @@ pub(crate) enum Completion {
         channel: Arc<ChannelState>,
         receipt: Arc<CommitReceipt>,
     },
-    /// An at-least-once dead letter, which its source queue keeps until the targets have stored it.
+    /// A dead letter, or a delayed message that is due.
     DeadLetter {
         receipt: Arc<DeadLetterReceipt>,
         /// The queues and delayed-exchange stores that the outcome applies to.
@@ -38,8 +40,6 @@ pub(crate) enum Completion {
     Peer(Arc<dyn PeerReceipt>, u32),
     /// A batch of removals. It stands for no message.
     Removals(RemovalBatchId),
-    /// A dead letter that has already left its source queue.
-    AtMostOnceDeadLetter,
     /// Nothing waits for the outcome.
     Ignored,
 }
@@ -134,7 +134,6 @@ impl Completion {
             Completion::DeadLetter { .. }
             | Completion::Peer(..)
             | Completion::Removals(_)
-            | Completion::AtMostOnceDeadLetter
             | Completion::Ignored => {}
         }
     }
@@ -171,10 +170,31 @@ impl CommitReceipt {
     }
 }
 
-/// Tracks one attempt to publish an at-least-once dead letter to its targets.
+/// How long the source queue keeps a dead letter.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum DeadLetterRetention {
+    /// The message has already left the queue.
+    None,
+    /// Until any queue has it: a target of its only attempt, or the default dead-letter queue.
+    UntilStored,
+    /// Until every target has it.
+    UntilConfirmed,
+}
+
+/// One attempt to publish a dead letter.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct DeadLetterAttempt {
+    pub(crate) entry: EntryId,
+    pub(crate) reason: DeathReason,
+    pub(crate) retention: DeadLetterRetention,
+    /// Set if the target is the default dead-letter queue, to the strategy that counts the death.
+    pub(crate) fallback: Option<DeathStrategy>,
+}
+
+/// Collects the outcomes of a [`DeadLetterAttempt`].
 pub(crate) struct DeadLetterReceipt {
     pub(crate) queue: QueueId,
-    pub(crate) entry: EntryId,
+    pub(crate) attempt: DeadLetterAttempt,
     /// The progress of earlier attempts.
     pub(crate) progress: RepublishProgress,
     /// The targets that have accepted the message in this attempt.
@@ -186,13 +206,13 @@ pub(crate) struct DeadLetterReceipt {
 impl DeadLetterReceipt {
     pub(crate) fn new(
         queue: QueueId,
-        entry: EntryId,
+        attempt: DeadLetterAttempt,
         progress: RepublishProgress,
         verdicts: u32,
     ) -> Self {
         Self {
             queue,
-            entry,
+            attempt,
             progress,
             accepted: Mutex::default(),
             pending: AtomicU32::new(verdicts),

@@ -43,6 +43,8 @@ pub(crate) struct RepublishProgress {
     pub(crate) in_histories: bool,
     /// Whether the direct replies on the route have been sent.
     pub(crate) replied: bool,
+    /// Whether the only attempt of an at-most-once dead letter has failed.
+    pub(crate) is_refused: bool,
     /// The targets that have accepted the message, sorted. Bounded by the number of existing
     /// queues.
     accepted: Arc<[QueueId]>,
@@ -55,6 +57,7 @@ impl RepublishProgress {
             seed: rand::random(),
             in_histories: false,
             replied: false,
+            is_refused: false,
             accepted: Arc::default(),
         }
     }
@@ -62,6 +65,11 @@ impl RepublishProgress {
     /// Returns whether this queue, or this store of a delayed exchange, has accepted the message.
     pub(crate) fn is_accepted_by(&self, target: QueueId) -> bool {
         self.accepted.binary_search(&target).is_ok()
+    }
+
+    /// Returns whether any target has accepted the message.
+    pub(crate) fn is_accepted(&self) -> bool {
+        !self.accepted.is_empty()
     }
 
     /// Adds targets that have accepted the message, and drops those that no longer exist.
@@ -94,7 +102,11 @@ impl ProgressTable {
 
     /// Stores the result of an attempt, unless it made no progress.
     pub(crate) fn record(&mut self, entry: EntryId, mut progress: RepublishProgress) {
-        if progress.accepted.is_empty() && !progress.in_histories && !progress.replied {
+        if progress.accepted.is_empty()
+            && !progress.in_histories
+            && !progress.replied
+            && !progress.is_refused
+        {
             return;
         }
         // Adjacent messages usually have the same targets, so they share one list.

@@ -7,13 +7,13 @@
 //! Likewise, a policy with `max-consumers` or the vhost limit `max-disk` must not take effect in a
 //! replay after its author was told that it is invalid. It applies only if it was logged with
 //! `"revision": 3`, and so does an exchange of type `x-federation-upstream`. A declaration of a
-//! stream needs `"revision": 4`.
+//! stream needs `"revision": 4`. Later additions need their [`Feature`] instead.
 
 use broker_core::Refusal;
 use broker_core::arguments::{QUEUE_TYPE, refused_by_first_release};
 use broker_core::exchange::ExchangeKind;
 use broker_core::flow::DiskLimit;
-use broker_core::metadata::{Metadata, MetadataChange};
+use broker_core::metadata::{Feature, Metadata, MetadataChange};
 use broker_core::policy::PolicyForm;
 use broker_core::policy_value::PolicyValue;
 use broker_core::settings::QueueKind;
@@ -34,7 +34,7 @@ fn has_revision(json: &[u8], revision: u32) -> bool {
 
 /// Returns a description of the policy key or limit of revision 3 that a change sets, if any.
 fn new_key(change: &MetadataChange) -> Option<&'static str> {
-    if sets_max_consumers(change) {
+    if sets_policy_key(change, "max-consumers") {
         return Some("the policy key 'max-consumers'");
     }
     if declares_federation_exchange(change) {
@@ -59,8 +59,8 @@ fn declares_stream(change: &MetadataChange) -> bool {
     named.and_then(|word| word.as_str()) == Some(QueueKind::Stream.name())
 }
 
-fn sets_max_consumers(change: &MetadataChange) -> bool {
-    let has_key = |definition: &PolicyValue| definition.get("max-consumers").is_some();
+fn sets_policy_key(change: &MetadataChange, key: &str) -> bool {
+    let has_key = |definition: &PolicyValue| definition.get(key).is_some();
     let in_policy = |policy: &PolicyForm| policy.definition.as_ref().is_some_and(has_key);
     match change {
         MetadataChange::SetPolicy { policy, .. } => in_policy(policy),
@@ -109,6 +109,12 @@ pub(super) fn check(
         && !has_revision(json, REVISION_WITH_NEW_KEYS)
     {
         return Err(Refusal::UpgradeUnfinished { what: key.into() });
+    }
+    if sets_policy_key(change, "default-dead-letter-queue")
+        && !metadata.has_feature(Feature::MessageAccounting)
+    {
+        let what = "the policy key 'default-dead-letter-queue'".into();
+        return Err(Refusal::UpgradeUnfinished { what });
     }
     if declares_stream(change) && !has_revision(json, REVISION_WITH_STREAMS) {
         let what = "the queue type 'stream'".into();

@@ -6,6 +6,7 @@ use broker_core::queue::{ChannelId, Effect, Effects, EntryId, TimedOut, TimeoutA
 
 use super::context::QueueContext;
 use super::{Deferred, Queue, QueueState};
+use crate::base::clock;
 use crate::client::channel_state::ChannelState;
 use crate::format::message_ref::MessageRef;
 use crate::stats::incidents::IncidentKind;
@@ -65,6 +66,12 @@ impl Queue {
             Some((channel.clone(), late.clone(), kind))
         });
         told.collect()
+    }
+
+    /// Records that the broker is blocking the client of this channel, so that the deliveries which
+    /// it holds do not count towards the delivery limit if they time out.
+    pub(crate) fn mark_blocked(&self, channel: ChannelId) {
+        self.with_state(|state| state.machine.mark_blocked(clock::now(), channel));
     }
 
     /// Extends the deadline of a delivery. Returns whether the channel has that delivery.

@@ -444,7 +444,7 @@ impl AdmissionControl {
             } else {
                 ParkExit::PublisherGone
             };
-            record_exit(queue, exit, [&parked]);
+            record_exit(context, queue, exit, [&parked]);
             return Some(parked);
         }
         let waiting = state.wait_list.parked_of(channel.id).len();
@@ -614,7 +614,12 @@ impl AdmissionControl {
     }
 
     /// Discards the parked messages of a closed channel.
-    pub(crate) fn discard_parked(&self, queue: &Queue, channel: &ChannelState) {
+    pub(crate) fn discard_parked(
+        &self,
+        context: &QueueContext,
+        queue: &Queue,
+        channel: &ChannelState,
+    ) {
         let gone = {
             let mut state = self.state();
             let gone = state.wait_list.remove(channel.id);
@@ -623,17 +628,17 @@ impl AdmissionControl {
         };
         // Drop them outside the lock, because that releases their memory and disk space.
         if let Some(line) = gone {
-            record_exit(queue, ParkExit::PublisherGone, &line.parked);
+            record_exit(context, queue, ParkExit::PublisherGone, &line.parked);
         }
     }
 
     /// Discards all parked messages because the node stops.
-    pub(crate) fn discard_at_stop(&self, queue: &Queue) {
+    pub(crate) fn discard_at_stop(&self, context: &QueueContext, queue: &Queue) {
         if self.is_unrestricted() {
             return;
         }
         let gone = self.state().wait_list.take_heads(|_| true);
-        record_exit(queue, ParkExit::Stop, &gone);
+        record_exit(context, queue, ParkExit::Stop, &gone);
     }
 
     /// Releases all channels because the queue is deleted. Its parked messages will never be
@@ -655,7 +660,7 @@ impl AdmissionControl {
             lines
         };
         let parked = lines.iter().flat_map(|line| &line.parked);
-        record_exit(queue, ParkExit::QueueDeleted, parked);
+        record_exit(context, queue, ParkExit::QueueDeleted, parked);
         lines
             .into_channels()
             .map(|line| line.parked.into())
@@ -687,7 +692,7 @@ impl AdmissionControl {
         } else if can_publish {
             state.take_round_robin(context, queue, now, &mut released);
         }
-        record_exit(queue, ParkExit::Enqueued, &released.messages);
+        record_exit(context, queue, ParkExit::Enqueued, &released.messages);
         state.releasing = !released.messages.is_empty();
         if released.messages.is_empty() {
             self.release_idle(context, queue, &mut state);
@@ -733,7 +738,7 @@ impl AdmissionControl {
             context.page_out(queue, keep_bytes);
         }
         let (overdue, late) = state.take_overdue(context, queue.id, now);
-        record_exit(queue, ParkExit::HoldTimeout, &overdue);
+        record_exit(context, queue, ParkExit::HoldTimeout, &overdue);
         for channel in &late {
             // This resumes a client that obeys `channel.flow`, before its publishes are refused.
             channel.time_out_hold(&context.flow, queue.id);

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use broker_core::dead_letter::DeathReason;
 use broker_core::metadata::QueueId;
-use broker_core::queue::{ChannelId, DeliveryHistory, EntryId};
+use broker_core::queue::{ChannelId, DeliveryHistory, EntryId, RemovalReason};
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
@@ -17,6 +17,7 @@ use super::{Deferred, Queue, QueueState};
 use crate::base::clock;
 use crate::base::wait::until;
 use crate::format::message_ref::{LoadedBlob, MessageRef};
+use crate::log::completion::DeadLetterRetention;
 use crate::log::republish_progress::{ProgressTable, RepublishDestination, RepublishProgress};
 use crate::stats::deaths::DeathStrategy;
 use crate::stats::incidents::{DeadLetterFailure, IncidentKind};
@@ -41,28 +42,78 @@ impl Queue {
         state: &mut QueueState,
         reason: DeathReason,
         strategy: DeathStrategy,
+        outcome: RemovalReason,
     ) {
         if self.delayed_exchange.is_some() {
             return;
         }
-        let deaths = state.deaths.get_or_insert_default();
-        deaths.record(reason, strategy);
+        let deaths = &mut state.removals.get_or_insert_default().deaths;
+        deaths.record(reason, outcome);
         context
             .stats
             .traffic
             .record_death(self.kind, reason, strategy);
         let queue = (self.id, &self.vhost, &self.name);
-        context.stats.death_log.record(queue, reason, strategy);
+        context.stats.death_log.record(queue, reason, outcome);
     }
 
-    /// Counts a dead letter that the queue did not keep, after it was published or dropped.
-    pub(crate) fn finish_dead_letter(
+    /// Counts the outcome of a dead letter that the queue did not keep.
+    pub(crate) fn count_dead_letter(
         &self,
         context: &QueueContext,
-        reason: DeathReason,
-        strategy: DeathStrategy,
+        (reason, strategy): (DeathReason, DeathStrategy),
+        outcome: RemovalReason,
     ) {
-        self.with_state(|state| self.record_death(context, state, reason, strategy));
+        self.with_state(|state| {
+            self.count_arrival(context, state, outcome);
+            self.record_death(context, state, reason, strategy, outcome);
+            self.mark_stats_changed(context, state);
+        });
+    }
+
+    /// Removes a pending dead letter whose outcome is final. `death` is given unless it was recorded
+    /// when the message died.
+    pub(crate) fn remove_dead_letter(
+        self: &Arc<Self>,
+        context: &QueueContext,
+        entry: EntryId,
+        death: Option<(DeathReason, DeathStrategy)>,
+        outcome: RemovalReason,
+        deferred: &mut Deferred,
+    ) {
+        let mut is_removed = false;
+        self.with_machine(context, deferred, |machine, _, effects| {
+            is_removed = machine.entry(entry).is_some();
+            machine.remove_dead_letters(&[entry], outcome, effects);
+        });
+        let is_released = self.with_state(|state| {
+            match death {
+                _ if !is_removed || self.delayed_exchange.is_some() => {}
+                Some((reason, strategy)) => {
+                    self.record_death(context, state, reason, strategy, outcome);
+                }
+                None => context.stats.traffic.dead_letter_confirmed(self.kind),
+            }
+            // One success does not mean that the other dead letters are no longer held.
+            let letters = state.dead_letters.as_ref();
+            letters.is_some_and(|letters| letters.held.is_some())
+                && !state.machine.has_failed_dead_letters()
+        });
+        if is_released {
+            self.report_held(context, None);
+        }
+    }
+
+    /// Publishes pending dead letters again that are still in flight.
+    pub(crate) fn resend_dead_letters(
+        self: &Arc<Self>,
+        context: &QueueContext,
+        entries: &[EntryId],
+        deferred: &mut Deferred,
+    ) {
+        self.with_machine(context, deferred, |machine, _, effects| {
+            machine.resend_dead_letters(entries, effects);
+        });
     }
 
     pub(super) fn enqueue_dead_letter(
@@ -75,11 +126,17 @@ impl Queue {
         // Load the message before its storage is released.
         let loaded = context.load_blob(self.store(), &letter.content);
         if !letter.kept {
+            state.count_in_transit();
             state.memory.remove_dead_letter(letter.id, &letter.content);
             self.record_removal(context, state, letter.id, &letter.content);
         }
         context.dead_letters_in_flight.submit();
         deferred.has_dead_letters = true;
+        let retention = match letter.kept {
+            false => DeadLetterRetention::None,
+            true if state.machine.is_at_least_once() => DeadLetterRetention::UntilConfirmed,
+            true => DeadLetterRetention::UntilStored,
+        };
         let letters = state.dead_letters.get_or_insert_default();
         let progress = letters
             .progress
@@ -90,7 +147,7 @@ impl Queue {
             reason: letter.reason,
             delivery_count: letter.delivery_count,
             acquired_count: letter.acquired_count,
-            kept: letter.kept,
+            retention,
             history: letter.history,
             progress,
         });
@@ -127,23 +184,18 @@ impl Queue {
         }
     }
 
-    /// Completes an at-least-once dead letter: either all targets have it, or `outcome` says why
-    /// not.
-    pub(crate) fn complete_dead_letter(
+    /// Schedules a retry of a pending dead letter, and reports that it is held.
+    pub(crate) fn hold_dead_letter(
         self: &Arc<Self>,
         context: &QueueContext,
         entry: EntryId,
-        outcome: Result<(), DeadLetterFailure>,
+        why: DeadLetterFailure,
         deferred: &mut Deferred,
     ) {
-        self.with_machine(context, deferred, |machine, now, effects| match outcome {
-            Ok(()) => machine.dead_letter_confirmed(&[entry], effects),
-            Err(_) => machine.dead_letter_failed(now, &[entry], effects),
+        self.with_machine(context, deferred, |machine, now, effects| {
+            machine.dead_letter_failed(now, &[entry], effects);
         });
-        // One success does not mean that the other dead letters are no longer held.
-        if outcome.is_err() || !self.with_state(|state| state.machine.has_failed_dead_letters()) {
-            self.report_held(context, outcome.err());
-        }
+        self.report_held(context, Some(why));
     }
 
     /// Retries the held dead letters after the topology has changed.
@@ -159,7 +211,7 @@ impl Queue {
 
     /// Reports one incident when dead letters begin to be held or the reason changes, and one when
     /// they are released.
-    fn report_held(&self, context: &QueueContext, why: Option<DeadLetterFailure>) {
+    pub(crate) fn report_held(&self, context: &QueueContext, why: Option<DeadLetterFailure>) {
         let before = self.with_state(|state| {
             // Report nothing for a queue that was deleted meanwhile.
             if state.deleted {
@@ -204,8 +256,7 @@ pub(crate) struct DeadLetterJob {
     pub(crate) reason: DeathReason,
     pub(crate) delivery_count: u32,
     pub(crate) acquired_count: u32,
-    /// Whether the queue keeps the message until every target has confirmed it.
-    pub(crate) kept: bool,
+    pub(crate) retention: DeadLetterRetention,
     /// The message's delivery history, if one was recorded.
     pub(crate) history: Option<Box<DeliveryHistory>>,
     /// The progress of earlier attempts.

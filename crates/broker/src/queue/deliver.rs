@@ -50,12 +50,15 @@ pub(crate) fn deliver(
     let mut read = Vec::new();
     let mut count = 0;
     for delivery in deliveries.clone() {
+        let mut is_readable = true;
         // Read the message before its storage is released.
         if let Some((tier, location)) = delivery.content.segment_location() {
             let ahead = state.read_ahead.get_or_insert_default();
-            read.push(context.read_ahead(queue.store(), tier, location, ahead.of(tier)));
+            let loaded = context.read_ahead(queue.store(), tier, location, ahead.of(tier));
+            is_readable = loaded.is_some();
+            read.push(loaded);
         }
-        queue.before_delivery(context, state, delivery);
+        queue.before_delivery(context, state, delivery, is_readable);
         count += 1;
     }
     // Pass the removals of no-ack deliveries to the log first. A client that receives one may

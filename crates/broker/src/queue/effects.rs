@@ -64,8 +64,11 @@ impl Queue {
             // `deliver` has already sent it.
             Effect::Deliver(delivery) => drop(delivery),
             Effect::Refused { id, content, why } => {
-                state.memory.remove_refused(id, &content);
+                let is_dead_lettered = !state.memory.remove_refused(id, &content);
                 if why == EnqueueRefusal::Overflow {
+                    if !is_dead_lettered {
+                        self.count_removal(context, state, RemovalReason::Refused);
+                    }
                     self.record_removal(context, state, id, &content);
                     let storm = &mut state.throttles.get_or_insert_default().refusals;
                     if let Some(messages) = storm.add(clock::now(), 1) {
@@ -76,13 +79,10 @@ impl Queue {
             }
             Effect::Removed { id, content, why } => {
                 state.memory.remove(&content);
-                context.stats.counters.count_removal(why);
+                self.count_removal(context, state, why);
                 state.clients.traffic.ack += u64::from(why == RemovalReason::Acked);
                 if let Some(reason) = death_reason(why) {
-                    self.record_death(context, state, reason, DeathStrategy::Disabled);
-                }
-                if why == RemovalReason::DeadLettered && self.delayed_exchange.is_none() {
-                    context.stats.traffic.dead_letter_confirmed(self.kind);
+                    self.record_death(context, state, reason, DeathStrategy::Disabled, why);
                 }
                 self.record_removal(context, state, id, &content);
             }
@@ -112,7 +112,12 @@ impl Queue {
                 delivery_count,
                 acquired_count,
             } => {
-                self.record_death(context, state, reason, DeathStrategy::AtLeastOnce);
+                // Any other death is recorded when its outcome is known.
+                if state.machine.is_at_least_once() {
+                    let (strategy, outcome) =
+                        (DeathStrategy::AtLeastOnce, RemovalReason::DeadLettered);
+                    self.record_death(context, state, reason, strategy, outcome);
+                }
                 let counts = (delivery_count, acquired_count);
                 self.record_requeue(
                     context,
@@ -189,9 +194,6 @@ fn death_reason(why: RemovalReason) -> Option<DeathReason> {
         RemovalReason::Expired => Some(DeathReason::Expired),
         RemovalReason::MaxLength => Some(DeathReason::MaxLength),
         RemovalReason::DeliveryLimit => Some(DeathReason::DeliveryLimit),
-        RemovalReason::Acked
-        | RemovalReason::Purged
-        | RemovalReason::DeadLettered
-        | RemovalReason::DeadLetterDropped => None,
+        _ => None,
     }
 }

@@ -46,7 +46,7 @@ impl Queue {
             got.ready_left = machine.counts().ready;
             // Load the message before its storage is released.
             let loaded = context.load_blob(self.store(), &got.delivery.content);
-            self.before_delivery(context, &mut state, &got.delivery);
+            self.before_delivery(context, &mut state, &got.delivery, loaded.is_some());
             if let Some(loaded) = loaded {
                 fetched = Some(Fetched { got, loaded });
                 break;

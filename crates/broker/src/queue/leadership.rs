@@ -157,6 +157,7 @@ impl QueueState {
     /// the recorded delivery states to it.
     pub(crate) fn replace_machine(&mut self, machine: QueueMachine<MessageRef>) {
         self.machine = machine;
+        self.reset_balance();
         for (id, counted) in self.checkpoint.delivery_states() {
             counted.restore(&mut self.machine, id);
         }

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use broker_core::queue::{Delivery, EntryId};
+use broker_core::queue::{Delivery, EntryId, RemovalReason};
 
 use super::context::QueueContext;
 use super::{Deferred, Queue, QueueState};
@@ -135,12 +135,19 @@ impl Queue {
         context: &QueueContext,
         state: &mut QueueState,
         delivery: &Delivery<MessageRef>,
+        is_readable: bool,
     ) {
         match self.driver.is_replicated() {
             true => self.advance_watermark(context, state, delivery.entry),
             false => self.log_watermark_if_due(context, &mut state.checkpoint, delivery),
         }
         if delivery.no_ack {
+            let reason = if is_readable {
+                RemovalReason::AutoAcked
+            } else {
+                RemovalReason::Unreadable
+            };
+            self.count_removal(context, state, reason);
             state.memory.remove(&delivery.content);
             self.record_removal(context, state, delivery.entry, &delivery.content);
         }

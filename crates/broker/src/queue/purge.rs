@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use broker_core::queue::{ChannelId, EntryId, QueueMachine};
+use broker_core::queue::{ChannelId, EntryId, QueueMachine, RemovalReason};
 use broker_core::settings::QueueSettings;
 use broker_core::{ConsumerTag, Timestamp};
 
@@ -27,6 +27,21 @@ impl Queue {
             if slice < DISPATCH_SLICE as u32 {
                 return purged;
             }
+        }
+    }
+
+    /// Drops the oldest messages until the ready ones have at most `bytes_max`.
+    pub(crate) fn trim_to(
+        self: &Arc<Self>,
+        context: &QueueContext,
+        bytes_max: u64,
+        deferred: &mut Deferred,
+    ) {
+        let mut has_more = true;
+        while std::mem::take(&mut has_more) {
+            self.with_machine(context, deferred, |machine, _, effects| {
+                has_more = machine.trim_to(bytes_max, effects);
+            });
         }
     }
 
@@ -58,6 +73,12 @@ impl Queue {
         let machine = std::mem::replace(&mut state.machine, empty);
         drop(state);
         let (this, messages) = (self.clone(), machine.counts().messages());
+        if messages > 0 && context.leads(self.driver) {
+            self.count_outside_balance(context, RemovalReason::QueueDeleted, messages);
+            tracing::info!(vhost = %self.vhost, queue = %self.name, messages,
+                "dropped the messages of a deleted queue");
+        }
+        context.stats.removals.parked.lock().remove(&self.id);
         offload::in_background(context.runtime.as_ref(), messages, move || {
             this.release_memory(&machine)
         });

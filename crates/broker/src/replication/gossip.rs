@@ -3,6 +3,7 @@
 
 pub(crate) mod alarms;
 pub(crate) mod disk_holds;
+pub(super) mod queue_balance;
 pub(crate) mod queue_depth;
 pub(crate) mod queue_stats;
 pub(crate) mod stream_activity;

@@ -13,7 +13,9 @@ use smallvec::SmallVec;
 use storage::ReplayedRecord;
 
 use super::Replication;
+use super::protocol::Wire;
 use super::proxy::publish::RemoteGroup;
+use super::rpc::Leader;
 use crate::client::channel_state::ChannelState;
 use crate::engine::hooks::ClusterHooks;
 use crate::format::batch::NewMessage;
@@ -107,9 +109,13 @@ impl ClusterHooks for Replication {
         Self::refresh_nodes(self);
     }
 
-    fn all_support(&self, capability: Capability) -> bool {
-        let mut others = self.other_nodes().into_iter();
-        others.all(|node| self.links.supports(node, capability))
+    fn mark_blocked_remote(&self, queue: &Queue, channel: ChannelId) {
+        if let Leader::Remote(node) = self.queue_leader(queue)
+            && self.links.supports(node, Capability::MessageAccounting)
+        {
+            let (queue, channel_id) = (queue.id.0, channel.0);
+            self.send_to(node, &Wire::ChannelBlocked { queue, channel_id });
+        }
     }
 
     fn is_up_to_date(&self) -> bool {

@@ -67,6 +67,7 @@ impl Service for Replication {
         self.flow.alarms.set_remote(node.0, false, false);
         self.flow.disk.set_remote(node.0, DiskHolds::default());
         self.remote_stats.forget(node);
+        self.remote_balances.forget(node);
         self.forget_stream_consumers(node);
         let gone: BTreeSet<ChannelId> = self
             .remote_channels
@@ -212,6 +213,12 @@ impl Replication {
             } => self.on_queue_depth(QueueId(queue), messages, bytes),
             Wire::QueueStats(figures) => self.remote_stats.receive(from, figures),
             Wire::ExtendedQueueStats(figures) => self.remote_stats.receive_extended(from, figures),
+            Wire::QueueBalances(rows) => self.remote_balances.receive(from, rows),
+            Wire::ChannelBlocked { queue, channel_id } => {
+                if let Some(queue) = self.queue(QueueId(queue)) {
+                    queue.mark_blocked(ChannelId(channel_id));
+                }
+            }
             Wire::StreamReports(reports) => self.on_stream_reports(from, reports),
             Wire::TimeAtPrefetch(rows) => self.remote_stats.receive_time_at_prefetch(from, rows),
             Wire::ChannelClient {

@@ -69,6 +69,7 @@ impl StateMachine for ReplicatedMetadata {
             return Bytes::new();
         }
         let reconfigures = replication.apply_metadata_entry(&entry, waiting);
+        replication.require_enabled_features();
         if reconfigures {
             checkpoint_now(&replication);
         }

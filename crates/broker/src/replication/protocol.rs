@@ -13,6 +13,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::gossip::queue_balance::WireBalance;
 use super::gossip::queue_stats::WireQueueStats;
 use super::gossip::stream_activity::StreamReport;
 use super::gossip::tenant_usage::UsageByTenant;
@@ -56,6 +57,8 @@ pub(super) enum WireCause {
     ChannelClosed,
     ConnectionLost,
     Timeout,
+    /// Sent only after `Feature::MessageAccounting` is enabled.
+    Broker,
 }
 
 /// A message in the form in which it is delivered.
@@ -398,6 +401,15 @@ pub(super) enum Wire {
 
     /// The sender's consumers and traffic for each of these streams.
     StreamReports(Vec<StreamReport>),
+
+    // `Capability::MessageAccounting`.
+    /// What the sender has counted for each of these queues.
+    QueueBalances(Vec<WireBalance>),
+    /// To the leader: the sender is blocking the client of this channel.
+    ChannelBlocked {
+        queue: u64,
+        channel_id: u64,
+    },
 }
 
 pub(super) fn encode(message: &Wire) -> Option<Vec<u8>> {

@@ -52,6 +52,7 @@ impl WireCause {
             ReturnCause::Reject => Self::Reject,
             ReturnCause::Recover => Self::Recover,
             ReturnCause::Timeout => Self::Timeout,
+            ReturnCause::Broker => Self::Broker,
             ReturnCause::ChannelClosed => Self::ChannelClosed,
             ReturnCause::ConnectionLost | ReturnCause::NodeDown => Self::ConnectionLost,
         }
@@ -65,6 +66,7 @@ impl WireCause {
             Self::ChannelClosed => ReturnCause::ChannelClosed,
             Self::ConnectionLost => ReturnCause::ConnectionLost,
             Self::Timeout => ReturnCause::Timeout,
+            Self::Broker => ReturnCause::Broker,
         }
     }
 }

@@ -58,6 +58,7 @@ impl Replication {
             .get(&METADATA_STREAM)
             .map(ReplayedLog::last_index);
         self.identity().set_blank(last_index == Some(0));
+        self.require_enabled_features();
         runtime.block_on(async {
             let peers = self.nodes.all();
             let tcp = TcpOptions {

@@ -489,10 +489,13 @@ impl QueueMemory {
     }
 
     /// Stops counting a message that the queue refused, unless it was just dead-lettered.
-    pub(crate) fn remove_refused(&mut self, id: EntryId, content: &MessageRef) {
-        if self.last_dead_letter != Some(id) {
+    /// Returns false if it was.
+    pub(crate) fn remove_refused(&mut self, id: EntryId, content: &MessageRef) -> bool {
+        let is_counted = self.last_dead_letter != Some(id);
+        if is_counted {
             self.remove(content);
         }
+        is_counted
     }
 
     /// Reports the changes to the tree. Called at the end of each turn on the queue.

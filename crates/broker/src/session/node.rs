@@ -5,6 +5,7 @@ use std::ops::Deref;
 use std::sync::{Arc, Weak};
 
 use broker_core::audit::Actor;
+use broker_core::dead_letter::DEFAULT_DEAD_LETTER_QUEUE;
 use broker_core::metadata::{ConnectionId, MetadataChange, MetadataOutcome};
 use broker_core::{Refusal, UserName, VhostName};
 use cluster::NodeId;
@@ -98,6 +99,21 @@ impl Node {
             // Boxed, because every connection's task would otherwise have room for this rare case.
             Box::pin(self.ensure_event_exchange(vhost)).await?;
         }
+        // A client that declares the default dead-letter queue first must not get an ordinary one.
+        if let MetadataChange::DeclareQueue(wanted) = change
+            && wanted.queue.as_str() == DEFAULT_DEAD_LETTER_QUEUE
+        {
+            Box::pin(self.ensure_default_queue(&wanted.vhost)).await?;
+        }
+        self.apply_unprepared(change, author).await
+    }
+
+    /// Like [`Node::apply_as`], without creating the objects that exist only from their first use.
+    pub(super) async fn apply_unprepared(
+        &self,
+        change: &MetadataChange,
+        author: Option<&UserName>,
+    ) -> Result<MetadataOutcome, Refusal> {
         match &self.replication {
             Some(replication) => replication.apply_as(change, author).await,
             None => self.apply_standalone(change, author).await,
@@ -112,12 +128,7 @@ impl Node {
         }
         let vhost = vhost.clone();
         let change = MetadataChange::CreateEventExchange { vhost };
-        let creation = async {
-            match &self.replication {
-                Some(replication) => replication.apply(&change).await,
-                None => self.apply_standalone(&change, None).await,
-            }
-        };
+        let creation = self.apply_unprepared(&change, None);
         AuditScope::new(Actor::BROKER).run(creation).await?;
         Ok(())
     }

@@ -2,16 +2,11 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use broker_core::queue::RemovalReason;
+use broker_core::queue::{RemovalCounts, RemovalReason};
 
 #[derive(Debug, Default)]
 pub(crate) struct MessageCounters {
     acked: AtomicU64,
-    discarded: AtomicU64,
-    expired: AtomicU64,
-    dropped_at_max_length: AtomicU64,
-    dropped_at_delivery_limit: AtomicU64,
-    purged: AtomicU64,
     dead_lettered: AtomicU64,
     settled_late: AtomicU64,
 }
@@ -44,22 +39,6 @@ impl MessageCounters {
         }
     }
 
-    /// Counts a removed message by its reason. Acks are too frequent to count one by one, so they
-    /// are added in bulk elsewhere.
-    pub(crate) fn count_removal(&self, why: RemovalReason) {
-        let counter = match why {
-            RemovalReason::Discarded => &self.discarded,
-            RemovalReason::Expired => &self.expired,
-            RemovalReason::MaxLength => &self.dropped_at_max_length,
-            RemovalReason::DeliveryLimit => &self.dropped_at_delivery_limit,
-            RemovalReason::Purged => &self.purged,
-            RemovalReason::Acked
-            | RemovalReason::DeadLettered
-            | RemovalReason::DeadLetterDropped => return,
-        };
-        counter.fetch_add(1, Ordering::Relaxed);
-    }
-
     pub(crate) fn dead_lettered(&self) {
         self.dead_lettered.fetch_add(1, Ordering::Relaxed);
     }
@@ -70,15 +49,15 @@ impl MessageCounters {
         }
     }
 
-    pub(crate) fn counts(&self) -> MessageCounts {
+    pub(crate) fn counts(&self, removed: &RemovalCounts) -> MessageCounts {
         let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         MessageCounts {
             acked: load(&self.acked),
-            discarded: load(&self.discarded),
-            expired: load(&self.expired),
-            dropped_at_max_length: load(&self.dropped_at_max_length),
-            dropped_at_delivery_limit: load(&self.dropped_at_delivery_limit),
-            purged: load(&self.purged),
+            discarded: removed.get(RemovalReason::Discarded),
+            expired: removed.get(RemovalReason::Expired),
+            dropped_at_max_length: removed.get(RemovalReason::MaxLength),
+            dropped_at_delivery_limit: removed.get(RemovalReason::DeliveryLimit),
+            purged: removed.get(RemovalReason::Purged),
             dead_lettered: load(&self.dead_lettered),
             settled_late: load(&self.settled_late),
         }

@@ -5,8 +5,9 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use broker_core::dead_letter::DeathReason;
+use broker_core::dead_letter::{DEFAULT_DEAD_LETTER_QUEUE, DeathReason};
 use broker_core::metadata::QueueId;
+use broker_core::queue::RemovalReason;
 use broker_core::{QueueName, VhostName};
 use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
@@ -18,7 +19,7 @@ pub enum DeathStrategy {
     AtMostOnce,
     /// The dead letter is kept and retried until its targets confirm it.
     AtLeastOnce,
-    /// The message is dropped, because there is no dead-letter exchange to send it to.
+    /// There is no dead-letter exchange to send the message to.
     Disabled,
 }
 
@@ -42,21 +43,23 @@ pub struct QueueDeaths {
 }
 
 impl QueueDeaths {
-    pub(crate) fn record(&mut self, reason: DeathReason, strategy: DeathStrategy) {
-        let row = match strategy {
-            DeathStrategy::Disabled => &mut self.dropped,
-            DeathStrategy::AtMostOnce | DeathStrategy::AtLeastOnce => &mut self.dead_lettered,
+    pub(crate) fn record(&mut self, reason: DeathReason, outcome: RemovalReason) {
+        let row = match outcome {
+            RemovalReason::DeadLettered | RemovalReason::DefaultDeadLetterQueue => {
+                &mut self.dead_lettered
+            }
+            _ => &mut self.dropped,
         };
         row[reason as usize] += 1;
     }
 }
 
 /// Accumulates the deaths that have not been logged yet. Once a second, one line is logged for each
-/// queue, reason and strategy, so that a flood of messages does not flood the log. Bounded by the
+/// queue, reason and outcome, so that a flood of messages does not flood the log. Bounded by the
 /// number of queues.
 #[derive(Debug, Default)]
 pub(crate) struct DeathLog {
-    unlogged: Mutex<FxHashMap<(QueueId, DeathReason, DeathStrategy), UnloggedDeaths>>,
+    unlogged: Mutex<FxHashMap<(QueueId, DeathReason, RemovalReason), UnloggedDeaths>>,
 }
 
 #[derive(Debug)]
@@ -72,10 +75,10 @@ impl DeathLog {
         &self,
         (id, vhost, name): (QueueId, &VhostName, &QueueName),
         reason: DeathReason,
-        strategy: DeathStrategy,
+        outcome: RemovalReason,
     ) {
         let mut untold = self.unlogged.lock();
-        let deaths = untold.entry((id, reason, strategy));
+        let deaths = untold.entry((id, reason, outcome));
         let deaths = deaths.or_insert_with(|| UnloggedDeaths {
             vhost: vhost.clone(),
             queue: name.clone(),
@@ -87,20 +90,27 @@ impl DeathLog {
     /// Logs the accumulated deaths and resets them.
     pub(crate) fn flush(&self) {
         let untold = std::mem::take(&mut *self.unlogged.lock());
-        for ((_, reason, strategy), deaths) in untold {
+        for ((_, reason, outcome), deaths) in untold {
             let UnloggedDeaths {
                 vhost,
                 queue,
                 messages,
             } = deaths;
-            let fate = match strategy {
-                DeathStrategy::Disabled => "dropped",
-                DeathStrategy::AtMostOnce | DeathStrategy::AtLeastOnce => "dead-lettered",
+            let fate = match outcome {
+                RemovalReason::DeadLettered => "dead-lettered",
+                RemovalReason::DefaultDeadLetterQueue => DEFAULT_DEAD_LETTER_QUEUE,
+                _ => "dropped",
             };
             let reason_name = reason.name();
             if reason == DeathReason::DeliveryLimit {
                 tracing::warn!(%vhost, %queue, reason = reason_name, fate, messages,
                     "messages exceeded the delivery limit");
+            } else if outcome.is_unrequested_drop()
+                || outcome == RemovalReason::DefaultDeadLetterQueue
+            {
+                tracing::warn!(%vhost, %queue, reason = reason_name, fate, messages,
+                    "dead letters reached none of their targets; check the queue's dead-letter \
+                     exchange, its bindings and the limits of the target queues");
             } else {
                 tracing::info!(%vhost, %queue, reason = reason_name, fate, messages,
                     "messages were dead-lettered or dropped");

@@ -222,6 +222,7 @@ impl Peer {
     ) -> Result<(), LinkError> {
         let LinkConfig { me, secret, .. } = terms;
         let version = handshake::dial(stream, *me, self.node, secret, VERSIONS).await?;
+        terms.identity.admit_version(version)?;
         identity_exchange::exchange(stream, &terms.identity, HandshakeRole::Dialer(*me)).await?;
         self.version.store(version, Ordering::Release);
         let node = self.node.0;

@@ -171,7 +171,7 @@ fn overridden_matches(
             PolicyScope::User => queue.policy.as_deref(),
             PolicyScope::Operator => queue.operator_policy.as_deref(),
         };
-        if policy.applies_to_queue(name, queue.kind) {
+        if !queue.is_default_dead_letter_queue && policy.applies_to_queue(name, queue.kind) {
             add("queue", name, planned.get(name).copied().unwrap_or(current));
         }
     }

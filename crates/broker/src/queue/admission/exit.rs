@@ -1,9 +1,11 @@
 //! The ways in which parked messages leave a queue's wait list. All go through [`record_exit`].
 
 use broker_core::Refusal;
+use broker_core::queue::RemovalReason;
 
 use crate::client::channel_block::held_too_long;
 use crate::queue::Queue;
+use crate::queue::context::QueueContext;
 use crate::queue::parked::{ParkedContent, ParkedPublish};
 
 /// Why a message is no longer parked for a queue.
@@ -25,11 +27,12 @@ pub(super) enum ParkExit {
 /// because their messages were never parked. Call it before their outcomes are reported. The
 /// admission lock may be held.
 pub(super) fn record_exit<'a>(
+    context: &QueueContext,
     queue: &Queue,
     exit: ParkExit,
     parked: impl IntoIterator<Item = &'a ParkedPublish>,
 ) {
-    let mut messages: u64 = 0;
+    let (mut messages, mut plain) = (0, 0);
     for parked in parked {
         let ParkedContent::Message { completion, .. } = &parked.content else {
             continue;
@@ -38,6 +41,7 @@ pub(super) fn record_exit<'a>(
         let Some(channel) = completion.plain_publisher() else {
             continue;
         };
+        plain += 1;
         let publishes = &channel.plain_publishes;
         match exit {
             ParkExit::Enqueued | ParkExit::QueueDeleted => {}
@@ -47,6 +51,21 @@ pub(super) fn record_exit<'a>(
             ParkExit::Stop => publishes.record_loss(|| Refusal::Shutdown),
         }
     }
+    let (reason, reason_of_plain) = match exit {
+        // The queue counts them when they enter.
+        ParkExit::Enqueued => return,
+        ParkExit::QueueDeleted => (RemovalReason::QueueDeleted, RemovalReason::QueueDeleted),
+        ParkExit::HoldTimeout => (
+            RemovalReason::HoldTimeout,
+            RemovalReason::DroppedWhileBlocked,
+        ),
+        ParkExit::PublisherGone | ParkExit::Stop => (
+            RemovalReason::PublisherGone,
+            RemovalReason::DroppedWhileBlocked,
+        ),
+    };
+    queue.count_never_enqueued(context, reason, messages - plain);
+    queue.count_never_enqueued(context, reason_of_plain, plain);
     if exit == ParkExit::Stop && messages > 0 {
         tracing::warn!(
             vhost = %queue.vhost,

@@ -43,6 +43,7 @@ fn queue(context: &QueueContext, settings: QueueSettings, count: u64) -> Arc<Que
         durable: true,
         exclusive_owner: None,
         declared_by: None,
+        is_default_dead_letter_queue: false,
         auto_delete: false,
         arguments: Table::default(),
         group: 0,

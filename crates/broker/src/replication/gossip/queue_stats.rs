@@ -1,7 +1,7 @@
 //! Sends the counts and traffic of each queue from its leader to all other nodes, so that operators
 //! see the same statistics on every node. Changed statistics are sent once a second.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -375,13 +375,15 @@ impl Replication {
 
     /// Sends the statistics of the queues that this node leads, among the `changed` ones or all.
     fn send_queue_stats(&self, changed: &[QueueId], are_all: bool) {
+        // A node that refuses parked messages lists their queue each time.
+        let changed = BTreeSet::from_iter(changed.iter().copied());
         let queues: Vec<Arc<Queue>> = match are_all {
             true => self.all_queues(),
             false => changed.iter().filter_map(|id| self.queue(*id)).collect(),
         };
         // Any other queue stays marked as changed until the full scan that follows an election.
         let led = queues
-            .into_iter()
+            .iter()
             .filter(|queue| self.queue_leader(queue) == Leader::Local);
         let figures = led.filter_map(|queue| {
             let figures = queue.with_state_unloaded(|state| {
@@ -400,6 +402,8 @@ impl Replication {
             Some((queue.id, figures?))
         });
         let news = self.remote_stats.take_changed(figures, are_all);
+        // After the queues are marked as unchanged, so that no later removal is missed.
+        self.send_balances(&queues, are_all);
         for some in news.chunks(QUEUES_PER_MESSAGE) {
             let message = Wire::ExtendedQueueStats(some.iter().map(extended_row).collect());
             let times = prefetch_rows(clock::now(), some);

@@ -116,6 +116,7 @@ pub(in crate::replication) async fn run_membership_task(replication: Weak<Replic
         {
             this.agree_on_cluster_id().await;
             this.upgrade_rules().await;
+            this.enable_features().await;
         }
         drop(this);
         tokio::time::sleep(TICK_INTERVAL).await;

@@ -1,6 +1,7 @@
-//! Switches a cluster to the current metadata rules once all its nodes know them.
+//! Switches a cluster to the current metadata rules and features once all its nodes know them.
 
-use broker_core::metadata::MetadataChange;
+use broker_core::metadata::{Feature, MetadataChange};
+use cluster::Capability;
 
 use crate::replication::Replication;
 
@@ -15,6 +16,29 @@ impl Replication {
         }
         if let Err(refusal) = self.apply(&MetadataChange::UpgradeRules).await {
             tracing::warn!(%refusal, "failed to switch the cluster to the rules of this release; retrying");
+        }
+    }
+
+    /// Proposes the features that are not enabled yet, once this node has seen that all others have
+    /// them.
+    pub(crate) async fn enable_features(&self) {
+        let feature = Feature::MessageAccounting;
+        let supports = |node| self.links.supports(node, Capability::MessageAccounting);
+        if self.metadata.read().has_feature(feature)
+            || !self.other_nodes().into_iter().all(supports)
+        {
+            return;
+        }
+        if let Err(refusal) = self.apply(&MetadataChange::EnableFeature { feature }).await {
+            tracing::warn!(%refusal, "failed to enable the features of this release; retrying");
+        }
+    }
+
+    /// Refuses new links with nodes that lack an enabled feature. They would skip the changes that
+    /// they cannot read, and so give later queues other ids.
+    pub(in crate::replication) fn require_enabled_features(&self) {
+        if self.metadata.read().has_feature(Feature::MessageAccounting) {
+            self.identity().require(Capability::MessageAccounting);
         }
     }
 }

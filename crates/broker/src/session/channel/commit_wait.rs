@@ -62,11 +62,14 @@ impl WaitingCommit {
         let queue = self.targets[at].queue.clone();
         match turn.state() {
             TurnState::Waiting | TurnState::Abandoned => Ok(false),
-            TurnState::TimedOut(limit) => Err(Refusal::CommitTimedOut {
-                queue: queue.name.clone(),
-                vhost: queue.vhost.clone(),
-                limit: limit.into(),
-            }),
+            TurnState::TimedOut(limit) => {
+                channel.connection.back_pressure.record_refusal();
+                Err(Refusal::CommitTimedOut {
+                    queue: queue.name.clone(),
+                    vhost: queue.vhost.clone(),
+                    limit: limit.into(),
+                })
+            }
             TurnState::Granted => {
                 self.turn = None;
                 self.targets[at].has_had_turn = true;

@@ -142,7 +142,10 @@ impl Channel {
             priority: arguments.priority,
             exclusive: consume.exclusive,
             no_ack: consume.no_ack,
-            timeout_ms: arguments.timeout_ms,
+            timeout_ms: arguments.timeout_ms.or_else(|| {
+                let is_exempt = self.state.connection.back_pressure.is_exempt();
+                is_exempt.then_some(broker_core::settings::TIME_MS_MAX)
+            }),
             cancel_notify: self.state.connection.cancel_notify,
             paused,
         };

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use broker_core::channel::ChannelMode;
+use broker_core::queue::RemovalReason;
 use smallvec::SmallVec;
 
 use super::Channel;
@@ -115,6 +116,12 @@ impl Channel {
         if publish.mandatory {
             self.return_refused(publish, queue);
         }
+        let reason = match completion.plain_publisher() {
+            Some(_) => RemovalReason::DroppedWhileBlocked,
+            None => RemovalReason::HoldTimeout,
+        };
+        queue.count_never_enqueued(node, reason, 1);
+        channel.connection.back_pressure.record_refusal();
         self.complete_as_rejected(completion);
         if channel.is_fire_and_forget() {
             channel.on_unconfirmed_refusal(&node.flow, &queue.vhost, &queue.name);

@@ -106,8 +106,7 @@ impl Channel {
     pub fn settle_reserved(&mut self, queue: QueueId, entries: &[u64], moved: bool) {
         let how = match moved {
             true => Settlement::Ack,
-            // This cause blames neither the message nor a consumer.
-            false => Settlement::Requeue(ReturnCause::NodeDown),
+            false => Settlement::Requeue(self.node.broker_cause_or(ReturnCause::NodeDown)),
         };
         let entries = entries.iter().map(|id| (queue, EntryId(*id), how));
         self.settles.extend(entries);

@@ -38,7 +38,7 @@ impl Channel {
     /// The tag is unknown or already settled.
     pub fn nack(&mut self, tag: u64, multiple: bool, requeue: bool) -> Result<(), Refusal> {
         let how = match requeue {
-            true => Settlement::Requeue(ReturnCause::Nack),
+            true => self.requeue_for(ReturnCause::Nack),
             false => Settlement::Discard(DiscardCause::Nack),
         };
         self.settle(once((tag, multiple)), how)
@@ -50,7 +50,7 @@ impl Channel {
     /// The tag is unknown or already settled.
     pub fn reject(&mut self, tag: u64, requeue: bool) -> Result<(), Refusal> {
         let how = match requeue {
-            true => Settlement::Requeue(ReturnCause::Reject),
+            true => self.requeue_for(ReturnCause::Reject),
             false => Settlement::Discard(DiscardCause::Reject),
         };
         self.settle(once((tag, false)), how)
@@ -70,8 +70,12 @@ impl Channel {
         deliveries.unacked.take_all(&mut self.resolved);
         deliveries.update_quotas();
         drop(deliveries);
-        self.buffer_settles(Settlement::Requeue(ReturnCause::Recover));
+        self.buffer_settles(self.requeue_for(ReturnCause::Recover));
         Ok(())
+    }
+
+    fn requeue_for(&self, cause: ReturnCause) -> Settlement {
+        Settlement::Requeue(self.node.return_cause(&self.state.connection, cause))
     }
 
     fn settle(

@@ -79,7 +79,9 @@ async fn serve(
     let number = streams.next_number();
     let accepting = async {
         let mut stream = stream.await?;
-        let (from, _) = handshake::accept(&mut stream, terms.me, &terms.secret, VERSIONS).await?;
+        let (from, version) =
+            handshake::accept(&mut stream, terms.me, &terms.secret, VERSIONS).await?;
+        terms.identity.admit_version(version)?;
         let role = HandshakeRole::Acceptor(from);
         let claim = identity_exchange::exchange(&mut stream, &terms.identity, role).await?;
         Ok((stream, from, claim))

@@ -72,6 +72,10 @@ const DESCRIPTIONS: &[(&str, &str)] = &[
         "Whether all returns or only failures count towards delivery-limit",
     ),
     (
+        "default-dead-letter-queue",
+        "Whether messages that would otherwise be lost go to sluicemq.dead-letters",
+    ),
+    (
         "expire-anywhere",
         "Whether messages also expire behind the head of the queue",
     ),

@@ -1,0 +1,33 @@
+//! Feature flags: behaviour that starts only when every node of the cluster can take part in it.
+//!
+//! A flag is enabled by a logged change, so all nodes and all replays switch at the same position,
+//! and a node knows it after a restart even while its peers are down. It is never disabled.
+
+use serde::{Deserialize, Serialize};
+
+use super::event::MetadataEvent;
+use super::reconfigure::ChangedPolicies;
+use super::{DefaultQueueSettings, Metadata};
+
+/// A feature that the previous release lacks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Feature {
+    /// Since 0.3.0: default dead-letter queues, and requeues that are marked as caused by the broker.
+    MessageAccounting,
+}
+
+impl Metadata {
+    /// Returns whether `MetadataChange::EnableFeature` has been applied for this feature.
+    pub fn has_feature(&self, feature: Feature) -> bool {
+        self.features.contains(&feature)
+    }
+
+    pub(super) fn enable_feature(&mut self, feature: Feature, events: &mut Vec<MetadataEvent>) {
+        if self.features.insert(feature) {
+            self.default_settings = DefaultQueueSettings::of(&self.defaults, &self.features);
+            events.push(MetadataEvent::DefaultsChanged);
+            self.reconfigure_all(|_| ChangedPolicies::defaults(), events);
+        }
+    }
+}

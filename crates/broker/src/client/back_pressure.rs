@@ -1,0 +1,53 @@
+//! Tracks whether the broker itself keeps a connection from finishing its deliveries. Requeues from
+//! such a connection do not count towards the delivery limit.
+
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
+
+use broker_core::{Millis, Timestamp};
+
+use crate::base::clock;
+
+/// How long a client has to react to a refused publish, by requeuing or by closing.
+const REACTION_TIME: Millis = Millis(2_000);
+
+#[derive(Default)]
+pub(crate) struct BackPressure {
+    /// The number of holds that queues have on the connection's channels.
+    holds: AtomicU32,
+    /// When a held publish last failed, in milliseconds since the epoch.
+    refused_at: AtomicU64,
+    /// Whether no requeue of the connection counts any more.
+    is_exempt: AtomicBool,
+}
+
+impl BackPressure {
+    pub(super) fn add_hold(&self) {
+        self.holds.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub(super) fn remove_holds(&self, count: usize) {
+        self.holds.fetch_sub(count as u32, Ordering::Relaxed);
+    }
+
+    /// Records that flow control has refused a publish, or that the client gave up waiting.
+    pub(crate) fn record_refusal(&self) {
+        self.refused_at.store(clock::now().0, Ordering::Relaxed);
+    }
+
+    /// Exempts all later requeues: the connection is a link's, or the broker is about to close it
+    /// for a reason of its own.
+    pub(crate) fn exempt(&self) {
+        self.is_exempt.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_exempt(&self) -> bool {
+        self.is_exempt.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn applies(&self) -> bool {
+        let refused_at = Timestamp(self.refused_at.load(Ordering::Relaxed));
+        self.is_exempt()
+            || self.holds.load(Ordering::Relaxed) > 0
+            || refused_at.0 > 0 && clock::now().0.abs_diff(refused_at.0) < REACTION_TIME.0
+    }
+}

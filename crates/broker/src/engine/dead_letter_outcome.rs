@@ -1,0 +1,131 @@
+//! Sends a dead letter to its targets, and decides what their outcomes mean for its source queue.
+//!
+//! | Retention | No target has it | Some have it | All have it |
+//! |---|---|---|---|
+//! | `None` | dropped and counted | done | done |
+//! | `UntilStored` | the default dead-letter queue | done | done |
+//! | `UntilConfirmed` | retried | retried for the others | done |
+
+use std::sync::Arc;
+
+use broker_core::queue::RemovalReason;
+
+use super::Engine;
+use super::route::Route;
+use super::transient::TransientBatch;
+use crate::format::batch::{EntryMeta, NewMessage};
+use crate::log::completion::{
+    Completion, DeadLetterAttempt, DeadLetterReceipt, DeadLetterRetention,
+};
+use crate::log::republish_progress::RepublishProgress;
+use crate::queue::Queue;
+use crate::stats::deaths::DeathStrategy;
+use crate::stats::incidents::DeadLetterFailure;
+
+impl Engine {
+    /// Sends a message to these parts of its route. The outcome is reported to the source queue.
+    pub(super) fn send_dead_letter(
+        &self,
+        source: &Arc<Queue>,
+        (attempt, progress): (DeadLetterAttempt, RepublishProgress),
+        parts: &[Arc<Route>],
+        meta: &EntryMeta,
+        message: &NewMessage<'_>,
+    ) {
+        if parts.is_empty() {
+            // It was a direct reply, or the queues that refused it earlier are no longer targets.
+            return self.finish_dead_letter(source, attempt, RemovalReason::DeadLettered);
+        }
+        if attempt.retention != DeadLetterRetention::UntilConfirmed {
+            self.dead_letters_in_flight.submit();
+        }
+        let outcomes: u32 = parts.iter().map(|part| part.outcome_count()).sum();
+        let receipt = DeadLetterReceipt::new(source.id, attempt, progress, outcomes);
+        let (receipt, mut turn) = (Arc::new(receipt), TransientBatch::default());
+        for part in parts {
+            part.send(self, meta, message, &mut turn, || Completion::DeadLetter {
+                receipt: receipt.clone(),
+                targets: part.targets().into(),
+            });
+            if turn.is_full() {
+                turn.flush(self);
+            }
+        }
+        turn.flush(self);
+    }
+
+    /// Handles the last outcome of an attempt.
+    pub(super) fn complete_dead_letter(&self, receipt: &DeadLetterReceipt) {
+        if let Some(source) = self.queue(receipt.queue) {
+            self.apply_outcomes(&source, receipt);
+        }
+        if receipt.attempt.retention != DeadLetterRetention::UntilConfirmed {
+            self.dead_letters_in_flight.complete();
+        }
+    }
+
+    fn apply_outcomes(&self, source: &Arc<Queue>, receipt: &DeadLetterReceipt) {
+        let attempt = receipt.attempt;
+        let Some(accepted) = receipt.take_partial_result() else {
+            let outcome = match attempt.fallback {
+                Some(_) => RemovalReason::DefaultDeadLetterQueue,
+                None => RemovalReason::DeadLettered,
+            };
+            return self.finish_dead_letter(source, attempt, outcome);
+        };
+        let mut progress = receipt.progress.clone();
+        match attempt.retention {
+            _ if attempt.fallback.is_some() => self.retry_default_queue(source, attempt.entry),
+            DeadLetterRetention::UntilConfirmed => {
+                // Record the progress first, because the retry may start at once.
+                source.record_progress(self, attempt.entry, progress, &accepted);
+                self.hold_dead_letter(source, attempt, DeadLetterFailure::Refused);
+            }
+            _ if !accepted.is_empty() || progress.is_accepted() || progress.replied => {
+                self.finish_dead_letter(source, attempt, RemovalReason::DeadLettered);
+            }
+            DeadLetterRetention::UntilStored => {
+                progress.is_refused = true;
+                source.record_progress(self, attempt.entry, progress, &[]);
+                self.with_queue(source, |deferred| {
+                    source.resend_dead_letters(self, &[attempt.entry], deferred)
+                });
+            }
+            DeadLetterRetention::None => {
+                self.finish_dead_letter(source, attempt, RemovalReason::DeadLetterRefused);
+            }
+        }
+    }
+
+    /// Reports the final outcome of a dead letter to its source queue.
+    pub(super) fn finish_dead_letter(
+        &self,
+        source: &Arc<Queue>,
+        attempt: DeadLetterAttempt,
+        outcome: RemovalReason,
+    ) {
+        let strategy = attempt.fallback.unwrap_or(DeathStrategy::AtMostOnce);
+        let death = match attempt.retention {
+            DeadLetterRetention::None => {
+                return source.count_dead_letter(self, (attempt.reason, strategy), outcome);
+            }
+            DeadLetterRetention::UntilStored => Some((attempt.reason, strategy)),
+            DeadLetterRetention::UntilConfirmed => None,
+        };
+        self.with_queue(source, |deferred| {
+            source.remove_dead_letter(self, attempt.entry, death, outcome, deferred)
+        });
+    }
+
+    /// Leaves a dead letter in its source queue for a later retry.
+    pub(super) fn hold_dead_letter(
+        &self,
+        source: &Arc<Queue>,
+        attempt: DeadLetterAttempt,
+        why: DeadLetterFailure,
+    ) {
+        self.with_queue(source, |deferred| {
+            source.hold_dead_letter(self, attempt.entry, why, deferred)
+        });
+    }
+}

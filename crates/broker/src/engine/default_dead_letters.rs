@@ -1,0 +1,152 @@
+//! Moves messages that would otherwise be lost to the default dead-letter queue of their vhost.
+//!
+//! The source queue keeps each message as a pending dead letter until that queue has stored it. While
+//! the queue is being created or cannot be reached, the dead letter stays in flight and is listed
+//! here, so the source's limit on dead letters in flight bounds the list and the work of a retry.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use broker_core::dead_letter::DEFAULT_DEAD_LETTER_QUEUE;
+use broker_core::metadata::QueueId;
+use broker_core::queue::{EntryId, RemovalReason};
+use broker_core::{Millis, Timestamp, VhostName};
+use parking_lot::Mutex;
+
+use super::Engine;
+use super::dead_letter::{DeadLetter, attempt_of};
+use super::route::Route;
+use crate::base::clock;
+use crate::format::batch::NewMessage;
+use crate::queue::Queue;
+use crate::queue::dead_letter::DeadLetterJob;
+use crate::stats::deaths::DeathStrategy;
+use crate::stats::incidents::DeadLetterFailure;
+
+/// The delay before dead letters that the default queue did not accept are sent again.
+const RETRY_DELAY: Millis = Millis(1_000);
+
+/// The dead letters that wait for a default dead-letter queue, by their source queue.
+#[derive(Default)]
+pub(super) struct WaitingDeadLetters(Mutex<BTreeMap<QueueId, Waiting>>);
+
+#[derive(Default)]
+struct Waiting {
+    entries: Vec<EntryId>,
+    not_before: Timestamp,
+}
+
+impl WaitingDeadLetters {
+    fn add(&self, source: QueueId, entry: EntryId, not_before: Timestamp) {
+        let mut all = self.0.lock();
+        let waiting = all.entry(source).or_insert_with(|| Waiting {
+            entries: Vec::new(),
+            not_before,
+        });
+        waiting.entries.push(entry);
+    }
+}
+
+impl Engine {
+    /// Sends a pending dead letter to the default dead-letter queue. If it can never fit there, it
+    /// is dropped for the reason `if_dropped`.
+    pub(super) fn send_to_default_queue(
+        &self,
+        source: &Arc<Queue>,
+        job: &DeadLetterJob,
+        strategy: DeathStrategy,
+        if_dropped: RemovalReason,
+    ) {
+        let mut attempt = attempt_of(job);
+        attempt.fallback = Some(strategy);
+        let Some(target) = self.default_queue_of(&source.vhost) else {
+            return (self.waiting_dead_letters).add(source.id, job.entry, Timestamp::default());
+        };
+        let Some(letter) = DeadLetter::with_any_headers(source, job) else {
+            return self.hold_dead_letter(source, attempt, DeadLetterFailure::Unreadable);
+        };
+        let message = letter.message();
+        if self.exceeds_default_queue(&target, &message) {
+            return self.finish_dead_letter(source, attempt, if_dropped);
+        }
+        let route = Arc::new(Route::of(std::iter::once(target)));
+        route.admit_internal(self, &message);
+        let attempt = (attempt, job.progress.clone());
+        self.send_dead_letter(source, attempt, &[route], &letter.meta, &message);
+    }
+
+    fn default_queue_of(&self, vhost: &VhostName) -> Option<Arc<Queue>> {
+        let metadata = self.metadata.read();
+        let id = metadata
+            .vhost(vhost)
+            .ok()?
+            .queue(DEFAULT_DEAD_LETTER_QUEUE)?
+            .id;
+        drop(metadata);
+        self.queue(id)
+    }
+
+    /// Returns whether a message would displace all others and then be dropped itself.
+    fn exceeds_default_queue(&self, target: &Queue, message: &NewMessage<'_>) -> bool {
+        let limits = self.metadata.read().defaults().default_dead_letter_queues;
+        let bytes = u64::from(target.logical_bytes(message.lengths()));
+        target.is_default_dead_letter_queue && bytes > limits.queue_bytes_max()
+    }
+
+    /// Schedules a retry of a dead letter that the default dead-letter queue did not accept.
+    pub(super) fn retry_default_queue(&self, source: &Queue, entry: EntryId) {
+        let not_before = clock::now() + RETRY_DELAY;
+        self.waiting_dead_letters.add(source.id, entry, not_before);
+        source.report_held(self, Some(DeadLetterFailure::Refused));
+    }
+
+    /// Sends the waiting dead letters that are due again. Returns the vhosts whose default
+    /// dead-letter queue has to be created first.
+    pub(crate) fn resend_to_default_queues(&self, now: Timestamp) -> BTreeSet<VhostName> {
+        let sources = Vec::from_iter(self.waiting_dead_letters.0.lock().keys().copied());
+        let mut missing = BTreeSet::new();
+        for id in sources {
+            let source = self.queue(id).filter(|source| !self.is_remote(source));
+            if let Some(source) = &source
+                && self.default_queue_of(&source.vhost).is_none()
+            {
+                missing.insert(source.vhost.clone());
+                continue;
+            }
+            let mut all = self.waiting_dead_letters.0.lock();
+            // A clock that was set back must not postpone the retry.
+            let is_due = |at: Timestamp| at <= now || at > now + RETRY_DELAY + RETRY_DELAY;
+            if source.is_some() && all.get(&id).is_some_and(|own| !is_due(own.not_before)) {
+                continue;
+            }
+            let entries = all.remove(&id).unwrap_or_default().entries;
+            drop(all);
+            if let Some(source) = source {
+                self.with_queue(&source, |deferred| {
+                    source.resend_dead_letters(self, &entries, deferred)
+                });
+            }
+        }
+        missing
+    }
+
+    /// Cuts the default dead-letter queues that this node leads, if all of them together are too
+    /// large. `size_of` returns the bytes in a queue, wherever it is led.
+    pub(crate) fn enforce_default_queue_total(&self, size_of: impl Fn(&Queue) -> u64) {
+        let metadata = self.metadata.read();
+        let limits = metadata.defaults().default_dead_letter_queues;
+        if !limits.may_exceed_total(metadata.default_dead_letter_queues().len()) {
+            return;
+        }
+        let ids = Vec::from_iter(metadata.default_dead_letter_queues());
+        drop(metadata);
+        let queues = Vec::from_iter(ids.into_iter().filter_map(|id| self.queue(id)));
+        let sizes = Vec::from_iter(queues.iter().map(|queue| size_of(queue)));
+        let Some(share) = limits.share_of_total(sizes.clone()) else {
+            return;
+        };
+        for (queue, _) in queues.iter().zip(sizes).filter(|(_, size)| *size > share) {
+            self.with_queue(queue, |deferred| queue.trim_to(self, share, deferred));
+        }
+    }
+}

@@ -1,0 +1,157 @@
+//! Accounts for the messages that leave a queue, or the place where they were parked for it.
+//!
+//! Every such message is counted by `Queue::count_exit`, with a [`RemovalReason`]. The state machine
+//! counts what enters and what is present, so a path that skipped it would break the
+//! [`MessageBalance`]. A queue's counts begin when this node starts to lead it.
+
+use broker_core::queue::{MessageBalance, RemovalCounts, RemovalReason};
+
+use super::context::QueueContext;
+use super::{Queue, QueueState};
+use crate::base::clock;
+use crate::stats::deaths::QueueDeaths;
+use crate::stats::removals::DroppedMessages;
+
+/// What has left a queue.
+#[derive(Default)]
+pub(crate) struct QueueRemovals {
+    counts: RemovalCounts,
+    /// Dead letters that the queue no longer has, and whose outcome is not known yet.
+    in_transit: u64,
+    pub(crate) deaths: QueueDeaths,
+}
+
+impl QueueState {
+    /// Returns the balance of the messages that have been in the queue.
+    pub(crate) fn balance(&self) -> MessageBalance {
+        let removals = self.removals.as_deref();
+        MessageBalance {
+            entered: self.machine.entered(),
+            present: self.machine.counts().messages() + removals.map_or(0, |own| own.in_transit),
+            removed: removals.map(|own| own.counts).unwrap_or_default(),
+        }
+    }
+
+    /// Starts the counts again, because the state machine has been replaced.
+    pub(super) fn reset_balance(&mut self) {
+        if let Some(removals) = &mut self.removals {
+            removals.counts = RemovalCounts::default();
+            removals.in_transit = 0;
+        }
+    }
+
+    /// Counts a dead letter that leaves before its outcome is known. [`Queue::count_arrival`] must
+    /// follow.
+    pub(super) fn count_in_transit(&mut self) {
+        self.removals.get_or_insert_default().in_transit += 1;
+    }
+}
+
+impl Queue {
+    /// Counts a message that has left the queue.
+    #[inline]
+    pub(super) fn count_removal(
+        &self,
+        context: &QueueContext,
+        state: &mut QueueState,
+        reason: RemovalReason,
+    ) {
+        let counts = &mut state.removals.get_or_insert_default().counts;
+        self.count_exit(context, counts, reason, 1);
+    }
+
+    /// Counts the outcome of a dead letter that was in transit.
+    pub(super) fn count_arrival(
+        &self,
+        context: &QueueContext,
+        state: &mut QueueState,
+        reason: RemovalReason,
+    ) {
+        let removals = state.removals.get_or_insert_default();
+        if removals.in_transit > 0 {
+            removals.in_transit -= 1;
+            self.count_exit(context, &mut removals.counts, reason, 1);
+        } else {
+            // It left before the counts were reset.
+            self.count_outside_balance(context, reason, 1);
+        }
+    }
+
+    /// Counts messages for the node only, because the queue's own counts have ended.
+    pub(super) fn count_outside_balance(
+        &self,
+        context: &QueueContext,
+        reason: RemovalReason,
+        messages: u64,
+    ) {
+        self.count_exit(context, &mut RemovalCounts::default(), reason, messages);
+    }
+
+    /// Counts messages that flow control held back for the queue and will not enqueue. Any lock may
+    /// be held.
+    pub(crate) fn count_never_enqueued(
+        &self,
+        context: &QueueContext,
+        reason: RemovalReason,
+        messages: u64,
+    ) {
+        if messages == 0 {
+            return;
+        }
+        let mut parked = context.stats.removals.parked.lock();
+        // Checked under the lock, so that no row outlives its queue.
+        if !context.has_queue(self.id) {
+            return self.count_outside_balance(context, reason, messages);
+        }
+        self.count_exit(
+            context,
+            parked.entry(self.id).or_default(),
+            reason,
+            messages,
+        );
+        drop(parked);
+        if let Some(peers) = context.peers() {
+            peers.stats_changed(self.id);
+        }
+    }
+
+    /// The one exit: adds messages to `counts` and to the node's totals, and reports them if nobody
+    /// asked for their loss.
+    #[inline]
+    fn count_exit(
+        &self,
+        context: &QueueContext,
+        counts: &mut RemovalCounts,
+        reason: RemovalReason,
+        messages: u64,
+    ) {
+        counts.add(reason, messages);
+        // These are too frequent for a shared counter, and the node's traffic has them already.
+        if !matches!(reason, RemovalReason::Acked | RemovalReason::AutoAcked) {
+            self.report_exit(context, reason, messages);
+        }
+    }
+
+    fn report_exit(&self, context: &QueueContext, reason: RemovalReason, messages: u64) {
+        let removals = &context.stats.removals;
+        let is_delayed_exchange = self.delayed_exchange.is_some();
+        if is_delayed_exchange && reason == RemovalReason::DeadLettered {
+            // The message was due, and has only now been routed.
+            return;
+        }
+        removals.add(reason, messages);
+        let is_evicted = self.is_default_dead_letter_queue
+            && matches!(reason, RemovalReason::MaxLength | RemovalReason::Expired);
+        if reason.is_unrequested_drop() || is_evicted {
+            removals.add_drop(DroppedMessages {
+                id: self.id,
+                vhost: self.vhost.clone(),
+                name: self.name.clone(),
+                is_delayed_exchange,
+                reason,
+                messages,
+                last_at: clock::now(),
+            });
+        }
+    }
+}

@@ -1,0 +1,67 @@
+//! Creates the default dead-letter queues on first use, and keeps them within their total size.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use broker_core::audit::Actor;
+use broker_core::dead_letter::DEFAULT_DEAD_LETTER_QUEUE;
+use broker_core::metadata::MetadataChange;
+use broker_core::{Refusal, Timestamp, VhostName};
+use tokio::task::JoinHandle;
+
+use super::node::Node;
+use crate::stats::audit_scope::AuditScope;
+
+/// The delay before a creation that has failed is tried again.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+
+/// The running creations, at most one for each vhost. The node's tick owns them.
+#[derive(Default)]
+pub(crate) struct DefaultQueueCreator(BTreeMap<VhostName, JoinHandle<()>>);
+
+impl DefaultQueueCreator {
+    /// Sends the dead letters that wait for a default queue, and creates those that are missing.
+    pub(crate) fn tick(&mut self, node: &Node, now: Timestamp) {
+        self.0.retain(|_, task| !task.is_finished());
+        for vhost in node.resend_to_default_queues(now) {
+            self.0.entry(vhost.clone()).or_insert_with(|| {
+                let node = node.clone();
+                tokio::spawn(async move {
+                    let created = node.ensure_default_queue(&vhost).await;
+                    drop(node);
+                    if let Err(refusal) = created {
+                        tracing::warn!(%vhost, %refusal, "failed to create the queue \
+                            {DEFAULT_DEAD_LETTER_QUEUE}; its messages stay in their queues until a \
+                            retry succeeds");
+                        tokio::time::sleep(RETRY_DELAY).await;
+                    }
+                })
+            });
+        }
+    }
+}
+
+impl Node {
+    /// Creates the default dead-letter queue of a vhost, if it is missing.
+    pub(super) async fn ensure_default_queue(&self, vhost: &VhostName) -> Result<(), Refusal> {
+        if !self.metadata.read().lacks_default_dead_letter_queue(vhost) {
+            return Ok(());
+        }
+        let change = MetadataChange::create_default_dead_letter_queue(vhost.clone());
+        let creation = self.apply_unprepared(&change, None);
+        AuditScope::new(Actor::BROKER).run(creation).await?;
+        Ok(())
+    }
+
+    /// Keeps all default dead-letter queues together within their limit.
+    pub(crate) fn enforce_default_queue_limits(&self) {
+        self.enforce_default_queue_total(|queue| {
+            // A local replica is more recent than the leader's report, but there may be none.
+            let replication = self.replication.as_ref();
+            let reported = replication.and_then(|own| own.stats_from_leader(queue));
+            let reported = reported.map_or(0, |(counts, ..)| counts.ready_bytes);
+            let local = queue.with_state_unloaded(|state| state.machine.counts().ready_bytes);
+            reported.max(local)
+        });
+    }
+}
