@@ -20,6 +20,10 @@ impl NodeFailure {
         self.failed.notify_waiters();
     }
 
+    pub(crate) fn has_failed(&self) -> bool {
+        self.reason.get().is_some()
+    }
+
     /// Waits until the node has failed, and returns the reason.
     pub(crate) async fn failed(&self) -> String {
         loop {

@@ -7,7 +7,10 @@
 //! The same code runs for publishes on this node and for those that another member proposed. Only
 //! the completions differ. The message removals in a batch took effect when they were staged, so
 //! the leader only records that they are committed.
+//!
+//! A batch is applied whole or not at all. One that cannot be parsed fails the node.
 
+use std::fmt;
 use std::ops::Range;
 use std::sync::atomic::AtomicU32;
 use std::sync::{Arc, Weak};
@@ -25,7 +28,7 @@ use super::streams::StreamBatch;
 use super::{Engine, complete};
 use crate::base::clock;
 use crate::format::batch::{
-    BatchCommand, BatchCommands, BlobSpan, EntryMeta, IdList, message_bytes,
+    BatchCommand, BatchCommands, BatchError, BlobSpan, EntryMeta, IdList, message_bytes,
 };
 use crate::format::delivery_state::{DeliveryState, RequeueState};
 use crate::format::ids::{entry_id, group_of, ordinal};
@@ -59,23 +62,21 @@ struct BatchContents<'a> {
 
 impl<'a> BatchContents<'a> {
     /// Adds the message whose offset and length are `blob`, and the following ones with the same
-    /// meta and targets. Stops at a damaged message.
+    /// meta and targets.
     fn add(
         &mut self,
         batch: &[u8],
         (meta, targets): (EntryMeta, IdList<'a>),
         mut blob: (u32, u32),
         commands: &mut BatchCommands<'a>,
-    ) {
+    ) -> Result<(), BatchError> {
         let first = self.blobs.len();
         let is_shared = targets.iter().len() > 1;
-        let end = loop {
+        loop {
             let (at, len) = blob;
             self.bytes += len as usize;
             let Some(place) = BlobSpan::of(batch, at, len) else {
-                // A damaged message still uses up its ordinal.
-                self.blobs.push(BlobSpan::default());
-                break self.blobs.len() - 1;
+                return Err(BatchError::InvalidMessage(at));
             };
             push_in_place::push(&mut self.blobs, || place);
             if is_shared {
@@ -83,14 +84,13 @@ impl<'a> BatchContents<'a> {
             }
             match commands.next_similar_publish() {
                 Some(next) => blob = next,
-                None => break self.blobs.len(),
+                None => break,
             }
-        };
-        if first < end {
-            let ordinals = first..end;
-            self.placements
-                .add(targets, PublishedRun { ordinals, meta });
         }
+        let ordinals = first..self.blobs.len();
+        self.placements
+            .add(targets, PublishedRun { ordinals, meta });
+        Ok(())
     }
 }
 
@@ -189,14 +189,23 @@ impl Engine {
     }
 
     /// Enqueues the messages of a batch and reports their outcomes to `origins`. `enqueued` is
-    /// called after each queue. Returns the sorted ordinals of the messages that a queue refused.
+    /// called after each queue. Returns the sorted ordinals of the messages that a queue refused,
+    /// or `None` if the node has failed and nothing was applied.
     pub(crate) fn apply_batch(
         &self,
         stream: StreamId,
         entry: &CommittedEntry,
         origins: &[Completion],
         enqueued: impl Fn(&Queue),
-    ) -> Vec<usize> {
+    ) -> Option<Vec<usize>> {
+        let contents = self.read_batch(stream, entry, completion::message_count(origins));
+        if let Err(fault) = &contents {
+            self.fail_to_apply(entry.index, fault);
+        }
+        let Some(contents) = contents.ok().filter(|_| !self.failure.has_failed()) else {
+            self.reject_unapplied(&entry.payload, origins);
+            return None;
+        };
         let now = clock::now();
         self.age_index.record(stream, entry.index, now);
         let BatchContents {
@@ -207,7 +216,7 @@ impl Engine {
             delivery_watermarks: marks,
             delivery_states,
             commanded_streams,
-        } = self.read_batch(stream, entry, completion::message_count(origins));
+        } = contents;
         for (queue, up_to_index) in marks {
             if let Some(queue) = self.queue(queue) {
                 self.with_queue(&queue, |deferred| {
@@ -290,7 +299,24 @@ impl Engine {
                 }
             });
         }
-        rejected
+        Some(rejected)
+    }
+
+    /// Fails the node, because its queues would lack the effects of a committed batch.
+    #[cold]
+    pub(crate) fn fail_to_apply(&self, index: u64, why: &dyn fmt::Display) {
+        self.fail(&format!(
+            "the committed log entry {index} cannot be applied: {why}; check the data directory \
+             with `sluicemq check-data`"
+        ));
+    }
+
+    /// Rejects the publishes of a committed batch that this node has not applied.
+    pub(crate) fn reject_unapplied(&self, payload: &[u8], origins: &[Completion]) {
+        if !origins.is_empty() {
+            self.write_backlog.remove(message_bytes(payload));
+            complete::report_lost(self, origins);
+        }
     }
 
     /// Rejects the publishes of a batch whose commit was not confirmed. If the batch has any,
@@ -346,7 +372,7 @@ impl Engine {
         stream: StreamId,
         entry: &'a CommittedEntry,
         publishes: usize,
-    ) -> BatchContents<'a> {
+    ) -> Result<BatchContents<'a>, BatchError> {
         let mut contents = BatchContents {
             placements: MessagesByQueue::default(),
             blobs: Vec::with_capacity(publishes),
@@ -356,26 +382,20 @@ impl Engine {
             delivery_states: Vec::new(),
             commanded_streams: Vec::new(),
         };
-        let mut commands = match BatchCommands::of(&entry.payload) {
-            Ok(commands) => commands,
-            Err(fault) => {
-                tracing::error!(index = entry.index, %fault, "failed to read a committed batch");
-                return contents;
-            }
-        };
+        let mut commands = BatchCommands::of(&entry.payload)?;
         let is_replicated = group_of(stream).is_some_and(|group| self.replicates(group));
         while let Some(command) = commands.next() {
-            match command {
-                Ok(BatchCommand::Publish {
+            match command? {
+                BatchCommand::Publish {
                     meta,
                     targets,
                     blob_at,
                     blob_len,
-                }) => {
+                } => {
                     let blob = (blob_at, blob_len);
-                    contents.add(&entry.payload, (meta, targets), blob, &mut commands);
+                    contents.add(&entry.payload, (meta, targets), blob, &mut commands)?;
                 }
-                Ok(BatchCommand::Watermark { queue, up_to_index }) => {
+                BatchCommand::Watermark { queue, up_to_index } => {
                     self.journal_index
                         .record(entry.at, stream, entry.index, QueueId(queue));
                     // In an unreplicated group, a watermark takes effect when it is staged.
@@ -385,11 +405,11 @@ impl Engine {
                             .push((QueueId(queue), up_to_index));
                     }
                 }
-                Ok(BatchCommand::Returned {
+                BatchCommand::Returned {
                     queue,
                     entry: id,
                     delivery_state,
-                }) => {
+                } => {
                     self.journal_index
                         .record(entry.at, stream, entry.index, QueueId(queue));
                     if is_replicated || delivery_state.requeue_state == RequeueState::Unacked {
@@ -397,21 +417,88 @@ impl Engine {
                         contents.delivery_states.push(record);
                     }
                 }
-                Ok(BatchCommand::Stream { queue, .. }) => {
+                BatchCommand::Stream { queue, .. } => {
                     self.journal_index
                         .record(entry.at, stream, entry.index, QueueId(queue));
                     contents.commanded_streams.push(QueueId(queue));
                 }
-                Ok(BatchCommand::Remove { queue, .. }) => {
+                BatchCommand::Remove { queue, .. } => {
                     self.journal_index
                         .record(entry.at, stream, entry.index, QueueId(queue));
                 }
-                Err(fault) => {
-                    tracing::error!(index = entry.index, %fault, "failed to read a committed batch");
-                    break;
-                }
             }
         }
-        contents
+        Ok(contents)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use parking_lot::Mutex;
+
+    use super::*;
+    use crate::engine::testing;
+    use crate::format::batch::{BATCH_VERSION, NewMessage, put_publish};
+    use crate::format::ids::stream_of;
+    use crate::log::completion::PeerReceipt;
+
+    #[derive(Default)]
+    struct Outcomes(Mutex<Vec<PublishOutcome>>);
+
+    impl PeerReceipt for Outcomes {
+        fn complete(&self, _: u32, outcome: PublishOutcome) {
+            self.0.lock().push(outcome);
+        }
+    }
+
+    fn valid_batch() -> Vec<u8> {
+        let (mut batch, targets) = (vec![BATCH_VERSION], [7].into_iter());
+        put_publish(
+            &mut batch,
+            &EntryMeta::default(),
+            targets,
+            &NewMessage::EMPTY,
+        );
+        batch
+    }
+
+    /// Applies a batch with one publish, and returns the outcome of that.
+    fn apply(engine: &Engine, index: u64, batch: Vec<u8>) -> PublishOutcome {
+        engine.write_backlog.add(message_bytes(&batch));
+        let entry = CommittedEntry {
+            index,
+            payload: batch.into(),
+            at: None,
+            leading: true,
+            forwarded: false,
+        };
+        let outcomes = Arc::new(Outcomes::default());
+        let origins = [Completion::Peer(outcomes.clone(), 0)];
+        engine.apply_batch(stream_of(1), &entry, &origins, |_| {});
+        let outcome = outcomes.0.lock().pop();
+        outcome.expect("the publish has an outcome")
+    }
+
+    #[test]
+    fn a_batch_that_cannot_be_parsed_fails_the_node_and_nothing_more_is_confirmed() {
+        let damages: [fn(&mut Vec<u8>); 4] = [
+            |batch| batch[0] = u8::MAX,
+            |batch| batch.push(u8::MAX),
+            |batch| batch.truncate(batch.len() - 1),
+            |batch| {
+                let blob_at = batch.len() - NewMessage::EMPTY.blob_len();
+                batch[blob_at + 1] = u8::MAX;
+            },
+        ];
+        for damage in damages {
+            let dir = tempfile::tempdir().unwrap();
+            let engine = testing::engine(dir.path());
+            assert_eq!(apply(&engine, 1, valid_batch()), PublishOutcome::Stored);
+            let mut batch = valid_batch();
+            damage(&mut batch);
+            assert_eq!(apply(&engine, 2, batch), PublishOutcome::Rejected);
+            assert!(engine.failure.has_failed());
+            assert_eq!(apply(&engine, 3, valid_batch()), PublishOutcome::Rejected);
+        }
     }
 }

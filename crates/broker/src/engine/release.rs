@@ -5,6 +5,7 @@
 use std::sync::Arc;
 
 use broker_core::channel::PublishOutcome;
+use broker_core::queue::RemovalReason;
 use broker_core::{Millis, Timestamp};
 
 use super::route::Route;
@@ -86,6 +87,7 @@ impl Engine {
             completion.mark_submitted();
             let bytes = stored.blob();
             let Some(blob) = bytes.as_deref().and_then(Blob::parse) else {
+                queue.count_never_enqueued(self, RemovalReason::Unreadable, 1);
                 complete::report_outcomes(self, &[completion], |_| PublishOutcome::Rejected);
                 continue;
             };

@@ -369,6 +369,8 @@ pub(crate) enum BatchError {
     UnknownState(usize),
     #[error("invalid name at byte {0}")]
     InvalidName(usize),
+    #[error("invalid message at byte {0}")]
+    InvalidMessage(u32),
     #[error("unknown command {command} at byte {at}")]
     UnknownCommand { command: u8, at: usize },
 }
@@ -683,6 +685,11 @@ pub(crate) fn blob_lengths(bytes: &[u8]) -> Option<MessageLengths> {
         body.len(),
         flags & BLOB_DEAD_LETTERED != 0,
     ))
+}
+
+/// Returns a number that the publishes of a batch cannot exceed, without parsing it.
+pub(crate) fn publishes_max(payload: &[u8]) -> usize {
+    payload.len() / PUBLISH_HEAD_BYTES
 }
 
 /// Returns the bytes of the messages in a batch, as `WriteBacklog` counts them.

@@ -127,6 +127,10 @@ fn problems(known: &StoredState, checked: &DirectoryReport) -> Vec<String> {
         let what = format!("queue store {store}");
         problems.push(OpenError::Unreadable { what }.to_string());
     }
+    if let Some((index, fault)) = &known.unreadable_batch {
+        let what = format!("log entry {index} ({fault})");
+        problems.push(OpenError::Unreadable { what }.to_string());
+    }
     if known.metadata_readable
         && let Some(store) = known.unknown_stores(checked).first()
     {

@@ -177,12 +177,13 @@ impl Owner for StoreOwner {
             return false;
         };
         // The order matters: the file's index is complete only after all of its records have been
-        // processed.
+        // processed. A failed node may have skipped one, which a checkpoint would hide for good.
         self.commits.applied(last)
             && node
                 .replication
                 .as_ref()
                 .is_none_or(|replication| replication.has_applied(file))
+            && !node.failure.has_failed()
     }
 
     fn applying_needs_writes(&self) -> bool {

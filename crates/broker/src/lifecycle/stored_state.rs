@@ -10,7 +10,7 @@ use broker_core::settings::QueueKind;
 use storage::{DirectoryReport, FileId, ScannedData, StorageError, StoreId, StreamId};
 
 use crate::base::data_dir::IDENTITY;
-use crate::format::batch::{BatchCommand, BatchCommands, StreamCommand};
+use crate::format::batch::{BatchCommand, BatchCommands, BatchError, StreamCommand};
 use crate::format::checkpoint::QueueCheckpoint;
 use crate::format::ids::{METADATA_STORE, METADATA_STREAM, stream_of_control};
 use crate::format::stream_checkpoint::StreamState;
@@ -33,6 +33,8 @@ pub(crate) struct StoredState {
     /// The highest queue id that a message in the journal is addressed to.
     max_target_queue: Option<u64>,
     pub(crate) unreadable_checkpoints: Vec<StoreId>,
+    /// The first log entry whose batch cannot be parsed, and why.
+    pub(crate) unreadable_batch: Option<(u64, BatchError)>,
     pub(crate) checkpoints: HashMap<u64, (u64, QueueCheckpoint)>,
     pub(crate) removed: HashSet<(u64, u64)>,
     pub(crate) streams: HashMap<u64, StreamState>,
@@ -53,6 +55,7 @@ impl StoredState {
             has_metadata_gap: false,
             max_target_queue: None,
             unreadable_checkpoints: Vec::new(),
+            unreadable_batch: None,
             checkpoints: HashMap::new(),
             removed: HashSet::new(),
             streams: HashMap::new(),
@@ -144,7 +147,12 @@ impl StoredState {
                     self.metadata.apply_entry(*index, payload, |_, _, _| {});
                 }
             }
-            ScannedData::Record { payload, .. } => {
+            ScannedData::Record { index, payload, .. } => {
+                let fault = BatchCommands::of(payload)
+                    .map_or_else(Some, |mut commands| commands.find_map(Result::err));
+                if let Some(fault) = fault {
+                    self.unreadable_batch.get_or_insert((*index, fault));
+                }
                 for command in BatchCommands::of(payload).into_iter().flatten().flatten() {
                     match command {
                         BatchCommand::Remove { queue, entries } => {

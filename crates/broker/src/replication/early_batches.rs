@@ -17,9 +17,8 @@ use crate::queue::Queue;
 /// The maximum number of early batches.
 ///
 /// In normal operation a batch precedes its declaration by milliseconds. After a start, however,
-/// whole queue logs may be replayed before the metadata log. A dropped batch is missing on this
-/// member, so the limit is higher than the number of batches that a journal within its cap can
-/// hold.
+/// whole queue logs may be replayed before the metadata log. One more fails the node, so the limit
+/// is higher than the number of batches that a journal within its cap can hold.
 const EARLY_BATCHES_MAX: usize = 16_000_000;
 
 #[derive(Default)]
@@ -63,10 +62,8 @@ impl Replication {
             return None;
         }
         if early.count >= EARLY_BATCHES_MAX {
-            tracing::error!(
-                queue = queue.0,
-                "dropped a batch for an unknown queue: too many batches are waiting for queue declarations"
-            );
+            let why = "too many batches are waiting for the declarations of their queues";
+            self.fail_to_apply(record.index, &why);
             return None;
         }
         early.count += 1;
@@ -118,11 +115,7 @@ impl Replication {
                     (target == queue.id.0).then(|| queue.clone())
                 });
                 if let Err(error) = kept {
-                    tracing::error!(
-                        queue = %queue.name,
-                        %error,
-                        "failed to read a batch that arrived before its queue was declared"
-                    );
+                    self.fail_to_apply(early.index, &error);
                 }
             }
             self.register_queue(queue.clone());

@@ -15,7 +15,7 @@ use super::failover::resync::Resync;
 use crate::engine::apply::QueueGroupMachine;
 use crate::engine::complete;
 use crate::engine::restore::restore_batch;
-use crate::format::batch::{BatchCommand, BatchCommands, message_bytes};
+use crate::format::batch::{BatchCommand, BatchCommands, message_bytes, publishes_max};
 use crate::format::ids::{ENTRY_ID_MAX, group_of};
 use crate::log::completion::Completion;
 use crate::log::leadership::Leadership;
@@ -63,11 +63,8 @@ impl ReplicatedGroup {
     /// queue rules.
     fn apply_as_follower(&self, replication: &Replication, entry: &CommittedEntry) {
         let Some(at) = entry.at else {
-            tracing::error!(
-                index = entry.index,
-                "failed to store a committed batch: it has no position in the journal"
-            );
-            return;
+            let why = "it has no position in the journal";
+            return replication.fail_to_apply(entry.index, &why);
         };
         let record = ReplayedRecord {
             at,
@@ -94,7 +91,7 @@ impl ReplicatedGroup {
             replication.refresh_size(&queue);
         }
         if let Err(error) = kept {
-            tracing::error!(index = entry.index, %error, "failed to read a committed batch");
+            replication.fail_to_apply(entry.index, &error);
         }
     }
 }
@@ -113,7 +110,9 @@ impl StateMachine for ReplicatedGroup {
         replication.mark_removals_committed(self.stream(), &origins);
         if !entry.leading {
             self.apply_as_follower(&replication, &entry);
-            if !origins.is_empty() {
+            if replication.failure.has_failed() {
+                replication.reject_unapplied(&entry.payload, &origins);
+            } else if !origins.is_empty() {
                 replication
                     .write_backlog
                     .remove(message_bytes(&entry.payload));
@@ -129,10 +128,11 @@ impl StateMachine for ReplicatedGroup {
                 replication.broadcast_depth(queue);
             }
         });
-        match origins.is_empty() {
-            true => encode_rejected(&rejected),
-            false => Bytes::new(),
+        if !origins.is_empty() {
+            return Bytes::new();
         }
+        let all = || Vec::from_iter(0..publishes_max(&entry.payload));
+        encode_rejected(&rejected.unwrap_or_else(all))
     }
 
     fn abandon(&self, payload: Bytes, origins: Vec<Completion>, why: Abandoned) {

@@ -20,7 +20,9 @@ use parking_lot::{Mutex, RwLock};
 use crate::engine::complete;
 use crate::engine::route::Route;
 use crate::engine::transient::TransientBatch;
-use crate::format::batch::{BatchCommand, BatchCommands, Blob, NewMessage, message_bytes};
+use crate::format::batch::{
+    BatchCommand, BatchCommands, BatchError, Blob, message_bytes, publishes_max,
+};
 use crate::log::completion::{Completion, PeerReceipt};
 use crate::queue::Queue;
 use crate::replication::Replication;
@@ -217,63 +219,67 @@ impl Replication {
             rejected: Mutex::default(),
             limited: Mutex::default(),
         });
-        let mut inline = TransientBatch::default();
         let mut place = 0;
-        for command in BatchCommands::of(batch).into_iter().flatten() {
-            let Ok(BatchCommand::Publish {
+        if let Err(fault) = self.submit_remote_batch(batch, &receipt, &mut place) {
+            tracing::error!(node = from.0, %fault, "rejected an unreadable batch from another node");
+            let rest = place..publishes_max(batch) as u32;
+            receipt.rejected.lock().extend(rest);
+        }
+        receipt.complete_part();
+    }
+
+    /// Submits the messages of a batch, up to the first that cannot be read. `place` is advanced
+    /// past each one.
+    fn submit_remote_batch(
+        &self,
+        batch: &[u8],
+        receipt: &Arc<RemoteBatchReceipt>,
+        place: &mut u32,
+    ) -> Result<(), BatchError> {
+        let mut inline = TransientBatch::default();
+        let submitted = BatchCommands::of(batch)?.try_for_each(|command| {
+            let BatchCommand::Publish {
                 meta,
                 targets,
                 blob_at,
                 blob_len,
-            }) = command
+            } = command?
             else {
-                continue;
+                return Ok(());
             };
             let bytes = batch.get(blob_at as usize..(blob_at + blob_len) as usize);
-            if let Some(blob) = bytes.and_then(Blob::parse) {
-                // Reject a message for a queue that may not be declared here yet. It would
-                // otherwise be confirmed, like a message for a deleted queue.
-                if self.is_starting()
-                    || targets
-                        .iter()
-                        .any(|queue| !self.is_known_queue(QueueId(queue)))
-                {
-                    receipt.rejected.lock().push(place);
-                    place += 1;
-                    continue;
-                }
-                let queues = targets
-                    .iter()
-                    .filter_map(|queue| self.queue(QueueId(queue)));
-                let route = Arc::new(Route::of(queues));
-                receipt.add_limited_queues(&route);
-                let is_late = route.queues().count() < targets.iter().len()
-                    && targets
-                        .iter()
-                        .any(|queue| self.tombstones.contains(QueueId(queue)));
-                if is_late {
-                    receipt.rejected.lock().push(place);
-                }
-                let message = NewMessage {
-                    exchange: blob.exchange,
-                    routing_key: blob.routing_key,
-                    properties: blob.properties,
-                    body: blob.body,
-                    dead_lettered: blob.dead_lettered,
-                    keys_replaced: blob.keys_replaced,
-                    has_bcc: blob.has_bcc,
-                };
-                receipt
-                    .pending
-                    .fetch_add(route.outcome_count(), Ordering::AcqRel);
-                route.send(self, &meta, &message, &mut inline, || {
-                    Completion::Peer(receipt.clone(), place)
-                });
+            let blob = bytes.and_then(Blob::parse);
+            let blob = blob.ok_or(BatchError::InvalidMessage(blob_at))?;
+            let own = std::mem::replace(place, *place + 1);
+            let mut ids = targets.iter().map(QueueId);
+            // Reject a message for a queue that may not be declared here yet. It would otherwise be
+            // confirmed, like a message for a deleted queue.
+            if self.is_starting() || ids.any(|queue| !self.is_known_queue(queue)) {
+                receipt.rejected.lock().push(own);
+                return Ok(());
             }
-            place += 1;
-        }
+            let queues = targets
+                .iter()
+                .filter_map(|queue| self.queue(QueueId(queue)));
+            let route = Arc::new(Route::of(queues));
+            receipt.add_limited_queues(&route);
+            let is_late = route.queues().count() < targets.iter().len()
+                && targets
+                    .iter()
+                    .any(|queue| self.tombstones.contains(QueueId(queue)));
+            if is_late {
+                receipt.rejected.lock().push(own);
+            }
+            receipt
+                .pending
+                .fetch_add(route.outcome_count(), Ordering::AcqRel);
+            route.send(self, &meta, &blob.as_new_message(), &mut inline, || {
+                Completion::Peer(receipt.clone(), own)
+            });
+            Ok(())
+        });
         inline.flush(self);
-        receipt.complete_part();
+        submitted
     }
 
     /// Handles another node's response to a forwarded batch.
