@@ -5,7 +5,7 @@ use serde_json::Value;
 
 use crate::output::bytes;
 
-/// Returns the usage in a node's JSON, or `None` if the node is down or runs an earlier release.
+/// Returns the usage in a node's JSON, or `None` if the node is down or does not report it.
 pub(crate) fn of_node(node: &Value) -> Option<NodeUsage> {
     serde_json::from_value(node.get("usage")?.clone()).ok()
 }

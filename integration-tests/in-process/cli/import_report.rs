@@ -37,8 +37,8 @@ fn an_import_names_what_it_created_and_skipped() {
     }
     insta::assert_snapshot!(ran.ok(), @r#"
     created policy "link" in vhost "/"
-    created parameter "shovel/move" in vhost "/"
     created queue "jobs" in vhost "/"
+    created parameter "shovel/move" in vhost "/"
     "#);
 
     let quiet = stage.run("import_definitions -q d.json");

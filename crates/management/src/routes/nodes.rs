@@ -185,7 +185,7 @@ async fn one(
         };
         node_version::complete(shown)
     };
-    // A node of an earlier release does not send its memory, and is shown without it.
+    // A node that does not send its memory in time is shown without it.
     if query.is_true("memory")
         && let Ok(memory) = breakdown_of(api, &name).await
     {
