@@ -62,6 +62,17 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Dead letters cannot reach their target; see /api/incidents"
+      # It keeps the problem's severity: critical for five minutes after a drop, then a warning.
+      - alert: SluiceMQMessagesDropped
+        expr: sluicemq_problems{kind="messages-dropped"} > 0
+        annotations:
+          summary: "{{ $labels.instance }} dropped messages that nobody asked it to; run sluicectl doctor"
+      - alert: SluiceMQDeadLettersWaiting
+        expr: sluicemq_problems{kind="dead-letters-waiting"} > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Failed messages wait in sluicemq.dead-letters; sluicectl doctor shows how to redrive them"
       - alert: SluiceMQConsumersFailing
         expr: increase(sluicemq_incidents_total{kind=~"poison-loop|delivery-timed-out|closed-with-unacked|consumer-overtaken"}[15m]) > 0
         labels: {severity: warning}
@@ -81,7 +92,7 @@ groups:
       # The excluded kinds have their own rules above. The alert keeps the problem's severity label.
       - alert: SluiceMQProblem
         expr: >-
-          sluicemq_problems{kind!~"node-unreachable|.*-alarm|store-limit|temp-limit|publishers-blocked|dead-letters-held|poison-loop|reload-failed"}
+          sluicemq_problems{kind!~"node-unreachable|.*-alarm|store-limit|temp-limit|publishers-blocked|dead-letters-.*|messages-dropped|poison-loop|reload-failed"}
           > 0
         for: 10m
         annotations:

@@ -50,6 +50,7 @@ const TESTS = [
   features.theAuditTrailShowsWhoMovedMessagesAndFailedLogins,
   links.aShovelIsAddedPausedResumedRestartedAndDeleted,
   links.aFailedFederationLinkShowsItsReasonAndNoPassword,
+  troubleshooting.aDropIsMarkedAndTheDefaultDeadLetterQueueIsRedriven,
   features.aUserWithFewRightsSeesReasonsAndNoAdministration,
 ];
 

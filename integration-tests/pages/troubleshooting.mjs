@@ -158,3 +158,24 @@ export async function heldDeadLettersAreReleasedExaminedAndRedriven({ ui, broker
     assert.equal((await broker.api('GET', 'queues/%2F/payments.dead')).messages, EXHAUSTED - 1);
   });
 }
+
+/** @type {Test} */
+export async function aDropIsMarkedAndTheDefaultDeadLetterQueueIsRedriven({ ui, broker, scene: { channel } }) {
+  for (const [queue, type] of [['receipts', 'classic'], ['refunds', 'quorum']]) {
+    await channel.assertQueue(queue, { arguments: { 'x-queue-type': type, 'x-dead-letter-exchange': 'nowhere' } });
+    channel.sendToQueue(queue, Buffer.from('x'));
+    await channel.waitForConfirms();
+    channel.reject(await channel.get(queue), false);
+  }
+  await investigate(ui, 'Messages dropped', 'receipts');
+  await ui.sees('unrequested drop', ui.find('region', '1 message entered: 0 present, 1 removed'));
+
+  await investigate(ui, 'Dead letters waiting', 'sluicemq.dead-letters');
+  await ui.find('region', '1 dead letter').waitFor();
+  await ui.press('Redrive…');
+  await ui.press('Redrive', ui.dialog);
+  await ui.sees('1 message moved', ui.dialog);
+  await ui.press('Close dialog', ui.dialog);
+  await eventually(async () => assert.equal((await broker.api('GET', 'queues/%2F/refunds')).messages_ready, 1));
+  await isResolved(ui, 'Dead letters waiting');
+}

@@ -2,6 +2,10 @@
 
 use serde::{Deserialize, Serialize};
 
+/// The queue in which a virtual host keeps the messages of quorum queues that would otherwise be
+/// lost. The broker creates it on first use.
+pub const DEFAULT_DEAD_LETTER_QUEUE: &str = "sluicemq.dead-letters";
+
 /// The last dead-lettering of a message.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]

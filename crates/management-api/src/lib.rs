@@ -6,6 +6,7 @@
 
 mod access;
 mod audit;
+mod balance;
 mod client;
 mod cluster;
 mod dead_letter;
@@ -43,6 +44,7 @@ mod vhost;
 
 pub use access::{Permission, TopicPermission, User, WhoAmI};
 pub use audit::{AUDIT_INCOMPLETE, AuditRecord};
+pub use balance::{MessageBalance, QueueWhyWithBalance, RemovalMeaning};
 pub use client::{
     Channel, ChannelDetails, Connection, ConnectionDetails, Consumer, QueueRef, REASON_HEADER,
     UserConnection,
@@ -52,7 +54,9 @@ pub use cluster::{
     MemoryBreakdown, MemoryTotals, Node, ObjectTotals, Overview, QueueTotals,
     SampleRetentionPolicies,
 };
-pub use dead_letter::{DeathGroup, DeathSummary, DeliveryAttempt, MessageDeath};
+pub use dead_letter::{
+    DEFAULT_DEAD_LETTER_QUEUE, DeathGroup, DeathSummary, DeliveryAttempt, MessageDeath,
+};
 pub use diagnostics::{
     ConsumerLoad, EventShape, HoldReason, PublisherWhy, QueueSetting, QueueSettings, QueueWhy,
     RouteAnswer, RouteQuestion, RoutedTo,

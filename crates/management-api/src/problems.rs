@@ -19,8 +19,8 @@ pub struct Problems {
     /// The problems: critical ones first, then by kind with nodes and groups before queues, then
     /// the oldest first.
     pub items: Vec<Problem>,
-    /// Reachable nodes whose problems are missing, because they did not respond in time or run an
-    /// earlier release. An unreachable node is itself an item.
+    /// Reachable nodes whose problems are missing, because they did not respond in time. An
+    /// unreachable node is itself an item.
     pub unreported_nodes: Vec<String>,
 }
 
@@ -32,9 +32,11 @@ pub struct Problems {
 pub struct Problem {
     /// For a node: `node-unreachable`, `memory-alarm`, `disk-alarm`, `store-limit`, `temp-limit`,
     /// `auth-backend-failing`, `certificate-expiring`, `reload-failed`. For a replica group:
-    /// `no-majority`. For a virtual host: `vhost-disk-limit`. For a queue: `publishers-blocked`, `consumer-stuck`,
-    /// `unacked-without-consumer`, `dead-letters-held`, `poison-loop`, `queue-growing`,
-    /// `disk-pinned`. For a shovel or a federation link: `link-down`. Later releases may add kinds.
+    /// `no-majority`. For a virtual host: `vhost-disk-limit`. For a queue: `publishers-blocked`,
+    /// `consumer-stuck`, `unacked-without-consumer`, `dead-letters-held`, `poison-loop`,
+    /// `messages-dropped`, `dead-letters-waiting`, `queue-growing`, `disk-pinned`. For a delayed
+    /// exchange: `messages-dropped`. For a shovel or a federation link: `link-down`. Later releases
+    /// may add kinds.
     pub kind: String,
     /// `critical` if clients or messages are affected now, otherwise `warning`.
     pub severity: String,
@@ -54,8 +56,8 @@ pub struct Problem {
     pub since: String,
     /// Milliseconds from `since` until now, by the clock of `node`.
     pub duration_ms: u64,
-    /// The number of blocked channels for `publishers-blocked`, and of stuck consumers for
-    /// `consumer-stuck`.
+    /// The number of blocked channels for `publishers-blocked`, of stuck consumers for
+    /// `consumer-stuck`, and of messages for `messages-dropped` and `dead-letters-waiting`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub count: Option<u64>,
     /// The node that reports the problem. If several do, one of them.
@@ -67,17 +69,18 @@ pub struct Problem {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct ProblemObject {
-    /// `queue`, `vhost`, `node`, `group`, `shovel` or `federation-link`.
+    /// `queue`, `exchange`, `vhost`, `node`, `group`, `shovel` or `federation-link`.
     #[serde(rename = "type")]
     pub kind: String,
-    /// The name of the queue, the virtual host or the node, or the number of the replica group.
-    /// Group 0 holds the metadata. A shovel has its name, and a federation link its id.
+    /// Its name, or the number of the replica group. Group 0 holds the metadata. A federation link
+    /// has its id.
     pub name: String,
-    /// The virtual host of a queue or a link.
+    /// The virtual host of a queue, an exchange or a link.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub vhost: Option<String>,
-    /// Its page in the web UI, with percent-encoded names: `#/queues/VHOST/NAME`, `#/vhosts/NAME`
-    /// or `#/nodes/NAME`. A group has `#/queues`, and the metadata group `#/`.
+    /// Its page in the web UI, with percent-encoded names: `#/queues/VHOST/NAME`,
+    /// `#/exchanges/VHOST/NAME`, `#/vhosts/NAME` or `#/nodes/NAME`. A group has `#/queues`, and the
+    /// metadata group `#/`.
     pub link: String,
 }
 

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Map, Value};
 
+use crate::balance::MessageBalance;
 use crate::client::{ConnectionDetails, Consumer};
 use crate::flow::QueueFlow;
 use crate::incident::DeadLettersHeld;
@@ -210,6 +211,9 @@ pub struct QueueFigures {
     /// Message counters and rates; absent until there is activity.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub message_stats: Option<MessageStats>,
+    /// What became of its messages. Release 0.2.0 does not report it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub message_balance: Option<MessageBalance>,
     /// When the queue was last used, ISO 8601; present only while it is idle.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub idle_since: Option<String>,

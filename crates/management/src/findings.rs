@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 
 pub(crate) use backlogs::Backlogs;
 pub(crate) use condition::{
-    BlockCause, Condition, Kind, NodeCondition, QueueCondition, StuckConsumer,
+    BlockCause, Condition, Drops, Kind, NodeCondition, QueueCondition, StuckConsumer,
 };
 pub(crate) use onsets::{Onsets, Tracked};
 
@@ -38,13 +38,7 @@ impl Finding {
 
     /// Returns the queue and the kind, if the finding is about a queue.
     pub(crate) fn queue_kind(&self) -> Option<(QueueId, Kind)> {
-        match &self.condition {
-            Condition::Queue(record, _) => Some((record.id, self.condition.kind())),
-            Condition::Node(..)
-            | Condition::Group { .. }
-            | Condition::VhostDiskLimit(..)
-            | Condition::Link(_) => None,
-        }
+        Some((self.condition.queue()?.id, self.condition.kind()))
     }
 }
 

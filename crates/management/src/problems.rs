@@ -9,6 +9,7 @@
 //! so [`monitor`] fetches the kinds of their queues' problems in the background.
 
 mod describe;
+mod drops;
 mod link_checks;
 mod merge;
 mod node_checks;
@@ -25,8 +26,9 @@ use management_api::Problems;
 use serde_json::{Value, json};
 use tokio::time::MissedTickBehavior;
 
-pub(crate) use self::describe::dead_letter_step;
+pub(crate) use self::describe::{REDRIVE_STEP, dead_letter_step, redrive_command};
 pub(crate) use self::link_checks::explain_links;
+pub(crate) use self::queue_checks::keeps_default_dead_letters;
 use crate::blocking::run_blocking;
 use crate::error::Result;
 use crate::findings::{Backlogs, Condition, Finding, Kind, Onsets};
@@ -88,6 +90,7 @@ fn findings_within(api: &Api, age_max: Duration) -> Arc<Vec<Finding>> {
     node_checks::run(&mut check);
     link_checks::run(&mut check);
     queue_checks::run(&mut check);
+    drops::run(&mut check);
     let mut findings = check.findings;
     findings.sort_by_cached_key(|finding| {
         let condition = &finding.condition;

@@ -16,6 +16,7 @@ mod node;
 mod problems;
 mod queues;
 mod reload;
+mod removals;
 mod scope;
 mod storage;
 mod streams;
@@ -169,6 +170,9 @@ const DETAILED_FAMILIES: &[(&[&str], WriteFn)] = &[
         ],
         queues::write_info,
     ),
+    (&["queue_balance_metrics"], |api, scope, out| {
+        removals::write_queues(&queues::views(api, scope), out);
+    }),
     (&["stream_metrics"], streams::write),
     (&["queue_flow_metrics"], flow::write_queues),
     (&["queue_consumer_metrics"], consumers::write),

@@ -1,6 +1,7 @@
 //! Converts the broker's records and views to the JSON types of `management-api`.
 
 mod audit;
+mod balance;
 mod client;
 mod disk;
 mod flow;
@@ -11,6 +12,7 @@ mod topology;
 mod usage;
 
 pub(crate) use audit::audit_record;
+pub(crate) use balance::{eviction_text, message_balance, removal_reasons, removal_text};
 pub(crate) use client::{
     activity, channel, channel_details, connection, consumer, user_connection,
 };

@@ -105,6 +105,14 @@ export interface Rate {
 }
 export type MessageStats = Record<`${string}_details`, Rate | undefined>;
 
+export interface QueueWhy {
+  verdict: string;
+  text: string;
+  next?: string;
+  message_balance?: { entered: number; present: number; removed: Record<string, number> };
+  removal_reasons?: Record<string, { text: string; unrequested: boolean }>;
+}
+
 export interface Problem {
   kind: string;
   severity: string;

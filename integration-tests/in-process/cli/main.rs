@@ -1,6 +1,7 @@
 //! The built program against a broker in this process: one story a test.
 
 mod contexts;
+mod dead_letters;
 mod escaping;
 mod import_report;
 mod local_access;

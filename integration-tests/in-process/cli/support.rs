@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use broker::{Broker, Session, Signal};
 use management::{Management, ManagementOptions};
@@ -110,6 +110,18 @@ impl Stage {
     pub(crate) fn run(&self, line: &str) -> Ran {
         let words: Vec<&str> = line.split(' ').collect();
         self.run_words(&words)
+    }
+
+    /// Runs the program until its output contains a text, and returns that output.
+    pub(crate) fn wait_for_output(&self, line: &str, expected: &str) -> String {
+        let deadline = Instant::now() + TOLD_MAX;
+        loop {
+            let shown = self.run(line).ok();
+            if shown.contains(expected) {
+                return shown;
+            }
+            assert!(Instant::now() < deadline, "no {expected} in {shown}");
+        }
     }
 
     pub(crate) fn run_words(&self, words: &[&str]) -> Ran {

@@ -50,6 +50,10 @@ impl<'a> Plan<'a> {
     }
 
     pub(super) fn of_queue(&mut self, queue: &QueueRecord) -> Vec<FederationLink> {
+        // No policy applies to it, but the defaults of its vhost can name an upstream.
+        if queue.is_default_dead_letter_queue {
+            return Vec::new();
+        }
         let selector = self.vhost.queue_upstreams(queue);
         self.links(selector, queue.policy.as_ref(), || {
             Local::Queue(LocalQueue::of(queue))
@@ -82,5 +86,50 @@ impl<'a> Plan<'a> {
             member: member.clone(),
         };
         members.iter().map(link).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use broker_core::dead_letter::DEFAULT_DEAD_LETTER_QUEUE;
+    use broker_core::metadata::{FileDefaults, ParameterAuthor, VhostRecord};
+    use broker_core::{MetadataChange, VhostName};
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn the_defaults_of_a_vhost_do_not_federate_its_default_dead_letter_queue() {
+        let (mut metadata, name) = (Metadata::default(), VhostName::new("/"));
+        let defaults = FileDefaults {
+            vhost: name.clone(),
+            definition: serde_json::from_value(json!({"federation-upstream": "up"})).unwrap(),
+        };
+        for change in [
+            MetadataChange::PutVhost {
+                vhost: name.clone(),
+                record: VhostRecord::default(),
+            },
+            MetadataChange::SetParameter {
+                component: upstream::COMPONENT.into(),
+                vhost: name.clone(),
+                name: "up".into(),
+                value: serde_json::from_value(json!({"uri": "amqp://h"})).unwrap(),
+                author: ParameterAuthor::Operator,
+            },
+            MetadataChange::ReplaceFilePolicies {
+                policies: Vec::new(),
+                defaults: vec![defaults],
+            },
+            MetadataChange::create_default_dead_letter_queue(name.clone()),
+        ] {
+            metadata.apply(&change).unwrap();
+        }
+        let vhost = metadata.vhost(&name).unwrap();
+        let mut queue = QueueRecord::clone(vhost.queue(DEFAULT_DEAD_LETTER_QUEUE).unwrap());
+        let mut plan = Plan::new(&metadata, vhost);
+        assert!(plan.of_queue(&queue).is_empty());
+        queue.is_default_dead_letter_queue = false;
+        assert_eq!(plan.of_queue(&queue).len(), 1);
     }
 }

@@ -8,7 +8,7 @@ mod fallback;
 
 use clap::Args;
 use management_api::text::shell_quoted;
-use management_api::{Problem, Problems};
+use management_api::{DEFAULT_DEAD_LETTER_QUEUE, Problem, Problems};
 use serde_json::{Value, json};
 
 use crate::command_context::CommandContext;
@@ -393,8 +393,11 @@ fn check_queue(queue: &Value, add: &mut impl FnMut(Severity, String, &str)) {
         );
         add(Severity::Soon, what, &resume);
     }
-    // If such a queue grows or is full, it is among the current problems.
-    if ready > 0.0 && queue["consumers"] == 0 && queue["problems"].is_null() {
+    // If such a queue grows or is full, it is among the current problems. So is the default
+    // dead-letter queue. Past drops say nothing about the messages that are there.
+    let is_listed = name == DEFAULT_DEAD_LETTER_QUEUE
+        || items(&queue["problems"]).any(|kind| kind != "messages-dropped");
+    if ready > 0.0 && queue["consumers"] == 0 && !is_listed {
         let what = format!(
             "queue '{name}' in vhost '{vhost}' has {} and no consumers",
             count_of(ready, "messages")

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use crate::arguments::ObjectName;
 use crate::command_context::CommandContext;
 use crate::failure::{Failure, Result};
-use crate::output::{Table, cell, duration_ms, escape};
+use crate::output::{Table, cell, count_of, duration_ms, escape};
 
 /// Diagnose, pause or resume a queue, or manage a stream's named offsets.
 #[derive(Debug, Subcommand)]
@@ -133,6 +133,7 @@ fn why_text(name: &str, why: &Value) -> String {
         table.push([format!("  {}", shown.0), shown.1]);
     }
     text.push_str(&table.to_string());
+    text.push_str(&balance_text(why));
     let consumers = why["consumers"]
         .as_array()
         .map(Vec::as_slice)
@@ -168,6 +169,29 @@ fn why_text(name: &str, why: &Value) -> String {
     text
 }
 
+/// Says what became of the queue's messages. It is empty if the broker does not know.
+fn balance_text(why: &Value) -> String {
+    let balance = &why["message_balance"];
+    let Some(removed) = balance["removed"].as_object() else {
+        return String::new();
+    };
+    let mut table = Table::without_header(3);
+    for (reason, messages) in removed {
+        let meaning = &why["removal_reasons"][reason.as_str()];
+        let mut text = cell(meaning.get("text"));
+        if meaning["unrequested"] == true {
+            text.insert_str(0, "UNREQUESTED: ");
+        }
+        table.push([format!("  {reason}"), cell(Some(messages)), text]);
+    }
+    format!(
+        "{} entered: {} present, {} removed\n{table}",
+        count_of(cell(balance.get("entered")), "messages"),
+        cell(balance.get("present")),
+        removed.values().filter_map(Value::as_u64).sum::<u64>()
+    )
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -190,6 +214,23 @@ mod tests {
           ready         10
         CONSUMER  CLIENT   CHANNEL  PREFETCH  UNACKED  OLDEST UNACKED  ACK LATENCY
         c1        billing  x (1)           1        1  2 min 0 s       40 ms
+        ");
+    }
+
+    #[test]
+    fn the_balance_marks_the_drops_that_nobody_asked_for() {
+        let why = json!({
+            "message_balance": {"entered": 6, "present": 1,
+                                "removed": {"acked": 3, "delivery_limit": 2}},
+            "removal_reasons": {
+                "acked": {"text": "acknowledged", "unrequested": false},
+                "delivery_limit": {"text": "dropped at the delivery limit", "unrequested": true},
+            },
+        });
+        insta::assert_snapshot!(balance_text(&why), @r"
+        6 messages entered: 1 present, 5 removed
+          acked           3  acknowledged
+          delivery_limit  2  UNREQUESTED: dropped at the delivery limit
         ");
     }
 

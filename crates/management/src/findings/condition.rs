@@ -7,7 +7,8 @@ use bridge::{LinkState, LinkStatus};
 use broker::observe::{DeadLetterFailure, GroupView, Usage};
 use broker_core::flow::{CapacityLimits, DiskLimit};
 use broker_core::metadata::QueueRecord;
-use broker_core::{ConsumerTag, VhostName};
+use broker_core::queue::RemovalCounts;
+use broker_core::{ConsumerTag, QueueName, VhostName};
 
 /// The kind of a problem. Causes come before their likely effects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -28,12 +29,14 @@ pub(crate) enum Kind {
     UnackedWithoutConsumer,
     DeadLettersHeld,
     PoisonLoop,
+    MessagesDropped,
+    DeadLettersWaiting,
     QueueGrowing,
     DiskPinned,
 }
 
 impl Kind {
-    pub(crate) const ALL: [Self; 18] = [
+    pub(crate) const ALL: [Self; 20] = [
         Self::NodeUnreachable,
         Self::NoMajority,
         Self::MemoryAlarm,
@@ -50,6 +53,8 @@ impl Kind {
         Self::UnackedWithoutConsumer,
         Self::DeadLettersHeld,
         Self::PoisonLoop,
+        Self::MessagesDropped,
+        Self::DeadLettersWaiting,
         Self::QueueGrowing,
         Self::DiskPinned,
     ];
@@ -73,6 +78,8 @@ impl Kind {
             Self::UnackedWithoutConsumer => "unacked-without-consumer",
             Self::DeadLettersHeld => "dead-letters-held",
             Self::PoisonLoop => "poison-loop",
+            Self::MessagesDropped => "messages-dropped",
+            Self::DeadLettersWaiting => "dead-letters-waiting",
             Self::QueueGrowing => "queue-growing",
             Self::DiskPinned => "disk-pinned",
         }
@@ -98,6 +105,23 @@ pub(crate) enum Condition {
     /// A shovel or federation link of this node moves no messages.
     Link(Box<LinkStatus>),
     Queue(Arc<QueueRecord>, QueueCondition),
+    Drops(Box<Drops>),
+}
+
+/// The messages of one queue or delayed exchange that this node has dropped although nobody asked
+/// for it. The finding outlasts the queue.
+pub(crate) struct Drops {
+    pub(crate) vhost: VhostName,
+    pub(crate) name: QueueName,
+    pub(crate) is_delayed_exchange: bool,
+    /// The queue that has the name now.
+    pub(crate) queue: Option<Arc<QueueRecord>>,
+    /// Whether that queue names a dead-letter exchange that exists.
+    pub(crate) has_dead_letter_exchange: bool,
+    pub(crate) messages: RemovalCounts,
+    pub(crate) last_ms: u64,
+    /// Whether the last drop is so recent that more are likely.
+    pub(crate) is_ongoing: bool,
 }
 
 pub(crate) enum NodeCondition {
@@ -151,6 +175,10 @@ pub(crate) enum QueueCondition {
         entry: u64,
         returns: u32,
     },
+    /// A default dead-letter queue has messages.
+    DeadLettersWaiting {
+        messages: u64,
+    },
     Growing {
         ready: u64,
         added: u64,
@@ -181,6 +209,15 @@ pub(crate) struct StuckConsumer {
 }
 
 impl Condition {
+    /// Returns the queue that has the problem, if there is one.
+    pub(crate) fn queue(&self) -> Option<&QueueRecord> {
+        match self {
+            Self::Queue(record, _) => Some(record.as_ref()),
+            Self::Drops(drops) => drops.queue.as_deref(),
+            Self::Node(..) | Self::Group { .. } | Self::VhostDiskLimit(..) | Self::Link(_) => None,
+        }
+    }
+
     pub(crate) fn kind(&self) -> Kind {
         match self {
             Self::Node(_, condition) => match condition {
@@ -196,12 +233,14 @@ impl Condition {
             Self::Group { .. } => Kind::NoMajority,
             Self::VhostDiskLimit(..) => Kind::VhostDiskLimit,
             Self::Link(_) => Kind::LinkDown,
+            Self::Drops(_) => Kind::MessagesDropped,
             Self::Queue(_, condition) => match condition {
                 QueueCondition::PublishersBlocked { .. } => Kind::PublishersBlocked,
                 QueueCondition::ConsumerStuck { .. } => Kind::ConsumerStuck,
                 QueueCondition::UnackedWithoutConsumer { .. } => Kind::UnackedWithoutConsumer,
                 QueueCondition::DeadLettersHeld { .. } => Kind::DeadLettersHeld,
                 QueueCondition::PoisonLoop { .. } => Kind::PoisonLoop,
+                QueueCondition::DeadLettersWaiting { .. } => Kind::DeadLettersWaiting,
                 QueueCondition::Growing { .. } => Kind::QueueGrowing,
                 QueueCondition::DiskPinned { .. } => Kind::DiskPinned,
             },
@@ -224,11 +263,13 @@ impl Condition {
             Self::Group { .. } | Self::VhostDiskLimit(..) => true,
             // A link that has never been started is invalid or unsupported.
             Self::Link(link) => link.state == LinkState::Running || link.counts.failures > 0,
+            Self::Drops(drops) => drops.is_ongoing,
             Self::Queue(_, condition) => match condition {
                 QueueCondition::PublishersBlocked { channels, .. } => *channels > 0,
                 QueueCondition::ConsumerStuck { stalls_queue, .. } => *stalls_queue,
                 QueueCondition::DeadLettersHeld { .. } | QueueCondition::PoisonLoop { .. } => true,
                 QueueCondition::UnackedWithoutConsumer { .. }
+                | QueueCondition::DeadLettersWaiting { .. }
                 | QueueCondition::Growing { .. }
                 | QueueCondition::DiskPinned { .. } => false,
             },

@@ -3,8 +3,8 @@
 
 use std::collections::HashMap;
 
-use broker_core::VhostName;
 use broker_core::metadata::QueueId;
+use broker_core::{QueueName, VhostName};
 
 use super::Kind;
 
@@ -19,6 +19,8 @@ pub(crate) enum Tracked {
     Link(bridge::LinkId),
     /// A problem of this queue.
     Queue(QueueId, Kind),
+    /// The queue of this name has dropped messages, or with `true` the delayed exchange.
+    Drops(VhostName, QueueName, bool),
     /// The message with this entry id is the queue's oldest, and pins disk space.
     Pin(QueueId, u64),
 }

@@ -27,6 +27,13 @@ impl ProblemFilter {
                     && self.selects_vhost(metadata, &record.vhost)
                     && metadata.queue_by_id(record.id).is_some()
             }
+            Condition::Drops(drops) => {
+                let is_queue =
+                    |name: &str| !drops.is_delayed_exchange && name == drops.name.as_str();
+                self.queue.as_deref().is_none_or(is_queue)
+                    && self.selects_vhost(metadata, &drops.vhost)
+                    && metadata.vhost(&drops.vhost).is_ok()
+            }
             _ if self.queue.is_some() => false,
             Condition::VhostDiskLimit(vhost, _) => {
                 self.selects_vhost(metadata, vhost) && metadata.vhost(vhost).is_ok()

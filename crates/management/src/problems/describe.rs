@@ -10,6 +10,15 @@ use crate::bottleneck::{POISON_LOOP_NEXT_STEP, STUCK_NEXT_STEP, describe_stuck};
 use crate::findings::{BlockCause, Condition, Finding, NodeCondition, QueueCondition};
 use crate::time::iso8601;
 
+/// The next step for the messages in a default dead-letter queue.
+pub(crate) const REDRIVE_STEP: &str =
+    "fix what made them fail, then redrive them to their queues, or purge them";
+/// The next step for dead letters that their target does not accept.
+pub(super) const REFUSED_STEP: &str = "consume from the target queue, or raise its length limit";
+/// The next step for messages that cannot be read from disk.
+pub(super) const UNREADABLE_STEP: &str =
+    "stop the node and run `sluicemq check-data` to find the damage";
+
 /// For whom and when findings are described.
 pub(super) struct Audience<'a> {
     /// The name of this node.
@@ -27,6 +36,7 @@ impl Audience<'_> {
             Condition::VhostDiskLimit(vhost, usage) => self.vhost_problem(vhost.as_str(), usage),
             Condition::Link(link) => super::link_checks::problem(link),
             Condition::Queue(record, condition) => queue_problem(record, condition),
+            Condition::Drops(drops) => super::drops::problem(drops, self.now_ms),
         };
         Problem {
             kind: finding.condition.kind().name().to_owned(),
@@ -307,6 +317,12 @@ fn queue_problem(record: &QueueRecord, condition: &QueueCondition) -> Problem {
             POISON_LOOP_NEXT_STEP.to_owned(),
             "peek",
         ),
+        QueueCondition::DeadLettersWaiting { messages } => (
+            format!("{subject} has {} waiting", counted(messages, "dead letter")),
+            waiting_cause(record),
+            REDRIVE_STEP.to_owned(),
+            "redrive",
+        ),
         QueueCondition::Growing { ready, added } => (
             format!("{subject} is growing and has no consumers"),
             format!("it has grown by {} to {ready}", counted(added, "message")),
@@ -327,19 +343,43 @@ fn queue_problem(record: &QueueRecord, condition: &QueueCondition) -> Problem {
             "queue disk",
         ),
     };
-    let (name, vhost) = (shell_quoted(name), shell_quoted(vhost));
     Problem {
         object,
         summary,
         cause,
         next,
-        command: Some(format!("sluicectl {verb} {name} --vhost {vhost}")),
+        command: Some(queue_command(verb, record)),
         count: match condition {
             QueueCondition::PublishersBlocked { channels, .. } => Some(*channels),
             QueueCondition::ConsumerStuck { stuck, .. } => Some(*stuck),
+            QueueCondition::DeadLettersWaiting { messages } => Some(*messages),
             _ => None,
         },
         ..Problem::default()
+    }
+}
+
+fn queue_command(verb: &str, record: &QueueRecord) -> String {
+    let name = shell_quoted(record.name.as_str());
+    let vhost = shell_quoted(record.vhost.as_str());
+    format!("sluicectl {verb} {name} --vhost {vhost}")
+}
+
+/// Returns the command that sends a queue's dead letters back to their queues.
+pub(crate) fn redrive_command(record: &QueueRecord) -> String {
+    queue_command("redrive", record)
+}
+
+fn waiting_cause(record: &QueueRecord) -> String {
+    let cause = "they exceeded a delivery limit, or their dead letters reached no other queue";
+    let settings = &record.settings;
+    match settings.message_ttl_ms.zip(settings.max_length_bytes) {
+        Some((age_ms, size)) => format!(
+            "{cause}; the oldest are dropped after {} or beyond {}",
+            duration_ms(age_ms),
+            bytes(size)
+        ),
+        None => cause.to_owned(),
     }
 }
 
@@ -410,11 +450,7 @@ pub(crate) fn dead_letter_step(record: &QueueRecord, why: DeadLetterFailure) -> 
             }
             (_, None) => format!("bind a queue to exchange '{exchange}' with their routing key"),
         },
-        DeadLetterFailure::Refused => {
-            "consume from the target queue, or raise its length limit".to_owned()
-        }
-        DeadLetterFailure::Unreadable => {
-            "stop the node and run `sluicemq check-data` to find the damage".to_owned()
-        }
+        DeadLetterFailure::Refused => REFUSED_STEP.to_owned(),
+        DeadLetterFailure::Unreadable => UNREADABLE_STEP.to_owned(),
     }
 }

@@ -6,6 +6,7 @@ use std::collections::HashMap;
 use management_api::{Problem, ProblemObject, Problems};
 
 use super::describe::blocked_summary;
+use super::drops;
 use crate::findings::Kind;
 
 /// Returns the first `limit` problems of all parts. A problem that several nodes report appears
@@ -35,6 +36,8 @@ pub(super) fn merge(parts: Vec<Problems>, limit: usize) -> Problems {
             let channels = first.count.unwrap_or(0) + problem.count.unwrap_or(0);
             first.count = Some(channels);
             first.summary = blocked_summary(&first.object, channels);
+        } else if problem.kind == Kind::MessagesDropped.name() {
+            drops::merge(&mut items[position], &problem);
         }
     }
     let total = omitted + items.len() as u64;
@@ -89,6 +92,29 @@ mod tests {
             blocked.summary,
             "queue 'q' in vhost '/' is blocking 3 publishers"
         );
+    }
+
+    #[test]
+    fn the_drops_of_all_nodes_add_up_and_keep_each_cause_and_remedy() {
+        let parts = [("a", 2, "x"), ("b", 3, "y"), ("c", 1, "x")].map(|(node, count, why)| {
+            let mut dropped = Problem {
+                node: node.into(),
+                cause: format!("{count} {why}"),
+                next: format!("fix {why}"),
+                ..problem("messages-dropped", "critical", Some(count))
+            };
+            dropped.object.kind = "queue".into();
+            part(1, vec![dropped])
+        });
+        let merged = merge(parts.into(), 100);
+        assert_eq!((merged.total, merged.items[0].count), (1, Some(6)));
+        let dropped = &merged.items[0];
+        assert_eq!(
+            dropped.summary,
+            "queue 'q' in vhost '/' has dropped 6 messages"
+        );
+        assert_eq!(dropped.cause, "2 x; on node b: 3 y; on node c: 1 x");
+        assert_eq!(dropped.next, "fix x; fix y");
     }
 
     #[test]

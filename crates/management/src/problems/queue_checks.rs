@@ -7,6 +7,7 @@ use broker::Broker;
 use broker::observe::{
     ConsumerStatus, IncidentKind, MessageState, MessageStateFilter, QueueFlowView,
 };
+use broker_core::dead_letter::DEFAULT_DEAD_LETTER_QUEUE;
 use broker_core::flow::CapacityLimits;
 use broker_core::metadata::{QueueId, QueueRecord};
 use broker_core::queue::{ConsumerState, QueueCounts};
@@ -48,7 +49,13 @@ pub(super) fn run(check: &mut Check<'_>) {
         if !blocking.contains(&id) {
             check_overfull(check, &record, counts);
         }
-        check_growth(check, &record, counts, traffic.publish);
+        if keeps_default_dead_letters(&record) {
+            let (messages, now_ms) = (counts.messages(), check.now_ms);
+            let waiting = QueueCondition::DeadLettersWaiting { messages };
+            add(check, &record, waiting, now_ms);
+        } else {
+            check_growth(check, &record, counts, traffic.publish);
+        }
         if counts.messages() == counts.ready {
             return;
         }
@@ -77,6 +84,12 @@ pub(super) fn run(check: &mut Check<'_>) {
     });
     check_consumers(check, &with_old_deliveries);
     check_poison_loops(check);
+}
+
+/// Returns whether a queue receives the messages that would otherwise be lost. An ordinary queue
+/// that an earlier release has stored under that name receives them too.
+pub(crate) fn keeps_default_dead_letters(record: &QueueRecord) -> bool {
+    record.name.as_str() == DEFAULT_DEAD_LETTER_QUEUE
 }
 
 /// Adds a finding that began at `since_ms`, unless the previous check has found it too.

@@ -5,8 +5,8 @@ use broker::observe::QueueView;
 
 use super::exposition::Exposition;
 use super::exposition::MetricType::{self, Counter, Gauge};
-use super::queues;
 use super::scope::Scope;
+use super::{queues, removals};
 use crate::render::REASONS;
 use crate::state::Api;
 
@@ -75,6 +75,9 @@ pub(super) fn write(api: &Api, scope: &Scope, out: &mut Exposition) {
         }
     }
     write_deaths(&views, scope, out);
+    if !scope.is_aggregated() {
+        removals::write_queues(&views, out);
+    }
 }
 
 /// Writes the dead-lettered and dropped messages of each existing queue. The totals, which include

@@ -7,7 +7,7 @@ use management_api::Problem;
 use super::exposition::Exposition;
 use super::exposition::MetricType::Gauge;
 use super::scope::Scope;
-use crate::findings::{Condition, Kind};
+use crate::findings::Kind;
 use crate::problems::local_findings;
 use crate::state::Api;
 
@@ -30,7 +30,7 @@ pub(super) fn write(api: &Api, scope: &Scope, out: &mut Exposition) {
     let help = "Current problems of queues that this node has found.";
     let mut total = 0_u64;
     for finding in findings.iter() {
-        let Condition::Queue(record, _) = &finding.condition else {
+        let Some(record) = finding.condition.queue() else {
             continue;
         };
         total += 1;

@@ -6,6 +6,7 @@ use broker_core::settings::QueueKind;
 
 use super::exposition::Exposition;
 use super::exposition::MetricType::{Counter, Gauge};
+use super::removals;
 use super::scope::Scope;
 use crate::state::Api;
 
@@ -128,14 +129,17 @@ pub(super) fn write_global(api: &Api, out: &mut Exposition) {
     }
     write_clients(api, out);
     let mut routed = 0;
+    let mut without_streams = QueueTraffic::default();
     for kind in QueueKind::ALL {
         let queues = by_kind(api, kind);
         routed += queues.publish;
         write_kind(kind, &queues, out);
         if kind != QueueKind::Stream {
             write_deaths(api, kind, out);
+            without_streams += queues;
         }
     }
+    removals::write_totals(api, &without_streams, out);
     let help = "Messages routed to queues, counted once per queue.";
     out.add(
         Counter,

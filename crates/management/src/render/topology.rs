@@ -15,7 +15,7 @@ use management_api::{
 use serde_json::{Value, json};
 
 use super::usage::vhost_usage;
-use super::{client, flow, incidents, stats, stream, strings, table};
+use super::{balance, client, flow, incidents, stats, stream, strings, table};
 use crate::cluster_traffic::ClusterTraffic;
 use crate::delayed_counts::DelayedCounts;
 use crate::history_ranges::HistoryRanges;
@@ -151,6 +151,7 @@ pub(crate) fn queue(
         add_rates(api, record, view, &mut figures, detail, histories);
         if let Some(view) = view {
             incidents::add_to_stats(view, &mut figures);
+            figures.message_balance = Some(balance::message_balance(view));
         }
         figures
     });

@@ -13,7 +13,7 @@ use axum::response::{IntoResponse, Response};
 use broker_core::definitions::{
     Definitions, ExporterInfo, ImportNote, ImportPlan, ImportReport, ImportedObject,
 };
-use broker_core::metadata::{Metadata, MetadataChange};
+use broker_core::metadata::{Destination, Metadata, MetadataChange};
 use broker_core::{Refusal, UserName, VhostName};
 use management_api::{ImportItem, encoded};
 
@@ -72,10 +72,34 @@ async fn export(
 ) -> Result<Response> {
     run_blocking(move || {
         let exporter = exporter(&api);
-        let definitions = Definitions::of_cluster(&api.broker().metadata(), &exporter);
+        let mut definitions = Definitions::of_cluster(&api.broker().metadata(), &exporter);
+        omit_default_dead_letter_queues(&api, &mut definitions);
         export_response(&definitions, &query, &headers)
     })
     .await
+}
+
+/// The broker creates these queues itself, and another broker would import them as ordinary ones.
+/// One that has a binding stays, because the binding could not be imported without it.
+fn omit_default_dead_letter_queues(api: &Api, definitions: &mut Definitions) {
+    let Some(queues) = &mut definitions.queues else {
+        return;
+    };
+    let only_vhost = definitions.original_vhost_name.as_ref();
+    let metadata = api.broker().metadata();
+    queues.retain(|queue| {
+        let vhost = queue.vhost.as_ref().or(only_vhost);
+        let Some(vhost) = vhost.and_then(|name| metadata.vhost(name).ok()) else {
+            return true;
+        };
+        let record = vhost.queue(queue.name.as_str());
+        record.is_none_or(|record| {
+            !record.is_default_dead_letter_queue
+                || !vhost
+                    .bindings_to(&Destination::Queue(record.name.clone()))
+                    .is_empty()
+        })
+    });
 }
 
 /// Builds the response of an export. It has an `ETag`, so that a client can skip an unchanged
@@ -120,7 +144,9 @@ async fn export_vhost(
         let exporter = exporter(&api);
         let vhost = VhostName::new(vhost);
         let definitions = Definitions::of_vhost(&api.broker().metadata(), &vhost, &exporter);
-        export_response(&definitions.map_err(definitions_error)?, &query, &headers)
+        let mut definitions = definitions.map_err(definitions_error)?;
+        omit_default_dead_letter_queues(&api, &mut definitions);
+        export_response(&definitions, &query, &headers)
     })
     .await
 }

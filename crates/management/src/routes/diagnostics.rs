@@ -15,7 +15,7 @@ use broker_core::{Timestamp, VhostName, value_checks};
 use management_api::text::counted;
 use management_api::{
     Consumer, ConsumerLoad, HoldReason, PublisherWhy, QueueSetting, QueueSettings, QueueWhy,
-    RouteAnswer, RouteQuestion, RoutedTo,
+    QueueWhyWithBalance, RouteAnswer, RouteQuestion, RoutedTo,
 };
 use serde_json::{Value, json};
 
@@ -34,7 +34,9 @@ use crate::methods::{get, post};
 use crate::path_params::Path;
 use crate::paths::exchange_name;
 use crate::peers::{self, ConsumerFilter, PeerQuery};
-use crate::problems::{dead_letter_step, explain_links};
+use crate::problems::{
+    REDRIVE_STEP, dead_letter_step, explain_links, keeps_default_dead_letters, redrive_command,
+};
 use crate::render;
 use crate::state::Api;
 use crate::statistics::{ACKED, DELIVERED, FETCHED, PUBLISHED};
@@ -44,7 +46,7 @@ pub(super) fn paths() -> RouteTable {
     RouteTable::new()
         .route(
             "/queues/{vhost}/{queue}/why",
-            get(diagnose_queue).returns::<QueueWhy>(),
+            get(diagnose_queue).returns::<QueueWhyWithBalance>(),
         )
         .route(
             "/queues/{vhost}/{queue}/settings",
@@ -67,15 +69,15 @@ async fn diagnose_queue(
     caller: Caller,
     Path((vhost, queue)): Path<(String, String)>,
     State(api): State<Api>,
-) -> Result<Json<QueueWhy>> {
+) -> Result<Json<QueueWhyWithBalance>> {
     let vhost = VhostName::new(vhost);
     let record = find(&api, &caller, &vhost, &queue)?;
     let mut shown = diagnose_at_leader(api.clone(), record.clone()).await?;
-    explain_links(&api, &caller, &record, &mut shown).await;
+    explain_links(&api, &caller, &record, &mut shown.why).await;
     Ok(Json(shown))
 }
 
-async fn diagnose_at_leader(api: Api, record: Arc<QueueRecord>) -> Result<QueueWhy> {
+async fn diagnose_at_leader(api: Api, record: Arc<QueueRecord>) -> Result<QueueWhyWithBalance> {
     if let Some(node) = api.broker().remote_leader_of(record.id) {
         let (vhost, queue) = (record.vhost.to_string(), record.name.to_string());
         let question = PeerQuery::Why { vhost, queue };
@@ -104,7 +106,7 @@ pub(crate) async fn diagnose_for_peer(api: Api, vhost: &str, queue: &str) -> Vec
     shown.iter().map(render::json).collect()
 }
 
-async fn diagnose_locally(api: Api, record: Arc<QueueRecord>) -> Result<QueueWhy> {
+async fn diagnose_locally(api: Api, record: Arc<QueueRecord>) -> Result<QueueWhyWithBalance> {
     let clients: HashMap<u64, Consumer> =
         consumers::all_with_ids(&api, ConsumerFilter::of_queue(&record))
             .await?
@@ -119,7 +121,7 @@ async fn diagnose_locally(api: Api, record: Arc<QueueRecord>) -> Result<QueueWhy
     // Another node diagnoses the queue only if the leader does not.
     let has_counts =
         api.broker().leads_queue(record.id) && api.broker().known_queue_counts(record.id).is_some();
-    let mut shown = run_blocking(move || {
+    let (mut shown, view) = run_blocking(move || {
         let flow = api.broker().queue_flow(record.id);
         let figures = queue_load(&api, &record, flow.as_ref(), &clients);
         let mut shown = render_diagnosis(figures, flow.as_ref().and_then(render::queue_flow));
@@ -155,7 +157,11 @@ async fn diagnose_locally(api: Api, record: Arc<QueueRecord>) -> Result<QueueWhy
             let figure = ("at_prefetch_ms".to_owned(), json!(total.0));
             shown.figures.extend([figure]);
         }
-        if let Some((why, _)) = view.and_then(|view| view.dead_letters_held) {
+        if shown.verdict == "no_consumer" && keeps_default_dead_letters(&record) {
+            let command = redrive_command(&record);
+            shown.next = Some(format!("{REDRIVE_STEP} (`{command}`)"));
+        }
+        if let Some((why, _)) = view.as_ref().and_then(|view| view.dead_letters_held) {
             if shown.verdict == "unused" {
                 // The dead letters are still in the queue, so it is not empty.
                 shown.text = "the queue has no ready messages and no consumers".to_owned();
@@ -165,7 +171,7 @@ async fn diagnose_locally(api: Api, record: Arc<QueueRecord>) -> Result<QueueWhy
                 .push_str(&format!("; its dead letters cannot be delivered: {why}"));
             shown.next = shown.next.or_else(|| Some(dead_letter_step(&record, why)));
         }
-        Ok(shown)
+        Ok((shown, view.filter(|_| has_counts)))
     })
     .await?;
     if !has_counts {
@@ -191,7 +197,14 @@ async fn diagnose_locally(api: Api, record: Arc<QueueRecord>) -> Result<QueueWhy
                 .to_owned(),
         );
     }
-    Ok(shown)
+    Ok(QueueWhyWithBalance {
+        why: shown,
+        message_balance: view.as_ref().map(render::message_balance),
+        removal_reasons: view
+            .as_ref()
+            .map(render::removal_reasons)
+            .unwrap_or_default(),
+    })
 }
 
 fn queue_load(

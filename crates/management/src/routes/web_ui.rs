@@ -47,6 +47,7 @@ const FILES: &[(&str, &str, &str)] = files![
     "single-sign-on.js": SCRIPT,
     "table.js": SCRIPT,
     "components/badges.js": SCRIPT,
+    "components/balance.js": SCRIPT,
     "components/chart.js": SCRIPT,
     "components/close-connection.js": SCRIPT,
     "components/column-choice.js": SCRIPT,

@@ -1,6 +1,7 @@
 //! The HTTP API over a running broker, asked through a socket: one story a test.
 
 mod access;
+mod balance;
 mod clients;
 mod compression;
 mod counts;

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use crate::support::{Http, NODE, Stage};
 
-async fn declare(admin: &Http, queue: &str, arguments: Value) {
+pub(crate) async fn declare(admin: &Http, queue: &str, arguments: Value) {
     let body = json!({"durable": true, "arguments": arguments});
     let path = format!("/api/queues/%2F/{queue}");
     admin.put(&path, body).await.expect_status(201);
@@ -31,7 +31,7 @@ fn publish(channel: &mut Channel, queue: &str, count: usize) {
 }
 
 /// Waits until the list has exactly these severities, kinds and object names, and returns it.
-async fn expect_problems(http: &Http, query: &str, wanted: Value) -> Value {
+pub(crate) async fn expect_problems(http: &Http, query: &str, wanted: Value) -> Value {
     let deadline = Instant::now() + Duration::from_secs(30);
     loop {
         let answer = http.get(&format!("/api/problems{query}")).await;

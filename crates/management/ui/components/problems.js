@@ -21,7 +21,10 @@ const toneOf = ({ severity }) => (severity === 'critical' ? 'bad' : 'warning');
  */
 function routeOf({ kind, object: { type, name, vhost = '' } }) {
   if (type === 'queue') {
-    return ['queues', vhost, name, ...(kind === 'disk-pinned' ? ['storage'] : [])];
+    return ['queues', vhost, name, ...({ 'disk-pinned': ['storage'], 'dead-letters-waiting': ['dead-letters'] }[kind] ?? [])];
+  }
+  if (type === 'exchange') {
+    return ['exchanges', vhost, name];
   }
   if (type === 'vhost') {
     return may('administrator') ? ['vhosts', name] : ['vhosts'];

@@ -1,13 +1,14 @@
 // The page of one queue, with a tab for each aspect.
 
-/** @import { Column, Content, Named, Page, Paged, Part, Queue, Setting } from '../types.js' */
+/** @import { Column, Content, Named, Page, Paged, Part, Queue, QueueWhy, Setting } from '../types.js' */
 import { get, path, post, put, remove } from '../api.js';
 import { bindForm, bindingsList } from '../bindings.js';
 import { queueBadges } from '../components/badges.js';
+import { balanceTable } from '../components/balance.js';
 import { QUEUE_CONSUMER_COLUMNS } from '../components/consumer-columns.js';
 import { queueDiskReport } from '../components/disk-report.js';
 import { historyQuery, queueCharts } from '../components/history.js';
-import { button, card, counted, loaded, meter, note, sentence, tabs, tiles } from '../components/layout.js';
+import { button, card, counted, loaded, meter, note, sentence, shared, tabs, tiles } from '../components/layout.js';
 import { HEADER_FIELD, messageBrowser } from '../components/message-browser.js';
 import { problemsOf } from '../components/problems.js';
 import { element, link, show } from '../elements.js';
@@ -28,7 +29,7 @@ const HEALTHY = ['idle', 'unused', 'keeping_up', 'consumers_have_room', 'stream'
 /** @param {Queue} queue */
 const isStream = (queue) => queue.type === 'stream';
 
-/** @param {{verdict: string, text: string, next?: string}} why */
+/** @param {QueueWhy} why */
 const diagnosis = ({ verdict, text, next }) => element('div', { class: HEALTHY.includes(verdict) && !next ? 'why' : 'why held' },
   element('strong', {}, sentence(text)), next && element('p', {}, `Next step: ${next}`));
 
@@ -81,16 +82,20 @@ function knownFigures(queue) {
 }
 
 /** @type {Tab} */
-const overviewTab = (queue, current) => [
-  live('Diagnosis', () => get(`${queuePath(queue)}/why`), diagnosis),
-  live('Figures', current, knownFigures),
-  ...(isStream(queue) ? [namedOffsets(queue)] : []),
-  queueCharts(current),
-  live('Blocked publishers', current, blockedPublishers),
-  live('Consumers', current, (/** @type {Queue} */ { consumer_details: consumers = [] }) =>
-    table('Consumers', QUEUE_CONSUMER_COLUMNS, consumers)),
-  live('Incidents', () => get(`${path`incidents/${queue.vhost}/${queue.name}`}?page=1&page_size=10`), incidentTable),
-];
+function overviewTab(queue, current) {
+  const why = shared(() => get(`${queuePath(queue)}/why`));
+  return [
+    live('Diagnosis', why, diagnosis),
+    live('Figures', current, knownFigures),
+    ...(isStream(queue) ? [namedOffsets(queue)] : []),
+    queueCharts(current),
+    live('Blocked publishers', current, blockedPublishers),
+    live('Consumers', current, (/** @type {Queue} */ { consumer_details: consumers = [] }) =>
+      table('Consumers', QUEUE_CONSUMER_COLUMNS, consumers)),
+    live('Message balance', why, balanceTable),
+    live('Incidents', () => get(`${path`incidents/${queue.vhost}/${queue.name}`}?page=1&page_size=10`), incidentTable),
+  ];
+}
 
 /** @type {Tab} */
 function messagesTab(queue) {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use management_api::api_path;
+use management_api::{DEFAULT_DEAD_LETTER_QUEUE, api_path};
 use serde_json::Value;
 
 use crate::failure::Result;
@@ -38,6 +38,8 @@ pub(super) enum Exclusion {
     AutoDelete,
     ServerNamed,
     Internal,
+    /// No policy applies to it, so it cannot be linked.
+    DefaultDeadLetters,
     Stream,
     NoCounterpart,
 }
@@ -49,6 +51,7 @@ impl Exclusion {
             Self::AutoDelete => "auto-delete",
             Self::ServerNamed => "server-named",
             Self::Internal => "internal",
+            Self::DefaultDeadLetters => "dead letters",
             Self::Stream => "stream",
             Self::NoCounterpart => "missing here",
         }
@@ -70,6 +73,11 @@ impl Exclusion {
             Self::Internal => {
                 "it feeds a federation link of another broker, so it is not copied; point that \
                  link at this broker"
+            }
+            Self::DefaultDeadLetters => {
+                "each broker has its own default dead-letter queue, so it is not copied; run \
+                 `sluicectl redrive sluicemq.dead-letters` on the old broker, and its messages \
+                 move with their queues"
             }
             Self::Stream => {
                 "a stream starts empty here, with new offsets; its messages stay on the old \
@@ -95,6 +103,8 @@ impl Queue {
             Some(Exclusion::AutoDelete)
         } else if text(json, "name").starts_with("amq.") {
             Some(Exclusion::ServerNamed)
+        } else if text(json, "name") == DEFAULT_DEAD_LETTER_QUEUE {
+            Some(Exclusion::DefaultDeadLetters)
         } else if is_internal(json) {
             Some(Exclusion::Internal)
         } else {
@@ -198,6 +208,7 @@ mod tests {
             json!({"name": "c", "type": "rabbit_stream_queue"}),
             json!({"name": "d"}),
             json!({"name": "e"}),
+            json!({"name": "sluicemq.dead-letters"}),
         ]);
         let target = [
             json!({"name": "a"}),
@@ -214,6 +225,7 @@ mod tests {
                 Some(Exclusion::Stream),
                 Some(Exclusion::NoCounterpart),
                 Some(Exclusion::NoCounterpart),
+                Some(Exclusion::DefaultDeadLetters),
             ]
         );
     }

@@ -1,10 +1,11 @@
 //! Applies an import over HTTP to a copy of the metadata, to find what the broker would refuse.
 
+use broker_core::dead_letter::DEFAULT_DEAD_LETTER_QUEUE;
 use broker_core::definitions::{
     ImportError, ImportPlan, ImportProgress, ImportReport, ImportedObject,
 };
 use broker_core::metadata::{Metadata, MetadataChange};
-use broker_core::value_checks;
+use broker_core::{Refusal, value_checks};
 
 use super::definitions_error;
 use crate::error::{ApiError, Result};
@@ -27,7 +28,8 @@ pub(super) fn apply_change(
     if let Some(reason) = links::fault_of(metadata, change) {
         return Err(ChangeError::Link(reason));
     }
-    if let Err(refusal) = value_checks::check_request(metadata, change) {
+    let prepared = create_default_queue_first(change, metadata);
+    if let Err(refusal) = prepared.and_then(|()| value_checks::check_request(metadata, change)) {
         let object = ImportedObject::of(change);
         let error = ImportError { object, refusal };
         return Err(ChangeError::Refused(Box::new(error)));
@@ -35,6 +37,22 @@ pub(super) fn apply_change(
     progress
         .simulate(change, metadata)
         .map_err(ChangeError::Refused)
+}
+
+/// Does what the broker does before a declaration of the default dead-letter queue. An ordinary
+/// queue would count against the limits on queues.
+fn create_default_queue_first(
+    change: &MetadataChange,
+    metadata: &mut Metadata,
+) -> std::result::Result<(), Refusal> {
+    if let MetadataChange::DeclareQueue(wanted) = change
+        && wanted.queue.as_str() == DEFAULT_DEAD_LETTER_QUEUE
+        && metadata.lacks_default_dead_letter_queue(&wanted.vhost)
+    {
+        let creation = MetadataChange::create_default_dead_letter_queue(wanted.vhost.clone());
+        metadata.apply(&creation)?;
+    }
+    Ok(())
 }
 
 /// Returns the first error that the import would have. Call this on the blocking pool.
