@@ -17,7 +17,7 @@ use self::connection::Connection;
 pub(crate) use self::connection::message_of;
 pub(crate) use self::topology::set_up;
 use crate::environment::shared::Shared;
-use crate::history;
+use crate::history::{self, Event};
 use crate::plan::Plan;
 use crate::queues::Queue;
 
@@ -103,6 +103,10 @@ pub(crate) async fn run(role: Role, broker: Broker, workload: Arc<Workload>) {
     if broker.is_drained() {
         return;
     }
+    let default_queue = Queue::DefaultDeadLetters;
+    if role == Role::Consumer(default_queue) && !has_queue(&broker, default_queue) {
+        return tokio::time::sleep(RECONNECT_AFTER_ERROR).await;
+    }
     let mut connection = match Connection::open(&broker, workload.next_id(), role) {
         Ok(connection) => connection,
         Err(refusal) => return history::note(format!("a connection is refused: {refusal}")),
@@ -121,10 +125,19 @@ pub(crate) async fn run(role: Role, broker: Broker, workload: Arc<Workload>) {
             connection.id
         ));
     }
+    if matches!(ended, Err(Refusal::ClosedByOperator { .. })) {
+        history::record(Event::ClosedByOperator(connection.id));
+    }
     connection.close().await;
     if ended.is_err() {
         tokio::time::sleep(RECONNECT_AFTER_ERROR).await;
     }
+}
+
+fn has_queue(broker: &Broker, queue: Queue) -> bool {
+    let metadata = broker.metadata();
+    let mut records = metadata.queues();
+    records.any(|record| record.name.as_str() == queue.name())
 }
 
 /// Returns a random time with this average.

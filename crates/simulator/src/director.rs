@@ -109,6 +109,9 @@ fn health(cluster: &Cluster) -> Result<Status, Unmet> {
         if let Err(why) = status.readiness {
             return Err(not_live(format!("node {node} is not ready: {why}")));
         }
+        if !status.has_message_accounting {
+            return Err(not_live(format!("node {node} has no message accounting")));
+        }
         for (group, first) in status.groups.iter().zip(&statuses[0].groups) {
             let size = if group.group == 0 {
                 numbers.len()
@@ -183,6 +186,8 @@ fn compare_members(cluster: &Cluster, must_be_empty: fn(Queue) -> bool) -> Resul
                     difference(left, &[])
                 )));
             }
+            // It is created on first use. If it is needed and missing, messages are lost.
+            None if *queue == Queue::DefaultDeadLetters => {}
             None => return Err(not_live(format!("no node has the queue {name}"))),
         }
     }

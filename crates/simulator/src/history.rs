@@ -30,6 +30,10 @@ pub(crate) enum Check {
     MembersEqual,
     /// Every confirmed message is consumed or dead-lettered
     Lost,
+    /// The messages that entered a queue are those that it has and those that left for a reason
+    Balance,
+    /// No node reports that it has dropped a message although nobody asked for it
+    UnrequestedDrop,
     /// Every delivered message was published to that queue, with that body
     Invented,
     /// First deliveries keep the order of their publisher
@@ -44,6 +48,8 @@ pub(crate) enum Check {
     DeliveryCount,
     /// A delivery that is outstanding when its node crashes counts
     CrashCount,
+    /// A delivery that an orderly stop or a drain ends does not count
+    StopCount,
     /// No message is delivered with a count above the delivery limit
     DeliveryLimit,
     /// Only the publishes of a commit are delivered
@@ -104,6 +110,8 @@ pub(crate) enum Event {
         node: u64,
         role: String,
     },
+    /// The node has told the client to close, because it is being stopped or drained.
+    ClosedByOperator(ConnectionId),
     /// The client has begun to cancel or close.
     Closing(ConnectionId),
     /// The broker has answered the close of the channel.
@@ -162,6 +170,9 @@ impl fmt::Display for Record {
                 role,
             } => {
                 write!(f, "c{connection} connects to node {node}: {role}")
+            }
+            Event::ClosedByOperator(connection) => {
+                write!(f, "c{connection} must close for a stop or a drain")
             }
             Event::Closing(connection) => write!(f, "c{connection} begins to close"),
             Event::Closed(connection) => write!(f, "c{connection} has closed its channel"),

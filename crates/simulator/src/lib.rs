@@ -12,12 +12,14 @@
 //! | `cluster` | Keeps the nodes, clients and operator's commands running |
 //! | `node` | One broker process with its disk |
 //! | `clients` | Publishers, consumers and a client that changes bindings |
+//! | `accounting` | The rules for the counts that a node reports |
 //! | `checks` | The rules, as functions of the history |
 //! | `history` | What the clients saw and which faults happened |
 //! | `plan`, `queues` | The configuration, workload and faults of a seed |
 //! | `environment` | Simulated threads, clocks, disks and network |
 #![cfg(all(target_os = "linux", target_env = "gnu"))]
 
+mod accounting;
 mod checks;
 mod clients;
 mod cluster;

@@ -8,6 +8,7 @@ use broker_core::Refusal;
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::{Notify, oneshot, watch};
 
+use crate::accounting;
 use crate::environment::disk::{DiskImage, SimulatedDisk};
 use crate::environment::network::{HostState, SimulatedNetwork, address_of};
 use crate::environment::scheduler::ProcessId;
@@ -240,6 +241,7 @@ async fn main(number: u64, options: BrokerOptions, control: &Control, disk: &Sim
             tokio::select! {
                 why = broker.failed() => Err(why),
                 why = follow_maintenance(broker, control) => Err(why),
+                () = accounting::check_periodically(broker) => unreachable!("it never returns"),
                 () = control.stop.notified() => {
                     is_stopping = true;
                     set_phase(Phase::Stopping);

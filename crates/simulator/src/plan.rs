@@ -2,6 +2,7 @@
 //!
 //! A plan does not depend on the broker's code, so a seed means the same scenario in every build.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::ops::Range;
 use std::time::Duration;
@@ -201,6 +202,8 @@ impl Planner {
         let mut queues = vec![
             Queue::Work,
             Queue::Retries,
+            Queue::NoExchange,
+            Queue::Unroutable,
             Queue::Capacity,
             Queue::MaxLength,
             Queue::Transactions,
@@ -215,9 +218,9 @@ impl Planner {
         if self.rng.random_bool(0.4) {
             queues.insert(0, Queue::Reconnects);
         }
-        if queues.contains(&Queue::Retries) {
-            queues.push(Queue::DeadLetters);
-        }
+        let targets = queues.iter().filter_map(|queue| queue.dead_letter_target());
+        let targets = BTreeSet::from_iter(targets);
+        queues.extend(targets);
         queues.push(Queue::Backlog);
         let (whole, trimmed) = (Some(Queue::Stream), Some(Queue::TrimmedStream));
         queues.extend(self.pick([None, whole, whole, trimmed]));

@@ -1,11 +1,12 @@
 //! The queues of a run. Each stands for one workload, and a seed uses some of them.
 
 use amqp::{Table, Value};
+use broker_core::dead_letter::DEFAULT_DEAD_LETTER_QUEUE;
 
 /// The `x-capacity-messages` of [`Queue::Capacity`] and the `x-max-length` of [`Queue::MaxLength`].
 pub(crate) const LENGTH_LIMIT: usize = 6;
-/// The `x-delivery-limit` of [`Queue::Retries`].
-pub(crate) const DELIVERY_LIMIT: u32 = 3;
+/// The `x-delivery-limit` of the queues that have a [`Queue::dead_letter_target`].
+const DELIVERY_LIMIT: u32 = 3;
 /// A delivery limit that no message of a run reaches.
 const UNREACHED_DELIVERY_LIMIT: u32 = 10_000;
 /// The most unconfirmed messages of a publisher.
@@ -30,6 +31,12 @@ pub(crate) enum Queue {
     Retries,
     /// The at-least-once dead-letter target of `Retries`.
     DeadLetters,
+    /// Has a delivery limit, no dead-letter exchange, and consumers that often requeue.
+    NoExchange,
+    /// Like `Retries`, but its dead letters are at-most-once and have no route.
+    Unroutable,
+    /// The default dead-letter queue, which the broker creates for `NoExchange` or `Unroutable`.
+    DefaultDeadLetters,
     /// Blocks its publishers when it is full.
     Capacity,
     /// Rejects publishes when it is full.
@@ -49,6 +56,19 @@ pub(crate) enum Queue {
 impl Queue {
     pub(crate) fn is_stream(self) -> bool {
         matches!(self, Self::Stream | Self::TrimmedStream)
+    }
+
+    /// Returns the queue in which its dead letters must arrive.
+    pub(crate) fn dead_letter_target(self) -> Option<Self> {
+        match self {
+            Self::Retries => Some(Self::DeadLetters),
+            Self::NoExchange | Self::Unroutable => Some(Self::DefaultDeadLetters),
+            _ => None,
+        }
+    }
+
+    pub(crate) fn is_dead_letter_target(self) -> bool {
+        matches!(self, Self::DeadLetters | Self::DefaultDeadLetters)
     }
 
     /// Returns the arguments of a consumer.
@@ -71,6 +91,9 @@ impl Queue {
             Self::Classic => "classic",
             Self::Retries => "retries",
             Self::DeadLetters => "dead-letters",
+            Self::NoExchange => "no-exchange",
+            Self::Unroutable => "unroutable",
+            Self::DefaultDeadLetters => DEFAULT_DEAD_LETTER_QUEUE,
             Self::Capacity => "capacity",
             Self::MaxLength => "max-length",
             Self::Transactions => "transactions",
@@ -84,8 +107,8 @@ impl Queue {
     /// Returns the delivery limit. Only a queue that has one counts deliveries lost in a crash.
     pub(crate) fn delivery_limit(self) -> Option<u32> {
         match self {
-            Self::Retries => Some(DELIVERY_LIMIT),
-            Self::Classic | Self::DeadLetters | Self::Routed => None,
+            Self::Retries | Self::NoExchange | Self::Unroutable => Some(DELIVERY_LIMIT),
+            Self::Classic | Self::DeadLetters | Self::DefaultDeadLetters | Self::Routed => None,
             _ => Some(UNREACHED_DELIVERY_LIMIT),
         }
     }
@@ -114,6 +137,11 @@ impl Queue {
                 table.push("x-dead-letter-routing-key", Self::DeadLetters.name());
                 table.push("x-dead-letter-strategy", "at-least-once");
             }
+            Self::Unroutable => {
+                table.push("x-dead-letter-exchange", EXCHANGE);
+                table.push("x-dead-letter-routing-key", "unbound");
+                table.push("x-dead-letter-strategy", "at-most-once");
+            }
             Self::Capacity => table.push("x-capacity-messages", length_limit),
             Self::MaxLength => {
                 table.push("x-max-length", length_limit);
@@ -127,7 +155,7 @@ impl Queue {
 
     pub(crate) fn publishers(self) -> usize {
         match self {
-            Self::DeadLetters => 0,
+            Self::DeadLetters | Self::DefaultDeadLetters => 0,
             Self::Backlog | Self::Capacity | Self::MaxLength | Self::Routed => 2,
             _ => 1,
         }
@@ -137,7 +165,7 @@ impl Queue {
     pub(crate) fn consumers(self) -> usize {
         match self {
             Self::Backlog => 0,
-            Self::Work | Self::Retries => 2,
+            Self::Work | Self::Retries | Self::NoExchange | Self::Unroutable => 2,
             Self::SingleActive => 3,
             _ => 1,
         }
@@ -145,7 +173,9 @@ impl Queue {
 
     /// Returns whether only a missing leader or majority keeps its publishes from being confirmed.
     pub(crate) fn always_confirms(self) -> bool {
-        use Queue::{Backlog, Reconnects, Retries, SingleActive, Work};
-        matches!(self, Backlog | Work | Reconnects | Retries | SingleActive) || self.is_stream()
+        use Queue::{Backlog, Reconnects, SingleActive, Work};
+        matches!(self, Backlog | Work | Reconnects | SingleActive)
+            || self.dead_letter_target().is_some()
+            || self.is_stream()
     }
 }

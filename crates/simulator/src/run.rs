@@ -156,6 +156,7 @@ fn report(plan: &Plan, records: &[Record], violation: &Violation) {
         let is_shown = match record.event {
             Event::Message { .. } => shown.iter().any(|(at, ..)| *at == record.at),
             Event::Connected { connection, .. }
+            | Event::ClosedByOperator(connection)
             | Event::Closing(connection)
             | Event::Closed(connection) => shown.iter().any(|(_, own, _)| *own == connection),
             Event::Bound(_) | Event::Unbinding(_) | Event::Unbound(_) => {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::Violation;
 use super::timeline::{Entry, Timeline};
 use crate::history::{Check, Step};
-use crate::queues::{DELIVERY_LIMIT, Queue};
+use crate::queues::Queue;
 
 /// How long a healthy cluster may take to commit a settlement.
 const COMMITTED_AFTER: Duration = Duration::from_secs(1);
@@ -32,14 +32,17 @@ pub(super) fn check(timeline: &Timeline, entries: &[Entry], violations: &mut Vec
             violations.push(Violation::of_message(check, next.entry, text));
         };
         let queue = next.entry.queue;
-        if queue == Queue::Retries && next.count > DELIVERY_LIMIT {
+        if queue
+            .delivery_limit()
+            .is_some_and(|limit| next.count > limit)
+        {
             report(
                 Check::DeliveryLimit,
                 &format!("was delivered with count {}", next.count),
             );
         }
         // After a fault, a message may have been dead-lettered twice.
-        if queue == Queue::DeadLetters && !timeline.is_calm(entries[0].at..next.entry.at) {
+        if queue.is_dead_letter_target() && !timeline.is_calm(entries[0].at..next.entry.at) {
             continue;
         }
         let mut earlier = deliveries[..at]
@@ -82,6 +85,11 @@ pub(super) fn check(timeline: &Timeline, entries: &[Entry], violations: &mut Vec
             report(
                 Check::CrashCount,
                 &format!("{counts}, although c{holder} held it in a crash"),
+            );
+        } else if next.count > previous.count && was_held_at_stop(timeline, previous, next) {
+            report(
+                Check::StopCount,
+                &format!("{counts}, although a stop or a drain took it from c{holder}"),
             );
         }
     }
@@ -153,4 +161,16 @@ fn was_held_at_crash(timeline: &Timeline, previous: &Delivery<'_>, next: &Delive
         && timeline.is_calm(at..at + RECORDED_AFTER)
         // A leader that was appointed by a transfer counts no lost deliveries.
         && !timeline.has_transfer(at..next.entry.at)
+}
+
+/// Returns whether an orderly stop or a drain has ended `previous`, and nothing else can have
+/// counted before `next`.
+fn was_held_at_stop(timeline: &Timeline, previous: &Delivery<'_>, next: &Delivery<'_>) -> bool {
+    let closed_at = timeline.connection(previous.entry).closed_by_operator;
+    let (from, to) = (previous.entry.at, next.entry.at);
+    let around_close = closed_at.saturating_sub(COMMITTED_AFTER)..to;
+    previous.settled.is_none()
+        && closed_at < to
+        && timeline.faults_during(from..to) == 1
+        && !timeline.may_miss_delivery(previous.entry.queue, around_close)
 }

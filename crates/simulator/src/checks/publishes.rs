@@ -19,12 +19,9 @@ pub(super) fn check(
     let is_delivery =
         |entry: &&Entry| matches!(entry.step, Step::Delivered { .. } | Step::Read { .. });
     for delivery in entries.iter().filter(is_delivery) {
-        let source = match delivery.queue {
-            Queue::DeadLetters => Queue::Retries,
-            queue => queue,
-        };
         match published.filter(|own| own.at < delivery.at) {
-            Some(own) if own.queue == source => {}
+            Some(own) if own.queue == delivery.queue => {}
+            Some(own) if own.queue.dead_letter_target() == Some(delivery.queue) => {}
             None if find(Step::Buffered).is_some() => {
                 report(
                     Check::Transaction,

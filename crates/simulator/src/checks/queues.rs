@@ -20,7 +20,7 @@ fn check_order(timeline: &Timeline, violations: &mut Vec<Violation>) {
     for entry in timeline
         .entries
         .iter()
-        .filter(|own| own.queue != Queue::DeadLetters)
+        .filter(|own| !own.queue.is_dead_letter_target())
     {
         let Step::Delivered {
             redelivered: false, ..

@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use super::judge;
-use crate::history::Step::{Acked, Buffered, Confirmed, Keyed, Published, Requeued, Returned};
+use crate::history::Step::{
+    Acked, Buffered, Confirmed, Keyed, Published, Rejected, Requeued, Returned,
+};
 use crate::history::{Check, ConnectionId, Event, MessageId, Record, Step};
 use crate::queues::{LENGTH_LIMIT, PREFETCH, Queue};
 
@@ -51,7 +53,7 @@ impl History {
     }
 
     fn connect(self, connection: ConnectionId) -> Self {
-        let (node, role) = (connection, String::new());
+        let (node, role) = (connection, format!("consumer of {}", self.queue.name()));
         self.then(Event::Connected {
             connection,
             node,
@@ -69,6 +71,11 @@ impl History {
                 step,
             })
         })
+    }
+
+    /// Makes the later steps happen in another queue.
+    fn in_queue(self, queue: Queue) -> Self {
+        Self { queue, ..self }
     }
 
     fn confirmed(self, message: MessageId) -> Self {
@@ -100,6 +107,35 @@ fn a_confirmed_message_must_be_acknowledged_in_the_end() {
         .steps(2, 1, &[FIRST, Requeued]);
     assert_eq!(lost(&history)[0].check, Check::Lost);
     assert!(lost(&history.steps(2, 1, &[again(1), Acked])).is_empty());
+}
+
+#[test]
+fn a_message_without_another_target_must_reach_the_default_dead_letter_queue() {
+    let lost = |history: &History| judge(&history.records, true).violations;
+    for (queue, steps) in [
+        (Queue::NoExchange, [again(3), Requeued]),
+        (Queue::Unroutable, [FIRST, Rejected]),
+    ] {
+        let dead = History::of(queue).confirmed(1).steps(2, 1, &steps);
+        assert_eq!(lost(&dead)[0].check, Check::Lost);
+        let arrived = dead.in_queue(Queue::DefaultDeadLetters);
+        assert!(lost(&arrived.steps(3, 1, &[again(4), Acked])).is_empty());
+    }
+}
+
+#[test]
+fn a_dead_letter_reaches_only_its_own_target_and_twice_only_after_a_fault() {
+    let arrived = |source, target| {
+        let dead = History::of(source).confirmed(1).in_queue(target);
+        dead.steps(2, 1, &[again(4), Acked])
+    };
+    arrived(Queue::Retries, Queue::DefaultDeadLetters).violates(&[Check::Invented]);
+    arrived(Queue::Unroutable, Queue::DeadLetters).violates(&[Check::Invented]);
+    let once = arrived(Queue::Unroutable, Queue::DefaultDeadLetters);
+    once.clone()
+        .steps(3, 1, &[again(4)])
+        .violates(&[Check::Duplicate]);
+    once.fault(1).steps(3, 1, &[again(4)]).violates(&[]);
 }
 
 #[test]
@@ -204,6 +240,30 @@ fn delivery_counts_rise_up_to_the_limit_and_include_crashes() {
         .steps(3, 1, &[again(2)])
         .violates(&[Check::CrashCount]);
     crashed.steps(3, 1, &[again(3)]).violates(&[]);
+}
+
+#[test]
+fn the_delivery_limit_also_holds_without_a_dead_letter_route() {
+    for queue in [Queue::NoExchange, Queue::Unroutable] {
+        let delivered = |count| History::of(queue).confirmed(1).steps(2, 1, &[again(count)]);
+        delivered(3).violates(&[]);
+        delivered(4).violates(&[Check::DeliveryLimit]);
+    }
+}
+
+#[test]
+fn a_delivery_that_a_stop_or_a_drain_ends_does_not_count() {
+    let stopped = History::of(Queue::NoExchange)
+        .confirmed(1)
+        .steps(2, 1, &[again(1)])
+        .fault(2)
+        .then(Event::ClosedByOperator(2))
+        .then(Event::Closing(2));
+    let redelivered = |history: History, count| history.steps(3, 1, &[again(count)]);
+    redelivered(stopped.clone(), 1).violates(&[]);
+    redelivered(stopped.clone(), 2).violates(&[Check::StopCount]);
+    redelivered(stopped.clone().fault(1), 2).violates(&[]);
+    redelivered(stopped.connect(4).then(Event::Closing(4)), 2).violates(&[]);
 }
 
 #[test]

@@ -24,7 +24,10 @@ pub(super) struct Connection {
     pub(super) node: u64,
     /// Whether it uses `basic.get`.
     pub(super) is_poller: bool,
+    role: String,
     pub(super) opened: Duration,
+    /// When it was told to close, because its node is stopped or drained.
+    pub(super) closed_by_operator: Duration,
     pub(super) closing: Duration,
     pub(super) closed: Duration,
     /// When its process ended.
@@ -85,12 +88,19 @@ impl Timeline {
                 let own = Connection {
                     node,
                     is_poller: role.starts_with("poller"),
+                    role: role.clone(),
                     opened: at,
+                    closed_by_operator: NEVER,
                     closing: NEVER,
                     closed: NEVER,
                     lost: NEVER,
                 };
                 self.connections.insert(connection, own);
+            }
+            Event::ClosedByOperator(id) => {
+                if let Some(own) = self.connections.get_mut(&id) {
+                    own.closed_by_operator = at;
+                }
             }
             Event::Closing(id) => drop(
                 self.connections
@@ -150,6 +160,22 @@ impl Timeline {
     pub(super) fn faults_before(&self, at: Duration) -> usize {
         let faults = self.disturbances.iter();
         faults.filter(|own| own.time.start < at).count()
+    }
+
+    /// Returns how many faults the cluster had not recovered from at some point of this time.
+    pub(super) fn faults_during(&self, time: Range<Duration>) -> usize {
+        let faults = self.disturbances.iter();
+        faults.filter(|own| own.overlaps(&time)).count()
+    }
+
+    /// Returns whether a delivery from the queue may count although no client has seen it. That
+    /// takes a consumer that begins to close by itself in this time, or a `basic.get` that fails.
+    pub(super) fn may_miss_delivery(&self, queue: Queue, time: Range<Duration>) -> bool {
+        let of_queue = format!(" of {}", queue.name());
+        self.connections.values().any(|own| {
+            let closes_by_itself = own.closed_by_operator == NEVER && time.contains(&own.closing);
+            own.role.ends_with(&of_queue) && (own.is_poller || closes_by_itself)
+        })
     }
 
     /// Returns whether the operator asked for a leadership transfer in this time.

@@ -15,7 +15,8 @@ use crate::queues::{PREFETCH, Queue};
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// How often an idle consumer checks whether its connection should end.
 const IDLE_INTERVAL: Duration = Duration::from_millis(500);
-/// Every message with a multiple of this as its id is always requeued in [`Queue::Retries`].
+/// Every message with a multiple of this as its id is always requeued, if its queue has a
+/// [`Queue::dead_letter_target`].
 const POISON_EVERY: MessageId = 4;
 
 /// Consumes for a random time. With `polls`, it uses `basic.get`.
@@ -106,10 +107,12 @@ async fn settle(
     tag: u64,
     message: MessageId,
 ) -> Result<bool, Refusal> {
+    let is_poison = queue.dead_letter_target().is_some() && message.is_multiple_of(POISON_EVERY);
     let step = match queue {
         _ if workload.is_finishing() => Step::Acked,
-        Queue::Retries if message.is_multiple_of(POISON_EVERY) => Step::Requeued,
-        Queue::Retries if rand::random_bool(0.2) => Step::Rejected,
+        _ if is_poison => Step::Requeued,
+        // Without a dead-letter exchange, this would ask the broker to drop the message.
+        Queue::Retries | Queue::Unroutable if rand::random_bool(0.2) => Step::Rejected,
         _ if rand::random_bool(0.1) => Step::Requeued,
         _ => Step::Acked,
     };

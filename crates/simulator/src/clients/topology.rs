@@ -37,6 +37,10 @@ pub(crate) async fn set_up(broker: &Broker, workload: &Workload) -> Result<(), R
         .declare_exchange(exchange)
         .await?;
     for queue in &workload.plan.queues {
+        if *queue == Queue::DefaultDeadLetters {
+            // The broker must create it on first use.
+            continue;
+        }
         let declaration = declaration(queue.name(), *queue);
         connection
             .channel()

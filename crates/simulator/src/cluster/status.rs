@@ -4,23 +4,29 @@ use std::collections::BTreeMap;
 
 use broker::Broker;
 use broker::admin::{GroupView, MessageState, MessageStateFilter, NotReady};
-use broker_core::metadata::MetadataSnapshot;
+use broker_core::metadata::{Feature, MetadataSnapshot};
 
+use crate::accounting;
 use crate::clients::message_of;
 use crate::history::MessageId;
 
 /// A node's view of the cluster.
 pub(crate) struct Status {
     pub(crate) readiness: Result<(), NotReady>,
+    /// Whether the feature is enabled. Until then, there is no default dead-letter queue.
+    pub(crate) has_message_accounting: bool,
     /// By number, so the metadata group comes first.
     pub(crate) groups: Vec<GroupView>,
 }
 
 impl Status {
     pub(crate) fn of(broker: &Broker) -> Self {
+        accounting::check(broker);
+        let has_message_accounting = broker.metadata().has_feature(Feature::MessageAccounting);
         let groups = broker.metadata_group().into_iter();
         Self {
             readiness: broker.readiness(),
+            has_message_accounting,
             groups: groups.chain(broker.queue_groups()).collect(),
         }
     }
@@ -38,6 +44,7 @@ pub(crate) struct Contents {
 
 impl Contents {
     pub(crate) fn of(broker: &Broker) -> Self {
+        accounting::check(broker);
         let me = broker.cluster_node().unwrap_or_default();
         let records = Vec::from_iter(broker.metadata().queues().cloned());
         let replicas = records

@@ -1,0 +1,112 @@
+//! Checks what a node itself reports about its messages: the balance of each queue that it leads,
+//! and the drops that nobody asked for.
+
+use std::time::Duration;
+
+use broker::Broker;
+use broker::admin::DroppedMessages;
+use broker_core::queue::MessageBalance;
+
+use crate::history::{self, Check};
+
+/// The counts end with a node's process or its leadership, so they are also read during faults.
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Repeats [`check`] forever.
+pub(crate) async fn check_periodically(broker: &Broker) {
+    loop {
+        tokio::time::sleep(CHECK_INTERVAL).await;
+        check(broker);
+    }
+}
+
+/// Records the violations that the node's counts show now.
+pub(crate) fn check(broker: &Broker) {
+    let me = broker.cluster_node().unwrap_or_default();
+    let records = Vec::from_iter(broker.metadata().queues().cloned());
+    let mut balances = Vec::new();
+    for record in &records {
+        let leader = match broker.group_of(record.id) {
+            Some(group) => group.leader,
+            None => Some(record.home.0),
+        };
+        if leader == Some(me)
+            && let Some(view) = broker.queue_view(record)
+        {
+            balances.push((record.name.as_str(), view.balance));
+        }
+    }
+    for (check, text) in judge(&balances, &broker.recent_drops()) {
+        history::violation(check, format!("on node {me}, {text}"));
+    }
+}
+
+/// No plan explains a drop: all publishers use confirms or transactions, every dead letter has a
+/// target, no stored message is damaged, and no run fills the default dead-letter queue.
+fn judge(balances: &[(&str, MessageBalance)], drops: &[DroppedMessages]) -> Vec<(Check, String)> {
+    let mut violations = Vec::new();
+    for (name, balance) in balances.iter().filter(|(_, own)| !own.is_balanced()) {
+        let (entered, present) = (balance.entered, balance.present);
+        let removed = Vec::from_iter(balance.removed.iter());
+        let text = format!(
+            "{entered} messages entered {name}, {present} are present, and {removed:?} left"
+        );
+        violations.push((Check::Balance, text));
+    }
+    for dropped in drops {
+        let (name, reason) = (dropped.name.as_str(), dropped.reason.name());
+        let text = format!("{name} has dropped {} messages: {reason}", dropped.messages);
+        violations.push((Check::UnrequestedDrop, text));
+    }
+    violations
+}
+
+#[cfg(test)]
+mod tests {
+    use broker_core::metadata::QueueId;
+    use broker_core::queue::RemovalReason;
+    use broker_core::{QueueName, Timestamp, VhostName};
+
+    use super::*;
+
+    fn violated(balance: MessageBalance, drops: &[DroppedMessages]) -> Vec<Check> {
+        let violations = judge(&[("work", balance)], drops);
+        Vec::from_iter(violations.into_iter().map(|(check, _)| check))
+    }
+
+    #[test]
+    fn each_message_is_present_or_has_left_once() {
+        let acked = |messages| {
+            let mut balance = MessageBalance {
+                entered: 3,
+                present: 1,
+                ..MessageBalance::default()
+            };
+            balance.removed.add(RemovalReason::Acked, messages);
+            violated(balance, &[])
+        };
+        assert_eq!(acked(1), [Check::Balance]);
+        assert!(acked(2).is_empty());
+        assert_eq!(acked(3), [Check::Balance]);
+    }
+
+    #[test]
+    fn a_drop_is_a_violation_even_if_it_is_counted() {
+        let reason = RemovalReason::DeliveryLimit;
+        let mut balance = MessageBalance {
+            entered: 1,
+            ..MessageBalance::default()
+        };
+        balance.removed.add(reason, 1);
+        let dropped = DroppedMessages {
+            id: QueueId(1),
+            vhost: VhostName::new("/"),
+            name: QueueName::new("work"),
+            is_delayed_exchange: false,
+            reason,
+            messages: 1,
+            last_at: Timestamp(0),
+        };
+        assert_eq!(violated(balance, &[dropped]), [Check::UnrequestedDrop]);
+    }
+}
