@@ -4,10 +4,10 @@
 use std::collections::HashMap;
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use bytes::Bytes;
+use bytes::{BufMut, Bytes};
 use cluster::{
     Abandoned, Batch, CommittedEntry, Links, LogDisk, LogDone, LogObserver, NodeId, RaftGroup,
     RaftTimeouts, ReplayedLog, ReplicaGroup, SnapshotMachine, StartMode, StateMachine, Transport,
@@ -20,17 +20,36 @@ const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
 const BYTES_A_SECOND: usize = 256 << 10;
 const LATENCY: Duration = Duration::from_millis(2);
 
+/// The links that drop all frames, each as its sender and its receiver.
+#[derive(Default)]
+struct Cuts(Mutex<Vec<(NodeId, NodeId)>>);
+
+impl Cuts {
+    fn cut_links_to(&self, node: NodeId) {
+        self.0.lock().extend(NODES.map(|from| (from, node)));
+    }
+
+    fn isolate(&self, node: NodeId) {
+        self.cut_links_to(node);
+        self.0.lock().extend(NODES.map(|to| (node, to)));
+    }
+
+    fn heal(&self) {
+        self.0.lock().clear();
+    }
+}
+
 /// The outgoing links of one node. Frames that are not urgent wait for each other.
 struct SlowTransport {
     from: NodeId,
     nodes: HashMap<NodeId, Arc<Links>>,
     busy_until: Mutex<HashMap<NodeId, Instant>>,
-    drops_frames: Arc<AtomicBool>,
+    cuts: Arc<Cuts>,
 }
 
 impl SlowTransport {
     fn deliver_at(&self, time: Instant, to: NodeId, frame: Bytes) -> bool {
-        if to == NODES[1] && self.drops_frames.load(Ordering::Relaxed) {
+        if self.cuts.0.lock().contains(&(self.from, to)) {
             return true;
         }
         let (from, links) = (self.from, self.nodes[&to].clone());
@@ -162,15 +181,14 @@ fn connect_nodes() -> HashMap<NodeId, Arc<Links>> {
     connect_nodes_with(&Arc::default())
 }
 
-/// Connects the nodes with links that drop all frames to the second node while the flag is set.
-fn connect_nodes_with(drops_frames: &Arc<AtomicBool>) -> HashMap<NodeId, Arc<Links>> {
+fn connect_nodes_with(cuts: &Arc<Cuts>) -> HashMap<NodeId, Arc<Links>> {
     let nodes = HashMap::from(NODES.map(|node| (node, Links::new(node))));
     for (node, links) in &nodes {
         links.connect(Arc::new(SlowTransport {
             from: *node,
             nodes: nodes.clone(),
             busy_until: Mutex::default(),
-            drops_frames: drops_frames.clone(),
+            cuts: cuts.clone(),
         }));
     }
     nodes
@@ -232,8 +250,8 @@ async fn a_leadership_transfer_does_not_wait_for_the_entry_of_another_group() {
 
 #[tokio::test(start_paused = true)]
 async fn a_successor_that_regains_its_lease_no_longer_leads_by_transfer() {
-    let drops_frames = Arc::default();
-    let nodes = connect_nodes_with(&drops_frames);
+    let cuts = Arc::<Cuts>::default();
+    let nodes = connect_nodes_with(&cuts);
     let group = open_group(&nodes, StreamId(1)).await;
     let successor = &group[1];
     group[0].transfer_leader(NODES[1]).unwrap();
@@ -242,10 +260,126 @@ async fn a_successor_that_regains_its_lease_no_longer_leads_by_transfer() {
     assert!(successor.leads_by_transfer());
 
     // The others still hear it, so its lease expires long before they would start an election.
-    drops_frames.store(true, Ordering::Relaxed);
+    cuts.cut_links_to(NODES[1]);
     until("its lease expires", || !successor.is_leading()).await;
-    drops_frames.store(false, Ordering::Relaxed);
+    cuts.heal();
     until("it leads again", || successor.is_leading()).await;
     assert_eq!(successor.status().term, term);
     assert!(!successor.leads_by_transfer());
+}
+
+/// Delivers a `TimeoutNow` of group 1 from the first node to the second, whatever links are cut.
+fn deliver_permit(nodes: &HashMap<NodeId, Arc<Links>>, body: &[u8]) {
+    const TIMEOUT_NOW: u8 = 7;
+    let mut frame = vec![TIMEOUT_NOW];
+    frame.put_u32_le(1);
+    frame.put_u64_le(0);
+    frame.put_slice(body);
+    nodes[&NODES[1]].receive(NODES[0], frame.into());
+}
+
+/// Proposes a batch, and waits until every member has applied it.
+async fn replicate(group: &[Arc<RaftGroup<Member>>], proposer: usize) {
+    let applied = |member: &RaftGroup<Member>| member.machine().applied.load(Ordering::Relaxed);
+    let before = applied(&group[proposer]);
+    propose(&group[proposer], 1).await;
+    until("every member applies the batch", || {
+        group.iter().all(|member| applied(member) > before)
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_late_permit_does_not_depose_the_leader_that_abandoned_its_transfer() {
+    // The permit arrives before the successor learns of the new term, or after.
+    for has_caught_up in [false, true] {
+        let cuts = Arc::<Cuts>::default();
+        let nodes = connect_nodes_with(&cuts);
+        let group = open_group(&nodes, StreamId(1)).await;
+        let (leader, term) = (&group[0], group[0].status().term);
+        cuts.cut_links_to(NODES[1]);
+        leader.transfer_leader(NODES[1]).unwrap();
+        until("the leader resumes", || leader.has_quorum_lease()).await;
+        let new_term = leader.status().term;
+        assert!(new_term > term, "it relies on a lease that it has waived");
+        assert!(leader.leads_by_transfer());
+
+        cuts.heal();
+        if has_caught_up {
+            replicate(&group, 0).await;
+        }
+        deliver_permit(&nodes, &postcard::to_stdvec(&(term, true)).unwrap());
+        replicate(&group, 0).await;
+        assert!(leader.has_quorum_lease());
+        assert!(group.iter().all(|member| member.status().term == new_term));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn batches_that_wait_for_an_abandoned_transfer_are_committed_in_the_new_term() {
+    let cuts = Arc::<Cuts>::default();
+    let group = open_group(&connect_nodes_with(&cuts), StreamId(1)).await;
+    cuts.cut_links_to(NODES[1]);
+    group[0].transfer_leader(NODES[1]).unwrap();
+    propose(&group[0], 1).await;
+    propose(&group[2], 1).await;
+    until("both batches are applied", || {
+        group[0].machine().applied.load(Ordering::Relaxed) == 2
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_that_is_cut_off_during_its_transfer_does_not_depose_the_next_one() {
+    let cuts = Arc::<Cuts>::default();
+    let group = open_group(&connect_nodes_with(&cuts), StreamId(1)).await;
+    let (start, term) = (Instant::now(), group[0].status().term);
+    cuts.isolate(NODES[0]);
+    group[0].transfer_leader(NODES[1]).unwrap();
+    until("the transfer has timed out and another node leads", || {
+        let is_replaced = group[1..].iter().any(|member| member.has_quorum_lease());
+        is_replaced && start.elapsed() > Duration::from_secs(10)
+    })
+    .await;
+    assert_eq!(group[0].status().term, term);
+    let next_term = group[1].status().term;
+    cuts.heal();
+    replicate(&group, 0).await;
+    assert!(group.iter().all(|member| member.status().term == next_term));
+}
+
+/// The first member stands for a leader of 0.2.0 that has resumed after sending the permit.
+#[tokio::test(start_paused = true)]
+async fn a_late_permit_of_the_previous_release_gives_no_two_members_a_lease() {
+    let cuts = Arc::<Cuts>::default();
+    let nodes = connect_nodes_with(&cuts);
+    let group = open_group(&nodes, StreamId(1)).await;
+    cuts.isolate(NODES[0]);
+    let term = group[0].status().term;
+    deliver_permit(&nodes, &postcard::to_stdvec(&term).unwrap());
+    until("another member has the lease", || {
+        group[1..].iter().any(|member| member.has_quorum_lease())
+    })
+    .await;
+    assert!(!group[0].has_quorum_lease());
+}
+
+#[tokio::test(start_paused = true)]
+async fn permits_of_the_previous_release_transfer_the_leadership_in_one_election() {
+    for names_term in [true, false] {
+        let nodes = connect_nodes();
+        let group = open_group(&nodes, StreamId(1)).await;
+        let term = group[0].status().term;
+        let body = if names_term {
+            postcard::to_stdvec(&term).unwrap()
+        } else {
+            Vec::new()
+        };
+        // It repeats the permit for as long as the successor is paused.
+        deliver_permit(&nodes, &body);
+        deliver_permit(&nodes, &body);
+        until("the successor leads", || group[1].has_quorum_lease()).await;
+        assert!(group[1].leads_by_transfer());
+        assert_eq!(group[1].status().term, term + 1);
+    }
 }

@@ -59,8 +59,7 @@ pub(crate) enum LinkFrameKind {
 
 impl LinkFrameKind {
     /// Returns whether frames of this kind may overtake others. Leadership depends on their prompt
-    /// arrival, and nothing on their order. A late `TimeoutNow` would waive a lease that its sender
-    /// relies on again.
+    /// arrival, and nothing on their order.
     pub(super) fn is_urgent(self) -> bool {
         matches!(
             self,

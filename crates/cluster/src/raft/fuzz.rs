@@ -337,7 +337,7 @@ fn success(from: u8) -> Vec<u8> {
 /// Node 2 transfers its leadership to the node, and votes for it in term 2.
 fn elected() -> Vec<u8> {
     [
-        step(2, LinkFrameKind::TimeoutNow, &1_u64),
+        step(2, LinkFrameKind::TimeoutNow, &(1_u64, true)),
         vote_reply(2, Vote::new(2, 1), true),
     ]
     .concat()

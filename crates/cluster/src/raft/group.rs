@@ -214,7 +214,7 @@ impl<M: SnapshotMachine> RaftGroup<M> {
     }
 
     /// Returns whether this node is the leader because the previous one chose it as its successor,
-    /// and has not stepped down since.
+    /// or because its own transfer failed, and has not stepped down since.
     pub fn leads_by_transfer(&self) -> bool {
         let term = self.shared.leading_term();
         term.is_some_and(|term| self.shared.transfer_permit.is_for(term))

@@ -303,6 +303,8 @@ impl RaftNetwork<TypeConfig> for MemberClient {
         request: VoteRequest<u64>,
         _option: RPCOption,
     ) -> Result<VoteResponse<u64>, CallError<openraft::error::Infallible>> {
+        let term = request.vote.leader_id().get_term();
+        self.transfer_permit.wait_until_may_ask(self.to, term).await;
         let answer: VoteResponse<u64> = self
             .call(
                 LinkFrameKind::Vote,
@@ -311,6 +313,9 @@ impl RaftNetwork<TypeConfig> for MemberClient {
             .await?;
         let vote = validation::replied_vote(answer.vote, request.vote)
             .map_err(|error| self.invalid(error))?;
+        if answer.vote_granted && vote == request.vote {
+            self.transfer_permit.record_vote(self.to, term);
+        }
         Ok(VoteResponse { vote, ..answer })
     }
 

@@ -37,7 +37,7 @@ pub(super) struct GroupState<M: SnapshotMachine> {
     pub(super) links: Arc<Links>,
     pub(super) log: RaftLog,
     /// Held from the validation of a leader's request until openraft has handled it, so that the
-    /// log does not change in between.
+    /// log does not change in between. `transfer` holds it from checking the vote to changing it.
     pub(super) changing_log: tokio::sync::Mutex<()>,
     pub(super) raft: OnceLock<Raft>,
     pub(super) proposals: OnceLock<mpsc::UnboundedSender<ProposerRequest>>,
@@ -53,7 +53,8 @@ pub(super) struct GroupState<M: SnapshotMachine> {
     pub(super) non_member: NonMemberView,
     pub(super) bootstrap: Bootstrap,
     pub(super) closed: AtomicBool,
-    /// Whether a leadership transfer is in progress. Nothing is proposed meanwhile.
+    /// Whether a leadership transfer is in progress. Nothing is proposed meanwhile. Once a permit is
+    /// sent, this stays set until the term is over.
     pub(super) transferring: AtomicBool,
     pub(super) transfer_permit: TransferPermit,
     pub(super) followers: FollowerAcks,

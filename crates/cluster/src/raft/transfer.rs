@@ -8,27 +8,54 @@
 //!    outcomes.
 //! 2. It waits until the successor has its whole log.
 //! 3. It sends the successor `TimeoutNow` with a permit, which is the current term.
-//! 4. The successor starts an election and attaches the permit to its vote requests for the next
-//!    term. A member votes at once if the permit names its current term and the candidate's log is
-//!    at least as new as its own.
+//! 4. If the successor still follows the sender in that term, it starts an election and attaches
+//!    the permit to its vote requests. A member votes at once if the permit names its current term
+//!    and the candidate's log is at least as new as its own.
+//! 5. If the successor has not taken over after a few leases, the leader *voids* the permit: it
+//!    steps down and uses the permit itself, to be elected in a new term.
 //!
-//! The permit only waives the lease, which the leader has already stopped relying on. Raft's rules
-//! on terms and logs still apply. If the successor has not taken over after a few leases, the
-//! leader resumes.
+//! # Why this is safe
+//!
+//! A permit only waives a lease. Raft's rules on terms and logs still apply, so the one danger is a
+//! leader that relies on a waived lease. No rule below depends on the time that anything takes.
+//!
+//! - A leader that has sent a permit reports no lease and proposes nothing for the rest of that
+//!   term. A restart ends the term too (`RaftLogState::resign`).
+//! - A permit is of no use against a later leader. That leader reports a lease only once a majority
+//!   has its first entry, and these members refuse a candidate that lacks it. A successor that has
+//!   the entry has left the permit's term, and ignores `TimeoutNow`. It checks this and starts its
+//!   election under `changing_log`, so it acknowledges no leader in between.
+//! - A successor that missed the new term campaigns in the term after the permit's. The leader
+//!   skips that term, so the late candidate is outvoted and deposes nobody.
+//! - The leader voids the permit only while a majority replies to it. If it raised its term while
+//!   it is cut off, it would depose the next leader when it returns.
+//!
+//! # Peers of release 0.2.0
+//!
+//! - As a voter, it checks a permit as in step 4, whatever the candidate's term is.
+//! - As the leader, it resumes in the permit's term and relies on its lease again. Its permits lack
+//!   the flag that marks them as *final*. The successor then asks nobody else for a vote until the
+//!   leader has granted its own, and so has stepped down. A late permit can cost an election, but
+//!   waives no lease that is in use.
+//! - As the successor, it ignores the flag, and the rules above hold with one exception: it also
+//!   obeys a `TimeoutNow` that it handles after the first entry of a later leader. That election
+//!   has no permit, so all other members keep their leases, but it deposes the leader. If a majority
+//!   has lost contact with that leader, the rest of its lease can overlap with the next one. Only
+//!   the successor can prevent this.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use openraft::raft::{AppendEntriesRequest, VoteRequest};
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, timeout_at};
 
 use super::encoding::{self, Encoded};
 use super::forwarding::ProposerRequest;
 use super::inbound::log_decode_error;
 use super::shared::GroupState;
-use super::types::{LogId, Raft};
+use super::types::{LogId, Raft, Vote};
 use crate::group::NodeId;
 use crate::links::{Frame, LinkFrameKind};
 use crate::machine::SnapshotMachine;
@@ -36,25 +63,60 @@ use crate::machine::SnapshotMachine;
 /// How many leases the leader waits for its successor to take over.
 const SUCCESSOR_LEASES_MAX: u32 = 3;
 const POLL_EVERY: Duration = Duration::from_millis(2);
+/// How often a leader that has to void its permit checks for a majority.
+const MAJORITY_POLL_EVERY: Duration = Duration::from_millis(50);
 
-/// The term whose leader has chosen this member as its successor; 0 if there is none.
+#[derive(Clone, Copy)]
+struct Permit {
+    /// The term whose leader gave the permit.
+    given_in: u64,
+    /// The term of the election that it is used for.
+    election: u64,
+    /// The leader that gave a permit that is not final, until it has voted in that election.
+    awaited: Option<NodeId>,
+}
+
+/// The permit of the last election that this member started with one.
 #[derive(Clone, Default)]
-pub(super) struct TransferPermit(Arc<AtomicU64>);
+pub(super) struct TransferPermit(Arc<watch::Sender<Option<Permit>>>);
 
 impl TransferPermit {
+    fn set(&self, permit: Permit) {
+        self.0.send_replace(Some(permit));
+    }
+
+    fn of_election(&self, term: u64) -> Option<Permit> {
+        let permit = *self.0.borrow();
+        permit.filter(|permit| permit.election == term)
+    }
+
     /// Returns whether the permit was given for the election of this term.
     pub(super) fn is_for(&self, term: u64) -> bool {
-        let given_in = self.0.load(Ordering::Acquire);
-        given_in > 0 && given_in.checked_add(1) == Some(term)
+        self.of_election(term).is_some()
     }
 
     /// Forgets the permit if it was given for the election of this term.
     pub(super) fn expire(&self, term: u64) {
-        let given_in = term.saturating_sub(1);
-        // A permit for a later election stays.
-        let _ = self
-            .0
-            .compare_exchange(given_in, 0, Ordering::AcqRel, Ordering::Acquire);
+        self.0
+            .send_if_modified(|permit| permit.take_if(|own| own.election == term).is_some());
+    }
+
+    /// Waits until `voter` may be asked for its vote in the election of this term.
+    pub(super) async fn wait_until_may_ask(&self, voter: NodeId, term: u64) {
+        let mut changes = self.0.subscribe();
+        let awaited = || self.of_election(term).and_then(|permit| permit.awaited);
+        while awaited().is_some_and(|leader| leader != voter) {
+            // This cannot fail, because `self` has the sender.
+            let _ = changes.changed().await;
+        }
+    }
+
+    /// Records that `voter` has granted its vote in the election of this term.
+    pub(super) fn record_vote(&self, voter: NodeId, term: u64) {
+        self.0.send_if_modified(|permit| {
+            let permit = permit.as_mut().filter(|own| own.election == term);
+            permit.is_some_and(|own| own.awaited.take_if(|leader| *leader == voter).is_some())
+        });
     }
 
     /// Encodes a vote request. The permit is appended if it was given for this election.
@@ -63,12 +125,21 @@ impl TransferPermit {
         request: &VoteRequest<u64>,
     ) -> Result<Vec<u8>, postcard::Error> {
         let body = encoding::encode(request)?;
-        let term = request.vote.leader_id().get_term();
-        match self.is_for(term) {
-            true => postcard::to_extend(&(term - 1), body),
-            false => Ok(body),
+        match self.of_election(request.vote.leader_id().get_term()) {
+            Some(permit) => postcard::to_extend(&permit.given_in, body),
+            None => Ok(body),
         }
     }
+}
+
+/// Decodes `TimeoutNow`: the permit's term, and whether the permit is final. Release 0.2.0 sends no
+/// flag, and no term either while it has not linked with every member.
+fn read_timeout_now(body: &[u8]) -> Result<(Option<u64>, bool), postcard::Error> {
+    if body.is_empty() {
+        return Ok((None, false));
+    }
+    let (term, rest) = postcard::take_from_bytes::<u64>(body)?;
+    Ok((Some(term), postcard::from_bytes(rest).unwrap_or(false)))
 }
 
 /// Decodes a vote request and the term of the candidate's permit, if it has one.
@@ -98,13 +169,21 @@ impl<M: SnapshotMachine> GroupState<M> {
     async fn transfer(&self, raft: &Raft, to: NodeId) {
         let lease = Duration::from_millis(self.lease_ms);
         self.announce_transfer();
-        let asked = self.transfer_with_permit(raft, to, lease).await;
-        // If the successor does not take over, this node resumes. It must not resume too soon: a
-        // successor that is only slow would overwrite the entries that are proposed here.
-        let end = Instant::now() + SUCCESSOR_LEASES_MAX * lease;
-        while asked && self.links.is_up(to) && self.leading_term().is_some() && Instant::now() < end
-        {
-            tokio::time::sleep(POLL_EVERY).await;
+        if let Some(term) = self.send_permit(raft, to, lease).await {
+            let end = Instant::now() + SUCCESSOR_LEASES_MAX * lease;
+            while self.links.is_up(to) && self.leads_in(term) && Instant::now() < end {
+                tokio::time::sleep(POLL_EVERY).await;
+            }
+            while self.leads_in(term) && !self.has_lease_now() {
+                tokio::time::sleep(MAJORITY_POLL_EVERY).await;
+            }
+            if self.leads_in(term) {
+                self.void_permit(raft, term).await;
+            }
+            // A stopped openraft still reports this node as the leader, so the flag must stay.
+            if self.closed.load(Ordering::Acquire) {
+                return;
+            }
         }
         {
             // Clear the flag and propose the deferred batches under one lock, so that they keep
@@ -118,6 +197,47 @@ impl<M: SnapshotMachine> GroupState<M> {
         self.release_held();
     }
 
+    /// Returns whether the group runs and this node is its leader in this term.
+    fn leads_in(&self, term: u64) -> bool {
+        self.leading_term() == Some(term) && !self.closed.load(Ordering::Acquire)
+    }
+
+    /// Ends the term in which this node gave a permit, and campaigns with that permit. Returns only
+    /// when this node no longer leads in that term.
+    async fn void_permit(&self, raft: &Raft, term: u64) {
+        let may_campaign = self.may_vote_for(self.log.last_log_id()).await;
+        let _changing = self.changing_log.lock().await;
+        // The successor's vote request may have arrived by now.
+        let is_unused = self.log.vote() == Some(Vote::new_committed(term, self.links.node().0));
+        if is_unused {
+            tracing::warn!(stream = %self.stream, "leadership transfer failed: the successor did not take over; starting a new term");
+            // openraft starts no election on a leader. A vote for nobody makes it step down, and
+            // outvotes every candidate of the successor's term.
+            self.adopt_vote(raft, Vote::new(term + 1, u64::MAX)).await;
+        }
+        while self.leads_in(term) {
+            tokio::time::sleep(POLL_EVERY).await;
+        }
+        // The state machine must step down however soon the election ends.
+        self.update_machine_role(&mut self.machine_role.lock());
+        if is_unused && may_campaign {
+            let permit = Permit {
+                given_in: term,
+                election: term + 2,
+                awaited: None,
+            };
+            self.campaign(raft, permit).await;
+        }
+    }
+
+    /// Starts an election with a permit. The caller holds `changing_log`.
+    async fn campaign(&self, raft: &Raft, permit: Permit) {
+        self.transfer_permit.set(permit);
+        if let Err(error) = raft.trigger().elect().await {
+            tracing::warn!(stream = %self.stream, %error, "failed to start a leader election");
+        }
+    }
+
     /// Notifies all nodes, because non-members forward batches too.
     fn announce_transfer(&self) {
         for node in self.links.other_nodes() {
@@ -126,16 +246,15 @@ impl<M: SnapshotMachine> GroupState<M> {
         }
     }
 
-    /// Sends a permit to a member once it has the whole log. Returns whether it was sent.
-    async fn transfer_with_permit(&self, raft: &Raft, to: NodeId, timeout: Duration) -> bool {
+    /// Sends a final permit to a member once it has the whole log. Returns the permit's term if it
+    /// may have been sent.
+    async fn send_permit(&self, raft: &Raft, to: NodeId, timeout: Duration) -> Option<u64> {
         let has_all = self.await_replicated(raft, to, timeout).await;
-        let Some(term) = self.leading_term().filter(|_| has_all) else {
-            return false;
-        };
-        let leave = postcard::to_stdvec(&term).unwrap_or_default();
+        let term = self.leading_term().filter(|_| has_all)?;
+        let body = postcard::to_stdvec(&(term, true)).ok()?;
         self.links
-            .send(to, LinkFrameKind::TimeoutNow, self.stream, 0, &leave);
-        true
+            .send(to, LinkFrameKind::TimeoutNow, self.stream, 0, &body);
+        Some(term)
     }
 
     /// Waits until a member has the whole log, without which it would not be elected. Returns false
@@ -166,23 +285,32 @@ impl<M: SnapshotMachine> GroupState<M> {
         false
     }
 
-    /// Starts an election at the leader's request. The body is the permit. Release 0.2.0 sends
-    /// none, and lets its lease expire first, while it has not linked with every member.
+    /// Starts an election at the leader's request, unless the permit's term is over.
     pub(super) fn on_timeout_now(self: Arc<Self>, from: NodeId, frame: &Frame) {
         let Some(raft) = self.raft() else { return };
-        if !frame.body.is_empty() {
-            match postcard::from_bytes(&frame.body) {
-                Ok(term) => self.transfer_permit.0.store(term, Ordering::Release),
-                Err(error) => return log_decode_error(from, &error),
-            }
-        }
+        let (term, is_final) = match read_timeout_now(&frame.body) {
+            Ok(read) => read,
+            Err(error) => return log_decode_error(from, &error),
+        };
         self.links.runtime().clone().spawn(async move {
             if !self.may_vote_for(self.log.last_log_id()).await {
                 return;
             }
-            if let Err(error) = raft.trigger().elect().await {
-                tracing::warn!(stream = %self.stream, %error, "failed to start a leader election");
+            let _changing = self.changing_log.lock().await;
+            // Unlike the log's vote, this includes an election that was triggered a moment ago.
+            let Ok(vote) = raft.with_raft_state(|state| *state.vote_ref()).await else {
+                return;
+            };
+            let given_in = term.unwrap_or(vote.leader_id.term);
+            if vote != Vote::new_committed(given_in, from.0) {
+                return;
             }
+            let permit = Permit {
+                given_in,
+                election: given_in + 1,
+                awaited: (!is_final).then_some(from),
+            };
+            self.campaign(&raft, permit).await;
         });
     }
 
@@ -196,19 +324,23 @@ impl<M: SnapshotMachine> GroupState<M> {
     /// Accepts a candidate's vote although the leader's lease has not expired, which openraft would
     /// refuse. The permit must name this member's current term, and the candidate's log must be at
     /// least as new as its own.
+    pub(super) async fn accept_permit(&self, raft: &Raft, request: &VoteRequest<u64>, term: u64) {
+        let _changing = self.changing_log.lock().await;
+        let vote = self.log.vote();
+        let follows = vote.is_some_and(|vote| vote.leader_id().get_term() == term);
+        if follows && request.last_log_id >= self.log.last_log_id() {
+            self.adopt_vote(raft, request.vote).await;
+        }
+    }
+
+    /// Makes openraft adopt a vote that is higher than its own, regardless of the lease.
     ///
     /// openraft adopts the vote of an `AppendEntries` request before it checks the previous log id.
-    /// So this submits an empty request with the candidate's vote and a previous log id that never
-    /// matches.
-    pub(super) async fn accept_permit(&self, raft: &Raft, request: &VoteRequest<u64>, leave: u64) {
-        let vote = self.log.vote();
-        let follows = vote.is_some_and(|vote| vote.leader_id().get_term() == leave);
-        if !follows || request.last_log_id < self.log.last_log_id() {
-            return;
-        }
-        let beyond = LogId::new(*request.vote.leader_id(), u64::MAX - 1);
+    /// So this submits an empty request with the vote and a previous log id that never matches.
+    async fn adopt_vote(&self, raft: &Raft, vote: Vote) {
+        let beyond = LogId::new(*vote.leader_id(), u64::MAX - 1);
         let entries_of_nobody = AppendEntriesRequest {
-            vote: request.vote,
+            vote,
             prev_log_id: Some(beyond),
             entries: Vec::new(),
             leader_commit: None,
@@ -221,20 +353,56 @@ impl<M: SnapshotMachine> GroupState<M> {
 
 #[cfg(test)]
 mod tests {
-    use openraft::Vote;
+    use futures::FutureExt;
 
     use super::*;
 
+    fn permit(awaited: Option<NodeId>) -> TransferPermit {
+        let permit = TransferPermit::default();
+        permit.set(Permit {
+            given_in: 4,
+            election: 5,
+            awaited,
+        });
+        permit
+    }
+
     #[test]
-    fn leave_is_shown_in_the_election_that_it_was_given_for() {
-        let leave = TransferPermit::default();
-        leave.0.store(4, Ordering::Release);
+    fn a_permit_is_shown_in_the_election_that_it_was_given_for() {
+        let permit = permit(None);
         let shown = |term| {
             let request = VoteRequest::new(Vote::new(term, 2), None);
-            let body = leave.write_vote(&request).expect("it can be written");
+            let body = permit.write_vote(&request).expect("it can be written");
             read_vote(&body).expect("it can be read")
         };
         assert_eq!(shown(5), (VoteRequest::new(Vote::new(5, 2), None), Some(4)));
         assert_eq!(shown(6).1, None);
+    }
+
+    #[test]
+    fn a_permit_that_is_not_final_needs_the_vote_of_its_leader_first() {
+        let (leader, other) = (NodeId(1), NodeId(3));
+        let permit = permit(Some(leader));
+        let may_ask = |voter, term| {
+            let waiting = permit.wait_until_may_ask(voter, term);
+            waiting.now_or_never().is_some()
+        };
+        assert!(may_ask(leader, 5) && may_ask(other, 6));
+        permit.record_vote(other, 5);
+        permit.record_vote(leader, 4);
+        assert!(!may_ask(other, 5));
+        permit.record_vote(leader, 5);
+        assert!(may_ask(other, 5));
+    }
+
+    #[test]
+    fn timeout_now_is_compatible_with_the_previous_release() {
+        let body = postcard::to_stdvec(&(4_u64, true)).expect("it can be written");
+        let read = |body: &[u8]| read_timeout_now(body).expect("it can be read");
+        assert_eq!(read(&body), (Some(4), true));
+        assert_eq!(read(&[4]), (Some(4), false));
+        assert_eq!(read(&[]), (None, false));
+        // This is how 0.2.0 reads it.
+        assert_eq!(postcard::from_bytes::<u64>(&body).ok(), Some(4));
     }
 }

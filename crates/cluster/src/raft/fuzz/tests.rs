@@ -54,7 +54,7 @@ fn a_leader_starts_no_change_during_the_joint_consensus_of_another() {
 #[test]
 fn a_candidate_gives_up_when_a_reply_names_it_in_a_later_term() {
     let input = [
-        step(2, LinkFrameKind::TimeoutNow, &1_u64),
+        step(2, LinkFrameKind::TimeoutNow, &(1_u64, true)),
         vote_reply(3, Vote::new(7, 1), false),
         vote_reply(2, Vote::new(2, 1), true),
         ask_for_voters(&[1, 2]),
