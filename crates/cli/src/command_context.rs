@@ -81,9 +81,14 @@ impl CommandContext {
 
     /// Returns a client for the health probes, which need no login.
     pub(crate) fn health_client(&self) -> Result<Client> {
-        let url = environment("SLUICECTL_HEALTH_URL");
+        let url = health_url(
+            self.url_option(),
+            environment("SLUICECTL_URL"),
+            self.saved_url(),
+            environment("SLUICECTL_HEALTH_URL"),
+        );
         self.new_client(ClientOptions {
-            url: url.unwrap_or_else(|| HEALTH_URL_DEFAULT.into()),
+            url,
             credentials: None,
             ..self.client_options()?
         })
@@ -181,8 +186,12 @@ impl CommandContext {
         Some(format!("http://{host}:{port}"))
     }
 
+    fn saved_url(&self) -> Option<String> {
+        Some(self.context.url.clone()).filter(|url| !url.is_empty())
+    }
+
     fn url(&self) -> String {
-        let of_context = Some(self.context.url.clone()).filter(|url| !url.is_empty());
+        let of_context = self.saved_url();
         first([self.url_option(), environment("SLUICECTL_URL"), of_context])
             .unwrap_or_else(|| URL_DEFAULT.into())
     }
@@ -290,6 +299,19 @@ impl CommandContext {
     }
 }
 
+/// Returns the address for health probes: the URL that selects the node, so that no other node
+/// answers. `SLUICECTL_HEALTH_URL` belongs to the node of `SLUICECTL_URL` or of the default URL, and
+/// so does not apply to the node of an option or a saved context.
+fn health_url(
+    option: Option<String>,
+    variable: Option<String>,
+    saved: Option<String>,
+    health_variable: Option<String>,
+) -> String {
+    let saved = saved.filter(|_| variable.is_none());
+    first([option, saved, health_variable, variable]).unwrap_or_else(|| HEALTH_URL_DEFAULT.into())
+}
+
 /// Reads a variable for the container's default user, or the file that its `_FILE` variant names.
 /// Commands that run inside the container log in as that user.
 fn default_user_variable(key: &str) -> Option<String> {
@@ -332,5 +354,20 @@ pub(crate) fn host_in_url(host: &str) -> String {
     match host.parse::<std::net::Ipv6Addr>() {
         Ok(_) => format!("[{host}]"),
         Err(_) => host.to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn probes_use_the_default_address_only_if_nothing_names_a_node() {
+        let url = |text: &str| Some(text.to_owned());
+        assert_eq!(health_url(None, None, None, None), HEALTH_URL_DEFAULT);
+        assert_eq!(health_url(None, None, None, url("h")), "h");
+        assert_eq!(health_url(url("o"), None, None, None), "o");
+        assert_eq!(health_url(None, url("v"), url("s"), None), "v");
+        assert_eq!(health_url(None, None, url("s"), None), "s");
     }
 }

@@ -2,6 +2,7 @@
 
 mod contexts;
 mod escaping;
+mod health;
 mod import_report;
 mod local_access;
 mod native;

@@ -12,8 +12,8 @@ use crate::failure::{EX_UNAVAILABLE, Failure, Result};
 pub(crate) struct HealthCheck {
     /// Check to run: alarms, local-alarms, virtual-hosts, port-listener/5672,
     /// protocol-listener/amqp, node-is-quorum-critical, is-in-service, ready-to-serve-clients, …
-    /// The checks live and ready need no login and use the metrics port [env:
-    /// SLUICECTL_HEALTH_URL].
+    /// The checks live and ready need no login. They ask the node of the URL, or without one the
+    /// local metrics port [env: SLUICECTL_HEALTH_URL].
     #[arg(default_value = "alarms")]
     check: String,
 }
@@ -21,31 +21,53 @@ pub(crate) struct HealthCheck {
 impl HealthCheck {
     pub(crate) fn run(&self, context: &CommandContext) -> Result<()> {
         let check = self.check.replace('_', "-");
-        let answer = match check.as_str() {
-            "live" | "ready" => probe(&context.health_client()?, &check),
-            _ => context
-                .client()?
-                .get(&format!("/api/health/checks/{check}")),
-        };
-        match answer {
-            Ok(ok) => context.print_result(&ok, || format!("{check}: ok\n")),
-            Err(ClientError::Refused {
-                status: 503,
-                reason,
-                ..
-            }) => Err(Failure::new(EX_UNAVAILABLE, format!("{check}: failed"))
-                .why(reason)
-                .next_step("sluicectl doctor")),
-            Err(ClientError::Refused { status: 404, .. }) => {
-                Err(Failure::usage(format!("unknown health check '{check}'"))
-                    .next_step("sluicectl health --help"))
+        let ok = match check.as_str() {
+            "live" | "ready" => {
+                probe(&context.health_client()?, &check)?;
+                json!({"status": "ok"})
             }
-            Err(error) => Err(error.into()),
-        }
+            _ => api_check(context.client()?, &check)?,
+        };
+        context.print_result(&ok, || format!("{check}: ok\n"))
     }
 }
 
-fn probe(client: &Client, check: &str) -> std::result::Result<Value, ClientError> {
-    client.probe(&format!("/healthz/{check}"))?;
-    Ok(json!({"status": "ok"}))
+fn api_check(client: &Client, check: &str) -> Result<Value> {
+    let answer = client.get(&format!("/api/health/checks/{check}"));
+    answer.map_err(|error| match error {
+        ClientError::Refused { status: 404, .. } => {
+            Failure::usage(format!("unknown health check '{check}'"))
+                .next_step("sluicectl health --help")
+        }
+        error => failure_of(check, error),
+    })
+}
+
+/// Runs the probe `live` or `ready`. An address that serves no probes is a usage error.
+pub(crate) fn probe(client: &Client, check: &str) -> Result<()> {
+    let answer = client.probe(&format!("/healthz/{check}"));
+    answer.map_err(|error| match error {
+        ClientError::Refused { status: 404, .. } => {
+            let url = client.url();
+            Failure::usage(format!("cannot check whether the node at {url} is {check}"))
+                .why(format!("that address does not serve /healthz/{check}"))
+                .next_step(format!(
+                    "ask the node's metrics port: sluicectl --url http://HOST:15692 health {check}"
+                ))
+        }
+        error => failure_of(check, error),
+    })
+}
+
+fn failure_of(check: &str, error: ClientError) -> Failure {
+    match error {
+        ClientError::Refused {
+            status: 503,
+            reason,
+            ..
+        } => Failure::new(EX_UNAVAILABLE, format!("{check}: failed"))
+            .why(reason)
+            .next_step("sluicectl doctor"),
+        error => error.into(),
+    }
 }

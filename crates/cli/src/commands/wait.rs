@@ -7,7 +7,7 @@ use management_api::{ClientError, api_path};
 use serde_json::Value;
 
 use crate::command_context::CommandContext;
-use crate::failure::{EX_TEMPFAIL, Failure, Result};
+use crate::failure::{EX_TEMPFAIL, EX_USAGE, Failure, Result};
 use crate::output::{cell, count_of};
 use crate::queue_counts;
 
@@ -126,7 +126,10 @@ pub(crate) fn is_ready(context: &CommandContext) -> Result<bool> {
         ) => Ok(false),
         // The login was refused, so use the readiness probe, which needs none.
         Err(ClientError::Refused { status: 401, .. }) => {
-            Ok(context.health_client()?.probe("/healthz/ready").is_ok())
+            match super::health::probe(&context.health_client()?, "ready") {
+                Err(failure) if failure.code == EX_USAGE => Err(failure),
+                outcome => Ok(outcome.is_ok()),
+            }
         }
         Err(error) => Err(error.into()),
     }

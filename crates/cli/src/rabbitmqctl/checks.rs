@@ -7,6 +7,7 @@ use management_api::ClientError;
 use serde_json::{Value, json};
 
 use crate::command_context::CommandContext;
+use crate::commands::health::probe;
 use crate::commands::list::node_name;
 use crate::failure::{EX_UNAVAILABLE, Failure, Result};
 use crate::terminal::{print, print_line};
@@ -92,7 +93,7 @@ fn probe_node(context: &CommandContext, health_check: &str) -> Result<Responding
         }),
         Err(ClientError::Refused { status: 401, .. }) => {
             let health = context.health_client()?;
-            health.probe(&format!("/healthz/{health_check}"))?;
+            probe(&health, health_check)?;
             Ok(RespondingNode {
                 node: health.url().to_owned(),
                 is_logged_in: false,
