@@ -505,9 +505,10 @@ quorum:
   # that cannot be changed.
   relaxed_redeclaration: false
   # Number of replica groups that a cluster spreads its quorum queues over, 1 to 256. A standalone
-  # node uses only the first. A queue stays in its group, so the number can be raised for a data
-  # directory but not lowered. With five or more, a cluster reserves the last two for queues with
-  # a different x-quorum-initial-group-size.
+  # node uses only the first. A queue stays in its group, so the number can be raised but not
+  # lowered. A cluster uses the new groups once every node has been restarted with them, and a node
+  # with fewer than its cluster uses does not start. With five or more, a cluster reserves the last
+  # two for queues with a different x-quorum-initial-group-size.
   groups: 8
 
 # Nodes that share quorum queues, users, policies and topology. Without `nodes` the broker is

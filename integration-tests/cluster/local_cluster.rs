@@ -180,6 +180,17 @@ impl Trio {
         self.nodes[number as usize - 1].restart_once_with(options);
     }
 
+    /// Starts nodes that have ended side by side, this once with further options.
+    pub(crate) fn restart_all_with(&mut self, numbers: &[u64], options: &[&str]) {
+        thread::scope(|scope| {
+            for (number, node) in (1..).zip(&mut self.nodes) {
+                if numbers.contains(&number) {
+                    scope.spawn(move || node.restart_once_with(options));
+                }
+            }
+        });
+    }
+
     /// Starts all nodes, which have ended, where nobody has reached them before.
     pub(crate) fn restart_elsewhere(&mut self) {
         self.addresses = free_addresses(self.nodes.len() as u64);

@@ -17,6 +17,7 @@ mod fairness;
 mod faults;
 mod federation;
 mod flow_control;
+mod group_count;
 mod history;
 mod host;
 mod identity;

@@ -24,6 +24,7 @@ mod exchange;
 mod exchange_bindings;
 mod features;
 mod file_policies;
+mod groups;
 mod initial;
 mod limits;
 mod nodes;
@@ -57,6 +58,7 @@ pub use exchange::CONTROL_EXCHANGE_NAMES;
 pub use exchange_bindings::Exchange;
 pub use features::Feature;
 pub use file_policies::{ObjectPlan, PolicyDifference, PolicyPlan, ValuePlan};
+pub use groups::{GROUPS_MAX, GroupChange, ReplicaGroups};
 pub use initial::initial_changes;
 pub use limits::TenantCounts;
 pub use nodes::ClusterMembership;
@@ -117,6 +119,7 @@ pub struct Metadata {
     permissions: BTreeMap<UserName, BTreeMap<VhostName, UserPermissions>>,
     global_parameters: BTreeMap<Box<str>, PolicyValue>,
     membership: ClusterMembership,
+    replica_groups: ReplicaGroups,
     /// The queues of all vhosts, by id.
     queues: FxHashMap<QueueId, Arc<QueueRecord>>,
     /// The exclusive queues of each connection.

@@ -110,6 +110,11 @@ impl Broker {
             replication.upgrade_rules().await;
             replication.enable_features().await;
             replication.wait_for_group_init().await;
+            tokio::select! {
+                biased;
+                why = broker.failed() => return Err(OpenError::Failed(why)),
+                agreed = replication.agree_on_group_count() => agreed?,
+            }
             replication.mark_started();
         }
         broker.preloader.start(node).map_err(OpenError::Thread)?;

@@ -101,7 +101,7 @@ pub(crate) struct Engine {
     /// Declared first, so that the storage has stopped before the other fields are dropped.
     context: Arc<QueueContext>,
     pub(crate) metadata: MetadataStore,
-    /// The number of groups for quorum queues.
+    /// The number of groups for quorum queues that this node runs. Its cluster may use fewer.
     pub(crate) group_count: u32,
     pub(crate) connection_rates: ConnectionRates,
     pub(crate) publish_rates: PublishRates,

@@ -60,7 +60,7 @@ mod stream;
 pub use admin as observe;
 pub use admin::backup::{Backup, BackupError};
 pub use admin::convert::{ConvertError, convert_to_cluster};
-pub use base::error::OpenError;
+pub use base::error::{GROUPS_DIFFER, OpenError};
 pub use broker::Broker;
 pub use client::connection_state::{SessionOptions, TlsDetails};
 pub use client::flow::FlowOptions;

@@ -23,8 +23,8 @@ pub struct BrokerOptions {
     pub disk: Arc<dyn Disk>,
     /// The sizes of the journal and the segments.
     pub storage: storage::Options,
-    /// The number of replica groups that a cluster's quorum queues are spread over. It must be at
-    /// least 1, and may be increased between starts.
+    /// The number of replica groups that this node runs, 1 to 256. It may be increased between
+    /// starts. A cluster spreads its quorum queues over the groups that all its nodes run.
     pub groups: u32,
     /// The number of threads that apply committed entries; at least 1.
     pub commit_threads: usize,

@@ -57,7 +57,7 @@ use self::failover::{cleanup, resync, settle_replay};
 use self::gossip::tenant_usage::RemoteUsage;
 use self::gossip::{alarms, disk_holds, queue_balance, queue_depth, queue_stats};
 use self::lease::{barrier, grant, renew};
-use self::membership::{address_book, group_size, nodes, rebalance};
+use self::membership::{address_book, group_count, group_size, nodes, rebalance};
 use self::metadata_group::ReplicatedMetadata;
 use self::proxy::remote_channel::RemoteChannels;
 use self::proxy::settle::UnsentSettlements;
@@ -88,6 +88,7 @@ pub(crate) struct Replication {
 
     metadata_group: OnceLock<Arc<RaftGroup<ReplicatedMetadata>>>,
     queue_groups: OnceLock<Vec<Arc<RaftGroup<ReplicatedGroup>>>>,
+    group_counts: group_count::GroupCounts,
     pub(crate) remote_usage: RemoteUsage,
     pub(crate) attachments: registry::Attachments,
     pending_calls: rpc::PendingCalls,
@@ -167,6 +168,7 @@ impl Replication {
 
             metadata_group: OnceLock::new(),
             queue_groups: OnceLock::new(),
+            group_counts: group_count::GroupCounts::default(),
             remote_usage: RemoteUsage::default(),
             attachments: registry::Attachments::default(),
             pending_calls: rpc::PendingCalls::default(),
@@ -236,8 +238,14 @@ impl Replication {
         self.queue_groups.get()?.get(group.checked_sub(1)? as usize)
     }
 
+    /// Returns the queue groups that this node runs, including those that are not in use yet.
     pub(crate) fn queue_groups(&self) -> impl Iterator<Item = &Arc<RaftGroup<ReplicatedGroup>>> {
         self.queue_groups.get().into_iter().flatten()
+    }
+
+    /// Returns the queue groups that the cluster has in use.
+    pub(crate) fn used_groups(&self) -> impl Iterator<Item = &Arc<RaftGroup<ReplicatedGroup>>> {
+        self.queue_groups().take(self.used_group_count() as usize)
     }
 
     /// Shuts down this node's replica groups.

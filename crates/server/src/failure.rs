@@ -178,6 +178,9 @@ pub(crate) enum Failure {
          `--forget-others ACCEPT-LOSS`, and let the others join with empty data directories"
     )]
     Diverged(String),
+    /// The node runs fewer replica groups than its cluster.
+    #[error("{0}, then start this node again")]
+    GroupsDiffer(String),
     /// The final writes during shutdown failed.
     #[error("failed to close the storage cleanly: {0}")]
     Close(OpenError),
@@ -195,9 +198,12 @@ pub(crate) enum Failure {
 impl Failure {
     /// Classifies the reason that a failed broker reports.
     pub(crate) fn of_broker(why: String) -> Self {
-        match why.starts_with(broker::DIVERGED) {
-            true => Self::Diverged(why),
-            false => Self::Storage(why),
+        if why.starts_with(broker::DIVERGED) {
+            Self::Diverged(why)
+        } else if why.starts_with(broker::GROUPS_DIFFER) {
+            Self::GroupsDiffer(why)
+        } else {
+            Self::Storage(why)
         }
     }
 
@@ -213,6 +219,7 @@ impl Failure {
             | Self::Tls(_)
             | Self::AuthBackend { .. }
             | Self::FirstUser(_)
+            | Self::GroupsDiffer(_)
             | Self::LogLevel(_) => EXIT_CONFIG,
             Self::Open { why, .. } => match why {
                 OpenError::CreateDataDir { .. } | OpenError::Storage(_) => EXIT_UNAVAILABLE,

@@ -3,6 +3,7 @@
 mod auth_backends;
 mod oauth2;
 
+use broker_core::metadata::GROUPS_MAX;
 use broker_core::pattern::Pattern;
 use serde_yaml::Value;
 
@@ -40,7 +41,6 @@ const SEGMENT_BYTES_MIN: u64 = 64 << 10;
 const SEGMENT_BYTES_MAX: u64 = 1 << 30;
 /// More sockets than one process can hold on any system.
 pub(crate) const CONNECTIONS_MAX: u32 = 1_000_000;
-const GROUPS_MAX: u32 = 256;
 
 impl Violation {
     /// Converts the violation to an error located in the last layer that sets the key.

@@ -175,6 +175,7 @@ impl Metadata {
             | C::AssignClusterId { .. }
             | C::AssignHome { .. }
             | C::SetMember { .. }
+            | C::ChangeGroups { .. }
             | C::SetDefaults { .. }
             | C::EnableFeature { .. }
             | C::UpgradeRules => Ok(()),
@@ -234,6 +235,7 @@ impl Metadata {
             | C::AssignHome { .. }
             | C::ForgetNode { .. }
             | C::SetMember { .. }
+            | C::ChangeGroups { .. }
             | C::SetDefaults { .. }
             | C::EnableFeature { .. }
             | C::UpgradeRules => self.apply_cluster_change(change, events),
@@ -491,6 +493,10 @@ impl Metadata {
                 is_wanted,
             } => {
                 self.membership.set_member(*group, *node, *is_wanted);
+                Ok(())
+            }
+            C::ChangeGroups { step } => {
+                self.change_groups(step);
                 Ok(())
             }
             C::SetDefaults { defaults } => {

@@ -8,7 +8,7 @@ use amqp::Table;
 use serde::{Deserialize, Serialize};
 
 use super::record::{Destination, ParameterAuthor, VhostRecord};
-use super::{ClusterDefaults, Feature};
+use super::{ClusterDefaults, Feature, GroupChange};
 use crate::ids::{ConnectionId, NodeId, QueueId};
 use crate::names::{ExchangeName, QueueName, UserName, VhostName};
 use crate::policy::{PolicyForm, PolicyScope};
@@ -241,6 +241,9 @@ pub enum MetadataChange {
         node: NodeId,
         is_wanted: bool,
     },
+    /// Records or raises the number of replica groups. Must not be proposed before
+    /// `Feature::MessageAccounting` is enabled.
+    ChangeGroups { step: GroupChange },
 
     /// Replaces the cluster-wide defaults and limits.
     SetDefaults { defaults: ClusterDefaults },
@@ -280,7 +283,7 @@ pub struct QueueDeclaration {
     #[serde(default)]
     pub node: NodeId,
     /// The number of replica groups that quorum queues are spread over, at least 1. The requesting
-    /// node supplies it.
+    /// node takes it from its metadata.
     #[serde(default = "one_group")]
     pub groups: u32,
     /// The replica group to use, counted from 0, if the requesting node has chosen one.

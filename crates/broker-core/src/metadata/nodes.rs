@@ -85,6 +85,11 @@ impl ClusterMembership {
     pub fn is_forgotten(&self, node: NodeId) -> bool {
         self.forgotten.contains(&node)
     }
+
+    /// Returns whether any node was removed from the cluster.
+    pub fn has_forgotten_nodes(&self) -> bool {
+        !self.forgotten.is_empty()
+    }
 }
 
 impl Metadata {

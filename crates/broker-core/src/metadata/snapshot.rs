@@ -16,7 +16,8 @@ use super::record::{
 use super::rule_upgrade::UpgradedRules;
 use super::vhost::Vhost;
 use super::{
-    ClusterDefaults, ClusterMembership, DefaultQueueSettings, Metadata, QueueId, UserEntry,
+    ClusterDefaults, ClusterMembership, DefaultQueueSettings, Metadata, QueueId, ReplicaGroups,
+    UserEntry,
 };
 use crate::names::{ExchangeName, UserName, VhostName};
 use crate::policy::{Definition, Policy, PolicyForm, PolicyOrigin, PolicyScope};
@@ -34,6 +35,8 @@ pub struct MetadataSnapshot {
     topic_permissions: Vec<StoredTopicPermission>,
     global_parameters: Vec<(Box<str>, PolicyValue)>,
     roster: ClusterMembership,
+    #[serde(skip_serializing_if = "ReplicaGroups::is_unrecorded")]
+    replica_groups: ReplicaGroups,
     next_queue: u64,
     next_binding: u64,
     version: u64,
@@ -139,6 +142,7 @@ impl Metadata {
                 .map(|(name, value)| (name.clone(), value.clone()))
                 .collect(),
             roster: self.membership.clone(),
+            replica_groups: self.replica_groups.clone(),
             next_queue: self.next_queue_id,
             next_binding: self.next_binding_sequence,
             version: self.version,
@@ -157,6 +161,7 @@ impl Metadata {
             default_settings: DefaultQueueSettings::of(&snapshot.defaults, &snapshot.features),
             features: snapshot.features,
             membership: snapshot.roster,
+            replica_groups: snapshot.replica_groups,
             next_queue_id: snapshot.next_queue,
             next_binding_sequence: snapshot.next_binding,
             version: snapshot.version,

@@ -138,7 +138,7 @@ fn has_leaders_without(node: &Node, missing: &[NodeId]) -> bool {
     let Some(replication) = &node.replication else {
         return true;
     };
-    let queue_groups = replication.queue_groups().map(|group| group.status());
+    let queue_groups = replication.used_groups().map(|group| group.status());
     let mut groups = queue_groups.chain(replication.metadata_group().map(|group| group.status()));
     groups.all(|group| {
         let present = group.members.iter().filter(|node| !missing.contains(node));

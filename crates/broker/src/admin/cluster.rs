@@ -137,7 +137,7 @@ impl Broker {
             .node()
             .replication
             .iter()
-            .flat_map(|own| own.queue_groups());
+            .flat_map(|own| own.used_groups());
         (1..)
             .zip(groups)
             .map(|(number, group)| self.group_view(number, cluster::ReplicaGroup::status(&**group)))

@@ -25,6 +25,16 @@ pub enum NotReady {
         "the node cannot reach a majority of its cluster; `sluicectl cluster nodes` shows which nodes are down"
     )]
     NoMajority,
+    /// Another node runs fewer replica groups, and the cluster has not recorded their number yet.
+    #[error(
+        "`quorum.groups` is only {groups} on node {node}, so the cluster cannot finish its first start or its upgrade; set it to the highest value on all nodes"
+    )]
+    GroupsDiffer {
+        /// The other node's number.
+        node: u64,
+        /// Its `quorum.groups`.
+        groups: u32,
+    },
     /// The node lost its log and does not vote yet.
     #[error("the node is catching up with replica group {group} and does not vote yet")]
     CatchingUp {
@@ -52,8 +62,14 @@ impl Broker {
         if self.is_cut_off() || metadata.is_some_and(|group| !group.has_majority()) {
             return Err(NotReady::NoMajority);
         }
+        for (node, groups) in replication.group_count_conflicts() {
+            if groups < replication.group_count {
+                let node = node.0;
+                return Err(NotReady::GroupsDiffer { node, groups });
+            }
+        }
         let metadata = replication.metadata_group().map(|group| group.status());
-        let queues = replication.queue_groups().map(|group| group.status());
+        let queues = replication.used_groups().map(|group| group.status());
         for (group, status) in (0..).zip(metadata.into_iter().chain(queues)) {
             let is_member = status.members.contains(&replication.me());
             // Every node joins the metadata group. A node with an empty log learns from the leader

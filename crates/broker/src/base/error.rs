@@ -4,6 +4,17 @@ use std::path::PathBuf;
 
 use storage::StorageError;
 
+/// The beginning of the reason why a node stops when it runs fewer groups than its cluster.
+pub const GROUPS_DIFFER: &str = "`quorum.groups` differs within the cluster";
+
+/// Returns the reason why a node stops that runs fewer groups than its cluster uses.
+pub(crate) fn too_few_groups(configured: u32, needed: u32) -> String {
+    format!(
+        "{GROUPS_DIFFER}: it is {configured} on this node, but the cluster uses at least {needed} \
+         replica groups; set it to the highest value that any node has"
+    )
+}
+
 /// An error during start-up. The node serves no clients.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
@@ -45,15 +56,15 @@ pub enum OpenError {
         /// One sentence for each of the first files, with the queues that it affects.
         files: Vec<String>,
     },
-    /// `quorum.groups` was decreased, so some stored queues belong to groups that would not exist.
+    /// `quorum.groups` was decreased, so stored queues or logs belong to groups that would not exist.
     #[error(
-        "`quorum.groups` is {configured}, but stored queues are spread over at least {needed} \
+        "`quorum.groups` is {configured}, but the stored data is spread over at least {needed} \
          groups; it can be increased but not decreased: set it to {needed} or more"
     )]
     FewerGroups {
         /// The configured number of groups.
         configured: u32,
-        /// The number of groups that the stored queues need.
+        /// The number of groups that the stored data needs.
         needed: u32,
     },
     /// The log of a replica group is inconsistent.

@@ -155,7 +155,7 @@ impl Engine {
         group: Arc<dyn ReplicaGroup<Completion>>,
     ) -> Arc<Staging<Completion>> {
         let engine = self.weak_engine.clone();
-        let is_remote = number > self.group_count;
+        let is_remote = number > broker_core::metadata::GROUPS_MAX;
         Staging::new(group, move |batch, why| {
             let waiting = completion::message_count(&batch.contexts);
             if is_remote {

@@ -7,12 +7,13 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use broker_core::ExchangeName;
-use broker_core::metadata::{QueueId, QueueRecord};
+use broker_core::metadata::{GROUPS_MAX, QueueId, QueueRecord};
 use broker_core::settings::{QueueKind, QueueSettings};
 use storage::{StoreId, StreamId};
 
 use super::release::complete_for_deleted_queue;
 use super::{Engine, delayed};
+use crate::base::error::too_few_groups;
 use crate::format::ids::stream_of;
 use crate::log::LOCAL_GROUP;
 use crate::queue::{Queue, QueueDriver};
@@ -47,14 +48,23 @@ impl Engine {
         if let Some(away) = self.remote_driver(record) {
             return away;
         }
-        let group = || record.group % self.group_count + 1;
+        // A queue has the same group on every node, even on one that does not run that group.
+        let group = record.group.saturating_add(1);
         match (record.kind, record.durable) {
             (QueueKind::Quorum | QueueKind::Stream, _) if self.is_clustered() => {
-                QueueDriver::Replicated(group())
+                self.require_groups(group);
+                QueueDriver::Replicated(group)
             }
-            (QueueKind::Quorum | QueueKind::Stream, _) => QueueDriver::Logged(group()),
+            (QueueKind::Quorum | QueueKind::Stream, _) => QueueDriver::Logged(group),
             (_, true) => QueueDriver::Logged(LOCAL_GROUP),
             (_, false) => QueueDriver::Transient,
+        }
+    }
+
+    /// Stops this node if it runs fewer groups than its cluster needs.
+    pub(crate) fn require_groups(&self, needed: u32) {
+        if needed > self.group_count {
+            self.fail(&too_few_groups(self.group_count, needed));
         }
     }
 
@@ -69,7 +79,7 @@ impl Engine {
         }
         // Node ids start at 1 and are bounded by `NODES_MAX`, so these group numbers follow the
         // real ones and are bounded too.
-        let driver = self.group_count + record.home.0 as u32;
+        let driver = GROUPS_MAX + record.home.0 as u32;
         self.groups.open_remote(driver, || {
             self.new_staging(driver, hooks.remote_group(cluster::NodeId(record.home.0)))
         });

@@ -103,6 +103,7 @@ pub(crate) fn recover(node: &Node, recovery: Recovery) -> Result<Replayed, OpenE
     if let Some(checkpoint) = checkpoint {
         node.metadata.restore(&checkpoint.blob)?;
         if let Some(replication) = &node.replication {
+            replication.check_group_count()?;
             replication.refresh_nodes();
         }
     }
@@ -143,6 +144,7 @@ pub(crate) fn recover(node: &Node, recovery: Recovery) -> Result<Replayed, OpenE
         if has_metadata && control.is_none() && !replication.was_in_a_cluster() {
             return Err(OpenError::NotClustered);
         }
+        replication.check_group_count()?;
         node.drop_deleted_stores(on_disk);
         let checkpoints = stores.checkpoints.into_iter();
         replication.keep_unclaimed_checkpoints(

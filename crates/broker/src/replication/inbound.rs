@@ -62,6 +62,7 @@ impl Service for Replication {
         self.invalidate_attachments(node);
         self.settlement_buffer.on_link_change(node);
         self.remote_usage.forget(node);
+        self.forget_group_report(node);
         self.reject_remote_batches(node);
         self.sent_depths.forget(node);
         self.flow.alarms.set_remote(node.0, false, false);
@@ -245,6 +246,7 @@ impl Replication {
             Wire::Alarms { memory, disk } => self.on_peer_alarms(from, memory, disk),
             Wire::DiskHolds(holds) => self.flow.disk.set_remote(from.0, holds),
             Wire::Maintenance { is_drained } => self.on_peer_maintenance(from, is_drained),
+            Wire::Groups(report) => self.on_group_report(from, report),
             Wire::Rebalance => self.rebalance_now(),
         }
     }
@@ -328,6 +330,7 @@ impl Replication {
     fn on_link_reset(&self, node: NodeId) {
         self.sent_depths.forget(node);
         self.resend_disk_holds(node);
+        self.resend_group_report(node);
         self.settlement_buffer.on_link_change(node);
         self.resync_after_reconnect(node);
         self.restart_dead_letter_retries();

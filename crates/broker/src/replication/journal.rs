@@ -2,6 +2,7 @@
 //! checkpoints.
 
 use std::sync::Weak;
+use std::sync::atomic::Ordering;
 
 use cluster::{LogError, LogObserver, ReplayedLog};
 use storage::{FileId, Position, Recovery, ReplayedRecord, StoreId, StreamId};
@@ -11,7 +12,7 @@ use super::membership::identity;
 use crate::base::data_dir::RESTORED;
 use crate::base::error::OpenError;
 use crate::engine::Engine;
-use crate::format::ids::{METADATA_STREAM, control_store, stream_of, stream_of_control};
+use crate::format::ids::{METADATA_STREAM, control_store, group_of, stream_of, stream_of_control};
 
 impl Replication {
     /// Reads the node's identity and the groups' saved states, before the journal is replayed.
@@ -54,6 +55,12 @@ impl Replication {
             return Ok(true);
         }
         let own = StreamId(stream.0 & !(1 << 30));
+        if let Some(group) = group_of(own).filter(|group| *group > self.group_count) {
+            // The start fails after the replay, when the highest such group is known.
+            let replayed = &self.group_counts.replayed;
+            replayed.fetch_max(group, Ordering::AcqRel);
+            return Ok(true);
+        }
         let Some(log) = logs.get_mut(&own).filter(|_| own != stream) else {
             return Ok(false);
         };

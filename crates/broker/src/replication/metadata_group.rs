@@ -70,7 +70,8 @@ impl StateMachine for ReplicatedMetadata {
         }
         let reconfigures = replication.apply_metadata_entry(&entry, waiting);
         replication.require_enabled_features();
-        if reconfigures {
+        let has_new_groups = replication.adopt_group_count();
+        if reconfigures || has_new_groups {
             checkpoint_now(&replication);
         }
         replication.notify_applied(proposing_nodes(&entry.payload), &entry);
@@ -86,10 +87,12 @@ impl StateMachine for ReplicatedMetadata {
     }
 }
 
-/// Writes a metadata checkpoint immediately, after a change to the settings of a queue.
+/// Writes a metadata checkpoint immediately, after a change to the settings of a queue or to the
+/// number of groups.
 ///
 /// After a start, a replicated log is replayed while the queues are running. Without the
 /// checkpoint, a length limit or a TTL that was removed long ago would be applied to them again.
+/// The number of groups must be known before the groups are opened.
 fn checkpoint_now(replication: &Replication) {
     let mut blob = Vec::new();
     if let Some(index) = replication.metadata.checkpoint(&mut blob)

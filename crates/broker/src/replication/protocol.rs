@@ -17,6 +17,7 @@ use super::gossip::queue_balance::WireBalance;
 use super::gossip::queue_stats::WireQueueStats;
 use super::gossip::stream_activity::StreamReport;
 use super::gossip::tenant_usage::UsageByTenant;
+use super::membership::group_count::GroupReport;
 use super::protocol_key::WireKey;
 use super::protocol_validate;
 use super::proxy::stream::{StreamCall, StreamResponse};
@@ -410,6 +411,10 @@ pub(super) enum Wire {
         queue: u64,
         channel_id: u64,
     },
+
+    // `Capability::SharedSettings`.
+    /// The replica groups that the sender runs. Replaces its previous report.
+    Groups(GroupReport),
 }
 
 pub(super) fn encode(message: &Wire) -> Option<Vec<u8>> {

@@ -59,6 +59,7 @@ impl Replication {
             .map(ReplayedLog::last_index);
         self.identity().set_blank(last_index == Some(0));
         self.require_enabled_features();
+        self.adopt_group_count();
         runtime.block_on(async {
             let peers = self.nodes.all();
             let tcp = TcpOptions {
@@ -152,8 +153,12 @@ impl Replication {
     }
 
     /// Returns the initial members of a group: consecutive configured nodes in id order, starting
-    /// at an offset given by the group's number and wrapping around.
+    /// at an offset given by the group's number and wrapping around. A group that the cluster does
+    /// not use yet has none, because the metadata will name its founder.
     fn initial_members(&self, group: u32) -> Vec<NodeId> {
+        if group > self.used_group_count() {
+            return Vec::new();
+        }
         let mut nodes: Vec<u64> = self.options.members.iter().map(|m| m.node).collect();
         nodes.sort_unstable();
         let size = self.options.group_size.min(nodes.len());

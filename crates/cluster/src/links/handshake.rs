@@ -32,13 +32,16 @@ pub enum Capability {
     /// Queue statistics include the counts of removed messages by reason, and requeues can be marked
     /// as caused by the broker. Added in 0.3.0; delete when 0.2.0 can no longer be a peer.
     MessageAccounting,
+    /// Nodes report the settings that they must share. Added in 0.3.0; delete when 0.2.0 can no
+    /// longer be a peer.
+    SharedSettings,
 }
 
 impl Capability {
     /// Returns the protocol version that introduced the capability.
     pub(super) fn since(self) -> u16 {
         match self {
-            Self::MessageAccounting => 15,
+            Self::MessageAccounting | Self::SharedSettings => 15,
         }
     }
 }

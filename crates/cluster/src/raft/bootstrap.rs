@@ -31,9 +31,14 @@
 //! Nodes that join a running cluster could be configured as the only members of a group, and would
 //! find each other blank. So only the *initial members* of the group that spans all nodes may
 //! initialize other groups.
+//!
+//! # A group that is added later
+//!
+//! All nodes mark themselves as behind in it. One of them, which the caller must choose so that
+//! there is no second, *founds* it as its only member once no node has an entry of it.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicU8, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -167,6 +172,8 @@ pub(super) struct Bootstrap {
     /// learned them from.
     initial_incarnations: OnceLock<BTreeMap<NodeId, u64>>,
     pub(super) initial_member: InitialMemberFlag,
+    /// Whether this member must no longer initialize the group with the configured members.
+    pub(super) is_stopped: AtomicBool,
 }
 
 impl Bootstrap {
@@ -184,6 +191,7 @@ impl Bootstrap {
             incarnation: rand::random_range(UNKNOWN_INCARNATION + 1..=u64::MAX),
             blank: Mutex::default(),
             initial_incarnations: OnceLock::new(),
+            is_stopped: AtomicBool::new(false),
             initial_member: InitialMemberFlag(Arc::new(SetOnce::new_with(
                 (part != Participation::Probing).then_some(part == Participation::Full),
             ))),
@@ -266,6 +274,11 @@ impl<M: SnapshotMachine> GroupState<M> {
         }
         let mut told = false;
         while !self.closed.load(Ordering::Acquire) {
+            if self.bootstrap.is_stopped.load(Ordering::Acquire) {
+                return self
+                    .mark_behind("this member waits for the replica group to be founded")
+                    .await;
+            }
             let question = encode_blank_probe(self.bootstrap.incarnation);
             let answers = self.probe(others.iter().copied(), &question).await;
             let here = self.links.node();
@@ -334,9 +347,10 @@ impl<M: SnapshotMachine> GroupState<M> {
             sleep(LISTEN_FOR).await;
             let others = self.links.other_nodes();
             let answers = self.probe(others.iter().copied(), &[]).await;
-            if answers
-                .iter()
-                .any(|answer| answer.log.shows_history_of(self.links.node()))
+            if self.bootstrap.is_stopped.load(Ordering::Acquire)
+                || answers
+                    .iter()
+                    .any(|answer| answer.log.shows_history_of(self.links.node()))
             {
                 break;
             }
@@ -346,6 +360,28 @@ impl<M: SnapshotMachine> GroupState<M> {
             }
         }
         false
+    }
+
+    /// Initializes the group with this node as its only member, unless a node has an entry of it.
+    pub(super) async fn found(&self, others: &[NodeId]) -> Result<(), String> {
+        let Some(raft) = self.raft() else {
+            return Ok(());
+        };
+        if !self.bootstrap.is_behind() || !self.log.is_blank() {
+            return Ok(());
+        }
+        let answers = self.probe(others.iter().copied(), &[]).await;
+        if answers.iter().any(|answer| answer.log.last.is_some()) {
+            return Ok(());
+        }
+        if answers.len() < others.len() {
+            return Err("not all nodes replied".to_owned());
+        }
+        let logged = self.log.set_behind(false).await;
+        logged.map_err(|error| error.to_string())?;
+        self.initialize(&raft, &[self.links.node()]).await?;
+        self.bootstrap.set(Participation::Full);
+        Ok(())
     }
 
     pub(super) async fn mark_behind(&self, why: &str) {

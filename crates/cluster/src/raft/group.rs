@@ -143,6 +143,22 @@ impl<M: SnapshotMachine> RaftGroup<M> {
         bootstrap.is_behind() || bootstrap.may_vote() && self.shared.log.last_index() > 0
     }
 
+    /// Gives up initializing the group with the members that it was opened with, if this node is
+    /// still trying to. The node then waits for a leader, or for [`RaftGroup::found`].
+    pub fn stop_initializing(&self) {
+        let bootstrap = &self.shared.bootstrap;
+        bootstrap.is_stopped.store(true, Ordering::Release);
+    }
+
+    /// Creates the group with this node as its only member. Does nothing if this node or one of
+    /// `others`, which must be all other nodes, has an entry of it. Only one node may call this.
+    ///
+    /// # Errors
+    /// A node did not reply, or the log could not be written.
+    pub async fn found(&self, others: &[NodeId]) -> Result<(), String> {
+        self.shared.found(others).await
+    }
+
     /// Returns the group's state machine.
     pub fn machine(&self) -> &Arc<M> {
         &self.shared.machine

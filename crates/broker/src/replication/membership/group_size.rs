@@ -11,8 +11,8 @@ use std::ops::Range;
 use std::time::Duration;
 
 use amqp::Value;
-use broker_core::metadata::{MetadataOutcome, QueueDeclaration};
-use cluster::NodeId;
+use broker_core::metadata::{MetadataOutcome, QueueDeclaration, QueueRecord};
+use cluster::{NodeId, ReplicaGroup};
 use tokio::time::{Instant, sleep};
 
 use crate::replication::Replication;
@@ -114,7 +114,13 @@ impl Replication {
             .find_map(|key| wanted.arguments.get(key))
             .and_then(Value::as_i64);
         let size = self.effective_group_size(asked.and_then(|size| u32::try_from(size).ok()));
-        let spare = reserved_groups(self.group_count);
+        let count = self.recorded_group_count();
+        let mut spare = reserved_groups(count.unwrap_or(self.group_count));
+        if count.is_none() {
+            // Another node may run fewer groups than this one, so no further group gets a queue.
+            let occupied = self.group_targets().keys().max().map_or(1, |last| last + 1);
+            spare = spare.start.min(occupied)..spare.end.min(occupied);
+        }
         let is_unusual = size != self.effective_group_size(None);
         let led = spare.clone().filter(|group| {
             self.group_leader(group + 1)
@@ -124,16 +130,33 @@ impl Replication {
         (spare.start, group.flatten())
     }
 
-    /// After a queue was created with a non-default size, waits until its group has reached the
-    /// target size or cannot reach it now.
+    /// Returns whether a replicated queue's group has fewer than the default number of members, and
+    /// a queue that asked for that. A reserved group stays like that when more groups are added.
+    fn is_in_small_group(&self, record: &QueueRecord) -> bool {
+        let usual = self.effective_group_size(None);
+        let group = self.group(record.group + 1);
+        if !record.kind.is_replicated()
+            || group.is_none_or(|group| group.status().members.len() >= usual)
+        {
+            return false;
+        }
+        let metadata = self.metadata.read();
+        let mut queues = metadata.queues();
+        queues.any(|other| {
+            let asked = other.settings.initial_group_size;
+            other.group == record.group && asked.is_some_and(|size| (size as usize) < usual)
+        })
+    }
+
+    /// After a queue was created with another size than its group may have, waits until the group
+    /// has reached the target size or cannot reach it now.
     pub(crate) async fn wait_for_group_size(&self, outcome: &MetadataOutcome) {
         let Some(record) = outcome.declared_queue() else {
             return;
         };
-        if !outcome.created()
-            || self.effective_group_size(record.settings.initial_group_size)
-                == self.effective_group_size(None)
-        {
+        let is_usual = self.effective_group_size(record.settings.initial_group_size)
+            == self.effective_group_size(None);
+        if !outcome.created() || (is_usual && !self.is_in_small_group(record)) {
             return;
         }
         let end = Instant::now() + RESIZE_TIMEOUT;

@@ -107,6 +107,7 @@ impl ClusterNodes {
 pub(in crate::replication) async fn run_membership_task(replication: Weak<Replication>) {
     while let Some(this) = replication.upgrade() {
         this.tick_membership();
+        this.tick_group_count().await;
         // Only the leader proposes these changes here, so that there is one proposer at a time. A
         // starting node makes its own proposals.
         if !this.is_starting()
@@ -117,6 +118,7 @@ pub(in crate::replication) async fn run_membership_task(replication: Weak<Replic
             this.agree_on_cluster_id().await;
             this.upgrade_rules().await;
             this.enable_features().await;
+            this.advance_group_count().await;
         }
         drop(this);
         tokio::time::sleep(TICK_INTERVAL).await;

@@ -122,7 +122,7 @@ impl Replication {
 
     /// Returns the state of all queue groups except the reserved ones, which are usually empty.
     fn observe_groups(&self) -> Vec<ObservedGroup> {
-        let usual = group_size::reserved_groups(self.queue_groups().count() as u32).start;
+        let usual = group_size::reserved_groups(self.used_group_count()).start;
         self.queue_groups()
             .take(usual as usize)
             .map(|group| {

@@ -47,7 +47,7 @@ impl Replication {
                 .count()
         };
         next_change(&status, &self.nodes.ids(), size, may_join, load).or_else(|| {
-            let is_spare = reserved_groups(self.group_count).contains(&(number - 1));
+            let is_spare = reserved_groups(self.used_group_count()).contains(&(number - 1));
             let has_surplus = size < self.effective_group_size(None) && status.members.len() > size;
             let home = demand
                 .filter(|_| is_spare && has_surplus && roster.may_auto_remove(number))?

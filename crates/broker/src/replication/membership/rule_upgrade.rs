@@ -20,12 +20,13 @@ impl Replication {
     }
 
     /// Proposes the features that are not enabled yet, once this node has seen that all others have
-    /// them.
+    /// them. Nodes that differ in `quorum.groups` do not finish their upgrade.
     pub(crate) async fn enable_features(&self) {
         let feature = Feature::MessageAccounting;
         let supports = |node| self.links.supports(node, Capability::MessageAccounting);
         if self.metadata.read().has_feature(feature)
             || !self.other_nodes().into_iter().all(supports)
+            || !self.group_count_conflicts().is_empty()
         {
             return;
         }

@@ -51,6 +51,7 @@ pub(super) fn install_metadata(
     replication.stats.audit.update(&replication.metadata.read());
     replication.refresh_nodes();
     replication.require_enabled_features();
+    replication.adopt_group_count();
     let left = declare_missing(replication);
     let next = replication.metadata.read().next_queue_id();
     replication.mark_queues_known_below(next.0);
