@@ -40,6 +40,7 @@ mod readiness;
 mod replicas;
 mod retries;
 mod scenario;
+mod shared_settings;
 mod shovels;
 mod small_journal;
 mod soak;

@@ -182,7 +182,13 @@ impl Broker {
         }
     }
 
-    fn open_blocking(options: BrokerOptions) -> Result<Self, OpenError> {
+    fn open_blocking(mut options: BrokerOptions) -> Result<Self, OpenError> {
+        let batch_bytes_max = options.storage.record_bytes_max;
+        if options.cluster.is_some() {
+            // Another node may accept larger messages. A member that refused one of its batches
+            // could never store a later entry of that group.
+            options.storage.record_bytes_max = storage::RECORD_BYTES_MAX;
+        }
         let created = options.disk.create_dir(&options.data_dir);
         created.map_err(|source| OpenError::CreateDataDir {
             path: options.data_dir.clone(),
@@ -211,6 +217,7 @@ impl Broker {
         };
         if let Some(replication) = &node.replication {
             replication.open(&journal, &commits)?;
+            replication.limit_own_batches(batch_bytes_max);
         }
         let metadata: Arc<dyn ReplicaGroup<ProposalWaiter>> = match node
             .replication

@@ -54,6 +54,7 @@ use tokio::time::Instant;
 
 use self::early_batches::EarlyBatches;
 use self::failover::{cleanup, resync, settle_replay};
+use self::gossip::shared_settings::SharedSettings;
 use self::gossip::tenant_usage::RemoteUsage;
 use self::gossip::{alarms, disk_holds, queue_balance, queue_depth, queue_stats};
 use self::lease::{barrier, grant, renew};
@@ -107,6 +108,7 @@ pub(crate) struct Replication {
     granted_leases: grant::GrantedLeases,
     metadata_lease: renew::MetadataLease,
     sent_alarms: alarms::SentAlarms,
+    shared_settings: SharedSettings,
     sent_disk_holds: disk_holds::SentDiskHolds,
     /// The other nodes that are in maintenance mode and must not lead.
     drained_nodes: Mutex<BTreeSet<NodeId>>,
@@ -185,6 +187,7 @@ impl Replication {
             granted_leases: grant::GrantedLeases::default(),
             metadata_lease: renew::MetadataLease::default(),
             sent_alarms: alarms::SentAlarms::default(),
+            shared_settings: SharedSettings::default(),
             sent_disk_holds: disk_holds::SentDiskHolds::default(),
             drained_nodes: Mutex::default(),
             remote_stats: queue_stats::RemoteStats::default(),

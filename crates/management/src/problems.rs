@@ -13,6 +13,7 @@ mod link_checks;
 mod merge;
 mod node_checks;
 mod queue_checks;
+mod setting_checks;
 mod unacked_without_consumer;
 
 use std::sync::Arc;
@@ -86,6 +87,7 @@ fn findings_within(api: &Api, age_max: Duration) -> Arc<Vec<Finding>> {
         findings: Vec::new(),
     };
     node_checks::run(&mut check);
+    setting_checks::run(&mut check);
     link_checks::run(&mut check);
     queue_checks::run(&mut check);
     let mut findings = check.findings;

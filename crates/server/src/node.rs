@@ -277,6 +277,7 @@ async fn prepare(
     broker: &Broker,
     first_user: &FirstUser,
 ) -> Result<(), Failure> {
+    broker.set_shared_settings(settings::shared_values(settings));
     first_run::apply_defaults(broker, wiring::defaults(settings))
         .await
         .map_err(Failure::Prepare)?;

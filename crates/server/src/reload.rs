@@ -349,6 +349,9 @@ impl<'a> Reloader<'a> {
         self.components
             .broker
             .set_flow_policy(wiring::flow_policy(&wanted));
+        self.components
+            .broker
+            .set_shared_settings(settings::shared_values(&wanted));
         self.apply_links(link_parameters);
         self.are_policies_due |= self.blank_files.set_configuration(&loaded);
         self.settings = wanted;

@@ -23,6 +23,7 @@ mod parse_error;
 mod policy_files;
 mod rabbitmq_conf;
 mod scalar;
+mod scope;
 mod sections;
 mod validate;
 mod watch;
@@ -47,6 +48,7 @@ pub use scalar::{
     LogFormat, LoginFrom, Port, QueueType, SanType, ScalarError, Secret, SizeLimit, TimeSpan,
     Timeout, TimeoutAction, TlsVersion, Watermark,
 };
+pub use scope::{Scope, shared_values};
 pub use sections::{
     Audit, Auth, AuthCache, AuthHttp, AuthLdap, AuthLdapGroup, Definitions, Disk, Federation, Flow,
     FlowClient, FlowUser, FlowVhost, Limits, Listeners, Log, Management, ManagementTls, Memory,

@@ -63,6 +63,7 @@ impl Service for Replication {
         self.settlement_buffer.on_link_change(node);
         self.remote_usage.forget(node);
         self.forget_group_report(node);
+        self.forget_shared_settings(node);
         self.reject_remote_batches(node);
         self.sent_depths.forget(node);
         self.flow.alarms.set_remote(node.0, false, false);
@@ -247,6 +248,7 @@ impl Replication {
             Wire::DiskHolds(holds) => self.flow.disk.set_remote(from.0, holds),
             Wire::Maintenance { is_drained } => self.on_peer_maintenance(from, is_drained),
             Wire::Groups(report) => self.on_group_report(from, report),
+            Wire::SharedSettings(values) => self.on_shared_settings(from, values),
             Wire::Rebalance => self.rebalance_now(),
         }
     }
@@ -331,6 +333,7 @@ impl Replication {
         self.sent_depths.forget(node);
         self.resend_disk_holds(node);
         self.resend_group_report(node);
+        self.send_shared_settings(node);
         self.settlement_buffer.on_link_change(node);
         self.resync_after_reconnect(node);
         self.restart_dead_letter_retries();

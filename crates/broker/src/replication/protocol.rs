@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use super::gossip::queue_balance::WireBalance;
 use super::gossip::queue_stats::WireQueueStats;
+use super::gossip::shared_settings::SettingValues;
 use super::gossip::stream_activity::StreamReport;
 use super::gossip::tenant_usage::UsageByTenant;
 use super::membership::group_count::GroupReport;
@@ -415,6 +416,8 @@ pub(super) enum Wire {
     // `Capability::SharedSettings`.
     /// The replica groups that the sender runs. Replaces its previous report.
     Groups(GroupReport),
+    /// The sender's shared settings. Replaces its previous ones.
+    SharedSettings(SettingValues),
 }
 
 pub(super) fn encode(message: &Wire) -> Option<Vec<u8>> {

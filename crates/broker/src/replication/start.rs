@@ -112,6 +112,16 @@ impl Replication {
         })
     }
 
+    /// Limits the size of the batches that this node proposes, whatever its journal can store.
+    pub(crate) fn limit_own_batches(&self, bytes_max: u64) {
+        for group in self.queue_groups() {
+            group.limit_proposals(bytes_max);
+        }
+        if let Some(metadata) = self.metadata_group() {
+            metadata.limit_proposals(bytes_max);
+        }
+    }
+
     async fn open_group<M: cluster::SnapshotMachine>(
         &self,
 

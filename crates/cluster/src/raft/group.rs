@@ -40,6 +40,8 @@ const IN_FLIGHT_WHEN_BUSY: usize = 1;
 /// A replica group with members on several nodes.
 pub struct RaftGroup<M: SnapshotMachine> {
     shared: Arc<GroupState<M>>,
+    /// The size of the largest batch that this node may propose.
+    proposal_bytes_max: AtomicU64,
 }
 
 impl<M: SnapshotMachine> fmt::Debug for RaftGroup<M> {
@@ -128,7 +130,18 @@ impl<M: SnapshotMachine> RaftGroup<M> {
         } else if !shared.bootstrap.is_behind() {
             shared.initialize(&raft, members).await?;
         }
-        Ok(Arc::new(Self { shared }))
+        let proposal_bytes_max = AtomicU64::new(shared.log.disk().record_bytes_max());
+        Ok(Arc::new(Self {
+            shared,
+            proposal_bytes_max,
+        }))
+    }
+
+    /// Refuses this node's own batches above this size. Those of other nodes are limited only by
+    /// what the log can store.
+    pub fn limit_proposals(&self, bytes_max: u64) {
+        self.proposal_bytes_max
+            .fetch_min(bytes_max, Ordering::Relaxed);
     }
 
     /// Returns whether this node is an initial member, for [`StartMode::IfInitialMember`].
@@ -278,7 +291,7 @@ impl<M: SnapshotMachine> ReplicaGroup<M::Context> for RaftGroup<M> {
     fn propose(&self, batch: Batch<M::Context>) -> Result<u64, ProposeError<M::Context>> {
         let (bytes, bytes_max) = (
             batch.payload.len() as u64,
-            self.shared.log.disk().record_bytes_max(),
+            self.proposal_bytes_max.load(Ordering::Relaxed),
         );
         if bytes > bytes_max {
             return Err(ProposeError::TooLarge {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use auth::BackendFailure;
 use bridge::{LinkState, LinkStatus};
-use broker::observe::{DeadLetterFailure, GroupView, Usage};
+use broker::observe::{DeadLetterFailure, GroupView, SettingDifference, Usage};
 use broker_core::flow::{CapacityLimits, DiskLimit};
 use broker_core::metadata::QueueRecord;
 use broker_core::{ConsumerTag, VhostName};
@@ -22,6 +22,7 @@ pub(crate) enum Kind {
     AuthBackendFailing,
     CertificateExpiring,
     ReloadFailed,
+    SettingsDiffer,
     LinkDown,
     PublishersBlocked,
     ConsumerStuck,
@@ -33,7 +34,7 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
-    pub(crate) const ALL: [Self; 18] = [
+    pub(crate) const ALL: [Self; 19] = [
         Self::NodeUnreachable,
         Self::NoMajority,
         Self::MemoryAlarm,
@@ -44,6 +45,7 @@ impl Kind {
         Self::AuthBackendFailing,
         Self::CertificateExpiring,
         Self::ReloadFailed,
+        Self::SettingsDiffer,
         Self::LinkDown,
         Self::PublishersBlocked,
         Self::ConsumerStuck,
@@ -67,6 +69,7 @@ impl Kind {
             Self::AuthBackendFailing => "auth-backend-failing",
             Self::CertificateExpiring => "certificate-expiring",
             Self::ReloadFailed => "reload-failed",
+            Self::SettingsDiffer => "settings-differ",
             Self::LinkDown => "link-down",
             Self::PublishersBlocked => "publishers-blocked",
             Self::ConsumerStuck => "consumer-stuck",
@@ -117,6 +120,7 @@ pub(crate) enum NodeCondition {
         first_error: String,
         errors: usize,
     },
+    SettingsDiffer(Vec<SettingDifference>),
 }
 
 pub(crate) enum QueueCondition {
@@ -192,6 +196,7 @@ impl Condition {
                 NodeCondition::AuthBackendFailing(_) => Kind::AuthBackendFailing,
                 NodeCondition::CertificateExpiring { .. } => Kind::CertificateExpiring,
                 NodeCondition::ReloadFailed { .. } => Kind::ReloadFailed,
+                NodeCondition::SettingsDiffer(_) => Kind::SettingsDiffer,
             },
             Self::Group { .. } => Kind::NoMajority,
             Self::VhostDiskLimit(..) => Kind::VhostDiskLimit,
@@ -219,7 +224,7 @@ impl Condition {
                 | NodeCondition::StoreLimit(_)
                 | NodeCondition::TempLimit(_) => true,
                 NodeCondition::CertificateExpiring { has_expired, .. } => *has_expired,
-                NodeCondition::ReloadFailed { .. } => false,
+                NodeCondition::ReloadFailed { .. } | NodeCondition::SettingsDiffer(_) => false,
             },
             Self::Group { .. } | Self::VhostDiskLimit(..) => true,
             // A link that has never been started is invalid or unsupported.

@@ -38,7 +38,10 @@ impl ProblemFilter {
                 // The other kinds affect every user, and health checks show them to every user too.
                 let needs_monitor = matches!(
                     condition.kind(),
-                    Kind::AuthBackendFailing | Kind::CertificateExpiring | Kind::ReloadFailed
+                    Kind::AuthBackendFailing
+                        | Kind::CertificateExpiring
+                        | Kind::ReloadFailed
+                        | Kind::SettingsDiffer
                 );
                 !needs_monitor || self.caller.is_monitor()
             }

@@ -129,6 +129,12 @@ impl Audience<'_> {
                 "correct the file; until then the previous settings stay in effect",
                 None,
             ),
+            NodeCondition::SettingsDiffer(differences) => (
+                "differs from other nodes in settings that they should share",
+                super::setting_checks::cause(differences),
+                "give all nodes the same values, and restart those that log that they need it",
+                None,
+            ),
         };
         Problem {
             object: ProblemObject {

@@ -20,7 +20,7 @@ pub(super) fn run(check: &mut Check<'_>) {
 }
 
 /// Adds a finding that began when a check first observed it.
-fn add(check: &mut Check<'_>, node: &str, condition: NodeCondition) {
+pub(super) fn add(check: &mut Check<'_>, node: &str, condition: NodeCondition) {
     let condition = Condition::Node(node.to_owned(), condition);
     let tracked = Tracked::Node(node.to_owned(), condition.kind());
     let since_ms = check.onsets.observe(tracked, check.now_ms);

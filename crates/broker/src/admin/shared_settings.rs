@@ -1,0 +1,20 @@
+//! What all nodes of a cluster should have in common.
+
+use crate::broker::Broker;
+use crate::replication::gossip::shared_settings::{SettingDifference, SettingValues};
+
+impl Broker {
+    /// Sets the values that this node compares with those of the other nodes. They are sent to
+    /// those nodes and shown to operators, so they must not contain secrets.
+    pub fn set_shared_settings(&self, values: SettingValues) {
+        if let Some(replication) = &self.node().replication {
+            replication.set_shared_settings(values);
+        }
+    }
+
+    /// Returns the shared settings in which this node deviates from the reachable nodes.
+    pub fn setting_differences(&self) -> Vec<SettingDifference> {
+        let replication = self.node().replication.as_ref();
+        replication.map_or_else(Vec::new, |own| own.setting_differences())
+    }
+}

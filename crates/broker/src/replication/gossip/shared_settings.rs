@@ -1,0 +1,124 @@
+//! Compares the settings that all nodes should share.
+//!
+//! The server chooses the settings and formats their values. A node sends its own when they change
+//! and when a link comes up.
+
+use std::collections::BTreeMap;
+
+use cluster::{Capability, NodeId};
+use parking_lot::Mutex;
+
+use crate::replication::Replication;
+use crate::replication::protocol::Wire;
+
+/// The values of settings, by key.
+pub type SettingValues = BTreeMap<String, String>;
+
+/// A shared setting that has another value on this node than on others.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SettingDifference {
+    /// The setting's key.
+    pub key: String,
+    /// Its value on this node.
+    pub own_value: String,
+    /// The most common other value.
+    pub other_value: String,
+    /// The numbers of the nodes that have that value.
+    pub other_nodes: Vec<u64>,
+}
+
+#[derive(Default)]
+pub(in crate::replication) struct SharedSettings {
+    /// Locked while they are sent, so that changes leave in order.
+    own: Mutex<SettingValues>,
+    /// The settings of the nodes whose links are up.
+    received: Mutex<BTreeMap<NodeId, SettingValues>>,
+}
+
+/// Returns the settings for which another value is at least as common as the own one, so that only
+/// the nodes that deviate report a difference. A node that does not know a key does not count.
+fn differences(
+    own: &SettingValues,
+    others: &BTreeMap<NodeId, SettingValues>,
+) -> Vec<SettingDifference> {
+    let mut found = Vec::new();
+    for (key, own_value) in own {
+        let mut nodes_by_value: BTreeMap<&String, Vec<u64>> = BTreeMap::new();
+        for (node, values) in others {
+            if let Some(value) = values.get(key) {
+                nodes_by_value.entry(value).or_default().push(node.0);
+            }
+        }
+        let alike = nodes_by_value.remove(own_value).unwrap_or_default();
+        let most_common = nodes_by_value
+            .into_iter()
+            .max_by_key(|(_, nodes)| nodes.len());
+        if let Some((other_value, other_nodes)) = most_common
+            && other_nodes.len() > alike.len()
+        {
+            found.push(SettingDifference {
+                key: key.clone(),
+                own_value: own_value.clone(),
+                other_value: other_value.clone(),
+                other_nodes,
+            });
+        }
+    }
+    found
+}
+
+impl Replication {
+    /// Replaces this node's shared settings, and sends them to the other nodes.
+    pub(crate) fn set_shared_settings(&self, values: SettingValues) {
+        *self.shared_settings.own.lock() = values;
+        for node in self.other_nodes() {
+            self.send_shared_settings(node);
+        }
+    }
+
+    pub(in crate::replication) fn send_shared_settings(&self, to: NodeId) {
+        if self.links.supports(to, Capability::SharedSettings) {
+            let own = self.shared_settings.own.lock();
+            self.send_to(to, &Wire::SharedSettings(own.clone()));
+        }
+    }
+
+    pub(in crate::replication) fn on_shared_settings(&self, from: NodeId, values: SettingValues) {
+        self.shared_settings.received.lock().insert(from, values);
+    }
+
+    pub(in crate::replication) fn forget_shared_settings(&self, node: NodeId) {
+        self.shared_settings.received.lock().remove(&node);
+    }
+
+    /// Returns the shared settings in which this node deviates from the reachable nodes.
+    pub(crate) fn setting_differences(&self) -> Vec<SettingDifference> {
+        let own = self.shared_settings.own.lock().clone();
+        differences(&own, &self.shared_settings.received.lock())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the nodes that node 1 differs from, given the value of one key on each node.
+    fn differs_from(values: &[&str]) -> Vec<Vec<u64>> {
+        let settings = |value: &str| SettingValues::from([("key".to_owned(), value.to_owned())]);
+        let mut others = BTreeMap::from([(NodeId(9), SettingValues::new())]);
+        for (node, value) in (2..).zip(values[1..].iter().copied()) {
+            others.insert(NodeId(node), settings(value));
+        }
+        let found = differences(&settings(values[0]), &others).into_iter();
+        found.map(|difference| difference.other_nodes).collect()
+    }
+
+    #[test]
+    fn a_node_differs_unless_its_value_is_the_most_common() {
+        assert!(differs_from(&["a", "a", "a"]).is_empty());
+        assert!(differs_from(&["a", "a", "b"]).is_empty());
+        assert_eq!(differs_from(&["b", "a", "a"]), [vec![2, 3]]);
+        assert_eq!(differs_from(&["a", "b"]), [vec![2]]);
+        assert_eq!(differs_from(&["a", "a", "b", "b"]), [vec![3, 4]]);
+    }
+}

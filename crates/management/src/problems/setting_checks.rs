@@ -1,0 +1,51 @@
+//! Checks that this node has the same shared settings as the other nodes.
+
+use broker::observe::SettingDifference;
+use management_api::text::counted;
+
+use super::Check;
+use crate::findings::NodeCondition;
+
+/// The maximum number of settings that a problem describes.
+const DESCRIBED_MAX: usize = 5;
+/// The maximum number of characters of a value that a problem shows.
+const VALUE_CHARS_MAX: usize = 80;
+
+pub(super) fn run(check: &mut Check<'_>) {
+    let api = check.api;
+    let differences = api.broker().setting_differences();
+    if !differences.is_empty() {
+        let condition = NodeCondition::SettingsDiffer(differences);
+        super::node_checks::add(check, api.node(), condition);
+    }
+}
+
+/// Returns the cause of the problem: each setting with both values.
+pub(super) fn cause(differences: &[SettingDifference]) -> String {
+    let described = differences.iter().take(DESCRIBED_MAX);
+    let mut parts: Vec<String> = described.map(describe).collect();
+    if differences.len() > DESCRIBED_MAX {
+        let more = counted(differences.len() - DESCRIBED_MAX, "more setting");
+        parts.push(format!("and {more}"));
+    }
+    parts.join("; ")
+}
+
+fn describe(difference: &SettingDifference) -> String {
+    let nodes = difference.other_nodes.iter();
+    let nodes: Vec<String> = nodes.map(|node| format!("node {node}")).collect();
+    format!(
+        "{} is {}, but {} on {}",
+        difference.key,
+        shortened(&difference.own_value),
+        shortened(&difference.other_value),
+        nodes.join(", ")
+    )
+}
+
+fn shortened(value: &str) -> String {
+    match value.char_indices().nth(VALUE_CHARS_MAX) {
+        Some((end, _)) => format!("{}…", &value[..end]),
+        None => value.to_owned(),
+    }
+}
