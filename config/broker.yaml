@@ -23,7 +23,8 @@ node:
   # RabbitMQ expect. Scope: local.
   name: null
   # Cluster name, which dashboards use to tell brokers apart. A name set over HTTP replaces it.
-  # Default: the node name. Scope: shared.
+  # Default: the node name. A cluster keeps the name that a node last started with, or else that of
+  # its first node. Scope: shared.
   cluster_name: null
   # Type of queues that are declared without x-queue-type: classic, quorum or stream. A virtual
   # host's default queue type overrides it. Scope: shared.

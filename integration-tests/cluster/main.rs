@@ -7,6 +7,7 @@ mod backup;
 mod catch_up;
 mod classic_queues;
 mod clients;
+mod cluster_name;
 mod conversion;
 mod cross_node;
 mod deleted_vhost;

@@ -278,6 +278,9 @@ async fn prepare(
     first_user: &FirstUser,
 ) -> Result<(), Failure> {
     broker.set_shared_settings(settings::shared_values(settings));
+    broker
+        .name_cluster(settings.node.cluster_name.clone())
+        .await;
     first_run::apply_defaults(broker, wiring::defaults(settings))
         .await
         .map_err(Failure::Prepare)?;

@@ -173,6 +173,7 @@ impl Metadata {
             C::JoinNode { node, recall, .. } => self.check_join(*node, *recall),
             C::ForgetNode { .. }
             | C::AssignClusterId { .. }
+            | C::NameCluster { .. }
             | C::AssignHome { .. }
             | C::SetMember { .. }
             | C::ChangeGroups { .. }
@@ -232,6 +233,7 @@ impl Metadata {
             | C::Unbind { .. } => self.apply_topology_change(change, author, events),
             C::JoinNode { .. }
             | C::AssignClusterId { .. }
+            | C::NameCluster { .. }
             | C::AssignHome { .. }
             | C::ForgetNode { .. }
             | C::SetMember { .. }
@@ -477,6 +479,13 @@ impl Metadata {
             } => self.join_node(*node, address, *recall, events),
             C::AssignClusterId { id } => {
                 self.assign_cluster_id(id, events);
+                Ok(())
+            }
+            C::NameCluster {
+                name,
+                is_configured,
+            } => {
+                self.membership.set_cluster_name(name, *is_configured);
                 Ok(())
             }
             C::AssignHome { node } => {

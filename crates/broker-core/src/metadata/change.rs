@@ -231,6 +231,9 @@ pub enum MetadataChange {
     /// Gives the cluster an id, unless it has one. Must not be proposed while any node runs release
     /// 0.1.0.
     AssignClusterId { id: Box<str> },
+    /// Gives the cluster a name. Only a configured name replaces an earlier one. Must not be
+    /// proposed before `Feature::MessageAccounting` is enabled.
+    NameCluster { name: Box<str>, is_configured: bool },
     /// Makes a node the home node of all queues. Logged only when a standalone node becomes a
     /// cluster.
     AssignHome { node: NodeId },

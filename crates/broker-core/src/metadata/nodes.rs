@@ -35,6 +35,9 @@ pub struct ClusterMembership {
     /// The first cluster id that the nodes agreed on.
     #[serde(skip_serializing_if = "Option::is_none")]
     cluster_id: Option<Box<str>>,
+    /// The name that a node was last configured with, or else that of the first node.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    cluster_name: Option<Box<str>>,
 }
 
 impl ClusterMembership {
@@ -74,6 +77,18 @@ impl ClusterMembership {
     /// Returns the cluster id, if one has been assigned.
     pub fn cluster_id(&self) -> Option<&str> {
         self.cluster_id.as_deref()
+    }
+
+    /// Returns the name that the nodes have recorded. The global parameter of
+    /// [`Metadata::cluster_name`] overrides it.
+    pub fn cluster_name(&self) -> Option<&str> {
+        self.cluster_name.as_deref()
+    }
+
+    pub(super) fn set_cluster_name(&mut self, name: &str, is_configured: bool) {
+        if is_configured || self.cluster_name.is_none() {
+            self.cluster_name = Some(name.into());
+        }
     }
 
     /// Returns whether the node's address is recorded.
@@ -226,6 +241,25 @@ mod tests {
         assert_eq!(after(set(false)), [false, false]);
         assert_eq!(after(join(4, "d:1", false)), [false, true]);
         assert_eq!(after(set(true)), [true, true]);
+    }
+
+    #[test]
+    fn only_a_configured_name_replaces_the_name_of_the_cluster() {
+        let mut metadata = Metadata::new(ClusterDefaults::default());
+        for (name, is_configured, wanted) in [
+            ("first", false, "first"),
+            ("second", false, "first"),
+            ("production", true, "production"),
+            ("third", false, "production"),
+        ] {
+            let name = name.into();
+            let change = MetadataChange::NameCluster {
+                name,
+                is_configured,
+            };
+            metadata.apply(&change).unwrap();
+            assert_eq!(metadata.membership().cluster_name(), Some(wanted));
+        }
     }
 
     #[test]

@@ -4,6 +4,19 @@ use crate::broker::Broker;
 use crate::replication::gossip::shared_settings::{SettingDifference, SettingValues};
 
 impl Broker {
+    /// Returns the id that all nodes of the cluster have, or `None` for a standalone node.
+    pub fn cluster_id(&self) -> Option<String> {
+        self.node().replication.as_ref()?.cluster_id()
+    }
+
+    /// Gives all nodes of the cluster this name. Without one, a cluster keeps its name or gets that
+    /// of its first node. During an upgrade from 0.2.0, this takes effect when it has finished.
+    pub async fn name_cluster(&self, configured: Option<String>) {
+        if let Some(replication) = &self.node().replication {
+            replication.name_cluster(configured).await;
+        }
+    }
+
     /// Sets the values that this node compares with those of the other nodes. They are sent to
     /// those nodes and shown to operators, so they must not contain secrets.
     pub fn set_shared_settings(&self, values: SettingValues) {

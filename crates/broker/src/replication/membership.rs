@@ -1,6 +1,7 @@
 //! Which nodes form the cluster, and which of them are members and leaders of each replica group.
 
 pub(crate) mod address_book;
+mod cluster_name;
 pub(super) mod group_count;
 pub(crate) mod group_size;
 pub(crate) mod identity;

@@ -22,6 +22,7 @@ pub(super) fn write(api: &Api, endpoint: &str, out: &mut Exposition) {
         1_u64,
     );
     let cluster = api.cluster_name();
+    let id = api.broker().cluster_id().unwrap_or_else(|| cluster.clone());
     out.add(
         MetricType::Untyped,
         "rabbitmq_identity_info",
@@ -29,7 +30,7 @@ pub(super) fn write(api: &Api, endpoint: &str, out: &mut Exposition) {
         &[
             ("rabbitmq_node", api.node()),
             ("rabbitmq_cluster", &cluster),
-            ("rabbitmq_cluster_permanent_id", &cluster),
+            ("rabbitmq_cluster_permanent_id", &id),
             ("rabbitmq_endpoint", endpoint),
         ],
         1_u64,

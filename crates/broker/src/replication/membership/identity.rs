@@ -62,6 +62,11 @@ impl Replication {
         identity.expect("`prepare` loads it before anything else runs")
     }
 
+    /// Returns the cluster id, once the nodes have agreed on it.
+    pub(crate) fn cluster_id(&self) -> Option<String> {
+        self.identity().cluster_id().map(|id| id.to_string())
+    }
+
     /// Stores the cluster id of the metadata in the data directory, unless it has one.
     pub(super) fn adopt_cluster_id(&self) {
         let agreed = self
