@@ -196,7 +196,11 @@ impl AwaitHeader {
             return Err(HandshakeError::UnsupportedProtocol(header));
         }
         let has_certificate = context.tls.as_ref().is_some_and(|tls| tls.has_certificate);
-        let stored_name = context.broker.metadata().cluster_name().map(str::to_owned);
+        let stored_name = {
+            let metadata = context.broker.metadata();
+            let of_first_node = metadata.membership().cluster_name();
+            metadata.cluster_name().or(of_first_node).map(str::to_owned)
+        };
         wire.send(&server_properties::start(
             &context.options.identity,
             stored_name.as_deref(),

@@ -59,7 +59,8 @@ impl LinkContext {
         let stored = metadata
             .global_parameters()
             .find(|(name, _)| *name == "cluster_name")
-            .and_then(|(_, value)| value.as_text());
+            .and_then(|(_, value)| value.as_text())
+            .or(metadata.membership().cluster_name());
         stored.unwrap_or(&self.node.options.cluster_name).to_owned()
     }
 

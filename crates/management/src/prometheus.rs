@@ -60,10 +60,16 @@ pub(crate) fn paths(state: Api) -> Router {
             state.clone(),
             compression::compress_response,
         ))
-        .route("/healthz/live", get(live).into_router())
-        .route("/healthz/ready", get(ready).into_router())
+        .merge(probe_paths())
         .fallback(async || ApiError::ObjectNotFound)
         .with_state(state)
+}
+
+/// Returns the routes of the probes, which the management listener serves too.
+pub(crate) fn probe_paths() -> Router<Api> {
+    Router::new()
+        .route("/healthz/live", get(live).into_router())
+        .route("/healthz/ready", get(ready).into_router())
 }
 
 // rabbitmq: HEAD is answered without collecting metrics

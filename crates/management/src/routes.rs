@@ -102,11 +102,12 @@ fn all() -> RouteTable {
         .merge(openapi::paths())
 }
 
-/// Returns the router of the management listener: the API and the web UI.
+/// Returns the router of the management listener: the API, the probes and the web UI.
 pub(crate) fn api(state: Api) -> Router {
     let prefix = state.options().path_prefix.trim_matches('/').to_owned();
     let served = Router::new()
         .nest("/api", all().router)
+        .merge(crate::prometheus::probe_paths())
         .merge(web_ui::paths(&prefix));
     let served = match prefix.as_str() {
         "" => served,

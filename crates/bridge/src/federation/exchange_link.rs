@@ -172,6 +172,12 @@ async fn fix_cluster_name(context: &LinkContext) -> Result<(), LinkError> {
         .into_iter()
         .min_by_key(|node| node.node);
     let name = first.map_or_else(|| options.cluster_name.clone(), |first| first.name);
+    let shown = broker
+        .metadata()
+        .membership()
+        .cluster_name()
+        .map(str::to_owned);
+    let name = shown.unwrap_or(name);
     let change = MetadataChange::SetGlobalParameter {
         name: Metadata::CLUSTER_NAME.into(),
         value: PolicyValue::text(&name),

@@ -7,6 +7,7 @@
 use std::collections::BTreeSet;
 
 use super::report::{ImportError, ImportReport, ImportedObject};
+use crate::dead_letter::DEFAULT_DEAD_LETTER_QUEUE;
 use crate::metadata::{
     Destination, Limits, Metadata, MetadataChange, MetadataOutcome, PermissionRecord,
     TopicPermissionRecord, UserRecord, VhostRecord,
@@ -55,6 +56,7 @@ impl ImportProgress {
         let checked = metadata.new_patterns(change).check();
         let applied = checked
             .and_then(|()| value_checks::check_change(change))
+            .and_then(|()| create_default_queue_first(change, metadata))
             .and_then(|()| metadata.apply(change));
         self.finish(pending, applied, metadata)
     }
@@ -211,4 +213,20 @@ impl ReplaceableValue {
             _ => return None,
         })
     }
+}
+
+/// Does what the broker does before a declaration of the default dead-letter queue. An ordinary
+/// queue would count against the limits on queues.
+fn create_default_queue_first(
+    change: &MetadataChange,
+    metadata: &mut Metadata,
+) -> Result<(), Refusal> {
+    if let MetadataChange::DeclareQueue(wanted) = change
+        && wanted.queue.as_str() == DEFAULT_DEAD_LETTER_QUEUE
+        && metadata.lacks_default_dead_letter_queue(&wanted.vhost)
+    {
+        let creation = MetadataChange::create_default_dead_letter_queue(wanted.vhost.clone());
+        metadata.apply(&creation)?;
+    }
+    Ok(())
 }

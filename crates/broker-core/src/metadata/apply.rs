@@ -173,8 +173,10 @@ impl Metadata {
             C::JoinNode { node, recall, .. } => self.check_join(*node, *recall),
             C::ForgetNode { .. }
             | C::AssignClusterId { .. }
+            | C::NameCluster { .. }
             | C::AssignHome { .. }
             | C::SetMember { .. }
+            | C::ChangeGroups { .. }
             | C::SetDefaults { .. }
             | C::EnableFeature { .. }
             | C::UpgradeRules => Ok(()),
@@ -231,9 +233,11 @@ impl Metadata {
             | C::Unbind { .. } => self.apply_topology_change(change, author, events),
             C::JoinNode { .. }
             | C::AssignClusterId { .. }
+            | C::NameCluster { .. }
             | C::AssignHome { .. }
             | C::ForgetNode { .. }
             | C::SetMember { .. }
+            | C::ChangeGroups { .. }
             | C::SetDefaults { .. }
             | C::EnableFeature { .. }
             | C::UpgradeRules => self.apply_cluster_change(change, events),
@@ -477,6 +481,13 @@ impl Metadata {
                 self.assign_cluster_id(id, events);
                 Ok(())
             }
+            C::NameCluster {
+                name,
+                is_configured,
+            } => {
+                self.membership.set_cluster_name(name, *is_configured);
+                Ok(())
+            }
             C::AssignHome { node } => {
                 self.assign_home(*node, events);
                 Ok(())
@@ -491,6 +502,10 @@ impl Metadata {
                 is_wanted,
             } => {
                 self.membership.set_member(*group, *node, *is_wanted);
+                Ok(())
+            }
+            C::ChangeGroups { step } => {
+                self.change_groups(step);
                 Ok(())
             }
             C::SetDefaults { defaults } => {

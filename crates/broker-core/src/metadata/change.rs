@@ -8,7 +8,7 @@ use amqp::Table;
 use serde::{Deserialize, Serialize};
 
 use super::record::{Destination, ParameterAuthor, VhostRecord};
-use super::{ClusterDefaults, Feature};
+use super::{ClusterDefaults, Feature, GroupChange};
 use crate::ids::{ConnectionId, NodeId, QueueId};
 use crate::names::{ExchangeName, QueueName, UserName, VhostName};
 use crate::policy::{PolicyForm, PolicyScope};
@@ -231,6 +231,9 @@ pub enum MetadataChange {
     /// Gives the cluster an id, unless it has one. Must not be proposed while any node runs release
     /// 0.1.0.
     AssignClusterId { id: Box<str> },
+    /// Gives the cluster a name. Only a configured name replaces an earlier one. Must not be
+    /// proposed before `Feature::MessageAccounting` is enabled.
+    NameCluster { name: Box<str>, is_configured: bool },
     /// Makes a node the home node of all queues. Logged only when a standalone node becomes a
     /// cluster.
     AssignHome { node: NodeId },
@@ -241,6 +244,9 @@ pub enum MetadataChange {
         node: NodeId,
         is_wanted: bool,
     },
+    /// Records or raises the number of replica groups. Must not be proposed before
+    /// `Feature::MessageAccounting` is enabled.
+    ChangeGroups { step: GroupChange },
 
     /// Replaces the cluster-wide defaults and limits.
     SetDefaults { defaults: ClusterDefaults },
@@ -280,7 +286,7 @@ pub struct QueueDeclaration {
     #[serde(default)]
     pub node: NodeId,
     /// The number of replica groups that quorum queues are spread over, at least 1. The requesting
-    /// node supplies it.
+    /// node takes it from its metadata.
     #[serde(default = "one_group")]
     pub groups: u32,
     /// The replica group to use, counted from 0, if the requesting node has chosen one.

@@ -173,9 +173,10 @@ async fn families_are_narrowed_by_vhost_and_queue() {
 #[tokio::test]
 async fn probes_need_no_login() {
     let stage = Stage::set().await;
-    let scraper = stage.scraper();
-    scraper.get("/healthz/live").await.expect_status(200);
-    scraper.get("/healthz/ready").await.expect_status(200);
+    for listener in [stage.scraper(), stage.nobody()] {
+        listener.get("/healthz/live").await.expect_status(200);
+        listener.get("/healthz/ready").await.expect_status(200);
+    }
 }
 
 #[tokio::test]
