@@ -1,6 +1,7 @@
 //! Three real processes as a cluster: clients on any node, the death of nodes, the loss of a
 //! majority, and a restart of all; in `faults` what happens to it under load.
 
+mod accounting;
 mod audit;
 mod backlogs;
 mod backup;

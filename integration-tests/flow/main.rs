@@ -1,11 +1,13 @@
 //! Flow control from outside: what clients see of an overfull queue and of an alarm, that memory
 //! stays bounded whatever they ignore, and that a crash keeps what was confirmed and nothing else.
 
+mod accounting;
 mod bounded;
 mod close;
 mod crash;
 mod disk_limits;
 mod hostile_memory;
+mod pairs;
 mod signals;
 
 use integration_tests::{Channel, QueueSpec};

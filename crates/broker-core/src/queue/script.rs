@@ -144,6 +144,7 @@ impl ScriptRunner {
             "nack" => self.settle(rest, Settlement::Requeue(ReturnCause::Nack)),
             "reject" => self.settle(rest, Settlement::Requeue(ReturnCause::Reject)),
             "recover" => self.settle(rest, Settlement::Requeue(ReturnCause::Recover)),
+            "broker-requeue" => self.settle(rest, Settlement::Requeue(ReturnCause::Broker)),
             "discard" => self.settle(rest, Settlement::Discard(DiscardCause::Reject)),
             "nack-discard" => self.settle(rest, Settlement::Discard(DiscardCause::Nack)),
             "acked-before" => self.settled_before(rest, Settlement::Ack),
@@ -234,6 +235,8 @@ impl ScriptRunner {
             other => panic!("no kind {other}"),
         };
         self.settings = QueueSettings::of_kind(kind, &QuorumDefaults::default());
+        // Scripts turn it on with `default-queue`, because it makes every dead letter a pending one.
+        self.settings.default_dead_letter_queue = false;
         self.configure(&words[1..]);
         self.queue = QueueMachine::new(kind, &self.settings, self.now);
     }
@@ -252,6 +255,7 @@ impl ScriptRunner {
                 "dlx" => s.dead_letter_exchange = (value != "none").then(|| value.into()),
                 "at-least-once" => s.dead_letter_strategy = DeadLetterStrategy::AtLeastOnce,
                 "at-most-once" => s.dead_letter_strategy = DeadLetterStrategy::AtMostOnce,
+                "default-queue" => s.default_dead_letter_queue = value != "no",
                 "sac" => s.single_active_consumer = true,
                 "max-consumers" => s.max_consumers = limit(value),
                 "paused" => s.paused = value != "no",

@@ -515,6 +515,13 @@ async fn deaths_are_counted_by_reason_and_by_what_became_of_the_message() {
     let mut client = Client::connect(&broker);
     let arguments = quorum_with(&[("x-delivery-limit", Value::I32(0))]);
     client.declare("q", true, &arguments).await;
+    client.publish("", "q", "kept");
+    let tag = take_soon(&mut client, "q").await;
+    client.channel.nack(tag, false, true).unwrap();
+    client.channel.end_turn();
+    until("it has left", || counts(&broker, "q").messages() == 0).await;
+    let off = [("default-dead-letter-queue", PolicyValue::Bool(false))];
+    set_policy(&broker, &off).await;
     client.publish("", "q", "a");
     let tag = take_soon(&mut client, "q").await;
     client.channel.nack(tag, false, true).unwrap();
@@ -522,6 +529,6 @@ async fn deaths_are_counted_by_reason_and_by_what_became_of_the_message() {
     until("it is dropped", || counts(&broker, "q").messages() == 0).await;
     let view = broker.queue_view(&record(&broker, "q")).unwrap();
     assert_eq!(view.deaths.dropped, [0, 0, 0, 1]);
-    assert_eq!(view.deaths.dead_lettered, [0; 4]);
+    assert_eq!(view.deaths.dead_lettered, [0, 0, 0, 1]);
     assert_eq!(broker.message_counts().dropped_at_delivery_limit, 1);
 }

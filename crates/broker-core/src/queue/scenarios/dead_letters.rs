@@ -125,3 +125,33 @@ fn a_dead_letter_carries_what_the_application_said_of_a_delivery() {
         ",
     );
 }
+
+#[test]
+fn without_an_exchange_only_the_delivery_limit_leads_to_the_default_queue() {
+    check(
+        "
+        queue quorum default-queue delivery-limit=0
+        publish a b
+        get h
+        nack a => a=delivery_limit a~~delivery_limit(1,1)
+        get h
+        discard b => b!discarded
+        expect dead-lettering 1 messages 1
+        ",
+    );
+}
+
+#[test]
+fn with_the_default_queue_pending_dead_letters_outlast_a_change_to_at_most_once() {
+    check(
+        "
+        queue quorum default-queue dlx=x at-least-once ttl=10
+        publish a
+        advance 10 => a=expired a~~expired
+        settings at-most-once => -
+        publish b
+        advance 10 => b=expired b~~expired
+        settings default-queue=no => a!deadletterdropped b!deadletterdropped
+        ",
+    );
+}

@@ -119,3 +119,19 @@ fn a_dead_letter_counts_as_acquired_as_often_as_that_went_towards_the_limit() {
         ));
     }
 }
+
+#[test]
+fn a_requeue_that_the_broker_caused_counts_in_neither_mode() {
+    for counts in ["returns", "failures"] {
+        check(&format!(
+            "
+            queue quorum delivery-limit=0 counts={counts}
+            publish a
+            get h
+            broker-requeue a => a^
+            get h
+            reject a => a!deliverylimit
+            "
+        ));
+    }
+}

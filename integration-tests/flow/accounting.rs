@@ -1,0 +1,223 @@
+//! Back-pressure uses up no delivery limit, and no default drops a message.
+
+use std::collections::BTreeMap;
+
+use integration_tests::http::Http;
+use integration_tests::{
+    BrokerProcess, Channel, Connection, ConsumerSpec, Login, Method, Properties, Publication,
+    QueueSpec, expect_soon,
+};
+use serde_json::json;
+
+use crate::declare;
+
+pub(crate) const DEFAULT_QUEUE: &str = "sluicemq.dead-letters";
+
+pub(crate) fn open(broker: &BrokerProcess) -> Channel {
+    Connection::open(broker.address()).channel(1)
+}
+
+pub(crate) fn api(broker: &BrokerProcess) -> Http {
+    Http::new(broker.management().expect("It is served."))
+}
+
+#[derive(Debug)]
+pub(crate) struct Balance {
+    pub(crate) entered: u64,
+    pub(crate) present: u64,
+    pub(crate) removed: BTreeMap<String, u64>,
+}
+
+/// Returns the balance of a queue, after checking that it adds up.
+#[track_caller]
+pub(crate) fn balance(http: &Http, queue: &str) -> Balance {
+    let shown = http.ok("GET", &format!("/api/queues/%2F/{queue}"), None);
+    let shown = &shown["message_balance"];
+    let balance = Balance {
+        entered: shown["entered"].as_u64().expect("A count."),
+        present: shown["present"].as_u64().expect("A count."),
+        removed: serde_json::from_value(shown["removed"].clone()).expect("Counts by reason."),
+    };
+    let removed: u64 = balance.removed.values().sum();
+    assert_eq!(balance.entered, balance.present + removed, "{balance:?}");
+    balance
+}
+
+#[track_caller]
+fn expect_removed(http: &Http, queue: &str, reason: &str, count: u64) {
+    let wanted = BTreeMap::from([(reason.to_owned(), count)]);
+    expect_soon("the removals", &wanted, || balance(http, queue).removed);
+}
+
+#[track_caller]
+fn expect_problems(http: &Http, wanted: &[&str]) {
+    expect_soon("the problems", &json!(wanted), || {
+        let problems = http.ok("GET", "/api/problems", None);
+        let items = problems["items"].as_array().into_iter().flatten();
+        items.map(|item| item["kind"].clone()).collect()
+    });
+}
+
+/// A queue that gives a message up at its first counted requeue.
+fn without_retries(name: &str) -> QueueSpec {
+    QueueSpec::quorum(name).argument("x-delivery-limit", 0)
+}
+
+/// Publishes messages of 10,000 bytes to a new queue `work`, and takes each to its delivery limit.
+fn exhaust(channel: &Channel, count: u8) {
+    channel.declare(&without_retries("work"));
+    for number in 0..count {
+        let message = Publication::to_queue("work", vec![number; 10_000]);
+        assert!(channel.publish_confirmed(&message.with(Properties::persistent())));
+        channel.requeue(&channel.get_soon("work"));
+    }
+}
+
+/// Declares the queue `source` with three messages, and the overfull queue `full`.
+fn source_and_full_destination(broker: &BrokerProcess) -> Channel {
+    let control = open(broker);
+    control.declare(&without_retries("source"));
+    control.put_all("source", ["a", "b", "c"]);
+    declare(&control, "full", 1, 0);
+    control.put_all("full", ["x", "y"]);
+    control
+}
+
+#[test]
+fn commits_that_time_out_at_a_full_queue_use_up_no_delivery_limit() {
+    let broker = BrokerProcess::start_with(&["flow.hold_timeout=100ms"]);
+    let control = source_and_full_destination(&broker);
+    for _ in 0..3 {
+        let worker = open(&broker);
+        worker.call(&Method::new("tx.select", vec![]));
+        worker.consume(&ConsumerSpec::of("source"));
+        worker.ack(&worker.expect_deliveries(3)[0]);
+        worker.put("full", "result");
+        let close = worker.refused(&Method::new("tx.commit", vec![]));
+        assert_eq!(close.code, 406);
+        control.expect_ready("source", 3);
+    }
+    assert_eq!(control.take_all("source"), ["a", "b", "c"]);
+}
+
+#[test]
+fn only_the_requeues_of_a_worker_that_is_not_blocked_count() {
+    let broker = BrokerProcess::start();
+    let control = source_and_full_destination(&broker);
+    let blocked = open(&broker);
+    blocked.confirm_select();
+    blocked.put("full", "result");
+    blocked.sync();
+    for _ in 0..3 {
+        blocked.requeue(&blocked.get_soon("source"));
+    }
+    control.expect_ready("source", 3);
+    let free = open(&broker);
+    free.requeue(&free.get_soon("source"));
+    expect_removed(&api(&broker), "source", "default_dead_letter_queue", 1);
+}
+
+#[test]
+fn a_shovel_that_waits_for_a_full_queue_uses_up_no_delivery_limit() {
+    let broker = BrokerProcess::start_with(&["flow.hold_timeout=50ms"]);
+    let (http, control) = (api(&broker), source_and_full_destination(&broker));
+    let shovel = json!({"value": {
+        "src-uri": "amqp://", "src-queue": "source", "dest-uri": "amqp://", "dest-queue": "full",
+        "reconnect-delay": 1,
+    }});
+    http.ok("PUT", "/api/parameters/shovel/%2F/s", Some(&shovel));
+    expect_soon("several refusals", &true, || {
+        balance(&http, "full").removed.get("hold_timeout") > Some(&3)
+    });
+    control.consume(&ConsumerSpec::of("full").no_ack());
+    let mut moved = control.expect_texts(5);
+    moved.sort();
+    assert_eq!(moved, ["a", "b", "c", "x", "y"]);
+    expect_removed(&http, "source", "acked", 3);
+}
+
+#[test]
+fn the_default_queue_keeps_a_message_with_its_history_across_a_crash() {
+    let mut broker = BrokerProcess::start();
+    exhaust(&open(&broker), 2);
+    expect_removed(&api(&broker), "work", "default_dead_letter_queue", 2);
+    expect_problems(&api(&broker), &["dead-letters-waiting"]);
+    broker.kill9();
+    broker.restart();
+    let reader = open(&broker);
+    for number in 0..2 {
+        let kept = reader.get_soon(DEFAULT_QUEUE);
+        assert_eq!(kept.body, vec![number; 10_000]);
+        let header = |name: &str| kept.properties.get(name).cloned();
+        assert_eq!(header("x-first-death-queue"), Some("work".into()));
+        let reason = header("x-first-death-reason");
+        assert_eq!(reason, Some("delivery_limit".into()));
+        assert!(header("x-death").is_some());
+    }
+}
+
+#[test]
+fn a_setting_and_a_policy_key_turn_the_default_queue_off() {
+    let by_setting = BrokerProcess::start_with(&["quorum.default_dead_letter_queue=false"]);
+    let by_policy = BrokerProcess::start();
+    api(&by_policy).add_policy("work", &json!({"default-dead-letter-queue": false}));
+    for broker in [by_setting, by_policy] {
+        let http = api(&broker);
+        exhaust(&open(&broker), 1);
+        expect_removed(&http, "work", "delivery_limit", 1);
+        expect_problems(&http, &["messages-dropped"]);
+        let path = format!("/api/queues/%2F/{DEFAULT_QUEUE}");
+        assert_eq!(http.send("GET", &path, None).status, 404);
+    }
+}
+
+#[test]
+fn the_default_queue_drops_its_oldest_messages_at_its_size_and_age() {
+    for (setting, reason, dropped) in [("max_size=25kB", "maxlen", 3), ("max_age=1s", "expired", 5)]
+    {
+        let setting = format!("quorum.default_dead_letter_queue_{setting}");
+        let broker = BrokerProcess::start_with(&[&setting]);
+        let (http, channel) = (api(&broker), open(&broker));
+        exhaust(&channel, 5);
+        expect_removed(&http, "work", "default_dead_letter_queue", 5);
+        expect_removed(&http, DEFAULT_QUEUE, reason, dropped.into());
+        let kept = std::iter::from_fn(|| channel.take(DEFAULT_QUEUE));
+        let numbers: Vec<u8> = kept.map(|message| message.body[0]).collect();
+        assert_eq!(numbers, Vec::from_iter(dropped..5));
+        expect_problems(&http, &["messages-dropped"]);
+    }
+}
+
+#[test]
+fn the_total_size_of_the_default_queues_cuts_the_largest_one() {
+    let setting = "quorum.default_dead_letter_queue_max_total_size=55kB";
+    let broker = BrokerProcess::start_with(&[setting]);
+    let http = api(&broker);
+    http.ok("PUT", "/api/vhosts/small", None);
+    let small = Connection::open_as(broker.address(), &Login::in_vhost("small")).channel(1);
+    exhaust(&small, 1);
+    let large = open(&broker);
+    exhaust(&large, 10);
+    expect_removed(&http, "work", "default_dead_letter_queue", 10);
+    large.expect_ready(DEFAULT_QUEUE, 4);
+    small.expect_ready(DEFAULT_QUEUE, 1);
+}
+
+#[test]
+fn no_policy_and_no_limit_of_its_virtual_host_applies_to_the_default_queue() {
+    let broker = BrokerProcess::start();
+    let (http, channel) = (api(&broker), open(&broker));
+    let one = json!({"value": 1});
+    http.ok("PUT", "/api/vhost-limits/%2F/max-queues", Some(&one));
+    let definition = json!({"max-length": 1, "capacity-messages": 1, "delivery-limit": 0});
+    http.add_policy(DEFAULT_QUEUE, &definition);
+    exhaust(&channel, 3);
+    expect_removed(&http, "work", "default_dead_letter_queue", 3);
+    for _ in 0..25 {
+        channel.requeue(&channel.get_soon(DEFAULT_QUEUE));
+    }
+    channel.put_all(DEFAULT_QUEUE, ["not blocked"]);
+    channel.expect_ready(DEFAULT_QUEUE, 4);
+    channel.delete("work");
+    channel.declare(&QueueSpec::quorum("another"));
+}
