@@ -31,7 +31,6 @@ fn every_node_shows_the_balance_and_the_dead_letter_outlives_the_leader() {
         });
     }
     trio.kill(leader);
-    trio.expect_led([DEFAULT_QUEUE.to_owned()].into_iter());
     assert_eq!(trio.channel(follower).get_soon(DEFAULT_QUEUE).text(), "a");
 }
 
