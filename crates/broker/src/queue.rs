@@ -166,13 +166,16 @@ pub(crate) struct QueueState {
     /// The queue's memory use.
     pub(crate) memory: QueueMemory,
     deleted: bool,
-    /// When the queue's deletion was decided. From then on it accepts no new consumers.
-    deleting_since: Option<Timestamp>,
+    /// When a deletion that has been decided times out. Until then the queue accepts no new
+    /// consumers.
+    deleting_until: Timestamp,
     /// Whether the deletion has the `if-empty` condition. Publishes are then refused, because they
     /// would be lost.
     is_deleting_if_empty: bool,
     /// Whether the queue is already marked as having statistics that other nodes have not received.
     pub(crate) stats_dirty: bool,
+    /// Whether messages have been marked as redelivered because a watermark covered them.
+    has_marked: bool,
     /// The segments that have not been loaded since the start.
     unloaded: Option<Box<Unloaded>>,
 }
@@ -209,6 +212,8 @@ pub(crate) struct Deferred {
     pub(crate) exhausted_quotas: Quotas,
     /// Set if the queue must be deleted: it has expired, or its last consumer has left.
     pub(crate) delete_reason: Option<QueueDeleteReason>,
+    /// Whether `basic.get` returned nothing only because the next message waits for a commit.
+    pub(crate) must_repeat_get: bool,
 }
 
 /// A pending deletion completes within this time, or else the metadata change has failed.
@@ -234,9 +239,10 @@ impl Queue {
             arrived: Load::default(),
             memory,
             deleted: false,
-            deleting_since: None,
+            deleting_until: Timestamp::default(),
             is_deleting_if_empty: false,
             stats_dirty: false,
+            has_marked: false,
             unloaded: None,
         };
         Self {
@@ -552,8 +558,12 @@ impl QueueState {
     /// Returns whether the queue is deleted or about to be. A deletion that has not completed
     /// within its timeout never will.
     pub(crate) fn is_deleting(&self, now: Timestamp) -> bool {
-        let is_decided = |since: Timestamp| now < since + DELETION_TIMEOUT;
-        self.deleted || self.deleting_since.is_some_and(is_decided)
+        self.deleted || now < self.deleting_until
+    }
+
+    /// Records that the queue's deletion has been decided.
+    fn mark_deleting(&mut self, now: Timestamp) {
+        self.deleting_until = now + DELETION_TIMEOUT;
     }
 
     /// Returns whether the queue's segments have yet to be loaded.

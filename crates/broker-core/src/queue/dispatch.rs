@@ -277,7 +277,7 @@ impl<C: ContentHandle> QueueMachine<C> {
     }
 
     /// Handles `basic.get`: delivers the next message to this channel. Expired messages ahead of it
-    /// are removed first. A paused queue delivers nothing.
+    /// are removed first. Delivers nothing if the queue is paused or that message's id is held back.
     // rabbitmq: basic.get
     pub fn get(
         &mut self,
@@ -297,6 +297,9 @@ impl<C: ContentHandle> QueueMachine<C> {
         let Some(head) = self.unexpired_head(now + Millis(1), out) else {
             return Ok(None);
         };
+        if self.is_next_id_held_back() {
+            return Ok(None);
+        }
         let lease = match no_ack {
             true => None,
             false => Some(self.fetch_slot(channel)?),

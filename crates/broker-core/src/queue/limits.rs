@@ -3,9 +3,9 @@
 //!
 //! A message that a consumer can receive at once does not cause an overflow, because RabbitMQ
 //! counts after delivering. Callers enqueue whole batches before they dispatch, so this module
-//! delivers from the head before it drops or refuses a message. Where the caller holds returned
-//! messages back, it delivers nothing, and instead does not count the messages that the consumers
-//! have credit for.
+//! delivers from the head before it drops or refuses a message. Where the caller holds the head
+//! back, it delivers nothing, and instead does not count the messages that the consumers have credit
+//! for.
 
 use super::dispatch::{DispatchStep, no_quota};
 use super::effect::Effects;
@@ -139,7 +139,9 @@ impl<C: ContentHandle> QueueMachine<C> {
 
     /// Returns whether a consumer is waiting for a message that only the caller may deliver.
     fn is_head_held_back(&mut self) -> bool {
-        self.holds_back_returned && self.has_returned() && self.has_waiting_consumer()
+        self.holds_back
+            && self.has_waiting_consumer()
+            && (self.has_returned() || self.is_next_id_held_back())
     }
 
     /// Drops the first ready message that no consumer has credit for. Returns whether there is one.

@@ -64,8 +64,10 @@ pub struct QueueMachine<C: ContentHandle> {
     pub(super) trimming: bool,
     /// See `set_suspended`.
     pub(super) is_suspended: bool,
-    /// See `hold_back_returned`.
-    pub(super) holds_back_returned: bool,
+    /// See `hold_back`.
+    pub(super) holds_back: bool,
+    /// The first id that is held back, if `holds_back` is set.
+    pub(super) held_from: EntryId,
     pub(super) expiry_reported: bool,
     pub(super) had_consumers: bool,
     /// The first dead letter from another queue that has arrived since the last complete dispatch,
@@ -100,7 +102,8 @@ impl<C: ContentHandle> QueueMachine<C> {
             byte_credit: super::consumer_slots::NO_LIMIT,
             trimming: false,
             is_suspended: false,
-            holds_back_returned: false,
+            holds_back: false,
+            held_from: EntryId(u64::MAX),
             expiry_reported: false,
             had_consumers: false,
             first_new_dead_letter: NO_DEAD_LETTER,
@@ -166,10 +169,18 @@ impl<C: ContentHandle> QueueMachine<C> {
         self.is_suspended = is_suspended;
     }
 
-    /// Keeps the length limits from delivering a quorum queue's returned messages, so that the
-    /// caller alone decides when they are delivered.
-    pub fn hold_back_returned(&mut self) {
-        self.holds_back_returned = true;
+    /// Keeps the length limits from delivering a quorum queue's returned messages and those with an
+    /// id of at least `from`, so that the caller alone decides when they are delivered. `get` does
+    /// not deliver the latter either.
+    pub fn hold_back(&mut self, from: EntryId) {
+        self.holds_back = true;
+        self.held_from = from;
+    }
+
+    /// Returns whether the id of the next message is held back. See [`Self::hold_back`].
+    #[inline]
+    pub fn is_next_id_held_back(&self) -> bool {
+        self.holds_back && self.next_ready().is_some_and(|id| id >= self.held_from)
     }
 
     /// The second half of `reconfigure`: removes the messages that the current rules do not allow.

@@ -243,7 +243,7 @@ impl Queue {
         state.clients.remove_consumer(consumer);
         self.run(context, now, &mut state, deferred);
         if removed && self.should_auto_delete(&state) {
-            state.deleting_since = Some(now);
+            state.mark_deleting(now);
             deferred.delete_reason = Some(QueueDeleteReason::AutoDeleted);
         }
     }
@@ -270,7 +270,7 @@ impl Queue {
             state.clients.remove_consumer(*consumer);
         }
         if !consumers.is_empty() && self.should_auto_delete(&state) {
-            state.deleting_since = Some(now);
+            state.mark_deleting(now);
             deferred.delete_reason = Some(QueueDeleteReason::AutoDeleted);
         }
     }

@@ -10,7 +10,11 @@
 //! and [`WATERMARK_MARGIN`] further log entries. The end of that range is its *reach*. Thus a
 //! message that arrives for a waiting consumer after an idle period needs no extra commit. This is
 //! safe because a later leader computes at least the same reach: its first live message after the
-//! watermark is the same or a later one.
+//! watermark is the same or a later one. The delivering leader must not derive the reach from its
+//! own live messages, because those that it has removed may still be live for its successor.
+//!
+//! The state machine is told the reach too, so that neither a length limit nor `basic.get` delivers
+//! beyond it.
 
 use std::sync::Arc;
 
@@ -35,52 +39,87 @@ pub(super) struct UncommittedState {
     staged_watermark: u64,
     /// The last watermark that was committed.
     committed_watermark: u64,
-    /// The reach of the committed watermark. It is fixed once a message follows the watermark.
+    /// The reach of the committed watermark. It equals the watermark until a message follows it.
     reach_index: u64,
+    /// The log index of the last message that arrived under this leadership, even if it was refused.
+    newest_index: u64,
     /// Whether the messages that earlier leaders may have delivered are marked as redelivered.
     has_taken_over: bool,
 }
 
+impl UncommittedState {
+    /// Handles a committed watermark. `last_index` is that of the newest message that the state
+    /// machine has seen.
+    fn on_committed(&mut self, up_to_index: u64, last_index: u64) {
+        let mark = self.committed_watermark.max(up_to_index);
+        let is_followed = mark > 0 && self.newest_index.max(last_index) > mark;
+        let margin = if is_followed { WATERMARK_MARGIN } else { 0 };
+        self.committed_watermark = mark;
+        self.reach_index = self.reach_index.max(mark.saturating_add(margin));
+    }
+
+    /// Handles the arrival of messages from this log entry.
+    fn on_arrival(&mut self, index: u64) {
+        let mark = self.committed_watermark;
+        if mark > 0 && self.reach_index == mark && index > mark {
+            self.reach_index = index + WATERMARK_MARGIN;
+        }
+        self.newest_index = index;
+    }
+}
+
 impl QueueState {
     /// Returns the first entry id that the committed watermark does not cover.
-    pub(super) fn first_uncovered(&mut self) -> EntryId {
-        let Some(own) = self.uncommitted.as_deref_mut() else {
-            return EntryId(first_id_after(0));
-        };
-        // Compute the reach only once. A message that is removed here afterwards may still be live
-        // for the next leader.
-        if own.reach_index <= own.committed_watermark {
-            own.reach_index = reach_of(own.committed_watermark, &self.machine);
-        }
-        EntryId(first_id_after(own.reach_index))
+    pub(super) fn first_uncovered(&self) -> EntryId {
+        let own = self.uncommitted.as_deref();
+        EntryId(first_id_after(own.map_or(0, |own| own.reach_index)))
+    }
+
+    /// Holds back the uncovered messages, and the returned ones, which wait for the commit of their
+    /// counts (`delivery_records`).
+    fn hold_back_uncovered(&mut self) {
+        let first = self.first_uncovered();
+        self.machine.hold_back(first);
+    }
+
+    /// Extends the reach to an arriving message if it is the first after the watermark. Call before
+    /// the message is enqueued.
+    #[inline(never)]
+    pub(super) fn extend_reach(&mut self, id: EntryId) {
+        let own = self.uncommitted.get_or_insert_default();
+        own.on_arrival(index_of(id));
+        self.hold_back_uncovered();
     }
 
     /// Marks the messages that an earlier leader may have delivered as redelivered. Called when
     /// this node becomes the leader.
     pub(super) fn take_over(&mut self) {
         self.mark_redelivered_up_to(reach_of(self.checkpoint.watermark(), &self.machine));
-        // Returned messages wait for the commit of their counts; see `delivery_records`.
-        self.machine.hold_back_returned();
+        self.hold_back_uncovered();
         let own = self.uncommitted.get_or_insert_default();
         if !std::mem::replace(&mut own.has_taken_over, true) {
             self.start_recovery();
         }
     }
 
+    #[inline]
+    pub(super) fn has_taken_over(&self) -> bool {
+        let own = self.uncommitted.as_deref();
+        own.is_some_and(|own| own.has_taken_over)
+    }
+
     /// Calls `take_over` unless that was done. Must precede any delivery, because a client can
     /// reach a queue before the queue is notified that the resync has ended.
     #[inline]
     pub(super) fn take_over_once(&mut self) {
-        let own = self.uncommitted.as_deref();
-        if !own.is_some_and(|own| own.has_taken_over) {
+        if !self.has_taken_over() {
             self.take_over();
         }
     }
 }
 
-/// Returns the last log index whose messages may be delivered under a committed watermark. A later
-/// leader computes no less, because its first live message after the watermark is the same or a
-/// later one.
+/// Returns the last log index whose messages an earlier leader may have delivered under this
+/// watermark.
 fn reach_of(mark_index: u64, machine: &QueueMachine<MessageRef>) -> u64 {
     if mark_index == 0 {
         return 0;
@@ -147,8 +186,42 @@ impl Queue {
         self.with_state(|state| {
             state.checkpoint.raise_watermark(up_to_index);
             let own = state.uncommitted.get_or_insert_default();
-            own.committed_watermark = own.committed_watermark.max(up_to_index);
+            own.on_committed(up_to_index, state.machine.last_id().map_or(0, index_of));
+            state.hold_back_uncovered();
         });
         self.with_machine(context, deferred, |_, _, _| {});
+        // The length limits have spared messages for consumers that may have left since.
+        self.enforce_rules(context, deferred);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_first_message_after_a_watermark_extends_its_reach() {
+        let mut own = UncommittedState::default();
+        own.on_arrival(5);
+        assert_eq!(own.reach_index, 0, "no watermark is committed");
+        own.on_committed(100, 5);
+        own.on_arrival(100);
+        assert_eq!(own.reach_index, 100);
+        own.on_arrival(500);
+        own.on_arrival(900);
+        own.on_committed(100, 900);
+        assert_eq!(own.reach_index, 500 + WATERMARK_MARGIN);
+    }
+
+    #[test]
+    fn a_message_that_followed_the_watermark_limits_its_reach_even_if_it_is_gone() {
+        // The state machine does not know a message that it has refused.
+        for (arrived, known) in [(101, 5), (5, 101)] {
+            let mut own = UncommittedState::default();
+            own.on_arrival(arrived);
+            own.on_committed(100, known);
+            own.on_arrival(900);
+            assert_eq!(own.reach_index, 100 + WATERMARK_MARGIN);
+        }
     }
 }

@@ -39,6 +39,9 @@ impl Queue {
         (row, messages): (EnqueueRun, impl ExactSizeIterator<Item = (MessageRef, u32)>),
         deferred: &mut Deferred,
     ) {
+        if self.driver.is_replicated() {
+            state.extend_reach(row.first_id);
+        }
         let mut ask = self.quota_check(
             context,
             &state.clients.channels,

@@ -160,7 +160,7 @@ impl Queue {
             Effect::TimedOut(_) => {}
             Effect::ActiveConsumer { .. } => self.announce_active_consumer(context, state),
             Effect::QueueExpired => {
-                state.deleting_since = Some(clock::now());
+                state.mark_deleting(clock::now());
                 deferred.delete_reason = Some(QueueDeleteReason::Expired);
             }
         }

@@ -18,7 +18,8 @@ pub(crate) struct Fetched {
 }
 
 impl Queue {
-    /// Takes one message for `basic.get`.
+    /// Takes one message for `basic.get`. Sets [`Deferred::must_repeat_get`] instead if the next
+    /// leader would not know that the message may have been delivered.
     pub(crate) fn get(
         self: &Arc<Self>,
         context: &QueueContext,
@@ -34,7 +35,13 @@ impl Queue {
         if self.has_stepped_down(context, &state) {
             return Ok(None);
         }
-        self.suspend_if_fenced(context, &mut state);
+        if self.suspend_if_fenced(context, &mut state)
+            && self.driver.is_replicated()
+            && !state.has_taken_over()
+        {
+            deferred.must_repeat_get = true;
+            return Ok(None);
+        }
         let mut fetched = None;
         for _ in 0..DISPATCH_SLICE {
             let (machine, effects) = state.machine_and_effects();
@@ -64,6 +71,11 @@ impl Queue {
                 .clients
                 .traffic
                 .fetched(no_ack, got.delivery.redelivered);
+        } else if state.machine.is_next_id_held_back()
+            && let Some(next) = state.machine.next_ready()
+        {
+            self.advance_watermark(context, &mut state, next);
+            deferred.must_repeat_get = true;
         } else {
             state.clients.traffic.get_empty += 1;
         }

@@ -226,9 +226,22 @@ impl QueueState {
             .filter(|entry| entry.acquired_count == 0)
             .map(|entry| entry.id)
             .collect();
+        self.has_marked |= !handed_out.is_empty();
         for id in handed_out {
             self.machine.mark_maybe_delivered(id);
         }
+    }
+
+    /// Returns whether a message is marked as redelivered although no record of it says so.
+    pub(super) fn has_unlogged_marks(&self) -> bool {
+        // Every live message before a marked one has been acquired or marked too.
+        let live = self.machine.live_from(EntryId(0));
+        let mut acquired = live.take_while(|entry| entry.acquired_count > 0);
+        self.has_marked
+            && acquired.any(|entry| {
+                let record = self.checkpoint.delivery_state_of(entry.id.0);
+                record.is_none_or(|record| record.acquired_count == 0)
+            })
     }
 }
 

@@ -78,8 +78,9 @@ impl Queue {
         let mut state = self.state.lock_unloaded();
         self.withdraw_unused(context, &mut state, |_, _| true);
         // An unloaded queue keeps the watermark of the previous run. A queue with remote channels
-        // keeps its watermark too.
+        // keeps its watermark too, and so does one whose `redelivered` flags depend on it.
         if state.unloaded.is_none()
+            && !state.has_unlogged_marks()
             && !state
                 .clients
                 .channels
@@ -117,11 +118,18 @@ impl Queue {
         if !context.leads(self.driver) {
             return;
         }
-        match self.driver.is_replicated() {
-            true => self.state.lock().take_over(),
-            false => self.state.lock().mark_redelivered(),
+        let mut state = self.state.lock();
+        // After a step-down, a take-over would count for this node's next leadership.
+        if self.has_stepped_down(context, &state) {
+            return;
         }
-        self.announce_active_consumer(context, &self.state.lock());
+        if self.driver.is_replicated() {
+            state.take_over();
+        } else {
+            state.mark_redelivered();
+        }
+        self.announce_active_consumer(context, &state);
+        drop(state);
         // This node does not know when the queue was last used.
         self.touch();
         self.enforce_rules(context, deferred);

@@ -104,7 +104,7 @@ impl Queue {
         let mut state = self.state.lock();
         let counts = state.machine.counts();
         if (!unused || counts.consumers == 0) && (!empty || counts.ready == 0) {
-            state.deleting_since = Some(clock::now());
+            state.mark_deleting(clock::now());
             state.is_deleting_if_empty = empty;
         }
         (counts.ready, counts.consumers)
@@ -113,7 +113,7 @@ impl Queue {
     /// Cancels a pending deletion, so that the queue accepts consumers again.
     pub(crate) fn cancel_deletion(&self) {
         let mut state = self.state.lock();
-        state.deleting_since = None;
+        state.deleting_until = broker_core::Timestamp::default();
         state.is_deleting_if_empty = false;
     }
 }

@@ -257,3 +257,43 @@ fn drop_head_passes_over_held_back_messages_that_a_consumer_has_credit_for() {
         ",
     );
 }
+
+#[test]
+fn a_limit_does_not_deliver_a_message_whose_id_is_held_back() {
+    for (overflow, excess, left) in [
+        ("drop-head", "c!maxlength", "d"),
+        ("reject-publish", "d/overflow", "c"),
+    ] {
+        check(&format!(
+            "
+            queue quorum max-length=1 overflow={overflow}
+            consumer c1 prefetch=2
+            enqueue a
+            hold-back-new
+            enqueue b => c1:a
+            enqueue c => -
+            enqueue d => {excess}
+            dispatch => c1:b
+            order {left}
+            "
+        ));
+    }
+}
+
+#[test]
+fn a_get_does_not_pass_from_expired_messages_to_one_whose_id_is_held_back() {
+    check(
+        "
+        queue quorum
+        enqueue a
+        enqueue b ttl=0
+        hold-back-new
+        enqueue c
+        get h => h:a
+        get h
+        expect ready 1 unacked 1
+        hold-back-new
+        get h => h:c
+        ",
+    );
+}

@@ -158,8 +158,10 @@ impl Replication {
         let mut deferred = Deferred::default();
         queue.touch();
         let got = queue.get(self, &remote_channel, no_ack, &mut deferred);
+        let must_repeat = deferred.must_repeat_get;
         self.run_deferred(queue, deferred);
         match got {
+            Ok(None) if must_repeat => CallResponse::Error(WireError::Unavailable),
             Err(error) => CallResponse::Error(WireError::of(error)),
             Ok(None) => CallResponse::Empty,
             Ok(Some(Fetched { got, loaded })) => {
