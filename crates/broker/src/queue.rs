@@ -17,7 +17,7 @@
 //! | Delivering | `consumers`, `dispatch`, `deliver`, `get`, `ack_timeout`, `demand` |
 //! | Removing | `effects`, `removal`, `dead_letter`, `purge` |
 //! | Durability | `persist`, `delivery_records`, `lost_deliveries`, `lazy_load`, `unreadable`, `disk_usage` |
-//! | Replication | `leadership`, `delivery_watermark`, `requeue_streak`, `peer_events` |
+//! | Replication | `leadership`, `delivery_watermark`, `redeliveries`, `requeue_streak`, `peer_events` |
 
 mod ack_timeout;
 pub(crate) mod admission;
@@ -45,6 +45,7 @@ mod persist;
 mod preload_progress;
 mod purge;
 pub(crate) mod readers;
+pub(crate) mod redeliveries;
 pub(crate) mod remote_wait_list;
 mod removal;
 mod requeue_streak;
@@ -60,7 +61,7 @@ use std::sync::Arc;
 use broker_core::metadata::{QueueDeleteReason, QueueId, QueueRecord};
 use broker_core::queue::{
     ChannelId, DispatchBudget, DispatchEnd, Effects, EntryId, QueueCounts, QueueMachine,
-    Settlement, TimedOut,
+    ReturnCause, Settlement, TimedOut,
 };
 use broker_core::settings::{QueueKind, QueueSettings};
 use broker_core::{ExchangeName, Millis, QueueName, Timestamp, VhostName};
@@ -326,6 +327,11 @@ impl Queue {
             // requeue must count all the same.
             if matches!(how, Settlement::Requeue(_)) && context.is_resyncing(self.driver) {
                 machine.restore_unacked(now, channel, None, entries);
+                // The previous leader may have marked them. The requeue must raise their counts
+                // beyond that, or its replay would be taken for another one.
+                for id in entries {
+                    machine.mark_maybe_delivered(*id);
+                }
             }
             let held = machine.settle(now, channel, entries, how, effects);
             // The remaining entries were requeued while their node was unreachable. The client does
@@ -348,6 +354,20 @@ impl Queue {
     ) {
         self.with_machine(context, deferred, |machine, now, effects| {
             machine.settle_after_failover(now, entries, how, effects);
+        });
+    }
+
+    /// Like `settle_after_failover`, for requeues. Each message is given with its acquired count at
+    /// the delivery.
+    pub(crate) fn requeue_after_failover(
+        self: &Arc<Self>,
+        context: &QueueContext,
+        deliveries: impl Iterator<Item = (EntryId, u32)>,
+        cause: ReturnCause,
+        deferred: &mut Deferred,
+    ) {
+        self.with_machine(context, deferred, |machine, now, effects| {
+            machine.requeue_after_failover(now, deliveries, cause, effects);
         });
     }
 

@@ -1,12 +1,13 @@
-//! What a driver needs to count the deliveries that are lost in a crash: which deliveries to log,
-//! and how to requeue them afterwards.
+//! What a driver needs to count the deliveries and requeues that are lost in a crash or with a
+//! leader: which deliveries to log, and how to requeue them afterwards.
 
 use super::effect::Effects;
 use super::entry::EntryId;
 use super::handle::ContentHandle;
 use super::machine::QueueMachine;
+use super::message::State;
 use crate::settings::QueueKind;
-use crate::settlement::ReturnCause;
+use crate::settlement::{ReturnCause, Settlement};
 use crate::time::Timestamp;
 
 impl<C: ContentHandle> QueueMachine<C> {
@@ -79,6 +80,33 @@ impl<C: ContentHandle> QueueMachine<C> {
             self.requeue(now, place, ReturnCause::ConnectionLost, out);
         }
     }
+
+    /// Applies requeues that clients sent to an earlier leader, which may or may not have logged
+    /// them. Each is given as a message and its acquired count at the delivery. A requeue is skipped
+    /// if the message's counts include it already, or if a channel holds the message.
+    pub fn requeue_after_failover(
+        &mut self,
+        now: Timestamp,
+        deliveries: impl Iterator<Item = (EntryId, u32)>,
+        cause: ReturnCause,
+        out: &mut Effects<C>,
+    ) {
+        let counts = self.rules.counts_towards_limit(cause);
+        for (id, acquired_count) in deliveries {
+            // The end of a delay is not logged, so a message that was delivered can be delayed here.
+            // `mark_maybe_delivered` raises the acquired count without a requeue.
+            if let Some(place) = self.table.find(id)
+                && let Some(message) = self.table.get_mut(place)
+                && (message.state.is_ready() || message.state == State::Delayed)
+                && (message.acquired_count <= acquired_count
+                    || counts && message.delivery_count == 0)
+            {
+                message.acquired_count = message.acquired_count.max(acquired_count);
+                self.requeue(now, place, cause, out);
+            }
+        }
+        self.after_settle(now, Settlement::Requeue(cause), out);
+    }
 }
 
 #[cfg(test)]
@@ -119,6 +147,43 @@ mod tests {
         assert_eq!(upcoming(&machine), [2, 3, 4, 5, 1]);
         machine.requeue_lost(Timestamp(3), EntryId(3), 1, &mut out);
         assert_eq!(upcoming(&machine), [2, 4, 5, 1], "it exceeds the limit");
+    }
+
+    /// Replays a requeue twice, and returns the message's delivery count and acquired count.
+    fn replay(
+        machine: &mut QueueMachine<u64>,
+        id: u64,
+        acquired: u32,
+        cause: ReturnCause,
+    ) -> (u32, u32) {
+        let deliveries = [(EntryId(id), acquired); 2].into_iter();
+        machine.requeue_after_failover(Timestamp(2), deliveries, cause, &mut Vec::new());
+        let entry = machine.entry(EntryId(id)).expect("it is within the limit");
+        (entry.delivery_count, entry.acquired_count)
+    }
+
+    #[test]
+    fn a_replayed_requeue_counts_once_whether_or_not_it_was_logged() {
+        let mut machine = queue();
+        assert!(machine.restore_returned(EntryId(2), 1, 1, None));
+        machine.mark_maybe_delivered(EntryId(3));
+        machine.restore_unacked(Timestamp(1), ChannelId(1), None, &[EntryId(5)]);
+        // Not logged, logged, marked here, marked by the earlier leader, and held again.
+        for (id, acquired, counts) in [
+            (1, 0, (1, 1)),
+            (2, 0, (1, 1)),
+            (3, 0, (1, 2)),
+            (4, 1, (1, 2)),
+            (5, 0, (0, 0)),
+        ] {
+            let replayed = replay(&mut machine, id, acquired, ReturnCause::Reject);
+            assert_eq!(replayed, counts, "message {id}");
+        }
+    }
+
+    #[test]
+    fn a_replayed_requeue_that_the_broker_caused_does_not_count() {
+        assert_eq!(replay(&mut queue(), 1, 0, ReturnCause::Broker), (0, 1));
     }
 
     #[test]

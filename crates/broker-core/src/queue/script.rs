@@ -114,7 +114,7 @@ impl ScriptRunner {
             "publish" => self.publish(rest),
             "dispatch" => {}
             "hold-back-returned" => self.queue.hold_back(EntryId(u64::MAX)),
-            "hold-back-new" => self.queue.hold_back(EntryId(self.last_id + 1)),
+            "hold-back-new" => return self.queue.hold_back(EntryId(self.last_id + 1)),
             "room" => self.quota = Some(number(rest[0])),
             "hand-out" => return self.dispatch(number(rest[0]) as u32),
             "consumer" => self.consume(rest),

@@ -62,7 +62,7 @@ impl<C: ContentHandle> QueueMachine<C> {
 
     /// Applies settlements that clients sent to an earlier leader, which failed before logging
     /// them. They apply whichever channel holds the messages now. Messages that no longer exist are
-    /// skipped, and so are requeues, because the failover has already requeued those messages.
+    /// skipped, and so are requeues, which need [`Self::requeue_after_failover`].
     pub fn settle_after_failover(
         &mut self,
         now: Timestamp,

@@ -29,7 +29,8 @@ pub(crate) struct ClusterHandles {
 ///
 /// Unlike those of [`PeerEvents`], these methods are called with no queue lock held.
 pub(crate) trait ClusterHooks: Send + Sync {
-    /// Forwards settlements to the queue's leader. Returns false if they are kept to be sent later.
+    /// Passes settlements to the queue's leader, which may be this node. Returns false if they are
+    /// kept to be sent later.
     fn settle_remote(
         &self,
         queue: &Queue,

@@ -23,8 +23,13 @@ impl Engine {
         how: Settlement,
         deferred: &mut Deferred,
     ) -> bool {
+        let is_replicated = queue.driver.is_replicated();
+        let is_replayable_requeue = is_replicated && matches!(how, Settlement::Requeue(_));
+        if is_replicated && !is_replayable_requeue {
+            self.redeliveries.forget(queue.id, channel, entries);
+        }
         // During a resync, the state machine may not know yet which channel holds them.
-        if self.is_remote(queue) || self.is_resyncing(queue.driver) {
+        if is_replayable_requeue || self.is_remote(queue) || self.is_resyncing(queue.driver) {
             return self
                 .cluster()
                 .is_some_and(|cluster| cluster.settle_remote(queue, channel, entries, how));

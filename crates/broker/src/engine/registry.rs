@@ -123,6 +123,7 @@ impl Engine {
         }
         if let Some(cluster) = self.cluster() {
             cluster.cancel_attached(id);
+            self.redeliveries.forget_queue(id);
         }
         for parked in queue.admission.close(self, &queue) {
             complete_for_deleted_queue(self, parked);

@@ -26,6 +26,9 @@ impl Queue {
             };
             if let Some(peers) = context.peers() {
                 peers.deliveries_timed_out(self.id, late);
+                context
+                    .redeliveries
+                    .forget(self.id, late.channel, &late.entries);
             }
             if late.action == TimeoutAction::CloseChannel {
                 continue;

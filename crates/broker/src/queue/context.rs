@@ -20,6 +20,7 @@ use tokio::runtime::Handle;
 use super::dead_letter::DeadLettersInFlight;
 use super::peer_events::PeerEvents;
 use super::preload_progress::PreloadProgress;
+use super::redeliveries::Redeliveries;
 use super::timers::Timers;
 use super::{Queue, QueueDriver};
 use crate::base::data_dir::DataDir;
@@ -47,6 +48,7 @@ pub(crate) struct QueueContext {
     pub(crate) queues: DashMap<QueueId, Arc<Queue>>,
     pub(crate) connections: DashMap<ConnectionId, Arc<ConnectionState>>,
     pub(crate) unacked_quotas: UnackedQuotas,
+    pub(crate) redeliveries: Redeliveries,
     pub(crate) write_backlog: WriteBacklog,
     pub(crate) flow: FlowControl,
     pub(crate) timers: Arc<Timers>,
@@ -83,6 +85,7 @@ impl QueueContext {
             queues: DashMap::new(),
             connections: DashMap::new(),
             unacked_quotas: UnackedQuotas::default(),
+            redeliveries: Redeliveries::default(),
             write_backlog: WriteBacklog::new(flow.options.memory_limit_bytes),
             flow,
             timers: Arc::default(),

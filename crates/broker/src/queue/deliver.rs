@@ -21,6 +21,8 @@ use crate::format::blind_copies::BCC_HEADER;
 use crate::format::message_ref::{LoadedBlob, MessageRef};
 use crate::stats::traffic::QueueTraffic;
 
+pub(super) const ACQUIRED_COUNT_HEADER: &str = "x-acquired-count";
+
 /// Deliveries whose blobs are loaded.
 struct PreparedDeliveries<'a> {
     deliveries: Vec<&'a Delivery<MessageRef>>,
@@ -235,7 +237,7 @@ fn edited_properties(
         }
         if counts {
             headers.insert(
-                "x-acquired-count",
+                ACQUIRED_COUNT_HEADER,
                 Value::I64(delivery.acquired_count.into()),
             );
         }
@@ -284,10 +286,21 @@ fn push_to_channel(
             unacked.push(queue.id, delivery.entry, delivery.consumer).0
         };
     }
+    if traffic.redeliver > 0 && !is_guest && queue.driver.is_replicated() {
+        record_redeliveries(context, queue, run);
+    }
     *of_queue += traffic;
     deliveries.use_reservations(had_places);
     deliveries.stats.add(queue.id, traffic);
     channel.connection.options.outbox.push(channel.number, out)
+}
+
+#[inline(never)]
+fn record_redeliveries(context: &QueueContext, queue: &Queue, run: &[&Delivery<MessageRef>]) {
+    let held = &context.redeliveries;
+    for one in run.iter().filter(|one| !one.no_ack) {
+        held.record(queue.id, one.channel, one.entry, one.acquired_count);
+    }
 }
 
 /// Pauses the consumers of these deliveries until the connection's writer has drained the outbox.

@@ -66,6 +66,12 @@ impl Queue {
             );
         }
         if let Some(Fetched { got, .. }) = &fetched {
+            if self.driver.is_replicated() && !no_ack && !channel.connection.is_remote() {
+                let (entry, count) = (got.delivery.entry, got.delivery.acquired_count);
+                context
+                    .redeliveries
+                    .record(self.id, channel.id, entry, count);
+            }
             state.clients.add_channel(channel);
             state
                 .clients

@@ -113,7 +113,7 @@ impl Queue {
     /// Cancels a pending deletion, so that the queue accepts consumers again.
     pub(crate) fn cancel_deletion(&self) {
         let mut state = self.state.lock();
-        state.deleting_until = broker_core::Timestamp::default();
+        state.deleting_until = Timestamp::default();
         state.is_deleting_if_empty = false;
     }
 }

@@ -200,6 +200,15 @@ impl Replication {
                     how.settlement(),
                 );
             }
+            Wire::ReplayRequeues {
+                queue,
+                entries,
+                acquired_counts,
+                cause,
+            } => {
+                let (queue, entries) = (QueueId(queue), entry_ids(entries));
+                self.apply_replayed_requeues(queue, &entries, &acquired_counts, cause.cause());
+            }
             Wire::BarrierRequest {
                 group,
                 barrier: mark,

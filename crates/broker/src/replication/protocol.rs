@@ -418,6 +418,15 @@ pub(super) enum Wire {
     Groups(GroupReport),
     /// The sender's shared settings. Replaces its previous ones.
     SharedSettings(SettingValues),
+
+    // `Capability::MessageAccounting`.
+    /// Like `ReplaySettlements`, for requeues. Each entry has its acquired count at the delivery.
+    ReplayRequeues {
+        queue: u64,
+        entries: Vec<u64>,
+        acquired_counts: Vec<u32>,
+        cause: WireCause,
+    },
 }
 
 pub(super) fn encode(message: &Wire) -> Option<Vec<u8>> {

@@ -31,6 +31,7 @@ pub(super) fn is_valid(message: &Wire) -> bool {
         }
         Wire::Settle { entries, .. }
         | Wire::ReplaySettlements { entries, .. }
+        | Wire::ReplayRequeues { entries, .. }
         | Wire::Unacked { entries, .. }
         | Wire::Withdrawn { entries, .. } => are_valid_entry_ids(entries),
         Wire::ExtendTimeout { entry, .. } | Wire::SetReason { entry, .. } => *entry <= ENTRY_ID_MAX,

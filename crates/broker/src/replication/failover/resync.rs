@@ -15,8 +15,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use broker_core::metadata::QueueId;
-use broker_core::queue::{ChannelId, EntryId, Settlement};
-use cluster::NodeId;
+use broker_core::queue::{ChannelId, EntryId, ReturnCause, Settlement};
+use cluster::{Capability, NodeId};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::time::Instant;
@@ -26,7 +26,7 @@ use crate::client::channel_state::ChannelState;
 use crate::format::ids::stream_of;
 use crate::queue::{Deferred, Queue, QueueDriver};
 use crate::replication::Replication;
-use crate::replication::protocol::{Wire, WireSettlement};
+use crate::replication::protocol::{Wire, WireCause, WireSettlement};
 
 /// How long a new leader waits for a node that does not respond.
 const RESYNC_TIMEOUT: Duration = Duration::from_secs(1);
@@ -231,7 +231,11 @@ impl Replication {
 
     /// Sends a leader the buffered settlements that have not been sent to it.
     pub(in crate::replication) fn replay_settlements(&self, group: u32, leader: NodeId) {
-        for (queue, entries, how) in self.settlement_buffer.take_unsent(group, leader) {
+        for (queue, entries, counts, how) in self.settlement_buffer.take_unsent(group, leader) {
+            if let Settlement::Requeue(cause) = how {
+                self.replay_requeues(leader, queue, &entries, counts, cause);
+                continue;
+            }
             if leader == self.me() {
                 self.apply_replayed_settlements(queue, &entries, how);
                 continue;
@@ -244,6 +248,43 @@ impl Replication {
                 how,
             };
             self.send_to(leader, &settled);
+        }
+    }
+
+    fn replay_requeues(
+        &self,
+        leader: NodeId,
+        queue: QueueId,
+        entries: &[EntryId],
+        acquired_counts: Vec<u32>,
+        cause: ReturnCause,
+    ) {
+        if leader == self.me() {
+            self.apply_replayed_requeues(queue, entries, &acquired_counts, cause);
+        } else if self.links.supports(leader, Capability::MessageAccounting) {
+            let requeues = Wire::ReplayRequeues {
+                queue: queue.0,
+                entries: entries.iter().map(|entry| entry.0).collect(),
+                acquired_counts,
+                cause: WireCause::of(cause),
+            };
+            self.send_to(leader, &requeues);
+        }
+    }
+
+    /// Applies requeues that clients made under an earlier leader, unless they have been counted.
+    pub(in crate::replication) fn apply_replayed_requeues(
+        &self,
+        queue: QueueId,
+        entries: &[EntryId],
+        acquired_counts: &[u32],
+        cause: ReturnCause,
+    ) {
+        if let Some(queue) = self.queue(queue) {
+            let deliveries = entries.iter().copied().zip(acquired_counts.iter().copied());
+            self.with_queue(&queue, |deferred| {
+                queue.requeue_after_failover(self, deliveries, cause, deferred);
+            });
         }
     }
 
@@ -379,7 +420,7 @@ impl Replication {
             return;
         }
         let mut deferred = Deferred::default();
-        let cause = broker_core::queue::ReturnCause::ChannelClosed;
+        let cause = ReturnCause::ChannelClosed;
         self.detach_from(queue, channel.id, cause, &mut deferred);
         self.run_deferred(queue, deferred);
     }

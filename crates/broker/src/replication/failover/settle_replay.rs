@@ -2,9 +2,13 @@
 //! replayed to a new leader.
 //!
 //! A leader that fails loses the settlements that it has not committed. Each node therefore keeps
-//! its clients' acks and discards, and records which leader each one was sent to. Any other leader
-//! is sent them again, normally during its resync (`resync`). So is the same leader after its link
-//! was broken.
+//! its clients' settlements, and records which leader each one was sent to. Any other leader is sent
+//! them again, normally during its resync (`resync`). So is the same leader after its link was
+//! broken.
+//!
+//! Repeating an ack or a discard is harmless, but a requeue must count once. It is therefore kept
+//! with the acquired count of its delivery (`queue::redeliveries`), which the leader compares with
+//! the message's.
 //!
 //! To empty the buffer, the node periodically asks the leader for a *barrier*. The leader stages an
 //! empty command behind the settlements that it has received. It confirms the barrier when that
@@ -73,6 +77,8 @@ struct GroupSettlements {
 struct BufferedRun {
     queue: QueueId,
     entries: Entries,
+    /// For a requeue, the acquired count of each entry. Otherwise empty.
+    acquired_counts: Vec<u32>,
     how: Settlement,
     /// The leader that the run was sent to.
     sent_to: Option<NodeId>,
@@ -105,8 +111,9 @@ impl LastSettlements {
     }
 }
 
-/// Settlements of one queue and of one kind, to be replayed to a leader.
-pub(super) type ReplayRun = (QueueId, Vec<EntryId>, Settlement);
+/// Settlements of one queue and of one kind, to be replayed to a leader. Requeues have the acquired
+/// count of each entry.
+pub(super) type ReplayRun = (QueueId, Vec<EntryId>, Vec<u32>, Settlement);
 
 /// What has to be sent to the leader of a group next.
 #[derive(Debug, PartialEq, Eq)]
@@ -139,12 +146,19 @@ impl GroupSettlements {
 
 impl SettlementBuffer {
     /// Buffers a run and returns its sequence number.
-    fn push(&self, group: u32, queue: QueueId, entries: &[EntryId], how: Settlement) -> u64 {
+    fn push(
+        &self,
+        group: u32,
+        queue: QueueId,
+        (entries, acquired_counts): (&[EntryId], &[u32]),
+        how: Settlement,
+    ) -> u64 {
         let mut own = self.groups.entry(group).or_default();
         own.entry_count += entries.len();
         own.runs.push_back(BufferedRun {
             queue,
             entries: Entries::from_slice(entries),
+            acquired_counts: acquired_counts.to_vec(),
             how,
             sent_to: None,
         });
@@ -256,10 +270,14 @@ impl SettlementBuffer {
         for run in runs.filter(|run| run.sent_to != Some(leader)) {
             run.sent_to = Some(leader);
             match untold.last_mut() {
-                Some((queue, entries, how)) if *queue == run.queue && *how == run.how => {
+                Some((queue, entries, counts, how)) if *queue == run.queue && *how == run.how => {
                     entries.extend_from_slice(&run.entries);
+                    counts.extend_from_slice(&run.acquired_counts);
                 }
-                _ => untold.push((run.queue, run.entries.to_vec(), run.how)),
+                _ => {
+                    let counts = run.acquired_counts.clone();
+                    untold.push((run.queue, run.entries.to_vec(), counts, run.how));
+                }
             }
         }
         untold
@@ -276,14 +294,30 @@ impl Replication {
         how: Settlement,
     ) -> Option<SettlementTicket> {
         match (queue.driver, how) {
-            // A requeue needs no replay: a new leader treats the message as ready anyway.
+            // A requeue is buffered once it has been sent; see `buffer_requeue`.
             (QueueDriver::Transient | QueueDriver::Remote(_) | QueueDriver::Logged(_), _)
             | (_, Settlement::Requeue(_)) => None,
             (QueueDriver::Replicated(group), _) => {
                 let buffer = &self.settlement_buffer;
-                let seq = buffer.push(group, queue.id, entries, how);
+                let seq = buffer.push(group, queue.id, (entries, &[]), how);
                 Some(buffer.ticket(group, seq, self.group_leader(group)))
             }
+        }
+    }
+
+    /// Buffers a requeue that has been sent to `leader`, if any, until it is committed. `deliveries`
+    /// are its entries and their acquired counts.
+    pub(in crate::replication) fn buffer_requeue(
+        &self,
+        queue: &Queue,
+        deliveries: (&[EntryId], &[u32]),
+        how: Settlement,
+        leader: Option<NodeId>,
+    ) {
+        if let QueueDriver::Replicated(group) = queue.driver {
+            let buffer = &self.settlement_buffer;
+            let seq = buffer.push(group, queue.id, deliveries, how);
+            buffer.mark_sent(&buffer.ticket(group, seq, leader));
         }
     }
 
@@ -431,7 +465,7 @@ mod tests {
     }
 
     fn keep(settled: &SettlementBuffer, entries: &[EntryId]) -> u64 {
-        settled.push(1, QueueId(7), entries, Settlement::Ack)
+        settled.push(1, QueueId(7), (entries, &[]), Settlement::Ack)
     }
 
     /// Returns the id of the barrier that is requested next.
@@ -463,7 +497,7 @@ mod tests {
         settled.mark_sent(&settled.ticket(1, second, Some(LEADER)));
         assert_eq!(
             settled.take_unsent(1, NEXT),
-            [(QueueId(7), vec![EntryId(1)], Settlement::Ack)]
+            [(QueueId(7), vec![EntryId(1)], Vec::new(), Settlement::Ack)]
         );
         assert_eq!(settled.take_unsent(1, NEXT), [], "once is enough");
     }

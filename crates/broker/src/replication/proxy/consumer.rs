@@ -381,18 +381,22 @@ impl Replication {
     /// Removes a closing channel's attachments to a queue. Its unsent settlements are replayed to
     /// the leader, so that those messages are not requeued with the channel's other deliveries.
     pub(crate) fn forget_channel(&self, queue: &Queue, channel: ChannelId) {
+        self.redeliveries.forget_channel(queue.id, channel);
+        let mut is_attaching = false;
         for consumer in self.attachments.of_queue(queue.id, channel..=channel) {
-            self.attachments.remove(consumer);
+            let attachment = self.attachments.remove(consumer);
+            is_attaching |= attachment.is_some_and(|own| own.is_attaching);
         }
-        if self
-            .unsent_settlements
-            .entries_of(queue.id, channel)
-            .is_empty()
-        {
+        let unsent = self.unsent_settlements.take_of(queue.id, channel);
+        if unsent.is_empty() {
             return;
         }
-        self.unsent_settlements
-            .remove_where(|settle| settle.queue == queue.id && settle.channel == channel);
+        // An attach in progress gives the messages to the channel again, so its close requeues them.
+        if !is_attaching {
+            for settle in &unsent {
+                self.buffer_if_requeue(queue, settle, None);
+            }
+        }
         if let Some(group) = queue.driver.group()
             && let Some(leader) = self.group_leader(group)
         {
@@ -434,6 +438,10 @@ impl Replication {
             false => deliveries.unacked.push(queue.id, entry, Some(consumer)).0,
         };
         deliveries.update_quotas();
+        if redelivered && !no_ack {
+            self.redeliveries
+                .record_remote(&queue, channel.id, entry, message.properties);
+        }
         let deliver = Outgoing::Deliver {
             consumer_tag: tag.as_str(),
             delivery_tag,

@@ -145,6 +145,7 @@ impl Replication {
     ) {
         if let Some(channel) = self.find_channel(channel) {
             channel.withdraw(queue, entries);
+            self.redeliveries.forget(queue, channel.id, entries);
             self.wake_channel_quotas(&channel);
         }
     }
@@ -211,8 +212,26 @@ impl Replication {
                 },
             )
             .await?;
-        if !no_ack && let Some((leader, CallResponse::Fetched { .. })) = &answer {
+        if !no_ack
+            && let Some((
+                leader,
+                CallResponse::Fetched {
+                    entry,
+                    redelivered,
+                    message,
+                    ..
+                },
+            )) = &answer
+        {
             self.send_channel_client(*leader, channel);
+            if *redelivered {
+                self.redeliveries.record_remote(
+                    queue,
+                    channel.id,
+                    EntryId(*entry),
+                    &message.properties,
+                );
+            }
         }
         Ok(match answer.map(|(_, answer)| answer) {
             None => None,

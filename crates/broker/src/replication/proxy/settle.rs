@@ -1,12 +1,14 @@
 //! Forwards acks, nacks and rejects to the leader of their queue, and keeps those that cannot be
 //! sent yet.
 
+use std::sync::Arc;
+
 use broker_core::metadata::QueueId;
 use broker_core::queue::{ChannelId, EntryId, Settlement};
 use cluster::NodeId;
 use parking_lot::Mutex;
 
-use crate::queue::{Deferred, Queue};
+use crate::queue::Queue;
 use crate::replication::Replication;
 use crate::replication::protocol::{Wire, WireSettlement};
 use crate::replication::rpc::Leader;
@@ -18,14 +20,25 @@ pub(in crate::replication) struct UnsentSettlements(Mutex<Vec<UnsentSettlement>>
 
 pub(in crate::replication) struct UnsentSettlement {
     pub(in crate::replication) queue: QueueId,
-    pub(super) channel: ChannelId,
+    channel: ChannelId,
     entries: Vec<EntryId>,
+    /// For a requeue to a replicated queue, the acquired count of each entry. Otherwise empty.
+    acquired_counts: Vec<u32>,
     pub(in crate::replication) how: Settlement,
 }
 
 impl UnsentSettlements {
     pub(in crate::replication) fn remove_where(&self, which: impl Fn(&UnsentSettlement) -> bool) {
         self.0.lock().retain(|settle| !which(settle));
+    }
+
+    /// Removes and returns the settlements that a channel has made for a queue.
+    pub(super) fn take_of(&self, queue: QueueId, channel: ChannelId) -> Vec<UnsentSettlement> {
+        let mut unsent = self.0.lock();
+        let own = unsent.extract_if(.., |settle| {
+            settle.queue == queue && settle.channel == channel
+        });
+        own.collect()
     }
 
     pub(super) fn entries_of(&self, queue: QueueId, channel: ChannelId) -> Vec<EntryId> {
@@ -39,7 +52,8 @@ impl UnsentSettlements {
 }
 
 impl Replication {
-    /// Sends a settlement to the queue's leader. Returns `false` if it was kept to be sent later.
+    /// Passes a settlement to the queue's leader, which may be this node. Returns `false` if it was
+    /// kept to be sent later.
     pub(crate) fn settle_remote(
         &self,
         queue: &Queue,
@@ -47,12 +61,26 @@ impl Replication {
         entries: &[EntryId],
         how: Settlement,
     ) -> bool {
+        let is_replayable_requeue =
+            queue.driver.is_replicated() && matches!(how, Settlement::Requeue(_));
+        let acquired_counts = if is_replayable_requeue {
+            self.redeliveries.take(queue.id, channel, entries)
+        } else {
+            Vec::new()
+        };
         let settle = UnsentSettlement {
             queue: queue.id,
             channel,
             entries: entries.to_vec(),
+            acquired_counts,
             how,
         };
+        if is_replayable_requeue && !self.is_remote(queue) && !self.is_resyncing(queue.driver) {
+            if let Some(queue) = self.queue(queue.id) {
+                self.settle_as_leader(&queue, &settle);
+            }
+            return true;
+        }
         let unsent = &self.unsent_settlements.0;
         let waits = unsent
             .lock()
@@ -74,7 +102,7 @@ impl Replication {
         if !self.is_channel_attached_to(node, queue, settle.channel) {
             return false;
         }
-        self.send_to(
+        let is_sent = self.send_to(
             node,
             &Wire::Settle {
                 queue: queue.id.0,
@@ -82,7 +110,32 @@ impl Replication {
                 entries: settle.entries.iter().map(|entry| entry.0).collect(),
                 how: WireSettlement::of(settle.how),
             },
-        )
+        );
+        if is_sent {
+            self.buffer_if_requeue(queue, settle, Some(node));
+        }
+        is_sent
+    }
+
+    fn settle_as_leader(&self, queue: &Arc<Queue>, settle: &UnsentSettlement) {
+        self.with_queue(queue, |deferred| {
+            queue.settle_local(self, settle.channel, &settle.entries, settle.how, deferred);
+        });
+        self.buffer_if_requeue(queue, settle, Some(self.me()));
+    }
+
+    /// Buffers a requeue for its replay. It must have been sent to `leader` already, or never be
+    /// sent: if it followed its replay, it would count again.
+    pub(super) fn buffer_if_requeue(
+        &self,
+        queue: &Queue,
+        settle: &UnsentSettlement,
+        leader: Option<NodeId>,
+    ) {
+        if !settle.acquired_counts.is_empty() {
+            let deliveries = (&settle.entries[..], &settle.acquired_counts[..]);
+            self.buffer_requeue(queue, deliveries, settle.how, leader);
+        }
     }
 
     pub(super) fn send_unsent_settlements(&self) {
@@ -96,15 +149,7 @@ impl Replication {
                 Leader::Local => {
                     let is_here = self.is_channel_attached_to(self.me(), &queue, settle.channel);
                     if is_here {
-                        let mut deferred = Deferred::default();
-                        queue.settle_local(
-                            self,
-                            settle.channel,
-                            &settle.entries,
-                            settle.how,
-                            &mut deferred,
-                        );
-                        self.run_deferred(&queue, deferred);
+                        self.settle_as_leader(&queue, &settle);
                     }
                     is_here
                 }
