@@ -1,8 +1,8 @@
-//! What a change of leader does to `x-delivery-count`.
+//! What a change of leader or a restart does to `x-delivery-count` and `redelivered`.
 
 use std::time::Duration;
 
-use integration_tests::{ConsumerSpec, Delivery, QueueSpec, Value};
+use integration_tests::{BrokerProcess, Connection, ConsumerSpec, Delivery, QueueSpec, Value};
 
 use crate::local_cluster::{Trio, others};
 use crate::vhost_defaults::start_with_current_rules;
@@ -12,11 +12,15 @@ fn count(delivery: &Delivery) -> i64 {
     header.and_then(Value::as_integer).unwrap_or(0)
 }
 
+/// Returns a queue that logs no deliveries, so that only requeues count.
+fn without_limit() -> QueueSpec {
+    QueueSpec::quorum("q").argument("x-delivery-limit", -1)
+}
+
 #[test]
 fn a_count_that_a_consumer_has_seen_outlives_the_leader() {
     let mut trio = Trio::start();
-    let spec = QueueSpec::quorum("q").argument("x-delivery-limit", -1);
-    trio.channel(1).declare(&spec);
+    trio.channel(1).declare(&without_limit());
     let leader = trio.leader("q", 1);
     let consumer = trio.channel(leader);
     consumer.consume(&ConsumerSpec::of("q"));
@@ -56,7 +60,62 @@ fn a_delivery_counts_if_it_is_lost_with_the_leader_and_not_if_the_leader_only_mo
     let behind = survivor.get_soon("q");
     assert_eq!((behind.text(), count(&behind)), ("behind".into(), 0));
     survivor.requeue(&held);
-    // The move has added nothing. A requeue so soon after a change of leader may go uncounted.
-    let last = count(&survivor.get_soon("q"));
-    assert!((1..=2).contains(&last), "the count is {last}");
+    // The requeue counts, and the move has added nothing.
+    assert_eq!(count(&survivor.get_soon("q")), 2);
+}
+
+#[test]
+fn a_requeue_counts_although_its_leader_dies_before_reading_it() {
+    let mut trio = Trio::start();
+    trio.channel(1).declare(&without_limit());
+    trio.expect_voters(["q".to_owned()].into_iter());
+    let leader = trio.leader("q", 1);
+    let client = trio.channel(others(leader)[0]);
+    client.put("q", "m");
+    client.requeue(&client.get_soon("q"));
+    let second = client.get_soon("q");
+    assert_eq!(count(&second), 1);
+    trio.node(leader).pause();
+    client.requeue(&second);
+    client.sync();
+    trio.kill(leader);
+    client.expect_ready("q", 1);
+    assert_eq!(count(&client.get_soon("q")), 2);
+}
+
+#[test]
+fn a_requeue_just_before_or_after_a_move_of_the_leader_counts_once() {
+    let trio = Trio::start();
+    let client = trio.channel(1);
+    client.declare(&without_limit());
+    trio.expect_voters(["q".to_owned()].into_iter());
+    client.put("q", "m");
+    let mut held = client.get_soon("q");
+    for (requeues, next) in (1..).zip([1, 2, 3, 1, 2, 3]) {
+        if requeues % 2 == 0 {
+            client.requeue(&held);
+            trio.move_leader("q", next, 1);
+        } else {
+            trio.move_leader("q", next, 1);
+            client.requeue(&held);
+        }
+        held = client.get_soon("q");
+        assert_eq!(count(&held), requeues);
+    }
+}
+
+#[test]
+fn the_flag_of_a_delivery_before_a_crash_outlives_an_orderly_stop() {
+    let mut broker = BrokerProcess::start();
+    let connect = |broker: &BrokerProcess| Connection::open(broker.address()).channel(1);
+    let holder = connect(&broker);
+    holder.declare(&without_limit());
+    holder.put("q", "m");
+    assert!(!holder.get_soon("q").redelivered);
+    broker.kill9();
+    broker.restart();
+    connect(&broker).expect_ready("q", 1);
+    broker.terminate();
+    broker.restart();
+    assert!(connect(&broker).get_soon("q").redelivered);
 }
