@@ -17,7 +17,7 @@
 //! | Delivering | `consumers`, `dispatch`, `deliver`, `get`, `ack_timeout`, `demand` |
 //! | Removing | `effects`, `removal`, `dead_letter`, `purge` |
 //! | Durability | `persist`, `delivery_records`, `lost_deliveries`, `lazy_load`, `unreadable`, `disk_usage` |
-//! | Replication | `leadership`, `delivery_watermark`, `requeue_streak`, `peer_events` |
+//! | Replication | `leadership`, `delivery_watermark`, `redeliveries`, `requeue_streak`, `peer_events` |
 
 mod ack_timeout;
 pub(crate) mod admission;
@@ -45,6 +45,7 @@ mod persist;
 mod preload_progress;
 mod purge;
 pub(crate) mod readers;
+pub(crate) mod redeliveries;
 pub(crate) mod remote_wait_list;
 mod removal;
 mod requeue_streak;
@@ -60,7 +61,7 @@ use std::sync::Arc;
 use broker_core::metadata::{QueueDeleteReason, QueueId, QueueRecord};
 use broker_core::queue::{
     ChannelId, DispatchBudget, DispatchEnd, Effects, EntryId, QueueCounts, QueueMachine,
-    Settlement, TimedOut,
+    ReturnCause, Settlement, TimedOut,
 };
 use broker_core::settings::{QueueKind, QueueSettings};
 use broker_core::{ExchangeName, Millis, QueueName, Timestamp, VhostName};
@@ -166,13 +167,16 @@ pub(crate) struct QueueState {
     /// The queue's memory use.
     pub(crate) memory: QueueMemory,
     deleted: bool,
-    /// When the queue's deletion was decided. From then on it accepts no new consumers.
-    deleting_since: Option<Timestamp>,
+    /// When a deletion that has been decided times out. Until then the queue accepts no new
+    /// consumers.
+    deleting_until: Timestamp,
     /// Whether the deletion has the `if-empty` condition. Publishes are then refused, because they
     /// would be lost.
     is_deleting_if_empty: bool,
     /// Whether the queue is already marked as having statistics that other nodes have not received.
     pub(crate) stats_dirty: bool,
+    /// Whether messages have been marked as redelivered because a watermark covered them.
+    has_marked: bool,
     /// The segments that have not been loaded since the start.
     unloaded: Option<Box<Unloaded>>,
 }
@@ -209,6 +213,8 @@ pub(crate) struct Deferred {
     pub(crate) exhausted_quotas: Quotas,
     /// Set if the queue must be deleted: it has expired, or its last consumer has left.
     pub(crate) delete_reason: Option<QueueDeleteReason>,
+    /// Whether `basic.get` returned nothing only because the next message waits for a commit.
+    pub(crate) must_repeat_get: bool,
 }
 
 /// A pending deletion completes within this time, or else the metadata change has failed.
@@ -234,9 +240,10 @@ impl Queue {
             arrived: Load::default(),
             memory,
             deleted: false,
-            deleting_since: None,
+            deleting_until: Timestamp::default(),
             is_deleting_if_empty: false,
             stats_dirty: false,
+            has_marked: false,
             unloaded: None,
         };
         Self {
@@ -320,6 +327,11 @@ impl Queue {
             // requeue must count all the same.
             if matches!(how, Settlement::Requeue(_)) && context.is_resyncing(self.driver) {
                 machine.restore_unacked(now, channel, None, entries);
+                // The previous leader may have marked them. The requeue must raise their counts
+                // beyond that, or its replay would be taken for another one.
+                for id in entries {
+                    machine.mark_maybe_delivered(*id);
+                }
             }
             let held = machine.settle(now, channel, entries, how, effects);
             // The remaining entries were requeued while their node was unreachable. The client does
@@ -342,6 +354,20 @@ impl Queue {
     ) {
         self.with_machine(context, deferred, |machine, now, effects| {
             machine.settle_after_failover(now, entries, how, effects);
+        });
+    }
+
+    /// Like `settle_after_failover`, for requeues. Each message is given with its acquired count at
+    /// the delivery.
+    pub(crate) fn requeue_after_failover(
+        self: &Arc<Self>,
+        context: &QueueContext,
+        deliveries: impl Iterator<Item = (EntryId, u32)>,
+        cause: ReturnCause,
+        deferred: &mut Deferred,
+    ) {
+        self.with_machine(context, deferred, |machine, now, effects| {
+            machine.requeue_after_failover(now, deliveries, cause, effects);
         });
     }
 
@@ -552,8 +578,12 @@ impl QueueState {
     /// Returns whether the queue is deleted or about to be. A deletion that has not completed
     /// within its timeout never will.
     pub(crate) fn is_deleting(&self, now: Timestamp) -> bool {
-        let is_decided = |since: Timestamp| now < since + DELETION_TIMEOUT;
-        self.deleted || self.deleting_since.is_some_and(is_decided)
+        self.deleted || now < self.deleting_until
+    }
+
+    /// Records that the queue's deletion has been decided.
+    fn mark_deleting(&mut self, now: Timestamp) {
+        self.deleting_until = now + DELETION_TIMEOUT;
     }
 
     /// Returns whether the queue's segments have yet to be loaded.
