@@ -17,6 +17,9 @@ use crate::queue::{Deferred, Queue};
 use crate::replication::proxy::queue_ops::RemoteFetched;
 use crate::stats::traffic::QueueTraffic;
 
+/// How many further commits `basic.get` waits for while the head of its queue keeps changing.
+const COMMIT_WAITS_MAX: u32 = 16;
+
 /// A message returned by `basic.get`.
 #[derive(Debug)]
 pub struct GetResponse {
@@ -94,9 +97,18 @@ impl Channel {
         }
         queue.touch();
         self.state.connection.flow.set_consumes();
-        let mut deferred = Deferred::default();
-        let got = queue.get(&self.node, &self.state, no_ack, &mut deferred);
-        self.node.run_deferred(&queue, deferred);
+        let mut waits = 0;
+        let got = loop {
+            let mut deferred = Deferred::default();
+            let got = queue.get(&self.node, &self.state, no_ack, &mut deferred);
+            let must_repeat = deferred.must_repeat_get;
+            self.node.run_deferred(&queue, deferred);
+            if !must_repeat || waits == COMMIT_WAITS_MAX {
+                break got;
+            }
+            waits += 1;
+            self.await_log(&queue, 1).await;
+        };
         let got = got.map_err(|fault| queue_refusal(fault, &queue))?;
         self.watch_get(&record, got.is_none());
         let Some(Fetched { got, loaded }) = got else {
