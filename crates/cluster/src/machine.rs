@@ -99,7 +99,7 @@ pub trait StateMachine: Send + Sync + 'static {
     }
 }
 
-/// Temporary storage that is written once, read once, and freed when it is dropped.
+/// Temporary storage that is freed when it is dropped.
 pub trait Scratch: io::Read + io::Write + io::Seek + Send + Sync {}
 
 impl<T: io::Read + io::Write + io::Seek + Send + Sync> Scratch for T {}
@@ -127,10 +127,15 @@ pub trait SnapshotMachine: StateMachine {
         self.snapshot(chunk)
     }
 
-    /// Creates the storage for an incoming snapshot. The default, in memory, suits only a small
-    /// state.
+    /// Creates the storage for an incoming snapshot, or for the entries that follow an outgoing
+    /// one. The default, in memory, suits only a small state.
     fn scratch(&self) -> io::Result<Box<dyn Scratch>> {
         Ok(Box::new(io::Cursor::new(Vec::new())))
+    }
+
+    /// Returns how many more bytes `scratch` can store on a disk without harming anything else.
+    fn scratch_bytes_free(&self) -> u64 {
+        0
     }
 
     /// Replaces the state with a snapshot as of `index`. If an error or a crash interrupts it, it

@@ -4,7 +4,7 @@
 //! | Modules | Subject |
 //! |---|---|
 //! | `group`, `shared`, `tasks` | The handle, the shared state and the background tasks |
-//! | `log`, `control`, `replay` | The log in memory and in the journal, and its recovery |
+//! | `log`, `log_retention`, `control`, `replay` | The log in memory and in the journal, its purging and its recovery |
 //! | `adapter` | Applying entries, and telling the state machine its role |
 //! | `forwarding`, `pending`, `former_leaders` | Getting batches to the leader in order |
 //! | `network`, `inflight_append`, `inbound`, `snapshot_receive` | Sending and receiving Raft messages |
@@ -35,6 +35,7 @@ mod group;
 mod inbound;
 mod inflight_append;
 mod log;
+mod log_retention;
 mod membership;
 mod network;
 mod non_member;

@@ -15,7 +15,7 @@ use super::followers::FollowerAcks;
 use super::force_new_cluster;
 use super::forwarding::HeldBatch;
 use super::log::{LogDisk, LogObserver, RaftLog};
-use super::network::SnapshotSendLock;
+use super::log_retention::LogRetention;
 use super::non_member::NonMemberView;
 use super::options::{RaftTimeouts, StartMode};
 use super::replay::ReplayedLog;
@@ -28,10 +28,6 @@ use crate::group::{
 };
 use crate::links::{LinkFrameKind, Links};
 use crate::machine::{Abandoned, SnapshotMachine};
-
-/// The most bytes of entries that are kept in memory, after their journal files are gone, for a
-/// member that is receiving a snapshot.
-const KEPT_FOR_SNAPSHOT_BYTES_MAX: usize = 512 << 20;
 
 /// openraft has one request in flight to each follower, and every entry costs several frames, so
 /// more entries in flight only make each of them smaller.
@@ -119,7 +115,7 @@ impl<M: SnapshotMachine> RaftGroup<M> {
             forwarded: Mutex::default(),
             former_leaders: Mutex::default(),
             incoming_snapshots: IncomingSnapshots::default(),
-            sending_snapshot: SnapshotSendLock::default(),
+            retention: LogRetention::default(),
             observer: RwLock::new(None),
         });
         let raft = shared.start(times).await?;
@@ -192,28 +188,10 @@ impl<M: SnapshotMachine> RaftGroup<M> {
     }
 
     /// Purges the log up to `flushed`. Call it when the state machine's checkpoints up to there are
-    /// durable.
+    /// durable. Entries that a member needs after its snapshot are written to scratch storage
+    /// instead, which blocks.
     pub fn compact_log(&self, flushed: u64) {
-        // A member that is receiving a snapshot needs all entries since it began, or else another
-        // snapshot.
-        if self.shared.sending_snapshot.try_write().is_err()
-            && self.shared.log.bytes() < KEPT_FOR_SNAPSHOT_BYTES_MAX
-        {
-            return;
-        }
-        let applied = self.shared.applied_index.load(Ordering::Acquire);
-        let covered = flushed.min(applied);
-        if self.shared.covered.fetch_max(covered, Ordering::AcqRel) >= covered {
-            return;
-        }
-        let Some(raft) = self.shared.raft() else {
-            return;
-        };
-        self.shared.links.runtime().spawn(async move {
-            if let Err(error) = raft.trigger().snapshot().await {
-                tracing::debug!(%error, "skipped log truncation: the replica group is stopping");
-            }
-        });
+        self.shared.compact_log(flushed);
     }
 
     /// Returns whether this node is the leader and its state machine has been told so.

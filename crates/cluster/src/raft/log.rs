@@ -5,6 +5,7 @@
 //! index* of an entry is `index + 1`.
 
 mod disk;
+mod overflow;
 mod parallel_write;
 mod raft_storage;
 mod state;
@@ -21,6 +22,7 @@ use storage::{Position, StreamId};
 use tokio::sync::{Notify, oneshot, watch};
 
 pub use self::disk::{LogDisk, LogDone, LogObserver, control_stream};
+use self::overflow::Overflow;
 use self::parallel_write::ParallelWrites;
 use self::state::LoggedEntry;
 pub(crate) use self::state::RaftLogState;
@@ -36,6 +38,8 @@ struct LogInner {
     disk: Arc<dyn LogDisk>,
     observer: Arc<dyn LogObserver>,
     state: Mutex<RaftLogState>,
+    /// Entries that `state` counts as purged, and openraft does not.
+    overflow: Overflow,
     /// The last entry that the state machine has applied, once it is attached. The channel closes
     /// if it fails.
     applied: OnceLock<watch::Receiver<Option<LogId>>>,
@@ -57,6 +61,7 @@ impl RaftLog {
             disk,
             observer: notes,
             state: Mutex::new(state),
+            overflow: Overflow::default(),
             applied: OnceLock::new(),
             commit_index: AtomicU64::new(0),
             parallel_writes: ParallelWrites::default(),
@@ -329,6 +334,16 @@ impl RaftLog {
         }
         drop(state);
         self.0.observer.durable(at, Some(log_id.index + 1));
+    }
+
+    /// Removes the entries up to this one from memory.
+    fn drop_from_memory(&self, log_id: LogId) {
+        let void = {
+            let mut state = self.0.state.lock();
+            state.purge(log_id);
+            mem::take(&mut state.discarded)
+        };
+        drop(void);
     }
 
     /// Returns those entries of the range that the log has, until they reach `bytes_max`.

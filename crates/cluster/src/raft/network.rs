@@ -16,13 +16,14 @@ use openraft::raft::{
 use openraft::{EmptyNode, Snapshot};
 use serde::{Deserialize, Serialize};
 use storage::StreamId;
-use tokio::sync::{RwLock, mpsc};
+use tokio::sync::mpsc;
 
 use super::commit_notice::CommitNotices;
 use super::encoding::{self, Encoded, GroupStopped};
 use super::followers::FollowerAcks;
 use super::inflight_append::{InflightAppend, last_of};
 use super::log::RaftLog;
+use super::log_retention::LogRetention;
 use super::transfer::TransferPermit;
 use super::types::{SnapshotContent, SnapshotMeta, TypeConfig, Vote};
 use super::validation::{self, InvalidMessage};
@@ -44,9 +45,6 @@ const RETRY_AFTER: Duration = Duration::from_millis(200);
 /// How long entries may go unanswered before a heartbeat is sent beside them.
 const HEARTBEAT_BESIDE_AFTER: Duration = Duration::from_millis(100);
 
-/// Held for reading by each task that is sending a snapshot.
-pub(super) type SnapshotSendLock = Arc<RwLock<()>>;
-
 #[derive(Clone)]
 pub(super) struct Network {
     pub(super) links: Arc<Links>,
@@ -55,7 +53,7 @@ pub(super) struct Network {
     pub(super) commit_notice_delay: Duration,
     pub(super) transfer_permit: TransferPermit,
     pub(super) followers: FollowerAcks,
-    pub(super) sending_snapshot: SnapshotSendLock,
+    pub(super) retention: LogRetention,
 }
 
 /// The client for one other member.
@@ -66,7 +64,7 @@ pub(super) struct MemberClient {
     commit_notices: CommitNotices,
     transfer_permit: TransferPermit,
     followers: FollowerAcks,
-    sending_snapshot: SnapshotSendLock,
+    retention: LogRetention,
     to: NodeId,
     heartbeat: Option<InflightAppend>,
     entries: Option<InflightAppend>,
@@ -105,7 +103,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
             commit_notices: CommitNotices::new(self.commit_notice_delay),
             transfer_permit: self.transfer_permit.clone(),
             followers: self.followers.clone(),
-            sending_snapshot: Arc::clone(&self.sending_snapshot),
+            retention: self.retention.clone(),
             to: NodeId(target),
             heartbeat: None,
             entries: None,
@@ -219,7 +217,7 @@ impl MemberClient {
             return Err(NetworkError::new(&crate::links::Unreachable(self.to)).into());
         };
         let unreachable = |error: crate::links::Unreachable| NotReachable::new(&error);
-        let _sending = self.sending_snapshot.read().await;
+        let mut transfer = self.retention.begin(self.to, meta.last_log_id);
         let (call, mut answer) = self.links.register_call(self.to).map_err(unreachable)?;
         self.send_piece(call.0, &SnapshotPiece::Begin { vote, meta })
             .await?;
@@ -230,12 +228,15 @@ impl MemberClient {
         });
         let mut number = 0;
         while let Some(bytes) = chunks.recv().await {
+            let len = Bytes::len(&bytes);
             self.send_piece(call.0, &SnapshotPiece::Chunk { number, bytes })
                 .await?;
+            transfer.on_chunk_sent(len);
             number += 1;
         }
         let read = reading.await.map_err(|error| NetworkError::new(&error))?;
         read.map_err(|why| NetworkError::new(&std::io::Error::other(why)))?;
+        transfer.on_all_sent();
         let answer = loop {
             self.send_piece(call.0, &SnapshotPiece::End { chunks: number })
                 .await?;
@@ -248,6 +249,7 @@ impl MemberClient {
         let answer =
             answer.ok_or_else(|| NotReachable::new(&crate::links::Unreachable(self.to)))?;
         let vote = validation::replied_vote(answer, vote).map_err(|error| self.invalid(error))?;
+        transfer.on_installed();
         Ok(SnapshotResponse { vote })
     }
 }
@@ -295,6 +297,13 @@ impl RaftNetwork<TypeConfig> for MemberClient {
         if matches!(answer, AppendEntriesResponse::Success) {
             self.commit_notices.record_success(&request, call.since);
         }
+        let matched = match &answer {
+            AppendEntriesResponse::Success => last_of(&request),
+            AppendEntriesResponse::PartialSuccess(last) => *last,
+            AppendEntriesResponse::Conflict | AppendEntriesResponse::HigherVote(_) => None,
+        };
+        self.retention
+            .on_acknowledged(to, matched, request.leader_commit);
         Ok(answer)
     }
 

@@ -19,7 +19,8 @@ use super::followers::FollowerAcks;
 use super::former_leaders::FormerLeaders;
 use super::forwarding::{ForwardedBatch, HeldBatch, ProposerRequest};
 use super::log::RaftLog;
-use super::network::{Network, SnapshotSendLock};
+use super::log_retention::LogRetention;
+use super::network::Network;
 use super::non_member::{AnnouncedLeader, NonMemberView};
 use super::options::RaftTimeouts;
 use super::snapshot_receive::IncomingSnapshots;
@@ -75,7 +76,7 @@ pub(super) struct GroupState<M: SnapshotMachine> {
     /// Batches that other nodes forwarded during a leadership transfer. Bounded by their proposers.
     pub(super) deferred_proposals: Mutex<Vec<(NodeId, Frame)>>,
     pub(super) incoming_snapshots: IncomingSnapshots,
-    pub(super) sending_snapshot: SnapshotSendLock,
+    pub(super) retention: LogRetention,
     pub(super) observer: RwLock<Option<Weak<dyn AppliedObserver>>>,
 }
 
@@ -105,7 +106,7 @@ impl<M: SnapshotMachine> GroupState<M> {
             commit_notice_delay: Duration::from_millis(times.commit_notice_delay_ms),
             transfer_permit: self.transfer_permit.clone(),
             followers: self.followers.clone(),
-            sending_snapshot: Arc::clone(&self.sending_snapshot),
+            retention: self.retention.clone(),
         };
         let raft = Adapter::new(self.clone())
             .start_raft(self.links.node(), config, network)

@@ -75,6 +75,7 @@ pub(super) async fn watch_leader<M: SnapshotMachine>(group: Weak<GroupState<M>>,
             shared.log.note_committed();
         }
         shared.finish_change(&raft);
+        shared.release_overflow();
         shared.abandon_at_former_leaders();
         // The outcome may have been lost in transit.
         shared.abandon_where(|batch| batch.since.elapsed() > OUTCOME_TIMEOUT);

@@ -23,6 +23,7 @@ use crate::queue::Queue;
 use crate::replication::Replication;
 use crate::replication::metadata_group::ReplicatedMetadata;
 use crate::replication::queue_group::ReplicatedGroup;
+use crate::resources::disk_space::RESERVE_FOR_ACKS_BYTES;
 
 /// The number of message bytes at which a chunk is sent.
 const CHUNK_BYTES: usize = 1 << 20;
@@ -162,6 +163,16 @@ impl SnapshotMachine for ReplicatedGroup {
     fn scratch(&self) -> io::Result<Box<dyn Scratch>> {
         let replication = self.replication().ok_or(io::ErrorKind::NotFound)?;
         Ok(Box::new(replication.data_dir.temporary_file()?))
+    }
+
+    /// Returns the space that is left before the disk alarm.
+    fn scratch_bytes_free(&self) -> u64 {
+        self.replication().map_or(0, |replication| {
+            let free_bytes = replication.storage.free_bytes().unwrap_or(0);
+            free_bytes
+                .saturating_sub(replication.flow.alarms.disk_free_limit())
+                .saturating_sub(RESERVE_FOR_ACKS_BYTES)
+        })
     }
 
     fn install(

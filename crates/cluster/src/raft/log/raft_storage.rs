@@ -29,15 +29,16 @@ impl RaftLogReader<TypeConfig> for RaftLog {
         start: u64,
         end: u64,
     ) -> Result<Vec<Entry>, StorageError> {
-        let mut entries = self.read(start..end, READ_BYTES_MAX);
-        // If the start of the range is purged, send nothing rather than later entries.
+        let entries = self.read(start..end, READ_BYTES_MAX);
         if entries
             .first()
-            .is_some_and(|first| first.log_id.index != start)
+            .is_some_and(|first| first.log_id.index == start)
         {
-            entries.clear();
+            return Ok(entries);
         }
-        Ok(entries)
+        // If the start of the range is purged, this sends nothing rather than later entries.
+        let kept = self.0.overflow.read(start..end).await;
+        kept.map_err(|error| StorageIOError::read_logs(&error).into())
     }
 }
 
@@ -142,12 +143,8 @@ impl RaftLogStorage<TypeConfig> for RaftLog {
             let reached = applied.wait_for(|last| *last >= Some(log_id)).await;
             reached.map_err(|error| StorageIOError::write_logs(&error))?;
         }
-        let void = {
-            let mut state = self.0.state.lock();
-            state.purge(log_id);
-            mem::take(&mut state.discarded)
-        };
-        drop(void);
+        self.drop_from_memory(log_id);
+        self.0.overflow.purge(log_id.index);
         Ok(())
     }
 }

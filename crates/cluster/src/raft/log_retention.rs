@@ -1,0 +1,188 @@
+//! Decides when the log is purged.
+//!
+//! A member that gets a snapshot needs every entry after it. If one is purged before the member has
+//! it, the member gets another snapshot, and under load that never ends. So nothing is purged from
+//! the start of a snapshot until its receiver has caught up. Meanwhile the entries that checkpoints
+//! cover move to a file (`log::overflow`).
+//!
+//! The entries are given up when the member makes no progress, or when the file would be larger
+//! than the disk space that is left.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use super::shared::GroupState;
+use super::types::LogId;
+use crate::group::NodeId;
+use crate::machine::SnapshotMachine;
+
+/// How long entries are kept for a member that makes no progress.
+const STALLED_AFTER: Duration = Duration::from_secs(30);
+/// A member reports nothing while it installs a snapshot. It gets the time that this rate needs.
+const INSTALL_BYTES_A_SECOND_MIN: u64 = 1 << 20;
+/// The most bytes of entries that are kept in memory if there is no space for a file.
+const KEPT_IN_MEMORY_BYTES_MAX: u64 = 512 << 20;
+
+/// The members for which entries are kept.
+#[derive(Clone, Default)]
+pub(super) struct LogRetention(Arc<Mutex<RetentionState>>);
+
+#[derive(Default)]
+struct RetentionState {
+    /// Bounded by the number of nodes.
+    members: BTreeMap<NodeId, CatchUp>,
+    /// The machine index up to which the log could be purged.
+    covered: u64,
+}
+
+struct CatchUp {
+    /// The last entry of the snapshot, or the last one that the member has acknowledged since.
+    matched: Option<LogId>,
+    deadline: Instant,
+}
+
+impl LogRetention {
+    /// Starts to keep the entries after a snapshot, which ends with `last`.
+    pub(super) fn begin(&self, member: NodeId, last: Option<LogId>) -> SnapshotTransfer {
+        let catch_up = CatchUp {
+            matched: last,
+            deadline: Instant::now() + STALLED_AFTER,
+        };
+        self.0.lock().members.insert(member, catch_up);
+        SnapshotTransfer {
+            retention: self.clone(),
+            member,
+            bytes: 0,
+            is_installed: false,
+        }
+    }
+
+    /// Records that a member has the log up to `matched`, by a request with this commit index.
+    pub(super) fn on_acknowledged(
+        &self,
+        member: NodeId,
+        matched: Option<LogId>,
+        commit: Option<LogId>,
+    ) {
+        let mut state = self.0.lock();
+        let covered = state.covered;
+        let Some(catch_up) = state.members.get_mut(&member) else {
+            return;
+        };
+        if matched >= catch_up.matched.max(commit) {
+            state.members.remove(&member);
+        } else if matched > catch_up.matched {
+            // A member that stays ahead of the checkpoints until its deadline needs nothing kept.
+            if catch_up.matched.map_or(0, |id| id.index + 1) < covered {
+                catch_up.deadline = Instant::now() + STALLED_AFTER;
+            }
+            catch_up.matched = matched;
+        }
+    }
+
+    fn is_needed(&self) -> bool {
+        let (mut state, now) = (self.0.lock(), Instant::now());
+        state.members.retain(|_, catch_up| now < catch_up.deadline);
+        !state.members.is_empty()
+    }
+}
+
+/// A snapshot that is being sent. If it is dropped before it is installed, its entries are given up.
+pub(super) struct SnapshotTransfer {
+    retention: LogRetention,
+    member: NodeId,
+    bytes: u64,
+    is_installed: bool,
+}
+
+impl SnapshotTransfer {
+    pub(super) fn on_chunk_sent(&mut self, bytes: usize) {
+        self.bytes += bytes as u64;
+        self.allow(Duration::ZERO);
+    }
+
+    pub(super) fn on_all_sent(&self) {
+        self.allow(Duration::from_secs(self.bytes / INSTALL_BYTES_A_SECOND_MIN));
+    }
+
+    pub(super) fn on_installed(mut self) {
+        self.is_installed = true;
+        self.allow(Duration::ZERO);
+    }
+
+    /// Sets the deadline for the member's next step, which may take this long.
+    fn allow(&self, time: Duration) {
+        if let Some(catch_up) = self.retention.0.lock().members.get_mut(&self.member) {
+            catch_up.deadline = Instant::now() + time + STALLED_AFTER;
+        }
+    }
+}
+
+impl Drop for SnapshotTransfer {
+    fn drop(&mut self) {
+        if !self.is_installed {
+            self.retention.0.lock().members.remove(&self.member);
+        }
+    }
+}
+
+impl<M: SnapshotMachine> GroupState<M> {
+    /// See `RaftGroup::compact_log`.
+    pub(super) fn compact_log(&self, flushed: u64) {
+        let covered = flushed.min(self.applied_index.load(Ordering::Acquire));
+        self.retention.0.lock().covered = covered;
+        if self.retention.is_needed() && self.keep_entries(covered) {
+            return;
+        }
+        if self.covered.fetch_max(covered, Ordering::AcqRel) < covered {
+            self.purge_log();
+        }
+    }
+
+    /// Frees the overflow file once no member needs it. An idle group is not compacted again.
+    pub(super) fn release_overflow(&self) {
+        if self.log.overflow_bytes() > 0 && !self.retention.is_needed() {
+            self.purge_log();
+        }
+    }
+
+    /// Keeps the entries up to this machine index. Returns false if they are given up.
+    fn keep_entries(&self, covered: u64) -> bool {
+        let (in_file, in_memory) = (self.log.overflow_bytes(), self.log.bytes() as u64);
+        let moved = if in_file + in_memory < self.machine.scratch_bytes_free() {
+            self.log
+                .move_to_overflow(covered, || self.machine.scratch())
+        } else {
+            Err(io::ErrorKind::StorageFull.into())
+        };
+        let Err(error) = moved else {
+            return true;
+        };
+        if in_file == 0 && in_memory < KEPT_IN_MEMORY_BYTES_MAX {
+            return true;
+        }
+        self.retention.0.lock().members.clear();
+        tracing::warn!(stream = %self.stream, bytes = in_file + in_memory, %error,
+            "cannot keep the log for a member that is catching up, so it will get another snapshot; \
+             free disk space on this node, or reduce the load");
+        false
+    }
+
+    /// Makes openraft purge the entries that are covered or in the overflow file.
+    fn purge_log(&self) {
+        let Some(raft) = self.raft() else {
+            return;
+        };
+        self.links.runtime().spawn(async move {
+            if let Err(error) = raft.trigger().snapshot().await {
+                tracing::debug!(%error, "skipped log truncation: the replica group is stopping");
+            }
+        });
+    }
+}
