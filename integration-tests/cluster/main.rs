@@ -45,6 +45,7 @@ mod scenario;
 mod shared_settings;
 mod shovels;
 mod small_journal;
+mod snapshots;
 mod soak;
 mod streams;
 mod tenants;

@@ -6,13 +6,15 @@
 //!
 //! A journal flush cannot wait for the commit, because the commit may need the journal space that
 //! the flush frees. The flush therefore reads the pending removals and keeps their messages as if
-//! they were live.
+//! they were live. So does a snapshot, whose receiver may be the member that the commit needs.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::time::{Duration, Instant};
 
 use broker_core::metadata::QueueId;
 use broker_core::queue::EntryId;
+use storage::Location;
 
 use crate::format::message_ref::MessageRef;
 
@@ -39,6 +41,10 @@ pub(crate) struct RemovedMessages {
     pub(crate) ranges: Vec<(u64, u64)>,
     /// The removed messages that are not in any segment.
     pub(crate) residents: Vec<(EntryId, MessageRef)>,
+    /// The others. Their segments are not deleted before the commit.
+    stored: Vec<(EntryId, Location)>,
+    /// The lowest and the highest id.
+    span: Option<(EntryId, EntryId)>,
 }
 
 impl RemovedMessages {
@@ -47,8 +53,38 @@ impl RemovedMessages {
             Some((_, last)) if *last + 1 == id.0 => *last = id.0,
             _ => self.ranges.push((id.0, id.0)),
         }
-        if content.segment_location().is_none() {
-            self.residents.push((id, content.clone()));
+        match content.segment_location() {
+            Some((_, location)) => self.stored.push((id, *location)),
+            None => self.residents.push((id, content.clone())),
+        }
+        let (lowest, highest) = self.span.unwrap_or((id, id));
+        self.span = Some((lowest.min(id), highest.max(id)));
+    }
+
+    /// Adds the messages with these ids to `found`, which keeps only its `count_max` lowest ids.
+    pub(crate) fn collect_lowest(
+        &self,
+        ids: &RangeInclusive<EntryId>,
+        count_max: usize,
+        found: &mut BTreeMap<EntryId, MessageRef>,
+    ) {
+        let end = match found.last_key_value() {
+            Some((last, _)) if found.len() >= count_max => *last,
+            _ => *ids.end(),
+        };
+        // A purge leaves millions of removals, most of which are skipped here.
+        if self
+            .span
+            .is_none_or(|(lowest, highest)| highest < *ids.start() || lowest > end)
+        {
+            return;
+        }
+        let stored = self.stored.iter();
+        let stored = stored.map(|(id, location)| (*id, MessageRef::Stored(*location)));
+        let all = stored.chain(self.residents.iter().cloned());
+        found.extend(all.filter(|(id, _)| ids.contains(id)));
+        while found.len() > count_max {
+            found.pop_last();
         }
     }
 }
@@ -140,6 +176,33 @@ mod tests {
     fn send(ends: &mut PendingRemovals) -> RemovalBatchId {
         ends.add(QueueId(1), RemovedMessages::default());
         ends.submit().unwrap()
+    }
+
+    #[test]
+    fn the_lowest_removed_messages_of_a_range_are_found_in_any_order_of_removal() {
+        let removals = [[9_u32, 2, 7], [20, 21, 22], [8, 1, 4]].map(|ids| {
+            let mut removed = RemovedMessages::default();
+            for id in ids {
+                let location = Location {
+                    segment: 1,
+                    offset: id,
+                    len: 1,
+                };
+                removed.add(EntryId(id.into()), &MessageRef::Stored(location));
+            }
+            removed
+        });
+        let offsets = |first: u64, last: u64, count_max: usize| {
+            let mut found = BTreeMap::new();
+            for removed in &removals {
+                removed.collect_lowest(&(EntryId(first)..=EntryId(last)), count_max, &mut found);
+            }
+            let locations = found.values().filter_map(MessageRef::segment_location);
+            Vec::from_iter(locations.map(|(_, location)| location.offset))
+        };
+        assert_eq!(offsets(2, u64::MAX, 3), [2, 4, 7]);
+        assert_eq!(offsets(8, 20, 10), [8, 9, 20]);
+        assert!(offsets(10, 19, 10).is_empty());
     }
 
     #[test]

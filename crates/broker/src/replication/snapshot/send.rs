@@ -3,11 +3,17 @@
 //! A metadata snapshot is a metadata checkpoint. The snapshot of a queue group lists the live
 //! messages of one queue after another, each with its id and delivery state. `install` applies
 //! them.
+//!
+//! A message whose removal is not committed counts as live. If this node fails, the other members
+//! keep it, and a receiver that lacked it would never log its removal for them.
 
+use std::collections::BTreeMap;
 use std::io;
+use std::ops::RangeInclusive;
 
+use amqp::Properties;
 use broker_core::metadata::QueueId;
-use broker_core::queue::{EntryId, EntryState, EntryView};
+use broker_core::queue::{EntryId, EntryState, EntryView, QUORUM_PRIORITY_DEFAULT};
 use bytes::Bytes;
 use cluster::{NodeId, Scratch, SnapshotMachine};
 use serde::{Deserialize, Serialize};
@@ -19,7 +25,7 @@ use crate::base::error::OpenError;
 use crate::format::delivery_state::{DeliveryState, RequeueState};
 use crate::format::ids::group_of;
 use crate::format::message_ref::MessageRef;
-use crate::queue::Queue;
+use crate::queue::{Queue, QueueState};
 use crate::replication::Replication;
 use crate::replication::metadata_group::ReplicatedMetadata;
 use crate::replication::queue_group::ReplicatedGroup;
@@ -120,9 +126,9 @@ impl ReplicatedGroup {
             queue.log_watermark_again(&replication);
             let mut from = 0;
             loop {
-                let slice = next_messages(&queue, from);
-                let Some((last, _)) = slice.last() else { break };
-                from = last.entry + 1;
+                let slice = next_messages(&replication, &queue, from);
+                let Some(last) = slice.last() else { break };
+                from = last.id.0 + 1;
                 let mut ahead = None;
                 for message in slice
                     .into_iter()
@@ -135,9 +141,9 @@ impl ReplicatedGroup {
             }
         }
         out.flush(chunk)?;
-        // The snapshot omits messages that were removed here, so wait until those removals are
-        // committed. Stop waiting when they are overdue, because the receiver may be the member
-        // that the majority lacks.
+        // The messages of pending removals lack their counts and their TTL, so wait until those
+        // removals are committed. Stop waiting when they are overdue, because the receiver may be
+        // the member that the majority lacks.
         group_of(self.stream())
             .into_iter()
             .for_each(|group| replication.groups.wait_for_removals(group));
@@ -225,15 +231,45 @@ impl ChunkWriter {
     }
 }
 
-/// Returns the next live messages of a queue, starting at id `from`, without loading their bytes.
-fn next_messages(queue: &Queue, from: u64) -> Vec<(SnapshotMessage, MessageRef)> {
+/// A message whose bytes are not loaded yet.
+struct ListedMessage {
+    id: EntryId,
+    content: MessageRef,
+    /// All but the bytes. `None` if the message's removal is pending.
+    live: Option<SnapshotMessage>,
+}
+
+/// Returns the first messages with these ids whose removals are not committed.
+fn pending_removals(
+    replication: &Replication,
+    queue: &Queue,
+    state: &mut QueueState,
+    ids: RangeInclusive<EntryId>,
+) -> BTreeMap<EntryId, MessageRef> {
+    queue.log_removals(replication, state);
+    let mut found = BTreeMap::new();
+    if let Some(group) = queue.driver.group() {
+        replication
+            .groups
+            .for_each_pending_removal(group, queue.id, |removed| {
+                removed.collect_lowest(&ids, MESSAGES_PER_LOCK, &mut found);
+            });
+    }
+    found
+}
+
+/// Returns the next messages of a queue in id order, starting at id `from`.
+fn next_messages(replication: &Replication, queue: &Queue, from: u64) -> Vec<ListedMessage> {
     queue.with_state(|state| {
-        let live = state
-            .machine
-            .live_from(EntryId(from))
-            .take(MESSAGES_PER_LOCK);
-        live.map(|entry| {
-            let message = SnapshotMessage {
+        let ids = EntryId(from)..=EntryId(u64::MAX);
+        let mut listed = BTreeMap::new();
+        for (id, content) in pending_removals(replication, queue, state, ids) {
+            let live = None;
+            listed.insert(id, ListedMessage { id, content, live });
+        }
+        let entries = state.machine.live_from(EntryId(from));
+        for entry in entries.take(MESSAGES_PER_LOCK) {
+            let live = Some(SnapshotMessage {
                 queue: queue.id.0,
                 entry: entry.id.0,
                 priority: entry.priority,
@@ -241,27 +277,31 @@ fn next_messages(queue: &Queue, from: u64) -> Vec<(SnapshotMessage, MessageRef)>
                 expires_at: entry.expires_at.map(|at| at.0),
                 delivery_state: encode_delivery_state(&entry),
                 blob: Bytes::new(),
-            };
-            (message, entry.content.into_owned())
-        })
-        .collect()
+            });
+            let (id, content) = (entry.id, entry.content.into_owned());
+            listed.insert(id, ListedMessage { id, content, live });
+        }
+        // Beyond this number, either of the two kinds may be incomplete.
+        listed.into_values().take(MESSAGES_PER_LOCK).collect()
     })
 }
 
-/// Loads the bytes of a message. Returns `None` if the message has been removed in the meantime, or
-/// if it cannot be read, which has already been logged.
+/// Loads the bytes of a message. Returns `None` if its removal has been committed in the meantime,
+/// or if it cannot be read, which has already been logged.
 fn load_message(
     replication: &Replication,
     queue: &Queue,
-    (message, content): (SnapshotMessage, MessageRef),
+    ListedMessage { id, content, live }: ListedMessage,
     ahead: &mut Option<SegmentBuffer>,
 ) -> Option<SnapshotMessage> {
     // A compaction may have moved the message. Retry under the queue's lock, which keeps it in
     // place.
     let again = || {
         queue.with_state(|state| {
-            let entry = state.machine.entry(EntryId(message.entry))?;
-            replication.load_blob(queue.store(), &entry.content)
+            let removed = pending_removals(replication, queue, state, id..=id).remove(&id);
+            let entry = state.machine.entry(id);
+            let content = entry.map(|entry| entry.content.into_owned()).or(removed)?;
+            replication.load_blob(queue.store(), &content)
         })
     };
     let read = match &content {
@@ -270,8 +310,23 @@ fn load_message(
         }
         content => replication.load_blob(queue.store(), content),
     };
-    let blob = read.or_else(again)?.bytes();
-    Some(SnapshotMessage { blob, ..message })
+    let loaded = read.or_else(again)?;
+    let blob = loaded.bytes();
+    if let Some(message) = live {
+        return Some(SnapshotMessage { blob, ..message });
+    }
+    let priority = Properties::trusted(loaded.blob()?.properties)
+        .scan()
+        .priority;
+    Some(SnapshotMessage {
+        queue: queue.id.0,
+        entry: id.0,
+        priority: priority.unwrap_or(QUORUM_PRIORITY_DEFAULT),
+        persistent: true,
+        expires_at: None,
+        delivery_state: Vec::new(),
+        blob,
+    })
 }
 
 /// Encodes the delivery state of a message. Which consumer holds it is left out, because only the
