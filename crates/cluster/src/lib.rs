@@ -39,7 +39,8 @@ pub use machine::{Abandoned, CommittedEntry, Scratch, SnapshotMachine, StateMach
 pub use raft::fuzz;
 pub use raft::{
     DIVERGED, InitialMemberFlag, LogDisk, LogDone, LogError, LogObserver, RaftGroup, RaftTimeouts,
-    ReplayedLog, StartMode, control_stream, single_member_state, voters_in_record, voters_in_state,
+    ReplayedLog, StartMode, Survey, SurveyResult, control_stream, single_member_state,
+    voters_in_record, voters_in_state,
 };
 pub use solo::SoloGroup;
 pub use staging::{

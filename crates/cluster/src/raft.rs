@@ -13,6 +13,7 @@
 //! | `bootstrap`, `membership`, `non_member` | Members with an empty log, and changes of membership |
 //! | `validation`, `divergence` | Protection against invalid messages and diverged histories |
 //! | `force_new_cluster`, `conversion` | Making one node the only member |
+//! | `survey`, `restart` | Finding that a running group has lost its majority, and continuing it |
 //!
 //! openraft numbers entries from 0. State machines and the journal number them from 1, which is
 //! called the *machine index*.
@@ -41,8 +42,10 @@ mod non_member;
 mod options;
 mod pending;
 mod replay;
+mod restart;
 mod shared;
 mod snapshot_receive;
+mod survey;
 mod tasks;
 mod transfer;
 mod types;
@@ -56,3 +59,4 @@ pub use group::RaftGroup;
 pub use log::{LogDisk, LogDone, LogObserver, control_stream};
 pub use options::{RaftTimeouts, StartMode};
 pub use replay::{LogError, ReplayedLog};
+pub use survey::{Survey, SurveyResult};

@@ -35,13 +35,16 @@ pub enum Capability {
     /// Nodes report the settings that they must share. Added in 0.3.0; delete when 0.2.0 can no
     /// longer be a peer.
     SharedSettings,
+    /// Nodes report their logs for the recovery of a replica group. Added in 0.3.0; delete when
+    /// 0.2.0 can no longer be a peer.
+    GroupRecovery,
 }
 
 impl Capability {
     /// Returns the protocol version that introduced the capability.
     pub(super) fn since(self) -> u16 {
         match self {
-            Self::MessageAccounting | Self::SharedSettings => 15,
+            Self::MessageAccounting | Self::SharedSettings | Self::GroupRecovery => 15,
         }
     }
 }

@@ -36,10 +36,13 @@ const LOCAL_WRITE_POLL: Duration = Duration::from_millis(1);
 const DEPENDENCIES_TIMEOUT: Duration = Duration::from_secs(5);
 const DEPENDENCIES_POLL: Duration = Duration::from_millis(5);
 
+/// Publishes the last applied entry.
+pub(super) type AppliedSender = watch::Sender<Option<LogId>>;
+
 /// The state machine that openraft drives. It tracks the last applied entry and the membership.
 pub(super) struct Adapter {
     group: Arc<dyn Applier>,
-    applied: watch::Sender<Option<LogId>>,
+    pub(super) applied: Arc<AppliedSender>,
     membership: StoredMembership,
     awaits_since: Option<Instant>,
 }
@@ -187,6 +190,18 @@ impl Adapter {
         let (covered, membership) = group.checkpointed();
         let (applied, followed) = watch::channel(covered);
         group.log().track_applied(followed);
+        Self {
+            group,
+            applied: Arc::new(applied),
+            membership,
+            awaits_since: None,
+        }
+    }
+
+    /// Continues where the adapter of a stopped openraft has ended.
+    pub(super) fn resume(group: Arc<dyn Applier>, applied: Arc<AppliedSender>) -> Self {
+        let index = applied.borrow().map_or(0, |last| last.index + 1);
+        let (_, membership) = group.log().covered(index);
         Self {
             group,
             applied,

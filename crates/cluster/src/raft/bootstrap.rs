@@ -244,6 +244,11 @@ impl Bootstrap {
         self.participation.load(Ordering::Acquire) == Participation::Behind as u8
     }
 
+    /// Call once this member's log is the whole history of the group.
+    pub(super) fn allow_voting(&self) {
+        self.set(Participation::Full);
+    }
+
     fn set(&self, part: Participation) {
         self.participation.store(part as u8, Ordering::Release);
         // Only the first result counts.

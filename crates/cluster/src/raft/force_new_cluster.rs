@@ -2,7 +2,8 @@
 //! command.
 //!
 //! Raft has no such step. Entries that only the other members had are lost, and those members must
-//! not return with their old state. So this runs only on request, before the group is opened.
+//! not return with their old state. So this runs only on request, and only while openraft does not:
+//! before the group is opened, or in a `restart`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -18,9 +19,15 @@ use crate::group::NodeId;
 const TERMS_AHEAD: u64 = 1_000;
 
 /// Appends a membership entry that makes this node the only member, and waits until it is durable.
-pub(super) async fn become_only_member(log: &RaftLog, node: NodeId) -> io::Result<()> {
+/// `known_term` is the highest term that other nodes have reported, or 0.
+pub(super) async fn become_only_member(
+    log: &RaftLog,
+    node: NodeId,
+    known_term: u64,
+) -> io::Result<()> {
     let last = log.last_log_id();
-    let term = log.vote().map_or(0, |vote| vote.leader_id().get_term()) + TERMS_AHEAD;
+    let own_term = log.vote().map_or(0, |vote| vote.leader_id().get_term());
+    let term = own_term.max(known_term) + TERMS_AHEAD;
     let index = last.map_or(0, |last| last.index + 1);
     let log_id = LogId::new(LeaderId::new(term, node.0), index);
     let members = Membership::new(

@@ -5,7 +5,7 @@
 
 use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::{Arc, Weak};
 
 use parking_lot::{Mutex, RwLock};
 
@@ -19,8 +19,10 @@ use super::network::SnapshotSendLock;
 use super::non_member::NonMemberView;
 use super::options::{RaftTimeouts, StartMode};
 use super::replay::ReplayedLog;
+use super::restart::Latest;
 use super::shared::GroupState;
 use super::snapshot_receive::IncomingSnapshots;
+use super::survey::{Survey, SurveyResult};
 use super::transfer::TransferPermit;
 use crate::group::{
     AppliedObserver, Batch, GroupStatus, MemberChange, MemberError, NodeId, ProposeError,
@@ -84,7 +86,7 @@ impl<M: SnapshotMachine> RaftGroup<M> {
             logged.map_err(|error| error.to_string())?;
         }
         if let StartMode::ForceNewCluster = beginning {
-            let alone = force_new_cluster::become_only_member(&log, links.node()).await;
+            let alone = force_new_cluster::become_only_member(&log, links.node(), 0).await;
             alone.map_err(|error| error.to_string())?;
         }
         let remembers_nothing = log.is_blank() && !log.is_behind();
@@ -96,8 +98,9 @@ impl<M: SnapshotMachine> RaftGroup<M> {
             links: Arc::clone(links),
             log,
             changing_log: tokio::sync::Mutex::default(),
-            raft: OnceLock::new(),
-            proposals: OnceLock::new(),
+            raft: Latest::new(),
+            instance: Mutex::default(),
+            proposals: Latest::new(),
             machine_role: Mutex::default(),
             leading: AtomicBool::new(false),
             stepping_down: AtomicBool::new(false),
@@ -122,7 +125,7 @@ impl<M: SnapshotMachine> RaftGroup<M> {
             sending_snapshot: SnapshotSendLock::default(),
             observer: RwLock::new(None),
         });
-        let raft = shared.start(times).await?;
+        let raft = shared.start(times, None).await?;
         let inbound: Weak<GroupState<M>> = Arc::downgrade(&shared);
         links.register(stream, inbound);
         if remembers_nothing {
@@ -170,6 +173,21 @@ impl<M: SnapshotMachine> RaftGroup<M> {
     /// A node did not reply, or the log could not be written.
     pub async fn found(&self, others: &[NodeId]) -> Result<(), String> {
         self.shared.found(others).await
+    }
+
+    /// Asks this node and `others` what they have of the group. All other nodes count as removed.
+    pub async fn survey(&self, others: &[NodeId]) -> Survey {
+        self.shared.survey(others).await
+    }
+
+    /// Makes this node the only member if the survey found the majority lost and this node's log the
+    /// newest. Entries that only removed nodes had are lost. Those nodes must never return, and no
+    /// other node may call this from the start of the survey until this returns.
+    pub async fn continue_alone(&self, survey: &Survey) {
+        let best = self.shared.links.node();
+        if survey.result() == (SurveyResult::MajorityLost { best }) {
+            self.shared.restart_alone(survey.highest_term()).await;
+        }
     }
 
     /// Returns the group's state machine.

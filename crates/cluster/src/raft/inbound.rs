@@ -17,6 +17,7 @@ use super::non_member::Announcement;
 use super::pending::{PendingProposal, ProposalOutcome, Proposer};
 use super::shared::GroupState;
 use super::snapshot_receive::{ReceivedSnapshot, SnapshotEnd, Spool};
+use super::survey::SURVEY_PROBE;
 use super::transfer;
 use super::types::{Command, SnapshotContent, TypeConfig, Vote};
 use super::validation;
@@ -43,6 +44,9 @@ impl<M: SnapshotMachine> GroupHandler for GroupState<M> {
             LinkFrameKind::PreVote => this.on_pre_vote(from, frame),
             LinkFrameKind::Members => this.on_members(from, frame),
             LinkFrameKind::LeaderAnnouncement => this.on_leader_announcement(from, &frame),
+            LinkFrameKind::Probe if frame.body[..] == SURVEY_PROBE => {
+                this.on_survey_probe(from, frame.number)
+            }
             LinkFrameKind::Probe => this.on_probe(from, &frame),
             LinkFrameKind::TransferRequest => this.on_transfer_request(from, &frame),
             LinkFrameKind::TransferNotice => this

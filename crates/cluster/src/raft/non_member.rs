@@ -87,6 +87,12 @@ impl NonMemberView {
         })
     }
 
+    /// Returns the term of the last announcement, or 0. One of a lower term would be ignored.
+    pub(super) fn last_term(&self) -> u64 {
+        let heard = self.0.lock();
+        heard.as_ref().map_or(0, |heard| heard.announcement.term)
+    }
+
     /// Returns the members in the last announcement, however old it is.
     pub(super) fn last_members(&self) -> BTreeSet<u64> {
         let heard = self.0.lock();

@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use openraft::{Config, ServerState, SnapshotPolicy};
@@ -12,7 +12,7 @@ use parking_lot::{Mutex, RwLock};
 use storage::StreamId;
 use tokio::sync::mpsc;
 
-use super::adapter::{Adapter, MachineRole};
+use super::adapter::{Adapter, AppliedSender, MachineRole};
 use super::bootstrap::Bootstrap;
 use super::election::{self, LastContact};
 use super::followers::FollowerAcks;
@@ -22,6 +22,7 @@ use super::log::RaftLog;
 use super::network::{Network, SnapshotSendLock};
 use super::non_member::{AnnouncedLeader, NonMemberView};
 use super::options::RaftTimeouts;
+use super::restart::{Instance, Latest};
 use super::snapshot_receive::IncomingSnapshots;
 use super::tasks::{propose_in_order, watch_leader};
 use super::transfer::TransferPermit;
@@ -39,8 +40,9 @@ pub(super) struct GroupState<M: SnapshotMachine> {
     /// Held from the validation of a leader's request until openraft has handled it, so that the
     /// log does not change in between. `transfer` holds it from checking the vote to changing it.
     pub(super) changing_log: tokio::sync::Mutex<()>,
-    pub(super) raft: OnceLock<Raft>,
-    pub(super) proposals: OnceLock<mpsc::UnboundedSender<ProposerRequest>>,
+    pub(super) raft: Latest<Raft>,
+    pub(super) instance: Mutex<Instance>,
+    pub(super) proposals: Latest<mpsc::UnboundedSender<ProposerRequest>>,
     pub(super) machine_role: Mutex<MachineRole>,
     /// A copy of `machine_role.leading` that can be read without the lock.
     pub(super) leading: AtomicBool,
@@ -80,7 +82,12 @@ pub(super) struct GroupState<M: SnapshotMachine> {
 }
 
 impl<M: SnapshotMachine> GroupState<M> {
-    pub(super) async fn start(self: &Arc<Self>, times: RaftTimeouts) -> Result<Raft, String> {
+    /// Starts openraft. `resumed` comes from the previous instance, if this is a `restart`.
+    pub(super) async fn start(
+        self: &Arc<Self>,
+        times: RaftTimeouts,
+        resumed: Option<Arc<AppliedSender>>,
+    ) -> Result<Raft, String> {
         let config = Config {
             cluster_name: format!("group-{}", self.stream.0),
             heartbeat_interval: times.heartbeat_ms,
@@ -107,20 +114,30 @@ impl<M: SnapshotMachine> GroupState<M> {
             followers: self.followers.clone(),
             sending_snapshot: Arc::clone(&self.sending_snapshot),
         };
-        let raft = Adapter::new(self.clone())
+        let adapter = match resumed {
+            Some(applied) => Adapter::resume(self.clone(), applied),
+            None => Adapter::new(self.clone()),
+        };
+        let applied = Arc::downgrade(&adapter.applied);
+        let raft = adapter
             .start_raft(self.links.node(), config, network)
             .await
             .map_err(|error| error.to_string())?;
         let (sender, receiver) = mpsc::unbounded_channel();
-        let set = self.raft.set(raft.clone()).is_ok() && self.proposals.set(sender).is_ok();
-        debug_assert!(set, "a group is started once");
+        self.raft.set(raft.clone());
+        self.proposals.set(sender);
         tokio::spawn(propose_in_order(raft.clone(), receiver));
-        tokio::spawn(watch_leader(Arc::downgrade(self), raft.clone()));
-        tokio::spawn(election::run_election_timer(
+        let watcher = tokio::spawn(watch_leader(Arc::downgrade(self), raft.clone()));
+        let timer = tokio::spawn(election::run_election_timer(
             Arc::downgrade(self),
             raft.clone(),
             times,
         ));
+        *self.instance.lock() = Instance {
+            times,
+            applied,
+            tasks: vec![watcher, timer],
+        };
         Ok(raft)
     }
 

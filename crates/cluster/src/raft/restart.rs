@@ -1,0 +1,112 @@
+//! Restarts openraft within a running group, with this node as the only member.
+//!
+//! openraft reads its members from the log only when it starts. So it is stopped, the entry of
+//! `force_new_cluster` is appended, and a new instance continues at the last applied entry. The log,
+//! the state machine and the batches in flight stay as they are.
+
+use std::mem;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, OnceLock, Weak};
+use std::time::Duration;
+
+use tokio::task::JoinHandle;
+
+use super::adapter::AppliedSender;
+use super::force_new_cluster;
+use super::options::RaftTimeouts;
+use super::shared::GroupState;
+use crate::machine::SnapshotMachine;
+
+const STOP_POLL: Duration = Duration::from_millis(5);
+
+/// A value that each restart replaces, and that is read without a lock. Earlier values are kept
+/// until the group is dropped.
+pub(super) struct Latest<T>(OnceLock<Box<(T, Latest<T>)>>);
+
+impl<T> Latest<T> {
+    pub(super) fn new() -> Self {
+        Self(OnceLock::new())
+    }
+
+    pub(super) fn get(&self) -> Option<&T> {
+        let (value, later) = &**self.0.get()?;
+        later.get().or(Some(value))
+    }
+
+    pub(super) fn set(&self, value: T) {
+        let mut entry = Box::new((value, Self::new()));
+        let mut slot = self;
+        while let Err(refused) = slot.0.set(entry) {
+            entry = refused;
+            slot = slot.0.get().map_or(slot, |taken| &taken.1);
+        }
+    }
+}
+
+/// What a restart needs of the running instance of openraft.
+#[derive(Default)]
+pub(super) struct Instance {
+    pub(super) times: RaftTimeouts,
+    /// Weak, because the log relies on the channel closing when the state machine fails.
+    pub(super) applied: Weak<AppliedSender>,
+    /// The tasks that watch this instance. They would report its stop as a failure.
+    pub(super) tasks: Vec<JoinHandle<()>>,
+}
+
+impl<M: SnapshotMachine> GroupState<M> {
+    /// Makes this node the only member, in a term far above `known_term`. A failure stops the node,
+    /// because the group no longer runs.
+    pub(super) async fn restart_alone(self: &Arc<Self>, known_term: u64) {
+        let _changing = self.changing_log.lock().await;
+        if let Err(error) = self.replace_instance(known_term).await
+            && !self.closed.load(Ordering::Acquire)
+        {
+            let stream = self.stream;
+            let why = format!("failed to recover the replica group of stream {stream}: {error}");
+            tracing::error!("{why}");
+            self.machine.fail(&why);
+        }
+    }
+
+    async fn replace_instance(self: &Arc<Self>, known_term: u64) -> Result<(), String> {
+        let instance = mem::take(&mut *self.instance.lock());
+        let (Some(raft), Some(applied)) = (self.raft(), instance.applied.upgrade()) else {
+            return Err("the group has stopped".to_owned());
+        };
+        for task in instance.tasks {
+            task.abort();
+            // The error only reports the abort.
+            let _ = task.await;
+        }
+        raft.shutdown().await.map_err(|error| error.to_string())?;
+        // openraft's worker goes on until it has applied the entries that it was given.
+        while Arc::strong_count(&applied) > 1 {
+            tokio::time::sleep(STOP_POLL).await;
+        }
+        let node = self.links.node();
+        let logged = force_new_cluster::become_only_member(&self.log, node, known_term).await;
+        logged.map_err(|error| error.to_string())?;
+        self.bootstrap.allow_voting();
+        let raft = self.start(instance.times, Some(applied)).await?;
+        if self.closed.load(Ordering::Acquire) {
+            // The node has begun to stop, and may have stopped only the previous instance.
+            raft.shutdown().await.map_err(|error| error.to_string())?;
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_value_that_was_set_last_is_read() {
+        let latest = Latest::new();
+        assert_eq!(latest.get(), None);
+        for value in 1..=3 {
+            latest.set(value);
+            assert_eq!(latest.get(), Some(&value));
+        }
+    }
+}
