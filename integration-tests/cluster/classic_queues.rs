@@ -88,7 +88,7 @@ fn dead_letters_go_as_soon_as_the_node_of_their_target_is_back() {
 }
 
 /// Runs `sluicectl` against node 1. Returns its exit code and all that it has printed.
-fn sluicectl(trio: &Trio, arguments: &str) -> (Option<i32>, String) {
+pub(crate) fn sluicectl(trio: &Trio, arguments: &str) -> (Option<i32>, String) {
     let address = trio.node(1).management().expect("It is served.");
     let mut command = Command::new(built("sluicectl"));
     command.args(["--host", "127.0.0.1", "--port", &address.port().to_string()]);

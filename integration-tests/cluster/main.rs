@@ -19,6 +19,7 @@ mod fairness;
 mod faults;
 mod federation;
 mod flow_control;
+mod forget;
 mod group_count;
 mod history;
 mod host;

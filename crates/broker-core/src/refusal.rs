@@ -126,6 +126,12 @@ pub enum Refusal {
          join', or give it an empty data directory and a node number that was never used"
     )]
     NodeForgotten { node: NodeId },
+    /// A removed node tried to rejoin after replica groups were recovered without it.
+    #[error(
+        "node {node} can never rejoin, because replica groups were recovered without it: give it \
+         an empty data directory and a node number that was never used"
+    )]
+    NodeBarred { node: NodeId },
     /// The policy comes from a policy file and can be changed only there.
     #[error("policy '{policy}' in vhost '{vhost}' comes from a policy file and is read-only here")]
     PolicyReadOnly { policy: Box<str>, vhost: VhostName },

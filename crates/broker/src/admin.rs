@@ -44,7 +44,7 @@ pub use self::flow::{
 pub use self::journal::{JournalView, LogView, SYNC_BUCKETS_US, SegmentsView, SyncTimes};
 pub use self::links::LinkMemory;
 pub use self::messages::{MessageState, MessageStateFilter, QueuedMessage};
-pub use self::nodes::NodeMembershipError;
+pub use self::nodes::{LossConsent, NodeMembershipError};
 pub use self::queue::{QueueIdRange, QueueView, persistent};
 pub use self::queue_sample::{QueueLeader, QueueSample};
 pub use self::readiness::NotReady;

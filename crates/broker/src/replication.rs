@@ -58,7 +58,7 @@ use self::gossip::shared_settings::SharedSettings;
 use self::gossip::tenant_usage::RemoteUsage;
 use self::gossip::{alarms, disk_holds, queue_balance, queue_depth, queue_stats};
 use self::lease::{barrier, grant, renew};
-use self::membership::{address_book, group_count, group_size, nodes, rebalance};
+use self::membership::{address_book, group_count, group_recovery, group_size, nodes, rebalance};
 use self::metadata_group::ReplicatedMetadata;
 use self::proxy::remote_channel::RemoteChannels;
 use self::proxy::settle::UnsentSettlements;
@@ -90,6 +90,7 @@ pub(crate) struct Replication {
     metadata_group: OnceLock<Arc<RaftGroup<ReplicatedMetadata>>>,
     queue_groups: OnceLock<Vec<Arc<RaftGroup<ReplicatedGroup>>>>,
     group_counts: group_count::GroupCounts,
+    survey_findings: group_recovery::SurveyFindings,
     pub(crate) remote_usage: RemoteUsage,
     pub(crate) attachments: registry::Attachments,
     pending_calls: rpc::PendingCalls,
@@ -171,6 +172,7 @@ impl Replication {
             metadata_group: OnceLock::new(),
             queue_groups: OnceLock::new(),
             group_counts: group_count::GroupCounts::default(),
+            survey_findings: group_recovery::SurveyFindings::default(),
             remote_usage: RemoteUsage::default(),
             attachments: registry::Attachments::default(),
             pending_calls: rpc::PendingCalls::default(),

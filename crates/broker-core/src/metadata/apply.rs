@@ -177,6 +177,7 @@ impl Metadata {
             | C::AssignHome { .. }
             | C::SetMember { .. }
             | C::ChangeGroups { .. }
+            | C::RecoverGroups { .. }
             | C::SetDefaults { .. }
             | C::EnableFeature { .. }
             | C::UpgradeRules => Ok(()),
@@ -238,6 +239,7 @@ impl Metadata {
             | C::ForgetNode { .. }
             | C::SetMember { .. }
             | C::ChangeGroups { .. }
+            | C::RecoverGroups { .. }
             | C::SetDefaults { .. }
             | C::EnableFeature { .. }
             | C::UpgradeRules => self.apply_cluster_change(change, events),
@@ -502,6 +504,10 @@ impl Metadata {
                 is_wanted,
             } => {
                 self.membership.set_member(*group, *node, *is_wanted);
+                Ok(())
+            }
+            C::RecoverGroups { step } => {
+                self.recover_groups(step, events);
                 Ok(())
             }
             C::ChangeGroups { step } => {

@@ -8,7 +8,7 @@ use amqp::Table;
 use serde::{Deserialize, Serialize};
 
 use super::record::{Destination, ParameterAuthor, VhostRecord};
-use super::{ClusterDefaults, Feature, GroupChange};
+use super::{ClusterDefaults, Feature, GroupChange, RecoveryStep};
 use crate::ids::{ConnectionId, NodeId, QueueId};
 use crate::names::{ExchangeName, QueueName, UserName, VhostName};
 use crate::policy::{PolicyForm, PolicyScope};
@@ -247,6 +247,9 @@ pub enum MetadataChange {
     /// Records or raises the number of replica groups. Must not be proposed before
     /// `Feature::MessageAccounting` is enabled.
     ChangeGroups { step: GroupChange },
+    /// Takes a step in the recovery of replica groups that have lost their majority. Must not be
+    /// proposed before `Feature::MessageAccounting` is enabled.
+    RecoverGroups { step: RecoveryStep },
 
     /// Replaces the cluster-wide defaults and limits.
     SetDefaults { defaults: ClusterDefaults },

@@ -2,7 +2,7 @@
 //!
 //! A node's configuration lists only the initial members. Later changes are stored in the metadata,
 //! so that all nodes agree on them. A forgotten node is one that was removed from the cluster. It
-//! can rejoin only at an operator's request.
+//! can rejoin only at an operator's request, and not at all if `group_recovery` has barred it.
 //!
 //! This module also records an operator's changes to replica groups, so that the broker's automatic
 //! membership changes do not undo them.
@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::event::MetadataEvent;
-use super::{Metadata, NodeId, QueueDeleteReason, QueueId};
+use super::{GroupRecovery, Metadata, NodeId, QueueDeleteReason, QueueId};
 use crate::refusal::{Refusal, Result};
 
 /// The membership changes made since the cluster was formed.
@@ -38,6 +38,8 @@ pub struct ClusterMembership {
     /// The name that a node was last configured with, or else that of the first node.
     #[serde(skip_serializing_if = "Option::is_none")]
     cluster_name: Option<Box<str>>,
+    #[serde(skip_serializing_if = "GroupRecovery::is_unused")]
+    pub(super) recovery: GroupRecovery,
 }
 
 impl ClusterMembership {
@@ -121,6 +123,9 @@ impl Metadata {
     }
 
     pub(super) fn check_join(&self, node: NodeId, recall: bool) -> Result<()> {
+        if self.membership.recovery.is_barred(node) {
+            return Err(Refusal::NodeBarred { node });
+        }
         if self.membership.is_forgotten(node) && !recall {
             return Err(Refusal::NodeForgotten { node });
         }
@@ -151,7 +156,9 @@ impl Metadata {
     /// Removes a node from the cluster, and deletes the queues that existed only on that node.
     pub(super) fn forget_node(&mut self, node: NodeId, events: &mut Vec<MetadataEvent>) {
         self.membership.joined.remove(&node);
-        if !self.membership.forgotten.insert(node) {
+        let is_new = self.membership.forgotten.insert(node);
+        self.membership.recovery.bar(&self.membership.forgotten);
+        if !is_new {
             return;
         }
         self.membership.shrunk.clear();

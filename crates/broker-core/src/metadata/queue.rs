@@ -45,6 +45,12 @@ impl Metadata {
         QueueId(self.next_queue_id)
     }
 
+    /// Returns whether this declaration would create a quorum queue or a stream.
+    pub fn creates_replicated_queue(&self, wanted: &QueueDeclaration) -> bool {
+        let action = self.check_declare_queue(wanted);
+        matches!(action, Ok(DeclareQueueAction::Create(kind)) if kind.is_replicated())
+    }
+
     /// Validates a declaration in RabbitMQ's order. The channel has already checked the
     /// permissions.
     // rabbitmq: queue.declare

@@ -1,11 +1,26 @@
 //! Adds nodes to the cluster and removes them.
 
 use broker_core::Refusal;
-use broker_core::metadata::{MetadataChange, NodeId as CoreNodeId};
-use cluster::NodeId;
+use broker_core::metadata::{Feature, MetadataChange, NodeId as CoreNodeId, RecoveryStep};
+use cluster::{NodeId, Survey};
 
 use crate::broker::Broker;
-use crate::replication::NODES_MAX;
+use crate::queue::QueueDriver;
+use crate::replication::{NODES_MAX, Replication};
+
+const WITH_REPLICA: &str = "These continue from their newest remaining replica, so the confirmed \
+                            messages that it lacks are lost and acknowledged ones may return";
+const WITHOUT_REPLICA: &str =
+    "These have no current replica on a running node, and may lose all messages";
+
+/// Whether an operator accepts what queues may lose when a node is forgotten.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LossConsent {
+    /// The node is not removed if a queue would lose its majority.
+    Withheld,
+    /// Such queues continue with what the remaining nodes have.
+    Given,
+}
 
 /// Why a node was not added to the cluster or removed from it.
 #[derive(Debug, PartialEq, thiserror::Error)]
@@ -21,6 +36,24 @@ pub enum NodeMembershipError {
     /// The node is running. It must be stopped before it is removed.
     #[error("node {0} is running: stop it before removing it from the cluster")]
     Running(u64),
+    /// Queues have no majority without the node, and the operator has not accepted the loss.
+    #[error(
+        "without node {node}, queues have no majority. {losses} Start the node again, or accept \
+         the loss with --accept-loss (in the HTTP API, accept_loss=true). The numbers of all \
+         removed nodes can then never be used again"
+    )]
+    NeedsConsent {
+        /// The node's number.
+        node: u64,
+        /// The queues and what they may lose, as sentences.
+        losses: String,
+    },
+    /// The node was removed, but a node of the previous release cannot take part in a recovery.
+    #[error(
+        "node {0} was removed, but its replica groups cannot be recovered before all nodes run \
+         this release: upgrade or forget the others, and then forget node {0} again"
+    )]
+    UpgradePending(u64),
     /// The node number or the address is invalid.
     #[error("invalid node: expected NUMBER@HOST:PORT, with a number from 1 to {max}", max = NODES_MAX)]
     Malformed,
@@ -55,23 +88,100 @@ impl Broker {
     }
 
     /// Removes a node that is permanently gone. It leaves all replica groups, and the classic
-    /// queues that it hosted are deleted.
+    /// queues that it hosted are deleted. Groups that are left without a majority are recovered
+    /// afterwards. For a node that was removed earlier, this only begins that recovery.
     ///
     /// # Errors
-    /// This node is standalone, the node is unknown or running, or there is no majority.
+    /// This node is standalone, the node is unknown or running, queues would lose their majority
+    /// without consent, or the cluster has no majority.
     // rabbitmq: forget_cluster_node
-    pub async fn forget_node(&self, node: u64) -> Result<(), NodeMembershipError> {
+    pub async fn forget_node(
+        &self,
+        node: u64,
+        consent: LossConsent,
+    ) -> Result<(), NodeMembershipError> {
         let Some(replication) = &self.node().replication else {
             return Err(NodeMembershipError::NoCluster);
         };
-        if replication.nodes.address(NodeId(node)).is_none() {
+        let id = CoreNodeId(node);
+        let is_known = replication.nodes.address(NodeId(node)).is_some();
+        if !is_known && !replication.metadata.read().membership().is_forgotten(id) {
             return Err(NodeMembershipError::Unknown(node));
         }
-        if self.is_up(NodeId(node)) {
+        if is_known && self.is_up(NodeId(node)) {
             return Err(NodeMembershipError::Running(node));
         }
-        let node = CoreNodeId(node);
-        self.apply(&MetadataChange::ForgetNode { node }).await?;
+        let lost = groups_without_majority(replication, NodeId(node)).await;
+        if lost.is_empty() {
+            if !is_known {
+                return Err(NodeMembershipError::Unknown(node));
+            }
+            self.apply(&MetadataChange::ForgetNode { node: id }).await?;
+            return Ok(());
+        }
+        if consent == LossConsent::Withheld
+            && let Some(losses) = describe_losses(replication, &lost)
+        {
+            return Err(NodeMembershipError::NeedsConsent { node, losses });
+        }
+        let can_recover = || {
+            let metadata = replication.metadata.read();
+            metadata.has_feature(Feature::MessageAccounting)
+        };
+        if !can_recover() {
+            // This may be the last node that has not been upgraded.
+            self.apply(&MetadataChange::ForgetNode { node: id }).await?;
+            replication.enable_features().await;
+            if !can_recover() {
+                return Err(NodeMembershipError::UpgradePending(node));
+            }
+        }
+        let groups = Vec::from_iter(lost.iter().map(|(group, _)| *group));
+        let step = RecoveryStep::Begin { node: id, groups };
+        self.apply(&MetadataChange::RecoverGroups { step }).await?;
         Ok(())
     }
+}
+
+/// Returns the groups that have no majority without this node and the forgotten ones.
+async fn groups_without_majority(replication: &Replication, node: NodeId) -> Vec<(u32, Survey)> {
+    let mut remaining = replication.other_nodes();
+    remaining.retain(|other| *other != node);
+    let numbers = Vec::from_iter(1..=replication.used_group_count());
+    let mut surveys = replication.survey_groups(numbers, &remaining).await;
+    surveys.retain(|(_, survey)| !survey.keeps_majority());
+    surveys
+}
+
+/// Names the queues of these groups and what they may lose. Returns `None` if there is no queue.
+fn describe_losses(replication: &Replication, lost: &[(u32, Survey)]) -> Option<String> {
+    let (mut with_replica, mut without_replica) = (Vec::new(), Vec::new());
+    for queue in replication.all_queues() {
+        let is_own = |(group, _): &&(u32, Survey)| queue.driver == QueueDriver::Replicated(*group);
+        let Some((_, survey)) = lost.iter().find(is_own) else {
+            continue;
+        };
+        let kind = if queue.delayed_exchange.is_some() {
+            "delayed exchange "
+        } else {
+            ""
+        };
+        let name = format!("{kind}'{}' in vhost '{}'", queue.name, queue.vhost);
+        if survey.has_replica() {
+            with_replica.push(name);
+        } else {
+            without_replica.push(name);
+        }
+    }
+    let mut sentences = Vec::new();
+    for (mut names, loss) in [
+        (with_replica, WITH_REPLICA),
+        (without_replica, WITHOUT_REPLICA),
+    ] {
+        if !names.is_empty() {
+            names.sort_unstable();
+            sentences.push(format!("{loss}: {}.", names.join(", ")));
+        }
+    }
+    (!sentences.is_empty()).then(|| sentences.join(" "))
 }

@@ -73,8 +73,9 @@ impl Broker {
         for (group, status) in (0..).zip(metadata.into_iter().chain(queues)) {
             let is_member = status.members.contains(&replication.me());
             // Every node joins the metadata group. A node with an empty log learns from the leader
-            // which other groups it is in.
-            let may_be_needed = is_member || group == 0 || status.members.is_empty();
+            // which other groups it is in, or from the other nodes if there is no leader.
+            let is_unknown = status.members.is_empty() && !replication.is_foreign_group(group);
+            let may_be_needed = is_member || group == 0 || is_unknown;
             if may_be_needed && !(is_member && status.votes) {
                 return Err(NotReady::CatchingUp { group });
             }

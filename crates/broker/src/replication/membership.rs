@@ -3,6 +3,7 @@
 pub(crate) mod address_book;
 mod cluster_name;
 pub(super) mod group_count;
+pub(super) mod group_recovery;
 pub(crate) mod group_size;
 pub(crate) mod identity;
 mod json_file;

@@ -25,6 +25,10 @@ pub(crate) enum Cluster {
     Forget {
         /// Node number or name.
         node: String,
+        /// Remove it even if queues lose their majority. They continue from their newest remaining
+        /// replica, or empty. Without this option, the command names them and changes nothing.
+        #[arg(long)]
+        accept_loss: bool,
     },
 }
 
@@ -59,8 +63,8 @@ impl Cluster {
                 context.print_status(format!("node {number}: allowed to join at {address}"));
                 Ok(())
             }
-            Self::Forget { node } => {
-                forget(context, node)?;
+            Self::Forget { node, accept_loss } => {
+                forget(context, node, *accept_loss)?;
                 context.print_status(format!("node {node}: removed from the cluster"));
                 Ok(())
             }
@@ -69,10 +73,12 @@ impl Cluster {
 }
 
 /// Removes a node, given by number or name, from the cluster.
-pub(crate) fn forget(context: &CommandContext, node: &str) -> Result<()> {
-    let forgotten = context
-        .client()?
-        .delete(&api_path(["cluster", "nodes", node]));
+pub(crate) fn forget(context: &CommandContext, node: &str, accept_loss: bool) -> Result<()> {
+    let mut path = api_path(["cluster", "nodes", node]);
+    if accept_loss {
+        path.push_str("?accept_loss=true");
+    }
+    let forgotten = context.client()?.delete(&path);
     forgotten.map(|_| ()).map_err(|error| {
         Failure::from(error)
             .while_doing(&format!("remove node '{node}'"))

@@ -8,7 +8,7 @@ use crate::arguments::GlobalOptions;
 use crate::failure::{EX_USAGE, Failure, Result};
 
 /// Options that take no value.
-const FLAGS: [&str; 27] = [
+const FLAGS: [&str; 28] = [
     "quiet",
     "silent",
     "no-table-headers",
@@ -36,6 +36,7 @@ const FLAGS: [&str; 27] = [
     "across-all-vhosts",
     "experimental",
     "force",
+    "accept-loss",
 ];
 
 /// Short options with their long names.

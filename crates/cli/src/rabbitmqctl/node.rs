@@ -55,7 +55,8 @@ pub(super) const VERBS: HandlerTable = &[
 fn forget_cluster_node(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     let [node] = command_line.exact_arguments(["node"])?;
     command_line.banner(&format!("Removing node {node} from the cluster"));
-    cluster::forget(context, node)
+    let accept_loss = command_line.option("accept-loss") == Some("true");
+    cluster::forget(context, node, accept_loss)
 }
 
 /// Always fails: a node joins through its configuration, not while it is running.

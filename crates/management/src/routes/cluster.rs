@@ -5,7 +5,7 @@
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Response;
-use broker::observe::NodeMembershipError;
+use broker::observe::{LossConsent, NodeMembershipError};
 use futures::future::join_all;
 use serde_json::{Value, json};
 
@@ -80,10 +80,16 @@ async fn join(
 async fn forget(
     _: Administrator,
     Path(node): Path<String>,
+    query: ListQuery,
     State(api): State<Api>,
 ) -> Result<StatusCode> {
     let number = number_of(&api, &node).ok_or(ApiError::ObjectNotFound)?;
-    match api.broker().forget_node(number).await {
+    let consent = if query.is_true("accept_loss") {
+        LossConsent::Given
+    } else {
+        LossConsent::Withheld
+    };
+    match api.broker().forget_node(number, consent).await {
         Ok(()) => Ok(StatusCode::NO_CONTENT),
         Err(NodeMembershipError::Unknown(_)) => Err(ApiError::ObjectNotFound),
         Err(why) => Err(membership_error(&why)),

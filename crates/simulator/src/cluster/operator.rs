@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use broker::Broker;
-use broker::admin::{NodeMembershipError, ReplicaChangeError};
+use broker::admin::{LossConsent, NodeMembershipError, ReplicaChangeError};
 use cluster::MemberError;
 
 use crate::environment::scheduler::now;
@@ -34,7 +34,7 @@ impl Command {
                 }
                 removed => removed.map_err(|error| error.to_string()),
             },
-            Self::Forget { node } => match broker.forget_node(node).await {
+            Self::Forget { node } => match broker.forget_node(node, LossConsent::Withheld).await {
                 Err(NodeMembershipError::Unknown(_)) => Ok(()),
                 forgotten => forgotten.map_err(|error| error.to_string()),
             },

@@ -4,9 +4,11 @@
 //! Queues share groups, and a group's target size is the largest size that any of its queues asks
 //! for. The last two groups are *reserved* for queues with a non-default size, one size each. A
 //! queue with a third size shares an ordinary group, and may get more members than it asked for.
-//! `reconcile` adds and removes the members.
+//! `reconcile` adds and removes the members. No queue is placed in a group without a majority while
+//! another group has one.
 
 use std::collections::BTreeMap;
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::ops::Range;
 use std::time::Duration;
 
@@ -106,8 +108,8 @@ impl Replication {
         demands
     }
 
-    /// Returns the number of groups that ordinary queues are spread over, and the reserved group
-    /// for this queue if it gets one.
+    /// Returns the number of groups that ordinary queues are spread over, and the group for this
+    /// queue if it gets a reserved one or must avoid one without a majority.
     pub(crate) fn groups_for(&self, wanted: &QueueDeclaration) -> (u32, Option<u32>) {
         let asked = ARGUMENTS
             .iter()
@@ -125,9 +127,51 @@ impl Replication {
         let led = spare.clone().filter(|group| {
             self.group_leader(group + 1)
                 .is_some_and(|leader| !self.is_unreachable(leader))
+                && self.has_majority_in(group + 1)
         });
         let group = is_unusual.then(|| choose_reserved_group(size, led, &self.group_targets()));
-        (spare.start, group.flatten())
+        let group = group.flatten();
+        (
+            spare.start,
+            group.or_else(|| self.group_with_majority(wanted, &spare)),
+        )
+    }
+
+    /// Chooses a group with a majority for a replicated queue, if an ordinary group has none. It is
+    /// a reserved one only if no ordinary group has a majority.
+    fn group_with_majority(&self, wanted: &QueueDeclaration, reserved: &Range<u32>) -> Option<u32> {
+        let has_majority = |group: &u32| self.has_majority_in(group + 1);
+        let mut usable = Vec::from_iter((0..reserved.start).filter(has_majority));
+        if usable.len() == reserved.start as usize
+            || !self.metadata.read().creates_replicated_queue(wanted)
+        {
+            return None;
+        }
+        if usable.is_empty() {
+            usable.extend(reserved.clone().filter(has_majority));
+        }
+        // Declarations that are in flight together all see the same next queue id.
+        let mut hasher = DefaultHasher::new();
+        wanted.queue.hash(&mut hasher);
+        let place = hasher.finish().checked_rem(usable.len() as u64)?;
+        usable.get(place as usize).copied()
+    }
+
+    /// Returns whether this node reaches a majority of a group, and the group awaits no recovery.
+    fn has_majority_in(&self, number: u32) -> bool {
+        let Some(group) = self.group(number) else {
+            return false;
+        };
+        let members = group.status().members;
+        if members.is_empty() {
+            // No leader has announced the members yet. That is usual just after a start.
+            let has_forgotten_nodes = self.metadata.read().membership().has_forgotten_nodes();
+            return !has_forgotten_nodes && self.unreachable_nodes().is_empty();
+        }
+        let reached = members.iter().filter(|node| !self.is_unreachable(**node));
+        let has_majority = reached.count() * 2 > members.len();
+        let metadata = self.metadata.read();
+        has_majority && !metadata.group_recovery().groups().contains(&number)
     }
 
     /// Returns whether a replicated queue's group has fewer than the default number of members, and

@@ -108,6 +108,7 @@ pub(in crate::replication) async fn run_membership_task(replication: Weak<Replic
     while let Some(this) = replication.upgrade() {
         this.tick_membership();
         this.tick_group_count().await;
+        this.tick_group_recovery().await;
         // Only the leader proposes these changes here, so that there is one proposer at a time. A
         // starting node makes its own proposals.
         if !this.is_starting()

@@ -495,7 +495,7 @@ pub(super) const TOPICS: &[(&str, &[HelpEntry])] = &[
             ),
             (
                 "forget_cluster_node",
-                "NODE",
+                "NODE [--accept-loss]",
                 "Permanently remove a stopped node. This deletes its classic queues.",
             ),
             ("set_cluster_name", "NAME", "Set the cluster name."),

@@ -1,0 +1,156 @@
+//! Recovers the replica groups that have lost their majority to forgotten nodes.
+//!
+//! `cluster forget` logs such groups in the metadata (`broker_core::metadata::GroupRecovery`).
+//! Every node then surveys each of them once a second (`cluster::Survey`). The node with the newest
+//! log takes the recovery *lock* in the metadata, surveys again, makes itself the only member, and
+//! frees the lock. `reconcile` adds members as for any small group. The metadata leader logs the end
+//! of the recovery once the group works.
+//!
+//! # Why this is safe
+//!
+//! - **The forgotten nodes never return.** The change that begins a recovery bars every forgotten
+//!   node, and so does each `ForgetNode` until it ends. A barred node cannot be readmitted, so its
+//!   frames are refused for good. What such nodes do among themselves is beyond reach: the operator
+//!   must have stopped them.
+//! - **The old members elect no leader.** A survey needs a reply from every node that is not
+//!   forgotten. A group is recovered only if no node has a lease, and none could win an election
+//!   under the members in its own log. Only a leader changes those, so this stays true.
+//! - **One node continues the group.** Only the holder of the lock does, and by a survey that it
+//!   began with the lock. It frees the lock after its new membership entry is durable. That entry
+//!   makes it a possible leader, so no later survey finds the majority lost. An `Unlock` that was
+//!   given up cannot commit after the same node's next `Lock` (`metadata::proposal`).
+//! - **No surviving replica is contradicted.** The newest log has every committed entry that any
+//!   remaining node has, and the new term is above all that they know. Entries that only forgotten
+//!   nodes had are lost, which is what the operator accepted.
+//! - **A restart changes nothing.** The groups and the lock are in the metadata, and the rest is
+//!   read from the logs each time. A holder that restarts surveys again and frees the lock. The lock
+//!   of a holder that is forgotten is freed, and that node is barred like the others.
+
+use std::collections::BTreeSet;
+
+use broker_core::metadata::{MetadataChange, RecoveryStep};
+use cluster::{NodeId, ReplicaGroup, Survey, SurveyResult};
+use futures::future::join_all;
+use parking_lot::Mutex;
+
+use crate::replication::Replication;
+
+/// What this node has concluded from its last surveys.
+#[derive(Default)]
+pub(in crate::replication) struct SurveyFindings {
+    /// The groups whose members this node does not know, and of which no reachable node names it as
+    /// a member.
+    foreign_groups: Mutex<BTreeSet<u32>>,
+    /// The nodes that a recovery waits for, as they were last logged.
+    awaited_nodes: Mutex<BTreeSet<NodeId>>,
+}
+
+impl Replication {
+    /// Surveys these groups on this node and `others`.
+    pub(crate) async fn survey_groups(
+        &self,
+        numbers: Vec<u32>,
+        others: &[NodeId],
+    ) -> Vec<(u32, Survey)> {
+        let mut surveys = Vec::new();
+        for number in numbers {
+            if let Some(group) = self.group(number) {
+                surveys.push(async move { (number, group.survey(others).await) });
+            }
+        }
+        join_all(surveys).await
+    }
+
+    /// Returns whether this node is known not to be needed in a group that has told it no members.
+    pub(crate) fn is_foreign_group(&self, number: u32) -> bool {
+        self.survey_findings.foreign_groups.lock().contains(&number)
+    }
+
+    /// Runs the periodic work of every node.
+    pub(super) async fn tick_group_recovery(&self) {
+        if self.is_starting() || !self.is_up_to_date() {
+            return;
+        }
+        self.find_foreign_groups().await;
+        let recovery = self.metadata.read().group_recovery().clone();
+        let numbers = Vec::from_iter(recovery.groups().iter().copied());
+        let surveys = self.survey_groups(numbers, &self.other_nodes()).await;
+        let is_metadata_leader = self.metadata_group().is_some_and(|own| own.is_leading());
+        let (mut own_groups, mut awaited) = (Vec::new(), BTreeSet::new());
+        for (group, survey) in surveys {
+            match survey.result() {
+                SurveyResult::MajorityLost { best } if best == self.me() => own_groups.push(group),
+                SurveyResult::Working if is_metadata_leader => {
+                    self.log_recovery_step(RecoveryStep::Finish { group }).await;
+                }
+                SurveyResult::Incomplete(silent) => awaited.extend(silent),
+                _ => {}
+            }
+        }
+        self.log_awaited_nodes(awaited);
+        if !own_groups.is_empty() || recovery.lock_holder() == Some(self.node_id()) {
+            self.recover_groups(own_groups).await;
+        }
+    }
+
+    /// Takes the lock, and continues those of these groups for which this node is still the one.
+    async fn recover_groups(&self, mut numbers: Vec<u32>) {
+        let node = self.node_id();
+        if !self.log_recovery_step(RecoveryStep::Lock { node }).await {
+            return;
+        }
+        let recovery = self.metadata.read().group_recovery().clone();
+        if recovery.lock_holder() != Some(node) {
+            return;
+        }
+        numbers.retain(|number| recovery.groups().contains(number));
+        let surveys = self.survey_groups(numbers, &self.other_nodes()).await;
+        for (number, survey) in surveys {
+            if let Some(group) = self.group(number) {
+                group.continue_alone(&survey).await;
+            }
+        }
+        // After a failure, the new entry may be on the disk although no survey shows it.
+        if !self.failure.has_failed() {
+            self.log_recovery_step(RecoveryStep::Unlock { node }).await;
+        }
+    }
+
+    /// Returns whether the step was committed and this node has applied it.
+    async fn log_recovery_step(&self, step: RecoveryStep) -> bool {
+        let change = MetadataChange::RecoverGroups { step };
+        let applied = self.apply(&change).await;
+        if let Err(refusal) = &applied {
+            tracing::warn!(%refusal, "failed to log a step in the recovery of replica groups; retrying");
+        }
+        applied.is_ok()
+    }
+
+    fn log_awaited_nodes(&self, awaited: BTreeSet<NodeId>) {
+        let mut logged = self.survey_findings.awaited_nodes.lock();
+        for node in awaited.difference(&logged) {
+            tracing::warn!(
+                node = node.0,
+                "the recovery of replica groups waits for a node; start it or forget it"
+            );
+        }
+        *logged = awaited;
+    }
+
+    /// Asks the reachable nodes about the groups whose members this node does not know. Only a
+    /// leader announces them, and a group without a majority has none.
+    async fn find_foreign_groups(&self) {
+        let mut unknown = Vec::new();
+        for (number, group) in (1..).zip(self.used_groups()) {
+            if group.status().members.is_empty() {
+                unknown.push(number);
+            }
+        }
+        let mut reachable = self.other_nodes();
+        reachable.retain(|node| !self.is_unreachable(*node));
+        let mut surveys = self.survey_groups(unknown, &reachable).await;
+        surveys.retain(|(_, survey)| survey.excludes(self.me()));
+        let foreign = surveys.into_iter().map(|(number, _)| number).collect();
+        *self.survey_findings.foreign_groups.lock() = foreign;
+    }
+}
