@@ -62,6 +62,8 @@ use crate::machine::SnapshotMachine;
 
 /// How many leases the leader waits for its successor to take over.
 const SUCCESSOR_LEASES_MAX: u32 = 3;
+/// How many leases the leader waits for its own writes, before it waits for its successor's.
+const OWN_WRITES_LEASES_MAX: u32 = 3;
 const POLL_EVERY: Duration = Duration::from_millis(2);
 /// How often a leader that has to void its permit checks for a majority.
 const MAJORITY_POLL_EVERY: Duration = Duration::from_millis(50);
@@ -271,6 +273,15 @@ impl<M: SnapshotMachine> GroupState<M> {
             return false;
         }
         let last = self.log.last_log_id();
+        // The member's acknowledgements count only once this node has written the entries, which
+        // on a slow disk can take longer than `timeout`.
+        let own_writes = self.log.parallel_writes();
+        let written = own_writes.wait_until_written(last.map_or(0, |id| id.index));
+        let written_by = Instant::now() + OWN_WRITES_LEASES_MAX * timeout;
+        if timeout_at(written_by, written).await.is_err() {
+            return false;
+        }
+        let end = Instant::now() + timeout;
         let metrics = raft.data_metrics();
         let replicated = || -> Option<LogId> {
             let metrics = metrics.borrow();
