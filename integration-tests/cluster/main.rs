@@ -44,6 +44,7 @@ mod retries;
 mod scenario;
 mod shared_settings;
 mod shovels;
+mod slow_node;
 mod small_journal;
 mod soak;
 mod streams;

@@ -54,6 +54,7 @@ use tokio::time::Instant;
 
 use self::early_batches::EarlyBatches;
 use self::failover::{cleanup, resync, settle_replay};
+use self::gossip::latency::LatencyMonitor;
 use self::gossip::shared_settings::SharedSettings;
 use self::gossip::tenant_usage::RemoteUsage;
 use self::gossip::{alarms, disk_holds, queue_balance, queue_depth, queue_stats};
@@ -101,6 +102,7 @@ pub(crate) struct Replication {
     remote_channels: RemoteChannels,
     remote_batches: publish::RemoteBatches,
     leader_balancer: rebalance::LeaderBalancer,
+    latency_monitor: LatencyMonitor,
     settlement_buffer: settle_replay::SettlementBuffer,
 
     sent_depths: queue_depth::SentDepths,
@@ -180,6 +182,7 @@ impl Replication {
             remote_channels: RemoteChannels::default(),
             remote_batches: publish::RemoteBatches::default(),
             leader_balancer: rebalance::LeaderBalancer::default(),
+            latency_monitor: LatencyMonitor::default(),
             settlement_buffer: settle_replay::SettlementBuffer::default(),
 
             sent_depths: queue_depth::SentDepths::default(),

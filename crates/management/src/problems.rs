@@ -15,6 +15,7 @@ mod merge;
 mod node_checks;
 mod queue_checks;
 mod setting_checks;
+mod slowness_check;
 mod unacked_without_consumer;
 
 use std::sync::Arc;
@@ -90,6 +91,7 @@ fn findings_within(api: &Api, age_max: Duration) -> Arc<Vec<Finding>> {
     };
     node_checks::run(&mut check);
     setting_checks::run(&mut check);
+    slowness_check::run(&mut check);
     link_checks::run(&mut check);
     queue_checks::run(&mut check);
     drops::run(&mut check);

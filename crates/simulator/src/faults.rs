@@ -15,8 +15,9 @@ use crate::plan::{Episode, Fault, Machine, Shape};
 
 /// The marker file that `sluicemq restore` leaves in the data directory.
 const RESTORED: &str = "restored";
-/// A leader with slow links stays the leader. A publish through a follower crosses them four times,
-/// and may first wait as long for the batch before it, so a longer delay can exceed three seconds.
+/// A leader with slow links stays the leader for ten seconds, which is longer than a fault lasts. A
+/// publish through a follower crosses them four times, and may first wait as long for the batch
+/// before it, so a longer delay can exceed three seconds.
 const TOLERATED_DELAY: Duration = Duration::from_millis(350);
 
 /// Runs an episode until its last fault has ended. `status` is that of the healthy cluster.

@@ -1,11 +1,13 @@
-//! State that nodes send to each other when it changes: alarms, disk holds, queue statistics,
-//! shared settings and tenant usage.
+//! State that nodes send to each other when it changes: alarms, disk holds, latencies, queue
+//! statistics, shared settings and tenant usage.
 
 pub(crate) mod alarms;
 pub(crate) mod disk_holds;
+pub(super) mod latency;
 pub(super) mod queue_balance;
 pub(crate) mod queue_depth;
 pub(crate) mod queue_stats;
 pub(crate) mod shared_settings;
+pub(crate) mod slowness;
 pub(crate) mod stream_activity;
 pub(crate) mod tenant_usage;

@@ -247,6 +247,10 @@ impl Replication {
             Wire::Alarms { memory, disk } => self.on_peer_alarms(from, memory, disk),
             Wire::DiskHolds(holds) => self.flow.disk.set_remote(from.0, holds),
             Wire::Maintenance { is_drained } => self.on_peer_maintenance(from, is_drained),
+            Wire::LatencyProbe { sent_ms } => self.on_latency_probe(from, sent_ms),
+            Wire::LatencyReport { sent_ms, report } => {
+                self.on_latency_report(from, sent_ms, report)
+            }
             Wire::Groups(report) => self.on_group_report(from, report),
             Wire::SharedSettings(values) => self.on_shared_settings(from, values),
             Wire::Rebalance => self.rebalance_now(),

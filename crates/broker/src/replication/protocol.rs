@@ -13,6 +13,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::gossip::latency::LatencyReport;
 use super::gossip::queue_balance::WireBalance;
 use super::gossip::queue_stats::WireQueueStats;
 use super::gossip::shared_settings::SettingValues;
@@ -418,6 +419,17 @@ pub(super) enum Wire {
     Groups(GroupReport),
     /// The sender's shared settings. Replaces its previous ones.
     SharedSettings(SettingValues),
+
+    // `Capability::LatencyProbes`.
+    /// Requests a `LatencyReport`. `sent_ms` is the time on the sender's clock.
+    LatencyProbe {
+        sent_ms: u64,
+    },
+    /// The sender's latencies, with the time of the probe that it answers.
+    LatencyReport {
+        sent_ms: u64,
+        report: LatencyReport,
+    },
 }
 
 pub(super) fn encode(message: &Wire) -> Option<Vec<u8>> {

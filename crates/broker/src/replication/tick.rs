@@ -19,6 +19,7 @@ impl Replication {
         self.tick_alarms();
         self.tick_disk_holds();
         self.tick_lease();
+        self.tick_latencies();
         match self.maintenance.is_drained() {
             // A drained node can still win an election.
             true => drop(self.start_transfers()),

@@ -35,13 +35,16 @@ pub enum Capability {
     /// Nodes report the settings that they must share. Added in 0.3.0; delete when 0.2.0 can no
     /// longer be a peer.
     SharedSettings,
+    /// Nodes exchange the latencies of their disks and links. Added in 0.3.0; delete when 0.2.0 can
+    /// no longer be a peer.
+    LatencyProbes,
 }
 
 impl Capability {
     /// Returns the protocol version that introduced the capability.
     pub(super) fn since(self) -> u16 {
         match self {
-            Self::MessageAccounting | Self::SharedSettings => 15,
+            Self::MessageAccounting | Self::SharedSettings | Self::LatencyProbes => 15,
         }
     }
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use auth::BackendFailure;
 use bridge::{LinkState, LinkStatus};
-use broker::observe::{DeadLetterFailure, GroupView, SettingDifference, Usage};
+use broker::observe::{DeadLetterFailure, GroupView, SettingDifference, Slowness, Usage};
 use broker_core::flow::{CapacityLimits, DiskLimit};
 use broker_core::metadata::QueueRecord;
 use broker_core::queue::RemovalCounts;
@@ -24,6 +24,7 @@ pub(crate) enum Kind {
     CertificateExpiring,
     ReloadFailed,
     SettingsDiffer,
+    NodeSlow,
     LinkDown,
     PublishersBlocked,
     ConsumerStuck,
@@ -37,7 +38,7 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
-    pub(crate) const ALL: [Self; 21] = [
+    pub(crate) const ALL: [Self; 22] = [
         Self::NodeUnreachable,
         Self::NoMajority,
         Self::MemoryAlarm,
@@ -49,6 +50,7 @@ impl Kind {
         Self::CertificateExpiring,
         Self::ReloadFailed,
         Self::SettingsDiffer,
+        Self::NodeSlow,
         Self::LinkDown,
         Self::PublishersBlocked,
         Self::ConsumerStuck,
@@ -75,6 +77,7 @@ impl Kind {
             Self::CertificateExpiring => "certificate-expiring",
             Self::ReloadFailed => "reload-failed",
             Self::SettingsDiffer => "settings-differ",
+            Self::NodeSlow => "node-slow",
             Self::LinkDown => "link-down",
             Self::PublishersBlocked => "publishers-blocked",
             Self::ConsumerStuck => "consumer-stuck",
@@ -145,6 +148,7 @@ pub(crate) enum NodeCondition {
         errors: usize,
     },
     SettingsDiffer(Vec<SettingDifference>),
+    Slow(Slowness),
 }
 
 pub(crate) enum QueueCondition {
@@ -234,6 +238,7 @@ impl Condition {
                 NodeCondition::CertificateExpiring { .. } => Kind::CertificateExpiring,
                 NodeCondition::ReloadFailed { .. } => Kind::ReloadFailed,
                 NodeCondition::SettingsDiffer(_) => Kind::SettingsDiffer,
+                NodeCondition::Slow(_) => Kind::NodeSlow,
             },
             Self::Group { .. } => Kind::NoMajority,
             Self::VhostDiskLimit(..) => Kind::VhostDiskLimit,
@@ -263,7 +268,9 @@ impl Condition {
                 | NodeCondition::StoreLimit(_)
                 | NodeCondition::TempLimit(_) => true,
                 NodeCondition::CertificateExpiring { has_expired, .. } => *has_expired,
-                NodeCondition::ReloadFailed { .. } | NodeCondition::SettingsDiffer(_) => false,
+                NodeCondition::ReloadFailed { .. }
+                | NodeCondition::SettingsDiffer(_)
+                | NodeCondition::Slow(_) => false,
             },
             Self::Group { .. } | Self::VhostDiskLimit(..) => true,
             // A link that has never been started is invalid or unsupported.

@@ -49,6 +49,7 @@ impl ProblemFilter {
                         | Kind::CertificateExpiring
                         | Kind::ReloadFailed
                         | Kind::SettingsDiffer
+                        | Kind::NodeSlow
                 );
                 !needs_monitor || self.caller.is_monitor()
             }

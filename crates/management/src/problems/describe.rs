@@ -145,6 +145,12 @@ impl Audience<'_> {
                 "give all nodes the same values, and restart those that log that they need it",
                 None,
             ),
+            NodeCondition::Slow(slowness) => (
+                "is much slower than the other nodes, and avoids leading replica groups",
+                super::slowness_check::cause(slowness),
+                super::slowness_check::next_step(slowness),
+                None,
+            ),
         };
         Problem {
             object: ProblemObject {

@@ -3,7 +3,7 @@
 //!
 //! A node transfers a group to another member that leads at least two groups fewer. It transfers
 //! one group at a time, and only after the groups have been stable for a while, because a transfer
-//! can pause the group for about a second.
+//! can pause the group for about a second. A slow node (`gossip::slowness`) gets no group.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -26,6 +26,8 @@ pub(super) struct ObservedGroup {
     pub(in crate::replication) leader: Option<NodeId>,
     /// The members that are reachable and not in maintenance mode.
     pub(super) online: Vec<NodeId>,
+    /// The members that report that they are slow.
+    slow: Vec<NodeId>,
     pub(in crate::replication) members: usize,
 }
 
@@ -61,7 +63,13 @@ fn next_transfer(me: NodeId, groups: &[ObservedGroup]) -> Option<(usize, NodeId)
     let mine = groups.iter().enumerate();
     let moves = mine
         .filter(|(_, group)| group.leader == Some(me))
-        .flat_map(|(place, group)| group.online.iter().map(move |node| (place, *node)))
+        .flat_map(|(place, group)| {
+            let fast = group
+                .online
+                .iter()
+                .filter(move |node| !group.slow.contains(node));
+            fast.map(move |node| (place, *node))
+        })
         .filter(|(_, node)| led.get(node).is_some_and(|other| other + 2 <= own));
     moves.min_by_key(|(_, node)| led.get(node).copied())
 }
@@ -128,9 +136,11 @@ impl Replication {
             .map(|group| {
                 let status = group.status();
                 let online = status.members.iter().copied();
+                let slow = online.clone().filter(|node| self.is_slow(*node)).collect();
                 ObservedGroup {
                     leader: status.leader,
                     members: status.members.len(),
+                    slow,
                     online: online
                         .filter(|node| *node == self.me() || self.can_lead(*node))
                         .collect(),
@@ -148,6 +158,7 @@ mod tests {
         ObservedGroup {
             leader: Some(NodeId(leader)),
             online: [1, 2, 3].map(NodeId).into(),
+            slow: Vec::new(),
             members: 3,
         }
     }
@@ -157,6 +168,19 @@ mod tests {
         let groups: Vec<ObservedGroup> = [1, 1, 1, 2].map(led).into();
         assert_eq!(next_transfer(NodeId(1), &groups), Some((0, NodeId(3))));
         assert_eq!(next_transfer(NodeId(2), &groups), None);
+    }
+
+    #[test]
+    fn a_slow_node_gets_no_group_and_the_others_are_still_balanced() {
+        let with_slow_third = |leaders: [u64; 4]| {
+            leaders.map(|leader| ObservedGroup {
+                slow: vec![NodeId(3)],
+                ..led(leader)
+            })
+        };
+        let (even, uneven) = (with_slow_third([1, 1, 2, 2]), with_slow_third([1, 1, 1, 2]));
+        assert_eq!(next_transfer(NodeId(1), &even), None);
+        assert_eq!(next_transfer(NodeId(1), &uneven), Some((0, NodeId(2))));
     }
 
     #[test]

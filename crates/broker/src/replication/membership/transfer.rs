@@ -1,8 +1,8 @@
-//! Transfers the leadership of all groups away from a node that stops or is drained.
+//! Transfers the leadership of all groups away from a node that stops, is drained or is slow.
 
 use std::time::Duration;
 
-use cluster::NodeId;
+use cluster::{NodeId, ReplicaGroup};
 use tokio::time::Instant;
 
 use crate::replication::Replication;
@@ -36,6 +36,36 @@ impl Replication {
         begun
     }
 
+    /// Starts to transfer each group that this node leads to one of `successors`. The choice varies
+    /// with the group and with `attempt`, to spread the groups and to get past a member that lags.
+    pub(in crate::replication) fn transfer_groups_to(&self, successors: &[NodeId], attempt: usize) {
+        for (place, group) in self.queue_groups().enumerate() {
+            self.transfer_group_to(&**group, successors, attempt + place);
+        }
+        if let Some(metadata) = self.metadata_group() {
+            self.transfer_group_to(&**metadata, successors, attempt);
+        }
+    }
+
+    fn transfer_group_to<C>(
+        &self,
+        group: &dyn ReplicaGroup<C>,
+        successors: &[NodeId],
+        choice: usize,
+    ) {
+        let status = group.status();
+        let members = status.members.iter().copied();
+        let able: Vec<NodeId> = members
+            .filter(|node| successors.contains(node) && self.can_lead(*node))
+            .collect();
+        if status.leader != Some(self.me()) || able.is_empty() {
+            return;
+        }
+        if let Err(error) = group.transfer_leader(able[choice % able.len()]) {
+            tracing::warn!(%error, "failed to transfer replica group leadership");
+        }
+    }
+
     /// Returns whether another node is reachable and not in maintenance mode.
     pub(crate) fn can_lead(&self, node: NodeId) -> bool {
         self.links.is_up(node) && !self.drained_nodes.lock().contains(&node)
@@ -46,9 +76,7 @@ impl Replication {
     fn led_group_count(&self) -> usize {
         let groups = self
             .queue_groups()
-            .filter(|group| {
-                group.is_leading() && cluster::ReplicaGroup::status(&***group).members.len() > 1
-            })
+            .filter(|group| group.is_leading() && ReplicaGroup::status(&***group).members.len() > 1)
             .count();
         let metadata = self
             .metadata_group()
@@ -56,13 +84,14 @@ impl Replication {
         groups + usize::from(metadata)
     }
 
-    pub(super) fn start_transfer<C>(&self, group: &dyn cluster::ReplicaGroup<C>) -> bool {
+    pub(super) fn start_transfer<C>(&self, group: &dyn ReplicaGroup<C>) -> bool {
         let status = group.status();
         if status.leader != Some(self.me()) {
             return false;
         }
-        let mut others = status.members.iter().filter(|node| **node != self.me());
-        let Some(to) = others.find(|node| self.can_lead(**node)) else {
+        let others = status.members.iter().filter(|node| **node != self.me());
+        let able = others.filter(|node| self.can_lead(**node));
+        let Some(to) = able.min_by_key(|node| self.is_slow(**node)) else {
             return false;
         };
         group.transfer_leader(*to).is_ok()

@@ -1,0 +1,221 @@
+//! Measures this node's disk and links, and exchanges the results with the other nodes.
+//!
+//! In each *round* a node sends every other node a probe. The reply gives it their round trip and
+//! that node's own results, from which `slowness` decides whether this node is slow. Leaders and
+//! followers measure the same things, so a node is still seen to be slow when it no longer leads.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use cluster::{Capability, NodeId};
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use storage::SyncTimes;
+use tokio::time::Instant;
+
+use super::slowness::{Latencies, Slowness, SlownessDetector, majority_round_trip};
+use crate::replication::Replication;
+use crate::replication::protocol::{self, Wire};
+
+const ROUND_INTERVAL: Duration = Duration::from_secs(1);
+/// How long a measurement counts as current. The rounds of different nodes are not aligned.
+const MEASUREMENT_AGE_MAX: Duration = Duration::from_secs(3);
+/// The least time between two attempts of a slow node to transfer its groups, because an attempt
+/// that fails pauses the group.
+const TRANSFER_INTERVAL: Duration = Duration::from_secs(10);
+
+/// A node's reply to a probe.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+pub(in crate::replication) struct LatencyReport {
+    latencies: Latencies,
+    is_slow: bool,
+}
+
+struct ReceivedReport {
+    report: LatencyReport,
+    round_trip_ms: u64,
+    at: Instant,
+}
+
+/// The latencies of this node and of the others.
+pub(in crate::replication) struct LatencyMonitor {
+    /// The instant that the timestamps in probes are relative to.
+    epoch: Instant,
+    state: Mutex<MonitorState>,
+}
+
+#[derive(Default)]
+struct MonitorState {
+    round_at: Option<Instant>,
+    /// The journal's counters at the last round.
+    sync_times: SyncTimes,
+    /// The mean sync of the last round that had one, and the time of that round.
+    last_sync: Option<(u64, Instant)>,
+    own_report: LatencyReport,
+    /// The last report of each node whose link is up.
+    received: BTreeMap<NodeId, ReceivedReport>,
+    detector: SlownessDetector,
+    transferred_at: Option<Instant>,
+    transfer_attempts: usize,
+}
+
+impl Default for LatencyMonitor {
+    fn default() -> Self {
+        Self {
+            epoch: Instant::now(),
+            state: Mutex::default(),
+        }
+    }
+}
+
+impl LatencyMonitor {
+    fn now_ms(&self) -> u64 {
+        self.epoch.elapsed().as_millis() as u64
+    }
+}
+
+/// Returns the mean duration of the syncs between two readings, if there were any.
+fn mean_sync_ms(before: &SyncTimes, after: &SyncTimes) -> Option<u64> {
+    let count = |times: &SyncTimes| times.syncs.iter().sum::<u64>();
+    let syncs = count(after).saturating_sub(count(before));
+    let mean_us = after.us.saturating_sub(before.us).checked_div(syncs)?;
+    Some(mean_us.div_ceil(1_000))
+}
+
+impl MonitorState {
+    fn current_reports(&self, now: Instant) -> Vec<(NodeId, &ReceivedReport)> {
+        self.received
+            .iter()
+            .filter(|(_, received)| now < received.at + MEASUREMENT_AGE_MAX)
+            .map(|(node, received)| (*node, received))
+            .collect()
+    }
+
+    fn run_round(&mut self, now: Instant, sync_times: SyncTimes) {
+        let (mut round_trips_ms, mut others) = (Vec::new(), Vec::new());
+        for (_, received) in self.current_reports(now) {
+            round_trips_ms.push(received.round_trip_ms);
+            others.push(received.report.latencies);
+        }
+        let own = Latencies {
+            sync_ms: mean_sync_ms(&self.sync_times, &sync_times),
+            round_trip_ms: majority_round_trip(round_trips_ms),
+        };
+        self.detector.record(&own, &others);
+        self.round_at = Some(now);
+        self.sync_times = sync_times;
+        let current = self
+            .last_sync
+            .filter(|(_, at)| now < *at + MEASUREMENT_AGE_MAX);
+        self.last_sync = own.sync_ms.map(|ms| (ms, now)).or(current);
+        let sync_ms = self.last_sync.map(|(ms, _)| ms);
+        self.own_report = LatencyReport {
+            latencies: Latencies { sync_ms, ..own },
+            is_slow: self.detector.slowness().is_some(),
+        };
+    }
+
+    /// If this node is slow and an attempt to transfer its groups is due, returns the number of the
+    /// attempt and the nodes that are clearly faster.
+    fn next_transfer_attempt(&mut self, now: Instant) -> Option<(usize, Vec<NodeId>)> {
+        let slowness = self.detector.slowness()?;
+        if self
+            .transferred_at
+            .is_some_and(|at| now < at + TRANSFER_INTERVAL)
+        {
+            return None;
+        }
+        self.transferred_at = Some(now);
+        self.transfer_attempts += 1;
+        let mut faster = Vec::new();
+        for (node, received) in self.current_reports(now) {
+            if !received.report.is_slow && slowness.is_avoided_by(&received.report.latencies) {
+                faster.push(node);
+            }
+        }
+        Some((self.transfer_attempts, faster))
+    }
+}
+
+fn log_change(before: Option<Slowness>, after: Option<Slowness>) {
+    match (before, after) {
+        (None, Some(slowness)) => tracing::warn!(
+            part = ?slowness.part,
+            own_ms = slowness.own_ms,
+            others_ms = slowness.others_ms,
+            "this node is much slower than the others; transferring its leaderships until it recovers"
+        ),
+        (Some(_), None) => tracing::info!("this node is no longer slow and can lead again"),
+        _ => {}
+    }
+}
+
+impl Replication {
+    /// Runs a round if one is due, and transfers this node's groups if it is slow. Called on each
+    /// tick.
+    pub(in crate::replication) fn tick_latencies(&self) {
+        let now = Instant::now();
+        let mut state = self.latency_monitor.state.lock();
+        if state.round_at.is_some_and(|at| now < at + ROUND_INTERVAL) {
+            return;
+        }
+        let before = state.detector.slowness();
+        state.received.retain(|node, _| self.links.is_up(*node));
+        state.run_round(now, self.storage.sync_times());
+        let after = state.detector.slowness();
+        let attempt = state.next_transfer_attempt(now);
+        drop(state);
+        log_change(before, after);
+        let sent_ms = self.latency_monitor.now_ms();
+        for node in self.other_nodes() {
+            if self.links.supports(node, Capability::LatencyProbes) {
+                self.send_latency_message(node, &Wire::LatencyProbe { sent_ms });
+            }
+        }
+        if let Some((attempt, faster)) = attempt {
+            self.transfer_groups_to(&faster, attempt);
+        }
+    }
+
+    /// The message is urgent, so that a round trip does not include the backlog of a busy link.
+    fn send_latency_message(&self, to: NodeId, message: &Wire) {
+        if let Some(bytes) = protocol::encode(message) {
+            self.links.urgent_message(to, &bytes);
+        }
+    }
+
+    pub(in crate::replication) fn on_latency_probe(&self, from: NodeId, sent_ms: u64) {
+        let report = self.latency_monitor.state.lock().own_report;
+        self.send_latency_message(from, &Wire::LatencyReport { sent_ms, report });
+    }
+
+    pub(in crate::replication) fn on_latency_report(
+        &self,
+        from: NodeId,
+        sent_ms: u64,
+        report: LatencyReport,
+    ) {
+        let monitor = &self.latency_monitor;
+        let received = ReceivedReport {
+            report,
+            round_trip_ms: monitor.now_ms().saturating_sub(sent_ms).max(1),
+            at: Instant::now(),
+        };
+        monitor.state.lock().received.insert(from, received);
+    }
+
+    /// Returns why this node counts as slow, if it does.
+    pub(crate) fn slowness(&self) -> Option<Slowness> {
+        self.latency_monitor.state.lock().detector.slowness()
+    }
+
+    /// Returns whether a node, which may be this one, was slow at its last report.
+    pub(in crate::replication) fn is_slow(&self, node: NodeId) -> bool {
+        if node == self.me() {
+            return self.slowness().is_some();
+        }
+        let state = self.latency_monitor.state.lock();
+        let received = state.received.get(&node);
+        received.is_some_and(|received| received.report.is_slow)
+    }
+}

@@ -1,0 +1,38 @@
+//! Checks that this node's disk and links are not much slower than those of the other nodes.
+
+use broker::observe::{SlowPart, Slowness};
+use management_api::text::duration_ms;
+
+use super::Check;
+use crate::findings::NodeCondition;
+
+pub(super) fn run(check: &mut Check<'_>) {
+    let api = check.api;
+    if let Some(slowness) = api.broker().slowness() {
+        super::node_checks::add(check, api.node(), NodeCondition::Slow(slowness));
+    }
+}
+
+/// Returns the cause of the problem, with both latencies.
+pub(super) fn cause(slowness: &Slowness) -> String {
+    let measured = match slowness.part {
+        SlowPart::Disk => "its disk syncs",
+        SlowPart::Links => "its round trips to other nodes",
+    };
+    format!(
+        "{measured} took {}, and those of most other nodes at most {}",
+        duration_ms(slowness.own_ms),
+        duration_ms(slowness.others_ms)
+    )
+}
+
+pub(super) fn next_step(slowness: &Slowness) -> &'static str {
+    match slowness.part {
+        SlowPart::Disk => {
+            "check its disk and what else writes to it; it leads again once that is fast"
+        }
+        SlowPart::Links => {
+            "check its network and its CPU load; it leads again once it replies fast"
+        }
+    }
+}
