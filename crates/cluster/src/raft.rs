@@ -7,19 +7,19 @@
 //! | `log`, `control`, `replay` | The log in memory and in the journal, and its recovery |
 //! | `adapter` | Applying entries, and telling the state machine its role |
 //! | `forwarding`, `pending`, `former_leaders` | Getting batches to the leader in order |
-//! | `network`, `inflight_append`, `inbound`, `snapshot_receive` | Sending and receiving Raft messages |
+//! | `network`, `inbound`, `snapshot_receive` | Sending and receiving Raft messages |
 //! | `types`, `encoding` | openraft's types, and their bytes in frames and control records |
 //! | `election`, `followers`, `transfer` | Pre-vote, the leader lease and leadership transfer |
 //! | `bootstrap`, `membership`, `non_member` | Members with an empty log, and changes of membership |
 //! | `validation`, `divergence` | Protection against invalid messages and diverged histories |
 //! | `force_new_cluster`, `conversion` | Making one node the only member |
+//! | `workarounds` | The forged messages and early reports that openraft is given |
 //!
 //! openraft numbers entries from 0. State machines and the journal number them from 1, which is
 //! called the *machine index*.
 
 mod adapter;
 mod bootstrap;
-mod commit_notice;
 mod control;
 mod conversion;
 mod divergence;
@@ -33,7 +33,6 @@ mod forwarding;
 pub mod fuzz;
 mod group;
 mod inbound;
-mod inflight_append;
 mod log;
 mod membership;
 mod network;
@@ -47,6 +46,7 @@ mod tasks;
 mod transfer;
 mod types;
 mod validation;
+mod workarounds;
 
 pub use self::bootstrap::InitialMemberFlag;
 pub use control::{voters_in_record, voters_in_state};

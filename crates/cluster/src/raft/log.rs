@@ -5,7 +5,6 @@
 //! index* of an entry is `index + 1`.
 
 mod disk;
-mod parallel_write;
 mod raft_storage;
 mod state;
 
@@ -21,11 +20,11 @@ use storage::{Position, StreamId};
 use tokio::sync::{Notify, oneshot, watch};
 
 pub use self::disk::{LogDisk, LogDone, LogObserver, control_stream};
-use self::parallel_write::ParallelWrites;
 use self::state::LoggedEntry;
 pub(crate) use self::state::RaftLogState;
 use super::control::{self, ControlRecord};
 use super::types::{Entry, LogId, StorageError, StoredMembership, Vote};
+use super::workarounds::parallel_write::ParallelWrites;
 
 /// A handle to the log, shared by openraft's components.
 #[derive(Clone)]

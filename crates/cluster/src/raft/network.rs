@@ -18,14 +18,15 @@ use serde::{Deserialize, Serialize};
 use storage::StreamId;
 use tokio::sync::{RwLock, mpsc};
 
-use super::commit_notice::CommitNotices;
 use super::encoding::{self, Encoded, GroupStopped};
 use super::followers::FollowerAcks;
-use super::inflight_append::{InflightAppend, last_of};
 use super::log::RaftLog;
 use super::transfer::TransferPermit;
 use super::types::{SnapshotContent, SnapshotMeta, TypeConfig, Vote};
 use super::validation::{self, InvalidMessage};
+use super::workarounds::commit_notice::CommitNotices;
+use super::workarounds::forged;
+use super::workarounds::inflight_append::{InflightAppend, last_of};
 use crate::group::NodeId;
 use crate::links::{Frame, LinkFrameKind, Links};
 
@@ -179,14 +180,8 @@ impl MemberClient {
         if let Ok(replied) = soon {
             return replied;
         }
-        let heartbeat = AppendEntriesRequest {
-            vote: request.vote,
-            prev_log_id: request.prev_log_id,
-            entries: Vec::new(),
-            leader_commit: request.leader_commit,
-        };
-        // openraft accepts no partial success without a previous entry.
-        let is_sent = request.prev_log_id.is_some() && self.send_append(&heartbeat);
+        let is_sent =
+            forged::heartbeat_beside(request).is_some_and(|heartbeat| self.send_append(&heartbeat));
         tokio::select! {
             biased;
             replied = reply_to(&mut self.entries) => replied,
@@ -276,7 +271,7 @@ impl RaftNetwork<TypeConfig> for MemberClient {
         if !self.send_append(&request) {
             return Err(unreachable().into());
         }
-        // openraft already counts this node's own copy. See `log::parallel_write`.
+        // openraft already counts this node's own copy. See `workarounds::parallel_write`.
         if let Some(last) = last_of(&request) {
             let own_writes = self.log.parallel_writes();
             own_writes.wait_until_written(last.index).await;

@@ -8,14 +8,14 @@ use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use openraft::raft::{AppendEntriesRequest, VoteRequest};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::encoding::{self, Encoded};
 use super::shared::GroupState;
-use super::types::{LeaderId, LogId, Raft, Vote};
+use super::types::{LogId, Raft, Vote};
+use super::workarounds::forged;
 use crate::group::NodeId;
 use crate::links::LinkFrameKind;
 use crate::machine::SnapshotMachine;
@@ -110,12 +110,9 @@ impl<M: SnapshotMachine> GroupState<M> {
             return;
         };
         let heartbeat = async |prev_log_id| {
-            let request = AppendEntriesRequest {
-                vote: Vote::new_committed(shown.term, shown.leader.0),
-                prev_log_id,
-                entries: Vec::new(),
-                leader_commit: shown.committed.min(self.log.last_log_id()),
-            };
+            let vote = Vote::new_committed(shown.term, shown.leader.0);
+            let committed = shown.committed.min(self.log.last_log_id());
+            let request = forged::heartbeat(vote, prev_log_id, committed);
             raft.append_entries(request).await.is_ok()
         };
         // A learner is not a member either, but it receives Raft messages.
@@ -151,8 +148,8 @@ impl<M: SnapshotMachine> GroupState<M> {
             heartbeat(committed).await;
             return;
         }
-        // openraft truncates the log at a conflicting entry, and no leader ever had this log id.
-        heartbeat(Some(LogId::new(LeaderId::new(0, u64::MAX), applied))).await;
+        // This truncates the unapplied entries.
+        heartbeat(Some(forged::unmatched_log_id(applied))).await;
     }
 
     /// Forces a new term if the announcing leader's term is lower than this node's. Members that
@@ -160,13 +157,9 @@ impl<M: SnapshotMachine> GroupState<M> {
     /// reject the leader, which never asks for their term. A vote request for a nonexistent node in
     /// this term makes it step down, so that the next leader has a higher term.
     pub(super) fn depose_stale_leader(&self, leader: NodeId, shown: &Announcement) {
-        let (term, nobody) = (self.term(), u64::MAX);
-        let request = VoteRequest::new(
-            Vote::new(term, nobody),
-            Some(LogId::new(LeaderId::new(term, nobody), 0)),
-        );
+        let term = self.term();
         if shown.term < term
-            && let Ok(body) = encoding::encode(&request)
+            && let Ok(body) = encoding::encode(&forged::step_down_request(term))
         {
             self.links.send(
                 leader,

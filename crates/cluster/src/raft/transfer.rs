@@ -47,7 +47,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use openraft::raft::{AppendEntriesRequest, VoteRequest};
+use openraft::raft::VoteRequest;
 use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, timeout_at};
 
@@ -56,6 +56,7 @@ use super::forwarding::ProposerRequest;
 use super::inbound::log_decode_error;
 use super::shared::GroupState;
 use super::types::{LogId, Raft, Vote};
+use super::workarounds::forged;
 use crate::group::NodeId;
 use crate::links::{Frame, LinkFrameKind};
 use crate::machine::SnapshotMachine;
@@ -215,7 +216,8 @@ impl<M: SnapshotMachine> GroupState<M> {
             tracing::warn!(stream = %self.stream, "leadership transfer failed: the successor did not take over; starting a new term");
             // openraft starts no election on a leader. A vote for nobody makes it step down, and
             // outvotes every candidate of the successor's term.
-            self.adopt_vote(raft, Vote::new(term + 1, u64::MAX)).await;
+            self.adopt_vote(raft, forged::vote_for_nobody(term + 1))
+                .await;
         }
         while self.leads_in(term) {
             tokio::time::sleep(POLL_EVERY).await;
@@ -345,18 +347,8 @@ impl<M: SnapshotMachine> GroupState<M> {
     }
 
     /// Makes openraft adopt a vote that is higher than its own, regardless of the lease.
-    ///
-    /// openraft adopts the vote of an `AppendEntries` request before it checks the previous log id.
-    /// So this submits an empty request with the vote and a previous log id that never matches.
     async fn adopt_vote(&self, raft: &Raft, vote: Vote) {
-        let beyond = LogId::new(*vote.leader_id(), u64::MAX - 1);
-        let entries_of_nobody = AppendEntriesRequest {
-            vote,
-            prev_log_id: Some(beyond),
-            entries: Vec::new(),
-            leader_commit: None,
-        };
-        if let Err(error) = raft.append_entries(entries_of_nobody).await {
+        if let Err(error) = raft.append_entries(forged::vote_adoption(vote)).await {
             tracing::warn!(stream = %self.stream, %error, "failed to release the previous leader's lease during a leadership transfer");
         }
     }

@@ -7,9 +7,9 @@
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest};
 use openraft::{EmptyNode, EntryPayload, Membership};
 
-use super::inflight_append::last_of;
 use super::shared::GroupState;
 use super::types::{LogId, Raft, SnapshotMeta, TypeConfig, Vote};
+use super::workarounds::inflight_append::last_of;
 use crate::group::NodeId;
 use crate::machine::SnapshotMachine;
 

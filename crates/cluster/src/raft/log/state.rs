@@ -59,7 +59,7 @@ impl RaftLogState {
     }
 
     /// Returns the latest members, whether or not they are committed. Takes linear time.
-    pub(super) fn members(&self) -> &Membership<u64, EmptyNode> {
+    pub(in crate::raft) fn members(&self) -> &Membership<u64, EmptyNode> {
         let mut newest_first = self.entries.iter().rev();
         let logged = newest_first.find_map(|logged| match &logged.entry.payload {
             EntryPayload::Membership(members) => Some(members),

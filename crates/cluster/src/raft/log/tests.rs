@@ -12,8 +12,8 @@ use tokio::time::Instant;
 
 use super::*;
 use crate::group::NodeId;
-use crate::raft::commit_notice::CommitNotices;
 use crate::raft::types::LeaderId;
+use crate::raft::workarounds::commit_notice::CommitNotices;
 
 fn voted(vote: Vote) -> RaftLogState {
     RaftLogState {

@@ -12,9 +12,9 @@ use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use super::types::{LogId, TypeConfig};
 use crate::group::NodeId;
 use crate::links::{CallGuard, Links, Unreachable};
+use crate::raft::types::{LogId, TypeConfig};
 
 /// A request that takes longer than it would at this rate counts as lost and is sent again.
 const BYTES_A_SECOND_MIN: f64 = (4 << 20) as f64;
@@ -24,10 +24,10 @@ const UNAWAITED_TIME_MAX: Duration = Duration::from_millis(700);
 
 type Request = AppendEntriesRequest<TypeConfig>;
 
-pub(super) struct InflightAppend {
-    pub(super) call: CallGuard,
-    pub(super) reply: oneshot::Receiver<Bytes>,
-    pub(super) since: Instant,
+pub(in crate::raft) struct InflightAppend {
+    pub(in crate::raft) call: CallGuard,
+    pub(in crate::raft) reply: oneshot::Receiver<Bytes>,
+    pub(in crate::raft) since: Instant,
     /// The range of the first request. Later requests with the same call id may have more entries.
     previous: Option<LogId>,
     last: Option<LogId>,
@@ -37,7 +37,7 @@ pub(super) struct InflightAppend {
 }
 
 /// The last entry that a request shows the leader to have.
-pub(super) fn last_of(request: &Request) -> Option<LogId> {
+pub(in crate::raft) fn last_of(request: &Request) -> Option<LogId> {
     request
         .entries
         .last()
@@ -48,7 +48,7 @@ pub(super) fn last_of(request: &Request) -> Option<LogId> {
 impl InflightAppend {
     /// Resumes the call in flight if its reply is also valid for this request. Otherwise starts a
     /// new call.
-    pub(super) fn resume_or_start(
+    pub(in crate::raft) fn resume_or_start(
         request: &Request,
         under_way: Option<Self>,
         links: &Arc<Links>,
@@ -82,18 +82,18 @@ impl InflightAppend {
 
     /// Returns whether to send the request now. A heartbeat is always sent, because the member
     /// expects it.
-    pub(super) fn should_send(&self) -> bool {
+    pub(in crate::raft) fn should_send(&self) -> bool {
         self.last == self.previous || self.awaited_at >= self.resend_at && self.reply.is_empty()
     }
 
-    pub(super) fn sent(&mut self, bytes: usize) {
+    pub(in crate::raft) fn sent(&mut self, bytes: usize) {
         self.resend_at =
             self.awaited_at + Duration::from_secs_f64(bytes as f64 / BYTES_A_SECOND_MIN);
     }
 
     /// Translates the reply for this request, which may have more entries than the one that was
     /// answered.
-    pub(super) fn interpret(
+    pub(in crate::raft) fn interpret(
         &self,
         answer: AppendEntriesResponse<u64>,
         request: &Request,

@@ -27,7 +27,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use super::RaftLogState;
+use crate::raft::log::RaftLogState;
 use crate::raft::types::Entry;
 
 /// A write that takes longer has stalled. The leader then sends nothing, so that the others replace
@@ -55,7 +55,7 @@ struct WriteState {
 impl ParallelWrites {
     /// Call for each entry before it is appended to `log`. Returns whether to report it early. If
     /// so, [`ParallelWrites::complete`] must follow.
-    pub(super) fn begin(&self, log: &RaftLogState, entry: &Entry) -> bool {
+    pub(in crate::raft) fn begin(&self, log: &RaftLogState, entry: &Entry) -> bool {
         let mut state = self.state.lock();
         let is_own_batch =
             matches!(&entry.payload, EntryPayload::Normal(command) if command.proposal.is_some());
@@ -75,7 +75,7 @@ impl ParallelWrites {
     }
 
     /// Records the outcome of the oldest write. After a failure, no entry counts as written again.
-    pub(super) fn complete(&self, is_durable: bool) {
+    pub(in crate::raft) fn complete(&self, is_durable: bool) {
         let mut state = self.state.lock();
         state.has_failed |= !is_durable;
         if !state.has_failed {
@@ -85,7 +85,7 @@ impl ParallelWrites {
         self.completed.notify_waiters();
     }
 
-    pub(super) fn has_failed(&self) -> bool {
+    pub(in crate::raft) fn has_failed(&self) -> bool {
         self.state.lock().has_failed
     }
 

@@ -12,14 +12,14 @@ use std::time::Duration;
 use openraft::raft::AppendEntriesRequest;
 use tokio::time::{Instant, timeout};
 
-use super::log::RaftLog;
-use super::types::{LogId, TypeConfig};
+use crate::raft::log::RaftLog;
+use crate::raft::types::{LogId, TypeConfig};
 
 /// The greatest age of an acknowledgement that is repeated.
 const ACKNOWLEDGEMENT_AGE_MAX: Duration = Duration::from_millis(20);
 
 /// Decides about the commit notices for one follower.
-pub(super) struct CommitNotices {
+pub(in crate::raft) struct CommitNotices {
     delay: Duration,
     /// The last entry that the follower has acknowledged, and when it was sent.
     acknowledged: Option<(LogId, Instant)>,
@@ -27,7 +27,7 @@ pub(super) struct CommitNotices {
 
 impl CommitNotices {
     /// With a `delay` of zero, every notice is sent at once.
-    pub(super) fn new(delay: Duration) -> Self {
+    pub(in crate::raft) fn new(delay: Duration) -> Self {
         Self {
             delay,
             acknowledged: None,
@@ -35,7 +35,7 @@ impl CommitNotices {
     }
 
     /// Records that the follower has accepted all of a request that was sent at `sent_at`.
-    pub(super) fn record_success(
+    pub(in crate::raft) fn record_success(
         &mut self,
         request: &AppendEntriesRequest<TypeConfig>,
         sent_at: Instant,
@@ -44,7 +44,7 @@ impl CommitNotices {
     }
 
     /// Returns whether the request need not be sent. May wait for the delay to find out.
-    pub(super) async fn is_superseded(
+    pub(in crate::raft) async fn is_superseded(
         &self,
         request: &AppendEntriesRequest<TypeConfig>,
         log: &RaftLog,
