@@ -6,7 +6,6 @@
 
 mod disk;
 mod overflow;
-mod parallel_write;
 mod raft_storage;
 mod state;
 
@@ -23,11 +22,11 @@ use tokio::sync::{Notify, oneshot, watch};
 
 pub use self::disk::{LogDisk, LogDone, LogObserver, control_stream};
 use self::overflow::Overflow;
-use self::parallel_write::ParallelWrites;
 use self::state::LoggedEntry;
 pub(crate) use self::state::RaftLogState;
 use super::control::{self, ControlRecord};
 use super::types::{Entry, LogId, StorageError, StoredMembership, Vote};
+use super::workarounds::parallel_write::ParallelWrites;
 
 /// A handle to the log, shared by openraft's components.
 #[derive(Clone)]
