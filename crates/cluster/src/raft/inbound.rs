@@ -21,6 +21,7 @@ use super::survey::SURVEY_PROBE;
 use super::transfer;
 use super::types::{Command, SnapshotContent, TypeConfig, Vote};
 use super::validation;
+use super::workarounds::forged;
 use crate::group::NodeId;
 use crate::links::{Frame, GroupHandler, LinkFrameKind};
 use crate::machine::{Abandoned, SnapshotMachine};
@@ -204,12 +205,7 @@ impl<M: SnapshotMachine> GroupState<M> {
         if let Some(end) = meta.last_log_id
             && self.log.log_id(end.index).is_some_and(|own| own != end)
         {
-            let heartbeat = AppendEntriesRequest {
-                vote,
-                prev_log_id: Some(end),
-                entries: Vec::new(),
-                leader_commit: None,
-            };
+            let heartbeat = forged::heartbeat(vote, Some(end), None);
             raft.append_entries(heartbeat).await.ok()?;
         }
         tracing::info!(stream = %self.stream, chunks = chunks.len(), from = from.0,

@@ -9,6 +9,7 @@ use openraft::{EmptyNode, EntryPayload, Membership};
 
 use super::shared::GroupState;
 use super::types::{LogId, Raft, SnapshotMeta, TypeConfig, Vote};
+use super::workarounds::forged;
 use super::workarounds::inflight_append::last_of;
 use crate::group::NodeId;
 use crate::machine::SnapshotMachine;
@@ -138,7 +139,7 @@ pub(super) fn check_snapshot(
 pub(super) fn replied_vote(vote: Vote, own: Vote) -> Result<Vote, InvalidMessage> {
     check_term(vote.leader_id.term)?;
     if vote.leader_id > own.leader_id && vote.leader_id.node_id == own.leader_id.node_id {
-        return Ok(Vote::new(vote.leader_id.term, u64::MAX));
+        return Ok(forged::vote_for_nobody(vote.leader_id.term));
     }
     Ok(vote)
 }

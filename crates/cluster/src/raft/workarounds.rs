@@ -8,9 +8,9 @@
 //! | Workaround | Used by | Test |
 //! |---|---|---|
 //! | [`forged::vote_adoption`] | `transfer` | `append_request_sets_the_vote_despite_a_lease_and_keeps_the_log` |
-//! | [`forged::vote_for_nobody`] | `transfer` | `leader_campaigns_only_after_it_has_adopted_a_vote_for_nobody` |
+//! | [`forged::vote_for_nobody`] | `transfer`, `validation` | `leader_campaigns_only_after_it_has_adopted_a_vote_for_nobody` |
 //! | [`forged::step_down_request`] | `non_member` | `leader_steps_down_for_a_candidate_that_does_not_exist` |
-//! | [`forged::heartbeat`] | `non_member` | `heartbeat_commits_no_further_than_its_previous_entry` |
+//! | [`forged::heartbeat`] | `non_member`, `inbound` | `heartbeat_commits_no_further_than_its_previous_entry`, and the next one |
 //! | [`forged::unmatched_log_id`] | `non_member` | `conflicting_heartbeat_truncates_only_from_its_previous_entry` |
 //! | [`forged::heartbeat_beside`] | `network` | `entries_block_heartbeats_and_are_repeated_after_a_partial_success` |
 //! | [`inflight_append`] | `network` | The same, and `unanswered_entries_are_dropped_and_repeated_after_a_heartbeat_interval` |
