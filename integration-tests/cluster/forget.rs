@@ -138,6 +138,8 @@ fn a_queue_whose_only_replica_is_lost_keeps_no_node_unready_and_continues_empty(
     expect_voters(&trio, 1, "only", &[3]);
     let queues = ["only".to_owned()];
     expect_confirms(&trio, 3, &queues, "lost");
+    let holder = trio.channel(2);
+    holder.get_soon("only");
     trio.kill(3);
     expect_running(&trio, &[1, 2]);
     assert_eq!(trio.start_one_more(&[1, 2], &[]), 4);
@@ -148,6 +150,8 @@ fn a_queue_whose_only_replica_is_lost_keeps_no_node_unready_and_continues_empty(
     assert!(refused.text.contains(loss), "{}", refused.text);
     let path = "/api/cluster/nodes/3?accept_loss=true";
     assert_eq!(trio.http(1).send("DELETE", path, None).status, 204);
+    // Its ack could otherwise remove the new message that gets the lost one's id.
+    assert_eq!(holder.expect_close().code, 320);
     expect_confirms(&trio, 4, &queues, "after");
     assert_eq!(trio.channel(1).get_soon("only").text(), "after");
     expect_readiness(&trio, 4, 200, "ok");

@@ -53,7 +53,7 @@ use storage::{Storage, StoreId, StreamId};
 use tokio::time::Instant;
 
 use self::early_batches::EarlyBatches;
-use self::failover::{cleanup, resync, settle_replay};
+use self::failover::{cleanup, lost_log, resync, settle_replay};
 use self::gossip::latency::LatencyMonitor;
 use self::gossip::shared_settings::SharedSettings;
 use self::gossip::tenant_usage::RemoteUsage;
@@ -92,6 +92,7 @@ pub(crate) struct Replication {
     queue_groups: OnceLock<Vec<Arc<RaftGroup<ReplicatedGroup>>>>,
     group_counts: group_count::GroupCounts,
     survey_findings: group_recovery::SurveyFindings,
+    recovering_groups: lost_log::RecoveringGroups,
     pub(crate) remote_usage: RemoteUsage,
     pub(crate) attachments: registry::Attachments,
     pending_calls: rpc::PendingCalls,
@@ -175,6 +176,7 @@ impl Replication {
             queue_groups: OnceLock::new(),
             group_counts: group_count::GroupCounts::default(),
             survey_findings: group_recovery::SurveyFindings::default(),
+            recovering_groups: lost_log::RecoveringGroups::default(),
             remote_usage: RemoteUsage::default(),
             attachments: registry::Attachments::default(),
             pending_calls: rpc::PendingCalls::default(),

@@ -70,6 +70,7 @@ impl StateMachine for ReplicatedMetadata {
         }
         let reconfigures = replication.apply_metadata_entry(&entry, waiting);
         replication.require_enabled_features();
+        replication.end_deliveries_of_recovering_groups();
         let has_new_groups = replication.adopt_group_count();
         if reconfigures || has_new_groups {
             checkpoint_now(&replication);

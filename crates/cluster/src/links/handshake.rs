@@ -47,7 +47,10 @@ impl Capability {
     /// Returns the protocol version that introduced the capability.
     pub(super) fn since(self) -> u16 {
         match self {
-            Self::MessageAccounting | Self::SharedSettings | Self::GroupRecovery | Self::LatencyProbes => 15,
+            Self::MessageAccounting
+            | Self::SharedSettings
+            | Self::GroupRecovery
+            | Self::LatencyProbes => 15,
         }
     }
 }

@@ -251,6 +251,16 @@ impl SettlementBuffer {
         }
     }
 
+    /// Drops all runs of a group without sending them.
+    pub(super) fn discard(&self, group: u32) {
+        if let Some(mut own) = self.groups.get_mut(&group) {
+            own.barrier = None;
+            while !own.runs.is_empty() {
+                own.drop_first();
+            }
+        }
+    }
+
     /// Marks all runs of a group as unsent and forgets its pending barrier. Called for each resync,
     /// because what earlier leaders received or confirm no longer counts.
     pub(super) fn reset(&self, group: u32) {

@@ -52,6 +52,7 @@ pub(super) fn install_metadata(
     replication.refresh_nodes();
     replication.require_enabled_features();
     replication.adopt_group_count();
+    replication.end_deliveries_of_recovering_groups();
     let left = declare_missing(replication);
     let next = replication.metadata.read().next_queue_id();
     replication.mark_queues_known_below(next.0);

@@ -1,0 +1,62 @@
+//! Ends this node's deliveries from groups whose recovery has begun (`membership::group_recovery`).
+//!
+//! A recovered group may lack the end of its log. A message's id comes from its log index, so new
+//! messages then get the ids of lost ones, and an ack of a lost message would remove another.
+//!
+//! The recovery's beginning is a metadata change, which every node that serves clients has applied
+//! before the group continues.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use broker_core::Refusal;
+use broker_core::metadata::QueueId;
+use broker_core::queue::EntryId;
+use parking_lot::Mutex;
+
+use crate::client::channel_state::ChannelState;
+use crate::replication::Replication;
+
+const REASON: &str = "a queue has lost its majority and is being recovered; connect again";
+
+/// The groups that were being recovered at the last metadata change.
+#[derive(Default)]
+pub(in crate::replication) struct RecoveringGroups(Mutex<BTreeSet<u32>>);
+
+impl Replication {
+    /// Handles the groups whose recovery has begun since the last call.
+    pub(in crate::replication) fn end_deliveries_of_recovering_groups(&self) {
+        let now = self.metadata.read().group_recovery().groups().clone();
+        let before = std::mem::replace(&mut *self.recovering_groups.0.lock(), now.clone());
+        for group in now.difference(&before).copied() {
+            let mut channels: Vec<Arc<ChannelState>> = Vec::new();
+            for connection in &self.connections {
+                channels.extend(connection.channels.lock().iter().cloned());
+            }
+            for channel in channels {
+                self.close_if_holding(&channel, group);
+            }
+            self.settlement_buffer.discard(group);
+            self.unsent_settlements
+                .remove_where(|settle| self.is_in_group(settle.queue, group));
+        }
+    }
+
+    /// Closes the connection of a channel that has deliveries from this group. Until it has closed,
+    /// their acks have no effect.
+    fn close_if_holding(&self, channel: &ChannelState, group: u32) {
+        let mut held: BTreeMap<QueueId, Vec<EntryId>> = BTreeMap::new();
+        for delivery in channel.deliveries.lock().outstanding() {
+            held.entry(delivery.queue).or_default().push(delivery.entry);
+        }
+        held.retain(|queue, _| self.is_in_group(*queue, group));
+        for (queue, entries) in &held {
+            channel.withdraw(*queue, entries);
+        }
+        if !held.is_empty() {
+            let reason = REASON.into();
+            let refusal = Refusal::ClosedByOperator { reason };
+            channel.connection.request_close(refusal);
+        }
+    }
+}
