@@ -5,8 +5,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::base::clock;
 
-/// The format that this release writes, and the newest that it reads.
-pub(crate) const FORMAT: u32 = 1;
+/// The format that this release writes, and the newest that it reads. Format 2 has the layout of 1,
+/// and contains checkpoint files of version 4.
+pub(crate) const FORMAT: u32 = 2;
 pub(crate) const DESCRIPTION_NAME: &str = "backup.json";
 const BLOCK_BYTES: u64 = 512;
 /// The end marker of a tar archive.

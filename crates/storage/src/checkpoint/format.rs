@@ -15,8 +15,9 @@ use crate::options::COUNTER_MAX;
 /// Version 2 adds the entry for a journal file. It also signals that segments may be adopted
 /// journal files, which a release that knows only version 1 would read as empty. Version 3 adds the
 /// serial number of a set, and signals that the directory has a manifest, which earlier releases
-/// would not maintain.
-pub(super) const FORMAT: u16 = 3;
+/// would not maintain. Version 4 has the layout of 3, and signals that the metadata may have changes
+/// that release 0.2.0 would skip.
+pub(super) const FORMAT: u16 = 4;
 /// The first version that implies a manifest.
 pub(super) const FORMAT_WITH_MANIFEST: u16 = 3;
 const MAGIC: [u8; 8] = *b"SLQCHKP\0";

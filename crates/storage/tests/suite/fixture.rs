@@ -14,9 +14,9 @@ use crate::support::{Dice, wait_until};
 use bytes::Bytes;
 use storage::{Options, Storage, StorageError, StoreId};
 
-const FIXTURE: &str = "v3";
+const FIXTURE: &str = "v4";
 /// Before journal files became segments, and before there was a manifest.
-const OLDER: [&str; 2] = ["v1", "v2"];
+const OLDER: [&str; 3] = ["v1", "v2", "v3"];
 const ROOT: &str = "/data";
 
 fn options() -> Options {
@@ -149,8 +149,8 @@ fn every_fixture_can_be_read() {
         // Seven of the first store, and the one of the second that was not settled later.
         assert_eq!(shelf.in_segments(), 8, "{fixture}");
         assert_eq!(replayed.records(), 2, "{fixture}");
-        // Releases that know only versions 1 and 2 do not take the directory any more.
-        assert_eq!(disk.content("/data/checkpoints")[8], 3, "{fixture}");
+        // Releases that know only an earlier version do not take the directory any more.
+        assert_eq!(disk.content("/data/checkpoints")[8], 4, "{fixture}");
     }
 }
 
@@ -186,13 +186,15 @@ fn an_older_directory_is_protected_after_its_first_start() {
 
 #[test]
 fn a_crash_at_any_step_of_the_first_start_leaves_an_older_directory_whole() {
-    let disk = SimulatedDisk::with_files(files_of("v2"));
-    let first = disk.steps();
-    run_whole(&disk);
-    let mut dice = Dice::new(9);
-    for step in first..=disk.steps() {
-        for unsynced in [Unsynced::Kept, Unsynced::Lost, Unsynced::Torn] {
-            run_whole(&disk.after_crash(step, unsynced, &mut dice));
+    for fixture in ["v2", "v3"] {
+        let disk = SimulatedDisk::with_files(files_of(fixture));
+        let first = disk.steps();
+        run_whole(&disk);
+        let mut dice = Dice::new(9);
+        for step in first..=disk.steps() {
+            for unsynced in [Unsynced::Kept, Unsynced::Lost, Unsynced::Torn] {
+                run_whole(&disk.after_crash(step, unsynced, &mut dice));
+            }
         }
     }
 }
