@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::env;
+use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -35,21 +36,29 @@ const LAUNCHER: &str = r#"if [ -e "$0" ]; then shift; exec "$0" "$@"; fi; exec "
 /// A node that runs the previous release until its binary is replaced.
 struct Node {
     process: BrokerProcess,
-    /// Holds a link to the previous release; `None` once the binary has been replaced.
-    previous: Option<TempDir>,
+    /// Holds the link to the previous release, while the node runs that.
+    directory: TempDir,
 }
 
 impl Node {
     fn start(previous_binary: &Path, settings: &[String]) -> Node {
-        let previous = tempfile::tempdir().expect("A temporary directory.");
-        let link = previous.path().join("sluicemq");
-        std::os::unix::fs::symlink(previous_binary, &link).expect("A link can be made.");
+        let directory = tempfile::tempdir().expect("A temporary directory.");
+        let link = directory.path().join("sluicemq");
+        symlink(previous_binary, &link).expect("A link can be made.");
         let launcher = ["sh", "-c", LAUNCHER, link.to_str().expect("UTF-8.")];
         let settings = Vec::from_iter(settings.iter().map(String::as_str));
         Node {
             process: BrokerProcess::start_by(&launcher, &settings, &[]),
-            previous: Some(previous),
+            directory,
         }
+    }
+
+    fn link(&self) -> PathBuf {
+        self.directory.path().join("sluicemq")
+    }
+
+    fn runs_previous(&self) -> bool {
+        self.link().exists()
     }
 
     fn channel(&self) -> Channel {
@@ -151,18 +160,35 @@ impl Cluster {
         self.node(1).http().ok("PUT", path, Some(&shovel));
     }
 
-    /// Upgrades one node, and checks the cluster while the node is down and when it is back.
-    fn upgrade(&mut self, number: u64) {
+    /// Stops one node, and checks the cluster without it.
+    fn stop(&mut self, number: u64) -> &mut Node {
         let index = number as usize - 1;
         self.node(number).sluicectl("await_online_quorum_plus_one");
         let status = self.nodes[index].process.terminate();
         assert!(status.success(), "node {number}: {status}");
         self.check(&format!("node {number} is down"), &others(number));
+        &mut self.nodes[index]
+    }
 
-        self.nodes[index].previous = None;
-        self.nodes[index].process.restart();
-        self.node(number).sluicectl("health ready");
+    fn upgrade(&mut self, number: u64) {
+        let node = self.stop(number);
+        std::fs::remove_file(node.link()).expect("The link can be removed.");
+        node.process.restart();
+        node.sluicectl("health ready");
         self.check(&format!("node {number} is upgraded"), &ALL);
+    }
+
+    /// Returns an upgraded node to the previous release, which must refuse its data directory.
+    fn go_back(&mut self, number: u64, previous_binary: &Path) {
+        let node = self.stop(number);
+        symlink(previous_binary, node.link()).expect("A link can be made.");
+        let refused = node.process.second_start();
+        let reason = String::from_utf8_lossy(&refused.stderr);
+        assert!(reason.contains("has format version"), "{reason}");
+        node.process.empty_disk();
+        node.process.restart();
+        node.sluicectl("health ready");
+        self.check(&format!("node {number} has gone back"), &ALL);
     }
 
     /// Checks everything through each running node.
@@ -170,7 +196,7 @@ impl Cluster {
         println!("checking: {state}");
         self.expect_load_confirmed(running);
         for &number in running {
-            if self.node(number).previous.is_none() {
+            if !self.node(number).runs_previous() {
                 self.expect_versions(number, running);
             }
             let channel = self.node(number).channel();
@@ -221,7 +247,7 @@ impl Cluster {
         let expected = ALL.map(|number| {
             if !running.contains(&number) {
                 json!([null, null])
-            } else if self.node(number).previous.is_some() {
+            } else if self.node(number).runs_previous() {
                 json!([PREVIOUS_VERSION, null])
             } else {
                 json!([VERSION, commit])
@@ -302,12 +328,14 @@ fn three_nodes_are_upgraded_one_by_one_under_load() {
     let Some(previous_binary) = env::var_os(PREVIOUS_BINARY) else {
         return integration_tests::say(&format!("SKIPPED: {PREVIOUS_BINARY} is not set"));
     };
-    let previous_binary = std::fs::canonicalize(previous_binary);
-    let mut cluster = Cluster::start(&previous_binary.expect("The previous release exists."));
+    let previous_binary = std::fs::canonicalize(previous_binary).expect("It exists.");
+    let mut cluster = Cluster::start(&previous_binary);
     cluster.declare();
     let addresses = ALL.map(|number| (number, cluster.node(number).process.address()));
     let clients = Clients::start(&addresses, &cluster.history);
     cluster.check("no node is upgraded", &ALL);
+    cluster.upgrade(3);
+    cluster.go_back(3, &previous_binary);
     for number in ALL {
         cluster.upgrade(number);
     }
