@@ -274,6 +274,7 @@ fn a_limit_does_not_deliver_a_message_whose_id_is_held_back() {
             enqueue c => -
             enqueue d => {excess}
             dispatch => c1:b
+            hold-back-returned   # releases the new ones, which `order` fetches
             order {left}
             "
         ));
