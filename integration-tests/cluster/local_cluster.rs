@@ -10,6 +10,7 @@ use integration_tests::ports::free_addresses;
 use integration_tests::{BrokerProcess, Channel, Connection, expect_soon};
 use serde_json::{Value, json};
 
+use crate::delay_proxy::DelayProxy;
 use crate::host::Machines;
 use crate::net::{ALL_NODES, Net};
 
@@ -45,6 +46,15 @@ impl Trio {
         let addresses = free_addresses(nodes);
         let members = named_one_by_one(&addresses);
         Trio::of(addresses, &members, None, Machines::default(), settings)
+    }
+
+    /// Starts nodes that reach each other through one proxy in front of each node.
+    pub(crate) fn behind_proxies() -> (Trio, Vec<DelayProxy>) {
+        let addresses = free_addresses(NODES);
+        let proxies = Vec::from_iter(addresses.iter().copied().map(DelayProxy::start));
+        let members = named_one_by_one(&Vec::from_iter(proxies.iter().map(|own| own.address)));
+        let trio = Trio::of(addresses, &members, None, Machines::default(), &[]);
+        (trio, proxies)
     }
 
     /// Starts the nodes in namespaces of their own, where they can be cut off from each other. Says

@@ -11,6 +11,7 @@ mod clients;
 mod cluster_name;
 mod conversion;
 mod cross_node;
+mod delay_proxy;
 mod deleted_vhost;
 mod delivery_counts;
 mod dev_cluster;

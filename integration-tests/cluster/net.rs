@@ -106,11 +106,6 @@ impl Net {
         shape(node, &["netem", "delay", &late, &late]);
     }
 
-    /// Delays all that the node sends. Fails where the kernel cannot do that.
-    pub(crate) fn delay(&self, node: u64, ms: u32) -> Result<(), String> {
-        try_shape(node, &["netem", "delay", &format!("{ms}ms")])
-    }
-
     /// The node sends no faster than this, where the kernel can do that.
     pub(crate) fn narrow(&self, node: u64, megabits: u32) {
         shape(
@@ -219,12 +214,6 @@ impl Drop for Net {
 }
 
 fn shape(node: u64, how: &[&str]) {
-    if let Err(why) = try_shape(node, how) {
-        integration_tests::say(&format!("SKIPPED: {}, for {why}", how[0]));
-    }
-}
-
-fn try_shape(node: u64, how: &[&str]) -> Result<(), String> {
     let words = [
         "netns",
         "exec",
@@ -236,7 +225,9 @@ fn try_shape(node: u64, how: &[&str]) -> Result<(), String> {
         "net",
         "root",
     ];
-    run("ip", &[&words, how].concat())
+    if let Err(why) = run("ip", &[&words, how].concat()) {
+        integration_tests::say(&format!("SKIPPED: {}, for {why}", how[0]));
+    }
 }
 
 fn name(node: u64) -> String {

@@ -74,12 +74,8 @@ fn a_leader_with_a_slow_disk_hands_over_and_is_a_problem_until_it_recovers() {
 
 #[test]
 fn a_leader_with_slow_links_hands_over_and_is_a_problem() {
-    let Some(trio) = Trio::in_own_network_with(Machines::default(), &[]) else {
-        return;
-    };
+    let (trio, proxies) = Trio::behind_proxies();
     let slow = declare(&trio);
-    if let Err(why) = trio.net().delay(slow, 150) {
-        return say(&format!("SKIPPED: {why}"));
-    }
+    proxies[slow as usize - 1].set_delay_ms(250);
     expect_handover(&trio, slow, "round trips");
 }

@@ -1,0 +1,67 @@
+//! A TCP proxy that delays what it receives, for kernels that have no `netem`.
+
+use std::io::{self, Read, Write};
+use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, mpsc};
+use std::thread;
+use std::time::{Duration, Instant};
+
+pub(crate) struct DelayProxy {
+    pub(crate) address: SocketAddr,
+    delay_ms: Arc<AtomicU64>,
+}
+
+impl DelayProxy {
+    /// Starts without a delay. The listener lasts as long as the test program.
+    pub(crate) fn start(target: SocketAddr) -> DelayProxy {
+        let listener = TcpListener::bind("127.0.0.1:0").expect("Loopback has a free port.");
+        let proxy = DelayProxy {
+            address: listener.local_addr().expect("It is bound."),
+            delay_ms: Arc::default(),
+        };
+        let delay_ms = Arc::clone(&proxy.delay_ms);
+        thread::spawn(move || {
+            for client in listener.incoming().flatten() {
+                // If the target does not listen yet, the client connects again.
+                let _ = connect(client, target, &delay_ms);
+            }
+        });
+        proxy
+    }
+
+    /// Delays the bytes in each direction from now on.
+    pub(crate) fn set_delay_ms(&self, delay_ms: u64) {
+        self.delay_ms.store(delay_ms, Ordering::Relaxed);
+    }
+}
+
+fn connect(client: TcpStream, target: SocketAddr, delay_ms: &Arc<AtomicU64>) -> io::Result<()> {
+    let server = TcpStream::connect(target)?;
+    forward(client.try_clone()?, server.try_clone()?, delay_ms.clone())?;
+    forward(server, client, delay_ms.clone())
+}
+
+fn forward(mut from: TcpStream, mut to: TcpStream, delay_ms: Arc<AtomicU64>) -> io::Result<()> {
+    to.set_nodelay(true)?;
+    let (sender, in_transit) = mpsc::channel::<(Instant, Vec<u8>)>();
+    thread::spawn(move || {
+        let mut buffer = vec![0; 1 << 16];
+        while let Ok(len @ 1..) = from.read(&mut buffer) {
+            let due = Instant::now() + Duration::from_millis(delay_ms.load(Ordering::Relaxed));
+            if sender.send((due, buffer[..len].to_vec())).is_err() {
+                break;
+            }
+        }
+    });
+    thread::spawn(move || {
+        for (due, bytes) in in_transit {
+            thread::sleep(due.saturating_duration_since(Instant::now()));
+            if to.write_all(&bytes).is_err() {
+                break;
+            }
+        }
+        let _ = to.shutdown(Shutdown::Both);
+    });
+    Ok(())
+}
