@@ -7,6 +7,8 @@
 //! ```
 
 #[allow(dead_code, reason = "the tests of the cluster use the rest")]
+mod delay_proxy;
+#[allow(dead_code, reason = "the tests of the cluster use the rest")]
 mod host;
 #[allow(dead_code, reason = "the tests of the cluster use the rest")]
 mod local_cluster;
