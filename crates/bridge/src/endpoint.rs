@@ -5,6 +5,7 @@
 mod inbox;
 mod local;
 mod nowait;
+mod part_confirms;
 mod remote;
 mod request;
 
@@ -241,6 +242,9 @@ impl Endpoint {
     /// Moves the confirms and returns that have arrived to `into`, which must be empty.
     pub(crate) fn take_outcomes(&mut self, into: &mut Vec<Outcome>) {
         self.inbox.take_outcomes(into);
+        if let End::Local(end) = &mut self.end {
+            end.confirms.combine(into);
+        }
     }
 
     /// Returns the number and the size of the deliveries that have not been taken.

@@ -170,6 +170,11 @@ impl<'a> Forwarder<'a> {
         self.reconnect = delay.map(|delay| Reconnect::new(delay, connect));
     }
 
+    /// Drops and counts the messages that the destination returns, instead of keeping them.
+    pub(crate) fn drop_returned(&mut self) {
+        self.unconfirmed.drop_returned();
+    }
+
     /// Returns the source, to start or cancel its consumer or to change its bindings.
     pub fn source(&mut self) -> &mut Endpoint {
         &mut self.source
@@ -438,6 +443,7 @@ impl<'a> Forwarder<'a> {
         let counts = &mut status.counts;
         counts.forwarded += forwarded;
         counts.refused += refused;
+        counts.dropped += self.unconfirmed.take_dropped();
         counts.pending = (waiting + self.received.len() + self.unconfirmed.waiting()) as u64;
         counts.remaining = self.remaining();
         counts.remaining_untaken = self.remaining_untaken();

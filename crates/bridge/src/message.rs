@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use broker::{PublishProgress, RefusedTargets};
+
 /// The memory that a message takes besides its properties and its body.
 const OVERHEAD_BYTES: usize = 160;
 
@@ -18,6 +20,8 @@ pub struct Message {
     pub body: Vec<u8>,
     /// Whether the source has delivered it before.
     pub redelivered: bool,
+    /// The queues of a local destination that have it already.
+    pub progress: PublishProgress,
 }
 
 impl Message {
@@ -52,6 +56,11 @@ pub(crate) enum Outcome {
         multiple: bool,
         is_ack: bool,
     },
+    /// A nack from this broker, which names the queues that have refused the publish.
+    Refused {
+        sequence: u64,
+        by: Box<RefusedTargets>,
+    },
     /// A mandatory publish was not routed. Its confirm follows.
     Returned(Box<Message>),
 }
@@ -78,6 +87,7 @@ impl NameCache {
             properties: Vec::new(),
             body: Vec::new(),
             redelivered,
+            progress: PublishProgress::default(),
         }
     }
 }

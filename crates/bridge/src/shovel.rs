@@ -199,6 +199,9 @@ impl Shovel {
             Verdict::Forward
         })
         .await?;
+        if definition.drops_unroutable() {
+            forwarder.drop_returned();
+        }
         forwarder.reconnect_with(self.reconnect_delay(), move || {
             self.reopen_destination(context, &definition.destination, trusts_user_ids)
         });
@@ -376,7 +379,7 @@ async fn bind_private_queue(end: &End, source: &mut Endpoint) -> Result<QueueDec
 fn forward_options(definition: &Definition, limit: Option<u64>) -> (ForwardOptions, u16) {
     let mut options = ForwardOptions {
         ack_mode: definition.ack_mode,
-        mandatory: definition.mandatory,
+        mandatory: definition.mandatory.unwrap_or(true),
         limit: None,
     };
     let Some(limit) = limit else {

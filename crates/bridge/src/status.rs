@@ -63,6 +63,8 @@ pub struct LinkCounts {
     pub forwarded: u64,
     /// The publishes that the destination has refused or returned.
     pub refused: u64,
+    /// The messages that were dropped because the destination has no subscriber for them.
+    pub dropped: u64,
     /// The attempts that have failed.
     pub failures: u64,
     /// The messages that have been received and wait to be published.

@@ -83,7 +83,7 @@ pub use replication::{ClusterMember, ClusterOptions, NODES_MAX};
 pub use session::Session;
 pub use session::channel::{
     BindExchange, BindQueue, Channel, Consume, DeclareExchange, DeclareQueue, GetResponse,
-    PlannedMove, Publish, QueueDeclared,
+    PlannedMove, Publish, PublishParts, PublishProgress, QueueDeclared, RefusedTargets,
 };
 pub use session::external::{ExternalPermissions, ExternalUser, PermissionSource, RemoteCheck};
 pub use session::incoming_body::{IncomingBodies, RoutedBody};

@@ -14,6 +14,7 @@ use tokio::runtime::Handle;
 use tokio_util::task::TaskTracker;
 
 use super::inbox::Inbox;
+use super::part_confirms::PartConfirms;
 use super::request::{Reply, Request};
 use crate::access::{check_local_access, is_administrator};
 use crate::context::LinkContext;
@@ -29,6 +30,7 @@ pub(super) struct LocalEnd {
     /// `None` only while the end is opened or dropped.
     channel: Option<Channel>,
     inbox: Arc<Inbox>,
+    pub(super) confirms: PartConfirms,
     max_message_size: u64,
     /// Whether the link must not bind to the event exchange although its session may. Without a
     /// recorded author, it may be the link of any policymaker.
@@ -70,6 +72,7 @@ impl LocalEnd {
             session: Arc::new(session),
             channel: None,
             inbox: inbox.clone(),
+            confirms: PartConfirms::default(),
             max_message_size: context.node.options.max_message_size,
             is_denied_events: author.is_unknown() && broker.is_event_exchange_restricted(vhost),
             runtime: Handle::current(),
@@ -111,14 +114,19 @@ impl LocalEnd {
                 "a message of {size} bytes is larger than limits.max_message_size ({limit})"
             )));
         }
-        Ok(self.channel().publish(Publish {
+        let publish = Publish {
             exchange: &message.exchange,
             routing_key: &message.routing_key,
             mandatory,
             immediate: false,
             properties: &message.properties,
             body: &message.body,
-        })?)
+        };
+        let parts = self
+            .channel()
+            .publish_in_parts(publish, &message.progress)?;
+        self.confirms.record(parts);
+        Ok(())
     }
 
     pub(super) fn ack(&mut self, tag: u64, multiple: bool) -> Result<(), LinkError> {

@@ -121,6 +121,7 @@ mod tests {
                 .build(),
             body: Vec::new(),
             redelivered: false,
+            progress: broker::PublishProgress::default(),
         };
         for uri in ["amqp://a", "amqp://b", "amqp://a"] {
             rewrite(&mut message, false, |headers, message| {

@@ -3,13 +3,19 @@
 //! A message that is nacked or returned is published again after a delay, which doubles until one of
 //! them is accepted. A nack means that the destination is full, so nothing else is published during
 //! the delay, and the *window*, the number of publishes in flight, starts again at one. It grows
-//! with each ack. A return concerns one routing key, so other messages continue.
+//! with each ack. A return concerns one routing key, so other messages continue. So they do
+//! after a nack that names the queues behind a local exchange that have refused (`backlogs`).
+
+mod backlogs;
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use broker::RefusedTargets;
+use broker_core::metadata::QueueId;
 use tokio::time::Instant;
 
+use self::backlogs::Backlogs;
 use crate::error::LinkError;
 use crate::message::{Delivery, Message, Outcome};
 
@@ -21,7 +27,7 @@ const RETRY_DELAY_MAX: Duration = Duration::from_secs(5);
 const TROUBLE_DELAY: Duration = Duration::from_millis(400);
 
 const NACKED: &str = "the destination refuses messages, so they are kept and published again; \
-                      check whether its queue is full";
+                      check whether one of its queues is full or unavailable";
 const UNROUTABLE: &str = "the destination cannot route messages, so they are kept and published \
                           again; check that its queue exists and is bound";
 
@@ -29,6 +35,8 @@ struct Entry {
     delivery: Delivery,
     is_returned: bool,
     was_refused: bool,
+    /// The backlog that it is in, or was taken from for the current attempt.
+    refused_by: Option<Vec<QueueId>>,
 }
 
 impl Entry {
@@ -52,6 +60,7 @@ pub(super) struct Unconfirmed {
     after_last_return: u64,
     /// The messages that wait for `retry_at`.
     refused: Vec<Entry>,
+    backlogs: Backlogs,
     /// The messages that are published before any new one.
     retries: VecDeque<Entry>,
     retry_at: Option<Instant>,
@@ -62,6 +71,8 @@ pub(super) struct Unconfirmed {
     bytes: usize,
     accepted_count: u64,
     refused_count: u64,
+    drops_returned: bool,
+    dropped_count: u64,
 }
 
 impl Unconfirmed {
@@ -75,6 +86,7 @@ impl Unconfirmed {
             window: if starts_slowly { 1 } else { WINDOW_MAX },
             after_last_return: 0,
             refused: Vec::new(),
+            backlogs: Backlogs::default(),
             retries: VecDeque::new(),
             retry_at: None,
             retry_delay: RETRY_DELAY_MIN,
@@ -83,7 +95,19 @@ impl Unconfirmed {
             bytes: 0,
             accepted_count: 0,
             refused_count: 0,
+            drops_returned: false,
+            dropped_count: 0,
         }
+    }
+
+    /// Makes a returned message complete with its ack, so that it is not published again.
+    pub(super) fn drop_returned(&mut self) {
+        self.drops_returned = true;
+    }
+
+    /// Returns the number of dropped messages since the last call.
+    pub(super) fn take_dropped(&mut self) -> u64 {
+        std::mem::take(&mut self.dropped_count)
     }
 
     pub(super) fn len(&self) -> usize {
@@ -96,7 +120,7 @@ impl Unconfirmed {
 
     /// Returns the number of messages that wait to be published again.
     pub(super) fn waiting(&self) -> usize {
-        self.refused.len() + self.retries.len()
+        self.refused.len() + self.backlogs.count() + self.retries.len()
     }
 
     pub(super) fn has_in_flight(&self) -> bool {
@@ -137,6 +161,7 @@ impl Unconfirmed {
             delivery,
             is_returned: false,
             was_refused: false,
+            refused_by: None,
         }));
     }
 
@@ -155,6 +180,7 @@ impl Unconfirmed {
         }
         self.is_halted = false;
         self.retry_delay = (self.retry_delay * 2).min(RETRY_DELAY_MAX);
+        self.backlogs.release_each(1, &mut self.retries);
         self.retries.extend(self.refused.drain(..));
         let retries = self.retries.make_contiguous();
         retries.sort_by_key(|entry| entry.delivery.tag);
@@ -163,6 +189,7 @@ impl Unconfirmed {
     /// Makes all messages due, in their original order, for a new channel. The window starts at one.
     pub(super) fn restart(&mut self) {
         self.retries.extend(self.in_flight.drain(..).flatten());
+        self.backlogs.release_each(usize::MAX, &mut self.retries);
         self.retries.extend(self.refused.drain(..));
         let retries = self.retries.make_contiguous();
         retries.sort_by_key(|entry| entry.delivery.tag);
@@ -174,20 +201,21 @@ impl Unconfirmed {
         (self.retry_at, self.is_halted) = (None, false);
     }
 
-    /// Calls `accepted` with the delivery tag of each message that the destination has accepted.
+    /// Calls `accepted` with the delivery tag of each message that is accepted or dropped.
     pub(super) fn on_outcome(
         &mut self,
         outcome: Outcome,
         now: Instant,
         mut accepted: impl FnMut(u64),
     ) -> Result<(), LinkError> {
-        let (sequence, multiple, is_ack) = match outcome {
+        let (sequence, multiple, is_ack, mut refused) = match outcome {
             Outcome::Returned(message) => return self.mark_returned(&message),
             Outcome::Confirm {
                 sequence,
                 multiple,
                 is_ack,
-            } => (sequence, multiple, is_ack),
+            } => (sequence, multiple, is_ack, None),
+            Outcome::Refused { sequence, by } => (sequence, false, false, Some(*by)),
         };
         let next_sequence = self.first_sequence + self.in_flight.len() as u64;
         if sequence >= next_sequence {
@@ -208,7 +236,7 @@ impl Unconfirmed {
                     (false, true) => self.pass_on_return(at, &entry),
                     _ => {}
                 }
-                self.settle(entry, is_ack, now, &mut accepted);
+                self.settle(entry, is_ack, refused.take(), now, &mut accepted);
             }
         }
         while let Some(None) = self.in_flight.front() {
@@ -249,17 +277,28 @@ impl Unconfirmed {
         &mut self,
         mut entry: Entry,
         is_ack: bool,
+        refused: Option<RefusedTargets>,
         now: Instant,
         accepted: &mut impl FnMut(u64),
     ) {
         self.in_flight_count -= 1;
-        self.window = match is_ack {
-            true => (self.window + 1).min(WINDOW_MAX),
-            false => 1,
+        let halts = !is_ack && refused.is_none();
+        self.window = if halts {
+            1
+        } else {
+            (self.window + 1).min(WINDOW_MAX)
         };
-        if is_ack && !entry.is_returned {
+        if let Some(earlier) = entry.refused_by.take()
+            && refused
+                .as_ref()
+                .is_none_or(|again| again.targets != earlier)
+        {
+            self.backlogs.release_next(&earlier, &mut self.retries);
+        }
+        if is_ack && (!entry.is_returned || self.drops_returned) {
             self.bytes -= entry.delivery.message.size();
-            self.accepted_count += 1;
+            self.accepted_count += u64::from(!entry.is_returned);
+            self.dropped_count += u64::from(entry.is_returned);
             if entry.was_refused {
                 self.troubled.0 -= 1;
                 self.retry_delay = RETRY_DELAY_MIN;
@@ -268,12 +307,18 @@ impl Unconfirmed {
             return;
         }
         self.refused_count += 1;
-        self.is_halted |= !is_ack;
+        self.is_halted |= halts;
         self.troubled.0 += usize::from(!entry.was_refused);
         self.troubled.1 = if is_ack { UNROUTABLE } else { NACKED };
         self.retry_at.get_or_insert(now + self.retry_delay);
         (entry.is_returned, entry.was_refused) = (false, true);
-        self.refused.push(entry);
+        match refused {
+            Some(refused) => {
+                entry.delivery.message.progress = refused.progress;
+                self.backlogs.add(refused.targets, entry);
+            }
+            None => self.refused.push(entry),
+        }
     }
 
     /// Finds the publish that a return belongs to. A return has no sequence number, so it is matched
@@ -399,6 +444,35 @@ mod tests {
             confirm(&mut unconfirmed, sequence, false);
         }
         assert_eq!(unconfirmed.trouble(), Some(NACKED));
+    }
+
+    fn refuse(unconfirmed: &mut Unconfirmed, sequence: u64, queue: u64) {
+        let by = Box::new(RefusedTargets {
+            targets: vec![QueueId(queue)],
+            progress: broker::PublishProgress::default(),
+        });
+        let outcome = Outcome::Refused { sequence, by };
+        let handled = unconfirmed.on_outcome(outcome, Instant::now(), drop);
+        handled.unwrap();
+    }
+
+    #[test]
+    fn each_refusing_queue_is_tried_with_its_oldest_message_and_nothing_halts() {
+        let mut unconfirmed = with_three();
+        for (sequence, queue) in [(3, 8), (2, 8), (1, 7)] {
+            refuse(&mut unconfirmed, sequence, queue);
+        }
+        assert!(unconfirmed.may_publish());
+        let_delay_pass(&mut unconfirmed);
+        assert_eq!(unconfirmed.next_retry(), Some(&message(11)));
+        assert_eq!(unconfirmed.next_retry(), Some(&message(12)));
+        refuse(&mut unconfirmed, 4, 7);
+        assert_eq!(unconfirmed.next_retry(), None);
+        assert_eq!(confirm(&mut unconfirmed, 5, true), [12]);
+        assert_eq!(unconfirmed.next_retry(), Some(&message(13)));
+        assert_eq!(unconfirmed.len(), 2);
+        unconfirmed.restart();
+        assert_eq!(unconfirmed.next_retry(), Some(&message(11)));
     }
 
     #[test]

@@ -48,7 +48,7 @@ pub(super) struct Definition {
     pub(super) consumer_arguments: Table,
     pub(super) delete_after: DeleteAfter,
     pub(super) lifetime: Option<Duration>,
-    pub(super) mandatory: bool,
+    pub(super) mandatory: Option<bool>,
     pub(super) properties: PropertyOverrides,
     pub(super) adds_forward_headers: bool,
     pub(super) adds_timestamp_header: bool,
@@ -104,7 +104,7 @@ impl Definition {
             lifetime: keys
                 .seconds("src-delete-after-duration")
                 .map(|span| span.max(LIFETIME_MIN)),
-            mandatory: keys.boolean("dest-mandatory").unwrap_or(true),
+            mandatory: keys.boolean("dest-mandatory"),
             properties: renamed(keys, "dest", "publish-properties", PropertyOverrides::read)
                 .unwrap_or_default(),
             adds_forward_headers: renamed(keys, "dest", "add-forward-headers", flag) == Some(true),
@@ -131,6 +131,12 @@ impl Definition {
 
     pub(super) fn ends(&self) -> [&End; 2] {
         [&self.source, &self.destination]
+    }
+
+    /// Returns whether it drops and counts the messages that nobody subscribes to. A destination
+    /// queue that is missing is an error, so its messages are kept.
+    pub(super) fn drops_unroutable(&self) -> bool {
+        self.mandatory.is_none() && self.source.queue.is_none() && self.destination.queue.is_none()
     }
 
     pub(super) fn is_supported(&self) -> bool {

@@ -6,6 +6,7 @@
 //!
 //! The progress is kept in memory by the leader of the source queue. After a restart or a leader
 //! change, every target gets the message again. That can duplicate the message but never loses it.
+//! A shovel or a federation link keeps the progress of its messages itself.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -20,7 +21,7 @@ pub(crate) enum RepublishDestination {
     /// The dead-letter exchange of the message's queue, or the delayed exchange that owns its
     /// store.
     Configured,
-    /// The hash of the exchange and routing key that an operator chose.
+    /// The hash of the exchange and routing key that an operator or a link chose.
     Chosen(u64),
 }
 
@@ -33,7 +34,7 @@ impl RepublishDestination {
 }
 
 /// What earlier attempts to republish one message have achieved.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct RepublishProgress {
     destination: RepublishDestination,
     /// The router's random seed. It is reused so that a random exchange does not pick a second
@@ -51,7 +52,7 @@ pub(crate) struct RepublishProgress {
 }
 
 impl RepublishProgress {
-    fn new(destination: RepublishDestination) -> Self {
+    pub(crate) fn new(destination: RepublishDestination) -> Self {
         Self {
             destination,
             seed: rand::random(),

@@ -18,6 +18,7 @@ mod publish_batch;
 mod publish_blocked;
 mod publish_cache;
 mod publish_counts;
+mod publish_parts;
 mod reserve;
 mod settle;
 mod store_wait;
@@ -52,6 +53,7 @@ use crate::replication::failover::settle_replay::LastSettlements;
 pub use self::consume::Consume;
 pub use self::get::GetResponse;
 pub use self::publish::Publish;
+pub use self::publish_parts::{PublishParts, PublishProgress, RefusedTargets};
 pub use self::reserve::PlannedMove;
 pub use self::topology::{BindExchange, BindQueue, DeclareExchange, DeclareQueue, QueueDeclared};
 

@@ -18,7 +18,7 @@ type Metric = (
     fn(&LinkStatus) -> u64,
 );
 
-const METRICS: [Metric; 6] = [
+const METRICS: [Metric; 7] = [
     (
         Gauge,
         "sluicemq_link_running",
@@ -48,6 +48,12 @@ const METRICS: [Metric; 6] = [
         "sluicemq_link_refused_total",
         "Publishes that the destinations of links have refused or returned.",
         |link| link.counts.refused,
+    ),
+    (
+        Counter,
+        "sluicemq_link_dropped_total",
+        "Messages that shovels from exchanges have dropped because nobody subscribes to them.",
+        |link| link.counts.dropped,
     ),
     (
         Counter,

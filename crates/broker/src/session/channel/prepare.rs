@@ -84,6 +84,7 @@ impl Channel {
             route,
             histories: self.routes.take_histories(),
             properties: wants_replies.then(|| self.with_reply_name(properties)),
+            is_counted: false,
             has_bcc: scan.has_headers && properties.header("BCC").is_some(),
         })
     }
@@ -134,6 +135,8 @@ pub(super) struct PreparedPublish {
     /// Whether it counts as routed without a queue: a direct reply, or a message that a control
     /// exchange accepted.
     pub(super) counts_as_routed: bool,
+    /// Whether it is a part of a publish that has been counted as a whole.
+    pub(super) is_counted: bool,
 }
 
 impl PreparedPublish {

@@ -152,7 +152,11 @@ impl Channel {
     /// Validates and routes a publish, unless the cache matches it. Afterwards the cache holds its
     /// result.
     #[inline(always)]
-    fn validate(&mut self, publish: &Publish<'_>, cache: &mut PublishCache) -> Result<(), Refusal> {
+    pub(super) fn validate(
+        &mut self,
+        publish: &Publish<'_>,
+        cache: &mut PublishCache,
+    ) -> Result<(), Refusal> {
         // Read both before routing, because they may change in the meantime.
         let (is_cut_off, version) = (self.node.is_cut_off(), self.node.metadata.version());
         if !is_cut_off && cache.matches(publish, version) {
@@ -172,7 +176,7 @@ impl Channel {
     /// Accepts a validated publish. Returns its position in the channel's batch if adding it there
     /// was all that it needed.
     #[inline(always)]
-    fn accept(
+    pub(super) fn accept(
         &mut self,
         publish: &Publish<'_>,
         prepared: &PreparedPublish,
@@ -201,12 +205,17 @@ impl Channel {
 
     /// Accepts a validated publish, bypassing the channel's batch and any transaction.
     pub(super) fn accept_unbatched(&mut self, publish: &Publish<'_>, prepared: &PreparedPublish) {
+        self.charge_and_trace(publish, prepared);
+        self.send(publish, prepared, None);
+    }
+
+    /// Charges a publish to the rate limits, and copies it to the firehose.
+    pub(super) fn charge_and_trace(&mut self, publish: &Publish<'_>, prepared: &PreparedPublish) {
         let session = &self.state.connection;
         self.access.charge(session, publish.body.len());
         if self.node.firehose.is_tracing(&session.options.vhost) {
             self.trace_publish(publish, prepared);
         }
-        self.send(publish, prepared, None);
     }
 
     /// Publishes a firehose copy of a publish.
@@ -254,7 +263,9 @@ impl Channel {
         let route = &prepared.route;
         route.send_replies(&self.node, &message);
         let taken = prepared.counts_as_routed;
-        self.count_publish(publish, route, taken);
+        if !prepared.is_counted {
+            self.count_publish(publish, route, taken);
+        }
         let returned = route.is_empty() && publish.mandatory && !taken;
         if returned {
             self.send_due_confirms();

@@ -1,0 +1,147 @@
+//! Links whose destination is an exchange with a full queue, or without a subscriber.
+
+use integration_tests::http::Http;
+use integration_tests::{
+    BrokerProcess, Channel, Connection, ExchangeSpec, Publication, QueueSpec, expect_soon,
+    own_broker,
+};
+use serde_json::{Value, json};
+
+const DROPPED: &str = "sluicemq_link_dropped_total";
+const REFUSED: &str = "sluicemq_link_refused_total";
+
+/// A broker with a shovel from the exchange `from` to the exchange `to`.
+struct Scene {
+    api: Http,
+    channel: Channel,
+    broker: BrokerProcess,
+}
+
+impl Scene {
+    fn start(mut keys: Value) -> Scene {
+        let broker = BrokerProcess::start();
+        let api = Http::new(broker.management().expect("The broker serves HTTP."));
+        let channel = Connection::open(broker.address()).channel(1);
+        for exchange in ["from", "to"] {
+            channel.declare_exchange(&ExchangeSpec::durable(exchange, "topic"));
+        }
+        for (key, value) in [
+            ("src-uri", "amqp://"),
+            ("src-exchange", "from"),
+            ("src-exchange-key", "#"),
+            ("dest-uri", "amqp://"),
+            ("dest-exchange", "to"),
+        ] {
+            keys[key] = json!(value);
+        }
+        let parameter = json!({"value": keys});
+        api.ok("PUT", "/api/parameters/shovel/%2F/s", Some(&parameter));
+        expect_soon("the shovel's state", &json!("running"), || {
+            api.ok("GET", "/api/shovels", None)[0]["state"].clone()
+        });
+        Scene {
+            broker,
+            api,
+            channel,
+        }
+    }
+
+    fn subscribe(&self, queue: &str, key: &str) {
+        self.channel.declare(&QueueSpec::durable(queue));
+        self.channel.bind(queue, "to", key);
+    }
+
+    fn subscribe_full(&self, queue: &str, key: &str) {
+        self.subscribe(queue, key);
+        let full = json!({"max-length": 0, "overflow": "reject-publish"});
+        self.api.add_policy(queue, &full);
+    }
+
+    fn publish(&self, key: &str, count: u32) {
+        for number in 0..count {
+            let publication = Publication::new("from", key, number.to_string());
+            assert!(self.channel.publish_confirmed(&publication));
+        }
+    }
+
+    fn metric(&self, name: &str) -> u64 {
+        let metrics = Http::new(self.broker.metrics().expect("They are served."));
+        let text = metrics.send("GET", "/metrics", None).text;
+        text.lines()
+            .filter(|line| line.starts_with(name))
+            .filter_map(|line| line.rsplit_once(' ')?.1.parse::<u64>().ok())
+            .sum()
+    }
+
+    #[track_caller]
+    fn expect_problem(&self, cause: &str) {
+        expect_soon(cause, &true, || {
+            let problems = self.api.ok("GET", "/api/problems", None);
+            problems.to_string().contains(cause)
+        });
+    }
+}
+
+#[test]
+fn a_shovel_from_an_exchange_drops_and_counts_what_nobody_subscribes_to() {
+    own_broker(|| {
+        let scene = Scene::start(json!({"src-prefetch-count": 5}));
+        scene.subscribe("orders", "order");
+        scene.publish("log", 12);
+        scene.publish("order", 2);
+        scene.channel.expect_ready("orders", 2);
+        expect_soon(DROPPED, &12, || scene.metric(DROPPED));
+        assert_eq!(scene.metric(REFUSED), 0);
+    });
+}
+
+#[test]
+fn with_dest_mandatory_a_message_waits_for_a_subscriber() {
+    own_broker(|| {
+        let scene = Scene::start(json!({"dest-mandatory": true}));
+        scene.publish("log", 2);
+        scene.expect_problem("cannot route");
+        scene.subscribe("logs", "log");
+        scene.channel.expect_ready("logs", 2);
+        assert_eq!(scene.metric(DROPPED), 0);
+    });
+}
+
+#[test]
+fn a_full_queue_neither_stops_nor_floods_the_others() {
+    own_broker(|| {
+        let scene = Scene::start(json!({}));
+        scene.subscribe_full("shared", "a");
+        scene.subscribe("free", "a");
+        scene.subscribe_full("alone", "b");
+        scene.subscribe("other", "c");
+        for key in ["a", "b", "c"] {
+            scene.publish(key, 3);
+        }
+        scene.expect_problem("refuses messages");
+        scene.channel.expect_ready("other", 3);
+
+        // A queue that recovers does not wait for one that stays full.
+        scene.api.remove_policy("alone");
+        scene.channel.expect_ready("alone", 3);
+        scene.api.remove_policy("shared");
+        scene.channel.expect_ready("shared", 3);
+        assert_eq!(scene.channel.take_all("free"), ["0", "1", "2"]);
+    });
+}
+
+#[test]
+fn a_message_is_complete_when_the_queue_that_refused_it_is_unbound() {
+    own_broker(|| {
+        let scene = Scene::start(json!({"dest-mandatory": true}));
+        scene.subscribe_full("full", "a");
+        scene.subscribe("free", "a");
+        scene.publish("a", 3);
+        expect_soon(REFUSED, &true, || scene.metric(REFUSED) > 3);
+        scene.channel.unbind("full", "to", "a");
+        expect_soon("the forwarded messages", &3, || {
+            scene.metric("sluicemq_link_forwarded_total")
+        });
+        assert_eq!(scene.channel.take_all("free"), ["0", "1", "2"]);
+    });
+}
