@@ -22,4 +22,5 @@ mod quorum_policies;
 mod quorum_rules;
 mod reload;
 mod scripts;
+mod shovel_streams;
 mod shovels;

@@ -7,6 +7,7 @@ mod local;
 mod nowait;
 mod remote;
 mod request;
+mod stream_progress;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -21,6 +22,7 @@ use self::local::LocalEnd;
 pub(crate) use self::nowait::BindingChange;
 use self::remote::RemoteEnd;
 use self::request::{Reply, Request};
+pub(crate) use self::stream_progress::{STREAM_OFFSET, StreamTracker};
 use crate::context::LinkContext;
 use crate::error::LinkError;
 use crate::message::{Delivery, Message, Outcome};
@@ -274,6 +276,8 @@ impl Endpoint {
 
     /// Acknowledges a delivery, or all up to it, with the next [`Endpoint::flush`].
     pub(crate) fn ack(&mut self, tag: u64, multiple: bool) -> Result<(), LinkError> {
+        self.inbox
+            .with_stream(|progress| progress.on_ack(tag, multiple));
         match &mut self.end {
             End::Local(end) => end.ack(tag, multiple),
             End::Remote(end) => {

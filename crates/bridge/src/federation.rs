@@ -29,6 +29,7 @@ use crate::context::LinkContext;
 use crate::endpoint::{Endpoint, EndpointOptions};
 use crate::error::LinkError;
 use crate::link::{Inactive, Link, LinkDescription};
+use crate::naming::short_hash;
 use crate::status::{LinkId, LinkKind};
 use crate::uri::LinkUri;
 
@@ -229,12 +230,4 @@ fn id_prefix(kind: &str, name: &str) -> String {
 
 fn escape(name: &str) -> String {
     name.replace('%', "%25").replace(':', "%3A")
-}
-
-/// Returns eight hexadecimal digits that all releases compute alike (FNV-1a).
-fn short_hash(text: &str) -> String {
-    let hash = text.bytes().fold(0x811c_9dc5_u32, |hash, byte| {
-        (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193)
-    });
-    format!("{hash:08x}")
 }

@@ -21,6 +21,7 @@ mod forward;
 mod link;
 mod links;
 mod message;
+mod naming;
 mod node;
 mod parameter;
 mod placement;

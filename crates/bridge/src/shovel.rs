@@ -1,8 +1,10 @@
 //! Shovels: links that a runtime parameter of the component `shovel` defines.
 //!
-//! `definition` reads the parameter, and `rewrite` changes the messages.
+//! `definition` reads the parameter, `rewrite` changes the messages, and `position` keeps the place
+//! in a stream.
 
 mod definition;
+mod position;
 mod properties;
 mod rewrite;
 
@@ -17,6 +19,7 @@ use broker_core::{ConsumerTag, ExchangeName, Metadata, MetadataChange, QueueName
 use tokio::time::{Instant, timeout_at};
 
 use self::definition::{DEFAULT_VHOST, Definition, DeleteAfter, End};
+use self::position::Position;
 use self::rewrite::Rewriter;
 use crate::access::{check_local_access, is_administrator};
 use crate::context::LinkContext;
@@ -186,12 +189,13 @@ impl Shovel {
             destination.trust_user_ids();
         }
         let (options, prefetch) = forward_options(definition, limit);
+        let mut position = Position::new(context, &self.name, definition);
         let consume = Consume {
             queue: declared.queue,
             consumer_tag: ConsumerTag::new(&definition.consumer_name),
             no_ack: options.ack_mode == AckMode::NoAck,
             exclusive: false,
-            arguments: definition.consumer_arguments.clone(),
+            arguments: position.resume(&source),
         };
         let rewriter = Rewriter::new(definition, self.hop(context, &source, &destination));
         let mut forwarder = Forwarder::new(context, source, destination, options, |message| {
@@ -203,15 +207,21 @@ impl Shovel {
             self.reopen_destination(context, &definition.destination, trusts_user_ids)
         });
         let consumed = forwarder.source().consume(consume, prefetch).await;
-        consumed.map_err(|error| error.context("failed to consume from source"))?;
-        let end = match deadline {
-            Some(deadline) => timeout_at(deadline, forwarder.run())
-                .await
-                .unwrap_or(Ok(ForwardEnd::LimitReached))?,
-            None => forwarder.run().await?,
+        if let Err(error) = consumed {
+            position.on_refused_consumer(&error).await?;
+            return Err(error.context("failed to consume from source"));
+        }
+        let forwarding = async move {
+            let end = match deadline {
+                Some(deadline) => timeout_at(deadline, forwarder.run())
+                    .await
+                    .unwrap_or(Ok(ForwardEnd::LimitReached))?,
+                None => forwarder.run().await?,
+            };
+            forwarder.finish().await?;
+            Ok::<_, LinkError>(end)
         };
-        forwarder.finish().await?;
-        Ok(end)
+        position.save_during(forwarding).await
     }
 
     /// Returns the start of this shovel's entry in the header `x-shovelled`.
@@ -311,6 +321,14 @@ impl Link for Shovel {
         // Whoever sees that the shovel is gone expects its messages to have left the source.
         context.wait_for_close().await;
         self.delete(context).await
+    }
+
+    async fn clean_up(&self, context: &LinkContext) -> Result<(), LinkError> {
+        let Ok(definition) = &self.definition else {
+            return Ok(());
+        };
+        let position = Position::new(context, &self.name, definition);
+        position.delete().await
     }
 }
 

@@ -9,6 +9,7 @@ use broker::{MessageView, OUTBOX_HIGH_WATER, Outbox, Outgoing};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use super::stream_progress::StreamProgress;
 use crate::error::LinkError;
 use crate::message::{Delivery, Message, NameCache, Outcome};
 use crate::status::Backpressure;
@@ -29,10 +30,12 @@ pub(super) struct InboxState {
     pub(super) is_blocked: bool,
     pub(super) is_flow_stopped: bool,
     pub(super) names: NameCache,
+    stream: StreamProgress,
 }
 
 impl InboxState {
     pub(super) fn add_delivery(&mut self, tag: u64, message: Message) {
+        self.stream.on_delivery(tag, &message);
         self.delivery_bytes += message.size();
         self.deliveries.push_back(Delivery { tag, message });
     }
@@ -93,6 +96,10 @@ impl Inbox {
     pub(super) fn waiting(&self) -> (usize, usize) {
         let state = self.state.lock();
         (state.deliveries.len(), state.delivery_bytes)
+    }
+
+    pub(super) fn with_stream<T>(&self, access: impl FnOnce(&mut StreamProgress) -> T) -> T {
+        access(&mut self.state.lock().stream)
     }
 
     pub(super) fn outcome_bytes(&self) -> usize {

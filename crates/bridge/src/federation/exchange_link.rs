@@ -13,8 +13,7 @@ use broker::{Consume, DeclareExchange};
 use broker_core::exchange::ExchangeKind;
 use broker_core::exchange::hops::BrokerIdentity;
 use broker_core::metadata::{Binding, ExchangeRecord};
-use broker_core::policy_value::PolicyValue;
-use broker_core::{ConsumerTag, ExchangeName, Metadata, MetadataChange, QueueName};
+use broker_core::{ConsumerTag, ExchangeName, Metadata, QueueName};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
@@ -30,6 +29,7 @@ use crate::error::LinkError;
 use crate::forward::{AckMode, ForwardOptions, Forwarder};
 use crate::link::Link;
 use crate::message::{Message, Verdict};
+use crate::naming::fix_cluster_name;
 use crate::supervisor::pause_after;
 
 /// How often a link checks that its exchanges on the upstream still exist.
@@ -155,39 +155,6 @@ fn may_share_buffer(link: &FederationLink, other: &FederationLink) -> bool {
     let upstreams = link.upstream().ok().zip(other.upstream().ok());
     let is_same_broker = upstreams.is_some_and(|(own, other)| own.shares_address_with(other));
     link.id() == other.id() || (is_same_broker && link.remote_name() == other.remote_name())
-}
-
-/// Stores the default cluster name in the metadata. It is part of the buffer's name, so it must not
-/// depend on the node that runs the link or on a host name that may change.
-async fn fix_cluster_name(context: &LinkContext) -> Result<(), LinkError> {
-    let (broker, options) = (context.broker(), &context.node.options);
-    let _storing = context.node.cluster_name_lock.lock().await;
-    let is_stored = broker.metadata().cluster_name().is_some();
-    if is_stored || options.is_cluster_name_configured {
-        return Ok(());
-    }
-    // Nodes that do this at the same time choose the same name.
-    let first = broker
-        .cluster_nodes()
-        .into_iter()
-        .min_by_key(|node| node.node);
-    let name = first.map_or_else(|| options.cluster_name.clone(), |first| first.name);
-    let shown = broker
-        .metadata()
-        .membership()
-        .cluster_name()
-        .map(str::to_owned);
-    let name = shown.unwrap_or(name);
-    let change = MetadataChange::SetGlobalParameter {
-        name: Metadata::CLUSTER_NAME.into(),
-        value: PolicyValue::text(&name),
-    };
-    broker.apply(&change).await?;
-    tracing::info!(
-        cluster_name = name,
-        "stored the cluster name, by which federation upstreams know this broker"
-    );
-    Ok(())
 }
 
 async fn connect<'a>(

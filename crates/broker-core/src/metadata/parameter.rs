@@ -19,6 +19,9 @@ impl Metadata {
     /// The global parameter that names the first user while it is being created.
     pub const UNFINISHED_FIRST_USER: &str = "sluicemq_unfinished_first_user";
 
+    /// The start of the global parameters that hold the positions of shovels in remote streams.
+    pub const SHOVEL_POSITION_PREFIX: &str = "sluicemq_shovel_position.";
+
     /// Returns a runtime parameter.
     pub fn parameter(&self, component: &str, vhost: &VhostName, name: &str) -> Option<&Parameter> {
         let parameters = &self.vhosts.get(vhost)?.parameters;

@@ -68,13 +68,15 @@ impl Engine {
     }
 }
 
-/// Returns whether a change only tracks the broker's own progress in creating the first user. The
-/// same change by a user is recorded.
+/// Returns whether a change only tracks the broker's own progress, in creating the first user or
+/// in a shovel's stream. The same change by a user is recorded.
 fn is_bookkeeping(change: &MetadataChange, actor: &Actor) -> bool {
     match change {
         MetadataChange::SetGlobalParameter { name, .. }
         | MetadataChange::ClearGlobalParameter { name } => {
-            &**name == Metadata::UNFINISHED_FIRST_USER && *actor == Actor::BROKER
+            let is_progress = &**name == Metadata::UNFINISHED_FIRST_USER
+                || name.starts_with(Metadata::SHOVEL_POSITION_PREFIX);
+            is_progress && *actor == Actor::BROKER
         }
         _ => false,
     }

@@ -1,0 +1,237 @@
+//! Keeps the position of a shovel in a stream, where an ack removes nothing.
+//!
+//! SluiceMQ stores the position as a named offset. For any other broker, the shovel follows the
+//! offsets of its deliveries and stores the position in a global parameter. AMQP does not reveal the
+//! type of another broker's queue, so every remote queue is treated as a possible stream.
+
+use std::future::pending;
+use std::time::Duration;
+
+use amqp::Table;
+use broker_core::metadata::QueueId;
+use broker_core::policy_value::PolicyValue;
+use broker_core::settings::QueueKind;
+use broker_core::{Metadata, MetadataChange, VhostName};
+use tokio::time::{sleep, timeout};
+
+use super::definition::{Definition, DeleteAfter};
+use crate::context::LinkContext;
+use crate::endpoint::{Endpoint, STREAM_OFFSET, StreamTracker};
+use crate::error::LinkError;
+use crate::forward::AckMode;
+use crate::naming::{fix_cluster_name, short_hash};
+use crate::uri::PRODUCT;
+
+const OFFSET_NAME: &str = "x-stream-offset-name";
+/// The most bytes of a shovel's name in the name of its position.
+const NAME_BYTES_MAX: usize = 200;
+/// The interval until a position has been stored. Without one, a successor would skip messages.
+const FIRST_SAVE_INTERVAL: Duration = Duration::from_secs(1);
+/// The interval after that. With an old position, a successor only repeats messages.
+const SAVE_INTERVAL: Duration = Duration::from_secs(5);
+const SAVE_WAIT_MAX: Duration = Duration::from_secs(2);
+
+/// The position of one shovel.
+pub(super) struct Position<'a> {
+    context: &'a LinkContext,
+    shovel: &'a str,
+    definition: &'a Definition,
+    /// `None` unless the source may be a remote stream.
+    remote: Option<RemoteStream>,
+}
+
+struct RemoteStream {
+    tracker: StreamTracker,
+    uri: String,
+    has_named_offsets: bool,
+}
+
+impl<'a> Position<'a> {
+    pub(super) fn new(
+        context: &'a LinkContext,
+        shovel: &'a str,
+        definition: &'a Definition,
+    ) -> Self {
+        Self {
+            context,
+            shovel,
+            definition,
+            remote: None,
+        }
+    }
+
+    /// Returns the arguments with which a consumer of `source` continues at the position, and
+    /// starts to follow that consumer.
+    pub(super) fn resume(&mut self, source: &Endpoint) -> Table {
+        let definition = self.definition;
+        let mut arguments = definition.consumer_arguments.clone();
+        let is_local = source.uri().is_local();
+        let has_named_offsets = is_local || source.product() == Some(PRODUCT);
+        // A stream refuses `no-ack`, and its length counts from its first message.
+        if definition.source.queue.is_none()
+            || definition.ack_mode == AckMode::NoAck
+            || definition.delete_after == DeleteAfter::QueueLength
+            || (has_named_offsets && arguments.contains_key(OFFSET_NAME))
+        {
+            return arguments;
+        }
+        if is_local {
+            if self.local_stream(source.vhost()).is_some() {
+                arguments.push(OFFSET_NAME, self.offset_name(""));
+            }
+            return arguments;
+        }
+        if has_named_offsets {
+            // Other brokers may have a shovel of the same name.
+            arguments.push(OFFSET_NAME, self.offset_name(&self.context.cluster_name()));
+        } else if let Some(offset) = self.stored_offset() {
+            arguments.insert(STREAM_OFFSET, offset);
+        }
+        self.remote = Some(RemoteStream {
+            tracker: source.track_stream(),
+            uri: source.uri().to_string(),
+            has_named_offsets,
+        });
+        arguments
+    }
+
+    /// Forgets a stored position that the source has refused. Its queue is then no stream, and only
+    /// had messages that came from one.
+    pub(super) async fn on_refused_consumer(&self, error: &LinkError) -> Result<(), LinkError> {
+        let text = error.to_string();
+        if text.contains(&format!("'{STREAM_OFFSET}'")) {
+            self.clear_parameter().await?;
+        }
+        Ok(())
+    }
+
+    /// Saves the position while `forwarding` runs, and when it has ended.
+    pub(super) async fn save_during<T>(&self, forwarding: impl Future<Output = T>) -> T {
+        let result = tokio::select! {
+            result = forwarding => result,
+            result = self.keep_saving::<T>() => result,
+        };
+        self.save().await;
+        result
+    }
+
+    /// Never returns.
+    async fn keep_saving<T>(&self) -> T {
+        let mut interval = FIRST_SAVE_INTERVAL;
+        while self.remote.is_some() {
+            sleep(interval).await;
+            if self.save().await {
+                interval = SAVE_INTERVAL;
+            }
+        }
+        pending().await
+    }
+
+    /// Returns whether there is a position and it has been saved.
+    async fn save(&self) -> bool {
+        let Some(remote) = &self.remote else {
+            return false;
+        };
+        let Some(offset) = remote.tracker.resume_offset() else {
+            return false;
+        };
+        let error = match timeout(SAVE_WAIT_MAX, self.store(remote, offset)).await {
+            Ok(Ok(())) => return true,
+            Ok(Err(error)) => error,
+            Err(_elapsed) => LinkError::new("it was not stored in time"),
+        };
+        tracing::warn!(
+            vhost = %self.context.vhost(), shovel = self.shovel, %error,
+            "failed to store the position of a shovel in its stream"
+        );
+        false
+    }
+
+    async fn store(&self, remote: &RemoteStream, offset: i64) -> Result<(), LinkError> {
+        if remote.has_named_offsets {
+            return fix_cluster_name(self.context).await;
+        }
+        if self.stored_offset() != Some(offset) {
+            let change = MetadataChange::SetGlobalParameter {
+                name: self.parameter_name().into(),
+                value: PolicyValue::Map(vec![
+                    ("name".into(), PolicyValue::text(self.offset_name(""))),
+                    ("offset".into(), PolicyValue::Integer(offset)),
+                    ("uri".into(), PolicyValue::text(&remote.uri)),
+                ]),
+            };
+            self.context.broker().apply(&change).await?;
+        }
+        Ok(())
+    }
+
+    /// Deletes what this broker stores for a shovel that has been deleted.
+    pub(super) async fn delete(&self) -> Result<(), LinkError> {
+        let vhosts = self.definition.source.local_vhosts();
+        let streams: Vec<QueueId> = vhosts
+            .filter_map(|vhost| self.local_stream(&vhost))
+            .collect();
+        let (broker, name) = (self.context.broker(), self.offset_name(""));
+        for stream in streams {
+            broker.delete_stream_offset(stream, &name).await?;
+        }
+        self.clear_parameter().await
+    }
+
+    async fn clear_parameter(&self) -> Result<(), LinkError> {
+        if self.parameter().is_some() {
+            let name = self.parameter_name().into();
+            let change = MetadataChange::ClearGlobalParameter { name };
+            self.context.broker().apply(&change).await?;
+        }
+        Ok(())
+    }
+
+    fn local_stream(&self, vhost: &VhostName) -> Option<QueueId> {
+        let name = self.definition.source.queue.as_deref()?;
+        let metadata = self.context.broker().metadata();
+        let queue = metadata.vhost(vhost).ok()?.queue(name)?;
+        (queue.kind == QueueKind::Stream).then_some(queue.id)
+    }
+
+    fn parameter(&self) -> Option<PolicyValue> {
+        let wanted = self.parameter_name();
+        let metadata = self.context.broker().metadata();
+        let found = metadata
+            .global_parameters()
+            .find(|(name, _)| *name == wanted);
+        found.map(|(_, value)| value.clone())
+    }
+
+    /// Returns the offset in the global parameter, unless it belongs to an earlier source.
+    fn stored_offset(&self) -> Option<i64> {
+        let stored = self.parameter()?;
+        let (name, uri) = (stored.get("name")?, stored.get("uri")?.as_text()?);
+        let uris = &self.definition.source.uris;
+        let is_same_broker = uris.is_empty() || uris.iter().any(|own| own.to_string() == uri);
+        let is_current = is_same_broker && name.as_text()? == self.offset_name("");
+        stored.get("offset")?.as_integer().filter(|_| is_current)
+    }
+
+    fn parameter_name(&self) -> String {
+        self.name(Metadata::SHOVEL_POSITION_PREFIX, "")
+    }
+
+    /// The name depends on `x-stream-offset`, so that a changed start takes effect.
+    fn offset_name(&self, cluster: &str) -> String {
+        let queue = self.definition.source.queue.as_deref().unwrap_or_default();
+        let start = self.definition.consumer_arguments.get(STREAM_OFFSET);
+        let start = Table::from_iter(start.map(|start| (STREAM_OFFSET, start.clone())));
+        let mut encoded: Vec<u8> = Vec::new();
+        start.encode(&mut encoded);
+        self.name("shovel.", &format!("{cluster}\0{queue}\0{encoded:?}"))
+    }
+
+    /// Returns a name for this shovel and `scope`. All releases must compute the same.
+    fn name(&self, prefix: &str, scope: &str) -> String {
+        let (vhost, shovel) = (self.context.vhost(), self.shovel);
+        let hash = short_hash(&format!("{vhost}\0{shovel}\0{scope}"));
+        let shown = &shovel[..shovel.floor_char_boundary(NAME_BYTES_MAX)];
+        format!("{prefix}{shown}.{hash}")
+    }
+}
