@@ -11,6 +11,7 @@ mod http_backend;
 mod lapin_client;
 mod lapin_fixture;
 mod lapin_flow;
+mod link_bindings;
 mod link_commands;
 mod load_generator;
 mod logins;

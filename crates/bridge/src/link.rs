@@ -9,6 +9,10 @@ use crate::context::LinkContext;
 use crate::error::LinkError;
 use crate::status::LinkId;
 
+/// How often a link from an exchange makes its bindings again. An exchange that is deleted and
+/// declared again has lost them, and nothing tells the link.
+pub(crate) const REBIND_INTERVAL: Duration = Duration::from_secs(30);
+
 /// The complete definition of one link. It is restarted when it is no longer equal to the
 /// definition with the same id that the metadata yields.
 pub trait Link: PartialEq + Sized + Send + Sync + 'static {

@@ -16,7 +16,7 @@ use broker::{BindQueue, Consume, DeclareExchange, DeclareQueue, QueueDeclared};
 use broker_core::metadata::{NodeId, Parameter, ParameterAuthor, PermissionRecord};
 use broker_core::policy_value::PolicyValue;
 use broker_core::{ConsumerTag, ExchangeName, Metadata, MetadataChange, QueueName, VhostName};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use self::definition::{DEFAULT_VHOST, Definition, DeleteAfter, End};
 use self::position::Position;
@@ -26,7 +26,7 @@ use crate::context::LinkContext;
 use crate::endpoint::{Endpoint, EndpointOptions};
 use crate::error::LinkError;
 use crate::forward::{AckMode, ForwardEnd, ForwardOptions, Forwarder};
-use crate::link::{Inactive, Link, LinkDescription};
+use crate::link::{Inactive, Link, LinkDescription, REBIND_INTERVAL};
 use crate::message::Verdict;
 use crate::parameter::InvalidParameter;
 use crate::status::{LinkId, LinkKind};
@@ -189,6 +189,7 @@ impl Shovel {
             destination.trust_user_ids();
         }
         let (options, prefetch) = forward_options(definition, limit);
+        let binding = private_binding(&definition.source, &declared.queue);
         let mut position = Position::new(context, &self.name, definition);
         let consume = Consume {
             queue: declared.queue,
@@ -212,12 +213,7 @@ impl Shovel {
             return Err(error.context("failed to consume from source"));
         }
         let forwarding = async move {
-            let end = match deadline {
-                Some(deadline) => timeout_at(deadline, forwarder.run())
-                    .await
-                    .unwrap_or(Ok(ForwardEnd::LimitReached))?,
-                None => forwarder.run().await?,
-            };
+            let end = run_forwarder(&mut forwarder, binding, deadline).await?;
             forwarder.finish().await?;
             Ok::<_, LinkError>(end)
         };
@@ -380,14 +376,43 @@ async fn bind_private_queue(end: &End, source: &mut Endpoint) -> Result<QueueDec
         arguments: end.queue_arguments.clone(),
     };
     let declared = source.declare_queue(declaration).await?;
-    let bind = BindQueue {
-        queue: declared.queue.clone(),
-        exchange: ExchangeName::new(end.exchange.as_deref().unwrap_or_default()),
+    if let Some(binding) = private_binding(end, &declared.queue) {
+        source.bind_queue(binding).await?;
+    }
+    Ok(declared)
+}
+
+/// Returns the binding of the queue through which an exchange is read, or `None` if the source is a
+/// queue.
+fn private_binding(end: &End, queue: &QueueName) -> Option<BindQueue> {
+    Some(BindQueue {
+        queue: queue.clone(),
+        exchange: ExchangeName::new(end.exchange.as_deref()?),
         binding_key: end.exchange_key.clone().unwrap_or_default(),
         arguments: Table::new(),
-    };
-    source.bind_queue(bind).await?;
-    Ok(declared)
+    })
+}
+
+/// Forwards until the forwarder ends or the deadline has passed, and keeps the source's binding.
+async fn run_forwarder(
+    forwarder: &mut Forwarder<'_>,
+    binding: Option<BindQueue>,
+    deadline: Option<Instant>,
+) -> Result<ForwardEnd, LinkError> {
+    loop {
+        tokio::select! {
+            end = forwarder.run() => return end,
+            () = sleep_until(deadline.unwrap_or_else(Instant::now)), if deadline.is_some() => {
+                return Ok(ForwardEnd::LimitReached);
+            }
+            () = sleep(REBIND_INTERVAL), if binding.is_some() => {}
+        }
+        // The reply could wait behind the deliveries of a backlog.
+        if let Some(binding) = binding.clone().filter(|_| forwarder.is_idle()) {
+            let bound = forwarder.source().bind_queue(binding).await;
+            bound.map_err(|error| error.context("failed to keep the binding on the source"))?;
+        }
+    }
 }
 
 /// Returns how to forward, and the prefetch count.

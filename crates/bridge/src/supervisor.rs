@@ -2,7 +2,8 @@
 //!
 //! Every node lists all links, and runs those that `placement` assigns to it. While the nodes
 //! disagree about who is reachable, a link can briefly run twice or not at all. Neither loses a
-//! message, because the source keeps what has not been acknowledged.
+//! message, because the source keeps what has not been acknowledged, and the links of a federated
+//! exchange take a lock before they replace its bindings.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -4,6 +4,7 @@
 //! it waits. If the broker refuses such a request, the endpoint fails.
 
 use broker::{BindExchange, Consume};
+use broker_core::QueueName;
 
 use super::request::Request;
 use super::{End, Endpoint};
@@ -36,6 +37,11 @@ impl Endpoint {
             self.send(Request::Cancel(tag), true, true).await?;
         }
         Ok(())
+    }
+
+    /// Deletes a queue with its messages.
+    pub(crate) async fn delete_queue_nowait(&mut self, queue: QueueName) -> Result<(), LinkError> {
+        self.send(Request::DeleteQueue(queue), true, false).await
     }
 
     /// Adds or removes a binding between two exchanges.

@@ -201,6 +201,15 @@ impl<'a> Buffer<'a> {
     ) -> Result<(), LinkError> {
         let mut changes = self.missing(&wanted, &self.bound, false);
         changes.extend(self.missing(&self.bound, &wanted, true));
+        Self::send_changes(source, changes).await?;
+        self.bound = wanted;
+        Ok(())
+    }
+
+    async fn send_changes(
+        source: &mut Endpoint,
+        mut changes: Vec<BindingChange>,
+    ) -> Result<(), LinkError> {
         // The reply to the last one shows that all have been applied.
         if let Some(last) = changes.last_mut() {
             last.nowait = false;
@@ -208,7 +217,6 @@ impl<'a> Buffer<'a> {
         for change in changes {
             source.change_binding(change).await?;
         }
-        self.bound = wanted;
         Ok(())
     }
 
@@ -236,18 +244,14 @@ impl<'a> Buffer<'a> {
             .collect()
     }
 
-    /// Checks that nobody has deleted the exchanges through which messages reach the buffer.
+    /// Checks that nobody has deleted the exchanges through which messages reach the buffer, and
+    /// makes the bindings between them again.
     pub(super) async fn check(&self, source: &mut Endpoint) -> Result<(), LinkError> {
         source
             .declare_exchange(passive_exchange(self.exchange(self.suffix)))
             .await?;
-        // An auto-delete exchange goes with its last binding, and is not needed until the next one.
-        if !self.bound.is_empty() {
-            source
-                .declare_exchange(passive_exchange(self.remote.clone()))
-                .await?;
-        }
-        Ok(())
+        let all = self.missing(&self.bound, &BindingSet::new(), false);
+        Self::send_changes(source, all).await
     }
 
     /// Deletes the internal exchanges, after which no message reaches the buffer.

@@ -20,6 +20,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use super::bindings::BindingPath;
 use super::buffer::{Buffer, find_queue, has_code, has_exchange};
 use super::headers::{self, ExchangeOrigin};
+use super::lock::BufferLock;
 use super::plan::Plan;
 use super::upstream::Upstream;
 use super::{FederationLink, UPSTREAM_FAILED};
@@ -27,13 +28,11 @@ use crate::context::LinkContext;
 use crate::endpoint::Endpoint;
 use crate::error::LinkError;
 use crate::forward::{AckMode, ForwardOptions, Forwarder};
-use crate::link::Link;
+use crate::link::{Link, REBIND_INTERVAL};
 use crate::message::{Message, Verdict};
 use crate::naming::fix_cluster_name;
 use crate::supervisor::pause_after;
 
-/// How often a link checks that its exchanges on the upstream still exist.
-const CHECK_INTERVAL: Duration = Duration::from_secs(30);
 /// How often a link that empties a queue asks whether messages are left.
 const DRAIN_INTERVAL: Duration = Duration::from_millis(20);
 /// How long a removed link waits before it unbinds its buffer. A policy that is deleted and set
@@ -119,6 +118,8 @@ pub(super) async fn clean_up(
         return Ok(());
     }
     let (mut source, buffer) = connect(link, exchange, context).await?;
+    // The lock is held until the endpoint is closed.
+    BufferLock::acquire(&mut source, &buffer.queue()).await?;
     let found = find_queue(&mut source, &buffer.queue()).await?;
     if found.is_some_and(|found| found.consumer_count > 0) {
         return Ok(());
@@ -249,6 +250,7 @@ impl<'a> Attempt<'a> {
     }
 
     async fn set_up(&mut self) -> Result<(), LinkError> {
+        let lock = BufferLock::acquire(self.forwarder.source(), &self.buffer.queue()).await?;
         self.ensure_remote_exchange().await?;
         let (queue, interim) = (self.buffer.queue(), self.buffer.interim_queue());
         let declare = self.buffer.declaration(queue.clone());
@@ -269,7 +271,9 @@ impl<'a> Attempt<'a> {
         }
         self.rebind(&queue).await?;
         self.drain_and_delete(interim).await?;
-        self.consume(queue).await
+        // From here on, the consumer keeps a removed link from deleting the buffer.
+        self.consume(queue).await?;
+        lock.release(self.forwarder.source()).await
     }
 
     /// Declares the upstream exchange like the local one, unless it exists.
@@ -353,7 +357,7 @@ impl<'a> Attempt<'a> {
     /// Forwards and follows the local bindings, until the link is asked to stop.
     async fn forward(&mut self) -> Result<(), LinkError> {
         let exchange = self.exchange;
-        let (mut may_update_at, mut check_at) = (Instant::now(), Instant::now() + CHECK_INTERVAL);
+        let (mut may_update_at, mut check_at) = (Instant::now(), Instant::now() + REBIND_INTERVAL);
         loop {
             let bindings_changed = async move {
                 sleep_until(may_update_at).await;
@@ -368,7 +372,7 @@ impl<'a> Attempt<'a> {
                     self.buffer.update_bindings(self.forwarder.source(), wanted).await
                 }
                 () = sleep_until(check_at) => {
-                    check_at = Instant::now() + CHECK_INTERVAL;
+                    check_at = Instant::now() + REBIND_INTERVAL;
                     // The reply could wait behind the deliveries of a backlog.
                     match self.forwarder.is_idle() {
                         true => self.buffer.check(self.forwarder.source()).await,

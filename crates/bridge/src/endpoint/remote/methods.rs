@@ -96,6 +96,7 @@ pub(super) fn set_nowait(method: &mut AMQPClass) {
         AMQPClass::Basic(basic::AMQPMethod::Cancel(method)) => method.nowait = true,
         AMQPClass::Exchange(exchange::AMQPMethod::Bind(method)) => method.nowait = true,
         AMQPClass::Exchange(exchange::AMQPMethod::Unbind(method)) => method.nowait = true,
+        AMQPClass::Queue(queue::AMQPMethod::Delete(method)) => method.nowait = true,
         _ => {}
     }
 }
