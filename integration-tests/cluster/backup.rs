@@ -53,10 +53,10 @@ pub(crate) fn take_numbered(channel: &Channel, queue: &str) -> u32 {
     count
 }
 
-struct Archive(TempDir);
+pub(crate) struct Archive(TempDir);
 
 impl Archive {
-    fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self(tempfile::tempdir().expect("A temporary directory."))
     }
 
@@ -82,12 +82,12 @@ impl Archive {
     }
 
     #[track_caller]
-    fn save(&self, node: &BrokerProcess) {
+    pub(crate) fn save(&self, node: &BrokerProcess) {
         let output = self.try_save(node, &[]);
         assert!(output.status.success(), "{output:?}");
     }
 
-    fn try_restore(&self, node: &BrokerProcess, options: &[&str]) -> Output {
+    pub(crate) fn try_restore(&self, node: &BrokerProcess, options: &[&str]) -> Output {
         let path = self.path();
         node.try_task(&[&["restore", path.to_str().expect("UTF-8.")], options].concat())
     }

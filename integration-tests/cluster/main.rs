@@ -28,6 +28,7 @@ mod identity;
 mod invariants;
 mod leader_transfer;
 mod link_security;
+mod link_start;
 mod local_cluster;
 mod lost_files;
 mod maintenance;

@@ -35,7 +35,7 @@ use crate::status::{LinkId, LinkKind};
 use crate::uri::LinkUri;
 
 pub(crate) use self::planner::start;
-pub(crate) use self::upstream::{COMPONENT, SET_COMPONENT, check_set, check_upstream};
+pub(crate) use self::upstream::{COMPONENT, SET_COMPONENT, check_set, check_upstream, is_remote};
 
 /// The most federation links that a node runs. Each has a socket, and one policy can federate any
 /// number of queues.
@@ -171,6 +171,11 @@ impl Link for FederationLink {
                 unusable.get_or_insert_with(|| queue_link::UNAVAILABLE.to_owned());
             }
         }
+        let inactive = if upstream.is_ok_and(|upstream| upstream.is_paused) {
+            Some(Inactive::Restored)
+        } else {
+            unusable.map(Inactive::Unusable)
+        };
         LinkDescription {
             title: format!(
                 "federation link of {kind} '{name}' to upstream '{}'",
@@ -178,7 +183,7 @@ impl Link for FederationLink {
             ),
             queues,
             details,
-            inactive: unusable.map(Inactive::Unusable),
+            inactive,
         }
     }
 

@@ -117,10 +117,19 @@ fn is_own(author: &ParameterAuthor, other_nodes: &[u64]) -> bool {
     matches!(author, ParameterAuthor::File(node) if !other_nodes.contains(&node.0))
 }
 
+/// Returns the changes that bring the metadata in line with the configured parameters.
+pub(crate) fn due_changes(
+    broker: &Broker,
+    parameters: &[FileParameter],
+    is_new: bool,
+) -> Vec<MetadataChange> {
+    let (this_node, others) = nodes(broker);
+    changes(&broker.metadata(), parameters, this_node, &others, is_new)
+}
+
 /// Applies the changes that are due. Returns whether all were accepted.
 pub(crate) async fn store(broker: &Broker, parameters: &[FileParameter], is_new: bool) -> bool {
-    let (this_node, others) = nodes(broker);
-    let due = changes(&broker.metadata(), parameters, this_node, &others, is_new);
+    let due = due_changes(broker, parameters, is_new);
     let mut is_stored = true;
     for change in &due {
         if let Err(refusal) = broker.apply(change).await {

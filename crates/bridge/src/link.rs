@@ -65,6 +65,8 @@ pub struct LinkDescription {
 pub enum Inactive {
     /// An operator has paused it.
     Paused,
+    /// A restore has paused it. This is a problem until an operator decides.
+    Restored,
     /// Its definition is invalid or unsupported, for this reason.
     Unusable(String),
 }

@@ -53,6 +53,7 @@ impl Links {
         let shutdown = node.shutdown.clone();
         node.tasks
             .spawn(shutdown.run_until_cancelled_owned(storing));
+        node.broker.set_runs_links(true);
         let reconciled = vec![Supervisor::<Shovel>::start(&node), federation::start(&node)];
         let links = Self {
             node,
@@ -115,5 +116,6 @@ impl Links {
         self.node.shutdown.cancel();
         self.node.tasks.close();
         self.node.tasks.wait().await;
+        self.node.broker.set_runs_links(false);
     }
 }

@@ -30,6 +30,7 @@ use crate::link::{Inactive, Link, LinkDescription, REBIND_INTERVAL};
 use crate::message::Verdict;
 use crate::parameter::InvalidParameter;
 use crate::status::{LinkId, LinkKind};
+use crate::uri::may_be_remote;
 
 pub(crate) const COMPONENT: &str = "shovel";
 
@@ -60,12 +61,20 @@ pub(crate) fn check(
     }
 }
 
+/// Returns whether the parameter is a valid shovel that may connect to another broker.
+pub(crate) fn has_remote_end(parameter: &Parameter) -> bool {
+    let is_from_file = parameter.author.is_file();
+    let definition = Definition::read(&parameter.name, &parameter.value, is_from_file);
+    definition.is_ok_and(|definition| definition.ends().iter().any(|end| may_be_remote(&end.uris)))
+}
+
 #[derive(PartialEq)]
 pub(crate) struct Shovel {
     vhost: VhostName,
     name: Box<str>,
     author: ParameterAuthor,
     is_paused: bool,
+    is_paused_by_restore: bool,
     definition: Result<Definition, InvalidParameter>,
     /// The author's permissions at the local ends. A consumer is checked only when it starts, so a
     /// change of these must restart the shovel.
@@ -95,6 +104,7 @@ impl Shovel {
             is_of_administrator: is_administrator(metadata, &author),
             author,
             is_paused: parameter.paused,
+            is_paused_by_restore: parameter.paused_by_restore,
             definition,
             permissions,
         }
@@ -109,6 +119,7 @@ impl Shovel {
 
     fn inactive(&self) -> Option<Inactive> {
         match &self.definition {
+            _ if self.is_paused_by_restore => Some(Inactive::Restored),
             _ if self.is_paused => Some(Inactive::Paused),
             Err(invalid) => Some(Inactive::Unusable(format!(
                 "invalid definition: {}",

@@ -31,6 +31,9 @@ const PAUSE_FACTOR: u32 = 10;
 const NO_NODE: &str = "no node can run it: this node is drained or cannot reach a majority of its \
                        cluster";
 
+const RESTORED: &str = "it was paused when this broker was restored from a backup, because it would \
+                        compete with the original's link if that still runs";
+
 /// Returns how long to pause after a reading of the metadata that took this long.
 pub(crate) fn pause_after(reading: Duration) -> Duration {
     PAUSE_MIN.max(reading * PAUSE_FACTOR)
@@ -185,6 +188,7 @@ impl<L: Link> Supervisor<L> {
         let description = link.describe();
         let (state, error) = match (description.inactive, owner) {
             (Some(Inactive::Paused), _) => (LinkState::Paused, None),
+            (Some(Inactive::Restored), _) => (LinkState::Paused, Some(RESTORED.to_owned())),
             (Some(Inactive::Unusable(why)), _) => (LinkState::Down, Some(why)),
             (None, None) => (LinkState::Down, Some(NO_NODE.to_owned())),
             (None, Some(_)) => (LinkState::Starting, None),

@@ -95,6 +95,11 @@ impl fmt::Debug for LinkUri {
     }
 }
 
+/// Returns whether an end with these URIs may be another broker. It has none if its URI is a secret.
+pub(crate) fn may_be_remote(uris: &[LinkUri]) -> bool {
+    uris.is_empty() || !uris.iter().all(LinkUri::is_local)
+}
+
 // rabbitmq: unknown keys are ignored, and files are not read until the link connects
 fn options_of(query: &[(String, String)]) -> Result<ClientOptions, String> {
     let mut options = ClientOptions::new(PRODUCT);

@@ -55,6 +55,7 @@ use tokio::time::Instant;
 use self::early_batches::EarlyBatches;
 use self::failover::{cleanup, lost_log, resync, settle_replay};
 use self::gossip::latency::LatencyMonitor;
+use self::gossip::link_runners::LinkRunners;
 use self::gossip::shared_settings::SharedSettings;
 use self::gossip::tenant_usage::RemoteUsage;
 use self::gossip::{alarms, disk_holds, queue_balance, queue_depth, queue_stats};
@@ -113,6 +114,7 @@ pub(crate) struct Replication {
     metadata_lease: renew::MetadataLease,
     sent_alarms: alarms::SentAlarms,
     shared_settings: SharedSettings,
+    link_runners: LinkRunners,
     sent_disk_holds: disk_holds::SentDiskHolds,
     /// The other nodes that are in maintenance mode and must not lead.
     drained_nodes: Mutex<BTreeSet<NodeId>>,
@@ -195,6 +197,7 @@ impl Replication {
             metadata_lease: renew::MetadataLease::default(),
             sent_alarms: alarms::SentAlarms::default(),
             shared_settings: SharedSettings::default(),
+            link_runners: LinkRunners::default(),
             sent_disk_holds: disk_holds::SentDiskHolds::default(),
             drained_nodes: Mutex::default(),
             remote_stats: queue_stats::RemoteStats::default(),

@@ -6,6 +6,7 @@ use bridge::{FileParameter, Links, LinksOptions};
 use broker::Broker;
 use settings::{BlankFile, DeclaredLink, FileKind, Fingerprint, LinkFile, Settings, SettingsError};
 
+use crate::failure::Failure;
 use crate::wiring;
 
 /// Returns the configured files.
@@ -85,16 +86,22 @@ pub(crate) fn link_files_fingerprint(settings: &Settings) -> Fingerprint {
 
 /// Starts the links. They are clients, so the policies must be in effect by now. The stored links
 /// of a blank file are kept.
-pub(crate) async fn start(settings: &Settings, broker: &Broker, read: LinkFiles) -> Links {
+pub(crate) async fn start(
+    settings: &Settings,
+    broker: &Broker,
+    read: LinkFiles,
+) -> Result<Links, Failure> {
     let mut parameters = read.parameters;
     for (component, _) in read.blank {
         parameters.extend(FileParameter::stored(broker, component));
     }
+    let paused = bridge::pause_after_restore(broker, &parameters).await;
+    paused.map_err(Failure::Prepare)?;
     let amqp = wiring::amqp_options(settings);
     let options = LinksOptions {
         cluster_name: amqp.identity.cluster_name,
         is_cluster_name_configured: settings.node.cluster_name.is_some(),
         max_message_size: amqp.max_message_size,
     };
-    Links::start(broker.clone(), options, parameters).await
+    Ok(Links::start(broker.clone(), options, parameters).await)
 }

@@ -68,7 +68,13 @@ fn main() -> ExitCode {
         Some(Task::Restore {
             backup,
             new_cluster,
-        }) => restore::run(&options.sources(), backup, new_cluster.as_deref()),
+            resume_links,
+        }) => restore::run(
+            &options.sources(),
+            backup,
+            new_cluster.as_deref(),
+            *resume_links,
+        ),
         Some(Task::ExecAs {
             uid,
             gid,

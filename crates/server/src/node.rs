@@ -94,7 +94,13 @@ pub(crate) async fn run(
             return Err(failure);
         }
     };
-    let links = links::start(settings, &broker, link_parameters).await;
+    let links = match links::start(settings, &broker, link_parameters).await {
+        Ok(links) => links,
+        Err(failure) => {
+            stop(serving, &broker, audit_file).await?;
+            return Err(failure);
+        }
+    };
     reload.set_links(links.clone());
     begun.management.register_links(links.clone());
     let addresses = begun.serve(settings, &mut serving);

@@ -71,6 +71,10 @@ pub(crate) enum Task {
         /// each time the same backup is restored. Without this option, the node rejoins its cluster.
         #[arg(long, value_name = "LABEL", num_args = 0..=1, require_equals = true, default_missing_value = "")]
         new_cluster: Option<String>,
+        /// Let shovels and federation links to other brokers start. Without this option they are
+        /// paused, so that a copy takes no messages from the original.
+        #[arg(long)]
+        resume_links: bool,
     },
     /// Run this program with the given arguments as another user.
     #[command(hide = true)]

@@ -5,6 +5,7 @@ use std::io::{BufReader, Read, Write};
 use std::path::Path;
 
 use broker::RestoreAs;
+use broker_core::metadata::Parameter;
 use management_api::text::backup_version;
 use settings::Sources;
 
@@ -15,6 +16,7 @@ pub(crate) fn run(
     sources: &Sources,
     backup: &Path,
     new_cluster: Option<&str>,
+    resumes_links: bool,
 ) -> Result<(), Failure> {
     let settings = settings::load(sources)?.settings;
     let node = settings.cluster.node;
@@ -43,19 +45,40 @@ pub(crate) fn run(
     };
     let data_dir = wiring::broker_options(&settings).data_dir;
     let input = BufReader::with_capacity(1 << 20, input);
-    let restored = match broker::restore(input, &data_dir, &role) {
+    let restored = match broker::restore(input, &data_dir, &role, resumes_links) {
         Ok(restored) => restored,
         Err(why) => return Err(Failure::Restore { data_dir, why }),
     };
     let queues = restored.report.queues.iter();
     let messages: u64 = queues.map(|queue| queue.messages).sum();
     let version = backup_version(&restored.release, restored.commit.as_deref());
+    let paused = paused_links(&restored.parameters);
     // The operation has succeeded, so a failure to print is ignored.
     let _ = writeln!(
         std::io::stdout(),
         "restored and verified {} (messages: {messages}); {next}\n\
-         the backup was made by SluiceMQ {version}",
+         {paused}the backup was made by SluiceMQ {version}",
         data_dir.display()
     );
     Ok(())
+}
+
+/// Returns the lines that list the links which the first start pauses, and say how to resume them.
+fn paused_links(parameters: &[Parameter]) -> String {
+    let mut lines = String::new();
+    for parameter in parameters {
+        if bridge::is_paused_by_restore(parameter) {
+            let (component, name, vhost) =
+                (&parameter.component, &parameter.name, &parameter.vhost);
+            lines.push_str(&format!("paused {component} '{name}' in vhost '{vhost}'\n"));
+        }
+    }
+    if !lines.is_empty() {
+        lines.push_str(
+            "these links connect to other brokers; if the original no longer runs, start them with \
+             `sluicectl shovel resume` and `sluicectl federation restart`, or restore with \
+             --resume-links\n",
+        );
+    }
+    lines
 }

@@ -14,7 +14,7 @@ use crate::error::LinkError;
 use crate::forward::AckMode;
 use crate::parameter::{InvalidParameter, ParameterReader};
 use crate::secret::Secret;
-use crate::uri::LinkUri;
+use crate::uri::{LinkUri, may_be_remote};
 
 /// The component of upstreams.
 pub(crate) const COMPONENT: &str = "federation-upstream";
@@ -55,6 +55,8 @@ pub(super) struct Upstream {
     pub(super) cleans_up: bool,
     pub(super) binds_nowait: bool,
     pub(super) uses_single_channel: bool,
+    /// Whether its links are paused, which only a restore does.
+    pub(super) is_paused: bool,
 }
 
 /// An upstream that a policy selects.
@@ -91,6 +93,7 @@ impl Upstream {
             cleans_up: true,
             binds_nowait: false,
             uses_single_channel: false,
+            is_paused: false,
         }
     }
 
@@ -289,6 +292,12 @@ pub(crate) fn check_set(
     Ok(())
 }
 
+/// Returns whether the parameter is a valid upstream that may be another broker.
+pub(crate) fn is_remote(parameter: &Parameter) -> bool {
+    let upstream = Upstream::parse(&parameter.name, &parameter.value, &parameter.author);
+    upstream.is_ok_and(|upstream| may_be_remote(&upstream.uris))
+}
+
 /// Returns the upstreams of a vhost.
 pub(super) fn parameters(vhost: &Vhost) -> impl Iterator<Item = &Parameter> {
     let all = vhost.parameters();
@@ -360,6 +369,7 @@ fn member_of(metadata: &Metadata, parameter: &Parameter) -> Member {
         Ok(upstream) => upstream,
         Err(error) => return unusable(parameter, &error),
     };
+    upstream.is_paused = parameter.paused;
     if let ParameterAuthor::User(user) = &parameter.author {
         for vhost in upstream.local_vhosts(&parameter.vhost) {
             upstream

@@ -370,7 +370,8 @@ impl Metadata {
                 vhost,
                 name,
                 paused,
-            } => self.set_parameter_paused(component, vhost, name, *paused, events),
+                by_restore,
+            } => self.set_parameter_paused(component, vhost, name, *paused, *by_restore, events),
             C::ClearParameter {
                 component,
                 vhost,

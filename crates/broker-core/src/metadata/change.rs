@@ -142,6 +142,8 @@ pub enum MetadataChange {
         vhost: VhostName,
         name: Box<str>,
         paused: bool,
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        by_restore: bool,
     },
     /// Deletes a runtime parameter.
     ClearParameter {

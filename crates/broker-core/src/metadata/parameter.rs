@@ -78,6 +78,7 @@ impl Metadata {
             value: value.clone(),
             author: author.clone(),
             paused: before.is_some_and(|before| before.paused),
+            paused_by_restore: before.is_some_and(|before| before.paused_by_restore),
         };
         let key = (parameter.component.clone(), parameter.name.clone());
         let created = self
@@ -100,11 +101,13 @@ impl Metadata {
         vhost: &VhostName,
         name: &str,
         paused: bool,
+        by_restore: bool,
         events: &mut Vec<MetadataEvent>,
     ) -> Result<()> {
         let key = (Box::from(component), Box::from(name));
         if let Some(parameter) = self.vhost_mut(vhost)?.parameters.get_mut(&key) {
             parameter.paused = paused;
+            parameter.paused_by_restore = by_restore;
             events.push(MetadataEvent::ParameterSet {
                 component: key.0,
                 vhost: vhost.clone(),

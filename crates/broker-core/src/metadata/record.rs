@@ -234,6 +234,9 @@ pub struct Parameter {
     /// Whether the link that it defines is paused.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub paused: bool,
+    /// Whether a restore has paused it, and not an operator.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub paused_by_restore: bool,
 }
 
 /// Who set a runtime parameter. This decides what the link that it defines may do in this broker.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use broker_core::flow::Meter;
 use tokio::sync::watch;
 
+use crate::base::data_dir::PAUSE_LINKS;
 use crate::broker::Broker;
 
 /// The memory that one link uses for messages outside the queues. It counts towards the node's
@@ -53,9 +54,31 @@ impl Broker {
         }
     }
 
-    /// Returns the nodes that can run links: those that are reachable and not drained. A
-    /// standalone node has the number 0. A node without a majority gets an empty list, because the
-    /// others take its links over.
+    /// Returns whether this node was restored and has not paused its links to other brokers yet.
+    pub fn must_pause_links(&self) -> bool {
+        self.node().data_dir.contains(PAUSE_LINKS)
+    }
+
+    /// Records that those links have been paused.
+    pub fn on_links_paused(&self) {
+        if let Err(error) = self.node().data_dir.remove(PAUSE_LINKS) {
+            tracing::warn!(
+                %error, file = PAUSE_LINKS,
+                "failed to delete a file in the data directory; delete it, or the next start pauses the links again"
+            );
+        }
+    }
+
+    /// Tells the other nodes whether this one runs the links that are assigned to it.
+    pub fn set_runs_links(&self, runs_links: bool) {
+        if let Some(replication) = &self.node().replication {
+            replication.set_runs_links(runs_links);
+        }
+    }
+
+    /// Returns the nodes that can run links: those that are reachable, have started their links and
+    /// are not drained. A standalone node has the number 0. A node without a majority gets an empty
+    /// list, because the others take its links over.
     pub fn link_nodes(&self) -> Vec<u64> {
         let mut nodes = Vec::new();
         if !self.is_drained() {
@@ -69,7 +92,8 @@ impl Broker {
             return Vec::new();
         }
         let others = replication.other_nodes().into_iter();
-        let able = others.filter(|node| replication.can_lead(*node));
+        let able =
+            others.filter(|node| replication.can_lead(*node) && replication.peer_runs_links(*node));
         nodes.extend(able.map(|node| node.0));
         nodes
     }

@@ -16,6 +16,8 @@ pub(crate) const PEERS: &str = "peers.json";
 /// Marks a member that may have lost log entries that it had acknowledged. The next start logs that
 /// in every replica group, and then removes the marker.
 pub(crate) const RESTORED: &str = "restored";
+/// Marks a restored node whose links to other brokers have yet to be paused.
+pub(crate) const PAUSE_LINKS: &str = "pause-links";
 /// Marks a restore that has not finished.
 pub(crate) const RESTORING: &str = "restoring";
 

@@ -4,12 +4,14 @@ use std::fs::{self, File};
 use std::io::{self, Read};
 use std::path::{Component, Path, PathBuf};
 
+use broker_core::metadata::Parameter;
 use cluster::UniqueId;
 use sha2::{Digest, Sha256};
 use storage::DURABLE_ENTRIES;
 
 use super::check::{DataReport, check_data};
-use crate::base::data_dir::{self, DataDir, IDENTITY, PEERS, RESTORED, RESTORING};
+use super::stored_state::StoredState;
+use crate::base::data_dir::{self, DataDir, IDENTITY, PAUSE_LINKS, PEERS, RESTORED, RESTORING};
 use crate::format::backup_archive::{self, BackupDescription};
 use crate::replication::membership::identity;
 
@@ -42,6 +44,8 @@ pub struct RestoredBackup {
     pub commit: Option<String>,
     /// The contents of the restored directory.
     pub report: DataReport,
+    /// The runtime parameters, if the first start pauses the links to other brokers among them.
+    pub parameters: Vec<Parameter>,
 }
 
 /// Why a backup was not restored.
@@ -93,12 +97,16 @@ pub enum RestoreError {
 /// contents. Until the restore has succeeded, the node refuses to start and the restore can be
 /// repeated.
 ///
+/// The first start pauses the links to other brokers, unless `resumes_links` is set or the node
+/// rejoins its cluster.
+///
 /// # Errors
 /// See [`RestoreError`].
 pub fn restore(
     backup: impl Read,
     dir: &Path,
     role: &RestoreAs,
+    resumes_links: bool,
 ) -> Result<RestoredBackup, RestoreError> {
     let mut archive = tar::Archive::new(backup);
     let mut entries = archive.entries().map_err(invalid_backup)?;
@@ -132,13 +140,26 @@ pub fn restore(
             data_dir::remove(&dir.join(RESTORED)).map_err(write_error(dir))?;
         }
     }
+    let mut parameters = Vec::new();
+    if !resumes_links && !matches!(role, RestoreAs::Member(_)) {
+        parameters = read_parameters(dir)?;
+        data_dir::create_marker(dir, PAUSE_LINKS).map_err(write_error(dir))?;
+    }
     platform::sync_tree(dir).map_err(write_error(dir))?;
     data_dir::remove_marker(dir, RESTORING).map_err(write_error(dir))?;
     Ok(RestoredBackup {
         release: description.release,
         commit: description.commit,
         report,
+        parameters,
     })
+}
+
+fn read_parameters(dir: &Path) -> Result<Vec<Parameter>, RestoreError> {
+    let (stored, _) = StoredState::read(dir, None).map_err(invalid_backup)?;
+    let metadata = stored.metadata.read();
+    let all = metadata.vhosts().flat_map(|vhost| vhost.parameters());
+    Ok(all.cloned().collect())
 }
 
 fn read_description(
@@ -177,7 +198,7 @@ fn check_role(description: &BackupDescription, role: &RestoreAs) -> Result<u64, 
 fn restored_entries() -> impl Iterator<Item = &'static str> {
     DURABLE_ENTRIES
         .into_iter()
-        .chain([IDENTITY, PEERS, RESTORED])
+        .chain([IDENTITY, PEERS, RESTORED, PAUSE_LINKS])
 }
 
 /// Marks the directory as incomplete, and removes what an earlier attempt left.

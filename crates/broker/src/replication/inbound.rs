@@ -64,6 +64,7 @@ impl Service for Replication {
         self.remote_usage.forget(node);
         self.forget_group_report(node);
         self.forget_shared_settings(node);
+        self.set_peer_runs_links(node, false);
         self.reject_remote_batches(node);
         self.sent_depths.forget(node);
         self.flow.alarms.set_remote(node.0, false, false);
@@ -262,6 +263,7 @@ impl Replication {
             }
             Wire::Groups(report) => self.on_group_report(from, report),
             Wire::SharedSettings(values) => self.on_shared_settings(from, values),
+            Wire::RunsLinks(runs_links) => self.set_peer_runs_links(from, runs_links),
             Wire::Rebalance => self.rebalance_now(),
         }
     }
@@ -347,6 +349,7 @@ impl Replication {
         self.resend_disk_holds(node);
         self.resend_group_report(node);
         self.send_shared_settings(node);
+        self.resend_runs_links(node);
         self.settlement_buffer.on_link_change(node);
         self.resync_after_reconnect(node);
         self.restart_dead_letter_retries();

@@ -439,6 +439,10 @@ pub(super) enum Wire {
         sent_ms: u64,
         report: LatencyReport,
     },
+
+    // `Capability::LinkRunners`.
+    /// Whether the sender runs shovels and federation links.
+    RunsLinks(bool),
 }
 
 pub(super) fn encode(message: &Wire) -> Option<Vec<u8>> {

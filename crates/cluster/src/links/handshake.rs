@@ -41,6 +41,9 @@ pub enum Capability {
     /// Nodes exchange the latencies of their disks and links. Added in 0.3.0; delete when 0.2.0 can
     /// no longer be a peer.
     LatencyProbes,
+    /// Nodes announce when they run shovels and federation links. Added in 0.3.0; delete when 0.2.0
+    /// can no longer be a peer.
+    LinkRunners,
 }
 
 impl Capability {
@@ -50,7 +53,8 @@ impl Capability {
             Self::MessageAccounting
             | Self::SharedSettings
             | Self::GroupRecovery
-            | Self::LatencyProbes => 15,
+            | Self::LatencyProbes
+            | Self::LinkRunners => 15,
         }
     }
 }

@@ -40,6 +40,10 @@ fn next_step(link: &LinkStatus) -> (&'static str, String) {
     );
     let status = format!("sluicectl {noun} status --vhost {vhost}");
     match link.state {
+        LinkState::Paused if link.id.kind == LinkKind::Federation => (
+            "restart it, which resumes all links of its upstream",
+            format!("sluicectl {noun} restart {name} --vhost {vhost}"),
+        ),
         LinkState::Paused => (
             "resume it",
             format!("sluicectl {noun} resume {name} --vhost {vhost}"),

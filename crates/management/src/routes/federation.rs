@@ -4,8 +4,8 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Response;
 use bridge::{Backpressure, LinkKind, LinkState, LinkStatus};
-use broker_core::VhostName;
-use management_api::FederationLink;
+use broker_core::{MetadataChange, VhostName};
+use management_api::{FederationLink, UPSTREAM_COMPONENT};
 use serde_json::{Value, json};
 
 use super::RouteTable;
@@ -158,7 +158,25 @@ async fn restart(
     }
     // The id is a short hash, so two links can have the same.
     for status in found {
-        links::restart(&api, status.id).await?;
+        if status.state == LinkState::Paused {
+            resume_upstream(&api, &status).await?;
+        } else {
+            links::restart(&api, status.id).await?;
+        }
     }
     Ok(StatusCode::NO_CONTENT)
+}
+
+/// Starts all links to the upstream of this one.
+async fn resume_upstream(api: &Api, status: &LinkStatus) -> Result<()> {
+    let upstream = status.details.get("upstream");
+    let change = MetadataChange::SetParameterPaused {
+        component: UPSTREAM_COMPONENT.into(),
+        vhost: status.id.vhost.clone(),
+        name: upstream.ok_or(ApiError::ObjectNotFound)?.as_str().into(),
+        paused: false,
+        by_restore: false,
+    };
+    api.apply(change).await?;
+    Ok(())
 }

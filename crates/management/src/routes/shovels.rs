@@ -185,6 +185,7 @@ async fn set_paused(api: &Api, vhost: VhostName, name: String, paused: bool) -> 
         vhost,
         name: name.into(),
         paused,
+        by_restore: false,
     };
     delete_status(&api.apply(change).await?)
 }

@@ -1,0 +1,58 @@
+//! Tells the other nodes whether this one runs shovels and federation links. A node is reachable long
+//! before it does, and must not be assigned any until then.
+
+use std::collections::BTreeSet;
+
+use cluster::{Capability, NodeId};
+use parking_lot::Mutex;
+
+use crate::replication::Replication;
+use crate::replication::protocol::Wire;
+
+#[derive(Default)]
+pub(in crate::replication) struct LinkRunners {
+    /// Whether this node runs links. Locked while that is sent, so that changes leave in order.
+    own: Mutex<bool>,
+    /// The reachable nodes that have announced that they run links.
+    others: Mutex<BTreeSet<NodeId>>,
+}
+
+impl Replication {
+    pub(crate) fn set_runs_links(&self, runs_links: bool) {
+        let nodes = self.other_nodes();
+        let mut own = self.link_runners.own.lock();
+        *own = runs_links;
+        for node in nodes {
+            self.send_runs_links(node, runs_links);
+        }
+    }
+
+    /// Repeats the announcement to a node that may have missed or forgotten it.
+    pub(in crate::replication) fn resend_runs_links(&self, to: NodeId) {
+        let own = self.link_runners.own.lock();
+        if *own {
+            self.send_runs_links(to, true);
+        }
+    }
+
+    fn send_runs_links(&self, to: NodeId, runs_links: bool) {
+        if self.links.supports(to, Capability::LinkRunners) {
+            self.send_to(to, &Wire::RunsLinks(runs_links));
+        }
+    }
+
+    pub(in crate::replication) fn set_peer_runs_links(&self, node: NodeId, runs_links: bool) {
+        let mut others = self.link_runners.others.lock();
+        if runs_links {
+            others.insert(node);
+        } else {
+            others.remove(&node);
+        }
+    }
+
+    /// Returns whether another node runs links. One that cannot announce it is assumed to.
+    pub(crate) fn peer_runs_links(&self, node: NodeId) -> bool {
+        !self.links.supports(node, Capability::LinkRunners)
+            || self.link_runners.others.lock().contains(&node)
+    }
+}
