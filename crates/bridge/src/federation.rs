@@ -4,12 +4,13 @@
 //! upstreams for a queue or an exchange, which gets one link to each (`plan`). `planner` keeps the
 //! links in line with the topology. A queue's link moves messages on demand (`queue_link`). An
 //! exchange's link copies them (`exchange_link`) from a *buffer*, a queue that it declares on the
-//! upstream and binds like the local exchange (`buffer`, `bindings`).
+//! upstream and binds like the local exchange (`buffer`, `bindings`, `lock`).
 
 mod bindings;
 mod buffer;
 mod exchange_link;
 mod headers;
+mod lock;
 mod plan;
 mod planner;
 mod queue_link;
@@ -29,11 +30,12 @@ use crate::context::LinkContext;
 use crate::endpoint::{Endpoint, EndpointOptions};
 use crate::error::LinkError;
 use crate::link::{Inactive, Link, LinkDescription};
+use crate::naming::short_hash;
 use crate::status::{LinkId, LinkKind};
 use crate::uri::LinkUri;
 
 pub(crate) use self::planner::start;
-pub(crate) use self::upstream::{COMPONENT, SET_COMPONENT, check_set, check_upstream};
+pub(crate) use self::upstream::{COMPONENT, SET_COMPONENT, check_set, check_upstream, is_remote};
 
 /// The most federation links that a node runs. Each has a socket, and one policy can federate any
 /// number of queues.
@@ -169,6 +171,11 @@ impl Link for FederationLink {
                 unusable.get_or_insert_with(|| queue_link::UNAVAILABLE.to_owned());
             }
         }
+        let inactive = if upstream.is_ok_and(|upstream| upstream.is_paused) {
+            Some(Inactive::Restored)
+        } else {
+            unusable.map(Inactive::Unusable)
+        };
         LinkDescription {
             title: format!(
                 "federation link of {kind} '{name}' to upstream '{}'",
@@ -176,7 +183,7 @@ impl Link for FederationLink {
             ),
             queues,
             details,
-            inactive: unusable.map(Inactive::Unusable),
+            inactive,
         }
     }
 
@@ -229,12 +236,4 @@ fn id_prefix(kind: &str, name: &str) -> String {
 
 fn escape(name: &str) -> String {
     name.replace('%', "%25").replace(':', "%3A")
-}
-
-/// Returns eight hexadecimal digits that all releases compute alike (FNV-1a).
-fn short_hash(text: &str) -> String {
-    let hash = text.bytes().fold(0x811c_9dc5_u32, |hash, byte| {
-        (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193)
-    });
-    format!("{hash:08x}")
 }

@@ -9,6 +9,10 @@ use crate::context::LinkContext;
 use crate::error::LinkError;
 use crate::status::LinkId;
 
+/// How often a link from an exchange makes its bindings again. An exchange that is deleted and
+/// declared again has lost them, and nothing tells the link.
+pub(crate) const REBIND_INTERVAL: Duration = Duration::from_secs(30);
+
 /// The complete definition of one link. It is restarted when it is no longer equal to the
 /// definition with the same id that the metadata yields.
 pub trait Link: PartialEq + Sized + Send + Sync + 'static {
@@ -61,6 +65,8 @@ pub struct LinkDescription {
 pub enum Inactive {
     /// An operator has paused it.
     Paused,
+    /// A restore has paused it. This is a problem until an operator decides.
+    Restored,
     /// Its definition is invalid or unsupported, for this reason.
     Unusable(String),
 }

@@ -1,8 +1,10 @@
 //! Shovels: links that a runtime parameter of the component `shovel` defines.
 //!
-//! `definition` reads the parameter, and `rewrite` changes the messages.
+//! `definition` reads the parameter, `rewrite` changes the messages, and `position` keeps the place
+//! in a stream.
 
 mod definition;
+mod position;
 mod properties;
 mod rewrite;
 
@@ -14,19 +16,21 @@ use broker::{BindQueue, Consume, DeclareExchange, DeclareQueue, QueueDeclared};
 use broker_core::metadata::{NodeId, Parameter, ParameterAuthor, PermissionRecord};
 use broker_core::policy_value::PolicyValue;
 use broker_core::{ConsumerTag, ExchangeName, Metadata, MetadataChange, QueueName, VhostName};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use self::definition::{DEFAULT_VHOST, Definition, DeleteAfter, End};
+use self::position::Position;
 use self::rewrite::Rewriter;
 use crate::access::{check_local_access, is_administrator};
 use crate::context::LinkContext;
 use crate::endpoint::{Endpoint, EndpointOptions};
 use crate::error::LinkError;
 use crate::forward::{AckMode, ForwardEnd, ForwardOptions, Forwarder};
-use crate::link::{Inactive, Link, LinkDescription};
+use crate::link::{Inactive, Link, LinkDescription, REBIND_INTERVAL};
 use crate::message::Verdict;
 use crate::parameter::InvalidParameter;
 use crate::status::{LinkId, LinkKind};
+use crate::uri::may_be_remote;
 
 pub(crate) const COMPONENT: &str = "shovel";
 
@@ -57,12 +61,20 @@ pub(crate) fn check(
     }
 }
 
+/// Returns whether the parameter is a valid shovel that may connect to another broker.
+pub(crate) fn has_remote_end(parameter: &Parameter) -> bool {
+    let is_from_file = parameter.author.is_file();
+    let definition = Definition::read(&parameter.name, &parameter.value, is_from_file);
+    definition.is_ok_and(|definition| definition.ends().iter().any(|end| may_be_remote(&end.uris)))
+}
+
 #[derive(PartialEq)]
 pub(crate) struct Shovel {
     vhost: VhostName,
     name: Box<str>,
     author: ParameterAuthor,
     is_paused: bool,
+    is_paused_by_restore: bool,
     definition: Result<Definition, InvalidParameter>,
     /// The author's permissions at the local ends. A consumer is checked only when it starts, so a
     /// change of these must restart the shovel.
@@ -92,6 +104,7 @@ impl Shovel {
             is_of_administrator: is_administrator(metadata, &author),
             author,
             is_paused: parameter.paused,
+            is_paused_by_restore: parameter.paused_by_restore,
             definition,
             permissions,
         }
@@ -106,6 +119,7 @@ impl Shovel {
 
     fn inactive(&self) -> Option<Inactive> {
         match &self.definition {
+            _ if self.is_paused_by_restore => Some(Inactive::Restored),
             _ if self.is_paused => Some(Inactive::Paused),
             Err(invalid) => Some(Inactive::Unusable(format!(
                 "invalid definition: {}",
@@ -186,12 +200,14 @@ impl Shovel {
             destination.trust_user_ids();
         }
         let (options, prefetch) = forward_options(definition, limit);
+        let binding = private_binding(&definition.source, &declared.queue);
+        let mut position = Position::new(context, &self.name, definition);
         let consume = Consume {
             queue: declared.queue,
             consumer_tag: ConsumerTag::new(&definition.consumer_name),
             no_ack: options.ack_mode == AckMode::NoAck,
             exclusive: false,
-            arguments: definition.consumer_arguments.clone(),
+            arguments: position.resume(&source),
         };
         let rewriter = Rewriter::new(definition, self.hop(context, &source, &destination));
         let mut forwarder = Forwarder::new(context, source, destination, options, |message| {
@@ -206,15 +222,16 @@ impl Shovel {
             self.reopen_destination(context, &definition.destination, trusts_user_ids)
         });
         let consumed = forwarder.source().consume(consume, prefetch).await;
-        consumed.map_err(|error| error.context("failed to consume from source"))?;
-        let end = match deadline {
-            Some(deadline) => timeout_at(deadline, forwarder.run())
-                .await
-                .unwrap_or(Ok(ForwardEnd::LimitReached))?,
-            None => forwarder.run().await?,
+        if let Err(error) = consumed {
+            position.on_refused_consumer(&error).await?;
+            return Err(error.context("failed to consume from source"));
+        }
+        let forwarding = async move {
+            let end = run_forwarder(&mut forwarder, binding, deadline).await?;
+            forwarder.finish().await?;
+            Ok::<_, LinkError>(end)
         };
-        forwarder.finish().await?;
-        Ok(end)
+        position.save_during(forwarding).await
     }
 
     /// Returns the start of this shovel's entry in the header `x-shovelled`.
@@ -315,6 +332,14 @@ impl Link for Shovel {
         context.wait_for_close().await;
         self.delete(context).await
     }
+
+    async fn clean_up(&self, context: &LinkContext) -> Result<(), LinkError> {
+        let Ok(definition) = &self.definition else {
+            return Ok(());
+        };
+        let position = Position::new(context, &self.name, definition);
+        position.delete().await
+    }
 }
 
 /// Fails if the destination's exchange is missing, so that no messages are taken or published
@@ -365,14 +390,43 @@ async fn bind_private_queue(end: &End, source: &mut Endpoint) -> Result<QueueDec
         arguments: end.queue_arguments.clone(),
     };
     let declared = source.declare_queue(declaration).await?;
-    let bind = BindQueue {
-        queue: declared.queue.clone(),
-        exchange: ExchangeName::new(end.exchange.as_deref().unwrap_or_default()),
+    if let Some(binding) = private_binding(end, &declared.queue) {
+        source.bind_queue(binding).await?;
+    }
+    Ok(declared)
+}
+
+/// Returns the binding of the queue through which an exchange is read, or `None` if the source is a
+/// queue.
+fn private_binding(end: &End, queue: &QueueName) -> Option<BindQueue> {
+    Some(BindQueue {
+        queue: queue.clone(),
+        exchange: ExchangeName::new(end.exchange.as_deref()?),
         binding_key: end.exchange_key.clone().unwrap_or_default(),
         arguments: Table::new(),
-    };
-    source.bind_queue(bind).await?;
-    Ok(declared)
+    })
+}
+
+/// Forwards until the forwarder ends or the deadline has passed, and keeps the source's binding.
+async fn run_forwarder(
+    forwarder: &mut Forwarder<'_>,
+    binding: Option<BindQueue>,
+    deadline: Option<Instant>,
+) -> Result<ForwardEnd, LinkError> {
+    loop {
+        tokio::select! {
+            end = forwarder.run() => return end,
+            () = sleep_until(deadline.unwrap_or_else(Instant::now)), if deadline.is_some() => {
+                return Ok(ForwardEnd::LimitReached);
+            }
+            () = sleep(REBIND_INTERVAL), if binding.is_some() => {}
+        }
+        // The reply could wait behind the deliveries of a backlog.
+        if let Some(binding) = binding.clone().filter(|_| forwarder.is_idle()) {
+            let bound = forwarder.source().bind_queue(binding).await;
+            bound.map_err(|error| error.context("failed to keep the binding on the source"))?;
+        }
+    }
 }
 
 /// Returns how to forward, and the prefetch count.
