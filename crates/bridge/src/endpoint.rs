@@ -3,8 +3,10 @@
 //! Both put what they receive into an `Inbox`, from which the forwarder takes it in batches.
 
 mod inbox;
+mod intake;
 mod local;
 mod nowait;
+mod overflow;
 mod remote;
 mod request;
 
@@ -17,6 +19,7 @@ use broker_core::metadata::ParameterAuthor;
 use broker_core::{ConsumerTag, ExchangeName, QueueName, VhostName};
 
 use self::inbox::Inbox;
+use self::intake::Intake;
 use self::local::LocalEnd;
 pub(crate) use self::nowait::BindingChange;
 use self::remote::RemoteEnd;
@@ -38,6 +41,9 @@ pub struct EndpointOptions<'a> {
     pub author: &'a ParameterAuthor,
     /// The name of the connection.
     pub connection_name: &'a str,
+    /// Whether the link consumes with acks from a queue that it has not declared for itself. In
+    /// another broker, such a queue may have a delivery limit.
+    pub is_source_queue: bool,
 }
 
 /// An open end of a link. Dropping it closes it, after sending the acks that it has been given.
@@ -52,6 +58,7 @@ pub struct Endpoint {
     /// The properties that the broker has announced.
     server_properties: Table,
     consumers: Vec<ConsumerTag>,
+    intake: Intake,
 }
 
 enum End {
@@ -85,7 +92,8 @@ impl Endpoint {
         uri: &LinkUri,
         options: EndpointOptions<'_>,
     ) -> Result<Self, LinkError> {
-        let inbox = Arc::new(Inbox::default());
+        let is_remote_queue = options.is_source_queue && !uri.is_local();
+        let inbox = Arc::new(Inbox::new(is_remote_queue));
         let vhost = uri.vhost(options.default_vhost);
         let (end, server_properties) = match uri.remote(options.default_vhost) {
             Some((address, mut client)) => {
@@ -107,6 +115,7 @@ impl Endpoint {
             vhost,
             server_properties,
             consumers: Vec::new(),
+            intake: Intake::new(is_remote_queue),
         })
     }
 
@@ -202,11 +211,14 @@ impl Endpoint {
         consume: Consume,
         prefetch: u16,
     ) -> Result<ConsumerTag, LinkError> {
-        self.call(Request::Qos(prefetch)).await?;
+        self.set_prefetch(prefetch).await?;
+        let mut started = consume.clone();
         let Reply::Consumer(tag) = self.call(Request::Consume(consume)).await? else {
             return Err(LinkError::new("the broker did not answer basic.consume"));
         };
         self.consumers.push(tag.clone());
+        started.consumer_tag = tag.clone();
+        self.intake.consume = Some(started);
         Ok(tag)
     }
 

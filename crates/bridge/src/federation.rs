@@ -28,6 +28,7 @@ use self::upstream::{Member, Upstream};
 use crate::context::LinkContext;
 use crate::endpoint::{Endpoint, EndpointOptions};
 use crate::error::LinkError;
+use crate::forward::AckMode;
 use crate::link::{Inactive, Link, LinkDescription};
 use crate::status::{LinkId, LinkKind};
 use crate::uri::LinkUri;
@@ -106,6 +107,8 @@ impl FederationLink {
             default_vhost: self.vhost.as_str(),
             author: &upstream.author,
             connection_name: &name,
+            is_source_queue: matches!(self.local, Local::Queue(_))
+                && upstream.ack_mode != AckMode::NoAck,
         };
         let connected = Endpoint::connect(context, options).await;
         let source = connected.map_err(|error| error.context("failed to connect to upstream"))?;
@@ -121,6 +124,7 @@ impl FederationLink {
             default_vhost: self.vhost.as_str(),
             author: &self.upstream()?.author,
             connection_name: &name,
+            is_source_queue: false,
         };
         let connected = Endpoint::connect(context, options).await;
         connected.map_err(|error| error.context("failed to connect to this broker"))

@@ -7,9 +7,10 @@
 //! A message that the destination refuses or cannot route stays in the link and is published again
 //! (`unconfirmed`). It is not requeued, because that could count towards a delivery limit. For the
 //! same reason, a destination that fails while the link holds messages is opened again without
-//! closing the source (`reconnect`).
+//! closing the source (`reconnect`). `restraint` protects the limit of a queue in another broker.
 
 mod reconnect;
+mod restraint;
 mod source_acks;
 mod unconfirmed;
 
@@ -20,6 +21,7 @@ use broker::admin::LinkMemory;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use self::reconnect::{DESTINATION_FAILED, Reconnect};
+use self::restraint::Restraint;
 use self::source_acks::SourceAcks;
 use self::unconfirmed::Unconfirmed;
 use crate::context::LinkContext;
@@ -105,6 +107,7 @@ pub struct Forwarder<'a> {
     /// Whether further deliveries are taken.
     is_taking: bool,
     memory: LinkMemory,
+    restraint: Restraint,
 }
 
 /// What a turn has found.
@@ -123,6 +126,8 @@ impl<'a> Forwarder<'a> {
     /// Puts the destination into confirm mode. `rewrite` is called once for each message. It sets the
     /// exchange and routing key to publish to, and may change the rest.
     ///
+    /// If the destination has held back an earlier attempt, this waits until it accepts a message.
+    ///
     /// # Errors
     /// The destination has failed.
     pub async fn new(
@@ -137,7 +142,7 @@ impl<'a> Forwarder<'a> {
         // With this many acks, the source delivers exactly as many messages as the limit.
         let budget = options.limit;
         let budget = budget.map(|(limit, prefetch)| limit.saturating_sub(prefetch.into()));
-        Ok(Self {
+        let mut forwarder = Self {
             context,
             source,
             destination: Some(destination),
@@ -155,7 +160,10 @@ impl<'a> Forwarder<'a> {
             taken: 0,
             is_taking: true,
             memory: context.broker().link_memory(),
-        })
+            restraint: Restraint::default(),
+        };
+        forwarder.pass_probe().await?;
+        Ok(forwarder)
     }
 
     /// Sets how a destination that fails while the link holds messages is opened again, with the
@@ -268,6 +276,7 @@ impl<'a> Forwarder<'a> {
         if published.is_err() {
             self.acks.lift_budget();
         }
+        let restrained = self.restrain(&turn);
         // What was confirmed before a failure is still acknowledged.
         let acked = self.send_acks();
         self.report(&turn);
@@ -276,6 +285,7 @@ impl<'a> Forwarder<'a> {
         }
         let checked = acked.and_then(|()| self.source.check());
         checked.map_err(|error| error.context(SOURCE_FAILED))?;
+        restrained?;
         Ok(turn)
     }
 
@@ -390,7 +400,8 @@ impl<'a> Forwarder<'a> {
         if mode != AckMode::NoAck {
             self.acks.add(tag);
         }
-        let is_done = match (self.rewrite)(&mut delivery.message) {
+        let verdict = (self.rewrite)(&mut delivery.message);
+        let is_done = match self.review(verdict, &delivery.message) {
             Verdict::Drop => mode != AckMode::NoAck,
             Verdict::Forward => {
                 let published = destination.publish(&delivery.message, self.options.mandatory);
@@ -433,7 +444,8 @@ impl<'a> Forwarder<'a> {
         let trouble = turn
             .is_stalled
             .then_some(NO_CONFIRMS)
-            .or(self.unconfirmed.trouble());
+            .or(self.unconfirmed.trouble())
+            .or(self.restraint.trouble());
         let mut status = self.context.cell.status.lock();
         let counts = &mut status.counts;
         counts.forwarded += forwarded;
@@ -461,11 +473,13 @@ impl<'a> Forwarder<'a> {
         }
         let since = self.unanswered_since.filter(|_| !turn.is_stalled);
         let stalled_at = since.map(|since| since + CONFIRM_WAIT_MAX);
+        let release_at = self.release_at();
         let due_at = self
             .unconfirmed
             .retry_at()
             .into_iter()
             .chain(stalled_at)
+            .chain(release_at)
             .min();
         // The source has fewer messages than the limit, so their acks must not wait for the rest.
         let is_starved = self.acks.is_withholding() && self.is_idle();
@@ -481,6 +495,7 @@ impl<'a> Forwarder<'a> {
             tokio::select! {
                 () = self.source.changed(false) => {}
                 opened = reconnect.connected(self.context) => self.destination = Some(opened),
+                () = sleep_until(release_at.unwrap_or(now)), if release_at.is_some() => {}
             }
         }
         // Waking up need not suspend the task, so give other tasks their turn.

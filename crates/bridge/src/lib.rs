@@ -24,6 +24,7 @@ mod message;
 mod node;
 mod parameter;
 mod placement;
+mod redelivery;
 mod runner;
 mod secret;
 mod shovel;

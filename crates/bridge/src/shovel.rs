@@ -121,11 +121,16 @@ impl Shovel {
     async fn connect(&self, context: &LinkContext, end: &End) -> Result<Endpoint, LinkError> {
         let uris = end.resolve_uris().await?;
         let connection_name = format!("Shovel {}", self.name);
+        let acknowledges = self
+            .definition
+            .as_ref()
+            .is_ok_and(|own| own.ack_mode != AckMode::NoAck);
         let options = EndpointOptions {
             uris: &uris,
             default_vhost: DEFAULT_VHOST,
             author: &self.author,
             connection_name: &connection_name,
+            is_source_queue: end.side == "src" && end.queue.is_some() && acknowledges,
         };
         let endpoint = Endpoint::connect(context, options).await?;
         context.set_detail(&format!("{}_uri", end.side), endpoint.uri().to_string());

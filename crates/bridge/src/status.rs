@@ -10,6 +10,8 @@ use platform::now_ms;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
+use crate::redelivery::Probe;
+
 /// The kinds of links.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum LinkKind {
@@ -117,6 +119,8 @@ pub(crate) struct StatusCell {
     /// The deliveries that have been acknowledged to the source.
     settled: AtomicU64,
     pub(crate) restart: Notify,
+    /// What an attempt that was held back has left for the next one.
+    pub(crate) probe: Mutex<Option<Probe>>,
 }
 
 impl StatusCell {
@@ -126,6 +130,7 @@ impl StatusCell {
             is_local,
             settled: AtomicU64::new(0),
             restart: Notify::new(),
+            probe: Mutex::new(None),
         }
     }
 

@@ -1,17 +1,26 @@
 //! What a broker has sent to an endpoint and the link has not taken yet.
 //!
 //! Deliveries are bounded by [`OUTBOX_HIGH_WATER`]: above it, this broker stops dispatching and the
-//! socket of another broker is not read. Outcomes are bounded by the publishes in flight.
+//! socket of another broker is not read. Those of a remote queue are bounded by `overflow` instead.
+//! Outcomes are bounded by the publishes in flight.
 
 use std::collections::VecDeque;
 
 use broker::{MessageView, OUTBOX_HIGH_WATER, Outbox, Outgoing};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
+use tokio::time::Instant;
 
+use super::overflow::Overflow;
 use crate::error::LinkError;
 use crate::message::{Delivery, Message, NameCache, Outcome};
 use crate::status::Backpressure;
+
+/// The most deliveries that are buffered to get to the reply behind them, in bytes.
+const BYTES_BEFORE_REPLY_MAX: usize = 64 << 20;
+/// The most confirms and returns that are buffered, in bytes. The publishes in flight stay far below
+/// it, unless one message is larger.
+const OUTCOME_BYTES_MAX: usize = 32 << 20;
 
 #[derive(Default)]
 pub(super) struct Inbox {
@@ -25,6 +34,8 @@ pub(super) struct InboxState {
     outcomes: Vec<Outcome>,
     delivery_bytes: usize,
     outcome_bytes: usize,
+    /// `None` unless the deliveries come from a remote queue.
+    overflow: Option<Overflow>,
     failure: Option<LinkError>,
     pub(super) is_blocked: bool,
     pub(super) is_flow_stopped: bool,
@@ -33,6 +44,11 @@ pub(super) struct InboxState {
 
 impl InboxState {
     pub(super) fn add_delivery(&mut self, tag: u64, message: Message) {
+        if let Some(overflow) = &mut self.overflow
+            && !overflow.admit(tag, &message)
+        {
+            return;
+        }
         self.delivery_bytes += message.size();
         self.deliveries.push_back(Delivery { tag, message });
     }
@@ -67,6 +83,12 @@ impl InboxState {
 }
 
 impl Inbox {
+    pub(super) fn new(is_of_remote_queue: bool) -> Self {
+        let inbox = Self::default();
+        inbox.state.lock().overflow = is_of_remote_queue.then(Overflow::default);
+        inbox
+    }
+
     /// Changes the state and wakes the link.
     pub(super) fn update<T>(&self, change: impl FnOnce(&mut InboxState) -> T) -> T {
         let result = change(&mut self.state.lock());
@@ -79,6 +101,9 @@ impl Inbox {
         let mut state = self.state.lock();
         std::mem::swap(&mut state.deliveries, into);
         let bytes = std::mem::take(&mut state.delivery_bytes);
+        if let Some(overflow) = &mut state.overflow {
+            overflow.on_emptied();
+        }
         // A consumer may be paused from half of the mark on.
         (bytes, bytes > OUTBOX_HIGH_WATER / 2)
     }
@@ -95,8 +120,22 @@ impl Inbox {
         (state.deliveries.len(), state.delivery_bytes)
     }
 
-    pub(super) fn outcome_bytes(&self) -> usize {
-        self.state.lock().outcome_bytes
+    /// Returns whether the socket that fills it may be read.
+    pub(super) fn has_room(&self, awaits_reply: bool, now: Instant) -> bool {
+        let mut guard = self.state.lock();
+        let state = &mut *guard;
+        let bytes = state.delivery_bytes;
+        let fits = match (&mut state.overflow, state.deliveries.back()) {
+            _ if awaits_reply && bytes <= BYTES_BEFORE_REPLY_MAX => true,
+            (Some(overflow), Some(latest)) => overflow.has_room(bytes, &latest.message, now),
+            _ => bytes <= OUTBOX_HIGH_WATER,
+        };
+        fits && state.outcome_bytes <= OUTCOME_BYTES_MAX
+    }
+
+    /// Returns `None` unless the deliveries come from a remote queue.
+    pub(super) fn with_overflow<T>(&self, access: impl FnOnce(&mut Overflow) -> T) -> Option<T> {
+        self.state.lock().overflow.as_mut().map(access)
     }
 
     pub(super) fn check(&self) -> Result<Backpressure, LinkError> {

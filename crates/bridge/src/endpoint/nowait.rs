@@ -21,12 +21,14 @@ pub(crate) struct BindingChange {
 impl Endpoint {
     /// Sets the prefetch count of the consumers that are started from now on. 0 means no limit.
     pub(crate) async fn set_prefetch(&mut self, prefetch: u16) -> Result<(), LinkError> {
+        let prefetch = self.intake.configure(prefetch);
         self.call(Request::Qos(prefetch)).await.map(drop)
     }
 
     /// Starts a consumer, which must have a tag.
     pub(crate) async fn consume_nowait(&mut self, consume: Consume) -> Result<(), LinkError> {
         self.consumers.push(consume.consumer_tag.clone());
+        self.intake.consume = Some(consume.clone());
         self.send(Request::Consume(consume), true, true).await
     }
 

@@ -13,8 +13,8 @@ use std::time::Duration;
 
 use amqp::protocol::{AMQPClass, channel};
 use amqp::{
-    BasicAck, BasicPublish, Content, FrameEncoder, Properties, Table, encode_ack,
-    encode_method_with_table,
+    BasicAck, BasicNack, BasicPublish, Content, FrameEncoder, Properties, Table, encode_ack,
+    encode_method_with_table, encode_nack,
 };
 use amqp_client::{ClientOptions, Connection, Endpoint};
 use tokio::sync::oneshot;
@@ -93,6 +93,24 @@ impl RemoteEnd {
         Ok(())
     }
 
+    /// Sends a request of the message channel, and ignores its reply or with `nowait` asks for none.
+    pub(super) fn post(&mut self, request: Request, nowait: bool) -> Result<(), LinkError> {
+        let (_, mut method, table) = methods::encode(request)?;
+        if nowait {
+            methods::set_nowait(&mut method);
+        } else {
+            self.handover
+                .expect_reply(MESSAGE_CHANNEL, oneshot::channel().0);
+        }
+        encode_method_with_table(&mut self.out, MESSAGE_CHANNEL, &method, &table);
+        self.flush();
+        Ok(())
+    }
+
+    pub(super) fn is_answered(&self) -> bool {
+        self.handover.is_answered()
+    }
+
     async fn call_on(
         &mut self,
         channel: u16,
@@ -160,6 +178,17 @@ impl RemoteEnd {
             multiple,
         };
         encode_ack(&mut self.out, MESSAGE_CHANNEL, ack);
+    }
+
+    /// Requeues all unacknowledged deliveries up to this one.
+    pub(super) fn requeue_through(&mut self, delivery_tag: u64) {
+        let nack = BasicNack {
+            delivery_tag,
+            multiple: true,
+            requeue: true,
+        };
+        encode_nack(&mut self.out, MESSAGE_CHANNEL, nack);
+        self.flush();
     }
 
     pub(super) fn flush(&mut self) {

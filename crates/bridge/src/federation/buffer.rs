@@ -28,6 +28,9 @@ const PURPOSE: &str = "federation";
 const SUFFIXES: [&str; 2] = ["A", "B"];
 /// The suffix of the queue that collects messages while the buffer is replaced.
 const INTERIM_SUFFIX: &str = "T";
+/// The delivery limit of a quorum buffer, which no link reaches.
+// rabbitmq: a negative limit means none only from 4.0 on
+const DELIVERY_LIMIT: i64 = i32::MAX as i64;
 
 /// The buffer of one link, with its internal exchanges.
 pub(super) struct Buffer<'a> {
@@ -88,6 +91,9 @@ impl<'a> Buffer<'a> {
         arguments.extend(ttl.map(|ms| ("x-message-ttl", ms)));
         arguments.push(INTERNAL_PURPOSE, PURPOSE);
         arguments.push("x-queue-type", self.upstream.queue_type);
+        if self.upstream.queue_type == "quorum" {
+            arguments.push("x-delivery-limit", DELIVERY_LIMIT);
+        }
         DeclareQueue {
             arguments,
             passive: false,

@@ -130,5 +130,7 @@ async fn prepare(
         arguments: queue.arguments.clone(),
     };
     source.ensure_queue(declare).await?;
+    // The first message shows its size, and whether the local queue accepts messages.
+    source.start_with_one();
     source.set_prefetch(upstream.prefetch_count).await
 }

@@ -2,6 +2,9 @@
 
 use std::collections::VecDeque;
 
+/// The tag of a message that the source has not delivered in this attempt. It gets no ack.
+pub(super) const PROBE_TAG: u64 = 0;
+
 pub(super) struct SourceAcks {
     /// The tags that have been taken and not acknowledged, in ascending order.
     unacked: VecDeque<u64>,
@@ -27,7 +30,9 @@ impl SourceAcks {
     }
 
     pub(super) fn mark_done(&mut self, tag: u64) {
-        self.done.push_back(tag);
+        if tag != PROBE_TAG {
+            self.done.push_back(tag);
+        }
     }
 
     pub(super) fn is_withholding(&self) -> bool {

@@ -6,20 +6,16 @@ use std::time::Duration;
 
 use amqp::protocol::{AMQPClass, channel};
 use amqp_client::{ClientError, Connection};
-use broker::OUTBOX_HIGH_WATER;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
-use tokio::time::{MissedTickBehavior, timeout};
+use tokio::time::{Instant, MissedTickBehavior, sleep, timeout};
 
 use super::receiver::{CallResult, MESSAGE_CHANNEL, Receiver};
 use crate::endpoint::inbox::Inbox;
 use crate::error::LinkError;
 
-/// The most deliveries that are buffered to get to the reply behind them, in bytes.
-const BYTES_BEFORE_REPLY_MAX: usize = 64 << 20;
-/// The most confirms and returns that are buffered, in bytes. The publishes in flight stay far below
-/// it, unless one message is larger.
-const OUTCOME_BYTES_MAX: usize = 32 << 20;
+/// How often full inboxes are checked, since one that stays full begins to discard.
+const FULL_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// The interval at which a connection without heartbeats frees its write buffers.
 const IDLE_TICK: Duration = Duration::from_secs(15);
 /// The capacity that a write buffer keeps across a tick.
@@ -37,8 +33,8 @@ pub(super) struct Handover {
 #[derive(Default)]
 struct HandoverState {
     out: Vec<u8>,
-    /// The channel of the request that waits for its reply.
-    call: Option<(u16, oneshot::Sender<CallResult>)>,
+    /// The unanswered requests with their channels, oldest first.
+    calls: Vec<(u16, oneshot::Sender<CallResult>)>,
     is_closed: bool,
 }
 
@@ -54,7 +50,17 @@ impl Handover {
     }
 
     pub(super) fn expect_reply(&self, channel: u16, reply: oneshot::Sender<CallResult>) {
-        self.state.lock().call = Some((channel, reply));
+        self.state.lock().calls.push((channel, reply));
+    }
+
+    pub(super) fn is_answered(&self) -> bool {
+        self.state.lock().calls.is_empty()
+    }
+
+    /// Returns whether the link waits for a reply.
+    fn awaits_reply(&self) -> bool {
+        let state = self.state.lock();
+        state.calls.iter().any(|(_, reply)| !reply.is_closed())
     }
 
     pub(super) fn close(&self) {
@@ -67,7 +73,9 @@ impl Handover {
     }
 
     fn complete_call(&self, channel: u16, result: CallResult) -> Result<(), LinkError> {
-        let call = self.state.lock().call.take_if(|(own, _)| *own == channel);
+        let mut state = self.state.lock();
+        let at = state.calls.iter().position(|(own, _)| *own == channel);
+        let call = at.map(|at| state.calls.remove(at));
         match (call, result) {
             (Some((_, reply)), result) => {
                 // The link may have been stopped in the meantime.
@@ -118,7 +126,7 @@ impl Driver {
         let is_sound = served.is_ok();
         if let Err(error) = served {
             self.inbox.update(|state| state.fail(error));
-            self.handover.state.lock().call = None;
+            self.handover.state.lock().calls.clear();
         }
         // The broker requeues what is not acknowledged, however the connection ends.
         let _ = timeout(CLOSE_TIMEOUT, close(self.connection, is_sound)).await;
@@ -138,6 +146,7 @@ impl Driver {
                     self.receive()?;
                 }
                 () = self.handover.changed.notified() => {}
+                () = async { sleep(FULL_CHECK_INTERVAL).await }, if !may_read => {}
                 _ = ticks.tick() => self.tick(may_read)?,
             }
         }
@@ -146,19 +155,16 @@ impl Driver {
     /// Takes the link's frames once the previous ones are written. Returns whether the socket may be
     /// read, or `None` if the link has closed the endpoint.
     fn take_output(&mut self) -> Option<bool> {
-        let (delivery_bytes, outcome_bytes) = (self.inbox.waiting().1, self.inbox.outcome_bytes());
+        let has_room = self
+            .inbox
+            .has_room(self.handover.awaits_reply(), Instant::now());
         let mut state = self.handover.state.lock();
         if !state.out.is_empty() && (self.connection.out.is_empty() || state.is_closed) {
             move_bytes(&mut state.out, &mut self.connection.out);
         }
-        let limit = match state.call {
-            Some(_) => BYTES_BEFORE_REPLY_MAX,
-            None => OUTBOX_HIGH_WATER,
-        };
         // Replies to a broker that sends requests and does not read must not pile up either.
-        let may_read = delivery_bytes <= limit
-            && outcome_bytes <= OUTCOME_BYTES_MAX
-            && (self.connection.out.is_empty() || !self.receiver.has_replied_often());
+        let may_read =
+            has_room && (self.connection.out.is_empty() || !self.receiver.has_replied_often());
         if self.connection.out.is_empty() {
             self.receiver.forget_replies();
         }

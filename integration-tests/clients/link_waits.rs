@@ -1,0 +1,187 @@
+//! Links that wait for their destination keep the messages of a source with a small delivery limit.
+
+use integration_tests::http::Http;
+use integration_tests::{
+    BrokerProcess, Channel, Connection, ConsumerSpec, ExchangeSpec, QueueSpec, expect_soon,
+    own_broker,
+};
+use serde_json::{Value, json};
+
+fn http(broker: &BrokerProcess) -> Http {
+    Http::new(broker.management().expect("The broker serves HTTP."))
+}
+
+fn channel(broker: &BrokerProcess) -> Channel {
+    Connection::open(broker.address()).channel(1)
+}
+
+fn uri(broker: &BrokerProcess) -> String {
+    format!("amqp://guest:guest@{}", broker.address())
+}
+
+/// Returns numbered texts of one size.
+fn texts(count: usize, bytes: usize) -> Vec<String> {
+    let padding = ".".repeat(bytes);
+    (0..count).map(|at| format!("{at:03}{padding}")).collect()
+}
+
+/// Declares the queue `out`, which refuses every message until its policy is removed.
+fn declare_full_queue(broker: &BrokerProcess) {
+    channel(broker).declare(&QueueSpec::durable("out"));
+    let full = json!({"max-length": 0, "overflow": "reject-publish"});
+    http(broker).add_policy("out", &full);
+}
+
+fn define_shovel(broker: &BrokerProcess, source_uri: &str) {
+    let shovel = json!({"value": {
+        "src-uri": source_uri, "src-queue": "in", "dest-uri": "amqp://", "dest-queue": "out",
+        "reconnect-delay": 0.1,
+    }});
+    http(broker).ok("PUT", "/api/parameters/shovel/%2F/s", Some(&shovel));
+}
+
+fn status(broker: &BrokerProcess) -> Value {
+    http(broker).ok("GET", "/api/shovels", None)[0].clone()
+}
+
+fn expect_refusals(broker: &BrokerProcess) {
+    expect_soon("a shovel that is refused", &true, || {
+        let reason = status(broker)["reason"].to_string();
+        reason.contains("refuses messages")
+    });
+}
+
+/// Restarts the shovel, and waits until its next attempt has been refused too.
+fn restart_shovel(broker: &BrokerProcess, events: &Channel) {
+    events.purge("events");
+    http(broker).ok("DELETE", "/api/shovels/vhost/%2F/s/restart", None);
+    events.get_soon("events");
+    expect_refusals(broker);
+}
+
+fn shovel_events(broker: &BrokerProcess) -> Channel {
+    let events = channel(broker);
+    events.declare(&QueueSpec::durable("events"));
+    events.bind("events", "amq.rabbitmq.event", "shovel.#");
+    events
+}
+
+/// Lets `out` accept messages, and expects each of these exactly once.
+fn expect_arrival(broker: &BrokerProcess, wanted: &[String]) {
+    http(broker).remove_policy("out");
+    let reader = channel(broker);
+    reader.consume(&ConsumerSpec::of("out").no_ack());
+    let mut moved = reader.expect_texts(wanted.len());
+    moved.sort();
+    let numbers: Vec<&str> = moved.iter().map(|text| &text[..3]).collect();
+    assert!(moved == wanted, "{numbers:?}");
+}
+
+#[test]
+fn restarts_of_a_waiting_shovel_do_not_count_at_a_local_source() {
+    own_broker(|| {
+        let broker = BrokerProcess::start();
+        let (source, events) = (channel(&broker), shovel_events(&broker));
+        source.declare(&QueueSpec::quorum("in").argument("x-delivery-limit", 1));
+        source.put_all("in", texts(5, 0));
+        declare_full_queue(&broker);
+        define_shovel(&broker, "amqp://");
+        expect_refusals(&broker);
+        for _ in 0..4 {
+            restart_shovel(&broker, &events);
+        }
+        expect_arrival(&broker, &texts(5, 0));
+    });
+}
+
+#[test]
+fn a_shovel_that_is_restarted_while_it_waits_leaves_the_messages_at_a_remote_source() {
+    own_broker(|| {
+        let (far, near) = (BrokerProcess::start(), BrokerProcess::start());
+        let (source, events) = (channel(&far), shovel_events(&near));
+        source.declare(&QueueSpec::quorum("in").argument("x-delivery-limit", 2));
+        source.put_all("in", texts(20, 0));
+        declare_full_queue(&near);
+        define_shovel(&near, &uri(&far));
+        expect_refusals(&near);
+        for _ in 0..6 {
+            restart_shovel(&near, &events);
+        }
+        source.expect_ready("in", 20);
+        source.expect_consumers("in", 0);
+        let problems = http(&near).ok("GET", "/api/problems", None).to_string();
+        assert!(problems.contains("link-down"), "{problems}");
+        expect_arrival(&near, &texts(20, 0));
+    });
+}
+
+#[test]
+fn consumer_timeouts_of_a_remote_source_end_before_its_limit() {
+    own_broker(|| {
+        let (far, near) = (BrokerProcess::start(), BrokerProcess::start());
+        let source = channel(&far);
+        let queue = QueueSpec::quorum("in").argument("x-delivery-limit", 2);
+        source.declare(&queue.argument("x-consumer-timeout", 2_000));
+        source.put_all("in", texts(20, 0));
+        declare_full_queue(&near);
+        define_shovel(&near, &uri(&far));
+        expect_soon("a shovel that takes nothing", &true, || {
+            let status = status(&near);
+            status["state"] == "starting" && status["reason"].to_string().contains("refuses")
+        });
+        source.expect_ready("in", 20);
+        expect_arrival(&near, &texts(20, 0));
+    });
+}
+
+#[test]
+fn a_waiting_shovel_reads_more_than_it_can_hold_and_then_takes_fewer_at_a_time() {
+    own_broker(|| {
+        for queue in [
+            QueueSpec::quorum("in").argument("x-delivery-limit", 1),
+            QueueSpec::durable("in").auto_delete(),
+        ] {
+            let (far, near) = (BrokerProcess::start(), BrokerProcess::start());
+            let (source, large) = (channel(&far), texts(80, 500_000));
+            source.declare(&queue);
+            source.put_all("in", &large);
+            declare_full_queue(&near);
+            define_shovel(&near, &uri(&far));
+            let prefetch = || {
+                let consumers = http(&far).ok("GET", "/api/consumers", None);
+                consumers[0]["prefetch_count"].as_u64()
+            };
+            expect_soon("the placeholder's prefetch count", &Some(1), prefetch);
+            source.expect_ready("in", 0);
+            expect_arrival(&near, &large);
+            expect_soon("a prefetch count of 4 MiB", &Some(8), prefetch);
+        }
+    });
+}
+
+#[test]
+fn a_quorum_buffer_replaces_one_that_has_a_delivery_limit() {
+    own_broker(|| {
+        let (up, down) = (BrokerProcess::start(), BrokerProcess::start());
+        let (api, buffer) = (http(&down), "federation: x -> down");
+        api.ok("PUT", "/api/cluster-name", Some(&json!({"name": "down"})));
+        let remote = channel(&up);
+        remote.declare(&QueueSpec::quorum(buffer));
+        remote.put(buffer, "old");
+        remote.expect_ready(buffer, 1);
+        let local = channel(&down);
+        local.declare_exchange(&ExchangeSpec::durable("x", "fanout"));
+        local.declare(&QueueSpec::durable("out"));
+        local.bind("out", "x", "");
+        let upstream = json!({"value": {"uri": uri(&up), "queue-type": "quorum"}});
+        let path = "/api/parameters/federation-upstream/%2F/up";
+        api.ok("PUT", path, Some(&upstream));
+        let policy = json!({"pattern": "^x$", "definition": {"federation-upstream": "up"}});
+        api.ok("PUT", "/api/policies/%2F/p", Some(&policy));
+        expect_soon("the buffer's limit", &json!(i32::MAX), || {
+            let path = "/api/queues/%2F/federation%3A%20x%20-%3E%20down";
+            http(&up).send("GET", path, None).body["arguments"]["x-delivery-limit"].clone()
+        });
+        assert_eq!(local.get_soon("out").text(), "old");
+    });
+}
