@@ -12,6 +12,7 @@ mod lapin_client;
 mod lapin_fixture;
 mod lapin_flow;
 mod link_commands;
+mod link_connections;
 mod link_waits;
 mod load_generator;
 mod logins;

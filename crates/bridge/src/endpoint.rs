@@ -42,7 +42,7 @@ pub struct EndpointOptions<'a> {
     /// The name of the connection.
     pub connection_name: &'a str,
     /// Whether the link consumes with acks from a queue that it has not declared for itself. In
-    /// another broker, such a queue may have a delivery limit.
+    /// another broker, such a queue may have a delivery limit, and its links share connections.
     pub is_source_queue: bool,
 }
 
@@ -98,7 +98,8 @@ impl Endpoint {
         let (end, server_properties) = match uri.remote(options.default_vhost) {
             Some((address, mut client)) => {
                 client.connection_name = options.connection_name.to_owned();
-                let (end, properties) = RemoteEnd::open(context, &address, &client, &inbox).await?;
+                let (end, properties) =
+                    RemoteEnd::open(context, &address, &client, &inbox, is_remote_queue).await?;
                 (End::Remote(end), properties)
             }
             None => {

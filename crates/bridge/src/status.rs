@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use broker_core::{QueueName, VhostName};
 use parking_lot::Mutex;
@@ -121,6 +121,8 @@ pub(crate) struct StatusCell {
     pub(crate) restart: Notify,
     /// What an attempt that was held back has left for the next one.
     pub(crate) probe: Mutex<Option<Probe>>,
+    /// Whether it has disturbed, or may have disturbed, the other links of a shared connection.
+    pub(crate) needs_own_connection: AtomicBool,
 }
 
 impl StatusCell {
@@ -131,6 +133,7 @@ impl StatusCell {
             settled: AtomicU64::new(0),
             restart: Notify::new(),
             probe: Mutex::new(None),
+            needs_own_connection: AtomicBool::new(false),
         }
     }
 

@@ -91,9 +91,18 @@ impl Inbox {
 
     /// Changes the state and wakes the link.
     pub(super) fn update<T>(&self, change: impl FnOnce(&mut InboxState) -> T) -> T {
-        let result = change(&mut self.state.lock());
-        self.changed.notify_one();
+        let result = self.update_without_waking(change);
+        self.wake();
         result
+    }
+
+    /// Changes the state. Call [`Inbox::wake`] after the last of several changes.
+    pub(super) fn update_without_waking<T>(&self, change: impl FnOnce(&mut InboxState) -> T) -> T {
+        change(&mut self.state.lock())
+    }
+
+    pub(super) fn wake(&self) {
+        self.changed.notify_one();
     }
 
     /// Returns the size of the deliveries, and whether the inbox was full.

@@ -2,11 +2,15 @@
 //!
 //! A task owns the socket (`driver`), so heartbeats continue while the link waits for its other end.
 //! The link encodes a batch of frames and hands it over in one step. Messages use one channel, whose
-//! closing ends the link. Declarations use another, which is opened again after a refusal.
+//! closing ends the link. Declarations use another, which is opened when needed and closed
+//! before the messages start. Several links may use one connection (`sharing`).
 
 mod driver;
+mod handover;
+mod member;
 mod methods;
 mod receiver;
+mod sharing;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,13 +18,14 @@ use std::time::Duration;
 use amqp::protocol::{AMQPClass, channel};
 use amqp::{
     BasicAck, BasicNack, BasicPublish, Content, FrameEncoder, Properties, Table, encode_ack,
-    encode_method_with_table, encode_nack,
+    encode_nack,
 };
-use amqp_client::{ClientOptions, Connection, Endpoint};
+use amqp_client::{ClientOptions, Endpoint};
 use tokio::sync::oneshot;
 
-use self::driver::{Driver, Handover};
-use self::receiver::{MESSAGE_CHANNEL, TOPOLOGY_CHANNEL};
+use self::member::close_method;
+use self::receiver::{CallResult, MESSAGE_CHANNEL, TOPOLOGY_CHANNEL};
+use self::sharing::Membership;
 use super::inbox::Inbox;
 use super::request::{Reply, Request};
 use crate::context::LinkContext;
@@ -33,7 +38,7 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(60);
 const UNWRITTEN_BYTES_MAX: u64 = 64 << 20;
 
 pub(super) struct RemoteEnd {
-    handover: Arc<Handover>,
+    membership: Membership,
     inbox: Arc<Inbox>,
     encoder: FrameEncoder,
     /// The frames since the last flush.
@@ -49,26 +54,29 @@ impl RemoteEnd {
         address: &Endpoint,
         options: &ClientOptions,
         inbox: &Arc<Inbox>,
+        may_share: bool,
     ) -> Result<(Self, Table), LinkError> {
-        let mut connection = Connection::open(address, options).await?;
-        connection.open_channel(MESSAGE_CHANNEL).await?;
-        let properties = std::mem::take(&mut connection.server_properties);
+        let membership = sharing::join(context, address, options, inbox, may_share).await?;
+        let properties = membership.handover.server_properties.clone();
         let size_max = context.node.options.max_message_size;
-        let end = Self {
-            handover: Arc::default(),
+        let mut end = Self {
+            encoder: membership.handover.encoder,
+            membership,
             inbox: inbox.clone(),
-            encoder: connection.encoder,
             out: Vec::new(),
             unwritten_bytes_max: size_max.saturating_add(UNWRITTEN_BYTES_MAX),
             has_topology_channel: false,
         };
-        let driver = Driver::new(connection, end.handover.clone(), inbox.clone(), size_max);
-        context.endpoint_tasks.spawn(driver.run());
+        end.open_channel(MESSAGE_CHANNEL).await?;
         Ok((end, properties))
     }
 
     pub(super) async fn call(&mut self, request: Request) -> Result<Reply, LinkError> {
         let (channel, method, table) = methods::encode(request)?;
+        if channel == MESSAGE_CHANNEL && std::mem::take(&mut self.has_topology_channel) {
+            self.exchange(TOPOLOGY_CHANNEL, &close_method(), &Table::new())
+                .await?;
+        }
         self.call_on(channel, &method, &table).await
     }
 
@@ -88,8 +96,7 @@ impl RemoteEnd {
         }
         self.ensure_open(channel).await?;
         methods::set_nowait(&mut method);
-        encode_method_with_table(&mut self.out, channel, &method, &table);
-        self.flush();
+        self.request(channel, &method, &table, None);
         Ok(())
     }
 
@@ -98,17 +105,32 @@ impl RemoteEnd {
         let (_, mut method, table) = methods::encode(request)?;
         if nowait {
             methods::set_nowait(&mut method);
-        } else {
-            self.handover
-                .expect_reply(MESSAGE_CHANNEL, oneshot::channel().0);
         }
-        encode_method_with_table(&mut self.out, MESSAGE_CHANNEL, &method, &table);
-        self.flush();
+        let reply = (!nowait).then(|| oneshot::channel().0);
+        self.request(MESSAGE_CHANNEL, &method, &table, reply);
         Ok(())
     }
 
     pub(super) fn is_answered(&self) -> bool {
-        self.handover.is_answered()
+        self.membership.handover.is_answered(self.membership.base)
+    }
+
+    /// Returns the number that one of the link's two channels has in the connection.
+    fn number(&self, channel: u16) -> u16 {
+        self.membership.base + channel
+    }
+
+    /// Sends the frames so far, and then a method.
+    fn request(
+        &mut self,
+        channel: u16,
+        method: &AMQPClass,
+        table: &Table,
+        reply: Option<oneshot::Sender<CallResult>>,
+    ) {
+        self.flush();
+        let handover = &self.membership.handover;
+        handover.request(self.number(channel), method, table, reply);
     }
 
     async fn call_on(
@@ -127,11 +149,15 @@ impl RemoteEnd {
 
     async fn ensure_open(&mut self, channel: u16) -> Result<(), LinkError> {
         if channel == TOPOLOGY_CHANNEL && !self.has_topology_channel {
-            let open = AMQPClass::Channel(channel::AMQPMethod::Open(channel::Open {}));
-            self.exchange(channel, &open, &Table::new()).await?;
+            self.open_channel(channel).await?;
             self.has_topology_channel = true;
         }
         Ok(())
+    }
+
+    async fn open_channel(&mut self, channel: u16) -> Result<(), LinkError> {
+        let open = AMQPClass::Channel(channel::AMQPMethod::Open(channel::Open {}));
+        self.exchange(channel, &open, &Table::new()).await.map(drop)
     }
 
     /// Sends a method and waits for the reply.
@@ -142,15 +168,15 @@ impl RemoteEnd {
         table: &Table,
     ) -> Result<AMQPClass, LinkError> {
         let (sender, reply) = oneshot::channel();
-        self.handover.expect_reply(channel, sender);
-        // A driver that fails from now on drops the sender.
         self.inbox.check()?;
-        encode_method_with_table(&mut self.out, channel, method, table);
-        self.flush();
+        self.request(channel, method, table, Some(sender));
         let error = match tokio::time::timeout(REPLY_TIMEOUT, reply).await {
             Ok(Ok(reply)) => return reply,
             Ok(Err(_dropped)) => LinkError::new("the connection has ended"),
-            Err(_elapsed) => LinkError::new("the broker did not answer a request within 60 s"),
+            Err(_elapsed) => {
+                self.membership.handover.retire();
+                LinkError::new("the broker did not answer a request within 60 s")
+            }
         };
         // A late reply would be taken for that of the next request.
         self.inbox.update(|state| state.fail(error.clone()));
@@ -168,8 +194,9 @@ impl RemoteEnd {
             properties: Properties::trusted(&message.properties),
             body: &message.body,
         };
+        let number = self.number(MESSAGE_CHANNEL);
         self.encoder
-            .publish(&mut self.out, MESSAGE_CHANNEL, &publish, content);
+            .publish(&mut self.out, number, &publish, content);
     }
 
     pub(super) fn ack(&mut self, delivery_tag: u64, multiple: bool) {
@@ -177,7 +204,8 @@ impl RemoteEnd {
             delivery_tag,
             multiple,
         };
-        encode_ack(&mut self.out, MESSAGE_CHANNEL, ack);
+        let number = self.number(MESSAGE_CHANNEL);
+        encode_ack(&mut self.out, number, ack);
     }
 
     /// Requeues all unacknowledged deliveries up to this one.
@@ -187,7 +215,8 @@ impl RemoteEnd {
             multiple: true,
             requeue: true,
         };
-        encode_nack(&mut self.out, MESSAGE_CHANNEL, nack);
+        let number = self.number(MESSAGE_CHANNEL);
+        encode_nack(&mut self.out, number, nack);
         self.flush();
     }
 
@@ -195,7 +224,10 @@ impl RemoteEnd {
         if self.out.is_empty() {
             return;
         }
-        let waiting = self.handover.send(&mut self.out);
+        let waiting = self
+            .membership
+            .handover
+            .send(self.membership.base, &mut self.out);
         if waiting as u64 > self.unwritten_bytes_max {
             let error = LinkError::new("the broker does not read what the link sends");
             self.inbox.update(|state| state.fail(error));
@@ -203,13 +235,12 @@ impl RemoteEnd {
     }
 
     pub(super) fn resume_deliveries(&self) {
-        self.handover.wake();
+        self.membership.handover.wake();
     }
 }
 
 impl Drop for RemoteEnd {
     fn drop(&mut self) {
         self.flush();
-        self.handover.close();
     }
 }

@@ -1,17 +1,15 @@
-//! The task that reads and writes the socket of a remote endpoint.
+//! The task that reads and writes the socket of a connection, for all its links.
 
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::time::Duration;
 
-use amqp::protocol::{AMQPClass, channel};
-use amqp_client::{ClientError, Connection};
-use parking_lot::Mutex;
-use tokio::sync::{Notify, oneshot};
+use amqp::{FrameKind, ReplyCode};
+use amqp_client::{Connection, acknowledge_close, close_error};
 use tokio::time::{Instant, MissedTickBehavior, sleep, timeout};
 
-use super::receiver::{CallResult, MESSAGE_CHANNEL, Receiver};
-use crate::endpoint::inbox::Inbox;
+use super::handover::{Handover, base_of, move_bytes};
+use super::member::Member;
 use crate::error::LinkError;
 
 /// How often full inboxes are checked, since one that stays full begins to discard.
@@ -21,123 +19,64 @@ const IDLE_TICK: Duration = Duration::from_secs(15);
 /// The capacity that a write buffer keeps across a tick.
 const IDLE_BUFFER_BYTES: usize = 16 << 10;
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(3);
-const REPLY_SUCCESS: u16 = 200;
 
-/// What the link hands to the driver.
-#[derive(Default)]
-pub(super) struct Handover {
-    state: Mutex<HandoverState>,
-    changed: Notify,
-}
-
-#[derive(Default)]
-struct HandoverState {
-    out: Vec<u8>,
-    /// The unanswered requests with their channels, oldest first.
-    calls: Vec<(u16, oneshot::Sender<CallResult>)>,
-    is_closed: bool,
-}
-
-impl Handover {
-    /// Takes the frames in `out`, and leaves it empty. Returns the bytes that now wait for the driver.
-    pub(super) fn send(&self, out: &mut Vec<u8>) -> usize {
-        let mut state = self.state.lock();
-        move_bytes(out, &mut state.out);
-        let waiting = state.out.len();
-        drop(state);
-        self.wake();
-        waiting
-    }
-
-    pub(super) fn expect_reply(&self, channel: u16, reply: oneshot::Sender<CallResult>) {
-        self.state.lock().calls.push((channel, reply));
-    }
-
-    pub(super) fn is_answered(&self) -> bool {
-        self.state.lock().calls.is_empty()
-    }
-
-    /// Returns whether the link waits for a reply.
-    fn awaits_reply(&self) -> bool {
-        let state = self.state.lock();
-        state.calls.iter().any(|(_, reply)| !reply.is_closed())
-    }
-
-    pub(super) fn close(&self) {
-        self.state.lock().is_closed = true;
-        self.wake();
-    }
-
-    pub(super) fn wake(&self) {
-        self.changed.notify_one();
-    }
-
-    fn complete_call(&self, channel: u16, result: CallResult) -> Result<(), LinkError> {
-        let mut state = self.state.lock();
-        let at = state.calls.iter().position(|(own, _)| *own == channel);
-        let call = at.map(|at| state.calls.remove(at));
-        match (call, result) {
-            (Some((_, reply)), result) => {
-                // The link may have been stopped in the meantime.
-                let _ = reply.send(result);
-                Ok(())
-            }
-            (None, Ok(method)) => {
-                Err(ClientError::unexpected(format!("{method:?}"), "no reply").into())
-            }
-            (None, Err(closed)) => Err(closed),
-        }
-    }
-}
-
-/// Appends `from` to `to`, without copying if `to` is empty.
-fn move_bytes(from: &mut Vec<u8>, to: &mut Vec<u8>) {
-    match to.is_empty() {
-        true => std::mem::swap(from, to),
-        false => to.append(from),
-    }
-}
+const HOLDS_UP_OTHERS: &str = "the link cannot keep up with its stream, which holds up the other \
+                               links of its connection; it gets a connection of its own";
 
 pub(super) struct Driver {
     connection: Connection,
     handover: Arc<Handover>,
-    inbox: Arc<Inbox>,
-    receiver: Receiver,
 }
 
 impl Driver {
-    pub(super) fn new(
-        connection: Connection,
-        handover: Arc<Handover>,
-        inbox: Arc<Inbox>,
-        max_message_size: u64,
-    ) -> Self {
+    pub(super) fn new(connection: Connection, handover: Arc<Handover>) -> Self {
         Self {
             connection,
             handover,
-            inbox,
-            receiver: Receiver::new(max_message_size),
         }
     }
 
-    /// Serves the connection until it fails or the link closes it.
+    /// Serves the connection until it fails or all its links have left.
     pub(super) async fn run(mut self) {
-        let served = self.serve().await;
-        let is_sound = served.is_ok();
-        if let Err(error) = served {
-            self.inbox.update(|state| state.fail(error));
-            self.handover.state.lock().calls.clear();
+        let handover = self.handover.clone();
+        let served = self.serve(|member| member.has_left).await;
+        if let Err(error) = &served {
+            self.fail(error);
         }
         // The broker requeues what is not acknowledged, however the connection ends.
-        let _ = timeout(CLOSE_TIMEOUT, close(self.connection, is_sound)).await;
+        let _ = timeout(CLOSE_TIMEOUT, self.close(served.is_ok())).await;
+        handover.state.lock().members.clear();
     }
 
-    async fn serve(&mut self) -> Result<(), LinkError> {
+    async fn close(mut self, is_sound: bool) -> Result<(), LinkError> {
+        if is_sound {
+            // A closed channel means that the broker has processed the acks before it.
+            self.serve(Member::is_closed).await?;
+        }
+        Ok(self.connection.close().await?)
+    }
+
+    fn fail(&self, error: &LinkError) {
+        let mut state = self.handover.state.lock();
+        state.is_retired = true;
+        // A link whose request closes the connection would end the others at each attempt.
+        let forced = ReplyCode::ConnectionForced.number();
+        let isolates = state.members.len() > 1 && error.code().is_some_and(|code| code != forced);
+        for member in state.members.values_mut() {
+            if isolates && member.may_have_caused_close() {
+                member.isolate();
+            }
+            member.fail(error.clone());
+        }
+    }
+
+    /// Serves the connection until all links are done.
+    async fn serve(&mut self, is_done: fn(&Member) -> bool) -> Result<(), LinkError> {
         let period = self.connection.heartbeat_tick_period();
         let mut ticks = tokio::time::interval(period.unwrap_or(IDLE_TICK));
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
-            let Some(may_read) = self.take_output() else {
+            let Some(may_read) = self.take_output(is_done) else {
                 return Ok(());
             };
             tokio::select! {
@@ -152,23 +91,44 @@ impl Driver {
         }
     }
 
-    /// Takes the link's frames once the previous ones are written. Returns whether the socket may be
-    /// read, or `None` if the link has closed the endpoint.
-    fn take_output(&mut self) -> Option<bool> {
-        let has_room = self
-            .inbox
-            .has_room(self.handover.awaits_reply(), Instant::now());
-        let mut state = self.handover.state.lock();
-        if !state.out.is_empty() && (self.connection.out.is_empty() || state.is_closed) {
+    /// Takes the links' frames once the previous ones are written. Returns whether the socket may be
+    /// read, or `None` if all links are done.
+    fn take_output(&mut self, is_done: fn(&Member) -> bool) -> Option<bool> {
+        let mut guard = self.handover.state.lock();
+        let state = &mut *guard;
+        if state.members.values().all(is_done) {
+            return None;
+        }
+        // The last links stay, so that their attempts wait for the end of the connection.
+        if state.members.values().any(|own| !own.has_left) {
+            state
+                .members
+                .retain(|_, own| !(own.has_left && own.is_closed()));
+        }
+        let (now, is_shared) = (Instant::now(), state.members.len() > 1);
+        let is_written = self.connection.out.is_empty();
+        let mut may_read = true;
+        for (base, member) in &mut state.members {
+            if is_written {
+                member.receiver.forget_replies();
+            }
+            // Replies to a broker that sends requests and does not read must not pile up either.
+            may_read &= !member.receiver.has_replied_often();
+            if member.has_room(now) {
+                continue;
+            }
+            if is_shared && member.inbox.with_overflow(|own| own.is_overdue(now)) == Some(true) {
+                member.isolate();
+                member.fail(LinkError::new(HOLDS_UP_OTHERS));
+                member.close(*base, &mut state.out);
+            } else {
+                may_read = false;
+            }
+        }
+        if is_written && !state.out.is_empty() {
             move_bytes(&mut state.out, &mut self.connection.out);
         }
-        // Replies to a broker that sends requests and does not read must not pile up either.
-        let may_read =
-            has_room && (self.connection.out.is_empty() || !self.receiver.has_replied_often());
-        if self.connection.out.is_empty() {
-            self.receiver.forget_replies();
-        }
-        (!state.is_closed).then_some(may_read)
+        Some(may_read)
     }
 
     fn tick(&mut self, may_read: bool) -> Result<(), LinkError> {
@@ -182,30 +142,35 @@ impl Driver {
         Ok(self.connection.heartbeat_tick()?)
     }
 
-    /// Handles the frames that have been read.
+    /// Handles the frames that have been read. Replies go behind the frames that links have sent.
     fn receive(&mut self) -> Result<(), LinkError> {
         let Connection { input, out, .. } = &mut self.connection;
-        let (receiver, handover) = (&mut self.receiver, &self.handover);
-        self.inbox.update(|inbox| -> Result<(), LinkError> {
-            while let Some(frame) = input.next_frame()? {
-                if let Some(result) = receiver.on_frame(&frame, inbox, out)? {
-                    handover.complete_call(frame.channel, result)?;
+        let mut guard = self.handover.state.lock();
+        let state = &mut *guard;
+        while let Some(frame) = input.next_frame()? {
+            if frame.kind == FrameKind::Heartbeat {
+                continue;
+            }
+            let bases = if frame.channel != 0 {
+                base_of(frame.channel)..=base_of(frame.channel)
+            } else if let Some(closed) = close_error(&frame) {
+                acknowledge_close(out, &closed);
+                return Err(closed.into());
+            } else {
+                0..=u16::MAX
+            };
+            for (base, member) in state.members.range_mut(bases) {
+                if let Err(error) = member.on_frame(&frame, &mut state.out) {
+                    member.fail(error);
+                    member.close(*base, &mut state.out);
                 }
             }
-            Ok(())
-        })
+        }
+        for member in state.members.values_mut() {
+            if std::mem::take(&mut member.has_news) {
+                member.inbox.wake();
+            }
+        }
+        Ok(())
     }
-}
-
-async fn close(mut connection: Connection, is_sound: bool) -> Result<(), ClientError> {
-    if is_sound {
-        // The reply to this means that the broker has processed the acks before it.
-        let close = channel::AMQPMethod::Close(channel::Close {
-            reply_code: REPLY_SUCCESS,
-            ..Default::default()
-        });
-        let close = AMQPClass::Channel(close);
-        connection.call(MESSAGE_CHANNEL, &close).await?;
-    }
-    connection.close().await
 }

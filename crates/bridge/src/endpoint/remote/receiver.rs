@@ -2,15 +2,15 @@
 
 use amqp::protocol::{AMQPClass, basic, channel, connection};
 use amqp::{BASIC_CLASS_ID, ContentHeader, Frame, FrameKind, Method, TableEncoding, encode_method};
-use amqp_client::{ClientError, acknowledge_close, close_error};
+use amqp_client::ClientError;
 
 use crate::endpoint::inbox::InboxState;
 use crate::error::LinkError;
 use crate::message::Message;
 
-/// The channel of deliveries and publishes.
+/// The channel of deliveries and publishes, counted from the link's base.
 pub(super) const MESSAGE_CHANNEL: u16 = 1;
-/// The channel of declarations, bindings and deletions.
+/// The channel of declarations, bindings and deletions, counted in the same way.
 pub(super) const TOPOLOGY_CHANNEL: u16 = 2;
 
 /// The most memory that is reserved for a body before its bytes arrive.
@@ -20,6 +20,11 @@ const UNWRITTEN_REPLIES_MAX: u32 = 1_000;
 
 /// The reply to a request, or the close of its channel.
 pub(super) type CallResult = Result<AMQPClass, LinkError>;
+
+/// Returns whether the channel with this number is the message channel of its link.
+pub(super) fn carries_messages(channel: u16) -> bool {
+    channel & 1 == MESSAGE_CHANNEL
+}
 
 pub(super) struct Receiver {
     max_message_size: u64,
@@ -60,14 +65,14 @@ impl Receiver {
         self.unwritten_replies = 0;
     }
 
-    /// Handles a frame. Returns the result of a request, if the frame is one.
+    /// Handles a frame other than a close. Returns the result of a request, if the frame is one.
     pub(super) fn on_frame(
         &mut self,
         frame: &Frame<'_>,
         inbox: &mut InboxState,
         out: &mut Vec<u8>,
     ) -> Result<Option<CallResult>, LinkError> {
-        let is_of_messages = frame.channel == MESSAGE_CHANNEL;
+        let is_of_messages = carries_messages(frame.channel);
         match frame.kind {
             FrameKind::Heartbeat => return Ok(None),
             FrameKind::Method => return self.on_method(frame, inbox, out),
@@ -133,17 +138,7 @@ impl Receiver {
         inbox: &mut InboxState,
         out: &mut Vec<u8>,
     ) -> Result<Option<CallResult>, LinkError> {
-        if let Some(closed) = close_error(frame) {
-            acknowledge_close(out, &closed);
-            return match closed {
-                ClientError::ChannelClosed {
-                    channel: TOPOLOGY_CHANNEL,
-                    ..
-                } => Ok(Some(Err(closed.into()))),
-                _ => Err(closed.into()),
-            };
-        }
-        let is_of_messages = frame.channel == MESSAGE_CHANNEL;
+        let is_of_messages = carries_messages(frame.channel);
         if is_of_messages && self.partial.is_some() {
             return Err(violation("a method in the middle of a message"));
         }
@@ -197,7 +192,7 @@ impl Receiver {
             AMQPClass::Connection(connection::AMQPMethod::Blocked(_)) => inbox.is_blocked = true,
             AMQPClass::Connection(connection::AMQPMethod::Unblocked(_)) => inbox.is_blocked = false,
             AMQPClass::Channel(channel::AMQPMethod::Flow(flow)) => {
-                if number == MESSAGE_CHANNEL {
+                if carries_messages(number) {
                     inbox.is_flow_stopped = !flow.active;
                 }
                 let ok = channel::AMQPMethod::FlowOk(channel::FlowOk {
