@@ -56,7 +56,19 @@ fn restart_shovel(broker: &BrokerProcess, events: &Channel) {
     events.purge("events");
     http(broker).ok("DELETE", "/api/shovels/vhost/%2F/s/restart", None);
     events.get_soon("events");
-    expect_refusals(broker);
+    let before = refused_publishes(broker);
+    expect_soon("another refusal", &true, || {
+        refused_publishes(broker) > before
+    });
+}
+
+fn refused_publishes(broker: &BrokerProcess) -> u64 {
+    let metrics = Http::new(broker.metrics().expect("They are served."));
+    let text = metrics.send("GET", "/metrics", None).text;
+    text.lines()
+        .filter(|line| line.starts_with("sluicemq_link_refused_total"))
+        .filter_map(|line| line.rsplit_once(' ')?.1.parse::<u64>().ok())
+        .sum()
 }
 
 fn shovel_events(broker: &BrokerProcess) -> Channel {
