@@ -25,6 +25,7 @@ mod naming;
 mod node;
 mod parameter;
 mod placement;
+mod redelivery;
 mod restore;
 mod runner;
 mod secret;
