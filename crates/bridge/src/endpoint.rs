@@ -5,6 +5,7 @@
 mod inbox;
 mod local;
 mod nowait;
+mod only_queue;
 mod remote;
 mod request;
 

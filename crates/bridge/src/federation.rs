@@ -123,6 +123,11 @@ impl FederationLink {
             connection_name: &name,
         };
         let connected = Endpoint::connect(context, options).await;
+        let only_queue = match &self.local {
+            Local::Queue(queue) if self.upstream()?.keeps_route => Some(queue.name.as_str()),
+            _ => None,
+        };
+        let connected = connected.and_then(|endpoint| endpoint.publishing_only_to(only_queue));
         connected.map_err(|error| error.context("failed to connect to this broker"))
     }
 }

@@ -36,6 +36,7 @@ const DESTINATION_UNREACHABLE: &str = "failed to connect to destination";
 const TOPOLOGY_FAILED: &str = "failed to set up topology";
 
 const UNSUPPORTED: &str = "the protocol amqp10 is unsupported; define the shovel with amqp091";
+const ROUTE_NOT_TRUSTED: &str = "only an administrator may set dest-keep-route";
 
 /// Validates the parameter of a shovel, and the author's access to the vhosts that it names.
 pub(crate) fn check(
@@ -51,6 +52,9 @@ pub(crate) fn check(
         .filter_map(|target| check_local_access(metadata, author, vhost, &target).err())
         .collect();
     faults.dedup();
+    if definition.destination.keeps_route && !is_administrator(metadata, author) {
+        faults.push(ROUTE_NOT_TRUSTED.to_owned());
+    }
     match faults.is_empty() {
         true => Ok(()),
         false => Err(InvalidParameter { faults }),
@@ -114,6 +118,9 @@ impl Shovel {
             Ok(definition) if !definition.is_supported() => {
                 Some(Inactive::Unusable(UNSUPPORTED.to_owned()))
             }
+            Ok(definition) if definition.destination.keeps_route && !self.is_of_administrator => {
+                Some(Inactive::Unusable(ROUTE_NOT_TRUSTED.to_owned()))
+            }
             Ok(_) => None,
         }
     }
@@ -129,7 +136,7 @@ impl Shovel {
         };
         let endpoint = Endpoint::connect(context, options).await?;
         context.set_detail(&format!("{}_uri", end.side), endpoint.uri().to_string());
-        Ok(endpoint)
+        endpoint.publishing_only_to(end.only_queue())
     }
 
     /// Connects to the destination again while the source stays open.
@@ -306,6 +313,13 @@ impl Link for Shovel {
         if deadline.is_none_or(|deadline| Instant::now() < deadline)
             && self.forward(context, definition, deadline).await? == ForwardEnd::Stopped
         {
+            return Ok(());
+        }
+        if definition.is_kept_when_finished {
+            context.wait_for_close().await;
+            context.set_running();
+            context.cell.status.lock().counts.remaining = Some(0);
+            context.stopped().await;
             return Ok(());
         }
         // Whoever sees that the shovel is gone expects its messages to have left the source.

@@ -91,6 +91,10 @@ impl LocalEnd {
         self.channel().trust_user_ids();
     }
 
+    pub(super) fn publish_only_to(&mut self, queue: broker_core::QueueName) {
+        self.channel().publish_only_to(queue);
+    }
+
     pub(super) async fn call(&mut self, request: Request) -> Result<Reply, LinkError> {
         if self.is_denied_events && binds_to_events(&request) {
             return Err(LinkError::new(format!(

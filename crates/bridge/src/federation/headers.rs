@@ -26,6 +26,18 @@ pub(super) fn rewrite(
     verdict
 }
 
+/// Forwards a message as it is, but removes its `user_id` unless that is trusted.
+pub(super) fn keep(message: &mut Message, trusts_user_id: bool) -> Verdict {
+    if !trusts_user_id {
+        let properties = Properties::trusted(&message.properties);
+        let rewritten = PropertiesBuilder::from(properties)
+            .without_user_id()
+            .build();
+        message.properties = rewritten;
+    }
+    Verdict::Forward
+}
+
 /// Puts an entry in front of the array under `key`. Any other value of that key is replaced.
 pub(super) fn prepend(table: &mut Table, key: &str, entry: Table) {
     let mut entries = match table.remove(key) {

@@ -68,6 +68,9 @@ pub(super) async fn run(
     let default_exchange = Arc::<str>::from("");
     let key = Arc::<[u8]>::from(queue.name.as_str().as_bytes());
     let rewrite = move |message: &mut Message| {
+        if upstream.keeps_route {
+            return headers::keep(message, upstream.trusts_user_id);
+        }
         headers::rewrite(message, upstream.trusts_user_id, |headers, message| {
             origin.record(headers, message);
             Verdict::Forward

@@ -42,6 +42,8 @@ pub(super) struct Upstream {
     pub(super) ack_mode: AckMode,
     pub(super) reconnect_delay: Duration,
     pub(super) trusts_user_id: bool,
+    /// Whether the messages of a queue arrive unchanged, with their exchange and routing key.
+    pub(super) keeps_route: bool,
     /// The names on the upstream, if they differ from the local ones.
     pub(super) queue: Option<String>,
     pub(super) exchange: Option<String>,
@@ -81,6 +83,7 @@ impl Upstream {
             ack_mode: AckMode::OnConfirm,
             reconnect_delay: Duration::from_secs(5),
             trusts_user_id: false,
+            keeps_route: false,
             queue: None,
             exchange: None,
             consumer_tag: None,
@@ -112,6 +115,7 @@ impl Upstream {
             reader.fault("Cannot specify 'uri' and a file or variable for it");
         }
         upstream.uris = reader.uris("uri").unwrap_or_default();
+        upstream.keeps_route = reader.boolean("keep-route") == Some(true);
         upstream.read_keys(&mut reader);
         reader.finish().map(|()| upstream)
     }
@@ -207,6 +211,11 @@ impl Upstream {
     fn check_author(&self, metadata: &Metadata, vhost: &VhostName) -> Result<(), InvalidParameter> {
         for target in self.local_vhosts(vhost) {
             check_local_access(metadata, &self.author, vhost, &target).map_err(invalid)?;
+        }
+        if self.keeps_route && !is_administrator(metadata, &self.author) {
+            return Err(invalid(
+                "only an administrator may set keep-route".to_owned(),
+            ));
         }
         if self.trusts_user_id && !is_administrator(metadata, &self.author) {
             return Err(invalid(
@@ -360,6 +369,10 @@ fn member_of(metadata: &Metadata, parameter: &Parameter) -> Member {
         Ok(upstream) => upstream,
         Err(error) => return unusable(parameter, &error),
     };
+    if upstream.keeps_route && !is_administrator(metadata, &parameter.author) {
+        let fault = "it has keep-route, and its author is not an administrator";
+        return unusable(parameter, &invalid(fault.to_owned()));
+    }
     if let ParameterAuthor::User(user) = &parameter.author {
         for vhost in upstream.local_vhosts(&parameter.vhost) {
             upstream

@@ -46,6 +46,8 @@ pub(super) struct Definition {
     /// Empty lets the source choose.
     pub(super) consumer_name: String,
     pub(super) consumer_arguments: Table,
+    /// Whether it stays listed with its counts, instead of deleting itself.
+    pub(super) is_kept_when_finished: bool,
     pub(super) delete_after: DeleteAfter,
     pub(super) lifetime: Option<Duration>,
     pub(super) mandatory: bool,
@@ -77,6 +79,8 @@ pub(super) struct End {
     pub(super) exchange: Option<String>,
     pub(super) exchange_key: Option<String>,
     is_predeclared: bool,
+    /// Whether messages enter its queue with their own exchange and routing key.
+    pub(super) keeps_route: bool,
 }
 
 impl Definition {
@@ -100,6 +104,7 @@ impl Definition {
                 .unwrap_or(RECONNECT_DELAY_DEFAULT),
             consumer_name: keys.name("src-consumer-name").unwrap_or_default(),
             consumer_arguments: keys.table("src-consumer-args").unwrap_or_default(),
+            is_kept_when_finished: keys.boolean("keep-when-finished") == Some(true),
             delete_after: renamed(keys, "src", "delete-after", delete_after).unwrap_or_default(),
             lifetime: keys
                 .seconds("src-delete-after-duration")
@@ -125,6 +130,9 @@ impl Definition {
         let ends = definition.delete_after != DeleteAfter::Never || definition.lifetime.is_some();
         if is_from_file && ends {
             keys.fault("a shovel in the configuration cannot have 'src-delete-after'");
+        }
+        if definition.is_kept_when_finished && !ends {
+            keys.fault("'keep-when-finished' needs 'src-delete-after'");
         }
         reader.finish().map(|()| definition)
     }
@@ -183,11 +191,15 @@ impl End {
             exchange: keys.name(&key("exchange")),
             exchange_key: keys.name(&key("exchange-key")),
             is_predeclared: keys.boolean(&key("predeclared")) == Some(true),
+            keeps_route: side == "dest" && keys.boolean("dest-keep-route") == Some(true),
         };
         keys.text(&key("address"));
         end.check(keys);
         if end.protocol == LOCAL {
             end.uris.iter_mut().for_each(LinkUri::make_local);
+        }
+        if end.keeps_route && (end.queue.is_none() || !end.uris.iter().all(LinkUri::is_local)) {
+            keys.fault("'dest-keep-route' needs 'dest-queue' and a 'dest-uri' without a host");
         }
         end
     }
@@ -227,6 +239,11 @@ impl End {
     pub(super) fn local_vhosts(&self) -> impl Iterator<Item = VhostName> {
         let local = self.uris.iter().filter(|uri| uri.is_local());
         local.map(|uri| uri.vhost(DEFAULT_VHOST))
+    }
+
+    /// Returns the queue that messages enter without being routed, if there is one.
+    pub(super) fn only_queue(&self) -> Option<&str> {
+        self.queue.as_deref().filter(|_| self.keeps_route)
     }
 
     /// Returns how to declare its queue, if it names one.
@@ -323,6 +340,26 @@ mod tests {
                 "{reason}"
             );
         }
+    }
+
+    #[test]
+    fn only_a_queue_of_this_broker_can_keep_the_route() {
+        let definition = read(&json!({"dest-keep-route": true}), false).unwrap();
+        assert_eq!(definition.ends().map(End::only_queue), [None, Some("b")]);
+        for changes in [
+            json!({"dest-keep-route": true, "dest-uri": "amqp://h"}),
+            json!({"dest-keep-route": true, "dest-queue": null}),
+            json!({"src-keep-route": true}),
+        ] {
+            assert!(read(&changes, false).is_err(), "{changes}");
+        }
+    }
+
+    #[test]
+    fn only_a_shovel_that_finishes_can_be_kept() {
+        assert!(read(&json!({"keep-when-finished": true}), false).is_err());
+        let changes = json!({"keep-when-finished": true, "src-delete-after": 1});
+        assert!(read(&changes, false).unwrap().is_kept_when_finished);
     }
 
     #[test]

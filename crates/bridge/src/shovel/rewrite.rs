@@ -30,6 +30,7 @@ impl<'a> Rewriter<'a> {
         }
         let destination = &definition.destination;
         let (exchange, routing_key) = match &destination.queue {
+            Some(_) if destination.keeps_route => (None, None),
             Some(queue) => (Some(""), Some(queue.as_str())),
             None => (
                 destination.exchange.as_deref(),

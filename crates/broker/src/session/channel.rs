@@ -11,6 +11,7 @@ mod consume;
 mod consume_stream;
 mod consumer_events;
 mod get;
+mod only_queue;
 mod patterns;
 mod prepare;
 mod publish;
@@ -105,6 +106,8 @@ pub struct Channel {
     has_settled_locally: bool,
     /// Whether publishes may carry the `user_id` of any user.
     trusts_user_ids: bool,
+    /// The queue that all publishes enter instead of being routed, if there is one.
+    only_queue: Option<QueueName>,
     /// Whether a consumer of the channel has used a named offset of a stream.
     has_named_offsets: bool,
 }
@@ -140,6 +143,7 @@ impl Channel {
             last_settles: LastSettlements::default(),
             has_settled_locally: false,
             trusts_user_ids: false,
+            only_queue: None,
             has_named_offsets: false,
         }
     }

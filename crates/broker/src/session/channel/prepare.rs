@@ -21,8 +21,21 @@ use crate::session::node::Node;
 
 impl Channel {
     /// Validates a publish and finds its route. A publish to a control exchange is executed here.
-    #[inline(never)]
+    #[inline(always)]
     pub(super) fn prepare(
+        &mut self,
+        publish: &Publish<'_>,
+        is_cut_off: bool,
+    ) -> Result<PreparedPublish, Refusal> {
+        match self.only_queue.clone() {
+            Some(queue) => self.prepare_for_queue(&queue, publish, is_cut_off),
+            None => self.prepare_routed(publish, is_cut_off),
+        }
+    }
+
+    /// Like [`Channel::prepare`], always with the publish's own exchange and routing key.
+    #[inline(never)]
+    pub(super) fn prepare_routed(
         &mut self,
         publish: &Publish<'_>,
         is_cut_off: bool,
