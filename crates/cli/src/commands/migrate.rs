@@ -3,7 +3,7 @@
 //! The *source* is the old broker, and the *target* the one that `sluicectl` manages. The commands
 //! only read from the source. Messages are moved by links on the target: by queue federation while
 //! clients move over, and by shovels at the end. Both acknowledge a message only after the target
-//! has confirmed it.
+//! has confirmed it, and put it into its own queue with its exchange and routing key.
 //!
 //! No state is kept outside the two brokers, so each command can be interrupted and run again.
 
@@ -16,10 +16,12 @@ mod import;
 mod links;
 mod names;
 mod plan;
+mod policies;
 mod queues;
 mod source;
 mod start;
 mod status;
+mod tally;
 
 use clap::{Args, Subcommand};
 

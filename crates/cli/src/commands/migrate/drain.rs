@@ -2,13 +2,14 @@
 //!
 //! The counts in RabbitMQ's HTTP API are seconds old, so a queue that looks empty may not be. Each
 //! queue therefore gets at least one *pass*: a shovel that asks for the queue's length over AMQP,
-//! moves so many messages and deletes itself. Further passes follow while the queue does not look
-//! empty. The source is empty once every queue has looked empty for longer than a count can be old.
+//! moves so many messages, and is deleted once its counts have been read. Further passes follow
+//! while the queue does not look empty. The source is empty once every queue has looked empty for
+//! longer than a count can be old.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use management_api::{SHOVEL_COMPONENT, Shovel, encoded};
+use management_api::{Remaining, SHOVEL_COMPONENT, Shovel, encoded};
 use serde_json::{Value, json};
 
 use crate::failure::Result;
@@ -50,9 +51,11 @@ pub(super) fn pass(source_uri: &str, (vhost, queue): &QueueId) -> Value {
         "src-predeclared": true,
         "src-consumer-name": CONSUMER_TAG,
         "src-delete-after": "queue-length",
+        "keep-when-finished": true,
         "dest-uri": format!("amqp:///{}", encoded(vhost)),
         "dest-queue": queue,
         "dest-predeclared": true,
+        "dest-keep-route": true,
         "ack-mode": "on-confirm",
         "reconnect-delay": 1,
     }})
@@ -118,7 +121,8 @@ impl Drain {
                 if shovel.state != Shovel::RUNNING || !queue.is_empty() {
                     *busy_at = now;
                 }
-                if now - *busy_at < idle_time {
+                let is_finished = shovel.remaining == Some(Remaining::Count(0));
+                if !is_finished && now - *busy_at < idle_time {
                     unneeded.remove(&shovel_id);
                 }
                 continue;
@@ -231,6 +235,19 @@ mod tests {
         assert_eq!(run.at(0, Some(5), Some("running")), "wait");
         assert_eq!(run.at(9, Some(0), Some("running")), "wait");
         assert_eq!(run.at(10, Some(0), Some("running")), "stop");
+    }
+
+    #[test]
+    fn a_finished_shovel_is_stopped_at_once() {
+        let source = Queues::from([(id("q"), with_messages(Some(5)))]);
+        let finished = Shovel {
+            remaining: Some(Remaining::Count(0)),
+            ..Shovel::default()
+        };
+        let shovels = Shovels::from([(id(&names::shovel("q")), finished)]);
+        let mut drain = Drain::new(Duration::ZERO);
+        let decision = drain.decide(&source, &shovels, &BTreeSet::new(), Instant::now());
+        assert_eq!(decision.stop, [id(&names::shovel("q"))]);
     }
 
     #[test]

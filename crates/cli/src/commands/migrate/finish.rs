@@ -18,6 +18,7 @@ use super::clients::{self, SourceClient};
 use super::drain::{self, Drain, Shovels};
 use super::plan::first_few;
 use super::queues::{self, QueueId, Queues};
+use super::tally::{self, Tally};
 use super::{links, names};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -52,7 +53,8 @@ impl Finish {
         }
         links::unlink_queues(brokers)?;
         let bar = progress::bar(0, "moving messages", brokers.context.quiet());
-        let drained = drain_source(brokers, &address, statistics_age, &bar);
+        let mut moved = Tally::default();
+        let drained = drain_source(brokers, &address, statistics_age, &bar, &mut moved);
         bar.finish_and_clear();
         let queues = drained?;
 
@@ -66,10 +68,12 @@ impl Finish {
         links::remove(brokers)?;
 
         let emptied = queues::moved(&queues).count();
-        let result = json!({"queues_emptied": emptied, "remaining": remaining});
+        let rows = moved.rows(&queues);
+        let result = json!({"queues_emptied": emptied, "queues": rows, "remaining": remaining});
         brokers.context.print_result(&result, || {
             let mut text = format!(
-                "Finished: emptied {} on the old broker, and removed the links\n",
+                "{}Finished: emptied {} on the old broker, and removed the links\n",
+                tally::table(&rows),
                 count_of(emptied, "queues")
             );
             for line in first_few(remaining) {
@@ -116,13 +120,14 @@ fn drain_source(
     address: &Address,
     statistics_age: Duration,
     bar: &ProgressBar,
+    moved: &mut Tally,
 ) -> Result<Queues> {
     let began = Instant::now();
     let mut drain = Drain::new(statistics_age);
     let (mut progressed_at, mut was_left, mut had_passed) = (began, 0_u64, 0_usize);
     loop {
         let round_began = Instant::now();
-        let obstacles = match run_round(brokers, address, &mut drain) {
+        let obstacles = match run_round(brokers, address, &mut drain, moved) {
             Ok(round) if round.is_done => return Ok(round.queues),
             Ok(round) => {
                 let left = queues::messages_left(&round.queues);
@@ -159,15 +164,23 @@ fn drain_source(
     }
 }
 
-fn run_round(brokers: &Brokers, address: &Address, drain: &mut Drain) -> Result<Round> {
+fn run_round(
+    brokers: &Brokers,
+    address: &Address,
+    drain: &mut Drain,
+    moved: &mut Tally,
+) -> Result<Round> {
     let now = Instant::now();
     let shovels = drain::shovels(brokers)?;
     let federated: BTreeSet<QueueId> = links::status(brokers)?.into_keys().collect();
     let queues = queues::matched(brokers)?;
     let decision = drain.decide(&queues, &shovels, &federated, now);
     let path = |vhost: &str, name: &str| api_path(["parameters", SHOVEL_COMPONENT, vhost, name]);
-    for (vhost, name) in &decision.stop {
-        brokers.delete(&path(vhost, name))?;
+    for id in decision.stop {
+        brokers.delete(&path(&id.0, &id.1))?;
+        if let Some(shovel) = shovels.get(&id) {
+            moved.add(id, shovel);
+        }
     }
     for id in decision.start {
         let (vhost, queue) = &id;

@@ -25,6 +25,9 @@ const PARAMETERS_OF_BROKER: [&str; 4] = [
     "skipped_streams",
 ];
 
+/// Arguments that a quorum queue refuses, and that make no difference to clients.
+const CLASSIC_ARGUMENTS: [&str; 3] = ["x-queue-mode", "x-queue-version", "x-queue-master-locator"];
+
 /// The lists whose items an import would replace: the list, the kind in reports, and the fields
 /// that are compared.
 const REPLACEABLE: [(&str, &str, &[&str]); 7] = [
@@ -155,6 +158,20 @@ impl Import {
             {
                 arguments.insert("x-queue-type".into(), json!(kind));
             }
+        }
+    }
+
+    /// Makes these queues quorum queues, without the arguments that tune a classic queue's storage.
+    pub(super) fn convert_to_quorum(&mut self, converted: &BTreeSet<QueueId>) {
+        for queue in self.items_mut("queues") {
+            if !converted.contains(&id_of(queue)) {
+                continue;
+            }
+            let mut arguments = queue["arguments"].as_object().cloned().unwrap_or_default();
+            arguments.retain(|key, _| !CLASSIC_ARGUMENTS.contains(&key.as_str()));
+            arguments.insert("x-queue-type".into(), json!("quorum"));
+            queue["arguments"] = Value::Object(arguments);
+            queue["type"] = json!("quorum");
         }
     }
 

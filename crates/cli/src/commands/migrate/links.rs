@@ -26,11 +26,42 @@ const PATTERN_BYTES_MAX: usize = 4_000;
 /// The priority of the stand-in for no policy. Any policy that is added later takes precedence.
 const LOWEST_PRIORITY: i64 = -1_000_000;
 
+/// The links that exist at one moment.
+pub(super) struct Snapshot {
+    upstreams: BTreeMap<String, Value>,
+    linked: BTreeSet<QueueId>,
+}
+
+impl Snapshot {
+    pub(super) fn take(brokers: &Brokers) -> Result<Self> {
+        let mut linked = queues::of_target(brokers)?;
+        linked.retain(|(vhost, _), queue| {
+            brokers.covers(vhost) && queue.policy.as_deref().is_some_and(names::is_of_migration)
+        });
+        Ok(Self {
+            upstreams: upstreams(brokers)?,
+            linked: linked.into_keys().collect(),
+        })
+    }
+
+    /// Removes the links that were added since, and gives the others their earlier settings.
+    pub(super) fn restore(&self, brokers: &Brokers) -> Result<()> {
+        update_stand_ins(brokers, &self.linked)?;
+        for (vhost, current) in upstreams(brokers)? {
+            match self.upstreams.get(&vhost) {
+                Some(earlier) if *earlier == current => {}
+                Some(earlier) => put_upstream(brokers, &vhost, earlier)?,
+                None => brokers.delete(&upstream_path(&vhost))?,
+            }
+        }
+        Ok(())
+    }
+}
+
 /// Links these queues to the source, and no others.
 pub(super) fn set_up(brokers: &Brokers, linked: &BTreeSet<QueueId>, from: &Address) -> Result<()> {
     delete_parameters(brokers, SHOVEL_COMPONENT)?;
-    let upstreams = brokers.own_parameters(UPSTREAM_COMPONENT)?.into_iter();
-    let upstreams: BTreeMap<String, Value> = upstreams.map(|up| (up.vhost, up.value)).collect();
+    let upstreams = upstreams(brokers)?;
     let vhosts: BTreeSet<&str> = linked.iter().map(|(vhost, _)| vhost.as_str()).collect();
     for vhost in vhosts {
         let upstream = json!({
@@ -38,14 +69,11 @@ pub(super) fn set_up(brokers: &Brokers, linked: &BTreeSet<QueueId>, from: &Addre
             "ack-mode": "on-confirm",
             "reconnect-delay": 1,
             "trust-user-id": true,
+            "keep-route": true,
             "consumer-tag": CONSUMER_TAG,
         });
         if upstreams.get(vhost) != Some(&upstream) {
-            let path = api_path(["parameters", UPSTREAM_COMPONENT, vhost, UPSTREAM]);
-            let put = brokers.target.put(&path, &json!({"value": upstream}));
-            put.map_err(|error| {
-                Failure::from(error).while_doing(&format!("link vhost '{vhost}'"))
-            })?;
+            put_upstream(brokers, vhost, &upstream)?;
         }
     }
     // If a policy was deleted meanwhile, the next one shows only once its stand-in is gone.
@@ -172,6 +200,23 @@ pub(super) fn status(brokers: &Brokers) -> Result<BTreeMap<QueueId, FederationLi
         .filter(|link| link.upstream == UPSTREAM && brokers.covers(&link.vhost));
     let by_queue = own.filter_map(|link| Some(((link.vhost.clone(), link.queue.clone()?), link)));
     Ok(by_queue.collect())
+}
+
+/// Returns the values of the migration's upstreams, by virtual host.
+fn upstreams(brokers: &Brokers) -> Result<BTreeMap<String, Value>> {
+    let upstreams = brokers.own_parameters(UPSTREAM_COMPONENT)?.into_iter();
+    Ok(upstreams.map(|up| (up.vhost, up.value)).collect())
+}
+
+fn upstream_path(vhost: &str) -> String {
+    api_path(["parameters", UPSTREAM_COMPONENT, vhost, UPSTREAM])
+}
+
+fn put_upstream(brokers: &Brokers, vhost: &str, upstream: &Value) -> Result<()> {
+    let body = json!({"value": upstream});
+    let put = brokers.target.put(&upstream_path(vhost), &body);
+    put.map(drop)
+        .map_err(|error| Failure::from(error).while_doing(&format!("link vhost '{vhost}'")))
 }
 
 fn delete_parameters(brokers: &Brokers, component: &str) -> Result<()> {

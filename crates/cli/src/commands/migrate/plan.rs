@@ -1,8 +1,11 @@
 //! `sluicectl migrate plan`: reports what a migration would do. `start` acts on the same report.
 
+mod conversion;
 mod findings;
+mod limits;
+mod sizes;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 
 use clap::Args;
@@ -19,7 +22,7 @@ use crate::redact;
 use super::address::Address;
 use super::brokers::{Brokers, items, text};
 use super::import::Import;
-use super::queues;
+use super::queues::{self, QueueId};
 
 /// The number of objects that are named for one finding, or in one error. JSON has all of them.
 const NAMED_MAX: usize = 10;
@@ -30,6 +33,10 @@ pub(super) struct PlanOptions {
     /// Leave out the definitions that this broker refuses, instead of stopping.
     #[arg(long)]
     skip_unsupported: bool,
+    /// Turn durable classic queues into queues of this type. The plan names those that cannot be
+    /// converted.
+    #[arg(long, value_name = "TYPE", value_parser = ["quorum"])]
+    queue_type: Option<String>,
 }
 
 /// What a migration would do.
@@ -91,12 +98,24 @@ impl Plan {
             messages: queues::messages_left(&queues),
             ..Report::default()
         };
-        findings::of_queues(brokers, &theirs, &queues, &mut report)?;
+        let target = queues::of_target(brokers)?;
+        let converted = if options.queue_type.is_some() {
+            conversion::select(&theirs, &queues, &target, &mut report)
+        } else {
+            BTreeSet::new()
+        };
+        let is_quorum_here = |id: &QueueId| {
+            converted.contains(id) || target.get(id).is_some_and(|ours| ours.kind == "quorum")
+        };
+        findings::of_queues(brokers, &theirs, &queues, is_quorum_here, &mut report)?;
+        limits::check(brokers, &queues, &link_address, &mut report)?;
+        sizes::check(brokers, &queues, &mut report)?;
         findings::of_permissions(&source.user, &theirs, &queues, &mut report);
         findings::of_plugins_and_protocols(brokers, &mut report)?;
         findings::of_link_address(brokers, &link_address, &mut report);
 
         let mut import = Import::select(theirs, &ours, &queues, brokers.only_vhost());
+        import.convert_to_quorum(&converted);
         let mut preview = import.preview(brokers)?;
         if options.skip_unsupported && !preview.errors.is_empty() {
             import.drop_refused(&preview.errors);

@@ -8,7 +8,7 @@ use serde_json::Value;
 use crate::failure::Result;
 use crate::queue_counts;
 
-use super::brokers::{Brokers, text};
+use super::brokers::{Brokers, items, text};
 
 /// A virtual host and a queue name.
 pub(super) type QueueId = (String, String);
@@ -20,6 +20,9 @@ pub(super) type Queues = BTreeMap<QueueId, Queue>;
 #[derive(Clone, Debug, Default)]
 pub(super) struct Queue {
     pub(super) kind: String,
+    pub(super) is_durable: bool,
+    /// Whether RabbitMQ 3 lists mirrors of it.
+    pub(super) has_mirrors: bool,
     pub(super) arguments: Value,
     pub(super) policy: Option<String>,
     /// All its messages, or `None` if the broker does not know.
@@ -114,6 +117,8 @@ impl Queue {
         let policy = json["policy"].as_str().filter(|name| !name.is_empty());
         Self {
             kind: kind.to_owned(),
+            is_durable: json["durable"] == true,
+            has_mirrors: !items(json, "slave_nodes").is_empty(),
             arguments: json["arguments"].clone(),
             policy: policy.map(str::to_owned),
             messages: count("messages"),

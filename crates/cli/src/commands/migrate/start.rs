@@ -12,12 +12,17 @@ use crate::progress;
 
 use super::brokers::Brokers;
 use super::links;
+use super::names::UPSTREAM;
 use super::plan::{Plan, PlanOptions, first_few};
 use super::queues::{self, QueueId};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// How long failed links may retry without any other link coming up.
 const RETRY_TIME: Duration = Duration::from_secs(10);
+
+const LINKS_REMOVED: &str = "the new links were removed, and the imported definitions stay; check \
+                             --from-amqp, the login and the old broker's limits, and run \
+                             `migrate start` again";
 
 pub(super) fn run(brokers: &Brokers, options: &PlanOptions) -> Result<()> {
     let plan = Plan::make(brokers, options)?;
@@ -30,8 +35,20 @@ pub(super) fn run(brokers: &Brokers, options: &PlanOptions) -> Result<()> {
     let imported = import.apply(brokers)?;
     let queues = queues::matched(brokers)?;
     let linked: BTreeSet<QueueId> = queues::moved(&queues).map(|(id, _)| id.clone()).collect();
-    links::set_up(brokers, &linked, &link_address)?;
-    await_links(brokers, &linked)?;
+    let earlier = links::Snapshot::take(brokers)?;
+    let started =
+        links::set_up(brokers, &linked, &link_address).and_then(|()| await_links(brokers, &linked));
+    if let Err(failure) = started {
+        // Links that keep trying would take connections from the source's clients.
+        return Err(failure.next_step(match earlier.restore(brokers) {
+            Ok(()) => LINKS_REMOVED.to_owned(),
+            Err(error) => format!(
+                "the new links could not be removed ({}); run `migrate start` again, or delete the \
+                 upstream {UPSTREAM}",
+                error.summary()
+            ),
+        }));
+    }
 
     let context = brokers.context;
     let result = json!({"plan": report, "import": imported, "linked_queues": linked.len()});
@@ -85,11 +102,7 @@ fn await_links(brokers: &Brokers, linked: &BTreeSet<QueueId>) -> Result<()> {
                 format!("queue '{}' in vhost '{}': {reason}", id.1, id.0)
             });
             let what = format!("{} did not start", count_of(waiting.len(), "links"));
-            return Err(Failure::new(EX_UNAVAILABLE, what)
-                .why_each(first_few(reasons.collect()))
-                .next_step(
-                    "they keep trying; run `migrate start` again to correct --from-amqp or the login",
-                ));
+            return Err(Failure::new(EX_UNAVAILABLE, what).why_each(first_few(reasons.collect())));
         }
         std::thread::sleep(POLL_INTERVAL);
     }

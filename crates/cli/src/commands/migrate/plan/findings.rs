@@ -17,15 +17,17 @@ use super::super::brokers::{Brokers, items, text};
 use super::super::clients;
 use super::super::import::{Import, item};
 use super::super::names::UPSTREAM;
+use super::super::policies::Policies;
 use super::super::queues::{self, QueueId, Queues, id_of};
 use super::Report;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-/// With more links than this, the report mentions what they cost the source.
-const MANY_LINKS: usize = 500;
 
 const MIRRORED: &str = "it is mirrored, and would be on one node here; to keep it replicated, \
-                        declare it here as a quorum queue before `migrate start`";
+                        use --queue-type quorum, or declare it here as a quorum queue before \
+                        `migrate start`";
+const EXPIRATION: &str = "a message's own time to live starts again when it is moved, because the \
+                          old broker does not tell how much of it is left";
 const QUORUM_DEFAULTS: &str = "here every requeue counts towards the delivery limit, which is 20 \
                                by default, and an acknowledgement timeout closes the channel; the \
                                `quorum` settings change this";
@@ -35,16 +37,14 @@ pub(super) fn of_queues(
     brokers: &Brokers,
     definitions: &Value,
     queues: &Queues,
+    is_quorum_here: impl Fn(&QueueId) -> bool,
     report: &mut Report,
 ) -> Result<()> {
     let hints: SettingHints = brokers.target.get_as("/api/setting-hints")?;
     let effective = hints.queue_arguments.iter().filter(|hint| hint.has_effect);
     let effective: BTreeSet<&str> = effective.map(|hint| hint.name.as_str()).collect();
-    let policies = items(definitions, "policies").iter();
-    let policies: BTreeMap<QueueId, &Value> = policies
-        .map(|policy| (id_of(policy), &policy["definition"]))
-        .collect();
-    let target = queues::of_target(brokers)?;
+    let ordinary = Policies::ordinary(definitions);
+    let operator = Policies::of_operator(definitions);
     for (id, queue) in queues {
         let (vhost, name) = id;
         let mut differs =
@@ -53,13 +53,15 @@ pub(super) fn of_queues(
             differs(exclusion.explanation());
             continue;
         }
-        let policy = queue.policy.clone().unwrap_or_default();
-        let policy = policies.get(&(vhost.clone(), policy));
-        let has_key = |key: &str| policy.is_some_and(|definition| definition.get(key).is_some());
+        let policies = [
+            ordinary.named(vhost, queue.policy.as_deref()),
+            operator.matching(id, &queue.kind),
+        ];
+        let has_key = |key: &str| policies.iter().any(|keys| keys.get(key).is_some());
         let has_setting =
             |key: &str| has_key(key) || queue.arguments.get(format!("x-{key}")).is_some();
-        let is_quorum_here = target.get(id).is_some_and(|ours| ours.kind == "quorum");
-        if has_key("ha-mode") && queue.kind == "classic" && !is_quorum_here {
+        let is_mirrored = queue.has_mirrors || has_key("ha-mode");
+        if is_mirrored && queue.kind == "classic" && !is_quorum_here(id) {
             differs(MIRRORED);
         }
         if has_setting("message-ttl") {
@@ -82,13 +84,9 @@ pub(super) fn of_queues(
         let finding = item("queue_type", "", "quorum", QUORUM_DEFAULTS);
         report.differences.push(finding);
     }
-    if report.queues > MANY_LINKS {
-        let reason = "each queue's link opens a connection to the old broker; check its limits, \
-                      or migrate one virtual host at a time with --vhost";
-        let links = count_of(report.queues, "links");
-        report
-            .differences
-            .push(item("federation", "", &links, reason));
+    if report.queues > 0 {
+        let finding = item("property", "", "expiration", EXPIRATION);
+        report.differences.push(finding);
     }
     Ok(())
 }
