@@ -83,6 +83,7 @@ impl Import {
         import.drop_what_belongs_to_source(queues);
         import.state_queue_types(queues);
         import.narrow_upstream_sets();
+        import.keep_vhost_limits(target);
         import.drop_existing(target);
         import
     }
@@ -189,6 +190,18 @@ impl Import {
                     "federation-upstream-pattern".into(),
                     json!(ALL_OTHER_UPSTREAMS),
                 );
+            }
+        }
+    }
+
+    /// Limits that the target has are kept, because the links may need more than the source allows.
+    fn keep_vhost_limits(&mut self, target: &Value) {
+        for vhost in self.items_mut("vhosts") {
+            let mut existing = items(target, "vhosts").iter();
+            let ours = existing.find(|ours| ours["name"] == vhost["name"]);
+            let limits = ours.and_then(|ours| ours["limits"].as_object());
+            if let Some(limits) = limits.filter(|limits| !limits.is_empty()) {
+                vhost["limits"] = Value::Object(limits.clone());
             }
         }
     }
@@ -382,6 +395,13 @@ mod tests {
         assert_eq!(names_in(&import, "users"), ["app"]);
         let reason = "it exists here, and keeps its own password_hash";
         assert_eq!(import.kept, [item("user", "", "admin", reason)]);
+    }
+
+    #[test]
+    fn a_vhost_keeps_its_limits() {
+        let limits = json!({"max-connections": 50});
+        let import = selected(&json!({"vhosts": [{"name": "a", "limits": limits}]}), None);
+        assert_eq!(import.definitions["vhosts"][0]["limits"], limits);
     }
 
     #[test]

@@ -1,7 +1,7 @@
-//! Checks that the source has room for the links' connections and channels.
+//! Checks that both brokers have room for the links' connections and channels.
 //!
-//! On each node of the target, the links of a virtual host share a connection, with one channel
-//! each. A further connection is opened when that one has reached its channel limit.
+//! On each node of the target, the links of a virtual host share connections to the source. In the
+//! target itself, each link counts as one connection with one channel.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,6 +20,10 @@ use super::Report;
 
 /// The default of both brokers.
 const CHANNEL_MAX_DEFAULT: u64 = 2_047;
+/// The most links that the target puts on one connection.
+const LINKS_PER_CONNECTION: u64 = 100;
+/// A link consumes on one channel, and has a second while it looks up its queue.
+const CHANNELS_PER_LINK: u64 = 2;
 
 /// What a virtual host or a user has open, or what the links need.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -29,12 +33,13 @@ struct Usage {
 }
 
 impl Usage {
-    /// Returns the most that this many links need, however they are spread over the nodes.
+    /// Returns the most that this many links need on the source, however they are spread over the nodes.
     fn of_links(links: u64, nodes: u64, channel_max: u64) -> Self {
         let used_nodes = nodes.max(1).min(links);
+        let shared_by = (channel_max / CHANNELS_PER_LINK).clamp(1, LINKS_PER_CONNECTION);
         Self {
-            connections: used_nodes + (links - used_nodes) / channel_max,
-            channels: links,
+            connections: used_nodes + (links - used_nodes) / shared_by,
+            channels: links * CHANNELS_PER_LINK,
         }
     }
 
@@ -73,18 +78,32 @@ pub(super) fn check(
     }
 
     let vhost_limits = source.list("/api/vhost-limits")?;
+    let target_limits: Vec<Value> = brokers.target.get_as("/api/vhost-limits")?;
+    let target_connections: Vec<Value> = brokers.target.get_as("/api/connections")?;
     let mut total = Usage::default();
     for (vhost, count) in links {
         let needed = Usage::of_links(count, nodes.len() as u64, channel_max);
         total.connections += needed.connections;
         total.channels += needed.channels;
         let open = Usage::of_connections(&connections, "vhost", vhost);
-        let found = exceeded(&vhost_limits, ("vhost", vhost), open, needed);
+        let theirs = limits_of(&vhost_limits, "vhost", vhost);
+        let found = exceeded(theirs, ("vhost", vhost, "old"), open, needed);
+        report.blockers.extend(found);
+
+        // A virtual host without limits gets those of the source.
+        let ours = limits_of(&target_limits, "vhost", vhost).or(theirs);
+        let open = Usage::of_connections(&target_connections, "vhost", vhost);
+        let needed = Usage {
+            connections: count,
+            channels: count,
+        };
+        let found = exceeded(ours, ("vhost", vhost, "new"), open, needed);
         report.blockers.extend(found);
     }
     let (user, user_limits) = (source.user.as_str(), source.list("/api/user-limits")?);
     let open = Usage::of_connections(&connections, "user", user);
-    let found = exceeded(&user_limits, ("user", user), open, total);
+    let limits = limits_of(&user_limits, "user", user);
+    let found = exceeded(limits, ("user", user, "old"), open, total);
     report.blockers.extend(found);
     Ok(())
 }
@@ -104,17 +123,20 @@ fn channel_max(connections: &[Value], address: &Address) -> u64 {
         .map_or(offered, |limit| limit.min(offered))
 }
 
+/// Returns the entry of a list of limits that belongs to this virtual host or user.
+fn limits_of<'a>(list: &'a [Value], kind: &str, name: &str) -> Option<&'a Value> {
+    let found = list.iter().find(|entry| text(entry, kind) == name);
+    found.map(|entry| &entry["value"])
+}
+
 /// Returns a finding for each limit of this virtual host or user that would leave no room for one
 /// more client. A user without clients needs none.
 fn exceeded(
-    limits: &[Value],
-    (kind, name): (&str, &str),
+    limits: Option<&Value>,
+    (kind, name, broker): (&str, &str, &str),
     open: Usage,
     needed: Usage,
 ) -> Vec<ImportItem> {
-    let Some(limits) = limits.iter().find(|limits| text(limits, kind) == name) else {
-        return Vec::new();
-    };
     let spare = u64::from(kind == "vhost" || open.connections > 0);
     let mut found = Vec::new();
     for (what, open, needed) in [
@@ -124,13 +146,13 @@ fn exceeded(
         let key = format!("max-{what}");
         let least = open + needed + spare;
         // A negative limit means none.
-        if let Some(limit) = limits["value"][key.as_str()].as_u64()
+        if let Some(limit) = limits.and_then(|limits| limits[key.as_str()].as_u64())
             && needed > 0
             && limit < least
         {
             let reason = format!(
-                "its {key} on the old broker is {limit}, with {open} in use, and the links need up \
-                 to {}; raise it to at least {least}",
+                "on the {broker} broker, {key} would be {limit}, with {open} in use and up to {} \
+                 for the links; set it to at least {least} there",
                 count_of(needed, what)
             );
             found.push(item(kind, "", name, reason));
@@ -147,7 +169,8 @@ mod tests {
 
     #[test]
     fn links_share_a_connection_on_each_node_up_to_the_channel_limit() {
-        let connections = |links, nodes| Usage::of_links(links, nodes, 10).connections;
+        let connections = |links, nodes| Usage::of_links(links, nodes, 20).connections;
+        assert_eq!(Usage::of_links(101, 1, 2_047).connections, 2);
         assert_eq!([1, 10, 11].map(|links| connections(links, 1)), [1, 1, 2]);
         assert_eq!([2, 12, 13].map(|links| connections(links, 3)), [2, 3, 4]);
     }
@@ -163,14 +186,19 @@ mod tests {
 
     #[test]
     fn a_vhost_keeps_room_for_a_client_and_a_user_without_clients_need_not() {
-        let limits = [json!({"vhost": "a", "user": "a",
-            "value": {"max-connections": 3, "max-channels": -1}})];
+        let limits = json!({"max-connections": 3, "max-channels": -1});
         let usage = |connections| Usage {
             connections,
             channels: 100,
         };
         let findings = |kind: &str, open, needed| {
-            exceeded(&limits, (kind, "a"), usage(open), usage(needed)).len()
+            exceeded(
+                Some(&limits),
+                (kind, "a", "old"),
+                usage(open),
+                usage(needed),
+            )
+            .len()
         };
         assert_eq!([findings("vhost", 1, 1), findings("vhost", 0, 3)], [0, 1]);
         assert_eq!([findings("user", 0, 3), findings("user", 1, 2)], [0, 1]);
