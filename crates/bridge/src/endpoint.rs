@@ -6,6 +6,7 @@ mod inbox;
 mod intake;
 mod local;
 mod nowait;
+mod only_queue;
 mod overflow;
 mod part_confirms;
 mod remote;

@@ -25,6 +25,9 @@ const PARAMETERS_OF_BROKER: [&str; 4] = [
     "skipped_streams",
 ];
 
+/// Arguments that a quorum queue refuses, and that make no difference to clients.
+const CLASSIC_ARGUMENTS: [&str; 3] = ["x-queue-mode", "x-queue-version", "x-queue-master-locator"];
+
 /// The lists whose items an import would replace: the list, the kind in reports, and the fields
 /// that are compared.
 const REPLACEABLE: [(&str, &str, &[&str]); 7] = [
@@ -80,6 +83,7 @@ impl Import {
         import.drop_what_belongs_to_source(queues);
         import.state_queue_types(queues);
         import.narrow_upstream_sets();
+        import.keep_vhost_limits(target);
         import.drop_existing(target);
         import
     }
@@ -158,6 +162,20 @@ impl Import {
         }
     }
 
+    /// Makes these queues quorum queues, without the arguments that tune a classic queue's storage.
+    pub(super) fn convert_to_quorum(&mut self, converted: &BTreeSet<QueueId>) {
+        for queue in self.items_mut("queues") {
+            if !converted.contains(&id_of(queue)) {
+                continue;
+            }
+            let mut arguments = queue["arguments"].as_object().cloned().unwrap_or_default();
+            arguments.retain(|key, _| !CLASSIC_ARGUMENTS.contains(&key.as_str()));
+            arguments.insert("x-queue-type".into(), json!("quorum"));
+            queue["arguments"] = Value::Object(arguments);
+            queue["type"] = json!("quorum");
+        }
+    }
+
     /// The set `all` would include the migration's upstream, and so copy the source's messages
     /// from its exchanges as well as move them from its queues.
     fn narrow_upstream_sets(&mut self) {
@@ -172,6 +190,18 @@ impl Import {
                     "federation-upstream-pattern".into(),
                     json!(ALL_OTHER_UPSTREAMS),
                 );
+            }
+        }
+    }
+
+    /// Limits that the target has are kept, because the links may need more than the source allows.
+    fn keep_vhost_limits(&mut self, target: &Value) {
+        for vhost in self.items_mut("vhosts") {
+            let mut existing = items(target, "vhosts").iter();
+            let ours = existing.find(|ours| ours["name"] == vhost["name"]);
+            let limits = ours.and_then(|ours| ours["limits"].as_object());
+            if let Some(limits) = limits.filter(|limits| !limits.is_empty()) {
+                vhost["limits"] = Value::Object(limits.clone());
             }
         }
     }
@@ -365,6 +395,13 @@ mod tests {
         assert_eq!(names_in(&import, "users"), ["app"]);
         let reason = "it exists here, and keeps its own password_hash";
         assert_eq!(import.kept, [item("user", "", "admin", reason)]);
+    }
+
+    #[test]
+    fn a_vhost_keeps_its_limits() {
+        let limits = json!({"max-connections": 50});
+        let import = selected(&json!({"vhosts": [{"name": "a", "limits": limits}]}), None);
+        assert_eq!(import.definitions["vhosts"][0]["limits"], limits);
     }
 
     #[test]
