@@ -128,6 +128,33 @@ fn a_shovel_that_is_restarted_while_it_waits_leaves_the_messages_at_a_remote_sou
 }
 
 #[test]
+fn a_waiting_shovel_pauses_itself_before_restarts_of_its_node_use_up_the_limit() {
+    own_broker(|| {
+        let (far, mut near) = (BrokerProcess::start(), BrokerProcess::start());
+        let source = channel(&far);
+        source.declare(&QueueSpec::quorum("in"));
+        source.put_all("in", texts(1, 0));
+        for _ in 0..15 {
+            source.requeue(&source.get_soon("in"));
+        }
+        declare_full_queue(&near);
+        define_shovel(&near, &uri(&far));
+        for _ in 0..7 {
+            expect_soon("a paused shovel with a reason", &true, || {
+                let problems = http(&near).ok("GET", "/api/problems", None).to_string();
+                problems.contains("is paused") && problems.contains("delivery limit of the source")
+            });
+            near.kill9();
+            near.restart();
+        }
+        source.expect_ready("in", 1);
+        http(&near).remove_policy("out");
+        http(&near).ok("PUT", "/api/shovels/vhost/%2F/s/resume", None);
+        assert_eq!(channel(&near).get_soon("out").text(), "000");
+    });
+}
+
+#[test]
 fn consumer_timeouts_of_a_remote_source_end_before_its_limit() {
     own_broker(|| {
         let (far, near) = (BrokerProcess::start(), BrokerProcess::start());

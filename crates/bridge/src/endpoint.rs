@@ -299,6 +299,7 @@ impl Endpoint {
         match &mut self.end {
             End::Local(end) => end.ack(tag, multiple),
             End::Remote(end) => {
+                self.inbox.with_overflow(|own| own.is_near_limit = false);
                 end.ack(tag, multiple);
                 Ok(())
             }

@@ -7,6 +7,9 @@ use broker_core::Refusal;
 /// The longest text of an error. Parts of it come from the other broker.
 const TEXT_BYTES_MAX: usize = 1_024;
 
+pub(crate) const NEAR_DELIVERY_LIMIT: &str = "its destination accepts nothing, and a message has been delivered so often that further \
+     attempts could use up the delivery limit of the source; correct the destination first";
+
 /// A failure of a link. Its text is logged and shown as the status, so it never has a password.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{text}")]
@@ -56,6 +59,15 @@ impl LinkError {
 
     pub(crate) fn is_final(&self) -> bool {
         self.is_final
+    }
+
+    /// Ends a link before it uses up the delivery limit of its source.
+    pub(crate) fn near_delivery_limit() -> Self {
+        Self::new(NEAR_DELIVERY_LIMIT).into_final()
+    }
+
+    pub(crate) fn is_near_delivery_limit(&self) -> bool {
+        self.is_final && self.text.ends_with(NEAR_DELIVERY_LIMIT)
     }
 
     pub(crate) fn consumer_cancelled() -> Self {

@@ -20,6 +20,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use broker_core::metadata::PauseCause;
 use broker_core::{Metadata, VhostName};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
@@ -181,7 +182,7 @@ impl Link for FederationLink {
             }
         }
         let inactive = if upstream.is_ok_and(|upstream| upstream.is_paused) {
-            Some(Inactive::Restored)
+            Some(Inactive::PausedByBroker(PauseCause::Restore))
         } else {
             unusable.map(Inactive::Unusable)
         };

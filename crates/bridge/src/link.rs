@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use broker_core::metadata::PauseCause;
 use broker_core::{Metadata, QueueName, VhostName};
 
 use crate::context::LinkContext;
@@ -65,8 +66,8 @@ pub struct LinkDescription {
 pub enum Inactive {
     /// An operator has paused it.
     Paused,
-    /// A restore has paused it. This is a problem until an operator decides.
-    Restored,
+    /// The broker has paused it. This is a problem until an operator decides.
+    PausedByBroker(PauseCause),
     /// Its definition is invalid or unsupported, for this reason.
     Unusable(String),
 }

@@ -2,7 +2,7 @@
 //! take a part of its messages.
 
 use broker::Broker;
-use broker_core::metadata::Parameter;
+use broker_core::metadata::{Parameter, PauseCause};
 use broker_core::{MetadataChange, Refusal};
 
 use crate::files::{self, FileParameter};
@@ -50,7 +50,7 @@ fn pauses(broker: &Broker) -> Vec<MetadataChange> {
             vhost: parameter.vhost.clone(),
             name: parameter.name.clone(),
             paused: true,
-            by_restore: true,
+            cause: Some(PauseCause::Restore),
         })
         .collect()
 }

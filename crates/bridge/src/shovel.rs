@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use amqp::Table;
 use broker::{BindQueue, Consume, DeclareExchange, DeclareQueue, QueueDeclared};
-use broker_core::metadata::{NodeId, Parameter, ParameterAuthor, PermissionRecord};
+use broker_core::metadata::{NodeId, Parameter, ParameterAuthor, PauseCause, PermissionRecord};
 use broker_core::policy_value::PolicyValue;
 use broker_core::{ConsumerTag, ExchangeName, Metadata, MetadataChange, QueueName, VhostName};
 use tokio::time::{Instant, sleep, sleep_until};
@@ -78,7 +78,7 @@ pub(crate) struct Shovel {
     name: Box<str>,
     author: ParameterAuthor,
     is_paused: bool,
-    is_paused_by_restore: bool,
+    pause_cause: Option<PauseCause>,
     definition: Result<Definition, InvalidParameter>,
     /// The author's permissions at the local ends. A consumer is checked only when it starts, so a
     /// change of these must restart the shovel.
@@ -108,7 +108,7 @@ impl Shovel {
             is_of_administrator: is_administrator(metadata, &author),
             author,
             is_paused: parameter.paused,
-            is_paused_by_restore: parameter.paused_by_restore,
+            pause_cause: parameter.pause_cause,
             definition,
             permissions,
         }
@@ -123,8 +123,10 @@ impl Shovel {
 
     fn inactive(&self) -> Option<Inactive> {
         match &self.definition {
-            _ if self.is_paused_by_restore => Some(Inactive::Restored),
-            _ if self.is_paused => Some(Inactive::Paused),
+            _ if self.is_paused => Some(
+                self.pause_cause
+                    .map_or(Inactive::Paused, Inactive::PausedByBroker),
+            ),
             Err(invalid) => Some(Inactive::Unusable(format!(
                 "invalid definition: {}",
                 invalid.summary()
@@ -156,6 +158,22 @@ impl Shovel {
         let endpoint = Endpoint::connect(context, options).await?;
         context.set_detail(&format!("{}_uri", end.side), endpoint.uri().to_string());
         endpoint.publishing_only_to(end.only_queue())
+    }
+
+    /// Pauses the shovel in the metadata, so that no restart and no other node takes its messages
+    /// again.
+    async fn pause(&self, context: &LinkContext) -> Result<(), LinkError> {
+        let change = MetadataChange::SetParameterPaused {
+            component: COMPONENT.into(),
+            vhost: context.vhost(),
+            name: self.name.as_str().into(),
+            paused: true,
+            cause: Some(PauseCause::DeliveryCount),
+        };
+        let applied = context.broker().apply(&change).await;
+        applied
+            .map(drop)
+            .map_err(|refusal| LinkError::from(refusal).into_final())
     }
 
     /// Connects to the destination again while the source stays open.
@@ -335,10 +353,14 @@ impl Link for Shovel {
         let definition = self.definition.as_ref();
         let definition = definition.map_err(|invalid| LinkError::new(invalid.summary()))?;
         let deadline = definition.lifetime.map(|span| context.started_at() + span);
-        if deadline.is_none_or(|deadline| Instant::now() < deadline)
-            && self.forward(context, definition, deadline).await? == ForwardEnd::Stopped
-        {
-            return Ok(());
+        if deadline.is_none_or(|deadline| Instant::now() < deadline) {
+            let end = self.forward(context, definition, deadline).await;
+            if end.as_ref().is_err_and(LinkError::is_near_delivery_limit) {
+                self.pause(context).await?;
+            }
+            if end? == ForwardEnd::Stopped {
+                return Ok(());
+            }
         }
         if definition.is_kept_when_finished {
             context.wait_for_close().await;

@@ -9,11 +9,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use broker_core::metadata::PauseCause;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
 use crate::context::StopReason;
+use crate::error::NEAR_DELIVERY_LIMIT;
 use crate::events;
 use crate::link::{Inactive, Link};
 use crate::node::LinkNode;
@@ -188,7 +190,13 @@ impl<L: Link> Supervisor<L> {
         let description = link.describe();
         let (state, error) = match (description.inactive, owner) {
             (Some(Inactive::Paused), _) => (LinkState::Paused, None),
-            (Some(Inactive::Restored), _) => (LinkState::Paused, Some(RESTORED.to_owned())),
+            (Some(Inactive::PausedByBroker(cause)), _) => {
+                let why = match cause {
+                    PauseCause::Restore => RESTORED,
+                    PauseCause::DeliveryCount => NEAR_DELIVERY_LIMIT,
+                };
+                (LinkState::Paused, Some(why.to_owned()))
+            }
             (Some(Inactive::Unusable(why)), _) => (LinkState::Down, Some(why)),
             (None, None) => (LinkState::Down, Some(NO_NODE.to_owned())),
             (None, Some(_)) => (LinkState::Starting, None),

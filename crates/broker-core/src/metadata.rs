@@ -66,8 +66,8 @@ pub use limits::TenantCounts;
 pub use nodes::ClusterMembership;
 pub use pattern_cost::{NewPatterns, SLOW_NAMES_MAX};
 pub use record::{
-    Binding, Destination, ExchangeRecord, Limits, Parameter, ParameterAuthor, PermissionRecord,
-    QueueRecord, TopicPermissionRecord, UserRecord, VhostRecord,
+    Binding, Destination, ExchangeRecord, Limits, Parameter, ParameterAuthor, PauseCause,
+    PermissionRecord, QueueRecord, TopicPermissionRecord, UserRecord, VhostRecord,
 };
 pub use size_limits::{
     BINDINGS_MAX, EXCHANGES_MAX, PARAMETERS_MAX, QUEUES_MAX, USERS_MAX, VHOSTS_MAX,

@@ -68,6 +68,11 @@ impl Endpoint {
         self.inbox.with_overflow(|own| own.is_counting) == Some(true)
     }
 
+    /// Returns whether a delivery since the last ack has been close to the usual delivery limit.
+    pub(crate) fn is_near_limit(&self) -> bool {
+        self.inbox.with_overflow(|own| own.is_near_limit) == Some(true)
+    }
+
     pub(crate) fn has_discarded(&self) -> bool {
         self.inbox.with_overflow(|own| own.has_discarded()) == Some(true)
     }

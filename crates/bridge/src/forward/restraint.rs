@@ -7,8 +7,10 @@
 //! - An attempt that ends while it is held back leaves a `Probe`. Later attempts take nothing until
 //!   the destination has accepted it. They then take the returned messages one at a time, and
 //!   acknowledge the probe's original without publishing it.
+//! - The probe is lost when its node restarts. So a link that is held back with a message close to the
+//!   usual limit stops, and a shovel then pauses itself.
 //!
-//! The second rule needs a redelivery that shows a count. Other queues have no limit, and may be
+//! The last two rules need a redelivery that shows a count. Other queues have no limit, and may be
 //! streams or be deleted when they have no consumer.
 
 use std::time::Duration;
@@ -24,6 +26,9 @@ use crate::status::Backpressure;
 
 /// How long messages are held without any progress. It is below the usual consumer timeouts.
 const HOLD_MAX: Duration = Duration::from_secs(600);
+
+/// The same for a message that is close to the usual delivery limit.
+const HOLD_NEAR_LIMIT_MAX: Duration = Duration::from_secs(1);
 
 const HELD_TOO_LONG: &str = "the destination has accepted no message for 10 minutes, so the link \
                              has returned its messages to the source; check the destination";
@@ -114,6 +119,9 @@ impl Forwarder<'_> {
             return Ok(());
         }
         if self.release_at().is_some_and(|at| at <= Instant::now()) {
+            if self.source.is_near_limit() {
+                return Err(LinkError::near_delivery_limit());
+            }
             return Err(LinkError::new(HELD_TOO_LONG));
         }
         let step = self.restraint.step;
@@ -143,7 +151,12 @@ impl Forwarder<'_> {
     pub(super) fn release_at(&self) -> Option<Instant> {
         let (since, _) = self.restraint.held?;
         let uses_probe = self.options.ack_mode == AckMode::OnConfirm && self.source.is_counting();
-        uses_probe.then_some(since + HOLD_MAX)
+        let hold_max = if self.source.is_near_limit() {
+            HOLD_NEAR_LIMIT_MAX
+        } else {
+            HOLD_MAX
+        };
+        uses_probe.then_some(since + hold_max)
     }
 
     fn track_hold(&mut self, turn: &Turn) {

@@ -370,8 +370,8 @@ impl Metadata {
                 vhost,
                 name,
                 paused,
-                by_restore,
-            } => self.set_parameter_paused(component, vhost, name, *paused, *by_restore, events),
+                cause,
+            } => self.set_parameter_paused(component, vhost, name, *paused, *cause, events),
             C::ClearParameter {
                 component,
                 vhost,

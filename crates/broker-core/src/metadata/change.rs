@@ -7,7 +7,7 @@
 use amqp::Table;
 use serde::{Deserialize, Serialize};
 
-use super::record::{Destination, ParameterAuthor, VhostRecord};
+use super::record::{Destination, ParameterAuthor, PauseCause, VhostRecord};
 use super::{ClusterDefaults, Feature, GroupChange, RecoveryStep};
 use crate::ids::{ConnectionId, NodeId, QueueId};
 use crate::names::{ExchangeName, QueueName, UserName, VhostName};
@@ -142,8 +142,8 @@ pub enum MetadataChange {
         vhost: VhostName,
         name: Box<str>,
         paused: bool,
-        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-        by_restore: bool,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        cause: Option<PauseCause>,
     },
     /// Deletes a runtime parameter.
     ClearParameter {

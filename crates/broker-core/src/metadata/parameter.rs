@@ -1,7 +1,7 @@
 //! Stores runtime parameters and global parameters. Their values are not interpreted here.
 
 use super::event::MetadataEvent;
-use super::record::{Parameter, ParameterAuthor};
+use super::record::{Parameter, ParameterAuthor, PauseCause};
 use super::size_limits::PARAMETERS_MAX;
 use super::{Metadata, check_capacity, check_name_length};
 use crate::names::{NAME_BYTES_MAX, VhostName};
@@ -78,7 +78,7 @@ impl Metadata {
             value: value.clone(),
             author: author.clone(),
             paused: before.is_some_and(|before| before.paused),
-            paused_by_restore: before.is_some_and(|before| before.paused_by_restore),
+            pause_cause: before.and_then(|before| before.pause_cause),
         };
         let key = (parameter.component.clone(), parameter.name.clone());
         let created = self
@@ -101,13 +101,13 @@ impl Metadata {
         vhost: &VhostName,
         name: &str,
         paused: bool,
-        by_restore: bool,
+        cause: Option<PauseCause>,
         events: &mut Vec<MetadataEvent>,
     ) -> Result<()> {
         let key = (Box::from(component), Box::from(name));
         if let Some(parameter) = self.vhost_mut(vhost)?.parameters.get_mut(&key) {
             parameter.paused = paused;
-            parameter.paused_by_restore = by_restore;
+            parameter.pause_cause = cause;
             events.push(MetadataEvent::ParameterSet {
                 component: key.0,
                 vhost: vhost.clone(),

@@ -234,9 +234,19 @@ pub struct Parameter {
     /// Whether the link that it defines is paused.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub paused: bool,
-    /// Whether a restore has paused it, and not an operator.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub paused_by_restore: bool,
+    /// Why the broker has paused it; `None` if it runs, or an operator has paused it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pause_cause: Option<PauseCause>,
+}
+
+/// Why the broker has paused a link.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum PauseCause {
+    /// The broker was restored from a backup, and the original may still run the link.
+    Restore,
+    /// Further attempts could use up the delivery limit of its source.
+    DeliveryCount,
 }
 
 /// Who set a runtime parameter. This decides what the link that it defines may do in this broker.

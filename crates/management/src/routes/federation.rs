@@ -175,7 +175,7 @@ async fn resume_upstream(api: &Api, status: &LinkStatus) -> Result<()> {
         vhost: status.id.vhost.clone(),
         name: upstream.ok_or(ApiError::ObjectNotFound)?.as_str().into(),
         paused: false,
-        by_restore: false,
+        cause: None,
     };
     api.apply(change).await?;
     Ok(())

@@ -185,7 +185,7 @@ async fn set_paused(api: &Api, vhost: VhostName, name: String, paused: bool) -> 
         vhost,
         name: name.into(),
         paused,
-        by_restore: false,
+        cause: None,
     };
     delete_status(&api.apply(change).await?)
 }
