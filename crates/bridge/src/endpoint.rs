@@ -3,10 +3,15 @@
 //! Both put what they receive into an `Inbox`, from which the forwarder takes it in batches.
 
 mod inbox;
+mod intake;
 mod local;
 mod nowait;
+mod only_queue;
+mod overflow;
+mod part_confirms;
 mod remote;
 mod request;
+mod stream_progress;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -17,10 +22,12 @@ use broker_core::metadata::ParameterAuthor;
 use broker_core::{ConsumerTag, ExchangeName, QueueName, VhostName};
 
 use self::inbox::Inbox;
+use self::intake::Intake;
 use self::local::LocalEnd;
 pub(crate) use self::nowait::BindingChange;
 use self::remote::RemoteEnd;
 use self::request::{Reply, Request};
+pub(crate) use self::stream_progress::{STREAM_OFFSET, StreamTracker};
 use crate::context::LinkContext;
 use crate::error::LinkError;
 use crate::message::{Delivery, Message, Outcome};
@@ -38,6 +45,9 @@ pub struct EndpointOptions<'a> {
     pub author: &'a ParameterAuthor,
     /// The name of the connection.
     pub connection_name: &'a str,
+    /// Whether the link consumes with acks from a queue that it has not declared for itself. In
+    /// another broker, such a queue may have a delivery limit, and its links share connections.
+    pub is_source_queue: bool,
 }
 
 /// An open end of a link. Dropping it closes it, after sending the acks that it has been given.
@@ -52,6 +62,7 @@ pub struct Endpoint {
     /// The properties that the broker has announced.
     server_properties: Table,
     consumers: Vec<ConsumerTag>,
+    intake: Intake,
 }
 
 enum End {
@@ -85,12 +96,14 @@ impl Endpoint {
         uri: &LinkUri,
         options: EndpointOptions<'_>,
     ) -> Result<Self, LinkError> {
-        let inbox = Arc::new(Inbox::default());
+        let is_remote_queue = options.is_source_queue && !uri.is_local();
+        let inbox = Arc::new(Inbox::new(is_remote_queue));
         let vhost = uri.vhost(options.default_vhost);
         let (end, server_properties) = match uri.remote(options.default_vhost) {
             Some((address, mut client)) => {
                 client.connection_name = options.connection_name.to_owned();
-                let (end, properties) = RemoteEnd::open(context, &address, &client, &inbox).await?;
+                let (end, properties) =
+                    RemoteEnd::open(context, &address, &client, &inbox, is_remote_queue).await?;
                 (End::Remote(end), properties)
             }
             None => {
@@ -107,6 +120,7 @@ impl Endpoint {
             vhost,
             server_properties,
             consumers: Vec::new(),
+            intake: Intake::new(is_remote_queue),
         })
     }
 
@@ -202,11 +216,14 @@ impl Endpoint {
         consume: Consume,
         prefetch: u16,
     ) -> Result<ConsumerTag, LinkError> {
-        self.call(Request::Qos(prefetch)).await?;
+        self.set_prefetch(prefetch).await?;
+        let mut started = consume.clone();
         let Reply::Consumer(tag) = self.call(Request::Consume(consume)).await? else {
             return Err(LinkError::new("the broker did not answer basic.consume"));
         };
         self.consumers.push(tag.clone());
+        started.consumer_tag = tag.clone();
+        self.intake.consume = Some(started);
         Ok(tag)
     }
 
@@ -241,6 +258,9 @@ impl Endpoint {
     /// Moves the confirms and returns that have arrived to `into`, which must be empty.
     pub(crate) fn take_outcomes(&mut self, into: &mut Vec<Outcome>) {
         self.inbox.take_outcomes(into);
+        if let End::Local(end) = &mut self.end {
+            end.confirms.combine(into);
+        }
     }
 
     /// Returns the number and the size of the deliveries that have not been taken.
@@ -274,9 +294,12 @@ impl Endpoint {
 
     /// Acknowledges a delivery, or all up to it, with the next [`Endpoint::flush`].
     pub(crate) fn ack(&mut self, tag: u64, multiple: bool) -> Result<(), LinkError> {
+        self.inbox
+            .with_stream(|progress| progress.on_ack(tag, multiple));
         match &mut self.end {
             End::Local(end) => end.ack(tag, multiple),
             End::Remote(end) => {
+                self.inbox.with_overflow(|own| own.is_near_limit = false);
                 end.ack(tag, multiple);
                 Ok(())
             }

@@ -4,12 +4,13 @@
 //! upstreams for a queue or an exchange, which gets one link to each (`plan`). `planner` keeps the
 //! links in line with the topology. A queue's link moves messages on demand (`queue_link`). An
 //! exchange's link copies them (`exchange_link`) from a *buffer*, a queue that it declares on the
-//! upstream and binds like the local exchange (`buffer`, `bindings`).
+//! upstream and binds like the local exchange (`buffer`, `bindings`, `lock`).
 
 mod bindings;
 mod buffer;
 mod exchange_link;
 mod headers;
+mod lock;
 mod plan;
 mod planner;
 mod queue_link;
@@ -19,6 +20,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use broker_core::metadata::PauseCause;
 use broker_core::{Metadata, VhostName};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
@@ -28,12 +30,14 @@ use self::upstream::{Member, Upstream};
 use crate::context::LinkContext;
 use crate::endpoint::{Endpoint, EndpointOptions};
 use crate::error::LinkError;
+use crate::forward::AckMode;
 use crate::link::{Inactive, Link, LinkDescription};
+use crate::naming::short_hash;
 use crate::status::{LinkId, LinkKind};
 use crate::uri::LinkUri;
 
 pub(crate) use self::planner::start;
-pub(crate) use self::upstream::{COMPONENT, SET_COMPONENT, check_set, check_upstream};
+pub(crate) use self::upstream::{COMPONENT, SET_COMPONENT, check_set, check_upstream, is_remote};
 
 /// The most federation links that a node runs. Each has a socket, and one policy can federate any
 /// number of queues.
@@ -106,6 +110,8 @@ impl FederationLink {
             default_vhost: self.vhost.as_str(),
             author: &upstream.author,
             connection_name: &name,
+            is_source_queue: matches!(self.local, Local::Queue(_))
+                && upstream.ack_mode != AckMode::NoAck,
         };
         let connected = Endpoint::connect(context, options).await;
         let source = connected.map_err(|error| error.context("failed to connect to upstream"))?;
@@ -121,8 +127,14 @@ impl FederationLink {
             default_vhost: self.vhost.as_str(),
             author: &self.upstream()?.author,
             connection_name: &name,
+            is_source_queue: false,
         };
         let connected = Endpoint::connect(context, options).await;
+        let only_queue = match &self.local {
+            Local::Queue(queue) if self.upstream()?.keeps_route => Some(queue.name.as_str()),
+            _ => None,
+        };
+        let connected = connected.and_then(|endpoint| endpoint.publishing_only_to(only_queue));
         connected.map_err(|error| error.context("failed to connect to this broker"))
     }
 }
@@ -169,6 +181,11 @@ impl Link for FederationLink {
                 unusable.get_or_insert_with(|| queue_link::UNAVAILABLE.to_owned());
             }
         }
+        let inactive = if upstream.is_ok_and(|upstream| upstream.is_paused) {
+            Some(Inactive::PausedByBroker(PauseCause::Restore))
+        } else {
+            unusable.map(Inactive::Unusable)
+        };
         LinkDescription {
             title: format!(
                 "federation link of {kind} '{name}' to upstream '{}'",
@@ -176,7 +193,7 @@ impl Link for FederationLink {
             ),
             queues,
             details,
-            inactive: unusable.map(Inactive::Unusable),
+            inactive,
         }
     }
 
@@ -229,12 +246,4 @@ fn id_prefix(kind: &str, name: &str) -> String {
 
 fn escape(name: &str) -> String {
     name.replace('%', "%25").replace(':', "%3A")
-}
-
-/// Returns eight hexadecimal digits that all releases compute alike (FNV-1a).
-fn short_hash(text: &str) -> String {
-    let hash = text.bytes().fold(0x811c_9dc5_u32, |hash, byte| {
-        (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193)
-    });
-    format!("{hash:08x}")
 }

@@ -3,11 +3,16 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use broker_core::metadata::PauseCause;
 use broker_core::{Metadata, QueueName, VhostName};
 
 use crate::context::LinkContext;
 use crate::error::LinkError;
 use crate::status::LinkId;
+
+/// How often a link from an exchange makes its bindings again. An exchange that is deleted and
+/// declared again has lost them, and nothing tells the link.
+pub(crate) const REBIND_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The complete definition of one link. It is restarted when it is no longer equal to the
 /// definition with the same id that the metadata yields.
@@ -61,6 +66,8 @@ pub struct LinkDescription {
 pub enum Inactive {
     /// An operator has paused it.
     Paused,
+    /// The broker has paused it. This is a problem until an operator decides.
+    PausedByBroker(PauseCause),
     /// Its definition is invalid or unsupported, for this reason.
     Unusable(String),
 }

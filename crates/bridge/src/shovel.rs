@@ -1,8 +1,10 @@
 //! Shovels: links that a runtime parameter of the component `shovel` defines.
 //!
-//! `definition` reads the parameter, and `rewrite` changes the messages.
+//! `definition` reads the parameter, `rewrite` changes the messages, and `position` keeps the place
+//! in a stream.
 
 mod definition;
+mod position;
 mod properties;
 mod rewrite;
 
@@ -11,22 +13,24 @@ use std::time::Duration;
 
 use amqp::Table;
 use broker::{BindQueue, Consume, DeclareExchange, DeclareQueue, QueueDeclared};
-use broker_core::metadata::{NodeId, Parameter, ParameterAuthor, PermissionRecord};
+use broker_core::metadata::{NodeId, Parameter, ParameterAuthor, PauseCause, PermissionRecord};
 use broker_core::policy_value::PolicyValue;
 use broker_core::{ConsumerTag, ExchangeName, Metadata, MetadataChange, QueueName, VhostName};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use self::definition::{DEFAULT_VHOST, Definition, DeleteAfter, End};
+use self::position::Position;
 use self::rewrite::Rewriter;
 use crate::access::{check_local_access, is_administrator};
 use crate::context::LinkContext;
 use crate::endpoint::{Endpoint, EndpointOptions};
 use crate::error::LinkError;
 use crate::forward::{AckMode, ForwardEnd, ForwardOptions, Forwarder};
-use crate::link::{Inactive, Link, LinkDescription};
+use crate::link::{Inactive, Link, LinkDescription, REBIND_INTERVAL};
 use crate::message::Verdict;
 use crate::parameter::InvalidParameter;
 use crate::status::{LinkId, LinkKind};
+use crate::uri::may_be_remote;
 
 pub(crate) const COMPONENT: &str = "shovel";
 
@@ -36,6 +40,7 @@ const DESTINATION_UNREACHABLE: &str = "failed to connect to destination";
 const TOPOLOGY_FAILED: &str = "failed to set up topology";
 
 const UNSUPPORTED: &str = "the protocol amqp10 is unsupported; define the shovel with amqp091";
+const ROUTE_NOT_TRUSTED: &str = "only an administrator may set dest-keep-route";
 
 /// Validates the parameter of a shovel, and the author's access to the vhosts that it names.
 pub(crate) fn check(
@@ -51,10 +56,20 @@ pub(crate) fn check(
         .filter_map(|target| check_local_access(metadata, author, vhost, &target).err())
         .collect();
     faults.dedup();
+    if definition.destination.keeps_route && !is_administrator(metadata, author) {
+        faults.push(ROUTE_NOT_TRUSTED.to_owned());
+    }
     match faults.is_empty() {
         true => Ok(()),
         false => Err(InvalidParameter { faults }),
     }
+}
+
+/// Returns whether the parameter is a valid shovel that may connect to another broker.
+pub(crate) fn has_remote_end(parameter: &Parameter) -> bool {
+    let is_from_file = parameter.author.is_file();
+    let definition = Definition::read(&parameter.name, &parameter.value, is_from_file);
+    definition.is_ok_and(|definition| definition.ends().iter().any(|end| may_be_remote(&end.uris)))
 }
 
 #[derive(PartialEq)]
@@ -63,6 +78,7 @@ pub(crate) struct Shovel {
     name: Box<str>,
     author: ParameterAuthor,
     is_paused: bool,
+    pause_cause: Option<PauseCause>,
     definition: Result<Definition, InvalidParameter>,
     /// The author's permissions at the local ends. A consumer is checked only when it starts, so a
     /// change of these must restart the shovel.
@@ -92,6 +108,7 @@ impl Shovel {
             is_of_administrator: is_administrator(metadata, &author),
             author,
             is_paused: parameter.paused,
+            pause_cause: parameter.pause_cause,
             definition,
             permissions,
         }
@@ -106,13 +123,19 @@ impl Shovel {
 
     fn inactive(&self) -> Option<Inactive> {
         match &self.definition {
-            _ if self.is_paused => Some(Inactive::Paused),
+            _ if self.is_paused => Some(
+                self.pause_cause
+                    .map_or(Inactive::Paused, Inactive::PausedByBroker),
+            ),
             Err(invalid) => Some(Inactive::Unusable(format!(
                 "invalid definition: {}",
                 invalid.summary()
             ))),
             Ok(definition) if !definition.is_supported() => {
                 Some(Inactive::Unusable(UNSUPPORTED.to_owned()))
+            }
+            Ok(definition) if definition.destination.keeps_route && !self.is_of_administrator => {
+                Some(Inactive::Unusable(ROUTE_NOT_TRUSTED.to_owned()))
             }
             Ok(_) => None,
         }
@@ -121,15 +144,36 @@ impl Shovel {
     async fn connect(&self, context: &LinkContext, end: &End) -> Result<Endpoint, LinkError> {
         let uris = end.resolve_uris().await?;
         let connection_name = format!("Shovel {}", self.name);
+        let acknowledges = self
+            .definition
+            .as_ref()
+            .is_ok_and(|own| own.ack_mode != AckMode::NoAck);
         let options = EndpointOptions {
             uris: &uris,
             default_vhost: DEFAULT_VHOST,
             author: &self.author,
             connection_name: &connection_name,
+            is_source_queue: end.side == "src" && end.queue.is_some() && acknowledges,
         };
         let endpoint = Endpoint::connect(context, options).await?;
         context.set_detail(&format!("{}_uri", end.side), endpoint.uri().to_string());
-        Ok(endpoint)
+        endpoint.publishing_only_to(end.only_queue())
+    }
+
+    /// Pauses the shovel in the metadata, so that no restart and no other node takes its messages
+    /// again.
+    async fn pause(&self, context: &LinkContext) -> Result<(), LinkError> {
+        let change = MetadataChange::SetParameterPaused {
+            component: COMPONENT.into(),
+            vhost: context.vhost(),
+            name: self.name.as_str().into(),
+            paused: true,
+            cause: Some(PauseCause::DeliveryCount),
+        };
+        let applied = context.broker().apply(&change).await;
+        applied
+            .map(drop)
+            .map_err(|refusal| LinkError::from(refusal).into_final())
     }
 
     /// Connects to the destination again while the source stays open.
@@ -186,12 +230,14 @@ impl Shovel {
             destination.trust_user_ids();
         }
         let (options, prefetch) = forward_options(definition, limit);
+        let binding = private_binding(&definition.source, &declared.queue);
+        let mut position = Position::new(context, &self.name, definition);
         let consume = Consume {
             queue: declared.queue,
             consumer_tag: ConsumerTag::new(&definition.consumer_name),
             no_ack: options.ack_mode == AckMode::NoAck,
             exclusive: false,
-            arguments: definition.consumer_arguments.clone(),
+            arguments: position.resume(&source),
         };
         let rewriter = Rewriter::new(definition, self.hop(context, &source, &destination));
         let mut forwarder = Forwarder::new(context, source, destination, options, |message| {
@@ -199,19 +245,23 @@ impl Shovel {
             Verdict::Forward
         })
         .await?;
+        if definition.drops_unroutable() {
+            forwarder.drop_returned();
+        }
         forwarder.reconnect_with(self.reconnect_delay(), move || {
             self.reopen_destination(context, &definition.destination, trusts_user_ids)
         });
         let consumed = forwarder.source().consume(consume, prefetch).await;
-        consumed.map_err(|error| error.context("failed to consume from source"))?;
-        let end = match deadline {
-            Some(deadline) => timeout_at(deadline, forwarder.run())
-                .await
-                .unwrap_or(Ok(ForwardEnd::LimitReached))?,
-            None => forwarder.run().await?,
+        if let Err(error) = consumed {
+            position.on_refused_consumer(&error).await?;
+            return Err(error.context("failed to consume from source"));
+        }
+        let forwarding = async move {
+            let end = run_forwarder(&mut forwarder, binding, deadline).await?;
+            forwarder.finish().await?;
+            Ok::<_, LinkError>(end)
         };
-        forwarder.finish().await?;
-        Ok(end)
+        position.save_during(forwarding).await
     }
 
     /// Returns the start of this shovel's entry in the header `x-shovelled`.
@@ -303,14 +353,33 @@ impl Link for Shovel {
         let definition = self.definition.as_ref();
         let definition = definition.map_err(|invalid| LinkError::new(invalid.summary()))?;
         let deadline = definition.lifetime.map(|span| context.started_at() + span);
-        if deadline.is_none_or(|deadline| Instant::now() < deadline)
-            && self.forward(context, definition, deadline).await? == ForwardEnd::Stopped
-        {
+        if deadline.is_none_or(|deadline| Instant::now() < deadline) {
+            let end = self.forward(context, definition, deadline).await;
+            if end.as_ref().is_err_and(LinkError::is_near_delivery_limit) {
+                self.pause(context).await?;
+            }
+            if end? == ForwardEnd::Stopped {
+                return Ok(());
+            }
+        }
+        if definition.is_kept_when_finished {
+            context.wait_for_close().await;
+            context.set_running();
+            context.cell.status.lock().counts.remaining = Some(0);
+            context.stopped().await;
             return Ok(());
         }
         // Whoever sees that the shovel is gone expects its messages to have left the source.
         context.wait_for_close().await;
         self.delete(context).await
+    }
+
+    async fn clean_up(&self, context: &LinkContext) -> Result<(), LinkError> {
+        let Ok(definition) = &self.definition else {
+            return Ok(());
+        };
+        let position = Position::new(context, &self.name, definition);
+        position.delete().await
     }
 }
 
@@ -362,21 +431,50 @@ async fn bind_private_queue(end: &End, source: &mut Endpoint) -> Result<QueueDec
         arguments: end.queue_arguments.clone(),
     };
     let declared = source.declare_queue(declaration).await?;
-    let bind = BindQueue {
-        queue: declared.queue.clone(),
-        exchange: ExchangeName::new(end.exchange.as_deref().unwrap_or_default()),
+    if let Some(binding) = private_binding(end, &declared.queue) {
+        source.bind_queue(binding).await?;
+    }
+    Ok(declared)
+}
+
+/// Returns the binding of the queue through which an exchange is read, or `None` if the source is a
+/// queue.
+fn private_binding(end: &End, queue: &QueueName) -> Option<BindQueue> {
+    Some(BindQueue {
+        queue: queue.clone(),
+        exchange: ExchangeName::new(end.exchange.as_deref()?),
         binding_key: end.exchange_key.clone().unwrap_or_default(),
         arguments: Table::new(),
-    };
-    source.bind_queue(bind).await?;
-    Ok(declared)
+    })
+}
+
+/// Forwards until the forwarder ends or the deadline has passed, and keeps the source's binding.
+async fn run_forwarder(
+    forwarder: &mut Forwarder<'_>,
+    binding: Option<BindQueue>,
+    deadline: Option<Instant>,
+) -> Result<ForwardEnd, LinkError> {
+    loop {
+        tokio::select! {
+            end = forwarder.run() => return end,
+            () = sleep_until(deadline.unwrap_or_else(Instant::now)), if deadline.is_some() => {
+                return Ok(ForwardEnd::LimitReached);
+            }
+            () = sleep(REBIND_INTERVAL), if binding.is_some() => {}
+        }
+        // The reply could wait behind the deliveries of a backlog.
+        if let Some(binding) = binding.clone().filter(|_| forwarder.is_idle()) {
+            let bound = forwarder.source().bind_queue(binding).await;
+            bound.map_err(|error| error.context("failed to keep the binding on the source"))?;
+        }
+    }
 }
 
 /// Returns how to forward, and the prefetch count.
 fn forward_options(definition: &Definition, limit: Option<u64>) -> (ForwardOptions, u16) {
     let mut options = ForwardOptions {
         ack_mode: definition.ack_mode,
-        mandatory: definition.mandatory,
+        mandatory: definition.mandatory.unwrap_or(true),
         limit: None,
     };
     let Some(limit) = limit else {

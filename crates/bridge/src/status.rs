@@ -2,13 +2,15 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use broker_core::{QueueName, VhostName};
 use parking_lot::Mutex;
 use platform::now_ms;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
+
+use crate::redelivery::Probe;
 
 /// The kinds of links.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -63,6 +65,8 @@ pub struct LinkCounts {
     pub forwarded: u64,
     /// The publishes that the destination has refused or returned.
     pub refused: u64,
+    /// The messages that were dropped because the destination has no subscriber for them.
+    pub dropped: u64,
     /// The attempts that have failed.
     pub failures: u64,
     /// The messages that have been received and wait to be published.
@@ -117,6 +121,10 @@ pub(crate) struct StatusCell {
     /// The deliveries that have been acknowledged to the source.
     settled: AtomicU64,
     pub(crate) restart: Notify,
+    /// What an attempt that was held back has left for the next one.
+    pub(crate) probe: Mutex<Option<Probe>>,
+    /// Whether it has disturbed, or may have disturbed, the other links of a shared connection.
+    pub(crate) needs_own_connection: AtomicBool,
 }
 
 impl StatusCell {
@@ -126,6 +134,8 @@ impl StatusCell {
             is_local,
             settled: AtomicU64::new(0),
             restart: Notify::new(),
+            probe: Mutex::new(None),
+            needs_own_connection: AtomicBool::new(false),
         }
     }
 

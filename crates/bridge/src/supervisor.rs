@@ -2,17 +2,20 @@
 //!
 //! Every node lists all links, and runs those that `placement` assigns to it. While the nodes
 //! disagree about who is reachable, a link can briefly run twice or not at all. Neither loses a
-//! message, because the source keeps what has not been acknowledged.
+//! message, because the source keeps what has not been acknowledged, and the links of a federated
+//! exchange take a lock before they replace its bindings.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use broker_core::metadata::PauseCause;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
 use crate::context::StopReason;
+use crate::error::NEAR_DELIVERY_LIMIT;
 use crate::events;
 use crate::link::{Inactive, Link};
 use crate::node::LinkNode;
@@ -29,6 +32,9 @@ const PAUSE_FACTOR: u32 = 10;
 
 const NO_NODE: &str = "no node can run it: this node is drained or cannot reach a majority of its \
                        cluster";
+
+const RESTORED: &str = "it was paused when this broker was restored from a backup, because it would \
+                        compete with the original's link if that still runs";
 
 /// Returns how long to pause after a reading of the metadata that took this long.
 pub(crate) fn pause_after(reading: Duration) -> Duration {
@@ -184,6 +190,13 @@ impl<L: Link> Supervisor<L> {
         let description = link.describe();
         let (state, error) = match (description.inactive, owner) {
             (Some(Inactive::Paused), _) => (LinkState::Paused, None),
+            (Some(Inactive::PausedByBroker(cause)), _) => {
+                let why = match cause {
+                    PauseCause::Restore => RESTORED,
+                    PauseCause::DeliveryCount => NEAR_DELIVERY_LIMIT,
+                };
+                (LinkState::Paused, Some(why.to_owned()))
+            }
             (Some(Inactive::Unusable(why)), _) => (LinkState::Down, Some(why)),
             (None, None) => (LinkState::Down, Some(NO_NODE.to_owned())),
             (None, Some(_)) => (LinkState::Starting, None),

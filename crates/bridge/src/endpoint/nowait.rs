@@ -4,6 +4,7 @@
 //! it waits. If the broker refuses such a request, the endpoint fails.
 
 use broker::{BindExchange, Consume};
+use broker_core::QueueName;
 
 use super::request::Request;
 use super::{End, Endpoint};
@@ -21,12 +22,14 @@ pub(crate) struct BindingChange {
 impl Endpoint {
     /// Sets the prefetch count of the consumers that are started from now on. 0 means no limit.
     pub(crate) async fn set_prefetch(&mut self, prefetch: u16) -> Result<(), LinkError> {
+        let prefetch = self.intake.configure(prefetch);
         self.call(Request::Qos(prefetch)).await.map(drop)
     }
 
     /// Starts a consumer, which must have a tag.
     pub(crate) async fn consume_nowait(&mut self, consume: Consume) -> Result<(), LinkError> {
         self.consumers.push(consume.consumer_tag.clone());
+        self.intake.consume = Some(consume.clone());
         self.send(Request::Consume(consume), true, true).await
     }
 
@@ -36,6 +39,11 @@ impl Endpoint {
             self.send(Request::Cancel(tag), true, true).await?;
         }
         Ok(())
+    }
+
+    /// Deletes a queue with its messages.
+    pub(crate) async fn delete_queue_nowait(&mut self, queue: QueueName) -> Result<(), LinkError> {
+        self.send(Request::DeleteQueue(queue), true, false).await
     }
 
     /// Adds or removes a binding between two exchanges.

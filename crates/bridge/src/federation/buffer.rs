@@ -28,6 +28,9 @@ const PURPOSE: &str = "federation";
 const SUFFIXES: [&str; 2] = ["A", "B"];
 /// The suffix of the queue that collects messages while the buffer is replaced.
 const INTERIM_SUFFIX: &str = "T";
+/// The delivery limit of a quorum buffer, which no link reaches.
+// rabbitmq: a negative limit means none only from 4.0 on
+const DELIVERY_LIMIT: i64 = i32::MAX as i64;
 
 /// The buffer of one link, with its internal exchanges.
 pub(super) struct Buffer<'a> {
@@ -88,6 +91,9 @@ impl<'a> Buffer<'a> {
         arguments.extend(ttl.map(|ms| ("x-message-ttl", ms)));
         arguments.push(INTERNAL_PURPOSE, PURPOSE);
         arguments.push("x-queue-type", self.upstream.queue_type);
+        if self.upstream.queue_type == "quorum" {
+            arguments.push("x-delivery-limit", DELIVERY_LIMIT);
+        }
         DeclareQueue {
             arguments,
             passive: false,
@@ -201,6 +207,15 @@ impl<'a> Buffer<'a> {
     ) -> Result<(), LinkError> {
         let mut changes = self.missing(&wanted, &self.bound, false);
         changes.extend(self.missing(&self.bound, &wanted, true));
+        Self::send_changes(source, changes).await?;
+        self.bound = wanted;
+        Ok(())
+    }
+
+    async fn send_changes(
+        source: &mut Endpoint,
+        mut changes: Vec<BindingChange>,
+    ) -> Result<(), LinkError> {
         // The reply to the last one shows that all have been applied.
         if let Some(last) = changes.last_mut() {
             last.nowait = false;
@@ -208,7 +223,6 @@ impl<'a> Buffer<'a> {
         for change in changes {
             source.change_binding(change).await?;
         }
-        self.bound = wanted;
         Ok(())
     }
 
@@ -236,18 +250,14 @@ impl<'a> Buffer<'a> {
             .collect()
     }
 
-    /// Checks that nobody has deleted the exchanges through which messages reach the buffer.
+    /// Checks that nobody has deleted the exchanges through which messages reach the buffer, and
+    /// makes the bindings between them again.
     pub(super) async fn check(&self, source: &mut Endpoint) -> Result<(), LinkError> {
         source
             .declare_exchange(passive_exchange(self.exchange(self.suffix)))
             .await?;
-        // An auto-delete exchange goes with its last binding, and is not needed until the next one.
-        if !self.bound.is_empty() {
-            source
-                .declare_exchange(passive_exchange(self.remote.clone()))
-                .await?;
-        }
-        Ok(())
+        let all = self.missing(&self.bound, &BindingSet::new(), false);
+        Self::send_changes(source, all).await
     }
 
     /// Deletes the internal exchanges, after which no message reaches the buffer.

@@ -68,6 +68,9 @@ pub(super) async fn run(
     let default_exchange = Arc::<str>::from("");
     let key = Arc::<[u8]>::from(queue.name.as_str().as_bytes());
     let rewrite = move |message: &mut Message| {
+        if upstream.keeps_route {
+            return headers::keep(message, upstream.trusts_user_id);
+        }
         headers::rewrite(message, upstream.trusts_user_id, |headers, message| {
             origin.record(headers, message);
             Verdict::Forward
@@ -130,5 +133,7 @@ async fn prepare(
         arguments: queue.arguments.clone(),
     };
     source.ensure_queue(declare).await?;
+    // The first message shows its size, and whether the local queue accepts messages.
+    source.start_with_one();
     source.set_prefetch(upstream.prefetch_count).await
 }

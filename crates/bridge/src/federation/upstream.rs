@@ -14,7 +14,7 @@ use crate::error::LinkError;
 use crate::forward::AckMode;
 use crate::parameter::{InvalidParameter, ParameterReader};
 use crate::secret::Secret;
-use crate::uri::LinkUri;
+use crate::uri::{LinkUri, may_be_remote};
 
 /// The component of upstreams.
 pub(crate) const COMPONENT: &str = "federation-upstream";
@@ -42,6 +42,8 @@ pub(super) struct Upstream {
     pub(super) ack_mode: AckMode,
     pub(super) reconnect_delay: Duration,
     pub(super) trusts_user_id: bool,
+    /// Whether the messages of a queue arrive unchanged, with their exchange and routing key.
+    pub(super) keeps_route: bool,
     /// The names on the upstream, if they differ from the local ones.
     pub(super) queue: Option<String>,
     pub(super) exchange: Option<String>,
@@ -55,6 +57,8 @@ pub(super) struct Upstream {
     pub(super) cleans_up: bool,
     pub(super) binds_nowait: bool,
     pub(super) uses_single_channel: bool,
+    /// Whether its links are paused, which only a restore does.
+    pub(super) is_paused: bool,
 }
 
 /// An upstream that a policy selects.
@@ -81,6 +85,7 @@ impl Upstream {
             ack_mode: AckMode::OnConfirm,
             reconnect_delay: Duration::from_secs(5),
             trusts_user_id: false,
+            keeps_route: false,
             queue: None,
             exchange: None,
             consumer_tag: None,
@@ -91,6 +96,7 @@ impl Upstream {
             cleans_up: true,
             binds_nowait: false,
             uses_single_channel: false,
+            is_paused: false,
         }
     }
 
@@ -112,6 +118,7 @@ impl Upstream {
             reader.fault("Cannot specify 'uri' and a file or variable for it");
         }
         upstream.uris = reader.uris("uri").unwrap_or_default();
+        upstream.keeps_route = reader.boolean("keep-route") == Some(true);
         upstream.read_keys(&mut reader);
         reader.finish().map(|()| upstream)
     }
@@ -208,6 +215,11 @@ impl Upstream {
         for target in self.local_vhosts(vhost) {
             check_local_access(metadata, &self.author, vhost, &target).map_err(invalid)?;
         }
+        if self.keeps_route && !is_administrator(metadata, &self.author) {
+            return Err(invalid(
+                "only an administrator may set keep-route".to_owned(),
+            ));
+        }
         if self.trusts_user_id && !is_administrator(metadata, &self.author) {
             return Err(invalid(
                 "only an administrator may set trust-user-id".to_owned(),
@@ -289,6 +301,12 @@ pub(crate) fn check_set(
     Ok(())
 }
 
+/// Returns whether the parameter is a valid upstream that may be another broker.
+pub(crate) fn is_remote(parameter: &Parameter) -> bool {
+    let upstream = Upstream::parse(&parameter.name, &parameter.value, &parameter.author);
+    upstream.is_ok_and(|upstream| may_be_remote(&upstream.uris))
+}
+
 /// Returns the upstreams of a vhost.
 pub(super) fn parameters(vhost: &Vhost) -> impl Iterator<Item = &Parameter> {
     let all = vhost.parameters();
@@ -360,6 +378,11 @@ fn member_of(metadata: &Metadata, parameter: &Parameter) -> Member {
         Ok(upstream) => upstream,
         Err(error) => return unusable(parameter, &error),
     };
+    if upstream.keeps_route && !is_administrator(metadata, &parameter.author) {
+        let fault = "it has keep-route, and its author is not an administrator";
+        return unusable(parameter, &invalid(fault.to_owned()));
+    }
+    upstream.is_paused = parameter.paused;
     if let ParameterAuthor::User(user) = &parameter.author {
         for vhost in upstream.local_vhosts(&parameter.vhost) {
             upstream

@@ -370,7 +370,8 @@ impl Metadata {
                 vhost,
                 name,
                 paused,
-            } => self.set_parameter_paused(component, vhost, name, *paused, events),
+                cause,
+            } => self.set_parameter_paused(component, vhost, name, *paused, *cause, events),
             C::ClearParameter {
                 component,
                 vhost,

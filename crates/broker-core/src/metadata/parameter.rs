@@ -1,7 +1,7 @@
 //! Stores runtime parameters and global parameters. Their values are not interpreted here.
 
 use super::event::MetadataEvent;
-use super::record::{Parameter, ParameterAuthor};
+use super::record::{Parameter, ParameterAuthor, PauseCause};
 use super::size_limits::PARAMETERS_MAX;
 use super::{Metadata, check_capacity, check_name_length};
 use crate::names::{NAME_BYTES_MAX, VhostName};
@@ -18,6 +18,9 @@ impl Metadata {
 
     /// The global parameter that names the first user while it is being created.
     pub const UNFINISHED_FIRST_USER: &str = "sluicemq_unfinished_first_user";
+
+    /// The start of the global parameters that hold the positions of shovels in remote streams.
+    pub const SHOVEL_POSITION_PREFIX: &str = "sluicemq_shovel_position.";
 
     /// Returns a runtime parameter.
     pub fn parameter(&self, component: &str, vhost: &VhostName, name: &str) -> Option<&Parameter> {
@@ -75,6 +78,7 @@ impl Metadata {
             value: value.clone(),
             author: author.clone(),
             paused: before.is_some_and(|before| before.paused),
+            pause_cause: before.and_then(|before| before.pause_cause),
         };
         let key = (parameter.component.clone(), parameter.name.clone());
         let created = self
@@ -97,11 +101,13 @@ impl Metadata {
         vhost: &VhostName,
         name: &str,
         paused: bool,
+        cause: Option<PauseCause>,
         events: &mut Vec<MetadataEvent>,
     ) -> Result<()> {
         let key = (Box::from(component), Box::from(name));
         if let Some(parameter) = self.vhost_mut(vhost)?.parameters.get_mut(&key) {
             parameter.paused = paused;
+            parameter.pause_cause = cause;
             events.push(MetadataEvent::ParameterSet {
                 component: key.0,
                 vhost: vhost.clone(),

@@ -11,6 +11,7 @@ mod consume;
 mod consume_stream;
 mod consumer_events;
 mod get;
+mod only_queue;
 mod patterns;
 mod prepare;
 mod publish;
@@ -18,6 +19,7 @@ mod publish_batch;
 mod publish_blocked;
 mod publish_cache;
 mod publish_counts;
+mod publish_parts;
 mod reserve;
 mod settle;
 mod store_wait;
@@ -52,6 +54,7 @@ use crate::replication::failover::settle_replay::LastSettlements;
 pub use self::consume::Consume;
 pub use self::get::GetResponse;
 pub use self::publish::Publish;
+pub use self::publish_parts::{PublishParts, PublishProgress, RefusedTargets};
 pub use self::reserve::PlannedMove;
 pub use self::topology::{BindExchange, BindQueue, DeclareExchange, DeclareQueue, QueueDeclared};
 
@@ -105,6 +108,8 @@ pub struct Channel {
     has_settled_locally: bool,
     /// Whether publishes may carry the `user_id` of any user.
     trusts_user_ids: bool,
+    /// The queue that all publishes enter instead of being routed, if there is one.
+    only_queue: Option<QueueName>,
     /// Whether a consumer of the channel has used a named offset of a stream.
     has_named_offsets: bool,
 }
@@ -140,6 +145,7 @@ impl Channel {
             last_settles: LastSettlements::default(),
             has_settled_locally: false,
             trusts_user_ids: false,
+            only_queue: None,
             has_named_offsets: false,
         }
     }

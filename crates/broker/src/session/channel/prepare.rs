@@ -21,8 +21,21 @@ use crate::session::node::Node;
 
 impl Channel {
     /// Validates a publish and finds its route. A publish to a control exchange is executed here.
-    #[inline(never)]
+    #[inline(always)]
     pub(super) fn prepare(
+        &mut self,
+        publish: &Publish<'_>,
+        is_cut_off: bool,
+    ) -> Result<PreparedPublish, Refusal> {
+        match self.only_queue.clone() {
+            Some(queue) => self.prepare_for_queue(&queue, publish, is_cut_off),
+            None => self.prepare_routed(publish, is_cut_off),
+        }
+    }
+
+    /// Like [`Channel::prepare`], always with the publish's own exchange and routing key.
+    #[inline(never)]
+    pub(super) fn prepare_routed(
         &mut self,
         publish: &Publish<'_>,
         is_cut_off: bool,
@@ -84,6 +97,7 @@ impl Channel {
             route,
             histories: self.routes.take_histories(),
             properties: wants_replies.then(|| self.with_reply_name(properties)),
+            is_counted: false,
             has_bcc: scan.has_headers && properties.header("BCC").is_some(),
         })
     }
@@ -134,6 +148,8 @@ pub(super) struct PreparedPublish {
     /// Whether it counts as routed without a queue: a direct reply, or a message that a control
     /// exchange accepted.
     pub(super) counts_as_routed: bool,
+    /// Whether it is a part of a publish that has been counted as a whole.
+    pub(super) is_counted: bool,
 }
 
 impl PreparedPublish {
