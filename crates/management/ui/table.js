@@ -70,14 +70,16 @@ export function list(title, kind, all, ofVhost, options) {
       ...(view.filter && { filter: view.filter }),
     });
     const from = ofVhost && vhosts.chosen ? ofVhost(vhosts.chosen) : kind;
+    // Another read may return to the first page while this one waits.
+    const isFirstPage = view.page === 1;
     try {
       const answer = await get(`${from}?${query}`);
       // The first page beyond the end is empty, and not refused.
-      if (answer.items.length > 0 || view.page === 1) {
+      if (answer.items.length > 0 || isFirstPage) {
         return answer;
       }
     } catch (refusal) {
-      if (refusal.kind !== 'page_out_of_range' || view.page === 1) {
+      if (refusal.kind !== 'page_out_of_range' || isFirstPage) {
         throw refusal;
       }
     }
