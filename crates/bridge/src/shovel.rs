@@ -166,7 +166,7 @@ impl Shovel {
         let change = MetadataChange::SetParameterPaused {
             component: COMPONENT.into(),
             vhost: context.vhost(),
-            name: self.name.as_str().into(),
+            name: self.name.clone(),
             paused: true,
             cause: Some(PauseCause::DeliveryCount),
         };
