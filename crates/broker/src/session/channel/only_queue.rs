@@ -1,11 +1,11 @@
 //! Publishes that enter one given queue, and keep the exchange and routing key that they name.
 //!
 //! A link that moves a queue uses this. Its messages have been routed already, and dead-lettering
-//! and consumers depend on their original route.
+//! and consumers depend on their original route and on their `x-death` history.
 
 use amqp::{Properties, PropertiesBuilder, SHORT_STRING_BYTES_MAX};
 use broker_core::router::has_carbon_copies;
-use broker_core::{QueueName, Refusal};
+use broker_core::{QueueName, Refusal, dead_letter};
 
 use super::Channel;
 use super::prepare::PreparedPublish;
@@ -51,6 +51,7 @@ impl Channel {
             let has_bcc = properties.header(BCC_HEADER).is_some();
             prepared.properties = has_bcc.then(|| without_bcc(properties)).flatten();
         }
+        prepared.has_trusted_history = dead_letter::history_bytes(properties) > 0;
         Ok(prepared)
     }
 }

@@ -98,6 +98,7 @@ impl Channel {
             histories: self.routes.take_histories(),
             properties: wants_replies.then(|| self.with_reply_name(properties)),
             is_counted: false,
+            has_trusted_history: false,
             has_bcc: scan.has_headers && properties.header("BCC").is_some(),
         })
     }
@@ -150,6 +151,8 @@ pub(super) struct PreparedPublish {
     pub(super) counts_as_routed: bool,
     /// Whether it is a part of a publish that has been counted as a whole.
     pub(super) is_counted: bool,
+    /// Whether its `x-death` headers count as this broker's own, and are continued.
+    pub(super) has_trusted_history: bool,
 }
 
 impl PreparedPublish {
@@ -226,7 +229,7 @@ impl PreparedPublish {
             routing_key: RoutingKey::new(publish.routing_key),
             properties: self.properties.as_deref().unwrap_or(publish.properties),
             body: publish.body,
-            dead_lettered: false,
+            dead_lettered: self.has_trusted_history,
             has_bcc: self.has_bcc,
             keys_replaced: false,
         }
