@@ -134,8 +134,13 @@ fn new_queues_avoid_the_groups_without_a_majority() {
 fn a_queue_whose_only_replica_is_lost_keeps_no_node_unready_and_continues_empty() {
     let mut trio = Trio::start();
     let only = QueueSpec::quorum("only").argument("x-quorum-initial-group-size", 1);
-    trio.channel(3).declare(&only);
-    expect_voters(&trio, 1, "only", &[3]);
+    // Just after the start, the queue gets an ordinary group if no reserved one has a leader.
+    expect_soon("the members", &BTreeSet::from([name_of(3)]), || {
+        let channel = trio.channel(3);
+        channel.delete("only");
+        channel.declare(&only);
+        members(&trio, "only")
+    });
     let queues = ["only".to_owned()];
     expect_confirms(&trio, 3, &queues, "lost");
     let holder = trio.channel(2);

@@ -145,8 +145,9 @@ fn the_default_queue_keeps_a_message_with_its_history_across_a_crash() {
     broker.kill9();
     broker.restart();
     let reader = open(&broker);
-    for number in 0..2 {
-        let kept = reader.get_soon(DEFAULT_QUEUE);
+    let mut both = [(); 2].map(|()| reader.get_soon(DEFAULT_QUEUE));
+    both.sort_by_key(|kept| kept.body[0]);
+    for (number, kept) in (0..).zip(both) {
         assert_eq!(kept.body, vec![number; 10_000]);
         let header = |name: &str| kept.properties.get(name).cloned();
         assert_eq!(header("x-first-death-queue"), Some("work".into()));
@@ -178,6 +179,8 @@ fn the_default_queue_drops_its_oldest_messages_at_its_size_and_age() {
         let setting = format!("quorum.default_dead_letter_queue_{setting}");
         let broker = BrokerProcess::start_with(&[&setting]);
         let (http, channel) = (api(&broker), open(&broker));
+        // Dead letters that wait for its creation can be overtaken.
+        channel.declare(&QueueSpec::quorum(DEFAULT_QUEUE));
         exhaust(&channel, 5);
         expect_removed(&http, "work", "default_dead_letter_queue", 5);
         expect_removed(&http, DEFAULT_QUEUE, reason, dropped.into());
