@@ -7,7 +7,6 @@
 //! before the group continues.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 use broker_core::Refusal;
 use broker_core::metadata::QueueId;
@@ -29,11 +28,7 @@ impl Replication {
         let now = self.metadata.read().group_recovery().groups().clone();
         let before = std::mem::replace(&mut *self.recovering_groups.0.lock(), now.clone());
         for group in now.difference(&before).copied() {
-            let mut channels: Vec<Arc<ChannelState>> = Vec::new();
-            for connection in &self.connections {
-                channels.extend(connection.channels.lock().iter().cloned());
-            }
-            for channel in channels {
+            for channel in self.local_channels() {
                 self.close_if_holding(&channel, group);
             }
             self.settlement_buffer.discard(group);

@@ -305,11 +305,7 @@ impl Replication {
     /// Reports the unacknowledged deliveries that no reattached consumer covers: those from
     /// `basic.get` and those of cancelled consumers.
     fn report_unacked(&self, group: u32, leader: NodeId) {
-        let mut holders: Vec<Arc<ChannelState>> = Vec::new();
-        for session in &self.connections {
-            holders.extend(session.channels.lock().iter().cloned());
-        }
-        for channel in holders {
+        for channel in self.local_channels() {
             let deliveries = channel.deliveries.lock();
             let mut loose: BTreeMap<QueueId, Vec<EntryId>> = BTreeMap::new();
             for own in deliveries.outstanding() {
@@ -340,6 +336,15 @@ impl Replication {
                 self.send_channel_client(leader, &channel);
             }
         }
+    }
+
+    /// Returns the channels of this node's clients.
+    pub(super) fn local_channels(&self) -> Vec<Arc<ChannelState>> {
+        let mut channels = Vec::new();
+        for connection in &self.connections {
+            channels.extend(connection.channels.lock().iter().cloned());
+        }
+        channels
     }
 
     fn restore_local_unacked(
