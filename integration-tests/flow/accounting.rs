@@ -9,17 +9,9 @@ use integration_tests::{
 };
 use serde_json::json;
 
-use crate::declare;
+use crate::{api, declare, open};
 
 pub(crate) const DEFAULT_QUEUE: &str = "sluicemq.dead-letters";
-
-pub(crate) fn open(broker: &BrokerProcess) -> Channel {
-    Connection::open(broker.address()).channel(1)
-}
-
-pub(crate) fn api(broker: &BrokerProcess) -> Http {
-    Http::new(broker.management().expect("It is served."))
-}
 
 #[derive(Debug)]
 pub(crate) struct Balance {

@@ -7,14 +7,10 @@ use integration_tests::{
     expect_soon,
 };
 
-use crate::declare;
+use crate::{declare, open};
 
 const TIMED_OUT: &str =
     "PRECONDITION_FAILED - flow control of queue 'q' in vhost '/' ignored or timed out";
-
-fn open(broker: &BrokerProcess) -> Channel {
-    Connection::open(broker.address()).channel(1)
-}
 
 /// Declares the queue `q` and makes it overfull with the messages `a` and `b`.
 fn fill(broker: &BrokerProcess) -> Channel {

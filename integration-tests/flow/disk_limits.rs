@@ -2,21 +2,15 @@
 
 use integration_tests::http::Http;
 use integration_tests::{
-    BrokerProcess, Channel, Connection, ConsumerSpec, ExchangeSpec, Method, Properties,
-    Publication, QueueSpec, SettingsFile, expect_soon,
+    BrokerProcess, Channel, ConsumerSpec, ExchangeSpec, Method, Properties, Publication, QueueSpec,
+    SettingsFile, expect_soon,
 };
 use serde_json::{Value, json};
 
+use crate::{api, open};
+
 const BODY_BYTES: usize = 10_000;
 const MAX_DISK: &str = "/api/vhost-limits/%2F/max-disk";
-
-fn open(broker: &BrokerProcess) -> Channel {
-    Connection::open(broker.address()).channel(1)
-}
-
-fn api(broker: &BrokerProcess) -> Http {
-    Http::new(broker.management().expect("It is served."))
-}
 
 /// Returns the usage of the node at a path such as `/store`.
 fn usage(http: &Http, path: &str) -> Value {

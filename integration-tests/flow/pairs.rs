@@ -17,7 +17,8 @@ use integration_tests::{
 };
 use serde_json::{Value, json};
 
-use crate::accounting::{DEFAULT_QUEUE, api, balance, open};
+use crate::accounting::{DEFAULT_QUEUE, balance};
+use crate::{api, open};
 
 const STORED: u64 = 4;
 const BLOCKED: u64 = 2;

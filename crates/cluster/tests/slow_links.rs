@@ -1,6 +1,9 @@
 //! Replica groups on three nodes whose links are slow, on a paused clock.
 #![allow(clippy::unwrap_used)]
 
+#[path = "support/instant_disk.rs"]
+mod instant_disk;
+
 use std::collections::HashMap;
 use std::io;
 use std::sync::Arc;
@@ -9,12 +12,14 @@ use std::time::Duration;
 
 use bytes::{BufMut, Bytes};
 use cluster::{
-    Abandoned, Batch, CommittedEntry, Links, LogDisk, LogDone, LogObserver, NodeId, RaftGroup,
-    RaftTimeouts, ReplayedLog, ReplicaGroup, SnapshotMachine, StartMode, StateMachine, Transport,
+    Abandoned, Batch, CommittedEntry, Links, NodeId, RaftGroup, RaftTimeouts, ReplayedLog,
+    ReplicaGroup, SnapshotMachine, StartMode, StateMachine, Transport,
 };
 use parking_lot::Mutex;
-use storage::{FileId, Position, StreamId};
+use storage::StreamId;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
+
+use crate::instant_disk::InstantDisk;
 
 const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
 const BYTES_A_SECOND: usize = 256 << 10;
@@ -79,7 +84,7 @@ impl Transport for SlowTransport {
     }
 }
 
-/// The state machine and the disk of one member.
+/// The state machine of one member.
 #[derive(Default)]
 struct Member {
     applied: AtomicUsize,
@@ -113,30 +118,6 @@ impl SnapshotMachine for Member {
     }
 }
 
-impl LogDisk for Member {
-    fn append(&self, _: StreamId, _: u64, _: Bytes, done: LogDone) {
-        let at = Position {
-            file: FileId(1),
-            offset: 0,
-            len: 0,
-        };
-        // The caller holds a lock that `done` takes.
-        tokio::spawn(async move { done(Ok(Some(at))) });
-    }
-
-    fn has_capacity(&self) -> bool {
-        true
-    }
-
-    fn record_bytes_max(&self) -> u64 {
-        u64::MAX
-    }
-}
-
-impl LogObserver for Member {
-    fn durable(&self, _: Position, _: Option<u64>) {}
-}
-
 async fn until(what: &str, holds: impl Fn() -> bool) {
     let waiting = async {
         while !holds() {
@@ -157,10 +138,10 @@ async fn open_group(
         let member = Arc::new(Member::default());
         let opening = RaftGroup::<Member>::open(
             ReplayedLog::new(stream, None).unwrap(),
-            member.clone(),
-            &nodes[&node],
-            member.clone(),
             member,
+            &nodes[&node],
+            Arc::new(InstantDisk),
+            Arc::new(InstantDisk),
             RaftTimeouts::default(),
             StartMode::WithMembers(&NODES),
         );

@@ -1,6 +1,9 @@
 //! A member that needs a snapshot while its group is under load, on a paused clock.
 #![allow(clippy::unwrap_used)]
 
+#[path = "support/instant_disk.rs"]
+mod instant_disk;
+
 use std::collections::{BTreeMap, HashMap};
 use std::io::{self, Cursor, Read, Seek, SeekFrom, Write};
 use std::sync::Arc;
@@ -9,13 +12,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cluster::{
-    Abandoned, Batch, CommittedEntry, Links, LogDisk, LogDone, LogObserver, NodeId, RaftGroup,
-    RaftTimeouts, ReplayedLog, ReplicaGroup, Scratch, SnapshotMachine, StartMode, StateMachine,
-    Transport,
+    Abandoned, Batch, CommittedEntry, Links, NodeId, RaftGroup, RaftTimeouts, ReplayedLog,
+    ReplicaGroup, Scratch, SnapshotMachine, StartMode, StateMachine, Transport,
 };
 use parking_lot::Mutex;
-use storage::{FileId, Position, StreamId};
+use storage::StreamId;
 use tokio::time::{Instant, sleep, sleep_until};
+
+use crate::instant_disk::InstantDisk;
 
 const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
 const BYTES_A_SECOND: usize = 16 << 20;
@@ -120,7 +124,7 @@ impl Drop for CountedFile {
     }
 }
 
-/// The state machine and the disk of one member.
+/// The state machine and the scratch storage of one member.
 #[derive(Default)]
 struct Member {
     /// The first byte and the size of each applied batch, by index.
@@ -176,30 +180,6 @@ impl SnapshotMachine for Member {
     }
 }
 
-impl LogDisk for Member {
-    fn append(&self, _: StreamId, _: u64, _: Bytes, done: LogDone) {
-        let at = Position {
-            file: FileId(1),
-            offset: 0,
-            len: 0,
-        };
-        // The caller holds a lock that `done` takes.
-        tokio::spawn(async move { done(Ok(Some(at))) });
-    }
-
-    fn has_capacity(&self) -> bool {
-        true
-    }
-
-    fn record_bytes_max(&self) -> u64 {
-        u64::MAX
-    }
-}
-
-impl LogObserver for Member {
-    fn durable(&self, _: Position, _: Option<u64>) {}
-}
-
 /// A group that the first node leads.
 struct Group {
     members: Vec<Arc<RaftGroup<Member>>>,
@@ -227,10 +207,10 @@ impl Group {
             });
             let opening = RaftGroup::<Member>::open(
                 ReplayedLog::new(StreamId(1), None).unwrap(),
-                member.clone(),
-                &nodes[&node],
-                member.clone(),
                 member,
+                &nodes[&node],
+                Arc::new(InstantDisk),
+                Arc::new(InstantDisk),
                 RaftTimeouts::default(),
                 StartMode::WithMembers(&NODES),
             );
