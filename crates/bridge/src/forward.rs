@@ -300,6 +300,8 @@ impl<'a> Forwarder<'a> {
             return Ok(());
         };
         let now = Instant::now();
+        let is_remote = !destination.uri().is_local();
+        self.unconfirmed.set_destination_remote(is_remote);
         destination.take_outcomes(&mut self.outcomes);
         turn.is_answered = !self.outcomes.is_empty();
         let published = self

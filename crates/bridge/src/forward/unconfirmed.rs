@@ -5,6 +5,9 @@
 //! the delay, and the *window*, the number of publishes in flight, starts again at one. It grows
 //! with each ack. A return concerns one routing key, so other messages continue. So they do
 //! after a nack that names the queues behind a local exchange that have refused (`backlogs`).
+//!
+//! The nack of another broker names no queue. Each retry to one of its exchanges therefore copies the
+//! message to the queues that have it already, so that delay grows much further.
 
 mod backlogs;
 
@@ -23,11 +26,20 @@ use crate::message::{Delivery, Message, Outcome};
 const WINDOW_MAX: usize = 65_536;
 const RETRY_DELAY_MIN: Duration = Duration::from_millis(50);
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(5);
+/// The same while each retry may duplicate a message.
+const DUPLICATING_DELAY_MAX: Duration = Duration::from_secs(300);
 /// Refusals are reported once the delay has grown to this.
 const TROUBLE_DELAY: Duration = Duration::from_millis(400);
 
 const NACKED: &str = "the destination refuses messages, so they are kept and published again; \
                       check whether one of its queues is full or unavailable";
+const NACKED_BY_SOME: &str = "a queue of the destination refuses messages, so they are kept for it, \
+                              and the other queues wait too once the link can keep no more; check \
+                              whether one of them is full or unavailable";
+const NACKED_WITH_COPIES: &str = "the destination refuses messages without naming a queue, so all its \
+                                  queues wait, and each retry copies a message to those that have \
+                                  it; check whether one of them is full or unavailable, then restart \
+                                  the link or wait up to 5 minutes";
 const UNROUTABLE: &str = "the destination cannot route messages, so they are kept and published \
                           again; check that its queue exists and is bound";
 
@@ -66,6 +78,9 @@ pub(super) struct Unconfirmed {
     retry_at: Option<Instant>,
     retry_delay: Duration,
     is_halted: bool,
+    is_destination_remote: bool,
+    /// Whether other queues may have accepted a message that waits for `retry_at`.
+    may_duplicate: bool,
     /// The number of messages that were refused at least once, and the latest reason.
     troubled: (usize, &'static str),
     bytes: usize,
@@ -91,6 +106,8 @@ impl Unconfirmed {
             retry_at: None,
             retry_delay: RETRY_DELAY_MIN,
             is_halted: false,
+            is_destination_remote: false,
+            may_duplicate: false,
             troubled: (0, NACKED),
             bytes: 0,
             accepted_count: 0,
@@ -103,6 +120,10 @@ impl Unconfirmed {
     /// Makes a returned message complete with its ack, so that it is not published again.
     pub(super) fn drop_returned(&mut self) {
         self.drops_returned = true;
+    }
+
+    pub(super) fn set_destination_remote(&mut self, is_remote: bool) {
+        self.is_destination_remote = is_remote;
     }
 
     /// Returns the number of dropped messages since the last call.
@@ -179,7 +200,12 @@ impl Unconfirmed {
             return;
         }
         self.is_halted = false;
-        self.retry_delay = (self.retry_delay * 2).min(RETRY_DELAY_MAX);
+        let delay_max = if std::mem::take(&mut self.may_duplicate) {
+            DUPLICATING_DELAY_MAX
+        } else {
+            RETRY_DELAY_MAX
+        };
+        self.retry_delay = (self.retry_delay * 2).min(delay_max);
         self.backlogs.release_each(1, &mut self.retries);
         self.retries.extend(self.refused.drain(..));
         let retries = self.retries.make_contiguous();
@@ -309,7 +335,17 @@ impl Unconfirmed {
         self.refused_count += 1;
         self.is_halted |= halts;
         self.troubled.0 += usize::from(!entry.was_refused);
-        self.troubled.1 = if is_ack { UNROUTABLE } else { NACKED };
+        let is_routed = !entry.delivery.message.exchange.is_empty();
+        self.may_duplicate |= halts && is_routed && self.is_destination_remote;
+        self.troubled.1 = if self.may_duplicate {
+            NACKED_WITH_COPIES
+        } else if is_ack {
+            UNROUTABLE
+        } else if refused.is_some() {
+            NACKED_BY_SOME
+        } else {
+            NACKED
+        };
         self.retry_at.get_or_insert(now + self.retry_delay);
         (entry.is_returned, entry.was_refused) = (false, true);
         match refused {
@@ -444,6 +480,26 @@ mod tests {
             confirm(&mut unconfirmed, sequence, false);
         }
         assert_eq!(unconfirmed.trouble(), Some(NACKED));
+    }
+
+    #[test]
+    fn retries_to_a_remote_exchange_become_rare() {
+        for (exchange, delay, trouble) in [
+            ("x", DUPLICATING_DELAY_MAX, NACKED_WITH_COPIES),
+            ("", RETRY_DELAY_MAX, NACKED),
+        ] {
+            let mut unconfirmed = Unconfirmed::new(false);
+            unconfirmed.set_destination_remote(true);
+            let message = NameCache::default().message(exchange.as_bytes(), b"q", false);
+            unconfirmed.add(Delivery { tag: 1, message });
+            for sequence in 1..=14 {
+                confirm(&mut unconfirmed, sequence, false);
+                let_delay_pass(&mut unconfirmed);
+                assert!(unconfirmed.next_retry().is_some());
+            }
+            assert_eq!(unconfirmed.retry_delay, delay);
+            assert_eq!(unconfirmed.trouble(), Some(trouble));
+        }
     }
 
     fn refuse(unconfirmed: &mut Unconfirmed, sequence: u64, queue: u64) {
