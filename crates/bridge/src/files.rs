@@ -12,7 +12,7 @@ use broker_core::metadata::{NodeId, ParameterAuthor};
 use broker_core::policy_value::PolicyValue;
 use broker_core::{Metadata, MetadataChange, VhostName};
 use tokio::sync::watch;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use crate::parameter::InvalidParameter;
 use crate::validation::check_parameter;
@@ -20,6 +20,10 @@ use crate::validation::check_parameter;
 /// The shortest time between two comparisons with the metadata.
 const PAUSE: Duration = Duration::from_millis(250);
 const RETRY_DELAY: Duration = Duration::from_secs(5);
+/// An import on another node is taken to have ended when the metadata has not changed for this long.
+const QUIET_TIME: Duration = Duration::from_secs(2);
+/// The longest wait for that, because clients may change the metadata all the time.
+const QUIET_WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// A shovel or a federation upstream from the configuration.
 #[derive(Clone, PartialEq)]
@@ -82,12 +86,14 @@ pub(crate) async fn keep_stored(
     loop {
         metadata_changes.mark_unchanged();
         let parameters = configured.borrow().clone();
+        let awaits_vhost = lacks_vhost(&broker, &parameters);
         let is_stored = store(&broker, &parameters, is_new).await;
         is_new &= !is_stored;
         let metadata_changed = async {
             sleep(PAUSE).await;
             // The broker outlives this task.
             let _ = metadata_changes.changed().await;
+            wait_for_imports(&broker, &parameters, awaits_vhost).await;
         };
         tokio::select! {
             changed = configured.changed() => match changed {
@@ -98,6 +104,28 @@ pub(crate) async fn keep_stored(
             () = metadata_changed, if is_stored && !parameters.is_empty() => {}
         }
     }
+}
+
+fn lacks_vhost(broker: &Broker, parameters: &[FileParameter]) -> bool {
+    let metadata = broker.metadata();
+    parameters
+        .iter()
+        .any(|own| metadata.vhost(&own.vhost).is_err())
+}
+
+/// Waits for the end of an import that may have created the vhost of a parameter. Its link would
+/// otherwise declare queues before the import does, with other settings.
+async fn wait_for_imports(broker: &Broker, parameters: &[FileParameter], awaits_vhost: bool) {
+    broker.imports_ended().await;
+    let (_, others) = nodes(broker);
+    if !awaits_vhost || others.is_empty() || due_changes(broker, parameters, false).is_empty() {
+        return;
+    }
+    let mut changes = broker.watch_metadata();
+    let quiet = async { while let Ok(Ok(())) = timeout(QUIET_TIME, changes.changed()).await {} };
+    // A link that starts too early is better than one that never does.
+    let _ = timeout(QUIET_WAIT_MAX, quiet).await;
+    broker.imports_ended().await;
 }
 
 /// Returns this node and the other nodes of the cluster.

@@ -69,6 +69,8 @@ pub struct Broker {
     node: Node,
     commits: Arc<CommitShards>,
     preloader: Arc<Preloader>,
+    /// Each running import of definitions holds a receiver.
+    pub(crate) imports: tokio::sync::watch::Sender<()>,
 }
 
 impl Broker {
@@ -257,6 +259,7 @@ impl Broker {
             node,
             commits,
             preloader: Arc::default(),
+            imports: tokio::sync::watch::Sender::new(()),
         })
     }
 

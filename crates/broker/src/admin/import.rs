@@ -25,6 +25,7 @@ impl Broker {
         plan: ImportPlan,
         author: Option<&UserName>,
     ) -> Result<ImportReport, Box<ImportError>> {
+        let _running = self.imports.subscribe();
         let mut progress = ImportProgress::new(plan.report);
         let mut refused: Option<(Discriminant<MetadataChange>, Box<ImportError>)> = None;
         for mut change in plan.changes {
@@ -54,6 +55,11 @@ impl Broker {
             Some((_, error)) => Err(error),
             None => Ok(report),
         }
+    }
+
+    /// Waits until this node runs no import.
+    pub async fn imports_ended(&self) {
+        self.imports.closed().await;
     }
 
     /// Makes `author` the user of a queue declaration, unless the author has a queue limit. The

@@ -59,7 +59,14 @@ impl Broker {
         self.node().data_dir.contains(PAUSE_LINKS)
     }
 
-    /// Records that those links have been paused.
+    /// Returns whether this node has started with an empty directory, and has received runtime
+    /// parameters from its cluster.
+    pub fn has_inherited_links(&self) -> bool {
+        let replication = self.node().replication.as_ref();
+        replication.is_some_and(|replication| replication.has_inherited_links())
+    }
+
+    /// Records that the links of a restored node have been paused.
     pub fn on_links_paused(&self) {
         if let Err(error) = self.node().data_dir.remove(PAUSE_LINKS) {
             tracing::warn!(

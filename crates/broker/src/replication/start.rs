@@ -58,6 +58,7 @@ impl Replication {
             .get(&METADATA_STREAM)
             .map(ReplayedLog::last_index);
         self.identity().set_blank(last_index == Some(0));
+        self.set_started_blank(last_index == Some(0));
         self.require_enabled_features();
         self.adopt_group_count();
         runtime.block_on(async {
@@ -181,6 +182,7 @@ impl Replication {
     /// been applied, because all earlier changes have then been applied too.
     pub(crate) fn mark_started(&self) {
         self.identity().set_blank(false);
+        self.record_inherited_links();
         self.finish_start();
     }
 

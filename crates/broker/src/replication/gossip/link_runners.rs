@@ -2,6 +2,7 @@
 //! before it does, and must not be assigned any until then.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use cluster::{Capability, NodeId};
 use parking_lot::Mutex;
@@ -15,9 +16,31 @@ pub(in crate::replication) struct LinkRunners {
     own: Mutex<bool>,
     /// The reachable nodes that have announced that they run links.
     others: Mutex<BTreeSet<NodeId>>,
+    started_blank: AtomicBool,
+    has_inherited_links: AtomicBool,
 }
 
 impl Replication {
+    pub(in crate::replication) fn set_started_blank(&self, is_blank: bool) {
+        let started_blank = &self.link_runners.started_blank;
+        started_blank.store(is_blank, Ordering::Relaxed);
+    }
+
+    /// Call it before this node can store a parameter. The first node of a new cluster then inherits
+    /// none, so the nodes never all wait for each other.
+    pub(in crate::replication) fn record_inherited_links(&self) {
+        let (runners, metadata) = (&self.link_runners, self.metadata.read());
+        let mut parameters = metadata.vhosts().flat_map(|vhost| vhost.parameters());
+        if runners.started_blank.load(Ordering::Relaxed) && parameters.next().is_some() {
+            runners.has_inherited_links.store(true, Ordering::Relaxed);
+        }
+    }
+
+    pub(crate) fn has_inherited_links(&self) -> bool {
+        let has_inherited = &self.link_runners.has_inherited_links;
+        has_inherited.load(Ordering::Relaxed)
+    }
+
     pub(crate) fn set_runs_links(&self, runs_links: bool) {
         let nodes = self.other_nodes();
         let mut own = self.link_runners.own.lock();
