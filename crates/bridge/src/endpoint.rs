@@ -181,6 +181,7 @@ impl Endpoint {
             passive: true,
             ..declare.clone()
         };
+        self.intake.passive_declaration = Some(passive.clone());
         match self.declare_queue(passive).await {
             Err(error) if error.is_not_found() && !declare.passive => {
                 self.declare_queue(declare).await
@@ -299,7 +300,10 @@ impl Endpoint {
         match &mut self.end {
             End::Local(end) => end.ack(tag, multiple),
             End::Remote(end) => {
-                self.inbox.with_overflow(|own| own.is_near_limit = false);
+                if multiple {
+                    self.inbox
+                        .with_overflow(|own| own.held_counts.settle_through(tag));
+                }
                 end.ack(tag, multiple);
                 Ok(())
             }

@@ -16,7 +16,17 @@ pub(crate) const NEAR_DELIVERY_LIMIT: &str = "its destination accepts nothing, a
 pub struct LinkError {
     text: String,
     code: Option<u16>,
-    is_final: bool,
+    kind: Kind,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Kind {
+    /// The link tries again.
+    Temporary,
+    /// The link stays down until it is restarted.
+    Final,
+    /// The same, and a restart of its node must not start it either.
+    NearDeliveryLimit,
 }
 
 impl LinkError {
@@ -27,7 +37,7 @@ impl LinkError {
         Self {
             text: text.replace(char::is_control, " "),
             code: None,
-            is_final: false,
+            kind: Kind::Temporary,
         }
     }
 
@@ -36,7 +46,7 @@ impl LinkError {
     pub fn context(self, step: &str) -> Self {
         Self {
             code: self.code,
-            is_final: self.is_final,
+            kind: self.kind,
             ..Self::new(format!("{step}: {}", self.text))
         }
     }
@@ -53,21 +63,26 @@ impl LinkError {
 
     /// Makes the link stay down until it is restarted.
     pub(crate) fn into_final(mut self) -> Self {
-        self.is_final = true;
+        if self.kind == Kind::Temporary {
+            self.kind = Kind::Final;
+        }
         self
     }
 
     pub(crate) fn is_final(&self) -> bool {
-        self.is_final
+        self.kind != Kind::Temporary
     }
 
     /// Ends a link before it uses up the delivery limit of its source.
     pub(crate) fn near_delivery_limit() -> Self {
-        Self::new(NEAR_DELIVERY_LIMIT).into_final()
+        Self {
+            kind: Kind::NearDeliveryLimit,
+            ..Self::new(NEAR_DELIVERY_LIMIT)
+        }
     }
 
     pub(crate) fn is_near_delivery_limit(&self) -> bool {
-        self.is_final && self.text.ends_with(NEAR_DELIVERY_LIMIT)
+        self.kind == Kind::NearDeliveryLimit
     }
 
     pub(crate) fn consumer_cancelled() -> Self {

@@ -14,6 +14,7 @@ mod lock;
 mod plan;
 mod planner;
 mod queue_link;
+mod stop;
 mod upstream;
 
 use std::collections::BTreeMap;
@@ -214,7 +215,8 @@ impl Link for FederationLink {
             Local::Exchange(exchange) if self.upstream()?.cleans_up => {
                 exchange_link::clean_up(self, exchange, context).await
             }
-            _ => Ok(()),
+            Local::Queue(queue) => stop::Stop::new(context, queue.id).clear().await,
+            Local::Exchange(_) => Ok(()),
         }
     }
 }

@@ -12,6 +12,7 @@
 mod access;
 mod back_off;
 mod context;
+mod delivery_limit;
 mod endpoint;
 mod error;
 mod events;

@@ -1,6 +1,7 @@
 //! [`Links`], the handle through which a node starts, lists and stops its links.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use broker::Broker;
@@ -108,7 +109,11 @@ impl Links {
     /// Restarts a link if this node runs it. Returns whether the link exists in the cluster.
     pub fn restart(&self, id: &LinkId) -> bool {
         let cell = self.node.cells.lock().get(id).cloned();
-        cell.inspect(|cell| cell.restart.notify_one()).is_some()
+        if let Some(cell) = &cell {
+            cell.is_restarted.store(true, Ordering::Relaxed);
+            cell.restart.notify_one();
+        }
+        cell.is_some()
     }
 
     /// Stops all links. They first settle the messages that are in flight.

@@ -6,7 +6,6 @@ use crate::message::Message;
 
 /// Quorum queues add these to redeliveries.
 const COUNT_HEADERS: [&str; 2] = ["x-delivery-count", "x-acquired-count"];
-const NEAR_LIMIT_COUNT: i64 = 15;
 /// Links add these, with values that can differ between two deliveries of one message.
 const LINK_HEADERS: [&str; 3] = ["x-received-from", "x-shovelled", "x-shovelled-timestamp"];
 
@@ -19,14 +18,17 @@ pub(crate) fn is_counted(message: &Message) -> bool {
             .any(|name| properties.header(name).is_some())
 }
 
-/// Returns whether it is a redelivery that is close to the usual delivery limit of 20.
-pub(crate) fn is_near_limit(message: &Message) -> bool {
+/// Returns how many returns of the message its queue has counted towards the delivery limit.
+pub(crate) fn delivery_count(message: &Message) -> u64 {
+    if !message.redelivered {
+        return 0;
+    }
     let count = || {
         Properties::trusted(&message.properties)
             .header(COUNT_HEADERS[0])?
             .as_i64()
     };
-    message.redelivered && count().is_some_and(|count| count >= NEAR_LIMIT_COUNT)
+    u64::try_from(count().unwrap_or(0)).unwrap_or(0)
 }
 
 /// A copy of the oldest message that a link has returned to its source. The link finds out with it

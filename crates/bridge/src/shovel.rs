@@ -229,6 +229,7 @@ impl Shovel {
         if trusts_user_ids {
             destination.trust_user_ids();
         }
+        source.set_delivery_limit(definition.delivery_limit);
         let (options, prefetch) = forward_options(definition, limit);
         let binding = private_binding(&definition.source, &declared.queue);
         let mut position = Position::new(context, &self.name, definition);
@@ -240,11 +241,16 @@ impl Shovel {
             arguments: position.resume(&source),
         };
         let rewriter = Rewriter::new(definition, self.hop(context, &source, &destination));
-        let mut forwarder = Forwarder::new(context, source, destination, options, |message| {
+        let starting = Forwarder::new(context, source, destination, options, |message| {
             rewriter.rewrite(message);
             Verdict::Forward
-        })
-        .await?;
+        });
+        let mut forwarder = tokio::select! {
+            started = starting => started?,
+            () = sleep_until(deadline.unwrap_or_else(Instant::now)), if deadline.is_some() => {
+                return Ok(ForwardEnd::LimitReached);
+            }
+        };
         if definition.drops_unroutable() {
             forwarder.drop_returned();
         }

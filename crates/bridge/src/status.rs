@@ -121,6 +121,8 @@ pub(crate) struct StatusCell {
     /// The deliveries that have been acknowledged to the source.
     settled: AtomicU64,
     pub(crate) restart: Notify,
+    /// Whether an operator has restarted it, which ends a stored stop.
+    pub(crate) is_restarted: AtomicBool,
     /// What an attempt that was held back has left for the next one.
     pub(crate) probe: Mutex<Option<Probe>>,
     /// Whether it has disturbed, or may have disturbed, the other links of a shared connection.
@@ -134,6 +136,7 @@ impl StatusCell {
             is_local,
             settled: AtomicU64::new(0),
             restart: Notify::new(),
+            is_restarted: AtomicBool::new(false),
             probe: Mutex::new(None),
             needs_own_connection: AtomicBool::new(false),
         }

@@ -3,12 +3,13 @@
 //! A prefetch count applies only to later consumers, so a change replaces the consumer. Nothing here
 //! waits for a reply, because the forwarder must stay cancel safe. A refusal fails the endpoint.
 
-use broker::Consume;
+use broker::{Consume, DeclareQueue};
 use broker_core::ConsumerTag;
 
 use super::overflow::Overflow;
 use super::request::Request;
 use super::{End, Endpoint};
+use crate::delivery_limit::{DeliveryLimit, Margin, has_free_nacks};
 use crate::error::LinkError;
 
 /// The tag of the consumer that stands in for the link's own, so that an auto-delete queue remains.
@@ -19,6 +20,9 @@ pub(super) struct Intake {
     is_remote_queue: bool,
     /// The link's latest consumer, with its tag.
     pub(super) consume: Option<Consume>,
+    /// Names the link's queue.
+    pub(super) passive_declaration: Option<DeclareQueue>,
+    delivery_limit: DeliveryLimit,
     /// The prefetch count of the link's definition.
     prefetch: u16,
     takes_one: bool,
@@ -29,6 +33,8 @@ impl Intake {
         Self {
             is_remote_queue,
             consume: None,
+            passive_declaration: None,
+            delivery_limit: DeliveryLimit::Unknown,
             prefetch: 0,
             takes_one: false,
         }
@@ -63,14 +69,50 @@ impl Endpoint {
         self.intake.prefetch
     }
 
-    /// Returns whether the queue has been seen to count deliveries.
-    pub(crate) fn is_counting(&self) -> bool {
-        self.inbox.with_overflow(|own| own.is_counting) == Some(true)
+    /// Sets the queue's delivery limit. Call it before the consumer starts.
+    pub(crate) fn set_delivery_limit(&mut self, limit: DeliveryLimit) {
+        self.intake.delivery_limit = limit;
+        // A low limit may leave no return for the deliveries that the inbox would discard.
+        if limit.is_low() {
+            self.start_with_one();
+        }
     }
 
-    /// Returns whether a delivery since the last ack has been close to the usual delivery limit.
-    pub(crate) fn is_near_limit(&self) -> bool {
-        self.inbox.with_overflow(|own| own.is_near_limit) == Some(true)
+    /// Returns whether the queue has a delivery limit to protect: it has been seen to count
+    /// deliveries, or its limit is too low to wait for a redelivery.
+    pub(crate) fn is_counting(&self) -> bool {
+        let limit = self.intake.delivery_limit;
+        let is_too_low = limit.margin(0) != Margin::Wide;
+        limit != DeliveryLimit::Unlimited
+            && self
+                .inbox
+                .with_overflow(|own| own.is_counting || is_too_low)
+                == Some(true)
+    }
+
+    /// Returns the highest delivery count among the unacknowledged messages.
+    pub(crate) fn highest_count(&self) -> u64 {
+        let highest = self.inbox.with_overflow(|own| own.held_counts.highest());
+        highest.unwrap_or(0)
+    }
+
+    /// Returns the margin of the unacknowledged message that is closest to the delivery limit.
+    pub(crate) fn margin(&self) -> Margin {
+        self.intake.delivery_limit.margin(self.highest_count())
+    }
+
+    /// Returns whether the messages that the link requeues itself keep their delivery count.
+    pub(crate) fn has_free_nacks(&self) -> bool {
+        has_free_nacks(&self.server_properties)
+    }
+
+    /// Declares the queue passively, which restarts its `x-expires` without taking a message.
+    // rabbitmq: not that of a quorum queue, which only a consumer or `basic.get` restarts
+    pub(crate) fn renew_queue(&mut self) -> Result<(), LinkError> {
+        match self.intake.passive_declaration.clone() {
+            Some(declare) if self.is_answered() => self.post(Request::DeclareQueue(declare)),
+            _ => Ok(()),
+        }
     }
 
     pub(crate) fn has_discarded(&self) -> bool {

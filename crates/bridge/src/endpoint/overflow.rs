@@ -10,8 +10,9 @@ use amqp::Properties;
 use broker::OUTBOX_HIGH_WATER;
 use tokio::time::Instant;
 
+use crate::delivery_limit::HeldCounts;
 use crate::message::Message;
-use crate::redelivery::{is_counted, is_near_limit};
+use crate::redelivery::{delivery_count, is_counted};
 
 /// The size at which an inbox is full, unless the node is short of memory for buffers.
 const INBOX_BYTES_MAX: usize = 8 << 20;
@@ -23,8 +24,7 @@ pub(super) struct Overflow {
     pub(super) is_memory_scarce: bool,
     /// Whether the queue has been seen to count deliveries.
     pub(super) is_counting: bool,
-    /// Whether a delivery since the last ack has been close to the usual delivery limit.
-    pub(super) is_near_limit: bool,
+    pub(super) held_counts: HeldCounts,
     full_since: Option<Instant>,
     is_discarding: bool,
     /// The tag of the latest discarded delivery.
@@ -45,7 +45,7 @@ impl Overflow {
     /// Records a delivery. Returns whether it is kept.
     pub(super) fn admit(&mut self, tag: u64, message: &Message) -> bool {
         self.is_counting = self.is_counting || is_counted(message);
-        self.is_near_limit = self.is_near_limit || is_near_limit(message);
+        self.held_counts.add(tag, delivery_count(message));
         self.sample = (self.sample.0 + 1, self.sample.1 + message.size() as u64);
         if self.is_discarding {
             self.discarded = Some(tag);

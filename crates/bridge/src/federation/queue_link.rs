@@ -9,6 +9,7 @@ use broker_core::metadata::{QueueId, QueueRecord};
 use broker_core::{ConsumerTag, QueueName};
 
 use super::headers::{self, QueueOrigin};
+use super::stop::Stop;
 use super::upstream::Upstream;
 use super::{FederationLink, UPSTREAM_FAILED};
 use crate::context::LinkContext;
@@ -50,6 +51,20 @@ impl LocalQueue {
 }
 
 pub(super) async fn run(
+    link: &FederationLink,
+    queue: &LocalQueue,
+    context: &LinkContext,
+) -> Result<(), LinkError> {
+    let stop = Stop::new(context, queue.id);
+    stop.check().await?;
+    let end = forward(link, queue, context).await;
+    if end.as_ref().is_err_and(LinkError::is_near_delivery_limit) {
+        stop.store().await?;
+    }
+    end
+}
+
+async fn forward(
     link: &FederationLink,
     queue: &LocalQueue,
     context: &LinkContext,
@@ -133,6 +148,7 @@ async fn prepare(
         arguments: queue.arguments.clone(),
     };
     source.ensure_queue(declare).await?;
+    source.set_delivery_limit(upstream.delivery_limit_of(remote.as_str()));
     // The first message shows its size, and whether the local queue accepts messages.
     source.start_with_one();
     source.set_prefetch(upstream.prefetch_count).await

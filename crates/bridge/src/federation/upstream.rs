@@ -1,5 +1,6 @@
 //! The parameters `federation-upstream` and `federation-upstream-set`.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,6 +11,7 @@ use broker_core::policy_value::PolicyValue;
 use broker_core::{Metadata, VhostName};
 
 use crate::access::{check_local_access, is_administrator};
+use crate::delivery_limit::DeliveryLimit;
 use crate::error::LinkError;
 use crate::forward::AckMode;
 use crate::parameter::{InvalidParameter, ParameterReader};
@@ -39,6 +41,9 @@ pub(super) struct Upstream {
     /// only when it starts, so a change of these must restart the links.
     permissions: Vec<Option<PermissionRecord>>,
     pub(super) prefetch_count: u16,
+    /// The delivery limits of the upstream's queues by name, and that of all others.
+    delivery_limits: BTreeMap<Box<str>, DeliveryLimit>,
+    delivery_limit: DeliveryLimit,
     pub(super) ack_mode: AckMode,
     pub(super) reconnect_delay: Duration,
     pub(super) trusts_user_id: bool,
@@ -82,6 +87,8 @@ impl Upstream {
             },
             permissions: Vec::new(),
             prefetch_count: 1_000,
+            delivery_limits: BTreeMap::new(),
+            delivery_limit: DeliveryLimit::Unknown,
             ack_mode: AckMode::OnConfirm,
             reconnect_delay: Duration::from_secs(5),
             trusts_user_id: false,
@@ -165,6 +172,23 @@ impl Upstream {
             &mut self.uses_single_channel,
             channels.map(|mode| mode == "single"),
         );
+        self.read_delivery_limits(reader);
+    }
+
+    fn read_delivery_limits(&mut self, reader: &mut ParameterReader<'_>) {
+        let expected = "a whole number, or a map from queue names to whole numbers";
+        if let Some(limits) = reader.read("delivery-limit", expected, delivery_limits) {
+            (self.delivery_limits, self.delivery_limit) = limits;
+        }
+        if reader.has("delivery-limit") && self.ack_mode != AckMode::OnConfirm {
+            reader.fault("'delivery-limit' needs the ack-mode 'on-confirm'");
+        }
+    }
+
+    /// Returns the delivery limit of a queue on the upstream.
+    pub(super) fn delivery_limit_of(&self, queue: &str) -> DeliveryLimit {
+        let own = self.delivery_limits.get(queue).copied();
+        own.unwrap_or(self.delivery_limit)
     }
 
     /// Applies the keys of a member of the set `set`. Returns the name of the member's upstream.
@@ -227,6 +251,20 @@ impl Upstream {
         }
         Ok(())
     }
+}
+
+/// Returns the limits by queue name, and that of all other queues.
+fn delivery_limits(
+    value: &PolicyValue,
+) -> Option<(BTreeMap<Box<str>, DeliveryLimit>, DeliveryLimit)> {
+    let mut by_queue = BTreeMap::new();
+    let PolicyValue::Map(entries) = value else {
+        return Some((by_queue, DeliveryLimit::of(value.as_integer()?)));
+    };
+    for (queue, limit) in entries {
+        by_queue.insert(queue.clone(), DeliveryLimit::of(limit.as_integer()?));
+    }
+    Some((by_queue, DeliveryLimit::Unknown))
 }
 
 fn set<T>(setting: &mut T, value: Option<T>) {
@@ -488,6 +526,20 @@ mod tests {
         let member = value(json!({"upstream": "up", "expires": 0, "max-hops": 0}));
         upstream.override_with("s", &member).unwrap();
         assert_eq!(read(&upstream), (Some(5), 2, 1_000));
+    }
+
+    #[test]
+    fn a_delivery_limit_is_given_for_all_queues_or_by_name() {
+        let parse = |limit: Value, mode: &str| {
+            let keys = json!({"uri": "amqp://h", "delivery-limit": limit, "ack-mode": mode});
+            let parsed = Upstream::parse("up", &value(keys), &ParameterAuthor::Operator).ok()?;
+            Some(["a", "b"].map(|queue| parsed.delivery_limit_of(queue)))
+        };
+        let (two, unknown) = (DeliveryLimit::Stated(2), DeliveryLimit::Unknown);
+        assert_eq!(parse(json!(2), "on-confirm"), Some([two, two]));
+        assert_eq!(parse(json!({"a": 2}), "on-confirm"), Some([two, unknown]));
+        assert_eq!(parse(json!({"a": "2"}), "on-confirm"), None);
+        assert_eq!(parse(json!(2), "no-ack"), None);
     }
 
     #[test]

@@ -8,17 +8,21 @@
 //!   the destination has accepted it. They then take the returned messages one at a time, and
 //!   acknowledge the probe's original without publishing it.
 //! - The probe is lost when its node restarts. So a link that is held back with a message close to the
-//!   usual limit stops, and a shovel then pauses itself.
+//!   limit (`delivery_limit`) stops, and stores that in the metadata.
 //!
-//! The last two rules need a redelivery that shows a count. Other queues have no limit, and may be
-//! streams or be deleted when they have no consumer.
+//! The last two rules need a redelivery that shows a count, or a stated limit below 2. Other queues
+//! have no limit, and may be streams or be deleted when they have no consumer.
+//!
+//! A queue without a consumer can expire. So a link declares it again and again while it takes
+//! nothing, and leaves no probe where returning the messages costs nothing.
 
 use std::time::Duration;
 
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 
 use super::source_acks::PROBE_TAG;
 use super::{AckMode, Forwarder, Turn};
+use crate::delivery_limit::Margin;
 use crate::error::LinkError;
 use crate::message::{Delivery, Message, Verdict};
 use crate::redelivery::{Probe, is_counted};
@@ -27,8 +31,11 @@ use crate::status::Backpressure;
 /// How long messages are held without any progress. It is below the usual consumer timeouts.
 const HOLD_MAX: Duration = Duration::from_secs(600);
 
-/// The same for a message that is close to the usual delivery limit.
+/// The same for a message that is close to the delivery limit.
 const HOLD_NEAR_LIMIT_MAX: Duration = Duration::from_secs(1);
+
+/// How often a link that takes nothing marks its queue as used.
+const RENEW_INTERVAL: Duration = Duration::from_secs(1);
 
 const HELD_TOO_LONG: &str = "the destination has accepted no message for 10 minutes, so the link \
                              has returned its messages to the source; check the destination";
@@ -80,12 +87,18 @@ impl Forwarder<'_> {
         });
         self.unconfirmed.restart();
         self.restraint.is_probing = true;
+        let mut renew_at = Instant::now() + RENEW_INTERVAL;
         loop {
             let turn = self.turn()?;
             if self.unconfirmed.is_empty() {
                 break;
             }
-            self.wait(&turn).await;
+            if renew_at <= Instant::now() {
+                self.source.renew_queue()?;
+                renew_at = Instant::now() + RENEW_INTERVAL;
+            }
+            // Either way, the next turn follows.
+            let _ = timeout_at(renew_at, self.wait(&turn)).await;
         }
         self.restraint.is_probing = false;
         if let Some(probe) = self.context.cell.probe.lock().as_mut() {
@@ -119,7 +132,7 @@ impl Forwarder<'_> {
             return Ok(());
         }
         if self.release_at().is_some_and(|at| at <= Instant::now()) {
-            if self.source.is_near_limit() {
+            if self.source.margin() != Margin::Wide {
                 return Err(LinkError::near_delivery_limit());
             }
             return Err(LinkError::new(HELD_TOO_LONG));
@@ -149,14 +162,29 @@ impl Forwarder<'_> {
 
     /// Returns when the attempt ends to return its messages, unless it makes progress until then.
     pub(super) fn release_at(&self) -> Option<Instant> {
+        let since = self.at_risk_since()?;
+        match self.source.margin() {
+            Margin::Wide => Some(since + HOLD_MAX),
+            // Returning the messages would remove one of them.
+            Margin::Exhausted if !self.source.has_free_nacks() => None,
+            Margin::Narrow | Margin::Exhausted => Some(since + HOLD_NEAR_LIMIT_MAX),
+        }
+    }
+
+    /// Returns since when the link has been held back with messages that have a delivery limit.
+    fn at_risk_since(&self) -> Option<Instant> {
         let (since, _) = self.restraint.held?;
-        let uses_probe = self.options.ack_mode == AckMode::OnConfirm && self.source.is_counting();
-        let hold_max = if self.source.is_near_limit() {
-            HOLD_NEAR_LIMIT_MAX
-        } else {
-            HOLD_MAX
-        };
-        uses_probe.then_some(since + hold_max)
+        let is_at_risk = self.options.ack_mode == AckMode::OnConfirm
+            && !self.restraint.is_probing
+            && self.source.is_counting();
+        is_at_risk.then_some(since)
+    }
+
+    /// Returns whether the end of this attempt is no reason for the next one to take nothing. Where
+    /// nacks are free, only lost connections count, and the first of them is accepted.
+    fn may_consume_again(&mut self) -> bool {
+        self.source.has_free_nacks()
+            && (self.source.check().is_ok() || self.source.highest_count() == 0)
     }
 
     fn track_hold(&mut self, turn: &Turn) {
@@ -209,7 +237,8 @@ impl Drop for Forwarder<'_> {
         if !self.source.is_counting() || std::thread::panicking() {
             return;
         }
-        if self.release_at().is_some()
+        if self.at_risk_since().is_some()
+            && !self.may_consume_again()
             && let Some(message) = self.oldest_message()
         {
             *self.context.cell.probe.lock() = Some(Probe {

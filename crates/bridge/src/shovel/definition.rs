@@ -8,6 +8,7 @@ use broker_core::policy_value::PolicyValue;
 use broker_core::{QueueName, VhostName};
 
 use super::properties::PropertyOverrides;
+use crate::delivery_limit::DeliveryLimit;
 use crate::error::LinkError;
 use crate::forward::AckMode;
 use crate::parameter::{InvalidParameter, ParameterReader};
@@ -41,6 +42,7 @@ pub(super) struct Definition {
     pub(super) destination: End,
     pub(super) ack_mode: AckMode,
     pub(super) prefetch: u16,
+    pub(super) delivery_limit: DeliveryLimit,
     /// Zero means that the shovel does not reconnect.
     pub(super) reconnect_delay: Duration,
     /// Empty lets the source choose.
@@ -99,6 +101,13 @@ impl Definition {
             destination: End::read(keys, "dest", is_from_file),
             ack_mode: keys.ack_mode().unwrap_or_default(),
             prefetch: renamed(keys, "src", "prefetch-count", count).unwrap_or(PREFETCH_DEFAULT),
+            delivery_limit: keys
+                .read(
+                    "src-delivery-limit",
+                    "a whole number",
+                    PolicyValue::as_integer,
+                )
+                .map_or(DeliveryLimit::Unknown, DeliveryLimit::of),
             reconnect_delay: keys
                 .seconds("reconnect-delay")
                 .unwrap_or(RECONNECT_DELAY_DEFAULT),
@@ -133,6 +142,11 @@ impl Definition {
         }
         if definition.is_kept_when_finished && !ends {
             keys.fault("'keep-when-finished' needs 'src-delete-after'");
+        }
+        let is_protected =
+            definition.source.queue.is_some() && definition.ack_mode == AckMode::OnConfirm;
+        if definition.delivery_limit != DeliveryLimit::Unknown && !is_protected {
+            keys.fault("'src-delivery-limit' needs 'src-queue' and the ack-mode 'on-confirm'");
         }
         reader.finish().map(|()| definition)
     }
@@ -366,6 +380,19 @@ mod tests {
         assert!(read(&json!({"keep-when-finished": true}), false).is_err());
         let changes = json!({"keep-when-finished": true, "src-delete-after": 1});
         assert!(read(&changes, false).unwrap().is_kept_when_finished);
+    }
+
+    #[test]
+    fn a_delivery_limit_is_refused_where_it_has_no_effect() {
+        let definition = read(&json!({"src-delivery-limit": 2}), false).unwrap();
+        assert_eq!(definition.delivery_limit, DeliveryLimit::Stated(2));
+        for changes in [
+            json!({"src-delivery-limit": "2"}),
+            json!({"src-delivery-limit": 2, "ack-mode": "on-publish"}),
+            json!({"src-delivery-limit": 2, "src-queue": null, "src-exchange": "x"}),
+        ] {
+            assert!(read(&changes, false).is_err(), "{changes}");
+        }
     }
 
     #[test]

@@ -1,0 +1,141 @@
+//! The delivery limit of a queue in another broker. AMQP does not tell it, so a definition may.
+
+use std::collections::BTreeMap;
+
+use amqp::Table;
+
+/// The default of RabbitMQ and of SluiceMQ.
+const USUAL_LIMIT: u64 = 20;
+/// The first release of RabbitMQ that does not count a nack towards the limit.
+const FREE_NACKS_SINCE: (u32, u32) = (4, 3);
+
+/// How often a message may be returned to a queue, according to a link's definition.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum DeliveryLimit {
+    /// The definition does not say, so the usual limit is assumed.
+    #[default]
+    Unknown,
+    Stated(u64),
+    Unlimited,
+}
+
+/// How many returns a message has left.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Margin {
+    Wide,
+    /// Three quarters of the limit are used.
+    Narrow,
+    /// The next return that counts removes the message.
+    Exhausted,
+}
+
+impl DeliveryLimit {
+    /// Reads a limit like `x-delivery-limit`, where a negative number is no limit.
+    pub(crate) fn of(number: i64) -> Self {
+        u64::try_from(number).map_or(Self::Unlimited, Self::Stated)
+    }
+
+    /// Returns whether it is below the usual limit.
+    pub(crate) fn is_low(self) -> bool {
+        matches!(self, Self::Stated(limit) if limit < USUAL_LIMIT)
+    }
+
+    /// Returns the margin of a message with this `x-delivery-count`.
+    pub(crate) fn margin(self, count: u64) -> Margin {
+        let limit = match self {
+            Self::Unknown => USUAL_LIMIT,
+            Self::Stated(limit) => limit,
+            Self::Unlimited => return Margin::Wide,
+        };
+        // A count above the limit shows that the real limit is higher, but not by how much.
+        if count == limit {
+            Margin::Exhausted
+        } else if count >= limit - limit.div_ceil(4) {
+            Margin::Narrow
+        } else {
+            Margin::Wide
+        }
+    }
+}
+
+/// The delivery counts of the messages that a link holds. Its size is bounded by the prefetch count.
+#[derive(Default)]
+pub(crate) struct HeldCounts {
+    /// For each count above 0, the tag of the latest delivery with it.
+    latest_tags: BTreeMap<u64, u64>,
+}
+
+impl HeldCounts {
+    pub(crate) fn add(&mut self, tag: u64, count: u64) {
+        if count > 0 {
+            self.latest_tags.insert(count, tag);
+        }
+    }
+
+    /// Forgets the deliveries up to this one.
+    pub(crate) fn settle_through(&mut self, tag: u64) {
+        self.latest_tags.retain(|_, latest| *latest > tag);
+    }
+
+    pub(crate) fn highest(&self) -> u64 {
+        self.latest_tags.keys().next_back().copied().unwrap_or(0)
+    }
+}
+
+/// Returns whether the broker with these properties leaves a nack out of the delivery count.
+/// SluiceMQ can announce RabbitMQ's product and version, and by default counts a nack.
+pub(crate) fn has_free_nacks(server_properties: &Table) -> bool {
+    let text = |name: &str| server_properties.get(name).and_then(|value| value.as_str());
+    let release = text("version").and_then(|version| {
+        let mut numbers = version.split('.').map(|part| part.parse::<u32>().ok());
+        Some((numbers.next()??, numbers.next()??))
+    });
+    text("product") == Some("RabbitMQ")
+        && text("sluicemq_version").is_none()
+        && release.is_some_and(|release| release >= FREE_NACKS_SINCE)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_margin_narrows_while_a_return_is_left() {
+        for limit in 1..=100 {
+            let stated = DeliveryLimit::Stated(limit);
+            assert_eq!(stated.margin(limit - 1), Margin::Narrow);
+            assert_eq!(stated.margin(limit), Margin::Exhausted);
+            assert_eq!(stated.margin(limit + 1), Margin::Narrow);
+        }
+        assert_eq!(DeliveryLimit::Unknown.margin(14), Margin::Wide);
+        assert_eq!(DeliveryLimit::Unknown.margin(15), Margin::Narrow);
+        assert_eq!(DeliveryLimit::of(-1).margin(20), Margin::Wide);
+    }
+
+    #[test]
+    fn an_ack_forgets_only_the_counts_of_its_own_deliveries() {
+        let mut counts = HeldCounts::default();
+        for (tag, count) in [(1, 5), (2, 3), (3, 3), (4, 0)] {
+            counts.add(tag, count);
+        }
+        assert_eq!(counts.highest(), 5);
+        counts.settle_through(2);
+        assert_eq!(counts.highest(), 3);
+        counts.settle_through(3);
+        assert_eq!(counts.highest(), 0);
+    }
+
+    #[test]
+    fn nacks_are_free_only_on_a_recent_rabbitmq() {
+        let is_free = |version: &str, other_key: &'static str| {
+            has_free_nacks(&Table::from_iter([
+                ("product", "RabbitMQ".to_owned()),
+                ("version", version.to_owned()),
+                (other_key, "0.3.0".to_owned()),
+            ]))
+        };
+        assert!(is_free("4.3.6", "platform") && is_free("4.10.0", "platform"));
+        assert!(!is_free("4.2.1", "platform") && !is_free("", "platform"));
+        assert!(!is_free("4.3.6", "sluicemq_version"));
+    }
+}
