@@ -10,6 +10,7 @@
 mod address;
 mod brokers;
 mod clients;
+mod delivery_limits;
 mod drain;
 mod finish;
 mod import;

@@ -44,8 +44,12 @@ pub(super) fn shovels(brokers: &Brokers) -> Result<Shovels> {
 }
 
 /// Returns the parameter of the shovel for one pass. It declares nothing on either broker.
-pub(super) fn pass(source_uri: &str, (vhost, queue): &QueueId) -> Value {
-    json!({"value": {
+pub(super) fn pass(
+    source_uri: &str,
+    (vhost, queue): &QueueId,
+    delivery_limit: Option<u64>,
+) -> Value {
+    let mut parameter = json!({"value": {
         "src-uri": source_uri,
         "src-queue": queue,
         "src-predeclared": true,
@@ -58,7 +62,11 @@ pub(super) fn pass(source_uri: &str, (vhost, queue): &QueueId) -> Value {
         "dest-keep-route": true,
         "ack-mode": "on-confirm",
         "reconnect-delay": 1,
-    }})
+    }});
+    if let Some(limit) = delivery_limit {
+        parameter["value"]["src-delivery-limit"] = json!(limit);
+    }
+    parameter
 }
 
 /// The passes that one run of `finish` has seen.

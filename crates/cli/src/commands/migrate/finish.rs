@@ -15,6 +15,7 @@ use crate::progress;
 use super::address::Address;
 use super::brokers::Brokers;
 use super::clients::{self, SourceClient};
+use super::delivery_limits::{self, DeliveryLimits};
 use super::drain::{self, Drain, Shovels};
 use super::plan::first_few;
 use super::queues::{self, QueueId, Queues};
@@ -51,10 +52,15 @@ impl Finish {
         if !self.force {
             require_idle_source(brokers, statistics_age)?;
         }
+        let limits = delivery_limits::of_source(brokers)?;
+        let mut moved = Tally::default();
+        // The count of a link ends with it.
+        for (id, link) in links::status(brokers)? {
+            moved.add_federated(&id, &link);
+        }
         links::unlink_queues(brokers)?;
         let bar = progress::bar(0, "moving messages", brokers.context.quiet());
-        let mut moved = Tally::default();
-        let drained = drain_source(brokers, &address, statistics_age, &bar, &mut moved);
+        let drained = drain_source(brokers, &address, &limits, statistics_age, &bar, &mut moved);
         bar.finish_and_clear();
         let queues = drained?;
 
@@ -118,6 +124,7 @@ fn not_idle(found: Vec<String>) -> Failure {
 fn drain_source(
     brokers: &Brokers,
     address: &Address,
+    limits: &DeliveryLimits,
     statistics_age: Duration,
     bar: &ProgressBar,
     moved: &mut Tally,
@@ -127,7 +134,7 @@ fn drain_source(
     let (mut progressed_at, mut was_left, mut had_passed) = (began, 0_u64, 0_usize);
     loop {
         let round_began = Instant::now();
-        let obstacles = match run_round(brokers, address, &mut drain, moved) {
+        let obstacles = match run_round(brokers, address, limits, &mut drain, moved) {
             Ok(round) if round.is_done => return Ok(round.queues),
             Ok(round) => {
                 let left = queues::messages_left(&round.queues);
@@ -167,6 +174,7 @@ fn drain_source(
 fn run_round(
     brokers: &Brokers,
     address: &Address,
+    limits: &DeliveryLimits,
     drain: &mut Drain,
     moved: &mut Tally,
 ) -> Result<Round> {
@@ -184,7 +192,8 @@ fn run_round(
     }
     for id in decision.start {
         let (vhost, queue) = &id;
-        let shovel = drain::pass(&brokers.source.link_uri(address, vhost), &id);
+        let uri = brokers.source.link_uri(address, vhost);
+        let shovel = drain::pass(&uri, &id, limits.get(&id).copied());
         let put = brokers
             .target
             .put(&path(vhost, &names::shovel(queue)), &shovel);

@@ -14,6 +14,7 @@ use crate::failure::{Failure, Result};
 
 use super::address::Address;
 use super::brokers::Brokers;
+use super::delivery_limits;
 use super::names::{self, CONSUMER_TAG, UPSTREAM};
 use super::queues::{self, QueueId, Queues};
 
@@ -63,8 +64,9 @@ pub(super) fn set_up(brokers: &Brokers, linked: &BTreeSet<QueueId>, from: &Addre
     delete_parameters(brokers, SHOVEL_COMPONENT)?;
     let upstreams = upstreams(brokers)?;
     let vhosts: BTreeSet<&str> = linked.iter().map(|(vhost, _)| vhost.as_str()).collect();
+    let limits = delivery_limits::of_source(brokers)?;
     for vhost in vhosts {
-        let upstream = json!({
+        let mut upstream = json!({
             "uri": brokers.source.link_uri(from, vhost),
             "ack-mode": "on-confirm",
             "reconnect-delay": 1,
@@ -72,6 +74,11 @@ pub(super) fn set_up(brokers: &Brokers, linked: &BTreeSet<QueueId>, from: &Addre
             "keep-route": true,
             "consumer-tag": CONSUMER_TAG,
         });
+        for (id, limit) in &limits {
+            if id.0 == vhost && linked.contains(id) {
+                upstream["delivery-limit"][id.1.as_str()] = json!(limit);
+            }
+        }
         if upstreams.get(vhost) != Some(&upstream) {
             put_upstream(brokers, vhost, &upstream)?;
         }

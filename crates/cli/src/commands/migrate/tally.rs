@@ -1,8 +1,8 @@
-//! Counts the messages that one run of `finish` has moved out of each queue.
+//! Counts the messages that federation and one run of `finish` have moved out of each queue.
 
 use std::collections::BTreeMap;
 
-use management_api::{Remaining, Shovel};
+use management_api::{FederationLink, Remaining, Shovel};
 use serde_json::{Value, json};
 
 use crate::output::{Column, table_of};
@@ -10,11 +10,12 @@ use crate::output::{Column, table_of};
 use super::names;
 use super::queues::{Exclusion, QueueId, Queues};
 
-const COLUMNS: [(&str, &str); 6] = [
+const COLUMNS: [(&str, &str); 7] = [
     ("VHOST", "vhost"),
     ("QUEUE", "name"),
     ("LEFT OLD BROKER", "left_source"),
     ("ARRIVED", "arrived"),
+    ("BY FEDERATION", "federated"),
     ("STAYS BEHIND", "stays_behind"),
     ("NOT MOVED", "not_moved"),
 ];
@@ -25,6 +26,8 @@ struct Counts {
     left_source: u64,
     /// The messages that the target has confirmed.
     arrived: u64,
+    /// The part of both that the queue's federation link has moved.
+    federated: u64,
 }
 
 /// The counts of the passes that have ended, by virtual host and shovel name.
@@ -45,6 +48,18 @@ impl Tally {
         counts.arrived += arrived;
     }
 
+    /// Adds what the federation link of a queue has moved. A link that is down reports no count.
+    pub(super) fn add_federated(&mut self, (vhost, queue): &QueueId, link: &FederationLink) {
+        let channel = link.local_channel.as_ref();
+        let moved = channel.and_then(|channel| channel["message_stats"]["confirm"].as_u64());
+        let moved = moved.unwrap_or(0);
+        let id = (vhost.clone(), names::shovel(queue));
+        let counts = self.0.entry(id).or_default();
+        counts.left_source += moved;
+        counts.arrived += moved;
+        counts.federated += moved;
+    }
+
     /// Returns a row for each queue of the source.
     pub(super) fn rows(&self, queues: &Queues) -> Vec<Value> {
         let rows = queues.iter().map(|((vhost, name), queue)| {
@@ -55,6 +70,7 @@ impl Tally {
                 "name": name,
                 "left_source": counts.left_source,
                 "arrived": counts.arrived,
+                "federated": counts.federated,
                 "stays_behind": queue.messages,
                 "not_moved": queue.excluded.map(Exclusion::label),
             })
@@ -96,13 +112,18 @@ mod tests {
             };
             tally.add(("/".to_owned(), names::shovel("q")), &shovel);
         }
+        let link = FederationLink {
+            local_channel: Some(json!({"message_stats": {"confirm": 10}})),
+            ..FederationLink::default()
+        };
+        tally.add_federated(&("/".to_owned(), "q".to_owned()), &link);
         let queue = Queue::from_json(&json!({"messages": 0}));
         let rows = tally.rows(&Queues::from([(("/".to_owned(), "q".to_owned()), queue)]));
         assert_eq!(
             rows,
             [
-                json!({"vhost": "/", "name": "q", "left_source": 8, "arrived": 7,
-                "stays_behind": 0, "not_moved": null})
+                json!({"vhost": "/", "name": "q", "left_source": 18, "arrived": 17,
+                "federated": 10, "stays_behind": 0, "not_moved": null})
             ]
         );
         assert!(table(&rows).contains("did not arrive"));
