@@ -7,32 +7,32 @@ use integration_tests::{
 };
 use serde_json::{Value, json};
 
-fn http(broker: &BrokerProcess) -> Http {
+pub(crate) fn http(broker: &BrokerProcess) -> Http {
     Http::new(broker.management().expect("The broker serves HTTP."))
 }
 
-fn channel(broker: &BrokerProcess) -> Channel {
+pub(crate) fn channel(broker: &BrokerProcess) -> Channel {
     Connection::open(broker.address()).channel(1)
 }
 
-fn uri(broker: &BrokerProcess) -> String {
+pub(crate) fn uri(broker: &BrokerProcess) -> String {
     format!("amqp://guest:guest@{}", broker.address())
 }
 
 /// Returns numbered texts of one size.
-fn texts(count: usize, bytes: usize) -> Vec<String> {
+pub(crate) fn texts(count: usize, bytes: usize) -> Vec<String> {
     let padding = ".".repeat(bytes);
     (0..count).map(|at| format!("{at:03}{padding}")).collect()
 }
 
 /// Declares the queue `out`, which refuses every message until its policy is removed.
-fn declare_full_queue(broker: &BrokerProcess) {
+pub(crate) fn declare_full_queue(broker: &BrokerProcess) {
     channel(broker).declare(&QueueSpec::durable("out"));
     let full = json!({"max-length": 0, "overflow": "reject-publish"});
     http(broker).add_policy("out", &full);
 }
 
-fn define_shovel(broker: &BrokerProcess, source_uri: &str) {
+pub(crate) fn define_shovel(broker: &BrokerProcess, source_uri: &str) {
     let shovel = json!({"value": {
         "src-uri": source_uri, "src-queue": "in", "dest-uri": "amqp://", "dest-queue": "out",
         "reconnect-delay": 0.1,
@@ -40,7 +40,7 @@ fn define_shovel(broker: &BrokerProcess, source_uri: &str) {
     http(broker).ok("PUT", "/api/parameters/shovel/%2F/s", Some(&shovel));
 }
 
-fn status(broker: &BrokerProcess) -> Value {
+pub(crate) fn status(broker: &BrokerProcess) -> Value {
     http(broker).ok("GET", "/api/shovels", None)[0].clone()
 }
 
@@ -62,7 +62,7 @@ fn restart_shovel(broker: &BrokerProcess, events: &Channel) {
     });
 }
 
-fn refused_publishes(broker: &BrokerProcess) -> u64 {
+pub(crate) fn refused_publishes(broker: &BrokerProcess) -> u64 {
     let metrics = Http::new(broker.metrics().expect("They are served."));
     let text = metrics.send("GET", "/metrics", None).text;
     text.lines()
@@ -79,7 +79,7 @@ fn shovel_events(broker: &BrokerProcess) -> Channel {
 }
 
 /// Lets `out` accept messages, and expects each of these exactly once.
-fn expect_arrival(broker: &BrokerProcess, wanted: &[String]) {
+pub(crate) fn expect_arrival(broker: &BrokerProcess, wanted: &[String]) {
     http(broker).remove_policy("out");
     let reader = channel(broker);
     reader.consume(&ConsumerSpec::of("out").no_ack());

@@ -14,6 +14,8 @@ mod lapin_flow;
 mod link_bindings;
 mod link_commands;
 mod link_connections;
+mod link_imports;
+mod link_limits;
 mod link_targets;
 mod link_waits;
 mod load_generator;

@@ -64,7 +64,7 @@ impl Archive {
         self.0.path().join("backup.tar")
     }
 
-    fn try_save(&self, node: &BrokerProcess, options: &[&str]) -> Output {
+    pub(crate) fn try_save(&self, node: &BrokerProcess, options: &[&str]) -> Output {
         let port = node.management().expect("It is served.").port().to_string();
         let mut command = Command::new(built("sluicectl"));
         command.args(["--host", "127.0.0.1", "--port", &port, "backup"]);

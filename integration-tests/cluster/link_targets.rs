@@ -1,0 +1,53 @@
+//! A federated exchange serves its other queues while the node of one of them is down.
+
+use integration_tests::{
+    BrokerProcess, Connection, ExchangeSpec, Properties, Publication, QueueSpec, expect_soon,
+};
+use serde_json::json;
+
+use crate::local_cluster::Trio;
+
+const COUNT: u64 = 200;
+
+#[test]
+fn a_queue_whose_node_is_down_neither_stops_nor_floods_the_others() {
+    let (mut trio, upstream) = (Trio::start(), BrokerProcess::start());
+    let classic = QueueSpec::durable("classic").argument("x-queue-master-locator", "client-local");
+    trio.channel(3).declare(&classic);
+    let (channel, api) = (trio.channel(1), trio.http(1));
+    channel.declare(&QueueSpec::quorum("quorum"));
+    channel.declare_exchange(&ExchangeSpec::durable("x", "fanout"));
+    for queue in ["classic", "quorum"] {
+        channel.bind(queue, "x", "");
+    }
+    trio.expect_voters(["quorum".to_owned()].into_iter());
+    trio.kill(3);
+    trio.expect_missed(1);
+    expect_soon("a running leader", &true, || trio.leader("quorum", 1) != 3);
+
+    // The link starts only now, so that it does not move and publish a message twice.
+    let uri = format!("amqp://guest:guest@{}", upstream.address());
+    let path = "/api/parameters/federation-upstream/%2F/up";
+    api.ok("PUT", path, Some(&json!({"value": {"uri": uri}})));
+    let policy = json!({"pattern": "^x$", "definition": {"federation-upstream": "up"}});
+    api.ok("PUT", "/api/policies/%2F/p", Some(&policy));
+    let link = || api.ok("GET", "/api/federation-links", None)[0].clone();
+    expect_soon("the link", &json!("running"), || link()["status"].clone());
+    let remote = Connection::open(upstream.address()).channel(1);
+    for number in 0..COUNT {
+        let message = Publication::new("x", "", number.to_string());
+        assert!(remote.publish_confirmed(&message.with(Properties::persistent())));
+    }
+    expect_soon("several refusals", &true, || {
+        link()["error"].to_string().contains("refuses messages")
+    });
+    channel.expect_ready("quorum", COUNT);
+    let wanted: Vec<String> = (0..COUNT).map(|number| number.to_string()).collect();
+    assert_eq!(channel.take_all("quorum"), wanted);
+
+    trio.restart(&[3]);
+    let returned = trio.channel(3);
+    expect_soon("the kept messages", &true, || {
+        returned.ready("classic") >= COUNT
+    });
+}
