@@ -133,7 +133,7 @@ fn delayed_messages_count_towards_max_disk_and_a_commit_at_that_limit_is_rolled_
     let http = api(&broker);
     let refused = http.send("PUT", MAX_DISK, Some(&json!({"value": "much"})));
     assert_eq!(refused.status, 400);
-    http.ok("PUT", MAX_DISK, Some(&json!({"value": 50_000})));
+    http.ok("PUT", MAX_DISK, Some(&json!({"value": 58_000})));
     broker.kill9();
     broker.restart();
 

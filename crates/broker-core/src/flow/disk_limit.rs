@@ -1,8 +1,8 @@
 //! Decides whose publishers are held at a limit on disk usage.
 //!
 //! At the limit, the publishers of the queues that use at least their fair share are held. The
-//! other queues may add a tenth of the limit, and then all publishers are held. Everyone resumes
-//! when the usage is down to nine tenths of the limit.
+//! usage may grow by a tenth of the limit, in whichever queue, and then all publishers are held.
+//! Everyone resumes when the usage is down to nine tenths of the limit.
 
 use std::fmt;
 
@@ -63,9 +63,6 @@ impl DiskDecision {
         let used_bytes = queued_bytes + parked_bytes;
         let margin = limit / MARGIN_DIVISOR;
         let (resume_at, hold_all_at) = (limit - margin, limit.saturating_add(margin));
-        // What a single queue has beyond the whole limit does not use up the margin of the others.
-        let beyond_limit = queue_bytes.iter().map(|bytes| bytes.saturating_sub(limit));
-        let hold_all_at = hold_all_at.saturating_add(beyond_limit.max().unwrap_or(0));
         let is_reached = used_bytes >= limit || (was_reached && used_bytes > resume_at);
         let (held_from_bytes, stop_at_bytes) = if !is_reached {
             (None, limit)
@@ -86,6 +83,11 @@ impl DiskDecision {
     /// Returns whether the publishers of a queue that uses this much are held.
     pub fn holds(&self, queue_bytes: u64) -> bool {
         self.held_from_bytes.is_some_and(|from| queue_bytes >= from)
+    }
+
+    /// Returns whether even the publishers of empty queues are held.
+    pub fn holds_all(&self) -> bool {
+        self.holds(0)
     }
 }
 
@@ -116,11 +118,11 @@ mod tests {
     }
 
     #[test]
-    fn a_queue_far_beyond_the_limit_leaves_the_margin_to_the_others() {
-        assert_eq!(held(false, &[99, 5_000], 0), [5_000]);
-        assert_eq!(held(true, &[100, 5_000], 0), [100, 5_000]);
-        let decision = DiskDecision::new(1_000, false, &[5_000], 0);
-        assert_eq!(decision.stop_at_bytes, 5_100);
+    fn one_queue_can_use_up_the_margin_of_all() {
+        assert_eq!(held(true, &[0, 1_099], 0), [1_099]);
+        assert_eq!(held(true, &[0, 1_100], 0), [0, 1_100]);
+        let decision = DiskDecision::new(1_000, false, &[1_050], 0);
+        assert_eq!(decision.stop_at_bytes, 1_100);
     }
 
     #[test]

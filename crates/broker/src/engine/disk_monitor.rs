@@ -8,7 +8,7 @@
 //! Each node decides about the messages that it stores. A queue's publishers are held on all nodes
 //! while any node holds the queue (`replication::gossip::disk_holds`).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -185,6 +185,14 @@ impl Engine {
                 status.holds.queues.entry(id).or_insert(limit);
             }
         }
+        // Paging stops at the temporary limit, also for dead letters.
+        if decision.holds_all() && limit != DiskLimit::Temp {
+            let users = in_scope.iter().filter(|(queue, bytes)| {
+                counted_bytes(&scope, queue, *bytes).is_some_and(|bytes| bytes > 0)
+            });
+            let vhosts: BTreeSet<&VhostName> = users.map(|(queue, _)| &queue.vhost).collect();
+            self.hold_dead_letter_sources(&vhosts, limit, status);
+        }
         if decision.held_from_bytes.is_some() {
             let vhost = scope.vhost().map(VhostName::as_str);
             if vhost.is_none() {
@@ -214,6 +222,31 @@ impl Engine {
         let pool = pool.unwrap_or_else(|| self.flow.disk.new_pool(limit));
         status.pools.insert(scope, pool.clone());
         Some((pool, decision.stop_at_bytes.saturating_sub(paged_bytes)))
+    }
+
+    /// Holds the queues and delay stores of these vhosts that pass messages on by themselves. A
+    /// limit does not count those that are transient or on another node, but they can fill a queue
+    /// that it counts.
+    fn hold_dead_letter_sources(
+        &self,
+        vhosts: &BTreeSet<&VhostName>,
+        limit: DiskLimit,
+        status: &mut DiskStatus,
+    ) {
+        for queue in self.all_queues() {
+            if vhosts.contains(&queue.vhost)
+                && !queue.is_default_dead_letter_queue
+                && !status.holds.queues.contains_key(&queue.id)
+                && self.has_dead_letter_exchange(&queue)
+            {
+                status.holds.queues.insert(queue.id, limit);
+            }
+        }
+    }
+
+    /// Returns whether the queue has a dead-letter exchange. Every delay store has one.
+    pub(super) fn has_dead_letter_exchange(&self, queue: &Queue) -> bool {
+        self.settings_of(queue).dead_letter_exchange.is_some()
     }
 
     /// Makes every queue report to exactly the pools that count it.
