@@ -23,7 +23,7 @@ mod start;
 pub use consume::{ConsumeRequest, OFFSET_NAME_BYTES_MAX, OFFSET_NAMES_MAX};
 pub use cursor::{StreamCursor, StreamSettlement};
 pub use filter::{FILTER_VALUE_HEADER, FILTER_VALUES_MAX, StreamFilter};
-pub use retention::{Retention, SegmentSummary};
+pub use retention::{BlockSummary, Retention, SegmentSummary};
 pub use start::{Seek, StreamStart};
 
 /// The header that carries the offset in every delivery, as a signed 64-bit integer. It replaces a

@@ -180,9 +180,10 @@ impl Stream {
         self.log.lock().tail_bytes
     }
 
-    /// Returns the offset below which retention removes messages now, if it removes any.
-    pub(crate) fn due_trim(&self, now: Timestamp) -> Option<u64> {
-        self.log.lock().due_trim(now)
+    /// Returns the offset below which retention removes messages now, if it removes any. While a
+    /// disk limit holds the stream's publishers, the size limit does not spare the newest segment.
+    pub(crate) fn due_trim(&self, now: Timestamp, is_held_for_disk: bool) -> Option<u64> {
+        self.log.lock().due_trim(now, is_held_for_disk)
     }
 
     pub(crate) fn bounds(&self, time: Timestamp, name: Option<&str>) -> StreamBounds {

@@ -1,6 +1,9 @@
 //! Decides which segments of a stream are dropped.
 //!
-//! Retention removes whole segments, oldest first. Consumers do not hold it back.
+//! Retention removes whole segments, oldest first. Consumers do not hold it back. Only a stream
+//! whose publishers a disk limit holds is cut inside a segment ([`Retention::cut_to_size`]).
+
+use std::ops::Range;
 
 use crate::settings::{QueueSettings, SEGMENT_BYTES_DEFAULT};
 use crate::time::{Millis, Timestamp};
@@ -12,6 +15,28 @@ pub struct SegmentSummary {
     pub bytes: u64,
     /// When its newest message arrived.
     pub newest: Timestamp,
+}
+
+/// Consecutive messages of a stream, which are assumed to be of equal size.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct BlockSummary {
+    /// The offsets of the messages.
+    pub offsets: Range<u64>,
+    /// Their total size.
+    pub bytes: u64,
+}
+
+impl BlockSummary {
+    /// Returns the size of the messages with these offsets.
+    pub fn bytes_in(&self, offsets: Range<u64>) -> u64 {
+        let start = offsets.start.max(self.offsets.start);
+        let count = offsets.end.min(self.offsets.end).saturating_sub(start);
+        self.bytes * count / self.count().max(1)
+    }
+
+    fn count(&self) -> u64 {
+        self.offsets.end - self.offsets.start
+    }
 }
 
 /// The limits of a stream. `None` means no limit.
@@ -61,6 +86,32 @@ impl Retention {
         }
         count
     }
+
+    /// Returns the offset from which a stream of `bytes` fits into its size limit, newest segment
+    /// included, or `None` if it fits as it is. `blocks` are its messages, oldest first.
+    ///
+    /// A stream without publishers never closes its newest segment, so this is the only way to end
+    /// a hold by a disk limit that is smaller than a segment.
+    pub fn cut_to_size(
+        &self,
+        blocks: impl Iterator<Item = BlockSummary>,
+        bytes: u64,
+    ) -> Option<u64> {
+        let mut excess = bytes.saturating_sub(self.max_bytes?);
+        if excess == 0 {
+            return None;
+        }
+        let mut first = None;
+        for block in blocks {
+            if block.bytes >= excess {
+                let count = (excess * block.count()).div_ceil(block.bytes);
+                return Some(block.offsets.start + count);
+            }
+            excess -= block.bytes;
+            first = Some(block.offsets.end);
+        }
+        first
+    }
 }
 
 #[cfg(test)]
@@ -87,6 +138,22 @@ mod tests {
         assert_eq!(dropped(Some(300), None, 40), 0);
         assert_eq!(dropped(Some(299), None, 40), 1);
         assert_eq!(dropped(Some(0), None, 40), 3);
+    }
+
+    #[test]
+    fn a_cut_keeps_the_newest_messages_that_fit() {
+        let cut = |max_length_bytes| {
+            let retention = Retention::of(&QueueSettings {
+                max_length_bytes,
+                ..QueueSettings::default()
+            });
+            let blocks = [(0..10, 100), (10..12, 900)];
+            let blocks = blocks.map(|(offsets, bytes)| BlockSummary { offsets, bytes });
+            retention.cut_to_size(blocks.into_iter(), 1_000)
+        };
+        assert_eq!([None, Some(1_000)].map(cut), [None, None]);
+        let firsts = [999, 900, 899, 1].map(|max| cut(Some(max)));
+        assert_eq!(firsts, [1, 10, 11, 12].map(Some));
     }
 
     #[test]

@@ -203,7 +203,8 @@ impl Engine {
         if !self.leads(queue.driver) || self.is_starting() {
             return;
         }
-        let Some(first) = stream.due_trim(clock::now()) else {
+        let is_held = queue.admission.is_held_for_disk();
+        let Some(first) = stream.due_trim(clock::now(), is_held) else {
             return;
         };
         let is_outdated = self.cluster().is_some_and(|own| !own.is_up_to_date());

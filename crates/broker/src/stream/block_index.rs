@@ -73,6 +73,12 @@ impl BlockIndex {
         self.0.iter()
     }
 
+    /// Returns the blocks from the one that contains the offset.
+    pub(super) fn iter_from(&self, offset: u64) -> impl Iterator<Item = &StoredBlock> {
+        self.0
+            .range(self.0.partition_point(|own| own.end() <= offset)..)
+    }
+
     /// Adds blocks that follow the existing ones.
     pub(super) fn extend(&mut self, blocks: Vec<StoredBlock>) {
         self.0.extend(blocks);

@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use broker_core::Timestamp;
-use broker_core::stream::{OFFSET_NAMES_MAX, Retention};
+use broker_core::stream::{BlockSummary, OFFSET_NAMES_MAX, Retention};
 use bytes::Bytes;
 use storage::Location;
 
@@ -44,6 +44,30 @@ pub(super) struct StreamLog {
 pub(super) enum Lookup {
     Done(ReadOutcome),
     Stored(StoredBlock),
+}
+
+/// Returns the sizes of the messages from an offset on, oldest first.
+fn blocks_from<'a>(
+    stored: &'a BlockIndex,
+    tail: &'a VecDeque<Arc<StreamBlock>>,
+    first: u64,
+) -> impl Iterator<Item = BlockSummary> + 'a {
+    let stored = stored.iter_from(first).map(move |block| {
+        let whole = BlockSummary {
+            offsets: block.first..block.end(),
+            bytes: block.location.len.into(),
+        };
+        BlockSummary {
+            offsets: block.first.max(first)..block.end(),
+            bytes: whole.bytes_in(first..block.end()),
+        }
+    });
+    let tail = tail.range(tail.partition_point(|block| block.end() <= first)..);
+    let messages = tail.flat_map(move |block| block.messages_from(first));
+    stored.chain(messages.map(|message| BlockSummary {
+        offsets: message.offset..message.offset + 1,
+        bytes: message.stored_bytes() as u64,
+    }))
 }
 
 impl StreamLog {
@@ -122,10 +146,19 @@ impl StreamLog {
             return;
         }
         self.state.first_offset = first;
-        self.segments.trim(first);
+        self.trim_segments(first);
         self.state.first_arrived_ms = self.segments.oldest().map_or(0, |at| at.0);
         self.stored.trim(first, &mut self.dead);
         self.drop_tail_below(first);
+    }
+
+    fn trim_segments(&mut self, first: u64) {
+        let (stored, tail) = (&self.stored, &self.tail);
+        self.segments.trim(first, |left| {
+            let blocks = blocks_from(stored, tail, first);
+            let blocks = blocks.take_while(|block| block.offsets.start < left.end);
+            blocks.map(|block| block.bytes_in(left.clone())).sum()
+        });
     }
 
     fn drop_tail_below(&mut self, offset: u64) {
@@ -137,8 +170,13 @@ impl StreamLog {
         }
     }
 
-    pub(super) fn due_trim(&self, now: Timestamp) -> Option<u64> {
-        self.segments.due_trim(&self.retention, now)
+    pub(super) fn due_trim(&self, now: Timestamp, is_held_for_disk: bool) -> Option<u64> {
+        let by_segments = self.segments.due_trim(&self.retention, now);
+        if by_segments.is_some() || !is_held_for_disk {
+            return by_segments;
+        }
+        let blocks = blocks_from(&self.stored, &self.tail, self.state.first_offset);
+        self.retention.cut_to_size(blocks, self.segments.bytes())
     }
 
     /// Returns the size at which a stored block ends. It is at most that of a segment, because the
@@ -165,7 +203,7 @@ impl StreamLog {
             self.segments
                 .add(&self.retention, offsets, bytes, block.newest);
         }
-        self.segments.trim(state.first_offset);
+        self.trim_segments(state.first_offset);
         self.checkpoint = (state.applied_index, state.encode());
         self.state = state;
     }
@@ -254,6 +292,26 @@ mod tests {
         assert_eq!(found, [(0, 10), (1, 30), (2, 30), (3, 40)]);
         let offsets = [0, 30, 31, 41].map(|ms| log.offset_at_time(Timestamp(ms)));
         assert_eq!(offsets, [0, 0, 3, 4]);
+    }
+
+    #[test]
+    fn a_held_stream_is_cut_inside_its_segment_and_counts_what_is_left() {
+        let large = 1_000 + MESSAGE_OVERHEAD_BYTES as u64;
+        let mut log = StreamLog::new(Retention::of(&QueueSettings {
+            max_length_bytes: Some(2 * large),
+            ..QueueSettings::default()
+        }));
+        let entries = [1, 1, 1, 1_000, 1_000, 1_000].map(|len| BlockEntry {
+            at: 0,
+            len,
+            arrived: Timestamp(1),
+        });
+        log.apply(1, &Bytes::from(vec![0; 1_000]), entries.into(), &[]);
+        assert_eq!(log.due_trim(Timestamp(1), false), None);
+        assert_eq!(log.due_trim(Timestamp(1), true), Some(4));
+        log.trim(4);
+        assert_eq!(log.segments.bytes(), 2 * large);
+        assert_eq!(log.due_trim(Timestamp(1), true), None);
     }
 
     #[test]

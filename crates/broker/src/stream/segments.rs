@@ -88,20 +88,19 @@ impl Segments {
         Some(self.segments.get(count.checked_sub(1)?)?.offsets.end)
     }
 
-    /// Removes the messages below an offset. If that is inside a segment, the size of the removed
-    /// part is estimated from its number of messages.
-    pub(super) fn trim(&mut self, first: u64) {
+    /// Removes the messages below an offset. If that is inside a segment, `bytes_in` is asked for
+    /// the size of the messages that stay in it.
+    pub(super) fn trim(&mut self, first: u64, bytes_in: impl FnOnce(Range<u64>) -> u64) {
         while let Some(gone) = self.segments.pop_front_if(|own| own.offsets.end <= first) {
             self.bytes -= gone.bytes;
         }
         if let Some(oldest) = self.segments.front_mut()
             && oldest.offsets.start < first
         {
-            let each = oldest.bytes / (oldest.offsets.end - oldest.offsets.start);
-            let gone = each * (first - oldest.offsets.start);
+            let left = bytes_in(first..oldest.offsets.end);
+            self.bytes = self.bytes - oldest.bytes + left;
             oldest.offsets.start = first;
-            oldest.bytes -= gone;
-            self.bytes -= gone;
+            oldest.bytes = left;
         }
     }
 }
@@ -130,7 +129,7 @@ mod tests {
         };
         let mut segments = filled(&retention, 22);
         assert_eq!(segments.due_trim(&retention, Timestamp(22)), Some(10));
-        segments.trim(12);
+        segments.trim(12, |left| (left.end - left.start) * 100);
         assert_eq!((segments.count(), segments.bytes()), (3, 1_000));
         assert_eq!(segments.due_trim(&retention, Timestamp(22)), None);
     }

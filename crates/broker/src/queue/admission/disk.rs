@@ -33,6 +33,11 @@ impl AdmissionState {
 }
 
 impl AdmissionControl {
+    /// Returns whether a disk limit of any node holds the queue's publishers.
+    pub(crate) fn is_held_for_disk(&self) -> bool {
+        !self.is_unrestricted() && self.with_state(|state| state.disk_limit().is_some())
+    }
+
     /// Sets the disk limit that holds the queue's publishers, or lifts that hold. The caller then
     /// releases the parked messages.
     pub(crate) fn set_disk_hold(&self, queue: &Queue, limit: Option<DiskLimit>) {
