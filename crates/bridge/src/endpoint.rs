@@ -5,6 +5,7 @@
 mod inbox;
 mod intake;
 mod local;
+mod local_source;
 mod nowait;
 mod only_queue;
 mod overflow;

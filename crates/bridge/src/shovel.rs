@@ -229,6 +229,11 @@ impl Shovel {
         if trusts_user_ids {
             destination.trust_user_ids();
         }
+        let adds_properties = definition.adds_forward_headers
+            || definition.adds_timestamp_header
+            || !definition.properties.is_empty();
+        let local_source = source.local_source(&declared.queue, adds_properties);
+        destination.publish_in_place_of(local_source.as_ref());
         let (options, prefetch) = forward_options(definition, limit);
         let binding = private_binding(&definition.source, &declared.queue);
         let mut position = Position::new(context, &self.name, definition);
@@ -249,7 +254,14 @@ impl Shovel {
             forwarder.drop_returned();
         }
         forwarder.reconnect_with(self.reconnect_delay(), move || {
-            self.reopen_destination(context, &definition.destination, trusts_user_ids)
+            let local_source = local_source.clone();
+            let opening =
+                self.reopen_destination(context, &definition.destination, trusts_user_ids);
+            async move {
+                let mut destination = opening.await?;
+                destination.publish_in_place_of(local_source.as_ref());
+                Ok::<_, LinkError>(destination)
+            }
         });
         let consumed = forwarder.source().consume(consume, prefetch).await;
         if let Err(error) = consumed {

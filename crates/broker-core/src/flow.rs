@@ -43,13 +43,15 @@
 //!
 //! # Disk
 //!
-//! A [`DiskLimit`] also holds the publishers of the largest queues first ([`DiskDecision`]).
+//! A [`DiskLimit`] also holds the publishers of the largest queues first ([`DiskDecision`]). It
+//! does not hold work that removes as much as it adds ([`DiskWeight`]).
 
 mod admission;
 mod capacity;
 mod channel_block;
 mod client;
 mod disk_limit;
+mod disk_weight;
 mod log_messages;
 mod meter;
 mod paging;
@@ -65,6 +67,7 @@ pub use channel_block::{
 };
 pub use client::{ClientFlow, SignalMode};
 pub use disk_limit::{DiskDecision, DiskLimit};
+pub use disk_weight::{DiskWeight, message_weight};
 pub use log_messages::{
     ChannelSubject, FlowEnforcedLine, FlowIgnoredLine, FlowRemovedLine, OverfullLine, QueueSubject,
     SendDelayedLine, UnderfullLine,

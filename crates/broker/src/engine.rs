@@ -28,6 +28,7 @@ mod default_dead_letters;
 mod deferred;
 pub(crate) mod delayed;
 pub(crate) mod direct_reply;
+pub(crate) mod disk_balance;
 pub(crate) mod disk_monitor;
 pub(crate) mod event_exchange;
 pub(crate) mod firehose;

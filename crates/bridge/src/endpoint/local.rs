@@ -14,6 +14,7 @@ use tokio::runtime::Handle;
 use tokio_util::task::TaskTracker;
 
 use super::inbox::Inbox;
+use super::local_source::LocalSource;
 use super::part_confirms::PartConfirms;
 use super::request::{Reply, Request};
 use crate::access::{check_local_access, is_administrator};
@@ -96,6 +97,11 @@ impl LocalEnd {
 
     pub(super) fn publish_only_to(&mut self, queue: broker_core::QueueName) {
         self.channel().publish_only_to(queue);
+    }
+
+    pub(super) fn publish_in_place_of(&mut self, source: &LocalSource) {
+        self.channel()
+            .publish_in_place_of(&source.vhost, &source.queue, source.adds_properties);
     }
 
     pub(super) async fn call(&mut self, request: Request) -> Result<Reply, LinkError> {

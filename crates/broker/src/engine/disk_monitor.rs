@@ -245,7 +245,7 @@ impl Engine {
     }
 
     /// Returns whether the queue has a dead-letter exchange. Every delay store has one.
-    pub(super) fn has_dead_letter_exchange(&self, queue: &Queue) -> bool {
+    pub(crate) fn has_dead_letter_exchange(&self, queue: &Queue) -> bool {
         self.settings_of(queue).dead_letter_exchange.is_some()
     }
 

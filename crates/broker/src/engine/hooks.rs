@@ -4,7 +4,9 @@
 use std::sync::{Arc, Weak};
 
 use broker_core::metadata::{ConnectionId, QueueId};
-use broker_core::queue::{ChannelId, ConsumerId, EntryId, Pause, ReturnCause, Settlement};
+use broker_core::queue::{
+    ChannelId, ConsumerId, EntryId, Pause, QueueCounts, ReturnCause, Settlement,
+};
 use cluster::{NodeId, ReplicaGroup};
 use smallvec::SmallVec;
 use storage::ReplayedRecord;
@@ -71,6 +73,9 @@ pub(crate) trait ClusterHooks: Send + Sync {
 
     /// Returns the queue's readers as its leader last reported them, if that is another node.
     fn readers_at_leader(&self, queue: &Queue) -> Option<Readers>;
+
+    /// Returns the queue's counts as its leader has last reported them, if that is another node.
+    fn counts_at_leader(&self, queue: &Queue) -> Option<QueueCounts>;
 
     /// Reports this node's blocked channels to the queue's leader.
     fn send_reports(&self, queue: QueueId, leader: NodeId, reports: Vec<ParkedReport>);

@@ -14,9 +14,11 @@
 
 mod commit;
 mod disk;
+mod disk_neutral;
 mod exit;
 mod round_robin;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 
@@ -24,7 +26,7 @@ use broker_core::flow::{
     CapacityLimits, DiskLimit, Fullness, FullnessChange, OverfullLine, QueueSubject, UnderfullLine,
 };
 use broker_core::metadata::QueueId;
-use broker_core::queue::QueueCounts;
+use broker_core::queue::{ChannelId, QueueCounts};
 use broker_core::settings::{Overflow, QueueSettings};
 use broker_core::{Millis, QueueName, Timestamp};
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
@@ -125,6 +127,8 @@ pub(crate) struct AdmissionState {
     disk_hold: Option<DiskLimit>,
     /// Set while a disk limit of this node that counts the queue is near.
     disk_charge: Option<Box<DiskCharge>>,
+    /// The held channels that have asked to admit disk-neutral work.
+    disk_neutral_channels: BTreeSet<ChannelId>,
     hold_timeout_ms: Option<u64>,
     message_ttl_ms: Option<u64>,
     /// Whether a message of an admitted commit has been parked since the wait list was last empty.
@@ -150,6 +154,8 @@ pub(crate) struct IncomingPublish {
     pub(crate) is_persistent: bool,
     /// Whether it belongs to a commit that has been admitted.
     pub(crate) is_of_commit: bool,
+    /// Whether it replaces a message that takes as much disk space.
+    pub(crate) is_disk_neutral: bool,
 }
 
 /// The decision about one publish.
@@ -194,6 +200,7 @@ impl AdmissionState {
             memory: MemoryLimit::of(settings),
             disk_hold: None,
             disk_charge: None,
+            disk_neutral_channels: BTreeSet::new(),
             hold_timeout_ms: settings.hold_timeout_ms,
             message_ttl_ms: settings.message_ttl_ms,
             may_have_commit_parts: false,
@@ -373,9 +380,12 @@ impl AdmissionControl {
         if state.closed {
             return Admission::Admit;
         }
-        let must_park = match publish.is_of_commit {
-            true => state.must_park_commit_part(context, channel.id),
-            false => state.must_park(context, now),
+        let must_park = if publish.is_of_commit {
+            state.must_park_commit_part(context, channel.id)
+        } else if publish.is_disk_neutral && state.disk_limit().is_some() {
+            state.must_park_disk_neutral(context, channel.id)
+        } else {
+            state.must_park(context, now)
         };
         if must_park || !state.has_memory(context, queue, load) {
             self.hold(context, queue, &mut state, channel);
@@ -387,6 +397,9 @@ impl AdmissionControl {
         self.update_fullness(context, queue, now, &mut state);
         if state.fullness.is_overfull() {
             self.hold(context, queue, &mut state, channel);
+            if publish.is_disk_neutral {
+                state.disk_neutral_channels.insert(channel.id);
+            }
         }
         Admission::Admit
     }
@@ -450,6 +463,9 @@ impl AdmissionControl {
         let waiting = state.wait_list.parked_of(channel.id).len();
         parked.ticket = state.round_robin.issue_ticket(channel.id, waiting);
         state.may_have_commit_parts |= parked.is_commit_part();
+        if parked.is_disk_neutral {
+            state.disk_neutral_channels.insert(channel.id);
+        }
         if let ParkedContent::Commit(turn) = &parked.content {
             state.readers = Some(turn.readers);
         }
@@ -500,8 +516,9 @@ impl AdmissionControl {
         self.update_fullness(context, queue, now, state);
         let is_awaited =
             !state.wait_list.is_empty() || state.round_robin.remote.waiting_channels() > 0;
-        let has_capacity =
-            (!state.needs_draining() || state.may_have_commit_parts) && !state.lacks_memory();
+        let may_pass_hold = state.may_have_commit_parts
+            || (!state.disk_neutral_channels.is_empty() && !state.fullness.is_overfull());
+        let has_capacity = (!state.needs_draining() || may_pass_hold) && !state.lacks_memory();
         is_awaited && has_capacity || state.has_delayed_reports()
     }
 
@@ -681,6 +698,9 @@ impl AdmissionControl {
             return released;
         }
         released.messages = state.take_commit_parts(context, queue, now);
+        if released.messages.is_empty() {
+            released.messages = state.take_disk_neutral(context, queue, now);
+        }
         let can_publish = released.messages.is_empty() && state.has_resources(context);
         let needs_grants = has_leader && state.fullness.limits().is_some();
         if !needs_grants {
@@ -712,6 +732,7 @@ impl AdmissionControl {
                 |channel: &Arc<ChannelState>| channel.release_hold(&context.flow, queue.id);
             state.wait_list.release_idle(let_go);
         }
+        state.release_disk_neutral(context, queue.id);
         self.set_flags(state);
     }
 

@@ -41,6 +41,11 @@ impl<H, P> WaitList<H, P> {
         self.held.is_empty()
     }
 
+    /// Returns whether this channel is held.
+    pub(super) fn is_held(&self, id: ChannelId) -> bool {
+        self.held.contains_key(&id)
+    }
+
     /// Returns whether any message is parked.
     pub(super) fn any_parked(&self) -> bool {
         !self.turns.is_empty()

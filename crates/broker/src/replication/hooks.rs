@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use broker_core::metadata::{ConnectionId, QueueId};
 use broker_core::queue::{
-    ChannelId, ConsumerId, EntryId, Pause, ReturnCause, Settlement, TimedOut,
+    ChannelId, ConsumerId, EntryId, Pause, QueueCounts, ReturnCause, Settlement, TimedOut,
 };
 use cluster::{Capability, NodeId, ReplicaGroup};
 use smallvec::SmallVec;
@@ -75,6 +75,10 @@ impl ClusterHooks for Replication {
     fn readers_at_leader(&self, queue: &Queue) -> Option<Readers> {
         let (counts, traffic, _) = self.stats_from_leader(queue)?;
         Some(Readers::of(&counts, &traffic))
+    }
+
+    fn counts_at_leader(&self, queue: &Queue) -> Option<QueueCounts> {
+        self.stats_from_leader(queue).map(|(counts, ..)| counts)
     }
 
     fn send_reports(&self, queue: QueueId, leader: NodeId, reports: Vec<ParkedReport>) {

@@ -172,6 +172,12 @@ impl DiskLimits {
         self.status.read().clone()
     }
 
+    /// Returns whether a limit of this node is near or reached, or another node holds a queue.
+    pub(crate) fn may_hold(&self) -> bool {
+        let status = self.status();
+        !status.pools.is_empty() || !status.reached.is_empty() || !self.remote.lock().is_empty()
+    }
+
     /// Creates a pool that no queue reports to yet.
     pub(crate) fn new_pool(&self, limit: DiskLimit) -> Arc<DiskPool> {
         Arc::new(DiskPool {

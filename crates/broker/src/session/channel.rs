@@ -10,6 +10,7 @@ mod commit_wait;
 mod consume;
 mod consume_stream;
 mod consumer_events;
+mod disk_neutral;
 mod get;
 mod only_queue;
 mod patterns;
@@ -110,6 +111,8 @@ pub struct Channel {
     trusts_user_ids: bool,
     /// The queue that all publishes enter instead of being routed, if there is one.
     only_queue: Option<QueueName>,
+    /// The queue whose messages a link publishes on this channel, if it is in this broker.
+    move_source: Option<disk_neutral::MoveSource>,
     /// Whether a consumer of the channel has used a named offset of a stream.
     has_named_offsets: bool,
 }
@@ -146,6 +149,7 @@ impl Channel {
             has_settled_locally: false,
             trusts_user_ids: false,
             only_queue: None,
+            move_source: None,
             has_named_offsets: false,
         }
     }

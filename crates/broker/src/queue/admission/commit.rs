@@ -90,18 +90,21 @@ impl AdmissionControl {
         context: &QueueContext,
         load: Load,
         has_had_turn: bool,
+        is_disk_neutral: bool,
     ) -> bool {
         if self.is_unrestricted() && !context.flow.alarms.any() {
             return false;
         }
         let state = self.state();
         // A commit that needs a reader is parked first. Its release then looks for one.
-        let must_wait = match has_had_turn {
-            true => !state.has_resources(context),
-            false => {
-                state.must_park(context, clock::now())
-                    || !state.has_capacity_for_commit(load, false)
-            }
+        let lacks_capacity = !state.has_capacity_for_commit(load, false);
+        let must_wait = if is_disk_neutral && state.disk_limit().is_some() {
+            let is_full = state.fullness.is_overfull() || lacks_capacity;
+            !state.accepts_commit_parts(context) || (is_full && !has_had_turn)
+        } else if has_had_turn {
+            !state.has_resources(context)
+        } else {
+            state.must_park(context, clock::now()) || lacks_capacity
         };
         must_wait && !state.closed
     }

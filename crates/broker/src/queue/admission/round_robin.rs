@@ -138,7 +138,7 @@ impl AdmissionState {
         turns.is_remote_round
     }
 
-    fn has_capacity_for(&self, next_bytes: u64) -> bool {
+    pub(super) fn has_capacity_for(&self, next_bytes: u64) -> bool {
         let (bytes, messages) = self.size();
         let admit = AdmissionRequest {
             bytes,

@@ -85,15 +85,22 @@ impl WaitingCommit {
 
     /// Parks the commit with the first queue that holds it. Returns false if there is none.
     fn wait_for_next_queue(&mut self, node: &Node, channel: &Arc<ChannelState>) -> bool {
+        let mut neutrality: Option<bool> = None;
         for (at, target) in self.targets.iter().enumerate() {
             let (queue, admission) = (&target.queue, &target.queue.admission);
-            if !admission.holds_commit(node, target.load, target.has_had_turn) {
+            let (load, has_had_turn) = (target.load, target.has_had_turn);
+            if !admission.holds_commit(node, load, has_had_turn, false) {
+                continue;
+            }
+            // Weighing may read messages from the disk, so it is done at most once.
+            let is_neutral = *neutrality.get_or_insert_with(|| self.commit.is_disk_neutral(node));
+            if is_neutral && !admission.holds_commit(node, load, has_had_turn, true) {
                 continue;
             }
             node.flow.block_if_alarmed(&channel.connection);
             let readers = node.readers_of(queue);
             let turn = Arc::new(CommitTurn::new(channel.clone(), target.load, readers));
-            let parked = ParkedPublish::of_commit(turn.clone(), clock::now());
+            let parked = ParkedPublish::of_commit(turn.clone(), clock::now(), is_neutral);
             if admission.park(node, queue, channel, parked).is_none() {
                 self.turn = Some((at, turn));
                 node.release_parked(queue);

@@ -99,6 +99,7 @@ impl Channel {
             properties: wants_replies.then(|| self.with_reply_name(properties)),
             is_counted: false,
             has_trusted_history: false,
+            is_disk_neutral: false,
             has_bcc: scan.has_headers && properties.header("BCC").is_some(),
         })
     }
@@ -134,7 +135,7 @@ fn targets_queue_by_name(publish: &Publish<'_>, route: &Route) -> bool {
 /// A publish that has been validated and routed.
 #[derive(Clone, Default)]
 pub(super) struct PreparedPublish {
-    persistent: bool,
+    pub(super) persistent: bool,
     priority: Option<u8>,
     expiration: Option<Millis>,
     pub(super) route: Arc<Route>,
@@ -153,6 +154,8 @@ pub(super) struct PreparedPublish {
     pub(super) is_counted: bool,
     /// Whether its `x-death` headers count as this broker's own, and are continued.
     pub(super) has_trusted_history: bool,
+    /// Whether it replaces a message that takes as much disk space, and so passes the disk limits.
+    pub(super) is_disk_neutral: bool,
 }
 
 impl PreparedPublish {

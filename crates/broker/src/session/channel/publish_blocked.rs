@@ -44,6 +44,7 @@ impl Channel {
                 load: Load::of(bytes, message.blob_len() as u64),
                 is_persistent: meta.persistent,
                 is_of_commit,
+                is_disk_neutral: prepared.is_disk_neutral,
             };
             match queue.admission.admit(node, queue, channel, incoming) {
                 Admission::Admit if delay_ms.is_some() => {}
@@ -90,6 +91,7 @@ impl Channel {
                 bytes,
                 since: meta.published_at,
                 ticket: 0,
+                is_disk_neutral: prepared.is_disk_neutral,
             };
             match queue.admission.park(node, &queue, channel, parked) {
                 None => node.release_parked(&queue),

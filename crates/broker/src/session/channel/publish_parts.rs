@@ -83,6 +83,10 @@ impl Channel {
         }
         let mut cache = self.publish_cache.take().unwrap_or_default();
         self.validate(&publish, &mut cache)?;
+        if let Some(source) = self.move_source {
+            let is_neutral = self.is_disk_neutral_move(source, &publish, &cache.prepared);
+            cache.prepared.is_disk_neutral = is_neutral;
+        }
         let whole = &cache.prepared;
         let parts = if earlier.0.is_some() || can_succeed_in_part(whole) {
             Some(self.accept_parts(&publish, whole, earlier)?)

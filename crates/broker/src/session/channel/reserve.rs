@@ -11,6 +11,7 @@ use broker_core::metadata::QueueId;
 use broker_core::queue::{EntryId, ReturnCause, Settlement};
 
 use super::Channel;
+use super::disk_neutral::MoveSource;
 use super::prepare::PreparedPublish;
 use super::publish::Publish;
 use crate::log::republish_progress::{RepublishDestination, RepublishProgress};
@@ -73,7 +74,12 @@ impl Channel {
         let destination = RepublishDestination::chosen(publish.exchange, publish.routing_key);
         let mut progress = source.progress_of(entry, destination);
         let is_cut_off = self.node.is_cut_off();
-        let prepared = self.prepare(&publish, is_cut_off)?;
+        let mut prepared = self.prepare(&publish, is_cut_off)?;
+        let moved_from = MoveSource {
+            queue,
+            adds_properties: false,
+        };
+        prepared.is_disk_neutral = self.is_disk_neutral_move(moved_from, &publish, &prepared);
         let parts = prepared.split(&self.node, &mut progress);
         Ok(Some(PlannedMove {
             source,

@@ -35,6 +35,10 @@ impl UncommittedPublish {
         &self.prepared.route
     }
 
+    pub(super) fn is_persistent(&self) -> bool {
+        self.prepared.persistent
+    }
+
     pub(super) fn lengths(&self) -> MessageLengths {
         MessageLengths {
             properties: self.property_bytes as u32,

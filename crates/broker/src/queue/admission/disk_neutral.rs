@@ -1,0 +1,74 @@
+//! The admission of disk-neutral work (`engine::disk_balance`).
+//!
+//! It passes a disk limit, and the channels that wait for that limit. It still waits for the queue's
+//! capacity, for memory and for alarms, and stays behind the earlier messages of its own channel.
+
+use broker_core::Timestamp;
+use broker_core::metadata::QueueId;
+use broker_core::queue::ChannelId;
+
+use super::{AdmissionState, BATCH_BYTES_MAX, BATCH_MESSAGES_MAX, Load};
+use crate::queue::Queue;
+use crate::queue::context::QueueContext;
+use crate::queue::parked::ParkedPublish;
+
+impl AdmissionState {
+    /// Returns whether a disk-neutral publish must be parked while a disk limit holds the queue.
+    pub(super) fn must_park_disk_neutral(
+        &self,
+        context: &QueueContext,
+        channel: ChannelId,
+    ) -> bool {
+        self.fullness.is_overfull() || self.must_park_commit_part(context, channel)
+    }
+
+    /// Takes the disk-neutral messages and commits that wait only for a disk limit.
+    pub(super) fn take_disk_neutral(
+        &mut self,
+        context: &QueueContext,
+        queue: &Queue,
+        now: Timestamp,
+    ) -> Vec<ParkedPublish> {
+        if self.disk_neutral_channels.is_empty()
+            || self.disk_limit().is_none()
+            || !self.accepts_commit_parts(context)
+        {
+            return Vec::new();
+        }
+        let mut wait_list = std::mem::take(&mut self.wait_list);
+        let mut batch = Load::default();
+        let taken = wait_list.take_heads(|head| {
+            let load = head.load();
+            let is_taken = head.is_disk_neutral
+                && batch.messages < BATCH_MESSAGES_MAX as u64
+                && batch.bytes < BATCH_BYTES_MAX
+                && self.has_capacity_for(load.bytes)
+                && !self.is_commit_without_capacity(head)
+                && self.has_memory(context, queue, load);
+            if is_taken {
+                batch.add(load);
+                self.add_in_flight(now, load);
+                self.charge_disk(load, head.is_persistent());
+            }
+            is_taken
+        });
+        self.wait_list = wait_list;
+        taken
+    }
+
+    /// Releases the channels that were held during disk-neutral work and have nothing parked,
+    /// unless the queue has another cause than a disk limit to hold them.
+    pub(super) fn release_disk_neutral(&mut self, context: &QueueContext, queue: QueueId) {
+        let is_open = !self.fullness.is_overfull()
+            && !self.fullness.is_reported_overfull()
+            && self.accepts_commit_parts(context);
+        let wait_list = &mut self.wait_list;
+        self.disk_neutral_channels.retain(|id| {
+            let is_released = is_open && wait_list.parked_of(*id).next().is_none();
+            if is_released && let Some(line) = wait_list.remove(*id) {
+                line.channel.release_hold(&context.flow, queue);
+            }
+            wait_list.is_held(*id)
+        });
+    }
+}
