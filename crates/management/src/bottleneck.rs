@@ -78,6 +78,15 @@ pub(crate) fn describe_stuck(oldest_unacked_ms: u64, ack_latency_ms: Option<u64>
 pub(crate) const STUCK_NEXT_STEP: &str = "check that the application acknowledges each message, \
      or close its connection to requeue its messages";
 
+/// Returns the next step for publishers that a disk limit blocks. Any queue may be using the space.
+pub(crate) fn disk_limit_step(limit: DiskLimit) -> String {
+    let streams = match limit {
+        DiskLimit::Store | DiskLimit::Vhost => "lower the retention of streams, ",
+        DiskLimit::Temp => "",
+    };
+    format!("consume or purge the largest queues, {streams}or raise {limit}")
+}
+
 impl QueueLoad {
     fn is_full(consumer: &ConsumerLoad) -> bool {
         let at_prefetch = consumer.prefetch > 0 && consumer.unacked >= u64::from(consumer.prefetch);
@@ -112,6 +121,18 @@ impl QueueLoad {
                 "{limit} is reached: publishers are blocked; {}",
                 verdict.text
             );
+        }
+        if let Some(limit) = self.disk_limit {
+            let step = format!(
+                "see what uses the space with `sluicectl disk`; {}",
+                disk_limit_step(limit)
+            );
+            // The consumers of an empty queue cannot free anything.
+            let has_messages = self.ready + self.unacked > 0;
+            verdict.next_step = Some(match verdict.next_step.take() {
+                Some(own) if has_messages => format!("{own}; {step}"),
+                _ => step,
+            });
         }
         verdict
     }

@@ -6,7 +6,7 @@ use broker_core::metadata::QueueRecord;
 use management_api::text::{bytes, counted, duration_ms, shell_quoted};
 use management_api::{Problem, ProblemObject, encoded};
 
-use crate::bottleneck::{POISON_LOOP_NEXT_STEP, STUCK_NEXT_STEP, describe_stuck};
+use crate::bottleneck::{POISON_LOOP_NEXT_STEP, STUCK_NEXT_STEP, describe_stuck, disk_limit_step};
 use crate::findings::{BlockCause, Condition, Finding, NodeCondition, QueueCondition};
 use crate::time::iso8601;
 
@@ -433,14 +433,7 @@ fn unblocking_step(is_paused: bool, cause: &BlockCause, consumers: u64) -> Strin
     let limit = match cause {
         BlockCause::Capacity(_) => "the capacity",
         BlockCause::Memory => "memory-limit or max-memory",
-        // Other queues may be using the space.
-        BlockCause::Disk(limit) => {
-            let streams = match limit {
-                DiskLimit::Store | DiskLimit::Vhost => "lower the retention of streams, ",
-                DiskLimit::Temp => "",
-            };
-            return format!("consume or purge the largest queues, {streams}or raise {limit}");
-        }
+        BlockCause::Disk(limit) => return disk_limit_step(*limit),
         BlockCause::Other(_) => "the limit",
     };
     format!("{drain}, raise {limit}, or purge the queue")

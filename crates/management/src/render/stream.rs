@@ -71,7 +71,8 @@ pub(crate) fn explain_stream(
     if let Some(limit) = disk_limit {
         findings.insert(0, format!("{limit} is reached: publishers are blocked"));
         why.next = Some(format!(
-            "lower max-age or max-length-bytes with a policy, or raise {limit}"
+            "see what uses the space with `sluicectl disk`; if it is this stream, set a policy with \
+             a max-length-bytes below 90 % of {limit} or a shorter max-age, or raise the limit"
         ));
     }
     "stream".clone_into(&mut why.verdict);

@@ -92,7 +92,9 @@ async fn the_diagnosis_of_a_stream_names_the_limit_that_blocks_its_publishers() 
     let admin = stage.admin();
     fill(&admin).await;
     stage.broker.set_disk_limits(Some(1), None);
-    let next = "lower max-age or max-length-bytes with a policy, or raise storage.store_limit";
+    let next = "see what uses the space with `sluicectl disk`; if it is this stream, set a policy \
+                with a max-length-bytes below 90 % of storage.store_limit or a shorter max-age, or \
+                raise the limit";
     let deadline = Instant::now() + Duration::from_secs(30);
     loop {
         let why = admin.get(&format!("{STREAM}/why")).await.json();
