@@ -6,6 +6,7 @@ mod bounded;
 mod close;
 mod crash;
 mod disk_limits;
+mod hard_disk_limits;
 mod hostile_memory;
 mod pairs;
 mod signals;

@@ -1,0 +1,164 @@
+//! A disk limit blocks everything that adds to the usage, and nothing that leaves it as it is.
+
+use integration_tests::http::Http;
+use integration_tests::stream::stream;
+use integration_tests::{
+    BrokerProcess, Channel, ConsumerSpec, Method, Properties, Publication, QueueSpec, expect_soon,
+};
+use serde_json::json;
+
+use crate::{api, open};
+
+const BODY_BYTES: usize = 10_000;
+const BACKLOG: u64 = 20;
+
+fn message(queue: &str, bytes: usize) -> Publication {
+    Publication::to_queue(queue, vec![7; bytes]).with(Properties::persistent())
+}
+
+fn set_max_disk(http: &Http, bytes: usize) {
+    let limit = json!({"value": bytes});
+    http.ok("PUT", "/api/vhost-limits/%2F/max-disk", Some(&limit));
+}
+
+/// Waits until `queue why` names a disk limit, and returns its advice.
+#[track_caller]
+fn expect_held(http: &Http, queue: &str) -> String {
+    let why = || http.ok("GET", &format!("/api/queues/%2F/{queue}/why"), None);
+    expect_soon("a disk limit holds the queue", &true, || {
+        why()["text"].to_string().contains("is reached")
+    });
+    why()["next"].to_string()
+}
+
+/// Fills `in` to twice the limit, which also holds the empty queue `out`.
+fn over_the_limit(broker: &BrokerProcess, out: &QueueSpec) -> (Http, Channel) {
+    let (http, channel) = (api(broker), open(broker));
+    channel.declare(&QueueSpec::durable("in"));
+    channel.declare(out);
+    for _ in 0..BACKLOG {
+        assert!(channel.publish_confirmed(&message("in", BODY_BYTES)));
+    }
+    set_max_disk(&http, 10 * BODY_BYTES);
+    expect_held(&http, "out");
+    (http, channel)
+}
+
+fn add_shovel(http: &Http) {
+    let shovel = json!({"value": {
+        "src-uri": "amqp://", "src-queue": "in", "dest-uri": "amqp://", "dest-queue": "out",
+    }});
+    http.ok("PUT", "/api/parameters/shovel/%2F/s", Some(&shovel));
+}
+
+#[test]
+fn dead_letters_block_the_publishers_of_their_empty_source() {
+    // The limit does not count a queue that is not durable.
+    for source in [
+        QueueSpec::durable("w"),
+        QueueSpec::transient("w").exclusive(),
+    ] {
+        let broker = BrokerProcess::start_with(&["storage.store_limit=100kB"]);
+        let (http, publisher, reader) = (api(&broker), open(&broker), open(&broker));
+        reader.declare(&QueueSpec::quorum("dead"));
+        let source = source
+            .argument("x-message-ttl", 0)
+            .argument("x-dead-letter-exchange", "")
+            .argument("x-dead-letter-routing-key", "dead");
+        publisher.declare(&source);
+        // The last message takes the usage from below 100 % to above 110 %.
+        for bytes in [8 * BODY_BYTES, 4 * BODY_BYTES] {
+            let before = reader.ready("dead");
+            assert!(publisher.publish_confirmed(&message("w", bytes)));
+            reader.expect_ready("dead", before + 1);
+        }
+        let advice = expect_held(&http, "w");
+        assert!(advice.contains("the largest queues"), "{advice}");
+        publisher.publish(&message("w", BODY_BYTES));
+        publisher.connection().wait_for(0, &["connection.blocked"]);
+        assert_eq!(reader.purge("dead"), 2);
+        reader.expect_ready("dead", 1);
+    }
+}
+
+#[test]
+fn a_commit_passes_only_if_it_frees_as_much_as_it_adds() {
+    let broker = BrokerProcess::start_with(&["flow.hold_timeout=300ms"]);
+    let (_, observer) = over_the_limit(&broker, &QueueSpec::quorum("out"));
+    let (worker, commit) = (open(&broker), Method::new("tx.commit", vec![]));
+    worker.call(&Method::new("tx.select", vec![]));
+    for _ in 1..BACKLOG {
+        worker.ack(&worker.get_soon("in"));
+        worker.publish(&message("out", BODY_BYTES));
+        worker.call(&commit);
+    }
+    worker.ack(&worker.get_soon("in"));
+    worker.publish(&message("out", BODY_BYTES + 1));
+    assert_eq!(worker.refused(&commit).code, 406);
+    observer.expect_ready("in", 1);
+    observer.expect_ready("out", BACKLOG - 1);
+}
+
+#[test]
+fn a_move_and_a_local_shovel_pass() {
+    let broker = BrokerProcess::start_with(&[]);
+    let (http, observer) = over_the_limit(&broker, &QueueSpec::quorum("out"));
+    let to_out = json!({"to": {"queue": "out"}});
+    let report = http.ok("POST", "/api/queues/%2F/in/move", Some(&to_out));
+    assert_eq!(report["moved"], BACKLOG);
+    let back = json!({"to": {"queue": "in"}});
+    let report = http.ok("POST", "/api/queues/%2F/out/move", Some(&back));
+    assert_eq!(report["moved"], BACKLOG);
+    add_shovel(&http);
+    observer.expect_ready("out", BACKLOG);
+}
+
+#[test]
+fn a_shovel_that_has_waited_for_a_capacity_continues_at_the_limit() {
+    let broker = BrokerProcess::start_with(&[]);
+    let out = QueueSpec::quorum("out").argument("x-capacity-messages", 2);
+    let (http, consumer) = over_the_limit(&broker, &out);
+    add_shovel(&http);
+    consumer.expect_ready("out", 3);
+    consumer.consume(&ConsumerSpec::of("out").no_ack());
+    consumer.expect_deliveries(BACKLOG as usize);
+}
+
+#[test]
+fn a_shovel_that_multiplies_messages_is_blocked() {
+    let broker = BrokerProcess::start_with(&[]);
+    let (http, observer) = over_the_limit(&broker, &QueueSpec::quorum("out"));
+    observer.bind("out", "amq.fanout", "");
+    observer.bind("in", "amq.fanout", "");
+    let shovel = json!({"value": {
+        "src-uri": "amqp://", "src-queue": "in",
+        "dest-uri": "amqp://", "dest-exchange": "amq.fanout",
+    }});
+    http.ok("PUT", "/api/parameters/shovel/%2F/s", Some(&shovel));
+    expect_soon("the shovel is held", &true, || {
+        let why = http.ok("GET", "/api/queues/%2F/out/why", None);
+        why["text"].to_string().contains("1 publisher blocked")
+    });
+    assert_eq!(observer.ready("out"), 0);
+}
+
+#[test]
+fn retention_frees_a_stream_under_a_limit_that_is_smaller_than_its_segment() {
+    let broker = BrokerProcess::start_with(&[]);
+    let (http, publisher) = (api(&broker), open(&broker));
+    set_max_disk(&http, 10 * BODY_BYTES);
+    publisher.declare(&stream("s").argument("x-max-length-bytes", 30_000));
+    let shown = || http.ok("GET", "/api/queues/%2F/s", None);
+    for round in 0..2 {
+        for _ in 0..20 {
+            assert!(publisher.publish_confirmed(&message("s", BODY_BYTES)));
+        }
+        expect_soon("retention has removed messages", &true, || {
+            shown()["first_offset"].as_u64() > Some(20 * round)
+        });
+    }
+    let shown = shown();
+    assert_eq!(shown["next_offset"], 40);
+    // Two messages fit into the size limit.
+    assert!(shown["first_offset"].as_u64() <= Some(38), "{shown}");
+}
