@@ -6,7 +6,7 @@ use broker_core::{QueueName, VhostName};
 use super::{End, Endpoint};
 
 /// A queue in this broker that a link consumes from.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub(crate) struct LocalSource {
     pub(super) vhost: VhostName,
     pub(super) queue: QueueName,

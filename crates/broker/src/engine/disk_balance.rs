@@ -72,7 +72,7 @@ impl Engine {
 
     /// Returns the weight of a delivered message, and whether it is persistent.
     ///
-    /// For a queue that this node does not store, that is the average of its leader's last report,
+    /// For a message that this node does not have, that is the average of the leader's last report,
     /// or `assumed` if the report shows no message yet.
     pub(crate) fn weight_of_delivery(
         &self,
@@ -81,13 +81,17 @@ impl Engine {
         assumed: u64,
     ) -> Option<(u64, bool)> {
         if self.is_stored_on(queue, self.node_id().0) {
-            return queue.with_state(|state| {
+            let found = queue.with_state(|state| {
                 let view = state.machine.entry(entry)?;
                 let loaded = self.load_blob(queue.store(), &view.content)?;
                 let blob = loaded.blob()?;
                 let weight = message_weight(blob.properties.len() as u64, blob.body.len() as u64);
                 Some((weight, view.persistent))
             });
+            // A follower may not have applied the message yet.
+            if found.is_some() || !self.is_remote(queue) {
+                return found;
+            }
         }
         let counts = self.cluster()?.counts_at_leader(queue);
         let Some(counts) = counts.filter(|counts| counts.messages() > 0) else {
