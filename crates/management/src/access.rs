@@ -1,8 +1,8 @@
 //! Authentication and authorization of HTTP requests.
 //!
-//! A handler declares the user tag that it requires by the type of its first argument: [`Caller`]
-//! (any management tag), [`Monitor`], [`Policymaker`] or [`Administrator`]. Operations on objects
-//! are then checked against the user's permissions, in the same way as over AMQP.
+//! `routes::access_table` names the tag and the vhost access that each route requires. A handler
+//! that needs the admitted user takes a [`Caller`]. Operations on objects are then checked against
+//! the user's permissions, in the same way as over AMQP.
 
 mod external;
 
@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use auth::backend::Login;
 use auth::{AuthOutcome, AuthenticatedUser};
-use axum::extract::{ConnectInfo, FromRequestParts, RawPathParams};
+use axum::extract::{ConnectInfo, FromRequestParts};
 use axum::http::header;
 use axum::http::request::Parts;
 use base64::Engine;
@@ -131,6 +131,15 @@ impl Caller {
         vhosts
     }
 
+    /// Asks an external back end about the vhosts that a route needs. A route with a vhost in its
+    /// path needs no other. The others list what the caller may see, which for an administrator is
+    /// everything.
+    pub(crate) async fn fetch_vhosts_of_route(&mut self, api: &Api, in_path: Option<&str>) {
+        if self.own_permissions().is_some() && (in_path.is_some() || !self.is_administrator()) {
+            self.fetch_vhosts(api, in_path).await;
+        }
+    }
+
     /// Returns whether the user's permissions, apart from the tags, give access to the vhost.
     pub(crate) fn has_vhost(&self, metadata: &Metadata, vhost: &VhostName) -> bool {
         match self.own_permissions() {
@@ -213,8 +222,17 @@ impl Caller {
         self.has_any_tag(&[ADMINISTRATOR, MONITORING])
     }
 
-    fn is_policymaker(&self) -> bool {
-        self.has_any_tag(&[ADMINISTRATOR, POLICYMAKER])
+    pub(crate) fn check_administrator(&self) -> Result<()> {
+        require(self.is_administrator(), "Not administrator user")
+    }
+
+    pub(crate) fn check_monitor(&self) -> Result<()> {
+        require(self.is_monitor(), "Not monitor user")
+    }
+
+    pub(crate) fn check_policymaker(&self) -> Result<()> {
+        let has_tag = self.has_any_tag(&[ADMINISTRATOR, POLICYMAKER]);
+        require(has_tag, "User not authorised to access object")
     }
 
     fn has_management_access(&self) -> bool {
@@ -350,25 +368,22 @@ fn existing_vhosts(metadata: &Metadata, only: Option<&str>) -> Vec<VhostName> {
     names.cloned().collect()
 }
 
-/// Requires any of the tags that give access to the HTTP API.
+fn require(has_tag: bool, reason: &'static str) -> Result<()> {
+    has_tag.then_some(()).ok_or(ApiError::NotAuthorised(reason))
+}
+
+/// Takes the caller that the route's access check has admitted.
 impl FromRequestParts<Api> for Caller {
     type Rejection = ApiError;
 
-    async fn from_request_parts(parts: &mut Parts, api: &Api) -> Result<Self> {
-        let mut caller = management_user(parts, api).await?;
-        if caller.own_permissions().is_some() {
-            // A route with a vhost in its path needs no other vhost. The others list what the
-            // caller may see, which for an administrator is everything.
-            let vhost = vhost_in_path(parts, api).await;
-            if vhost.is_some() || !caller.is_administrator() {
-                caller.fetch_vhosts(api, vhost.as_deref()).await;
-            }
-        }
-        Ok(caller)
+    async fn from_request_parts(parts: &mut Parts, _api: &Api) -> Result<Self> {
+        let caller = parts.extensions.get::<Self>().cloned();
+        caller.ok_or_else(|| ApiError::Internal("the route requires no login, but uses one".into()))
     }
 }
 
-async fn management_user(parts: &Parts, api: &Api) -> Result<Caller> {
+/// Authenticates a request, and requires any of the tags that give access to the HTTP API.
+pub(crate) async fn management_user(parts: &Parts, api: &Api) -> Result<Caller> {
     let caller = authenticate(parts, api).await?;
     // rabbitmq: a user without a management tag gets this error on every route
     if !caller.has_management_access() {
@@ -382,56 +397,15 @@ async fn management_user(parts: &Parts, api: &Api) -> Result<Caller> {
     Ok(caller)
 }
 
-async fn vhost_in_path(parts: &mut Parts, api: &Api) -> Option<String> {
-    let parameters = RawPathParams::from_request_parts(parts, api).await.ok()?;
-    let (_, vhost) = parameters.iter().find(|(name, _)| *name == "vhost")?;
-    Some(vhost.to_owned())
-}
-
-/// A caller with the tag `administrator`.
-pub(crate) struct Administrator(pub(crate) Caller);
-
-impl FromRequestParts<Api> for Administrator {
-    type Rejection = ApiError;
-
-    async fn from_request_parts(parts: &mut Parts, api: &Api) -> Result<Self> {
-        let caller = Caller::from_request_parts(parts, api).await?;
-        if !caller.is_administrator() {
-            return Err(ApiError::NotAuthorised("Not administrator user"));
-        }
-        Ok(Self(caller))
-    }
-}
-
-/// A caller with the tag `monitoring` or `administrator`.
+/// Requires the tag `monitoring` or `administrator` on the metrics listener.
 pub(crate) struct Monitor;
 
 impl FromRequestParts<Api> for Monitor {
     type Rejection = ApiError;
 
     async fn from_request_parts(parts: &mut Parts, api: &Api) -> Result<Self> {
-        let caller = management_user(parts, api).await?;
-        if !caller.is_monitor() {
-            return Err(ApiError::NotAuthorised("Not monitor user"));
-        }
+        management_user(parts, api).await?.check_monitor()?;
         Ok(Self)
-    }
-}
-
-/// A caller with the tag `policymaker` or `administrator`.
-pub(crate) struct Policymaker(pub(crate) Caller);
-
-impl FromRequestParts<Api> for Policymaker {
-    type Rejection = ApiError;
-
-    async fn from_request_parts(parts: &mut Parts, api: &Api) -> Result<Self> {
-        let caller = Caller::from_request_parts(parts, api).await?;
-        if !caller.is_policymaker() {
-            return Err(ApiError::NotAuthorised(
-                "User not authorised to access object",
-            ));
-        }
-        Ok(Self(caller))
     }
 }
 

@@ -163,8 +163,8 @@ impl Methods {
         self.router
     }
 
-    pub(crate) fn into_parts(self) -> (MethodRouter<Api>, Vec<OperationSpec>) {
-        (self.router, self.operations)
+    pub(crate) fn into_operations(self) -> Vec<OperationSpec> {
+        self.operations
     }
 }
 

@@ -1,8 +1,11 @@
 //! The route table of the HTTP API, and the middleware that applies to every request.
 //!
 //! Each submodule serves one kind of resource and declares its routes in a `paths` function. The
-//! same [`RouteTable`] produces both the router and the OpenAPI document.
+//! same [`RouteTable`] produces both the router and the OpenAPI document. Every route also needs
+//! an entry in `access_table`.
 
+mod access_check;
+mod access_table;
 pub(crate) mod audit;
 pub(crate) mod auth_cache;
 mod backup;
@@ -48,7 +51,7 @@ use axum::Router;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::middleware;
 use axum::response::{IntoResponse, Response};
-use axum::routing::options;
+use axum::routing::{MethodRouter, options};
 use broker_core::metadata::MetadataOutcome;
 
 use crate::error::ApiError;
@@ -106,7 +109,7 @@ fn all() -> RouteTable {
 pub(crate) fn api(state: Api) -> Router {
     let prefix = state.options().path_prefix.trim_matches('/').to_owned();
     let served = Router::new()
-        .nest("/api", all().router)
+        .nest("/api", all().into_router(&state))
         .merge(crate::prometheus::probe_paths())
         .merge(web_ui::paths(&prefix));
     let served = match prefix.as_str() {
@@ -135,50 +138,79 @@ pub(crate) fn api(state: Api) -> Router {
         .with_state(state)
 }
 
-/// A set of routes: the router that serves them, and their descriptions for the OpenAPI document.
+/// A set of routes, from which the router and the OpenAPI document are built.
 pub(crate) struct RouteTable {
-    router: Router<Api>,
-    /// Paths below `/api` with their operations.
-    listed: Vec<(&'static str, Vec<OperationSpec>)>,
+    routes: Vec<Route>,
+}
+
+struct Route {
+    /// The path below `/api`.
+    path: &'static str,
+    methods: Methods,
+    has_secrets: bool,
 }
 
 impl RouteTable {
     pub(crate) fn new() -> Self {
-        Self {
-            router: Router::new(),
-            listed: Vec::new(),
-        }
+        Self { routes: Vec::new() }
     }
 
-    /// Adds a path with its methods and `OPTIONS`. Every response has the `allow` header.
-    // rabbitmq: OPTIONS needs no login, a wrong method is refused before the login
+    /// Adds a path with its methods.
     pub(crate) fn route(mut self, path: &'static str, methods: Methods) -> Self {
-        let allow = methods.allow_header();
-        let with_allow = move |mut response: Response| {
-            response.headers_mut().insert(header::ALLOW, allow.clone());
-            std::future::ready(response)
-        };
-        let (handlers, operations) = methods.into_parts();
-        let handlers = handlers
-            .merge(options(|| async { StatusCode::OK }))
-            .fallback(|| async { StatusCode::METHOD_NOT_ALLOWED })
-            .layer(middleware::map_response(with_allow));
-        self.router = self.router.route(path, handlers);
-        self.listed.push((path, operations));
+        self.routes.push(Route {
+            path,
+            methods,
+            has_secrets: false,
+        });
         self
     }
 
     /// Declares that responses of these routes can contain credentials, so they are not compressed.
     fn with_secrets(mut self) -> Self {
-        let exempt = middleware::map_response(crate::compression::mark_secret);
-        self.router = self.router.route_layer(exempt);
+        for route in &mut self.routes {
+            route.has_secrets = true;
+        }
         self
     }
 
     pub(crate) fn merge(mut self, others: Self) -> Self {
-        self.router = self.router.merge(others.router);
-        self.listed.extend(others.listed);
+        self.routes.extend(others.routes);
         self
+    }
+
+    /// Returns each path with its operations.
+    fn into_operations(self) -> impl Iterator<Item = (&'static str, Vec<OperationSpec>)> {
+        let routes = self.routes.into_iter();
+        routes.map(|route| (route.path, route.methods.into_operations()))
+    }
+
+    /// Serves each route behind the access check, and adds `OPTIONS`. Every response has the `allow`
+    /// header.
+    // rabbitmq: OPTIONS needs no login, a wrong method is refused before the login
+    fn into_router(self, api: &Api) -> Router<Api> {
+        let mut router: Router<Api> = Router::new();
+        for route in self.routes {
+            let allow = route.methods.allow_header();
+            let with_allow = move |mut response: Response| {
+                response.headers_mut().insert(header::ALLOW, allow.clone());
+                std::future::ready(response)
+            };
+            let check =
+                middleware::from_fn_with_state((api.clone(), route.path), access_check::enforce);
+            let mut handlers: MethodRouter<Api> = route
+                .methods
+                .into_router()
+                .route_layer(check)
+                .merge(options(|| async { StatusCode::OK }))
+                .fallback(|| async { StatusCode::METHOD_NOT_ALLOWED })
+                .layer(middleware::map_response(with_allow));
+            if route.has_secrets {
+                handlers =
+                    handlers.layer(middleware::map_response(crate::compression::mark_secret));
+            }
+            router = router.route(route.path, handlers);
+        }
+        router
     }
 }
 

@@ -20,9 +20,6 @@ use sha2::{Digest, Sha256};
 use crate::definitions_dry_run::DryRun;
 use crate::wiring;
 
-// rabbitmq: definitions, skip_if_unchanged
-const HASH_PARAMETER: &str = "imported_definition_hash_value";
-
 const DEFINES_NOTHING: &str = "the file is empty or defines nothing; check how it is generated";
 
 /// Why the definitions cannot be imported.
@@ -71,7 +68,7 @@ pub(crate) async fn import(
         imported.map_err(|error| refused(file, error.to_string()))?;
     }
     let remember = MetadataChange::SetGlobalParameter {
-        name: HASH_PARAMETER.into(),
+        name: Metadata::DEFINITIONS_HASH.into(),
         value: PolicyValue::text(&hash),
     };
     let remembered = broker.apply(&remember).await;
@@ -202,6 +199,6 @@ fn stored_hash(broker: &Broker) -> Option<String> {
     let metadata = broker.metadata();
     metadata
         .global_parameters()
-        .find(|(name, _)| *name == HASH_PARAMETER)
+        .find(|(name, _)| *name == Metadata::DEFINITIONS_HASH)
         .and_then(|(_, value)| value.as_text().map(str::to_owned))
 }

@@ -16,6 +16,10 @@ impl Metadata {
     /// The global parameter that holds the cluster name.
     pub const CLUSTER_NAME: &str = "cluster_name";
 
+    /// The global parameter that holds the hash of the definitions files last imported at a start.
+    // rabbitmq: definitions, skip_if_unchanged
+    pub const DEFINITIONS_HASH: &str = "imported_definition_hash_value";
+
     /// The global parameter that names the first user while it is being created.
     pub const UNFINISHED_FIRST_USER: &str = "sluicemq_unfinished_first_user";
 

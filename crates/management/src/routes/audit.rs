@@ -10,7 +10,6 @@ use futures::future::join_all;
 use management_api::{AUDIT_INCOMPLETE, AuditRecord};
 
 use super::RouteTable;
-use crate::access::Administrator;
 use crate::blocking::run_blocking;
 use crate::error::Result;
 use crate::list::ListQuery;
@@ -30,13 +29,12 @@ pub(super) fn paths() -> RouteTable {
         )
 }
 
-async fn list(_: Administrator, query: ListQuery, State(api): State<Api>) -> Result<Response> {
+async fn list(query: ListQuery, State(api): State<Api>) -> Result<Response> {
     list_response(api, query, None).await
 }
 
 /// Lists a vhost's records, even if the vhost has since been deleted.
 async fn in_vhost(
-    _: Administrator,
     Path(vhost): Path<String>,
     query: ListQuery,
     State(api): State<Api>,

@@ -6,7 +6,6 @@ use futures::future::join_all;
 use serde_json::Value;
 
 use super::RouteTable;
-use crate::access::Administrator;
 use crate::error::Result;
 use crate::list::ListQuery;
 use crate::methods::delete;
@@ -18,7 +17,7 @@ pub(super) fn paths() -> RouteTable {
 }
 
 /// Clears the cache of every node that responds, and fails if one does not.
-async fn clear(_: Administrator, State(api): State<Api>) -> Result<StatusCode> {
+async fn clear(State(api): State<Api>) -> Result<StatusCode> {
     api.authenticator().clear_cache();
     let this_node = api.broker().cluster_node();
     let mut asking = Vec::new();

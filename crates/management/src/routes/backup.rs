@@ -7,7 +7,7 @@ use axum::response::{IntoResponse, Response};
 use broker::{Backup, BackupError};
 
 use super::RouteTable;
-use crate::access::Administrator;
+use crate::access::Caller;
 use crate::error::{ApiError, Result};
 use crate::list::ListQuery;
 use crate::methods::post;
@@ -18,11 +18,7 @@ pub(super) fn paths() -> RouteTable {
 }
 
 /// A failure during the transfer ends the response before its announced length.
-async fn backup(
-    Administrator(caller): Administrator,
-    query: ListQuery,
-    State(api): State<Api>,
-) -> Result<Response> {
+async fn backup(caller: Caller, query: ListQuery, State(api): State<Api>) -> Result<Response> {
     let skip_unreachable = query.get("skip_unreachable") == Some("true");
     let commit = api.options().commit.clone();
     let begun = api.broker().begin_backup(skip_unreachable, commit).await;

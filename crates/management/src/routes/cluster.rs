@@ -10,7 +10,6 @@ use futures::future::join_all;
 use serde_json::{Value, json};
 
 use super::RouteTable;
-use crate::access::{Administrator, Monitor};
 use crate::body::Body;
 use crate::error::{ApiError, Result};
 use crate::list::ListQuery;
@@ -25,7 +24,7 @@ pub(super) fn paths() -> RouteTable {
         .route("/cluster/nodes/{node}", put(join).delete(forget))
 }
 
-async fn list(_: Monitor, query: ListQuery, State(api): State<Api>) -> Response {
+async fn list(query: ListQuery, State(api): State<Api>) -> Response {
     let metadata = api.broker().metadata_group();
     let groups = api.broker().queue_groups();
     let here = api.broker().cluster_node();
@@ -61,12 +60,7 @@ fn number_of(api: &Api, node: &str) -> Option<u64> {
     node.parse().ok().or_else(|| api.node_number(node))
 }
 
-async fn join(
-    _: Administrator,
-    Path(node): Path<String>,
-    State(api): State<Api>,
-    body: Body,
-) -> Result<StatusCode> {
+async fn join(Path(node): Path<String>, State(api): State<Api>, body: Body) -> Result<StatusCode> {
     body.require(&["address"])?;
     let address = body.text("address")?.unwrap_or_default().to_owned();
     let number = node
@@ -78,7 +72,6 @@ async fn join(
 }
 
 async fn forget(
-    _: Administrator,
     Path(node): Path<String>,
     query: ListQuery,
     State(api): State<Api>,

@@ -18,7 +18,7 @@ use broker_core::{Refusal, UserName, VhostName};
 use management_api::{ImportItem, encoded};
 
 use super::RouteTable;
-use crate::access::Administrator;
+use crate::access::Caller;
 use crate::blocking::run_blocking;
 use crate::body::decode_base64;
 use crate::error::{ApiError, Result};
@@ -64,12 +64,7 @@ fn exporter(api: &Api) -> ExporterInfo {
     }
 }
 
-async fn export(
-    _: Administrator,
-    query: ListQuery,
-    headers: HeaderMap,
-    State(api): State<Api>,
-) -> Result<Response> {
+async fn export(query: ListQuery, headers: HeaderMap, State(api): State<Api>) -> Result<Response> {
     run_blocking(move || {
         let exporter = exporter(&api);
         let mut definitions = Definitions::of_cluster(&api.broker().metadata(), &exporter);
@@ -134,7 +129,6 @@ fn export_response(
 }
 
 async fn export_vhost(
-    _: Administrator,
     Path(vhost): Path<String>,
     query: ListQuery,
     headers: HeaderMap,
@@ -152,7 +146,7 @@ async fn export_vhost(
 }
 
 async fn import(
-    Administrator(caller): Administrator,
+    caller: Caller,
     query: ListQuery,
     State(api): State<Api>,
     body: RequestBody,
@@ -209,7 +203,7 @@ fn with_access_for(
 }
 
 async fn import_vhost(
-    Administrator(caller): Administrator,
+    caller: Caller,
     Path(vhost): Path<String>,
     query: ListQuery,
     State(api): State<Api>,

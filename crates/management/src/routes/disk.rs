@@ -9,7 +9,7 @@ use management_api::{Disk, NodeDisk, QueueDisk};
 use super::RouteTable;
 use super::nodes::report_of;
 use super::queues::find;
-use crate::access::{Caller, Monitor};
+use crate::access::Caller;
 use crate::blocking::run_blocking;
 use crate::error::{ApiError, Result};
 use crate::list::ListQuery;
@@ -41,14 +41,13 @@ pub(super) fn paths() -> RouteTable {
         )
 }
 
-async fn node_disk(_: Monitor, State(api): State<Api>) -> Result<Json<Disk>> {
+async fn node_disk(State(api): State<Api>) -> Result<Json<Disk>> {
     // The report scans all live messages.
     let disk = run_blocking(move || Ok(render::disk(&api.broker().disk_report()))).await?;
     Ok(Json(disk))
 }
 
 async fn disk_of(
-    _: Monitor,
     Path(node): Path<String>,
     query: ListQuery,
     State(api): State<Api>,

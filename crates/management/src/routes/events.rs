@@ -122,6 +122,7 @@ impl EventStream {
 
     fn is_for_caller(&self, event: &Event) -> bool {
         event.name.starts_with(&self.prefix)
+            && !is_of_hidden_connection(event, &self.caller)
             && match &event.vhost {
                 None => self.caller.is_monitor(),
                 Some(vhost) => self
@@ -129,6 +130,16 @@ impl EventStream {
                     .can_see_vhost(&self.api.broker().metadata(), vhost),
             }
     }
+}
+
+/// Returns whether the event concerns a connection that the caller's list of connections leaves out.
+fn is_of_hidden_connection(event: &Event, caller: &Caller) -> bool {
+    // The description is the two addresses, followed by the user where the event names one.
+    let is_own = || {
+        let described = event.about.split_once(" user=");
+        described.is_some_and(|(_, user)| caller.owns_connections_of(user))
+    };
+    event.name.starts_with("connection.") && !caller.is_monitor() && !is_own()
 }
 
 fn render_event(event: Event, caller: &Caller) -> EventShape {

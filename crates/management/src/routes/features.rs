@@ -8,7 +8,6 @@ use axum::response::Response;
 use management_api::{DeprecatedFeature, FeatureFlag};
 
 use super::RouteTable;
-use crate::access::{Administrator, Caller};
 use crate::error::{ApiError, Result};
 use crate::list::ListQuery;
 use crate::methods::{get, put};
@@ -122,11 +121,11 @@ fn flag((name, desc, is_required): (&str, &str, bool)) -> FeatureFlag {
     }
 }
 
-async fn flags(_: Caller, query: ListQuery) -> Response {
+async fn flags(query: ListQuery) -> Response {
     query.respond_unpaged(FLAGS.map(flag).to_vec(), render::json)
 }
 
-async fn enable(_: Administrator, Path(name): Path<String>) -> Result<StatusCode> {
+async fn enable(Path(name): Path<String>) -> Result<StatusCode> {
     match FLAGS.iter().any(|(known, _, _)| *known == name) {
         true => Ok(StatusCode::NO_CONTENT),
         false => Err(ApiError::bad_request("unsupported")),
@@ -184,12 +183,11 @@ fn deprecated_feature((name, phase, desc): (&str, &str, &str)) -> DeprecatedFeat
     }
 }
 
-async fn deprecated(_: Caller, query: ListQuery) -> Response {
+async fn deprecated(query: ListQuery) -> Response {
     query.respond_unpaged(DEPRECATED.map(deprecated_feature).to_vec(), render::json)
 }
 
 async fn deprecated_in_use(
-    _: Caller,
     query: ListQuery,
     axum::extract::State(api): axum::extract::State<Api>,
 ) -> Response {

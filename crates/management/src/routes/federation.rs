@@ -9,7 +9,7 @@ use management_api::{FederationLink, UPSTREAM_COMPONENT};
 use serde_json::{Value, json};
 
 use super::RouteTable;
-use crate::access::{Monitor, Policymaker};
+use crate::access::Caller;
 use crate::error::{ApiError, Result};
 use crate::links;
 use crate::list::ListQuery;
@@ -42,16 +42,15 @@ pub(super) fn paths() -> RouteTable {
         )
 }
 
-async fn list(_: Monitor, query: ListQuery, State(api): State<Api>) -> Result<Response> {
+async fn list(query: ListQuery, State(api): State<Api>) -> Result<Response> {
     respond(&api, query, None, false).await
 }
 
-async fn list_down(_: Monitor, query: ListQuery, State(api): State<Api>) -> Result<Response> {
+async fn list_down(query: ListQuery, State(api): State<Api>) -> Result<Response> {
     respond(&api, query, None, true).await
 }
 
 async fn list_of_vhost(
-    _: Monitor,
     Path(vhost): Path<String>,
     query: ListQuery,
     State(api): State<Api>,
@@ -60,7 +59,6 @@ async fn list_of_vhost(
 }
 
 async fn list_down_of_vhost(
-    _: Monitor,
     Path(vhost): Path<String>,
     query: ListQuery,
     State(api): State<Api>,
@@ -145,7 +143,7 @@ fn local_channel(status: &LinkStatus, node: &str) -> Value {
 
 /// The node in the path is not compared, because the link may have moved since it was listed.
 async fn restart(
-    Policymaker(caller): Policymaker,
+    caller: Caller,
     Path((vhost, id, _node)): Path<(String, String, String)>,
     State(api): State<Api>,
 ) -> Result<StatusCode> {

@@ -8,7 +8,6 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::RouteTable;
-use crate::access::Monitor;
 use crate::blocking::run_blocking;
 use crate::error::Result;
 use crate::group_queues::queue_counts;
@@ -55,7 +54,7 @@ pub(crate) fn local_logs_json(api: &Api) -> Vec<Value> {
     local_logs(api).iter().map(render::json).collect()
 }
 
-async fn list(_: Monitor, query: ListQuery, State(api): State<Api>) -> Result<Response> {
+async fn list(query: ListQuery, State(api): State<Api>) -> Result<Response> {
     // Read before the query, so that waiting for a slow node does not show as lag of the others.
     let mut logs = local_logs(&api);
     for row in peers::query_all(&api, PeerQuery::Groups, None, &query).await {

@@ -29,10 +29,7 @@ pub(super) fn paths() -> RouteTable {
         )
         .route("/health/checks/virtual-hosts", get(always_ok))
         .route("/health/checks/is-in-service", get(in_service))
-        .route(
-            "/health/checks/below-node-connection-limit",
-            get(always_ok_without_login),
-        )
+        .route("/health/checks/below-node-connection-limit", get(always_ok))
         .route(
             "/health/checks/reached-target-cluster-size",
             get(cluster_size),
@@ -89,14 +86,7 @@ pub(super) fn health_response(health: Health) -> Response {
 
 /// Serves checks that pass whenever the broker responds: a vhost, or any other component, cannot be
 /// down on its own.
-async fn always_ok(_: Caller) -> Response {
-    health_response(Health::ok())
-}
-
-/// Like [`always_ok`], for load balancers, which do not log in.
-// rabbitmq: this check, `is-in-service`, `ready-to-serve-clients` and `reached-target-cluster-size`
-// need no login
-async fn always_ok_without_login() -> Response {
+async fn always_ok() -> Response {
     health_response(Health::ok())
 }
 
@@ -108,7 +98,7 @@ async fn in_service(State(api): State<Api>) -> Response {
 }
 
 // rabbitmq: the legacy node health check, with alarms formatted as Erlang terms
-async fn node_check(_: Caller, State(api): State<Api>) -> Response {
+async fn node_check(State(api): State<Api>) -> Response {
     let alarms = node_alarms(&api).into_iter();
     let alarms: Vec<String> = alarms
         .map(|Alarm { node, resource }| format!("{{resource_limit,{resource},{node}}}"))
@@ -122,7 +112,7 @@ async fn node_check(_: Caller, State(api): State<Api>) -> Response {
     })
 }
 
-async fn alarms(_: Caller, State(api): State<Api>) -> Response {
+async fn alarms(State(api): State<Api>) -> Response {
     let elsewhere = api.broker().remote_alarms().into_iter();
     let elsewhere = elsewhere.flat_map(|(node, short)| active_alarms(&api.node_name(node), short));
     let limits = api.broker().remote_disk_limit_alarms().into_iter();
@@ -132,7 +122,7 @@ async fn alarms(_: Caller, State(api): State<Api>) -> Response {
     alarms_response(alarms, "There are alarms in effect in the cluster")
 }
 
-async fn local_alarms(_: Caller, State(api): State<Api>) -> Response {
+async fn local_alarms(State(api): State<Api>) -> Response {
     alarms_response(node_alarms(&api), "There are alarms in effect on the node")
 }
 
@@ -187,7 +177,7 @@ async fn cluster_size(State(api): State<Api>) -> Response {
     })
 }
 
-async fn initialized(_: Caller, State(api): State<Api>) -> Response {
+async fn initialized(State(api): State<Api>) -> Response {
     let group = api.broker().metadata_group();
     health_response(match group.and_then(|group| group.unavailable_reason()) {
         None => Health::ok(),
@@ -195,7 +185,7 @@ async fn initialized(_: Caller, State(api): State<Api>) -> Response {
     })
 }
 
-async fn with_data(_: Caller, State(api): State<Api>) -> Response {
+async fn with_data(State(api): State<Api>) -> Response {
     let has_vhost = api.broker().metadata().vhosts().next().is_some();
     health_response(match has_vhost {
         true => Health::ok(),
@@ -216,7 +206,7 @@ async fn ready(State(api): State<Api>) -> Response {
 }
 
 /// Fails if quorum queues or the metadata store would lose their majority if this node stopped.
-async fn quorum_critical(_: Caller, State(api): State<Api>) -> Response {
+async fn quorum_critical(caller: Caller, State(api): State<Api>) -> Response {
     let Some(here) = api.broker().cluster_node() else {
         return health_response(Health {
             reason: Some("single node cluster".into()),
@@ -250,7 +240,7 @@ async fn quorum_critical(_: Caller, State(api): State<Api>) -> Response {
         },
         true => Health::ok(),
         false => Health {
-            queues: Some(queues),
+            queues: Some(visible_queues(&api, &caller, queues)),
             ..Health::failed(
                 "There are quorum queues that would lose their quorum if the target node is shut down",
             )
@@ -296,11 +286,17 @@ fn quorum_queues(
         .collect()
 }
 
-async fn port_listener(
-    _: Caller,
-    Path(port): Path<String>,
-    State(api): State<Api>,
-) -> Result<Response> {
+/// Leaves out the queues of vhosts that the caller may not see. They still fail the check.
+fn visible_queues(api: &Api, caller: &Caller, mut queues: Vec<Value>) -> Vec<Value> {
+    let metadata = api.broker().metadata();
+    queues.retain(|queue| {
+        let vhost = queue["virtual_host"].as_str();
+        vhost.is_some_and(|vhost| caller.can_see_vhost(&metadata, &VhostName::new(vhost)))
+    });
+    queues
+}
+
+async fn port_listener(Path(port): Path<String>, State(api): State<Api>) -> Result<Response> {
     let port: u16 = port
         .parse()
         .map_err(|_| ApiError::bad_request("Invalid port"))?;
@@ -323,11 +319,7 @@ async fn port_listener(
 }
 
 /// Checks a comma-separated list of protocols. Names are case-insensitive.
-async fn protocol_listener(
-    _: Caller,
-    Path(wanted): Path<String>,
-    State(api): State<Api>,
-) -> Response {
+async fn protocol_listener(Path(wanted): Path<String>, State(api): State<Api>) -> Response {
     let mut protocols: Vec<String> = api
         .listeners()
         .iter()
@@ -369,7 +361,6 @@ fn canonical_protocol(protocol: &str) -> &str {
 }
 
 async fn certificate_expiration(
-    _: Caller,
     Path((within, unit)): Path<(String, String)>,
     State(api): State<Api>,
 ) -> Result<Response> {
@@ -411,67 +402,70 @@ async fn certificate_expiration(
 
 const DAY_S: u64 = 24 * 60 * 60;
 
-async fn leaders(_: Caller, State(api): State<Api>) -> Response {
-    check_leaders(&api, |_| true)
+async fn leaders(caller: Caller, State(api): State<Api>) -> Response {
+    check_leaders(&api, &caller, |_| true)
 }
 
 async fn leaders_everywhere_matching(
-    _: Caller,
+    caller: Caller,
     Path(pattern): Path<String>,
     State(api): State<Api>,
 ) -> Result<Response> {
     let pattern = NameFilter::new(&pattern)?;
-    Ok(check_leaders(&api, |queue| {
+    Ok(check_leaders(&api, &caller, |queue| {
         pattern.matches(queue.name.as_str())
     }))
 }
 
 async fn leaders_of_vhost(
-    _: Caller,
+    caller: Caller,
     Path(vhost): Path<String>,
     State(api): State<Api>,
 ) -> Result<Response> {
-    leaders_in(&api, &vhost, |_| true)
+    leaders_in(&api, &caller, &vhost, |_| true)
 }
 
 async fn leaders_matching(
-    _: Caller,
+    caller: Caller,
     Path((vhost, pattern)): Path<(String, String)>,
     State(api): State<Api>,
 ) -> Result<Response> {
     let pattern = NameFilter::new(&pattern)?;
-    leaders_in(&api, &vhost, |queue| pattern.matches(queue.name.as_str()))
+    leaders_in(&api, &caller, &vhost, |queue| {
+        pattern.matches(queue.name.as_str())
+    })
 }
 
-fn leaders_in(api: &Api, vhost: &str, wanted: impl Fn(&QueueRecord) -> bool) -> Result<Response> {
+fn leaders_in(
+    api: &Api,
+    caller: &Caller,
+    vhost: &str,
+    wanted: impl Fn(&QueueRecord) -> bool,
+) -> Result<Response> {
     let vhost = VhostName::new(vhost);
     if api.broker().metadata().vhost(&vhost).is_err() {
         return Err(ApiError::ObjectNotFound);
     }
-    Ok(check_leaders(api, |queue| {
+    Ok(check_leaders(api, caller, |queue| {
         queue.vhost == vhost && wanted(queue)
     }))
 }
 
 /// Checks that each selected quorum queue has a leader.
-fn check_leaders(api: &Api, wanted: impl Fn(&QueueRecord) -> bool) -> Response {
+fn check_leaders(api: &Api, caller: &Caller, wanted: impl Fn(&QueueRecord) -> bool) -> Response {
     let queues = quorum_queues(api, wanted, |group| group.unavailable_reason().is_some());
     health_response(match queues.is_empty() {
         true => Health::ok(),
         false => Health {
-            queues: Some(queues),
+            queues: Some(visible_queues(api, caller, queues)),
             ..Health::failed("Detected quorum queues without an elected leader")
         },
     })
 }
 
-async fn node(
-    caller: Caller,
-    Path(node): Path<String>,
-    State(api): State<Api>,
-) -> Result<Response> {
+async fn node(Path(node): Path<String>, State(api): State<Api>) -> Result<Response> {
     if node != api.node() {
         return Err(ApiError::ObjectNotFound);
     }
-    Ok(node_check(caller, State(api)).await)
+    Ok(node_check(State(api)).await)
 }

@@ -8,7 +8,7 @@ use broker_core::VhostName;
 use management_api::IncidentCount;
 
 use super::RouteTable;
-use crate::access::{Caller, Monitor};
+use crate::access::Caller;
 use crate::error::Result;
 use crate::list::ListQuery;
 use crate::methods::get;
@@ -83,7 +83,7 @@ fn list_response(
     )
 }
 
-async fn counts(_: Monitor, State(api): State<Api>) -> Json<Vec<IncidentCount>> {
+async fn counts(State(api): State<Api>) -> Json<Vec<IncidentCount>> {
     let counts = api.broker().incident_counts().into_iter();
     let counts = counts.map(|(kind, count)| IncidentCount {
         kind: kind.to_owned(),

@@ -9,7 +9,7 @@ use management_api::Limits;
 use serde_json::json;
 
 use super::RouteTable;
-use crate::access::{Administrator, Caller, Monitor};
+use crate::access::Caller;
 use crate::body::Body;
 use crate::error::{ApiError, Result};
 use crate::list::ListQuery;
@@ -70,7 +70,6 @@ async fn of_vhost(
 }
 
 async fn set_of_vhost(
-    _: Administrator,
     Path((vhost, limit)): Path<(String, String)>,
     State(api): State<Api>,
     body: Body,
@@ -91,7 +90,6 @@ async fn set_of_vhost(
 }
 
 async fn clear_of_vhost(
-    _: Administrator,
     Path((vhost, limit)): Path<(String, String)>,
     State(api): State<Api>,
 ) -> Result<StatusCode> {
@@ -114,7 +112,7 @@ fn user_limits(user: &UserName, limits: Option<&metadata::Limits>) -> Option<Lim
         })
 }
 
-async fn of_users(_: Administrator, query: ListQuery, State(api): State<Api>) -> Response {
+async fn of_users(query: ListQuery, State(api): State<Api>) -> Response {
     let metadata = api.broker().metadata();
     let users = metadata.users();
     let rows = users.filter_map(|(name, _)| user_limits(name, metadata.user_limits(name)));
@@ -122,7 +120,6 @@ async fn of_users(_: Administrator, query: ListQuery, State(api): State<Api>) ->
 }
 
 async fn of_user(
-    _: Monitor,
     Path(user): Path<String>,
     query: ListQuery,
     State(api): State<Api>,
@@ -135,7 +132,6 @@ async fn of_user(
 }
 
 async fn set_of_user(
-    _: Administrator,
     Path((user, limit)): Path<(String, String)>,
     State(api): State<Api>,
     body: Body,
@@ -169,7 +165,6 @@ fn user_limit_error(refusal: Refusal) -> ApiError {
 }
 
 async fn clear_of_user(
-    _: Administrator,
     Path((user, limit)): Path<(String, String)>,
     State(api): State<Api>,
 ) -> Result<StatusCode> {

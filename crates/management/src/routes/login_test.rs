@@ -14,7 +14,7 @@ use broker_core::{UserName, VhostName};
 use management_api::{LOGIN_TEST_ROUTE, LoginReport, LoginStep, LoginTest, PermissionCheck};
 
 use super::RouteTable;
-use crate::access::{Administrator, Caller};
+use crate::access::Caller;
 use crate::body::Body;
 use crate::connections::PeerAddress;
 use crate::error::{ApiError, Result};
@@ -33,7 +33,7 @@ pub(super) fn paths() -> RouteTable {
 }
 
 async fn test_login(
-    Administrator(administrator): Administrator,
+    administrator: Caller,
     ConnectInfo(PeerAddress(peer)): ConnectInfo<PeerAddress>,
     State(api): State<Api>,
     body: Body,

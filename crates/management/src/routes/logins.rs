@@ -12,7 +12,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::RouteTable;
-use crate::access::{Administrator, Monitor, check_login};
+use crate::access::check_login;
 use crate::connections::PeerAddress;
 use crate::error::{ApiError, Result};
 use crate::methods::{delete as on_delete, get, post};
@@ -67,7 +67,6 @@ fn check_node(api: &Api, node: &str) -> Result<()> {
 }
 
 async fn attempts(
-    _: Monitor,
     Path(node): Path<String>,
     State(api): State<Api>,
 ) -> Result<Json<Vec<AuthAttempts>>> {
@@ -87,7 +86,6 @@ async fn attempts(
 
 /// Returns an empty list, because attempts are not tracked by source address.
 async fn attempts_by_source(
-    _: Monitor,
     Path(node): Path<String>,
     State(api): State<Api>,
 ) -> Result<Json<Vec<Value>>> {
@@ -95,20 +93,19 @@ async fn attempts_by_source(
     Ok(Json(Vec::new()))
 }
 
-async fn reset(_: Monitor, Path(node): Path<String>, State(api): State<Api>) -> Result<StatusCode> {
+async fn reset(Path(node): Path<String>, State(api): State<Api>) -> Result<StatusCode> {
     check_node(&api, &node)?;
     api.auth_attempts().reset();
     Ok(StatusCode::NO_CONTENT)
 }
 
 /// Discards the samples. The counters themselves are not reset.
-async fn reset_statistics(_: Administrator, State(api): State<Api>) -> StatusCode {
+async fn reset_statistics(State(api): State<Api>) -> StatusCode {
     api.statistics().lock().reset();
     StatusCode::NO_CONTENT
 }
 
 async fn reset_node_statistics(
-    _: Administrator,
     Path(node): Path<String>,
     State(api): State<Api>,
 ) -> Result<StatusCode> {
@@ -117,7 +114,7 @@ async fn reset_node_statistics(
     Ok(StatusCode::NO_CONTENT)
 }
 
-async fn hash_password(_: Administrator, Path(password): Path<String>) -> Json<Value> {
+async fn hash_password(Path(password): Path<String>) -> Json<Value> {
     let hash = HashedPassword::new(HashingAlgorithm::default(), password.as_bytes());
     Json(json!({"ok": hash.to_string()}))
 }
@@ -173,6 +170,6 @@ fn parse_login_form(body: &[u8]) -> Result<LoginForm> {
 }
 
 /// Returns the configuration with defaults and overrides applied, and with secrets masked.
-async fn effective_settings(_: Administrator, State(api): State<Api>) -> Json<Value> {
+async fn effective_settings(State(api): State<Api>) -> Json<Value> {
     Json(api.options().settings.clone())
 }

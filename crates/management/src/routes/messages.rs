@@ -328,18 +328,10 @@ fn content(view: &MessageView<'_>, truncate: usize, as_base64: bool) -> MessageC
 /// Serves the aliveness test. It declares nothing, because an application may use the queue name of
 /// the original test.
 // rabbitmq: aliveness-test only checks that the vhost exists
-async fn aliveness(
-    caller: Caller,
-    Path(vhost): Path<String>,
-    State(api): State<Api>,
-) -> Result<Json<Health>> {
-    let vhost = VhostName::new(vhost);
+async fn aliveness(Path(vhost): Path<String>, State(api): State<Api>) -> Result<Json<Health>> {
     let metadata = api.broker().metadata();
     metadata
-        .vhost(&vhost)
+        .vhost(&VhostName::new(vhost))
         .map_err(|_| ApiError::ObjectNotFound)?;
-    match caller.can_see_vhost(&metadata, &vhost) {
-        true => Ok(Json(Health::ok())),
-        false => Err(ApiError::hidden()),
-    }
+    Ok(Json(Health::ok()))
 }

@@ -19,7 +19,7 @@ use serde_json::{Value, json};
 
 use super::RouteTable;
 use super::overview::{contexts, exchange_types};
-use crate::access::{Administrator, Monitor};
+use crate::access::Caller;
 use crate::blocking::run_blocking;
 use crate::body::Body;
 use crate::error::{ApiError, Result};
@@ -58,7 +58,7 @@ pub(super) fn paths() -> RouteTable {
         )
 }
 
-async fn list(_: Monitor, query: ListQuery, State(api): State<Api>) -> Result<Response> {
+async fn list(query: ListQuery, State(api): State<Api>) -> Result<Response> {
     HistoryRanges::of_node(&api, &query)?;
     let reported = peers::query_all(&api, PeerQuery::Node, None, &query).await;
     let mut nodes: Vec<Value> = reported.into_iter().map(node_version::complete).collect();
@@ -131,7 +131,6 @@ async fn breakdown_of(api: Api, name: &str) -> Result<MemoryBreakdown> {
 
 /// Drains or revives the node, or suspends or resumes only its listeners.
 async fn run_action(
-    _: Administrator,
     Path(name): Path<String>,
     State(api): State<Api>,
     body: Body,
@@ -167,7 +166,6 @@ async fn run_action(
 }
 
 async fn one(
-    _: Monitor,
     Path(name): Path<String>,
     query: ListQuery,
     State(api): State<Api>,
@@ -346,20 +344,12 @@ fn counters(syncs: u64, sync_rate: &Rate) -> BTreeMap<String, Value> {
         .collect()
 }
 
-async fn memory(
-    _: Monitor,
-    Path(name): Path<String>,
-    State(api): State<Api>,
-) -> Result<Json<Memory>> {
+async fn memory(Path(name): Path<String>, State(api): State<Api>) -> Result<Json<Memory>> {
     let memory = breakdown_of(api, &name).await?;
     Ok(Json(Memory { memory }))
 }
 
-async fn tree(
-    _: Monitor,
-    Path(name): Path<String>,
-    State(api): State<Api>,
-) -> Result<Json<MemoryTree>> {
+async fn tree(Path(name): Path<String>, State(api): State<Api>) -> Result<Json<MemoryTree>> {
     let tree = report_of(api, &name, PeerQuery::MemoryTree, memory_tree).await?;
     Ok(Json(tree))
 }
@@ -367,7 +357,7 @@ async fn tree(
 /// Overrides the alarm thresholds. As in RabbitMQ, the change does not survive a restart.
 // rabbitmqctl: set_vm_memory_high_watermark, set_disk_free_limit
 async fn set_alarm_limits(
-    Administrator(caller): Administrator,
+    caller: Caller,
     Path(name): Path<String>,
     State(api): State<Api>,
     body: RequestBody,
@@ -411,11 +401,7 @@ fn limit_of(bytes: Option<u64>, share: Option<f64>) -> Result<Option<u64>> {
 }
 
 /// Returns the memory breakdown in percent, rounded up.
-async fn relative_memory(
-    _: Monitor,
-    Path(name): Path<String>,
-    State(api): State<Api>,
-) -> Result<Json<Value>> {
+async fn relative_memory(Path(name): Path<String>, State(api): State<Api>) -> Result<Json<Value>> {
     let breakdown = breakdown_of(api, &name).await?;
     let total = breakdown.total.rss.max(1);
     let percent = |bytes: &u64| bytes.saturating_mul(100).div_ceil(total);

@@ -9,6 +9,7 @@ use schemars::SchemaGenerator;
 use serde_json::{Map, Value, json};
 
 use super::RouteTable;
+use super::access_table::{Tag, requirement};
 use crate::methods::get;
 use crate::operation_spec::{OperationSpec, QueryParameter, ResponseForm};
 use crate::state::Api;
@@ -85,7 +86,7 @@ fn describe(product: &str, version: &str) -> Value {
         .into_generator();
     let error = generator.subschema_for::<ErrorBody>();
     let mut paths = Map::new();
-    for (path, operations) in super::all().listed {
+    for (path, operations) in super::all().into_operations() {
         let mut item = Map::new();
         for spec in &operations {
             let method = spec.method.as_str().to_lowercase();
@@ -169,6 +170,12 @@ fn operation(
             "404": refused("Object not found"),
         },
     });
+    if let Some((tag, access)) = requirement(path, spec.method.as_str()) {
+        described["x-access"] = json!({"tag": tag.name(), "vhost": access.name()});
+        if matches!(tag, Tag::Anyone) {
+            described["security"] = json!([]);
+        }
+    }
     if let Some(schema_of) = spec.request {
         let schema = schema_of(generator);
         described["requestBody"] =

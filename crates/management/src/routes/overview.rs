@@ -17,7 +17,7 @@ use management_api::{
 use serde_json::{Map, Value, json};
 
 use super::RouteTable;
-use crate::access::{Administrator, Caller};
+use crate::access::Caller;
 use crate::blocking::run_blocking;
 use crate::body::Body;
 use crate::cluster_traffic::{ClusterTraffic, Traffic};
@@ -281,17 +281,13 @@ pub(super) fn contexts(api: &Api, with_node: bool) -> Vec<Context> {
     .collect()
 }
 
-async fn cluster_name(_: Caller, State(api): State<Api>) -> Json<ClusterName> {
+async fn cluster_name(State(api): State<Api>) -> Json<ClusterName> {
     Json(ClusterName {
         name: api.cluster_name(),
     })
 }
 
-async fn set_cluster_name(
-    _: Administrator,
-    State(api): State<Api>,
-    body: Body,
-) -> Result<StatusCode> {
+async fn set_cluster_name(State(api): State<Api>, body: Body) -> Result<StatusCode> {
     body.require(&["name"])?;
     let value = PolicyValue::text(body.required_text("name")?);
     api.apply(MetadataChange::SetGlobalParameter {
@@ -308,7 +304,7 @@ async fn version(State(api): State<Api>) -> Json<String> {
 }
 
 /// Returns an empty list for compatibility. The web UI has no extensions.
-async fn extensions(_: Caller) -> Json<Vec<BTreeMap<String, String>>> {
+async fn extensions() -> Json<Vec<BTreeMap<String, String>>> {
     Json(Vec::new())
 }
 

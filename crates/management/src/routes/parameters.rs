@@ -7,14 +7,14 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Response;
 use broker_core::VhostName;
-use broker_core::metadata::{MetadataChange, MetadataOutcome, Vhost};
+use broker_core::metadata::{Metadata, MetadataChange, MetadataOutcome, Vhost};
 use broker_core::policy::{PolicyForm, PolicyScope};
 use broker_core::policy_value::PolicyValue;
 use management_api::{GlobalParameter, Parameter};
 use serde_json::json;
 
 use super::{RouteTable, delete_status, put_status};
-use crate::access::{Caller, Policymaker};
+use crate::access::Caller;
 use crate::body::LargeBody;
 use crate::error::{ApiError, Result};
 use crate::links;
@@ -24,9 +24,9 @@ use crate::path_params::Path;
 use crate::render;
 use crate::state::Api;
 
-const VHOST_LIMITS: &str = "vhost-limits";
+pub(super) const VHOST_LIMITS: &str = "vhost-limits";
 const VHOST_LIMITS_NAME: &str = "limits";
-const OPERATOR_POLICY: &str = "operator_policy";
+pub(super) const OPERATOR_POLICY: &str = "operator_policy";
 const POLICY: &str = "policy";
 
 pub(super) fn paths() -> RouteTable {
@@ -81,16 +81,12 @@ fn of_vhost(vhost: &Vhost) -> Vec<Parameter> {
         .collect()
 }
 
-async fn list(
-    Policymaker(caller): Policymaker,
-    query: ListQuery,
-    State(api): State<Api>,
-) -> Response {
+async fn list(caller: Caller, query: ListQuery, State(api): State<Api>) -> Response {
     list_visible(&api, &caller, &query, |_| true)
 }
 
 async fn list_of_component(
-    Policymaker(caller): Policymaker,
+    caller: Caller,
     Path(component): Path<String>,
     query: ListQuery,
     State(api): State<Api>,
@@ -109,7 +105,7 @@ fn list_visible(
     let metadata = api.broker().metadata();
     let seen = metadata
         .vhosts()
-        .filter(|vhost| caller.can_see_vhost(&metadata, vhost.name()));
+        .filter(|vhost| caller.can_access_vhost(&metadata, vhost.name()));
     query.respond_unpaged(
         seen.flat_map(of_vhost).filter(is_wanted).collect(),
         render::json,
@@ -117,7 +113,7 @@ fn list_visible(
 }
 
 async fn list_of_vhost(
-    Policymaker(caller): Policymaker,
+    caller: Caller,
     Path((component, vhost)): Path<(String, String)>,
     query: ListQuery,
     State(api): State<Api>,
@@ -131,7 +127,7 @@ async fn list_of_vhost(
 }
 
 async fn one(
-    Policymaker(caller): Policymaker,
+    caller: Caller,
     Path((component, vhost, name)): Path<(String, String, String)>,
     query: ListQuery,
     State(api): State<Api>,
@@ -145,7 +141,7 @@ async fn one(
 }
 
 async fn put(
-    Policymaker(caller): Policymaker,
+    caller: Caller,
     Path((component, vhost, name)): Path<(String, String, String)>,
     State(api): State<Api>,
     LargeBody(body): LargeBody,
@@ -217,7 +213,7 @@ async fn put(
 }
 
 async fn delete(
-    Policymaker(caller): Policymaker,
+    caller: Caller,
     Path((component, vhost, name)): Path<(String, String, String)>,
     State(api): State<Api>,
 ) -> Result<StatusCode> {
@@ -253,6 +249,12 @@ async fn delete(
     delete_status(&outcome)
 }
 
+/// Returns whether the broker keeps its own state in this global parameter. That state names links
+/// of all vhosts, so only administrators see it.
+pub(super) fn is_internal(name: &str) -> bool {
+    name == Metadata::UNFINISHED_FIRST_USER || name.starts_with(Metadata::SHOVEL_POSITION_PREFIX)
+}
+
 fn global(name: &str, value: &PolicyValue) -> GlobalParameter {
     GlobalParameter {
         name: name.to_owned(),
@@ -260,16 +262,16 @@ fn global(name: &str, value: &PolicyValue) -> GlobalParameter {
     }
 }
 
-async fn global_list(_: Policymaker, query: ListQuery, State(api): State<Api>) -> Response {
+async fn global_list(caller: Caller, query: ListQuery, State(api): State<Api>) -> Response {
     let metadata = api.broker().metadata();
     let rows = metadata
         .global_parameters()
+        .filter(|(name, _)| caller.is_administrator() || !is_internal(name))
         .map(|(name, value)| global(name, value));
     query.respond_unpaged(rows.collect(), render::json)
 }
 
 async fn global_one(
-    _: Policymaker,
     Path(name): Path<String>,
     query: ListQuery,
     State(api): State<Api>,
@@ -283,7 +285,6 @@ async fn global_one(
 }
 
 async fn global_put(
-    _: Policymaker,
     Path(name): Path<String>,
     State(api): State<Api>,
     LargeBody(body): LargeBody,
@@ -298,11 +299,7 @@ async fn global_put(
     Ok(put_status(&api.apply(change).await?))
 }
 
-async fn global_delete(
-    _: Policymaker,
-    Path(name): Path<String>,
-    State(api): State<Api>,
-) -> Result<StatusCode> {
+async fn global_delete(Path(name): Path<String>, State(api): State<Api>) -> Result<StatusCode> {
     delete_status(
         &api.apply(MetadataChange::ClearGlobalParameter { name: name.into() })
             .await?,

@@ -9,7 +9,6 @@ use management_api::{Permission, TopicPermission};
 use serde_json::json;
 
 use super::{RouteTable, delete_status, put_status};
-use crate::access::Administrator;
 use crate::body::Body;
 use crate::error::{ApiError, Result};
 use crate::list::ListQuery;
@@ -41,7 +40,7 @@ pub(super) fn paths() -> RouteTable {
         )
 }
 
-async fn list(_: Administrator, query: ListQuery, State(api): State<Api>) -> Response {
+async fn list(query: ListQuery, State(api): State<Api>) -> Response {
     let metadata = api.broker().metadata();
     let rows = metadata
         .permissions()
@@ -50,7 +49,6 @@ async fn list(_: Administrator, query: ListQuery, State(api): State<Api>) -> Res
 }
 
 async fn one(
-    _: Administrator,
     Path((vhost, user)): Path<(String, String)>,
     query: ListQuery,
     State(api): State<Api>,
@@ -64,7 +62,6 @@ async fn one(
 }
 
 async fn put(
-    _: Administrator,
     Path((vhost, user)): Path<(String, String)>,
     State(api): State<Api>,
     body: Body,
@@ -94,7 +91,6 @@ fn check_vhost_and_user(metadata: &Metadata, vhost: &VhostName, user: &UserName)
 }
 
 async fn delete(
-    _: Administrator,
     Path((vhost, user)): Path<(String, String)>,
     State(api): State<Api>,
 ) -> Result<StatusCode> {
@@ -109,7 +105,7 @@ async fn delete(
     )
 }
 
-async fn list_topics(_: Administrator, query: ListQuery, State(api): State<Api>) -> Response {
+async fn list_topics(query: ListQuery, State(api): State<Api>) -> Response {
     let metadata = api.broker().metadata();
     let rows = metadata.topic_permissions();
     let rows = rows.map(|(u, v, x, record)| render::topic_permission(u, v, x, record));
@@ -117,7 +113,6 @@ async fn list_topics(_: Administrator, query: ListQuery, State(api): State<Api>)
 }
 
 async fn topics(
-    _: Administrator,
     Path((vhost, user)): Path<(String, String)>,
     query: ListQuery,
     State(api): State<Api>,
@@ -126,7 +121,6 @@ async fn topics(
 }
 
 async fn topics_of_exchange(
-    _: Administrator,
     Path((vhost, user, exchange)): Path<(String, String, String)>,
     query: ListQuery,
     State(api): State<Api>,
@@ -157,7 +151,6 @@ fn topic_list(
 }
 
 async fn put_topic(
-    _: Administrator,
     Path((vhost, user)): Path<(String, String)>,
     State(api): State<Api>,
     body: Body,
@@ -170,7 +163,6 @@ async fn put_topic(
 }
 
 async fn put_topic_of(
-    _: Administrator,
     Path((vhost, user, exchange)): Path<(String, String, String)>,
     State(api): State<Api>,
     body: Body,
@@ -220,7 +212,6 @@ async fn set_topic(
 }
 
 async fn delete_topics(
-    _: Administrator,
     Path((vhost, user)): Path<(String, String)>,
     State(api): State<Api>,
 ) -> Result<StatusCode> {
@@ -228,7 +219,6 @@ async fn delete_topics(
 }
 
 async fn delete_topic(
-    _: Administrator,
     Path((vhost, user, exchange)): Path<(String, String, String)>,
     State(api): State<Api>,
 ) -> Result<StatusCode> {

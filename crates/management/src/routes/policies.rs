@@ -8,7 +8,7 @@ use broker_core::metadata::{MetadataChange, Vhost};
 use broker_core::policy::{PolicyForm, PolicyScope};
 
 use super::{RouteTable, delete_status, put_status};
-use crate::access::{Administrator, Caller, Policymaker};
+use crate::access::Caller;
 use crate::body::{Body, LargeBody};
 use crate::error::{ApiError, Result};
 use crate::list::ListQuery;
@@ -63,7 +63,7 @@ fn list_response(api: &Api, caller: &Caller, query: &ListQuery, scope: PolicySco
     let metadata = api.broker().metadata();
     let seen = metadata
         .vhosts()
-        .filter(|vhost| caller.can_see_vhost(&metadata, vhost.name()));
+        .filter(|vhost| caller.can_access_vhost(&metadata, vhost.name()));
     query.respond_unpaged(
         seen.flat_map(|vhost| of_vhost(vhost, scope)).collect(),
         render::json,
@@ -110,7 +110,7 @@ fn vhost_list_response(
 }
 
 async fn one(
-    Policymaker(caller): Policymaker,
+    caller: Caller,
     Path((vhost, policy)): Path<(String, String)>,
     query: ListQuery,
     State(api): State<Api>,
@@ -119,7 +119,7 @@ async fn one(
 }
 
 async fn operator_one(
-    Administrator(caller): Administrator,
+    caller: Caller,
     Path((vhost, policy)): Path<(String, String)>,
     query: ListQuery,
     State(api): State<Api>,
@@ -144,7 +144,7 @@ fn policy_response(
 }
 
 async fn put(
-    Policymaker(caller): Policymaker,
+    caller: Caller,
     Path((vhost, policy)): Path<(String, String)>,
     State(api): State<Api>,
     LargeBody(body): LargeBody,
@@ -153,7 +153,7 @@ async fn put(
 }
 
 async fn operator_put(
-    Administrator(caller): Administrator,
+    caller: Caller,
     Path((vhost, policy)): Path<(String, String)>,
     State(api): State<Api>,
     LargeBody(body): LargeBody,
@@ -201,7 +201,7 @@ async fn set(
 }
 
 async fn delete(
-    Policymaker(caller): Policymaker,
+    caller: Caller,
     Path((vhost, policy)): Path<(String, String)>,
     State(api): State<Api>,
 ) -> Result<StatusCode> {
@@ -209,7 +209,7 @@ async fn delete(
 }
 
 async fn operator_delete(
-    Administrator(caller): Administrator,
+    caller: Caller,
     Path((vhost, policy)): Path<(String, String)>,
     State(api): State<Api>,
 ) -> Result<StatusCode> {

@@ -11,7 +11,7 @@ use management_api::{ChangedValue, OverriddenMatch, PlannedChange, PolicyNames, 
 
 use super::RouteTable;
 use super::policies::{accessible_vhost, form_of};
-use crate::access::{Administrator, Policymaker};
+use crate::access::Caller;
 use crate::blocking::run_blocking;
 use crate::body::{Body, LargeBody};
 use crate::dry_run::check_change;
@@ -57,7 +57,7 @@ pub(super) fn paths() -> RouteTable {
 }
 
 async fn user_plan(
-    Policymaker(caller): Policymaker,
+    caller: Caller,
     Path((vhost, policy)): Path<(String, String)>,
     query: ListQuery,
     State(api): State<Api>,
@@ -68,7 +68,7 @@ async fn user_plan(
 }
 
 async fn operator_plan(
-    Administrator(caller): Administrator,
+    caller: Caller,
     Path((vhost, policy)): Path<(String, String)>,
     query: ListQuery,
     State(api): State<Api>,

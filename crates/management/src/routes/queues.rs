@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 
 use super::bindings::to_destination;
 use super::{RouteTable, consumers, put_status, queue_reports};
-use crate::access::{Administrator, Caller};
+use crate::access::Caller;
 use crate::blocking::run_blocking;
 use crate::body::Body;
 use crate::error::{ApiError, Result};
@@ -142,7 +142,6 @@ async fn list_of_vhost(
 
 /// Lists the queues that a user has declared.
 async fn list_of_user(
-    _: Administrator,
     Path(user): Path<String>,
     query: ListQuery,
     State(api): State<Api>,

@@ -20,7 +20,7 @@ use serde_json::{Value, json};
 
 use super::RouteTable;
 use super::queues::find;
-use crate::access::{Administrator, Caller};
+use crate::access::Caller;
 use crate::body::Body;
 use crate::error::{ApiError, Result};
 use crate::list::ListQuery;
@@ -170,7 +170,7 @@ fn outcome(done: Result<(), ReplicaChangeError>, status: StatusCode) -> Result<S
 }
 
 async fn add_member(
-    Administrator(caller): Administrator,
+    caller: Caller,
     Path((vhost, queue)): Path<(String, String)>,
     State(api): State<Api>,
     body: Body,
@@ -188,7 +188,7 @@ async fn add_member(
 }
 
 async fn remove_member(
-    Administrator(caller): Administrator,
+    caller: Caller,
     Path((vhost, queue)): Path<(String, String)>,
     State(api): State<Api>,
     body: Body,
@@ -203,7 +203,7 @@ async fn remove_member(
 }
 
 async fn transfer_leader(
-    Administrator(caller): Administrator,
+    caller: Caller,
     Path((vhost, queue)): Path<(String, String)>,
     State(api): State<Api>,
     body: Body,
@@ -237,7 +237,6 @@ pub(super) fn one_queue_per_group(api: &Api) -> BTreeMap<u32, Arc<QueueRecord>> 
 
 /// Adds a node to every group, or only to groups with an even number of members.
 async fn grow(
-    _: Administrator,
     Path(name): Path<String>,
     State(api): State<Api>,
     body: Body,
@@ -265,11 +264,7 @@ async fn grow(
 }
 
 /// Removes a node from every group.
-async fn shrink(
-    _: Administrator,
-    Path(name): Path<String>,
-    State(api): State<Api>,
-) -> Result<axum::Json<Value>> {
+async fn shrink(Path(name): Path<String>, State(api): State<Api>) -> Result<axum::Json<Value>> {
     let node = node(&api, &name)?;
     let broker = api.broker();
     // Change the groups concurrently, because each one that the node leads first elects another
@@ -306,7 +301,7 @@ fn results(
     axum::Json(shown.collect())
 }
 
-async fn rebalance(_: Administrator, State(api): State<Api>) -> StatusCode {
+async fn rebalance(State(api): State<Api>) -> StatusCode {
     api.broker().rebalance();
     StatusCode::NO_CONTENT
 }

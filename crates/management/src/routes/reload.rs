@@ -7,7 +7,7 @@ use broker_core::metadata::{FileDefaults, FilePolicy};
 use serde::Deserialize;
 
 use super::RouteTable;
-use crate::access::{Administrator, Monitor};
+use crate::access::Caller;
 use crate::blocking::run_blocking;
 use crate::error::{ApiError, Result};
 use crate::methods::{get, post};
@@ -21,13 +21,13 @@ pub(super) fn paths() -> RouteTable {
         .route("/policy-files/plan", post(plan).without_general_record())
 }
 
-async fn status(_: Monitor, State(api): State<Api>) -> Result<Response> {
+async fn status(State(api): State<Api>) -> Result<Response> {
     let reload_handle = api.reload_handle().ok_or(ApiError::ObjectNotFound)?;
     Ok(Json(reload_handle.status()).into_response())
 }
 
 /// Reloads the files. Returns 200 with the status, or 400 with the errors in the files.
-async fn reload(Administrator(caller): Administrator, State(api): State<Api>) -> Result<Response> {
+async fn reload(caller: Caller, State(api): State<Api>) -> Result<Response> {
     let reload_handle = api.reload_handle().ok_or(ApiError::ObjectNotFound)?;
     tracing::info!(user = %caller.user, "reload requested through the HTTP API");
     let status = reload_handle.reload().await;
@@ -48,7 +48,7 @@ struct PlanRequest {
 }
 
 /// Returns the changes that these policies would cause if they replaced the current file policies.
-async fn plan(_: Administrator, State(api): State<Api>, body: RequestBody) -> Result<Response> {
+async fn plan(State(api): State<Api>, body: RequestBody) -> Result<Response> {
     let body = body.read(LARGE_BYTES_MAX).await?;
     let files: PlanRequest =
         serde_json::from_slice(&body).map_err(|error| ApiError::bad_request(error.to_string()))?;

@@ -12,14 +12,13 @@ use broker_core::setting_shapes::{SettingShape, ValueShape};
 use management_api::{SettingHint, SettingHints};
 
 use super::RouteTable;
-use crate::access::Caller;
 use crate::methods::get;
 
 pub(super) fn paths() -> RouteTable {
     RouteTable::new().route("/setting-hints", get(list).returns::<SettingHints>())
 }
 
-async fn list(_: Caller) -> Json<SettingHints> {
+async fn list() -> Json<SettingHints> {
     Json(hints())
 }
 

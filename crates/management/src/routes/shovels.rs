@@ -8,7 +8,7 @@ use broker_core::{MetadataChange, VhostName};
 use management_api::{Parameter, Remaining, SHOVEL_COMPONENT, Shovel};
 
 use super::{RouteTable, delete_status};
-use crate::access::{Caller, Monitor, Policymaker};
+use crate::access::Caller;
 use crate::error::{ApiError, Result};
 use crate::links;
 use crate::list::ListQuery;
@@ -39,12 +39,11 @@ pub(super) fn paths() -> RouteTable {
         )
 }
 
-async fn list(_: Monitor, query: ListQuery, State(api): State<Api>) -> Response {
+async fn list(query: ListQuery, State(api): State<Api>) -> Response {
     query.respond_unpaged(shovels(&api, None).await, render::json)
 }
 
 async fn list_of_vhost(
-    _: Monitor,
     Path(vhost): Path<String>,
     query: ListQuery,
     State(api): State<Api>,
@@ -111,7 +110,6 @@ fn render_shovel(api: &Api, status: &LinkStatus) -> Shovel {
 
 /// Returns the parameter without its credentials.
 async fn one(
-    _: Monitor,
     Path((vhost, name)): Path<(String, String)>,
     query: ListQuery,
     State(api): State<Api>,
@@ -135,7 +133,7 @@ fn accessible_vhost(api: &Api, caller: &Caller, vhost: &str) -> Result<VhostName
 
 // rabbitmq: 204 also for an unknown name
 async fn remove(
-    Policymaker(caller): Policymaker,
+    caller: Caller,
     Path((vhost, name)): Path<(String, String)>,
     State(api): State<Api>,
 ) -> Result<StatusCode> {
@@ -150,7 +148,7 @@ async fn remove(
 }
 
 async fn restart(
-    Policymaker(caller): Policymaker,
+    caller: Caller,
     Path((vhost, name)): Path<(String, String)>,
     State(api): State<Api>,
 ) -> Result<StatusCode> {
@@ -164,7 +162,7 @@ async fn restart(
 }
 
 async fn pause(
-    Policymaker(caller): Policymaker,
+    caller: Caller,
     Path((vhost, name)): Path<(String, String)>,
     State(api): State<Api>,
 ) -> Result<StatusCode> {
@@ -172,7 +170,7 @@ async fn pause(
 }
 
 async fn resume(
-    Policymaker(caller): Policymaker,
+    caller: Caller,
     Path((vhost, name)): Path<(String, String)>,
     State(api): State<Api>,
 ) -> Result<StatusCode> {

@@ -93,7 +93,7 @@ async fn delete_offset(
 /// Lists the clients of the stream protocol. There are none, because it is not served. Clients that
 /// use streams over AMQP are in the ordinary lists.
 // rabbitmq: the plugin rabbitmq_stream_management
-async fn no_clients(_: Caller, query: ListQuery) -> Result<Response> {
+async fn no_clients(query: ListQuery) -> Result<Response> {
     query.respond(Vec::<Value>::new(), |_| "", Value::clone)
 }
 

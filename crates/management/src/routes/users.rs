@@ -11,7 +11,6 @@ use management_api::User;
 use serde_json::{Value, json};
 
 use super::{RouteTable, delete_status, put_status};
-use crate::access::Administrator;
 use crate::body::{Body, LargeBody, decode_base64};
 use crate::error::{ApiError, Result};
 use crate::list::ListQuery;
@@ -33,7 +32,7 @@ pub(super) fn paths() -> RouteTable {
         .route("/users/{user}/topic-permissions", get(topic_permissions))
 }
 
-async fn list(_: Administrator, query: ListQuery, State(api): State<Api>) -> Result<Response> {
+async fn list(query: ListQuery, State(api): State<Api>) -> Result<Response> {
     let metadata = api.broker().metadata();
     let rows = metadata
         .users()
@@ -41,11 +40,7 @@ async fn list(_: Administrator, query: ListQuery, State(api): State<Api>) -> Res
     query.respond(rows.collect(), |user| &user.name, render::json)
 }
 
-async fn without_permissions(
-    _: Administrator,
-    query: ListQuery,
-    State(api): State<Api>,
-) -> Result<Response> {
+async fn without_permissions(query: ListQuery, State(api): State<Api>) -> Result<Response> {
     let metadata = api.broker().metadata();
     let has_none = |name: &UserName| !metadata.permissions().any(|(user, _, _)| user == name);
     let rows = metadata
@@ -56,7 +51,6 @@ async fn without_permissions(
 }
 
 async fn one(
-    _: Administrator,
     Path(user): Path<String>,
     query: ListQuery,
     State(api): State<Api>,
@@ -71,12 +65,7 @@ async fn one(
     ))))
 }
 
-async fn put(
-    _: Administrator,
-    Path(user): Path<String>,
-    State(api): State<Api>,
-    body: Body,
-) -> Result<StatusCode> {
+async fn put(Path(user): Path<String>, State(api): State<Api>, body: Body) -> Result<StatusCode> {
     let user = UserName::new(user);
     if is_protected(&api, &user) {
         return Err(protected());
@@ -151,11 +140,7 @@ fn credentials(body: &Body) -> Result<(Box<str>, Box<str>)> {
     Ok((hash.into(), algorithm.name().into()))
 }
 
-async fn delete(
-    _: Administrator,
-    Path(user): Path<String>,
-    State(api): State<Api>,
-) -> Result<StatusCode> {
+async fn delete(Path(user): Path<String>, State(api): State<Api>) -> Result<StatusCode> {
     let user = UserName::new(user);
     if is_protected(&api, &user) {
         return Err(protected());
@@ -163,11 +148,7 @@ async fn delete(
     delete_status(&api.apply(MetadataChange::DeleteUser { user }).await?)
 }
 
-async fn bulk_delete(
-    _: Administrator,
-    State(api): State<Api>,
-    LargeBody(body): LargeBody,
-) -> Result<StatusCode> {
+async fn bulk_delete(State(api): State<Api>, LargeBody(body): LargeBody) -> Result<StatusCode> {
     body.require(&["users"])?;
     let Some(Value::Array(users)) = body.get("users") else {
         return Err(ApiError::bad_request("users must be an array of names"));
@@ -182,7 +163,6 @@ async fn bulk_delete(
 }
 
 async fn permissions(
-    _: Administrator,
     Path(user): Path<String>,
     query: ListQuery,
     State(api): State<Api>,
@@ -196,7 +176,6 @@ async fn permissions(
 }
 
 async fn topic_permissions(
-    _: Administrator,
     Path(user): Path<String>,
     query: ListQuery,
     State(api): State<Api>,

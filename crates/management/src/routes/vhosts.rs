@@ -11,7 +11,7 @@ use management_api::Vhost;
 use serde_json::{Value, json};
 
 use super::{RouteTable, delete_status, put_status};
-use crate::access::{Administrator, Caller};
+use crate::access::Caller;
 use crate::blocking::run_blocking;
 use crate::body::Body;
 use crate::cluster_traffic::ClusterTraffic;
@@ -78,7 +78,6 @@ async fn list(caller: Caller, query: ListQuery, State(api): State<Api>) -> Resul
 }
 
 async fn one(
-    _: Administrator,
     Path(vhost): Path<String>,
     query: ListQuery,
     State(api): State<Api>,
@@ -106,7 +105,7 @@ fn render_vhost(
 }
 
 async fn put(
-    Administrator(caller): Administrator,
+    caller: Caller,
     Path(vhost): Path<String>,
     State(api): State<Api>,
     body: Body,
@@ -171,17 +170,12 @@ fn record(body: &Body, current: Option<&VhostRecord>) -> Result<VhostRecord> {
     })
 }
 
-async fn delete(
-    _: Administrator,
-    Path(vhost): Path<String>,
-    State(api): State<Api>,
-) -> Result<StatusCode> {
+async fn delete(Path(vhost): Path<String>, State(api): State<Api>) -> Result<StatusCode> {
     let vhost = VhostName::new(vhost);
     delete_status(&api.apply(MetadataChange::DeleteVhost { vhost }).await?)
 }
 
 async fn permissions(
-    _: Administrator,
     Path(vhost): Path<String>,
     query: ListQuery,
     State(api): State<Api>,
@@ -197,7 +191,6 @@ async fn permissions(
 }
 
 async fn topic_permissions(
-    _: Administrator,
     Path(vhost): Path<String>,
     query: ListQuery,
     State(api): State<Api>,
@@ -215,7 +208,6 @@ async fn topic_permissions(
 }
 
 async fn protection(
-    _: Administrator,
     Path(vhost): Path<String>,
     State(api): State<Api>,
 ) -> Result<axum::Json<serde_json::Value>> {
@@ -227,11 +219,7 @@ async fn protection(
     Ok(axum::Json(json!({"protected_from_deletion": protected})))
 }
 
-async fn protect(
-    _: Administrator,
-    Path(vhost): Path<String>,
-    State(api): State<Api>,
-) -> Result<StatusCode> {
+async fn protect(Path(vhost): Path<String>, State(api): State<Api>) -> Result<StatusCode> {
     let change = MetadataChange::ProtectVhost {
         vhost: VhostName::new(&vhost),
         protected: true,
@@ -245,11 +233,7 @@ async fn protect(
     Ok(StatusCode::NO_CONTENT)
 }
 
-async fn unprotect(
-    _: Administrator,
-    Path(vhost): Path<String>,
-    State(api): State<Api>,
-) -> Result<StatusCode> {
+async fn unprotect(Path(vhost): Path<String>, State(api): State<Api>) -> Result<StatusCode> {
     let change = MetadataChange::ProtectVhost {
         vhost: VhostName::new(vhost),
         protected: false,
@@ -263,7 +247,6 @@ async fn unprotect(
 
 /// Only validates the request, because vhosts of this broker are always running.
 async fn start(
-    _: Administrator,
     Path((vhost, node)): Path<(String, String)>,
     State(api): State<Api>,
 ) -> Result<StatusCode> {

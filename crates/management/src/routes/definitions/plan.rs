@@ -14,7 +14,7 @@ use serde_json::Value;
 
 use super::simulation::{ChangeError, apply_change};
 use super::{cluster_plan, exporter, item, parse, render};
-use crate::access::Administrator;
+use crate::access::Caller;
 use crate::blocking::run_blocking;
 use crate::error::Result;
 use crate::methods::post;
@@ -40,7 +40,7 @@ pub(super) fn paths() -> RouteTable {
 }
 
 async fn of_cluster(
-    Administrator(caller): Administrator,
+    caller: Caller,
     State(api): State<Api>,
     body: RequestBody,
 ) -> Result<Json<management_api::ImportPlan>> {
@@ -55,7 +55,6 @@ async fn of_cluster(
 }
 
 async fn of_vhost(
-    _: Administrator,
     Path(vhost): Path<String>,
     State(api): State<Api>,
     body: RequestBody,
