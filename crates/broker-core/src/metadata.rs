@@ -117,6 +117,8 @@ pub struct Metadata {
     defaults: ClusterDefaults,
     vhosts: BTreeMap<VhostName, Vhost>,
     users: BTreeMap<UserName, UserEntry>,
+    /// Whether a deletion has ever left no user.
+    last_user_deleted: bool,
     /// Indexed by user, then by vhost.
     permissions: BTreeMap<UserName, BTreeMap<VhostName, UserPermissions>>,
     global_parameters: BTreeMap<Box<str>, PolicyValue>,

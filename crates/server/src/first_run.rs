@@ -1,11 +1,11 @@
-//! Prepares a broker for its first client: applies the configured defaults and, if the broker has
-//! no users, creates an administrator and a virtual host.
+//! Prepares a broker for its first client: applies the configured defaults and, in a new data
+//! directory or a new cluster, creates an administrator and a virtual host.
 //!
-//! If any user exists, none is created, so a deleted `guest` does not come back. The exception is a
-//! user named in the environment, which is created whenever it is missing.
+//! Later starts create no user, so a deleted `guest` does not come back. The exception is a user
+//! named in the environment, which is created whenever it is missing.
 //!
-//! The user and its permission are separate changes. A global parameter names the user until both
-//! are logged, so that the next start completes a setup that was interrupted.
+//! The setup takes several changes. A global parameter exists from the first to the last of them, so
+//! that the next start completes a setup that was interrupted.
 
 use std::path::Path;
 
@@ -19,7 +19,41 @@ use settings::Auth;
 /// The maximum number of users listed in the log at startup.
 const USERS_LOGGED_MAX: usize = 20;
 
-/// Creates the first user and virtual host if there is no user yet, or if the environment names a
+/// Records that the broker is new, before an import creates virtual hosts in it.
+pub(crate) async fn begin(broker: &Broker) -> Result<(), Refusal> {
+    let change = beginning(&broker.metadata());
+    if let Some(change) = change {
+        broker.apply(&change).await?;
+    }
+    Ok(())
+}
+
+/// The parameter names no user yet, because the import may define one with the first user's name.
+fn beginning(metadata: &Metadata) -> Option<MetadataChange> {
+    (awaits_first_user(metadata) && unfinished_setup(metadata).is_none()).then(|| mark_setup(""))
+}
+
+fn mark_setup(user: &str) -> MetadataChange {
+    MetadataChange::SetGlobalParameter {
+        name: Metadata::UNFINISHED_FIRST_USER.into(),
+        value: PolicyValue::text(user),
+    }
+}
+
+fn unfinished_setup(metadata: &Metadata) -> Option<&PolicyValue> {
+    let mut parameters = metadata.global_parameters();
+    let (_, user) = parameters.find(|(name, _)| *name == Metadata::UNFINISHED_FIRST_USER)?;
+    Some(user)
+}
+
+/// Returns whether the broker is new. Data of a release before 0.3.0 does not record that its users
+/// were deleted, and is recognized by its virtual hosts.
+fn awaits_first_user(metadata: &Metadata) -> bool {
+    !metadata.has_had_users()
+        && (metadata.vhosts().next().is_none() || unfinished_setup(metadata).is_some())
+}
+
+/// Creates the first user and virtual host if the broker is new, or if the environment names a
 /// user that is missing. Then logs the existing users and where they came from.
 pub(crate) async fn populate(
     broker: &Broker,
@@ -50,25 +84,22 @@ pub(crate) async fn populate(
 fn missing_changes(metadata: &Metadata, first: &FirstUser, rights: &Auth) -> Vec<MetadataChange> {
     let name = UserName::new(&first.user);
     let exists = metadata.user(&name).is_some();
-    let is_new = !exists && (first.is_explicit || metadata.users().next().is_none());
-    let unfinished = metadata
-        .global_parameters()
-        .find(|(parameter, _)| *parameter == Metadata::UNFINISHED_FIRST_USER);
+    let is_new = !exists && (first.is_explicit || awaits_first_user(metadata));
+    let unfinished = unfinished_setup(metadata);
     let lacks_permission = exists
-        && unfinished.is_some_and(|(_, user)| user.as_text() == Some(name.as_str()))
+        && unfinished.is_some_and(|user| user.as_text() == Some(name.as_str()))
         && !metadata.permissions().any(|(user, ..)| *user == name);
 
     let mut missing = Vec::new();
     if is_new || lacks_permission {
         let [vhost, user, permission] = changes(first, rights);
+        if is_new {
+            missing.push(mark_setup(&first.user));
+        }
         if metadata.vhost(&VhostName::new(&first.vhost)).is_err() {
             missing.push(vhost);
         }
         if is_new {
-            missing.push(MetadataChange::SetGlobalParameter {
-                name: Metadata::UNFINISHED_FIRST_USER.into(),
-                value: PolicyValue::text(&first.user),
-            });
             missing.push(user);
         }
         missing.push(permission);
@@ -176,6 +207,49 @@ mod tests {
             assert!(permission.is_some(), "killed after {killed_after} changes");
             assert_eq!(metadata.global_parameters().count(), 0);
         }
+    }
+
+    fn put_vhost() -> MetadataChange {
+        MetadataChange::PutVhost {
+            vhost: VhostName::new("imported"),
+            record: Default::default(),
+        }
+    }
+
+    #[test]
+    fn a_deleted_first_user_does_not_come_back_even_if_nothing_else_is_left() {
+        let mut metadata = Metadata::default();
+        start(&mut metadata, usize::MAX);
+        let (user, vhost) = (UserName::new("ann"), VhostName::new("shop"));
+        for deletion in [
+            MetadataChange::DeleteUser { user },
+            MetadataChange::DeleteVhost { vhost },
+        ] {
+            metadata.apply(&deletion).unwrap();
+            assert_eq!(start(&mut metadata, 0), 0);
+            let stored = serde_json::to_string(&metadata).unwrap();
+            let mut restored: Metadata = serde_json::from_str(&stored).unwrap();
+            assert_eq!(start(&mut restored, 0), 0);
+        }
+    }
+
+    #[test]
+    fn data_of_an_earlier_release_with_a_vhost_and_no_user_gets_none() {
+        let mut metadata = Metadata::default();
+        metadata.apply(&put_vhost()).unwrap();
+        assert!(beginning(&metadata).is_none());
+        assert_eq!(start(&mut metadata, 0), 0);
+    }
+
+    #[test]
+    fn a_first_import_without_users_is_followed_by_the_first_user() {
+        let mut metadata = Metadata::default();
+        let begin = beginning(&metadata).unwrap();
+        metadata.apply(&begin).unwrap();
+        metadata.apply(&put_vhost()).unwrap();
+        start(&mut metadata, usize::MAX);
+        assert!(metadata.user(&UserName::new("ann")).is_some());
+        assert_eq!(metadata.global_parameters().count(), 0);
     }
 
     #[test]

@@ -291,6 +291,9 @@ async fn prepare(
         .await
         .map_err(Failure::Prepare)?;
     let definitions = &settings.definitions;
+    if definitions.path.is_some() {
+        first_run::begin(broker).await.map_err(Failure::Prepare)?;
+    }
     let imported = match &definitions.path {
         Some(path) => boot_definitions::import(broker, path, definitions.skip_if_unchanged)
             .await?

@@ -30,6 +30,8 @@ use crate::refusal::{Refusal, Result};
 pub struct MetadataSnapshot {
     defaults: ClusterDefaults,
     users: Vec<StoredUser>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    last_user_deleted: bool,
     vhosts: Vec<StoredVhost>,
     permissions: Vec<StoredPermission>,
     topic_permissions: Vec<StoredTopicPermission>,
@@ -146,6 +148,7 @@ impl Metadata {
             next_queue: self.next_queue_id,
             next_binding: self.next_binding_sequence,
             version: self.version,
+            last_user_deleted: self.last_user_deleted,
             upgraded_rules: self.upgraded_rules.clone(),
             features: self.features.clone(),
         }
@@ -165,6 +168,7 @@ impl Metadata {
             next_queue_id: snapshot.next_queue,
             next_binding_sequence: snapshot.next_binding,
             version: snapshot.version,
+            last_user_deleted: snapshot.last_user_deleted,
             upgraded_rules: snapshot.upgraded_rules,
             global_parameters: snapshot.global_parameters.into_iter().collect(),
             ..Self::default()

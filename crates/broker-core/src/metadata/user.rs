@@ -18,6 +18,12 @@ impl Metadata {
         self.users.get(user).map(|user| &user.record)
     }
 
+    /// Returns whether a user exists or has existed. Snapshots of releases before 0.3.0 do not
+    /// record deleted users.
+    pub fn has_had_users(&self) -> bool {
+        self.last_user_deleted || !self.users.is_empty()
+    }
+
     /// Returns the limits of a user.
     pub fn user_limits(&self, user: &UserName) -> Option<&Limits> {
         self.users.get(user).map(|user| &user.limits)
@@ -94,6 +100,7 @@ impl Metadata {
         if self.users.remove(user).is_none() {
             return;
         }
+        self.last_user_deleted |= self.users.is_empty();
         self.permissions.remove(user);
         self.permission_version += 1;
         events.push(MetadataEvent::UserDeleted { user: user.clone() });
