@@ -6,6 +6,7 @@
 //! caller applies while it updates an [`ImportProgress`]. Nothing here modifies the metadata, and
 //! the caller chooses the serialization format.
 
+mod authors;
 mod export;
 mod import;
 mod progress;
@@ -18,6 +19,7 @@ pub use import::{ImportPlan, parse_default_queue_type, parse_tags};
 pub use progress::{ImportProgress, PendingChange};
 pub use report::{ImportError, ImportNote, ImportReport, ImportedObject};
 
+use crate::metadata::ParameterAuthor;
 use crate::names::{ExchangeName, QueueName, UserName, VhostName};
 use crate::policy::PolicyForm;
 use crate::policy_value::PolicyValue;
@@ -212,6 +214,14 @@ pub struct ParameterDefinition {
     pub component: Box<str>,
     /// The parameter name.
     pub name: Box<str>,
+    /// The author, whose permissions the link has. An export omits it for a link with all
+    /// permissions.
+    #[serde(
+        default,
+        rename = "sluicemq_author",
+        skip_serializing_if = "Option::is_none"
+    )]
+    pub author: Option<ParameterAuthor>,
 }
 
 /// A cluster-wide parameter.

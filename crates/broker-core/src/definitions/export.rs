@@ -8,7 +8,7 @@ use super::{
     ParameterDefinition, PermissionDefinition, PolicyDefinition, QueueDefinition,
     TopicPermissionDefinition, UserDefinition, VhostDefinition, VhostMetadata,
 };
-use crate::metadata::{Binding, Destination, Limits, Metadata, Vhost};
+use crate::metadata::{Binding, Destination, Limits, Metadata, ParameterAuthor, Vhost};
 use crate::names::VhostName;
 use crate::policy::PolicyScope;
 use crate::policy_value::PolicyValue;
@@ -166,11 +166,15 @@ fn parameters(vhost: &Vhost, shown: &Option<VhostName>) -> Vec<ParameterDefiniti
         vhost: shown.clone(),
         component: component.into(),
         name: name.into(),
+        author: None,
     };
     let own = vhost
         .parameters()
         .filter(|p| !p.author.is_file())
-        .map(|p| parameter(&p.component, &p.name, p.value.clone()));
+        .map(|p| ParameterDefinition {
+            author: (p.author != ParameterAuthor::Operator).then(|| p.author.clone()),
+            ..parameter(&p.component, &p.name, p.value.clone())
+        });
     let bounds = (!vhost.limits().is_empty())
         .then(|| parameter("vhost-limits", "limits", limits(vhost.limits())));
     let operator_policies = vhost.policies(PolicyScope::Operator).iter().map(|policy| {

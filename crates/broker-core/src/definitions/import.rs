@@ -6,6 +6,7 @@
 
 use amqp::Table;
 
+use super::authors::LinkAuthors;
 use super::report::{ImportReport, ImportedObject};
 use super::unsupported::{drop_retired_arguments, drop_retired_policy_keys};
 use super::{
@@ -15,8 +16,8 @@ use super::{
 use crate::arguments::QUEUE_TYPE;
 use crate::ids::NodeId;
 use crate::metadata::{
-    Destination, EVENT_EXCHANGE, Metadata, MetadataChange, ParameterAuthor, QueueDeclaration,
-    Vhost, VhostRecord, is_standard_exchange,
+    Destination, EVENT_EXCHANGE, Metadata, MetadataChange, QueueDeclaration, Vhost, VhostRecord,
+    is_standard_exchange,
 };
 use crate::names::{ExchangeName, QueueName, UserName, VhostName};
 use crate::policy::{Policy, PolicyForm, PolicyOrigin, PolicyScope};
@@ -329,20 +330,25 @@ impl<'a> ImportPlanner<'a> {
         let parameters = definitions.parameters.iter().flatten();
         let (early, late): (Vec<_>, Vec<_>) = parameters
             .partition(|parameter| matches!(&*parameter.component, VHOST_LIMITS | OPERATOR_POLICY));
+        let authors = LinkAuthors::new(self.metadata, definitions, &self.changes);
         for parameter in early {
-            self.parameter(parameter)?;
+            self.parameter(parameter, &authors)?;
         }
         self.queues(definitions)?;
         for binding in definitions.bindings.iter().flatten() {
             self.binding(binding)?;
         }
         for parameter in late {
-            self.parameter(parameter)?;
+            self.parameter(parameter, &authors)?;
         }
         Ok(())
     }
 
-    fn parameter(&mut self, parameter: &ParameterDefinition) -> Result<()> {
+    fn parameter(
+        &mut self,
+        parameter: &ParameterDefinition,
+        authors: &LinkAuthors<'_>,
+    ) -> Result<()> {
         let vhost = self.resolve_vhost(parameter.vhost.as_ref())?;
         let value = parameter.value.clone();
         match &*parameter.component {
@@ -356,13 +362,16 @@ impl<'a> ImportPlanner<'a> {
                 let form = policy_form(&parameter.name, &value);
                 self.policy(vhost, PolicyScope::Operator, form);
             }
-            _ => self.changes.push(MetadataChange::SetParameter {
-                component: parameter.component.clone(),
-                vhost,
-                name: parameter.name.clone(),
-                value,
-                author: ParameterAuthor::Operator,
-            }),
+            _ => {
+                let author = authors.choose(&vhost, parameter, &mut self.report);
+                self.changes.push(MetadataChange::SetParameter {
+                    component: parameter.component.clone(),
+                    vhost,
+                    name: parameter.name.clone(),
+                    value,
+                    author,
+                });
+            }
         }
         Ok(())
     }

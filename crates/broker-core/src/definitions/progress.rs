@@ -9,8 +9,8 @@ use std::collections::BTreeSet;
 use super::report::{ImportError, ImportReport, ImportedObject};
 use crate::dead_letter::DEFAULT_DEAD_LETTER_QUEUE;
 use crate::metadata::{
-    Destination, Limits, Metadata, MetadataChange, MetadataOutcome, PermissionRecord,
-    TopicPermissionRecord, UserRecord, VhostRecord,
+    Destination, Limits, Metadata, MetadataChange, MetadataOutcome, ParameterAuthor,
+    PermissionRecord, TopicPermissionRecord, UserRecord, VhostRecord,
 };
 use crate::names::{QueueName, VhostName};
 use crate::policy::Policy;
@@ -168,7 +168,8 @@ enum ReplaceableValue {
     Permission(Box<PermissionRecord>),
     TopicPermission(Box<TopicPermissionRecord>),
     Policy(Box<Policy>),
-    Parameter(PolicyValue),
+    Parameter(PolicyValue, ParameterAuthor),
+    GlobalParameter(PolicyValue),
 }
 
 impl ReplaceableValue {
@@ -205,10 +206,13 @@ impl ReplaceableValue {
                 vhost,
                 name,
                 ..
-            } => Self::Parameter(metadata.parameter(component, vhost, name)?.value.clone()),
+            } => {
+                let stored = metadata.parameter(component, vhost, name)?;
+                Self::Parameter(stored.value.clone(), stored.author.clone())
+            }
             C::SetGlobalParameter { name, .. } => {
                 let mut all = metadata.global_parameters();
-                Self::Parameter(all.find(|(stored, _)| *stored == &**name)?.1.clone())
+                Self::GlobalParameter(all.find(|(stored, _)| *stored == &**name)?.1.clone())
             }
             _ => return None,
         })

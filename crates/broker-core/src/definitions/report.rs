@@ -39,6 +39,10 @@ impl ImportedObject {
         Self::new(kind, Some(vhost), name)
     }
 
+    pub(super) fn parameter(vhost: &VhostName, component: &str, name: &str) -> Self {
+        Self::new("parameter", Some(vhost), format!("{component}/{name}"))
+    }
+
     pub(super) fn binding(
         vhost: &VhostName,
         source: &str,
@@ -83,7 +87,7 @@ impl ImportedObject {
                 vhost,
                 name,
                 ..
-            } => Self::new("parameter", Some(vhost), format!("{component}/{name}")),
+            } => Self::parameter(vhost, component, name),
             C::DeclareExchange {
                 vhost, exchange, ..
             } => Self::new("exchange", Some(vhost), exchange),

@@ -1,5 +1,7 @@
 //! Tests of importing and exporting definitions in RabbitMQ's format.
 
+mod authors;
+
 use serde_json::{Value as Json, json};
 
 use super::*;

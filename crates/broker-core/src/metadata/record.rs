@@ -260,7 +260,7 @@ pub enum ParameterAuthor {
     User(UserName),
     /// A user whose permissions another service holds, and only for as long as a login lasts.
     External(UserName),
-    /// The holder of the operator key, or a definitions import. No permissions apply.
+    /// The holder of the operator key, or an import that names no author. No permissions apply.
     Operator,
     /// The configuration of this node. No permissions apply.
     File(NodeId),

@@ -3,7 +3,7 @@
 use broker_core::definitions::{
     ImportError, ImportPlan, ImportProgress, ImportReport, ImportedObject,
 };
-use broker_core::metadata::{Metadata, MetadataChange};
+use broker_core::metadata::{Metadata, MetadataChange, ParameterAuthor};
 use broker_core::value_checks;
 
 use super::definitions_error;
@@ -24,7 +24,7 @@ pub(super) fn apply_change(
     change: &MetadataChange,
     metadata: &mut Metadata,
 ) -> std::result::Result<(), ChangeError> {
-    if let Some(reason) = links::fault_of(metadata, change) {
+    if let Some(reason) = link_fault(metadata, change) {
         return Err(ChangeError::Link(reason));
     }
     if let Err(refusal) = value_checks::check_request(metadata, change) {
@@ -35,6 +35,16 @@ pub(super) fn apply_change(
     progress
         .simulate(change, metadata)
         .map_err(ChangeError::Refused)
+}
+
+/// Validates a link as one of the operator. An export may hold a link whose author has lost
+/// permissions since. That must not fail the import, and the link checks them when it connects.
+fn link_fault(metadata: &Metadata, change: &MetadataChange) -> Option<String> {
+    let mut change = change.clone();
+    if let MetadataChange::SetParameter { author, .. } = &mut change {
+        *author = ParameterAuthor::Operator;
+    }
+    links::fault_of(metadata, &change)
 }
 
 /// Returns the first error that the import would have. Call this on the blocking pool.
