@@ -17,6 +17,7 @@ mod metrics;
 mod pools;
 mod previews;
 mod problems;
+mod route_access;
 mod streams;
 mod support;
 #[path = "../test_broker/mod.rs"]
