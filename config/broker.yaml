@@ -162,8 +162,8 @@ auth:
   # Delay before the socket of a refused client is closed, to slow down password guessing.
   # Scope: local.
   failure_delay: 3s
-  # The user and the virtual host created at the first start, when the data directory
-  # has no users. RABBITMQ_DEFAULT_USER, RABBITMQ_DEFAULT_PASS and RABBITMQ_DEFAULT_VHOST override
+  # The user and the virtual host created at the first start of a new data directory or
+  # cluster. RABBITMQ_DEFAULT_USER, RABBITMQ_DEFAULT_PASS and RABBITMQ_DEFAULT_VHOST override
   # them; with the suffix _FILE, each names a file that holds the value. Scope: fixed at creation.
   default_user: guest
   default_password: guest
@@ -372,6 +372,16 @@ federation:
   # Default: federation.yaml there, if present. It is applied like the file of shovels.
   # Scope: local.
   path: null
+
+policymaker_links:
+  # The addresses and networks that a shovel or an upstream may connect to, unless an administrator
+  # or a file has defined it. A host name is checked by the addresses that it resolves to. With [],
+  # such links can use only URIs without a host. Scope: shared.
+  allowed_addresses: [0.0.0.0/0, "::/0"]
+  # The directory that must hold the cacertfile, certfile and keyfile of such links, relative to the
+  # configuration file's directory. Their URIs name the files by absolute path. Default: any file
+  # that the broker can read. Scope: local.
+  tls_directory: null
 
 storage:
   # Size of one journal (write-ahead log) file, 1MiB to 1GiB. Full files are emptied and reused.

@@ -11,6 +11,7 @@ mod http_backend;
 mod lapin_client;
 mod lapin_fixture;
 mod lapin_flow;
+mod link_access;
 mod link_bindings;
 mod link_commands;
 mod link_connections;

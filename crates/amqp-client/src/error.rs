@@ -52,6 +52,8 @@ pub enum ClientError {
     Confirm(String),
 
     // The client cannot do what it was asked to.
+    #[error("{endpoint} has no allowed address")]
+    AddressNotAllowed { endpoint: String },
     #[error("TLS: {0}")]
     Tls(String),
 }

@@ -48,7 +48,7 @@ impl Connection {
         endpoint: &Endpoint,
         options: &ClientOptions,
     ) -> Result<Self, ClientError> {
-        let link = Socket::open(endpoint, &options.tls).await?;
+        let link = Socket::open(endpoint, options).await?;
         let mut connection = Self::unopened(link);
         connection.out.extend_from_slice(&amqp::PROTOCOL_HEADER);
         start_and_log_in(&mut connection, endpoint, options).await?;
@@ -171,6 +171,7 @@ fn client_properties(options: &ClientOptions) -> Table {
         "channel_flow_aware",
     ]
     .into_iter()
+    .chain(options.is_never_local.then_some("sluicemq_never_local"))
     .map(|name| (name, true))
     .collect();
     let mut properties: Table = [

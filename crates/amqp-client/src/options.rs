@@ -1,6 +1,8 @@
 //! The options of a connection, apart from its address and login.
 
 use std::fmt;
+use std::net::IpAddr;
+use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -26,6 +28,10 @@ pub struct ClientOptions {
     pub product: &'static str,
     /// The name under which the broker lists the connection.
     pub connection_name: String,
+    /// The addresses to which the host may resolve; `None` for all.
+    pub allowed_addresses: Option<Vec<RangeInclusive<IpAddr>>>,
+    /// Asks a SluiceMQ broker not to treat the client as local, even on the same machine.
+    pub is_never_local: bool,
 }
 
 impl ClientOptions {
@@ -40,6 +46,8 @@ impl ClientOptions {
             mechanisms: vec![Mechanism::Plain, Mechanism::AmqPlain],
             product,
             connection_name: product.to_owned(),
+            allowed_addresses: None,
+            is_never_local: false,
         }
     }
 }

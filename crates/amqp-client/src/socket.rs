@@ -1,15 +1,16 @@
 //! A socket to a broker, with or without TLS.
 
 use std::io;
+use std::net::SocketAddr;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::TcpStream;
+use tokio::net::{TcpStream, lookup_host};
 
 use crate::endpoint::Endpoint;
 use crate::error::ClientError;
-use crate::options::TlsClientOptions;
+use crate::options::{ClientOptions, TlsClientOptions};
 
 pub(crate) enum Socket {
     Plain(TcpStream),
@@ -20,18 +21,31 @@ pub(crate) enum Socket {
 impl Socket {
     pub(crate) async fn open(
         endpoint: &Endpoint,
-        trust: &TlsClientOptions,
+        options: &ClientOptions,
     ) -> Result<Self, ClientError> {
         let unreachable = |source| ClientError::Unreachable {
             endpoint: endpoint.to_string(),
             source,
         };
-        let connect = TcpStream::connect((endpoint.host.as_str(), endpoint.port));
+        // The name is resolved only once, so the addresses that are used are those that were checked.
+        let resolved = lookup_host((endpoint.host.as_str(), endpoint.port)).await;
+        let mut addresses: Vec<SocketAddr> = resolved.map_err(unreachable)?.collect();
+        if let Some(allowed) = &options.allowed_addresses {
+            addresses.retain(|address| {
+                let address = address.ip().to_canonical();
+                allowed.iter().any(|range| range.contains(&address))
+            });
+            if addresses.is_empty() {
+                let endpoint = endpoint.to_string();
+                return Err(ClientError::AddressNotAllowed { endpoint });
+            }
+        }
+        let connect = TcpStream::connect(addresses.as_slice());
         let socket = connect.await.map_err(unreachable)?;
         // Disable Nagle's algorithm, so that a publish does not wait for the previous TCP ACK.
         socket.set_nodelay(true)?;
         if endpoint.tls {
-            return Self::connect_tls(socket, endpoint, trust).await;
+            return Self::connect_tls(socket, endpoint, &options.tls).await;
         }
         Ok(Self::Plain(socket))
     }

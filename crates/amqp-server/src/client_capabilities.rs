@@ -15,6 +15,8 @@ pub(crate) struct ClientCapabilities {
     pub(crate) connection_blocked: bool,
     /// Whether the client replies to `channel.flow` with `channel.flow` instead of `flow-ok`.
     pub(crate) echoes_flow: bool,
+    /// Whether the client acts for somebody who is not on its machine, as a policymaker's link does.
+    pub(crate) is_never_local: bool,
     /// The client's `product` property, for the log.
     pub(crate) product: Option<Box<str>>,
     /// The client's `connection_name` property, for the log.
@@ -47,6 +49,7 @@ impl ClientCapabilities {
             authentication_failure_close: can("authentication_failure_close"),
             connection_blocked: can("connection.blocked"),
             echoes_flow,
+            is_never_local: can("sluicemq_never_local"),
             product,
             name: text("connection_name"),
         }

@@ -102,6 +102,15 @@ impl Endpoint {
         let (end, server_properties) = match uri.remote(options.default_vhost) {
             Some((address, mut client)) => {
                 client.connection_name = options.connection_name.to_owned();
+                let (access, own) = (&context.node.options.remote_access, context.vhost());
+                access
+                    .restrict(
+                        &context.broker().metadata(),
+                        options.author,
+                        &own,
+                        &mut client,
+                    )
+                    .map_err(LinkError::new)?;
                 let (end, properties) =
                     RemoteEnd::open(context, &address, &client, &inbox, is_remote_queue).await?;
                 (End::Remote(end), properties)

@@ -94,6 +94,10 @@ impl From<ClientError> for LinkError {
                 code: Some(code),
                 ..Self::new(format!("{code} {text}"))
             },
+            ClientError::AddressNotAllowed { endpoint } => Self::new(format!(
+                "{endpoint} is outside `policymaker_links.allowed_addresses`; have an administrator \
+                 allow the address or define the link"
+            )),
             other => Self::new(other.to_string()),
         }
     }

@@ -35,7 +35,7 @@ mod supervisor;
 mod uri;
 mod validation;
 
-pub use access::check_local_access;
+pub use access::{RemoteAccess, check_local_access};
 pub use context::{LinkContext, StopReason};
 pub use endpoint::{Endpoint, EndpointOptions};
 pub use error::LinkError;

@@ -8,6 +8,7 @@ use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use crate::access::RemoteAccess;
 use crate::status::{LinkId, StatusCell};
 
 /// The settings of a node that links need.
@@ -17,6 +18,8 @@ pub struct LinksOptions {
     pub cluster_name: String,
     /// Whether `cluster_name` is configured, and not derived from the name of the node.
     pub is_cluster_name_configured: bool,
+    /// The restrictions on the links of authors other than administrators.
+    pub remote_access: RemoteAccess,
     /// The size limit of a message body, in bytes.
     pub max_message_size: u64,
 }

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use bridge::{FileParameter, Links, LinksOptions};
+use bridge::{FileParameter, Links, LinksOptions, RemoteAccess};
 use broker::Broker;
 use settings::{BlankFile, DeclaredLink, FileKind, Fingerprint, LinkFile, Settings, SettingsError};
 
@@ -84,6 +84,21 @@ pub(crate) fn link_files_fingerprint(settings: &Settings) -> Fingerprint {
     Fingerprint::of_files(files(settings).map(|(_, path)| path))
 }
 
+fn remote_access(settings: &Settings) -> RemoteAccess {
+    let configured = &settings.policymaker_links;
+    let networks = configured
+        .allowed_addresses
+        .iter()
+        .map(|range| range.network());
+    let directory = configured.tls_directory.clone();
+    RemoteAccess {
+        allowed_addresses: networks
+            .map(|net| net.network()..=net.broadcast())
+            .collect(),
+        tls_directory: directory.map(|path| std::path::absolute(&path).unwrap_or(path)),
+    }
+}
+
 /// Starts the links. They are clients, so the policies must be in effect by now. The stored links
 /// of a blank file are kept.
 pub(crate) async fn start(
@@ -101,6 +116,7 @@ pub(crate) async fn start(
     let options = LinksOptions {
         cluster_name: amqp.identity.cluster_name,
         is_cluster_name_configured: settings.node.cluster_name.is_some(),
+        remote_access: remote_access(settings),
         max_message_size: amqp.max_message_size,
     };
     Ok(Links::start(broker.clone(), options, parameters).await)

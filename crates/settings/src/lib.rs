@@ -52,7 +52,8 @@ pub use scope::{Scope, shared_values};
 pub use sections::{
     Audit, Auth, AuthCache, AuthHttp, AuthLdap, AuthLdapGroup, Definitions, Disk, Federation, Flow,
     FlowClient, FlowUser, FlowVhost, Limits, Listeners, Log, Management, ManagementTls, Memory,
-    Node, Policies, ProxyProtocol, Quorum, Settings, Shovels, Shutdown, Storage, Tls, VhostLimits,
+    Node, Policies, PolicymakerLinks, ProxyProtocol, Quorum, Settings, Shovels, Shutdown, Storage,
+    Tls, VhostLimits,
 };
 pub use sections::{
     AuthOAuth2, ManagementOAuth2, OAuth2Client, OAuth2Provider, OAuth2ResourceServer,

@@ -358,6 +358,7 @@ fn resolve_paths(settings: &mut Settings, file: Option<&Path>) {
         &mut settings.policies.path,
         &mut settings.shovels.path,
         &mut settings.federation.path,
+        &mut settings.policymaker_links.tls_directory,
         &mut settings.definitions.path,
         &mut settings.audit.file,
         &mut tls.certificate,

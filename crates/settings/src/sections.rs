@@ -9,6 +9,7 @@ mod auth_backends;
 mod flow;
 mod management_tls;
 mod oauth2;
+mod policymaker_links;
 mod proxy_protocol;
 
 use std::path::PathBuf;
@@ -27,6 +28,7 @@ pub use management_tls::ManagementTls;
 pub use oauth2::{
     AuthOAuth2, ManagementOAuth2, OAuth2Client, OAuth2Provider, OAuth2ResourceServer,
 };
+pub use policymaker_links::PolicymakerLinks;
 pub use proxy_protocol::ProxyProtocol;
 
 /// The complete configuration: the operator's values merged over the built-in defaults.
@@ -65,6 +67,8 @@ pub struct Settings {
     pub shovels: Shovels,
     /// The location of the file of federation upstreams.
     pub federation: Federation,
+    /// Restrictions on the shovels and upstreams of users who are not administrators.
+    pub policymaker_links: PolicymakerLinks,
     /// Journal and segment sizes.
     pub storage: Storage,
     /// The memory limit that blocks publishers.

@@ -1,6 +1,6 @@
 //! Passes a SASL response to `auth` and converts the outcome into a handshake result.
 
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 
 use auth::{AuthRefusal, AuthenticatedUser};
 use broker_core::Refusal;
@@ -22,7 +22,11 @@ pub(super) async fn login(
     endpoint: SocketAddresses,
     traits: &ClientCapabilities,
 ) -> Result<AuthenticatedUser, HandshakeError> {
-    let client = context.login_client(endpoint);
+    let mut client = context.login_client(endpoint);
+    if traits.is_never_local && client.address.to_canonical().is_loopback() {
+        // Neither `auth.loopback_users` nor a back end may trust its address.
+        client.address = Ipv4Addr::UNSPECIFIED.into();
+    }
     let outcome = context
         .authenticator
         .log_in_with_sasl(mechanism, response, &client)

@@ -38,6 +38,8 @@ pub(super) struct Upstream {
     /// The author's permissions, if the upstream is a vhost of this broker. A consumer is checked
     /// only when it starts, so a change of these must restart the links.
     permissions: Vec<Option<PermissionRecord>>,
+    /// This too is checked only when a link connects.
+    is_of_administrator: bool,
     pub(super) prefetch_count: u16,
     pub(super) ack_mode: AckMode,
     pub(super) reconnect_delay: Duration,
@@ -81,6 +83,7 @@ impl Upstream {
                 other => other.clone(),
             },
             permissions: Vec::new(),
+            is_of_administrator: false,
             prefetch_count: 1_000,
             ack_mode: AckMode::OnConfirm,
             reconnect_delay: Duration::from_secs(5),
@@ -378,7 +381,8 @@ fn member_of(metadata: &Metadata, parameter: &Parameter) -> Member {
         Ok(upstream) => upstream,
         Err(error) => return unusable(parameter, &error),
     };
-    if upstream.keeps_route && !is_administrator(metadata, &parameter.author) {
+    upstream.is_of_administrator = is_administrator(metadata, &parameter.author);
+    if upstream.keeps_route && !upstream.is_of_administrator {
         let fault = "it has keep-route, and its author is not an administrator";
         return unusable(parameter, &invalid(fault.to_owned()));
     }

@@ -68,6 +68,7 @@ pub(super) fn merge_live(old: &Settings, new: &Settings) -> Settings {
     live.auth_oauth2 = old.auth_oauth2.clone();
     live.management_oauth2 = old.management_oauth2.clone();
     live.definitions = old.definitions.clone();
+    live.policymaker_links = old.policymaker_links.clone();
     live.storage = settings::Storage {
         store_limit: new.storage.store_limit,
         temp_limit: new.storage.temp_limit,

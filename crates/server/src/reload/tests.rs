@@ -38,6 +38,8 @@ pub(crate) const NON_DEFAULT_VALUES: &[(&str, &str)] = &[
     ("policies.path", "p.yaml"),
     ("shovels.path", "s.yaml"),
     ("federation.path", "f.yaml"),
+    ("policymaker_links.allowed_addresses", "[]"),
+    ("policymaker_links.tls_directory", "links"),
     ("storage.journal_file_size", "32MiB"),
     ("storage.journal_cap", "512MiB"),
     ("storage.segment_size", "8MiB"),

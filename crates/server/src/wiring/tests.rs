@@ -54,6 +54,7 @@ const MIGRATION: &str = include_str!("../../tests/program/migration.rs");
 const TLS: &str = include_str!("../../tests/program/tls.rs");
 const SHOVELS: &str = include_str!("../../../../integration-tests/clients/shovels.rs");
 const FEDERATION: &str = include_str!("../../../../integration-tests/clients/federation.rs");
+const LINK_ACCESS: &str = include_str!("../../../../integration-tests/clients/link_access.rs");
 const PROXY: &str = include_str!("../../../../integration-tests/clients/proxy_protocol.rs");
 const HTTP_BACKEND: &str = include_str!("../../../../integration-tests/clients/http_backend.rs");
 const AUDIT: &str = include_str!("../../../../integration-tests/clients/audit.rs");
@@ -173,6 +174,16 @@ const COVERED_BY: &[(&str, &str, &str)] = &[
         "shovels.path",
         SHOVELS,
         "a_configured_shovel_verifies_tls_reads_its_secret_and_follows_the_file",
+    ),
+    (
+        "policymaker_links.allowed_addresses",
+        LINK_ACCESS,
+        "settings_restrict_the_addresses_and_tls_files_of_a_policymakers_link",
+    ),
+    (
+        "policymaker_links.tls_directory",
+        LINK_ACCESS,
+        "settings_restrict_the_addresses_and_tls_files_of_a_policymakers_link",
     ),
     (
         "federation.path",
