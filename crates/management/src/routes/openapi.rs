@@ -170,16 +170,16 @@ fn operation(
             "404": refused("Object not found"),
         },
     });
+    if let Some(schema_of) = spec.request {
+        let schema = schema_of(generator);
+        described["requestBody"] =
+            json!({"required": true, "content": {"application/json": {"schema": schema}}});
+    }
     if let Some((tag, access)) = requirement(path, spec.method.as_str()) {
         described["x-access"] = json!({"tag": tag.name(), "vhost": access.name()});
         if matches!(tag, Tag::Anyone) {
             described["security"] = json!([]);
         }
-    }
-    if let Some(schema_of) = spec.request {
-        let schema = schema_of(generator);
-        described["requestBody"] =
-            json!({"required": true, "content": {"application/json": {"schema": schema}}});
     }
     described
 }
