@@ -40,6 +40,8 @@ pub(super) struct Upstream {
     /// The author's permissions, if the upstream is a vhost of this broker. A consumer is checked
     /// only when it starts, so a change of these must restart the links.
     permissions: Vec<Option<PermissionRecord>>,
+    /// This too is checked only when a link connects.
+    is_of_administrator: bool,
     pub(super) prefetch_count: u16,
     /// The delivery limits of the upstream's queues by name, and that of all others.
     delivery_limits: BTreeMap<Box<str>, DeliveryLimit>,
@@ -86,6 +88,7 @@ impl Upstream {
                 other => other.clone(),
             },
             permissions: Vec::new(),
+            is_of_administrator: false,
             prefetch_count: 1_000,
             delivery_limits: BTreeMap::new(),
             delivery_limit: DeliveryLimit::Unknown,
@@ -416,7 +419,8 @@ fn member_of(metadata: &Metadata, parameter: &Parameter) -> Member {
         Ok(upstream) => upstream,
         Err(error) => return unusable(parameter, &error),
     };
-    if upstream.keeps_route && !is_administrator(metadata, &parameter.author) {
+    upstream.is_of_administrator = is_administrator(metadata, &parameter.author);
+    if upstream.keeps_route && !upstream.is_of_administrator {
         let fault = "it has keep-route, and its author is not an administrator";
         return unusable(parameter, &invalid(fault.to_owned()));
     }
