@@ -48,5 +48,5 @@ pub use node::LinksOptions;
 pub use parameter::{InvalidParameter, ParameterReader};
 pub use restore::{is_paused_by_restore, pause_after_restore};
 pub use status::{Backpressure, LinkCounts, LinkId, LinkKind, LinkState, LinkStatus};
-pub use uri::{LinkUri, without_secrets};
+pub use uri::LinkUri;
 pub use validation::check_parameter;

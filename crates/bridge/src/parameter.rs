@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use amqp::{SHORT_STRING_BYTES_MAX, Table};
-use broker_core::audit::uri_address;
 use broker_core::policy_value::PolicyValue;
+use broker_core::secrets::{link_entry, link_value, uri_address};
 use broker_core::value_checks::table_of;
 
 use crate::forward::AckMode;
-use crate::uri::{LinkUri, entry_without_secrets, without_secrets};
+use crate::uri::LinkUri;
 
 /// The most URIs for one end of a link.
 const URIS_MAX: usize = 100;
@@ -52,7 +52,7 @@ impl<'a> ParameterReader<'a> {
         };
         match value {
             PolicyValue::Map(entries) => reader.entries = entries,
-            other => reader.fault(format!("{name} not a list {}", without_secrets(other))),
+            other => reader.fault(format!("{name} not a list {}", link_value(other))),
         }
         reader
     }
@@ -86,7 +86,7 @@ impl<'a> ParameterReader<'a> {
         let value = self.value(key)?;
         let converted = convert(value);
         if converted.is_none() {
-            let shown = entry_without_secrets(key, value);
+            let shown = link_entry(key, value);
             self.fault(format!("{key} should be {expected}, actually was {shown}"));
         }
         converted
@@ -206,7 +206,7 @@ impl<'a> ParameterReader<'a> {
         let unknown: Vec<String> = entries
             .filter(|(key, _)| !self.known.iter().any(|known| **known == **key))
             .map(|(key, value)| {
-                let shown = entry_without_secrets(key, value);
+                let shown = link_entry(key, value);
                 format!("{{{},{shown}}}", PolicyValue::text(key))
             })
             .collect();

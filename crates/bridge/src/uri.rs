@@ -7,8 +7,6 @@ use std::time::Duration;
 
 use amqp_client::{ClientOptions, Endpoint, Mechanism, Password, Uri, UriError};
 use broker_core::VhostName;
-use broker_core::audit::uri_address;
-use broker_core::policy_value::PolicyValue;
 
 /// The client property `product` of links.
 pub(crate) const PRODUCT: &str = "SluiceMQ";
@@ -144,35 +142,6 @@ fn options_of(query: &[(String, String)]) -> Result<ClientOptions, String> {
 fn number<N: FromStr>(key: &str, value: &str) -> Result<N, String> {
     let invalid = |_| format!("the query parameter {key} is not a number in its range");
     value.parse().map_err(invalid)
-}
-
-/// Returns a copy of a parameter's value without the logins and queries of its URIs, and without
-/// values whose key names a password.
-pub fn without_secrets(value: &PolicyValue) -> PolicyValue {
-    match value {
-        PolicyValue::Text(text) if text.contains(":/") || text.contains('@') => {
-            PolicyValue::text(uri_address(text))
-        }
-        PolicyValue::List(items) => PolicyValue::List(items.iter().map(without_secrets).collect()),
-        PolicyValue::Map(entries) => {
-            let entries = entries.iter();
-            PolicyValue::Map(
-                entries
-                    .map(|(key, value)| (key.clone(), entry_without_secrets(key, value)))
-                    .collect(),
-            )
-        }
-        other => other.clone(),
-    }
-}
-
-pub(crate) fn entry_without_secrets(key: &str, value: &PolicyValue) -> PolicyValue {
-    match value {
-        _ if key.ends_with("password") => PolicyValue::text("********"),
-        // Only under these keys can a text without a scheme be meant as a URI.
-        PolicyValue::Text(text) if !text.contains("://") && !key.ends_with("uri") => value.clone(),
-        _ => without_secrets(value),
-    }
 }
 
 #[cfg(test)]

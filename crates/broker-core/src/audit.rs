@@ -7,17 +7,16 @@
 mod changes;
 mod login;
 mod redact;
-mod secrets;
 
 use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
 
 pub use self::changes::{actions_of, queue_policy_actions};
-pub use self::login::LoginAttempt;
-pub use self::secrets::{uri_address, without_secrets, without_tokens};
+pub use self::login::{LoginAttempt, login_text_for_log};
 use crate::names::{UserName, VhostName};
 use crate::policy_value::PolicyValue;
+use crate::shortening::shortened;
 
 /// The way by which an action reached the broker. Nodes send it to each other by name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -129,7 +128,7 @@ impl Action {
             name,
             category: Category::Operation,
             vhost: vhost.cloned(),
-            object: redact::shortened(object.as_ref(), redact::FIELD_BYTES_MAX),
+            object: shortened(object.as_ref(), redact::FIELD_BYTES_MAX),
             details: Vec::new(),
         }
     }
@@ -148,7 +147,7 @@ impl Action {
     /// Adds a name or another text that holds no secret.
     #[must_use]
     pub fn text(self, key: &'static str, text: impl AsRef<str>) -> Self {
-        let text = redact::shortened(text.as_ref(), redact::FIELD_BYTES_MAX);
+        let text = shortened(text.as_ref(), redact::FIELD_BYTES_MAX);
         self.with(key, PolicyValue::Text(text.into()))
     }
 

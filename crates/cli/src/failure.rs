@@ -135,7 +135,7 @@ fn refused(status: u16, reason: String) -> Failure {
         .trim_end()
         .replace("Validation failed\n\n", "Validation failed: ");
     // They also quote the URIs of shovels and upstreams.
-    let reason = crate::redact::text(&reason);
+    let reason = settings::secrets::with_uri_addresses(&reason);
     match status {
         401 if reason.contains("Not_Authorized") || reason.contains("401") => {
             Failure::new(EX_DATAERR, "login failed: wrong user name or password")

@@ -1,7 +1,7 @@
 //! `sluicectl`, the command line tool that manages a broker through its HTTP API.
 //!
 //! It uses only the public HTTP API and must not depend on the broker's crates. The exception is
-//! `settings`, which validates policy files without a broker.
+//! `settings`, which validates policy files without a broker and provides the rules for secrets.
 //!
 //! `aliases` selects the grammar. `arguments` defines the native one and `commands` implements it,
 //! with one module per group of commands. `rabbitmqctl` and `rabbitmqadmin` emulate RabbitMQ's

@@ -1,38 +1,20 @@
-//! Removes credentials from URIs before they are printed.
+//! Applies the broker's rules for secrets to JSON values before they are printed.
 
 use serde_json::Value;
+use settings::secrets;
 
-/// Returns a URI without its user name, password and query. The query can hold a key's password.
-pub(crate) fn uri(uri: &str) -> String {
-    let (scheme, rest) = uri.split_at(uri.find("://").map_or(0, |at| at + 3));
-    // A password that was not percent-encoded can contain any delimiter.
-    let address = match rest.rsplit_once('@') {
-        // The last `@` may be in the query.
-        Some((before, _)) if before.contains('?') => "(hidden)",
-        Some((_, address)) => address,
-        None => rest,
-    };
-    let address = address.split('?').next().unwrap_or_default();
-    format!("{scheme}{address}")
+/// Removes the secrets from a parameter that defines a link.
+pub(crate) fn link(json: &mut Value) {
+    *json = serde_json::from_value(json.take())
+        .and_then(|value| serde_json::to_value(secrets::link_value(&value)))
+        .unwrap_or_default();
 }
 
-/// Applies [`uri`] to each URI in a text.
-pub(crate) fn text(text: &str) -> String {
-    let words = text.split(' ').map(|word| match word.contains("://") {
-        true => uri(word),
-        false => word.to_owned(),
-    });
-    words.collect::<Vec<_>>().join(" ")
-}
-
-/// Applies [`uri`] to each URI in a JSON value.
-pub(crate) fn value(json: &mut Value) {
-    match json {
-        Value::String(string) if string.contains("://") => *string = uri(string),
-        Value::Array(items) => items.iter_mut().for_each(value),
-        Value::Object(fields) => fields.values_mut().for_each(value),
-        _ => {}
-    }
+/// Replaces the secrets in the value of a field with markers.
+pub(crate) fn field(name: &str, json: &mut Value) {
+    *json = serde_json::from_value(json.take())
+        .and_then(|value| serde_json::to_value(secrets::masked(name, &value)))
+        .unwrap_or_default();
 }
 
 #[cfg(test)]
@@ -43,15 +25,14 @@ mod tests {
 
     #[test]
     fn no_form_of_a_password_is_left() {
-        assert_eq!(uri("amqps://u:a@/b@mq/v?password=c"), "amqps://mq/v");
-        assert_eq!(uri("amqps://mq?password=a@b"), "amqps://(hidden)");
-        assert_eq!(uri("u:secret@mq"), "mq");
-        assert_eq!(text("bad amqp://u:p@mq URI"), "bad amqp://mq URI");
         let mut upstream = json!({"value": {"uri": ["amqp://u:p@a", "amqp://b"], "max-hops": 1}});
-        value(&mut upstream);
+        link(&mut upstream);
         assert_eq!(
             upstream,
             json!({"value": {"uri": ["amqp://a", "amqp://b"], "max-hops": 1}})
         );
+        let mut hash = json!("c2VjcmV0");
+        field("password_hash", &mut hash);
+        assert_eq!(hash, "(hidden)");
     }
 }

@@ -18,10 +18,11 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use broker::observe::AuditScope;
 use broker::{ExternalPermissions, ExternalUser, PermissionSource};
-use broker_core::audit::without_tokens;
+use broker_core::audit::login_text_for_log;
 use broker_core::metadata::Metadata;
 use broker_core::permission::Operation;
 use broker_core::refusal::Permission;
+use broker_core::secrets::without_tokens;
 use broker_core::{Refusal, UserName, VhostName};
 use management_api::{OPERATOR, OPERATOR_KEY_HEADER};
 
@@ -537,7 +538,7 @@ pub(crate) async fn check_login(
         Err(why) => {
             api.auth_attempts().failed();
             let why = without_tokens(&why.to_string());
-            tracing::warn!(%peer, %why, "HTTP login refused");
+            tracing::warn!(%peer, why = %login_text_for_log(&why), "HTTP login refused");
             record_failed_login(api, user, &why);
             tokio::time::sleep(api.record_login_failure(peer)).await;
             Err(ApiError::BadCredentials)

@@ -12,7 +12,6 @@ use broker::{
     BrokerOptions, ClusterMember, ClusterOptions, ClusterSecret, FlowOptions, LinkSecurity,
     TcpNetwork,
 };
-use broker_core::audit::without_secrets;
 use broker_core::dead_letter::DefaultQueueLimits;
 use broker_core::flow::{ClientOverride, FlowPolicy, HoldBounds, SignalMode, UserOverride};
 use broker_core::metadata::ClusterDefaults;
@@ -428,26 +427,10 @@ pub(crate) fn configuration_findings(loaded: &LoadedSettings) -> Vec<Configurati
 
 /// Returns the settings as JSON for operators, without secrets, also those in URLs.
 fn masked(settings: &Settings) -> serde_json::Value {
-    let mut shown = serde_json::to_value(settings).unwrap_or_default();
-    mask(&mut shown);
-    shown
-}
-
-fn mask(value: &mut serde_json::Value) {
-    match value {
-        serde_json::Value::Object(fields) => {
-            for (key, inner) in fields {
-                let is_secret = ["password", "secret", "token", "cookie"];
-                match is_secret.iter().any(|word| key.contains(word)) {
-                    true => *inner = "••••".into(),
-                    false => mask(inner),
-                }
-            }
-        }
-        serde_json::Value::Array(items) => items.iter_mut().for_each(mask),
-        serde_json::Value::String(text) => *text = without_secrets(text).into_owned(),
-        _ => {}
-    }
+    let shown = serde_json::to_value(settings)
+        .and_then(serde_json::from_value)
+        .and_then(|value| serde_json::to_value(broker_core::secrets::masked("", &value)));
+    shown.unwrap_or_default()
 }
 
 /// Returns the open listeners in the form that the HTTP API reports.

@@ -7,7 +7,7 @@
 
 use std::path::{Path, PathBuf};
 
-use broker_core::audit::without_secrets;
+use broker_core::secrets::{HIDDEN, is_secret_setting, without_secrets};
 use serde_yaml::Value;
 
 use crate::blank_file::{BlankFile, FileKind};
@@ -407,16 +407,6 @@ fn bad_value(path: &KeyPath, tree: &Value, message: &str) -> Problem {
     }
 }
 
-/// Printed in place of a secret value.
-pub(crate) const HIDDEN: &str = "(hidden)";
-
-/// The value of a key is secret if its path contains one of these words.
-const SECRET_WORDS: [&str; 2] = ["password", "secret"];
-
-fn is_secret(key: &str) -> bool {
-    SECRET_WORDS.iter().any(|word| key.contains(word))
-}
-
 /// Copies a value without the user info and the query of its URLs, and without secret entries.
 fn masked(value: &Value) -> Value {
     match value {
@@ -424,7 +414,7 @@ fn masked(value: &Value) -> Value {
         Value::Sequence(items) => Value::Sequence(items.iter().map(masked).collect()),
         Value::Mapping(entries) => {
             let entries = entries.iter().map(|(key, inner)| {
-                let shown = match key.as_str().is_some_and(is_secret) {
+                let shown = match key.as_str().is_some_and(is_secret_setting) {
                     true => Value::from(HIDDEN),
                     false => masked(inner),
                 };
@@ -438,7 +428,7 @@ fn masked(value: &Value) -> Value {
 
 /// Formats a value for an error message. Passwords and secrets are hidden.
 pub(crate) fn format_for_error(path: &KeyPath, value: &Value) -> String {
-    match is_secret(&path.to_string()) {
+    match is_secret_setting(&path.to_string()) {
         true => HIDDEN.to_owned(),
         false => yaml::format_value(&masked(value)),
     }
@@ -448,7 +438,7 @@ pub(crate) fn format_for_error(path: &KeyPath, value: &Value) -> String {
 /// hidden.
 pub(crate) fn format_for_log(path: &KeyPath, value: &Value) -> String {
     match masked(value) {
-        _ if is_secret(&path.to_string()) => HIDDEN.to_owned(),
+        _ if is_secret_setting(&path.to_string()) => HIDDEN.to_owned(),
         Value::String(text) => text,
         whole => yaml::on_one_line(&whole),
     }

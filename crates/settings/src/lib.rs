@@ -30,6 +30,7 @@ mod watch;
 mod yaml;
 
 pub use blank_file::{BlankFile, FileKind};
+pub use broker_core::secrets;
 pub use encoding::decode_text;
 pub use error::{ConfigOrigin, Diagnostic, Problem, SettingsError, TextPosition};
 pub use explain::{Explanation, explain, key_names};

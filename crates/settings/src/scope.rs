@@ -277,6 +277,6 @@ mod tests {
         let values = shared_values(&settings);
         assert_eq!(values.len(), SHARED.len());
         assert_eq!(values["quorum.groups"], "16");
-        assert_eq!(values["cluster.secret"], layer::HIDDEN);
+        assert_eq!(values["cluster.secret"], broker_core::secrets::HIDDEN);
     }
 }

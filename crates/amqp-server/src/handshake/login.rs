@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use auth::{AuthRefusal, AuthenticatedUser};
 use broker_core::Refusal;
-use broker_core::audit::{Action, Interface, LoginAttempt, without_tokens};
+use broker_core::audit::{Action, Interface, LoginAttempt, login_text_for_log};
 
 use super::HandshakeError;
 use crate::client_capabilities::ClientCapabilities;
@@ -83,7 +83,7 @@ fn refused(why: &AuthRefusal, mechanism: &str, traits: &ClientCapabilities) -> H
         Close::refusal(&refusal, MethodId::NONE)
     });
     HandshakeError::Login {
-        reason: without_tokens(&why.to_string()),
+        reason: login_text_for_log(&why.to_string()),
         close,
     }
 }

@@ -3,10 +3,18 @@
 
 use std::net::SocketAddr;
 
-use super::redact::shortened;
-use super::secrets::{without_secrets, without_tokens};
 use super::{Action, Actor, Category, Interface};
 use crate::names::{NAME_BYTES_MAX, UserName};
+use crate::secrets::{with_uri_addresses, without_secrets, without_tokens};
+use crate::shortening::{shortened, shortened_in_middle};
+
+/// Leaves room for a name of the maximum length and for the answers of several back ends.
+const LOGGED_BYTES_MAX: usize = 1_024;
+
+/// Prepares for the log the name that a client has tried, or a refusal that quotes it.
+pub fn login_text_for_log(text: &str) -> String {
+    shortened_in_middle(&with_uri_addresses(&without_tokens(text)), LOGGED_BYTES_MAX)
+}
 
 /// An attempt to log in.
 #[derive(Clone, Copy, Debug)]
@@ -67,6 +75,14 @@ mod tests {
             !shown.contains("eyJ") && shown.contains("192.0.2.7:4000"),
             "{shown}"
         );
+    }
+
+    #[test]
+    fn a_logged_refusal_of_a_long_name_keeps_its_reason() {
+        let logged = login_text_for_log(&format!("user {:?} does not exist", "n".repeat(60_000)));
+        assert!(logged.len() <= LOGGED_BYTES_MAX && logged.ends_with("does not exist"));
+        let logged = login_text_for_log("user amqp://ann:pw@host does not exist");
+        assert_eq!(logged, "user amqp://host does not exist");
     }
 
     #[test]

@@ -1,29 +1,14 @@
 //! Copies a free-form value for the audit trail, without its secrets and within a size limit.
 
-use super::secrets::{REDACTED, uri_without_secrets, without_secrets};
 use crate::policy_value::PolicyValue;
+use crate::secrets::{REDACTED, is_secret_key, is_uri_key, uri_without_secrets, without_secrets};
+use crate::shortening::{ELLIPSIS, shortened};
 
 /// The approximate size limit of one field. It keeps the headers of an event within a small frame.
 pub(super) const FIELD_BYTES_MAX: usize = 2_048;
 /// What each value counts towards that limit, apart from its text.
 const VALUE_BYTES: usize = 16;
 const DEPTH_MAX: usize = 8;
-
-const ELLIPSIS: &str = "…";
-
-/// The value of a key that contains one of these words is a secret.
-const SECRET_WORDS: [&str; 10] = [
-    "api-key",
-    "api_key",
-    "apikey",
-    "authorization",
-    "credential",
-    "passphrase",
-    "passw",
-    "private",
-    "secret",
-    "token",
-];
 
 pub(super) fn redacted(value: &PolicyValue) -> PolicyValue {
     let mut copier = Copier {
@@ -84,25 +69,11 @@ impl Copier {
                 copies.push((ELLIPSIS.into(), PolicyValue::Null));
                 break;
             }
-            let value = if is_secret(key) { &hidden } else { value };
-            let is_uri = key.ends_with("uri");
+            let value = if is_secret_key(key) { &hidden } else { value };
+            let is_uri = is_uri_key(key);
             copies.push((self.text(key), self.copy(value, depth, is_uri)));
         }
         copies
-    }
-}
-
-fn is_secret(key: &str) -> bool {
-    let key = key.to_ascii_lowercase();
-    SECRET_WORDS.iter().any(|word| key.contains(word))
-}
-
-/// Returns at most `bytes_max` bytes of the text, and an ellipsis if there is more.
-pub(super) fn shortened(text: &str, bytes_max: usize) -> String {
-    let kept = &text[..text.floor_char_boundary(bytes_max)];
-    match kept.len() == text.len() {
-        true => text.to_owned(),
-        false => format!("{kept}{ELLIPSIS}"),
     }
 }
 

@@ -227,7 +227,11 @@ pub(super) fn summarize_counts(definitions: &Value) -> String {
 /// Prints the differences between the broker and the file, and returns their number.
 fn diff(context: &CommandContext, in_file: &Value) -> Result<usize> {
     let on_broker = context.client()?.get(&path(context))?;
-    let differences = differences(&on_broker, in_file, cell);
+    let mut differences = differences(&on_broker, in_file, cell);
+    for (field, ours, theirs) in differences.iter_mut().flat_map(|found| &mut found.fields) {
+        crate::redact::field(field, ours);
+        crate::redact::field(field, theirs);
+    }
     match context.format() {
         Format::Table => print(&differences.iter().map(difference_text).collect::<String>()),
         _ => {

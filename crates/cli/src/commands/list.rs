@@ -70,7 +70,7 @@ impl List {
             }
         };
         if self.kind == ObjectKind::FederationUpstreams {
-            rows.iter_mut().for_each(crate::redact::value);
+            rows.iter_mut().for_each(crate::redact::link);
         }
         if !is_page {
             self.filter_by_name(&mut rows)?;

@@ -32,7 +32,7 @@ impl Show {
                 .next_step("sluicectl list KIND")
         })?;
         if self.kind == ObjectKind::FederationUpstreams {
-            crate::redact::value(&mut shown);
+            crate::redact::link(&mut shown);
         }
         context.print_object(&shown)
     }

@@ -6,7 +6,7 @@ use auth::backend::{BackendError, Login};
 use auth::{Attempt, AuthenticatedUser, Permissions, Role};
 use axum::Json;
 use axum::extract::{ConnectInfo, State};
-use broker_core::audit::without_tokens;
+use broker_core::audit::login_text_for_log;
 use broker_core::metadata::Metadata;
 use broker_core::permission::Operation;
 use broker_core::refusal::{Permission, ResourceKind};
@@ -48,7 +48,7 @@ async fn test_login(
     let login = login_of(&test, peer.ip().to_canonical())?;
     let explained = api.authenticator().explain(&login).await;
     let accepted = explained.result.is_ok();
-    let tested = without_tokens(&login.user);
+    let tested = login_text_for_log(&login.user);
     tracing::info!(user = %administrator.user, ?tested, accepted, "login tested");
     let mut report = LoginReport {
         accepted,

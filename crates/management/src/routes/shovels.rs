@@ -3,7 +3,7 @@
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Response;
-use bridge::{Backpressure, LinkId, LinkKind, LinkState, LinkStatus, without_secrets};
+use bridge::{Backpressure, LinkId, LinkKind, LinkState, LinkStatus};
 use broker_core::{MetadataChange, VhostName};
 use management_api::{Parameter, Remaining, SHOVEL_COMPONENT, Shovel};
 
@@ -118,7 +118,7 @@ async fn one(
 ) -> Result<Response> {
     let metadata = api.broker().metadata();
     let stored = metadata.parameter(SHOVEL_COMPONENT, &VhostName::new(&vhost), &name);
-    let value = without_secrets(&stored.ok_or(ApiError::ObjectNotFound)?.value);
+    let value = broker_core::secrets::link_value(&stored.ok_or(ApiError::ObjectNotFound)?.value);
     Ok(query.respond_one(render::json(&Parameter {
         value: render::policy_value(&value),
         vhost,

@@ -14,6 +14,7 @@ mod history;
 mod lists;
 mod messages;
 mod metrics;
+mod plan_secrets;
 mod pools;
 mod previews;
 mod problems;

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use broker_core::audit::without_secrets;
+use broker_core::secrets::{HIDDEN, is_secret_setting, without_secrets};
 use serde_yaml::Value;
 
 use super::last_value;
@@ -159,9 +159,8 @@ impl<'a> Translation<'a> {
             Ok(value) => return Some(value),
             Err(expected) => expected.to_owned(),
         };
-        let word = self.last_segment(index);
-        let found = match word.contains("pass") || word.contains("secret") {
-            true => layer::HIDDEN.to_owned(),
+        let found = match is_secret_setting(self.last_segment(index)) {
+            true => HIDDEN.to_owned(),
             false => format!("{:?}", without_secrets(self.value(index))),
         };
         self.errors

@@ -5,9 +5,9 @@ use std::net::IpAddr;
 
 use management_api::encoded;
 use percent_encoding::percent_decode_str;
+use settings::secrets::uri_address;
 
 use crate::failure::{Failure, Result};
-use crate::redact;
 
 /// A URL, split into the parts that a migration needs.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -36,7 +36,7 @@ impl Address {
             .filter(|(address, _)| schemes.contains(&address.scheme.as_str()))
             .ok_or_else(|| {
                 let [plain, secure] = schemes;
-                Failure::usage(format!("invalid address '{}'", redact::uri(url))).why(format!(
+                Failure::usage(format!("invalid address '{}'", uri_address(url))).why(format!(
                     "expected {plain}://HOST:PORT or {secure}://HOST:PORT, with any special \
                      characters percent-encoded"
                 ))

@@ -17,7 +17,6 @@ use serde_json::json;
 use crate::commands::definitions::{describe, summarize_counts};
 use crate::failure::{EX_DATAERR, Failure, Result};
 use crate::output::{count_of, escape};
-use crate::redact;
 
 use super::address::Address;
 use super::brokers::{Brokers, items, text};
@@ -168,7 +167,7 @@ impl Report {
             .filter_map(|item| item.reason.as_mut());
         for reason in reasons {
             let line = reason.trim().replace("\n\n", ": ").replace('\n', "; ");
-            *reason = redact::text(&line);
+            *reason = settings::secrets::with_uri_addresses(&line);
         }
     }
 

@@ -136,9 +136,11 @@ fn name_text(field: Option<&Value>) -> String {
 }
 
 fn changed_value((field, from, to): (String, Value, Value)) -> ChangedValue {
-    let (from, to) = match field.as_str() {
-        "password_hash" => ("(hidden)".into(), "(hidden)".into()),
-        _ => (from, to),
+    let mask = |value: Value| {
+        serde_json::from_value(value)
+            .and_then(|value| serde_json::to_value(broker_core::secrets::masked(&field, &value)))
+            .unwrap_or_default()
     };
+    let (from, to) = (mask(from), mask(to));
     ChangedValue { field, from, to }
 }

@@ -1,8 +1,20 @@
-//! Removes tokens, and the logins and queries of URIs, from texts that are shown or recorded.
+//! Decides what is a secret, and removes it from whatever is shown, logged or recorded.
+//!
+//! Secrets are JSON Web Tokens, the logins and queries of URIs, and the values of certain keys. This
+//! file handles texts, and `values` handles keys and nested values. No other module has such rules.
+
+mod values;
 
 use std::borrow::Cow;
 
-pub(super) const REDACTED: &str = "[redacted]";
+pub(crate) use self::values::{is_secret_key, is_uri_key};
+pub use self::values::{is_secret_setting, link_entry, link_value, masked};
+
+/// Replaces a secret within a text, and in audit records.
+pub(crate) const REDACTED: &str = "[redacted]";
+
+/// Replaces the whole value of a secret key.
+pub const HIDDEN: &str = "(hidden)";
 
 const SCHEME_END: &str = "://";
 
@@ -51,6 +63,12 @@ impl<'a> SafeParts<'a> {
             (true, true) => format!("{scheme}{REDACTED}@{address}?{REDACTED}"),
         }
     }
+
+    /// Returns the URI without the removed parts.
+    fn without_markers(&self) -> String {
+        let address = self.address.unwrap_or("...");
+        without_tokens(&format!("{}{address}", self.scheme))
+    }
 }
 
 /// Returns any text without a JSON Web Token, and with markers for the login and the query of a URI.
@@ -67,13 +85,20 @@ pub fn without_secrets(text: &str) -> Cow<'_, str> {
 /// Returns only the scheme, the host and the path of a text that is meant as a URI, even if it is
 /// invalid.
 pub fn uri_address(text: &str) -> String {
-    let parts = SafeParts::of_uri(text);
-    let address = parts.address.unwrap_or("...");
-    without_tokens(&format!("{}{address}", parts.scheme))
+    SafeParts::of_uri(text).without_markers()
+}
+
+/// Reduces each URI in a sentence to its scheme, host and path, and keeps the other words.
+pub fn with_uri_addresses(text: &str) -> String {
+    let words = text.split(' ').map(|word| match word.find(SCHEME_END) {
+        Some(at) => SafeParts::split(word, at + SCHEME_END.len()).without_markers(),
+        None => word.to_owned(),
+    });
+    words.collect::<Vec<_>>().join(" ")
 }
 
 /// Like [`without_secrets`], for a text that is meant as a URI even if it has no valid scheme.
-pub(super) fn uri_without_secrets(text: &str) -> String {
+pub(crate) fn uri_without_secrets(text: &str) -> String {
     match contains_token(text) {
         true => REDACTED.to_owned(),
         false => SafeParts::of_uri(text).with_markers(),
@@ -137,6 +162,14 @@ mod tests {
         for name in ["", "zoë@mail.example.com", "eyJ.x"] {
             assert_eq!(without_tokens(&refusal(name)), refusal(name));
         }
+    }
+
+    #[test]
+    fn a_sentence_keeps_the_words_around_its_uris() {
+        assert_eq!(
+            with_uri_addresses("bad <<amqp://u:a@/b@mq/v?password=c URI of ann@mq"),
+            "bad <<amqp://mq/v URI of ann@mq"
+        );
     }
 
     #[test]
