@@ -85,7 +85,9 @@ impl Actor {
 /// not displace the others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Category {
-    /// Changes of users, permissions, policies and the like.
+    /// Changes of users, permissions and vhosts, which only administrators can make.
+    Access,
+    /// Changes of policies, parameters and the like.
     Change,
     /// Deletions of lasting queues and exchanges.
     Deletion,
@@ -102,7 +104,10 @@ pub enum Category {
 impl Category {
     /// Returns whether such actions may use the space that an output reserves for when it is behind.
     pub fn has_priority(self) -> bool {
-        matches!(self, Self::Change | Self::Deletion | Self::Operation)
+        matches!(
+            self,
+            Self::Access | Self::Change | Self::Deletion | Self::Operation
+        )
     }
 }
 

@@ -1,5 +1,6 @@
 //! Text formatting that the broker and the command line tools share.
 
+use std::borrow::Cow;
 use std::fmt::Display;
 
 /// Returns `1 message` or `2 messages`. The noun must form its plural with `s`.
@@ -64,4 +65,23 @@ pub fn needs_escape(character: char) -> bool {
             character,
             '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}'
         )
+}
+
+/// Replaces the characters of [`needs_escape`] that JSON allows in strings with `\uXXXX`. The text
+/// still has the same value, and is safe to print.
+pub fn terminal_safe_json(json: &str) -> Cow<'_, str> {
+    // C0 characters are either escaped already, or white space between values.
+    let is_unsafe = |character: char| character >= ' ' && needs_escape(character);
+    if !json.contains(is_unsafe) {
+        return Cow::Borrowed(json);
+    }
+    let mut safe = String::with_capacity(json.len());
+    for character in json.chars() {
+        if is_unsafe(character) {
+            safe.push_str(&format!("\\u{:04x}", u32::from(character)));
+        } else {
+            safe.push(character);
+        }
+    }
+    Cow::Owned(safe)
 }

@@ -5,10 +5,11 @@
 //! written says how many are missing.
 
 mod login_budget;
+mod rotating_file;
+mod security_files;
 
-use std::fs::{self, File, OpenOptions};
-use std::io::{self, Write};
-use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::fs;
+use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -18,8 +19,11 @@ use std::time::{Duration, Instant};
 
 use broker::observe::AuditSink;
 use broker_core::audit::{Action, Actor, AuditRecord, Category};
+use management_api::text::terminal_safe_json;
 
 use self::login_budget::LoginBudget;
+use self::rotating_file::RotatingFile;
+use self::security_files::SecurityFiles;
 use crate::render;
 use crate::time::now_ms;
 
@@ -27,13 +31,12 @@ use crate::time::now_ms;
 const QUEUED_MAX: usize = 65_536;
 /// The number of further records that may wait if they have priority.
 const QUEUED_RESERVED: usize = 8_192;
+/// The number of further records of [`Category::Access`]. Clients can fill the rest with purges.
+const QUEUED_FOR_ACCESS: usize = 4_096;
 /// Records are collected for this long, so that a burst needs only one sync.
 const BATCH_TIME: Duration = Duration::from_millis(100);
 /// A batch ends at this size. A file exceeds its limit only if one batch does.
 const BATCH_BYTES: usize = 256 << 10;
-
-/// Records name the users and addresses of all vhosts, so other local users may not read them.
-const FILE_MODE: u32 = 0o640;
 
 /// Where the audit file is, and how much of it is kept.
 #[derive(Clone, Debug)]
@@ -62,10 +65,19 @@ struct RecordQueue {
     dropped: Arc<AtomicU64>,
 }
 
+/// Returns the length of the queue at which records of a category are dropped.
+fn queued_max(category: Category) -> usize {
+    match category {
+        Category::Access => QUEUED_MAX + QUEUED_RESERVED + QUEUED_FOR_ACCESS,
+        _ if category.has_priority() => QUEUED_MAX + QUEUED_RESERVED,
+        _ => QUEUED_MAX,
+    }
+}
+
 impl AuditSink for RecordQueue {
     fn append(&self, record: &Arc<AuditRecord>) {
         let queued = self.queued.fetch_add(1, Ordering::Relaxed);
-        let may_wait = queued < QUEUED_MAX || record.action.category.has_priority();
+        let may_wait = queued < queued_max(record.action.category);
         if !may_wait || self.sender.try_send(Some(record.clone())).is_err() {
             self.queued.fetch_sub(1, Ordering::Relaxed);
             self.dropped.fetch_add(1, Ordering::Relaxed);
@@ -86,10 +98,10 @@ impl AuditFile {
         if let Some(directory) = options.path.parent() {
             fs::create_dir_all(directory)?;
         }
-        let (sender, receiver) = sync_channel(QUEUED_MAX + QUEUED_RESERVED);
+        let (sender, receiver) = sync_channel(queued_max(Category::Access));
         let dropped = Arc::new(AtomicU64::new(0));
         let writer = Writer::new(options, dropped.clone());
-        writer.open()?;
+        writer.file.open()?;
         let queued = writer.queued.clone();
         let thread = thread::Builder::new().name("audit-file".into());
         Ok(Self {
@@ -116,7 +128,9 @@ impl AuditFile {
 }
 
 struct Writer {
-    options: AuditFileOptions,
+    file: RotatingFile,
+    security_files: SecurityFiles,
+    node: String,
     queued: Arc<AtomicUsize>,
     dropped: Arc<AtomicU64>,
     /// The part of `dropped` that the file has reported.
@@ -127,8 +141,15 @@ struct Writer {
 
 impl Writer {
     fn new(options: AuditFileOptions, dropped: Arc<AtomicU64>) -> Self {
+        let file = RotatingFile {
+            path: options.path,
+            bytes_max: options.bytes_max,
+            files_kept: options.files_kept,
+        };
         Self {
-            options,
+            security_files: SecurityFiles::beside(&file),
+            file,
+            node: options.node,
             queued: Arc::default(),
             dropped,
             reported: 0,
@@ -167,9 +188,12 @@ impl Writer {
             if (is_due || !is_open)
                 && let Some(report) = self.logins.take_report()
             {
+                let start = lines.len();
                 self.encode_report(report, &mut lines);
+                self.security_files.add(Category::Login, &lines[start..]);
                 count += 1;
             }
+            self.security_files.write();
             self.write_batch(lines, count);
         }
     }
@@ -183,7 +207,10 @@ impl Writer {
             || self
                 .logins
                 .admit(address, lines.len() - start, Instant::now());
-        if !is_admitted {
+        if is_admitted {
+            self.security_files
+                .add(record.action.category, &lines[start..]);
+        } else {
             lines.truncate(start);
         }
         is_admitted
@@ -200,9 +227,10 @@ impl Writer {
     }
 
     fn encode(&self, record: &AuditRecord, lines: &mut Vec<u8>) {
-        let shown = render::audit_record(record, &self.options.node);
+        let shown = render::audit_record(record, &self.node);
         // The record has string keys and infallible fields, so serialization cannot fail.
-        lines.extend(serde_json::to_vec(&shown).unwrap_or_default());
+        let json = serde_json::to_string(&shown).unwrap_or_default();
+        lines.extend_from_slice(terminal_safe_json(&json).as_bytes());
         lines.push(b'\n');
     }
 
@@ -216,8 +244,8 @@ impl Writer {
         if lines.is_empty() {
             return;
         }
-        let written = self.append(&lines);
-        let path = self.options.path.display();
+        let written = self.file.append(&lines);
+        let path = self.file.path.display();
         match &written {
             Ok(()) if missing > 0 => {
                 self.reported += missing;
@@ -236,61 +264,6 @@ impl Writer {
             }
         }
         self.is_failing = written.is_err();
-    }
-
-    fn append(&self, lines: &[u8]) -> io::Result<()> {
-        let mut file = self.open()?;
-        let mut len = file.metadata()?.len();
-        if len > 0 && len + lines.len() as u64 > self.options.bytes_max {
-            self.rotate()?;
-            (file, len) = (self.open()?, 0);
-        }
-        let written = file.write_all(lines).and_then(|()| file.sync_data());
-        if written.is_err() {
-            // The batch counts as dropped, so no part of it should stay.
-            let _ = file.set_len(len);
-        }
-        written
-    }
-
-    /// Opens the file. Each batch does, so another program may move or delete it at any time.
-    fn open(&self) -> io::Result<File> {
-        let path = &self.options.path;
-        // Rotation would rename a link or a device, and opening a pipe could block.
-        if fs::symlink_metadata(path).is_ok_and(|found| !found.is_file()) {
-            return Err(io::Error::other("it is not a regular file"));
-        }
-        let mut file = OpenOptions::new()
-            .read(true)
-            .append(true)
-            .create(true)
-            .mode(FILE_MODE)
-            .open(path)?;
-        // A crash may have left an incomplete line, which must not spoil the next one.
-        if let Some(last) = file.metadata()?.len().checked_sub(1) {
-            let mut byte = [0];
-            file.read_exact_at(&mut byte, last)?;
-            if byte != *b"\n" {
-                file.write_all(b"\n")?;
-            }
-        }
-        Ok(file)
-    }
-
-    fn rotate(&self) -> io::Result<()> {
-        for number in (1..self.options.files_kept).rev() {
-            match fs::rename(self.rotated(number), self.rotated(number + 1)) {
-                Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-                _ => {}
-            }
-        }
-        fs::rename(&self.options.path, self.rotated(1))
-    }
-
-    fn rotated(&self, number: u32) -> PathBuf {
-        let mut name = self.options.path.clone().into_os_string();
-        name.push(format!(".{number}"));
-        name.into()
     }
 }
 
@@ -318,11 +291,11 @@ mod tests {
         let path = |name: &str| directory.path().join(name);
         let writer = writer(path("audit"));
         for line in 1..=6 {
-            writer.append(format!("{line}\n").as_bytes()).unwrap();
+            writer.file.append(format!("{line}\n").as_bytes()).unwrap();
         }
         fs::write(path("audit"), "c").unwrap();
         for line in 7..=8 {
-            writer.append(format!("{line}\n").as_bytes()).unwrap();
+            writer.file.append(format!("{line}\n").as_bytes()).unwrap();
         }
         let texts =
             ["audit", "audit.1", "audit.2"].map(|name| fs::read_to_string(path(name)).unwrap());
@@ -332,8 +305,8 @@ mod tests {
     }
 
     #[test]
-    fn a_queue_that_is_full_of_routine_records_still_takes_a_change() {
-        let (sender, receiver) = sync_channel(QUEUED_MAX + QUEUED_RESERVED);
+    fn a_queue_that_is_full_of_one_category_still_takes_a_more_important_one() {
+        let (sender, receiver) = sync_channel(queued_max(Category::Access));
         let queue = RecordQueue {
             sender,
             queued: Arc::default(),
@@ -352,7 +325,62 @@ mod tests {
         }
         queue.append(&record(Category::Change));
         assert_eq!(queue.dropped(), 2);
-        assert_eq!(receiver.try_iter().count(), QUEUED_MAX + 1);
+        let purge = record(Category::Operation);
+        for _ in 0..QUEUED_RESERVED {
+            queue.append(&purge);
+        }
+        queue.append(&record(Category::Access));
+        assert_eq!(queue.dropped(), 3);
+        assert_eq!(
+            receiver.try_iter().count(),
+            QUEUED_MAX + QUEUED_RESERVED + 1
+        );
+    }
+
+    #[test]
+    fn other_records_do_not_rotate_security_events_away() {
+        let directory = tempfile::tempdir().unwrap();
+        let read = |name: &str| fs::read_to_string(directory.path().join(name)).unwrap();
+        let file = AuditFile::open(AuditFileOptions {
+            path: directory.path().join("audit"),
+            bytes_max: 1 << 16,
+            files_kept: 1,
+            node: "n".into(),
+        })
+        .unwrap();
+        let sink = file.sink();
+        let append = |category: Category, object: &str| {
+            sink.append(&Arc::new(AuditRecord {
+                at_ms: 0,
+                actor: Actor::BROKER,
+                action: Action::new("event", None, object).category(category),
+            }));
+        };
+        append(Category::Access, "first user");
+        append(Category::Login, "first login");
+        let long = "x".repeat(2_000);
+        for _ in 0..200 {
+            for category in [Category::Routine, Category::Operation, Category::Change] {
+                append(category, &long);
+            }
+        }
+        file.close();
+
+        assert!(!read("audit").contains("first") && !read("audit.1").contains("first"));
+        assert!(read("audit.access").contains("first user"));
+        assert!(read("audit.logins").contains("first login"));
+        assert!(read("audit.changes").contains(&long));
+    }
+
+    #[test]
+    fn a_name_cannot_control_the_terminal() {
+        let name = "é\x1b\x7f\u{9b}\u{202e}";
+        let mut line = Vec::new();
+        writer("unused".into()).encode_report(Action::new("event", None, name), &mut line);
+        let line = String::from_utf8(line).unwrap();
+        assert!(line.contains(r"é\u001b\u007f\u009b\u202e"), "{line}");
+        let record: serde_json::Value = serde_json::from_str(&line).unwrap();
+        assert_eq!(record["object"], name);
     }
 
     #[test]
@@ -414,6 +442,6 @@ mod tests {
         let report: serde_json::Value = serde_json::from_slice(&fs::read(&path).unwrap()).unwrap();
         assert_eq!(report["event"], "audit.records_dropped");
         assert_eq!(report["details"]["records"], 2);
-        assert!(!writer.rotated(1).exists());
+        assert!(!writer.file.path_with(1).exists());
     }
 }

@@ -34,10 +34,11 @@ pub fn actions_of(
         }
         actions.extend(of_vhost(event, metadata));
         actions.extend(of_access(event, metadata));
-        actions.extend(of_settings(change, event, metadata));
         for action in &mut actions {
-            action.category = Category::Change;
+            action.category = Category::Access;
         }
+        let of_settings = of_settings(change, event, metadata);
+        actions.extend(of_settings.map(|action| action.category(Category::Change)));
         actions
     })
 }
