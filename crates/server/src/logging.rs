@@ -3,6 +3,7 @@
 //! Everything goes to standard error, because containers and service managers collect it there.
 //! Secrets never reach the log: the types that hold them do not print them.
 
+mod bounded;
 mod escape;
 
 use std::io::{IsTerminal, stderr};
@@ -15,6 +16,8 @@ use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::reload::{self, Handle};
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{EnvFilter, Layer, Registry, fmt};
+
+use self::bounded::Bounded;
 
 /// A handle that changes the log level at run time.
 #[derive(Clone)]
@@ -29,7 +32,7 @@ pub(crate) struct LevelError(String);
 pub(crate) fn start(log: &settings::Log) -> Result<LogLevel, LevelError> {
     let (filter, handle) = reload::Layer::new(filter(&log.level)?);
     let lines: Box<dyn Layer<_> + Send + Sync> = match log.format {
-        LogFormat::Json => json_lines(),
+        LogFormat::Json => json_lines(stderr),
         LogFormat::Text => text_lines(false, stderr),
         LogFormat::Auto => text_lines(stderr().is_terminal(), stderr),
     };
@@ -68,19 +71,20 @@ where
 {
     fmt::layer()
         .fmt_fields(escape::EscapedFields)
-        .with_writer(writer)
+        .with_writer(Bounded::text(writer))
         .with_ansi(colours)
         .boxed()
 }
 
-fn json_lines<S>() -> Box<dyn Layer<S> + Send + Sync>
+fn json_lines<S, W>(writer: W) -> Box<dyn Layer<S> + Send + Sync>
 where
     S: Subscriber + for<'a> tracing_subscriber::registry::LookupSpan<'a>,
+    W: for<'a> MakeWriter<'a> + Send + Sync + 'static,
 {
     fmt::layer()
         .json()
         .flatten_event(true)
-        .with_writer(stderr)
+        .with_writer(Bounded::json(writer))
         .boxed()
 }
 
@@ -207,6 +211,35 @@ mod tests {
             text.contains("queue 7 is upside down") && text.contains("logging.rs"),
             "{text}"
         );
+    }
+
+    #[test]
+    fn no_line_is_longer_than_the_limit() {
+        for is_json in [false, true] {
+            let buffer = Buffer::default();
+            let writer = buffer.clone();
+            let lines = if is_json {
+                json_lines::<Registry, _>(move || writer.clone())
+            } else {
+                text_lines::<Registry, _>(false, move || writer.clone())
+            };
+            let name = "é\u{9b}".repeat(30_000);
+            tracing::subscriber::with_default(tracing_subscriber::registry().with(lines), || {
+                tracing::warn!(user = %name, vhost = %name, port = 4_711, "login refused");
+            });
+            let text = buffer.text();
+            assert_eq!(text.lines().count(), 1);
+            assert!(text.len() <= bounded::LINE_BYTES_MAX + 1, "{}", text.len());
+            assert!(
+                text.contains("login refused") && text.contains("4711"),
+                "{text}"
+            );
+            assert!(!text.contains('\u{9b}'));
+            assert_eq!(
+                serde_json::from_str::<serde_json::Value>(&text).is_ok(),
+                is_json
+            );
+        }
     }
 
     #[test]
