@@ -11,6 +11,7 @@
 
 mod access;
 mod back_off;
+mod carbon_copy;
 mod context;
 mod endpoint;
 mod error;

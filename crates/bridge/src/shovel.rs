@@ -3,6 +3,7 @@
 //! `definition` reads the parameter, `rewrite` changes the messages, and `position` keeps the place
 //! in a stream.
 
+mod cycle;
 mod definition;
 mod position;
 mod properties;
@@ -136,6 +137,9 @@ impl Shovel {
             }
             Ok(definition) if definition.destination.keeps_route && !self.is_of_administrator => {
                 Some(Inactive::Unusable(ROUTE_NOT_TRUSTED.to_owned()))
+            }
+            Ok(definition) if cycle::is_endless(definition) => {
+                Some(Inactive::Unusable(cycle::ENDLESS.to_owned()))
             }
             Ok(_) => None,
         }

@@ -3,6 +3,7 @@
 use amqp::{Properties, PropertiesBuilder, Table, Value};
 use broker_core::exchange::hops::RECEIVED_FROM;
 
+use crate::carbon_copy::disable_copy_keys;
 use crate::message::{Message, Verdict};
 
 const VISIT_COUNT: &str = "visit-count";
@@ -98,11 +99,7 @@ impl QueueOrigin {
             headers.insert("x-original-exchange", &*message.exchange);
             headers.insert("x-original-routing-key", key);
         }
-        // The default exchange would route a copy to each queue that the header names.
-        if let Some(copies) = headers.remove("CC") {
-            headers.insert("x-original-cc", copies);
-        }
-        headers.remove("BCC");
+        disable_copy_keys(headers);
         let mut entry = self.fields.clone();
         entry.push("redelivered", message.redelivered);
         entry.push(VISIT_COUNT, i64::saturating_add(visits, 1));
