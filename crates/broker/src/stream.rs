@@ -12,7 +12,7 @@
 //! | Subject | Modules |
 //! |---|---|
 //! | Messages | `log`, `block_index`, `segments`, `persist` |
-//! | Consumers | `readers`, `reader`, `pending_offsets` |
+//! | Consumers | `readers`, `reader`, `slots`, `pending_offsets` |
 //! | Statistics | `activity` |
 
 pub(crate) mod activity;
@@ -23,6 +23,7 @@ mod persist;
 pub(crate) mod reader;
 mod readers;
 mod segments;
+mod slots;
 
 use std::sync::Arc;
 

@@ -8,6 +8,7 @@ use broker_core::stream::StreamSettlement;
 
 use super::Stream;
 use super::reader::{NewReader, Reader, slot_and_offset};
+use super::slots::Slots;
 
 #[derive(Default)]
 pub(super) struct Readers {
@@ -15,6 +16,8 @@ pub(super) struct Readers {
     active: BTreeMap<ConsumerId, Arc<Reader>>,
     /// These and the cancelled consumers whose deliveries can still be acknowledged.
     by_slot: BTreeMap<(ChannelId, u16), (ConsumerId, Arc<Reader>)>,
+    /// Must have the keys of `by_slot`, until the stream is closed.
+    slots: Slots,
     is_closed: bool,
 }
 
@@ -22,12 +25,6 @@ impl Readers {
     fn of_channel(&self, channel: ChannelId) -> impl Iterator<Item = &(ConsumerId, Arc<Reader>)> {
         let slots = self.by_slot.range((channel, 0)..=(channel, u16::MAX));
         slots.map(|(_, own)| own)
-    }
-
-    /// Returns the lowest slot that the channel does not use.
-    fn free_slot(&self, channel: ChannelId) -> Option<u16> {
-        let mut used = self.of_channel(channel).map(|(_, reader)| reader.slot);
-        (0..=u16::MAX).find(|slot| used.next() != Some(*slot))
     }
 }
 
@@ -46,7 +43,7 @@ impl Stream {
                 return Err(QueueError::BeingDeleted);
             }
             let (id, channel) = (new.consumer.id, new.channel.id);
-            let slot = readers.free_slot(channel);
+            let slot = readers.slots.take(channel);
             let slot = slot.ok_or(QueueError::TooManyConsumers)?;
             let reader = Arc::new(Reader::new(new, slot));
             readers.active.insert(id, reader.clone());
@@ -92,6 +89,7 @@ impl Stream {
         let current = readers.by_slot.get(&key);
         if current.is_some_and(|(_, own)| Arc::ptr_eq(own, reader)) {
             readers.by_slot.remove(&key);
+            readers.slots.release(reader.channel.id, reader.slot);
         }
     }
 
@@ -102,6 +100,7 @@ impl Stream {
             for (id, reader) in &gone {
                 readers.active.remove(id);
                 readers.by_slot.remove(&(channel, reader.slot));
+                readers.slots.release(channel, reader.slot);
             }
             gone
         });

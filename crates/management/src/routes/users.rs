@@ -1,5 +1,7 @@
 //! Routes for users.
 
+use std::collections::BTreeSet;
+
 use auth::{HashedPassword, HashingAlgorithm};
 use axum::extract::State;
 use axum::http::StatusCode;
@@ -47,7 +49,8 @@ async fn without_permissions(
     State(api): State<Api>,
 ) -> Result<Response> {
     let metadata = api.broker().metadata();
-    let has_none = |name: &UserName| !metadata.permissions().any(|(user, _, _)| user == name);
+    let permitted: BTreeSet<&UserName> = metadata.permissions().map(|(user, _, _)| user).collect();
+    let has_none = |name: &UserName| !permitted.contains(name);
     let rows = metadata
         .users()
         .filter(|(name, _)| has_none(name))
