@@ -4,7 +4,7 @@
 
 use axum::Json;
 use axum::extract::State;
-use management_api::ErrorBody;
+use management_api::{ErrorBody, Health};
 use schemars::SchemaGenerator;
 use serde_json::{Map, Value, json};
 
@@ -69,7 +69,8 @@ const PAGING: &[QueryParameter] = &[
     QueryParameter {
         name: "columns",
         json_type: "string",
-        description: "Comma-separated list of fields to return.",
+        description: "Comma-separated list of fields to return. The others are omitted, even if \
+                      the schema requires them.",
     },
     QueryParameter {
         name: "disable_stats",
@@ -165,10 +166,17 @@ fn operation(
         "responses": {
             success: done,
             "400": refused("Invalid request"),
-            "401": refused("Not authenticated, or not authorised"),
+            "401": refused("Not authenticated, or not authorised. Without credentials, the body is empty"),
             "404": refused("Object not found"),
         },
     });
+    if path.starts_with("/health") || path == "/queues/quorum/{vhost}/{queue}/status" {
+        let schema = json!({"anyOf": [generator.subschema_for::<Health>(), error]});
+        described["responses"]["503"] = json!({
+            "description": "The check has failed, or the node is starting",
+            "content": {"application/json": {"schema": schema}},
+        });
+    }
     if let Some(schema_of) = spec.request {
         let schema = schema_of(generator);
         described["requestBody"] =
@@ -210,6 +218,13 @@ mod tests {
             assert!(parameters.iter().any(|it| it["name"] == "report"));
             assert!(export["responses"]["200"].get("content").is_none());
         }
+    }
+
+    #[test]
+    fn a_health_check_is_described_with_503() {
+        let document = describe("x", "1");
+        let responses = &document["paths"]["/api/health/checks/alarms"]["get"]["responses"];
+        assert!(responses["503"].to_string().contains("schemas/Health"));
     }
 
     #[test]
