@@ -7,17 +7,16 @@
 mod changes;
 mod login;
 mod redact;
-mod secrets;
 
 use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
 
 pub use self::changes::{actions_of, queue_policy_actions};
-pub use self::login::LoginAttempt;
-pub use self::secrets::{uri_address, without_secrets, without_tokens};
+pub use self::login::{LoginAttempt, login_text_for_log};
 use crate::names::{UserName, VhostName};
 use crate::policy_value::PolicyValue;
+use crate::shortening::shortened;
 
 /// The way by which an action reached the broker. Nodes send it to each other by name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -86,7 +85,9 @@ impl Actor {
 /// not displace the others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Category {
-    /// Changes of users, permissions, policies and the like.
+    /// Changes of users, permissions and vhosts, which only administrators can make.
+    Access,
+    /// Changes of policies, parameters and the like.
     Change,
     /// Deletions of lasting queues and exchanges.
     Deletion,
@@ -103,7 +104,10 @@ pub enum Category {
 impl Category {
     /// Returns whether such actions may use the space that an output reserves for when it is behind.
     pub fn has_priority(self) -> bool {
-        matches!(self, Self::Change | Self::Deletion | Self::Operation)
+        matches!(
+            self,
+            Self::Access | Self::Change | Self::Deletion | Self::Operation
+        )
     }
 }
 
@@ -129,7 +133,7 @@ impl Action {
             name,
             category: Category::Operation,
             vhost: vhost.cloned(),
-            object: redact::shortened(object.as_ref(), redact::FIELD_BYTES_MAX),
+            object: shortened(object.as_ref(), redact::FIELD_BYTES_MAX),
             details: Vec::new(),
         }
     }
@@ -148,7 +152,7 @@ impl Action {
     /// Adds a name or another text that holds no secret.
     #[must_use]
     pub fn text(self, key: &'static str, text: impl AsRef<str>) -> Self {
-        let text = redact::shortened(text.as_ref(), redact::FIELD_BYTES_MAX);
+        let text = shortened(text.as_ref(), redact::FIELD_BYTES_MAX);
         self.with(key, PolicyValue::Text(text.into()))
     }
 
