@@ -7,6 +7,7 @@ mod supervisor;
 mod user;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use crate::backend::{Backend, BackendError, Identity, InternalBackend, Login};
 
@@ -15,6 +16,10 @@ pub use health::BackendFailure;
 use supervisor::Supervisor;
 use user::Origin;
 pub use user::{AuthenticatedUser, Permissions, RemoteCheck};
+
+/// How long a login waits for a back end whose latest call timed out, before the next links are
+/// tried. Without this, a server that hangs would delay every user of those links.
+const UNRESPONSIVE_WAIT: Duration = Duration::from_millis(250);
 
 /// One entry of `auth.backends`. Back ends with the same name must be the same object.
 #[derive(Clone)]
@@ -73,6 +78,22 @@ impl Link {
     fn authorizer(&self) -> &Arc<Supervisor> {
         self.authorization.as_ref().unwrap_or(&self.authentication)
     }
+
+    /// If a back end's latest call timed out, returns what is reported while it has not answered.
+    fn unresponsive_attempt(&self) -> Option<Attempt> {
+        let (backend, role) = if self.authentication.is_unresponsive() {
+            (&self.authentication, Role::Authentication)
+        } else if self.authorizer().is_unresponsive() {
+            (self.authorizer(), Role::Authorization)
+        } else {
+            return None;
+        };
+        Some(Attempt {
+            backend: backend.name(),
+            role,
+            result: Err(BackendError::Unavailable("still not answering".to_owned())),
+        })
+    }
 }
 
 pub(crate) struct Chain {
@@ -111,44 +132,79 @@ impl Chain {
     }
 
     /// Returns the user if a link accepts the login, and the answers of the back ends in any case.
+    ///
+    /// A link with an unresponsive back end is postponed after [`UNRESPONSIVE_WAIT`]. If no other
+    /// link accepts the login, it gets the rest of its timeout.
     pub(crate) async fn log_in(
         &self,
         login: &Login,
         cache: CacheUse,
     ) -> (Option<AuthenticatedUser>, Vec<Attempt>) {
-        let mut attempts = Vec::new();
+        let mut by_link: Vec<Vec<Attempt>> = Vec::new();
+        let mut postponed = Vec::new();
         for (index, link) in self.links.iter().enumerate() {
-            let first = &link.authentication;
-            let Some(authenticated) =
-                attempt(first, Role::Authentication, login, cache, &mut attempts).await
-            else {
-                continue;
-            };
-            let mut authorized = None;
-            if let Some(second) = &link.authorization {
-                let login = Login {
-                    user: authenticated.user.clone(),
-                    ..login.clone()
-                };
-                authorized =
-                    attempt(second, Role::Authorization, &login, cache, &mut attempts).await;
-                if authorized.is_none() {
-                    continue;
+            let mut call = Box::pin(self.ask_link(index, login, cache));
+            let (user, attempts) = match link.unresponsive_attempt() {
+                None => call.await,
+                Some(unanswered) => {
+                    let answer = tokio::time::timeout(UNRESPONSIVE_WAIT, &mut call).await;
+                    if answer.is_err() {
+                        postponed.push((index, call));
+                    }
+                    answer.unwrap_or_else(|_| (None, vec![unanswered]))
                 }
-            } else if first.name() == InternalBackend::NAME {
-                let user = AuthenticatedUser::internal(authenticated.user, authenticated.tags);
-                return (Some(user), attempts);
-            }
-            let origin = Origin {
-                link: index,
-                address: login.address,
-                authenticated,
-                authorized,
             };
-            let user = AuthenticatedUser::external(origin, link.authorizer());
+            by_link.push(attempts);
+            if user.is_some() {
+                return (user, by_link.concat());
+            }
+        }
+        for (index, call) in postponed {
+            let (user, attempts) = call.await;
+            by_link[index] = attempts;
+            if user.is_some() {
+                return (user, by_link[..=index].concat());
+            }
+        }
+        (None, by_link.concat())
+    }
+
+    async fn ask_link(
+        &self,
+        index: usize,
+        login: &Login,
+        cache: CacheUse,
+    ) -> (Option<AuthenticatedUser>, Vec<Attempt>) {
+        let link = &self.links[index];
+        let mut attempts = Vec::new();
+        let first = &link.authentication;
+        let Some(authenticated) =
+            attempt(first, Role::Authentication, login, cache, &mut attempts).await
+        else {
+            return (None, attempts);
+        };
+        let mut authorized = None;
+        if let Some(second) = &link.authorization {
+            let login = Login {
+                user: authenticated.user.clone(),
+                ..login.clone()
+            };
+            authorized = attempt(second, Role::Authorization, &login, cache, &mut attempts).await;
+            if authorized.is_none() {
+                return (None, attempts);
+            }
+        } else if first.name() == InternalBackend::NAME {
+            let user = AuthenticatedUser::internal(authenticated.user, authenticated.tags);
             return (Some(user), attempts);
         }
-        (None, attempts)
+        let origin = Origin {
+            link: index,
+            address: login.address,
+            authenticated,
+            authorized,
+        };
+        let user = AuthenticatedUser::external(origin, link.authorizer());
+        (Some(user), attempts)
     }
 
     /// Returns the user with the new secret, or `None` if its back ends ignore new secrets.

@@ -13,11 +13,6 @@ use super::health::{BackendFailure, Health};
 use super::{CacheUse, Role};
 use crate::backend::{Backend, BackendError, Identity, Login, RemoteUser};
 
-/// How long a client waits for a back end whose latest call timed out. Without this, a server that
-/// hangs would delay every user of the back ends that follow it in the chain. The call itself
-/// continues, so that any answer restores the full timeout.
-const UNRESPONSIVE_WAIT: Duration = Duration::from_millis(250);
-
 /// The most calls that continue after their clients have stopped waiting. Further calls end with
 /// their clients, so a server that hangs cannot make them accumulate.
 pub(super) const DETACHED_CALLS_MAX: usize = 32;
@@ -133,7 +128,6 @@ impl Supervisor {
         let Some(timeout) = self.backend.timeout() else {
             return call.await;
         };
-        let is_unresponsive = self.health.lock().is_unresponsive();
         let supervisor = self.clone();
         let recorded = Box::pin(async move {
             let started = Instant::now();
@@ -148,24 +142,20 @@ impl Supervisor {
             supervisor.update_health(|health| health.record_call(error, is_late));
             result
         });
-        let permit = self.detached_calls.clone().try_acquire_owned();
-        let answer = async move {
-            let Ok(permit) = permit else {
-                return recorded.await;
-            };
-            let task = tokio::spawn(async move {
-                let _permit = permit;
-                recorded.await
-            });
-            task.await
-                .unwrap_or_else(|error| Err(BackendError::Unavailable(error.to_string())))
+        let Ok(permit) = self.detached_calls.clone().try_acquire_owned() else {
+            return recorded.await;
         };
-        match is_unresponsive {
-            true => tokio::time::timeout(UNRESPONSIVE_WAIT, answer)
-                .await
-                .map_err(|_| BackendError::Unavailable("still not answering".to_owned()))?,
-            false => answer.await,
-        }
+        let task = tokio::spawn(async move {
+            let _permit = permit;
+            recorded.await
+        });
+        task.await
+            .unwrap_or_else(|error| Err(BackendError::Unavailable(error.to_string())))
+    }
+
+    /// Returns whether the latest call timed out.
+    pub(super) fn is_unresponsive(&self) -> bool {
+        self.health.lock().is_unresponsive()
     }
 
     pub(super) fn clear_cache(&self) {

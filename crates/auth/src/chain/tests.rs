@@ -3,11 +3,12 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use broker_core::grants::AccessRequest;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::*;
-use crate::backend::Authorizer;
+use crate::backend::{Authorizer, RemoteUser};
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 const TTL: Duration = Duration::from_secs(15);
@@ -17,6 +18,8 @@ enum Mode {
     Works,
     Fails,
     Hangs,
+    /// It works, but takes longer than `UNRESPONSIVE_WAIT`.
+    Slow,
 }
 
 /// Accepts any user with the password that equals its name, and gives its name as a tag.
@@ -67,13 +70,16 @@ impl Backend for Fake {
     async fn login(&self, login: &Login) -> Result<Identity, BackendError> {
         self.calls.fetch_add(1, Ordering::Relaxed);
         let mode = *self.mode.lock();
+        if matches!(mode, Mode::Slow) {
+            tokio::time::sleep(UNRESPONSIVE_WAIT * 2).await;
+        }
         match mode {
             Mode::Hangs => std::future::pending().await,
             Mode::Fails => Err(BackendError::Unavailable("down".to_owned())),
-            Mode::Works if login.secret.as_deref() == Some(self.name.as_bytes()) => {
+            Mode::Works | Mode::Slow if login.secret.as_deref() == Some(self.name.as_bytes()) => {
                 Ok(self.identity(&login.user))
             }
-            Mode::Works => Err(BackendError::Refused("wrong password".to_owned())),
+            Mode::Works | Mode::Slow => Err(BackendError::Refused("wrong password".to_owned())),
         }
     }
 
@@ -83,6 +89,16 @@ impl Backend for Fake {
             "impostor" => Ok(self.identity("ann")),
             user => Ok(self.identity(user)),
         }
+    }
+
+    /// Is always slow.
+    async fn allows(
+        &self,
+        _user: &RemoteUser,
+        _request: &AccessRequest<'_>,
+    ) -> Result<bool, BackendError> {
+        tokio::time::sleep(UNRESPONSIVE_WAIT * 2).await;
+        Ok(true)
     }
 
     /// Takes the secret for a user name.
@@ -164,6 +180,36 @@ async fn a_back_end_that_hangs_delays_only_the_first_user_of_the_next_one() {
     *first.mode.lock() = Mode::Works;
     assert_eq!(tags(&chain, "ann", "a").await.as_deref(), Some("a"));
     assert!(chain.failures().is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_timeout_refuses_no_other_login() {
+    let (slow, other) = (Fake::new("a"), Fake::new("b"));
+    for links in [vec![link(&slow)], vec![link(&slow), link(&other)]] {
+        let chain = Chain::new(links, None);
+        *slow.mode.lock() = Mode::Hangs;
+        assert_eq!(tags(&chain, "ann", "a").await, None);
+        *slow.mode.lock() = Mode::Slow;
+        let calls = slow.calls();
+        assert_eq!(tags(&chain, "bob", "a").await.as_deref(), Some("a"));
+        assert_eq!(slow.calls(), calls + 1);
+        assert!(chain.failures().is_empty());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_timeout_refuses_no_permission() {
+    let backend = Fake::new("a");
+    let chain = Chain::new(vec![link(&backend)], None);
+    *backend.mode.lock() = Mode::Hangs;
+    assert_eq!(tags(&chain, "ann", "a").await, None);
+    let user = Arc::new(RemoteUser {
+        name: "bob".to_owned(),
+        tags: Vec::new(),
+        address: Ipv4Addr::LOCALHOST.into(),
+    });
+    let request = AccessRequest::Vhost { vhost: "/".into() };
+    assert!(chain.backends[0].clone().allows(user, request).await);
 }
 
 #[tokio::test(start_paused = true)]
