@@ -7,6 +7,8 @@ mod http;
 mod http_client;
 mod internal;
 mod ldap;
+#[cfg(test)]
+mod mock_http;
 pub mod oauth2;
 
 use std::fmt;

@@ -8,11 +8,15 @@ use std::pin::Pin;
 use std::str::FromStr;
 use std::time::{Duration, Instant};
 
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use broker_core::audit::without_secrets;
 use hyper::body::{Body, Incoming};
 use hyper::client::conn::http1::{self, SendRequest};
 use hyper::{Method, Request, Response, Uri, header};
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
+use percent_encoding::percent_decode_str;
 use tls::{OutgoingTls, OutgoingTlsOptions, TlsError};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
@@ -27,7 +31,8 @@ const IDLE_CONNECTIONS_MAX: usize = 16;
 /// An idle connection is not reused after this time, because a firewall may have dropped it.
 const IDLE_TIME_MAX: Duration = Duration::from_secs(30);
 
-/// An absolute `http` or `https` URL without credentials. It is displayed without its query.
+/// An absolute `http` or `https` URL. Its user name and password are sent as Basic authentication.
+/// It is displayed without them and without its query.
 #[derive(Clone, PartialEq, Eq)]
 pub struct HttpUrl {
     server: Server,
@@ -35,6 +40,8 @@ pub struct HttpUrl {
     authority: String,
     path: String,
     query: String,
+    /// The value of the header `Authorization`.
+    authorization: Option<String>,
 }
 
 #[derive(Clone, PartialEq, Eq)]
@@ -61,6 +68,19 @@ impl HttpUrl {
         url
     }
 
+    /// Returns whether the URL has a user name or a password.
+    pub(super) fn has_login(&self) -> bool {
+        self.authorization.is_some()
+    }
+
+    /// Returns the URL with this user name and password.
+    // rfc 7617
+    pub(super) fn with_login(mut self, user: &[u8], password: &[u8]) -> Self {
+        let login = [user, password].join(&b':');
+        self.authorization = Some(format!("Basic {}", BASE64_STANDARD.encode(login)));
+        self
+    }
+
     fn target(&self) -> String {
         match self.query.is_empty() {
             true => self.path.clone(),
@@ -81,30 +101,43 @@ impl FromStr for HttpUrl {
         };
         let authority = uri.authority().ok_or(HttpError::InvalidUrl)?;
         let host = authority.host();
-        // This refuses credentials, and a port that is out of range.
-        let port = match authority.as_str().strip_prefix(host) {
+        let (login, address) = match authority.as_str().rsplit_once('@') {
+            Some((login, address)) => (Some(login), address),
+            None => (None, authority.as_str()),
+        };
+        // This refuses a port that is out of range.
+        let port = match address.strip_prefix(host) {
             Some("") => Some(default_port),
             Some(rest) => rest.strip_prefix(':').and_then(|port| port.parse().ok()),
             None => None,
         };
         let port = port.filter(|_| !host.is_empty());
-        Ok(Self {
+        let url = Self {
             server: Server {
                 is_https,
                 host: host.trim_matches(['[', ']']).to_owned(),
                 port: port.ok_or(HttpError::InvalidUrl)?,
             },
-            authority: authority.to_string(),
+            authority: address.to_owned(),
             path: uri.path().to_owned(),
             query: uri.query().unwrap_or_default().to_owned(),
-        })
+            authorization: None,
+        };
+        let Some(login) = login else {
+            return Ok(url);
+        };
+        let (user, password) = login.split_once(':').unwrap_or((login, ""));
+        let decoded = |part: &str| percent_decode_str(part).collect::<Vec<u8>>();
+        Ok(url.with_login(&decoded(user), &decoded(password)))
     }
 }
 
 impl fmt::Display for HttpUrl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let scheme = if self.is_https() { "https" } else { "http" };
-        write!(f, "{scheme}://{}{}", self.authority, self.path)
+        // A password with an unescaped slash can be parsed as a port and a path.
+        let text = format!("{scheme}://{}{}", self.authority, self.path);
+        f.write_str(&without_secrets(&text))
     }
 }
 
@@ -146,7 +179,7 @@ pub struct HttpResponse {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum HttpError {
     /// The text is not a usable URL.
-    #[error("expected an http:// or https:// URL without a user name and password")]
+    #[error("expected an http:// or https:// URL, with any user name and password percent-encoded")]
     InvalidUrl,
     /// The URL with its parameters is too long to be sent.
     #[error("the request's URL is too long")]
@@ -325,6 +358,9 @@ fn request(url: &HttpUrl, form: Option<&str>) -> Result<Request<String>, HttpErr
         .header(header::HOST, url.authority.as_str())
         .header(header::ACCEPT, "*/*")
         .header(header::USER_AGENT, "SluiceMQ");
+    if let Some(authorization) = &url.authorization {
+        request = request.header(header::AUTHORIZATION, authorization.as_str());
+    }
     if form.is_some() {
         request = request
             .method(Method::POST)
@@ -345,6 +381,7 @@ fn failed(error: hyper::Error) -> HttpError {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::backend::mock_http;
 
     #[test]
     fn parameters_cannot_add_other_parameters_and_are_not_displayed() {
@@ -358,14 +395,44 @@ mod tests {
         assert_eq!((url.server.host.as_str(), url.server.port), ("::1", 8443));
     }
 
+    #[tokio::test]
+    async fn a_login_is_sent_as_basic_authentication_and_is_not_displayed() {
+        let address = mock_http::serve(|request| (200, request.to_owned())).await;
+        let options = HttpClientOptions {
+            timeout: Duration::from_secs(60),
+            body_bytes_max: 4096,
+            tls: None,
+        };
+        let client = HttpClient::new(&options).expect("a client");
+        let text = format!("http://svc:k%40y:1@{address}/user");
+        let url: HttpUrl = text.parse().expect("a URL");
+        let expected = format!(
+            "authorization: Basic {}\r\n",
+            BASE64_STANDARD.encode("svc:k@y:1")
+        );
+        let got = client.get(&url.with_parameters(&[])).await;
+        let posted = client.post_form(&url, &[]).await;
+        for response in [got, posted] {
+            let request = String::from_utf8(response.expect("a response").body).expect("text");
+            assert!(request.contains(&expected), "{request}");
+            assert!(
+                request.contains(&format!("host: {address}\r\n")),
+                "{request}"
+            );
+        }
+        assert_eq!(format!("{url:?}"), format!("http://{address}/user"));
+        let unescaped: HttpUrl = "http://svc:1/key@localhost/".parse().expect("a URL");
+        assert!(!unescaped.to_string().contains("key"));
+    }
+
     #[test]
-    fn only_absolute_urls_without_credentials_are_accepted() {
+    fn only_absolute_urls_are_accepted() {
         for text in [
             "",
             "/auth",
             "ftp://localhost/",
-            "http://user:secret@localhost/",
-            "http://localhost:1@localhost/",
+            "http://user:sec/ret@localhost/",
+            "http://user:secret@/",
             "http://localhost:99999/",
         ] {
             assert_eq!(text.parse::<HttpUrl>(), Err(HttpError::InvalidUrl));

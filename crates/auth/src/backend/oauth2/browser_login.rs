@@ -8,6 +8,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -20,7 +21,7 @@ use super::document::{Document, Schedule, Source};
 use super::endpoint::{Endpoint, http_client};
 use super::options::{BrowserClientOptions, is_among};
 use super::token::quoted;
-use crate::backend::HttpClient;
+use crate::backend::{HttpClient, HttpResponse, HttpUrl};
 
 const DISCOVERY_RETRY_INTERVAL: Duration = Duration::from_secs(2);
 const DISCOVERY_REFRESH_INTERVAL: Duration = Duration::from_secs(600);
@@ -81,6 +82,9 @@ pub struct BrowserLogin {
     options: BrowserClientOptions,
     client: Arc<HttpClient>,
     endpoints: Document<Endpoints>,
+    /// Whether the provider last accepted the client secret as Basic authentication, and not in
+    /// the form.
+    prefers_basic: AtomicBool,
 }
 
 impl fmt::Debug for BrowserLogin {
@@ -107,6 +111,7 @@ impl BrowserLogin {
             options,
             client: source.client.clone(),
             endpoints: Document::<Endpoints>::new(Arc::new(source), schedule),
+            prefers_basic: AtomicBool::new(false),
         })
     }
 
@@ -171,20 +176,47 @@ impl BrowserLogin {
                 vec![("grant_type", "refresh_token"), ("refresh_token", token)]
             }
         };
-        form.push(("client_id", self.options.client_id.as_str()));
-        if let Some(secret) = &self.options.client_secret {
-            form.push(("client_secret", secret.as_str()));
-        }
         form.extend(pairs(&self.options.token_parameters));
-        let mut encoded: Vec<(&str, &[u8])> = Vec::new();
-        for (name, value) in form {
-            encoded.push((name, value.as_bytes()));
-        }
         let url = &endpoints.token.url;
-        match self.client.post_form(url, &encoded).await {
-            Ok(response) => read_tokens(response.status, &response.body),
-            Err(error) => Err(BrowserLoginError::Unavailable(format!("{url}: {error}"))),
+        // Providers fix the method per client, which the discovery document does not show.
+        let uses_basic = self.prefers_basic.load(Ordering::Relaxed);
+        let mut response = self.request_tokens(url, &form, uses_basic).await?;
+        if self.options.client_secret.is_some() && refuses_client(&response) {
+            response = self.request_tokens(url, &form, !uses_basic).await?;
+            if response.status == 200 {
+                self.prefers_basic.store(!uses_basic, Ordering::Relaxed);
+            }
         }
+        read_tokens(response.status, &response.body)
+    }
+
+    /// Posts a form with the client's credentials, either in it or as Basic authentication.
+    // rfc 6749, section 2.3.1
+    async fn request_tokens(
+        &self,
+        url: &HttpUrl,
+        form: &[(&str, &str)],
+        uses_basic: bool,
+    ) -> Result<HttpResponse, BrowserLoginError> {
+        let mut url = url.clone();
+        let mut fields: Vec<(&str, &[u8])> = Vec::new();
+        for &(name, value) in form {
+            fields.push((name, value.as_bytes()));
+        }
+        let id = self.options.client_id.as_bytes();
+        match &self.options.client_secret {
+            Some(secret) if uses_basic => {
+                let user: String = form_urlencoded::byte_serialize(id).collect();
+                let password: String = form_urlencoded::byte_serialize(secret.as_bytes()).collect();
+                url = url.with_login(user.as_bytes(), password.as_bytes());
+            }
+            Some(secret) => {
+                fields.extend([("client_id", id), ("client_secret", secret.as_bytes())])
+            }
+            None => fields.push(("client_id", id)),
+        }
+        let response = self.client.post_form(&url, &fields).await;
+        response.map_err(|error| BrowserLoginError::Unavailable(format!("{url}: {error}")))
     }
 
     /// Returns the page that ends the user's session at the provider, if it has one.
@@ -223,6 +255,17 @@ fn pairs(parameters: &BTreeMap<String, String>) -> Vec<(&str, &str)> {
     parameters
         .map(|(name, value)| (name.as_str(), value.as_str()))
         .collect()
+}
+
+/// Returns whether the provider has refused the client, and so has not looked at the grant.
+// rfc 6749, section 5.2
+fn refuses_client(response: &HttpResponse) -> bool {
+    let answer: Value = serde_json::from_slice(&response.body).unwrap_or_default();
+    match answer["error"].as_str() {
+        Some("invalid_client") => true,
+        Some("invalid_grant") => false,
+        _ => response.status == 401,
+    }
 }
 
 // rfc 6749, sections 5.1 and 5.2
@@ -358,11 +401,20 @@ impl Source<Endpoints> for EndpointSource {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::atomic::AtomicUsize;
+
+    use base64::prelude::BASE64_STANDARD;
+
     use super::*;
+    use crate::backend::mock_http;
     use crate::backend::oauth2::ProviderOptions;
 
     /// Has its endpoints configured, so it fetches nothing.
     fn login() -> BrowserLogin {
+        login_at("http://127.0.0.1:0/token")
+    }
+
+    fn login_at(token_endpoint: &str) -> BrowserLogin {
         let options = BrowserClientOptions {
             client_id: "ui".to_owned(),
             client_secret: Some("hunter2".to_owned()),
@@ -370,7 +422,7 @@ mod tests {
             provider: ProviderOptions {
                 issuer: Some("http://127.0.0.1:0".to_owned()),
                 authorization_endpoint: Some("http://127.0.0.1:0/auth".to_owned()),
-                token_endpoint: Some("http://127.0.0.1:0/token".to_owned()),
+                token_endpoint: Some(token_endpoint.to_owned()),
                 ..ProviderOptions::default()
             },
             ..BrowserClientOptions::default()
@@ -406,6 +458,35 @@ mod tests {
         };
         let refused = login().redeem(grant).await.err();
         assert!(matches!(refused, Some(BrowserLoginError::Refused(_))));
+    }
+
+    #[tokio::test]
+    async fn the_client_secret_is_sent_in_the_way_that_the_provider_accepts() {
+        let basic = format!("Basic {}", BASE64_STANDARD.encode("ui:hunter2"));
+        let in_form = "client_id=ui&client_secret=hunter2".to_owned();
+        for (accepted, is_issued, expected_requests) in [
+            (in_form, true, 2),
+            (basic, true, 3),
+            ("neither".to_owned(), false, 4),
+        ] {
+            let requests = Arc::new(AtomicUsize::new(0));
+            let counted = requests.clone();
+            let address = mock_http::serve(move |request| {
+                counted.fetch_add(1, Ordering::Relaxed);
+                let has_both = request.contains("Basic") && request.contains("client_");
+                if request.contains(&accepted) && !has_both {
+                    (200, r#"{"access_token": "t"}"#.to_owned())
+                } else {
+                    (401, r#"{"error": "invalid_client"}"#.to_owned())
+                }
+            })
+            .await;
+            let login = login_at(&format!("http://{address}/token"));
+            for _ in 0..2 {
+                assert_eq!(login.redeem(Grant::Refresh("r")).await.is_ok(), is_issued);
+            }
+            assert_eq!(requests.load(Ordering::Relaxed), expected_requests);
+        }
     }
 
     #[test]

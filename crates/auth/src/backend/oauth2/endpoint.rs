@@ -23,7 +23,8 @@ pub(super) struct Endpoint {
 impl Endpoint {
     /// Parses a URL. `name` is the setting or field that holds it.
     pub(super) fn parse(text: &str, name: &str) -> Result<Self, String> {
-        let url = text.parse::<HttpUrl>().ok();
+        // Some of these URLs are passed to browsers.
+        let url = text.parse::<HttpUrl>().ok().filter(|url| !url.has_login());
         let url = url.filter(|url| url.is_https() || is_loopback(text));
         let url = url.ok_or_else(|| {
             format!(
@@ -136,6 +137,7 @@ mod tests {
             ("http://idp.example/keys", false),
             ("http://localhost.example/keys", false),
             ("http://localhost@idp.example/keys", false),
+            ("https://ann:secret@idp.example/keys", false),
             ("javascript:alert(1)", false),
         ] {
             assert_eq!(Endpoint::parse(url, "x").is_ok(), is_trusted, "{url}");
