@@ -5,20 +5,22 @@
 
 use std::fs::File;
 use std::io::Read;
+use std::ops::RangeInclusive;
 use std::path::Path;
 
-use jsonwebtoken::jwk::{AlgorithmParameters, EllipticCurve, Jwk, KeyOperations, PublicKeyUse};
-use jsonwebtoken::{Algorithm, AlgorithmFamily, DecodingKey};
-use serde::Deserialize;
+use jsonwebtoken::{Algorithm, AlgorithmFamily, DecodingKey, DecodingKeyKind};
 use serde_json::Value;
 use x509_cert::Certificate;
 use x509_cert::der::Decode;
-use x509_cert::der::asn1::ObjectIdentifier;
+use x509_cert::der::asn1::{ObjectIdentifier, UintRef};
 use x509_cert::spki::SubjectPublicKeyInfoOwned;
 
+use super::jwk::{self, UNSUPPORTED};
+
 const FILE_BYTES_MAX: u64 = 1 << 20;
-/// rfc 7518, section 3.2
-const SECRET_BYTES_MIN: usize = 32;
+
+/// The sizes of a modulus with which signatures can be verified: 2,048 to 8,192 bits.
+const MODULUS_BYTES: RangeInclusive<usize> = 256..=1024;
 
 const RSA: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.113549.1.1.1");
 const ELLIPTIC_CURVE: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.10045.2.1");
@@ -26,8 +28,6 @@ const ED25519: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.3.101.112");
 
 /// The sizes of uncompressed points on P-256 and P-384.
 const POINT_BYTES: [usize; 2] = [65, 97];
-
-const UNSUPPORTED: &str = "the key is not RSA, ECDSA on P-256 or P-384, or Ed25519";
 
 /// A key that verifies signatures.
 pub(super) struct SigningKey {
@@ -55,9 +55,9 @@ impl SigningKey {
         let id = Some(id.to_owned());
         if bytes.trim_ascii_start().starts_with(b"{") {
             // The parser's message could quote a secret.
-            let jwk: Jwk = serde_json::from_slice(bytes)
+            let entry: Value = serde_json::from_slice(bytes)
                 .map_err(|_| "the file is not a valid JSON Web Key")?;
-            let key = Self::from_jwk(&jwk)?;
+            let key = Self::from_jwk(&entry)?;
             return Ok(Self { id, ..key });
         }
         Ok(Self {
@@ -67,42 +67,45 @@ impl SigningKey {
         })
     }
 
-    /// Returns the usable keys of a JSON Web Key Set that a provider has published.
-    // rfc 7517, section 5: keys that are not understood are ignored
-    pub(super) fn from_published_set(set: &Value) -> Vec<Self> {
-        let entries = set["keys"].as_array().into_iter().flatten();
-        entries
-            .filter_map(|entry| Self::from_jwk(&Jwk::deserialize(entry).ok()?).ok())
-            // Anybody could sign with a secret that is published.
-            .filter(|key| key.material.family() != AlgorithmFamily::Hmac)
-            .collect()
+    /// Reads an entry of a JSON Web Key Set that a provider has published.
+    pub(super) fn from_published(entry: &Value) -> Result<Self, String> {
+        let key = Self::from_jwk(entry)?;
+        if key.material.family() == AlgorithmFamily::Hmac {
+            return Err("anybody could sign with a shared secret that is published".to_owned());
+        }
+        key.check_size()?;
+        Ok(key)
     }
 
-    fn from_jwk(jwk: &Jwk) -> Result<Self, &'static str> {
-        let common = &jwk.common;
-        let operations = common.key_operations.as_ref();
-        if !matches!(common.public_key_use, None | Some(PublicKeyUse::Signature))
-            || operations.is_some_and(|all| !all.contains(&KeyOperations::Verify))
-        {
-            return Err("the key is not meant for verifying signatures");
-        }
-        if matches!(&jwk.algorithm, AlgorithmParameters::EllipticCurve(key) if key.curve == EllipticCurve::P521)
-        {
-            return Err(UNSUPPORTED);
-        }
-        let material = DecodingKey::from_jwk(jwk).map_err(|_| UNSUPPORTED)?;
-        let is_short = |secret: &[u8]| secret.len() < SECRET_BYTES_MIN;
-        if material.family() == AlgorithmFamily::Hmac
-            && material.try_get_as_bytes().is_ok_and(is_short)
-        {
-            return Err("a shared secret must have at least 32 bytes");
-        }
-        let algorithm = common.key_algorithm.map(Algorithm::try_from).transpose();
+    fn from_jwk(entry: &Value) -> Result<Self, String> {
+        jwk::check_purpose(entry)?;
         Ok(Self {
-            id: common.key_id.clone(),
-            material,
-            algorithm: algorithm.map_err(|_| "the key's algorithm is not supported")?,
+            id: entry["kid"].as_str().map(str::to_owned),
+            material: jwk::material(entry)?,
+            algorithm: jwk::algorithm(entry)?,
         })
+    }
+
+    /// Refuses an RSA key whose size would make every signature appear to be wrong.
+    pub(super) fn check_size(&self) -> Result<(), String> {
+        if self.material.family() != AlgorithmFamily::Rsa {
+            return Ok(());
+        }
+        let bytes = match self.material.kind() {
+            DecodingKeyKind::RsaModulusExponent { n, .. } => n.len(),
+            // rfc 8017, appendix A.1.1
+            DecodingKeyKind::SecretOrDer(der) => {
+                let numbers = Vec::<UintRef<'_>>::from_der(der).unwrap_or_default();
+                numbers.first().map_or(0, |n| n.as_bytes().len())
+            }
+        };
+        if MODULUS_BYTES.contains(&bytes) {
+            return Ok(());
+        }
+        Err(format!(
+            "the RSA key has {} bits, and must have 2048 to 8192",
+            bytes * 8
+        ))
     }
 
     /// Returns whether the key may verify a signature of this algorithm.
@@ -188,21 +191,17 @@ mod tests {
         let secret = json!({"kty": "oct", "k": SECRET});
         assert!(parse(&secret.to_string()).is_ok_and(|key| key.allows(Algorithm::HS256)));
         assert!(parse(r#"{"kty": "oct", "k": "c2hvcnQ"}"#).is_err());
-        assert!(SigningKey::from_published_set(&json!({"keys": [secret]})).is_empty());
+        assert!(SigningKey::from_published(&secret).is_err());
     }
 
     #[test]
-    fn a_key_set_keeps_only_keys_for_signatures() {
-        let set = json!({"keys": [
-            {"kty": "RSA", "kid": "signs", "alg": "RS256", "use": "sig", "n": SECRET, "e": "AQAB"},
-            {"kty": "RSA", "kid": "encrypts", "use": "enc", "n": SECRET, "e": "AQAB"},
-            {"kty": "RSA", "kid": "wraps", "alg": "RSA-OAEP", "n": SECRET, "e": "AQAB"},
-            {"kty": "unheard-of", "kid": "unknown"},
-            7,
-        ]});
-        let keys = SigningKey::from_published_set(&set);
-        assert_eq!(keys.len(), 1);
-        assert_eq!(keys[0].id.as_deref(), Some("signs"));
-        assert!(keys[0].allows(Algorithm::RS256) && !keys[0].allows(Algorithm::PS256));
+    fn the_size_of_an_rsa_key_is_read_from_either_format() {
+        let pair = KeyPair::generate_for(&rcgen::PKCS_RSA_SHA256).expect("a key pair");
+        let key = parse(&pair.public_key_pem()).expect("a key");
+        assert_eq!(key.check_size(), Ok(()));
+        let short = json!({"kty": "RSA", "alg": "RS256", "n": SECRET, "e": "AQAB"});
+        let key = parse(&short.to_string()).expect("a key");
+        assert!(key.check_size().is_err_and(|why| why.contains("256 bits")));
+        assert!(key.allows(Algorithm::RS256) && !key.allows(Algorithm::PS256));
     }
 }

@@ -8,11 +8,10 @@ use jsonwebtoken::Algorithm;
 use super::document::{Document, Schedule, Source};
 use super::endpoint::{Endpoint, http_client};
 use super::key::SigningKey;
+use super::key_set::KeySet;
 use super::options::{OAuth2Options, ProviderOptions, is_among};
 use super::token::{UnverifiedToken, quoted};
 use crate::backend::{BackendError, HttpClient};
-
-type Keys = Vec<Arc<SigningKey>>;
 
 /// An authorization server whose tokens are accepted.
 pub(super) struct Provider {
@@ -20,8 +19,8 @@ pub(super) struct Provider {
     issuers: Vec<String>,
     algorithms: Vec<Algorithm>,
     default_key: Option<String>,
-    static_keys: Keys,
-    published_keys: Option<Document<Keys>>,
+    static_keys: Vec<Arc<SigningKey>>,
+    published_keys: Option<Document<KeySet>>,
 }
 
 impl Provider {
@@ -52,7 +51,8 @@ impl Provider {
             algorithms: algorithms.collect::<Result<_, _>>()?,
             default_key: options.default_key.clone(),
             static_keys: static_keys.collect::<Result<_, _>>()?,
-            published_keys: source.map(|source| Document::<Keys>::new(Arc::new(source), schedule)),
+            published_keys: source
+                .map(|source| Document::<KeySet>::new(Arc::new(source), schedule)),
         })
     }
 
@@ -73,15 +73,39 @@ impl Provider {
         if key.is_none()
             && let Some(published) = &self.published_keys
         {
-            let found = published.search(|keys| select(keys, id, algorithm)).await;
+            let found = published
+                .search(|set| select(&set.usable, id, algorithm))
+                .await;
             key = found.map_err(|why| BackendError::Unavailable(self.fetch_failure(&why)))?;
         }
-        key.ok_or_else(|| {
-            BackendError::Refused(match id {
-                Some(id) => format!("the token's key {} is unknown", quoted(id)),
-                None => format!("the token names no key; set `{}.default_key`", self.section),
-            })
-        })
+        key.ok_or_else(|| BackendError::Refused(self.why_no_key(id)))
+    }
+
+    fn why_no_key(&self, id: Option<&str>) -> String {
+        let published = self.published_keys.as_ref().and_then(|keys| keys.content());
+        if let (Some(id), Some(set)) = (id, &published)
+            && let Some(why) = set.why_unusable(id)
+        {
+            return format!("the token's key {} cannot be used: {why}", quoted(id));
+        }
+        match (self.check_has_keys(), id) {
+            (Err(why), _) => why,
+            (Ok(()), Some(id)) => format!("the token's key {} is unknown", quoted(id)),
+            (Ok(()), None) => format!("the token names no key; set `{}.default_key`", self.section),
+        }
+    }
+
+    /// Fails if no token can be verified, because none of the fetched keys is usable.
+    fn check_has_keys(&self) -> Result<(), String> {
+        let published = self.published_keys.as_ref().and_then(|keys| keys.content());
+        match published.and_then(|set| set.why_none_usable()) {
+            Some(why) if self.static_keys.is_empty() => Err(format!(
+                "the provider of `{0}` publishes no usable key ({why}); correct its keys or \
+                 `{0}.jwks_uri`",
+                self.section
+            )),
+            _ => Ok(()),
+        }
     }
 
     /// Checks a token's `iss`, and returns a sentence about it.
@@ -103,12 +127,14 @@ impl Provider {
         }
     }
 
-    /// Fetches the published keys if they are missing or old. Fails while they cannot be fetched.
+    /// Fetches the published keys if they are missing or old. Fails while they cannot be fetched,
+    /// or none of them can be used.
     pub(super) async fn renew_keys(&self) -> Result<(), String> {
         match &self.published_keys {
             // Beside static keys, the provider may be unreachable by design.
             Some(keys) if self.static_keys.is_empty() || keys.content().is_some() => {
-                keys.renew().await.map_err(|why| self.fetch_failure(&why))
+                keys.renew().await.map_err(|why| self.fetch_failure(&why))?;
+                self.check_has_keys()
             }
             _ => Ok(()),
         }
@@ -164,18 +190,14 @@ impl KeySource {
 }
 
 #[async_trait]
-impl Source<Keys> for KeySource {
-    async fn fetch(&self) -> Result<Keys, String> {
+impl Source<KeySet> for KeySource {
+    async fn fetch(&self) -> Result<KeySet, String> {
         let mut document = self.endpoint.get(&self.client).await?;
         if self.is_discovery {
             let endpoint = Endpoint::discovered(&document, "jwks_uri")?;
             let endpoint = endpoint.ok_or("the discovery document has no `jwks_uri`")?;
             document = endpoint.get(&self.client).await?;
         }
-        if !document["keys"].is_array() {
-            return Err("the response is not a JSON Web Key Set".to_owned());
-        }
-        let keys = SigningKey::from_published_set(&document);
-        Ok(keys.into_iter().map(Arc::new).collect())
+        KeySet::parse(&document)
     }
 }

@@ -11,6 +11,8 @@ use tempfile::TempDir;
 
 use super::*;
 
+mod published_keys;
+
 const NOW: u64 = 2_000_000_000;
 const ISSUER: &str = "https://idp.example";
 

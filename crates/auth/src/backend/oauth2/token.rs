@@ -103,10 +103,10 @@ impl<'a> UnverifiedToken<'a> {
         let signed = self.signed.as_bytes();
         match jsonwebtoken::crypto::verify(self.signature, signed, &key.material, self.algorithm) {
             Ok(true) => decode(self.claims),
-            Ok(false) | Err(_) => Err(format!(
-                "the token's signature does not match the key {}",
-                name()
-            )),
+            Ok(false) | Err(_) => Err(match key.check_size() {
+                Ok(()) => format!("the token's signature does not match the key {}", name()),
+                Err(why) => format!("the token's key {} cannot be used: {why}", name()),
+            }),
         }
     }
 }
