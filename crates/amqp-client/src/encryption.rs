@@ -34,6 +34,7 @@ fn load(options: TlsClientOptions) -> Result<OutgoingTls, ClientError> {
         accept_any: options.insecure,
         ignore_name: options.without_server_name,
         intermediates_max: options.intermediates_max,
+        address: None,
     };
     let files = OutgoingTlsOptions {
         authorities: options.authorities,

@@ -63,7 +63,7 @@ impl OutgoingTls {
         };
         let mut config = client_config(provider, verifier, identity)
             .map_err(|error| TlsError::IncompatibleOptions(error.to_string()))?;
-        config.enable_sni = !checks.ignore_name;
+        config.enable_sni = !checks.ignore_name && checks.address.is_none();
         Ok(Self(Arc::new(config)))
     }
 

@@ -1,5 +1,6 @@
 //! Changes which checks a server's certificate must pass, for URIs and flags that ask for it.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use tokio_rustls::rustls::client::danger::{
@@ -22,6 +23,8 @@ pub struct ServerChecks {
     pub ignore_name: bool,
     /// The most certificates that the server may send besides its own and the trusted ones.
     pub intermediates_max: Option<usize>,
+    /// Send no server name, and require a certificate for this address instead of the name.
+    pub address: Option<IpAddr>,
 }
 
 /// A verifier that applies [`ServerChecks`].
@@ -77,6 +80,8 @@ impl ServerCertVerifier for AdjustedVerifier {
             let why = "the server's certificate chain is longer than `depth` allows";
             return Err(Error::General(why.to_owned()));
         }
+        let address = self.checks.address.map(ServerName::from);
+        let name = address.as_ref().unwrap_or(name);
         match verifier.verify_server_cert(certificate, intermediates, name, ocsp_response, now) {
             // The name is checked last, so the chain is valid.
             Err(Error::InvalidCertificate(

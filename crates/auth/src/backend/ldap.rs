@@ -5,9 +5,11 @@
 
 mod connection;
 mod groups;
+mod servers;
 mod template;
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -15,11 +17,12 @@ use tls::{OutgoingTlsOptions, TlsError};
 use tokio::sync::Semaphore;
 
 use super::{Authorizer, Backend, BackendError, Identity, Login};
-use connection::{Connection, Servers};
+use connection::{Connection, Membership};
 use groups::GroupGrants;
 pub use groups::LdapGroup;
+use servers::Servers;
 
-/// The most concurrent connections. Further logins wait, within their timeout.
+/// The most concurrent logins, and so connections to one server. Further logins wait, within their timeout.
 const CONNECTIONS_MAX: usize = 64;
 
 /// The size limit of a user name and of a password. Servers drop the connection of a much larger
@@ -54,6 +57,8 @@ pub struct LdapBackend {
     options: LdapBackendOptions,
     servers: Servers,
     permits: Semaphore,
+    /// For each group, whether the log already says that it cannot be read.
+    reported_groups: Vec<AtomicBool>,
 }
 
 impl LdapBackend {
@@ -67,6 +72,11 @@ impl LdapBackend {
     pub fn new(options: LdapBackendOptions) -> Result<Self, TlsError> {
         Ok(Self {
             servers: Servers::new(&options)?,
+            reported_groups: options
+                .groups
+                .iter()
+                .map(|_| AtomicBool::new(false))
+                .collect(),
             options,
             permits: Semaphore::new(CONNECTIONS_MAX),
         })
@@ -81,10 +91,12 @@ impl LdapBackend {
     async fn identify(&self, user: &str, password: Option<&str>) -> Result<Identity, BackendError> {
         // The semaphore is never closed, so this always holds a permit.
         let _permit = self.permits.acquire().await;
-        let mut connection = self.servers.connect().await?;
-        let identity = self.identify_on(&mut connection, user, password).await;
-        connection.close().await;
-        identity
+        let work = move |mut connection: Connection| async move {
+            let identity = self.identify_on(&mut connection, user, password).await;
+            connection.close().await;
+            identity
+        };
+        self.servers.ask(work).await
     }
 
     async fn identify_on(
@@ -100,16 +112,28 @@ impl LdapBackend {
         }
         let filter = template::filter(&self.options.member_filter, user, &dn);
         let mut memberships = Vec::new();
-        for group in &self.options.groups {
-            let found = connection.entry_matches(&group.dn, &filter).await?;
-            explanation.push(match found {
-                Some(true) => format!("member of {}", group.dn),
-                Some(false) => format!("not a member of {}", group.dn),
-                None => format!("group {} does not exist or cannot be read", group.dn),
+        for (index, group) in self.options.groups.iter().enumerate() {
+            let dn = group.dn.as_str();
+            let membership = connection.membership(dn, &filter).await?;
+            explanation.push(match membership {
+                Membership::Member => {
+                    memberships.push(group.clone());
+                    format!("member of {dn}")
+                }
+                Membership::NotMember => format!("not a member of {dn}"),
+                // Groups only add permissions, so the login can continue without this one.
+                Membership::Unreadable(answer) => {
+                    if !self.reported_groups[index].swap(true, Ordering::Relaxed) {
+                        tracing::warn!(
+                            group = dn,
+                            answer = answer.as_str(),
+                            "failed to read an LDAP group, so it gives no permissions; check its \
+                             DN in auth_ldap.groups and the directory's access rules",
+                        );
+                    }
+                    format!("group {dn} does not exist or cannot be read: {answer}")
+                }
             });
-            if found == Some(true) {
-                memberships.push(group.clone());
-            }
         }
         let grants = GroupGrants(memberships);
         Ok(Identity {
@@ -172,6 +196,16 @@ impl LdapBackend {
         Ok(found.pop())
     }
 
+    /// Checks that a server accepts a connection, and the service account if there is one.
+    async fn check_servers(&self) -> Result<(), BackendError> {
+        let work = move |mut connection: Connection| async move {
+            let bound = self.bind_service_account(&mut connection).await;
+            connection.close().await;
+            bound
+        };
+        self.servers.ask(work).await
+    }
+
     async fn bind_service_account(&self, connection: &mut Connection) -> Result<(), BackendError> {
         let Some((dn, password)) = &self.options.service_account else {
             return Ok(());
@@ -212,11 +246,9 @@ impl Backend for LdapBackend {
     }
 
     async fn check_health(&self) -> Result<(), String> {
-        let connected = self.servers.connect().await;
-        let mut connection = connected.map_err(|error| error.to_string())?;
-        let bound = self.bind_service_account(&mut connection).await;
-        connection.close().await;
-        bound.map_err(|error| error.to_string())
+        self.check_servers()
+            .await
+            .map_err(|error| error.to_string())
     }
 }
 
@@ -242,3 +274,6 @@ fn password_text(password: &[u8]) -> Result<&str, BackendError> {
             ))
         })
 }
+
+#[cfg(test)]
+mod tests;

@@ -1,10 +1,12 @@
 //! Connections to the LDAP servers, and the few operations that a login needs.
 
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Duration;
+use std::net::{Ipv6Addr, SocketAddr};
 
-use ldap3::{Ldap, LdapConnAsync, LdapConnSettings, Scope, SearchEntry, SearchResult};
-use tls::{OutgoingTls, TlsError};
+use ldap3::{
+    Ldap, LdapConnAsync, LdapConnSettings, LdapError, Scope, SearchEntry, SearchResult, StdStream,
+};
+use tls::{OutgoingTls, ServerChecks, TlsError};
+use tokio::net::TcpStream;
 
 use super::LdapBackendOptions;
 use crate::backend::BackendError;
@@ -14,69 +16,99 @@ use crate::backend::BackendError;
 const SUCCESS: u32 = 0;
 const NO_SUCH_OBJECT: u32 = 32;
 const INVALID_DN_SYNTAX: u32 = 34;
+const BUSY: u32 = 51;
+const UNAVAILABLE: u32 = 52;
 /// The codes of a bind that blame the server or the connection and not the credentials:
 /// `operationsError`, `protocolError`, `authMethodNotSupported`, `strongerAuthRequired`,
 /// `confidentialityRequired`, `busy`, `unavailable` and `other`.
-const SERVER_FAILURES: [u32; 8] = [1, 2, 7, 8, 13, 51, 52, 80];
+const SERVER_FAILURES: [u32; 8] = [1, 2, 7, 8, 13, BUSY, UNAVAILABLE, 80];
 
 /// The attribute list that requests no attributes.
 const NO_ATTRIBUTES: [&str; 1] = ["1.1"];
 
-/// The configured servers. They are replicas, so any of them can answer.
-pub(super) struct Servers {
-    urls: Vec<String>,
+/// `ldap3` takes the brackets of an IPv6 address for part of the certificate's name. So it gets a
+/// connected socket and this host, which is neither resolved nor verified.
+const IPV6_PLACEHOLDER: &str = "ipv6.invalid";
+
+/// One entry of `auth_ldap.servers`.
+pub(super) struct Server {
+    url: String,
+    is_ldaps: bool,
     starttls: bool,
     tls: Option<OutgoingTls>,
-    /// One server's share of the timeout, so that the others can still be tried.
-    connect_timeout: Duration,
-    /// The index of the server that was reached last. It is tried first.
-    preferred: AtomicUsize,
+    /// The address, if the URL's host is an IPv6 address.
+    ipv6: Option<SocketAddr>,
 }
 
-impl Servers {
-    pub(super) fn new(options: &LdapBackendOptions) -> Result<Self, TlsError> {
-        let urls = options.servers.clone();
-        let uses_tls = options.starttls || urls.iter().any(|url| url.starts_with("ldaps:"));
-        let tls = uses_tls.then(|| OutgoingTls::load(&options.tls));
-        let shares = u32::try_from(urls.len().max(1)).unwrap_or(u32::MAX);
+impl Server {
+    pub(super) fn new(url: &str, options: &LdapBackendOptions) -> Result<Self, TlsError> {
+        let is_ldaps = url.starts_with("ldaps:");
+        let ipv6 = ipv6_address(url, if is_ldaps { 636 } else { 389 });
+        let checks = ServerChecks {
+            address: ipv6.map(|address| address.ip()),
+            ..ServerChecks::default()
+        };
+        let uses_tls = is_ldaps || options.starttls;
+        let tls = uses_tls.then(|| OutgoingTls::load_with(&options.tls, checks));
         Ok(Self {
-            urls,
+            url: url.to_owned(),
+            is_ldaps,
             starttls: options.starttls,
             tls: tls.transpose()?,
-            connect_timeout: options.timeout / shares,
-            preferred: AtomicUsize::new(0),
+            ipv6,
         })
     }
 
-    pub(super) async fn connect(&self) -> Result<Connection, BackendError> {
-        let first = self.preferred.load(Ordering::Relaxed);
-        let mut errors = Vec::new();
-        for offset in 0..self.urls.len() {
-            let index = (first + offset) % self.urls.len();
-            let url = &self.urls[index];
-            match LdapConnAsync::with_settings(self.settings(), url).await {
-                Ok((driver, ldap)) => {
-                    self.preferred.store(index, Ordering::Relaxed);
-                    // The task ends when `ldap` is dropped. Operations report its errors.
-                    tokio::spawn(driver.drive());
-                    let url = url.clone();
-                    return Ok(Connection { url, ldap });
-                }
-                Err(error) => errors.push(format!("{url}: cannot connect: {error}")),
-            }
-        }
-        Err(BackendError::Unavailable(errors.join("; ")))
+    pub(super) fn url(&self) -> &str {
+        &self.url
     }
 
-    fn settings(&self) -> LdapConnSettings {
-        let settings = LdapConnSettings::new()
-            .set_conn_timeout(self.connect_timeout)
-            .set_starttls(self.starttls);
-        match &self.tls {
-            Some(tls) => settings.set_config(tls.config()),
-            None => settings,
+    pub(super) async fn connect(&self) -> Result<Connection, BackendError> {
+        let url = self.url.clone();
+        match self.open().await {
+            Ok((driver, ldap)) => {
+                // The task ends when `ldap` is dropped. Operations report its errors.
+                tokio::spawn(driver.drive());
+                Ok(Connection { url, ldap })
+            }
+            Err(error) => Err(BackendError::Unavailable(format!(
+                "{url}: cannot connect: {error}"
+            ))),
         }
     }
+
+    async fn open(&self) -> Result<(LdapConnAsync, Ldap), LdapError> {
+        let mut settings = LdapConnSettings::new().set_starttls(self.starttls);
+        if let Some(tls) = &self.tls {
+            settings = settings.set_config(tls.config());
+        }
+        let mut url = self.url.clone();
+        if let Some(address) = self.ipv6 {
+            let stream = TcpStream::connect(address).await?.into_std()?;
+            settings = settings.set_std_stream(StdStream::Tcp(stream));
+            let scheme = if self.is_ldaps { "ldaps" } else { "ldap" };
+            url = format!("{scheme}://{IPV6_PLACEHOLDER}");
+        }
+        LdapConnAsync::with_settings(settings, &url).await
+    }
+}
+
+fn ipv6_address(url: &str, default_port: u16) -> Option<SocketAddr> {
+    let (_, rest) = url.trim_end_matches('/').split_once("://[")?;
+    let (host, rest) = rest.split_once(']')?;
+    let port: u16 = match rest {
+        "" => default_port,
+        _ => rest.strip_prefix(':')?.parse().ok()?,
+    };
+    Some(SocketAddr::from((host.parse::<Ipv6Addr>().ok()?, port)))
+}
+
+/// What a group's entry says about a user.
+pub(super) enum Membership {
+    Member,
+    NotMember,
+    /// Has the server's answer, such as a referral to another domain.
+    Unreadable(String),
 }
 
 pub(super) struct Connection {
@@ -113,6 +145,22 @@ impl Connection {
             SUCCESS => Ok(Some(!entries.is_empty())),
             NO_SUCH_OBJECT | INVALID_DN_SYNTAX => Ok(None),
             _ => Err(self.failure("search", &result)),
+        }
+    }
+
+    /// Returns whether a group's entry matches the filter for a member.
+    pub(super) async fn membership(
+        &mut self,
+        group: &str,
+        filter: &str,
+    ) -> Result<Membership, BackendError> {
+        let SearchResult(entries, result) = self.search(group, Scope::Base, filter).await?;
+        match result.rc {
+            SUCCESS if entries.is_empty() => Ok(Membership::NotMember),
+            SUCCESS => Ok(Membership::Member),
+            // Another server may know the answer.
+            BUSY | UNAVAILABLE => Err(self.failure(&format!("read group {group}"), &result)),
+            _ => Ok(Membership::Unreadable(result.to_string())),
         }
     }
 
