@@ -212,8 +212,8 @@ auth_http:
 
 # The back end ldap, which checks a password by binding as the user.
 auth_ldap:
-  # Replicas of one directory, as ldaps://HOST[:PORT] or ldap://HOST[:PORT]. If one cannot be
-  # reached, the next is tried. Scope: local.
+  # Replicas of one directory, as ldaps://HOST[:PORT] or ldap://HOST[:PORT]. If one fails or is
+  # slow, the next is tried. Scope: local.
   servers: []
   # Upgrade ldap:// connections to TLS. With false, passwords are sent unencrypted. Scope: local.
   starttls: true

@@ -18,6 +18,7 @@ mod keys;
 mod layer;
 mod link_file;
 mod load;
+mod login_notes;
 mod overlay;
 mod parse_error;
 mod policy_files;
@@ -38,6 +39,7 @@ pub use load::{
     Assignment, CONF_D_FILES_MAX, FILE_BYTES_MAX, LoadedSettings, Sources, VARIABLE_PREFIX, load,
     read_structured,
 };
+pub use login_notes::login_notes;
 pub use overlay::{ChangedKey, differing_keys};
 pub use parse_error::parse_error_text;
 pub use policy_files::{PolicyFiles, load_policies};

@@ -22,7 +22,8 @@ use groups::GroupGrants;
 pub use groups::LdapGroup;
 use servers::Servers;
 
-/// The most concurrent logins, and so connections to one server. Further logins wait, within their timeout.
+/// The most concurrent logins, and so connections to one server. Further logins wait, within their
+/// timeout.
 const CONNECTIONS_MAX: usize = 64;
 
 /// The size limit of a user name and of a password. Servers drop the connection of a much larger

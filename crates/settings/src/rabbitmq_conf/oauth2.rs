@@ -230,9 +230,29 @@ fn web_ui_obstacle(conf: &Translation<'_>, has_backend: bool) -> Option<&'static
         Some("a login cannot start at the provider")
     } else if client_keys.iter().all(|key| conf.effective(key).is_none()) {
         Some("the login needs management.oauth_client_id")
+    } else if !has_login_endpoints(conf) {
+        Some("the login needs auth_oauth2.issuer or management.oauth_provider_url")
     } else {
         None
     }
+}
+
+/// Returns whether any provider's login page and token endpoint are set or can be discovered.
+fn has_login_endpoints(conf: &Translation<'_>) -> bool {
+    // A field is set in a section itself, or in one of its entries.
+    let is_set = |section: &str, entries: &str, field: &str| {
+        let own = conf.effective(&format!("{section}.{field}"));
+        let entries = conf.effective(&format!("{section}.{entries}"));
+        let entries = entries.and_then(Value::as_mapping).into_iter().flatten();
+        let of_entries = entries.filter_map(|(_, entry)| entry.get(field));
+        of_entries.chain(own).any(|value| !value.is_null())
+    };
+    let of_provider = |field: &str| is_set("auth_oauth2", "providers", field);
+    let of_client = |field: &str| is_set("management_oauth2", "resource_servers", field);
+    of_provider("issuer")
+        || (of_provider("authorization_endpoint") && of_provider("token_endpoint"))
+        || of_client("provider_url")
+        || of_client("metadata_url")
 }
 
 /// Returns the settings whose key is `prefix` followed by a match of `pattern`. The prefix is not a

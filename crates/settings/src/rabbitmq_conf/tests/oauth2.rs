@@ -114,3 +114,47 @@ fn the_chain_of_the_same_file_enables_the_switches() {
     let section = setup.loaded().settings.management_oauth2;
     assert!(section.enabled && section.disable_basic_auth);
 }
+
+/// Has the keys of RabbitMQ's example for Entra ID, which names no issuer.
+const ENTRA_ID: &str = "auth_backends.1 = rabbit_auth_backend_oauth2
+    management.oauth_enabled = true
+    management.oauth_client_id = app
+    auth_oauth2.resource_server_id = app
+    auth_oauth2.additional_scopes_key = roles
+    auth_oauth2.jwks_url = https://idp.example/tenant/discovery/v2.0/keys
+";
+
+#[test]
+fn a_web_ui_login_without_endpoints_is_turned_off_with_a_warning() {
+    let setup = conf(ENTRA_ID);
+    assert_eq!(setup.severities(), [false]);
+    assert!(setup.loaded().findings()[0].text.contains("issuer"));
+    assert!(!setup.loaded().settings.management_oauth2.enabled);
+    for more in [
+        "auth_oauth2.issuer = https://idp.example",
+        "management.oauth_provider_url = https://idp.example",
+        "management.oauth_resource_servers.app.oauth_metadata_url = https://idp.example/m",
+        "auth_oauth2.default_oauth_provider = a\n\
+         auth_oauth2.oauth_providers.a.issuer = https://idp.example",
+        "auth_oauth2.authorization_endpoint = https://idp.example/a\n\
+         auth_oauth2.token_endpoint = https://idp.example/t",
+    ] {
+        let loaded = conf(&format!("{ENTRA_ID}{more}")).loaded();
+        assert!(loaded.settings.management_oauth2.enabled, "{more}");
+    }
+    let overridden = conf(ENTRA_ID).set("auth_oauth2.issuer=https://idp.example");
+    assert!(overridden.loaded().settings.management_oauth2.enabled);
+}
+
+#[test]
+fn the_issuer_check_and_the_redirect_uri_get_a_note() {
+    assert!(crate::login_notes(&conf(ENTRA_ID).loaded()).is_empty());
+    let setup = conf(&format!(
+        "{ENTRA_ID}auth_oauth2.issuer = https://idp.example"
+    ));
+    let notes = crate::login_notes(&setup.loaded()).join("\n");
+    assert!(
+        notes.contains("accepted_issuers") && notes.contains("/index.html"),
+        "{notes}"
+    );
+}
