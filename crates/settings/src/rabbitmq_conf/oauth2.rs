@@ -242,8 +242,8 @@ fn has_login_endpoints(conf: &Translation<'_>) -> bool {
     // A field is set in a section itself, or in one of its entries.
     let is_set = |section: &str, entries: &str, field: &str| {
         let own = conf.effective(&format!("{section}.{field}"));
-        let entries = conf.effective(&format!("{section}.{entries}"));
-        let entries = entries.and_then(Value::as_mapping).into_iter().flatten();
+        let maps = conf.in_all_sources(&format!("{section}.{entries}"));
+        let entries = maps.into_iter().filter_map(Value::as_mapping).flatten();
         let of_entries = entries.filter_map(|(_, entry)| entry.get(field));
         of_entries.chain(own).any(|value| !value.is_null())
     };

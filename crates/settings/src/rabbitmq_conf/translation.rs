@@ -15,6 +15,7 @@ use super::rules::{self, Rule};
 use super::syntax::{ConfEntry, key_matches};
 use super::values;
 use crate::error::{ConfigOrigin, Diagnostic, Problem};
+use crate::key_path::KeyPath;
 use crate::keys::Keys;
 use crate::layer::{self, Layer, LayerSource};
 
@@ -189,6 +190,17 @@ impl<'a> Translation<'a> {
     pub(super) fn effective(&self, key: &str) -> Option<&Value> {
         let later = last_value(self.later, key).map(|(value, _)| value);
         later.or_else(|| self.values.get(key).map(|(_, value)| value))
+    }
+
+    /// Returns the value of a key in each source. The entries of maps are merged from all of them.
+    pub(super) fn in_all_sources(&self, key: &str) -> Vec<&Value> {
+        let path = KeyPath::dotted(key);
+        let own = self.values.get(key).map(|(_, value)| value);
+        let later = self
+            .later
+            .iter()
+            .filter_map(|layer| path.value(&layer.tree));
+        own.into_iter().chain(later).collect()
     }
 
     /// Marks entries that have no effect because of another one.

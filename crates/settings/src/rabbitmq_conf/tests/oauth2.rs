@@ -139,7 +139,9 @@ fn a_web_ui_login_without_endpoints_is_turned_off_with_a_warning() {
         "auth_oauth2.authorization_endpoint = https://idp.example/a\n\
          auth_oauth2.token_endpoint = https://idp.example/t",
     ] {
-        let loaded = conf(&format!("{ENTRA_ID}{more}")).loaded();
+        let loaded = conf(&format!("{ENTRA_ID}{more}"))
+            .set("auth_oauth2.providers={b: {jwks_uri: 'https://b.example/keys'}}")
+            .loaded();
         assert!(loaded.settings.management_oauth2.enabled, "{more}");
     }
     let overridden = conf(ENTRA_ID).set("auth_oauth2.issuer=https://idp.example");
